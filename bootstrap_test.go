@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 )
 
-// offline holds the stores of a node that is not running. Each store operation first calls a hook, which can make the
-// operation fail.
+// offline holds the stores of a node that is not running. Each store operation first calls a hook,
+// which can make the operation fail.
 type offline struct {
 	*InmemStore
 	files  *crashtest.Disk
@@ -28,8 +28,8 @@ func newOffline() *offline {
 	return d
 }
 
-// restart replaces the node's simulated disk with the given one. It also clears the hook d.before, so that all store
-// operations succeed again.
+// restart replaces the node's simulated disk with the given one. It also clears the hook d.before,
+// so that all store operations succeed again.
 func (d *offline) restart(files *crashtest.Disk) {
 	d.before = func(op string) error { return nil }
 	d.files = files
@@ -100,7 +100,8 @@ func (d *offline) SetAll(values []StableValue) error {
 	return d.InmemStore.SetAll(values)
 }
 
-// entry builds a log entry from text: "(a b-)" is a configuration, "noop" is a no-op, and any other text is a command.
+// entry builds a log entry from text: "(a b-)" is a configuration, "noop" is a no-op, and any other
+// text is a command.
 func entry(index, term uint64, text string) *Log {
 	e := &Log{Index: index, Term: term, Type: LogCommand, Data: []byte(text)}
 	switch {
@@ -137,7 +138,8 @@ func (d *offline) snapshot(t *testing.T, index, term uint64, configuration strin
 	}
 }
 
-// linesFSM is an FSM that records its commands. It implements BatchingFSM, but panics if ApplyBatch is called.
+// linesFSM is an FSM that records its commands. It implements BatchingFSM, but panics if ApplyBatch
+// is called.
 type linesFSM struct {
 	lines    []string
 	released int
@@ -305,8 +307,8 @@ func TestHasExistingState(t *testing.T) {
 	}
 }
 
-// histories lists test cases for recovery. Each case sets up a node's stores, and gives the expected recovery plan and
-// the commands that the FSM should receive.
+// histories lists test cases for recovery. Each case sets up a node's stores, and gives the
+// expected recovery plan and the commands that the FSM should receive.
 var histories = []struct {
 	name  string
 	make  func(t *testing.T, d *offline)
@@ -435,8 +437,8 @@ func TestPlanRecovery(t *testing.T) {
 	}
 }
 
-// GetConfiguration changes neither the stores nor its Config, and needs no FSM. It also sends no message: the test's
-// transport, addrTransport, panics on any attempt to send.
+// GetConfiguration changes neither the stores nor its Config, and needs no FSM. It also sends no
+// message: the test's transport, addrTransport, panics on any attempt to send.
 func TestGetConfiguration(t *testing.T) {
 	for _, tt := range histories {
 		d := newOffline()
@@ -473,8 +475,8 @@ func TestGetConfigurationWithoutState(t *testing.T) {
 	}
 }
 
-// With NoSnapshotRestoreOnStart, GetConfiguration uses the newest snapshot without verifying its data, as a starting
-// node does.
+// With NoSnapshotRestoreOnStart, GetConfiguration uses the newest snapshot without verifying its
+// data, as a starting node does.
 func TestGetConfigurationOfUnreadSnapshot(t *testing.T) {
 	d, conf := newOffline(), testConfig()
 	conf.NoSnapshotRestoreOnStart = true
@@ -487,8 +489,8 @@ func TestGetConfigurationOfUnreadSnapshot(t *testing.T) {
 	}
 }
 
-// RecoverCluster turns the state that PlanRecovery describes into a snapshot and empties the log. If PlanRecovery
-// fails, RecoverCluster fails too and changes nothing.
+// RecoverCluster turns the state that PlanRecovery describes into a snapshot and empties the log.
+// If PlanRecovery fails, RecoverCluster fails too and changes nothing.
 func TestRecoverCluster(t *testing.T) {
 	for _, tt := range histories {
 		d, fsm := newOffline(), &linesFSM{}
@@ -517,7 +519,8 @@ func TestRecoverCluster(t *testing.T) {
 	}
 }
 
-// withoutDraw replaces the term in a plan by least, if a recovery can have drawn that term from least on.
+// withoutDraw replaces the term in a plan by least, if a recovery can have drawn that term from
+// least on.
 func withoutDraw(t *testing.T, plan string, least uint64) string {
 	first, rest, _ := strings.Cut(plan, ", ")
 	if term := parseUint(t, strings.TrimPrefix(first, "term ")); term < least || term >= least+recoverySpread {
@@ -545,8 +548,8 @@ func (d *offline) checkRecovered(t *testing.T, name, plan, lines string) {
 	}
 }
 
-// RecoverCluster writes a snapshot even for a server that has stored a term but no log, because followers will learn the
-// configuration from that snapshot.
+// RecoverCluster writes a snapshot even for a server that has stored a term but no log, because
+// followers will learn the configuration from that snapshot.
 func TestRecoverClusterOfATerm(t *testing.T) {
 	d := newOffline()
 	d.write(t, 1, 3)
@@ -558,8 +561,8 @@ func TestRecoverClusterOfATerm(t *testing.T) {
 	}
 }
 
-// RecoverCluster refuses to run if the stores' newest state is in a damaged snapshot. A recovery would not help, because
-// the server could still not start until that snapshot is removed.
+// RecoverCluster refuses to run if the stores' newest state is in a damaged snapshot. A recovery
+// would not help, because the server could still not start until that snapshot is removed.
 func TestRecoverClusterBesideADamagedSnapshot(t *testing.T) {
 	d := newOffline()
 	d.write(t, 1, 1)
@@ -613,8 +616,8 @@ func TestRecoverClusterFSMFails(t *testing.T) {
 	}
 }
 
-// An error or a crash may interrupt a recovery at any operation. The stores then hold either the complete old state or
-// the complete recovered state, and repeating the recovery succeeds.
+// An error or a crash may interrupt a recovery at any operation. The stores then hold either the
+// complete old state or the complete recovered state, and repeating the recovery succeeds.
 func TestRecoverClusterCrash(t *testing.T) {
 	const lines = "x y"
 	old := "term 3, last 9@3, snapshot 7, 2 entries, (a c) of 9"
@@ -667,10 +670,11 @@ func TestRecoverClusterCrash(t *testing.T) {
 // RecoverCluster returns each error of a store, and names the operation that failed.
 func TestRecoverClusterStoreErrors(t *testing.T) {
 	for failing, want := range map[string]string{
-		"GetUint64":         "failed to check for existing state: failed to read current term: injected",
-		"GetLog":            "failed to get log at index 7: injected",
-		"mkdir":             "failed to create snapshot: failed to make snapshot directory: injected",
-		"rename":            "failed to persist snapshot: injected", // The rename happens when Persist closes the sink.
+		"GetUint64": "failed to check for existing state: failed to read current term: injected",
+		"GetLog":    "failed to get log at index 7: injected",
+		"mkdir":     "failed to create snapshot: failed to make snapshot directory: injected",
+		// The rename happens when Persist closes the sink.
+		"rename":            "failed to persist snapshot: injected",
 		"FirstIndex":        "failed to get first log index: injected",
 		"DeleteRange":       "log compaction failed: injected",
 		"readdir snapshots": "failed to list snapshots: injected",
@@ -692,8 +696,8 @@ func TestRecoverClusterStoreErrors(t *testing.T) {
 	}
 }
 
-// RecoverCluster with a nil FSM only appends a configuration entry. An error or a crash at any operation loses nothing,
-// and repeating the recovery succeeds.
+// RecoverCluster with a nil FSM only appends a configuration entry. An error or a crash at any
+// operation loses nothing, and repeating the recovery succeeds.
 func TestRecoverClusterWithoutFSM(t *testing.T) {
 	recover := func(d *offline, snaps SnapshotStore) error {
 		return RecoverCluster(testConfig(), nil, d, d, snaps, addrTransport{}, members("a"))
@@ -727,7 +731,8 @@ func TestRecoverClusterWithoutFSM(t *testing.T) {
 			if finished && err != nil {
 				t.Fatalf("%s: the recovery failed: %v", tt.name, err)
 			}
-			if !finished { // The interrupted recovery must have kept the history, and must be repeatable.
+			// The interrupted recovery must have kept the history, and must be repeatable.
+			if !finished {
 				d.checkHistory(t, tt.name, tt.lines)
 				if err := recover(d, d.snaps(t)); err != nil {
 					t.Fatalf("%s, stopped at %d: %v", tt.name, limit, err)
@@ -758,8 +763,8 @@ func (d *offline) checkHistory(t *testing.T, name, lines string) {
 	}
 }
 
-// Two servers of one cluster that are recovered separately write their new entries with different terms, so their logs
-// cannot be confused.
+// Two servers of one cluster that are recovered separately write their new entries with different
+// terms, so their logs cannot be confused.
 func TestRecoverTwoServers(t *testing.T) {
 	var terms []uint64
 	for range 2 {
@@ -779,8 +784,9 @@ func TestRecoverTwoServers(t *testing.T) {
 	}
 }
 
-// A server that has lost its disk may not vote, and RecoverCluster with a nil FSM allows it to vote again. The call
-// fails if the new configuration has more than one member, or if the server's FSM has not restored the newest snapshot.
+// A server that has lost its disk may not vote, and RecoverCluster with a nil FSM allows it to vote
+// again. The call fails if the new configuration has more than one member, or if the server's FSM
+// has not restored the newest snapshot.
 func TestRecoverClusterWithoutFSMConditions(t *testing.T) {
 	d := newOffline()
 	d.write(t, 1, 1, "(a b c)", "x")
@@ -814,7 +820,8 @@ func TestRecoverClusterWithoutFSMConditions(t *testing.T) {
 	}
 }
 
-// RecoverCluster fails if it cannot read a record in the StableStore, instead of treating the record as absent.
+// RecoverCluster fails if it cannot read a record in the StableStore, instead of treating the
+// record as absent.
 func TestRecoverClusterWithUnreadableRecords(t *testing.T) {
 	for _, key := range [][]byte{keyAdmission, keyUnrestored} {
 		d := newOffline()

@@ -25,8 +25,8 @@ func (c *commitment) raise(index uint64) bool {
 	return true
 }
 
-// load takes in an index that needs no leader's word: one that was stored before this server's start, or
-// that of the bootstrap entry.
+// load takes in an index that needs no leader's word: one that was stored before this server's
+// start, or that of the bootstrap entry.
 func (c *commitment) load(index uint64) { c.commit = max(c.commit, index) }
 
 // protect takes in the LogStore's commit index at the start.
@@ -35,14 +35,17 @@ func (c *commitment) protect(index uint64) { c.stored = index }
 // adoptSnapshot takes in the index of a snapshot that becomes the log's base, and may be tentative.
 func (c *commitment) adoptSnapshot(index uint64) { c.commit = max(c.commit, index) }
 
-// holdInDispute keeps the entries up to index from being overwritten by a leader that contradicts them.
+// holdInDispute keeps the entries up to index from being overwritten by a leader that contradicts
+// them.
 func (c *commitment) holdInDispute(index uint64) { c.commit = max(c.commit, index) }
 
-// abandonAfter forgets that the entries after index were committed, because their history is given up.
+// abandonAfter forgets that the entries after index were committed, because their history is given
+// up.
 func (c *commitment) abandonAfter(index uint64) { c.commit, c.stored = min(c.commit, index), 0 }
 
-// commitTo raises the commit index to index, if that is higher. A leader also queues the futures of the newly committed
-// entries for the FSM, completes a committed membership change, and steps down if it is no longer a voter.
+// commitTo raises the commit index to index, if that is higher. A leader also queues the futures of
+// the newly committed entries for the FSM, completes a committed membership change, and steps down
+// if it is no longer a voter.
 func (n *node) commitTo(index uint64) {
 	before := n.commit
 	if !n.commitment.raise(index) {

@@ -21,20 +21,24 @@ import (
 
 // This file compares the state machines of a cluster.
 //
-// The leader appends a no-op with a random tag in its Extensions. Each server captures its state just before its FSM
-// reaches that no-op. All digests thus describe the same log index, even if a server lags. The leader then collects the
-// digests, and sends the verdict to every member. All of this runs outside the main loop.
+// The leader appends a no-op with a random tag in its Extensions. Each server captures its state
+// just before its FSM reaches that no-op. All digests thus describe the same log index, even if a
+// server lags. The leader then collects the digests, and sends the verdict to every member. All of
+// this runs outside the main loop.
 
-// ComparableFSM is an optional extension of [FSM] by which the servers of a cluster check that their states are equal.
-// They do so every Config.CompareInterval, after a restart or a restored snapshot, and on [Raft.CompareStates].
+// ComparableFSM is an optional extension of [FSM] by which the servers of a cluster check that
+// their states are equal. They do so every Config.CompareInterval, after a restart or a restored
+// snapshot, and on [Raft.CompareStates].
 type ComparableFSM interface {
 	FSM
 
-	// Digest captures the current state, and must return quickly. The node calls sum exactly once, concurrently with
-	// later calls of Apply. Before the node calls Restore, it cancels the context of sum and waits for sum to return.
+	// Digest captures the current state, and must return quickly. The node calls sum exactly once,
+	// concurrently with later calls of Apply. Before the node calls Restore, it cancels the context
+	// of sum and waits for sum to return.
 	//
-	// For a given scheme, equal states must have equal sums, no matter how the states were reached. Change the scheme
-	// string whenever the calculation changes: servers with different schemes are not compared.
+	// For a given scheme, equal states must have equal sums, no matter how the states were reached.
+	// Change the scheme string whenever the calculation changes: servers with different schemes are
+	// not compared.
 	Digest() (scheme string, sum func(context.Context) ([]byte, error))
 }
 
@@ -43,14 +47,15 @@ type Comparison struct {
 	Index uint64    `json:"index"`
 	Time  time.Time `json:"time"`
 
-	// Equal groups the members by equal states, with the group that has the most voters first. More than one group means
-	// that the states have diverged.
+	// Equal groups the members by equal states, with the group that has the most voters first. More
+	// than one group means that the states have diverged.
 	Equal [][]ServerID `json:"equal"`
 
 	// Missing lists the members that were not compared, each with the reason.
 	Missing map[ServerID]string `json:"missing,omitempty"`
 
-	// Diverged lists the members that differ from a majority of all voters. Without such a majority it is empty.
+	// Diverged lists the members that differ from a majority of all voters. Without such a majority
+	// it is empty.
 	Diverged []ServerID `json:"diverged,omitempty"`
 }
 
@@ -65,12 +70,12 @@ func (c *Comparison) clone() *Comparison {
 	return d
 }
 
-// CompareStates compares the states of all members at one log index; see [ComparableFSM]. It works on every server, and
-// waits for a leader and for the digests. A member that has sent no digest shortly before the deadline of ctx counts as
-// missing.
+// CompareStates compares the states of all members at one log index; see [ComparableFSM]. It works
+// on every server, and waits for a leader and for the digests. A member that has sent no digest
+// shortly before the deadline of ctx counts as missing.
 //
-// Differing states are reported in the result, not as an error. The error matches [errors.ErrUnsupported] if the leader
-// runs hashicorp/raft or an earlier release of this library.
+// Differing states are reported in the result, not as an error. The error matches
+// [errors.ErrUnsupported] if the leader runs hashicorp/raft or an earlier release of this library.
 func (r *Raft) CompareStates(ctx context.Context) (c Comparison, err error) {
 	result, err := r.callLeader(ctx, ForwardCompare, 0)
 	if err == nil {
@@ -79,7 +84,8 @@ func (r *Raft) CompareStates(ctx context.Context) (c Comparison, err error) {
 	return c, err
 }
 
-// AskToCompare asks the member at target to call [Raft.CompareStates]. It is meant for operators' tools, like [AskToAdd].
+// AskToCompare asks the member at target to call [Raft.CompareStates]. It is meant for operators'
+// tools, like [AskToAdd].
 func AskToCompare(ctx context.Context, trans Transport, target ServerAddress) (c Comparison, err error) {
 	resp, err := ask(ctx, trans, "", "", target, leaderCallRequest(ForwardCompare, 0).until(ctx))
 	if err == nil {
@@ -88,8 +94,8 @@ func AskToCompare(ctx context.Context, trans Transport, target ServerAddress) (c
 	return c, unsupportedIfUnknown(err)
 }
 
-// compareOnRequest runs a caller's comparison on the leader. It cancels a running automatic comparison, which
-// may be waiting for a digest that hangs.
+// compareOnRequest runs a caller's comparison on the leader. It cancels a running automatic
+// comparison, which may be waiting for a digest that hangs.
 func (r *Raft) compareOnRequest(ctx context.Context) ([]byte, error) {
 	if cancel := r.comparisons.cancelAutomatic.Load(); cancel != nil {
 		(*cancel)()
@@ -109,7 +115,8 @@ func (r *Raft) compareOnRequest(ctx context.Context) ([]byte, error) {
 // compareInTurn runs one comparison on the leader, and then lets the next comparison start.
 func (r *Raft) compareInTurn(ctx context.Context) (*Comparison, error) {
 	defer r.comparisons.endTurn()
-	if len(r.status().latest.config.Servers) == 1 { // skip the no-op entry, which could keep this server from merging into another cluster (R24)
+	// Skip the no-op entry, which could keep this server from merging into another cluster (R24).
+	if len(r.status().latest.config.Servers) == 1 {
 		c := &Comparison{Index: r.applied(), Time: time.Now(), Equal: [][]ServerID{{r.localID}}}
 		if r.fsm.digests == nil {
 			c.Equal, c.Missing = nil, map[ServerID]string{r.localID: notComparable}
@@ -155,8 +162,8 @@ func (r *Raft) collectDigests(ctx context.Context, members Configuration, index 
 	})
 }
 
-// announce sends a comparison's verdict to all members, and waits until they have stored it. A member that misses the
-// verdict asks for another comparison.
+// announce sends a comparison's verdict to all members, and waits until they have stored it. A
+// member that misses the verdict asks for another comparison.
 func (r *Raft) announce(ctx context.Context, members Configuration, v *judgement) {
 	ctx, cancel := compare.Early(ctx)
 	defer cancel()
@@ -183,7 +190,8 @@ func (r *Raft) askMember(ctx context.Context, s Server, req *ForwardRequest) (*F
 	return resp, unsupportedIfUnknown(err)
 }
 
-// answerTime returns how long the leader waits for a member's response when it queries the member on behalf of an API call.
+// answerTime returns how long the leader waits for a member's response when it queries the member
+// on behalf of an API call.
 func (c *Config) answerTime() time.Duration {
 	return min(max(c.ElectionTimeout, time.Second), time.Minute)
 }
@@ -215,11 +223,13 @@ func (r *Raft) serveComparison(ctx context.Context, req *ForwardRequest) (resp *
 	return resp, err
 }
 
-// untilComparison returns how many entries precede the next comparison entry (the no-op that starts a comparison). Those
-// entries may be applied in one batch. If the first entry is a comparison entry, untilComparison captures the FSM's state.
+// untilComparison returns how many entries precede the next comparison entry (the no-op that starts
+// a comparison). Those entries may be applied in one batch. If the first entry is a comparison
+// entry, untilComparison captures the FSM's state.
 //
-// The state is not captured if the entry is from an earlier term, or was already in the log at startup. In the second
-// case, an FSM with NoSnapshotRestoreOnStart may already have applied later entries.
+// The state is not captured if the entry is from an earlier term, or was already in the log at
+// startup. In the second case, an FSM with NoSnapshotRestoreOnStart may already have applied later
+// entries.
 func (f *fsmRunner) untilComparison(entries []*Log) int {
 	for i, e := range entries {
 		switch {
@@ -241,29 +251,42 @@ func (f *fsmRunner) untilComparison(entries []*Log) int {
 //
 // This section schedules the comparisons of states, and marks a server whose state has diverged.
 //
-// R41: A server is marked as diverged if its digest differs from that of a majority of all voters. The mark stays until a
-// later digest agrees with such a majority. A server accepts only a verdict about its latest digest. A marked server does
-// not spread its state. It leads only if no better server can (R25), and makes no backup. It sends no snapshot as long as a
-// voter from that majority responds. Nothing is stopped or repaired, because the majority may be the side that is wrong.
+// R41: A server is marked as diverged if its digest differs from that of a majority of all voters.
+// The mark stays until a later digest agrees with such a majority. A server accepts only a verdict
+// about its latest digest. A marked server does not spread its state. It leads only if no better
+// server can (R25), and makes no backup. It sends no snapshot as long as a voter from that majority
+// responds. Nothing is stopped or repaired, because the majority may be the side that is wrong.
 //
-// After a server restores its state or computes a digest, its heartbeat responses ask for a comparison until it gets a verdict.
-// So a comparison follows each restart and restored snapshot, and is repeated if the leader dies before sending the verdict.
+// After a server restores its state or computes a digest, its heartbeat responses ask for a
+// comparison until it gets a verdict. So a comparison follows each restart and restored snapshot,
+// and is repeated if the leader dies before sending the verdict.
 
-// comparisons holds the results and the schedule of a server's state comparisons (R41). Any goroutine may use it,
-// except where a field says otherwise.
+// comparisons holds the results and the schedule of a server's state comparisons (R41). Any
+// goroutine may use it, except where a field says otherwise.
 type comparisons struct {
 	last atomic.Pointer[Comparison] // the latest verdict; nil if there was none
-	mark atomic.Pointer[Comparison] // the verdict that found this server's state diverged; nil if it is not diverged
 
-	turn            chan struct{}             // capacity 1; filled while this server runs a comparison
-	endedAt         atomic.Pointer[time.Time] // the end of the last comparison, or the server's start
+	// mark is the verdict that found this server's state diverged; nil if it is not diverged.
+	mark atomic.Pointer[Comparison]
+
+	turn chan struct{} // capacity 1; filled while this server runs a comparison
+
+	// endedAt is the end of the last comparison, or the server's start.
+	endedAt atomic.Pointer[time.Time]
+
 	cancelAutomatic atomic.Pointer[context.CancelFunc]
 
 	// Owned by the main loop.
-	keepsMark bool          // the StableStore accepts the key that records a diverged state
-	repeats   again.Backoff // the pause between comparisons, which grows while servers keep asking for more
-	isProven  bool          // the state has been compared since the start, and since the last restored snapshot
-	missed    error         // why the last comparison left this server out; nil if it did not
+	keepsMark bool // the StableStore accepts the key that records a diverged state
+
+	// repeats is the pause between comparisons, which grows while servers keep asking for more.
+	repeats again.Backoff
+
+	// isProven is true if the state has been compared since the start, and since the last restored
+	// snapshot.
+	isProven bool
+
+	missed error // why the last comparison left this server out; nil if it did not
 }
 
 // judgement is the message by which the leader tells the members the result of a comparison.
@@ -282,8 +305,8 @@ type verdictEvent struct {
 // defaultCompareInterval applies if Config.CompareInterval is 0.
 const defaultCompareInterval = time.Hour
 
-// loadComparisons prepares a new node for state comparisons. If the node has a ComparableFSM, it also reads from the
-// StableStore whether the node's state has diverged.
+// loadComparisons prepares a new node for state comparisons. If the node has a ComparableFSM, it
+// also reads from the StableStore whether the node's state has diverged.
 func (n *node) loadComparisons() error {
 	c := &n.comparisons
 	c.turn = make(chan struct{}, 1)
@@ -359,11 +382,12 @@ func (s *shared) compareInterval(conf *Config) time.Duration {
 	return cmp.Or(conf.CompareInterval, defaultCompareInterval)
 }
 
-// errDiverged is the reason why a server with a diverged state makes no backup and sends no snapshot.
+// errDiverged is the reason why a server with a diverged state makes no backup and sends no
+// snapshot.
 var errDiverged = errors.New("this server's state differs from that of a majority of the voters")
 
-// stateCapabilities returns the flags by which a follower tells its leader that its state has diverged, or needs
-// a comparison.
+// stateCapabilities returns the flags by which a follower tells its leader that its state has
+// diverged, or needs a comparison.
 func (s *shared) stateCapabilities() (c Capabilities) {
 	if s.isDiverged() {
 		c |= StateDiverged
@@ -374,8 +398,8 @@ func (s *shared) stateCapabilities() (c Capabilities) {
 	return c
 }
 
-// takeVerdict passes a comparison's encoded result to the main loop. If the result changes whether this server counts
-// as diverged, takeVerdict waits until that change is durable.
+// takeVerdict passes a comparison's encoded result to the main loop. If the result changes whether
+// this server counts as diverged, takeVerdict waits until that change is durable.
 func (s *shared) takeVerdict(ctx context.Context, text []byte) error {
 	e := verdictEvent{stored: make(chan error, 1)}
 	if err := json.Unmarshal(text, &e.judgement); err != nil {
@@ -390,12 +414,14 @@ func (s *shared) takeVerdict(ctx context.Context, text []byte) error {
 	}
 }
 
-// handleVerdict keeps the result of a comparison for Status, and records whether this server's state has diverged.
+// handleVerdict keeps the result of a comparison for Status, and records whether this server's
+// state has diverged.
 func (c *comparisons) handleVerdict(env *environment, w *writer, e verdictEvent) {
 	c.noteEnd(env.now)
 	isOwn := env.fsm.digests.Judged(e.Tag)
-	// If the FSM is not a ComparableFSM, no comparison runs automatically, and an old result could stay in Status forever.
-	// Such a server therefore discards results until one of them shows that the states differ.
+	// If the FSM is not a ComparableFSM, no comparison runs automatically, and an old result could
+	// stay in Status forever. Such a server therefore discards results until one of them shows that
+	// the states differ.
 	if last := c.last.Load(); isOwn || (last == nil || e.Index > last.Index) && (env.fsm.digests != nil || last != nil || len(e.Equal) > 1) {
 		c.last.Store(&e.Comparison)
 	}
@@ -426,7 +452,8 @@ func (c *comparisons) noteOwn(logger hclog.Logger, missing string) {
 	logger.Warn("a comparison of states has left this server out", "error", c.missed)
 }
 
-// setMark records the comparison that has found this server's state diverged, or clears the record if by is nil.
+// setMark records the comparison that has found this server's state diverged, or clears the record
+// if by is nil.
 func (c *comparisons) setMark(logger hclog.Logger, w *writer, by *Comparison) {
 	switch old := c.mark.Swap(by); {
 	case old == nil && by == nil:
@@ -442,8 +469,8 @@ func (c *comparisons) setMark(logger hclog.Logger, w *writer, by *Comparison) {
 	}
 }
 
-// dueAfter returns how long after the last comparison the next automatic one is due, or the longest possible duration
-// if none is needed.
+// dueAfter returns how long after the last comparison the next automatic one is due, or the longest
+// possible duration if none is needed.
 func (c *comparisons) dueAfter(l *leadership) time.Duration {
 	interval := l.compareInterval(l.conf())
 	asks := func(p *peer) bool {
@@ -461,7 +488,8 @@ func (c *comparisons) dueAfter(l *leadership) time.Duration {
 	}
 }
 
-// hasStaleRequest reports whether a peer asked for a comparison before the last comparison ended, and has not reported since.
+// hasStaleRequest reports whether a peer asked for a comparison before the last comparison ended,
+// and has not reported since.
 func (c *comparisons) hasStaleRequest(p *peer) bool {
 	return p.reported&StateUnjudged != 0 && !p.reportedAt.After(*c.endedAt.Load())
 }
@@ -472,8 +500,8 @@ func (c *comparisons) isDue(l *leadership) bool {
 		l.now.Sub(*c.endedAt.Load()) >= c.dueAfter(l)
 }
 
-// advance starts a comparison if one is due. It also clears the diverged mark of a server that is its cluster's only
-// member, because there is no other state to differ from.
+// advance starts a comparison if one is due. It also clears the diverged mark of a server that is
+// its cluster's only member, because there is no other state to differ from.
 func (c *comparisons) advance(l *leadership) {
 	if len(l.peers) == 0 && l.configs.latest().index <= l.commit && l.isDiverged() {
 		c.setMark(l.logger, &l.writer, nil)
@@ -502,9 +530,9 @@ func (c *comparisons) advance(l *leadership) {
 	})
 }
 
-// withholdsSnapshot reports whether the leader must not send a snapshot because its state has diverged. The receiver
-// would get the diverged state, and a majority could end up with it. A snapshot from Restore does not come from the
-// leader's FSM, so it is still sent.
+// withholdsSnapshot reports whether the leader must not send a snapshot because its state has
+// diverged. The receiver would get the diverged state, and a majority could end up with it. A
+// snapshot from Restore does not come from the leader's FSM, so it is still sent.
 func (c *comparisons) withholdsSnapshot(l *leadership) bool {
 	mark := c.mark.Load()
 	return mark != nil && len(mark.Equal) > 0 && !l.forks.isTentative && len(l.votersWhere(func(p *peer) bool {

@@ -22,16 +22,24 @@ import (
 
 // selfCheck holds what a server records only in order to know its conditions.
 type selfCheck struct {
-	findings      *findings
-	examinedAt    time.Time // when findings was last brought up to date
-	replayTo      uint64    // the leader's commit index after the start or the last restore; 0 until that is known
+	findings   *findings
+	examinedAt time.Time // when findings was last brought up to date
+
+	// replayTo is the leader's commit index after the start or the last restore; 0 until that is
+	// known.
+	replayTo uint64
+
 	replayBegan   time.Time
 	fsmLag        health.Lag
 	commitLag     health.Lag // times the wait for commits, across terms and roles
 	compactionErr error      // why the last compaction failed; nil if it succeeded
-	refusedKeys   error      // why the StableStore refuses a key that this library adds; nil if it accepts all
-	leaderLink    leaderLink
-	lasting       failurelog.Log // rate-limits the log line about the unlogged conditions
+
+	// refusedKeys is why the StableStore refuses a key that this library adds; nil if it accepts
+	// all.
+	refusedKeys error
+
+	leaderLink leaderLink
+	lasting    failurelog.Log // rate-limits the log line about the unlogged conditions
 }
 
 // conditions returns the conditions that this server is in, as far as its main loop knows.
@@ -60,8 +68,8 @@ func (n *node) fsmConditions() health.Conditions {
 }
 
 // isReplaying reports whether the FSM is restoring a snapshot, or has not yet applied the entries
-// that were committed at this server's start or last restore. Until a leader has said which entries those are,
-// the whole log counts.
+// that were committed at this server's start or last restore. Until a leader has said which entries
+// those are, the whole log counts.
 func (n *node) isReplaying(applied uint64) bool {
 	switch {
 	case n.work.restore != nil:
@@ -217,8 +225,9 @@ func (n *node) examine(isDue bool) {
 	}
 }
 
-// mayExamineLater reports whether this server was healthy a moment ago, and is in the middle of a write
-// or a read. The step that ends the call, or else the next timer, then examines the server again.
+// mayExamineLater reports whether this server was healthy a moment ago, and is in the middle of a
+// write or a read. The step that ends the call, or else the next timer, then examines the server
+// again.
 func (n *node) mayExamineLater() bool {
 	s, applied := &n.self, n.applied()
 	isBusy := applied < n.log.last.index || n.leading != nil && n.leading.reads.underWay()
@@ -226,8 +235,8 @@ func (n *node) mayExamineLater() bool {
 		n.leader.id != "" && n.storeOutage == nil && n.now.Sub(s.examinedAt) < time.Millisecond
 }
 
-// hearCommit fixes the end of a replay from the leader's commit index. The first requests of a session
-// understate that index, so the end may still move for a moment.
+// hearCommit fixes the end of a replay from the leader's commit index. The first requests of a
+// session understate that index, so the end may still move for a moment.
 func (s *selfCheck) hearCommit(now time.Time, commit, applied uint64) {
 	switch {
 	case s.replayTo == 0 && commit >= applied:
@@ -271,8 +280,8 @@ func conditionsIn(flags Capabilities) health.Conditions {
 		health.If(flags&StateUnjudged != 0, health.Uncompared)
 }
 
-// reportedFlags returns the flags by which this server tells a leader about its conditions. It takes
-// the time as an argument, because heartbeats are answered between steps.
+// reportedFlags returns the flags by which this server tells a leader about its conditions. It
+// takes the time as an argument, because heartbeats are answered between steps.
 func (n *node) reportedFlags(now time.Time) Capabilities {
 	c := n.writer.drawbacks(n.conf(), now) | n.space.capabilities() | n.stateCapabilities()
 	isFallingBehind := n.commit >= n.applied()+farBehind && n.self.fsmLag.Waited(now) >= health.Late/10
@@ -354,7 +363,8 @@ func (d dialer) testLink(k *leaderLink, leader serverRef, term uint64) {
 
 // --- A leader's peers
 //
-// This section finds the conditions of a leader's peers, and counts the voters that have an ability.
+// This section finds the conditions of a leader's peers, and counts the voters that have an
+// ability.
 //
 // A peer may answer heartbeats and yet take no entries. The evidence for that is always a failed
 // request, and never a lack of progress: a slow line, a slow disk or a long restore keeps a healthy
@@ -367,10 +377,15 @@ type peerHealth struct {
 	observed   health.Conditions
 	lag        health.Lag
 
-	refusedSince time.Time // when the first request failed since the peer last took entries; zero if none has
+	// refusedSince is when the first request failed since the peer last took entries; zero if none
+	// has.
+	refusedSince time.Time
+
 	doubtedUntil time.Time // until then, only an acknowledgement shows that the peer takes entries
 
-	sent    int64     // how many bytes of the running snapshot transfer were sent at the last heartbeat
+	// sent is how many bytes of the running snapshot transfer were sent at the last heartbeat.
+	sent int64
+
 	movedAt time.Time // when that number last grew
 }
 
@@ -380,8 +395,8 @@ func (p *peer) conditions() health.Conditions {
 }
 
 // holdsUpFirstCommit reports whether this server has seen no commit for health.Late, even before it
-// was elected, and the peer lacks the first entry of its term. The time spans terms, because peer.lag
-// starts again with each leadership, and so never expires while leaders change quickly.
+// was elected, and the peer lacks the first entry of its term. The time spans terms, because
+// peer.lag starts again with each leadership, and so never expires while leaders change quickly.
 func (l *leadership) holdsUpFirstCommit(p *peer) bool {
 	return l.commit < l.termStart && p.progress.Match < l.termStart && l.self.commitLag.IsLate()
 }
@@ -416,7 +431,8 @@ func (l *leadership) isInDoubt(p *peer) bool {
 // lastingAfter is how long a peer must fail to take entries before it counts as down.
 func (c *Config) lastingAfter() time.Duration { return max(failurelog.Lasting, c.hungAfter()) }
 
-// isMajority reports whether this leader and the peers that count are a majority of the given voters.
+// isMajority reports whether this leader and the peers that count are a majority of the given
+// voters.
 func (l *leadership) isMajority(voters []ServerID, counts func(*peer) bool) bool {
 	found := 0
 	for _, id := range voters {
@@ -432,7 +448,8 @@ func (l *leadership) votersWithout(id ServerID) []ServerID {
 	return slices.DeleteFunc(slices.Clone(l.voters), func(voter ServerID) bool { return voter == id })
 }
 
-// lacksMajority reports whether this leader cannot commit because voters that answer take no entries.
+// lacksMajority reports whether this leader cannot commit because voters that answer take no
+// entries.
 func (l *leadership) lacksMajority() bool {
 	takesNone := func(p *peer) bool { return !p.observed.Allow(health.Acknowledge) }
 	return slices.ContainsFunc(l.peers, takesNone) && !l.isMajority(l.voters, func(p *peer) bool { return !takesNone(p) && !l.isOverdue(p) })
@@ -456,7 +473,8 @@ func (p *peer) forgive() {
 	p.refusedSince, p.doubtedUntil, p.observed = time.Time{}, time.Time{}, p.observed&^health.NoEntries
 }
 
-// examinePeer updates a peer's conditions from its response to the heartbeat sent at the given time.
+// examinePeer updates a peer's conditions from its response to the heartbeat sent at the given
+// time.
 func (l *leadership) examinePeer(p *peer, resp *AppendEntriesResponse, sent time.Time) {
 	p.reported, p.reportedAt = resp.Capabilities, sent
 	if p.lag.Observe(l.now, p.progress.Match, l.log.last.index); p.progress.Match == l.log.last.index {
@@ -469,8 +487,8 @@ func (l *leadership) examinePeer(p *peer, resp *AppendEntriesResponse, sent time
 		health.If(p.server.Suffrage == Staging && p.failureLogs.callBack.Lasts(), health.CannotForward)
 }
 
-// takesSnapshot reports whether a peer is receiving or restoring a snapshot. The bytes that are sent
-// at the start of a transfer prove nothing, because they may only have filled a buffer.
+// takesSnapshot reports whether a peer is receiving or restoring a snapshot. The bytes that are
+// sent at the start of a transfer prove nothing, because they may only have filled a buffer.
 func (l *leadership) takesSnapshot(p *peer) bool {
 	if p.restores || p.sending == nil {
 		return p.restores

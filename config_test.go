@@ -48,8 +48,8 @@ func TestConfigGolden(t *testing.T) {
 	}
 }
 
-// change modifies c as a test case in the golden file describes. An example of a description is "LocalID empty and
-// HeartbeatTimeout=0 (a remark)". The remark in parentheses is ignored.
+// change modifies c as a test case in the golden file describes. An example of a description is
+// "LocalID empty and HeartbeatTimeout=0 (a remark)". The remark in parentheses is ignored.
 func change(t *testing.T, c *Config, description string) {
 	t.Helper()
 	description, _, _ = strings.Cut(description, " (")
@@ -92,8 +92,8 @@ func TestValidateConfigReportsEverything(t *testing.T) {
 	}
 }
 
-// With LeaseReads, ValidateConfig rejects timeouts of more than a day, because voters never promise a lease for that
-// long (R20).
+// With LeaseReads, ValidateConfig rejects timeouts of more than a day, because voters never promise
+// a lease for that long (R20).
 func TestValidateConfigLeaseReads(t *testing.T) {
 	c := DefaultConfig()
 	c.LocalID, c.LeaseReads = "x", true

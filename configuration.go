@@ -19,12 +19,13 @@ const (
 	// Nonvoter is a server that receives the log but counts toward no quorum.
 	Nonvoter
 
-	// Staging is a server that the leader promotes to Voter when it has caught up. Until then it is treated as
-	// a Nonvoter. See [Raft.AddServer].
+	// Staging is a server that the leader promotes to Voter when it has caught up. Until then it is
+	// treated as a Nonvoter. See [Raft.AddServer].
 	Staging
 )
 
-// String returns the name of the voting status, such as "Voter", or "ServerSuffrage" for an unknown value.
+// String returns the name of the voting status, such as "Voter", or "ServerSuffrage" for an unknown
+// value.
 func (s ServerSuffrage) String() string {
 	switch s {
 	case Voter:
@@ -71,8 +72,8 @@ const (
 	AddNonvoter
 	DemoteVoter
 	RemoveServer
-	// Promote makes a Staging server a voter. The leader does that itself; it cannot be requested through the
-	// API.
+	// Promote makes a Staging server a voter. The leader does that itself; it cannot be requested
+	// through the API.
 	Promote
 
 	// stageServer adds a server as Staging, or demotes a voter to Staging until it has caught up.
@@ -85,8 +86,8 @@ const (
 // AddStaging is the membership change that adds a voter: the former name of AddVoter.
 const AddStaging = 0
 
-// String returns the name of the kind of change, such as "AddVoter", or the name of the type for an unknown
-// value.
+// String returns the name of the kind of change, such as "AddVoter", or the name of the type for an
+// unknown value.
 func (c ConfigurationChangeCommand) String() string {
 	switch c {
 	case AddVoter:
@@ -143,12 +144,12 @@ func (c Configuration) voters() []ServerID {
 	return ids
 }
 
-// maxNameLength is the maximum length of a server's ID or address, in bytes. Both are sent in every message,
-// and receivers reject longer ones.
+// maxNameLength is the maximum length of a server's ID or address, in bytes. Both are sent in every
+// message, and receivers reject longer ones.
 const maxNameLength = 4 << 10
 
-// checkNames rejects a server whose ID or address is too long. It is applied only to new members, because
-// configurations already in a log must stay readable.
+// checkNames rejects a server whose ID or address is too long. It is applied only to new members,
+// because configurations already in a log must stay readable.
 func checkNames(s Server) error {
 	for _, name := range []string{string(s.ID), string(s.Address)} {
 		if len(name) > maxNameLength {
@@ -158,20 +159,23 @@ func checkNames(s Server) error {
 	return nil
 }
 
-// checkNewConfiguration validates a configuration supplied by the user, including the lengths of its names.
+// checkNewConfiguration validates a configuration supplied by the user, including the lengths of
+// its names.
 func checkNewConfiguration(c Configuration) error {
 	_, err := findInvalidServer(c, true)
 	return err
 }
 
-// checkConfiguration returns an error if a configuration has an empty or duplicate ID or address, too many servers, or no voter.
+// checkConfiguration returns an error if a configuration has an empty or duplicate ID or address,
+// too many servers, or no voter.
 func checkConfiguration(c Configuration) error {
 	_, err := findInvalidServer(c, false)
 	return err
 }
 
-// findInvalidServer validates a configuration. If isNew is set, it also checks the lengths of IDs and addresses. On an error, the
-// int is the position of the invalid server, or the number of servers if the error concerns the whole configuration.
+// findInvalidServer validates a configuration. If isNew is set, it also checks the lengths of IDs
+// and addresses. On an error, the int is the position of the invalid server, or the number of
+// servers if the error concerns the whole configuration.
 func findInvalidServer(c Configuration, isNew bool) (int, error) {
 	if err := serverlist.CheckCount(len(c.Servers)); err != nil {
 		return len(c.Servers), err
@@ -211,18 +215,18 @@ func (c membershipChange) takesVoteOf(id ServerID) bool {
 	return c.server == id && (c.command == RemoveServer || c.command == DemoteVoter || c.command == stageServer)
 }
 
-// addsRemoved reports whether this change re-adds a server that was just removed, meaning that the configurations
-// before and latest differ only by that server. Some services pass the same prevIndex to the removal and to the
-// re-adding, because hashicorp/raft allows that.
+// addsRemoved reports whether this change re-adds a server that was just removed, meaning that the
+// configurations before and latest differ only by that server. Some services pass the same
+// prevIndex to the removal and to the re-adding, because hashicorp/raft allows that.
 func (c membershipChange) addsRemoved(before, latest Configuration) bool {
 	_, isMember := latest.find(c.server)
 	others := slices.DeleteFunc(slices.Clone(before.Servers), func(s Server) bool { return s.ID == c.server })
 	return !isMember && (c.command == AddVoter || c.command == AddNonvoter) && slices.Equal(others, latest.Servers)
 }
 
-// nextConfiguration returns a copy of current, the configuration at the given log index, with a membership
-// change applied, or an error if the change is invalid. It changes at most one server, so that the old and new
-// majorities always overlap (§4.1 of the dissertation).
+// nextConfiguration returns a copy of current, the configuration at the given log index, with a
+// membership change applied, or an error if the change is invalid. It changes at most one server,
+// so that the old and new majorities always overlap (§4.1 of the dissertation).
 func nextConfiguration(current Configuration, index uint64, change membershipChange) (Configuration, error) {
 	if change.prevIndex > 0 && change.prevIndex != index {
 		return Configuration{}, fmt.Errorf("configuration changed since %v (latest is %v)", change.prevIndex, index)
@@ -285,9 +289,9 @@ type configEntry struct {
 	config Configuration
 }
 
-// configurations lists every configuration since the log's snapshot, oldest first. A truncation can thus
-// restore the previous one, and a snapshot can record the one in effect at its index. A configuration takes
-// effect when it is appended (§4.1 of the dissertation).
+// configurations lists every configuration since the log's snapshot, oldest first. A truncation can
+// thus restore the previous one, and a snapshot can record the one in effect at its index. A
+// configuration takes effect when it is appended (§4.1 of the dissertation).
 //
 // Invariant: list is never empty and its indexes increase; list[0].index is 0 for
 // a node that knows no configuration.
@@ -301,9 +305,9 @@ func newConfigurations(base configEntry) configurations {
 
 func (c *configurations) latest() configEntry { return c.list[len(c.list)-1] }
 
-// isRemoved reports whether a server's removal from the cluster is final: it was a member, and the latest
-// configuration, which omits it, is committed. Without the first condition a new server would count as removed while it
-// replays the configurations from before it was added.
+// isRemoved reports whether a server's removal from the cluster is final: it was a member, and the
+// latest configuration, which omits it, is committed. Without the first condition a new server
+// would count as removed while it replays the configurations from before it was added.
 func (c *configurations) isRemoved(id ServerID, commit uint64) bool {
 	has := func(e configEntry) bool { _, ok := e.config.find(id); return ok }
 	latest := c.latest()
@@ -339,8 +343,9 @@ func (c *configurations) compact(index uint64) {
 	}
 }
 
-// reset discards the configurations up to and including the log index in the argument at, and keeps the later ones. It
-// puts base, the configuration of a new snapshot, in place of the discarded ones.
+// reset discards the configurations up to and including the log index in the argument at, and keeps
+// the later ones. It puts base, the configuration of a new snapshot, in place of the discarded
+// ones.
 func (c *configurations) reset(at uint64, base configEntry) {
 	above := slices.DeleteFunc(slices.Clone(c.list), func(e configEntry) bool { return e.index <= at })
 	c.list = append([]configEntry{base}, above...)
@@ -350,13 +355,14 @@ func (c *configurations) reset(at uint64, base configEntry) {
 func EncodeConfiguration(configuration Configuration) []byte {
 	buf, err := encodeMsgPack(configuration)
 	if err != nil {
-		panic(fmt.Errorf("failed to encode configuration: %w", err)) // unreachable: strings and ints always encode
+		// Unreachable: strings and ints always encode.
+		panic(fmt.Errorf("failed to encode configuration: %w", err))
 	}
 	return buf
 }
 
-// DecodeConfiguration decodes the cluster membership from the bytes that [EncodeConfiguration] produces. It
-// panics if buf is not a valid encoding, so use it only on trusted data.
+// DecodeConfiguration decodes the cluster membership from the bytes that [EncodeConfiguration]
+// produces. It panics if buf is not a valid encoding, so use it only on trusted data.
 func DecodeConfiguration(buf []byte) Configuration {
 	c, err := decodeConfiguration(buf)
 	if err != nil {
@@ -388,7 +394,8 @@ func encodePeers(c Configuration, trans Transport) ([]byte, error) {
 	return buf, nil
 }
 
-// decodePeers decodes a legacy peer list into a configuration of voters whose IDs are their addresses.
+// decodePeers decodes a legacy peer list into a configuration of voters whose IDs are their
+// addresses.
 func decodePeers(buf []byte, trans Transport) (Configuration, error) {
 	peers, err := readPeers(buf)
 	if err != nil {
@@ -402,8 +409,8 @@ func decodePeers(buf []byte, trans Transport) (Configuration, error) {
 	return c, nil
 }
 
-// entryConfiguration decodes the cluster configuration in a log entry. ok is false if the entry is not a configuration.
-// If the configuration is invalid, ok is false and err is set.
+// entryConfiguration decodes the cluster configuration in a log entry. ok is false if the entry is
+// not a configuration. If the configuration is invalid, ok is false and err is set.
 func entryConfiguration(e *Log, trans Transport) (c Configuration, ok bool, err error) {
 	switch e.Type {
 	case LogConfiguration:
@@ -422,8 +429,8 @@ func entryConfiguration(e *Log, trans Transport) (c Configuration, ok bool, err 
 	return c, true, nil
 }
 
-// checkReceived rejects a configuration without a voter, which no leader writes. This check is less strict than
-// checkConfiguration, because existing logs must stay readable.
+// checkReceived rejects a configuration without a voter, which no leader writes. This check is less
+// strict than checkConfiguration, because existing logs must stay readable.
 func checkReceived(c Configuration) error {
 	if len(c.voters()) == 0 {
 		return errors.New("the received configuration has no voter")
@@ -431,8 +438,8 @@ func checkReceived(c Configuration) error {
 	return nil
 }
 
-// configurationLog returns a log entry that holds configuration c, in the format of the given protocol version. The
-// entry's index and term are not set.
+// configurationLog returns a log entry that holds configuration c, in the format of the given
+// protocol version. The entry's index and term are not set.
 func configurationLog(c Configuration, version ProtocolVersion, trans Transport) (Log, error) {
 	if version < 2 {
 		peers, err := encodePeers(c, trans)

@@ -7,12 +7,15 @@ import (
 	"time"
 )
 
-// coordinated is a simulated world in which each node has its own Coordinator. The Coordinators' ticks and heartbeat
-// batches are simulated events.
+// coordinated is a simulated world in which each node has its own Coordinator. The Coordinators'
+// ticks and heartbeat batches are simulated events.
 type coordinated struct {
 	*world
-	isCrowded func() bool // reports whether other groups use up the limit on concurrent elections; may be nil
-	confirmed int         // number of batched heartbeats that followers have confirmed
+
+	// isCrowded reports whether other groups use up the limit on concurrent elections; may be nil.
+	isCrowded func() bool
+
+	confirmed int // number of batched heartbeats that followers have confirmed
 }
 
 // coordinate gives a Coordinator to each node of w that starts from now on.
@@ -38,8 +41,8 @@ func hasCoordinator(n *simNode, c *Coordinator) bool {
 	return n.raft != nil && n.raft.group.coordinator == c
 }
 
-// The method on runs f after the delay, as the Coordinator's goroutine would. If f sends wake-up signals to the main
-// loop of node n, the node handles them right afterwards.
+// The method on runs f after the delay, as the Coordinator's goroutine would. If f sends wake-up
+// signals to the main loop of node n, the node handles them right afterwards.
 func (c *coordinated) on(n *simNode, coordinator *Coordinator, delay time.Duration, f func()) {
 	c.in(delay, func() {
 		if !hasCoordinator(n, coordinator) {
@@ -106,8 +109,8 @@ func (c *coordinated) sendBatch(n *simNode, sender *Coordinator, b *heartbeatBat
 	})
 }
 
-// TestSimGroups is TestSim with batched heartbeats, a limit on concurrent elections, and clients that leave the group
-// idle at times.
+// TestSimGroups is TestSim with batched heartbeats, a limit on concurrent elections, and clients
+// that leave the group idle at times.
 func TestSimGroups(t *testing.T) {
 	var played time.Duration
 	confirmed, seeds := 0, uint64(cmp.Or(*simSeeds, defaultSeeds()/3))
@@ -123,10 +126,12 @@ func TestSimGroups(t *testing.T) {
 		}
 		s.plan.pace *= time.Duration(1 + s.rng.IntN(100))
 		s.plan.faultGap *= time.Duration(1 + s.rng.IntN(10))
-		const timeout = 60 * time.Millisecond // This is the shortest LeaderLeaseTimeout after the faults have ended.
+		// This is the shortest LeaderLeaseTimeout after the faults have ended.
+		const timeout = 60 * time.Millisecond
 		for _, sv := range s.servers {
 			sv.conf.LeaderLeaseTimeout = max(sv.conf.LeaderLeaseTimeout, timeout)
-			// Lease reads keep a leader from ever becoming idle. Most seeds turn them off, so that idle groups are tested.
+			// Lease reads keep a leader from ever becoming idle. Most seeds turn them off, so that
+			// idle groups are tested.
 			sv.conf.LeaseReads = sv.conf.LeaseReads && seed%4 == 0
 			sv.conf.SnapshotInterval *= 10
 		}

@@ -41,8 +41,8 @@ func TestVoteOfAnEarlierCampaign(t *testing.T) {
 	}
 }
 
-// The election timeout starts when the vote requests are sent. Otherwise a candidate whose disk needs longer than the
-// timeout to store its own vote could never win.
+// The election timeout starts when the vote requests are sent. Otherwise a candidate whose disk
+// needs longer than the timeout to store its own vote could never win.
 func TestElectionTimeoutBeginsWithTheRequests(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
@@ -92,8 +92,8 @@ func (codedTransport) DecodePeer(b []byte) ServerAddress {
 	return ServerAddress(addr)
 }
 
-// A sender's address is decoded by the transport's DecodePeer, because followers report the leader's address and
-// callers connect to it.
+// A sender's address is decoded by the transport's DecodePeer, because followers report the
+// leader's address and callers connect to it.
 func TestSender(t *testing.T) {
 	r := &shared{trans: codedTransport{}}
 	for _, tt := range []struct{ addr, legacy, want string }{
@@ -108,8 +108,8 @@ func TestSender(t *testing.T) {
 	}
 }
 
-// A leader that crashes after appending its own removal still campaigns, without counting its own vote. Its log may be
-// the only one that can win an election (§4.2.2 of the Raft dissertation).
+// A leader that crashes after appending its own removal still campaigns, without counting its own
+// vote. Its log may be the only one that can win an election (§4.2.2 of the Raft dissertation).
 func TestLeaderThatRemovesItselfStillCampaigns(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
@@ -137,10 +137,11 @@ func TestLeaderThatRemovesItselfStillCampaigns(t *testing.T) {
 	t.Error("no leader was elected in a hundred elections")
 }
 
-// A server whose version lacks pre-vote closes the connection when it gets a pre-vote request. Candidates count the
-// closed connection as a granted pre-vote, unless they know that the server supports pre-vote. If such a server later
-// requests votes without a pre-vote round, it must have been downgraded. Candidates must then go back to counting its
-// closed connections as granted pre-votes. Otherwise a candidate that needs the server's vote could never win.
+// A server whose version lacks pre-vote closes the connection when it gets a pre-vote request.
+// Candidates count the closed connection as a granted pre-vote, unless they know that the server
+// supports pre-vote. If such a server later requests votes without a pre-vote round, it must have
+// been downgraded. Candidates must then go back to counting its closed connections as granted
+// pre-votes. Otherwise a candidate that needs the server's vote could never win.
 func TestServerForgetsPreVote(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
@@ -181,7 +182,8 @@ func TestAnswerShowsPreVote(t *testing.T) {
 	}
 }
 
-// A message with an absurdly high term does not raise a node's term so far that the term could overflow (R17).
+// A message with an absurdly high term does not raise a node's term so far that the term could
+// overflow (R17).
 func TestTermOverflow(t *testing.T) {
 	for _, msg := range [][]string{
 		{"beat", "term=18446744073709551615"},
@@ -207,8 +209,9 @@ func TestTermOverflow(t *testing.T) {
 	}
 }
 
-// After the leader's process dies, the followers elect a new leader without waiting for a timeout (R21). They rarely
-// need a second attempt, although all notice the death at about the same time and some lack the last entries.
+// After the leader's process dies, the followers elect a new leader without waiting for a timeout
+// (R21). They rarely need a second attempt, although all notice the death at about the same time
+// and some lack the last entries.
 func TestDeadLeaderIsReplacedAtOnce(t *testing.T) {
 	const seeds = 500
 	for _, size := range []int{3, 5, 7} {
@@ -228,8 +231,8 @@ func TestDeadLeaderIsReplacedAtOnce(t *testing.T) {
 	}
 }
 
-// replaceDeadLeader kills a cluster's leader, and returns how much time and how many terms it takes to elect the next
-// one.
+// replaceDeadLeader kills a cluster's leader, and returns how much time and how many terms it takes
+// to elect the next one.
 func replaceDeadLeader(t *testing.T, size int, seed uint64) (took time.Duration, terms uint64) {
 	w := newWorld(t, seed)
 	upTo := func(d time.Duration) time.Duration { return time.Duration(w.rng.Int64N(int64(d))) }
@@ -267,8 +270,8 @@ func replaceDeadLeader(t *testing.T, size int, seed uint64) (took time.Duration,
 	return w.now.Sub(died), next.raft.hard.term - term
 }
 
-// Closed connections never depose a leader that is alive and reachable, even if messages are lost or late and followers
-// restart (R21).
+// Closed connections never depose a leader that is alive and reachable, even if messages are lost
+// or late and followers restart (R21).
 func TestLivingLeaderStays(t *testing.T) {
 	w := newWorld(t, 1)
 	w.timers = true
@@ -324,8 +327,8 @@ func (w *world) awaitLeader() *simNode {
 	}
 }
 
-// captureLog returns a buffer that collects the log lines, at the given level or above, of all nodes that start from
-// now on.
+// captureLog returns a buffer that collects the log lines, at the given level or above, of all
+// nodes that start from now on.
 func (w *world) captureLog(level hclog.Level) *strings.Builder {
 	log, conf := new(strings.Builder), w.conf
 	w.conf = func(id ServerID) *Config {
@@ -342,8 +345,9 @@ func (w *world) pass(d time.Duration) {
 	}
 }
 
-// If a voter refuses a pre-vote because it still follows the dead leader, the candidate does not ask that voter again
-// (R21). A hashicorp/raft voter would keep refusing until its own timer fires, and would log each refusal.
+// If a voter refuses a pre-vote because it still follows the dead leader, the candidate does not
+// ask that voter again (R21). A hashicorp/raft voter would keep refusing until its own timer fires,
+// and would log each refusal.
 func TestLoyalVoterIsAskedOnce(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"option prevote=on", "cluster 3", "lead n1", "crash n1"} {
@@ -364,8 +368,9 @@ func TestLoyalVoterIsAskedOnce(t *testing.T) {
 	}
 }
 
-// If the leader's address has changed, a follower checks at the new address whether the leader is alive. The old address
-// in the configuration refuses connections, and would make the leader seem dead (R21).
+// If the leader's address has changed, a follower checks at the new address whether the leader is
+// alive. The old address in the configuration refuses connections, and would make the leader seem
+// dead (R21).
 func TestMovedLeaderIsNotGone(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"option prevote=on", "cluster 3", "crash n1"} {
@@ -383,7 +388,8 @@ func TestMovedLeaderIsNotGone(t *testing.T) {
 	}
 }
 
-// deserted wraps a node's simulated network so that pre-vote requests to addr fail with "connection refused".
+// deserted wraps a node's simulated network so that pre-vote requests to addr fail with "connection
+// refused".
 type deserted struct {
 	simOutbound
 	addr ServerAddress
@@ -397,8 +403,8 @@ func (o deserted) preVote(to Server, req *RequestPreVoteRequest, c *campaign) {
 	o.n.w.in(0, func() { o.n.step(preVoteAnsweredEvent{c, to.ID, req.Term, nil, syscall.ECONNREFUSED}) })
 }
 
-// staleConnection wraps a node's simulated network. If hasEnded is set, the next pre-vote request to the given server
-// fails with "connection reset".
+// staleConnection wraps a node's simulated network. If hasEnded is set, the next pre-vote request
+// to the given server fails with "connection reset".
 type staleConnection struct {
 	simOutbound
 	to       ServerID
@@ -414,9 +420,10 @@ func (o *staleConnection) preVote(to Server, req *RequestPreVoteRequest, c *camp
 	o.n.w.in(0, func() { o.n.step(preVoteAnsweredEvent{c, to.ID, req.Term, nil, syscall.ECONNRESET}) })
 }
 
-// In this test, n3 has refused n2's pre-vote request because n3 still followed the dead leader. n2 does not ask n3
-// again, because n3 may run hashicorp/raft and keep refusing. As a result, n2's campaign will never get n3's support.
-// When n3 later campaigns itself, n2 must not reject n3 in order to protect its own campaign.
+// In this test, n3 has refused n2's pre-vote request because n3 still followed the dead leader. n2
+// does not ask n3 again, because n3 may run hashicorp/raft and keep refusing. As a result, n2's
+// campaign will never get n3's support. When n3 later campaigns itself, n2 must not reject n3 in
+// order to protect its own campaign.
 func TestLoyalVoterMayCampaign(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"option prevote=on", "cluster 3", "lead n1", "crash n1", "lost n2 n1"} {
@@ -437,8 +444,9 @@ func TestLoyalVoterMayCampaign(t *testing.T) {
 	}
 }
 
-// A voter that has already asked for pre-votes does not back another candidate until its own requests are answered, even if
-// that candidate is earlier in the order. The other voters may have backed this voter, and would refuse the candidate (R21).
+// A voter that has already asked for pre-votes does not back another candidate until its own
+// requests are answered, even if that candidate is earlier in the order. The other voters may have
+// backed this voter, and would refuse the candidate (R21).
 func TestVoterAwaitsItsOwnPreVotes(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"option prevote=on", "cluster 3", "lead n1", "crash n1", "lost n3 n1"} {
@@ -473,8 +481,9 @@ func TestRefusedVoteDelaysNoCampaign(t *testing.T) {
 	}
 }
 
-// A cluster keeps its leader even if a round trip takes longer than LeaderLeaseTimeout. If a round trip also exceeds the
-// other timeouts, every leader soon loses its leadership. A log message then names the timeouts that are too short.
+// A cluster keeps its leader even if a round trip takes longer than LeaderLeaseTimeout. If a round
+// trip also exceeds the other timeouts, every leader soon loses its leadership. A log message then
+// names the timeouts that are too short.
 func TestDistantServers(t *testing.T) {
 	for way, lasts := range map[time.Duration]bool{300 * time.Millisecond: true, 700 * time.Millisecond: false, 1500 * time.Millisecond: false} {
 		w := newWorld(t, 1)
@@ -500,9 +509,10 @@ func TestDistantServers(t *testing.T) {
 	}
 }
 
-// A pre-vote request from a server with a shorter log shows that the sender has lost its leader. The receiver reacts by
-// campaigning early only if it is the former leader. Any other voter may just have voted for a candidate that is about
-// to win, and an early campaign would depose that winner (R21).
+// A pre-vote request from a server with a shorter log shows that the sender has lost its leader.
+// The receiver reacts by campaigning early only if it is the former leader. Any other voter may
+// just have voted for a candidate that is about to win, and an early campaign would depose that
+// winner (R21).
 func TestOnlyAFormerLeaderHurries(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"cluster 3", "lead n1"} {
@@ -520,9 +530,9 @@ func TestOnlyAFormerLeaderHurries(t *testing.T) {
 	}
 }
 
-// A server may get an endless series of pre-vote requests that never lead to an election. Such requests come from a
-// member whose address has changed, or from a candidate that receives no answers. The whole series delays the server's
-// own campaign only once (R34).
+// A server may get an endless series of pre-vote requests that never lead to an election. Such
+// requests come from a member whose address has changed, or from a candidate that receives no
+// answers. The whole series delays the server's own campaign only once (R34).
 func TestEndlessPreVotesDoNotPreventAnElection(t *testing.T) {
 	w := newWorld(t, 1)
 	w.timers = true
@@ -546,9 +556,9 @@ func TestEndlessPreVotesDoNotPreventAnElection(t *testing.T) {
 	}
 }
 
-// A voter picks a new random election timeout each time it votes. This matters when a candidate receives no answers and
-// keeps requesting votes. Even if all voters began with long timeouts, one of them soon picks a shorter timeout than
-// the candidate's, and campaigns first.
+// A voter picks a new random election timeout each time it votes. This matters when a candidate
+// receives no answers and keeps requesting votes. Even if all voters began with long timeouts, one
+// of them soon picks a shorter timeout than the candidate's, and campaigns first.
 func TestVoteDrawsANewTimeout(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})

@@ -8,7 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This example writes a backup on any server. The previous backup is replaced only when the new one is complete.
+// This example writes a backup on any server. The previous backup is replaced only when the new one
+// is complete.
 func ExampleRaft_Backup() {
 	var server *raft.Raft
 	nightly := func(ctx context.Context) error {

@@ -76,7 +76,8 @@ func setPosition(tx *bbolt.Tx, index, term uint64) error {
 	return tx.Bucket(position).Put(position, binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, index), term))
 }
 
-// LastDurable returns the position of the last stored entry. This method makes the table a [raft.DurableFSM].
+// LastDurable returns the position of the last stored entry. This method makes the table a
+// [raft.DurableFSM].
 func (t *table) LastDurable() (index, term uint64, err error) {
 	err = t.db.View(func(tx *bbolt.Tx) error {
 		if b := tx.Bucket(position).Get(position); b != nil {
@@ -134,8 +135,8 @@ func (t *table) RestoreAt(snapshot io.ReadCloser, index, term uint64) error {
 // Restore is never called for a DurableFSM.
 func (t *table) Restore(snapshot io.ReadCloser) error { return t.RestoreAt(snapshot, 0, 0) }
 
-// This example keeps the state machine in a database. After a restart the state is not rebuilt: Raft continues with the
-// entry after the last one that the database has.
+// This example keeps the state machine in a database. After a restart the state is not rebuilt:
+// Raft continues with the entry after the last one that the database has.
 func ExampleDurableFSM() {
 	dir, err := os.MkdirTemp("", "raft-example")
 	if err != nil {
@@ -178,7 +179,8 @@ func TestDurableExample(t *testing.T) {
 	open := func(dir string) (*table, error) {
 		state, err := openTable(dir)
 		if err == nil {
-			state.db.NoSync = true // The check kills only the process, not the machine, so fsync is unnecessary.
+			// The check kills only the process, not the machine, so fsync is unnecessary.
+			state.db.NoSync = true
 		}
 		return state, err
 	}

@@ -92,8 +92,8 @@ func start(dir, addr string, id raft.ServerID, fsm raft.FSM) (*raft.Raft, raft.T
 	if err != nil {
 		return nil, nil, err
 	}
-	// Bootstrap only the first server of a cluster. The call has no effect after the first start. A server that will
-	// join an existing cluster must skip it.
+	// Bootstrap only the first server of a cluster. The call has no effect after the first start. A
+	// server that will join an existing cluster must skip it.
 	first := raft.Configuration{Servers: []raft.Server{{ID: id, Address: trans.LocalAddr()}}}
 	if err := raft.BootstrapCluster(conf, store, store, snapshots, trans, first); err != nil && err != raft.ErrCantBootstrap {
 		return nil, nil, err
@@ -102,8 +102,8 @@ func start(dir, addr string, id raft.ServerID, fsm raft.FSM) (*raft.Raft, raft.T
 	return r, trans, err
 }
 
-// This example runs a durable cluster of one server that is reachable over TCP. Further servers would be started
-// without BootstrapCluster, and added with AddServer.
+// This example runs a durable cluster of one server that is reachable over TCP. Further servers
+// would be started without BootstrapCluster, and added with AddServer.
 func Example() {
 	dir, err := os.MkdirTemp("", "raft-example")
 	if err != nil {
@@ -136,7 +136,8 @@ func Example() {
 	// color: green
 }
 
-// This example adds a voter in two steps on the leader. The new server first receives the log as a non-voter.
+// This example adds a voter in two steps on the leader. The new server first receives the log as a
+// non-voter.
 func ExampleRaft_AddVoter() {
 	join := func(leader *raft.Raft, id raft.ServerID, addr raft.ServerAddress) error {
 		if err := leader.AddNonvoter(id, addr, 0, 10*time.Second).Error(); err != nil {
@@ -153,8 +154,8 @@ func ExampleRaft_AddVoter() {
 	_ = join
 }
 
-// A service that runs a task only on the leader can watch NotifyCh, which receives every gain and loss of leadership in
-// order.
+// A service that runs a task only on the leader can watch NotifyCh, which receives every gain and
+// loss of leadership in order.
 func ExampleConfig_notifyCh() {
 	changes := make(chan bool, 1)
 	conf := raft.DefaultConfig()
@@ -170,10 +171,12 @@ func ExampleConfig_notifyCh() {
 	}()
 }
 
-// This example runs a task only on the leader, and redirects clients to the leader from the other servers.
+// This example runs a task only on the leader, and redirects clients to the leader from the other
+// servers.
 func ExampleRaft_WatchLeader() {
 	watch := func(ctx context.Context, r *raft.Raft, self raft.ServerID) {
-		for leader := range r.WatchLeader(ctx) { // The channel closes when ctx is done or r has shut down.
+		// The channel closes when ctx is done or r has shut down.
+		for leader := range r.WatchLeader(ctx) {
 			switch leader.ID {
 			case self:
 				fmt.Println("start what only the leader does")
@@ -238,8 +241,8 @@ func ExampleBatchingFSM() {
 	// Output: [2 5]
 }
 
-// tracedLog wraps a log store and reports each entry that is read. If tracedLog lacked the method ReadsLogsOf, Raft
-// would ignore tracedLog.ReadLogs and call only GetLog.
+// tracedLog wraps a log store and reports each entry that is read. If tracedLog lacked the method
+// ReadsLogsOf, Raft would ignore tracedLog.ReadLogs and call only GetLog.
 type tracedLog struct {
 	raft.LogStore
 	read func(index uint64)
@@ -266,15 +269,16 @@ func ExampleReadLogs() {
 
 	size := 0
 	err := raft.ReadLogs(store, 2, 3, func(log *raft.Log) bool {
-		size += len(log.Data) // The entry is valid only during this call, so copy any data that you keep.
+		// The entry is valid only during this call, so copy any data that you keep.
+		size += len(log.Data)
 		return true
 	})
 	fmt.Println(size, err)
 	// Output: 2 3 7 <nil>
 }
 
-// A backup that is taken right after an acknowledged write contains that write. This holds on every server, even if
-// there is nothing new to snapshot.
+// A backup that is taken right after an acknowledged write contains that write. This holds on every
+// server, even if there is nothing new to snapshot.
 func TestNodeBackup(t *testing.T) {
 	c := rafttest.MakeCluster(3, t, nil)
 	c.Network().SetLatency(time.Millisecond, time.Millisecond)

@@ -17,19 +17,21 @@ import (
 	"github.com/hashicorp/raft/internal/telemetry/metrics"
 )
 
-// This file runs individual nodes for TestExplore. The code passes one event to a node, determines the node's resulting
-// state, and caches that state transition.
+// This file runs individual nodes for TestExplore. The code passes one event to a node, determines
+// the node's resulting state, and caches that state transition.
 
-// move is an event that the search passes to a node. A value of 0 or more means that the message with that number
-// arrives. The constants below define the negative values.
+// move is an event that the search passes to a node. A value of 0 or more means that the message
+// with that number arrives. The constants below define the negative values.
 type move int32
 
 const (
 	timeOut move = -1 - iota
 	finishWrite
 	crashAndStart
-	changeMembers                              // the first planned membership change; the next is changeMembers-1, and so on
-	clientWrites  = changeMembers - maxChanges // the first client write; the next is clientWrites-1, and so on
+	changeMembers // the first planned membership change; the next is changeMembers-1, and so on
+
+	// clientWrites is the first client write; the next is clientWrites-1, and so on.
+	clientWrites = changeMembers - maxChanges
 )
 
 // maxChanges is the largest number of membership changes that a search can plan.
@@ -56,7 +58,8 @@ type nodeTable struct {
 	live    map[int32]*exploredNode // nodes kept in memory, by state number, so that their histories need not be replayed
 }
 
-// nodeState is one state of a node. It records the last move of a shortest history that reaches this state.
+// nodeState is one state of a node. It records the last move of a shortest history that reaches
+// this state.
 type nodeState struct {
 	parent              int32
 	via                 move
@@ -94,8 +97,8 @@ func (x *explorer) step(i int, at int32, m move) *nodeStep {
 	return st
 }
 
-// maxLive limits the number of nodes that are kept in memory per server. A dropped node is rebuilt by replaying its
-// history.
+// maxLive limits the number of nodes that are kept in memory per server. A dropped node is rebuilt
+// by replaying its history.
 const maxLive = 5000
 
 func (x *explorer) history(i int, at int32) (moves []nodeMove) {
@@ -145,9 +148,9 @@ func (x *explorer) enter(n *exploredNode, parent int32, via move) int32 {
 	return at
 }
 
-// audit checks that states with the same hash are really equivalent. It drives a node into a known state along a
-// different sequence of events than the search took. It then checks that the node's next steps match those that the
-// search recorded.
+// audit checks that states with the same hash are really equivalent. It drives a node into a known
+// state along a different sequence of events than the search took. It then checks that the node's
+// next steps match those that the search recorded.
 func (x *explorer) audit(count int) error {
 	rng := rand.New(rand.NewPCG(1, 1))
 	draw := func(s *nodeState) (move, *nodeStep) {
@@ -186,7 +189,8 @@ func (x *explorer) audit(count int) error {
 	return nil
 }
 
-// summary is the part of a node's state that matters to clients and to the rules that involve several servers.
+// summary is the part of a node's state that matters to clients and to the rules that involve
+// several servers.
 type summary struct {
 	view    view
 	entries entries
@@ -235,8 +239,8 @@ func (n *numbering[T]) number(v *T) int32 {
 	return id
 }
 
-// exploredNode is the only node in its simulated world. The other servers exist only as the messages that the node
-// receives.
+// exploredNode is the only node in its simulated world. The other servers exist only as the
+// messages that the node receives.
 type exploredNode struct {
 	*simNode
 	x     *explorer
@@ -245,21 +249,27 @@ type exploredNode struct {
 	book  *book
 	sends []*replicator
 
-	expected map[int32]any     // for each unanswered request, the event that will carry its answer
-	calls    []*logFuture      // the clients' calls that have not completed
-	known    entryID           // the last entry that the node ever knew to be committed
-	replies  map[*batch][]move // the moves that queued each write batch's replies; the replies are closures and cannot be compared
+	expected map[int32]any // for each unanswered request, the event that will carry its answer
+	calls    []*logFuture  // the clients' calls that have not completed
+	known    entryID       // the last entry that the node ever knew to be committed
+
+	// replies is the moves that queued each write batch's replies; the replies are closures and
+	// cannot be compared.
+	replies map[*batch][]move
 
 	// The remaining fields describe the current move.
-	move      move
-	sent      []int32
-	committed int32 // the number of the node's summary when the node, as leader, committed entries; -1 if it committed none
+	move move
+	sent []int32
+
+	// committed is the number of the node's summary when the node, as leader, committed entries; -1
+	// if it committed none.
+	committed int32
 }
 
 func nodeID(i int) ServerID { return ServerID(fmt.Sprintf("n%d", i+1)) }
 
-// unhurried is called before each step, to make a node's decisions independent of time. It ensures that the node's short
-// timers, such as CommitTimeout, have already expired.
+// unhurried is called before each step, to make a node's decisions independent of time. It ensures
+// that the node's short timers, such as CommitTimeout, have already expired.
 func unhurried(n *simNode) {
 	n.w.now = n.w.now.Add(time.Millisecond)
 	if c := *n.raft.config.Load(); c.CommitTimeout > 0 {
@@ -272,8 +282,8 @@ func unhurried(n *simNode) {
 	}
 }
 
-// settle runs the FSM's work and the delayed retries until none are left. The search does not vary the order of these
-// events.
+// settle runs the FSM's work and the delayed retries until none are left. The search does not vary
+// the order of these events.
 func (n *simNode) settle() {
 	for n.w.tick() {
 	}
@@ -300,7 +310,9 @@ func (x *explorer) boot(i int) *exploredNode {
 	w.conf = func(id ServerID) *Config {
 		c := conf(id)
 		c.PreVoteDisabled, c.ShutdownOnRemove = !x.preVote, false
-		c.ClusterIDDisabled = true // Cluster IDs are left out here, because package clusterid tests them with its own exhaustive search.
+		// Cluster IDs are left out here, because package clusterid tests them with its own
+		// exhaustive search.
+		c.ClusterIDDisabled = true
 		return c
 	}
 	n := &exploredNode{simNode: w.add(nodeID(i)), x: x, i: i, check: newChecker(), expected: map[int32]any{}, replies: map[*batch][]move{}}
@@ -392,8 +404,9 @@ func (n *exploredNode) take(m *message, id int32) {
 	}
 }
 
-// The following methods implement the interface outbound, through which the node sends requests. Heartbeats are dropped,
-// because they carry no more information than the leader's first AppendEntries request.
+// The following methods implement the interface outbound, through which the node sends requests.
+// Heartbeats are dropped, because they carry no more information than the leader's first
+// AppendEntries request.
 
 func (n *exploredNode) preVote(to Server, req *RequestPreVoteRequest, c *campaign) {
 	n.request(to.ID, req, preVoteAnsweredEvent{campaign: c, from: to.ID, term: req.Term})
@@ -414,7 +427,8 @@ func (n *exploredNode) forward(*forwardCall) { breakf("%s forwards a call", n.id
 func (n *exploredNode) testLink(*leaderLink, serverRef, uint64) {}
 
 func (n *exploredNode) identify(_ Server, req *ForwardRequest, _ *memberSearch) {
-	if req.Kind != ForwardMembership { // ForwardMembership requests are dropped, because their answers affect no other server.
+	// ForwardMembership requests are dropped, because their answers affect no other server.
+	if req.Kind != ForwardMembership {
 		breakf("%s searches for a member", n.id)
 	}
 }
@@ -438,7 +452,8 @@ func (n *exploredNode) request(to ServerID, cmd, event any) {
 	n.sent = append(n.sent, id)
 }
 
-// sendEntries sends the requests that wait in the node's replicators, and reports whether there were any.
+// sendEntries sends the requests that wait in the node's replicators, and reports whether there
+// were any.
 func (n *exploredNode) sendEntries() (any bool) {
 	n.sends = slices.DeleteFunc(n.sends, func(ln *replicator) bool { return isClosed(ln.done) })
 	for _, ln := range n.sends {
@@ -472,13 +487,14 @@ func (n *exploredNode) look() {
 	if term, _ := v.log.term(v.commit); v.commit > n.known.index {
 		n.known = entryID{v.commit, term}
 	}
-	// Votes of past terms can no longer conflict. Drop them, so that states that differ only in such votes compare
-	// equal.
+	// Votes of past terms can no longer conflict. Drop them, so that states that differ only in
+	// such votes compare equal.
 	maps.DeleteFunc(b.votes, func(term uint64, _ serverRef) bool { return term < b.term })
 	maps.DeleteFunc(b.decided, func(h hardState, _ bool) bool { return h.term < b.term || h.vote == (serverRef{}) })
 }
 
-// key returns a hash of the node's state, which covers all data that its future behaviour depends on.
+// key returns a hash of the node's state, which covers all data that its future behaviour depends
+// on.
 func (n *exploredNode) key() string {
 	n.raft.leaderLost = "" // This text contains a duration, and no decision depends on it.
 	w := walker{hidden: n.x.hidden, replies: n.replies}
@@ -489,17 +505,21 @@ func (n *exploredNode) key() string {
 	return string(sum[:16])
 }
 
-// walker serializes all data that is reachable from a value, by reflection. Pointers are numbered in the order in which
-// they are met.
+// walker serializes all data that is reachable from a value, by reflection. Pointers are numbered
+// in the order in which they are met.
 type walker struct {
 	b       []byte
 	met     map[unsafe.Pointer]int
 	replies map[*batch][]move
-	hidden  string // the name of a field to skip; TestExploreAudit sets it to check that explorer.audit notices the omission
+
+	// hidden is the name of a field to skip; TestExploreAudit sets it to check that explorer.audit
+	// notices the omission.
+	hidden string
 }
 
-// immaterial lists the types that the walker skips, because they affect no decision that a node makes during a search.
-// These types deal with time, monitoring, optimizations, the test harness, or request forwarding, which no search uses.
+// immaterial lists the types that the walker skips, because they affect no decision that a node
+// makes during a search. These types deal with time, monitoring, optimizations, the test harness,
+// or request forwarding, which no search uses.
 var immaterial = func() map[reflect.Type]bool {
 	all := map[reflect.Type]bool{reflect.TypeFor[hclog.Logger](): true, reflect.TypeFor[pauseLog](): true}
 	for _, v := range []any{
@@ -551,8 +571,8 @@ func (w *walker) walk(v reflect.Value) {
 	case t.Kind() == reflect.Interface:
 		w.walk(v.Elem())
 	case t.Kind() == reflect.Func, t.Kind() == reflect.Chan, t.Kind() == reflect.UnsafePointer:
-		// Values of the remaining kinds refer only to the test harness, and are skipped. The exception is the reply
-		// callbacks of a write batch, which walkPointer handles.
+		// Values of the remaining kinds refer only to the test harness, and are skipped. The
+		// exception is the reply callbacks of a write batch, which walkPointer handles.
 	default:
 		panic("walker cannot serialize a value of type " + t.String())
 	}
@@ -579,7 +599,8 @@ func (w *walker) walkPointer(v reflect.Value) {
 	case v.IsNil():
 		w.int(0)
 		return
-	case v.Type() == reflect.TypeFor[*Log](): // Entries are compared by value, whether they are shared or copied.
+	case v.Type() == reflect.TypeFor[*Log]():
+		// Entries are compared by value, whether they are shared or copied.
 	case met > 0:
 		w.int(uint64(met) + 1)
 		return

@@ -11,11 +11,12 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// TestExploreRestore runs one Raft.Restore on three servers, and injects a fault at each step of the restore in turn.
-// After the fault, each pair of servers must be able to commit a write while the third server is down. For that, a
-// server may have to undo the uncommitted restore by installing the leader's older snapshot (see fork.go). In
-// that case the test also injects a crash at each step of the installation. The simulator's safety checks run
-// throughout, and all three servers must end with the same state.
+// TestExploreRestore runs one Raft.Restore on three servers, and injects a fault at each step of
+// the restore in turn. After the fault, each pair of servers must be able to commit a write while
+// the third server is down. For that, a server may have to undo the uncommitted restore by
+// installing the leader's older snapshot (see fork.go). In that case the test also injects a crash
+// at each step of the installation. The simulator's safety checks run throughout, and all three
+// servers must end with the same state.
 func TestExploreRestore(t *testing.T) {
 	for _, kind := range []string{"memory", "own state", "durable", "vault"} {
 		for _, isRefused := range []bool{false, true} {
@@ -54,8 +55,8 @@ var restoreFaults = map[string]func(s *sim){
 	"n2 or n3 is elected, briefly": func(s *sim) { s.takeOver(false) },
 }
 
-// takeOver cuts n1 off from the other servers until one of them is the leader. If commits is set, the partition lasts
-// until the new leader has also committed an entry.
+// takeOver cuts n1 off from the other servers until one of them is the leader. If commits is set,
+// the partition lasts until the new leader has also committed an entry.
 func (s *sim) takeOver(commits bool) {
 	for _, other := range []ServerID{"n2", "n3"} {
 		s.cut[link{"n1", other}], s.cut[link{other, "n1"}] = true, true
@@ -104,8 +105,9 @@ func exploreRestore(t *testing.T, h restoreHistory, counts map[string]int) {
 	}
 }
 
-// restoreOutcome holds two counts of simulation steps. steps is the length of the restore. switchoverSteps is how long
-// a server took to undo the restore by installing the leader's older snapshot.
+// restoreOutcome holds two counts of simulation steps. steps is the length of the restore.
+// switchoverSteps is how long a server took to undo the restore by installing the leader's older
+// snapshot.
 type restoreOutcome struct{ steps, switchoverSteps int }
 
 func (h restoreHistory) play(t *testing.T) (out restoreOutcome, err error) {
@@ -164,8 +166,8 @@ func (s *sim) commitWrite() {
 	})
 }
 
-// newCalmSim returns a simulation of three servers without random faults. All servers use the given kind of FSM, and n1
-// is the leader.
+// newCalmSim returns a simulation of three servers without random faults. All servers use the given
+// kind of FSM, and n1 is the leader.
 func newCalmSim(t *testing.T, kind string) *sim {
 	s := newSim(t, 1, 0)
 	s.plan = simPlan{size: 3, restores: true, latency: time.Millisecond, sync: time.Millisecond, apply: time.Millisecond}

@@ -22,7 +22,11 @@ type bounds struct {
 	terms   uint64 // the highest term in which an election may happen; a cluster begins in term 1
 	writes  int    // number of client writes
 	crashes int    // number of crashes, each followed by a restart
-	changes string // the membership changes, in the order in which they are requested; see parseChanges
+
+	// changes is the membership changes, in the order in which they are requested; see
+	// parseChanges.
+	changes string
+
 	preVote bool
 	prompt  bool // disks finish each write before anything else happens
 }
@@ -67,29 +71,32 @@ func parseChanges(t testing.TB, list string) (plan []plannedChange) {
 	return plan
 }
 
-// TestExplore is a model checker that takes a small cluster through every history within given bounds. Messages arrive
-// in any order or never, and disk writes, elections, crashes and restarts happen at any time. The test fails if a
-// history breaks a safety rule, or reaches a state from which no leader can be elected or a client can get no answer.
-// It prints a shortest such history as a script for testdata/scripts.
+// TestExplore is a model checker that takes a small cluster through every history within given
+// bounds. Messages arrive in any order or never, and disk writes, elections, crashes and restarts
+// happen at any time. The test fails if a history breaks a safety rule, or reaches a state from
+// which no leader can be elected or a client can get no answer. It prints a shortest such history
+// as a script for testdata/scripts.
 //
-// A node's step depends only on the node's state and on the event. So the real code runs each distinct step once, and
-// the result is cached. A cluster's state is then just the numbers of its nodes' states and of the messages in flight,
-// and the search consists of table lookups.
+// A node's step depends only on the node's state and on the event. So the real code runs each
+// distinct step once, and the result is cached. A cluster's state is then just the numbers of its
+// nodes' states and of the messages in flight, and the search consists of table lookups.
 //
-// Two nodes are in the same state if their memory and disks have the same contents (see walker). An audit verifies this
-// by reaching states through other histories and checking that the nodes then behave alike.
+// Two nodes are in the same state if their memory and disks have the same contents (see walker). An
+// audit verifies this by reaching states through other histories and checking that the nodes then
+// behave alike.
 func TestExplore(t *testing.T) {
 	searches := []bounds{explored}
 	if explored.terms == 0 {
 		searches = []bounds{
 			{nodes: 3, terms: 2},
 			{nodes: 2, terms: 3, crashes: 1, changes: "any remove n2"},
-			// In this search a sole voter commits a membership change by itself (R24), and the next leader makes another
-			// membership change (R5, R8).
+			// In this search a sole voter commits a membership change by itself (R24), and the next
+			// leader makes another membership change (R5, R8).
 			{nodes: 3, spares: 2, terms: 3, crashes: 1, changes: "n1 add n2, n2 add n3", prompt: true},
 		}
 		switch {
-		case race.Enabled: // A search runs on one goroutine, so the race detector has little to find.
+		case race.Enabled:
+			// A search runs on one goroutine, so the race detector has little to find.
 			searches = searches[:1]
 		case !testing.Short():
 			searches[0] = bounds{nodes: 3, terms: 2, writes: 1, crashes: 1, prompt: true}
@@ -120,7 +127,8 @@ func TestExplore(t *testing.T) {
 	}
 }
 
-// explorer.audit must fail if the comparison of node states ignores a field that matters, here the node's known leader.
+// explorer.audit must fail if the comparison of node states ignores a field that matters, here the
+// node's known leader.
 func TestExploreAudit(t *testing.T) {
 	x := newExplorer(t, bounds{nodes: 3, terms: 2}, "leader")
 	err := x.run()
@@ -129,8 +137,9 @@ func TestExploreAudit(t *testing.T) {
 	}
 }
 
-// explorer holds the state of one search. A cluster's state is encoded as a list of numbers: the state of each node,
-// the counts of writes, crashes and changes so far, and the sorted messages in flight.
+// explorer holds the state of one search. A cluster's state is encoded as a list of numbers: the
+// state of each node, the counts of writes, crashes and changes so far, and the sorted messages in
+// flight.
 type explorer struct {
 	bounds
 	t      testing.TB
@@ -150,8 +159,12 @@ type explorer struct {
 	parents []int32
 	graph   []int32 // one record per state: the state's flags, encoded as a negative number, followed by its successors' numbers
 	depth   int
-	judged  map[[4]int32]bool // the combinations of node states whose safety has already been checked
-	late    []nodeMove        // the outdated responses that the last call of explorer.follow delivered
+
+	// judged is the combinations of node states whose safety has already been checked.
+	judged map[[4]int32]bool
+
+	// late is the outdated responses that the last call of explorer.follow delivered.
+	late []nodeMove
 }
 
 func newExplorer(t testing.TB, b bounds, hidden string) *explorer {
@@ -171,7 +184,8 @@ func (x *explorer) run() error {
 	root := make([]int32, x.nodes+1)
 	x.numbers, x.parents = map[uint64]int32{x.hash(root): 0}, []int32{-1}
 	var next, buf []int32
-	level := append([]int32{int32(len(root))}, root...) // the states of one depth, each prefixed with its length
+	// The states of one depth, each prefixed with its length.
+	level := append([]int32{int32(len(root))}, root...)
 	for at := int32(0); len(level) > 0; x.depth++ {
 		for rest := level; len(rest) > 0; at++ {
 			s := rest[1 : 1+rest[0]]
@@ -179,7 +193,9 @@ func (x *explorer) run() error {
 			x.graph = append(x.graph, -1-x.flags(s))
 			for _, m := range x.moves(s) {
 				if at == 0 && m.node > 0 && len(x.plan) == 0 {
-					continue // In the initial state all servers are interchangeable, so only the first server's moves are explored.
+					// In the initial state all servers are interchangeable, so only the first
+					// server's moves are explored.
+					continue
 				}
 				st := x.step(m.node, s[m.node], m.move)
 				if st.breach != nil {
@@ -217,8 +233,8 @@ func (x *explorer) summaryOf(s []int32, i int) *summary {
 	return x.summaries.values[x.tables[i].states[s[i]].summary]
 }
 
-// A cluster state packs three counters into one integer: the writes, crashes and membership changes so far. Each
-// constant is the amount that one such event adds to the integer.
+// A cluster state packs three counters into one integer: the writes, crashes and membership changes
+// so far. Each constant is the amount that one such event adds to the integer.
 const (
 	aWrite  = 1
 	aCrash  = 1 << 8
@@ -248,7 +264,8 @@ func (x *explorer) moves(s []int32) (all []nodeMove) {
 		if n.isWriting && x.prompt {
 			return all
 		}
-		add(i, timeOut, v.state != Leader && v.term < x.terms && !n.isAsking) // Without the isAsking condition, a node could send pre-votes without end.
+		// Without the isAsking condition, a node could send pre-votes without end.
+		add(i, timeOut, v.state != Leader && v.term < x.terms && !n.isAsking)
 		add(i, clientWrites-move(used%256), v.state == Leader && int(used%256) < x.writes)
 		if k := int(used / aChange); k < len(x.plan) {
 			add(i, changeMembers-move(k), v.state == Leader && (x.plan[k].leader == "any" || x.plan[k].leader == v.id))
@@ -260,9 +277,9 @@ func (x *explorer) moves(s []int32) (all []nodeMove) {
 	return all
 }
 
-// follow returns the cluster's state after a step, using buf for the result. A response to a request of a past term or
-// election is delivered immediately, which greatly reduces the number of states. follow records such responses in
-// x.late.
+// follow returns the cluster's state after a step, using buf for the result. A response to a
+// request of a past term or election is delivered immediately, which greatly reduces the number of
+// states. follow records such responses in x.late.
 func (x *explorer) follow(buf, s []int32, m nodeMove, st *nodeStep) []int32 {
 	buf = append(append(buf[:0], s...), st.sent...)
 	buf[m.node] = st.to
@@ -294,7 +311,8 @@ func (x *explorer) follow(buf, s []int32, m nodeMove, st *nodeStep) []int32 {
 	return buf
 }
 
-// isLate reports whether the term or election in which a request was sent has ended by the time its answer arrives.
+// isLate reports whether the term or election in which a request was sent has ended by the time its
+// answer arrives.
 func isLate(a *message, v *view) bool {
 	term, isVote := requestedTerm(a.cmd), false
 	switch m := a.cmd.(type) {
@@ -306,7 +324,8 @@ func isLate(a *message, v *view) bool {
 	return term < v.term || isVote && term == v.term && v.state != Candidate
 }
 
-// check runs the safety checks on a cluster state, unless a state with the same node summaries has been checked before.
+// check runs the safety checks on a cluster state, unless a state with the same node summaries has
+// been checked before.
 func (x *explorer) check(s []int32, committed int32) error {
 	key := [4]int32{3: committed}
 	for i := range x.nodes {
@@ -327,8 +346,8 @@ func (x *explorer) check(s []int32, committed int32) error {
 	return judge(nodes, leader)
 }
 
-// judge runs the simulator's safety checks on the summaries of a cluster's nodes. leader is the server that has just
-// committed entries, or nil.
+// judge runs the simulator's safety checks on the summaries of a cluster's nodes. leader is the
+// server that has just committed entries, or nil.
 func judge(nodes []*summary, leader *view) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -361,8 +380,8 @@ func judge(nodes []*summary, leader *view) (err error) {
 	return nil
 }
 
-// learn records that the entry id and all entries before it are committed. term is the current term of the server that
-// knows them to be committed.
+// learn records that the entry id and all entries before it are committed. term is the current term
+// of the server that knows them to be committed.
 func (c *checker) learn(id entryID, term uint64) {
 	var news []fact
 	for at := id; at.index > c.last(); {
@@ -405,8 +424,8 @@ func (x *explorer) flags(s []int32) int32 {
 	return flags
 }
 
-// checkEnds checks liveness: every state must be able to reach a state with a leader, and a state in which all clients
-// have their answers.
+// checkEnds checks liveness: every state must be able to reach a state with a leader, and a state
+// in which all clients have their answers.
 func (x *explorer) checkEnds() error {
 	for _, end := range []struct {
 		flag, excuse int32
@@ -415,7 +434,8 @@ func (x *explorer) checkEnds() error {
 		reaches := make([]bool, len(x.parents))
 		for found := true; found; {
 			found = false
-			at, next := len(reaches)-1, false // next: whether a successor of state number at can reach a state with end.flag
+			// Next: whether a successor of state number at can reach a state with end.flag.
+			at, next := len(reaches)-1, false
 			for _, g := range slices.Backward(x.graph) {
 				if g >= 0 {
 					next = next || reaches[g]
@@ -440,8 +460,8 @@ func (x *explorer) checkEnds() error {
 	return nil
 }
 
-// checkPlanDone fails unless at least one explored history commits all planned membership changes. A failure means that
-// the search's bounds are too narrow to test those changes.
+// checkPlanDone fails unless at least one explored history commits all planned membership changes.
+// A failure means that the search's bounds are too narrow to test those changes.
 func (x *explorer) checkPlanDone() error {
 	for _, n := range x.summaries.values {
 		changes := 0
@@ -457,7 +477,8 @@ func (x *explorer) checkPlanDone() error {
 	return fmt.Errorf("no history within the bounds commits all of %q; the longest is\n%s", x.changes, x.trace(int32(len(x.parents)-1)))
 }
 
-// wayTo returns the moves of a shortest path to the cluster state with the given number, and that state's encoding.
+// wayTo returns the moves of a shortest path to the cluster state with the given number, and that
+// state's encoding.
 func (x *explorer) wayTo(to int32) (moves []nodeMove, s []int32) {
 	var way []int32
 	for ; to > 0; to = x.parents[to] {
@@ -529,8 +550,9 @@ func (x *explorer) command(i int, m move) string {
 	}
 }
 
-// The search computes the states of each node in isolation, and can print a history as a script. When a whole simulated
-// cluster runs that script, its nodes must reach the states that the search computed.
+// The search computes the states of each node in isolation, and can print a history as a script.
+// When a whole simulated cluster runs that script, its nodes must reach the states that the search
+// computed.
 func TestExploreScripts(t *testing.T) {
 	for _, b := range []bounds{{nodes: 3, terms: 2}, {nodes: 2, terms: 3, changes: "any remove n2", preVote: true}} {
 		x := newExplorer(t, b, "")

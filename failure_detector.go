@@ -7,62 +7,71 @@ import (
 	"github.com/hashicorp/raft/internal/dial"
 )
 
-// This file implements fast failover. When a process dies its connections close, so followers can detect a dead
-// leader long before the heartbeat timeout.
+// This file implements fast failover. When a process dies its connections close, so followers can
+// detect a dead leader long before the heartbeat timeout.
 //
-// R21: When the other side closes a follower's last connection from its leader, the follower at once asks the
-// leader whether it still leads, and changes nothing else. Silence and closed connections prove nothing. The
-// leader is gone only if its addresses (the configured one and the one that it advertises) refuse connections,
-// or if the server there responds that it does not lead. Only then does the follower act as if it had no
-// leader: it grants votes, and campaigns if a quorum grants it a pre-vote. Lease promises (R20) hold whatever
-// happens to connections.
+// R21: When the other side closes a follower's last connection from its leader, the follower at
+// once asks the leader whether it still leads, and changes nothing else. Silence and closed
+// connections prove nothing. The leader is gone only if its addresses (the configured one and the
+// one that it advertises) refuse connections, or if the server there responds that it does not
+// lead. Only then does the follower act as if it had no leader: it grants votes, and campaigns if a
+// quorum grants it a pre-vote. Lease promises (R20) hold whatever happens to connections.
 //
 // All followers notice at the same moment. To avoid a split vote:
 //   - voters request pre-votes in the order of their IDs, 10 ms apart;
 //   - among voters with equal logs, the one with the lowest ID campaigns;
-//   - a voter that has granted a pre-vote grants no other for 100 ms, except to a candidate with a newer log.
+//   - a voter that has granted a pre-vote grants no other for 100 ms, except to a candidate with a
+//     newer log.
 //
-// A candidate that a majority has rejected retries before its ElectionTimeout, with a growing delay.
+// A candidate that a majority has rejected retries before its ElectionTimeout, with a growing
+// delay.
 
 // connectionsLostEvent reports that the last connection from another server to this one has closed.
 type connectionsLostEvent struct{ from ServerID }
 
-// failureDetector probes whether a follower's leader is still alive, and runs a pre-vote if it is not. It gives
-// up after a HeartbeatTimeout, when the normal election timer takes over.
+// failureDetector probes whether a follower's leader is still alive, and runs a pre-vote if it is
+// not. It gives up after a HeartbeatTimeout, when the normal election timer takes over.
 type failureDetector struct {
 	*environment
 	candidacy
-	election *electionTimer // the timer that owns this detector; the detector removes itself from the timer when it ends
+
+	// election is the timer that owns this detector; the detector removes itself from the timer
+	// when it ends.
+	election *electionTimer
 
 	leader        serverRef // the leader being probed
 	term          uint64    // the leader's term; any term change ends the detector
 	since         time.Time
 	promisedUntil time.Time // a lease promise forbids campaigning and voting until this time (R20)
 
-	// addresses lists the leader's addresses that have not yet refused a connection. There are two if the
-	// leader advertises another address than the configured one, because it has moved or one is a host name.
+	// addresses lists the leader's addresses that have not yet refused a connection. There are two
+	// if the leader advertises another address than the configured one, because it has moved or one
+	// is a host name.
 	addresses []ServerAddress
 
-	// poll tallies the responses to this node's pre-vote request. The request goes first to the leader, as a probe, and
-	// then to the other voters. It is repeated with exponential backoff.
+	// poll tallies the responses to this node's pre-vote request. The request goes first to the
+	// leader, as a probe, and then to the other voters. It is repeated with exponential backoff.
 	poll  *campaign
 	askAt time.Time
 	wait  time.Duration
 
-	// unanswered counts the pre-vote requests of the first round that are still in flight. While the count is positive,
-	// this node may be about to campaign. The next round of requests resets the count.
+	// unanswered counts the pre-vote requests of the first round that are still in flight. While
+	// the count is positive, this node may be about to campaign. The next round of requests resets
+	// the count.
 	unanswered int
 
 	isLeaderGone bool      // the leader is confirmed dead or deposed
 	hasDrawbacks bool      // this node would make a poor leader, and lets others campaign first
 	yieldsUntil  time.Time // until this time, this node supports any candidate with an equal log
 
-	// loyal is the set of hashicorp/raft voters that still follow the old leader. They are not asked again, because until
-	// their own election timers fire they reject every request and log a warning for each.
+	// loyal is the set of hashicorp/raft voters that still follow the old leader. They are not
+	// asked again, because until their own election timers fire they reject every request and log a
+	// warning for each.
 	loyal map[ServerID]bool
 
-	// backed is the last pre-vote request that this node granted. Until backedUntil, this node grants another candidate's
-	// pre-vote only if that candidate has a newer log, because the first candidate may already have counted the grant.
+	// backed is the last pre-vote request that this node granted. Until backedUntil, this node
+	// grants another candidate's pre-vote only if that candidate has a newer log, because the first
+	// candidate may already have counted the grant.
 	backed      voteQuestion
 	backedUntil time.Time
 }
@@ -79,13 +88,13 @@ const (
 	firstQuestionWait = 10 * time.Millisecond
 	lastQuestionWait  = 100 * time.Millisecond
 
-	// backedFor is how long a granted pre-vote excludes other candidates. A candidate with a quorum starts its
-	// election within that time.
+	// backedFor is how long a granted pre-vote excludes other candidates. A candidate with a quorum
+	// starts its election within that time.
 	backedFor = 100 * time.Millisecond
 )
 
-// suspectLeader starts the failure detector if the server whose connections have closed is this follower's
-// leader.
+// suspectLeader starts the failure detector if the server whose connections have closed is this
+// follower's leader.
 func (n *node) suspectLeader(from ServerID) {
 	c, e := n.conf(), &n.election
 	if c.FastFailoverDisabled || c.PreVoteDisabled || n.preVoter == nil || !n.isVoter() ||
@@ -102,9 +111,9 @@ func (n *node) suspectLeader(from ServerID) {
 	e.failureDetector.ask()
 }
 
-// addressesOf returns the addresses at which to probe a leader: the configured address, if the leader is still a
-// member, and the advertised address. The advertised address is skipped if it equals this node's own, as happens when
-// all servers bind to an address like ":7000".
+// addressesOf returns the addresses at which to probe a leader: the configured address, if the
+// leader is still a member, and the advertised address. The advertised address is skipped if it
+// equals this node's own, as happens when all servers bind to an address like ":7000".
 func addressesOf(leader serverRef, c Configuration, own ServerAddress) []ServerAddress {
 	s, ok := c.find(leader.id)
 	if !ok || s.Address == leader.addr {
@@ -116,15 +125,17 @@ func addressesOf(leader serverRef, c Configuration, own ServerAddress) []ServerA
 	return []ServerAddress{s.Address, leader.addr}
 }
 
-// trustLeader stops the failure detector because the leader is alive, and suppresses it until the given time.
-// Otherwise a transport that opens a connection per request would trigger the detector constantly.
+// trustLeader stops the failure detector because the leader is alive, and suppresses it until the
+// given time. Otherwise a transport that opens a connection per request would trigger the detector
+// constantly.
 func (t *electionTimer) trustLeader(until time.Time) {
 	if t.failureDetector != nil {
 		t.failureDetector, t.trustedUntil = nil, until
 	}
 }
 
-// deadline returns when the next probe or pre-vote is due, or the zero time if no leader is suspected.
+// deadline returns when the next probe or pre-vote is due, or the zero time if no leader is
+// suspected.
 func (s *failureDetector) deadline() time.Time {
 	if s == nil {
 		return time.Time{}
@@ -139,8 +150,8 @@ func (s *failureDetector) check() {
 	}
 }
 
-// ask probes whether the leader still leads or, once the leader is gone, requests pre-votes from the other
-// voters.
+// ask probes whether the leader still leads or, once the leader is gone, requests pre-votes from
+// the other voters.
 func (s *failureDetector) ask() {
 	if s.now.Sub(s.since) > s.conf().HeartbeatTimeout {
 		s.election.failureDetector = nil
@@ -159,7 +170,8 @@ func (s *failureDetector) ask() {
 		s.out.preVote(Server{ID: s.leader.id, Address: s.addresses[0]}, req, s.poll)
 		return
 	}
-	if !s.mayCampaign() || s.campaignIfBacked() { // a node that may not campaign keeps its detector running, so that it can vote
+	// A node that may not campaign keeps its detector running, so that it can vote.
+	if !s.mayCampaign() || s.campaignIfBacked() {
 		return
 	}
 	s.unanswered = 0
@@ -173,9 +185,9 @@ func (s *failureDetector) ask() {
 	}
 }
 
-// hear processes the result of a request by the failure detector: it decides whether the leader is gone, or
-// counts a voter's pre-vote. Only an explicit grant counts, since a closed connection may come from a proxy in
-// front of a dead server.
+// hear processes the result of a request by the failure detector: it decides whether the leader is
+// gone, or counts a voter's pre-vote. Only an explicit grant counts, since a closed connection may
+// come from a proxy in front of a dead server.
 func (s *failureDetector) hear(e preVoteAnsweredEvent) {
 	if s == nil || e.campaign != s.poll {
 		return
@@ -203,7 +215,8 @@ func (s *failureDetector) hear(e preVoteAnsweredEvent) {
 		case e.err == nil:
 			s.election.trustLeader(s.now.Add(s.conf().HeartbeatTimeout))
 		case s.wait == 2*firstQuestionWait:
-			s.ask() // retry at once: the first probe may have used a pooled connection that was closed
+			// Retry at once: the first probe may have used a pooled connection that was closed.
+			s.ask()
 		}
 		return
 	}
@@ -221,8 +234,8 @@ func (s *failureDetector) precedes(a, b ServerID) bool {
 	return compareServers(s.conf().Group, a, b) < 0
 }
 
-// turn returns how long this node waits, after its leader has died, before it requests pre-votes. Voters go in
-// a fixed order to avoid a split vote.
+// turn returns how long this node waits, after its leader has died, before it requests pre-votes.
+// Voters go in a fixed order to avoid a split vote.
 func (s *failureDetector) turn() time.Duration {
 	var wait time.Duration
 	for _, o := range s.otherVoters() {
@@ -233,8 +246,8 @@ func (s *failureDetector) turn() time.Duration {
 	return wait
 }
 
-// campaignIfBacked starts an election if a quorum, including this node, has granted the pre-vote. It reports
-// whether it did.
+// campaignIfBacked starts an election if a quorum, including this node, has granted the pre-vote.
+// It reports whether it did.
 func (s *failureDetector) campaignIfBacked() bool {
 	if s.now.Before(s.backedUntil) || len(s.poll.granted)+1 < s.poll.needed {
 		return false
@@ -243,9 +256,9 @@ func (s *failureDetector) campaignIfBacked() bool {
 	return true
 }
 
-// objection returns the reason to reject an otherwise acceptable pre-vote: this node supports another
-// candidate, or is about to campaign itself. If there is no reason, it records its support for the candidate
-// and returns "". last is this node's last log entry.
+// objection returns the reason to reject an otherwise acceptable pre-vote: this node supports
+// another candidate, or is about to campaign itself. If there is no reason, it records its support
+// for the candidate and returns "". last is this node's last log entry.
 func (s *failureDetector) objection(q voteQuestion, last entryID) string {
 	switch {
 	case s == nil || !s.isLeaderGone:
@@ -264,9 +277,10 @@ func (s *failureDetector) objection(q voteQuestion, last entryID) string {
 	return ""
 }
 
-// campaignIfFormerLeader handles a pre-vote request from a follower that has lost its leader. This node campaigns early if it was
-// that leader, before a restart or a step-down, and has the newer log. In that case it will not vote for the follower, and the
-// other voters are ready to vote. Any other node waits for its timer, since the candidate that it voted for may be about to win.
+// campaignIfFormerLeader handles a pre-vote request from a follower that has lost its leader. This
+// node campaigns early if it was that leader, before a restart or a step-down, and has the newer
+// log. In that case it will not vote for the follower, and the other voters are ready to vote. Any
+// other node waits for its timer, since the candidate that it voted for may be about to win.
 func (n *node) campaignIfFormerLeader(q voteQuestion) {
 	hasLed := n.state == Follower && n.leader == (serverRef{}) && n.hard.vote.is(serverRef{n.localID, n.localAddr})
 	soon := n.now.Add(firstQuestionWait)

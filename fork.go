@@ -7,31 +7,37 @@ import (
 	"github.com/hashicorp/raft/internal/storage/stablekeys"
 )
 
-// This file decides which state a server may show to readers, and which state it may give up when a leader's log conflicts with
-// its own. Such a fork of the history is deliberate in Restore and RecoverCluster, and accidental when a majority loses data.
+// This file decides which state a server may show to readers, and which state it may give up when a
+// leader's log conflicts with its own. Such a fork of the history is deliberate in Restore and
+// RecoverCluster, and accidental when a majority loses data.
 //
-// The base is the snapshot that the server's log continues. Snapshots sort by term, and then by index.
+// The base is the snapshot that the server's log continues. Snapshots sort by term, and then by
+// index.
 //
 // R39: A server shows only committed state, and gives up only state that is not committed.
 //
-//  1. A base snapshot whose last entry was never in this server's log is tentative. It may come from a Restore or a
-//     recovery that no majority has, and counts in elections like an uncommitted entry.
-//  2. A leader's commit index confirms the base if it exceeds the base's index, or equals it and no entry follows the base. A
-//     leader with a tentative base announces the commit index 0.
+//  1. A base snapshot whose last entry was never in this server's log is tentative. It may come
+//     from a Restore or a recovery that no majority has, and counts in elections like an
+//     uncommitted entry.
+//  2. A leader's commit index confirms the base if it exceeds the base's index, or equals it and no
+//     entry follows the base. A leader with a tentative base announces the commit index 0.
 //  3. Until the base is confirmed, no read completes, and no snapshot is taken.
-//  4. A tentative base gives way to the snapshot of a leader that contradicts it. Committed entries give way only by
-//     an operator's choice: either none of them is a command (R24), or the leader's term shows that RecoverCluster has run since.
-//  5. If the leader's snapshot is older than the base, installing it would drop entries that this server has acknowledged. So the
-//     server first copies the leader's log, and votes with its base until that log has an entry of a later term. See switchover.
-//  6. Any other contradiction is a dispute. The server keeps its log, snapshots and FSM, takes no entries and serves
-//     no reads, also after a restart. It still votes, since a vote overwrites nothing. The dispute ends when a leader
-//     proves that its log has the disputed entry. The leftovers of a hashicorp/raft leader are no contradiction; see the
-//     last section.
-//  7. A server that has missed a recovery, or whose committed entries reach a read index before its log has matched the
-//     leader's, may have an abandoned state. No read completes on that state.
+//  4. A tentative base gives way to the snapshot of a leader that contradicts it. Committed entries
+//     give way only by an operator's choice: either none of them is a command (R24), or the
+//     leader's term shows that RecoverCluster has run since.
+//  5. If the leader's snapshot is older than the base, installing it would drop entries that this
+//     server has acknowledged. So the server first copies the leader's log, and votes with its base
+//     until that log has an entry of a later term. See switchover.
+//  6. Any other contradiction is a dispute. The server keeps its log, snapshots and FSM, takes no
+//     entries and serves no reads, also after a restart. It still votes, since a vote overwrites
+//     nothing. The dispute ends when a leader proves that its log has the disputed entry. The
+//     leftovers of a hashicorp/raft leader are no contradiction; see the last section.
+//  7. A server that has missed a recovery, or whose committed entries reach a read index before its
+//     log has matched the leader's, may have an abandoned state. No read completes on that state.
 //
-// A server votes with its base's index and term. As in ordinary Raft, every leader elected after an entry above the base is
-// committed therefore has the base. Conversely, a leader without the base proves that the base was never committed.
+// A server votes with its base's index and term. As in ordinary Raft, every leader elected after an
+// entry above the base is committed therefore has the base. Conversely, a leader without the base
+// proves that the base was never committed.
 
 // forks tracks, in the main loop, whether a server's state is tentative or disputed (R39).
 type forks struct {
@@ -44,16 +50,30 @@ type forks struct {
 
 	marks forkMarks
 
-	isTentative        bool   // no leader has confirmed the log's base snapshot; the commit index is then the base's index
-	hasRestored        bool   // the FSM has restored a snapshot since the start
-	replaceStateInTerm uint64 // the term in which this server agreed to give up its state for the leader's snapshot; 0 once a leader's log matches
-	askedNewerInTerm   uint64 // the last term in which this server has asked its leader for a newer snapshot
-	firstUnproven      uint64 // the first entry that may be a leftover of a hashicorp/raft leader; 0 if there is none
-	dispute            *disputeError
-	switchover         *switchover
+	// isTentative is true if no leader has confirmed the log's base snapshot; the commit index is
+	// then the base's index.
+	isTentative bool
+
+	hasRestored bool // the FSM has restored a snapshot since the start
+
+	// replaceStateInTerm is the term in which this server agreed to give up its state for the
+	// leader's snapshot; 0 once a leader's log matches.
+	replaceStateInTerm uint64
+
+	// askedNewerInTerm is the last term in which this server has asked its leader for a newer
+	// snapshot.
+	askedNewerInTerm uint64
+
+	// firstUnproven is the first entry that may be a leftover of a hashicorp/raft leader; 0 if
+	// there is none.
+	firstUnproven uint64
+
+	dispute    *disputeError
+	switchover *switchover
 }
 
-// forkOwner is the part of a node that forks needs besides the log, the commit index and the FSM's work.
+// forkOwner is the part of a node that forks needs besides the log, the commit index and the FSM's
+// work.
 type forkOwner interface {
 	currentTerm() uint64
 	saveSnapshotRecord()
@@ -61,20 +81,24 @@ type forkOwner interface {
 
 func (n *node) currentTerm() uint64 { return n.hard.term }
 
-// forkMarks are the facts about a forked history that must survive a restart (R39). The StableStore holds them in the same
-// record as the list of snapshots that the FSM has not restored yet.
+// forkMarks are the facts about a forked history that must survive a restart (R39). The StableStore
+// holds them in the same record as the list of snapshots that the FSM has not restored yet.
 type forkMarks struct {
-	confirmed entryID // an entry known to be committed even if the LogStore's commit index is lower: the base's last entry, or the last one committed at shutdown
-	disputed  entryID // the last committed entry, if a leader contradicts it
+	// confirmed is an entry known to be committed even if the LogStore's commit index is lower: the
+	// base's last entry, or the last one committed at shutdown.
+	confirmed entryID
 
-	// During a switchover, the field from is the last entry of the old base snapshot, and the field to is that of the leader's
-	// older snapshot. While voidIn is not 0, the stored log is an unfinished copy of the log of the leader of term voidIn.
+	disputed entryID // the last committed entry, if a leader contradicts it
+
+	// During a switchover, the field from is the last entry of the old base snapshot, and the field
+	// to is that of the leader's older snapshot. While voidIn is not 0, the stored log is an
+	// unfinished copy of the log of the leader of term voidIn.
 	from, to entryID
 	voidIn   uint64
 }
 
-// settled returns the forkMarks to store after a recovery from the snapshot at index base. A recovery ends any dispute
-// with a leader, and any unfinished switch to a leader's snapshot.
+// settled returns the forkMarks to store after a recovery from the snapshot at index base. A
+// recovery ends any dispute with a leader, and any unfinished switch to a leader's snapshot.
 func (m forkMarks) settled(base uint64) forkMarks {
 	if m.disputed = (entryID{}); m.voidIn != 0 || m.to.index != base {
 		m.from, m.to, m.voidIn = entryID{}, entryID{}, 0
@@ -89,8 +113,9 @@ func (f *forks) setMarks(m forkMarks) {
 	}
 }
 
-// load determines at startup whether the log's base snapshot is unconfirmed (tentative) or contradicted by a leader
-// (disputed). isJoined is true if the LogStore has the snapshot's last entry. stored is the LogStore's commit index.
+// load determines at startup whether the log's base snapshot is unconfirmed (tentative) or
+// contradicted by a leader (disputed). isJoined is true if the LogStore has the snapshot's last
+// entry. stored is the LogStore's commit index.
 func (f *forks) load(isJoined bool, stored uint64) {
 	base := f.log.snap
 	if f.log.contains(f.marks.confirmed) {
@@ -136,9 +161,9 @@ func (f *forks) hasMissedRecovery() bool {
 
 var errUnmatched = errors.New("this server's log has not matched the leader's yet")
 
-// checkReadIndex makes the leader's answer to a read a failure, so that the read is repeated, if the
-// read index would be met by entries of another history (rule 7). In the leader's history the entry
-// at a read index is of the leader's term. During a dispute the read just waits.
+// checkReadIndex makes the leader's answer to a read a failure, so that the read is repeated, if
+// the read index would be met by entries of another history (rule 7). In the leader's history the
+// entry at a read index is of the leader's term. During a dispute the read just waits.
 func (f *forks) checkReadIndex(e forwardAnsweredEvent) forwardAnsweredEvent {
 	index, isRead := e.readIndex()
 	if !isRead || f.dispute != nil {
@@ -150,30 +175,34 @@ func (f *forks) checkReadIndex(e forwardAnsweredEvent) forwardAnsweredEvent {
 	return e
 }
 
-// startOver forgets what was committed after the log's base, which is tentative again if it is a snapshot.
+// startOver forgets what was committed after the log's base, which is tentative again if it is a
+// snapshot.
 func (f *forks) startOver() {
 	f.replaceStateInTerm, f.firstUnproven, f.dispute, f.isTentative = 0, 0, nil, f.log.snap.index > 0
 	f.setMarks(forkMarks{})
 }
 
-// awaitsReplacement reports whether this server is waiting to replace its state with a snapshot from the current leader.
+// awaitsReplacement reports whether this server is waiting to replace its state with a snapshot
+// from the current leader.
 func (f *forks) awaitsReplacement() bool {
 	return f.replaceStateInTerm != 0 && f.replaceStateInTerm == f.node.currentTerm()
 }
 
-// needsSnapshot reports whether only a snapshot from the leader can give this server's FSM a usable state.
+// needsSnapshot reports whether only a snapshot from the leader can give this server's FSM a usable
+// state.
 func (f *forks) needsSnapshot() bool { return f.awaitsReplacement() || f.work.broken }
 
 var errTentative = errors.New("this server's state comes from a snapshot that no leader has confirmed yet")
 
-// checkSnapshot returns an error if no snapshot of the FSM may be taken now. isBrief is true if a snapshot will soon be
-// possible, because a leader is about to confirm that the state is committed.
+// checkSnapshot returns an error if no snapshot of the FSM may be taken now. isBrief is true if a
+// snapshot will soon be possible, because a leader is about to confirm that the state is committed.
 func (f *forks) checkSnapshot(leader serverRef) (isBrief bool, err error) {
 	applied, _ := f.log.term(f.applied())
 	switch {
 	case f.isTentative && !f.hasRestored:
 		return false, ErrNothingNewToSnapshot
-	case f.isTentative, applied <= f.marks.from.term && f.marks.from.index > 0: // a store would rank the new snapshot as older than the replaced base snapshot
+	case f.isTentative, applied <= f.marks.from.term && f.marks.from.index > 0:
+		// A store would rank the new snapshot as older than the replaced base snapshot.
 		return leader != (serverRef{}) && f.replaceStateInTerm == 0, errTentative
 	default:
 		return false, nil
@@ -186,7 +215,8 @@ func (f *forks) confirm() {
 	f.markConfirmed()
 }
 
-// markConfirmed stores the fact that the base snapshot is committed, for the next start. It does nothing for a tentative snapshot.
+// markConfirmed stores the fact that the base snapshot is committed, for the next start. It does
+// nothing for a tentative snapshot.
 func (f *forks) markConfirmed() {
 	if m := f.marks; !f.isTentative {
 		m.confirmed = f.log.snap
@@ -194,7 +224,8 @@ func (f *forks) markConfirmed() {
 	}
 }
 
-// endDispute records that the leader, which may be this server, has every entry that is committed here. That ends a dispute.
+// endDispute records that the leader, which may be this server, has every entry that is committed
+// here. That ends a dispute.
 func (f *forks) endDispute() {
 	f.replaceStateInTerm = 0
 	if m := f.marks; f.dispute != nil {
@@ -204,7 +235,8 @@ func (f *forks) endDispute() {
 	}
 }
 
-// committed confirms a tentative base snapshot when the commit index rises: a committed later entry commits the snapshot too.
+// committed confirms a tentative base snapshot when the commit index rises: a committed later entry
+// commits the snapshot too.
 func (f *forks) committed(isLeader bool) {
 	if f.isTentative {
 		f.confirm()
@@ -215,13 +247,14 @@ func (f *forks) committed(isLeader bool) {
 	}
 }
 
-// areAtRest reports whether this server's history is neither tentative, disputed, unproven nor being replaced.
+// areAtRest reports whether this server's history is neither tentative, disputed, unproven nor
+// being replaced.
 func (f *forks) areAtRest() bool {
 	return !f.isTentative && f.replaceStateInTerm == 0 && f.firstUnproven == 0 && f.dispute == nil && f.switchover == nil && f.work.lost == nil
 }
 
-// revise decides how a follower handles an AppendEntries request that may concern a forked history. plan is
-// the paper's decision. If revise returns an error, that error is sent to the leader.
+// revise decides how a follower handles an AppendEntries request that may concern a forked history.
+// plan is the paper's decision. If revise returns an error, that error is sent to the leader.
 func (f *forks) revise(plan appendPlan, req *AppendEntriesRequest, leader serverRef, mayHaveLeftovers bool) (appendPlan, error) {
 	commit := f.commitment.protected()
 	if lost := f.work.lost; lost != nil && plan.verdict == fits && lost.held.isDeniedBy(plan.entries) && !f.isRecoveredSince(lost.held) {
@@ -249,13 +282,15 @@ func (f *forks) revise(plan appendPlan, req *AppendEntriesRequest, leader server
 	case plan.verdict == fits && plan.match >= min(commit, f.log.last.index) && (f.dispute == nil || plan.match >= f.dispute.entry.index):
 		f.endDispute()
 	case f.awaitsReplacement():
-		plan.verdict = mismatch // the leader then runs out of entries to try, and sends its snapshot
+		// The leader then runs out of entries to try, and sends its snapshot.
+		plan.verdict = mismatch
 	}
 	return plan, nil
 }
 
-// hearCommit confirms a tentative base if the leader's commit index is the base's index (rule 2). No entry may follow
-// the base, because older releases report a Restore as committed too early, but add an entry.
+// hearCommit confirms a tentative base if the leader's commit index is the base's index (rule 2).
+// No entry may follow the base, because older releases report a Restore as committed too early, but
+// add an entry.
 func (f *forks) hearCommit(index uint64) {
 	if index == f.commitment.commit && f.log.last == f.log.snap {
 		f.confirm()
@@ -269,13 +304,14 @@ func (f *forks) lastCommitted() entryID {
 	return entryID{index, term}
 }
 
-// mayGiveUpState reports whether this server's state may be replaced by the current leader's state (R39, rule 4).
+// mayGiveUpState reports whether this server's state may be replaced by the current leader's state
+// (R39, rule 4).
 func (f *forks) mayGiveUpState() bool {
 	return f.isTentative || f.log.snap.index == 0 && !f.log.hasCommands || f.isRecoveredSince(f.lastCommitted())
 }
 
-// isRecoveredSince reports whether RecoverCluster has run since the given entry was appended. The current term shows this,
-// because only a recovery raises the term by as much as recoveryJump.
+// isRecoveredSince reports whether RecoverCluster has run since the given entry was appended. The
+// current term shows this, because only a recovery raises the term by as much as recoveryJump.
 func (f *forks) isRecoveredSince(id entryID) bool {
 	return f.node.currentTerm() >= id.term+recoveryJump
 }
@@ -285,8 +321,8 @@ func (f *forks) giveUpState() {
 	f.replaceStateInTerm = f.node.currentTerm()
 }
 
-// judgeSnapshot decides whether to install a leader's snapshot that ends at id, if the history has forked (rules 4 to 6).
-// If isDecided is false, the ordinary rule for snapshots applies (R11).
+// judgeSnapshot decides whether to install a leader's snapshot that ends at id, if the history has
+// forked (rules 4 to 6). If isDecided is false, the ordinary rule for snapshots applies (R11).
 func (f *forks) judgeSnapshot(id entryID) (wanted, isDecided bool) {
 	base := f.log.snap
 	switch {
@@ -295,7 +331,8 @@ func (f *forks) judgeSnapshot(id entryID) (wanted, isDecided bool) {
 	case id == base:
 		return false, false
 	case f.marks.from.index > 0 && !id.atLeast(f.marks.from):
-		return false, true // a store would rank this snapshot as older than the replaced base snapshot
+		// A store would rank this snapshot as older than the replaced base snapshot.
+		return false, true
 	case f.awaitsReplacement():
 		return id.atLeast(base) || f.maySwitch(), true
 	default:
@@ -303,10 +340,11 @@ func (f *forks) judgeSnapshot(id entryID) (wanted, isDecided bool) {
 	}
 }
 
-// hearSnapshot checks whether the current leader's snapshot, which ends at id, reveals a forked history. If it returns an error, that
-// error is sent to the leader.
+// hearSnapshot checks whether the current leader's snapshot, which ends at id, reveals a forked
+// history. If it returns an error, that error is sent to the leader.
 //
-// A snapshot alone never starts a dispute, because a hashicorp/raft leader may send a snapshot from a history that it has abandoned.
+// A snapshot alone never starts a dispute, because a hashicorp/raft leader may send a snapshot from
+// a history that it has abandoned.
 func (f *forks) hearSnapshot(id entryID) error {
 	switch d := f.dispute; {
 	case f.switchover != nil:
@@ -325,8 +363,9 @@ func (f *forks) hearSnapshot(id entryID) error {
 	return nil
 }
 
-// leaveBase discards the entries after an unconfirmed base snapshot, before a leader's newer snapshot is stored. Otherwise a
-// restart could load the new snapshot and find entries above it that belong to the abandoned history.
+// leaveBase discards the entries after an unconfirmed base snapshot, before a leader's newer
+// snapshot is stored. Otherwise a restart could load the new snapshot and find entries above it
+// that belong to the abandoned history.
 func (n *node) leaveBase() {
 	if n.forks.awaitsReplacement() && n.forks.isTentative {
 		n.discardLog()
@@ -340,10 +379,12 @@ func (n *node) discardLog() {
 	n.writer.resetTo(entryID{})
 }
 
-// rebase sets the commit index for a snapshot that the FSM has restored, before that snapshot becomes the log's base.
+// rebase sets the commit index for a snapshot that the FSM has restored, before that snapshot
+// becomes the log's base.
 func (f *forks) rebase(id entryID) {
 	isKnown := f.log.contains(id)
-	if f.replaceStateInTerm != 0 || f.isTentative && !isKnown { // the old commit index belongs to the abandoned history
+	// The old commit index belongs to the abandoned history.
+	if f.replaceStateInTerm != 0 || f.isTentative && !isKnown {
 		f.commitment.abandonAfter(0)
 	}
 	if isKnown {
@@ -357,8 +398,9 @@ func (f *forks) rebase(id entryID) {
 	f.endDispute()
 }
 
-// flush advances a running switchover (the replacement of the base by a leader's older snapshot). Afterwards it clears
-// the stored record of the switchover, once a restart can no longer choose the replaced snapshot by mistake.
+// flush advances a running switchover (the replacement of the base by a leader's older snapshot).
+// Afterwards it clears the stored record of the switchover, once a restart can no longer choose the
+// replaced snapshot by mistake.
 func (f *forks) flush(leader serverRef, isStoreFailing bool) {
 	switch m := f.marks; {
 	case f.switchover != nil:
@@ -379,7 +421,8 @@ func (d *disputeError) Error() string {
 		"To give them up, keep its directory, remove this server and add it again on a new directory", d.entry)
 }
 
-// beginDispute records that a leader's log conflicts with a committed entry. It returns the error with which to refuse the leader.
+// beginDispute records that a leader's log conflicts with a committed entry. It returns the error
+// with which to refuse the leader.
 func (f *forks) beginDispute(entry entryID, leader serverRef) error {
 	if m := f.marks; f.dispute == nil {
 		f.dispute, m.disputed = &disputeError{entry}, entry
@@ -391,22 +434,26 @@ func (f *forks) beginDispute(entry entryID, leader serverRef) error {
 
 // --- Switchovers
 
-// switchover replaces the log's unconfirmed base snapshot by a leader's snapshot that is older by term and index (R39, rule 5).
+// switchover replaces the log's unconfirmed base snapshot by a leader's snapshot that is older by
+// term and index (R39, rule 5).
 //
-// A leader that can commit without this server takes a new snapshot in its own term, and then no switchover is needed.
-// Otherwise the leader has only its older snapshot, which lacks entries that this server has acknowledged. This server must
-// then keep voting with its base until its log has an entry of a later term. The log is therefore replaced before the base:
+// A leader that can commit without this server takes a new snapshot in its own term, and then no
+// switchover is needed. Otherwise the leader has only its older snapshot, which lacks entries that
+// this server has acknowledged. This server must then keep voting with its base until its log has
+// an entry of a later term. The log is therefore replaced before the base:
 //
 //	copying ──► an entry of a later term is durable ──► restoring ──► done
 //	   └──► returning ◄───────────────────────────────────┘
 //
-// While copying the log, the server leaves the new snapshot's sink open, so the store and the FSM still have the base. The server
-// applies nothing, and goes back to the base if it crashes, the term changes or the leader falls silent. Its acknowledgements
-// commit nothing, because they are for entries of older terms (R5). The first acknowledgement of a later term waits
-// until the FSM has the snapshot.
+// While copying the log, the server leaves the new snapshot's sink open, so the store and the FSM
+// still have the base. The server applies nothing, and goes back to the base if it crashes, the
+// term changes or the leader falls silent. Its acknowledgements commit nothing, because they are
+// for entries of older terms (R5). The first acknowledgement of a later term waits until the FSM
+// has the snapshot.
 //
-// The store need not remove the base: the stored forkMarks make a restart skip it. A store that keeps only the snapshots that
-// sort highest drops the leader's snapshot at once. With such a store the switchover fails, and the leader needs another voter.
+// The store need not remove the base: the stored forkMarks make a restart skip it. A store that
+// keeps only the snapshots that sort highest drops the leader's snapshot at once. With such a store
+// the switchover fails, and the leader needs another voter.
 type switchover struct {
 	*forks
 	node   switchoverOwner
@@ -415,9 +462,12 @@ type switchover struct {
 	stage switchoverStage
 	term  uint64
 
-	former       configEntry  // the configuration of the base snapshot that is being replaced
-	config       configEntry  // the configuration of the leader's snapshot
-	sink         SnapshotSink // holds the leader's snapshot; nil once it is being closed or cancelled
+	former configEntry // the configuration of the base snapshot that is being replaced
+	config configEntry // the configuration of the leader's snapshot
+
+	// sink holds the leader's snapshot; nil once it is being closed or cancelled.
+	sink SnapshotSink
+
 	leaderCommit uint64
 
 	waiting []func(error) // acknowledgements that wait for the restore
@@ -446,15 +496,15 @@ const (
 
 var errSwitchover = errors.New("this server is returning to its own snapshot, because it could not switch to the leader's older snapshot")
 
-// maySwitch reports whether this server can install a snapshot from the current leader even though that snapshot is older
-// than the log's base snapshot.
+// maySwitch reports whether this server can install a snapshot from the current leader even though
+// that snapshot is older than the log's base snapshot.
 func (f *forks) maySwitch() bool {
 	return f.isTentative && !stablekeys.DiscardsAdded(f.stable) && f.node.currentTerm() > f.log.snap.term && f.marks.from.index == 0 &&
 		f.work.restore == nil && len(f.work.closing) == 0
 }
 
-// prefersNewer reports whether to refuse a snapshot that would need a switchover. A server refuses once in each term,
-// which makes the leader take a new snapshot.
+// prefersNewer reports whether to refuse a snapshot that would need a switchover. A server refuses
+// once in each term, which makes the leader take a new snapshot.
 func (f *forks) prefersNewer(id entryID) bool {
 	if !f.awaitsReplacement() || id.atLeast(f.log.snap) || f.askedNewerInTerm == f.node.currentTerm() {
 		return false
@@ -463,7 +513,8 @@ func (f *forks) prefersNewer(id entryID) bool {
 	return true
 }
 
-// beginSwitchover makes a received snapshot the base of the log. The snapshot's sink stays open, so the snapshot is not stored yet.
+// beginSwitchover makes a received snapshot the base of the log. The snapshot's sink stays open, so
+// the snapshot is not stored yet.
 func (n *node) beginSwitchover(id entryID, config configEntry, sink SnapshotSink) {
 	f := &n.forks
 	f.logger.Info("copying the leader's log before its older snapshot replaces the unconfirmed one",
@@ -477,7 +528,8 @@ func (n *node) beginSwitchover(id entryID, config configEntry, sink SnapshotSink
 	n.startLogAt(id, config)
 }
 
-// startLogAt discards all entries, and restarts the log after the unconfirmed snapshot that ends at id.
+// startLogAt discards all entries, and restarts the log after the unconfirmed snapshot that ends at
+// id.
 func (n *node) startLogAt(id entryID, config configEntry) {
 	n.log.reset(id)
 	n.commitment.abandonAfter(0)
@@ -486,7 +538,8 @@ func (n *node) startLogAt(id entryID, config configEntry) {
 	n.discardLog()
 }
 
-// isComplete reports whether the log has an entry of a later term than the old base snapshot. If so, the old base is no longer needed.
+// isComplete reports whether the log has an entry of a later term than the old base snapshot. If
+// so, the old base is no longer needed.
 func (s *switchover) isComplete() bool { return s.log.last.term > s.marks.from.term }
 
 // advance takes the next step of a switchover, at the end of a step of the main loop.
@@ -535,14 +588,18 @@ func (s *switchover) restore() {
 	})
 }
 
-// finishSwitchover makes the leader's snapshot, which the FSM has restored, the log's base for good.
+// finishSwitchover makes the leader's snapshot, which the FSM has restored, the log's base for
+// good.
 func (n *node) finishSwitchover(s *switchover, snapshot string) {
-	n.forks.switchover, n.taking.wanted = nil, true // take a new snapshot: it will sort as newer than the old base, and the forkMarks can then be cleared
+	// Take a new snapshot: it will sort as newer than the old base, and the forkMarks can then be
+	// cleared.
+	n.forks.switchover, n.taking.wanted = nil, true
 	n.rebase(s.marks.to, snapshot, s.config)
 	n.commitTo(s.leaderCommit)
 }
 
-// giveUp returns to this server's former base snapshot, unless the leader's snapshot is being restored already.
+// giveUp returns to this server's former base snapshot, unless the leader's snapshot is being
+// restored already.
 func (s *switchover) giveUp() {
 	if s.stage == copying {
 		s.fail(errSwitchover)
@@ -569,17 +626,19 @@ func (s *switchover) fail(err error) {
 	s.node.startLogAt(m.from, s.former)
 }
 
-// isReturning reports whether a failed switchover has yet to discard the entries that it copied. Until then nothing may be appended.
+// isReturning reports whether a failed switchover has yet to discard the entries that it copied.
+// Until then nothing may be appended.
 func (s *switchover) isReturning() bool { return s != nil && s.stage >= returning }
 
-// holdsAcknowledgements reports whether the accepted entries would survive a restart only once the FSM
-// has restored the leader's snapshot.
+// holdsAcknowledgements reports whether the accepted entries would survive a restart only once the
+// FSM has restored the leader's snapshot.
 func (s *switchover) holdsAcknowledgements() bool {
 	return s != nil && (s.stage == restoring || s.stage == copying && s.isComplete())
 }
 
-// atStart returns those of the listed snapshots that the server may use at startup. term is the stored term. isVoid reports
-// that the stored log is left over from an unfinished switchover, and must be discarded.
+// atStart returns those of the listed snapshots that the server may use at startup. term is the
+// stored term. isVoid reports that the stored log is left over from an unfinished switchover, and
+// must be discarded.
 func (m forkMarks) atStart(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, isVoid bool) {
 	hasFormer, hasNew := false, false
 	for _, meta := range listed {
@@ -595,7 +654,9 @@ func (m forkMarks) atStart(listed []*SnapshotMeta, term uint64) (usable []*Snaps
 	if hasNew && m.voidIn == 0 {
 		return usable, false
 	}
-	return listed, hasFormer && (m.voidIn == 0 || m.voidIn == term) // if the term has risen since, the log is kept: hashicorp/raft may have run and appended entries after the old base
+	// If the term has risen since, the log is kept: hashicorp/raft may have run and appended
+	// entries after the old base.
+	return listed, hasFormer && (m.voidIn == 0 || m.voidIn == term)
 }
 
 // --- Leftovers of hashicorp/raft

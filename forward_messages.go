@@ -8,9 +8,9 @@ import (
 	"github.com/hashicorp/raft/internal/protocol/clusterid"
 )
 
-// This file defines ForwardRequest and ForwardResponse. Several of their fields change their meaning with
-// the request's kind, and only this file knows how: other code uses the constructors and accessors below.
-// A constructor leaves the header empty, for shared.signed or ask to fill in.
+// This file defines ForwardRequest and ForwardResponse. Several of their fields change their
+// meaning with the request's kind, and only this file knows how: other code uses the constructors
+// and accessors below. A constructor leaves the header empty, for shared.signed or ask to fill in.
 
 // ForwardKind is the operation that a [ForwardRequest] asks for.
 type ForwardKind uint64
@@ -22,67 +22,73 @@ const (
 	// ForwardRead asks a leader for an index at which a read that begins now is linearizable.
 	ForwardRead
 
-	// ForwardAddServer asks the leader to add Server at Address to the cluster. If Term is 0, the request may go to any
-	// server that knows the leader.
+	// ForwardAddServer asks the leader to add Server at Address to the cluster. If Term is 0, the
+	// request may go to any server that knows the leader.
 	ForwardAddServer
 
 	// ForwardIdentity asks a server for its ID, its leader, and whether it has any state.
 	ForwardIdentity
 
-	// ForwardAdmission asks the leader to admit a server that has no log. The leader makes the server a non-voter, even
-	// if it was a voter before, and then responds with the index of the new configuration.
+	// ForwardAdmission asks the leader to admit a server that has no log. The leader makes the
+	// server a non-voter, even if it was a voter before, and then responds with the index of the
+	// new configuration.
 	ForwardAdmission
 
-	// ForwardHistory asks a server for its identity and for the index, term and checksum of a sample of its log
-	// entries (ForwardResponse.History).
+	// ForwardHistory asks a server for its identity and for the index, term and checksum of a
+	// sample of its log entries (ForwardResponse.History).
 	ForwardHistory
 
-	// ForwardMoved tells a leader that Server is reached at Address, and not where the configuration says.
+	// ForwardMoved tells a leader that Server is reached at Address, and not where the
+	// configuration says.
 	ForwardMoved
 
-	// ForwardArrived asks a follower how many bytes of a snapshot it has received. Number holds the transfer's Delivery.
+	// ForwardArrived asks a follower how many bytes of a snapshot it has received. Number holds the
+	// transfer's Delivery.
 	ForwardArrived
 
 	// ForwardStatus asks a server for its [Status].
 	ForwardStatus
 
-	// ForwardMembership asks a server whether the sender was removed from the cluster. If so, the response
-	// has the index of a committed configuration without the sender.
+	// ForwardMembership asks a server whether the sender was removed from the cluster. If so, the
+	// response has the index of a committed configuration without the sender.
 	ForwardMembership
 
-	// ForwardRemoveServer asks the leader to remove Server. ForwardTransfer asks the leader to transfer
-	// leadership to Server, or to a voter of its choice if Server is empty.
+	// ForwardRemoveServer asks the leader to remove Server. ForwardTransfer asks the leader to
+	// transfer leadership to Server, or to a voter of its choice if Server is empty.
 	ForwardRemoveServer
 	ForwardTransfer
 
 	// ForwardHeartbeats carries the heartbeats of many groups from one [Coordinator] to another.
 	ForwardHeartbeats
 
-	// ForwardVersion asks the leader to require the version in Number. ForwardCompare asks the leader to compare the members'
-	// states; if Term is 0, it may go to any member. For both kinds, Session holds the caller's timeout in nanoseconds, or 0.
+	// ForwardVersion asks the leader to require the version in Number. ForwardCompare asks the
+	// leader to compare the members' states; if Term is 0, it may go to any member. For both kinds,
+	// Session holds the caller's timeout in nanoseconds, or 0.
 	ForwardVersion
 	ForwardCompare
 
-	// ForwardDigest asks a member for the digest of its state at the log index in Number. Commands has one element, the
-	// random tag in the Extensions of the entry at that index. ForwardVerdict tells a member the result of the comparison.
+	// ForwardDigest asks a member for the digest of its state at the log index in Number. Commands
+	// has one element, the random tag in the Extensions of the entry at that index. ForwardVerdict
+	// tells a member the result of the comparison.
 	ForwardDigest
 	ForwardVerdict
 
-	// ForwardBackup is a step of raftctl backup or restore. A node serves it only if one of this library's transports has
-	// verified the sender's certificate.
+	// ForwardBackup is a step of raftctl backup or restore. A node serves it only if one of this
+	// library's transports has verified the sender's certificate.
 	ForwardBackup
 )
 
-// ForwardRequest carries an operation that the sender needs the leader or another member to perform; see
-// [WithForwarding]. hashicorp/raft does not have this message.
+// ForwardRequest carries an operation that the sender needs the leader or another member to
+// perform; see [WithForwarding]. hashicorp/raft does not have this message.
 type ForwardRequest struct {
 	RPCHeader
 
 	Kind ForwardKind
 	Term uint64
 
-	// Session and Number identify a batch of commands, so that the leader appends it only once however often
-	// it is sent. A server picks a random Session at startup and increases Number with each batch.
+	// Session and Number identify a batch of commands, so that the leader appends it only once
+	// however often it is sent. A server picks a random Session at startup and increases Number
+	// with each batch.
 	Session uint64
 	Number  uint64
 
@@ -97,26 +103,28 @@ type ForwardRequest struct {
 
 func (r *ForwardRequest) GetRPCHeader() RPCHeader { return r.RPCHeader }
 
-// ForwardResponse carries the result of an operation that one server has asked another to perform, or the reason
-// for refusing it.
+// ForwardResponse carries the result of an operation that one server has asked another to perform,
+// or the reason for refusing it.
 type ForwardResponse struct {
 	RPCHeader
 
 	Term uint64
 
-	// Indexes holds the numeric results of a request, whose meaning depends on its kind. For ForwardCommands it holds
-	// each command's log index, or 0 for a command that this request has not appended and never will. It is empty if
-	// the receiver does not know the outcome. For ForwardRead it holds the read index, and for ForwardArrived the
-	// number of bytes received. For ForwardIdentity it holds the random ID of the server's disk, the hash of the
-	// server's address list, and the disk IDs of the cluster's founders.
+	// Indexes holds the numeric results of a request, whose meaning depends on its kind. For
+	// ForwardCommands it holds each command's log index, or 0 for a command that this request has
+	// not appended and never will. It is empty if the receiver does not know the outcome. For
+	// ForwardRead it holds the read index, and for ForwardArrived the number of bytes received. For
+	// ForwardIdentity it holds the random ID of the server's disk, the hash of the server's address
+	// list, and the disk IDs of the cluster's founders.
 	Indexes []uint64
 
-	// Number is the sequence number of the last batch of forwarded commands that the receiver has seen from the
-	// sender's ID. For ForwardIdentity it is the cluster ID that the server had before RecoverCluster, or 0.
+	// Number is the sequence number of the last batch of forwarded commands that the receiver has
+	// seen from the sender's ID. For ForwardIdentity it is the cluster ID that the server had
+	// before RecoverCluster, or 0.
 	Number uint64
 
-	// Reason explains why the request was refused or, for ForwardArrived, why a completely received snapshot
-	// was not installed.
+	// Reason explains why the request was refused or, for ForwardArrived, why a completely received
+	// snapshot was not installed.
 	Reason []byte
 
 	// Leader and LeaderAddress identify the receiver's leader. They are empty if it has none.
@@ -126,14 +134,15 @@ type ForwardResponse struct {
 	// Empty means that the receiver has never been part of a cluster, or has lost all its state.
 	Empty bool
 
-	// History is a sample of the responding server's log, by which the requester checks that both belong to one
-	// cluster. It is a flat list of triples. The first holds the latest configuration's log index, 0, and the
-	// CRC-64 (ECMA) of the encoded configuration. Each further one holds an entry's index, its term, and the
-	// CRC-64 of its data, newest entry first.
+	// History is a sample of the responding server's log, by which the requester checks that both
+	// belong to one cluster. It is a flat list of triples. The first holds the latest
+	// configuration's log index, 0, and the CRC-64 (ECMA) of the encoded configuration. Each
+	// further one holds an entry's index, its term, and the CRC-64 of its data, newest entry first.
 	History []uint64
 
-	// Status is the responding server's [Status], encoded as JSON. For the requests that compare states, it is the
-	// digest or the result of the comparison, also as JSON. For ForwardBackup it is a piece of the archive.
+	// Status is the responding server's [Status], encoded as JSON. For the requests that compare
+	// states, it is the digest or the result of the comparison, also as JSON. For ForwardBackup it
+	// is a piece of the archive.
 	Status []byte
 
 	// Cluster is the sender's cluster ID, as in [AppendEntriesRequest].
@@ -147,7 +156,8 @@ func (r *ForwardResponse) GetRPCHeader() RPCHeader { return r.RPCHeader }
 // plainRequest returns a request of a kind that has no arguments.
 func plainRequest(kind ForwardKind) *ForwardRequest { return &ForwardRequest{Kind: kind} }
 
-// requestAbout returns a request of a kind that names a server. address is empty if the kind needs none.
+// requestAbout returns a request of a kind that names a server. address is empty if the kind needs
+// none.
 func requestAbout(kind ForwardKind, id ServerID, address ServerAddress) *ForwardRequest {
 	req := &ForwardRequest{Kind: kind, Server: []byte(id)}
 	if address != "" {
@@ -161,7 +171,8 @@ func (r *ForwardRequest) subject() (ServerID, ServerAddress) {
 	return ServerID(r.Server), ServerAddress(r.Address)
 }
 
-// forLeaderOnly marks a request that a follower must reject, and not relay. Any Term but 0 means that.
+// forLeaderOnly marks a request that a follower must reject, and not relay. Any Term but 0 means
+// that.
 func (r *ForwardRequest) forLeaderOnly() *ForwardRequest {
 	r.Term = 1
 	return r
@@ -180,7 +191,8 @@ func (r *ForwardResponse) index() (index uint64, ok bool) {
 	return r.Indexes[0], true
 }
 
-// setResult sets the encoded result of ForwardStatus, ForwardCompare, ForwardDigest or ForwardBackup.
+// setResult sets the encoded result of ForwardStatus, ForwardCompare, ForwardDigest or
+// ForwardBackup.
 func (r *ForwardResponse) setResult(result []byte) { r.Status = result }
 
 func (r *ForwardResponse) result() []byte { return r.Status }
@@ -198,10 +210,12 @@ func (r *ForwardRequest) batch() (id batchID, commands [][]byte) {
 	return batchID{r.Session, r.Number}, r.Commands
 }
 
-// setAppended sets each command's log index, or 0 for a command that is not appended and never will be.
+// setAppended sets each command's log index, or 0 for a command that is not appended and never will
+// be.
 func (r *ForwardResponse) setAppended(indexes []uint64) { r.Indexes = indexes }
 
-// appended returns the argument of setAppended, or nothing if the receiver does not know the outcome.
+// appended returns the argument of setAppended, or nothing if the receiver does not know the
+// outcome.
 func (r *ForwardResponse) appended() []uint64 { return r.Indexes }
 
 // setLastBatch sets the number of the last batch that the leader has seen from the sender.
@@ -227,8 +241,8 @@ func (r *ForwardResponse) origin() (disk, list uint64, founders []uint64) {
 
 func (r *ForwardResponse) formerCluster() clusterid.ID { return clusterid.ID(r.Number) }
 
-// relayAdmission copies the leader's answer to ForwardAdmission or ForwardAddServer, which also tells
-// the admitted server the leader's cluster ID.
+// relayAdmission copies the leader's answer to ForwardAdmission or ForwardAddServer, which also
+// tells the admitted server the leader's cluster ID.
 func (r *ForwardResponse) relayAdmission(leaders *ForwardResponse) {
 	r.Indexes, r.Cluster = leaders.Indexes, leaders.Cluster
 }
@@ -244,7 +258,8 @@ func (r *ForwardRequest) delivery() uint64 { return r.Number }
 
 func (r *ForwardResponse) setArrived(bytes int64) { r.setIndex(uint64(bytes)) }
 
-// arrived returns how many bytes the follower has. ok is false while the follower still writes them.
+// arrived returns how many bytes the follower has. ok is false while the follower still writes
+// them.
 func (r *ForwardResponse) arrived() (bytes int64, ok bool) {
 	n, ok := r.index()
 	return int64(n), ok

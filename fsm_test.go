@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// A node stops if reads of committed entries keep failing for applyTimeout. Each successful read restarts that timeout
-// (R16).
+// A node stops if reads of committed entries keep failing for applyTimeout. Each successful read
+// restarts that timeout (R16).
 func TestReadFailuresDoNotAddUp(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
@@ -36,8 +36,8 @@ func TestReadFailuresDoNotAddUp(t *testing.T) {
 	}
 }
 
-// A cancelled WaitApplied call is removed from the list of waiters, because the entry that it waits for may never be
-// applied.
+// A cancelled WaitApplied call is removed from the list of waiters, because the entry that it waits
+// for may never be applied.
 func TestCancelledWaitIsForgotten(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "1"})
@@ -52,7 +52,8 @@ func TestCancelledWaitIsForgotten(t *testing.T) {
 	}
 }
 
-// Each waiter is notified exactly when its entry is applied, whatever other waiters are added or removed.
+// Each waiter is notified exactly when its entry is applied, whatever other waiters are added or
+// removed.
 func TestAppliedWaiters(t *testing.T) {
 	var w appliedWaiters
 	var applied atomic.Uint64
@@ -115,8 +116,8 @@ func TestManyWaitersCostNothing(t *testing.T) {
 	}
 }
 
-// Completed and pending futures share one backing array. The FSM runner sets the completed futures' elements to nil, so
-// that those futures can be garbage collected.
+// Completed and pending futures share one backing array. The FSM runner sets the completed futures'
+// elements to nil, so that those futures can be garbage collected.
 func TestAppliedFuturesAreForgotten(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "1"})
@@ -142,8 +143,8 @@ func (f *flakyFSM) Restore(rc io.ReadCloser) error {
 	return f.journal.Restore(rc)
 }
 
-// If the FSM fails to restore a snapshot, the server retries the restore. The server does not lead while its FSM is
-// broken.
+// If the FSM fails to restore a snapshot, the server retries the restore. The server does not lead
+// while its FSM is broken.
 func TestBrokenFSMDoesNotLead(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
@@ -164,7 +165,8 @@ func TestBrokenFSMDoesNotLead(t *testing.T) {
 	n1.snapshot()
 	s.run(nil)
 	do("heal")
-	n3.raft.fsm.fsm = &flakyFSM{failures: 2} // Restoring the leader's snapshot fails, and so does the rollback.
+	// Restoring the leader's snapshot fails, and so does the rollback.
+	n3.raft.fsm.fsm = &flakyFSM{failures: 2}
 	for !n3.raft.work.broken {
 		s.now = s.now.Add(1e7)
 		n1.step(timeoutEvent{})
@@ -265,8 +267,8 @@ func entryFrom(t *testing.T, s string) (id entryID) {
 	return id
 }
 
-// diskOf returns a disk with a snapshot and a log. The log "3: 1 1 2" begins at index 3 and has entries of the terms 1,
-// 1 and 2.
+// diskOf returns a disk with a snapshot and a log. The log "3: 1 1 2" begins at index 3 and has
+// entries of the terms 1, 1 and 2.
 func diskOf(t *testing.T, snap, log string, voters ...ServerID) *simDisk {
 	d := newSimDisk()
 	var c Configuration
@@ -295,9 +297,9 @@ func diskOf(t *testing.T, snap, log string, voters ...ServerID) *simDisk {
 	return d
 }
 
-// A crash, a lost disk or an operator can leave many combinations of DurableFSM state, snapshot and log. For each
-// combination, a node must either start correctly or refuse to start (R27). In the table, the result "at 7" means that
-// the next entry that the FSM applies is entry 8.
+// A crash, a lost disk or an operator can leave many combinations of DurableFSM state, snapshot and
+// log. For each combination, a node must either start correctly or refuse to start (R27). In the
+// table, the result "at 7" means that the next entry that the FSM applies is entry 8.
 func TestDurableFSMAtStart(t *testing.T) {
 	const nobodyElse, ofAnother = "remove this server from the cluster", "empty the FSM's directory"
 	for _, tt := range []struct {
@@ -353,7 +355,8 @@ func TestDurableFSMAtStart(t *testing.T) {
 		}
 		conf := DefaultConfig()
 		conf.LocalID, conf.Logger = "a", nullLogger
-		conf.NoSnapshotRestoreOnStart = len(tt.name)%2 == 0 // This setting must have no effect on a DurableFSM.
+		// This setting must have no effect on a DurableFSM.
+		conf.NoSnapshotRestoreOnStart = len(tt.name)%2 == 0
 		n, err := newNode(conf, fsm, disk, disk, disk, addrTransport{})
 		got := fmt.Sprint(err)
 		if err == nil {
@@ -377,7 +380,8 @@ func TestDurableFSMAtStart(t *testing.T) {
 	}
 }
 
-// A sole voter whose log has lost applied entries refuses to start, because no other server can supply them.
+// A sole voter whose log has lost applied entries refuses to start, because no other server can
+// supply them.
 func TestLostLogOfOnlyVoter(t *testing.T) {
 	disk, fsm := diskOf(t, "5@1", "4: 1 1 1", "a"), &diskFSM{}
 	fsm.last = entryID{9, 1}
@@ -446,8 +450,9 @@ func (s *stage) leadAgain() {
 	}
 }
 
-// After a restart, the node neither restores a snapshot nor replays entries if the DurableFSM already has that state.
-// This holds even if the log is compacted and the snapshot's last entries are no-ops, which the FSM never sees.
+// After a restart, the node neither restores a snapshot nor replays entries if the DurableFSM
+// already has that state. This holds even if the log is compacted and the snapshot's last entries
+// are no-ops, which the FSM never sees.
 func TestDurableFSMKeepsItsState(t *testing.T) {
 	s, n3, fsm := durableStage(t)
 	s.write("a", "b")
@@ -467,7 +472,8 @@ func TestDurableFSMKeepsItsState(t *testing.T) {
 	}
 }
 
-// Compaction keeps the entries that a DurableFSM has not flushed, and they are applied again after a crash.
+// Compaction keeps the entries that a DurableFSM has not flushed, and they are applied again after
+// a crash.
 func TestLogIsKeptForLazyFSM(t *testing.T) {
 	s, n3, fsm := durableStage(t)
 	fsm.lazy = true
@@ -492,8 +498,9 @@ func TestLogIsKeptForLazyFSM(t *testing.T) {
 // loseTail drops the entries from an index on, as a disk that loses acknowledged writes would.
 func (d *simDisk) loseTail(from uint64) { d.entries = d.entries[:from-d.first] }
 
-// A voter's log has lost entries that its FSM has already applied. The voter neither votes nor campaigns until the
-// leader has resent those entries. The FSM then continues after the last entry that it had applied.
+// A voter's log has lost entries that its FSM has already applied. The voter neither votes nor
+// campaigns until the leader has resent those entries. The FSM then continues after the last entry
+// that it had applied.
 func TestLostLogIsBroughtBack(t *testing.T) {
 	for _, by := range []string{"entries", "a snapshot of what the FSM has", "a newer snapshot"} {
 		t.Run(by, func(t *testing.T) {
@@ -540,8 +547,9 @@ func TestLostLogIsBroughtBack(t *testing.T) {
 	}
 }
 
-// Suppose that a DurableFSM has applied entries that its server's log lacks. If the leader has different entries at those
-// indexes, the server reports the conflict. The FSM keeps the entries that it has applied, because they were committed.
+// Suppose that a DurableFSM has applied entries that its server's log lacks. If the leader has
+// different entries at those indexes, the server reports the conflict. The FSM keeps the entries
+// that it has applied, because they were committed.
 func TestStateBeyondTheLogIsDisputed(t *testing.T) {
 	s, n3, fsm := durableStage(t)
 	s.write("a")
@@ -559,7 +567,8 @@ func TestStateBeyondTheLogIsDisputed(t *testing.T) {
 	}
 }
 
-// A server catches up after its DurableFSM has refused a snapshot, whether the FSM kept its state or lost it.
+// A server catches up after its DurableFSM has refused a snapshot, whether the FSM kept its state
+// or lost it.
 func TestDurableFSMRefusesSnapshot(t *testing.T) {
 	for _, tt := range []struct {
 		name         string
@@ -580,7 +589,8 @@ func TestDurableFSMRefusesSnapshot(t *testing.T) {
 			s.do([]string{"heal"})
 			for range 200 {
 				s.do([]string{"wait", "50ms", "n1"})
-				if n3.raft == nil { // The node has shut down with an error, so restart it as an operator would.
+				// The node has shut down with an error, so restart it as an operator would.
+				if n3.raft == nil {
 					must(t, n3.start())
 				}
 				s.do([]string{"tick", "n3"})
@@ -610,8 +620,8 @@ func TestDurableFSMIsNotReportedRestored(t *testing.T) {
 	}
 }
 
-// If an FSM refuses a snapshot and has no earlier snapshot to roll back to, the status tells the operator to restart
-// the server.
+// If an FSM refuses a snapshot and has no earlier snapshot to roll back to, the status tells the
+// operator to restart the server.
 func TestFSMWithoutAWayBack(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"cluster 3", "cut n3", "lead n1"} {
@@ -630,12 +640,14 @@ func TestFSMWithoutAWayBack(t *testing.T) {
 	}
 }
 
-// RecoverCluster applies to a DurableFSM only the entries that the FSM lacks. If the FSM has applied entries beyond the
-// end of the log, RecoverCluster treats those entries as committed.
+// RecoverCluster applies to a DurableFSM only the entries that the FSM lacks. If the FSM has
+// applied entries beyond the end of the log, RecoverCluster treats those entries as committed.
 func TestRecoverClusterWithDurableFSM(t *testing.T) {
 	for _, tt := range []struct {
 		name, fsm, snap, log string
-		want                 string // the new snapshot's last entry and the commands that the FSM got, or the error
+
+		// want is the new snapshot's last entry and the commands that the FSM got, or the error.
+		want string
 	}{
 		{"the FSM has everything", "7@2", "5@1", "4: 1 1 2 2", "7@2 []"},
 		{"the FSM lacks an entry", "6@2", "5@1", "4: 1 1 2 2", "7@2 [command 7]"},
@@ -688,7 +700,8 @@ func (f *wastefulBatches) ApplyBatch(logs []*Log) (responses []any) {
 	return responses
 }
 
-// Each client gets its own response even if the FSM modifies the entries, or the slice of entries, that it is given.
+// Each client gets its own response even if the FSM modifies the entries, or the slice of entries,
+// that it is given.
 func TestFSMOwnsItsEntries(t *testing.T) {
 	for _, fsm := range []FSM{&wastefulFSM{}, &wastefulBatches{}} {
 		disk := newSimDisk()
@@ -716,7 +729,8 @@ func (r resumption) String() string {
 	return [...]string{"goes on", "restores", "is ahead", "is foreign", "gap"}[r]
 }
 
-// The cause of a broken FSM keeps the error of the first failed restore. Later errors are only those of attempts to go back.
+// The cause of a broken FSM keeps the error of the first failed restore. Later errors are only
+// those of attempts to go back.
 func TestBrokenFSMKeepsItsFirstError(t *testing.T) {
 	var w fsmWork
 	first, later := errors.New("first"), errors.New("later")

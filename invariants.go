@@ -2,8 +2,8 @@ package raft
 
 import "fmt"
 
-// This file states how a node's indexes, terms and roles relate between two steps. The simulators and
-// scripts check that after every step.
+// This file states how a node's indexes, terms and roles relate between two steps. The simulators
+// and scripts check that after every step.
 
 // An invariant is one named relation, and whether it holds.
 type invariant struct {
@@ -30,7 +30,8 @@ func (n *node) checkInvariants() error {
 		{"exactly a leader is its own leader", isSelf(n.leader) == (n.state == Leader)},
 		{"a leader has voted for itself in its term", l == nil || l.term == n.hard.term && isSelf(n.hard.vote)},
 		{"a leader's log ends in its term", l == nil || log.last.term == l.term},
-		{"a leader has all committed entries", l == nil || n.commit <= log.last.index}, // a follower's log may end earlier after a failed write
+		// A follower's log may end earlier after a failed write.
+		{"a leader has all committed entries", l == nil || n.commit <= log.last.index},
 		{"a leader counts only entries that it has", l == nil || l.highestMatch() <= log.last.index},
 	} {
 		if !i.holds {

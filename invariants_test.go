@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// Each fault is planted in a healthy cluster. The step in which it is first seen must name the invariant.
+// Each fault is planted in a healthy cluster. The step in which it is first seen must name the
+// invariant.
 func TestInvariantsCatchPlantedFaults(t *testing.T) {
 	for _, tt := range []struct {
 		server, want string

@@ -38,9 +38,9 @@ func TestDeadPeerDoesNotPinTheLog(t *testing.T) {
 	}
 }
 
-// If a leader's process is paused until its lease has expired, the followers' answers may still be waiting in the
-// socket. The leader therefore checks the lease a second time before it steps down. It does so after every pause, not
-// just the first.
+// If a leader's process is paused until its lease has expired, the followers' answers may still be
+// waiting in the socket. The leader therefore checks the lease a second time before it steps down.
+// It does so after every pause, not just the first.
 func TestLeaseLooksTwice(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
@@ -51,8 +51,10 @@ func TestLeaseLooksTwice(t *testing.T) {
 	for pause := range 3 {
 		do("beat", "n1")
 		s.run(nil)
-		s.now = s.now.Add(2 * time.Second) // The process pauses while n2's answer waits in the socket.
-		n1.raft.leading.stalls.close()     // The leader does not notice, as with a short pause near the end of its lease.
+		// The process pauses while n2's answer waits in the socket.
+		s.now = s.now.Add(2 * time.Second)
+		// The leader does not notice, as with a short pause near the end of its lease.
+		n1.raft.leading.stalls.close()
 		if n1.step(timeoutEvent{}); n1.raft.state != Leader {
 			t.Fatalf("the leader stepped down at its first lease check after pause %d, although answers were waiting", pause+1)
 		}
@@ -62,8 +64,8 @@ func TestLeaseLooksTwice(t *testing.T) {
 	}
 }
 
-// A heartbeat that is rejected, or answered for another term, does not count as contact (R6). It neither extends the
-// leader's lease nor confirms reads.
+// A heartbeat that is rejected, or answered for another term, does not count as contact (R6). It
+// neither extends the leader's lease nor confirms reads.
 func TestRefusedBeatIsNoContact(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
@@ -110,7 +112,8 @@ func TestSettlesWhatIsCommitted(t *testing.T) {
 	}
 }
 
-// When a single-voter cluster adds a second voter that never answers, the leader logs only one warning.
+// When a single-voter cluster adds a second voter that never answers, the leader logs only one
+// warning.
 func TestSilentSecondIsReportedOnce(t *testing.T) {
 	s := newStage(t)
 	out := s.captureLog(hclog.Warn)
@@ -140,8 +143,9 @@ func TestSnapshotFollowsTheAddress(t *testing.T) {
 	}
 }
 
-// bestSuccessor picks the target of a leadership transfer. It prefers voters that answer. Among those, it prefers voters
-// without drawbacks such as a stalling disk. Among those, it picks the voter with the longest log.
+// bestSuccessor picks the target of a leadership transfer. It prefers voters that answer. Among
+// those, it prefers voters without drawbacks such as a stalling disk. Among those, it picks the
+// voter with the longest log.
 func TestBestSuccessor(t *testing.T) {
 	now := time.Unix(1000, 0)
 	voter := func(id ServerID, match uint64) *peer {
@@ -183,7 +187,8 @@ func TestBestSuccessor(t *testing.T) {
 	}
 }
 
-// A leader whose disk hangs asks a second server to campaign if the first one ignores the request (R25).
+// A leader whose disk hangs asks a second server to campaign if the first one ignores the request
+// (R25).
 func TestNextSuccessor(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
@@ -205,8 +210,8 @@ func TestNextSuccessor(t *testing.T) {
 	}
 }
 
-// When a leader starts a leadership transfer by itself, client calls wait for the transfer instead of failing. If the
-// chosen successor never campaigns, the leader carries out the waiting calls.
+// When a leader starts a leadership transfer by itself, client calls wait for the transfer instead
+// of failing. If the chosen successor never campaigns, the leader carries out the waiting calls.
 func TestCallsWaitOutOwnTransfer(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"option", "avoid=n1"})
@@ -236,8 +241,8 @@ func TestCallsWaitOutOwnTransfer(t *testing.T) {
 	}
 }
 
-// The estimate of the usual disk write time follows the measured times. It changes by at most a factor of two per write,
-// so one hung write barely affects the estimate.
+// The estimate of the usual disk write time follows the measured times. It changes by at most a
+// factor of two per write, so one hung write barely affects the estimate.
 func TestWriteTimes(t *testing.T) {
 	const ms = time.Millisecond
 	conf, now := DefaultConfig(), time.Unix(1000, 0)
@@ -262,8 +267,8 @@ func TestWriteTimes(t *testing.T) {
 	}
 }
 
-// A server with AvoidLeadership lets one election timeout pass without campaigning. It does not wait again if the other
-// servers fail to elect a leader.
+// A server with AvoidLeadership lets one election timeout pass without campaigning. It does not
+// wait again if the other servers fail to elect a leader.
 func TestAvoidingServerCampaignsLast(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"option", "avoid=n1"})
@@ -278,7 +283,8 @@ func TestAvoidingServerCampaignsLast(t *testing.T) {
 			t.Errorf("in term %d n1 has the unexpected role %v", n.hard.term, n.state)
 		}
 	}
-	for range 2 { // The first round runs on a new cluster, and the second after n2 has been the leader.
+	// The first round runs on a new cluster, and the second after n2 has been the leader.
+	for range 2 {
 		silence(false)
 		s.do([]string{"deliver", "n2", "n1", "vote", fmt.Sprintf("term=%d", n.hard.term+1), "last=0@0"})
 		s.run(nil) // n1 refuses the vote.
@@ -288,8 +294,9 @@ func TestAvoidingServerCampaignsLast(t *testing.T) {
 	}
 }
 
-// A server with AvoidLeadership hands over the leadership each time it is elected. If the previous successor remained
-// the leader for a long time, the server starts the next transfer at once, without backoff.
+// A server with AvoidLeadership hands over the leadership each time it is elected. If the previous
+// successor remained the leader for a long time, the server starts the next transfer at once,
+// without backoff.
 func TestHandingOverStaysPrompt(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"option", "avoid=n1"})
@@ -315,8 +322,9 @@ func TestLateAnswerOfEarlierTransfer(t *testing.T) {
 	}
 }
 
-// If a client requests a leadership transfer while an automatic transfer is in progress, the request shares the result
-// of that transfer. The request fails instead if it names a different target.
+// If a client requests a leadership transfer while an automatic transfer is in progress, the
+// request shares the result of that transfer. The request fails instead if it names a different
+// target.
 func TestTransferJoinsTheLeadersOwn(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
@@ -338,7 +346,8 @@ func TestTransferJoinsTheLeadersOwn(t *testing.T) {
 	}
 }
 
-// disks is a simulated cluster in which the servers' disks occasionally stall while a client writes continuously.
+// disks is a simulated cluster in which the servers' disks occasionally stall while a client writes
+// continuously.
 type disks struct {
 	*world
 	still map[ServerID]func() time.Duration // for each server, a function that returns how long its disk's current stall will last
@@ -367,7 +376,8 @@ func newDisks(t *testing.T, size int) *disks {
 	return d
 }
 
-// hiccup makes a server's disk stall for the given time once per period. The stalls of different servers are staggered.
+// hiccup makes a server's disk stall for the given time once per period. The stalls of different
+// servers are staggered.
 func (d *disks) hiccup(id ServerID, period, long time.Duration) {
 	first := d.now.Add(time.Duration(1+slices.Index(d.ids, id)) * period / time.Duration(len(d.ids)+1))
 	d.still[id] = func() time.Duration {
@@ -384,13 +394,14 @@ func (d *disks) hang(long time.Duration) {
 	d.still[d.led] = func() time.Duration { return until.Sub(d.now) }
 }
 
-// live runs the cluster for the given time. It returns the number of leader changes, and the longest time without a
-// successful write.
+// live runs the cluster for the given time. It returns the number of leader changes, and the
+// longest time without a successful write.
 func (d *disks) live(long time.Duration) (moves int, pause time.Duration) {
 	var calls []*logFuture
 	last := d.now
 	for end := d.now.Add(long); d.now.Before(end); d.pass(50 * time.Millisecond) {
-		d.in(50*time.Millisecond, func() {}) // This empty event makes sure that the clock advances in small steps.
+		// This empty event makes sure that the clock advances in small steps.
+		d.in(50*time.Millisecond, func() {})
 		for _, id := range d.ids {
 			n := d.nodes[id]
 			if n.raft.leading == nil || len(calls) > 10 {
@@ -414,9 +425,9 @@ func (d *disks) live(long time.Duration) (moves int, pause time.Duration) {
 	return moves, pause
 }
 
-// The first time that a leader's disk hangs, the leader transfers its leadership promptly. If the disk recovers soon
-// afterwards, the transfer was not worth it, because a transfer costs more than a short stall. The leader therefore
-// waits longer at the next hang, up to two seconds (R25).
+// The first time that a leader's disk hangs, the leader transfers its leadership promptly. If the
+// disk recovers soon afterwards, the transfer was not worth it, because a transfer costs more than
+// a short stall. The leader therefore waits longer at the next hang, up to two seconds (R25).
 func TestHiccupsDoNotMoveTheLeadership(t *testing.T) {
 	const ms = time.Millisecond
 	for _, tt := range []struct {
@@ -441,7 +452,9 @@ func TestHiccupsDoNotMoveTheLeadership(t *testing.T) {
 				t.Errorf("the leadership moved %d times more", moves)
 			}
 			clear(d.still)
-			for i, most := range []time.Duration{tt.pause, 500 * ms} { // The first hang is long enough to justify its transfer, so the second transfer must be prompt.
+			// The first hang is long enough to justify its transfer, so the second transfer must be
+			// prompt.
+			for i, most := range []time.Duration{tt.pause, 500 * ms} {
 				first := d.led
 				d.hang(5 * time.Second)
 				if moves, pause := d.live(6 * time.Second); moves != 1 || pause > most {
@@ -454,7 +467,8 @@ func TestHiccupsDoNotMoveTheLeadership(t *testing.T) {
 	}
 }
 
-// Leadership settles on the server with the good disk, instead of alternating between two servers with bad disks (R25).
+// Leadership settles on the server with the good disk, instead of alternating between two servers
+// with bad disks (R25).
 func TestGoodDiskLeadsInTheEnd(t *testing.T) {
 	d := newDisks(t, 3)
 	d.hiccup("n1", 100*time.Second, 3*time.Second)
@@ -465,8 +479,9 @@ func TestGoodDiskLeadsInTheEnd(t *testing.T) {
 	}
 }
 
-// A cluster with slow disks elects a stable leader within 30 s, because the servers learn how long votes take. A vote
-// costs four disk writes here, as with a StableStore that is not a BatchStableStore.
+// A cluster with slow disks elects a stable leader within 30 s, because the servers learn how long
+// votes take. A vote costs four disk writes here, as with a StableStore that is not a
+// BatchStableStore.
 func TestSlowDisksElect(t *testing.T) {
 	for seed := range uint64(30) {
 		for _, size := range []int{3, 5} {
@@ -508,8 +523,8 @@ func TestSlowDisksElect(t *testing.T) {
 	}
 }
 
-// A leader that has stood still for longer than LeaderLeaseTimeout gives its followers time to answer
-// again. If they don't, it steps down within that timeout.
+// A leader that has stood still for longer than LeaderLeaseTimeout gives its followers time to
+// answer again. If they don't, it steps down within that timeout.
 func TestLeaderDoesNotBlameFollowersForItsStall(t *testing.T) {
 	for _, isCutOff := range []bool{false, true} {
 		w := newWorld(t, 1)

@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// rangeStores returns several stores that hold the same entries. Some implement ReadLogs and some do not. Each of the
-// two kinds also appears wrapped in a LogCache.
+// rangeStores returns several stores that hold the same entries. Some implement ReadLogs and some
+// do not. Each of the two kinds also appears wrapped in a LogCache.
 func rangeStores(t *testing.T, entries []*Log) map[string]LogStore {
 	t.Helper()
 	disk := newSimDisk()
@@ -75,8 +75,8 @@ func TestReadEntries(t *testing.T) {
 	}
 }
 
-// readEntries needs few allocations because entries share buffers, but appending to one entry's data never overwrites
-// another's.
+// readEntries needs few allocations because entries share buffers, but appending to one entry's
+// data never overwrites another's.
 func TestReadEntriesAllocates(t *testing.T) {
 	const n = 1024
 	entries := entriesOf(make([]uint64, n))
@@ -110,7 +110,8 @@ func (s *meteredStore) GetLog(index uint64, log *Log) error {
 	return s.InmemStore.GetLog(index, log)
 }
 
-// uncomparable is a store whose type does not support ==, so Raft cannot check that ReadsLogsOf returns this same store.
+// uncomparable is a store whose type does not support ==, so Raft cannot check that ReadsLogsOf
+// returns this same store.
 type uncomparable struct {
 	LogStore
 	_ []int
@@ -121,8 +122,8 @@ func (s uncomparable) ReadLogs(uint64, uint64, func(*Log) bool) error {
 }
 func (s uncomparable) ReadsLogsOf() LogStore { return s }
 
-// A store may embed a type that has ReadLogs and override only GetLog. Raft must then call GetLog, not the inherited
-// ReadLogs.
+// A store may embed a type that has ReadLogs and override only GetLog. Raft must then call GetLog,
+// not the inherited ReadLogs.
 func TestReadLogsIsNotInherited(t *testing.T) {
 	s := &meteredStore{InmemStore: NewInmemStore()}
 	if err := s.StoreLogs(entriesOf([]uint64{1, 1, 1})); err != nil {
@@ -153,7 +154,8 @@ func (s *rangesFunc) ReadLogs(_, _ uint64, visit func(*Log) bool) error {
 
 func (s *rangesFunc) ReadsLogsOf() LogStore { return s }
 
-// If a store's ReadLogs skips entries, readEntries and openLog fail, so that no FSM or follower gets the wrong entries.
+// If a store's ReadLogs skips entries, readEntries and openLog fail, so that no FSM or follower
+// gets the wrong entries.
 func TestReadLogsIsChecked(t *testing.T) {
 	s := &rangesFunc{InmemStore: NewInmemStore()}
 	if err := s.StoreLogs(parseEntries(t, "1@1 2@1 3@1")); err != nil {
@@ -222,7 +224,8 @@ func TestStoreLogsOfASmallStore(t *testing.T) {
 	}
 }
 
-// checksummingStore is a smallStore that modifies the entries that it is given before it stores them.
+// checksummingStore is a smallStore that modifies the entries that it is given before it stores
+// them.
 type checksummingStore struct{ smallStore }
 
 func (s *checksummingStore) StoreLogs(entries []*Log) error {
@@ -232,8 +235,8 @@ func (s *checksummingStore) StoreLogs(entries []*Log) error {
 	return s.smallStore.StoreLogs(entries)
 }
 
-// When a failed write is retried in smaller parts, the store gets the original entries, even if the store modified them
-// during the first attempt.
+// When a failed write is retried in smaller parts, the store gets the original entries, even if the
+// store modified them during the first attempt.
 func TestRetriedWriteGetsUnmodifiedEntries(t *testing.T) {
 	s := &checksummingStore{smallStore{err: errors.New("too many entries for a transaction")}}
 	w := newWriter(s, NewInmemStore(), nil)
@@ -254,7 +257,8 @@ func TestRetriedWriteGetsUnmodifiedEntries(t *testing.T) {
 	}
 }
 
-// fickleStore is an InmemStore that counts reads, and can fail a write either before or after carrying it out.
+// fickleStore is an InmemStore that counts reads, and can fail a write either before or after
+// carrying it out.
 type fickleStore struct {
 	InmemStore
 	reads      int
@@ -396,8 +400,8 @@ func TestLogCacheSparesReads(t *testing.T) {
 	}
 }
 
-// After a failed write LogCache reads the affected entries from the store, because the write may or may not have
-// happened.
+// After a failed write LogCache reads the affected entries from the store, because the write may or
+// may not have happened.
 func TestLogCacheOfFailedStore(t *testing.T) {
 	full := errors.New("disk full")
 	for _, tt := range []struct {
@@ -445,7 +449,8 @@ func TestLogCacheIsMonotonic(t *testing.T) {
 	}
 }
 
-// commitTracker finds a CommitTrackingLogStore below a LogCache, so that RestoreCommittedLogs works with a cache.
+// commitTracker finds a CommitTrackingLogStore below a LogCache, so that RestoreCommittedLogs works
+// with a cache.
 func TestCommitTracker(t *testing.T) {
 	tracking := NewInmemCommitTrackingStore()
 	cache := newTestCache(t, 4, tracking)
@@ -531,7 +536,8 @@ func TestStepsCopyNoEntries(t *testing.T) {
 	}
 }
 
-// After any additions and drops, the ring holds consecutive entries and stays within its limits on entries and bytes.
+// After any additions and drops, the ring holds consecutive entries and stays within its limits on
+// entries and bytes.
 func TestRing(t *testing.T) {
 	const unit = 1000
 	r := newEntryRing(3, 10*unit)

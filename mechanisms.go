@@ -5,21 +5,21 @@ import (
 	"time"
 )
 
-// This file lists the mechanisms that act without being called: when each has timed work, and whether
-// it is at rest. The node's timer, the fast path for heartbeats and the batched heartbeats of groups
-// all read these two tables. TestEveryFieldHasItsMechanism fails for a field of node or leadership
-// that is neither in a table nor declared passive.
+// This file lists the mechanisms that act without being called: when each has timed work, and
+// whether it is at rest. The node's timer, the fast path for heartbeats and the batched heartbeats
+// of groups all read these two tables. TestEveryFieldHasItsMechanism fails for a field of node or
+// leadership that is neither in a table nor declared passive.
 
-// A mechanism is one row of a table. T is node or leadership. A nil function means that the mechanism
-// has no such need.
+// A mechanism is one row of a table. T is node or leadership. A nil function means that the
+// mechanism has no such need.
 type mechanism[T any] struct {
 	fields []string // the fields of T that hold the mechanism's state
 
 	deadline func(*T) time.Time // when the mechanism next has timed work; zero if it has none
 	runDue   func(*T)           // does the timed work that is due; called at every timeout
 
-	// isAtRest reports whether heartbeats may bypass the main loop: a follower's between two steps (R2),
-	// and a leader's in a Coordinator's batches (R36).
+	// isAtRest reports whether heartbeats may bypass the main loop: a follower's between two steps
+	// (R2), and a leader's in a Coordinator's batches (R36).
 	isAtRest func(*T) bool
 
 	// isNews reports whether a heartbeat tells a follower's mechanism something that needs a step.
@@ -37,7 +37,8 @@ var nodeMechanisms = [...]mechanism[node]{
 	},
 	{
 		fields: []string{"election", "leading"},
-		deadline: func(n *node) time.Time { // the step of each role does this work, after all the rest
+		deadline: func(n *node) time.Time {
+			// The step of each role does this work, after all the rest.
 			if n.leading != nil {
 				return n.leading.deadline()
 			}
@@ -124,8 +125,9 @@ var nodeMechanisms = [...]mechanism[node]{
 	},
 }
 
-// leaderMechanisms are the mechanisms that exist only while a node leads, in the order in which their
-// timed work runs. The work of a mechanism without runDue is done at the end of each step, by flushLeader.
+// leaderMechanisms are the mechanisms that exist only while a node leads, in the order in which
+// their timed work runs. The work of a mechanism without runDue is done at the end of each step, by
+// flushLeader.
 var leaderMechanisms = [...]mechanism[leadership]{
 	{
 		fields:   []string{"quorumCheckAt", "quorumLostAt", "stalls"},
@@ -240,14 +242,16 @@ func (l *leadership) handleLeaderDeadlines() {
 	}
 }
 
-// isSettledFollower reports whether this node knows its leader, and a routine heartbeat would require no action from it.
+// isSettledFollower reports whether this node knows its leader, and a routine heartbeat would
+// require no action from it.
 func (n *node) isSettledFollower() bool { return areAtRest(nodeMechanisms[:], n) }
 
-// isIdle reports whether the leader has nothing to do but replicate and keep contact, so that batched heartbeats suffice.
+// isIdle reports whether the leader has nothing to do but replicate and keep contact, so that
+// batched heartbeats suffice.
 func (l *leadership) isIdle() bool { return areAtRest(leaderMechanisms[:], l) }
 
-// changesNothing reports whether a heartbeat leaves the protocol state unchanged. The node's role needs
-// no check: a candidate knows no leader, and a leader rejects requests from itself.
+// changesNothing reports whether a heartbeat leaves the protocol state unchanged. The node's role
+// needs no check: a candidate knows no leader, and a leader rejects requests from itself.
 func (n *node) changesNothing(req *AppendEntriesRequest) bool {
 	for i := range nodeMechanisms {
 		if isNews := nodeMechanisms[i].isNews; isNews != nil && isNews(n, req) {

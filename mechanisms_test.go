@@ -38,8 +38,8 @@ func checkFields[T any](t *testing.T, table []mechanism[T], passive string) {
 	}
 }
 
-// A new field of AppendEntriesRequest must be judged too: a follower that answers a heartbeat between
-// two steps acts on none of its fields.
+// A new field of AppendEntriesRequest must be judged too: a follower that answers a heartbeat
+// between two steps acts on none of its fields.
 func TestHeartbeatWithNewsTakesAStep(t *testing.T) {
 	news := map[string]func(*AppendEntriesRequest){
 		"RPCHeader":       func(r *AppendEntriesRequest) { r.ID = []byte("n3") },
@@ -49,7 +49,8 @@ func TestHeartbeatWithNewsTakesAStep(t *testing.T) {
 		"RequiredVersion": func(r *AppendEntriesRequest) { r.RequiredVersion++ },
 		"ProposedVersion": func(r *AppendEntriesRequest) { r.ProposedVersion++ },
 	}
-	// isHeartbeat, checkCluster and the sender's address cover these fields. No heartbeat has a Recall.
+	// isHeartbeat, checkCluster and the sender's address cover these fields. No heartbeat has a
+	// Recall.
 	checkedBefore := strings.Fields("Leader PrevLogEntry PrevLogTerm Entries LeaderCommitIndex Cluster Recall")
 	s := staged(t, "cluster 3")
 	l, follower := s.node("n1").raft.leading, s.node("n2").raft

@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// A server that may have lost its disk refuses entries until a cluster admits it, and refuses votes until it has caught
-// up (R31).
+// A server that may have lost its disk refuses entries until a cluster admits it, and refuses votes
+// until it has caught up (R31).
 func TestAdmission(t *testing.T) {
 	vote, entries := &RequestVoteRequest{Term: 5, LastLogTerm: 4}, &AppendEntriesRequest{Term: 5}
 	candidate, leader := &RequestPreVoteRequest{Term: 5, LastLogTerm: 4}, &RequestPreVoteRequest{Term: 5, LastLogTerm: 5}
@@ -39,8 +39,8 @@ func TestAdmission(t *testing.T) {
 	}
 }
 
-// A server that was waiting to be admitted to a cluster counts as an ordinary member if it finds a log at startup. It may
-// have run hashicorp/raft in the meantime, and received the log then.
+// A server that was waiting to be admitted to a cluster counts as an ordinary member if it finds a
+// log at startup. It may have run hashicorp/raft in the meantime, and received the log then.
 func TestAdmissionIsOverruled(t *testing.T) {
 	for _, tt := range []struct {
 		entries int
@@ -62,9 +62,9 @@ func TestAdmissionIsOverruled(t *testing.T) {
 	}
 }
 
-// A server sends a sample of its entries, so that another server can recognize its log. The sample's size is bounded
-// (R33). It consists of the last entries, plus earlier entries at increasing intervals. If the entries are large, the
-// sample has only the last few.
+// A server sends a sample of its entries, so that another server can recognize its log. The
+// sample's size is bounded (R33). It consists of the last entries, plus earlier entries at
+// increasing intervals. If the entries are large, the sample has only the last few.
 func TestHistory(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
@@ -111,8 +111,8 @@ func TestHistory(t *testing.T) {
 	}
 }
 
-// Servers that are bootstrapped separately may list the same members in a different order. Their first log entries must
-// still compare as equal.
+// Servers that are bootstrapped separately may list the same members in a different order. Their
+// first log entries must still compare as equal.
 func TestLandmarkOfFirstEntry(t *testing.T) {
 	a, b := Server{Voter, "a", "1"}, Server{Voter, "b", "2"}
 	entry := func(index uint64, servers ...Server) landmark.Mark {
@@ -123,8 +123,9 @@ func TestLandmarkOfFirstEntry(t *testing.T) {
 	}
 }
 
-// A new server refuses all requests while it waits to be admitted to a cluster. The leader of a single-voter cluster
-// must still admit the server, even if the leader has already added it as the second voter and gets no answer from it.
+// A new server refuses all requests while it waits to be admitted to a cluster. The leader of a
+// single-voter cluster must still admit the server, even if the leader has already added it as the
+// second voter and gets no answer from it.
 func TestSilentSecondVoterIsTakenIn(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"cluster 1", "lead n1", "add n2 stopped", "change n1 add n2", "run"} {
@@ -143,8 +144,8 @@ func TestSilentSecondVoterIsTakenIn(t *testing.T) {
 	}
 }
 
-// A server that was admitted but has no log yet asks for admission again after a restart, because it may have moved or
-// been removed.
+// A server that was admitted but has no log yet asks for admission again after a restart, because
+// it may have moved or been removed.
 func TestAdmissionIsAskedForAgain(t *testing.T) {
 	conf := DefaultConfig()
 	conf.LocalID, conf.LogOutput = "a", io.Discard
@@ -163,8 +164,8 @@ func TestAdmissionIsAskedForAgain(t *testing.T) {
 	}
 }
 
-// Two servers are each bootstrapped as a single-server cluster. The clusters merge when one server adds the other, or
-// when each adds the other. They do not merge if data would be lost.
+// Two servers are each bootstrapped as a single-server cluster. The clusters merge when one server
+// adds the other, or when each adds the other. They do not merge if data would be lost.
 func TestLoneLeadersBecomeOneCluster(t *testing.T) {
 	for _, how := range []string{"one adds the other", "each adds the other", "the other has data"} {
 		t.Run(how, func(t *testing.T) {
@@ -192,13 +193,15 @@ func TestLoneLeadersBecomeOneCluster(t *testing.T) {
 				time.Sleep(time.Minute)
 				f := rafts[0].AddVoter("b", addrs[1], 0, 0)
 				if both {
-					_ = rafts[1].AddVoter("a", addrs[0], 0, 0).Error() // The call may fail, because only one of the two stays the leader.
+					// The call may fail, because only one of the two stays the leader.
+					_ = rafts[1].AddVoter("a", addrs[0], 0, 0).Error()
 				}
 				if err := f.Error(); err != nil && !both {
 					t.Error(err)
 				}
 				time.Sleep(time.Minute)
-				if hasData { // A merge would lose b's data or make the servers diverge, so b must stay separate.
+				// A merge would lose b's data or make the servers diverge, so b must stay separate.
+				if hasData {
 					err := rafts[0].Apply([]byte("x"), 0).Error()
 					must(t, rafts[1].Apply([]byte("z"), 0).Error())
 					must(t, errors.Join(rafts[0].Shutdown().Error(), rafts[1].Shutdown().Error()))
@@ -224,8 +227,9 @@ func TestLoneLeadersBecomeOneCluster(t *testing.T) {
 	}
 }
 
-// The leader of a single-server cluster may get a request from another leader of the same term, and then join that
-// leader's cluster. Anyone could send such a request, so the receiver must validate the request first.
+// The leader of a single-server cluster may get a request from another leader of the same term, and
+// then join that leader's cluster. Anyone could send such a request, so the receiver must validate
+// the request first.
 func TestLoneLeaderIsCareful(t *testing.T) {
 	named := RPCHeader{3, []byte("nx"), []byte("addr-nx")}
 	for _, req := range []*AppendEntriesRequest{

@@ -11,27 +11,29 @@ import (
 	"github.com/hashicorp/raft/internal/telemetry/metrics"
 )
 
-// This file emits the metrics that belong to no single event of the protocol; note.go has the others.
+// This file emits the metrics that belong to no single event of the protocol; note.go has the
+// others.
 
 // --- Gauges
 //
-// This section records a server's status every ten seconds: as gauges for the metrics sink, and as Samples.
+// This section records a server's status every ten seconds: as gauges for the metrics sink, and as
+// Samples.
 
 // gaugeInterval is how often gauges are emitted.
 const gaugeInterval = 10 * time.Second
 
-// gauges schedules the periodic emission of gauges. Monitoring systems keep showing a gauge's last value. A gauge that
-// no longer applies is therefore set to a harmless final value, so that, for example, a removed server does not appear
-// to lag forever.
+// gauges schedules the periodic emission of gauges. Monitoring systems keep showing a gauge's last
+// value. A gauge that no longer applies is therefore set to a harmless final value, so that, for
+// example, a removed server does not appear to lag forever.
 type gauges struct {
 	*environment
 	at  time.Time // when the next emission is due
 	led bool      // this server was the leader, and its log age gauge has not been reset yet
 }
 
-// gaugeWorkers ensures that at most two goroutines emit gauges. One emits the values in the published status. The other
-// emits the age of the oldest log entry, which requires reading the log store. Because the two are separate, a hung store
-// cannot block the gauge that reports the hang.
+// gaugeWorkers ensures that at most two goroutines emit gauges. One emits the values in the
+// published status. The other emits the age of the oldest log entry, which requires reading the log
+// store. Because the two are separate, a hung store cannot block the gauge that reports the hang.
 type gaugeWorkers struct {
 	known  sync.Mutex
 	peers  []ServerID        // peers whose replication gauges were last emitted; guarded by known
@@ -45,7 +47,9 @@ func (g *gauges) check() bool {
 	if g.now.Before(g.at) {
 		return false
 	}
-	if g.group != nil { // groups emit no gauges, since they would overwrite each other's values; their timer only triggers the eviction of cached entries
+	// Groups emit no gauges, since they would overwrite each other's values; their timer only
+	// triggers the eviction of cached entries.
+	if g.group != nil {
 		g.at = g.now.Add(g.random(3 * gaugeInterval))
 		return true
 	}
@@ -74,8 +78,8 @@ func (g *gauges) end() {
 	}
 }
 
-// emitGauges emits the progress of the log, the disk and the FSM and, on the leader, of each follower. The
-// caller must lock gaugers.known; emitGauges unlocks it.
+// emitGauges emits the progress of the log, the disk and the FSM and, on the leader, of each
+// follower. The caller must lock gaugers.known; emitGauges unlocks it.
 func (s *shared) emitGauges() {
 	defer s.gaugers.known.Unlock()
 	st := s.statusWithin(0)
@@ -101,7 +105,8 @@ func (w *gaugeWorkers) values(st Status) []gauge {
 		st.DurableIndex, st.WriteAge, st.WriteTime = st.LastIndex, Duration{}, Duration{}
 	}
 	all := []gauge{
-		{metricPeers, float32(len(st.Members)), nil}, // emitted in every role, so that a former leader's count does not go stale
+		// Emitted in every role, so that a former leader's count does not go stale.
+		{metricPeers, float32(len(st.Members)), nil},
 		{[]string{"raft", "commitIndex"}, float32(st.CommitIndex), nil},
 		{[]string{"raft", "appliedIndex"}, float32(st.AppliedIndex), nil},
 		{[]string{"raft", "store", "behind"}, float32(st.LastIndex - min(st.DurableIndex, st.LastIndex)), nil},
@@ -160,7 +165,8 @@ func (w *gaugeWorkers) values(st Status) []gauge {
 	return all
 }
 
-// emitLogAge emits the age of the leader's oldest log entry, or 0 if this server is no longer the leader.
+// emitLogAge emits the age of the leader's oldest log entry, or 0 if this server is no longer the
+// leader.
 func (s *shared) emitLogAge() {
 	defer s.gaugers.aging.Store(false)
 	age := float32(0)
@@ -186,14 +192,18 @@ func (s *shared) oldestLogAge() float32 {
 
 // Sample records a server's state at one moment, see [Raft.Samples].
 type Sample struct {
-	At          time.Time
-	CommitIndex uint64        // the last committed entry; grows by one per write, plus a few internal entries
-	WriteTime   time.Duration // the smoothed duration of recent writes to this server's disk
-	Leader      LeaderInfo    // the leader known to this server
+	At time.Time
+
+	// CommitIndex is the last committed entry; grows by one per write, plus a few internal entries.
+	CommitIndex uint64
+
+	WriteTime time.Duration // the smoothed duration of recent writes to this server's disk
+	Leader    LeaderInfo    // the leader known to this server
 }
 
-// Samples returns this server's history over the last hour, oldest first, so that an operator can see when a
-// slowdown began. There is one sample every ten seconds, or fewer if the metrics sink was blocked.
+// Samples returns this server's history over the last hour, oldest first, so that an operator can
+// see when a slowdown began. There is one sample every ten seconds, or fewer if the metrics sink
+// was blocked.
 func (r *Raft) Samples() []Sample {
 	if r.shared == nil {
 		return nil
@@ -230,16 +240,17 @@ func (n *node) checkPeriodically() {
 	n.checkConditions()
 	if !n.loneLeader().isNew() {
 		n.log.evictIfIdle()
-		n.published.frozen.Store(nil) // free the cached copy of the status, so that an idle node does not keep it in memory
+		// Free the cached copy of the status, so that an idle node does not keep it in memory.
+		n.published.frozen.Store(nil)
 	}
 }
 
 // --- Counts of calls
 //
-// This section emits the metrics that arise for each call of the API and for each committed entry. A
-// metrics sink may be slow, a caller must keep its timeout, and a step must not take time in
-// proportion to its entries. So callers and steps only record these metrics. A goroutine passes them
-// to the sink, and runs only while there are any.
+// This section emits the metrics that arise for each call of the API and for each committed entry.
+// A metrics sink may be slow, a caller must keep its timeout, and a step must not take time in
+// proportion to its entries. So callers and steps only record these metrics. A goroutine passes
+// them to the sink, and runs only while there are any.
 
 // A countedCall is a kind of call that has a counter metric.
 type countedCall int

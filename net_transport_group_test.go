@@ -20,7 +20,8 @@ import (
 	"github.com/hashicorp/raft/internal/writequeue"
 )
 
-// sharedPair is a pair of transports in virtual time, at the addresses "a" and "b", with a timeout of one second.
+// sharedPair is a pair of transports in virtual time, at the addresses "a" and "b", with a timeout
+// of one second.
 type sharedPair struct {
 	*testing.T
 	network *pipenet.Network[ServerAddress]
@@ -47,8 +48,8 @@ func withSharedPair(t *testing.T, isSecure bool, test func(*sharedPair)) {
 	})
 }
 
-// group opens a group on both transports. The receiver answers heartbeats with the length of the group's name as its
-// term, so that tests can tell which group answered.
+// group opens a group on both transports. The receiver answers heartbeats with the length of the
+// group's name as its term, so that tests can tell which group answered.
 func (p *sharedPair) group(name string) (sender, receiver *GroupTransport) {
 	sender, err := p.a.Group(name)
 	must(p, err)
@@ -96,8 +97,8 @@ func TestGroupsShareAConnection(t *testing.T) {
 	})
 }
 
-// A group that does not read its requests holds a bounded amount of memory, and delays neither heartbeats nor other
-// groups.
+// A group that does not read its requests holds a bounded amount of memory, and delays neither
+// heartbeats nor other groups.
 func TestHungGroupIsBounded(t *testing.T) {
 	withSharedPair(t, false, func(p *sharedPair) {
 		hung, _ := p.group("hung")
@@ -194,8 +195,8 @@ func TestUnusedLinkFailsNoCall(t *testing.T) {
 	})
 }
 
-// A connection for large requests that has silently died is closed, even while new requests are still being written to
-// it.
+// A connection for large requests that has silently died is closed, even while new requests are
+// still being written to it.
 func TestDeadBulkLinkIsGivenUp(t *testing.T) {
 	withSharedPair(t, false, func(p *sharedPair) {
 		listener := p.network.Listen("deaf")
@@ -221,8 +222,9 @@ func TestDeadBulkLinkIsGivenUp(t *testing.T) {
 	})
 }
 
-// With TLS, a connection that groups share accepts a request only if the sender is the server named in the peer's
-// certificate (R29). A transport that allows both plain TCP and TLS switches to TLS when the peer requires it.
+// With TLS, a connection that groups share accepts a request only if the sender is the server named
+// in the peer's certificate (R29). A transport that allows both plain TCP and TLS switches to TLS
+// when the peer requires it.
 func TestGroupSenderIsCertified(t *testing.T) {
 	withSharedPair(t, true, func(p *sharedPair) {
 		g, _ := p.group("g")

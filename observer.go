@@ -8,7 +8,8 @@ import (
 	"github.com/hashicorp/raft/internal/node/notify"
 )
 
-// This file delivers a node's events to the user: through observers, LeaderCh, Config.NotifyCh and WatchLeader.
+// This file delivers a node's events to the user: through observers, LeaderCh, Config.NotifyCh and
+// WatchLeader.
 
 // Observation is an event on a node, as delivered to an [Observer].
 type Observation struct {
@@ -21,10 +22,11 @@ type Observation struct {
 	Data any
 }
 
-// LeaderObservation reports that the leader known to the node has changed. Its fields are empty if none is
-// known.
+// LeaderObservation reports that the leader known to the node has changed. Its fields are empty if
+// none is known.
 //
-// Prefer [Raft.WatchLeader], which begins with the current leader and says why the previous one was lost.
+// Prefer [Raft.WatchLeader], which begins with the current leader and says why the previous one was
+// lost.
 type LeaderObservation struct {
 	// Leader is the leader's address. It is the former name of LeaderAddr, and has the same value.
 	Leader ServerAddress
@@ -33,8 +35,8 @@ type LeaderObservation struct {
 	LeaderID   ServerID
 }
 
-// PeerObservation reports that this leader has started replicating to a server or, if Removed is set, has
-// stopped.
+// PeerObservation reports that this leader has started replicating to a server or, if Removed is
+// set, has stopped.
 type PeerObservation struct {
 	Removed bool
 	Peer    Server
@@ -46,13 +48,14 @@ type FailedHeartbeatObservation struct {
 	LastContact time.Time
 }
 
-// ResumedHeartbeatObservation reports that a heartbeat to a peer has succeeded after one or more had failed.
+// ResumedHeartbeatObservation reports that a heartbeat to a peer has succeeded after one or more
+// had failed.
 type ResumedHeartbeatObservation struct {
 	PeerID ServerID
 }
 
-// FilterFn reports whether an observer wants an observation. It must not modify the observation. While it runs,
-// later observations for the same observer wait.
+// FilterFn reports whether an observer wants an observation. It must not modify the observation.
+// While it runs, later observations for the same observer wait.
 type FilterFn func(o *Observation) bool
 
 // Observer is a subscription to a node's events, which it receives through a channel; see
@@ -66,11 +69,12 @@ type Observer struct {
 	dropped  atomic.Uint64
 }
 
-// NewObserver returns an observer that sends the observations that filter accepts to channel, in order. A nil
-// filter accepts all. With a nil channel, only filter sees the observations.
+// NewObserver returns an observer that sends the observations that filter accepts to channel, in
+// order. A nil filter accepts all. With a nil channel, only filter sees the observations.
 //
-// If the channel is full, a blocking observer queues up to a few thousand observations, and a non-blocking one
-// drops them. Dropped observations are counted. No observer delays the node or another observer.
+// If the channel is full, a blocking observer queues up to a few thousand observations, and a
+// non-blocking one drops them. Dropped observations are counted. No observer delays the node or
+// another observer.
 func NewObserver(channel chan Observation, blocking bool, filter FilterFn) *Observer {
 	return &Observer{channel: channel, blocking: blocking, filter: filter}
 }
@@ -109,14 +113,15 @@ type LeaderInfo struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// WatchLeader returns a channel that receives the current leader at once, and then each change. A slow receiver
-// sees only the newest value, and does not block the node. Each call returns a channel of its own.
+// WatchLeader returns a channel that receives the current leader at once, and then each change. A
+// slow receiver sees only the newest value, and does not block the node. Each call returns a
+// channel of its own.
 //
-// A value may be out of date: a leader can be deposed without knowing it yet. To be sure that the local state
-// is current, use [Raft.ReadIndex].
+// A value may be out of date: a leader can be deposed without knowing it yet. To be sure that the
+// local state is current, use [Raft.ReadIndex].
 //
-// The channel is closed when ctx is done or this server has stopped. An unread last value can still be
-// received.
+// The channel is closed when ctx is done or this server has stopped. An unread last value can still
+// be received.
 func (r *Raft) WatchLeader(ctx context.Context) <-chan LeaderInfo {
 	return r.leaderWatch.Subscribe(ctx)
 }

@@ -44,7 +44,8 @@ func count1to(n int) (got []int) {
 	return got
 }
 
-// LeaderCh delivers only the newest change, and NotifyCh delivers every change in order, however late they are read.
+// LeaderCh delivers only the newest change, and NotifyCh delivers every change in order, however
+// late they are read.
 func TestNotifierLeadership(t *testing.T) {
 	for _, room := range []int{0, 1, 10} {
 		race.Synctest(t, func(t *testing.T) {
@@ -149,7 +150,8 @@ func TestNotifierObservers(t *testing.T) {
 	}
 }
 
-// An observer that has a filter function but no channel still has its filter called for every observation.
+// An observer that has a filter function but no channel still has its filter called for every
+// observation.
 func TestNotifierFilterOnly(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		var seen []int
@@ -172,8 +174,8 @@ func TestNotifierFilterOnly(t *testing.T) {
 	})
 }
 
-// An observer whose channel is never read has a bounded queue, and its dropped observations are counted. It delays
-// neither the node nor other observers.
+// An observer whose channel is never read has a bounded queue, and its dropped observations are
+// counted. It delays neither the node nor other observers.
 func TestNotifierStuckObserver(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		stuck := NewObserver(make(chan Observation), true, nil)
@@ -193,7 +195,8 @@ func TestNotifierStuckObserver(t *testing.T) {
 		if got := numbers(drain(ch)); !slices.Equal(got, count1to(notify.MaxQueued+extra)) {
 			t.Errorf("the healthy observer got %d", len(got))
 		}
-		// One observation is neither queued nor dropped, because the stuck observer's goroutine is blocked sending it.
+		// One observation is neither queued nor dropped, because the stuck observer's goroutine is
+		// blocked sending it.
 		if got := stuck.GetNumDropped(); got != extra-1 {
 			t.Errorf("dropped %d, want %d", got, extra-1)
 		}
@@ -202,8 +205,8 @@ func TestNotifierStuckObserver(t *testing.T) {
 	})
 }
 
-// deregister returns immediately, and nothing is sent to the observer afterwards, because the caller may then close the
-// observer's channel and a send would panic.
+// deregister returns immediately, and nothing is sent to the observer afterwards, because the
+// caller may then close the observer's channel and a send would panic.
 func TestNotifierDeregister(t *testing.T) {
 	for _, tt := range []struct {
 		name     string
@@ -264,8 +267,8 @@ func TestNotifierDeregisterFromFilter(t *testing.T) {
 	})
 }
 
-// When the notifier stops, it still delivers pending observations if the observer's channel has room. It sends nothing
-// afterwards. The synctest bubble checks that all goroutines end.
+// When the notifier stops, it still delivers pending observations if the observer's channel has
+// room. It sends nothing afterwards. The synctest bubble checks that all goroutines end.
 func TestNotifierStop(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		notify := make(chan bool)
@@ -321,7 +324,8 @@ func TestNotifierStopWithStuckFilter(t *testing.T) {
 	})
 }
 
-// The notifier is safe when several goroutines send observations while observers register and deregister.
+// The notifier is safe when several goroutines send observations while observers register and
+// deregister.
 func TestNotifierConcurrency(t *testing.T) {
 	n := newNotifier(nil)
 	var wg sync.WaitGroup
@@ -371,8 +375,8 @@ func TestNotifierKeepsOrder(t *testing.T) {
 	}
 }
 
-// The context passed to WatchLeader may live as long as the process. That context must not keep a stopped node in
-// memory.
+// The context passed to WatchLeader may live as long as the process. That context must not keep a
+// stopped node in memory.
 func TestWatchedNodeIsForgotten(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

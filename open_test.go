@@ -17,7 +17,8 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// restored is an FSM that records the snapshots that it is given, and refuses those that begin with "bad".
+// restored is an FSM that records the snapshots that it is given, and refuses those that begin with
+// "bad".
 type restored struct {
 	journal
 	from []string
@@ -32,9 +33,10 @@ func (f *restored) Restore(rc io.ReadCloser) error {
 	return errors.Join(err, rc.Close())
 }
 
-// A starting node uses the newest snapshot that its FSM accepts. A node may have crashed after receiving a snapshot but
-// before restoring it. The node then restores that snapshot at startup, even with NoSnapshotRestoreOnStart. If the FSM
-// refuses the received snapshot, the node still starts, because its log does not depend on that snapshot yet.
+// A starting node uses the newest snapshot that its FSM accepts. A node may have crashed after
+// receiving a snapshot but before restoring it. The node then restores that snapshot at startup,
+// even with NoSnapshotRestoreOnStart. If the FSM refuses the received snapshot, the node still
+// starts, because its log does not depend on that snapshot yet.
 func TestSnapshotAtStart(t *testing.T) {
 	for _, tt := range []struct {
 		name       string
@@ -79,8 +81,8 @@ func TestSnapshotAtStart(t *testing.T) {
 	}
 }
 
-// A starting node does not use a snapshot that the FSM refused earlier. Starting from that snapshot would discard the log
-// entries that were received after the refusal.
+// A starting node does not use a snapshot that the FSM refused earlier. Starting from that snapshot
+// would discard the log entries that were received after the refusal.
 func TestRefusedSnapshotAtStart(t *testing.T) {
 	for snapshots, want := range map[string]string{"3 7": "from [3] to 9@2", "7": "lacks entry 9@2"} {
 		store, snaps, fsm := NewInmemStore(), &simSnapshots{}, &restored{}
@@ -144,8 +146,9 @@ func (n absentNetwork) Accept() (net.Conn, error) {
 	return nil, nil
 }
 
-// If a method of a user's SnapshotStore or StreamLayer returns nil without an error, the library reports an error that
-// names the method. The same check for FSM methods is tested elsewhere, with whole nodes.
+// If a method of a user's SnapshotStore or StreamLayer returns nil without an error, the library
+// reports an error that names the method. The same check for FSM methods is tested elsewhere, with
+// whole nodes.
 func TestPartsThatReturnNothing(t *testing.T) {
 	want := func(call string, err error) {
 		t.Helper()
@@ -178,7 +181,8 @@ func TestPartsThatReturnNothing(t *testing.T) {
 	}
 }
 
-// If a server's snapshots show that its log or StableStore has lost data, the server logs an error or refuses to start.
+// If a server's snapshots show that its log or StableStore has lost data, the server logs an error
+// or refuses to start.
 func TestLosses(t *testing.T) {
 	const forgotVote, forgotLog, nowhere = "forgotten this server's term and vote", "LogStore has lost entries", "has no other copy of its data"
 	for _, tt := range []struct {
@@ -250,7 +254,8 @@ type damagedSnapshots struct {
 
 func (s *damagedSnapshots) damaged() []*SnapshotMeta { return s.lost }
 
-// A snapshot that finishes arriving just as the node shuts down is cancelled, so that its sink does not stay open.
+// A snapshot that finishes arriving just as the node shuts down is cancelled, so that its sink does
+// not stay open.
 func TestSnapshotArrivesAtTheEnd(t *testing.T) {
 	conf := DefaultConfig()
 	conf.LocalID, conf.LogOutput = "n1", io.Discard
@@ -342,7 +347,8 @@ func TestUnreadableSnapshotIsNotLost(t *testing.T) {
 	for _, cause := range []error{fs.ErrPermission, syscall.EMFILE, syscall.EIO} {
 		for _, file := range []string{"meta.json", "state.bin"} {
 			disk.part, disk.err = filepath.Join(newest, file), cause
-			for _, log := range [][2]uint64{{11, 12}, {11, 10}, {1, 7}} { // The log has a gap, is empty, or is short.
+			// The log has a gap, is empty, or is short.
+			for _, log := range [][2]uint64{{11, 12}, {11, 10}, {1, 7}} {
 				disk.left = 100
 				for use := range uses {
 					check(use, log[0], log[1], cause)

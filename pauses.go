@@ -6,24 +6,26 @@ import (
 	"time"
 )
 
-// This file measures the time in which a process did not run. A process
-// with a Coordinator does not count that time toward timeouts. A process pauses when it is
-// stopped or starved of CPU. Responses and finished disk writes may sit unprocessed during a pause, so the pause must
-// not be blamed on another server or on the disk (R37). Otherwise thousands of groups would hold elections at once.
+// This file measures the time in which a process did not run. A process with a Coordinator does not
+// count that time toward timeouts. A process pauses when it is stopped or starved of CPU. Responses
+// and finished disk writes may sit unprocessed during a pause, so the pause must not be blamed on
+// another server or on the disk (R37). Otherwise thousands of groups would hold elections at once.
 // Leases still use real time (R20).
 
 const (
-	// maxPauseInterval is the longest time between two checks for a pause of the process. It is short because a process that is
-	// starved of CPU time has many brief pauses, and only pauses longer than the interval are detected.
+	// maxPauseInterval is the longest time between two checks for a pause of the process. It is
+	// short because a process that is starved of CPU time has many brief pauses, and only pauses
+	// longer than the interval are detected.
 	maxPauseInterval = 100 * time.Millisecond
 
-	// maxPauses is how many pauses of the process are remembered. A follower extends its election timeout by the length of
-	// the remembered pauses. If their number were unlimited, a process that hardly ever runs might never start an election.
+	// maxPauses is how many pauses of the process are remembered. A follower extends its election
+	// timeout by the length of the remembered pauses. If their number were unlimited, a process
+	// that hardly ever runs might never start an election.
 	maxPauses = 128
 )
 
-// pauseLog records the periods in which the process did not run. It detects such a pause when a timer tick arrives more than
-// interval late.
+// pauseLog records the periods in which the process did not run. It detects such a pause when a
+// timer tick arrives more than interval late.
 type pauseLog struct {
 	interval time.Duration // the time between ticks in a process that runs
 
@@ -32,8 +34,8 @@ type pauseLog struct {
 	pauses   []timeSpan // the most recent periods in which the process did not run, oldest first
 }
 
-// newPauseLog returns an empty record of pauses that begins at now. It sets interval to longest or maxPauseInterval, whichever is
-// shorter. The caller must call tick once every interval.
+// newPauseLog returns an empty record of pauses that begins at now. It sets interval to longest or
+// maxPauseInterval, whichever is shorter. The caller must call tick once every interval.
 func newPauseLog(longest time.Duration, now time.Time) *pauseLog {
 	return &pauseLog{interval: min(longest, maxPauseInterval), lastTick: now}
 }
@@ -43,13 +45,15 @@ type timeSpan struct{ from, to time.Time }
 // after returns the length of the part of the period that lies after t.
 func (s timeSpan) after(t time.Time) time.Duration { return max(0, min(s.to.Sub(s.from), s.to.Sub(t))) }
 
-// current returns the ongoing pause of the process, if the next tick is overdue; otherwise ok is false. This check is
-// needed because, when the process resumes, a node's timer may fire before tick has recorded the pause.
+// current returns the ongoing pause of the process, if the next tick is overdue; otherwise ok is
+// false. This check is needed because, when the process resumes, a node's timer may fire before
+// tick has recorded the pause.
 func (l *pauseLog) current(now time.Time) (p timeSpan, ok bool) {
 	return timeSpan{l.lastTick.Add(l.interval), now}, !l.lastTick.IsZero() && now.Sub(l.lastTick) > 2*l.interval
 }
 
-// tick records that the process is running now. If the tick is overdue, it also records the pause that has just ended.
+// tick records that the process is running now. If the tick is overdue, it also records the pause
+// that has just ended.
 func (l *pauseLog) tick(now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -59,7 +63,8 @@ func (l *pauseLog) tick(now time.Time) {
 	l.lastTick = now
 }
 
-// close tells the log that no more ticks will come, so that their absence is not mistaken for a pause.
+// close tells the log that no more ticks will come, so that their absence is not mistaken for a
+// pause.
 func (l *pauseLog) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -82,8 +87,8 @@ func (l *pauseLog) between(since, now time.Time) (sum time.Duration) {
 	return sum
 }
 
-// paused returns how long the process has been paused, in total, since the given time. Without a Coordinator it returns
-// 0.
+// paused returns how long the process has been paused, in total, since the given time. Without a
+// Coordinator it returns 0.
 func (m *groupMember) paused(since time.Time) time.Duration {
 	if m == nil {
 		return 0
@@ -96,8 +101,8 @@ func (e *environment) runningTime(since time.Time) time.Duration {
 	return e.now.Sub(since) - e.group.paused(since)
 }
 
-// hasRunFor reports whether the process has run for at least d since the given time. It takes no lock until d has
-// elapsed on the clock, so it may be called for each request.
+// hasRunFor reports whether the process has run for at least d since the given time. It takes no
+// lock until d has elapsed on the clock, so it may be called for each request.
 func (e *environment) hasRunFor(d time.Duration, since time.Time) bool {
 	return e.now.Sub(since) >= d && e.runningTime(since) >= d
 }

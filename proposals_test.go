@@ -25,7 +25,8 @@ func proposalNames(fs []*logFuture) string {
 	return strings.Join(names, " ")
 }
 
-// testQueue is a proposalQueue whose wake-up signals for the main loop are recorded in the field wakeups.
+// testQueue is a proposalQueue whose wake-up signals for the main loop are recorded in the field
+// wakeups.
 type testQueue struct {
 	*proposalQueue
 	wakeups *wakeups
@@ -62,8 +63,9 @@ func TestProposalQueueOrder(t *testing.T) {
 	}
 }
 
-// The queue has a threshold, which wakeAt sets. The queue wakes the main loop and hands out proposals only once it holds
-// that many proposals, or enough bytes for a full batch. With the threshold "never", the queue does neither.
+// The queue has a threshold, which wakeAt sets. The queue wakes the main loop and hands out
+// proposals only once it holds that many proposals, or enough bytes for a full batch. With the
+// threshold "never", the queue does neither.
 func TestProposalQueueEnough(t *testing.T) {
 	q := newTestQueue()
 	q.wakeAt(2)
@@ -93,8 +95,8 @@ func TestProposalQueueEnough(t *testing.T) {
 	}
 }
 
-// Several queued proposals wake the main loop only once. After the main loop has taken them, a new proposal wakes it
-// again.
+// Several queued proposals wake the main loop only once. After the main loop has taken them, a new
+// proposal wakes it again.
 func TestProposalQueueWakes(t *testing.T) {
 	q := newTestQueue()
 	if awake(q) {
@@ -112,7 +114,8 @@ func TestProposalQueueWakes(t *testing.T) {
 	}
 }
 
-// Appending to a slice that take has returned does not overwrite the proposals that are still queued.
+// Appending to a slice that take has returned does not overwrite the proposals that are still
+// queued.
 func TestProposalQueueTakeDoesNotAlias(t *testing.T) {
 	q := newTestQueue()
 	q.put(proposal("a", 100), 0)
@@ -128,7 +131,8 @@ func TestProposalQueueTakeDoesNotAlias(t *testing.T) {
 func full() testQueue {
 	q := newTestQueue()
 	q.put(proposal("a", queueBytes-1000), 0)
-	q.put(proposal("b", 5000), 0) // The queue accepts this proposal because it was still below its limit.
+	// The queue accepts this proposal because it was still below its limit.
+	q.put(proposal("b", 5000), 0)
 	return q
 }
 
@@ -166,8 +170,8 @@ func completed(f *logFuture) bool {
 	return done
 }
 
-// Taking proposals from the queue wakes the callers that wait for room, whether the queue was exactly at its size limit
-// or above it.
+// Taking proposals from the queue wakes the callers that wait for room, whether the queue was
+// exactly at its size limit or above it.
 func TestProposalQueueFullToTheByte(t *testing.T) {
 	for _, over := range []int{0, 1} {
 		q := newTestQueue()
@@ -185,7 +189,8 @@ func TestProposalQueueFullToTheByte(t *testing.T) {
 	}
 }
 
-// If the queue is still above its size limit after proposals were taken from it, callers that wait for room keep waiting.
+// If the queue is still above its size limit after proposals were taken from it, callers that wait
+// for room keep waiting.
 func TestProposalQueueNoRoomYet(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		q := newTestQueue()
@@ -216,8 +221,8 @@ func TestProposalQueueTimeout(t *testing.T) {
 	})
 }
 
-// Callers that wait for room are admitted in order of arrival, so none times out while later ones are served. A caller
-// that has timed out is skipped.
+// Callers that wait for room are admitted in order of arrival, so none times out while later ones
+// are served. A caller that has timed out is skipped.
 func TestProposalQueueServesInOrder(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		q := full()
@@ -300,7 +305,8 @@ func TestProposalQueueConcurrent(t *testing.T) {
 	wg.Wait()
 }
 
-// When an overloaded leader is deposed, the futures of the proposals that still wait in its queue complete (R15).
+// When an overloaded leader is deposed, the futures of the proposals that still wait in its queue
+// complete (R15).
 func TestSaturatedLeaderDeposed(t *testing.T) {
 	w := newWorld(t, 1)
 	w.timers = true
@@ -343,7 +349,8 @@ func TestSaturatedLeaderDeposed(t *testing.T) {
 	}
 }
 
-// A leader limits the bytes of unapplied entries that it holds, whether its disk or its FSM is slow.
+// A leader limits the bytes of unapplied entries that it holds, whether its disk or its FSM is
+// slow.
 func TestLeaderBoundsWhatItHolds(t *testing.T) {
 	for _, hold := range []string{"hold", "holdfsm"} {
 		t.Run(hold, func(t *testing.T) {
@@ -355,7 +362,8 @@ func TestLeaderBoundsWhatItHolds(t *testing.T) {
 			cmd := strings.Repeat("x", 8<<20)
 			for range 30 { // The commands add up to 240 MiB.
 				f := newLogFuture(Log{Data: []byte(cmd)})
-				n1.raft.proposals.put(f, 1) // The put fails once the queue is full, which is intended.
+				// The put fails once the queue is full, which is intended.
+				n1.raft.proposals.put(f, 1)
 				for n1.woke(wakeForProposals) {
 					n1.step(proposalsEvent{})
 				}

@@ -11,9 +11,10 @@ import (
 	"github.com/hashicorp/raft/internal/protocol/undecided"
 )
 
-// awaitedEntries determines the outcome of a forwarded command from the command's index and term. Each test case is a
-// list of events. "3@2" applies entry 3 of term 2. "snapshot:3@2" restores a snapshot. "await:3@2" waits for the command
-// with that index and term. "owe" forwards the command to the leader, and "settle" delivers the leader's answer.
+// awaitedEntries determines the outcome of a forwarded command from the command's index and term.
+// Each test case is a list of events. "3@2" applies entry 3 of term 2. "snapshot:3@2" restores a
+// snapshot. "await:3@2" waits for the command with that index and term. "owe" forwards the command
+// to the leader, and "settle" delivers the leader's answer.
 func TestAwaitedEntries(t *testing.T) {
 	for _, tt := range []struct {
 		story string
@@ -23,7 +24,8 @@ func TestAwaitedEntries(t *testing.T) {
 		{"2@2 await:3@2 3@3", errOverwritten},
 		{"2@2 await:5@2 3@3", errOverwritten}, // A log that has 3@3 cannot have 5@2.
 		{"owe 2@2 3@3 await:5@2 settle", errOverwritten},
-		{"2@2 await:3@2 snapshot:3@2", undecided.ErrCovered}, // The snapshot may come from a user's Restore, for instance.
+		// The snapshot may come from a user's Restore, for instance.
+		{"2@2 await:3@2 snapshot:3@2", undecided.ErrCovered},
 		{"2@2 await:3@2 snapshot:5@3", undecided.ErrCovered},
 		{"2@2 await:7@2 snapshot:5@3", errOverwritten},
 		{"2@2 await:3@2", errPending},
@@ -110,8 +112,8 @@ func staged(t *testing.T, cluster string) *stage {
 	return s
 }
 
-// Commands that their callers abandoned while there was no leader do not delay the next command, even if they fill
-// several batches.
+// Commands that their callers abandoned while there was no leader do not delay the next command,
+// even if they fill several batches.
 func TestGivenUpCommandsHoldUpNobody(t *testing.T) {
 	s := staged(t, "cluster 3")
 	n := s.node("n2")
@@ -127,8 +129,8 @@ func TestGivenUpCommandsHoldUpNobody(t *testing.T) {
 	}
 }
 
-// forwarded returns a request with which a follower forwards one command to the leader. The request has the given term
-// and sequence number.
+// forwarded returns a request with which a follower forwards one command to the leader. The request
+// has the given term and sequence number.
 func forwarded(from string, term, number uint64) *ForwardRequest {
 	return &ForwardRequest{
 		RPCHeader: RPCHeader{ProtocolVersion: 3, ID: []byte(from)},
@@ -136,7 +138,8 @@ func forwarded(from string, term, number uint64) *ForwardRequest {
 	}
 }
 
-// If a follower resends a forwarded request while waiting for the answer, the leader keeps only one copy of the request.
+// If a follower resends a forwarded request while waiting for the answer, the leader keeps only one
+// copy of the request.
 func TestRepeatedForwardIsNotKept(t *testing.T) {
 	s := staged(t, "cluster 2")
 	r := s.node("n1").raft

@@ -31,7 +31,8 @@ func (n *naiveLog) term(index uint64) (uint64, bool) {
 
 // After any sequence of operations, raftLog gives the same answers as a plain list of terms.
 func TestRaftLogAgainstNaive(t *testing.T) {
-	payload := make([]byte, 3<<20) // Some entries are so large that the in-memory cache of the log gets trimmed.
+	// Some entries are so large that the in-memory cache of the log gets trimmed.
+	payload := make([]byte, 3<<20)
 	for seed := range uint64(400) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		log, model := new(raftLog), &naiveLog{entries: map[uint64]*Log{}}
@@ -154,8 +155,8 @@ func compareRecent(log *raftLog, model *naiveLog, lo, hi uint64, maxEntries, max
 	return nil
 }
 
-// Requests in flight hold slices of the log's in-memory entries. Entries that are appended after a truncation must not
-// overwrite those slices.
+// Requests in flight hold slices of the log's in-memory entries. Entries that are appended after a
+// truncation must not overwrite those slices.
 func TestRaftLogRequestsKeepTheirEntries(t *testing.T) {
 	log := logWithTerms(t, "1 1 1 1")
 	held := log.recent(2, 4, 10, 1<<20)
@@ -170,7 +171,8 @@ func TestRaftLogRequestsKeepTheirEntries(t *testing.T) {
 	}
 }
 
-// The log's in-memory entries are trimmed to their size limit, but entries that are not yet on disk are always kept.
+// The log's in-memory entries are trimmed to their size limit, but entries that are not yet on disk
+// are always kept.
 func TestRaftLogTrim(t *testing.T) {
 	data := make([]byte, tailBudget/4)
 	log := new(raftLog)
@@ -189,8 +191,8 @@ func TestRaftLogTrim(t *testing.T) {
 	}
 }
 
-// Large entries that are trimmed from the in-memory log are freed promptly. This holds even if earlier, small entries
-// have grown the log's array so that it has thousands of free slots.
+// Large entries that are trimmed from the in-memory log are freed promptly. This holds even if
+// earlier, small entries have grown the log's array so that it has thousands of free slots.
 func TestRaftLogForgetsLargeEntries(t *testing.T) {
 	const large = 64 << 10
 	for _, leads := range []bool{true, false} {
@@ -226,7 +228,8 @@ func TestRaftLogForgetsLargeEntries(t *testing.T) {
 	}
 }
 
-// With entries of equal size, the in-memory log is copied to a new array only when the old array is full.
+// With entries of equal size, the in-memory log is copied to a new array only when the old array is
+// full.
 func TestRaftLogMovesSeldom(t *testing.T) {
 	log, moves := new(raftLog), 0
 	for i := range uint64(200_000) {
@@ -321,8 +324,8 @@ func TestOpenLog(t *testing.T) {
 		{"begins above the snapshot", "3@2", "4@2 5@3", "floor 3@2 run 5@3 last 5@3 durable 5"},
 		{"begins above it in a newer term", "3@2", "4@5", "floor 3@2 run 4@5 last 4@5 durable 4"},
 
-		// A log that has a different entry at the snapshot's index is discarded, both below and above the snapshot
-		// (R10).
+		// A log that has a different entry at the snapshot's index is discarded, both below and
+		// above the snapshot (R10).
 		{"another term at the snapshot", "3@2", "2@1 3@1 4@4", "floor 3@2 last 3@2 durable 3 stale"},
 		{"a newer term at the snapshot", "3@2", "2@1 3@3 4@4", "floor 3@2 last 3@2 durable 3 stale"},
 		{"another term, nothing above", "3@2", "2@1 3@1", "floor 3@2 last 3@2 durable 3 stale"},
@@ -390,7 +393,9 @@ func TestOpenLogGapSaysWhatToDo(t *testing.T) {
 
 // openLog reports a read error instead of treating the entry as absent.
 func TestOpenLogReportsReadErrors(t *testing.T) {
-	for _, broken := range []uint64{1, 4, 8, 9, 12} { // The first entry, one that the binary search reads, the snapshot's last entry, and two later ones.
+	// The first entry, one that the binary search reads, the snapshot's last entry, and two later
+	// ones.
+	for _, broken := range []uint64{1, 4, 8, 9, 12} {
 		s := storeWith(t, entriesOf([]uint64{1, 1, 2, 3, 3, 4, 5, 6, 6, 6, 6, 6}))
 		s.broken = broken
 		if l, err := openLog(s, entryID{8, 6}, addrTransport{}); !errors.Is(err, errBroken) {
@@ -420,8 +425,8 @@ func (s *swappingStore) GetLog(index uint64, log *Log) error {
 	return err
 }
 
-// openLog finds every change of term below the snapshot by bisection, so it reads only a few entries however long the
-// log is.
+// openLog finds every change of term below the snapshot by bisection, so it reads only a few
+// entries however long the log is.
 func TestOpenLogBisects(t *testing.T) {
 	const entries = 20_000
 	for seed := range uint64(20) {
@@ -448,7 +453,8 @@ func TestOpenLogBisects(t *testing.T) {
 		if got := describeLog(l); got != want {
 			t.Errorf("seed %d: %s, want %s", seed, got, want)
 		}
-		if most := 2 + (1+len(starts))*15; s.gets > most { // A bisection takes at most 15 reads, because 2^15 > entries.
+		// A bisection takes at most 15 reads, because 2^15 > entries.
+		if most := 2 + (1+len(starts))*15; s.gets > most {
 			t.Errorf("seed %d: %d changes of term took %d reads, want %d at most", seed, len(starts), s.gets, most)
 		}
 	}
@@ -484,8 +490,9 @@ func TestOpenLogFindsConfigurations(t *testing.T) {
 	}
 }
 
-// If the log contains the snapshot's last entry, the log continues the snapshot. A later entry with a lower term then
-// means corruption. openLog must return an error, and must not discard the log as stale.
+// If the log contains the snapshot's last entry, the log continues the snapshot. A later entry with
+// a lower term then means corruption. openLog must return an error, and must not discard the log as
+// stale.
 func TestOpenLogJoinedTermsGoingBack(t *testing.T) {
 	l, err := openLog(storeWith(t, parseEntries(t, "2@2 3@2 4@1 5@1")), entryID{3, 2}, addrTransport{})
 	if err == nil {
@@ -493,8 +500,8 @@ func TestOpenLogJoinedTermsGoingBack(t *testing.T) {
 	}
 }
 
-// A LogStore may modify the entries that it stores. raftLog.replace puts the modified entries into the in-memory log.
-// Requests in flight keep the original entries.
+// A LogStore may modify the entries that it stores. raftLog.replace puts the modified entries into
+// the in-memory log. Requests in flight keep the original entries.
 func TestRaftLogReplace(t *testing.T) {
 	var l raftLog
 	l.append(entriesOf([]uint64{1, 1, 2}))
@@ -512,7 +519,8 @@ func TestRaftLogReplace(t *testing.T) {
 	}
 }
 
-// raftLog.replace copies the slice of in-memory entries only once per call, even if the store has modified every entry.
+// raftLog.replace copies the slice of in-memory entries only once per call, even if the store has
+// modified every entry.
 func TestReplaceCopiesOnce(t *testing.T) {
 	var l raftLog
 	var entries []*Log
@@ -525,8 +533,8 @@ func TestReplaceCopiesOnce(t *testing.T) {
 	}
 }
 
-// A follower hands durable entries to its FSM without copying them. Entries that the server already had while it was the
-// leader are an exception, because requests in flight may still refer to them.
+// A follower hands durable entries to its FSM without copying them. Entries that the server already
+// had while it was the leader are an exception, because requests in flight may still refer to them.
 func TestRaftLogGivesAway(t *testing.T) {
 	var l raftLog
 	l.append(entriesOf([]uint64{1, 1, 1}))
@@ -544,8 +552,8 @@ func TestRaftLogGivesAway(t *testing.T) {
 	}
 }
 
-// An idle log drops the array of its evicted entries, because even an empty slice of that array would keep the entries
-// from being garbage collected.
+// An idle log drops the array of its evicted entries, because even an empty slice of that array
+// would keep the entries from being garbage collected.
 func TestRaftLogAtRestFreesEvictedEntries(t *testing.T) {
 	log, entry := new(raftLog), &Log{Index: 1, Term: 1, Data: make([]byte, 1<<10)}
 	kept := weak.Make(entry)

@@ -155,8 +155,9 @@ func TestReadsEndWithTheLeadership(t *testing.T) {
 	}
 }
 
-// quorumContact returns the latest time at which a majority was in contact. Each row gives the seconds since each
-// voter's last contact, and the expected age of the result. Server a is the leader.
+// quorumContact returns the latest time at which a majority was in contact. Each row gives the
+// seconds since each voter's last contact, and the expected age of the result. Server a is the
+// leader.
 func TestQuorumContact(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
@@ -208,8 +209,9 @@ func newLeaseStage(t *testing.T, servers string) *stage {
 	return s
 }
 
-// A leader's read lease never lasts longer than its own HeartbeatTimeout, however long a voter promises not to vote for
-// others. A promise of zero or less gives no lease (R17). The script lease_reads.txt tests the other rules of leases.
+// A leader's read lease never lasts longer than its own HeartbeatTimeout, however long a voter
+// promises not to vote for others. A promise of zero or less gives no lease (R17). The script
+// lease_reads.txt tests the other rules of leases.
 func TestPromiseOfAPeerIsBounded(t *testing.T) {
 	const most = 900 * time.Millisecond // This is HeartbeatTimeout less a tenth for clock drift.
 	for _, tt := range []struct{ claimed, want time.Duration }{
@@ -234,8 +236,8 @@ func TestPromiseOfAPeerIsBounded(t *testing.T) {
 	}
 }
 
-// A voter's lease promise is counted from the time when the leader sent the heartbeat, because the voter may have made
-// the promise long before its answer arrives (R6).
+// A voter's lease promise is counted from the time when the leader sent the heartbeat, because the
+// voter may have made the promise long before its answer arrives (R6).
 func TestPromiseCountsFromTheHeartbeat(t *testing.T) {
 	s := newLeaseStage(t, "3")
 	r := s.node("n1").raft
@@ -249,8 +251,8 @@ func TestPromiseCountsFromTheHeartbeat(t *testing.T) {
 	}
 }
 
-// A leader has no lease until an entry of its own term is committed, because until then it does not know the commit
-// index (R5).
+// A leader has no lease until an entry of its own term is committed, because until then it does not
+// know the commit index (R5).
 func TestNoLeaseBeforeOwnEntry(t *testing.T) {
 	s := newLeaseStage(t, "3")
 	r := s.node("n1").raft
@@ -264,8 +266,8 @@ func TestNoLeaseBeforeOwnEntry(t *testing.T) {
 	}
 }
 
-// A sole voter holds a read lease without hearing from any other server, and loses the lease as soon as a second voter is
-// added.
+// A sole voter holds a read lease without hearing from any other server, and loses the lease as
+// soon as a second voter is added.
 func TestLeaseOfOneVoter(t *testing.T) {
 	s := newLeaseStage(t, "1")
 	s.do([]string{"wait", "100ms", "n1"}) // The wait lasts until the next heartbeat.
@@ -279,8 +281,8 @@ func TestLeaseOfOneVoter(t *testing.T) {
 	}
 }
 
-// A voter that has promised not to vote during a leader's lease keeps that promise for its full duration, even if a
-// reloaded Config makes new promises shorter.
+// A voter that has promised not to vote during a leader's lease keeps that promise for its full
+// duration, even if a reloaded Config makes new promises shorter.
 func TestPromiseIsKept(t *testing.T) {
 	s := newLeaseStage(t, "3")
 	r := s.node("n2").raft
@@ -295,22 +297,24 @@ func TestPromiseIsKept(t *testing.T) {
 	}
 }
 
-// A leader publishes its commit index for lease reads before it tells the followers. Otherwise a client could see an
-// entry on a follower and then miss it in a lease read.
+// A leader publishes its commit index for lease reads before it tells the followers. Otherwise a
+// client could see an entry on a follower and then miss it in a lease read.
 func TestCommitIsPublishedBeforeFollowersLearnIt(t *testing.T) {
 	s := newLeaseStage(t, "3")
 	n1 := s.node("n1")
 	n1.apply("x")
 	r := n1.raft
-	r.leading.peer("n2").progress.Match, r.leading.peer("n3").progress.Match = 3, 3 // Both followers have the entry.
+	// Both followers have the entry.
+	r.leading.peer("n2").progress.Match, r.leading.peer("n3").progress.Match = 3, 3
 	r.leading.flushLeader()
 	if index, ok := r.leasedIndex(n1.clock); !ok || index != 3 || r.commit != 3 {
 		t.Errorf("a lease read gets index %d (has lease: %v) when %d is committed", index, ok, r.commit)
 	}
 }
 
-// A leadership transfer waits until the voters have answered the heartbeats that release them from their promises not to
-// vote during the lease. An answer to an AppendEntries request with entries does not count.
+// A leadership transfer waits until the voters have answered the heartbeats that release them from
+// their promises not to vote during the lease. An answer to an AppendEntries request with entries
+// does not count.
 func TestTransferWaitsForRelease(t *testing.T) {
 	s := newLeaseStage(t, "3")
 	s.do([]string{"wait", "100ms", "n1"})
@@ -332,8 +336,8 @@ func TestTransferWaitsForRelease(t *testing.T) {
 	}
 }
 
-// A voter stores the duration of its longest lease promise, and refuses to vote for that long after a restart. The stored
-// duration shrinks once the last long promise has expired.
+// A voter stores the duration of its longest lease promise, and refuses to vote for that long after
+// a restart. The stored duration shrinks once the last long promise has expired.
 func TestLongestPromiseShrinks(t *testing.T) {
 	s := newLeaseStage(t, "3")
 	n2 := s.node("n2")
@@ -360,7 +364,8 @@ func TestLongestPromiseShrinks(t *testing.T) {
 	check(time.Second)
 }
 
-// A ReadIndex call whose caller has given up is dropped, so that such calls do not pile up while the FSM lags.
+// A ReadIndex call whose caller has given up is dropped, so that such calls do not pile up while
+// the FSM lags.
 func TestAbandonedReadsAreForgotten(t *testing.T) {
 	var s reads
 	c := &readIndexCall{result: make(chan readIndexResult, 1)}
@@ -396,8 +401,8 @@ func TestReadsWaitForTheRound(t *testing.T) {
 	}
 }
 
-// To confirm a read, the leader may send a heartbeat to just one voter instead of all. It does so only if that voter's
-// answer is enough to complete the read.
+// To confirm a read, the leader may send a heartbeat to just one voter instead of all. It does so
+// only if that voter's answer is enough to complete the read.
 func TestLoneConfirmer(t *testing.T) {
 	for _, tt := range []struct {
 		name, cluster string
@@ -428,9 +433,9 @@ func TestLoneConfirmer(t *testing.T) {
 	}
 }
 
-// To confirm a read, the leader may send a dedicated heartbeat to a single voter. Only a prompt, successful answer from
-// that voter in the leader's term confirms the read (R14, R26). After any other outcome the read waits for a round
-// of heartbeats.
+// To confirm a read, the leader may send a dedicated heartbeat to a single voter. Only a prompt,
+// successful answer from that voter in the leader's term confirms the read (R14, R26). After any
+// other outcome the read waits for a round of heartbeats.
 func TestLoneRead(t *testing.T) {
 	listen := func() *NetworkTransport {
 		trans, err := NewTCPTransport("127.0.0.1:0", nil, 3, time.Minute, io.Discard)
@@ -465,10 +470,11 @@ func TestLoneRead(t *testing.T) {
 					rpc.Respond(resp, nil)
 				}
 			})
-			// A busy machine can make any answer late, so a case that expects a confirmed read gets up to 1000 attempts.
-			// The other cases get three.
+			// A busy machine can make any answer late, so a case that expects a confirmed read gets
+			// up to 1000 attempts. The other cases get three.
 			for tries := 0; tries < 3 || tt.isConfirmed && tries < 1000; tries++ {
-				opener := &AppendEntriesRequest{Term: term + 1, Leader: []byte("n1")} // This request opens a connection that the read can reuse.
+				// This request opens a connection that the read can reuse.
+				opener := &AppendEntriesRequest{Term: term + 1, Leader: []byte("n1")}
 				must(t, own.AppendEntries("n2", voter.LocalAddr(), opener, new(AppendEntriesResponse)))
 				n.readers.lone.isBarred.Store(false)
 				f := n.api.VerifyLeader().(*verifyFuture)
@@ -488,8 +494,8 @@ func TestLoneRead(t *testing.T) {
 	}
 }
 
-// A caller of VerifyLeader may ask for the result long after the call. The result is then that of the
-// leadership in which the call was made.
+// A caller of VerifyLeader may ask for the result long after the call. The result is then that of
+// the leadership in which the call was made.
 func TestLoneReadBelongsToItsLeadership(t *testing.T) {
 	for want, meanwhile := range map[error]func(n *node){
 		ErrLeadershipLost: func(*node) {},
@@ -529,7 +535,8 @@ func TestLoneReadKeepsTheConnectionOfALateAnswer(t *testing.T) {
 	conn, err := voter.Accept()
 	must(t, err)
 	defer conn.Close()
-	const emptyAnswer = "\xa0\x80" // In MessagePack, this is an empty error text and a response without fields.
+	// In MessagePack, this is an empty error text and a response without fields.
+	const emptyAnswer = "\xa0\x80"
 	_, err = io.WriteString(conn, emptyAnswer)
 	must(t, errors.Join(err, <-opened))
 	for prompt := range len(emptyAnswer) {

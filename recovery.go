@@ -13,26 +13,28 @@ import (
 	"github.com/hashicorp/raft/internal/storage/stablekeys"
 )
 
-// This file forces a configuration on a stopped server, to recover a cluster that has lost its majority.
+// This file forces a configuration on a stopped server, to recover a cluster that has lost its
+// majority.
 
 // RecoveryPlan describes the state from which [RecoverCluster] would recover a server.
 type RecoveryPlan struct {
 	// CurrentTerm is the newest term that the server has seen.
 	CurrentTerm uint64
 
-	// LastIndex and LastTerm identify the server's last entry. The recovered cluster starts from there, and later entries
-	// on other servers are lost. Recover the server with the greatest LastTerm and, among those, the greatest LastIndex.
-	// If you have compared a majority of the voters in this way, no committed entry is lost.
+	// LastIndex and LastTerm identify the server's last entry. The recovered cluster starts from
+	// there, and later entries on other servers are lost. Recover the server with the greatest
+	// LastTerm and, among those, the greatest LastIndex. If you have compared a majority of the
+	// voters in this way, no committed entry is lost.
 	LastIndex uint64
 	LastTerm  uint64
 
-	// SnapshotIndex is the last index of the newest usable snapshot, or 0 if there is none. SnapshotID is that
-	// snapshot's ID.
+	// SnapshotIndex is the last index of the newest usable snapshot, or 0 if there is none.
+	// SnapshotID is that snapshot's ID.
 	SnapshotIndex uint64
 	SnapshotID    string
 
-	// Entries is the number of log entries after the snapshot. RecoverCluster treats all of them as committed,
-	// whether they are or not.
+	// Entries is the number of log entries after the snapshot. RecoverCluster treats all of them as
+	// committed, whether they are or not.
 	Entries uint64
 
 	// Configuration is the present configuration, which RecoverCluster replaces,
@@ -43,14 +45,16 @@ type RecoveryPlan struct {
 	// Cluster is the ID of the server's cluster, as in [Status].
 	Cluster ClusterID
 
-	// RecoveryTerm is the term of the earlier recovery that generated this server's cluster ID, or 0 if that recovery was not
-	// this server's. FormerCluster is the cluster ID from before that recovery, or 0 if there was none.
+	// RecoveryTerm is the term of the earlier recovery that generated this server's cluster ID, or
+	// 0 if that recovery was not this server's. FormerCluster is the cluster ID from before that
+	// recovery, or 0 if there was none.
 	RecoveryTerm  uint64
 	FormerCluster ClusterID
 }
 
-// PlanRecovery is a dry run of [RecoverCluster]: it reports the state that a recovery would start from and the configuration that it
-// would replace, and changes nothing. It fails if damage to the stores, such as a missing entry, would make RecoverCluster fail.
+// PlanRecovery is a dry run of [RecoverCluster]: it reports the state that a recovery would start
+// from and the configuration that it would replace, and changes nothing. It fails if damage to the
+// stores, such as a missing entry, would make RecoverCluster fail.
 func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans Transport) (RecoveryPlan, error) {
 	logger := hclog.NewNullLogger()
 	term, err := keysOf(stable).Term()
@@ -92,30 +96,35 @@ func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans 
 	return plan, nil
 }
 
-// RecoverCluster forces a configuration on a stopped server, to recover a cluster that has permanently lost its
-// majority. First compare the surviving servers with [PlanRecovery]. Then either recover the most up-to-date
-// one as the only member and add the others again with empty stores, or recover every survivor with the same
-// configuration before starting any of them.
+// RecoverCluster forces a configuration on a stopped server, to recover a cluster that has
+// permanently lost its majority. First compare the surviving servers with [PlanRecovery]. Then
+// either recover the most up-to-date one as the only member and add the others again with empty
+// stores, or recover every survivor with the same configuration before starting any of them.
 //
-// Recovery forks the history. Every entry in this server's log is treated as committed, although it may not be. Entries
-// that only the lost servers had are lost, even if they were committed and acknowledged. The term jumps by several
-// million, beyond any term that the lost servers can have reached. If a server that missed the recovery is added again,
-// the jump tells that server to discard its old state. The new history uses the log indexes of the lost entries again, so
-// a fencing token that is an index can go back. The required version stays.
+// Recovery forks the history. Every entry in this server's log is treated as committed, although it
+// may not be. Entries that only the lost servers had are lost, even if they were committed and
+// acknowledged. The term jumps by several million, beyond any term that the lost servers can have
+// reached. If a server that missed the recovery is added again, the jump tells that server to
+// discard its old state. The new history uses the log indexes of the lost entries again, so a
+// fencing token that is an index can go back. The required version stays.
 //
-// RecoverCluster applies the whole log to fsm, writes a snapshot with the new configuration, and deletes the log once
-// the snapshot is durable. An error before that point leaves the stores as they were. If only the deletion fails, the
-// recovery is still complete. An interrupted recovery can safely be repeated.
+// RecoverCluster applies the whole log to fsm, writes a snapshot with the new configuration, and
+// deletes the log once the snapshot is durable. An error before that point leaves the stores as
+// they were. If only the deletion fails, the recovery is still complete. An interrupted recovery
+// can safely be repeated.
 //
-// fsm must be empty. Do not pass fsm or conf to NewRaft afterwards. With NoSnapshotRestoreOnStart, however, fsm must be
-// this server's real FSM, with its state: the next start restores no snapshot, and has no log left to apply. The same
-// holds for a [DurableFSM], which gets only the entries that it lacks, and keeps any state beyond the log.
+// fsm must be empty. Do not pass fsm or conf to NewRaft afterwards. With NoSnapshotRestoreOnStart,
+// however, fsm must be this server's real FSM, with its state: the next start restores no snapshot,
+// and has no log left to apply. The same holds for a [DurableFSM], which gets only the entries that
+// it lacks, and keeps any state beyond the log.
 //
-// fsm may be nil if this server is the only member of the new configuration. RecoverCluster then appends that configuration to the log
-// and keeps everything else, so it needs no state machine. The cluster gets a new [ClusterID], which shuts out the lost servers. If
-// fsm is not nil, the ID is kept, so that servers that are recovered with the same configuration accept each other. Each
-// draws its own term, so a server that starts after the others may cause one election. Servers that are recovered with different
-// configurations have different histories from then on, and cannot be merged once both have taken writes.
+// fsm may be nil if this server is the only member of the new configuration. RecoverCluster then
+// appends that configuration to the log and keeps everything else, so it needs no state machine.
+// The cluster gets a new [ClusterID], which shuts out the lost servers. If fsm is not nil, the ID
+// is kept, so that servers that are recovered with the same configuration accept each other. Each
+// draws its own term, so a server that starts after the others may cause one election. Servers that
+// are recovered with different configurations have different histories from then on, and cannot be
+// merged once both have taken writes.
 func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, snaps SnapshotStore, trans Transport,
 	configuration Configuration) error {
 	if err := ValidateConfig(conf); err != nil {
@@ -144,8 +153,8 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 		return watched.explain(err)
 	}
 	if last.index == 0 {
-		// The server has a term but no log. Put the snapshot at index 1, in place of the bootstrap entry, so that the leader
-		// sends the snapshot to empty servers.
+		// The server has a term but no log. Put the snapshot at index 1, in place of the bootstrap
+		// entry, so that the leader sends the snapshot to empty servers.
 		last = entryID{1, 1}
 	}
 	if err := checkRecovered(stable, snaps, last); err != nil {
@@ -163,7 +172,8 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	}
 	if lacking, err := loadUnrestored(stable); err == nil {
 		lacking.base, lacking.marks = snapshot, forkMarks{}
-		_ = lacking.save(stable) // best effort: if this fails, the next start merely logs that entries were lost
+		// Best effort: if this fails, the next start merely logs that entries were lost.
+		_ = lacking.save(stable)
 	}
 	if err := admitWithoutLeader(stable); err != nil {
 		return err
@@ -176,16 +186,17 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	return deleteLog(logs)
 }
 
-// recoveryJump is the minimum amount by which a recovery raises the term. It is more than the lost servers' terms can
-// have grown, but small enough that a new server accepts the jump (R28).
+// recoveryJump is the minimum amount by which a recovery raises the term. It is more than the lost
+// servers' terms can have grown, but small enough that a new server accepts the jump (R28).
 const recoveryJump = termJump / 2
 
 // recoverInLog makes this server the only member of its cluster by appending a configuration entry.
 //
-// The result is as if the server had elected itself. The server stores the new term and its own vote before the entry,
-// so it cannot help elect another server in that term (R1). The entry must not share its index and term with an entry
-// on any other server. The new term is therefore far beyond those of the lost servers. It is also randomized, in case
-// another server is recovered too. After a crash the server is either unchanged or recovered.
+// The result is as if the server had elected itself. The server stores the new term and its own
+// vote before the entry, so it cannot help elect another server in that term (R1). The entry must
+// not share its index and term with an entry on any other server. The new term is therefore far
+// beyond those of the lost servers. It is also randomized, in case another server is recovered too.
+// After a crash the server is either unchanged or recovered.
 func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps SnapshotStore, trans Transport, alone Configuration) error {
 	if len(alone.Servers) != 1 || alone.Servers[0].ID != conf.LocalID {
 		return fmt.Errorf("a recovery without an FSM needs a configuration whose only server is this one, %s", conf.LocalID)
@@ -221,7 +232,9 @@ func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps Snapsho
 	if err := setAll(stable, append(values, voted.values()...)); err != nil {
 		return fmt.Errorf("failed to save current term: %w", err)
 	}
-	if !isCurrent { // the snapshot supersedes the log; delete the log, since some stores allow no gap before the new entry
+	// The snapshot supersedes the log; delete the log, since some stores allow no gap before the
+	// new entry.
+	if !isCurrent {
 		if err := deleteLog(logs); err != nil {
 			return err
 		}
@@ -238,8 +251,9 @@ func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps Snapsho
 	return admitWithoutLeader(stable)
 }
 
-// renewedClusterID returns the StableStore values that give a server a new cluster ID, valid from the recovery's log
-// entry on. It returns no values if the StableStore does not support the cluster ID's key.
+// renewedClusterID returns the StableStore values that give a server a new cluster ID, valid from
+// the recovery's log entry on. It returns no values if the StableStore does not support the cluster
+// ID's key.
 func renewedClusterID(stable StableStore, plan RecoveryPlan, entry entryID) ([]StableValue, error) {
 	old, err := keysOf(stable).OpenCluster()
 	if err != nil || old.Tag == clusterid.Absent {
@@ -249,8 +263,9 @@ func renewedClusterID(stable StableStore, plan RecoveryPlan, entry entryID) ([]S
 	return []StableValue{{Key: stablekeys.Cluster, Bytes: renewed.Encode()}}, nil
 }
 
-// unbindCluster makes a server's cluster ID provisional; package clusterid calls that an offer. Servers that an operator
-// recovers together then accept each other even if their cluster IDs differ. Their first leader makes them agree on one ID.
+// unbindCluster makes a server's cluster ID provisional; package clusterid calls that an offer.
+// Servers that an operator recovers together then accept each other even if their cluster IDs
+// differ. Their first leader makes them agree on one ID.
 func unbindCluster(stable StableStore) error {
 	r, _, err := keysOf(stable).ReadCluster()
 	if err != nil || r.Tag.Bound() == 0 {
@@ -259,8 +274,8 @@ func unbindCluster(stable StableStore) error {
 	return setAll(stable, []StableValue{{Key: stablekeys.Cluster, Bytes: clusterid.Record{Tag: r.Tag.ID().Offer()}.Encode()}})
 }
 
-// endsWith reports whether id is the last entry in the LogStore. The result is false if only a snapshot contains
-// that entry. An empty store ends with the zero ID.
+// endsWith reports whether id is the last entry in the LogStore. The result is false if only a
+// snapshot contains that entry. An empty store ends with the zero ID.
 func endsWith(logs LogStore, id entryID) (bool, error) {
 	last, err := logs.LastIndex()
 	if err != nil || last != id.index {
@@ -273,8 +288,8 @@ func endsWith(logs LogStore, id entryID) (bool, error) {
 	return err == nil && e.Term == id.term, err
 }
 
-// replay restores the newest snapshot into fsm and applies all later commands in the log. It returns the index
-// and term of the last entry.
+// replay restores the newest snapshot into fsm and applies all later commands in the log. It
+// returns the index and term of the last entry.
 func replay(fsm FSM, logs LogStore, snaps SnapshotStore, logger hclog.Logger) (entryID, error) {
 	if d, ok := fsm.(DurableFSM); ok {
 		return replayDurable(d, logs, snaps, logger)
@@ -310,8 +325,9 @@ func applyCommands(fsm FSM, logs LogStore, lo, hi uint64) error {
 			if e.Type != LogCommand {
 				continue
 			}
-			e.AppendedAt = e.AppendedAt.UTC() // the FSM gets times in UTC, as it does on a running node
-			index := e.Index                  // saved first, because the FSM may modify the entry
+			// The FSM gets times in UTC, as it does on a running node.
+			e.AppendedAt = e.AppendedAt.UTC()
+			index := e.Index // saved first, because the FSM may modify the entry
 			if err := checkHalt(fsm.Apply(e), index); err != nil {
 				return err
 			}
@@ -321,14 +337,15 @@ func applyCommands(fsm FSM, logs LogStore, lo, hi uint64) error {
 	return nil
 }
 
-// checkRecovered returns an error if a damaged snapshot is newer than the state from which a cluster is being
-// recovered. The server would refuse to start while that snapshot exists.
+// checkRecovered returns an error if a damaged snapshot is newer than the state from which a
+// cluster is being recovered. The server would refuse to start while that snapshot exists.
 func checkRecovered(stable StableStore, snaps SnapshotStore, last entryID) error {
 	list, err := listSnapshots(snaps)
 	if err != nil {
 		return fmt.Errorf("failed to list snapshots: %w", err)
 	}
-	lacking, _ := loadUnrestored(stable) // ignore the error: a store that rejects the key lists no unrestored snapshots
+	// Ignore the error: a store that rejects the key lists no unrestored snapshots.
+	lacking, _ := loadUnrestored(stable)
 	list, _, _ = lacking.inForce(list, 0)
 	if newest := historyFromSnapshots(snaps, list, lacking).newest; newest != nil && !last.atLeast(entryID{newest.Index, newest.Term}) {
 		return fmt.Errorf("snapshot %s %w: the log ends at %d; "+
@@ -337,8 +354,9 @@ func checkRecovered(stable StableStore, snaps SnapshotStore, last entryID) error
 	return nil
 }
 
-// raiseTerm raises the stored term to that of the recovery snapshot. Otherwise the server would reject the snapshot at
-// its next start, because the snapshot's term would be above the stored term (see checkTerm).
+// raiseTerm raises the stored term to that of the recovery snapshot. Otherwise the server would
+// reject the snapshot at its next start, because the snapshot's term would be above the stored term
+// (see checkTerm).
 func raiseTerm(stable StableStore, term uint64) error {
 	known, err := keysOf(stable).Term()
 	if err == nil && known > 0 && known < term {
@@ -350,9 +368,10 @@ func raiseTerm(stable StableStore, term uint64) error {
 	return nil
 }
 
-// jumpTerm raises the stored term far beyond the term of the recovery's snapshot. The jump tells a server that missed the
-// recovery that an operator has replaced the history (R39). It also ensures that no new entry has the same index and term as an
-// old entry on such a server. The term is drawn at random, in case another server is recovered separately.
+// jumpTerm raises the stored term far beyond the term of the recovery's snapshot. The jump tells a
+// server that missed the recovery that an operator has replaced the history (R39). It also ensures
+// that no new entry has the same index and term as an old entry on such a server. The term is drawn
+// at random, in case another server is recovered separately.
 func jumpTerm(stable StableStore, last uint64) error {
 	known, err := keysOf(stable).Term()
 	if err != nil {
@@ -364,7 +383,9 @@ func jumpTerm(stable StableStore, last uint64) error {
 	}
 	leaped := hardState{term: drawRecoveryTerm(max(known, last))}
 	var values []StableValue
-	if r.Tag.Bound() != 0 && r.Term >= known { // also raise the term stored with the cluster ID, or the next start would assume that an older release ran here (R38)
+	// Also raise the term stored with the cluster ID, or the next start would assume that an older
+	// release ran here (R38).
+	if r.Tag.Bound() != 0 && r.Term >= known {
 		r.Term = leaped.term
 		values = append(values, StableValue{Key: stablekeys.Cluster, Bytes: r.Encode()})
 	}
@@ -374,8 +395,8 @@ func jumpTerm(stable StableStore, last uint64) error {
 	return nil
 }
 
-// writeRecovered stores a snapshot of fsm that ends at last and carries the new configuration. It returns the
-// snapshot's ID.
+// writeRecovered stores a snapshot of fsm that ends at last and carries the new configuration. It
+// returns the snapshot's ID.
 func writeRecovered(fsm FSM, stable StableStore, snaps SnapshotStore, trans Transport, last entryID, configuration Configuration) (snapshot string, err error) {
 	state, err := fsm.Snapshot()
 	if err := checkReturned(state, err, "FSM.Snapshot"); err != nil {
@@ -393,7 +414,8 @@ func writeRecovered(fsm FSM, stable StableStore, snaps SnapshotStore, trans Tran
 	if err := sink.Close(); err != nil {
 		return "", fmt.Errorf("failed to finalize snapshot: %w", err)
 	}
-	recordPersist(stable, failedLine(last, sink.ID()), false) // the store may have used the ID of a failed attempt again
+	// The store may have used the ID of a failed attempt again.
+	recordPersist(stable, failedLine(last, sink.ID()), false)
 	return sink.ID(), nil
 }
 
@@ -418,9 +440,9 @@ func deleteLog(logs LogStore) error {
 
 // --- Separate recoveries
 //
-// This section keeps histories apart that were recovered separately from one cluster. A recovery with
-// an FSM keeps the cluster ID, so only the terms tell such histories apart. Their entries must never
-// have the same index and term, or their logs would pass for equal. There are three rules:
+// This section keeps histories apart that were recovered separately from one cluster. A recovery
+// with an FSM keeps the cluster ID, so only the terms tell such histories apart. Their entries must
+// never have the same index and term, or their logs would pass for equal. There are three rules:
 //
 //  1. Each recovery draws its term at random.
 //  2. A server that was recovered alone refuses the leader of another recovery, and keeps its term
@@ -429,8 +451,9 @@ func deleteLog(logs LogStore) error {
 //     too. A candidate whose term has leapt since its last entry therefore draws the next one.
 
 const (
-	// recoverySpread is the range from which a recovery with an FSM draws its term. It is well below
-	// recoveryJump, so that the distance between two draws is never taken for a later recovery (R39).
+	// recoverySpread is the range from which a recovery with an FSM draws its term. It is well
+	// below recoveryJump, so that the distance between two draws is never taken for a later
+	// recovery (R39).
 	recoverySpread = recoveryJump / 4
 
 	// electionSpread is the range from which a candidate draws its term after a leap.
@@ -440,7 +463,8 @@ const (
 	minLeap = 16
 )
 
-// drawRecoveryTerm returns the term for a recovery with an FSM of a server that has seen the given term.
+// drawRecoveryTerm returns the term for a recovery with an FSM of a server that has seen the given
+// term.
 func drawRecoveryTerm(known uint64) uint64 {
 	return known + recoveryJump + rand.Uint64N(recoverySpread)
 }
@@ -497,7 +521,8 @@ func ReadPeersJSON(path string) (Configuration, error) {
 //	  {"id": "node-b", "address": "10.0.0.2:8300", "non_voter": true}
 //	]
 //
-// IDs and addresses are taken as they are written, since only the service and its transport know their form.
+// IDs and addresses are taken as they are written, since only the service and its transport know
+// their form.
 func ReadConfigJSON(path string) (Configuration, error) {
 	type server struct {
 		ID       ServerID      `json:"id"`
@@ -512,7 +537,8 @@ func ReadConfigJSON(path string) (Configuration, error) {
 	})
 }
 
-// readServers reads a file with an array of servers, each of the type T. form describes a valid element, for error messages.
+// readServers reads a file with an array of servers, each of the type T. form describes a valid
+// element, for error messages.
 func readServers[T any](path, form string, server func(T) Server) (Configuration, error) {
 	var c Configuration
 	err := serverlist.ReadFile(path, form, func(all []T) (int, error) {

@@ -38,8 +38,8 @@ func TestPeersJSONGolden(t *testing.T) {
 			if err != nil {
 				text = err.Error()
 			}
-			// The error messages of encoding/json vary with the Go version, and this library prefixes each error with the
-			// file name and the line number.
+			// The error messages of encoding/json vary with the Go version, and this library
+			// prefixes each error with the file name and the line number.
 			if text != wantErr && !(wantErr != "" && (strings.HasSuffix(text, wantErr) || strings.HasPrefix(wantErr, "json:") && err != nil)) {
 				t.Errorf("%s: %s returned error %q, want %q", tt.Name, what, text, wantErr)
 			}
@@ -97,7 +97,8 @@ func FuzzPeersJSON(f *testing.F) {
 	})
 }
 
-// ReadConfigJSON accepts files as Windows editors save them: with a byte-order mark, in UTF-16, and with CRLF.
+// ReadConfigJSON accepts files as Windows editors save them: with a byte-order mark, in UTF-16, and
+// with CRLF.
 func TestPeersJSONOfWindows(t *testing.T) {
 	const text = "[\r\n {\"id\": \"n\u00f61\", \"address\": \"10.0.0.1:8300\"}\r\n]\r\n"
 	utf16le := func(s string) (b []byte) {
@@ -160,8 +161,8 @@ func TestPeersJSONHarmlessExtras(t *testing.T) {
 	}
 }
 
-// The largest allowed configuration can be read, encoded and decoded. One more server is refused, whether it comes from
-// a file, a membership change or a bootstrap.
+// The largest allowed configuration can be read, encoded and decoded. One more server is refused,
+// whether it comes from a file, a membership change or a bootstrap.
 func TestLargestConfiguration(t *testing.T) {
 	const most = 1 << 16
 	var addresses []string

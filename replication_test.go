@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// The backlog stops counting an entry's bytes once the entry is applied. A leader whose backlog was full can then accept
-// proposals again.
+// The backlog stops counting an entry's bytes once the entry is applied. A leader whose backlog was
+// full can then accept proposals again.
 func TestBacklogShrinks(t *testing.T) {
 	var b backlog
 	b.add(3, 100)
@@ -29,8 +29,9 @@ func TestBacklogShrinks(t *testing.T) {
 	}
 }
 
-// The commit index in an AppendEntries request is normally no higher than the index of the request's last entry. The
-// leader sends a higher commit index only if it knows that the follower applies this limit itself (R3).
+// The commit index in an AppendEntries request is normally no higher than the index of the
+// request's last entry. The leader sends a higher commit index only if it knows that the follower
+// applies this limit itself (R3).
 func TestRequestVouchesForItsCommitIndex(t *testing.T) {
 	for checks, want := range map[bool]uint64{false: 5, true: 9} {
 		q := &replicatorRequest{req: &AppendEntriesRequest{PrevLogEntry: 3}, commit: 9, checksCommit: checks}
@@ -47,7 +48,8 @@ func TestIdleFollowerLearnsOfCommit(t *testing.T) {
 	s.do([]string{"cluster", "3"})
 	s.do([]string{"lead", "n1"})
 	n1, n2 := s.node("n1"), s.node("n2")
-	s.do([]string{"beat", "n1"}) // After this heartbeat, the next one is not due until CommitTimeout has passed.
+	// After this heartbeat, the next one is not due until CommitTimeout has passed.
+	s.do([]string{"beat", "n1"})
 	s.run(nil)
 	n1.apply("x")
 	s.run(nil)
@@ -65,8 +67,8 @@ func TestIdleFollowerLearnsOfCommit(t *testing.T) {
 	}
 }
 
-// A leader does not spin while it waits for a slow follower's answers, even if the follower's next entries have been
-// compacted.
+// A leader does not spin while it waits for a slow follower's answers, even if the follower's next
+// entries have been compacted.
 func TestNothingIsDueBeforeASlowFollowerAnswers(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
@@ -130,8 +132,8 @@ func TestWipedFollowerIsRepaired(t *testing.T) {
 	}
 }
 
-// If the only usable snapshot is too old to let a follower catch up, the leader waits before it sends that snapshot
-// again.
+// If the only usable snapshot is too old to let a follower catch up, the leader waits before it
+// sends that snapshot again.
 func TestOldSnapshotBelowFloor(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
@@ -165,7 +167,8 @@ func TestOldSnapshotBelowFloor(t *testing.T) {
 	}
 }
 
-// withoutMainLoop returns the shared state of a node that has no main loop, so its events are queued but never handled.
+// withoutMainLoop returns the shared state of a node that has no main loop, so its events are
+// queued but never handled.
 func withoutMainLoop() *shared {
 	return &shared{events: events{takeSteps: func() {}}, stopping: make(chan struct{})}
 }
@@ -245,8 +248,8 @@ func TestPipelineIsClosedLast(t *testing.T) {
 	}
 }
 
-// The retry backoff for a failing follower is capped at one heartbeat interval, or at one HeartbeatTimeout if the
-// follower does not answer heartbeats either.
+// The retry backoff for a failing follower is capped at one heartbeat interval, or at one
+// HeartbeatTimeout if the follower does not answer heartbeats either.
 func TestRetriesAreNeverRare(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
@@ -270,8 +273,8 @@ func TestRetriesAreNeverRare(t *testing.T) {
 	}
 }
 
-// After a pipeline has broken, requests stay small until one succeeds, because large ones may never get through a slow
-// network.
+// After a pipeline has broken, requests stay small until one succeeds, because large ones may never
+// get through a slow network.
 func TestRequestsAreSmallAfterABreak(t *testing.T) {
 	s := staged(t, "cluster 2")
 	l := s.node("n1").raft.leading
@@ -289,7 +292,8 @@ func TestRequestsAreSmallAfterABreak(t *testing.T) {
 	}
 }
 
-// A heartbeat bypasses the main loop only if it changes nothing but the time of the last contact (R2).
+// A heartbeat bypasses the main loop only if it changes nothing but the time of the last contact
+// (R2).
 func TestAnswerHeartbeat(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
@@ -392,8 +396,9 @@ func (f writerFunc) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// newWatchedNode returns a node that has no configuration and is not started. out is called for each line that the node
-// logs, and consumed whenever the node calls the transport's Consumer method.
+// newWatchedNode returns a node that has no configuration and is not started. out is called for
+// each line that the node logs, and consumed whenever the node calls the transport's Consumer
+// method.
 func newWatchedNode(t *testing.T, out func(), consumed func(*node)) (*node, *watchedTransport) {
 	conf := DefaultConfig()
 	conf.LocalID = "a"
@@ -406,14 +411,16 @@ func newWatchedNode(t *testing.T, out func(), consumed func(*node)) (*node, *wat
 	return r, trans
 }
 
-// The transport's heartbeat handler can answer heartbeats while the main loop waits, but not while the main loop is
-// handling an event.
+// The transport's heartbeat handler can answer heartbeats while the main loop waits, but not while
+// the main loop is handling an event.
 func TestHeartbeatsBetweenSteps(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		var r *node
 		steps, waits := 0, 0
 		r, _ = newWatchedNode(t, func() {
-			if r != nil { // Once the node runs, it logs a warning about missing peers while it is handling an event.
+			// Once the node runs, it logs a warning about missing peers while it is handling an
+			// event.
+			if r != nil {
 				steps++
 				if r.mu.TryLock() {
 					r.mu.Unlock()
@@ -450,7 +457,8 @@ func heartbeatOfB(answer chan<- RPCResponse) RPC {
 	}}
 }
 
-// The heartbeat handler passes heartbeats that it cannot answer to the main loop, and rejects them after shutdown.
+// The heartbeat handler passes heartbeats that it cannot answer to the main loop, and rejects them
+// after shutdown.
 func TestHeartbeatHandler(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		r, trans := newWatchedNode(t, func() {}, func(*node) {})
@@ -471,13 +479,15 @@ func TestHeartbeatHandler(t *testing.T) {
 	})
 }
 
-// A node that has shut down refuses heartbeats immediately, even while a slow observer is still running.
+// A node that has shut down refuses heartbeats immediately, even while a slow observer is still
+// running.
 func TestHeartbeatWhileObserversEnd(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		r, _ := newWatchedNode(t, func() {}, func(*node) {})
 		seen := false
 		r.api.RegisterObserver(NewObserver(make(chan Observation, 10), false, func(*Observation) bool {
-			time.Sleep(notify.StopTimeout / 2) // During the sleep, the main loop begins to wait for this observer.
+			// During the sleep, the main loop begins to wait for this observer.
+			time.Sleep(notify.StopTimeout / 2)
 			seen = true
 			if !r.mu.TryLock() {
 				t.Error("a heartbeat would wait for this observer")
@@ -494,8 +504,8 @@ func TestHeartbeatWhileObserversEnd(t *testing.T) {
 	})
 }
 
-// The time of the leader's last contact never decreases, although both the main loop and the heartbeat handler update
-// it. With -race the test also checks that these updates are synchronized.
+// The time of the leader's last contact never decreases, although both the main loop and the
+// heartbeat handler update it. With -race the test also checks that these updates are synchronized.
 func TestHeartbeatsBesideMain(t *testing.T) {
 	r, trans := newWatchedNode(t, func() {}, func(*node) {})
 	r.start()
@@ -504,7 +514,9 @@ func TestHeartbeatsBesideMain(t *testing.T) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		for range 10000 { // The main loop rejects each append for its missing previous entry, but counts it as contact.
+		// The main loop rejects each append for its missing previous entry, but counts it as
+		// contact.
+		for range 10000 {
 			answer := make(chan RPCResponse, 1)
 			r.submit(RPC{RespChan: answer, Command: &AppendEntriesRequest{
 				RPCHeader: RPCHeader{ProtocolVersionMax, []byte("b"), []byte("b")}, Term: 7, PrevLogEntry: 1, PrevLogTerm: 1,
@@ -520,7 +532,8 @@ func TestHeartbeatsBesideMain(t *testing.T) {
 		default:
 		}
 		answered := r.answerHeartbeat(heartbeatOfB(make(chan RPCResponse, 1)), func() time.Time {
-			time.Sleep(10 * time.Microsecond) // During the sleep the main loop begins its next step and blocks on the lock.
+			// During the sleep the main loop begins its next step and blocks on the lock.
+			time.Sleep(10 * time.Microsecond)
 			last = time.Now()
 			return last
 		})
@@ -547,8 +560,8 @@ func (a *oneAnswer) Start() time.Time                 { return time.Time{} }
 func (a *oneAnswer) Request() *AppendEntriesRequest   { return a.req }
 func (a *oneAnswer) Response() *AppendEntriesResponse { return a.resp }
 
-// An answer from a pipeline is never matched with the wrong request. An answer that arrives out of order stops the
-// replicator.
+// An answer from a pipeline is never matched with the wrong request. An answer that arrives out of
+// order stops the replicator.
 func TestPipelineAnswersBelongToTheirRequests(t *testing.T) {
 	for _, order := range [][]int{{0, 1}, {1, 0}} {
 		r := withoutMainLoop()
@@ -574,8 +587,8 @@ func TestPipelineAnswersBelongToTheirRequests(t *testing.T) {
 	}
 }
 
-// silentReplicators wraps a node's simulated network so that the first few replicators that the node opens silently drop
-// all requests, like dead connections.
+// silentReplicators wraps a node's simulated network so that the first few replicators that the
+// node opens silently drop all requests, like dead connections.
 type silentReplicators struct {
 	simOutbound
 	dead, opened *int
@@ -587,9 +600,9 @@ func (o silentReplicators) openReplicator(ln *replicator) {
 	}
 }
 
-// If heartbeats show that a follower is alive but has not received its entries, the leader resends them on a new
-// connection. The leader waits longer for a large request, and does not reconnect because of a slow disk. If the new
-// connections die too, the leader backs off.
+// If heartbeats show that a follower is alive but has not received its entries, the leader resends
+// them on a new connection. The leader waits longer for a large request, and does not reconnect
+// because of a slow disk. If the new connections die too, the leader backs off.
 func TestEntriesLeaveADeadConnection(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
@@ -633,8 +646,8 @@ func TestEntriesLeaveADeadConnection(t *testing.T) {
 	}
 }
 
-// After two slow snapshot transfers have failed, the leader waits before it starts the next one. If the follower was
-// unreachable, the wait ends as soon as the follower answers a heartbeat.
+// After two slow snapshot transfers have failed, the leader waits before it starts the next one. If
+// the follower was unreachable, the wait ends as soon as the follower answers a heartbeat.
 func TestFailedSnapshotsBackOff(t *testing.T) {
 	l := staged(t, "cluster 3").node("n1").raft.leading
 	p := l.peers[0]
@@ -653,8 +666,8 @@ func TestFailedSnapshotsBackOff(t *testing.T) {
 	}
 }
 
-// A snapshot for a peer that has fallen silent leaves the host's queue of transfers, where it would hold up other groups. A
-// transfer that has begun goes on.
+// A snapshot for a peer that has fallen silent leaves the host's queue of transfers, where it would
+// hold up other groups. A transfer that has begun goes on.
 func TestQueuedSnapshotForASilentPeerIsWithdrawn(t *testing.T) {
 	for _, isQueued := range []bool{true, false} {
 		l := staged(t, "cluster 3").node("n1").raft.leading

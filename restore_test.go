@@ -11,8 +11,8 @@ import (
 
 var errForeignState = errors.New("the state of another service")
 
-// choosyFSM refuses snapshots that begin with a given prefix. It never applies an entry twice, so tests can also use it
-// as an FSM that keeps its state on disk.
+// choosyFSM refuses snapshots that begin with a given prefix. It never applies an entry twice, so
+// tests can also use it as an FSM that keeps its state on disk.
 type choosyFSM struct {
 	journal
 	last     entryID
@@ -118,8 +118,8 @@ func (s *rollbackStage) expectRefused(u *restoreCall, noEffect bool) {
 	}
 }
 
-// While the FSM refuses a snapshot from Raft.Restore and is rolled back, clients write and read at every step. All of
-// these calls succeed, and the applied index never decreases.
+// While the FSM refuses a snapshot from Raft.Restore and is rolled back, clients write and read at
+// every step. All of these calls succeed, and the applied index never decreases.
 func TestRollback(t *testing.T) {
 	for _, kind := range choosyKinds {
 		for _, servers := range []int{1, 3} {
@@ -153,7 +153,8 @@ func TestRollback(t *testing.T) {
 	}
 }
 
-// During a rollback the FSM may be empty. Reads, lease reads and snapshots must not see that empty state.
+// During a rollback the FSM may be empty. Reads, lease reads and snapshots must not see that empty
+// state.
 func TestRollbackHidesTheEmptyFSM(t *testing.T) {
 	s := newRollbackStage(t, 1, "memory")
 	s.restore("foreign")
@@ -174,8 +175,9 @@ func TestRollbackHidesTheEmptyFSM(t *testing.T) {
 	}
 }
 
-// The FSM refuses a restore, and a crash or a change of leader interrupts the process at an arbitrary step. The cluster
-// keeps its state. The refused snapshot is not restored later either, even if the FSM would accept it by then.
+// The FSM refuses a restore, and a crash or a change of leader interrupts the process at an
+// arbitrary step. The cluster keeps its state. The refused snapshot is not restored later either,
+// even if the FSM would accept it by then.
 func TestRollbackInterrupted(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
@@ -206,8 +208,8 @@ func TestRollbackInterrupted(t *testing.T) {
 	}
 }
 
-// If the node cannot take a snapshot of the FSM before a restore, the rollback rebuilds the FSM's state from the
-// previous snapshot and the log.
+// If the node cannot take a snapshot of the FSM before a restore, the rollback rebuilds the FSM's
+// state from the previous snapshot and the log.
 func TestRollbackWithoutFreshSnapshot(t *testing.T) {
 	for _, fault := range []string{"fails", "hangs"} {
 		s := newRollbackStage(t, 1, "memory")
@@ -220,8 +222,8 @@ func TestRollbackWithoutFreshSnapshot(t *testing.T) {
 	}
 }
 
-// If a rollback fails, the node stops, and does not claim that the restore had no effect. The node recovers at its next
-// start.
+// If a rollback fails, the node stops, and does not claim that the restore had no effect. The node
+// recovers at its next start.
 func TestRollbackFails(t *testing.T) {
 	for name, fault := range map[string]func(*rollbackStage){
 		"third-party store":    func(s *rollbackStage) { s.n1.disk.trials = false },
@@ -246,8 +248,9 @@ func TestRollbackFails(t *testing.T) {
 	}
 }
 
-// If a DurableFSM is ahead of the newest snapshot after a restart, the server can take a new snapshot even though no
-// entry has been applied since the restart. Otherwise Backup would fall back to the old snapshot.
+// If a DurableFSM is ahead of the newest snapshot after a restart, the server can take a new
+// snapshot even though no entry has been applied since the restart. Otherwise Backup would fall
+// back to the old snapshot.
 func TestDurableStateIsNewAfterRestart(t *testing.T) {
 	s := newRollbackStage(t, 1, "durable")
 	s.play("snapshot n1", "run", "apply n1 b", "run", "crash n1", "start n1")
@@ -258,7 +261,8 @@ func TestDurableStateIsNewAfterRestart(t *testing.T) {
 	}
 }
 
-// A start removes the snapshots that the FSM has refused, and keeps those that it has merely not restored yet.
+// A start removes the snapshots that the FSM has refused, and keeps those that it has merely not
+// restored yet.
 func TestStartRemovesRefusedSnapshots(t *testing.T) {
 	store, err := NewFileSnapshotStore(t.TempDir(), 3, io.Discard)
 	must(t, err)

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// naiveQuorum computes quorumValue by its definition: the greatest value that more than half of the voters have
-// reached.
+// naiveQuorum computes quorumValue by its definition: the greatest value that more than half of the
+// voters have reached.
 func naiveQuorum(values []uint64) (best uint64) {
 	for _, v := range values {
 		reach := 0
@@ -91,8 +91,8 @@ func TestQuorumSize(t *testing.T) {
 	}
 }
 
-// The steps of each test case have the form "server:index→commit". The server acknowledges that index, and commit is the
-// commit index expected afterwards.
+// The steps of each test case have the form "server:index→commit". The server acknowledges that
+// index, and commit is the commit index expected afterwards.
 func TestCommitIndex(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
@@ -109,8 +109,8 @@ func TestCommitIndex(t *testing.T) {
 		{"other servers do not count", "a b c", 1, "x:5→0 y:5→0 a:5→0 z:5→0"},
 		{"an older term is not counted", "a b c", 10, "a:9→0 b:9→0 c:9→0"},
 		{"the own term commits the older", "a b c", 10, "a:9→0 b:9→0 a:10→0 b:10→10"},
-		// This is Figure 8 of the Raft paper. Entry 2, of an older term, is on three of five servers, but may still be
-		// overwritten until a majority has the leader's own entry 3.
+		// This is Figure 8 of the Raft paper. Entry 2, of an older term, is on three of five
+		// servers, but may still be overwritten until a majority has the leader's own entry 3.
 		{"Figure 8", "a b c d e", 3, "a:2→0 b:2→0 c:2→0 a:3→0 b:3→0 c:3→3"},
 		{"nobody votes", "", 1, "a:5→0"},
 	} {
@@ -133,8 +133,9 @@ func TestCommitIndex(t *testing.T) {
 	}
 }
 
-// parseCandidate parses a candidate. "a" is server a at the address "addr-a", and "a@addr-b" is that server at another
-// address. "@addr-a" has no ID, like hashicorp/raft servers before protocol version 3.
+// parseCandidate parses a candidate. "a" is server a at the address "addr-a", and "a@addr-b" is
+// that server at another address. "@addr-a" has no ID, like hashicorp/raft servers before protocol
+// version 3.
 func parseCandidate(s string) serverRef {
 	id, addr, ok := strings.Cut(s, "@")
 	if !ok {
@@ -143,8 +144,8 @@ func parseCandidate(s string) serverRef {
 	return serverRef{ServerID(id), ServerAddress(addr)}
 }
 
-// parseQuestion parses a vote request of the form "candidate term last". A trailing "transfer" means that the leader
-// asked the candidate to campaign.
+// parseQuestion parses a vote request of the form "candidate term last". A trailing "transfer"
+// means that the leader asked the candidate to campaign.
 func parseQuestion(t *testing.T, s string) voteQuestion {
 	t.Helper()
 	f := strings.Fields(s)
@@ -157,8 +158,8 @@ func parseQuestion(t *testing.T, s string) voteQuestion {
 }
 
 func TestVote(t *testing.T) {
-	// The voter is in term 5, and its log ends with entry 8 of term 4. Servers a, b and c are voters, n is a non-voter,
-	// and x is not in the configuration.
+	// The voter is in term 5, and its log ends with entry 8 of term 4. Servers a, b and c are
+	// voters, n is a non-voter, and x is not in the configuration.
 	base := voter{hard: hardState{term: 5}, last: entryID{8, 4}, config: Configuration{[]Server{
 		{Voter, "a", "addr-a"}, {Voter, "b", "addr-b"}, {Voter, "c", "addr-c"}, {Nonvoter, "n", "addr-n"},
 	}}}
@@ -186,7 +187,8 @@ func TestVote(t *testing.T) {
 		vote     string
 		preVote  string
 	}{
-		// The candidate's log must be at least as up to date as the voter's (§5.4.1 of the Raft paper).
+		// The candidate's log must be at least as up to date as the voter's (§5.4.1 of the Raft
+		// paper).
 		{"same log", base, "a 5 8@4", granted, granted},
 		{"longer log", base, "a 5 9@4", granted, granted},
 		{"shorter log of a newer term", base, "a 5 1@5", granted, granted},
@@ -210,8 +212,8 @@ func TestVote(t *testing.T) {
 		{"voted for an address, it asks", votedFor("@addr-a"), "a 5 8@4", granted, granted},
 		{"voted for an address, another asks", votedFor("@addr-b"), "a 5 8@4", voted, granted},
 
-		// A voter with a live leader refuses the vote (§4.2.3 of the dissertation), and does not adopt the term either
-		// (R7).
+		// A voter with a live leader refuses the vote (§4.2.3 of the dissertation), and does not
+		// adopt the term either (R7).
 		{"leader alive", leader("b"), "a 6 8@4", led, led},
 		{"leader alive, newer log", leader("b"), "a 6 99@5", led, led},
 		{"leader alive, older term", leader("b"), "a 4 8@4", "stale term", "stale term"},
@@ -220,11 +222,12 @@ func TestVote(t *testing.T) {
 		{"leader known by address asks", leader("@addr-a"), "a 6 8@4", adopted, granted},
 		{"another behind the leader's address", leader("b@addr-a"), "a 6 8@4", led, led},
 		{"transfer", leader("b"), "a 6 8@4 transfer", adopted, granted},
-		{"transfer to a nonvoter", leader("b"), "n 6 99@5 transfer", led, led}, // No leader would transfer to a non-voter.
+		// No leader would transfer to a non-voter.
+		{"transfer to a nonvoter", leader("b"), "n 6 99@5 transfer", led, led},
 		{"transfer to a stranger", leader("b"), "x 6 99@5 transfer", led, led},
 		{"transfer to a stranger at a voter's address", leader("b"), "x@addr-a 6 99@5 transfer", led, led},
-		// A voter that has promised not to vote during a lease refuses every candidate, even its own leader, and even if
-		// that leader is gone (R20).
+		// A voter that has promised not to vote during a lease refuses every candidate, even its
+		// own leader, and even if that leader is gone (R20).
 		{"promised", promising, "a 6 99@5", bound, bound},
 		{"promised, transfer", promising, "a 6 8@4 transfer", bound, bound},
 		{"promised, the leader asks", promising, "b 6 8@4", bound, bound},
@@ -232,7 +235,8 @@ func TestVote(t *testing.T) {
 		{"promised, older term", promising, "a 4 8@4", "stale term", "stale term"},
 		{"transfer with a shorter log", leader("b"), "a 6 7@4 transfer", longer + ", term adopted", longer},
 
-		// A candidate that is not a known voter needs a strictly newer log, but its term is adopted in any case (R9).
+		// A candidate that is not a known voter needs a strictly newer log, but its term is adopted
+		// in any case (R9).
 		{"nonvoter, same log", base, "n 6 8@4", outside + ", term adopted", outside},
 		{"nonvoter, longer log", base, "n 6 9@4", adopted, granted},
 		{"nonvoter, newer last term", base, "n 6 2@5", adopted, granted},
@@ -258,8 +262,9 @@ func TestVote(t *testing.T) {
 	}
 }
 
-// A log is written as the terms of its entries, so "1 1 2" has three entries. Entries in brackets are compacted into a
-// snapshot. A request is written as the leader's log, with a slash before the first entry that is sent.
+// A log is written as the terms of its entries, so "1 1 2" has three entries. Entries in brackets
+// are compacted into a snapshot. A request is written as the leader's log, with a slash before the
+// first entry that is sent.
 func TestPlanAppend(t *testing.T) {
 	for _, tt := range []struct {
 		log    string
@@ -290,12 +295,14 @@ func TestPlanAppend(t *testing.T) {
 		{"1 1 1", 0, "1 / 1 1 1", 0, "append 4..4 match 4 commit 0"},
 		{"1 1 2", 3, "/ 1", 1, "match 1 commit 1"},
 
-		// Entries after the last matching one may come from a deposed leader, so the follower does not commit them (R3).
+		// Entries after the last matching one may come from a deposed leader, so the follower does
+		// not commit them (R3).
 		{"1 1 1", 0, "1 /", 3, "match 1 commit 1"},
 		{"1 1 1", 0, "1 / 1", 3, "match 2 commit 2"},
 		{"1 1 1", 0, "/", 3, "match 0 commit 0"},
 
-		// If a request conflicts with a committed entry, planAppend returns the verdict "contradiction".
+		// If a request conflicts with a committed entry, planAppend returns the verdict
+		// "contradiction".
 		{"1 1 1", 3, "1 / 2", 3, "contradiction"},
 		{"1 1 1", 2, "1 / 1 2", 3, "truncate 3 append 3..3 match 3 commit 3"},
 		{"1 1 1", 3, "1 2 /", 3, "contradiction"},
@@ -314,7 +321,8 @@ func TestPlanAppend(t *testing.T) {
 		{"[1 1 1] 1", 3, "1 / 1 1 2", 4, "truncate 4 append 4..4 match 4 commit 4"},
 		{"[1 1 1]", 3, "1 1 1 / 2", 4, "append 4..4 match 4 commit 4"},
 		{"[1 1 1]", 3, "1 1 2 / 2", 4, "contradiction"},
-		{"[1 1 1] 1", 3, "1 / 1 2 2", 4, "contradiction"}, // The leader has a different entry at the snapshot's index.
+		// The leader has a different entry at the snapshot's index.
+		{"[1 1 1] 1", 3, "1 / 1 2 2", 4, "contradiction"},
 		{"[1 1 1] 1", 3, "1 1 / 2", 4, "contradiction"},
 		{"[1 1 1]", 3, "1 1 1 1 / 1", 4, "mismatch"},
 		{"[1 1 1]", 3, "1 / 2", 4, "contradiction"}, // Terms never decrease along a log.
@@ -333,8 +341,9 @@ func TestPlanAppend(t *testing.T) {
 	}
 }
 
-// For any pair of logs that Raft allows (§5.3 of the paper), an accepted request makes the logs equal up to the match
-// index. The request never truncates committed entries, and drops later entries only on a conflict.
+// For any pair of logs that Raft allows (§5.3 of the paper), an accepted request makes the logs
+// equal up to the match index. The request never truncates committed entries, and drops later
+// entries only on a conflict.
 func TestPlanAppendProperty(t *testing.T) {
 	for seed := range uint64(3000) {
 		rng := rand.New(rand.NewPCG(seed, 0))
@@ -485,7 +494,8 @@ func requestWithTerms(t *testing.T, s string, commit uint64) *AppendEntriesReque
 	return appendRequest(termEntries(t, prev+" "+next), len(strings.Fields(prev)), commit)
 }
 
-// appendRequest returns a request that skips the given number of the leader's entries and carries the rest.
+// appendRequest returns a request that skips the given number of the leader's entries and carries
+// the rest.
 func appendRequest(leader []*Log, prev int, commit uint64) *AppendEntriesRequest {
 	req := &AppendEntriesRequest{Term: 99, Entries: leader[prev:], LeaderCommitIndex: commit}
 	if prev > 0 {
@@ -540,8 +550,8 @@ func parseUint(t *testing.T, s string) (n uint64) {
 	return n
 }
 
-// If a request has the previous index 0, planAppend does not treat a non-zero PrevLogTerm as a conflict with a committed
-// entry.
+// If a request has the previous index 0, planAppend does not treat a non-zero PrevLogTerm as a
+// conflict with a committed entry.
 func TestPlanAppendIgnoresTermOfIndexZero(t *testing.T) {
 	req := &AppendEntriesRequest{Term: 5, PrevLogEntry: 0, PrevLogTerm: 3, Entries: parseEntries(t, "1@1")}
 	if err := checkAppend(req); err != nil {
@@ -552,7 +562,8 @@ func TestPlanAppendIgnoresTermOfIndexZero(t *testing.T) {
 	}
 }
 
-// A candidate without an address gets no vote, because a stored vote identifies the candidate by its address.
+// A candidate without an address gets no vote, because a stored vote identifies the candidate by
+// its address.
 func TestVoteForNobody(t *testing.T) {
 	v := voter{hard: hardState{term: 5}, last: entryID{8, 4}, config: Configuration{[]Server{{Voter, "a", "addr-a"}}}}
 	for _, from := range []serverRef{{}, {id: "a"}} {
@@ -584,8 +595,8 @@ func TestIsAnswerOf(t *testing.T) {
 	}
 }
 
-// growthLimit rejects a large jump in term or index. Each rejection raises the limit by one step, so a value that is
-// sent repeatedly is eventually accepted.
+// growthLimit rejects a large jump in term or index. Each rejection raises the limit by one step,
+// so a value that is sent repeatedly is eventually accepted.
 func TestGrowthLimit(t *testing.T) {
 	const step = 100
 	for _, tt := range []struct {
@@ -615,8 +626,8 @@ func TestGrowthLimit(t *testing.T) {
 	}
 }
 
-// A request may raise a server's term to maxPlausible, the highest term that is considered plausible. The server can
-// still start later terms, and the other servers accept those terms.
+// A request may raise a server's term to maxPlausible, the highest term that is considered
+// plausible. The server can still start later terms, and the other servers accept those terms.
 func TestTermCanGrowBeyondMaxPlausible(t *testing.T) {
 	var c growthLimit
 	if !c.allows(maxPlausible, maxPlausible+termJump, termJump) || !isPlausibleJump(maxAnswered, maxPlausible+termJump+1, termJump) {
@@ -624,9 +635,9 @@ func TestTermCanGrowBeyondMaxPlausible(t *testing.T) {
 	}
 }
 
-// checkVouched rejects a follower's answer if the last index in the answer is impossible. In each test case, the field
-// "had" is the follower's known match index, and "last" is the index that the follower reports. The leader's term begins
-// at index 10, and the leader's log ends at index 20.
+// checkVouched rejects a follower's answer if the last index in the answer is impossible. In each
+// test case, the field "had" is the follower's known match index, and "last" is the index that the
+// follower reports. The leader's term begins at index 10, and the leader's log ends at index 20.
 func TestCheckVouched(t *testing.T) {
 	for _, tt := range []struct {
 		name      string
@@ -671,7 +682,8 @@ func TestContradicts(t *testing.T) {
 	}
 }
 
-// A node adopts a very high term that it sees in an RPC response, unless the term is close to overflowing.
+// A node adopts a very high term that it sees in an RPC response, unless the term is close to
+// overflowing.
 func TestTermOfAnAnswer(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
@@ -681,7 +693,8 @@ func TestTermOfAnAnswer(t *testing.T) {
 	}
 }
 
-// A snapshot with the largest possible index is refused, but one that is merely far ahead is accepted.
+// A snapshot with the largest possible index is refused, but one that is merely far ahead is
+// accepted.
 func TestIndexOfASnapshot(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})

@@ -9,7 +9,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// Raft.Samples covers exactly the last hour, and shows when writes were committed and which server was the leader.
+// Raft.Samples covers exactly the last hour, and shows when writes were committed and which server
+// was the leader.
 func TestSamples(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		c := rafttest.MakeClusterCustom(t, &rafttest.MakeClusterOpts{

@@ -17,8 +17,8 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "rewrite the expected output in testdata/scripts")
 
-// TestScripts runs the scenarios in testdata/scripts. A scenario is a list of commands. A line of ---- introduces the
-// expected output of the commands before it. The commands are:
+// TestScripts runs the scenarios in testdata/scripts. A scenario is a list of commands. A line of
+// ---- introduces the expected output of the commands before it. The commands are:
 //
 //	cluster 3            bootstraps and starts the voters n1, n2 and n3
 //	add n4               starts a server without state; "add n4 stopped" only creates it
@@ -61,9 +61,9 @@ var rewrite = flag.Bool("rewrite", false, "rewrite the expected output in testda
 //	disk n1              shows the contents of n1's disk
 //	results              shows the results of the clients' calls
 //
-// With option unhurried=on, messages wait for the command pass and disk writes wait for the command write. All other
-// work happens immediately, and short timeouts count as expired. TestExplore prints its counterexamples as such
-// scripts.
+// With option unhurried=on, messages wait for the command pass and disk writes wait for the command
+// write. All other work happens immediately, and short timeouts count as expired. TestExplore
+// prints its counterexamples as such scripts.
 //
 // Nodes are stepped by hand on one goroutine, so the same script always gives the same
 // output. After a change, run go test -run Scripts -rewrite and read the diff.
@@ -147,7 +147,9 @@ func newStage(t *testing.T) *stage {
 		c.MaxAppendEntries = int(s.number("maxappend", 4))
 		c.PreVoteDisabled = s.options["prevote"] != "on"
 		c.ShutdownOnRemove = s.options["shutdownonremove"] != "off"
-		c.ClusterIDDisabled = s.options["clusterid"] != "on" // Cluster IDs are off by default, because their writes and messages would clutter the output of other scripts.
+		// Cluster IDs are off by default, because their writes and messages would clutter the
+		// output of other scripts.
+		c.ClusterIDDisabled = s.options["clusterid"] != "on"
 		c.LeaseReads = s.options["leases"] == "on"
 		c.AvoidLeadership = slices.Contains(strings.Split(s.options["avoid"], ","), string(id))
 		return c
@@ -282,7 +284,8 @@ func (s *stage) do(args []string) {
 	}
 }
 
-// beUnhurried switches to the mode of TestExplore, in which each message and each disk write waits for a command.
+// beUnhurried switches to the mode of TestExplore, in which each message and each disk write waits
+// for a command.
 func (s *stage) beUnhurried() {
 	s.kept = map[string][]func(){}
 	s.before, s.window = unhurried, 1
@@ -292,8 +295,8 @@ func (s *stage) beUnhurried() {
 	}
 }
 
-// replace crashes a server, and swaps its disk for one from another cluster. The new log has the same first entry as
-// the old log, followed by the given commands.
+// replace crashes a server, and swaps its disk for one from another cluster. The new log has the
+// same first entry as the old log, followed by the given commands.
 func (s *stage) replace(n *simNode, cmds []string) {
 	founding := *n.disk.entry(1)
 	n.crash()
@@ -310,7 +313,9 @@ func (s *stage) replace(n *simNode, cmds []string) {
 // lead elects a node, and replaces the election's messages in the output with a one-line summary.
 func (s *stage) lead(n *simNode) {
 	told := s.log.String()
-	s.now = s.now.Add(2 * time.Second) // Two seconds later, no voter still considers the previous leader alive, so none refuses to vote.
+	// Two seconds later, no voter still considers the previous leader alive, so none refuses to
+	// vote.
+	s.now = s.now.Add(2 * time.Second)
 	s.timeout(n)
 	s.run(nil)
 	s.wait([]string{"50ms", string(n.id)})
@@ -327,7 +332,8 @@ func (s *stage) duration(text string) time.Duration {
 
 func (s *stage) wait(args []string) {
 	const pace = 50 * time.Millisecond
-	for _, n := range s.nodes { // The script decides which timers fire, so an overdue one is no stall.
+	// The script decides which timers fire, so an overdue one is no stall.
+	for _, n := range s.nodes {
 		if n.raft != nil && n.raft.leading != nil {
 			n.raft.leading.stalls.close()
 		}
@@ -401,7 +407,8 @@ func (s *stage) crashAt(n *simNode, kind, count string) {
 
 var membershipCommands = map[string]ConfigurationChangeCommand{"add": AddVoter, "add-nonvoter": AddNonvoter, "demote": DemoteVoter, "remove": RemoveServer}
 
-// client starts a client's call, and records the call so that the script command "results" can print its outcome.
+// client starts a client's call, and records the call so that the script command "results" can
+// print its outcome.
 func (s *stage) client(args []string) {
 	n := s.node(args[1])
 	name := strings.Join(args, " ")
@@ -476,7 +483,8 @@ func (s *stage) client(args []string) {
 //	deliver n1 n2 snapshot term=2 last=3@1 a,b
 //	deliver n1 n2 stand-now
 //
-// With at=n3 the message comes from n3's address. With at=nobody it has neither the ID nor the address of a sender.
+// With at=n3 the message comes from n3's address. With at=nobody it has neither the ID nor the
+// address of a sender.
 func (s *stage) deliver(from, to string, words []string) {
 	get := func(key string) (text string) {
 		for _, w := range words {

@@ -6,9 +6,9 @@ import (
 	"hash/fnv"
 )
 
-// checker verifies a simulated cluster against the properties in Figure 3 of the Raft paper and the rules in
-// docs/architecture.md. It records every entry that was ever stored or sent, and examines only the changes of each
-// step.
+// checker verifies a simulated cluster against the properties in Figure 3 of the Raft paper and the
+// rules in docs/architecture.md. It records every entry that was ever stored or sent, and examines
+// only the changes of each step.
 //
 // When a property is violated, the checker panics with a value of type breach.
 type checker struct {
@@ -22,9 +22,11 @@ type checker struct {
 	voters    []ServerID        // the voters at the time of the latest commit
 	refused   map[string]bool   // commands whose callers got an error that says the command had no effect
 
-	restoreNames map[string]string       // the name of each client's restore, keyed by the restored state
-	restored     []string                // the names of the restores that have reached a disk
-	restores     map[entryID]restoreFact // the restores, keyed by the last entry of their snapshots
+	// restoreNames is the name of each client's restore, keyed by the restored state.
+	restoreNames map[string]string
+
+	restored []string                // the names of the restores that have reached a disk
+	restores map[entryID]restoreFact // the restores, keyed by the last entry of their snapshots
 }
 
 // fact is a log entry that the checker has seen, with the term of the entry before it.
@@ -35,11 +37,14 @@ type fact struct {
 
 // book is the checker's record of one server.
 type book struct {
-	disk    *simDisk
-	term    uint64               // the term on the server's disk
-	votes   map[uint64]serverRef // the votes that the server has sent, by term
-	decided map[hardState]bool   // the terms and votes that the server has had in memory, stored or not
-	kept    uint64               // The server's disk has held all committed entries up to this index.
+	disk  *simDisk
+	term  uint64               // the term on the server's disk
+	votes map[uint64]serverRef // the votes that the server has sent, by term
+
+	// decided is the terms and votes that the server has had in memory, stored or not.
+	decided map[hardState]bool
+
+	kept uint64 // The server's disk has held all committed entries up to this index.
 
 	// The remaining fields are reset when the server restarts.
 	seen     uint64 // the term in memory
@@ -68,7 +73,8 @@ func newChecker() *checker {
 	}
 }
 
-// open starts tracking a server that has an empty disk. A server that was removed and wiped counts as a new server.
+// open starts tracking a server that has an empty disk. A server that was removed and wiped counts
+// as a new server.
 func (c *checker) open(id ServerID, disk *simDisk) *book {
 	b := &book{disk: disk, votes: map[uint64]serverRef{}, decided: map[hardState]bool{}}
 	c.books[id] = b
@@ -93,8 +99,8 @@ func (d diskBook) setNumber(key string, v uint64) {
 	d.term = v
 }
 
-// closedSnapshot checks that a server never stores a snapshot whose term is higher than the current term on its disk.
-// Startup relies on the term being stored first; see historyFromSnapshots.
+// closedSnapshot checks that a server never stores a snapshot whose term is higher than the current
+// term on its disk. Startup relies on the term being stored first; see historyFromSnapshots.
 func (d diskBook) closedSnapshot(id entryID, state []byte) {
 	if id.term > d.term {
 		breakf("snapshot %v was closed while the term on disk was only %d", id, d.term)
@@ -102,8 +108,8 @@ func (d diskBook) closedSnapshot(id entryID, state []byte) {
 	d.noteRestore(id, state)
 }
 
-// storedEntry checks that a server stores the term of an entry before it stores the entry (R19). It also checks the Log
-// Matching property.
+// storedEntry checks that a server stores the term of an entry before it stores the entry (R19). It
+// also checks the Log Matching property.
 func (d diskBook) storedEntry(e *Log) {
 	if e.Term > d.term {
 		breakf("entry %v was stored while the term on disk was only %d", idOf(e), d.term)
@@ -125,8 +131,8 @@ func (d *simDisk) termBefore(index uint64) (uint64, bool) {
 	return base.term, base.index == index-1 && !isVoid
 }
 
-// note records an entry and checks the Log Matching property: all entries with the same index and term must have the
-// same contents and the same predecessor.
+// note records an entry and checks the Log Matching property: all entries with the same index and
+// term must have the same contents and the same predecessor.
 func (c *checker) note(e *Log, prev uint64) {
 	for uint64(len(c.entries)) <= e.Index {
 		c.entries = append(c.entries, nil)
@@ -180,14 +186,14 @@ type view struct {
 	holds   uint64 // index of the FSM's last command; may exceed the field applied if the FSM's state has survived a crash
 	start   uint64 // first index of the leader's term; 0 if the server is not the leader
 
-	// forgetful is set for a server that installs every snapshot it receives, even if it loses entries by doing so.
-	// Committed entries must still remain on a majority of disks.
+	// forgetful is set for a server that installs every snapshot it receives, even if it loses
+	// entries by doing so. Committed entries must still remain on a majority of disks.
 	forgetful bool
 	config    configEntry
 	before    Configuration // the configuration that preceded config
 
-	// refused is set if the FSM has refused a snapshot since the server started. The FSM then rolls back to the
-	// snapshot that the log is based on.
+	// refused is set if the FSM has refused a snapshot since the server started. The FSM then rolls
+	// back to the snapshot that the log is based on.
 	refused bool
 
 	isTentative bool   // The server's snapshot may come from a Restore call that is not committed yet.
@@ -210,7 +216,8 @@ func (n *simNode) view() *view {
 	return v
 }
 
-// boot checks a server that has just started. The term and vote in v are those that it read from its disk.
+// boot checks a server that has just started. The term and vote in v are those that it read from
+// its disk.
 func (c *checker) boot(v *view) {
 	b := c.books[v.id]
 	b.boot(v)
@@ -218,8 +225,8 @@ func (c *checker) boot(v *view) {
 	b.config = v.config.index
 }
 
-// boot checks the term and vote that a restarted server has read from its disk. It then resets the fields of the book
-// that track the server's volatile state.
+// boot checks the term and vote that a restarted server has read from its disk. It then resets the
+// fields of the book that track the server's volatile state.
 func (b *book) boot(v *view) {
 	if v.vote != (serverRef{}) && !b.decided[hardState{v.term, v.vote}] {
 		breakf("%s restarted with a vote for %v in term %d that it never cast", v.id, v.vote, v.term)
@@ -272,8 +279,8 @@ func (c *checker) stepConfirmed(v *view, b *book) {
 	b.proceeds = b.commit
 }
 
-// stepTentative checks a server whose snapshot may come from a Restore call that is not committed yet. It does not check
-// the server's commit index or FSM state.
+// stepTentative checks a server whose snapshot may come from a Restore call that is not committed
+// yet. It does not check the server's commit index or FSM state.
 func (c *checker) stepTentative(v *view, b *book) {
 	if _, isRestore := c.restores[v.snap]; !isRestore && !c.isCommitted(v.snap) {
 		breakf("%s has a snapshot at %v, which is neither committed (last %d) nor a restore", v.id, v.snap, c.last())
@@ -288,8 +295,8 @@ func (c *checker) stepTentative(v *view, b *book) {
 	b.proceeds = v.commit
 }
 
-// step checks the rules that involve only one server: its term, commit index and applied index never decrease, and it
-// votes once per term.
+// step checks the rules that involve only one server: its term, commit index and applied index
+// never decrease, and it votes once per term.
 func (b *book) step(v *view) {
 	if v.term < b.seen || v.commit < b.commit || v.applied < b.applied {
 		breakf("%s went back: term %d to %d, commit %d to %d, applied %d to %d",
@@ -319,8 +326,9 @@ func (c *checker) rebased(v *view) {
 	}
 }
 
-// advance checks that a server's newly committed entries equal those that other servers have committed (State Machine
-// Safety). It also records any entries that no other server has committed yet.
+// advance checks that a server's newly committed entries equal those that other servers have
+// committed (State Machine Safety). It also records any entries that no other server has committed
+// yet.
 func (c *checker) advance(v *view, b *book) {
 	for i := b.commit + 1; i <= min(v.commit, c.last()); i++ {
 		if term, ok := v.log.term(i); ok && term != c.termOf(i) {
@@ -352,14 +360,16 @@ func (c *checker) advance(v *view, b *book) {
 	c.quorum(v)
 }
 
-// countsOwnTerm checks that the entry that a leader has just committed is from the leader's own term (R5).
+// countsOwnTerm checks that the entry that a leader has just committed is from the leader's own
+// term (R5).
 func (v *view) countsOwnTerm() {
 	if term, _ := v.log.term(v.commit); term != v.term {
 		breakf("%s committed %d@%d by counting replicas, but its own term is %d", v.id, v.commit, term, v.term)
 	}
 }
 
-// extend records a newly committed entry. The argument term is the term of the leader that committed the entry.
+// extend records a newly committed entry. The argument term is the term of the leader that
+// committed the entry.
 func (c *checker) extend(f fact, term uint64) {
 	sum := c.chain[len(c.chain)-1]
 	if f.entry.Type == LogCommand {
@@ -389,7 +399,8 @@ func chainHash(sum uint64, data []byte) uint64 {
 func (c *checker) quorum(v *view) {
 	voters := v.config.config.voters()
 	if before := v.before.voters(); v.commit <= v.config.index && len(before) == 1 && before[0] == v.id {
-		voters = before // A sole voter commits a membership change, and all earlier entries, by itself (R24).
+		// A sole voter commits a membership change, and all earlier entries, by itself (R24).
+		voters = before
 	}
 	c.voters = voters
 	id := entryID{v.commit, v.term}
@@ -451,7 +462,8 @@ func (c *checker) stillThere() {
 	}
 }
 
-// claim records that a server acts as the leader of a term, and checks that no other server does (Election Safety).
+// claim records that a server acts as the leader of a term, and checks that no other server does
+// (Election Safety).
 func (c *checker) claim(id ServerID, term uint64) {
 	if other, ok := c.leaders[term]; ok && other != id {
 		breakf("%s and %s both lead term %d", other, id, term)
@@ -475,8 +487,8 @@ func (c *checker) elected(v *view, b *book) {
 	}
 }
 
-// changes checks that a leader appends a configuration only after the previous configuration and the first entry of the
-// leader's term are committed (R8).
+// changes checks that a leader appends a configuration only after the previous configuration and
+// the first entry of the leader's term are committed (R8).
 func (c *checker) changes(v *view, b *book) {
 	if v.state == Leader && v.start > 0 && v.config.index > v.start && v.config.index > b.config {
 		if b.config > b.proceeds {
@@ -548,8 +560,9 @@ func (c *checker) answers(from, to ServerID, cmd, resp any) {
 			return
 		}
 		req := cmd.(*RequestVoteRequest)
-		// The vote must be on disk, although it may name an address that the candidate had earlier. A later term on
-		// disk is also enough, because the server then cannot vote in the request's term again.
+		// The vote must be on disk, although it may name an address that the candidate had earlier.
+		// A later term on disk is also enough, because the server then cannot vote in the request's
+		// term again.
 		if b.term < req.Term || b.term == req.Term && (b.disk.numbers[string(keyLastVoteTerm)] != req.Term ||
 			!isAddrOf(to, b.disk.values[string(keyLastVoteCand)])) {
 			breakf("%s granted a vote in term %d that is not on its disk", from, req.Term)
@@ -594,7 +607,8 @@ func (c *checker) done(cmd string, id entryID, err error) {
 	}
 }
 
-// read checks that a successful read is linearizable: it must see all entries that were committed when it began.
+// read checks that a successful read is linearizable: it must see all entries that were committed
+// when it began.
 func (c *checker) read(server ServerID, index, since, applied uint64) {
 	if index < since || applied < index {
 		breakf("%s answered a read at %d, applied %d, when %d was committed", server, index, applied, since)

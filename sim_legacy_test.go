@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// legacyPeer models a server of hashicorp/raft v1.8.0, as far as other servers can observe it. The model shares no code
-// with this library's core, and behaves differently in these ways:
+// legacyPeer models a server of hashicorp/raft v1.8.0, as far as other servers can observe it. The
+// model shares no code with this library's core, and behaves differently in these ways:
 //
 //   - its main loop does one thing at a time and blocks on disk writes; only
 //     heartbeats are answered concurrently;
@@ -18,9 +18,9 @@ import (
 //   - a leader counts any answer as contact, steps down on a higher term without
 //     adopting it, and after a rejection goes back to the follower's reported last index.
 //
-// Three bugs of hashicorp/raft would break a cluster regardless of this library, so the model avoids them: the model's
-// log store is monotonic and is emptied when a snapshot is installed, the model never crashes between the two writes of a
-// vote, and its disk never fails.
+// Three bugs of hashicorp/raft would break a cluster regardless of this library, so the model
+// avoids them: the model's log store is monotonic and is emptied when a snapshot is installed, the
+// model never crashes between the two writes of a vote, and its disk never fails.
 type legacyPeer struct {
 	w    *world
 	id   ServerID
@@ -147,8 +147,8 @@ func (p *legacyPeer) after(d time.Duration, f func()) {
 	})
 }
 
-// timer runs f on the main loop after the delay d, unless the server has changed its role or begun a new campaign by
-// then.
+// timer runs f on the main loop after the delay d, unless the server has changed its role or begun
+// a new campaign by then.
 func (p *legacyPeer) timer(d time.Duration, f func()) {
 	round := p.round
 	p.after(d, func() {
@@ -280,8 +280,8 @@ func (p *legacyPeer) elect() {
 	}
 }
 
-// ask sends a request to all other voters once the current disk write is done. It passes each answer to the callback,
-// which runs on the main loop.
+// ask sends a request to all other voters once the current disk write is done. It passes each
+// answer to the callback, which runs on the main loop.
 func (p *legacyPeer) ask(req any, answered func(any, error)) {
 	p.replies = append(p.replies, func() {
 		for _, s := range p.newest.config.Servers {
@@ -383,7 +383,8 @@ func (p *legacyPeer) handleVote(req *RequestVoteRequest, answer func(any, error)
 	}
 	cand := p.disk.values[string(keyLastVoteCand)]
 	if p.disk.numbers[string(keyLastVoteTerm)] == req.Term && cand != nil {
-		resp.Granted = bytes.Equal(cand, req.Addr) // A repeated request is granted without comparing logs.
+		// A repeated request is granted without comparing logs.
+		resp.Granted = bytes.Equal(cand, req.Addr)
 		return
 	}
 	if !(entryID{req.LastLogIndex, req.LastLogTerm}).atLeast(p.last()) {
@@ -435,7 +436,8 @@ func (p *legacyPeer) termOf(index uint64) (uint64, bool) {
 	return 0, false
 }
 
-// store appends a leader's entries. It skips entries that the log already has, and truncates conflicting ones.
+// store appends a leader's entries. It skips entries that the log already has, and truncates
+// conflicting ones.
 func (p *legacyPeer) store(entries []*Log) bool {
 	for i, e := range entries {
 		if e.Index <= p.end.index {
@@ -532,7 +534,8 @@ func (p *legacyPeer) handleInstall(req *InstallSnapshotRequest, payload []byte, 
 	answer(resp, nil)
 }
 
-// takeSnapshot takes a snapshot and compacts the log, if enough entries have been applied since the last snapshot.
+// takeSnapshot takes a snapshot and compacts the log, if enough entries have been applied since the
+// last snapshot.
 func (p *legacyPeer) takeSnapshot() {
 	if p.handled.index == 0 || p.end.index < p.snap.index+p.conf.SnapshotThreshold ||
 		p.handled.index < p.committed.index || p.handled.index <= p.snap.index {
@@ -556,7 +559,8 @@ func (p *legacyPeer) view() *view {
 	v := &view{
 		id: p.id, state: p.state, term: p.term, log: legacyTerms{p},
 		last: p.last().index, durable: p.last().index, snap: p.snap,
-		// After a restart the commit index is 0 but the FSM is restored, so the applied index may exceed the commit index.
+		// After a restart the commit index is 0 but the FSM is restored, so the applied index may
+		// exceed the commit index.
 		commit: max(p.commit, p.applied), applied: p.applied, sum: p.fsm.sum, holds: p.fsm.last, config: p.newest,
 		forgetful: true,
 	}
@@ -598,7 +602,8 @@ type legacyTransfer struct {
 	done func(error)
 }
 
-// legacyFollower models the replication and heartbeat goroutines that a leader runs for one follower.
+// legacyFollower models the replication and heartbeat goroutines that a leader runs for one
+// follower.
 type legacyFollower struct {
 	server   Server
 	lead     *legacyLead
@@ -878,8 +883,8 @@ func (p *legacyPeer) replicate(f *legacyFollower) {
 	}
 }
 
-// request builds an AppendEntries request that starts at the given index. It returns nil if the log no longer has an
-// entry that is needed to build the request.
+// request builds an AppendEntries request that starts at the given index. It returns nil if the log
+// no longer has an entry that is needed to build the request.
 func (p *legacyPeer) request(f *legacyFollower, next uint64) *AppendEntriesRequest {
 	req := &AppendEntriesRequest{RPCHeader: p.header(), Term: f.lead.term, Leader: []byte(addrOf(p.id)),
 		PrevLogEntry: next - 1, Entries: []*Log{}, LeaderCommitIndex: p.commit}
@@ -904,7 +909,8 @@ func (p *legacyPeer) request(f *legacyFollower, next uint64) *AppendEntriesReque
 	return req
 }
 
-// sendNext replicates without a pipeline, one request at a time, until the follower accepts a request.
+// sendNext replicates without a pipeline, one request at a time, until the follower accepts a
+// request.
 func (p *legacyPeer) sendNext(f *legacyFollower) {
 	if f.dead {
 		return

@@ -10,13 +10,13 @@ import (
 	"strings"
 )
 
-// This file adds Raft.Restore to the simulator: a client that calls Restore, the safety checks for restores (R39), and a
-// snapshot store like that of HashiCorp Vault.
+// This file adds Raft.Restore to the simulator: a client that calls Restore, the safety checks for
+// restores (R39), and a snapshot store like that of HashiCorp Vault.
 
 // restore calls Restore on a server with a new, unique state. The FSM refuses one restore in six.
 func (s *sim) restore(sv *simServer) {
-	// As in hashicorp/raft, the restore skips only a few log indexes. Servers that miss the restore then soon reach the
-	// same indexes with different entries, which is the conflict to be tested.
+	// As in hashicorp/raft, the restore skips only a few log indexes. Servers that miss the restore
+	// then soon reach the same indexes with different entries, which is the conflict to be tested.
 	s.restoreWith(sv, 2+s.rng.Uint64N(40), s.rng.IntN(6) == 0, s.rng.IntN(2) == 0)
 	if s.rng.IntN(2) == 0 {
 		s.cutShort(sv)
@@ -59,8 +59,8 @@ func (s *sim) restoreWith(sv *simServer, gap uint64, isRefused, savesOld bool) {
 	sv.node.step(u)
 }
 
-// cutShort crashes or partitions a leader in the middle of its restore, so that few or no other servers get the
-// snapshot.
+// cutShort crashes or partitions a leader in the middle of its restore, so that few or no other
+// servers get the snapshot.
 func (s *sim) cutShort(sv *simServer) {
 	s.in(s.around(2*s.plan.sync+2*s.plan.apply+s.plan.latency), func() {
 		switch {
@@ -76,9 +76,10 @@ func (s *sim) cutShort(sv *simServer) {
 	})
 }
 
-// countForks counts two kinds of events: a server abandons an uncommitted restore, or a server replaces an uncommitted
-// restore with an older snapshot from the leader. countForks also fails the run if a server reports a conflict with a
-// committed entry, unless that server has received a forged request.
+// countForks counts two kinds of events: a server abandons an uncommitted restore, or a server
+// replaces an uncommitted restore with an older snapshot from the leader. countForks also fails the
+// run if a server reports a conflict with a committed entry, unless that server has received a
+// forged request.
 func (s *sim) countForks(sv *simServer, r *node) {
 	if r.forks.awaitsReplacement() && sv.yieldedIn != r.hard.term {
 		s.count("tentative state given up")
@@ -93,8 +94,9 @@ func (s *sim) countForks(sv *simServer, r *node) {
 	}
 }
 
-// endDisputes clears each server's record of a conflict between its committed entries and a leader's log. Forged requests
-// cause such conflicts, and a leader that has compacted the entry in question cannot resolve them.
+// endDisputes clears each server's record of a conflict between its committed entries and a
+// leader's log. Forged requests cause such conflicts, and a leader that has compacted the entry in
+// question cannot resolve them.
 func (s *sim) endDisputes() {
 	for _, sv := range s.servers {
 		if sv.node != nil && s.up(sv) && sv.node.raft.forks.dispute != nil {
@@ -103,8 +105,8 @@ func (s *sim) endDisputes() {
 	}
 }
 
-// noteRestore records a stored snapshot if it contains the state that a client passed to Restore. Only the first
-// snapshot of each such state is recorded.
+// noteRestore records a stored snapshot if it contains the state that a client passed to Restore.
+// Only the first snapshot of each such state is recorded.
 func (c *checker) noteRestore(id entryID, state []byte) {
 	if name, ok := c.restoreNames[string(state)]; ok && len(state) == stateSize && !slices.Contains(c.restored, name) {
 		c.restored = append(c.restored, name)
@@ -118,8 +120,9 @@ type restoreFact struct {
 	sum  uint64
 }
 
-// extendByRestore records a newly committed restore. The argument term is the term of the leader that committed it. A
-// restore counts as a write that replaces the whole state, so its index must be above those of all committed entries.
+// extendByRestore records a newly committed restore. The argument term is the term of the leader
+// that committed it. A restore counts as a write that replaces the whole state, so its index must
+// be above those of all committed entries.
 func (c *checker) extendByRestore(id entryID, term uint64) {
 	r, last := c.restores[id], entryID{c.last(), c.termOf(c.last())}
 	if last.index >= id.index || last.term > id.term {
@@ -128,7 +131,8 @@ func (c *checker) extendByRestore(id entryID, term uint64) {
 	if c.refused[r.name] {
 		breakf("%q was refused, and is committed at %d", r.name, id.index)
 	}
-	for c.last() < id.index { // The restore skips these indexes, so they get placeholders that no server may commit or apply.
+	// The restore skips these indexes, so they get placeholders that no server may commit or apply.
+	for c.last() < id.index {
 		c.committed, c.counted, c.chain = append(c.committed, fact{entry: &Log{}}), append(c.counted, term), append(c.chain, 2)
 	}
 	c.committed[id.index].entry.Term, c.chain[id.index], c.commands[r.name] = id.term, r.sum, id.index
@@ -146,8 +150,8 @@ func (c *checker) shows(id ServerID, index, sum uint64) {
 	}
 }
 
-// usableSnapshot returns the last entry of the snapshot that the server would load if it restarted now. It also reports
-// whether the server would discard its log at that restart.
+// usableSnapshot returns the last entry of the snapshot that the server would load if it restarted
+// now. It also reports whether the server would discard its log at that restart.
 func (d *simDisk) usableSnapshot() (id entryID, isVoid bool) {
 	var meta *SnapshotMeta
 	if record := d.values[string(keyUnrestored)]; bytes.Contains(record, []byte(refusedPrefix)) ||
@@ -166,9 +170,9 @@ func (d *simDisk) usableSnapshot() (id entryID, isVoid bool) {
 	return entryID{meta.Index, meta.Term}, isVoid
 }
 
-// simVault is an FSM and a SnapshotStore like those of HashiCorp Vault. The FSM's state is a file, which the store lists
-// as its only snapshot, so taking a snapshot copies nothing. A received snapshot is a separate file, which Restore
-// renames over the state file.
+// simVault is an FSM and a SnapshotStore like those of HashiCorp Vault. The FSM's state is a file,
+// which the store lists as its only snapshot, so taking a snapshot copies nothing. A received
+// snapshot is a separate file, which Restore renames over the state file.
 type simVault struct {
 	*simFSM
 	*simDisk
@@ -262,8 +266,9 @@ func (s *vaultSink) Close() error {
 	return err
 }
 
-// vaultSnapshot is the FSMSnapshot of a simVault. Its Persist method copies no state, and only raises the index of the
-// snapshot that the store lists. The listed snapshot then also covers entries that are never passed to the FSM.
+// vaultSnapshot is the FSMSnapshot of a simVault. Its Persist method copies no state, and only
+// raises the index of the snapshot that the store lists. The listed snapshot then also covers
+// entries that are never passed to the FSM.
 type vaultSnapshot struct{}
 
 func (vaultSnapshot) Release() {}

@@ -33,9 +33,10 @@ var (
 	simForks = flag.Bool("sim.restores", false, "let clients restore snapshots in every seed, not in one of three")
 )
 
-// TestSim runs simulated clusters under faults. Each seed determines the cluster's size and settings, the clients'
-// calls and the faults. After every step a checker verifies Raft's safety properties (sim_check_test.go). At the end
-// the faults stop, and the cluster must elect a leader, commit and agree within a minute of simulated time.
+// TestSim runs simulated clusters under faults. Each seed determines the cluster's size and
+// settings, the clients' calls and the faults. After every step a checker verifies Raft's safety
+// properties (sim_check_test.go). At the end the faults stop, and the cluster must elect a leader,
+// commit and agree within a minute of simulated time.
 //
 // A seed always gives the same history, so a failure can be replayed:
 //
@@ -362,8 +363,9 @@ func (s *sim) drawDelay(from, to ServerID) time.Duration {
 	return s.around(s.plan.latency)
 }
 
-// drawLinger returns a random extra delay for some vote responses. Without this delay a vote would hardly ever arrive
-// after its election, because a message takes much less time than an election timeout.
+// drawLinger returns a random extra delay for some vote responses. Without this delay a vote would
+// hardly ever arrive after its election, because a message takes much less time than an election
+// timeout.
 func (s *sim) drawLinger(resp any) time.Duration {
 	if _, ok := resp.(*RequestVoteResponse); !ok || s.healed || s.rng.Float64() >= s.late {
 		return 0
@@ -397,7 +399,8 @@ func catchBreach(err *error) {
 	}
 }
 
-// play runs the simulation, and returns an error if a property is violated or the cluster does not converge.
+// play runs the simulation, and returns an error if a property is violated or the cluster does not
+// converge.
 func (s *sim) play() (err error) {
 	defer catchBreach(&err)
 	s.tracef("# %+v\n", s.plan)
@@ -410,7 +413,8 @@ func (s *sim) play() (err error) {
 	return s.converge()
 }
 
-// boot bootstraps and starts the first plan.size servers. The other servers get empty disks and stay down.
+// boot bootstraps and starts the first plan.size servers. The other servers get empty disks and
+// stay down.
 func (s *sim) boot() {
 	var c Configuration
 	for _, sv := range s.servers[:s.plan.size] {
@@ -535,8 +539,8 @@ func (s *sim) forget(sv *simServer) {
 	s.calls = kept
 }
 
-// beforeStep keeps a wiped server from campaigning until it has regained the entries that it lost. Otherwise the server
-// could act on an old configuration in which it was the only voter.
+// beforeStep keeps a wiped server from campaigning until it has regained the entries that it lost.
+// Otherwise the server could act on an old configuration in which it was the only voter.
 func (s *sim) beforeStep(n *simNode) {
 	s.steps++
 	if r := n.raft; r.state == Follower && !r.log.last.atLeast(s.server(n.id).forgets.last) {
@@ -571,14 +575,16 @@ func (s *sim) afterStep(n *simNode) {
 	s.pollCalls(sv)
 }
 
-// checkFailureDetector fails if a follower declares its leader dead while that leader is up and still leads the term.
+// checkFailureDetector fails if a follower declares its leader dead while that leader is up and
+// still leads the term.
 func (s *sim) checkFailureDetector(sv *simServer, r *node) {
 	if sv.leaderGone && r.state == Candidate {
 		s.count("fast failover")
 	}
 	d := r.election.failureDetector
 	if d != nil && d.isLeaderGone && !sv.leaderGone {
-		leader := s.server(r.leader.id) // The result is nil if the follower has already forgotten its silent leader.
+		// The result is nil if the follower has already forgotten its silent leader.
+		leader := s.server(r.leader.id)
 		if leader != nil && s.up(leader) {
 			if v := s.viewOf(leader); v.state == Leader && v.term == r.hard.term {
 				breakf("%s considers %s dead, but that server still leads term %d", sv.id, leader.id, v.term)
@@ -588,7 +594,8 @@ func (s *sim) checkFailureDetector(sv *simServer, r *node) {
 	sv.leaderGone = d != nil && d.isLeaderGone
 }
 
-// checkOwnTransfer fails if a leader starts an automatic leadership transfer without a valid reason.
+// checkOwnTransfer fails if a leader starts an automatic leadership transfer without a valid
+// reason.
 func (s *sim) checkOwnTransfer(sv *simServer, r *node) {
 	left := 0
 	if r.leading != nil {
@@ -631,9 +638,9 @@ func (s *sim) legacyStepped(p *legacyPeer) {
 	s.pollCalls(sv)
 }
 
-// checkLeases checks every server that could serve a lease read now, even a paused one. Such a server must know all
-// committed entries, and no other server may have been elected in a later term. The arguments are the role and the term
-// of the server that has just made a step.
+// checkLeases checks every server that could serve a lease read now, even a paused one. Such a
+// server must know all committed entries, and no other server may have been elected in a later
+// term. The arguments are the role and the term of the server that has just made a step.
 func (s *sim) checkLeases(leads bool, term uint64) {
 	if !s.plan.leases {
 		return
@@ -654,7 +661,8 @@ func (s *sim) checkLeases(leads bool, term uint64) {
 	}
 }
 
-// nodeEnded checks that a node that has shut itself down has answered all calls, and schedules its restart.
+// nodeEnded checks that a node that has shut itself down has answered all calls, and schedules its
+// restart.
 func (s *sim) nodeEnded(n *simNode) {
 	sv := s.server(n.id)
 	s.pollCalls(sv)
@@ -683,14 +691,16 @@ func (s *sim) seeAnswer(from, to ServerID, cmd, resp any) {
 	}
 }
 
-// forgotten reports whether a request must be dropped because its receiver's disk was wiped. Answering could contradict
-// the votes or acknowledgements that the receiver gave before the wipe, and no protocol is safe against that.
+// forgotten reports whether a request must be dropped because its receiver's disk was wiped.
+// Answering could contradict the votes or acknowledgements that the receiver gave before the wipe,
+// and no protocol is safe against that.
 func (s *sim) forgotten(to ServerID, cmd any) bool {
 	sv := s.server(to)
 	had := sv.forgets
 	switch m := cmd.(type) {
 	case *TimeoutNowRequest:
-		return sv.peer != nil && sv.peer.patient() // hashicorp/raft obeys TimeoutNow from any sender at any time.
+		// hashicorp/raft obeys TimeoutNow from any sender at any time.
+		return sv.peer != nil && sv.peer.patient()
 	case *AppendEntriesRequest:
 		return m.Term < had.term
 	case *InstallSnapshotRequest:
@@ -728,8 +738,8 @@ func (s *sim) heal() {
 	}
 }
 
-// converge runs the cluster until it has committed a new write, all members have that write, and all calls are
-// answered.
+// converge runs the cluster until it has committed a new write, all members have that write, and
+// all calls are answered.
 func (s *sim) converge() error {
 	deadline := s.now.Add(time.Minute)
 	var probe *simCall
@@ -783,8 +793,8 @@ func (s *sim) converge() error {
 	return errors.New(b.String())
 }
 
-// countFound counts the members that have moved to a new address and are listed at that address in the leader's
-// configuration.
+// countFound counts the members that have moved to a new address and are listed at that address in
+// the leader's configuration.
 func (s *sim) countFound() {
 	for _, member := range s.viewOf(s.leader()).config.config.Servers {
 		if member.Address != addrOf(member.ID) {
@@ -805,9 +815,10 @@ func (s *sim) bestLog() *view {
 	return found
 }
 
-// returnMoved restarts each moved server at the address that the newest configuration lists for it. An operator would
-// do the same if the cluster could not recognize the server at its new address. Recognition fails when two things are
-// both true: the configuration has changed, and the other servers have compacted every entry of the moved server's log.
+// returnMoved restarts each moved server at the address that the newest configuration lists for it.
+// An operator would do the same if the cluster could not recognize the server at its new address.
+// Recognition fails when two things are both true: the configuration has changed, and the other
+// servers have compacted every entry of the moved server's log.
 func (s *sim) returnMoved() {
 	newest := map[ServerID]uint64{}
 	addresses := map[ServerID]ServerAddress{}
@@ -832,9 +843,9 @@ func (s *sim) returnMoved() {
 	}
 }
 
-// stuckByLegacy reports whether the cluster may be stuck because a hashicorp/raft server lacks the latest
-// configuration. Such a server refuses to vote for candidates that are missing from its outdated configuration. It also
-// does not campaign if an uncommitted configuration has demoted it.
+// stuckByLegacy reports whether the cluster may be stuck because a hashicorp/raft server lacks the
+// latest configuration. Such a server refuses to vote for candidates that are missing from its
+// outdated configuration. It also does not campaign if an uncommitted configuration has demoted it.
 func (s *sim) stuckByLegacy() bool {
 	config := s.bestLog().config.index
 	for _, sv := range s.servers {
@@ -848,10 +859,10 @@ func (s *sim) stuckByLegacy() bool {
 	return false
 }
 
-// partsAtSnapshot reports whether a follower is stuck because its log diverges from the leader's log directly after the
-// follower's snapshot. This happens only if both servers run hashicorp/raft. The follower has compacted the last common
-// entry, and therefore rejects every AppendEntries request. The leader sends a snapshot only if it has compacted that
-// entry too.
+// partsAtSnapshot reports whether a follower is stuck because its log diverges from the leader's
+// log directly after the follower's snapshot. This happens only if both servers run hashicorp/raft.
+// The follower has compacted the last common entry, and therefore rejects every AppendEntries
+// request. The leader sends a snapshot only if it has compacted that entry too.
 func (s *sim) partsAtSnapshot(v *view) bool {
 	lead := s.leader()
 	if lead == nil || lead.peer == nil || v.snap.index == 0 {
@@ -950,7 +961,8 @@ func (f *simFSM) Restore(rc io.ReadCloser) error {
 	}
 	if err == nil && f.fail != nil && f.fail() {
 		if !f.durable {
-			f.simState, f.refused = simState{sum: 1}, true // The failed restore leaves a garbage state.
+			// The failed restore leaves a garbage state.
+			f.simState, f.refused = simState{sum: 1}, true
 		}
 		err = errors.New("sim: restore failed")
 	}
@@ -1027,7 +1039,8 @@ func (f *simDiskFSM) LastDurable() (index, term uint64, err error) {
 	return f.flushed.last.index, f.flushed.last.term, nil
 }
 
-// RestoreAt restores a snapshot. If that fails, the FSM either keeps its old state or becomes empty.
+// RestoreAt restores a snapshot. If that fails, the FSM either keeps its old state or becomes
+// empty.
 func (f *simDiskFSM) RestoreAt(rc io.ReadCloser, index, term uint64) error {
 	err := f.simFSM.Restore(rc)
 	switch {
@@ -1038,7 +1051,8 @@ func (f *simDiskFSM) RestoreAt(rc io.ReadCloser, index, term uint64) error {
 		f.simState, f.last, f.refused = simState{}, entryID{}, true
 		f.flush()
 	default:
-		f.refused = f.refused || f.flushed.last == (entryID{}) // An FSM that has never flushed reports an empty state.
+		// An FSM that has never flushed reports an empty state.
+		f.refused = f.refused || f.flushed.last == (entryID{})
 	}
 	return err
 }
@@ -1069,7 +1083,8 @@ func (s *sim) makeFSM(n *simNode) FSM {
 		return sv.fsm
 	}
 	f := &simFSM{durable: sv.conf.NoSnapshotRestoreOnStart || sv.onDisk, fail: func() bool {
-		if n.raft == nil || sv.badFSM == 0 { // A restore during startup never fails, or the server could not start.
+		// A restore during startup never fails, or the server could not start.
+		if n.raft == nil || sv.badFSM == 0 {
 			return false
 		}
 		sv.badFSM--
@@ -1110,7 +1125,9 @@ func (s *sim) act() {
 		return
 	}
 	if s.pauses[sv.id] {
-		s.write(sv, func(error) {}) // Clients send only writes to a paused server, because the simulator cannot queue other calls.
+		// Clients send only writes to a paused server, because the simulator cannot queue other
+		// calls.
+		s.write(sv, func(error) {})
 		return
 	}
 	switch draw := s.rng.IntN(100); {
@@ -1175,7 +1192,8 @@ func (s *sim) pollCalls(sv *simServer) {
 	}
 }
 
-// write applies a new, unique command on a server, as a client would, and passes the result to the callback.
+// write applies a new, unique command on a server, as a client would, and passes the result to the
+// callback.
 func (s *sim) write(sv *simServer, then func(error)) *simCall {
 	if !s.up(sv) {
 		return nil
@@ -1212,7 +1230,8 @@ func (s *sim) write(sv *simServer, then func(error)) *simCall {
 	})
 	r := sv.node.raft
 	r.proposals.put(f, time.Nanosecond)
-	if s.rng.IntN(4) > 0 || s.healed { // One proposal in four is delayed, so that it can share a batch with the next.
+	// One proposal in four is delayed, so that it can share a batch with the next.
+	if s.rng.IntN(4) > 0 || s.healed {
 		if sv.node.woke(wakeForProposals) {
 			sv.node.step(proposalsEvent{})
 		}
@@ -1226,7 +1245,8 @@ func (s *sim) write(sv *simServer, then func(error)) *simCall {
 	return c
 }
 
-// callAnywhere calls Propose or ReadIndex on a server, as a client would. The server need not be the leader.
+// callAnywhere calls Propose or ReadIndex on a server, as a client would. The server need not be
+// the leader.
 func (s *sim) callAnywhere(sv *simServer) {
 	if !s.up(sv) || sv.peer != nil || s.pauses[sv.id] {
 		return
@@ -1239,7 +1259,8 @@ func (s *sim) callAnywhere(sv *simServer) {
 		s.call(sv, "a read anywhere", func() bool {
 			if isClosed(r.over) && r.err == nil {
 				s.count("read anywhere")
-				s.check.read(sv.id, r.index, since, r.index) // The caller of ReadIndex would wait until the FSM has applied r.index.
+				// The caller of ReadIndex would wait until the FSM has applied r.index.
+				s.check.read(sv.id, r.index, since, r.index)
 			}
 			return isClosed(r.over) || s.waitsInVain(sv)
 		})
@@ -1275,8 +1296,8 @@ func (s *sim) callAnywhere(sv *simServer) {
 	}
 }
 
-// waitsInVain reports whether the faults have ended and the server is not a member. No leader will contact such a
-// server, so its calls cannot complete.
+// waitsInVain reports whether the faults have ended and the server is not a member. No leader will
+// contact such a server, so its calls cannot complete.
 func (s *sim) waitsInVain(sv *simServer) bool {
 	if !s.healed || s.leader() == nil {
 		return false
@@ -1409,8 +1430,8 @@ func (s *sim) changed(c membershipChange, id entryID) {
 	}
 }
 
-// memberAgain reports whether sv has been added back since its removal at the given index, according to the latest
-// configuration of any server.
+// memberAgain reports whether sv has been added back since its removal at the given index,
+// according to the latest configuration of any server.
 func (s *sim) memberAgain(sv *simServer, since uint64) bool {
 	for _, o := range s.servers {
 		var latest configEntry
@@ -1420,7 +1441,9 @@ func (s *sim) memberAgain(sv *simServer, since uint64) bool {
 		case o.node.raft != nil:
 			latest = o.node.raft.configs.latest()
 		default:
-			return true // This server is down and its log is unknown, so assume that the log has a configuration that adds sv back.
+			// This server is down and its log is unknown, so assume that the log has a
+			// configuration that adds sv back.
+			return true
 		}
 		if _, ok := latest.config.find(sv.id); ok && latest.index > since {
 			return true
@@ -1441,7 +1464,9 @@ func (s *sim) wipe(sv *simServer) {
 	}
 	promise := disk.numbers[string(keyLeasePromise)]
 	s.furnish(sv)
-	if promise > 0 { // Keep the stored lease promise. This has the same effect as an operator who waits for the promise to expire.
+	// Keep the stored lease promise. This has the same effect as an operator who waits for the
+	// promise to expire.
+	if promise > 0 {
 		s.diskOf(sv).numbers[string(keyLeasePromise)] = promise
 	}
 	sv.idle = true
@@ -1587,8 +1612,8 @@ func (s *sim) disturb() {
 	}
 }
 
-// move restarts a server at another address. It skips a server that has committed nothing beyond the bootstrap entry,
-// because the cluster could not recognize that server at a new address.
+// move restarts a server at another address. It skips a server that has committed nothing beyond
+// the bootstrap entry, because the cluster could not recognize that server at a new address.
 func (s *sim) move(sv *simServer) {
 	if s.plan.mixed || !s.up(sv) || sv.node.raft.commit < 2 {
 		return
@@ -1652,7 +1677,8 @@ func (s *sim) split() {
 	s.sever(func(from, to ServerID) bool { return side[from] != side[to] })
 }
 
-// deafen cuts the incoming or the outgoing links of a server, either to all other servers or to a single one.
+// deafen cuts the incoming or the outgoing links of a server, either to all other servers or to a
+// single one.
 func (s *sim) deafen(sv *simServer) {
 	s.count("one-way partition")
 	in := s.rng.IntN(2) == 0
@@ -1719,9 +1745,9 @@ func (s *sim) holdFSM(sv *simServer) {
 	s.in(s.while(), sv.node.release)
 }
 
-// accost sends a server a forged request, as anyone who can reach its port could. The sender's ID is unknown, empty or
-// that of a member. accost never forges a plausible request from a live leader, because no server could detect such a
-// forgery.
+// accost sends a server a forged request, as anyone who can reach its port could. The sender's ID
+// is unknown, empty or that of a member. accost never forges a plausible request from a live
+// leader, because no server could detect such a forgery.
 func (s *sim) accost(sv *simServer) {
 	if sv.peer != nil || !s.up(sv) {
 		return // hashicorp/raft would believe the forged request.
@@ -1736,7 +1762,9 @@ func (s *sim) accost(sv *simServer) {
 	own := r.hard.term
 	terms := []uint64{own, own + 1, own + 1 + s.rng.Uint64N(termJump), own + termJump, maxPlausible, maxAnswered, math.MaxUint64}
 	if slices.ContainsFunc(s.servers, func(sv *simServer) bool { return sv.peer != nil }) {
-		terms = terms[:2] // Use only small terms. A hashicorp/raft leader ignores a non-voter's higher term, and reaches it only one term at a time.
+		// Use only small terms. A hashicorp/raft leader ignores a non-voter's higher term, and
+		// reaches it only one term at a time.
+		terms = terms[:2]
 	}
 	term := terms[s.rng.IntN(len(terms))]
 	var cmd any
@@ -1750,12 +1778,15 @@ func (s *sim) accost(sv *simServer) {
 		cmd = &AppendEntriesRequest{RPCHeader: h, Term: max(term, own+1), Leader: h.Addr, Lease: true}
 	case 3:
 		cmd = &TimeoutNowRequest{RPCHeader: h}
-	default: // Forge a request that claims to come from the leader, with contents that the leader would never send.
+	default:
+		// Forge a request that claims to come from the leader, with contents that the leader would
+		// never send.
 		from, sv.isAccosted = r.leader.id, true
 		h.ID, h.Addr = []byte(from), []byte(r.leader.addr)
 		cmd = &AppendEntriesRequest{RPCHeader: h, Term: own, Leader: h.Addr, PrevLogEntry: 1, PrevLogTerm: own, LeaderCommitIndex: 1}
-		// Forge a snapshot only if the store keeps its old snapshots until the FSM accepts a new one (disk.trials). Any
-		// other store could delete the snapshot that the log is based on to make room for the forged one.
+		// Forge a snapshot only if the store keeps its old snapshots until the FSM accepts a new
+		// one (disk.trials). Any other store could delete the snapshot that the log is based on to
+		// make room for the forged one.
 		if sv.node.disk.trials && s.rng.IntN(3) > 0 {
 			payload = []byte("this is no snapshot")
 			cmd = &InstallSnapshotRequest{RPCHeader: h, SnapshotVersion: 1, Term: own, Leader: h.Addr, LastLogIndex: r.log.last.index + s.rng.Uint64N(1<<40), LastLogTerm: own,

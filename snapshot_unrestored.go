@@ -10,17 +10,23 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file keeps a durable record of the stored snapshots that the FSM has not restored yet: those received from a leader
-// and those passed to Restore. Without the record, a restarting node could wrongly assume that a DurableFSM already has such
-// a snapshot's state. The node could also fail to start by trying to restore a snapshot that the FSM refuses.
+// This file keeps a durable record of the stored snapshots that the FSM has not restored yet: those
+// received from a leader and those passed to Restore. Without the record, a restarting node could
+// wrongly assume that a DurableFSM already has such a snapshot's state. The node could also fail to
+// start by trying to restore a snapshot that the FSM refuses.
 
-// unrestored is the record, kept in the StableStore, of the stored snapshots that the FSM has not restored. It identifies snapshots by
-// ID, not by index and term, because some stores also list the FSM's live state as a snapshot, with the same index and term but
-// another ID. A snapshot whose sink is being closed has no final ID yet, and is recorded under its closingID.
+// unrestored is the record, kept in the StableStore, of the stored snapshots that the FSM has not
+// restored. It identifies snapshots by ID, not by index and term, because some stores also list the
+// FSM's live state as a snapshot, with the same index and term but another ID. A snapshot whose
+// sink is being closed has no final ID yet, and is recorded under its closingID.
 type unrestored struct {
-	base      string    // the ID of the log's base snapshot, or empty
-	snapshots []string  // the IDs of snapshots that are not restored yet, or were refused, and each failedLine
-	marks     forkMarks // what the node knows about a forked history (R39); kept here so that it is written atomically with base
+	base string // the ID of the log's base snapshot, or empty
+
+	// snapshots is the IDs of snapshots that are not restored yet, or were refused, and each
+	// failedLine.
+	snapshots []string
+
+	marks forkMarks // what the node knows about a forked history (R39); kept here so that it is written atomically with base
 }
 
 // storedSnapshots is the main loop's knowledge of the snapshots in the store.
@@ -29,13 +35,15 @@ type storedSnapshots struct {
 	unrestored []string // IDs of stored snapshots that the FSM has not restored
 }
 
-// maxUnrestored limits how many snapshots are recorded as not restored. No store retains that many snapshots.
+// maxUnrestored limits how many snapshots are recorded as not restored. No store retains that many
+// snapshots.
 const maxUnrestored = 32
 
 const (
 	closingPrefix = "closing "
 
-	// refusedPrefix marks a snapshot that the FSM has refused. Such a snapshot is listed twice: with this prefix and without it.
+	// refusedPrefix marks a snapshot that the FSM has refused. Such a snapshot is listed twice:
+	// with this prefix and without it.
 	refusedPrefix = "refused "
 
 	marksFormat = "marks %d@%d %d@%d %d@%d %d@%d %d"
@@ -48,13 +56,14 @@ func (u *unrestored) has(listed *SnapshotMeta) bool {
 	return slices.Contains(u.snapshots, listed.ID) || slices.Contains(u.snapshots, closingID(entryID{listed.Index, listed.Term}))
 }
 
-// inForce filters the store's list of snapshots. The result usable holds the snapshots that may be the log's base.
-// Snapshots that the FSM has refused are left out, and their elements of u.snapshots are returned in refused. If isVoid
-// is true, the stored log is an unfinished copy and must be discarded.
+// inForce filters the store's list of snapshots. The result usable holds the snapshots that may be
+// the log's base. Snapshots that the FSM has refused are left out, and their elements of
+// u.snapshots are returned in refused. If isVoid is true, the stored log is an unfinished copy and
+// must be discarded.
 //
-// After the FSM refuses a snapshot the node keeps appending to its old log. Restoring that snapshot now would discard those
-// acknowledged entries. So a refused snapshot is usable only if the store has deleted the log's base snapshot and kept the refused
-// one.
+// After the FSM refuses a snapshot the node keeps appending to its old log. Restoring that snapshot
+// now would discard those acknowledged entries. So a refused snapshot is usable only if the store
+// has deleted the log's base snapshot and kept the refused one.
 func (u *unrestored) inForce(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, refused []string, isVoid bool) {
 	listed, isVoid = u.marks.atStart(listed, term)
 	hasBase := u.base == "" || slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return !u.has(meta) })
@@ -71,8 +80,8 @@ func (u *unrestored) inForce(listed []*SnapshotMeta, term uint64) (usable []*Sna
 // errBaseRemoved means that the store does not list the snapshot that the log continues.
 var errBaseRemoved = errors.New("the snapshot store has removed snapshot")
 
-// checkRefused handles a node that would start from a snapshot that the FSM has refused. It returns an error if that
-// snapshot conflicts with entries that were appended to the log after the refusal.
+// checkRefused handles a node that would start from a snapshot that the FSM has refused. It returns
+// an error if that snapshot conflicts with entries that were appended to the log after the refusal.
 func (u *unrestored) checkRefused(usable []*SnapshotMeta, logs LogStore) error {
 	for _, meta := range usable {
 		if !slices.Contains(u.snapshots, refusedPrefix+meta.ID) {
@@ -94,11 +103,14 @@ func (u *unrestored) checkRefused(usable []*SnapshotMeta, logs LogStore) error {
 	return nil
 }
 
-// snapshotsInForce wraps the SnapshotStore of a stopped server. It lists only the snapshots that the server could start from.
+// snapshotsInForce wraps the SnapshotStore of a stopped server. It lists only the snapshots that
+// the server could start from.
 type snapshotsInForce struct {
 	*watchedSnapshots
 	stable StableStore // may be nil
-	logs   LogStore    // nil for an FSM that keeps its state, which also starts from an unfinished snapshot
+
+	// logs is nil for an FSM that keeps its state, which also starts from an unfinished snapshot.
+	logs LogStore
 }
 
 func (s snapshotsInForce) List() ([]*SnapshotMeta, error) {
@@ -155,11 +167,12 @@ func loadUnrestored(s StableStore) (unrestored, error) {
 	return u, nil
 }
 
-// noteUnrestored updates the list of snapshots that the FSM has not restored, and queues the list for writing. It
-// removes the snapshot ID old and adds id. Either argument may be empty.
+// noteUnrestored updates the list of snapshots that the FSM has not restored, and queues the list
+// for writing. It removes the snapshot ID old and adds id. Either argument may be empty.
 func (n *node) noteUnrestored(old, id string) {
 	snapshots := slices.DeleteFunc(slices.Clone(n.unrestored), func(line string) bool { return line == refusedPrefix+old })
-	if i := slices.Index(snapshots, old); i >= 0 { // remove only the first match: two sinks with the same closingID may be closing
+	// Remove only the first match: two sinks with the same closingID may be closing.
+	if i := slices.Index(snapshots, old); i >= 0 {
 		snapshots = slices.Delete(snapshots, i, i+1)
 	}
 	if id != "" && (id != old && strings.HasPrefix(id, closingPrefix) || !slices.Contains(snapshots, id)) {
@@ -169,15 +182,15 @@ func (n *node) noteUnrestored(old, id string) {
 	n.saveSnapshotRecord()
 }
 
-// saveSnapshotRecord queues for writing the record that names the log's base, the snapshots that the
-// FSM has not restored, and the forkMarks.
+// saveSnapshotRecord queues for writing the record that names the log's base, the snapshots that
+// the FSM has not restored, and the forkMarks.
 func (n *node) saveSnapshotRecord() {
 	n.unrestored = n.unrestored[max(0, len(n.unrestored)-maxUnrestored):]
 	n.writer.setUnrestored(unrestored{n.base, slices.Concat(n.unrestored, n.fsm.unfinished.lines()), n.forks.marks})
 }
 
-// snapshotClosedEvent reports the result of finalizing a snapshot from a leader or a user, which makes it
-// visible in the store.
+// snapshotClosedEvent reports the result of finalizing a snapshot from a leader or a user, which
+// makes it visible in the store.
 type snapshotClosedEvent struct {
 	snapshot string
 	id       entryID
@@ -186,9 +199,9 @@ type snapshotClosedEvent struct {
 	done     func(snapshot string, err error)
 }
 
-// closeUnrestored durably records that a snapshot is not restored yet, and then closes the sink. Finally the main loop
-// calls done with the snapshot's ID. A snapshot that the FSM refuses stays recorded, because the store may keep that
-// snapshot.
+// closeUnrestored durably records that a snapshot is not restored yet, and then closes the sink.
+// Finally the main loop calls done with the snapshot's ID. A snapshot that the FSM refuses stays
+// recorded, because the store may keep that snapshot.
 func (n *node) closeUnrestored(sink SnapshotSink, id entryID, done func(snapshot string, err error)) {
 	n.noteUnrestored("", closingID(id))
 	w := &n.work
@@ -203,8 +216,10 @@ func (n *node) closeUnrestored(sink SnapshotSink, id entryID, done func(snapshot
 			isBroken := false
 			if err == nil {
 				if err = closeOnTrial(sink); err != nil && n.isListed(sink.ID()) {
-					// A third-party store may keep the new snapshot and still return an error, because it failed to remove an old one. The node must
-					// then use the new snapshot. Otherwise a restart would load it and discard the entries appended in the meantime.
+					// A third-party store may keep the new snapshot and still return an error,
+					// because it failed to remove an old one. The node must then use the new
+					// snapshot. Otherwise a restart would load it and discard the entries appended
+					// in the meantime.
 					if isBroken = vfs.IsBroken(err); !isBroken {
 						n.logger.Warn("the snapshot store reports an error and has the snapshot, which is used", "snapshot", sink.ID(), "error", err,
 							"hint", "closing the snapshot failed, but the store lists the snapshot, so this server uses it")
@@ -217,7 +232,8 @@ func (n *node) closeUnrestored(sink SnapshotSink, id entryID, done func(snapshot
 			if err != nil {
 				err = fmt.Errorf("failed to close snapshot: %w", err)
 			}
-			n.deliver(snapshotClosedEvent{sink.ID(), id, err, isBroken, closed}) // the ID is final only now: a store may derive it from the content
+			// The ID is final only now: a store may derive it from the content.
+			n.deliver(snapshotClosedEvent{sink.ID(), id, err, isBroken, closed})
 		})
 	})
 }
@@ -228,11 +244,13 @@ func (s *shared) isListed(id string) bool {
 	return err == nil && slices.ContainsFunc(list, func(meta *SnapshotMeta) bool { return meta.ID == id })
 }
 
-// handleSnapshotClosed adds the final ID of a newly stored snapshot to the list of those that the FSM has not
-// restored, queues the list for writing, and calls e.done when that write has succeeded or failed.
+// handleSnapshotClosed adds the final ID of a newly stored snapshot to the list of those that the
+// FSM has not restored, queues the list for writing, and calls e.done when that write has succeeded
+// or failed.
 //
-// If the disk is broken and the snapshot is still listed, the node stops (R16). Only the next start can tell whether
-// the snapshot survived, so the node can safely neither use the snapshot nor ignore it.
+// If the disk is broken and the snapshot is still listed, the node stops (R16). Only the next start
+// can tell whether the snapshot survived, so the node can safely neither use the snapshot nor
+// ignore it.
 func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 	if e.isBroken {
 		e.done(e.snapshot, e.err)
@@ -248,23 +266,26 @@ func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 	n.writer.whenHardSynced(func(error) { e.done(e.snapshot, nil) })
 }
 
-// The FSM can only restore a snapshot that is in the store, and a store removes old snapshots when it gets a new one.
-// If the store removed the log's base, an FSM that refuses the new snapshot would have nothing to roll back to. So the
-// new snapshot is "on trial", and the old snapshots stay, until the FSM has accepted or refused the new one.
+// The FSM can only restore a snapshot that is in the store, and a store removes old snapshots when
+// it gets a new one. If the store removed the log's base, an FSM that refuses the new snapshot
+// would have nothing to roll back to. So the new snapshot is "on trial", and the old snapshots
+// stay, until the FSM has accepted or refused the new one.
 
-// trialSink is a sink whose store can defer the removal of old snapshots. The file and in-memory sinks
-// implement it.
+// trialSink is a sink whose store can defer the removal of old snapshots. The file and in-memory
+// sinks implement it.
 type trialSink interface {
-	// closeOnTrial finishes the snapshot, but keeps all older snapshots in case the FSM rejects this one.
+	// closeOnTrial finishes the snapshot, but keeps all older snapshots in case the FSM rejects
+	// this one.
 	closeOnTrial() error
 
-	// endTrial cleans up after the FSM has tried to restore this snapshot. If good is set, endTrial removes the old
-	// snapshots that exceed the store's retention limit. Otherwise it removes this snapshot. It returns an error only
-	// if this snapshot should have been removed but may still exist.
+	// endTrial cleans up after the FSM has tried to restore this snapshot. If good is set, endTrial
+	// removes the old snapshots that exceed the store's retention limit. Otherwise it removes this
+	// snapshot. It returns an error only if this snapshot should have been removed but may still
+	// exist.
 	endTrial(good bool) error
 
-	// reconfigure replaces the configuration of a snapshot that is not closed yet. It does not block: trans is
-	// called only when the sink is closed.
+	// reconfigure replaces the configuration of a snapshot that is not closed yet. It does not
+	// block: trans is called only when the sink is closed.
 	reconfigure(config configEntry, trans Transport)
 
 	// self returns the sink itself, so that a caller can detect a wrapper that inherits these
@@ -272,8 +293,9 @@ type trialSink interface {
 	self() SnapshotSink
 }
 
-// trialOf returns sink as a trialSink, which can keep older snapshots until the FSM accepts the new one. ok is false if
-// sink does not implement trialSink, or only inherits the methods from an embedded sink.
+// trialOf returns sink as a trialSink, which can keep older snapshots until the FSM accepts the new
+// one. ok is false if sink does not implement trialSink, or only inherits the methods from an
+// embedded sink.
 func trialOf(sink SnapshotSink) (trial trialSink, ok bool) {
 	trial, ok = sink.(trialSink)
 	if !ok || trial.self() != sink {
@@ -290,9 +312,9 @@ func closeOnTrial(sink SnapshotSink) error {
 	return sink.Close()
 }
 
-// endTrial cleans up the snapshot store on a worker goroutine. If the FSM has restored the new snapshot, older
-// snapshots are deleted. Otherwise the new snapshot is deleted. After a shutdown the result is unknown, so all
-// snapshots stay and the next start decides, as after a crash.
+// endTrial cleans up the snapshot store on a worker goroutine. If the FSM has restored the new
+// snapshot, older snapshots are deleted. Otherwise the new snapshot is deleted. After a shutdown
+// the result is unknown, so all snapshots stay and the next start decides, as after a crash.
 func (e *environment) endTrial(sink SnapshotSink, err error) {
 	if s, ok := trialOf(sink); ok && err != ErrRaftShutdown {
 		e.spawn(func() { _ = s.endTrial(err == nil) })

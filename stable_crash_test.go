@@ -13,14 +13,14 @@ import (
 	"github.com/hashicorp/raft/raftboltdb"
 )
 
-// This file tests that after a crash a node remembers every term and vote that it has announced, and no vote that it
-// has not cast (R1).
+// This file tests that after a crash a node remembers every term and vote that it has announced,
+// and no vote that it has not cast (R1).
 
 // oneByOne is a store without SetAll, so values are written one at a time.
 type oneByOne struct{ raft.StableStore }
 
-// voteTermFirst is a store with a deliberate bug: it writes the term of a vote before the candidate. The term must be
-// written last, because that write makes the vote valid.
+// voteTermFirst is a store with a deliberate bug: it writes the term of a vote before the
+// candidate. The term must be written last, because that write makes the vote valid.
 type voteTermFirst struct {
 	raft.StableStore
 	late []func() error
@@ -61,7 +61,8 @@ func (s *tapedBolt) SetAll(values []raft.StableValue) error {
 	return s.wrote(s.BoltStore.SetAll(values))
 }
 
-// openBolt opens a bolt store without fsync, because the tests compute the effects of a crash instead of causing one.
+// openBolt opens a bolt store without fsync, because the tests compute the effects of a crash
+// instead of causing one.
 func openBolt(path string) (*raftboltdb.BoltStore, error) {
 	return raftboltdb.New(raftboltdb.Options{Path: path, NoSync: true})
 }
@@ -79,8 +80,9 @@ func hardStateIn(path string, i crashtest.Image) (string, error) {
 	return state, errors.Join(err, s.Close())
 }
 
-// hardStateCrashes changes the term and vote a few times in a bolt store that is wrapped by the function wrap. It
-// checks every version of the database file that a crash could leave, and returns the first problem.
+// hardStateCrashes changes the term and vote a few times in a bolt store that is wrapped by the
+// function wrap. It checks every version of the database file that a crash could leave, and returns
+// the first problem.
 func hardStateCrashes(t *testing.T, seed uint64, tally crashtest.Tally, wrap func(*tapedBolt) raft.StableStore) error {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "raft.db")

@@ -53,12 +53,16 @@ func mustLoad(t *testing.T, s StableStore) string {
 	return stateText(h)
 }
 
-// A crash between the writes of a vote loses the new vote, and never turns an older vote into a vote of the new term.
+// A crash between the writes of a vote loses the new vote, and never turns an older vote into a
+// vote of the new term.
 func TestSaveHardStateCrash(t *testing.T) {
 	forA, forB := serverRef{"a", "A"}, serverRef{"b", "B"}
 	for _, tt := range []struct {
 		before, save hardState
-		want         []string // the expected state after a crash before the first write, the second write, and so on
+
+		// want is the expected state after a crash before the first write, the second write, and so
+		// on.
+		want []string
 	}{
 		{hardState{}, hardState{1, forA},
 			[]string{"term 0", "term 1", "term 1", "term 1", "term 1 vote a at A"}},
@@ -89,7 +93,8 @@ func TestSaveHardStateCrash(t *testing.T) {
 	}
 }
 
-// If a store has SetAll, the term and vote are written under the same keys that hashicorp/raft reads.
+// If a store has SetAll, the term and vote are written under the same keys that hashicorp/raft
+// reads.
 func TestSaveHardStateAtOnce(t *testing.T) {
 	s := NewInmemStore()
 	if err := saveHardState(s, hardState{7, serverRef{"a", "A"}}); err != nil {
@@ -107,9 +112,11 @@ func TestSaveHardStateAtOnce(t *testing.T) {
 	}
 }
 
-// The stores below embed InmemStore and inherit its SetAll method, which bypasses the methods that they override.
+// The stores below embed InmemStore and inherit its SetAll method, which bypasses the methods that
+// they override.
 
-// group is the store of one Raft group among several. It prefixes its keys, so that the groups can share one store.
+// group is the store of one Raft group among several. It prefixes its keys, so that the groups can
+// share one store.
 type group struct{ *InmemStore }
 
 func (g group) Set(key, val []byte) error { return g.InmemStore.Set(g.key(key), val) }
@@ -155,7 +162,8 @@ func (c cachedNumbers) GetUint64(key []byte) (val uint64, err error) {
 	return val, err
 }
 
-// flushed is a store that writes each value both to memory and to a simulated disk. Get reads only the memory.
+// flushed is a store that writes each value both to memory and to a simulated disk. Get reads only
+// the memory.
 type flushed struct{ *InmemStore }
 
 func (f flushed) Set(key, val []byte) error {
@@ -176,8 +184,8 @@ func (d onDisk) GetUint64(key []byte) (uint64, error) {
 	return d.InmemStore.GetUint64(append([]byte("disk/"), key...))
 }
 
-// If a store embeds InmemStore and overrides its methods, the node writes the term and vote through the overriding
-// methods, and not through the inherited SetAll (R1).
+// If a store embeds InmemStore and overrides its methods, the node writes the term and vote through
+// the overriding methods, and not through the inherited SetAll (R1).
 func TestHardStateOfEmbeddingStore(t *testing.T) {
 	for name, make := range map[string]func(*InmemStore) (store, restarted StableStore){
 		"prefix": func(s *InmemStore) (StableStore, StableStore) { return group{s}, group{s} },
@@ -204,8 +212,8 @@ func TestHardStateOfEmbeddingStore(t *testing.T) {
 	}
 }
 
-// The first release of BatchStableStore required only the method SetAll. The node still saves a vote in a single write
-// if a store has only that method of the interface.
+// The first release of BatchStableStore required only the method SetAll. The node still saves a
+// vote in a single write if a store has only that method of the interface.
 func TestHardStateInOneWrite(t *testing.T) {
 	s := new(tapedStore)
 	must(t, saveHardState(s, hardState{7, serverRef{"a", "A"}}))
@@ -223,8 +231,8 @@ func hashicorpVote(t *testing.T, s StableStore, term uint64, addr string) {
 	}
 }
 
-// hashicorp/raft stores only the candidate's address with a vote, so such a vote is loaded without a ServerID. A
-// ServerID that this library stored for an earlier vote is ignored.
+// hashicorp/raft stores only the candidate's address with a vote, so such a vote is loaded without
+// a ServerID. A ServerID that this library stored for an earlier vote is ignored.
 func TestLoadHardStateOfHashicorp(t *testing.T) {
 	s := NewInmemStore()
 	if got, want := mustLoad(t, s), "term 0"; got != want {
@@ -255,7 +263,8 @@ func TestLoadHardStateOfHashicorp(t *testing.T) {
 	}
 }
 
-// If the stored ServerID of a vote is damaged, the vote is still loaded, with only the candidate's address.
+// If the stored ServerID of a vote is damaged, the vote is still loaded, with only the candidate's
+// address.
 func TestLoadHardStateDamagedID(t *testing.T) {
 	good := encodeVoteID(hardState{5, serverRef{"a", "A"}})
 	huge := binary.AppendUvarint(binary.BigEndian.AppendUint64(nil, 5), 1<<63)
@@ -272,8 +281,8 @@ func TestLoadHardStateDamagedID(t *testing.T) {
 	}
 }
 
-// loadPromise rejects an absurdly long lease promise from a damaged store, because the server would otherwise never
-// campaign.
+// loadPromise rejects an absurdly long lease promise from a damaged store, because the server would
+// otherwise never campaign.
 func TestLoadPromise(t *testing.T) {
 	failed := errors.New("failed")
 	saved := NewInmemStore()
@@ -323,8 +332,8 @@ func (s failingStable) GetUint64(key []byte) (uint64, error) {
 	return s.StableStore.GetUint64(key)
 }
 
-// Stores report a missing key in several ways. loadHardState recognizes all of them, and treats any other error as a
-// failure.
+// Stores report a missing key in several ways. loadHardState recognizes all of them, and treats any
+// other error as a failure.
 func TestLoadHardStateErrors(t *testing.T) {
 	for key, text := range map[string]string{
 		"CurrentTerm":  "failed to load current term: injected",
@@ -356,7 +365,8 @@ func TestCandidateIs(t *testing.T) {
 		{serverRef{"a", "A"}, serverRef{"a", "A"}, true},
 		{serverRef{"a", "A"}, serverRef{"a", "B"}, true},  // The server has moved.
 		{serverRef{"a", "A"}, serverRef{"b", "A"}, false}, // Another server has reused the address.
-		{serverRef{"", "A"}, serverRef{"a", "A"}, true},   // Without an ID the addresses are compared.
+		// Without an ID the addresses are compared.
+		{serverRef{"", "A"}, serverRef{"a", "A"}, true},
 		{serverRef{"", "A"}, serverRef{"a", "B"}, false},
 	} {
 		if tt.a.is(tt.b) != tt.want || tt.b.is(tt.a) != tt.want {
@@ -387,8 +397,9 @@ func (s rawStable) GetUint64(key []byte) (uint64, error) {
 	}
 }
 
-// loadHardState copes with arbitrary stored bytes. A malformed number is an error. If the stored ServerID is damaged,
-// the vote is loaded without it. Saving a loaded state and loading it again gives the same state.
+// loadHardState copes with arbitrary stored bytes. A malformed number is an error. If the stored
+// ServerID is damaged, the vote is loaded without it. Saving a loaded state and loading it again
+// gives the same state.
 func FuzzHardState(f *testing.F) {
 	five := binary.BigEndian.AppendUint64(nil, 5)
 	f.Add(five, five, []byte("A"), encodeVoteID(hardState{5, serverRef{"a", "A"}}))
@@ -454,8 +465,8 @@ type unwritableStable struct {
 
 func (s unwritableStable) Set(key, val []byte) error { return s.err }
 
-// At startup, a node checks whether its store accepts keys other than those of hashicorp/raft. A store failure during
-// this check is not mistaken for a refusal of those keys.
+// At startup, a node checks whether its store accepts keys other than those of hashicorp/raft. A
+// store failure during this check is not mistaken for a refusal of those keys.
 func TestFailureIsNoRefusalOfKeys(t *testing.T) {
 	for _, tt := range []struct {
 		name              string
@@ -502,7 +513,8 @@ func (s *lateStable) Get(key []byte) ([]byte, error) {
 	return s.StableStore.Get(key)
 }
 
-// A transient read error is not treated as a missing key, because the server would then forget its vote.
+// A transient read error is not treated as a missing key, because the server would then forget its
+// vote.
 func TestFailureIsNoMissingKey(t *testing.T) {
 	store := NewInmemStore()
 	must(t, saveHardState(store, hardState{3, serverRef{"a", "A"}}))
@@ -552,8 +564,8 @@ func (s *outageStable) Set(key, value []byte) error {
 	return s.StableStore.Set(key, value)
 }
 
-// No matter when during startup the StableStore fails, or for how long, the node either fails to start or has read all
-// its keys.
+// No matter when during startup the StableStore fails, or for how long, the node either fails to
+// start or has read all its keys.
 func TestOutageAtStartHidesNoKey(t *testing.T) {
 	const id = clusterid.ID(10)
 	for from := range 20 {

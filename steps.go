@@ -8,20 +8,25 @@ import (
 	"github.com/hashicorp/raft/internal/telemetry/metrics"
 )
 
-// This file decides which goroutine runs a node's next step, that is, handles its next event. Steps never overlap,
-// because each holds node.mu. The sequence of steps is called the main loop, whichever goroutines run them.
+// This file decides which goroutine runs a node's next step, that is, handles its next event. Steps
+// never overlap, because each holds node.mu. The sequence of steps is called the main loop,
+// whichever goroutines run them.
 //
 // Events wait in the node's mailbox, and reach it in three ways:
 //
-//   - serve: a goroutine that works for this node alone, such as its writer or the read loop of its connection, takes the
-//     step itself if the node is idle. That saves a switch of goroutines, which costs more than most steps.
-//   - post: the sender queues its event and takes no step. This is for goroutines that must not hold up callers or
-//     other groups: a step calls the service's logger and metrics sink, which may block.
-//   - report: the sender waits until a step has taken its event. The methods serve and post do not wait, so they are only for
-//     events whose number is bounded: answers to the node's own requests, and incoming requests that the transport limits.
+//   - serve: a goroutine that works for this node alone, such as its writer or the read loop of its
+//     connection, takes the step itself if the node is idle. That saves a switch of goroutines,
+//     which costs more than most steps.
+//   - post: the sender queues its event and takes no step. This is for goroutines that must not
+//     hold up callers or other groups: a step calls the service's logger and metrics sink, which
+//     may block.
+//   - report: the sender waits until a step has taken its event. The methods serve and post do not
+//     wait, so they are only for events whose number is bounded: answers to the node's own
+//     requests, and incoming requests that the transport limits.
 //
-// The node's own goroutine takes all steps that no sender takes. If the node has a Coordinator, the Coordinator's
-// goroutine pool takes those steps instead, so that a thousand busy Raft groups need only a few goroutines.
+// The node's own goroutine takes all steps that no sender takes. If the node has a Coordinator, the
+// Coordinator's goroutine pool takes those steps instead, so that a thousand busy Raft groups need
+// only a few goroutines.
 
 // maxStepsInARow is how many steps a goroutine takes before it returns to its other duties.
 const maxStepsInARow = 8
@@ -40,7 +45,8 @@ type sleeper struct {
 	timerAt time.Time // when the timer fires
 }
 
-// openMailbox sets up the mailbox, and chooses which goroutine handles an event when the sender does not handle it itself.
+// openMailbox sets up the mailbox, and chooses which goroutine handles an event when the sender
+// does not handle it itself.
 func (n *node) openMailbox() {
 	n.summons = make(chan struct{}, 1)
 	n.wakeups.signal = func() { n.events.Post(n.wakeups) }
@@ -55,7 +61,8 @@ func (n *node) openMailbox() {
 	}
 }
 
-// serve passes an event to the main loop, and takes the step if the node is idle. The caller must hold no lock.
+// serve passes an event to the main loop, and takes the step if the node is idle. The caller must
+// hold no lock.
 func (s *shared) serve(e any) {
 	switch s.events.Put(e) {
 	case mailbox.Yours:
@@ -72,7 +79,8 @@ func (s *shared) post(e any) {
 	}
 }
 
-// report passes an event to the main loop, and waits until a step has taken it. It returns false if the node has ended.
+// report passes an event to the main loop, and waits until a step has taken it. It returns false if
+// the node has ended.
 func (s *shared) report(e any) (taken bool) {
 	if s.events.Hand(e, nil) == mailbox.Taken {
 		return true
@@ -81,7 +89,8 @@ func (s *shared) report(e any) (taken bool) {
 	return false
 }
 
-// drop disposes of an event that can no longer be handled because the node has ended. The sender is not waiting for a result.
+// drop disposes of an event that can no longer be handled because the node has ended. The sender is
+// not waiting for a result.
 func (s *shared) drop(e any) {
 	switch e := e.(type) {
 	case *appendRequestEvent:
@@ -94,7 +103,8 @@ func (s *shared) drop(e any) {
 	}
 }
 
-// run is the body of the node's own goroutine. It runs the loop of the current role until the node shuts down.
+// run is the body of the node's own goroutine. It runs the loop of the current role until the node
+// shuts down.
 func (n *node) run() {
 	stopTaking := takeAppends(n.shared)
 	n.mu.Lock()
@@ -114,8 +124,8 @@ func (n *node) run() {
 	n.end()
 }
 
-// awaitEvents waits for events and handles them. Other goroutines may handle events meanwhile, so awaitEvents also returns when one of
-// them has changed the node's role.
+// awaitEvents waits for events and handles them. Other goroutines may handle events meanwhile, so
+// awaitEvents also returns when one of them has changed the node's role.
 func (n *node) awaitEvents() {
 	n.mu.Unlock()
 	n.awaitSummons()
@@ -123,8 +133,9 @@ func (n *node) awaitEvents() {
 	n.serveMailbox()
 }
 
-// awaitSummons blocks until the node's own goroutine must serve the mailbox. It also moves a request from the transport's
-// Consumer to the mailbox. The next request stays with the transport until a step has handled the previous request.
+// awaitSummons blocks until the node's own goroutine must serve the mailbox. It also moves a
+// request from the transport's Consumer to the mailbox. The next request stays with the transport
+// until a step has handled the previous request.
 func (n *node) awaitSummons() {
 	for {
 		select {
@@ -144,7 +155,8 @@ func (n *node) awaitSummons() {
 	}
 }
 
-// requestTakenEvent is queued behind a request from Transport.Consumer. It wakes the node's goroutine to fetch the next request.
+// requestTakenEvent is queued behind a request from Transport.Consumer. It wakes the node's
+// goroutine to fetch the next request.
 type requestTakenEvent struct{}
 
 // summon wakes the node's own goroutine. Any goroutine may call it.
@@ -196,13 +208,15 @@ func (n *node) prepareWait() {
 		enough = n.leading.enoughProposals()
 	}
 	n.proposals.wakeAt(enough)
-	n.readers.gather(n.leading != nil && n.leading.reads.underWay() && !n.leading.mayOverlap()) // new reads wait for the next round
+	// New reads wait for the next round.
+	n.readers.gather(n.leading != nil && n.leading.reads.underWay() && !n.leading.mayOverlap())
 	n.armTimer(n.now, n.nextDeadline())
 	n.busy.Wait()
 }
 
-// armTimer ensures that the main loop wakes no later than at. Most steps postpone a deadline, such as the election
-// timeout. The timer is not reset in that case: an occasional early wake-up is cheaper than a reset in every step.
+// armTimer ensures that the main loop wakes no later than at. Most steps postpone a deadline, such
+// as the election timeout. The timer is not reset in that case: an occasional early wake-up is
+// cheaper than a reset in every step.
 func (s *sleeper) armTimer(now, at time.Time) {
 	if at.Before(s.timerAt) || !now.Before(s.timerAt) {
 		s.setTimer(at)
@@ -231,7 +245,8 @@ const (
 	wakeForCalls
 )
 
-// next removes one reason for waking the main loop from the set, and returns the corresponding event. The set must not be empty.
+// next removes one reason for waking the main loop from the set, and returns the corresponding
+// event. The set must not be empty.
 func (w *wakeup) next() any {
 	reason := *w & -*w
 	*w &^= reason
@@ -253,11 +268,14 @@ func (w *wakeup) next() any {
 	}
 }
 
-// wakeups lets any goroutine wake the main loop without blocking. Repeated wake-ups for the same reason
-// are merged until the main loop collects them.
+// wakeups lets any goroutine wake the main loop without blocking. Repeated wake-ups for the same
+// reason are merged until the main loop collects them.
 type wakeups struct {
-	given  atomic.Uint32
-	signal func() // called when a wake-up arrives while none is pending; nil if tests step the node by hand
+	given atomic.Uint32
+
+	// signal is called when a wake-up arrives while none is pending; nil if tests step the node by
+	// hand.
+	signal func()
 }
 
 func (w *wakeups) give(reason wakeup) {

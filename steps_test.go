@@ -10,9 +10,9 @@ import (
 	"github.com/hashicorp/raft/internal/transport"
 )
 
-// Handling an event may call the service's logger, which may block. A goroutine that serves several Raft groups must not
-// stall them all, so it only queues each event for its node. In contrast, the read loop of a connection that serves a
-// single node handles events itself.
+// Handling an event may call the service's logger, which may block. A goroutine that serves several
+// Raft groups must not stall them all, so it only queues each event for its node. In contrast, the
+// read loop of a connection that serves a single node handles events itself.
 func TestSharedGoroutinesTakeNoStep(t *testing.T) {
 	receive := func(trans Transport) func(*shared) {
 		return func(s *shared) {
@@ -50,8 +50,8 @@ func TestSharedGoroutinesTakeNoStep(t *testing.T) {
 	}
 }
 
-// A node that is not handling events queues only a bounded amount of requests (R17), and fails the queued requests when
-// it shuts down (R15).
+// A node that is not handling events queues only a bounded amount of requests (R17), and fails the
+// queued requests when it shuts down (R15).
 func TestQueuedRequestsAreBoundedAndAnswered(t *testing.T) {
 	s := withoutMainLoop()
 	network := newPipeNet().transport("a", &NetworkTransportConfig{})
@@ -78,8 +78,8 @@ func TestQueuedRequestsAreBoundedAndAnswered(t *testing.T) {
 	}
 }
 
-// A node sends a response without waiting for a peer that is not reading. The peer later gets the responses in request
-// order.
+// A node sends a response without waiting for a peer that is not reading. The peer later gets the
+// responses in request order.
 func TestStepRespondsWithoutWaiting(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		b, conn := newRawPeer(t)
@@ -108,8 +108,8 @@ func TestStepRespondsWithoutWaiting(t *testing.T) {
 	})
 }
 
-// A node takes the next request from the transport's Consumer channel only once it has begun to handle the previous
-// request.
+// A node takes the next request from the transport's Consumer channel only once it has begun to
+// handle the previous request.
 func TestBusyNodeTakesOneRequest(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		n := staged(t, "cluster 3").node("n2").raft
@@ -118,7 +118,8 @@ func TestBusyNodeTakesOneRequest(t *testing.T) {
 		requests <- RPC{}
 		requests <- RPC{}
 		n.requests = requests
-		n.events.Put(proposalsEvent{}) // The test now acts as a goroutine that is handling the node's events.
+		// The test now acts as a goroutine that is handling the node's events.
+		n.events.Put(proposalsEvent{})
 		woke := make(chan bool, 1)
 		go func() { n.awaitSummons(); woke <- true }()
 		if synctest.Wait(); len(woke) > 0 || len(requests) != 1 {

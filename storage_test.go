@@ -66,8 +66,8 @@ func TestNoElectionDuringStoreOutage(t *testing.T) {
 	if n2.raft.state != Leader {
 		return
 	}
-	// n2 tests its failed store with a trial write. If n2 did become the leader, check that this write does not delete
-	// the entries of a batch in flight.
+	// n2 tests its failed store with a trial write. If n2 did become the leader, check that this
+	// write does not delete the entries of a batch in flight.
 	n2.holdDisk = true
 	n2.apply("p") // This entry's batch stays in flight.
 	s.now = s.now.Add(90 * time.Millisecond)
@@ -89,8 +89,8 @@ func TestNoElectionDuringStoreOutage(t *testing.T) {
 	}
 }
 
-// The log never ends before its snapshot, even if the disk fills up while entries that the snapshot covers are still
-// unwritten (R16).
+// The log never ends before its snapshot, even if the disk fills up while entries that the snapshot
+// covers are still unwritten (R16).
 func TestSnapshotAboveDurableThenDiskFails(t *testing.T) {
 	for _, trailing := range []string{"0", "100"} {
 		t.Run("trailing="+trailing, func(t *testing.T) {
@@ -111,7 +111,8 @@ func TestSnapshotAboveDurableThenDiskFails(t *testing.T) {
 			}
 			n3 := s.node("n3")
 			last := n3.raft.log.last
-			// The leader has taken a snapshot and compacted its log. n3 needs the snapshot, because its disk is slow.
+			// The leader has taken a snapshot and compacted its log. n3 needs the snapshot, because
+			// its disk is slow.
 			do("deliver", "n1", "n3", "snapshot", "term=2", "last="+last.String(), "x,x,x,x,x,x,x,x,x,x")
 			s.run(nil)
 			n3.disk.fail = func(op string) error {
@@ -130,7 +131,8 @@ func TestSnapshotAboveDurableThenDiskFails(t *testing.T) {
 	}
 }
 
-// Compaction never deletes entries above the durable index, because a truncation of those entries may still be pending.
+// Compaction never deletes entries above the durable index, because a truncation of those entries
+// may still be pending.
 func TestCompactionStaysBelowDurable(t *testing.T) {
 	s := newStage(t)
 	do := func(args ...string) { s.do(args) }
@@ -138,7 +140,8 @@ func TestCompactionStaysBelowDurable(t *testing.T) {
 	do("cluster", "3")
 	do("lead", "n1")
 	n3 := s.node("n3")
-	do("deliver", "n1", "n3", "append", "term=5", "prev=2@2", "3@5,4@5,5@5,6@5,7@5,8@5,9@5") // These entries are the uncommitted tail of a dead leader.
+	// These entries are the uncommitted tail of a dead leader.
+	do("deliver", "n1", "n3", "append", "term=5", "prev=2@2", "3@5,4@5,5@5,6@5,7@5,8@5,9@5")
 	s.run(nil)
 	do("deliver", "n2", "n3", "beat", "term=6")
 	s.run(nil)
@@ -146,7 +149,8 @@ func TestCompactionStaysBelowDurable(t *testing.T) {
 	do("deliver", "n2", "n3", "snapshot", "term=6", "last=4@4", "a,b")
 	s.run(nil)
 	do("hold", "n3")
-	do("deliver", "n2", "n3", "append", "term=6", "prev=2@2", "3@4,4@4,5@6", "commit=4") // The truncation at 3 and the entries 3 to 5 stay pending.
+	// The truncation at 3 and the entries 3 to 5 stay pending.
+	do("deliver", "n2", "n3", "append", "term=6", "prev=2@2", "3@4,4@4,5@6", "commit=4")
 	s.run(nil)
 	n3.holdFSM = false
 	n3.finishTask(n3.life)
@@ -169,8 +173,8 @@ func TestCompactionStaysBelowDurable(t *testing.T) {
 	}
 }
 
-// During a store outage, the node tests the store with a trial write. A snapshot may replace the log while that write
-// waits for a slow disk. The outage still ends once the store works again.
+// During a store outage, the node tests the store with a trial write. A snapshot may replace the
+// log while that write waits for a slow disk. The outage still ends once the store works again.
 func TestSnapshotOvertakesProbe(t *testing.T) {
 	s := newStage(t)
 	do := func(line string) { s.do(strings.Fields(line)); s.run(nil) }
@@ -194,8 +198,8 @@ func TestSnapshotOvertakesProbe(t *testing.T) {
 	}
 }
 
-// A server refuses to bootstrap while its log store is failing. The server tests such a store by writing and deleting a
-// trial entry, and that test would also delete the bootstrap entry.
+// A server refuses to bootstrap while its log store is failing. The server tests such a store by
+// writing and deleting a trial entry, and that test would also delete the bootstrap entry.
 func TestBootstrapWhileStoreFails(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"add", "n1"})
@@ -217,8 +221,8 @@ func TestBootstrapWhileStoreFails(t *testing.T) {
 	}
 }
 
-// Compaction keeps the entries that the FSM has not applied yet, because a rollback may have put the FSM behind the
-// newest snapshot.
+// Compaction keeps the entries that the FSM has not applied yet, because a rollback may have put
+// the FSM behind the newest snapshot.
 func TestCompactionStaysBelowApplied(t *testing.T) {
 	s := newStage(t)
 	for _, line := range []string{"option trailing=0", "cluster 1", "lead n1", "apply n1 a", "apply n1 b", "apply n1 c"} {
@@ -236,8 +240,8 @@ func TestCompactionStaysBelowApplied(t *testing.T) {
 	}
 }
 
-// If a store fails again soon after it has recovered, the backoff between trial writes to the store keeps growing instead
-// of starting over.
+// If a store fails again soon after it has recovered, the backoff between trial writes to the store
+// keeps growing instead of starting over.
 func TestStoreThatComesAndGoes(t *testing.T) {
 	n := staged(t, "cluster 1").node("n1").raft
 	var waits []time.Duration
@@ -258,8 +262,8 @@ func TestStoreThatComesAndGoes(t *testing.T) {
 	}
 }
 
-// A node that takes snapshots to free disk space backs off between attempts. The backoff is reset once the store has
-// worked for a while.
+// A node that takes snapshots to free disk space backs off between attempts. The backoff is reset
+// once the store has worked for a while.
 func TestNewOutageMakesRoomAtOnce(t *testing.T) {
 	n, full := staged(t, "cluster 1").node("n1").raft, &batch{err: &StoreError{"store", 1, syscall.ENOSPC}}
 	for range 100 {
@@ -277,8 +281,9 @@ func TestNewOutageMakesRoomAtOnce(t *testing.T) {
 	}
 }
 
-// If the log fills the disk before a snapshot is due, the server takes a snapshot early and compacts even the entries
-// that followers might need. If the disk is still full, the server backs off, because snapshots can be slow.
+// If the log fills the disk before a snapshot is due, the server takes a snapshot early and
+// compacts even the entries that followers might need. If the disk is still full, the server backs
+// off, because snapshots can be slow.
 func TestFullDiskTriggersASnapshot(t *testing.T) {
 	for _, tt := range []struct {
 		room      int // number of entries for which the full disk has room

@@ -15,31 +15,39 @@ import (
 
 // This file keeps commands away from servers whose state machines are too old to understand them.
 //
-// R42: Entries and snapshots always carry their sender's required version. They are sent only to a server that has
-// announced at least that version. After a failed request, the server must announce it again. The receiver stores the
-// required version before the data (R19). RequireVersion takes four steps:
+// R42: Entries and snapshots always carry their sender's required version. They are sent only to a
+// server that has announced at least that version. After a failed request, the server must announce
+// it again. The receiver stores the required version before the data (R19). RequireVersion takes
+// four steps:
 //
-//  1. Every member announces that it has the version, in a new round of heartbeats. A failure up to here has no effect.
-//  2. In another round, every member stores the version as its floor. A server refuses to start with a version below its floor.
-//  3. The leader stores the version as required. No member can be downgraded now, so every future leader can find a majority that runs
-//     the version.
-//  4. A no-op is committed. Every later leader has that entry, and therefore has also stored the required version.
+//  1. Every member announces that it has the version, in a new round of heartbeats. A failure up to
+//     here has no effect.
+//  2. In another round, every member stores the version as its floor. A server refuses to start
+//     with a version below its floor.
+//  3. The leader stores the version as required. No member can be downgraded now, so every future
+//     leader can find a majority that runs the version.
+//  4. A no-op is committed. Every later leader has that entry, and therefore has also stored the
+//     required version.
 //
-// The required version stays with the data, through recoveries, restores and backups. Only a server that has no data, and
-// leaves its cluster for another, drops it (lone_leader.go).
+// The required version stays with the data, through recoveries, restores and backups. Only a server
+// that has no data, and leaves its cluster for another, drops it (lone_leader.go).
 
-// ErrOldVersion reports a server whose Config.Version is below the version that its cluster requires or is about to require. The
-// errors of [Raft.RequireVersion], [NewRaft], [RecoverCluster] and the calls that add a server may match it.
+// ErrOldVersion reports a server whose Config.Version is below the version that its cluster
+// requires or is about to require. The errors of [Raft.RequireVersion], [NewRaft], [RecoverCluster]
+// and the calls that add a server may match it.
 var ErrOldVersion = errors.New("a server is older than the required version")
 
-// versions holds a server's own version and the version that its cluster requires (R42). Only the main loop changes
-// floor, required and lacked.
+// versions holds a server's own version and the version that its cluster requires (R42). Only the
+// main loop changes floor, required and lacked.
 type versions struct {
 	floor    atomic.Uint64 // the lowest Config.Version with which this server may start
 	required atomic.Uint64 // the version that receivers of entries must have; never above floor
 	lacked   atomic.Uint64 // the version that the leader requires, if this server is too old for it
 
-	supported uint64        // the version to announce: Config.Version, or 0 if the StableStore cannot store the floor
+	// supported is the version to announce: Config.Version, or 0 if the StableStore cannot store
+	// the floor.
+	supported uint64
+
 	satisfied atomic.Uint64 // the highest version for which RequireVersion has succeeded here
 }
 
@@ -47,7 +55,8 @@ func encodeVersions(floor, required uint64) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, floor), required)
 }
 
-// readVersions reads the stored floor and required version. It fails if conf.Version is below the floor.
+// readVersions reads the stored floor and required version. It fails if conf.Version is below the
+// floor.
 func readVersions(s StableStore, conf *Config) (floor, required uint64, err error) {
 	value, _, err := keysOf(s).ReadAdded(stablekeys.RequiredVersion)
 	switch {
@@ -64,7 +73,8 @@ func readVersions(s StableStore, conf *Config) (floor, required uint64, err erro
 	return floor, binary.BigEndian.Uint64(value[8:]), nil
 }
 
-// load reads, at startup, the lowest version that this server may run and the version that its cluster requires.
+// load reads, at startup, the lowest version that this server may run and the version that its
+// cluster requires.
 func (v *versions) load(e *environment) error {
 	floor, required, err := readVersions(e.stable, e.conf())
 	if err != nil || e.conf().Version == 0 {
@@ -81,8 +91,8 @@ func (v *versions) load(e *environment) error {
 	return err
 }
 
-// raise raises the floor (the lowest version with which this server may start) and the required version, and queues a write of both.
-// Neither argument may exceed this server's own version.
+// raise raises the floor (the lowest version with which this server may start) and the required
+// version, and queues a write of both. Neither argument may exceed this server's own version.
 func (v *versions) raise(w *writer, floor, required uint64) {
 	required = max(required, v.required.Load())
 	floor = max(floor, required, v.floor.Load())
@@ -106,8 +116,8 @@ func (v *versions) set(w *writer, floor, required uint64) {
 	w.pending.version = &StableValue{Key: stablekeys.RequiredVersion, Bytes: encodeVersions(floor, required)}
 }
 
-// hear stores two versions from a leader's request: the proposed floor and the required version (R42). It returns an
-// error if this server is too old to receive entries.
+// hear stores two versions from a leader's request: the proposed floor and the required version
+// (R42). It returns an error if this server is too old to receive entries.
 func (v *versions) hear(s *shared, w *writer, proposed, required uint64) error {
 	if required > v.supported {
 		err := errTooOld(s.localID, v.supported, required)
@@ -116,7 +126,8 @@ func (v *versions) hear(s *shared, w *writer, proposed, required uint64) error {
 		}
 		return err
 	}
-	if required < v.satisfied.Load() { // RequireVersion may have succeeded in another cluster, or before a recovery
+	// RequireVersion may have succeeded in another cluster, or before a recovery.
+	if required < v.satisfied.Load() {
 		v.satisfied.Store(required)
 	}
 	if proposed > v.supported {
@@ -126,8 +137,9 @@ func (v *versions) hear(s *shared, w *writer, proposed, required uint64) error {
 	return nil
 }
 
-// explainWait adds a hint to the error of a call that has waited for the FSM, if this server is older than the
-// cluster's required version. The hint says that the server gets no entries until it is upgraded.
+// explainWait adds a hint to the error of a call that has waited for the FSM, if this server is
+// older than the cluster's required version. The hint says that the server gets no entries until it
+// is upgraded.
 func (v *versions) explainWait(self ServerID, err error) error {
 	if required := v.lacked.Load(); err != nil && err != ErrRaftShutdown && required > 0 {
 		return fmt.Errorf("%w: this server gets no entries until it is upgraded: %v", err, errTooOld(self, v.supported, required))
@@ -139,15 +151,17 @@ func errTooOld(id ServerID, has, needs uint64) error {
 	return fmt.Errorf("%w: %s has version %d, and needs %d", ErrOldVersion, id, has, needs)
 }
 
-// RequireVersion permanently makes version the lowest Config.Version allowed in the cluster. Call it before proposing a command that
-// older binaries cannot apply. From then on no older server joins or gets entries, and [NewRaft] refuses to start a member with an
-// older binary. RequireVersion works on every server, and waits while there is no leader. After one success, repeated calls return at
-// once.
+// RequireVersion permanently makes version the lowest Config.Version allowed in the cluster. Call
+// it before proposing a command that older binaries cannot apply. From then on no older server
+// joins or gets entries, and [NewRaft] refuses to start a member with an older binary.
+// RequireVersion works on every server, and waits while there is no leader. After one success,
+// repeated calls return at once.
 //
-// Unless the version is already required, every member must respond. If a member is silent or too old, the error names that member and
-// matches [ErrOldVersion]. The error also matches [ErrNoEffect] if no server can have stored the version yet. A server that has stored
-// the version can no longer be downgraded. hashicorp/raft and earlier releases of this library count as version 0, and ignore a stored
-// version when they start.
+// Unless the version is already required, every member must respond. If a member is silent or too
+// old, the error names that member and matches [ErrOldVersion]. The error also matches
+// [ErrNoEffect] if no server can have stored the version yet. A server that has stored the version
+// can no longer be downgraded. hashicorp/raft and earlier releases of this library count as version
+// 0, and ignore a stored version when they start.
 func (r *Raft) RequireVersion(ctx context.Context, version uint64) error {
 	if version == 0 || r.shared != nil && version <= r.versions.satisfied.Load() {
 		return nil
@@ -171,8 +185,8 @@ func (v *versions) satisfy(version uint64) {
 	}
 }
 
-// requireAsLeader executes RequireVersion on the leader. The main loop makes all members store the version (steps 1
-// to 3 of R42), and then this function commits a no-op (step 4).
+// requireAsLeader executes RequireVersion on the leader. The main loop makes all members store the
+// version (steps 1 to 3 of R42), and then this function commits a no-op (step 4).
 func (r *Raft) requireAsLeader(ctx context.Context, version uint64) error {
 	if version <= r.versions.satisfied.Load() {
 		return nil
@@ -185,7 +199,8 @@ func (r *Raft) requireAsLeader(ctx context.Context, version uint64) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	// A single server skips the no-op, because an extra entry could keep that server from merging into another cluster (R24).
+	// A single server skips the no-op, because an extra entry could keep that server from merging
+	// into another cluster (R24).
 	if err == nil && len(r.status().latest.config.Servers) > 1 {
 		if _, err = r.appendNoop(ctx, nil); err != nil {
 			return fmt.Errorf("%w: %v", errNotCommitted, err)
@@ -197,16 +212,20 @@ func (r *Raft) requireAsLeader(ctx context.Context, version uint64) error {
 	return err
 }
 
-// errNotCommitted reports that this server has stored the required version, but no leader has committed it yet (step 4 of R42).
+// errNotCommitted reports that this server has stored the required version, but no leader has
+// committed it yet (step 4 of R42).
 var errNotCommitted = errors.New("the required version is stored, but not committed")
 
-// versionCall is a call of RequireVersion on the leader, while the members announce and store the version.
+// versionCall is a call of RequireVersion on the leader, while the members announce and store the
+// version.
 type versionCall struct {
 	ctx     context.Context
 	version uint64
 	result  chan error // capacity 1
 
-	round     uint64    // the first heartbeat round of the current step of R42; 0 until a round has begun
+	// round is the first heartbeat round of the current step of R42; 0 until a round has begun.
+	round uint64
+
 	deadline  time.Time // when a member that has not answered that round counts as silent
 	isStoring bool      // all members have announced the version, and are now storing it
 }
@@ -216,7 +235,8 @@ func (c *versionCall) respond(err error) { c.result <- err }
 // versionGate holds a leader's calls of RequireVersion, which run one at a time.
 type versionGate struct{ calls []*versionCall }
 
-// proposed returns the version that the members must now store as their floor (step 2 of R42), or 0 if there is none.
+// proposed returns the version that the members must now store as their floor (step 2 of R42), or 0
+// if there is none.
 func (g *versionGate) proposed() uint64 {
 	if len(g.calls) == 0 || !g.calls[0].isStoring {
 		return 0
@@ -241,7 +261,8 @@ func (g *versionGate) end() {
 	}
 }
 
-// advance takes the next step of RequireVersion (R42) if the members' answers allow it, and reports whether the call is over.
+// advance takes the next step of RequireVersion (R42) if the members' answers allow it, and reports
+// whether the call is over.
 func (c *versionCall) advance(l *leadership) (isOver bool) {
 	v := &l.versions
 	switch {
@@ -261,7 +282,8 @@ func (c *versionCall) advance(l *leadership) (isOver bool) {
 	case err != nil:
 		c.respond(err)
 		return true
-	case !isComplete || l.commit < l.termStart || l.configs.latest().index > l.commit: // an uncommitted removal of an old server could still be undone
+	case !isComplete || l.commit < l.termStart || l.configs.latest().index > l.commit:
+		// An uncommitted removal of an old server could still be undone.
 		return false
 	case c.isStoring:
 		l.logger.Info("requiring a version of all servers", "version", c.version)
@@ -277,7 +299,8 @@ func (c *versionCall) advance(l *leadership) (isOver bool) {
 func (c *versionCall) beginRound(l *leadership) {
 	c.round, c.deadline = l.reads.round+1, l.now.Add(l.conf().answerTime())
 	if c.isStoring {
-		c.deadline = c.deadline.Add(l.conf().hungAfter()) // each member must write to its disk before it answers
+		// Each member must write to its disk before it answers.
+		c.deadline = c.deadline.Add(l.conf().hungAfter())
 	}
 	if end, ok := c.ctx.Deadline(); ok { // leave time to tell the caller which member is silent
 		c.deadline = sooner(c.deadline, l.now.Add(end.Sub(l.now)/4*3))
@@ -285,8 +308,8 @@ func (c *versionCall) beginRound(l *leadership) {
 	l.sendHeartbeats()
 }
 
-// poll reports whether all members have announced the version in the current step of R42. The error names the members
-// that are too old or silent.
+// poll reports whether all members have announced the version in the current step of R42. The error
+// names the members that are too old or silent.
 func (c *versionCall) poll(l *leadership) (isComplete bool, err error) {
 	var objections []string
 	if own := l.versions.supported; own < c.version {
@@ -311,8 +334,8 @@ func (c *versionCall) poll(l *leadership) (isComplete bool, err error) {
 	return isComplete, err
 }
 
-// announcedVersion is the version in a peer's last heartbeat response. A failed request to the peer invalidates the version, because
-// the peer may restart with a different binary.
+// announcedVersion is the version in a peer's last heartbeat response. A failed request to the peer
+// invalidates the version, because the peer may restart with a different binary.
 type announcedVersion struct {
 	number  uint64
 	isKnown bool
@@ -320,9 +343,10 @@ type announcedVersion struct {
 
 var unannounced announcedVersion
 
-// checkJoinerVersion asks a server that is about to be added for its version, and returns the answer for
-// [versions.checkStillJoins]. If the cluster has a required version, the check fails for a server that is too old or does not
-// answer. If the transport lacks WithForwarding, the leader cannot ask. An old server is then added, but gets no entries.
+// checkJoinerVersion asks a server that is about to be added for its version, and returns the
+// answer for [versions.checkStillJoins]. If the cluster has a required version, the check fails for
+// a server that is too old or does not answer. If the transport lacks WithForwarding, the leader
+// cannot ask. An old server is then added, but gets no entries.
 func (s *shared) checkJoinerVersion(ctx context.Context, id ServerID, address ServerAddress) (shown uint64, err error) {
 	floor, st := s.versions.floor.Load(), s.status()
 	if s.forwarder == nil {
@@ -343,8 +367,8 @@ func (s *shared) checkJoinerVersion(ctx context.Context, id ServerID, address Se
 	}
 }
 
-// checkStillJoins returns an error if the cluster began to require a higher version while a call to add the server was waiting. The
-// argument shown is the result of checkJoinerVersion.
+// checkStillJoins returns an error if the cluster began to require a higher version while a call to
+// add the server was waiting. The argument shown is the result of checkJoinerVersion.
 func (v *versions) checkStillJoins(id ServerID, shown uint64, latest Configuration) error {
 	if _, isMember := latest.find(id); isMember || shown >= v.floor.Load() {
 		return nil

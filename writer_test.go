@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// tapedStore is a LogStore and StableStore that records its writes. A test can make it fail every write after a given
-// number of successful writes.
+// tapedStore is a LogStore and StableStore that records its writes. A test can make it fail every
+// write after a given number of successful writes.
 type tapedStore struct {
 	InmemStore
 	monotonic bool
@@ -74,7 +74,8 @@ func (s *tapedStore) rewind() (tape string) {
 	return tape
 }
 
-// writerRig drives a writer as the main loop would. Tests do the work of the writer's goroutine by hand.
+// writerRig drives a writer as the main loop would. Tests do the work of the writer's goroutine by
+// hand.
 type writerRig struct {
 	w     writer
 	log   raftLog
@@ -134,8 +135,8 @@ func (r *writerRig) written() *batch {
 	return b
 }
 
-// do applies an event given as text. It returns a description of the effects: the writes, the replies that were
-// released, and the new durable index.
+// do applies an event given as text. It returns a description of the effects: the writes, the
+// replies that were released, and the new durable index.
 func (r *writerRig) do(t *testing.T, event string) string {
 	t.Helper()
 	durable := r.log.durable
@@ -241,7 +242,8 @@ func TestWriter(t *testing.T) {
 			{"flush", ""},
 			{"cut 2", ""},
 			{"add 2@2", ""},
-			{"finish", "store [2@1 3@1]"}, // These entries are already truncated, so the durable index stays.
+			// These entries are already truncated, so the durable index stays.
+			{"finish", "store [2@1 3@1]"},
 			{"write", "delete 2..3; store [2@2], durable 2"},
 		}},
 		{"part of what is in flight is kept", "", false, []step{
@@ -364,9 +366,9 @@ func TestWriter(t *testing.T) {
 	}
 }
 
-// A batch holds at most 4 MiB, but always at least one entry. If the pending writes are split into several batches,
-// the term and vote go into the first batch. A reply waits only for the batch that holds the last entry it
-// acknowledges.
+// A batch holds at most 4 MiB, but always at least one entry. If the pending writes are split into
+// several batches, the term and vote go into the first batch. A reply waits only for the batch that
+// holds the last entry it acknowledges.
 func TestWriterSplits(t *testing.T) {
 	sized := func(first, n uint64, size int) (entries []*Log) {
 		for i := range n {
@@ -418,9 +420,9 @@ func TestWriterTruncatesWhatWasSplitOff(t *testing.T) {
 	}
 }
 
-// A voter promises not to vote during a leader's lease. The voter stores the duration of its longest promise, and
-// relies on the stored value after a restart (R20). The duration is queued for writing only once, so the writer must
-// not lose it when a batch is split or the log store fails.
+// A voter promises not to vote during a leader's lease. The voter stores the duration of its
+// longest promise, and relies on the stored value after a restart (R20). The duration is queued for
+// writing only once, so the writer must not lose it when a batch is split or the log store fails.
 func TestWriterKeepsPromiseLength(t *testing.T) {
 	large := func(index uint64) *Log { return &Log{Index: index, Term: 1, Data: make([]byte, maxBatchBytes-1000)} }
 	b := &batch{stableWrites: stableWrites{longestPromise: time.Second, hard: &hardState{term: 1}}, entries: []*Log{large(1), large(2)}}
@@ -436,8 +438,8 @@ func TestWriterKeepsPromiseLength(t *testing.T) {
 	}
 }
 
-// A reply may be waiting for entries to reach the disk when a truncation or a log reset drops those entries. The reply
-// must not go on to wait for the new entries at the same indexes.
+// A reply may be waiting for entries to reach the disk when a truncation or a log reset drops those
+// entries. The reply must not go on to wait for the new entries at the same indexes.
 func TestWriterClampsPromises(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
@@ -581,8 +583,8 @@ func idle(index uint64) string {
 	return fmt.Sprint(index)
 }
 
-// After a failed write, the writer drops its pending entries and fails the replies that were waiting for those entries.
-// It still writes the term and vote.
+// After a failed write, the writer drops its pending entries and fails the replies that were
+// waiting for those entries. It still writes the term and vote.
 func TestWriterFail(t *testing.T) {
 	r := newWriterRig(t, "1@1 2@1", false)
 	r.cut(2)
@@ -601,8 +603,8 @@ func TestWriterFail(t *testing.T) {
 	}
 }
 
-// To find out whether a failed store works again, the writer first truncates the entries that are not durable. It
-// then stores a test entry and deletes that entry again.
+// To find out whether a failed store works again, the writer first truncates the entries that are
+// not durable. It then stores a test entry and deletes that entry again.
 func TestWriterProbe(t *testing.T) {
 	r := newWriterRig(t, "1@1 2@1 3@1", false)
 	r.log.durable = 1
@@ -628,10 +630,15 @@ func TestWriterCompactsInChunks(t *testing.T) {
 			more  bool
 		}{
 			{0, "delete 1..64", true},
-			{3 * time.Millisecond, "delete 65..192", true},   // The last delete was fast, so the chunk size has doubled.
-			{20 * time.Millisecond, "delete 193..320", true}, // The last delete was neither fast nor slow, so the size stays.
-			{10 * time.Millisecond, "delete 321..384", true}, // The last delete was slow, so the size has halved.
-			{0, "delete 385..512", true},                     // The last delete was slow at the minimum size of 64, so the writer tries a larger chunk.
+			// The last delete was fast, so the chunk size has doubled.
+			{3 * time.Millisecond, "delete 65..192", true},
+			// The last delete was neither fast nor slow, so the size stays.
+			{20 * time.Millisecond, "delete 193..320", true},
+			// The last delete was slow, so the size has halved.
+			{10 * time.Millisecond, "delete 321..384", true},
+			// The last delete was slow at the minimum size of 64, so the writer tries a larger
+			// chunk.
+			{0, "delete 385..512", true},
 			{0, "delete 513..768", true},
 			{0, "delete 769..900", false}, // Compaction stops at the target.
 			{0, "", false},
@@ -689,8 +696,8 @@ func TestWriterCompactionMakesWay(t *testing.T) {
 	}
 }
 
-// Compaction continues until it has reached its target, and then the writer sends a completion event. Raft.Snapshot
-// waits for that event.
+// Compaction continues until it has reached its target, and then the writer sends a completion
+// event. Raft.Snapshot waits for that event.
 func TestWriterCompactsAll(t *testing.T) {
 	r := newWriterRig(t, "", false)
 	if err := r.store.InmemStore.StoreLogs(entriesOf(slices.Repeat([]uint64{1}, 500))); err != nil {
@@ -705,7 +712,8 @@ func TestWriterCompactsAll(t *testing.T) {
 	}
 }
 
-// Compaction catches up with its target even if large batches keep arriving and every write is slow.
+// Compaction catches up with its target even if large batches keep arriving and every write is
+// slow.
 func TestWriterCompactionKeepsUp(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		r := newWriterRig(t, "", false)
@@ -721,7 +729,8 @@ func TestWriterCompactionKeepsUp(t *testing.T) {
 			if r.log.last.index < 10_000 {
 				continue
 			}
-			r.w.raiseCompact(r.log.last.index - 100) // The target keeps rising, as it does with frequent snapshots.
+			// The target keeps rising, as it does with frequent snapshots.
+			r.w.raiseCompact(r.log.last.index - 100)
 			<-r.w.wake
 			if r.w.compactSome() != nil {
 				return
@@ -732,8 +741,8 @@ func TestWriterCompactionKeepsUp(t *testing.T) {
 	})
 }
 
-// On a slow disk, even the smallest write takes a long time. That fixed cost must not make compaction use smaller
-// chunks.
+// On a slow disk, even the smallest write takes a long time. That fixed cost must not make
+// compaction use smaller chunks.
 func TestWriterCompactsOnSlowDisk(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		r := newWriterRig(t, "", false)
@@ -811,8 +820,9 @@ func TestWriterCompactionFails(t *testing.T) {
 	}
 }
 
-// Resetting the log to a snapshot lowers the target of a pending compaction, if that target is above the snapshot's
-// index. Otherwise the compaction could delete entries that are appended after the reset.
+// Resetting the log to a snapshot lowers the target of a pending compaction, if that target is
+// above the snapshot's index. Otherwise the compaction could delete entries that are appended after
+// the reset.
 func TestWriterResetMovesTheCompaction(t *testing.T) {
 	r := newWriterRig(t, "1@1 2@1 3@1 4@1 5@1 6@1", false)
 	r.w.raiseCompact(5)
@@ -883,8 +893,8 @@ func (c *crashRun) step() {
 	}
 }
 
-// installed simulates installing a snapshot from a leader, and resets the log to that snapshot. The snapshot conflicts
-// with the log, and its term may be older than that of the log's last entry.
+// installed simulates installing a snapshot from a leader, and resets the log to that snapshot. The
+// snapshot conflicts with the log, and its term may be older than that of the log's last entry.
 func (c *crashRun) installed() {
 	snap := entryID{c.log.snap.index + 1 + c.rng.Uint64N(c.log.last.index-c.log.snap.index+3), 0}
 	snap.term = c.log.snap.term + c.rng.Uint64N(c.term-c.log.snap.term+1)
@@ -934,8 +944,8 @@ func (c *crashRun) check() error {
 	return nil
 }
 
-// After a crash at any write, the log opens and has every acknowledged entry. Each entry also still follows the entry
-// or snapshot that it was appended to (R4, R10, R19).
+// After a crash at any write, the log opens and has every acknowledged entry. Each entry also still
+// follows the entry or snapshot that it was appended to (R4, R10, R19).
 func TestWriterCrash(t *testing.T) {
 	for seed := range uint64(150) {
 		for works, died := 0, true; died; works++ {
@@ -959,8 +969,9 @@ func TestWriterCrash(t *testing.T) {
 	}
 }
 
-// If a node crashes while its log is being reset to a snapshot, old entries may remain below the snapshot's index.
-// Those entries are ignored. The crash never leaves old entries that seem to follow the snapshot.
+// If a node crashes while its log is being reset to a snapshot, old entries may remain below the
+// snapshot's index. Those entries are ignored. The crash never leaves old entries that seem to
+// follow the snapshot.
 func TestWriterCrashInReset(t *testing.T) {
 	for _, monotonic := range []bool{false, true} {
 		for works := range 4 {
@@ -981,8 +992,9 @@ func TestWriterCrashInReset(t *testing.T) {
 	}
 }
 
-// When the log is reset to a snapshot, the old entries above the snapshot are deleted before compaction deletes the
-// entries below it. In the other order, a crash could leave old entries that seem to follow the snapshot.
+// When the log is reset to a snapshot, the old entries above the snapshot are deleted before
+// compaction deletes the entries below it. In the other order, a crash could leave old entries that
+// seem to follow the snapshot.
 func TestWriterDoesNotCompactBeforeReset(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		r := newWriterRig(t, "1@1 2@1 3@4 4@4 5@4", false)
@@ -1018,8 +1030,8 @@ func TestWriterVoteDoesNotWaitForAllEntries(t *testing.T) {
 	}
 }
 
-// Some stores rewrite whole files on every delete, so a small delete is no faster than a large one. With such a store,
-// compaction uses a few large chunks.
+// Some stores rewrite whole files on every delete, so a small delete is no faster than a large one.
+// With such a store, compaction uses a few large chunks.
 func TestWriterCompactsInLargeChunksIfAsFast(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		r := newWriterRig(t, "", false)

@@ -1,5 +1,5 @@
-// Package raftbench has benchmarks for implementations of [raft.LogStore] and [raft.StableStore], under the same names
-// as in hashicorp/raft. A store's own benchmark calls them like this:
+// Package raftbench has benchmarks for implementations of [raft.LogStore] and [raft.StableStore],
+// under the same names as in hashicorp/raft. A store's own benchmark calls them like this:
 //
 //	func BenchmarkStoreLogs(b *testing.B) {
 //		raftbench.StoreLogs(b, openEmptyStore(b))
@@ -66,8 +66,8 @@ func StoreLogs(b *testing.B, store raft.LogStore) {
 	}
 }
 
-// DeleteRange measures LogStore.DeleteRange. Each operation deletes the 16 oldest entries. The time for storing them is
-// not counted.
+// DeleteRange measures LogStore.DeleteRange. Each operation deletes the 16 oldest entries. The time
+// for storing them is not counted.
 func DeleteRange(b *testing.B, store raft.LogStore) {
 	next := uint64(1)
 	for b.Loop() {

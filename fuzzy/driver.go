@@ -41,7 +41,8 @@ func (p *player) play(seed uint64) outcome {
 		}
 	}
 	process := p.cmd.Process
-	timer := time.AfterFunc(patience, func() { process.Signal(syscall.SIGQUIT) }) // SIGQUIT makes the process print its goroutines
+	// SIGQUIT makes the process print its goroutines.
+	timer := time.AfterFunc(patience, func() { process.Signal(syscall.SIGQUIT) })
 	defer timer.Stop()
 	fmt.Fprintln(p.seeds, seed) // a failed write shows up below as a missing result
 	o, err := p.result()
@@ -72,7 +73,8 @@ func (p *player) start() (err error) {
 	return nil
 }
 
-// result reads the next result line from the child process. All other output is collected in p.said.
+// result reads the next result line from the child process. All other output is collected in
+// p.said.
 func (p *player) result() (o outcome, err error) {
 	for {
 		line, err := p.output.ReadString('\n')

@@ -67,8 +67,9 @@ func TestFuzz(t *testing.T) {
 	}
 }
 
-// playAll runs seeds in child processes, and reports the progress every few seconds. The parameter kind is a key of
-// historyKinds, or empty for the seeds of TestFuzz. Reports of failures are written to dir.
+// playAll runs seeds in child processes, and reports the progress every few seconds. The parameter
+// kind is a key of historyKinds, or empty for the seeds of TestFuzz. Reports of failures are
+// written to dir.
 func playAll(t *testing.T, kind, dir string, isEnough func(*total) bool, tell func(*total)) *total {
 	var mu sync.Mutex
 	sum, next := new(total), *first
@@ -111,7 +112,8 @@ func playAll(t *testing.T, kind, dir string, isEnough func(*total) bool, tell fu
 	}
 }
 
-// work starts a child process and runs seeds in it. take supplies the seeds, and done receives each outcome.
+// work starts a child process and runs seeds in it. take supplies the seeds, and done receives each
+// outcome.
 func work(kind string, take func() (uint64, bool), done func(outcome)) {
 	p := &player{command: func() *exec.Cmd {
 		cmd := exec.Command(os.Args[0], "-test.run=^TestPlayer$", "-test.timeout=0", "-player", "-kind="+kind,
@@ -120,7 +122,8 @@ func work(kind string, take func() (uint64, bool), done func(outcome)) {
 		// lock contention.
 		cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
 		if kind != "" {
-			cmd.Env = append(cmd.Env, "GOGC=800") // a history uses little memory, so the default GOGC would collect garbage too often
+			// A history uses little memory, so the default GOGC would collect garbage too often.
+			cmd.Env = append(cmd.Env, "GOGC=800")
 		}
 		return cmd
 	}}

@@ -11,7 +11,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest/hosttest"
 )
 
-// This file uses hosttest.Simulate to simulate hosts, which are servers that each run many Raft groups.
+// This file uses hosttest.Simulate to simulate hosts, which are servers that each run many Raft
+// groups.
 
 const restoredBackup event = "restore that succeeds"
 

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file simulates a Raft group that is deleted and created again under the same name, while some hosts
-// keep their replicas of the deleted group.
+// This file simulates a Raft group that is deleted and created again under the same name, while
+// some hosts keep their replicas of the deleted group.
 
 const (
 	groupFounded  event = "founding of a group"
@@ -24,7 +24,8 @@ const (
 
 var groupEvents = []event{groupFounded, minorityStays, majorityStays, leaderStays, rejoined, staleJoined, idled, crashed, restarted, isolated, healed, acknowledgedWrite, withoutCommands}
 
-// namesakes is a test scenario in which Raft groups with the same name are created and deleted, one after the other.
+// namesakes is a test scenario in which Raft groups with the same name are created and deleted, one
+// after the other.
 type namesakes struct {
 	*fleet
 	lineages []*lineage // the groups so far; the last is in use, and the others are deleted
@@ -71,8 +72,8 @@ func (n *namesakes) settleCurrent() bool {
 	return !n.hasFailed() && n.settle(running(hosts))
 }
 
-// found creates a new group on the first three hosts that have no replica. It does not choose the hosts at random, so
-// that the new group reuses hosts from which the previous group was deleted.
+// found creates a new group on the first three hosts that have no replica. It does not choose the
+// hosts at random, so that the new group reuses hosts from which the previous group was deleted.
 func (n *namesakes) found() {
 	l := n.newLineage(fmt.Sprint("g", len(n.lineages)+1))
 	n.lineages = append(n.lineages, l)
@@ -86,8 +87,8 @@ func (n *namesakes) found() {
 	}
 }
 
-// delete removes the current group from some of its hosts. Up to two hosts keep their replicas, but delete always leaves
-// at least three hosts free for the next group.
+// delete removes the current group from some of its hosts. Up to two hosts keep their replicas, but
+// delete always leaves at least three hosts free for the next group.
 func (n *namesakes) delete() {
 	hosts := n.hostsOf(n.current())
 	n.rng.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
@@ -106,9 +107,9 @@ func (n *namesakes) delete() {
 	}
 }
 
-// rejoin replaces a member's replica with an empty replica, which joins the group. rejoin then waits until the member
-// is a voter again. Otherwise the replica might still lack a cluster ID when the next group of the same name is
-// created, and could join that group.
+// rejoin replaces a member's replica with an empty replica, which joins the group. rejoin then
+// waits until the member is a voter again. Otherwise the replica might still lack a cluster ID when
+// the next group of the same name is created, and could join that group.
 func (n *namesakes) rejoin() {
 	if !n.settleCurrent() {
 		return
@@ -138,8 +139,9 @@ func (n *namesakes) joinWithOldReplica() {
 	n.open(h, h.stored, h.process.Join, addresses(n.hostsOf(n.current()))...)
 }
 
-// work writes to every group, including the deleted groups. If a deleted group has only one replica left,
-// that replica must not commit: it could do so only with votes from another group of the same name.
+// work writes to every group, including the deleted groups. If a deleted group has only one replica
+// left, that replica must not commit: it could do so only with votes from another group of the same
+// name.
 func (n *namesakes) work() {
 	for _, l := range n.lineages {
 		hosts := n.hostsOf(l)
@@ -155,15 +157,16 @@ func (n *namesakes) work() {
 	}
 }
 
-// idle pauses the writes long enough for the groups to start batching their heartbeats, and for a leader without
-// followers to step down.
+// idle pauses the writes long enough for the groups to start batching their heartbeats, and for a
+// leader without followers to step down.
 func (n *namesakes) idle() {
 	n.note(idled)
 	time.Sleep(3 * electionTimeout)
 }
 
-// checkDeleted checks the leftover replicas of deleted groups. If a majority of a group's replicas is left, the group
-// must keep working. Otherwise the group must have no leader. No two groups may have the same cluster ID.
+// checkDeleted checks the leftover replicas of deleted groups. If a majority of a group's replicas
+// is left, the group must keep working. Otherwise the group must have no leader. No two groups may
+// have the same cluster ID.
 func (n *namesakes) checkDeleted() {
 	var ids []raft.ClusterID
 	for _, l := range n.lineages {

@@ -15,14 +15,15 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// A history is a short random scenario that tests cluster IDs or restores. This file has the code that all histories
-// share. It runs a history's random steps, and records what happens.
+// A history is a short random scenario that tests cluster IDs or restores. This file has the code
+// that all histories share. It runs a history's random steps, and records what happens.
 
 const (
 	// electionTimeout is also the heartbeat timeout and the lease of every server in a history.
 	electionTimeout = time.Second
 
-	// settleTimeout is how long a cluster without faults may take to reach the state that a test waits for.
+	// settleTimeout is how long a cluster without faults may take to reach the state that a test
+	// waits for.
 	settleTimeout = 90 * electionTimeout
 )
 
@@ -36,8 +37,8 @@ const (
 	failedCall     = "a call has failed"
 )
 
-// event is something that can happen in a history, such as a crash. Each historyKind lists events that must occur at
-// least once in a test run, or the test fails.
+// event is something that can happen in a history, such as a crash. Each historyKind lists events
+// that must occur at least once in a test run, or the test fails.
 type event string
 
 // historyKind is a family of histories, one for each seed.
@@ -72,8 +73,8 @@ type historySettings struct {
 	logger   hclog.Logger // receives the servers' logs
 }
 
-// history is one run of a random scenario, with one seed. A single goroutine runs the scenario's steps, and
-// any goroutine may record events and failures.
+// history is one run of a random scenario, with one seed. A single goroutine runs the scenario's
+// steps, and any goroutine may record events and failures.
 type history struct {
 	historySettings
 	rng   *rand.Rand // used only by the goroutine that runs the steps
@@ -92,8 +93,8 @@ func playHistory(t *testing.T, kind string, seed uint64, set historySettings) ou
 	return historyKinds[kind].play(t, seed, set)
 }
 
-// inBubble wraps play, a function that runs the steps of a history. The returned function runs play for one seed inside
-// a synctest bubble, that is, in virtual time.
+// inBubble wraps play, a function that runs the steps of a history. The returned function runs play
+// for one seed inside a synctest bubble, that is, in virtual time.
 func inBubble(play func(*history)) func(*testing.T, uint64, historySettings) outcome {
 	return func(t *testing.T, seed uint64, set historySettings) outcome { return playSteps(t, play, seed, set) }
 }
@@ -130,14 +131,16 @@ func (h *history) tell(format string, args ...any) {
 	fmt.Fprintf(&h.story, "%8.3f %s\n", time.Since(h.began).Seconds(), fmt.Sprintf(format, args...))
 }
 
-// count counts an event without adding it to the trace. It is for events that are too frequent to print.
+// count counts an event without adding it to the trace. It is for events that are too frequent to
+// print.
 func (h *history) count(e event) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.events[e]++
 }
 
-// note counts an event and adds it to the trace. subjects are the servers or clusters that the event concerns.
+// note counts an event and adds it to the trace. subjects are the servers or clusters that the
+// event concerns.
 func (h *history) note(e event, subjects ...any) {
 	h.count(e)
 	h.tell("%s: %v", e, subjects)
@@ -157,8 +160,8 @@ func (h *history) fail(property, format string, args ...any) {
 	}
 }
 
-// succeeds reports whether err is nil. It is for calls that must not fail, so any error is recorded as a failure of the
-// history.
+// succeeds reports whether err is nil. It is for calls that must not fail, so any error is recorded
+// as a failure of the history.
 func (h *history) succeeds(err error, call string, subject any) bool {
 	if err != nil {
 		h.fail(failedCall, "%s of %v: %v", call, subject, err)
@@ -172,8 +175,8 @@ func (h *history) hasFailed() bool {
 	return len(h.failures) > 0
 }
 
-// await polls the function obstacle until it returns nil, and then returns true. If the history fails or settleTimeout
-// passes first, await returns false.
+// await polls the function obstacle until it returns nil, and then returns true. If the history
+// fails or settleTimeout passes first, await returns false.
 func (h *history) await(obstacle func() error) bool {
 	for deadline := time.Now().Add(settleTimeout); !h.hasFailed(); time.Sleep(electionTimeout / 5) {
 		err := obstacle()
@@ -187,12 +190,12 @@ func (h *history) await(obstacle func() error) bool {
 	return false
 }
 
-// pauses lists the possible delays between two steps. They range from zero, through part of a round trip and a few round
-// trips, to the length of a whole election.
+// pauses lists the possible delays between two steps. They range from zero, through part of a round
+// trip and a few round trips, to the length of a whole election.
 var pauses = []time.Duration{0, 3 * time.Millisecond, 30 * time.Millisecond, electionTimeout / 3, 2 * electionTimeout}
 
-// takeSteps runs n functions, each chosen at random from steps, and stops early if the history fails. After each step,
-// takeSteps calls the callback "between" and then sleeps for a random time.
+// takeSteps runs n functions, each chosen at random from steps, and stops early if the history
+// fails. After each step, takeSteps calls the callback "between" and then sleeps for a random time.
 func (h *history) takeSteps(n int, between func(), steps ...func()) {
 	for ; n > 0 && !h.hasFailed(); n-- {
 		pick(h, steps)()

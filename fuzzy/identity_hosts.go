@@ -14,7 +14,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file starts, kills and disconnects the hosts of a history. They are real hosts of raftgroups, with real files.
+// This file starts, kills and disconnects the hosts of a history. They are real hosts of
+// raftgroups, with real files.
 
 // groupName is the name of every group in a history.
 const groupName = "tenant"
@@ -38,7 +39,8 @@ type host struct {
 
 func (h *host) String() string { return h.name }
 
-// scratchDir makes a directory for the hosts' files. It prefers memory, where an fsync costs nothing.
+// scratchDir makes a directory for the hosts' files. It prefers memory, where an fsync costs
+// nothing.
 func scratchDir() (string, error) {
 	if dir, err := os.MkdirTemp("/dev/shm", "raft-fuzzy-"); err == nil {
 		return dir, nil
@@ -46,7 +48,8 @@ func scratchDir() (string, error) {
 	return os.MkdirTemp("", "raft-fuzzy-")
 }
 
-// start starts a host that is down. If the host has a replica on its disk, start also opens that replica.
+// start starts a host that is down. If the host has a replica on its disk, start also opens that
+// replica.
 func (f *fleet) start(h *host) {
 	if h.process != nil {
 		return
@@ -67,8 +70,8 @@ func (f *fleet) start(h *host) {
 	}
 }
 
-// open starts a host's replica of the group l. The parameter "how" is the method to call: Host.Open or Host.Join.
-// Host.Open needs the list of servers only when it creates the group.
+// open starts a host's replica of the group l. The parameter "how" is the method to call: Host.Open
+// or Host.Join. Host.Open needs the list of servers only when it creates the group.
 func (f *fleet) open(h *host, l *lineage, how func(string, raft.FSM, ...string) (*raftnode.Node, error), list ...string) {
 	fsm := new(rafttest.MockFSM)
 	node, err := how(groupName, fsm, list...)
@@ -77,8 +80,8 @@ func (f *fleet) open(h *host, l *lineage, how func(string, raft.FSM, ...string) 
 	}
 }
 
-// noTime returns a context that is already done. A shutdown with this context has no time to transfer leadership,
-// and skips the transfer.
+// noTime returns a context that is already done. A shutdown with this context has no time to
+// transfer leadership, and skips the transfer.
 func noTime() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()

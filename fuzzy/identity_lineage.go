@@ -19,15 +19,19 @@ const (
 	withoutCommands   event = "cluster without commands"
 )
 
-// lineage identifies a cluster for the test's checks, independently of the cluster ID that its servers
-// have. Creating a cluster or recovering one with RecoverCluster begins a new lineage.
+// lineage identifies a cluster for the test's checks, independently of the cluster ID that its
+// servers have. Creating a cluster or recovering one with RecoverCluster begins a new lineage.
 type lineage struct {
-	name     string
-	parent   *lineage // the cluster that this cluster was recovered from; nil if it was newly created
+	name string
+
+	// parent is the cluster that this cluster was recovered from; nil if it was newly created.
+	parent *lineage
+
 	forkedAt int      // the number of the last command before the recovery
 	kept     [][]byte // the commands that must never be lost; guarded by history.mu
 
-	isIdle atomic.Bool // the cluster gets no commands, like that of a service that only elects a leader
+	// isIdle is the cluster gets no commands, like that of a service that only elects a leader.
+	isIdle atomic.Bool
 }
 
 // newLineage returns the lineage of a new cluster. One in four gets no commands.
@@ -42,7 +46,8 @@ func (h *history) newLineage(name string) *lineage {
 
 func (l *lineage) String() string { return l.name }
 
-// owns reports whether a command was proposed to this cluster, or to its parent before the recovery.
+// owns reports whether a command was proposed to this cluster, or to its parent before the
+// recovery.
 func (l *lineage) owns(command []byte) bool {
 	name, digits, _ := strings.Cut(string(command), " ")
 	number, _ := strconv.Atoi(digits)
@@ -62,7 +67,8 @@ type recorder interface{ Logs() [][]byte }
 
 func (r *replica) String() string { return r.name }
 
-// fork returns the lineage of the new cluster that RecoverCluster creates from the stopped replica survivor.
+// fork returns the lineage of the new cluster that RecoverCluster creates from the stopped replica
+// survivor.
 func (h *history) fork(survivor *replica) *lineage {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -72,7 +78,8 @@ func (h *history) fork(survivor *replica) *lineage {
 }
 
 // write proposes a new command through a replica, which need not be the leader. A cluster that gets
-// no commands must show in another way that it works: by a barrier on the leader, or else by a read.
+// no commands must show in another way that it works: by a barrier on the leader, or else by a
+// read.
 func (h *history) write(r *replica) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*electionTimeout)
 	defer cancel()
@@ -97,8 +104,8 @@ func (h *history) write(r *replica) error {
 	return nil
 }
 
-// writeBeside starts a write in the background, through a replica chosen at random. It does nothing if
-// replicas is empty. The write may fail.
+// writeBeside starts a write in the background, through a replica chosen at random. It does nothing
+// if replicas is empty. The write may fail.
 func (h *history) writeBeside(replicas []*replica) {
 	if len(replicas) > 0 {
 		r := pick(h, replicas)
@@ -138,8 +145,8 @@ func (h *history) settle(replicas []*replica) bool {
 	return !h.hasFailed()
 }
 
-// disagreement returns an error unless the replicas have the same commands and the same cluster ID, and
-// have applied their whole logs.
+// disagreement returns an error unless the replicas have the same commands and the same cluster ID,
+// and have applied their whole logs.
 func (h *history) disagreement(replicas []*replica) error {
 	first := replicas[0]
 	id, commands := first.Status().Cluster, first.fsm.Logs()
@@ -154,7 +161,8 @@ func (h *history) disagreement(replicas []*replica) error {
 	return nil
 }
 
-// leaderAmong returns the replica that is the leader in the highest term, or nil if no replica is a leader.
+// leaderAmong returns the replica that is the leader in the highest term, or nil if no replica is a
+// leader.
 func leaderAmong(replicas []*replica) (leader *replica) {
 	for _, r := range replicas {
 		if r.State() == raft.Leader && (leader == nil || r.CurrentTerm() > leader.CurrentTerm()) {

@@ -9,20 +9,23 @@ import (
 	"github.com/hashicorp/raft/internal/protocol/clusterid"
 )
 
-// This file checks for lock-outs. In a lock-out, members of the same cluster refuse each other because their cluster IDs
-// differ. A lock-out is tolerated only after the following sequence of events. While the cluster runs a version without
-// cluster IDs, the servers that store the ID become a minority. Then all of those servers stop answering or are removed.
-// A new leader then cannot learn the ID, and generates a new one.
+// This file checks for lock-outs. In a lock-out, members of the same cluster refuse each other
+// because their cluster IDs differ. A lock-out is tolerated only after the following sequence of
+// events. While the cluster runs a version without cluster IDs, the servers that store the ID
+// become a minority. Then all of those servers stop answering or are removed. A new leader then
+// cannot learn the ID, and generates a new one.
 
 const (
 	abandonedID event = "excepted: new ID while all holders of the old one are away"
 	lockedOut   event = "excepted: lock-out, ended by ClusterIDDisabled"
 )
 
-// leadersPatience is how long a leader waits for a silent member before it generates a new, random cluster ID.
+// leadersPatience is how long a leader waits for a silent member before it generates a new, random
+// cluster ID.
 const leadersPatience = 10 * electionTimeout
 
-// lockOuts checks that the servers of a single cluster do not refuse each other's requests. It implements judge.
+// lockOuts checks that the servers of a single cluster do not refuse each other's requests. It
+// implements judge.
 type lockOuts struct {
 	*history
 
@@ -31,8 +34,13 @@ type lockOuts struct {
 	heard     map[contact]time.Time    // when each follower last acknowledged each leader
 	seen      map[clusterid.ID]bool    // the cluster IDs that requests have carried
 	abandoned map[clusterid.ID]bool    // replaced cluster IDs; a server that still has such an ID may be refused
-	wasMixed  bool                     // a server has run an older version, or its transport has dropped the field Cluster
-	isPending bool                     // a tolerated refusal has happened since the last call of take
+
+	// wasMixed is true if a server has run an older version, or its transport has dropped the field
+	// Cluster.
+	wasMixed bool
+
+	// isPending is true if a tolerated refusal has happened since the last call of take.
+	isPending bool
 }
 
 type contact struct {
@@ -47,8 +55,9 @@ func newLockOuts(h *history) *lockOuts {
 	}
 }
 
-// admits lets every request pass, but watches for new cluster IDs. When a leader sends a new ID, admits checks each of
-// the cluster's earlier IDs. An earlier ID is marked as abandoned if the leader had no way to learn it.
+// admits lets every request pass, but watches for new cluster IDs. When a leader sends a new ID,
+// admits checks each of the cluster's earlier IDs. An earlier ID is marked as abandoned if the
+// leader had no way to learn it.
 func (l *lockOuts) admits(c *call) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -69,11 +78,12 @@ func (l *lockOuts) admits(c *call) bool {
 	return true
 }
 
-// stillBinds reports whether any server is still bound to the cluster ID id, and so refuses other cluster
-// IDs. A server is no longer bound once an older version has stored a new term on its disk.
+// stillBinds reports whether any server is still bound to the cluster ID id, and so refuses other
+// cluster IDs. A server is no longer bound once an older version has stored a new term on its disk.
 func (l *lockOuts) stillBinds(id clusterid.ID) bool {
 	for _, d := range l.drives {
-		term, _ := d.store.GetUint64([]byte("CurrentTerm")) // an error means that the key is missing
+		// An error means that the key is missing.
+		term, _ := d.store.GetUint64([]byte("CurrentTerm"))
 		if r := d.record(); r.Tag.Bound() == id && r.Term >= term {
 			return true
 		}
@@ -81,9 +91,9 @@ func (l *lockOuts) stillBinds(id clusterid.ID) bool {
 	return false
 }
 
-// isOutOfReach reports whether the leader has no way to learn the given cluster ID. Two conditions must hold. The
-// servers that store the ID are not a majority of the voters. And each of those servers has been removed, or has not
-// answered the leader for the duration leadersPatience.
+// isOutOfReach reports whether the leader has no way to learn the given cluster ID. Two conditions
+// must hold. The servers that store the ID are not a majority of the voters. And each of those
+// servers has been removed, or has not answered the leader for the duration leadersPatience.
 func (l *lockOuts) isOutOfReach(id clusterid.ID, leader *transport) bool {
 	r := leader.owner.Load()
 	if r == nil || r.State() != raft.Leader {
@@ -122,7 +132,8 @@ func (l *lockOuts) answered(c *call) {
 	l.fail(refusedMember, "%T of %s (tag %x) to %s (tag %x): %v", c.request, c.from, sender, c.to, receiver, c.err)
 }
 
-// take reports whether a tolerated lock-out (see the top of this file) has happened since the previous call of take.
+// take reports whether a tolerated lock-out (see the top of this file) has happened since the
+// previous call of take.
 func (l *lockOuts) take() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -69,8 +69,9 @@ func playMembers(h *history) {
 	}
 }
 
-// foundMixed creates the cluster. Most servers run the same randomly chosen software version, and the
-// others each get their own random version. foundMixed usually waits until a first write succeeds.
+// foundMixed creates the cluster. Most servers run the same randomly chosen software version, and
+// the others each get their own random version. foundMixed usually waits until a first write
+// succeeds.
 func (m *members) foundMixed(size int) {
 	common := m.drawVersion()
 	m.found(m.lineage, size, func() version {
@@ -127,10 +128,11 @@ func (m *members) wait() {
 	}
 }
 
-// dwindle runs the sequence of steps that is most likely to make a cluster lose its ID. Random steps rarely produce this
-// sequence. First, all members but one are downgraded to a version without cluster IDs, and are then replaced. Only the
-// remaining member, keeper, still stores the ID. Then the new members are upgraded. Throughout, keeper is either down or
-// runs the old version. A later step may bring keeper back at a random moment.
+// dwindle runs the sequence of steps that is most likely to make a cluster lose its ID. Random
+// steps rarely produce this sequence. First, all members but one are downgraded to a version
+// without cluster IDs, and are then replaced. Only the remaining member, keeper, still stores the
+// ID. Then the new members are upgraded. Throughout, keeper is either down or runs the old version.
+// A later step may bring keeper back at a random moment.
 func (m *members) dwindle() {
 	keeper := pick(m.history, m.servers)
 	others := filter(m.servers, func(srv *server) bool { return srv != keeper })
@@ -165,8 +167,8 @@ func (m *members) dwindle() {
 	}
 }
 
-// leader waits for a leader, for about as long as an election takes. It returns the leader and the voters
-// in the leader's configuration, or nil if there is no leader.
+// leader waits for a leader, for about as long as an election takes. It returns the leader and the
+// voters in the leader's configuration, or nil if there is no leader.
 func (m *members) leader() (leader *replica, voters []raft.ServerID) {
 	for range 10 {
 		if leader = leaderAmong(replicas(m.servers)); leader != nil {
@@ -186,8 +188,8 @@ func (m *members) change(e event, srv *server, f raft.Future) {
 	m.note(e, srv)
 }
 
-// remove demotes or removes a server, but leaves at least two voters. It does nothing while a voter has an
-// empty disk, because the voters that have data might then not be a majority.
+// remove demotes or removes a server, but leaves at least two voters. It does nothing while a voter
+// has an empty disk, because the voters that have data might then not be a majority.
 func (m *members) remove(srv *server) {
 	switch leader, voters := m.leader(); {
 	case len(voters) < 3:
@@ -213,9 +215,10 @@ func (m *members) addVoter() {
 	}
 }
 
-// renew brings a server with an empty disk into the cluster. If srv uses JoinCluster, renew gives srv an empty disk, but
-// only if the other voters form a majority without srv. If srv was bootstrapped, renew adds a new server instead,
-// because a voter that has lost its disk could vote twice in one term.
+// renew brings a server with an empty disk into the cluster. If srv uses JoinCluster, renew gives
+// srv an empty disk, but only if the other voters form a majority without srv. If srv was
+// bootstrapped, renew adds a new server instead, because a voter that has lost its disk could vote
+// twice in one term.
 func (m *members) renew(srv *server) {
 	switch leader, voters := m.leader(); {
 	case leader == nil:
@@ -234,7 +237,8 @@ func (m *members) renew(srv *server) {
 	}
 }
 
-// areCurrent reports whether the leader has committed its configuration, and all voters have stored that configuration.
+// areCurrent reports whether the leader has committed its configuration, and all voters have stored
+// that configuration.
 func (m *members) areCurrent(leader *replica, voters []raft.ServerID) bool {
 	if leader.Barrier(electionTimeout).Error() != nil || !slices.Equal(voters, votersOf(leader.Raft)) {
 		return false
@@ -244,9 +248,9 @@ func (m *members) areCurrent(leader *replica, voters []raft.ServerID) bool {
 	})
 }
 
-// gather does one step of the work that makes all servers voters with the same state. It returns nil only when that goal
-// is reached. After a tolerated lock-out (see identity_lockouts.go), gather applies the documented remedy: it starts the
-// servers once with ClusterIDDisabled.
+// gather does one step of the work that makes all servers voters with the same state. It returns
+// nil only when that goal is reached. After a tolerated lock-out (see identity_lockouts.go), gather
+// applies the documented remedy: it starts the servers once with ClusterIDDisabled.
 func (m *members) gather() error {
 	if m.lockOuts.take() {
 		for _, v := range []version{{isIDDisabled: true}, {}} {

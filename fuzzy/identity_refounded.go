@@ -48,8 +48,8 @@ func playRefounded(h *history) {
 			return
 		}
 	}
-	// The first command must reach the whole new majority. Otherwise the rest of it may follow an old
-	// member, and the server with the command stays out on purpose (R38).
+	// The first command must reach the whole new majority. Otherwise the rest of it may follow an
+	// old member, and the server with the command stays out on purpose (R38).
 	if h.oneIn(2) {
 		if r.beginWrites(); !h.settle(replicas(r.renewed)) {
 			return
@@ -94,7 +94,8 @@ func (r *refounded) bootstrap(servers []*server, members raft.Configuration) boo
 	})
 }
 
-// refound gives a majority of the servers empty disks, and bootstraps them while the others are cut off.
+// refound gives a majority of the servers empty disks, and bootstraps them while the others are cut
+// off.
 func (r *refounded) refound() bool {
 	all := slices.Clone(r.servers)
 	r.rng.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })

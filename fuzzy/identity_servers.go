@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file starts, crashes and disconnects the servers of a history. They are standalone servers, not
-// hosts of many groups, and use the simulated disks and network of rafttest.
+// This file starts, crashes and disconnects the servers of a history. They are standalone servers,
+// not hosts of many groups, and use the simulated disks and network of rafttest.
 
 const (
 	bootstrapped  event = "founding by BootstrapCluster"
@@ -36,15 +36,17 @@ type site struct {
 	disks   int      // the number of disks so far
 	routes  sync.Map // from a raft.ServerAddress to the *transport that the address leads to
 
-	// judge sees every request between the servers, and may block it. It must be set before the first server starts.
+	// judge sees every request between the servers, and may block it. It must be set before the
+	// first server starts.
 	judge judge
 
-	// equip returns the FSM and the snapshot store to use when a server starts. It may also change the server's Config.
+	// equip returns the FSM and the snapshot store to use when a server starts. It may also change
+	// the server's Config.
 	equip func(*server, *raft.Config) (raft.FSM, recorder, raft.SnapshotStore)
 }
 
-// place holds a server's network settings. When two servers swap disks, these settings stay with the machine, not the
-// disk.
+// place holds a server's network settings. When two servers swap disks, these settings stay with
+// the machine, not the disk.
 type place struct {
 	addr raft.ServerAddress
 	list []raft.ServerAddress // the argument of JoinCluster; nil if the cluster was bootstrapped
@@ -52,8 +54,12 @@ type place struct {
 
 // version is the software that a server runs.
 type version struct {
-	isOld          bool // acts like a version without cluster IDs: the StableStore refuses the cluster ID's key
-	dropsRequests  bool // the transport drops the field Cluster from the requests that the server sends or receives
+	isOld bool // acts like a version without cluster IDs: the StableStore refuses the cluster ID's key
+
+	// dropsRequests is true if the transport drops the field Cluster from the requests that the
+	// server sends or receives.
+	dropsRequests bool
+
 	dropsResponses bool
 	isIDDisabled   bool
 }
@@ -96,7 +102,8 @@ func (d *drive) hasLog() bool {
 	return has > 0 || len(snapshots) > 0
 }
 
-// hasNothingToProtect reports whether the disk has neither a command nor a snapshot, and was not prepared by JoinCluster.
+// hasNothingToProtect reports whether the disk has neither a command nor a snapshot, and was not
+// prepared by JoinCluster.
 func (d *drive) hasNothingToProtect() bool {
 	admission, _ := d.store.Get([]byte("Admission")) // an error means that the key is missing
 	snapshots, _ := d.snaps.List()
@@ -120,7 +127,8 @@ func mockService(srv *server, _ *raft.Config) (raft.FSM, recorder, raft.Snapshot
 	return fsm, fsm, srv.disk.SnapshotStore()
 }
 
-// driveOn returns a disk that holds store and snaps, for the server with the given ID in the cluster l.
+// driveOn returns a disk that holds store and snaps, for the server with the given ID in the
+// cluster l.
 func (s *site) driveOn(l *lineage, id raft.ServerID, store *raft.InmemStore, snaps *raft.InmemSnapshotStore) *drive {
 	s.disks++
 	d := &drive{name: fmt.Sprintf("%s/%s#%d", l, id, s.disks), lineage: l, store: store, snaps: snaps}

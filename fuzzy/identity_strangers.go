@@ -64,8 +64,8 @@ func (s *strangers) serversOf(l *lineage) []*server {
 	return filter(s.servers, func(srv *server) bool { return srv.lineage == l })
 }
 
-// work writes to each cluster. If a cluster was recovered, work also tries to add the empty servers that replace the
-// cluster's lost members.
+// work writes to each cluster. If a cluster was recovered, work also tries to add the empty servers
+// that replace the cluster's lost members.
 func (s *strangers) work() {
 	for _, l := range s.lineages {
 		s.writeBeside(replicas(s.serversOf(l)))
@@ -108,8 +108,9 @@ func (s *strangers) settleAll() bool {
 	return true
 }
 
-// cross picks two servers, a and b, that have the same server ID in different clusters. It then routes a's address to b,
-// until server a restarts. Half of the time, cross also routes b's address to server a.
+// cross picks two servers, a and b, that have the same server ID in different clusters. It then
+// routes a's address to b, until server a restarts. Half of the time, cross also routes b's address
+// to server a.
 func (s *strangers) cross() {
 	a := s.victim()
 	namesakes := filter(s.servers, func(b *server) bool { return b.id == a.id && b != a })
@@ -125,8 +126,8 @@ func (s *strangers) cross() {
 	}
 }
 
-// swap picks two servers from different clusters that have the same server ID, and restarts each on the other's disk.
-// If two servers are already swapped, it undoes that swap instead.
+// swap picks two servers from different clusters that have the same server ID, and restarts each on
+// the other's disk. If two servers are already swapped, it undoes that swap instead.
 func (s *strangers) swap() {
 	if s.swapped != nil {
 		s.unswap()
@@ -157,10 +158,11 @@ func (s *strangers) changePlaces(a, b *server) {
 	s.start(b)
 }
 
-// recover uses RecoverCluster to make one server the only member of its cluster. It then starts two empty servers that
-// reuse the server IDs of the two former members. A recovery without an FSM generates a new cluster ID, so the former
-// members may come back and continue as a separate cluster. A recovery with an FSM keeps the cluster ID. In that case
-// the former members must stay down, because nothing would distinguish them from the new members.
+// recover uses RecoverCluster to make one server the only member of its cluster. It then starts two
+// empty servers that reuse the server IDs of the two former members. A recovery without an FSM
+// generates a new cluster ID, so the former members may come back and continue as a separate
+// cluster. A recovery with an FSM keeps the cluster ID. In that case the former members must stay
+// down, because nothing would distinguish them from the new members.
 func (s *strangers) recover() {
 	survivor := s.victim()
 	old := survivor.lineage
@@ -203,10 +205,11 @@ func (s *strangers) recover() {
 	}
 }
 
-// admits reports whether a request may be delivered. It blocks those requests between clusters that cluster IDs cannot
-// stop yet. Cluster IDs keep two clusters apart only after both the sender and the receiver have stored their IDs. A
-// server without a stored ID would ask to join any cluster, and would answer any server's requests. Unless that server
-// was started with JoinCluster, it would also follow any leader.
+// admits reports whether a request may be delivered. It blocks those requests between clusters that
+// cluster IDs cannot stop yet. Cluster IDs keep two clusters apart only after both the sender and
+// the receiver have stored their IDs. A server without a stored ID would ask to join any cluster,
+// and would answer any server's requests. Unless that server was started with JoinCluster, it would
+// also follow any leader.
 func (s *strangers) admits(c *call) bool {
 	from, to := c.from.drive, c.to.drive
 	if from.lineage != to.lineage && mayStartOver(c) {
@@ -221,9 +224,9 @@ func (s *strangers) admits(c *call) bool {
 	return false
 }
 
-// mayStartOver reports whether a request entitles its receiver to give up its cluster ID. The receiver
-// must have nothing to protect, and must list the sender with its server ID and address. The sender
-// must be a leader, or a candidate that says that it has nothing to protect either.
+// mayStartOver reports whether a request entitles its receiver to give up its cluster ID. The
+// receiver must have nothing to protect, and must list the sender with its server ID and address.
+// The sender must be a leader, or a candidate that says that it has nothing to protect either.
 func mayStartOver(c *call) bool {
 	switch req := c.request.(type) {
 	case *raft.AppendEntriesRequest, *raft.InstallSnapshotRequest:

@@ -25,8 +25,9 @@ func TestIdentity(t *testing.T) {
 	}
 }
 
-// playKind runs random scenarios (histories) of the named kind. The test fails if a scenario finds a violation. The test
-// also fails if an event that these scenarios are meant to cover never occurs.
+// playKind runs random scenarios (histories) of the named kind. The test fails if a scenario finds
+// a violation. The test also fails if an event that these scenarios are meant to cover never
+// occurs.
 func playKind(t *testing.T, name string, wanted int) {
 	missing := func(sum *total) []event {
 		return filter(historyKinds[name].events, func(e event) bool { return sum.events[e] == 0 })
@@ -62,8 +63,8 @@ func TestHistorySeed(t *testing.T) {
 	}
 }
 
-// The random scenarios detect two deliberately injected faults: servers that run with ClusterIDDisabled, and a member
-// whose stored cluster ID has changed.
+// The random scenarios detect two deliberately injected faults: servers that run with
+// ClusterIDDisabled, and a member whose stored cluster ID has changed.
 func TestIdentityFinds(t *testing.T) {
 	for _, tt := range []struct {
 		kind     string

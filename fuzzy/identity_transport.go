@@ -11,13 +11,14 @@ import (
 	"github.com/hashicorp/raft/internal/protocol/clusterid"
 )
 
-// This file has the transport that the servers use in the random scenarios. The transport can route an address to any
-// server, and can remove the Cluster field from messages. Each request first goes to the scenario's checker, which
-// implements the judge interface and may block the request.
+// This file has the transport that the servers use in the random scenarios. The transport can route
+// an address to any server, and can remove the Cluster field from messages. Each request first goes
+// to the scenario's checker, which implements the judge interface and may block the request.
 
 // judge watches the calls between servers. Its methods run on the servers' goroutines.
 type judge interface {
-	// admits is called before a request is sent, and reports whether the request may reach its receiver.
+	// admits is called before a request is sent, and reports whether the request may reach its
+	// receiver.
 	admits(c *call) bool
 
 	// answered is called when the call has ended.
@@ -44,10 +45,12 @@ func (c *call) isAccepted() bool {
 		return resp.Success
 	case *raft.RequestVoteResponse:
 		return resp.Granted
-	case *raft.RequestPreVoteResponse: // AddServer's probe is a pre-vote without a cluster ID or a new term, and does not count
+	case *raft.RequestPreVoteResponse:
+		// AddServer's probe is a pre-vote without a cluster ID or a new term, and does not count.
 		req := c.request.(*raft.RequestPreVoteRequest)
 		return resp.Granted && req.Term != req.LastLogTerm
-	case *raft.ForwardResponse: // an identity request does not count, because a server answers it for any caller
+	case *raft.ForwardResponse:
+		// An identity request does not count, because a server answers it for any caller.
 		return len(resp.Reason) == 0 && c.request.(*raft.ForwardRequest).Kind != raft.ForwardIdentity
 	}
 	return false
@@ -58,7 +61,8 @@ func (c *call) isAccepted() bool {
 func (c *call) isRefused() bool {
 	const refusal = "belongs to another cluster"
 	resp, isForwarded := c.response.(*raft.ForwardResponse)
-	if c.err != nil { // for a forwarded request, the error may mean that a third server was rejected
+	// For a forwarded request, the error may mean that a third server was rejected.
+	if c.err != nil {
 		return !isForwarded && strings.Contains(c.err.Error(), refusal)
 	}
 	return isForwarded && strings.Contains(string(resp.Reason), refusal) || tagIn(c.request).Refuses(tagIn(c.response), false)
@@ -114,8 +118,8 @@ func (t *transport) resolve(addr raft.ServerAddress) *transport {
 // nowhere is an address of the rafttest.Network at which no server listens.
 const nowhere raft.ServerAddress = "nowhere"
 
-// exchange lets the judge check a request, and then calls send with the request and the receiver's address on the
-// rafttest.Network.
+// exchange lets the judge check a request, and then calls send with the request and the receiver's
+// address on the rafttest.Network.
 func exchange[Request any](t *transport, addr raft.ServerAddress, req *Request, resp any, send func(raft.ServerAddress, *Request) error) error {
 	c := &call{from: t, to: t.resolve(addr), request: req, response: resp}
 	if c.to == nil || !t.site.judge.admits(c) {
@@ -168,7 +172,8 @@ func (t *transport) InstallSnapshot(id raft.ServerID, addr raft.ServerAddress, r
 	})
 }
 
-// TimeoutNow bypasses the test's cluster ID checks, because a TimeoutNowRequest has no Cluster field.
+// TimeoutNow bypasses the test's cluster ID checks, because a TimeoutNowRequest has no Cluster
+// field.
 func (t *transport) TimeoutNow(id raft.ServerID, addr raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
 	to := nowhere
 	if peer := t.resolve(addr); peer != nil {
@@ -177,7 +182,8 @@ func (t *transport) TimeoutNow(id raft.ServerID, addr raft.ServerAddress, req *r
 	return t.endpoint.TimeoutNow(id, to, req, resp)
 }
 
-// AppendEntriesPipeline opens no pipeline, because pipelined requests would bypass the test's checks (the judge).
+// AppendEntriesPipeline opens no pipeline, because pipelined requests would bypass the test's
+// checks (the judge).
 func (t *transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
 	return nil, raft.ErrPipelineReplicationNotSupported
 }

@@ -129,9 +129,9 @@ const (
 	keyLifetime = 10 * time.Second
 )
 
-// drawKey returns a random key. The set of keys changes every keyLifetime. drawKey usually picks from the current set,
-// and rarely from the previous one. Each key therefore gets only a few operations, which keeps the linearizability check
-// fast.
+// drawKey returns a random key. The set of keys changes every keyLifetime. drawKey usually picks
+// from the current set, and rarely from the previous one. Each key therefore gets only a few
+// operations, which keeps the linearizability check fast.
 func drawKey(rng *rand.Rand) string {
 	slot := time.Now().Unix() / int64(keyLifetime.Seconds())
 	if rng.IntN(10) == 0 {
@@ -140,9 +140,9 @@ func drawKey(rng *rand.Rand) string {
 	return fmt.Sprintf("%d.%d", slot%1e6, rng.IntN(keysAtATime))
 }
 
-// drawCommand returns a random command. Some extra clients flood a partitioned leader with writes, whose outcome stays
-// unknown. These clients use a new key for each command, because dozens of such writes to one key would make the
-// linearizability check too slow.
+// drawCommand returns a random command. Some extra clients flood a partitioned leader with writes,
+// whose outcome stays unknown. These clients use a new key for each command, because dozens of such
+// writes to one key would make the linearizability check too slow.
 func drawCommand(rng *rand.Rand, client int) []byte {
 	op, key := "append", drawKey(rng)
 	if rng.IntN(3) == 0 {

@@ -17,13 +17,13 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file has the clients of the random restore scenarios, and checks the results that those clients get. The
-// linearizability check treats the whole FSM state as the value of one key.
+// This file has the clients of the random restore scenarios, and checks the results that those
+// clients get. The linearizability check treats the whole FSM state as the value of one key.
 
 const stateKey = "state"
 
-// perform runs a client's request and records it for the linearizability check. The function call sends the request to
-// the given replica, and returns the FSM state that the client saw, if any.
+// perform runs a client's request and records it for the linearizability check. The function call
+// sends the request to the given replica, and returns the FSM state that the client saw, if any.
 func (r *restores) perform(at *replica, op rafttest.Operation, call func(context.Context) (string, error)) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*electionTimeout)
 	defer cancel()
@@ -52,8 +52,8 @@ func change(op, word string) rafttest.Operation {
 	return rafttest.Operation{Kind: rafttest.Write, Command: fmt.Appendf(nil, "%s %s %s", op, stateKey, word)}
 }
 
-// append proposes a command that appends a unique word to the FSM state. The given replica need not be the leader.
-// While the cluster gets no commands, append reads the state instead.
+// append proposes a command that appends a unique word to the FSM state. The given replica need not
+// be the leader. While the cluster gets no commands, append reads the state instead.
 func (r *restores) append(at *replica) error {
 	if r.lineage.isIdle.Load() {
 		return r.observe(at, at, readAtIndex)
@@ -66,8 +66,9 @@ func (r *restores) append(at *replica) error {
 	})
 }
 
-// observe reads the FSM state of the replica "at". The parameter "how" selects one of three methods: read after
-// ReadIndex, read after WaitApplied, or take a backup. The index for WaitApplied comes from the replica "other".
+// observe reads the FSM state of the replica "at". The parameter "how" selects one of three
+// methods: read after ReadIndex, read after WaitApplied, or take a backup. The index for
+// WaitApplied comes from the replica "other".
 func (r *restores) observe(at, other *replica, how event) error {
 	err := r.perform(at, rafttest.Operation{Kind: rafttest.Read, Query: stateKey, Via: string(how)}, func(ctx context.Context) (string, error) {
 		switch how {
@@ -79,7 +80,8 @@ func (r *restores) observe(at, other *replica, how event) error {
 		default:
 			index, err := other.ReadIndex(ctx)
 			if err == nil {
-				time.Sleep(10 * restoreTime) // simulates the time that the client needs to go from one server to the other
+				// Simulates the time that the client needs to go from one server to the other.
+				time.Sleep(10 * restoreTime)
 				err = at.WaitApplied(ctx, index)
 			}
 			return ledgerOf(at).state(), err
@@ -117,8 +119,8 @@ func (u upload) Read(p []byte) (int, error) {
 	return u.Reader.Read(p)
 }
 
-// restoreAt replaces the cluster's state. It calls RestoreBackup if isArchive is set, and Restore otherwise. If
-// isTruncated is set, the call gets only the first half of its input.
+// restoreAt replaces the cluster's state. It calls RestoreBackup if isArchive is set, and Restore
+// otherwise. If isTruncated is set, the call gets only the first half of its input.
 func (r *restores) restoreAt(at *replica, state string, isArchive, isTruncated bool) {
 	meta := &raft.SnapshotMeta{Version: raft.SnapshotVersionMax, Size: int64(len(state))}
 	input := bytes.NewBufferString(state)
@@ -146,12 +148,14 @@ func (r *restores) restoreAt(at *replica, state string, isArchive, isTruncated b
 	}
 }
 
-// checkOperations reports a failure unless the recorded writes, restores and reads are linearizable.
+// checkOperations reports a failure unless the recorded writes, restores and reads are
+// linearizable.
 //
-// Operations with an unknown outcome would multiply the orderings that the check must try, so checkOperations first
-// infers their outcomes. Each such operation writes a unique word. If some call has returned a state that contains the
-// word, the operation took effect before that call returned. The operation's response must have been the part of that
-// state up to and including the word. If no call has returned the word, the operation is left out of the check.
+// Operations with an unknown outcome would multiply the orderings that the check must try, so
+// checkOperations first infers their outcomes. Each such operation writes a unique word. If some
+// call has returned a state that contains the word, the operation took effect before that call
+// returned. The operation's response must have been the part of that state up to and including the
+// word. If no call has returned the word, the operation is left out of the check.
 func (r *restores) checkOperations() {
 	ops := r.operations.Operations()
 	decided := filter(ops, func(op rafttest.Operation) bool { return op.Outcome == rafttest.Done })
@@ -172,7 +176,8 @@ func (r *restores) checkOperations() {
 			decided = append(decided, op)
 		}
 	}
-	if _, err := search(decided); err != nil { // virtual time does not advance during the check, so the check cannot time out
+	// Virtual time does not advance during the check, so the check cannot time out.
+	if _, err := search(decided); err != nil {
 		r.fail(notLinearizable, "%v", err)
 	}
 }

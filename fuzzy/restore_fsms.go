@@ -17,12 +17,14 @@ import (
 // This file has the FSMs that the random restore scenarios use.
 
 const (
-	// foreignState is a prefix of a snapshot's data. Every FSM refuses to restore a snapshot that starts with it.
+	// foreignState is a prefix of a snapshot's data. Every FSM refuses to restore a snapshot that
+	// starts with it.
 	foreignState = "!"
 
-	// restoreTime is how long an FSM sleeps before and after it replaces its state, so that every restore takes some
-	// virtual time. A client, in contrast, reads the state at the very instant at which ReadIndex or WaitApplied
-	// returns. The client therefore never sees the result of a restore that began after that call returned.
+	// restoreTime is how long an FSM sleeps before and after it replaces its state, so that every
+	// restore takes some virtual time. A client, in contrast, reads the state at the very instant
+	// at which ReadIndex or WaitApplied returns. The client therefore never sees the result of a
+	// restore that began after that call returned.
 	restoreTime = time.Millisecond
 )
 
@@ -31,15 +33,16 @@ var (
 	errRefused = errors.New("the FSM refuses the snapshot")
 )
 
-// image is the content of a ledger FSM. Meta is kept up to date only by the FSMs that save their state to a file.
+// image is the content of a ledger FSM. Meta is kept up to date only by the FSMs that save their
+// state to a file.
 type image struct {
 	State string
 	Meta  raft.SnapshotMeta
 }
 
-// ledger is a plain FSM, on which the other FSMs are built. Its state is a sequence of words, each followed
-// by a comma. A command appends one word, and the response is the new state. Each start of a server gets a
-// new ledger.
+// ledger is a plain FSM, on which the other FSMs are built. Its state is a sequence of words, each
+// followed by a comma. A command appends one word, and the response is the new state. Each start of
+// a server gets a new ledger.
 type ledger struct {
 	file    raft.StableStore // stores the state on the server's disk, and shares that disk's latency and crashes
 	reached func(event)      // called at each step of a restore
@@ -68,15 +71,15 @@ func (l *ledger) Logs() [][]byte {
 	return bytes.FieldsFunc([]byte(l.state()), func(r rune) bool { return r == ',' })
 }
 
-// hasCrashed reports whether the server has had a simulated power failure. Its goroutines may still return
-// results afterwards, and those results must not reach a client.
+// hasCrashed reports whether the server has had a simulated power failure. Its goroutines may still
+// return results afterwards, and those results must not reach a client.
 func (l *ledger) hasCrashed() bool {
 	_, err := l.file.Get(keyImage)
 	return errors.Is(err, rafttest.ErrCrashed)
 }
 
-// change applies edit to the ledger's content, and returns the new state. If saves is set, it also writes
-// the content to the ledger's file.
+// change applies edit to the ledger's content, and returns the new state. If saves is set, it also
+// writes the content to the ledger's file.
 func (l *ledger) change(saves bool, edit func(*image)) string {
 	l.turn <- struct{}{}
 	defer func() { <-l.turn }()
@@ -92,7 +95,8 @@ func (l *ledger) change(saves bool, edit func(*image)) string {
 	return next.State
 }
 
-// replace restores a snapshot. It returns errRefused if the snapshot starts with foreignState, or if refusesNext is set.
+// replace restores a snapshot. It returns errRefused if the snapshot starts with foreignState, or
+// if refusesNext is set.
 func (l *ledger) replace(r io.ReadCloser, saves bool, at raft.SnapshotMeta) error {
 	defer r.Close()
 	l.reached(lostRestoring)
@@ -117,8 +121,8 @@ func (l *ledger) Apply(e *raft.Log) any {
 
 func (l *ledger) Snapshot() (raft.FSMSnapshot, error) { return writing(l.state()), nil }
 
-// Digest uses the state itself as the digest. The returned function is slow on purpose, so that a restore can
-// arrive while the digest is being computed.
+// Digest uses the state itself as the digest. The returned function is slow on purpose, so that a
+// restore can arrive while the digest is being computed.
 func (l *ledger) Digest() (string, func(context.Context) ([]byte, error)) {
 	state := l.state()
 	return "ledger/1", func(ctx context.Context) ([]byte, error) {
@@ -153,8 +157,8 @@ func writing(content string) persister {
 	}
 }
 
-// durableLedger is a [raft.DurableFSM] that saves its state to disk whenever it applies an entry whose index is a
-// multiple of three.
+// durableLedger is a [raft.DurableFSM] that saves its state to disk whenever it applies an entry
+// whose index is a multiple of three.
 type durableLedger struct{ *ledger }
 
 func (l durableLedger) Apply(e *raft.Log) any {

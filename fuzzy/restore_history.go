@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file runs random scenarios in which a restore succeeds, fails, is refused by the FSM, or is interrupted by the
-// loss of the leader.
+// This file runs random scenarios in which a restore succeeds, fails, is refused by the FSM, or is
+// interrupted by the loss of the leader.
 
 // These constants name the violations that only the restore scenarios report.
 const (
@@ -28,7 +28,8 @@ const (
 )
 
 const (
-	// These events name the combinations of FSM and snapshot store. All servers of a history use the same one.
+	// These events name the combinations of FSM and snapshot store. All servers of a history use
+	// the same one.
 	plainFiles   event = "service: plain FSM, FileSnapshotStore"
 	plainShelf   event = "service: plain FSM, a third party's store"
 	durableFiles event = "service: DurableFSM, FileSnapshotStore"
@@ -36,8 +37,8 @@ const (
 	likeVault    event = "service: the state is the only snapshot"
 	incremental  event = "service: incremental snapshots"
 
-	// These events name the steps of a restore. After any of them, the test may crash or disconnect the leader that
-	// runs the restore.
+	// These events name the steps of a restore. After any of them, the test may crash or disconnect
+	// the leader that runs the restore.
 	lostReading   event = "leader lost: the snapshot is being read"
 	lostRestoring event = "leader lost: an FSM begins to restore"
 	lostRestored  event = "leader lost: an FSM has restored"
@@ -83,7 +84,8 @@ type restores struct {
 	ambush     atomic.Pointer[ambush] // nil unless the history waits for a step of a restore
 }
 
-// ambush signals when a restore reaches a chosen step, so that the test can depose the leader at that step.
+// ambush signals when a restore reaches a chosen step, so that the test can depose the leader at
+// that step.
 type ambush struct {
 	step      event
 	isReached chan struct{}
@@ -149,8 +151,8 @@ func (r *restores) bootstrap(size int) {
 	}
 }
 
-// openService returns the FSM and the snapshot store for one start of a server, and a recorder that lists
-// the FSM's commands.
+// openService returns the FSM and the snapshot store for one start of a server, and a recorder that
+// lists the FSM's commands.
 func (r *restores) openService(srv *server, conf *raft.Config) (raft.FSM, recorder, raft.SnapshotStore) {
 	l, err := openLedger(srv.disk.StableStore(), r.reached)
 	r.succeeds(err, "openLedger", srv)
@@ -158,8 +160,8 @@ func (r *restores) openService(srv *server, conf *raft.Config) (raft.FSM, record
 	conf.CompareInterval = electionTimeout / 2
 	snaps := srv.disk.SnapshotStore()
 	if r.service == plainFiles || r.service == durableFiles {
-		// This store is not wrapped in the simulated disk, because the wrapper would hide the store's ability to remove
-		// a snapshot that the FSM has refused.
+		// This store is not wrapped in the simulated disk, because the wrapper would hide the
+		// store's ability to remove a snapshot that the FSM has refused.
 		snaps, err = raft.NewFileSnapshotStoreWithLogger(filepath.Join(r.dir, string(srv.id)), r.retained, conf.Logger)
 		r.succeeds(err, "NewFileSnapshotStore", srv)
 	}
@@ -178,8 +180,8 @@ func (r *restores) openService(srv *server, conf *raft.Config) (raft.FSM, record
 	}
 }
 
-// admits lets every request through. Some requests carry the result of comparing the servers' FSM states. For those,
-// admits checks that the comparison found no difference.
+// admits lets every request through. Some requests carry the result of comparing the servers' FSM
+// states. For those, admits checks that the comparison found no difference.
 func (r *restores) admits(c *call) bool {
 	if req, ok := c.request.(*raft.ForwardRequest); ok && req.Kind == raft.ForwardVerdict {
 		var verdict raft.Comparison
@@ -264,9 +266,10 @@ func (r *restores) mend(up []*server) {
 	}
 }
 
-// needMajority stops all servers except a random majority, and checks that this majority acknowledges a write. If the
-// snapshot store imitates HashiCorp Vault's, no server is stopped. The reason is that a server with such a store cannot
-// undo an uncommitted restore while the leader needs that server for a majority.
+// needMajority stops all servers except a random majority, and checks that this majority
+// acknowledges a write. If the snapshot store imitates HashiCorp Vault's, no server is stopped. The
+// reason is that a server with such a store cannot undo an uncommitted restore while the leader
+// needs that server for a majority.
 func (r *restores) needMajority() {
 	up := slices.Clone(r.servers)
 	r.rng.Shuffle(len(up), func(i, j int) { up[i], up[j] = up[j], up[i] })
@@ -332,7 +335,8 @@ func (r *restores) restore() {
 	}
 }
 
-// depose either crashes the leader or partitions the network. A partition leaves the leader with at most one follower.
+// depose either crashes the leader or partitions the network. A partition leaves the leader with at
+// most one follower.
 func (r *restores) depose(leader *server) {
 	if r.oneIn(3) {
 		r.note(crashed, leader)

@@ -14,10 +14,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file has the snapshot stores that the random restore scenarios use. Two of the stores, vault and journal, also
-// act as the FSM.
+// This file has the snapshot stores that the random restore scenarios use. Two of the stores, vault
+// and journal, also act as the FSM.
 
-// shelf imitates a third-party SnapshotStore. It keeps every snapshot, and gives a node no way to remove a snapshot.
+// shelf imitates a third-party SnapshotStore. It keeps every snapshot, and gives a node no way to
+// remove a snapshot.
 type shelf struct {
 	mu        sync.Mutex
 	created   int
@@ -88,9 +89,10 @@ func (s *shelfSink) Close() error {
 	return nil
 }
 
-// vault imitates HashiCorp Vault, where one object is both the FSM and the SnapshotStore. The state is a file, and that
-// file is the only snapshot that List returns. Taking a snapshot therefore copies no data. A snapshot from the leader is
-// written to a temporary file, which Restore renames to replace the state file.
+// vault imitates HashiCorp Vault, where one object is both the FSM and the SnapshotStore. The state
+// is a file, and that file is the only snapshot that List returns. Taking a snapshot therefore
+// copies no data. A snapshot from the leader is written to a temporary file, which Restore renames
+// to replace the state file.
 type vault struct {
 	*ledger
 	received shelf
@@ -113,9 +115,9 @@ func (v *vault) ApplyBatch(entries []*raft.Log) (responses []any) {
 	return responses
 }
 
-// Snapshot copies no state, because the state file already is the snapshot. Persisting the snapshot only updates the
-// index and term in that file. The update is needed because Raft does not pass every type of entry to the FSM, so the
-// file's index and term may lag behind.
+// Snapshot copies no state, because the state file already is the snapshot. Persisting the snapshot
+// only updates the index and term in that file. The update is needed because Raft does not pass
+// every type of entry to the FSM, so the file's index and term may lag behind.
 func (v *vault) Snapshot() (raft.FSMSnapshot, error) {
 	return persister(func(sink raft.SnapshotSink) error {
 		own := sink.(*shelfSink)
@@ -164,18 +166,20 @@ func (v *vault) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return &now.Meta, io.NopCloser(strings.NewReader(now.State)), nil
 }
 
-// journal is both an FSM and a SnapshotStore with incremental snapshots, as in rqlite. Each command adds a word to the
-// state. Snapshot returns only the words that were added since the last Snapshot or Restore, so each word is returned
-// once. The words must be persisted to a sink from the journal's own Create method, because that sink appends them to
-// the previous snapshot.
+// journal is both an FSM and a SnapshotStore with incremental snapshots, as in rqlite. Each command
+// adds a word to the state. Snapshot returns only the words that were added since the last Snapshot
+// or Restore, so each word is returned once. The words must be persisted to a sink from the
+// journal's own Create method, because that sink appends them to the previous snapshot.
 type journal struct {
 	*ledger
 	raft.SnapshotStore // shelf, wrapped by the server's simulated disk
 	shelf              *shelf
 	history            *history
 
-	handedOver string      // the state at the last Snapshot or Restore
-	needsFull  atomic.Bool // a write to the store has failed, so the next snapshot must be a full one
+	handedOver string // the state at the last Snapshot or Restore
+
+	// needsFull is a write to the store has failed, so the next snapshot must be a full one.
+	needsFull atomic.Bool
 }
 
 type journalSink struct {
@@ -215,8 +219,8 @@ func (i increment) Release() {
 	}
 }
 
-// has reports whether the store holds a snapshot of the given state. An incremental snapshot can then build on that
-// state.
+// has reports whether the store holds a snapshot of the given state. An incremental snapshot can
+// then build on that state.
 func (j *journal) has(state string) bool {
 	return state == "" || j.shelf.find(func(s *shelfSink) bool { return s.String() == state }) != nil
 }

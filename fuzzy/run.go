@@ -41,7 +41,8 @@ func run(t *testing.T, seed uint64, set settings) outcome {
 	w, batches, restores := newWatch(), rng.IntN(2) == 0, rng.IntN(4) == 0
 	group, slowdown := "", time.Duration(1)
 	if set.groups || seed%4 == 0 {
-		group, slowdown = "g", time.Duration(1+rng.IntN(40)) // slow the clients down, because only idle groups batch their heartbeats
+		// Slow the clients down, because only idle groups batch their heartbeats.
+		group, slowdown = "g", time.Duration(1+rng.IntN(40))
 	}
 	var faults rafttest.Faults
 	if set.light {

@@ -10,10 +10,12 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// searchLimit is how long, in real time, the linearizability check of one key's operations may take.
+// searchLimit is how long, in real time, the linearizability check of one key's operations may
+// take.
 const searchLimit = time.Second
 
-// searches holds the statistics of the linearizability checks. Each check covers the history of one key.
+// searches holds the statistics of the linearizability checks. Each check covers the history of one
+// key.
 type searches struct {
 	Histories  int // each history covers one key
 	Operations int
@@ -52,12 +54,12 @@ var register = porcupine.Model{
 	DescribeOperation: func(in, out any) string { return fmt.Sprintf("%v -> %v", in, out) },
 }
 
-// search checks with porcupine that the operations on each key are linearizable. Porcupine sees only calls
-// and returns, and knows nothing of the log.
+// search checks with porcupine that the operations on each key are linearizable. Porcupine sees
+// only calls and returns, and knows nothing of the log.
 //
-// Refused operations and failed reads are left out. A write of unknown outcome has no return time, so it
-// may take effect at any time. That also covers a write that never took effect: porcupine can order it
-// after all other operations.
+// Refused operations and failed reads are left out. A write of unknown outcome has no return time,
+// so it may take effect at any time. That also covers a write that never took effect: porcupine can
+// order it after all other operations.
 func search(ops []rafttest.Operation) (done searches, err error) {
 	byKey := map[string][]porcupine.Operation{}
 	for i := range ops {

@@ -5,15 +5,17 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file has the stores of the simulated clusters. They are in memory. A rafttest.Disk wraps each store and
-// passes a write on only when it becomes durable, so the stores see exactly the durable writes.
+// This file has the stores of the simulated clusters. They are in memory. A rafttest.Disk wraps
+// each store and passes a write on only when it becomes durable, so the stores see exactly the
+// durable writes.
 
 // makeStores returns empty stores for a server. If batches is set, the stable store writes
 // several values atomically. Otherwise a crash may come between two values.
 func (w *watch) makeStores(server raft.ServerID, batches bool) rafttest.Stores {
 	logs := &logStore{InmemCommitTrackingStore: raft.NewInmemCommitTrackingStore(), watch: w, disk: w.open(server)}
 	s := rafttest.Stores{
-		Logs:      struct{ raft.CommitTrackingLogStore }{logs}, // the wrapper hides the StableStore methods
+		// The wrapper hides the StableStore methods.
+		Logs:      struct{ raft.CommitTrackingLogStore }{logs},
 		Stable:    &stableStore{StableStore: raft.NewInmemStore(), watch: w, disk: logs.disk},
 		Snapshots: &snapshotStore{SnapshotStore: raft.NewInmemSnapshotStore(), watch: w, disk: logs.disk},
 	}
@@ -48,7 +50,8 @@ func (w *watch) stored(d *disk, e *raft.Log) {
 	if e.Term > d.term {
 		w.fail(entryBeforeTerm, "%s stores %d@%d in term %d", d.server, e.Index, e.Term, d.term)
 	}
-	base, isBased := d.bases[e.Index-1] // e may follow any stored snapshot, not only the one with the highest index
+	// e may follow any stored snapshot, not only the one with the highest index.
+	base, isBased := d.bases[e.Index-1]
 	if d.last != 0 && e.Index > d.last+1 && !isBased {
 		w.fail(gap, "%s stores %d@%d, its log ends at %d and its snapshot is %v", d.server, e.Index, e.Term, d.last, d.snapshot)
 	}
@@ -64,9 +67,10 @@ func (w *watch) stored(d *disk, e *raft.Log) {
 	d.log[e.Index], d.last = f, e.Index
 }
 
-// dropped records that an entry was deleted from a server's disk. If the entry is committed, dropped checks that a
-// majority still has it. Deleting a committed entry is not an error in itself: the server may never have acknowledged
-// the entry, in which case its copy did not count towards the commit.
+// dropped records that an entry was deleted from a server's disk. If the entry is committed,
+// dropped checks that a majority still has it. Deleting a committed entry is not an error in
+// itself: the server may never have acknowledged the entry, in which case its copy did not count
+// towards the commit.
 func (w *watch) dropped(d *disk, f *fact) {
 	if f.index <= d.snapshot.index {
 		return
@@ -179,7 +183,9 @@ func (s *snapshotSink) Close() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err == nil {
-		d.bases[s.at.index] = s.at // record the snapshot even if a newer one exists, because the node may have discarded the newer one
+		// Record the snapshot even if a newer one exists, because the node may have discarded the
+		// newer one.
+		d.bases[s.at.index] = s.at
 	}
 	if err == nil && s.at.index >= d.snapshot.index {
 		w.happened(d, "snapshot", s.at, s.at)

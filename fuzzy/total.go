@@ -19,7 +19,9 @@ type total struct {
 	searches searches
 	events   map[event]int
 	broken   map[string]int // failures by property
-	logs     int            // how many histories were checked against the order of the entries in the Raft log
+
+	// logs is how many histories were checked against the order of the entries in the Raft log.
+	logs int
 }
 
 func (t *total) add(o outcome) {
@@ -68,8 +70,8 @@ func (t *total) summary(real, cpu time.Duration) string {
 	return b.String()
 }
 
-// missing returns the kinds of faults and events that never occurred in the run. If there are any, the run has not
-// covered everything that it is meant to test.
+// missing returns the kinds of faults and events that never occurred in the run. If there are any,
+// the run has not covered everything that it is meant to test.
 func (t *total) missing() (names []string) {
 	c := &t.counts
 	for _, f := range rafttest.AllFaults() {

@@ -70,7 +70,9 @@ type watch struct {
 	disks     map[raft.ServerID]*disk
 	votes     map[ballot]raft.ServerAddress
 	lives     map[raft.ServerID]*life
-	asked     map[link]bool // the links on which the sender has asked for the receiver's capabilities
+
+	// asked is the links on which the sender has asked for the receiver's capabilities.
+	asked map[link]bool
 }
 
 // ballot identifies one voter in one term. A voter may cast at most one vote per term.
@@ -139,8 +141,8 @@ func newWatch() *watch {
 	}
 }
 
-// fail records a violation. The caller must hold w.mu. The same applies to all methods below, unless their comments say
-// that they take the lock.
+// fail records a violation. The caller must hold w.mu. The same applies to all methods below,
+// unless their comments say that they take the lock.
 func (w *watch) fail(property, format string, args ...any) {
 	if w.broken == nil {
 		w.broken = &rafttest.Violation{Property: property, Detail: fmt.Sprintf(format, args...)}
@@ -176,8 +178,8 @@ func (w *watch) open(server raft.ServerID) *disk {
 	return d
 }
 
-// note records the entry e and its predecessor prev, which is nil if unknown. It checks Raft's Log Matching
-// property: two logs that have the same entry are equal up to that entry.
+// note records the entry e and its predecessor prev, which is nil if unknown. It checks Raft's Log
+// Matching property: two logs that have the same entry are equal up to that entry.
 func (w *watch) note(e *raft.Log, prev *fact) *fact {
 	at := id{e.Index, e.Term}
 	f := w.facts[at]
@@ -250,10 +252,10 @@ func (w *watch) applied(e *raft.Log) {
 	w.isKept(f)
 }
 
-// isKept checks that a majority of the voters has the committed entry f on disk (R4). The voters may be those of the
-// configuration in force at f, or those of any later configuration. isKept also accepts exactly half of the voters. The
-// leader may already use a new configuration with one voter fewer, and the watch learns of a configuration only when it
-// reaches a disk.
+// isKept checks that a majority of the voters has the committed entry f on disk (R4). The voters
+// may be those of the configuration in force at f, or those of any later configuration. isKept also
+// accepts exactly half of the voters. The leader may already use a new configuration with one voter
+// fewer, and the watch learns of a configuration only when it reaches a disk.
 func (w *watch) isKept(f *fact) {
 	enough := func(c *fact) bool {
 		return 2*w.count(c.voters, func(s raft.Server) bool { return w.has(s.ID, f) }) >= len(c.voters)
@@ -297,7 +299,8 @@ func names(servers []raft.Server) (all []raft.ServerID) {
 	return all
 }
 
-// started checks that a node has not started in a lower term than the term stored on its disk. It takes the watch's lock.
+// started checks that a node has not started in a lower term than the term stored on its disk. It
+// takes the watch's lock.
 func (w *watch) started(server raft.ServerID, r *raft.Raft) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()

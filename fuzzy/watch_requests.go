@@ -22,9 +22,10 @@ func (w *watch) request(m rafttest.Message) error {
 	return w.found()
 }
 
-// sent checks a leader's AppendEntries request. The request's commit index must not exceed the index of its last entry.
-// The library makes an exception for followers with the capability ChecksCommit. sent applies that exception to any
-// follower that the leader has asked about the capability.
+// sent checks a leader's AppendEntries request. The request's commit index must not exceed the
+// index of its last entry. The library makes an exception for followers with the capability
+// ChecksCommit. sent applies that exception to any follower that the leader has asked about the
+// capability.
 func (w *watch) sent(m rafttest.Message, req *raft.AppendEntriesRequest) {
 	prev := w.facts[id{req.PrevLogEntry, req.PrevLogTerm}]
 	for _, e := range req.Entries {
@@ -41,7 +42,8 @@ func (w *watch) sent(m rafttest.Message, req *raft.AppendEntriesRequest) {
 // link is an ordered pair of servers: a sender and a receiver.
 type link struct{ from, to raft.ServerAddress }
 
-// isTrue checks that a snapshot's term equals the term of the committed entry at the snapshot's index.
+// isTrue checks that a snapshot's term equals the term of the committed entry at the snapshot's
+// index.
 func (w *watch) isTrue(server raft.ServerID, at id) {
 	if at.index < uint64(len(w.committed)) && w.committed[at.index].term != 0 && w.committed[at.index].term != at.term {
 		w.fail(wrongSnapshot, "%s has or sends a snapshot at %v, but the committed entry is %d@%d", server, at, at.index, w.committed[at.index].term)
@@ -72,7 +74,8 @@ func (w *watch) elected(server raft.ServerID, addr raft.ServerAddress, term uint
 	for i := len(w.committed) - 1; i > 0; i-- {
 		c := w.committed[i]
 		if c.term == 0 || c.known >= term {
-			continue // the entry is unknown, or may have been committed by this leader or a later one
+			// The entry is unknown, or may have been committed by this leader or a later one.
+			continue
 		}
 		if at := (id{uint64(i), c.term}); !d.covers(at) {
 			w.fail(leaderCompleteness, "%s leads term %d without %v (its log ends at %d, its snapshot is %v)", server, term, at, d.last, d.snapshot)
@@ -84,7 +87,8 @@ func (w *watch) elected(server raft.ServerID, addr raft.ServerAddress, term uint
 // voters returns the voters of the latest configuration on a disk, or nil if that is unknown.
 func (d *disk) voters() []raft.Server {
 	switch f := d.log[d.last]; {
-	case f == nil || f.index < d.snapshot.index: // the log is empty, or holds only entries from before the snapshot
+	case f == nil || f.index < d.snapshot.index:
+		// The log is empty, or holds only entries from before the snapshot.
 		return voters(d.members)
 	case f.config != nil:
 		return f.config.voters
@@ -93,8 +97,8 @@ func (d *disk) voters() []raft.Server {
 	}
 }
 
-// stands checks a vote request. The candidate must have stored its term, its vote for itself and its last
-// entry on its disk.
+// stands checks a vote request. The candidate must have stored its term, its vote for itself and
+// its last entry on its disk.
 func (w *watch) stands(addr raft.ServerAddress, req *raft.RequestVoteRequest) {
 	server := raft.ServerID(req.ID)
 	d := w.disks[server]

@@ -8,8 +8,9 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// stage is a test fixture that holds a watch (the safety checker) for three servers. The test itself supplies the
-// servers' disk writes and messages. All three servers begin in term 1, with their configuration as entry 1.
+// stage is a test fixture that holds a watch (the safety checker) for three servers. The test
+// itself supplies the servers' disk writes and messages. All three servers begin in term 1, with
+// their configuration as entry 1.
 type stage struct {
 	*watch
 	stores map[string]rafttest.Stores
@@ -30,7 +31,8 @@ func newStage() *stage {
 }
 
 func (s *stage) term(name string, term uint64) {
-	_ = s.stores[name].Stable.SetUint64([]byte("CurrentTerm"), term) // a write to memory cannot fail
+	// A write to memory cannot fail.
+	_ = s.stores[name].Stable.SetUint64([]byte("CurrentTerm"), term)
 }
 
 // vote stores a vote for leader on the disks of the servers in from.

@@ -15,13 +15,14 @@ import (
 
 // This file builds the sentences of advice in a Report.
 
-// longElection is how long a cluster may be without a leader before the report advises the operator to investigate
-// instead of waiting.
+// longElection is how long a cluster may be without a leader before the report advises the operator
+// to investigate instead of waiting.
 const longElection = time.Minute
 
 var recoveryAdvice = withCommands("stop all servers, and run `raftctl recover DIR...`, which finds the most complete log.")
 
-// advise returns sentences that tell the operator what to do about the members, the most urgent first.
+// advise returns sentences that tell the operator what to do about the members, the most urgent
+// first.
 func (v *view) advise(servers []Server, q quorum) (advice []string) {
 	advice = adviseDisputes(servers)
 	if q.active+q.unknown < q.need {
@@ -88,7 +89,8 @@ func (v *view) adviseServer(s *Server) string {
 		return spaceAdvice(s.ID, s.Status.Space)
 	case c == health.Down && s.Status == nil && isAboutDates(s.Error):
 		return adviseHandshake(s.ID, explainDates(s.Error))
-	case c == health.Down && s.Status == nil && v.leader != nil: // the leader can't reach the server either
+	case c == health.Down && s.Status == nil && v.leader != nil:
+		// The leader can't reach the server either.
 		return fmt.Sprintf(withCommands("Start %s again. If it is gone for good: `raftctl remove %s %s`"), s.ID, operands(s.ID), quote(v.leader.Address))
 	case c == health.NoEntries && strings.HasPrefix(s.State, stateLost):
 		return fmt.Sprintf("Check the network between %s and %s, where a wrong MTU or a firewall may drop large packets, and the disk of %[2]s: %s.",
@@ -120,7 +122,8 @@ func (v *view) adviseNotices(servers []Server) (advice []string) {
 	return advice
 }
 
-// plainNotices returns a member's notices, except those that the advice on comparisons and certificates covers.
+// plainNotices returns a member's notices, except those that the advice on comparisons and
+// certificates covers.
 func (s *Server) plainNotices() health.Conditions {
 	return s.conditions & health.Notices &^ (health.Uncompared | health.CertificateExpires)
 }
@@ -129,8 +132,8 @@ func (s *Server) adviseNotice(c health.Conditions) string {
 	return fmt.Sprintf(remedies[c], s.ID, problemOf(s.Status, c).Error)
 }
 
-// adviseDisputes returns advice on each server that may have the last copy of committed entries. The operator must choose
-// between keeping those entries and keeping the cluster's later writes.
+// adviseDisputes returns advice on each server that may have the last copy of committed entries.
+// The operator must choose between keeping those entries and keeping the cluster's later writes.
 func adviseDisputes(servers []Server) (advice []string) {
 	for _, s := range servers {
 		if s.conditions.Has(health.Disputing) {
@@ -143,11 +146,13 @@ func adviseDisputes(servers []Server) (advice []string) {
 	return advice
 }
 
-// adviseForeignMember returns advice on replacing a member whose address is now used by a server of another cluster.
+// adviseForeignMember returns advice on replacing a member whose address is now used by a server of
+// another cluster.
 func (v *view) adviseForeignMember(s *Server) string {
 	advice := fmt.Sprintf(withCommands("Start the real %s on its own files, or on a new directory. If it is gone for good: `raftctl remove %s %s`"),
 		s.ID, operands(s.ID), quote(v.latest.Leader.Address))
-	if v.foreignAt(s.Address) != nil { // adviseOtherCluster gives the advice on the other cluster's server
+	// adviseOtherCluster gives the advice on the other cluster's server.
+	if v.foreignAt(s.Address) != nil {
 		return advice
 	}
 	return fmt.Sprintf("The server at %s %s: keep its files, which may be the only copy of that cluster's writes. %s %s",
@@ -186,8 +191,9 @@ func spaceAdvice(id raft.ServerID, space *raft.Space) string {
 		id, byteCount(space.Free), byteCount(space.Needed))
 }
 
-// adviseWithoutMajority returns the advice for a cluster with too few active voters. Because raftctl recover loses data,
-// the advice mentions that command only if the running voters can't become a majority.
+// adviseWithoutMajority returns the advice for a cluster with too few active voters. Because
+// raftctl recover loses data, the advice mentions that command only if the running voters can't
+// become a majority.
 func (v *view) adviseWithoutMajority(servers []Server, q quorum) (advice []string) {
 	var down []string
 	hasStranger := false
@@ -252,7 +258,8 @@ func (v *view) adviseRestart(servers []Server) string {
 	}
 }
 
-// adviseWithoutStatus returns the reason why each server has not reported its status, and what to try next.
+// adviseWithoutStatus returns the reason why each server has not reported its status, and what to
+// try next.
 func adviseWithoutStatus(answers []answer) (advice []string) {
 	for _, a := range answers {
 		why := cause(a.err)
@@ -270,7 +277,8 @@ func adviseWithoutStatus(answers []answer) (advice []string) {
 		withCommands("Servers with TLS need `-tls`. With `-group NAME`, a host answers only for a group that it runs."))
 }
 
-// adviseNonmembers returns advice on the servers that were removed from the cluster but are still running.
+// adviseNonmembers returns advice on the servers that were removed from the cluster but are still
+// running.
 func (v *view) adviseNonmembers() (advice []string) {
 	for _, a := range v.nonmembers() {
 		advice = append(advice, fmt.Sprintf("%s at %s is not a member of this cluster: %s, or add it again.", a.status.ID, a.address, stopAt(a.status, "there")))

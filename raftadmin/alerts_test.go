@@ -15,9 +15,11 @@ import (
 	"github.com/hashicorp/raft/raftgroups"
 )
 
-// This file tests the alert rules of docs/monitoring.md with promtool, on the metrics that the handler serves.
+// This file tests the alert rules of docs/monitoring.md with promtool, on the metrics that the
+// handler serves.
 
-// alerting returns the answers of a cluster in which n1 is in a condition, and the alert that must fire.
+// alerting returns the answers of a cluster in which n1 is in a condition, and the alert that must
+// fire.
 func alerting(c health.Conditions) (cluster, string) {
 	all := healthy(3)
 	own, reporter, alert := all[0].status, all[0].status, "RaftCondition"
@@ -65,8 +67,8 @@ func (c cluster) scrape() (scraped []string) {
 	return scraped
 }
 
-// alertTest returns a test for promtool. In it the metrics of a cluster stay the same for four hours,
-// after which the given alert must fire, or none if that is empty.
+// alertTest returns a test for promtool. In it the metrics of a cluster stay the same for four
+// hours, after which the given alert must fire, or none if that is empty.
 func alertTest(name string, scraped []string, alert string) string {
 	text := fmt.Sprintf("  - name: %s\n    interval: 4m\n    input_series:\n", name)
 	for instance, samples := range scraped {
@@ -84,7 +86,8 @@ func alertTest(name string, scraped []string, alert string) string {
 	return text + fmt.Sprintf("    promql_expr_test:\n      - {expr: '%s', eval_time: 4h, exp_samples: [{labels: '{}', value: 1}]}\n", expr)
 }
 
-// Every condition makes an alert fire, every alert fires for something, and all are quiet in a healthy cluster.
+// Every condition makes an alert fire, every alert fires for something, and all are quiet in a
+// healthy cluster.
 func TestAlertRules(t *testing.T) {
 	needTools(t, "promtool")
 	_, rules, _ := strings.Cut(readManual(t), "# raft-rules.yml\n")

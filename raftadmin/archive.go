@@ -28,8 +28,8 @@ func isArchive(path string) bool {
 	return err == nil && b[0] == 0x1f && b[1] == 0x8b
 }
 
-// inspectArchive verifies a backup and prints its metadata, or the damage found. It reports whether the backup
-// is intact, or returns an error if the backup can't be read.
+// inspectArchive verifies a backup and prints its metadata, or the damage found. It reports whether
+// the backup is intact, or returns an error if the backup can't be read.
 func (c *command) inspectArchive(path string) (isWhole bool, err error) {
 	meta, err := readArchive(path)
 	if vfs.IsUnreadable(err) {

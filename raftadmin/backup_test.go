@@ -26,8 +26,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// clusterSite is a test environment that runs the servers of one cluster. It embeds hostSite for the methods that run
-// raftctl.
+// clusterSite is a test environment that runs the servers of one cluster. It embeds hostSite for
+// the methods that run raftctl.
 type clusterSite struct {
 	*hostSite
 	nodes   map[string]*raftnode.Node
@@ -64,7 +64,8 @@ func newClusterSite(t *testing.T, size int, change func(*raftnode.Config)) *clus
 	return s
 }
 
-// quickAlone returns a configuration with short timeouts, so that a server without peers soon becomes the leader.
+// quickAlone returns a configuration with short timeouts, so that a server without peers soon
+// becomes the leader.
 func quickAlone() *raft.Config {
 	conf, short := raft.DefaultConfig(), 50*time.Millisecond
 	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = short, short, short
@@ -94,16 +95,17 @@ func (s *clusterSite) follower() string {
 	return map[string]string{"n1": "n2", "n2": "n3", "n3": "n1"}[leaderOf(s.t, s.nodes)]
 }
 
-// largeCommand returns a command that makes a backup exceed two limits. The backup needs several chunks when it is sent
-// over the Raft port, and it has more blocks than the archive writer can buffer.
+// largeCommand returns a command that makes a backup exceed two limits. The backup needs several
+// chunks when it is sent over the Raft port, and it has more blocks than the archive writer can
+// buffer.
 func largeCommand() string {
 	b := make([]byte, (min(runtime.GOMAXPROCS(0), 7)+3)*256<<10)
 	rand.Read(b)
 	return string(b)
 }
 
-// A backup of one cluster can be restored into a new cluster. The operator may address any member, by its Raft address
-// or by its URL.
+// A backup of one cluster can be restored into a new cluster. The operator may address any member,
+// by its Raft address or by its URL.
 func TestBackupAndRestore(t *testing.T) {
 	t.Parallel()
 	old, large := newClusterSite(t, 1, unchanged), largeCommand()
@@ -138,7 +140,8 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 }
 
-// breakableSnapshots is a snapshot store whose readers fail at the last byte of a snapshot while isBroken is set.
+// breakableSnapshots is a snapshot store whose readers fail at the last byte of a snapshot while
+// isBroken is set.
 type breakableSnapshots struct {
 	raft.SnapshotStore
 	isBroken atomic.Bool
@@ -152,8 +155,8 @@ func (s *breakableSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser,
 	return meta, state, err
 }
 
-// A failed backup leaves the older backup file unchanged, and leaves no temporary file. The test is not parallel,
-// because it replaces spaceOf.
+// A failed backup leaves the older backup file unchanged, and leaves no temporary file. The test is
+// not parallel, because it replaces spaceOf.
 func TestFailedBackupKeepsOlderFile(t *testing.T) {
 	store := &breakableSnapshots{SnapshotStore: raft.NewInmemSnapshotStore()}
 	s := newClusterSite(t, 1, func(c *raftnode.Config) { c.Store.Snapshots = store })
@@ -189,8 +192,9 @@ func TestFailedBackupKeepsOlderFile(t *testing.T) {
 	fails("./to/b.snap @n1", "would fill the disk")
 }
 
-// The Raft port refuses every backup or restore request unless the server requires TLS certificates. The test sends the
-// requests directly, because raftctl itself would refuse to send them without TLS.
+// The Raft port refuses every backup or restore request unless the server requires TLS
+// certificates. The test sends the requests directly, because raftctl itself would refuse to send
+// them without TLS.
 func TestRaftPortKeepsBackups(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
@@ -227,7 +231,8 @@ func expectNoBackups(t *testing.T, opts *options, address string) {
 	}
 }
 
-// With a TLS certificate, the Raft address of any host is enough to back up and restore all groups, or one group.
+// With a TLS certificate, the Raft address of any host is enough to back up and restore all groups,
+// or one group.
 func TestBackupOfHostsWithCertificate(t *testing.T) {
 	t.Parallel()
 	s := newHostSite(t, map[string][]string{"\xff/": firstThree, "far": lastThree}, withTLS)

@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// In a browser, the status page updates itself when the cluster changes, and shows a warning when its own server stops
-// answering.
+// In a browser, the status page updates itself when the cluster changes, and shows a warning when
+// its own server stops answering.
 func TestPageRenewsItself(t *testing.T) {
 	needTools(t, "chromium")
 	t.Parallel()
@@ -42,10 +42,12 @@ func TestPageRenewsItself(t *testing.T) {
 	}
 }
 
-// render opens a URL in headless chromium, and returns the document after five seconds of virtual time.
+// render opens a URL in headless chromium, and returns the document after five seconds of virtual
+// time.
 func render(t *testing.T, url string) string {
 	t.Helper()
-	// With --virtual-time-budget, the page's timers fire as soon as the page has nothing else to wait for.
+	// With --virtual-time-budget, the page's timers fire as soon as the page has nothing else to
+	// wait for.
 	dom, err := exec.CommandContext(t.Context(), "chromium", "--headless", "--no-sandbox", "--disable-gpu", "--no-first-run", "--password-store=basic",
 		"--disable-background-networking", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 		"--user-data-dir="+t.TempDir(), "--virtual-time-budget=5000", "--dump-dom", url).Output()
@@ -55,9 +57,10 @@ func render(t *testing.T, url string) string {
 	return string(dom)
 }
 
-// measureAddresses is a test page that loads /cluster and /host, each in a narrow and a wide frame. The query string of
-// the test page is an address. For each frame the script prints whether the address appears, how many of its occurrences
-// are broken across lines, and whether the frame scrolls sideways.
+// measureAddresses is a test page that loads /cluster and /host, each in a narrow and a wide frame.
+// The query string of the test page is an address. For each frame the script prints whether the
+// address appears, how many of its occurrences are broken across lines, and whether the frame
+// scrolls sideways.
 const measureAddresses = `<!doctype html><pre></pre><script>
 const address = location.search.slice(1);
 for (const path of ["cluster", "host"]) for (const width of [320, 1000]) {
@@ -80,7 +83,8 @@ for (const path of ["cluster", "host"]) for (const width of [320, 1000]) {
 }
 </script>`
 
-// A browser shows a long address on one line, in tables and in sentences, and the page still fits a narrow window.
+// A browser shows a long address on one line, in tables and in sentences, and the page still fits a
+// narrow window.
 func TestAddressesDoNotBreak(t *testing.T) {
 	needTools(t, "chromium")
 	t.Parallel()

@@ -15,41 +15,43 @@ import (
 
 // client is raftctl's connection to a running cluster.
 type client interface {
-	// report returns the current state of the cluster. If several URLs were given, report ignores any URL that takes longer
-	// than patience to answer, unless all of them are that slow. It returns errHosts if the servers each run many Raft
-	// groups and the operator has not selected a group.
+	// report returns the current state of the cluster. If several URLs were given, report ignores
+	// any URL that takes longer than patience to answer, unless all of them are that slow. It
+	// returns errHosts if the servers each run many Raft groups and the operator has not selected a
+	// group.
 	report(patience time.Duration) (Report, error)
 
-	// apply carries out a change of the members or the leader, and waits for it to finish. r is the result of the
-	// preceding call of report.
+	// apply carries out a change of the members or the leader, and waits for it to finish. r is the
+	// result of the preceding call of report.
 	apply(ctx context.Context, r *Report, op operation) error
 
 	// hosts returns the state of all hosts and groups. Call it after report has returned errHosts.
 	hosts() (*hostsReport, error)
 
-	// removeFrom removes the host id from group g. g must come from the latest call of the method hosts, and must have a
-	// leader. removeFrom is safe for concurrent use.
+	// removeFrom removes the host id from group g. g must come from the latest call of the method
+	// hosts, and must have a leader. removeFrom is safe for concurrent use.
 	removeFrom(ctx context.Context, g *groupVerdict, id raft.ServerID) error
 
-	// drain tells a host to hand over the leadership of all its groups. If undo is true, drain instead allows the host to
-	// lead again. drain does not wait for the leadership transfers.
+	// drain tells a host to hand over the leadership of all its groups. If undo is true, drain
+	// instead allows the host to lead again. drain does not wait for the leadership transfers.
 	drain(ctx context.Context, h *hostVerdict, undo bool) error
 
-	// download writes the backup of group g to w, and upload restores g from a backup. g must come from the latest call of
-	// the method hosts, or be nil for a single cluster. If upload fails without changing anything, its error matches
-	// raft.ErrNoEffect. Both methods are safe for concurrent use with different groups.
+	// download writes the backup of group g to w, and upload restores g from a backup. g must come
+	// from the latest call of the method hosts, or be nil for a single cluster. If upload fails
+	// without changing anything, its error matches raft.ErrNoEffect. Both methods are safe for
+	// concurrent use with different groups.
 	download(ctx context.Context, g *groupVerdict, w io.Writer) error
 	upload(g *groupVerdict, archive io.Reader) error
 
-	// compare compares the states of the members in r, which must have a leader. If the servers are hosts, g is the
-	// group that r describes; otherwise g is nil.
+	// compare compares the states of the members in r, which must have a leader. If the servers are
+	// hosts, g is the group that r describes; otherwise g is nil.
 	compare(r *Report, g *groupVerdict, timeout time.Duration) (raft.Comparison, error)
 
 	close()
 }
 
-// newClient returns a client for one or more servers, given either all as Raft addresses or all as URLs of their
-// handlers.
+// newClient returns a client for one or more servers, given either all as Raft addresses or all as
+// URLs of their handlers.
 func newClient(opts *options, servers []string) (client, error) {
 	if len(servers) == 0 {
 		return nil, errors.New("ADDR is missing: name the Raft address, HOST:PORT, of one of the cluster's servers")
@@ -71,7 +73,8 @@ func newClient(opts *options, servers []string) (client, error) {
 	return newRaftClient(opts, servers)
 }
 
-// checkServer returns an error unless an argument has the form of a Raft address or of a handler's URL.
+// checkServer returns an error unless an argument has the form of a Raft address or of a handler's
+// URL.
 func checkServer(arg string) error {
 	if !isURL(arg) {
 		if _, port, err := net.SplitHostPort(arg); err != nil || port == "" || strings.Contains(port, "/") {

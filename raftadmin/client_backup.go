@@ -46,8 +46,9 @@ func (c *httpClient) download(ctx context.Context, g *groupVerdict, w io.Writer)
 	return err
 }
 
-// upload sends the archive to the leader if the leader's URL is among those that the operator gave. Otherwise upload
-// sends the archive to another server, and asks that server to become the leader before it restores the archive.
+// upload sends the archive to the leader if the leader's URL is among those that the operator gave.
+// Otherwise upload sends the archive to another server, and asks that server to become the leader
+// before it restores the archive.
 func (c *httpClient) upload(g *groupVerdict, archive io.Reader) error {
 	handler, err := c.handlerFor(g)
 	if err != nil {
@@ -72,17 +73,18 @@ func (c *httpClient) upload(g *groupVerdict, archive io.Reader) error {
 	}
 }
 
-// leaderURL returns the leader's URL if it is among those that the operator gave. Otherwise it returns the URL that
-// delivered the status report. It finds the leader by reading raft_is_leader from each server's metrics, which all
-// releases serve. The status report can't identify the leader's URL, because a report does not say which server produced
-// it.
+// leaderURL returns the leader's URL if it is among those that the operator gave. Otherwise it
+// returns the URL that delivered the status report. It finds the leader by reading raft_is_leader
+// from each server's metrics, which all releases serve. The status report can't identify the
+// leader's URL, because a report does not say which server produced it.
 func (c *httpClient) leaderURL() *url.URL {
 	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
 	defer cancel()
 	leaders := make(chan *url.URL, len(c.handlers))
 	for _, handler := range c.handlers {
 		go func() {
-			text, _ := c.send(ctx, http.MethodGet, handler.JoinPath("metrics"), nil) // a server that does not answer is skipped
+			// A server that does not answer is skipped.
+			text, _ := c.send(ctx, http.MethodGet, handler.JoinPath("metrics"), nil)
 			if !bytes.Contains(text, []byte("\nraft_is_leader 1\n")) {
 				handler = nil
 			}
@@ -108,7 +110,8 @@ func (c *raftClient) upload(g *groupVerdict, archive io.Reader) error {
 // pieceTimeout is how long a connection may be idle while it carries one chunk of a backup.
 const pieceTimeout = 30 * time.Second
 
-// withLeader calls use with a Caller for the current leader of group g, or of the cluster if g is nil.
+// withLeader calls use with a Caller for the current leader of group g, or of the cluster if g is
+// nil.
 func (c *raftClient) withLeader(g *groupVerdict, use func(backupcall.Caller) error) error {
 	opts, r := *c.opts, &c.latest
 	if g != nil {
@@ -130,8 +133,8 @@ func (c *raftClient) withLeader(g *groupVerdict, use func(backupcall.Caller) err
 	return use(backupCaller(patient.trans, address))
 }
 
-// followLeader returns the address of the current leader, given the address of an earlier leader. If an election is in
-// progress, followLeader waits for its result.
+// followLeader returns the address of the current leader, given the address of an earlier leader.
+// If an election is in progress, followLeader waits for its result.
 func followLeader(trans raft.Transport, address raft.ServerAddress) (raft.ServerAddress, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), pieceTimeout)
 	defer cancel()
@@ -163,7 +166,9 @@ func backupCaller(trans raft.Transport, target raft.ServerAddress) backupcall.Ca
 			return nil, noEffect{fmt.Errorf("%s runs a release that is too old to transfer backups over the Raft port: name the URL of its raftadmin handler", target)}
 		case step.Step == backupcall.BeginRestore:
 			return nil, noEffect{fmt.Errorf("%s: %w", target, err)}
-		default: // use %v, so that the error does not match ErrNoEffect: even if this chunk had no effect, earlier chunks did
+		default:
+			// Use %v, so that the error does not match ErrNoEffect: even if this chunk had no
+			// effect, earlier chunks did.
 			return nil, fmt.Errorf("%s: %v", target, err)
 		}
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/hashicorp/raft/internal/dial"
 )
 
-// httpClient reaches a cluster through the [Handler] of a server. It is needed for clusters that use a transport other
-// than TCP, such as gRPC, and for operators who can't reach the Raft ports.
+// httpClient reaches a cluster through the [Handler] of a server. It is needed for clusters that
+// use a transport other than TCP, such as gRPC, and for operators who can't reach the Raft ports.
 type httpClient struct {
 	http     *http.Client
 	token    string
@@ -40,7 +40,8 @@ func newHTTPClient(opts *options, handlers []string) (*httpClient, error) {
 	}
 	c := &httpClient{opts: opts, named: handlers, http: &http.Client{
 		Transport: transport,
-		// Redirects are not followed, because the status 200 of a login page would look like a successful change.
+		// Redirects are not followed, because the status 200 of a login page would look like a
+		// successful change.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
 	if c.token, err = opts.token(); err != nil {
@@ -60,12 +61,13 @@ func newHTTPClient(opts *options, handlers []string) (*httpClient, error) {
 	return c, nil
 }
 
-// urlTimeout is how long a handler has to deliver its report. It exceeds statusTimeout, because the handler itself may
-// wait that long for the servers' answers.
+// urlTimeout is how long a handler has to deliver its report. It exceeds statusTimeout, because the
+// handler itself may wait that long for the servers' answers.
 const urlTimeout = 2 * statusTimeout
 
-// report fetches the cluster's status from all URLs at once. It returns the first report that arrives, unless the reports
-// show a conflict such as two leaders or two clusters. In that case the returned report describes the conflict.
+// report fetches the cluster's status from all URLs at once. It returns the first report that
+// arrives, unless the reports show a conflict such as two leaders or two clusters. In that case the
+// returned report describes the conflict.
 func (c *httpClient) report(patience time.Duration) (Report, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), urlTimeout)
 	defer cancel()
@@ -96,7 +98,8 @@ func (c *httpClient) report(patience time.Duration) (Report, error) {
 		if len(reports) == 0 {
 			defer time.AfterFunc(time.Until(deadline), cancel).Stop()
 		}
-		if len(reports) == 0 || len(reports[0].Servers) == 0 { // prefer a report that lists members; a server that is waiting to join lists none
+		// Prefer a report that lists members; a server that is waiting to join lists none.
+		if len(reports) == 0 || len(reports[0].Servers) == 0 {
 			c.chosen, reports = r.handler, slices.Insert(reports, 0, r.report)
 		} else {
 			reports = append(reports, r.report)
@@ -116,13 +119,14 @@ func (c *httpClient) report(patience time.Duration) (Report, error) {
 	return r, nil
 }
 
-// suggestedChange matches a raftctl remove or raftctl drain command in the text of advice. Any server can carry out these
-// two commands. The first submatch is the command's name, and the second has the arguments before the Raft address.
+// suggestedChange matches a raftctl remove or raftctl drain command in the text of advice. Any
+// server can carry out these two commands. The first submatch is the command's name, and the second
+// has the arguments before the Raft address.
 var suggestedChange = regexp.MustCompile("(`raftctl (?:remove|drain))([^`]*) (?:[^ `']+|'[^ `']*')`")
 
-// adviseByURL rewrites the suggested commands to use the operator's URLs and credentials. A handler suggests a Raft
-// address, which the operator may be unable to reach, or which may use gRPC. If a URL contains a password, the advice is
-// left unchanged.
+// adviseByURL rewrites the suggested commands to use the operator's URLs and credentials. A handler
+// suggests a Raft address, which the operator may be unable to reach, or which may use gRPC. If a
+// URL contains a password, the advice is left unchanged.
 func (c *httpClient) adviseByURL(advice []string) {
 	if slices.ContainsFunc(c.handlers, func(u *url.URL) bool { return u.User != nil }) {
 		return
@@ -134,11 +138,12 @@ func (c *httpClient) adviseByURL(advice []string) {
 	editCommands(advice, suggestedChange, func(parts []string) string { return parts[1] + flags + parts[2] + urls + "`" })
 }
 
-// answersIn extracts the servers' answers from the reports of several handlers. No single handler can tell whether all
-// the handlers belong to the same cluster, but the combined answers show it.
+// answersIn extracts the servers' answers from the reports of several handlers. No single handler
+// can tell whether all the handlers belong to the same cluster, but the combined answers show it.
 func answersIn(reports []Report) (all []answer) {
 	add := func(a answer) {
-		a.askedAfter = statusTimeout // each handler has already waited for the servers' answers to agree
+		// Each handler has already waited for the servers' answers to agree.
+		a.askedAfter = statusTimeout
 		i := slices.IndexFunc(all, func(b answer) bool {
 			return a.status != nil && b.status != nil && a.address == b.address && a.status.Cluster == b.status.Cluster &&
 				a.status.Leader.Since.Equal(b.status.Leader.Since)
@@ -205,13 +210,15 @@ func (c *httpClient) applyAt(ctx context.Context, handler *url.URL, op operation
 	return err
 }
 
-// maxResponse and maxRefusal limit how many bytes are read of a successful response and of an error response.
+// maxResponse and maxRefusal limit how many bytes are read of a successful response and of an error
+// response.
 const (
 	maxResponse = 64 << 20
 	maxRefusal  = 1000
 )
 
-// send makes one request and returns the body of the response. Any status other than 200 is an error.
+// send makes one request and returns the body of the response. Any status other than 200 is an
+// error.
 func (c *httpClient) send(ctx context.Context, method string, target *url.URL, form url.Values) ([]byte, error) {
 	contentType := ""
 	if form != nil {
@@ -225,7 +232,8 @@ func (c *httpClient) send(ctx context.Context, method string, target *url.URL, f
 	return io.ReadAll(io.LimitReader(body, maxResponse))
 }
 
-// open is like send, but streams the bodies, so they can have any size. The caller closes the result.
+// open is like send, but streams the bodies, so they can have any size. The caller closes the
+// result.
 func (c *httpClient) open(ctx context.Context, method string, target *url.URL, contentType string, content io.Reader) (io.ReadCloser, error) {
 	req, err := http.NewRequestWithContext(ctx, method, target.String(), content)
 	if err != nil {
@@ -234,8 +242,8 @@ func (c *httpClient) open(ctx context.Context, method string, target *url.URL, c
 	if contentType != "" {
 		req.Header.Set("Content-Type", contentType)
 	}
-	// Wait for the server's go-ahead before uploading a backup, because an error response that is sent during the upload
-	// may be lost when the connection closes.
+	// Wait for the server's go-ahead before uploading a backup, because an error response that is
+	// sent during the upload may be lost when the connection closes.
 	if contentType == archiveType {
 		req.Header.Set("Expect", "100-continue")
 	}
@@ -251,7 +259,8 @@ func (c *httpClient) open(ctx context.Context, method string, target *url.URL, c
 	}
 	defer resp.Body.Close()
 	text := target.Redacted() + ": " + resp.Status
-	if !strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html") { // an HTML body is a proxy's error page, which only repeats the status
+	// An HTML body is a proxy's error page, which only repeats the status.
+	if !strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html") {
 		body, _ := io.ReadAll(io.LimitReader(resp.Body, maxRefusal))
 		text += ": " + strings.TrimSpace(string(body))
 	}

@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// When raftctl is given a URL, it sends membership changes and transfers as HTTP forms that the handler can parse.
-// raftctl reports every refusal to the operator.
+// When raftctl is given a URL, it sends membership changes and transfers as HTTP forms that the
+// handler can parse. raftctl reports every refusal to the operator.
 func TestChangeByURL(t *testing.T) {
 	t.Chdir(t.TempDir())
 	must(t, os.WriteFile("token", []byte("me\r\n"), 0o600))

@@ -32,7 +32,8 @@ func newRaftClient(opts *options, addresses []string) (*raftClient, error) {
 	return c, nil
 }
 
-// dialRaft returns a client whose requests fail if a connection delivers nothing for the given timeout.
+// dialRaft returns a client whose requests fail if a connection delivers nothing for the given
+// timeout.
 func dialRaft(opts *options, timeout time.Duration) (*raftClient, error) {
 	tls, err := opts.tls()
 	if err != nil {
@@ -59,7 +60,8 @@ func (c *raftClient) report(time.Duration) (Report, error) {
 			return Report{}, cmp.Or(err, errHosts)
 		}
 	}
-	// No server has answered in time. Ask again briefly, to learn which servers time out and which refuse connections.
+	// No server has answered in time. Ask again briefly, to learn which servers time out and which
+	// refuse connections.
 	if ctx.Err() != nil {
 		ctx, cancel = context.WithTimeout(context.Background(), refreshInterval)
 		defer cancel()

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// A server fails just before raftctl collects the statuses, and the other servers notice the failure only later. The
-// report must still show that server as failed.
+// A server fails just before raftctl collects the statuses, and the other servers notice the
+// failure only later. The report must still show that server as failed.
 func TestCollectAwaitsAgreement(t *testing.T) {
 	const noticed = 500 * time.Millisecond
 	const withoutN1 = "Writes work without n1. One more failure stops them."
@@ -72,8 +72,8 @@ func TestCollectAwaitsAgreement(t *testing.T) {
 	}
 }
 
-// If a server reads the status request and closes the connection, as hashicorp/raft does, the advice mentions
-// hashicorp/raft.
+// If a server reads the status request and closes the connection, as hashicorp/raft does, the
+// advice mentions hashicorp/raft.
 func TestStatusOfServerThatHangsUp(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)

@@ -20,8 +20,8 @@ const (
 	// compareTimeout is the default time limit for comparing the states of one cluster.
 	compareTimeout = 10 * time.Minute
 
-	// parallelComparisons is the number of groups that are compared at a time. It is small because a host computes only
-	// one digest of a state at a time.
+	// parallelComparisons is the number of groups that are compared at a time. It is small because
+	// a host computes only one digest of a state at a time.
 	parallelComparisons = 4
 )
 
@@ -159,8 +159,8 @@ func (c *httpClient) compare(_ *Report, g *groupVerdict, timeout time.Duration) 
 	return result, json.Unmarshal(body, &result)
 }
 
-// compare compares the members' states and serves the resulting [raft.Comparison] as JSON. The HTTP status is 200 even if
-// the states differ.
+// compare compares the members' states and serves the resulting [raft.Comparison] as JSON. The HTTP
+// status is 200 even if the states differ.
 func (h *Handler) compare(w http.ResponseWriter, r *http.Request) {
 	timeout := compareTimeout
 	form, err := readForm(w, r)

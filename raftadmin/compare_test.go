@@ -37,8 +37,8 @@ func (f *guardedFSM) Digest() (string, func(context.Context) ([]byte, error)) {
 	return "drift", func(context.Context) ([]byte, error) { return state, nil }
 }
 
-// raftctl and the host's HTTP routes report a replica whose state has diverged and a replica that has halted. The test
-// addresses the hosts both by Raft address and by URL.
+// raftctl and the host's HTTP routes report a replica whose state has diverged and a replica that
+// has halted. The test addresses the hosts both by Raft address and by URL.
 func TestGuardsOnHosts(t *testing.T) {
 	t.Parallel()
 	all := []string{"n1", "n2", "n3"}
@@ -89,7 +89,8 @@ func TestGuardsOnHosts(t *testing.T) {
 	fsms["n3b"].halts.Store(true)
 	halted := s.host("n3").Node("b")
 	for halted.State() != raft.Shutdown {
-		_, _, _ = halted.Propose(t.Context(), nil) // the proposal fails, because applying it halts the node
+		// The proposal fails, because applying it halts the node.
+		_, _, _ = halted.Propose(t.Context(), nil)
 	}
 	<-halted.Done()
 	cause := fmt.Sprint(halted.Err())
@@ -112,8 +113,9 @@ func TestGuardsOnHosts(t *testing.T) {
 	}
 }
 
-// A member restarts on a new disk with a binary that is older than the cluster requires. raftctl status reports that the
-// member is too old, and the member's /ready route reports that it is not ready.
+// A member restarts on a new disk with a binary that is older than the cluster requires. raftctl
+// status reports that the member is too old, and the member's /ready route reports that it is not
+// ready.
 func TestGuardsOnOneCluster(t *testing.T) {
 	t.Parallel()
 	s := &hostSite{site: site{t: t, addresses: freeAddresses(t, 3)}}
@@ -134,7 +136,8 @@ func TestGuardsOnOneCluster(t *testing.T) {
 	}
 }
 
-// requireVersion retries RequireVersion until it succeeds, because the call fails if a member answers late.
+// requireVersion retries RequireVersion until it succeeds, because the call fails if a member
+// answers late.
 func requireVersion(t *testing.T, r *raft.Raft, version uint64) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

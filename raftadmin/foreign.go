@@ -18,11 +18,13 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file distinguishes lost or damaged files from files that a service keeps in its own format. If raftctl reports a
-// directory as damaged, the operator is likely to delete it. raftctl therefore reports damage only if there is evidence
-// that the files are, or were, in a format that raftctl knows.
+// This file distinguishes lost or damaged files from files that a service keeps in its own format.
+// If raftctl reports a directory as damaged, the operator is likely to delete it. raftctl therefore
+// reports damage only if there is evidence that the files are, or were, in a format that raftctl
+// knows.
 
-// errUnknownLog means that raftctl has found no log. The service may keep the log in a store of its own.
+// errUnknownLog means that raftctl has found no log. The service may keep the log in a store of its
+// own.
 var errUnknownLog = errors.New("no log was found in a format that raftctl knows")
 
 // isUnknownLog reports whether err means that raftctl can't tell whether the log is intact.
@@ -30,9 +32,9 @@ func isUnknownLog(err error) bool {
 	return errors.Is(err, errUnknownLog) || errors.Is(err, hashiwal.ErrUndecided) || errors.Is(err, bolterrors.ErrVersionMismatch)
 }
 
-// explainMissingLog returns the error for a directory that has snapshots but no log. The error reports the log as lost in
-// two cases: if one of this library's log stores has left files behind, or if this library wrote the snapshots and no
-// other file could be the log.
+// explainMissingLog returns the error for a directory that has snapshots but no log. The error
+// reports the log as lost in two cases: if one of this library's log stores has left files behind,
+// or if this library wrote the snapshots and no other file could be the log.
 func (s *stored) explainMissingLog() error {
 	entries, err := os.ReadDir(s.home)
 	if err != nil {
@@ -62,7 +64,8 @@ func (s *stored) explainMissingLog() error {
 	return fmt.Errorf("%w: the log is lost unless the service keeps it elsewhere, or in one of %.200q", errUnknownLog, others[:min(len(others), 10)])
 }
 
-// hasOnlyLogLeftovers reports whether a directory contains only the lock and reserve files of one of this library's log stores.
+// hasOnlyLogLeftovers reports whether a directory contains only the lock and reserve files of one
+// of this library's log stores.
 func hasOnlyLogLeftovers(inside []fs.DirEntry) bool {
 	isData := func(e fs.DirEntry) bool {
 		return !slices.Contains([]string{"lock", "lock.mdb", "reserve.tmp", "spare.tmp"}, e.Name())
@@ -70,15 +73,16 @@ func hasOnlyLogLeftovers(inside []fs.DirEntry) bool {
 	return len(inside) > 0 && !slices.ContainsFunc(inside, isData)
 }
 
-// mayHaveOtherEncoding reports whether the log is a BoltDB file that this library has never written. Such a file may come
-// from a fork of raft-boltdb, which uses the same buckets but may encode or encrypt the entries in its own way.
+// mayHaveOtherEncoding reports whether the log is a BoltDB file that this library has never
+// written. Such a file may come from a fork of raft-boltdb, which uses the same buckets but may
+// encode or encrypt the entries in its own way.
 func (s *stored) mayHaveOtherEncoding() bool {
 	return s.kind == layout.Bolt && !layout.HasReserve(s.log)
 }
 
-// foreignSnapshots returns the path at which a known service keeps snapshots in its own format, or "" if there is no such
-// path. Vault and OpenBao use their database, vault.db, as the snapshot. rqlite has one directory for each version of its
-// snapshot format.
+// foreignSnapshots returns the path at which a known service keeps snapshots in its own format, or
+// "" if there is no such path. Vault and OpenBao use their database, vault.db, as the snapshot.
+// rqlite has one directory for each version of its snapshot format.
 func (s *stored) foreignSnapshots() string {
 	if s.home == "" {
 		return ""
@@ -95,7 +99,8 @@ func (s *stored) foreignSnapshots() string {
 	return ""
 }
 
-// usesFileSnapshots reports whether the server is known to keep its snapshots in a FileSnapshotStore in this directory.
+// usesFileSnapshots reports whether the server is known to keep its snapshots in a
+// FileSnapshotStore in this directory.
 func (s *stored) usesFileSnapshots() bool {
 	names, _ := s.snapshotNames() // checkSnapshots reports the error
 	return s.hasOwnSnapshots() || slices.ContainsFunc(names, s.isFileSnapshot)
@@ -108,9 +113,9 @@ func (s *stored) hasOwnSnapshots() bool {
 		slices.ContainsFunc(names, func(name string) bool { return bytes.Contains(s.snapshotMeta(name), []byte(`"MetaCRC"`)) })
 }
 
-// isFileSnapshot reports whether the named snapshot, which may be damaged, was written by the FileSnapshotStore of this
-// library or of hashicorp/raft. Other stores name their snapshots in the same way, and most write a meta.json too, but
-// their meta.json has no checksum of state.bin.
+// isFileSnapshot reports whether the named snapshot, which may be damaged, was written by the
+// FileSnapshotStore of this library or of hashicorp/raft. Other stores name their snapshots in the
+// same way, and most write a meta.json too, but their meta.json has no checksum of state.bin.
 func (s *stored) isFileSnapshot(name string) bool {
 	dir, meta := filepath.Join(s.snapshots, snapshotsName, name), s.snapshotMeta(name)
 	switch files, _ := os.ReadDir(dir); {

@@ -14,8 +14,9 @@ const (
 	hexGroupsPath = "groups-hex"
 )
 
-// groupPath returns the escaped URL path of a group's routes. A name with slashes, dot segments or control characters is
-// written in hexadecimal, because proxies and routers would rewrite or refuse it.
+// groupPath returns the escaped URL path of a group's routes. A name with slashes, dot segments or
+// control characters is written in hexadecimal, because proxies and routers would rewrite or refuse
+// it.
 func groupPath(name string) string {
 	if name == "." || name == ".." || strings.Contains(name, "/") || strings.ContainsFunc(name, unicode.IsControl) {
 		return hexGroupsPath + "/" + hex.EncodeToString([]byte(name)) + "/"
@@ -23,8 +24,8 @@ func groupPath(name string) string {
 	return groupsPath + "/" + url.PathEscape(name) + "/"
 }
 
-// groupIn extracts the group's name from the escaped path of a request, which ends in groups/NAME/ROUTE or
-// groups-hex/HEX/ROUTE.
+// groupIn extracts the group's name from the escaped path of a request, which ends in
+// groups/NAME/ROUTE or groups-hex/HEX/ROUTE.
 func groupIn(escapedPath string) (name string, isFound bool) {
 	path := strings.Split(escapedPath, "/")
 	if len(path) < 3 {

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// A group's name in a URL path arrives unchanged, even through a proxy that decodes, cleans and re-encodes the path.
+// A group's name in a URL path arrives unchanged, even through a proxy that decodes, cleans and
+// re-encodes the path.
 func TestGroupPath(t *testing.T) {
 	for _, name := range []string{"a", "groups", "groups-hex", "2e", "a b%2F?#", "\xff", "\x00", ".", "..", "/", "a/../b"} {
 		u, err := url.Parse("http://host/raft/" + groupPath(name) + "status")

@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Handler serves a cluster's status, metrics, backups and administrative changes over HTTP. Mount it at any path
-// that ends in a slash:
+// Handler serves a cluster's status, metrics, backups and administrative changes over HTTP. Mount
+// it at any path that ends in a slash:
 //
 //	http.Handle("/raft/", &raftadmin.Handler{Raft: node.Raft})
 //
@@ -30,16 +30,16 @@ import (
 //	POST transfer  transfers leadership: a form with id=ID, or none to let the leader choose
 //	POST compare   compares the members' states, see [raft.Raft.CompareStates]: a form with timeout=DURATION, or none
 //
-// Only the leader accepts restore. With restore?lead=1, a voter that is not the leader first takes over the leadership.
-// Every other route works on any server. The first four routes are public. They reveal the IDs, addresses and errors of
-// servers but none of the service's data. The other routes require Authorize, and reject cross-origin requests from
-// browsers.
+// Only the leader accepts restore. With restore?lead=1, a voter that is not the leader first takes
+// over the leadership. Every other route works on any server. The first four routes are public.
+// They reveal the IDs, addresses and errors of servers but none of the service's data. The other
+// routes require Authorize, and reject cross-origin requests from browsers.
 type Handler struct {
 	Raft *raft.Raft
 
-	// Authorize decides whether a request may download, replace or compare the data, or change the members or the leader. It
-	// returns nil to allow the request. If it returns an error, the error's text is sent to the client. If the field is nil,
-	// all such requests are rejected.
+	// Authorize decides whether a request may download, replace or compare the data, or change the
+	// members or the leader. It returns nil to allow the request. If it returns an error, the
+	// error's text is sent to the client. If the field is nil, all such requests are rejected.
 	Authorize func(*http.Request) error
 
 	group string // the name of the Raft group, if a HostHandler serves it
@@ -67,7 +67,8 @@ func routes() []route {
 	}
 }
 
-// ServeHTTP selects the route by the last element of the path, so the handler works wherever it is mounted.
+// ServeHTTP selects the route by the last element of the path, so the handler works wherever it is
+// mounted.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	name := r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:]
 	all := routes()
@@ -96,8 +97,9 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	to.serve(h, w, r)
 }
 
-// authorize returns nil if the request may use the protected routes. It rejects cross-origin requests whatever
-// their credentials, because a browser attaches its user's credentials to requests from any site.
+// authorize returns nil if the request may use the protected routes. It rejects cross-origin
+// requests whatever their credentials, because a browser attaches its user's credentials to
+// requests from any site.
 func (h *Handler) authorize(r *http.Request) error {
 	if h.Authorize == nil {
 		return errNoAuthorize
@@ -110,8 +112,9 @@ func (h *Handler) authorize(r *http.Request) error {
 
 var errNoAuthorize = errors.New("backups and changes are disabled on this server: the service's raftadmin.Handler has no Authorize")
 
-// liftDeadlines exempts a request from the timeouts of the service's HTTP server, which are too short for
-// transferring a large state. If the ResponseWriter does not support deadlines, the timeouts stay in force.
+// liftDeadlines exempts a request from the timeouts of the service's HTTP server, which are too
+// short for transferring a large state. If the ResponseWriter does not support deadlines, the
+// timeouts stay in force.
 func liftDeadlines(w http.ResponseWriter) {
 	c := http.NewResponseController(w)
 	_ = c.SetReadDeadline(time.Time{})
@@ -129,8 +132,8 @@ func (h *Handler) report(r *http.Request) Report {
 
 func (h *Handler) status(w http.ResponseWriter, r *http.Request) { serveJSON(w, h.report(r)) }
 
-// serveError answers with the text of an error. It escapes control characters, because curl prints the text to a
-// terminal.
+// serveError answers with the text of an error. It escapes control characters, because curl prints
+// the text to a terminal.
 func serveError(w http.ResponseWriter, err error, code int) { http.Error(w, indented(err), code) }
 
 func serveJSON(w http.ResponseWriter, value any) {

@@ -16,12 +16,14 @@ import (
 const (
 	archiveType = "application/gzip"
 
-	// leadParameter is the query parameter of a restore that allows a follower to become the leader first.
+	// leadParameter is the query parameter of a restore that allows a follower to become the leader
+	// first.
 	leadParameter = "lead"
 )
 
 func (h *Handler) backup(w http.ResponseWriter, r *http.Request) {
-	if h.Raft.Status().Leader.ID == "" { // without this check, Backup would wait for a leader until the client gives up
+	// Without this check, Backup would wait for a leader until the client gives up.
+	if h.Raft.Status().Leader.ID == "" {
 		http.Error(w, "this server has no leader, so its state may be out of date: see raftctl status", http.StatusServiceUnavailable)
 		return
 	}
@@ -33,9 +35,9 @@ func (h *Handler) backup(w http.ResponseWriter, r *http.Request) {
 	switch err := h.Raft.Backup(r.Context(), to); {
 	case err == nil:
 	case out.started:
-		// The status 200 has already been sent, so only a broken connection can tell the client that the archive is incomplete.
-		// The panic below aborts the connection. Setting a deadline in the past breaks the connection even if the service
-		// recovers from that panic.
+		// The status 200 has already been sent, so only a broken connection can tell the client
+		// that the archive is incomplete. The panic below aborts the connection. Setting a deadline
+		// in the past breaks the connection even if the service recovers from that panic.
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Unix(1, 0))
 		panic(http.ErrAbortHandler)
 	default:
@@ -43,8 +45,8 @@ func (h *Handler) backup(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// download writes a backup to an HTTP response. It sets the headers only at the first write, so that a failure before
-// that write can still be sent as an HTTP error.
+// download writes a backup to an HTTP response. It sets the headers only at the first write, so
+// that a failure before that write can still be sent as an HTTP error.
 type download struct {
 	w       http.ResponseWriter
 	started bool
@@ -59,9 +61,9 @@ func (d *download) Write(p []byte) (int, error) {
 	return d.w.Write(p)
 }
 
-// sizedDownload is a download that sets Content-Length; it implements archive.Announcer. It is used for HTTP/1.0, which
-// many proxies speak. In HTTP/1.0, a response without a length ends when the connection closes, so a truncated backup
-// would look complete.
+// sizedDownload is a download that sets Content-Length; it implements archive.Announcer. It is used
+// for HTTP/1.0, which many proxies speak. In HTTP/1.0, a response without a length ends when the
+// connection closes, so a truncated backup would look complete.
 type sizedDownload struct{ *download }
 
 func (d sizedDownload) Announce(length int64) {
@@ -76,8 +78,8 @@ func (h *Handler) restore(w http.ResponseWriter, r *http.Request) {
 	respond(w, "The backup is restored.", err)
 }
 
-// lead transfers leadership to this server if another server is the leader and the request has the parameter lead=1. It
-// returns an error if another server is still the leader afterwards.
+// lead transfers leadership to this server if another server is the leader and the request has the
+// parameter lead=1. It returns an error if another server is still the leader afterwards.
 func (h *Handler) lead(r *http.Request) error {
 	own := h.Raft.Status()
 	if own.Role == raft.RoleLeader || own.Leader.ID == "" {

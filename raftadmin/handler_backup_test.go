@@ -26,7 +26,8 @@ func (w breakingWriter) Write(p []byte) (int, error) {
 
 func (w breakingWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// The download of a backup succeeds if and only if the backup is complete, with HTTP/1.0 and with HTTP/1.1.
+// The download of a backup succeeds if and only if the backup is complete, with HTTP/1.0 and with
+// HTTP/1.1.
 func TestBackupDownload(t *testing.T) {
 	store := &breakableSnapshots{SnapshotStore: raft.NewInmemSnapshotStore()}
 	node := openNode(t, raftnode.Config{ID: "n1", Raft: quickAlone(), Store: raftnode.Store{Snapshots: store}})
@@ -76,8 +77,9 @@ func TestBackupDownload(t *testing.T) {
 	}
 }
 
-// A browser gets a backup only if its request provably comes from the same site. Clients that are not browsers are exempt
-// from this check. Without TLS, a browser's GET has neither Sec-Fetch-Site nor Origin, so the handler checks the Referer.
+// A browser gets a backup only if its request provably comes from the same site. Clients that are
+// not browsers are exempt from this check. Without TLS, a browser's GET has neither Sec-Fetch-Site
+// nor Origin, so the handler checks the Referer.
 func TestBackupForBrowsers(t *testing.T) {
 	node := openNode(t, raftnode.Config{ID: "n1", Raft: quickAlone()})
 	_, _, err := node.Propose(t.Context(), []byte("x"))

@@ -16,7 +16,9 @@ import (
 
 const (
 	formType = "application/x-www-form-urlencoded"
-	maxForm  = 64 << 10 // the maximum size in bytes of a posted form, which holds only an ID and an address
+
+	// maxForm is the maximum size in bytes of a posted form, which holds only an ID and an address.
+	maxForm = 64 << 10
 )
 
 func (h *Handler) members(w http.ResponseWriter, r *http.Request) { h.change(w, r, parseMembersForm) }
@@ -34,8 +36,9 @@ func parseMembersForm(form url.Values) (operation, error) {
 	}
 }
 
-// parseTransferForm turns a posted form into a request to transfer leadership. It rejects unknown fields, because a form
-// with a misspelled id field would otherwise name no server, and the leader would choose any successor.
+// parseTransferForm turns a posted form into a request to transfer leadership. It rejects unknown
+// fields, because a form with a misspelled id field would otherwise name no server, and the leader
+// would choose any successor.
 func parseTransferForm(form url.Values) (operation, error) {
 	for name := range form {
 		if name != "id" {
@@ -45,8 +48,9 @@ func parseTransferForm(form url.Values) (operation, error) {
 	return operation{kind: opTransfer, id: raft.ServerID(form.Get("id"))}, nil
 }
 
-// readForm parses the body as a form whatever its content type. It avoids Request.ParseForm, which treats a JSON body as
-// an empty form. An empty form is a valid request for a leadership transfer, so the client's mistake would go unnoticed.
+// readForm parses the body as a form whatever its content type. It avoids Request.ParseForm, which
+// treats a JSON body as an empty form. An empty form is a valid request for a leadership transfer,
+// so the client's mistake would go unnoticed.
 func readForm(w http.ResponseWriter, r *http.Request) (url.Values, error) {
 	if r.URL.Query().Has("id") {
 		return nil, errors.New("id=ID belongs in the body, not in the URL")
@@ -58,8 +62,8 @@ func readForm(w http.ResponseWriter, r *http.Request) (url.Values, error) {
 	return url.ParseQuery(string(body))
 }
 
-// change serves an HTTP request to add a server, remove one or transfer leadership, and responds when that has
-// finished.
+// change serves an HTTP request to add a server, remove one or transfer leadership, and responds
+// when that has finished.
 func (h *Handler) change(w http.ResponseWriter, r *http.Request, parse func(url.Values) (operation, error)) {
 	var op operation
 	form, err := readForm(w, r)
@@ -83,8 +87,8 @@ func (h *Handler) change(w http.ResponseWriter, r *http.Request, parse func(url.
 	respond(w, op.success(), err)
 }
 
-// respond reports the outcome of a change: 200 if it is done, 409 if it is known to have had no effect, and 503
-// otherwise.
+// respond reports the outcome of a change: 200 if it is done, 409 if it is known to have had no
+// effect, and 503 otherwise.
 func respond(w http.ResponseWriter, success string, err error) {
 	switch {
 	case err == nil:

@@ -11,7 +11,8 @@ import (
 	"github.com/hashicorp/raft/internal/protocol/health"
 )
 
-// readyTimeout limits a readiness check. It is short because most readiness probes give up after one second.
+// readyTimeout limits a readiness check. It is short because most readiness probes give up after
+// one second.
 const readyTimeout = 500 * time.Millisecond
 
 func (h *Handler) ready(w http.ResponseWriter, r *http.Request) {
@@ -24,9 +25,9 @@ func (h *Handler) ready(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintln(w, "ready")
 }
 
-// checkReady returns nil if the server has applied every entry that was committed before the call. Comparing the applied
-// index with the leader's commit index would not be enough, because a new leader's commit index may lag until that leader
-// has committed an entry of its own term.
+// checkReady returns nil if the server has applied every entry that was committed before the call.
+// Comparing the applied index with the leader's commit index would not be enough, because a new
+// leader's commit index may lag until that leader has committed an entry of its own term.
 func checkReady(ctx context.Context, r *raft.Raft) error {
 	own := r.Status()
 	if err := checkServes(&own, shownByRead|health.Staging); err != nil {
@@ -37,7 +38,8 @@ func checkReady(ctx context.Context, r *raft.Raft) error {
 		own = r.Status()
 		return checkServes(&own, shownByRead)
 	}
-	if errors.Is(err, raft.ErrNotLeader) { // the leader or the transport does not support forwarding
+	// The leader or the transport does not support forwarding.
+	if errors.Is(err, raft.ErrNotLeader) {
 		if index = r.Status().LeaderCommitIndex; index == 0 {
 			return fmt.Errorf("this server has not yet received a committed entry from its leader, %s", own.Leader.ID)
 		}
@@ -57,8 +59,8 @@ func checkReady(ctx context.Context, r *raft.Raft) error {
 const shownByRead = health.OfFSM | health.DiskHangs | health.CannotForward | health.NoMajority
 
 // checkServes returns an error if a server's conditions, other than the ignored ones, keep it from
-// serving clients. That includes a server that is not a voter yet: an orchestrator would count on its
-// vote, and might stop another server.
+// serving clients. That includes a server that is not a voter yet: an orchestrator would count on
+// its vote, and might stop another server.
 func checkServes(own *raft.Status, ignored health.Conditions) error {
 	d := diagnoseOwn(own)
 	switch c := (d.conditions() &^ ignored).Against(health.Serve).Worst(); {

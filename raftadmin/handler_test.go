@@ -95,8 +95,8 @@ func TestHandler(t *testing.T) {
 	}
 }
 
-// A follower's HTTP handler accepts leadership transfers and membership changes too. raftctl status works through the
-// URL of any server.
+// A follower's HTTP handler accepts leadership transfers and membership changes too. raftctl status
+// works through the URL of any server.
 func TestHandlerOfFollower(t *testing.T) {
 	join := freeAddresses(t, 3)
 	nodes := map[string]*raftnode.Node{}
@@ -114,7 +114,8 @@ func TestHandlerOfFollower(t *testing.T) {
 	h := &Handler{Raft: nodes[others[0]].Raft, Authorize: func(*http.Request) error { return nil }}
 	post := func(path string, form url.Values) {
 		t.Helper()
-		for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) { // an election may be under way
+		// An election may be under way.
+		for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
 			w := request(h, "POST", path, form)
 			if w.Code == 200 {
 				return

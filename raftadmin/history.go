@@ -9,12 +9,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// history is the part of the status page that has the charts and the list of leader changes. These help the operator to
-// see when a problem began. The history goes back to the server's start, but at most one hour.
+// history is the part of the status page that has the charts and the list of leader changes. These
+// help the operator to see when a problem began. The history goes back to the server's start, but
+// at most one hour.
 type history struct {
 	Curves     []curve
-	Since, Age string         // when the charts' time axis starts: Since is the time of day, and Age is how long ago that was
-	Changes    []leaderChange // the latest changes of leader, newest first; empty if there were none
+	Since, Age string // when the charts' time axis starts: Since is the time of day, and Age is how long ago that was
+
+	// Changes is the latest changes of leader, newest first; empty if there were none.
+	Changes []leaderChange
 }
 
 // curve is one time series plotted on the status page.
@@ -32,13 +35,13 @@ const (
 	timeOfDay   = "15:04:05 UTC"
 	maxChanges  = 5
 
-	// maxWriteRate is the highest plausible rate of writes per second. The chart omits higher rates, which come from the
-	// jump in log indexes after a restore.
+	// maxWriteRate is the highest plausible rate of writes per second. The chart omits higher
+	// rates, which come from the jump in log indexes after a restore.
 	maxWriteRate = 10_000_000
 )
 
-// newHistory builds the status page's charts and list of leader changes from a server's samples and its current
-// status.
+// newHistory builds the status page's charts and list of leader changes from a server's samples and
+// its current status.
 func newHistory(samples []raft.Sample, own *raft.Status, now time.Time) (h history) {
 	h.Changes = lastChanges(samples, own, now)
 	for len(samples) > 0 && now.Sub(samples[0].At) > time.Hour {
@@ -65,8 +68,8 @@ func newHistory(samples []raft.Sample, own *raft.Status, now time.Time) (h histo
 	return h
 }
 
-// newCurve plots one value for each sample, on a time axis from the first sample to now. A negative value
-// means unknown and leaves a gap.
+// newCurve plots one value for each sample, on a time axis from the first sample to now. A negative
+// value means unknown and leaves a gap.
 func newCurve(about string, samples []raft.Sample, values []float64, now time.Time, text func(float64) string) curve {
 	most := slices.Max(values)
 	var path strings.Builder

@@ -18,7 +18,8 @@ func TestHistory(t *testing.T) {
 		{At: now.Add(-40 * time.Minute), CommitIndex: 100, WriteTime: time.Millisecond, Leader: first},
 		{At: now.Add(-30 * time.Minute), CommitIndex: 100 + 600*50, WriteTime: 4 * time.Millisecond, Leader: first},
 		{At: now.Add(-25 * time.Minute), CommitIndex: 100 + 600*50, WriteTime: 4 * time.Millisecond},
-		{At: now.Add(-20 * time.Minute), CommitIndex: 1766250000000000, WriteTime: 2 * time.Millisecond, Leader: second}, // a backup was restored
+		// A backup was restored.
+		{At: now.Add(-20 * time.Minute), CommitIndex: 1766250000000000, WriteTime: 2 * time.Millisecond, Leader: second},
 		{At: now.Add(-10 * time.Minute), CommitIndex: 1766250000000000 + 600*25, WriteTime: 2 * time.Millisecond, Leader: second},
 	}
 	h := newHistory(samples, &raft.Status{ID: "n3", Leader: third}, now)

@@ -16,8 +16,9 @@ import (
 
 // This file lets inspect and recover work on the directory of a raftgroups.Host.
 
-// isHostDir reports whether dir is the data directory of a raftgroups.Host rather than of a single server. Both
-// may have a log subdirectory, but only a single server has a snapshots directory directly in dir.
+// isHostDir reports whether dir is the data directory of a raftgroups.Host rather than of a single
+// server. Both may have a log subdirectory, but only a single server has a snapshots directory
+// directly in dir.
 func isHostDir(dir string) bool {
 	return exists(layout.SharedLog(dir)) && !exists(filepath.Join(dir, snapshotsName))
 }
@@ -63,8 +64,8 @@ type groupStore struct {
 
 func (g groupStore) Close() error { return errors.Join(g.Store.Close(), g.log.Close()) }
 
-// inspectHost checks the stored files of all groups of a host, and prints a line for each group. It reports whether the
-// files are intact.
+// inspectHost checks the stored files of all groups of a host, and prints a line for each group. It
+// reports whether the files are intact.
 func (c *command) inspectHost(dir string) (isWhole bool, err error) {
 	host, groups, err := confirmHost(dir)
 	if err == nil {
@@ -97,8 +98,8 @@ func (c *command) inspectHost(dir string) (isWhole bool, err error) {
 	return len(host.problems) == 0, t.Flush()
 }
 
-// confirmHost calls readHost repeatedly until the result is stable, because a running host changes its files while they
-// are being read.
+// confirmHost calls readHost repeatedly until the result is stable, because a running host changes
+// its files while they are being read.
 func confirmHost(dir string) (host *inspection, groups []*inspection, err error) {
 	host, err = confirm(func() (host *inspection, err error) {
 		host, groups, err = readHost(dir)
@@ -107,8 +108,9 @@ func confirmHost(dir string) (host *inspection, groups []*inspection, err error)
 	return host, groups, err
 }
 
-// readHost verifies the stored files of every group in a host's directory, in one pass. The first result combines the
-// problems found in the shared log and in all groups. The second result has one inspection for each group.
+// readHost verifies the stored files of every group in a host's directory, in one pass. The first
+// result combines the problems found in the shared log and in all groups. The second result has one
+// inspection for each group.
 func readHost(dir string) (host *inspection, groups []*inspection, err error) {
 	host = new(inspection)
 	log, err := sharedlog.Open(layout.SharedLog(dir), sharedlog.Options{ReadOnly: true})

@@ -15,7 +15,8 @@ import (
 	"github.com/hashicorp/raft/raftgroups"
 )
 
-// HostHandler is the [Handler] for a host of many groups. Mount it at any path that ends in a slash:
+// HostHandler is the [Handler] for a host of many groups. Mount it at any path that ends in a
+// slash:
 //
 //	http.Handle("/raft/", &raftadmin.HostHandler{Host: host})
 //
@@ -34,14 +35,15 @@ import (
 type HostHandler struct {
 	Host *raftgroups.Host
 
-	// Authorize returns nil if a request may download or replace a group's data, or change the group's members or leader.
-	// The request's PathValue("group") names the group. For a request to drain a host, Authorize is called once for each
-	// of that host's groups, and every call must return nil. If the host has no groups, Authorize is called with the
-	// empty name.
+	// Authorize returns nil if a request may download or replace a group's data, or change the
+	// group's members or leader. The request's PathValue("group") names the group. For a request to
+	// drain a host, Authorize is called once for each of that host's groups, and every call must
+	// return nil. If the host has no groups, Authorize is called with the empty name.
 	Authorize func(*http.Request) error
 }
 
-// ServeHTTP selects the route by the last elements of the path, so the handler works wherever it is mounted.
+// ServeHTTP selects the route by the last elements of the path, so the handler works wherever it is
+// mounted.
 func (h *HostHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if group, isFound := groupIn(r.URL.EscapedPath()); isFound {
 		h.serveGroup(w, r, group)
@@ -99,7 +101,8 @@ func forGroup(r *http.Request, group string) *http.Request {
 	return r
 }
 
-// drain serves a request to drain a host, or to undo a drain. It does not wait for the leadership transfers.
+// drain serves a request to drain a host, or to undo a drain. It does not wait for the leadership
+// transfers.
 func (h *HostHandler) drain(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodPost {
 		w.Header().Set("Allow", http.MethodPost)
@@ -140,7 +143,8 @@ func (h *HostHandler) findHost(ctx context.Context, call hostcall.Caller, id raf
 	return answers[i], nil
 }
 
-// authorizeAll calls Authorize once for each of a host's groups. Each call gets its own reader for the request's body.
+// authorizeAll calls Authorize once for each of a host's groups. Each call gets its own reader for
+// the request's body.
 func (h *HostHandler) authorizeAll(r *http.Request, body []byte, replicas []hostcall.Replica) error {
 	if len(replicas) == 0 {
 		replicas = make([]hostcall.Replica, 1)

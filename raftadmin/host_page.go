@@ -17,11 +17,12 @@ type groupList struct {
 	More  int // how many groups are left out because the list is too long
 }
 
-// link is a link to the status page of a group. Path is empty if the group does not run on this host.
+// link is a link to the status page of a group. Path is empty if the group does not run on this
+// host.
 type link struct{ Name, Path string }
 
-// maxLinks limits the number of groups in each list of the status page. The page must stay small, because a browser
-// fetches it every second.
+// maxLinks limits the number of groups in each list of the status page. The page must stay small,
+// because a browser fetches it every second.
 const maxLinks = 200
 
 func (h *HostHandler) newPage(r *hostsReport) hostPage {

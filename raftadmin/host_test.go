@@ -19,8 +19,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// For a group that runs on two hosts, raftctl transfers the leadership, reports the loss of one host, and recovers the
-// group on the remaining host.
+// For a group that runs on two hosts, raftctl transfers the leadership, reports the loss of one
+// host, and recovers the group on the remaining host.
 func TestGroups(t *testing.T) {
 	t.Parallel()
 	const group = "a/b c"
@@ -132,8 +132,9 @@ func TestJudgeHost(t *testing.T) {
 	}
 }
 
-// raftctl warns about a host that can't reach a running peer. The groups' statuses would not reveal this problem,
-// because they do not show a partition between two followers. There is no such warning if the peer is down.
+// raftctl warns about a host that can't reach a running peer. The groups' statuses would not reveal
+// this problem, because they do not show a partition between two followers. There is no such
+// warning if the peer is down.
 func TestHostThatGetsNoAnswer(t *testing.T) {
 	for silent, want := range map[raft.ServerID]Level{"runs": Warning, "down": Good} {
 		status, err := json.Marshal(raftgroups.Status{Silent: []raft.ServerID{silent}})

@@ -14,19 +14,19 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file backs up and restores all Raft groups that a set of hosts runs. Such a backup is a directory with one archive
-// for each group.
+// This file backs up and restores all Raft groups that a set of hosts runs. Such a backup is a
+// directory with one archive for each group.
 
 const (
 	archiveSuffix = ".snap"
 
-	// parallelArchives is the number of groups that are backed up or restored at a time. It is small because each group
-	// takes a snapshot.
+	// parallelArchives is the number of groups that are backed up or restored at a time. It is
+	// small because each group takes a snapshot.
 	parallelArchives = 4
 )
 
-// archiveName returns the name of a group's file in a backup. The group's name is escaped in the same way as in the name
-// of the group's directory on a host.
+// archiveName returns the name of a group's file in a backup. The group's name is escaped in the
+// same way as in the name of the group's directory on a host.
 func archiveName(group string) string {
 	return layout.EscapeGroup(group, runtime.GOOS == "windows") + archiveSuffix
 }
@@ -93,8 +93,8 @@ func (j *archiveJob) restoreHosts(isConfirmed bool) (exit int, err error) {
 	return exit, err
 }
 
-// checkGroup returns an error unless the group can be restored, and the archive at path is intact and belongs to that
-// group.
+// checkGroup returns an error unless the group can be restored, and the archive at path is intact
+// and belongs to that group.
 func (j *archiveJob) checkGroup(group, path string) (meta backupMeta, err error) {
 	g := j.hosts.group(group)
 	if g == nil {
@@ -111,8 +111,8 @@ func (j *archiveJob) checkGroup(group, path string) (meta backupMeta, err error)
 	return meta, g.checkChangeable()
 }
 
-// archivesIn returns a map from each group's name to the path of its archive. dir is a directory written by raftctl
-// backup.
+// archivesIn returns a map from each group's name to the path of its archive. dir is a directory
+// written by raftctl backup.
 func archivesIn(dir string) (map[string]string, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -125,7 +125,8 @@ func archivesIn(dir string) (map[string]string, error) {
 			continue
 		}
 		group, err := url.PathUnescape(escaped)
-		if err != nil || escaped != layout.EscapeGroup(group, false) && escaped != layout.EscapeGroup(group, true) { // The backup may come from another system.
+		// The backup may come from another system.
+		if err != nil || escaped != layout.EscapeGroup(group, false) && escaped != layout.EscapeGroup(group, true) {
 			return nil, fmt.Errorf("%s is not a file name that raftctl backup writes: move the file out of %s", e.Name(), dir)
 		}
 		archives[group] = filepath.Join(dir, e.Name())

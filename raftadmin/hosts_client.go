@@ -17,11 +17,12 @@ import (
 
 // This file has the methods with which httpClient and raftClient query and change whole hosts.
 
-// errHosts is returned by client.report if the servers are hosts of many groups and the operator has not selected a
-// group.
+// errHosts is returned by client.report if the servers are hosts of many groups and the operator
+// has not selected a group.
 var errHosts = errors.New("these are hosts of many groups: this command needs -group NAME")
 
-// reachesHosts reports whether the first server that answers is a host of many groups, rather than a single Raft server.
+// reachesHosts reports whether the first server that answers is a host of many groups, rather than
+// a single Raft server.
 func (c *raftClient) reachesHosts(ctx context.Context) (bool, error) {
 	trans, err := c.network.Group(hostcall.Heartbeats)
 	if err != nil {
@@ -31,7 +32,8 @@ func (c *raftClient) reachesHosts(ctx context.Context) (bool, error) {
 	return hostcall.AreHosts(ctx, trans, c.servers), nil
 }
 
-// asHostCaller calls the function use with a hostcall.Caller that sends its requests over the client's connections.
+// asHostCaller calls the function use with a hostcall.Caller that sends its requests over the
+// client's connections.
 func (c *raftClient) asHostCaller(use func(hostcall.Caller) error) error {
 	trans, err := c.network.Group(hostcall.Group)
 	if err != nil {
@@ -78,7 +80,8 @@ type hostURL struct {
 	*url.URL
 }
 
-// findHosts requests the status from every URL. It returns each URL that answers, with the ID of the host at that URL.
+// findHosts requests the status from every URL. It returns each URL that answers, with the ID of
+// the host at that URL.
 func (c *httpClient) findHosts() (found []hostURL, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
 	defer cancel()
@@ -107,8 +110,8 @@ func (c *httpClient) fetch(ctx context.Context, target *url.URL, value any) erro
 	return json.Unmarshal(body, value)
 }
 
-// hosts returns the report of the first host that runs at least one group. A host without groups, such as one on a new
-// disk, knows no other hosts, so its report would be incomplete.
+// hosts returns the report of the first host that runs at least one group. A host without groups,
+// such as one on a new disk, knows no other hosts, so its report would be incomplete.
 func (c *httpClient) hosts() (r *hostsReport, err error) {
 	if c.hostURLs == nil {
 		if c.hostURLs, err = c.findHosts(); err != nil {
@@ -150,8 +153,8 @@ func (c *httpClient) fetchHosts(handler *url.URL) (*hostsReport, error) {
 	return r, nil
 }
 
-// hostOf returns the URL of a host that runs group g as a voter, preferably the leader. Only the hosts that the operator
-// has named are considered.
+// hostOf returns the URL of a host that runs group g as a voter, preferably the leader. Only the
+// hosts that the operator has named are considered.
 func (c *httpClient) hostOf(g *groupVerdict) (hostURL, error) {
 	i := slices.IndexFunc(c.hostURLs, func(h hostURL) bool { return h.id == g.Leader })
 	if i < 0 {

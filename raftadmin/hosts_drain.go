@@ -46,9 +46,9 @@ func (c *command) drain(name string, args []string) (exit int, err error) {
 	return 0, c.awaitDrained(client, h.ID)
 }
 
-// connectToHosts returns a client and its first report, for a command that works only on whole hosts. It returns an error
-// if the operator has selected a single cluster or group. That error ends with the text in `instead`, which tells the
-// operator which command to use.
+// connectToHosts returns a client and its first report, for a command that works only on whole
+// hosts. It returns an error if the operator has selected a single cluster or group. That error
+// ends with the text in `instead`, which tells the operator which command to use.
 func connectToHosts(opts *options, servers []string, instead string) (client, *hostsReport, error) {
 	if opts.hasGroup {
 		return nil, nil, lineErrorf("this command is for whole hosts, and does not accept -group: %s", instead)
@@ -75,10 +75,12 @@ func connectToHosts(opts *options, servers []string, instead string) (client, *h
 	return client, r, nil
 }
 
-// drainPatience is how long raftctl drain waits for the next leadership transfer before it gives up.
+// drainPatience is how long raftctl drain waits for the next leadership transfer before it gives
+// up.
 const drainPatience = 20 * time.Second
 
-// awaitDrained waits until a host leads no group. It returns an error if the leadership transfers stall.
+// awaitDrained waits until a host leads no group. It returns an error if the leadership transfers
+// stall.
 func (c *command) awaitDrained(client client, id raft.ServerID) error {
 	fewest, moved := -1, time.Now()
 	for {
@@ -105,8 +107,8 @@ func (c *command) awaitDrained(client client, id raft.ServerID) error {
 	}
 }
 
-// ledBy returns the groups that a host leads. canMove is true if at least one of these groups has another running voter
-// that could take over the leadership.
+// ledBy returns the groups that a host leads. canMove is true if at least one of these groups has
+// another running voter that could take over the leadership.
 func (r *hostsReport) ledBy(id raft.ServerID) (led []string, canMove bool) {
 	for _, g := range r.Groups {
 		if g.Leader == id {

@@ -6,13 +6,14 @@ import (
 	"time"
 )
 
-// This file has the helpers for the raftctl commands that repeat an action for every Raft group on a set of hosts.
+// This file has the helpers for the raftctl commands that repeat an action for every Raft group on
+// a set of hosts.
 
 // progressInterval is how often a command that works on all groups prints its progress.
 const progressInterval = 2 * time.Second
 
-// forEach calls do for each group, with at most atOnce calls at a time, and returns the errors by group. It prints its
-// progress.
+// forEach calls do for each group, with at most atOnce calls at a time, and returns the errors by
+// group. It prints its progress.
 func (c *command) forEach(groups []string, atOnce int, do func(group string) error) map[string]error {
 	var (
 		mu       sync.Mutex
@@ -41,8 +42,8 @@ func (c *command) forEach(groups []string, atOnce int, do func(group string) err
 	return failures
 }
 
-// reportFailures prints the error of each group in which a command has failed, and returns an error if any group has
-// failed.
+// reportFailures prints the error of each group in which a command has failed, and returns an error
+// if any group has failed.
 func (c *command) reportFailures(failures map[string]error) error {
 	for _, group := range sortedKeys(failures) {
 		fmt.Fprintf(c.errors, "group %s: %s\n", quote(group), indented(failures[group]))

@@ -13,10 +13,12 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file implements raftctl recover for all Raft groups on a set of hosts. Each group is recovered like a single
-// cluster, so different groups may be recovered from different hosts' directories.
+// This file implements raftctl recover for all Raft groups on a set of hosts. Each group is
+// recovered like a single cluster, so different groups may be recovered from different hosts'
+// directories.
 
-// hostsRecovery is the plan for recovering all groups that are found in the surviving hosts' directories.
+// hostsRecovery is the plan for recovering all groups that are found in the surviving hosts'
+// directories.
 type hostsRecovery struct {
 	chosen   map[string]*recovery // for each group, the replica that will become the group's only member
 	skipped  int                  // the number of groups that need no recovery
@@ -53,8 +55,8 @@ func (c *command) recoverHosts(opts *options, dirs []string, fromNewest, isConfi
 	return c.reportFailures(p.failures)
 }
 
-// readCopies verifies the hosts' directories, and returns a map from each group's name to the replicas found of that
-// group.
+// readCopies verifies the hosts' directories, and returns a map from each group's name to the
+// replicas found of that group.
 func readCopies(dirs []string) (map[string][]recovery, error) {
 	copies := map[string][]recovery{}
 	for _, dir := range dirs {
@@ -75,8 +77,8 @@ func readCopies(dirs []string) (map[string][]recovery, error) {
 	return copies, nil
 }
 
-// plan decides whether one group needs a recovery and, if so, which of the group's replicas to recover from.
-// With fromNewest every group needs one.
+// plan decides whether one group needs a recovery and, if so, which of the group's replicas to
+// recover from. With fromNewest every group needs one.
 func (p *hostsRecovery) plan(group string, copies []recovery, fromNewest bool) error {
 	var all []recovery
 	var outdated []string
@@ -142,8 +144,9 @@ func (c *command) describePlan(p *hostsRecovery, dirs []string) {
 	}
 }
 
-// describeOutdated lists the replicas that the recovery has made obsolete. It never advises emptying a directory, because
-// the same directory may have the only current replica of other groups.
+// describeOutdated lists the replicas that the recovery has made obsolete. It never advises
+// emptying a directory, because the same directory may have the only current replica of other
+// groups.
 func (c *command) describeOutdated(p *hostsRecovery, dirs []string) {
 	for _, dir := range dirs {
 		var groups []string
@@ -159,11 +162,12 @@ func (c *command) describeOutdated(p *hostsRecovery, dirs []string) {
 	}
 }
 
-// parallelRecoveries is the number of groups that are recovered at a time. Concurrent recoveries are faster, because
-// groups in the same log share its fsyncs.
+// parallelRecoveries is the number of groups that are recovered at a time. Concurrent recoveries
+// are faster, because groups in the same log share its fsyncs.
 const parallelRecoveries = 32
 
-// carryOut recovers the groups in p.chosen. It skips a group if one of the group's members is still running.
+// carryOut recovers the groups in p.chosen. It skips a group if one of the group's members is still
+// running.
 func (c *command) carryOut(p *hostsRecovery, opts *options) (err error) {
 	probes, err := askMembers(p, opts)
 	if err != nil {

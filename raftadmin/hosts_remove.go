@@ -9,8 +9,8 @@ import (
 
 // This file implements raftctl remove for a whole host.
 
-// groupsOf returns the groups of which the host with the given ID is a member. The result also includes every group whose
-// members are unknown.
+// groupsOf returns the groups of which the host with the given ID is a member. The result also
+// includes every group whose members are unknown.
 func (r *hostsReport) groupsOf(id raft.ServerID) (names []string) {
 	for _, g := range r.Groups {
 		if g.member(id) != nil || len(g.Members) == 0 {
@@ -23,8 +23,8 @@ func (r *hostsReport) groupsOf(id raft.ServerID) (names []string) {
 // parallelRemovals is the number of groups from which raftctl removes a host concurrently.
 const parallelRemovals = 32
 
-// removeHost removes a host from all groups. It retries the failed groups once, because a leader may change during the
-// removal.
+// removeHost removes a host from all groups. It retries the failed groups once, because a leader
+// may change during the removal.
 func (c *command) removeHost(client client, id raft.ServerID, isConfirmed bool) error {
 	r, err := client.hosts()
 	if err != nil {
@@ -52,12 +52,14 @@ func (c *command) removeHost(client client, id raft.ServerID, isConfirmed bool) 
 	return nil
 }
 
-// removeAgain retries the removal of the host with the given ID, using the newer report r. The map earlier holds each
-// group's error from the first attempt. If a group is missing from r or has no leader, the result repeats that error.
+// removeAgain retries the removal of the host with the given ID, using the newer report r. The map
+// earlier holds each group's error from the first attempt. If a group is missing from r or has no
+// leader, the result repeats that error.
 func (c *command) removeAgain(client client, r *hostsReport, id raft.ServerID, earlier map[string]error) map[string]error {
 	failures := c.removeFrom(client, r, id)
 	for group, err := range earlier {
-		if g := r.group(group); g == nil || g.Leader == "" { // without a leader, the earlier removal may not have been committed
+		// Without a leader, the earlier removal may not have been committed.
+		if g := r.group(group); g == nil || g.Leader == "" {
 			failures[group] = err
 		}
 	}

@@ -15,11 +15,12 @@ import (
 	"github.com/hashicorp/raft/raftgroups"
 )
 
-// This file builds one report on all hosts and their groups. Each host describes all of its groups in a single answer.
-// Each group is then rated by the function judge, as if the group were a separate cluster.
+// This file builds one report on all hosts and their groups. Each host describes all of its groups
+// in a single answer. Each group is then rated by the function judge, as if the group were a
+// separate cluster.
 
-// hostsReport describes all hosts and their groups. raftctl status prints it, and a HostHandler serves it at the route
-// "hosts".
+// hostsReport describes all hosts and their groups. raftctl status prints it, and a HostHandler
+// serves it at the route "hosts".
 type hostsReport struct {
 	Health  Health         `json:"health"`
 	Summary string         `json:"summary"`
@@ -37,33 +38,51 @@ type hostVerdict struct {
 	Level   Level              `json:"level"`
 	State   string             `json:"state"`
 
-	Groups   int    `json:"groups"`  // the number of groups of which the host is a member
-	Leading  int    `json:"leading"` // the number of groups that it leads
-	Behind   uint64 `json:"behind"`  // the number of entries that the host lacks, summed over its groups
-	Draining bool   `json:"draining,omitempty"`
+	Groups  int `json:"groups"`  // the number of groups of which the host is a member
+	Leading int `json:"leading"` // the number of groups that it leads
 
-	Failed []raftgroups.Fault `json:"failed,omitempty"` // the groups whose node has stopped with an error
+	// Behind is the number of entries that the host lacks, summed over its groups.
+	Behind uint64 `json:"behind"`
+
+	Draining bool `json:"draining,omitempty"`
+
+	// Failed is the groups whose node has stopped with an error.
+	Failed []raftgroups.Fault `json:"failed,omitempty"`
 
 	Disk  *raftgroups.Disk `json:"disk,omitempty"`  // nil if the host has not answered
 	Error string           `json:"error,omitempty"` // why the host has not answered
 
-	Certificate *raft.Certificate `json:"certificate,omitempty"` // nil without TLS, or if the host has not answered
+	// Certificate is nil without TLS, or if the host has not answered.
+	Certificate *raft.Certificate `json:"certificate,omitempty"`
 
-	troubled    int             // the number of groups in which this host's replica is not rated Good
-	worst       string          // the worst of those groups, with the state of the replica
-	isWorstBad  bool            // that replica is rated Bad
-	hasBadDates bool            // the TLS handshake with the host fails because a certificate has expired or is not valid yet
-	damaged     []string        // the groups whose data on the host is damaged
-	unheard     []raft.ServerID // the running hosts that do not answer this one
-	distrust    string          // why the host and its peers refuse each other's certificates; empty if they don't
+	// troubled is the number of groups in which this host's replica is not rated Good.
+	troubled int
 
-	notices map[health.Conditions]string // the advice on each notice, from the first group that has it
+	worst      string // the worst of those groups, with the state of the replica
+	isWorstBad bool   // that replica is rated Bad
+
+	// hasBadDates is true if the TLS handshake with the host fails because a certificate has
+	// expired or is not valid yet.
+	hasBadDates bool
+
+	damaged []string        // the groups whose data on the host is damaged
+	unheard []raft.ServerID // the running hosts that do not answer this one
+
+	// distrust is why the host and its peers refuse each other's certificates; empty if they don't.
+	distrust string
+
+	// notices is the advice on each notice, from the first group that has it.
+	notices map[health.Conditions]string
 }
 
 // groupVerdict is the part of a group's Report that the commands for hosts need.
 type groupVerdict struct {
-	Name     string          `json:"name"`
-	Path     string          `json:"path"` // the group's path below a HostHandler; unlike Name, it is exact for names that are not UTF-8
+	Name string `json:"name"`
+
+	// Path is the group's path below a HostHandler; unlike Name, it is exact for names that are not
+	// UTF-8.
+	Path string `json:"path"`
+
 	Health   Health          `json:"health"`
 	Summary  string          `json:"summary"`
 	Conflict string          `json:"conflict,omitempty"`
@@ -75,12 +94,19 @@ type groupVerdict struct {
 
 // memberVerdict describes a member of a group.
 type memberVerdict struct {
-	ID             raft.ServerID `json:"id"`
-	Voter          bool          `json:"voter"`
-	Runs           bool          `json:"runs"`                      // the group's node on that host has reported its status
-	Lapses         bool          `json:"lapses,omitempty"`          // the member is not known to acknowledge entries in time
-	Restart        bool          `json:"restart"`                   // the member may be restarted now
-	RestartRefusal string        `json:"restart_refusal,omitempty"` // why not, and the next step
+	ID    raft.ServerID `json:"id"`
+	Voter bool          `json:"voter"`
+
+	// Runs is true if the group's node on that host has reported its status.
+	Runs bool `json:"runs"`
+
+	// Lapses is true if the member is not known to acknowledge entries in time.
+	Lapses bool `json:"lapses,omitempty"`
+
+	// Restart is true if the member may be restarted now.
+	Restart bool `json:"restart"`
+
+	RestartRefusal string `json:"restart_refusal,omitempty"` // why not, and the next step
 }
 
 func (g *groupVerdict) member(id raft.ServerID) *memberVerdict {
@@ -98,14 +124,15 @@ func (r *hostsReport) host(id raft.ServerID) *hostVerdict {
 }
 
 const (
-	// The hosts answer at slightly different times, so a change of leader can look like two leaders or none. The hosts
-	// are asked again about such groups, up to maxRefreshes times within refreshTimeout.
+	// The hosts answer at slightly different times, so a change of leader can look like two leaders
+	// or none. The hosts are asked again about such groups, up to maxRefreshes times within
+	// refreshTimeout.
 	maxRefreshes   = 3
 	refreshTimeout = time.Second
 )
 
-// collectHosts requests the status of the named hosts and of all hosts that share a group with them, and returns a
-// report.
+// collectHosts requests the status of the named hosts and of all hosts that share a group with
+// them, and returns a report.
 func collectHosts(ctx context.Context, call hostcall.Caller, named []raft.ServerAddress) *hostsReport {
 	asked, hosts := named, surveyInTime(ctx, call, named)
 	if joins := unaskedJoins(hosts); len(joins) > 0 {
@@ -149,8 +176,8 @@ func surveyInTime(ctx context.Context, call hostcall.Caller, addresses []raft.Se
 	return hostcall.Survey(ctx, call, addresses)
 }
 
-// unaskedJoins returns the addresses through which the hosts join their groups, if none of the hosts
-// knows a member yet. The report would otherwise claim that those groups take no writes.
+// unaskedJoins returns the addresses through which the hosts join their groups, if none of the
+// hosts knows a member yet. The report would otherwise claim that those groups take no writes.
 func unaskedJoins(hosts []hostcall.Answer) (joins []raft.ServerAddress) {
 	for _, h := range hosts {
 		for _, r := range h.Replicas {
@@ -167,8 +194,8 @@ func unaskedJoins(hosts []hostcall.Answer) (joins []raft.ServerAddress) {
 	return joins
 }
 
-// withoutSilent returns a Caller that skips the hosts whose earlier status request has failed. For such a host, the
-// Caller returns the earlier error at once instead of waiting again.
+// withoutSilent returns a Caller that skips the hosts whose earlier status request has failed. For
+// such a host, the Caller returns the earlier error at once instead of waiting again.
 func withoutSilent(call hostcall.Caller, earlier []hostcall.Answer) hostcall.Caller {
 	return func(ctx context.Context, target raft.ServerAddress, req hostcall.Request) (hostcall.Page, error) {
 		if err := errorAt(earlier, target); err != nil {
@@ -178,8 +205,8 @@ func withoutSilent(call hostcall.Caller, earlier []hostcall.Answer) hostcall.Cal
 	}
 }
 
-// errorAt returns the error of the request to the host at an address. It returns nil if the host has answered or was not
-// asked.
+// errorAt returns the error of the request to the host at an address. It returns nil if the host
+// has answered or was not asked.
 func errorAt(hosts []hostcall.Answer, address raft.ServerAddress) error {
 	if i := slices.IndexFunc(hosts, func(a hostcall.Answer) bool { return a.Asked == address }); i >= 0 {
 		return hosts[i].Err
@@ -220,8 +247,8 @@ func judgeGroup(name string, answers []answer, now time.Time) groupVerdict {
 	return g
 }
 
-// addHosts adds a row to the report for each host that has answered, and for each host that is a member of a group but
-// has not answered.
+// addHosts adds a row to the report for each host that has answered, and for each host that is a
+// member of a group but has not answered.
 func (r *hostsReport) addHosts(answers []hostcall.Answer) {
 	for _, a := range answers {
 		if a.Err == nil && r.host(a.ID) == nil {
@@ -279,7 +306,8 @@ func answeringHost(a *hostcall.Answer, all []hostcall.Answer) hostVerdict {
 		return h
 	}
 	h.Disk, h.Certificate, h.damaged = &status.Disk, status.Certificate, sortedNames(status.Damaged)
-	// Keep only the unreachable peers that are running. A peer that is down has its own row in the report.
+	// Keep only the unreachable peers that are running. A peer that is down has its own row in the
+	// report.
 	status.Silent = slices.DeleteFunc(status.Silent, func(id raft.ServerID) bool {
 		return !slices.ContainsFunc(all, func(other hostcall.Answer) bool { return other.Err == nil && other.ID == id })
 	})
@@ -291,8 +319,8 @@ func answeringHost(a *hostcall.Answer, all []hostcall.Answer) hostVerdict {
 	return h
 }
 
-// silentHost returns the report's row for a host that is a member but has not answered. err is the error of the status
-// request, or nil if a different host has answered at the member's address.
+// silentHost returns the report's row for a host that is a member but has not answered. err is the
+// error of the status request, or nil if a different host has answered at the member's address.
 func silentHost(s *Server, err error) hostVerdict {
 	h := hostVerdict{ID: s.ID, Address: s.Address, Level: Bad, Error: "another host has its address"}
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 
 // This file counts the groups that one more failure would stop.
 
-// spareVoters returns how many more voters of the group may fail while writes still work. The result
-// is that after the removal of a host, unless that ID is empty.
+// spareVoters returns how many more voters of the group may fail while writes still work. The
+// result is that after the removal of a host, unless that ID is empty.
 func (g *groupVerdict) spareVoters(removed raft.ServerID) int {
 	voters, working := 0, 0
 	for _, m := range g.Members {

@@ -36,8 +36,8 @@ type hostSite struct {
 	fsms  sync.Map // from an ID and a group to the *rafttest.MockFSM
 }
 
-// newHostSite starts the hosts that are the initial members of the groups, and waits until raftctl status reports no
-// problem.
+// newHostSite starts the hosts that are the initial members of the groups, and waits until raftctl
+// status reports no problem.
 func newHostSite(t *testing.T, groups map[string][]string, options ...func(*hostSite)) *hostSite {
 	mux := http.NewServeMux()
 	web := httptest.NewServer(mux)
@@ -105,9 +105,9 @@ func (s *hostSite) host(id string) *raftgroups.Host {
 	return h
 }
 
-// start starts a host as a service would. If the host has a stored replica of a group, it opens that replica. Otherwise,
-// if the other hosts list it as a member, it joins the group. Otherwise, if it is one of the group's initial members, it
-// bootstraps the group.
+// start starts a host as a service would. If the host has a stored replica of a group, it opens
+// that replica. Otherwise, if the other hosts list it as a member, it joins the group. Otherwise,
+// if it is one of the group's initial members, it bootstraps the group.
 func (s *hostSite) start(id string) error {
 	config := raftgroups.Config{ID: id, Dir: s.dirOf(id), Advertise: s.address(id), Silence: time.Second, Logger: slog.New(slog.DiscardHandler)}
 	config.Tune = s.tune
@@ -120,7 +120,8 @@ func (s *hostSite) start(id string) error {
 	}
 	s.hosts.Store(id, host)
 	stored := host.Groups()
-	memberships, _ := host.Memberships(s.t.Context(), s.addresses...) // the error is ignored, because some hosts may be down
+	// The error is ignored, because some hosts may be down.
+	memberships, _ := host.Memberships(s.t.Context(), s.addresses...)
 	for group, founders := range s.groups {
 		mock := new(rafttest.MockFSM)
 		s.fsms.Store([2]string{id, group}, mock)
@@ -165,8 +166,9 @@ func (s *hostSite) lose(ids ...string) {
 	}
 }
 
-// raftctl runs a command line after expanding its placeholders: @ID is a host's Raft address, URL/ID is the URL of its
-// handler, DIR/ID is its directory, and ./NAME is a file in the test's directory.
+// raftctl runs a command line after expanding its placeholders: @ID is a host's Raft address,
+// URL/ID is the URL of its handler, DIR/ID is its directory, and ./NAME is a file in the test's
+// directory.
 func (s *hostSite) raftctl(line string) (exit int, output string) {
 	args := strings.Fields(line)
 	for i, arg := range args {
@@ -218,7 +220,8 @@ func (s *hostSite) await(line string, want int, parts ...string) {
 	}
 }
 
-// awaitWell waits until all initial members of each group are voters, and raftctl status reports no problem.
+// awaitWell waits until all initial members of each group are voters, and raftctl status reports no
+// problem.
 func (s *hostSite) awaitWell() {
 	s.t.Helper()
 	s.awaitVoters()

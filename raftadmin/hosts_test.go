@@ -29,8 +29,9 @@ func (s *hostSite) get(id, route string) string {
 	return request(&HostHandler{Host: s.host(id)}, "GET", "/raft/"+route, nil).Body.String()
 }
 
-// raftctl status reports on all groups, including those that the queried host does not run. The result is the same
-// whether the host is queried by Raft address, by URL or through the status page.
+// raftctl status reports on all groups, including those that the queried host does not run. The
+// result is the same whether the host is queried by Raft address, by URL or through the status
+// page.
 func TestStatusOfHosts(t *testing.T) {
 	t.Parallel()
 	s := newHostSite(t, map[string][]string{"near": firstThree, "\xff/": firstThree, "far": lastThree}, withTLS)
@@ -133,8 +134,9 @@ func TestBackupOfHosts(t *testing.T) {
 	s.expectState("n3", "[kept]", "far")
 }
 
-// raftctl recover treats each group separately. In this test only the hosts n1 and n2 survive. n1 has the most complete
-// copy of one group, and n2 of another. A third group needs no recovery, because n1 and n2 are a majority of its voters.
+// raftctl recover treats each group separately. In this test only the hosts n1 and n2 survive. n1
+// has the most complete copy of one group, and n2 of another. A third group needs no recovery,
+// because n1 and n2 are a majority of its voters.
 func TestRecoverHosts(t *testing.T) {
 	t.Parallel()
 	four := []string{"n1", "n2", "n3", "n4"}
@@ -166,8 +168,9 @@ func TestRecoverHosts(t *testing.T) {
 	s.propose("n1", "x", "whole")
 }
 
-// A host of an earlier release has a Coordinator and serves a status, but accepts no requests that concern the whole
-// host. If a raftctl command needs such a request, raftctl reports that the host is too old.
+// A host of an earlier release has a Coordinator and serves a status, but accepts no requests that
+// concern the whole host. If a raftctl command needs such a request, raftctl reports that the host
+// is too old.
 func TestHostsOfEarlierReleases(t *testing.T) {
 	t.Parallel()
 	network, err := raft.NewTCPTransport("127.0.0.1:0", nil, 1, time.Second, io.Discard)
@@ -209,8 +212,8 @@ func TestHostMetricsForAlerts(t *testing.T) {
 	}
 }
 
-// The shell commands that the manual gives for hosts work when they are run in order. The hosts are healthy again after
-// each code block.
+// The shell commands that the manual gives for hosts work when they are run in order. The hosts are
+// healthy again after each code block.
 func TestManualForHosts(t *testing.T) {
 	needTools(t, "bash", "curl")
 	t.Parallel()

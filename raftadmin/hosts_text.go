@@ -45,8 +45,8 @@ type trouble struct {
 	groups  []string
 }
 
-// troubles returns the groups that need attention, grouped by their summary. Groups in which writes have stopped come
-// first.
+// troubles returns the groups that need attention, grouped by their summary. Groups in which writes
+// have stopped come first.
 func (r *hostsReport) troubles() (all []trouble) {
 	index := map[string]int{}
 	for _, g := range r.Groups {
@@ -63,7 +63,8 @@ func (r *hostsReport) troubles() (all []trouble) {
 	return all
 }
 
-// advise returns sentences that tell the operator what to do about the hosts, the most urgent first.
+// advise returns sentences that tell the operator what to do about the hosts, the most urgent
+// first.
 func (r *hostsReport) advise() (advice []string) {
 	i := slices.IndexFunc(r.Hosts, func(h hostVerdict) bool { return h.Disk != nil })
 	if i < 0 {

@@ -12,36 +12,47 @@ import (
 	"github.com/hashicorp/raft/internal/protocol/health"
 )
 
-// This file turns the servers' answers into a Report. The verdict, the advice and the exit status of raftctl and
-// of the status page all come from judge.
+// This file turns the servers' answers into a Report. The verdict, the advice and the exit status
+// of raftctl and of the status page all come from judge.
 
 // answer is the result of asking one server for its status.
 type answer struct {
 	address raft.ServerAddress // the address that was asked
 	status  *raft.Status       // nil if the request failed
 	err     error              // matches errors.ErrUnsupported if the server runs but can't report its status
-	isNamed bool               // the operator gave this address, as opposed to raftctl finding it in a configuration
 
-	// askedAfter is the time from the first status request for this report to the request that produced this answer. If the
-	// field status shows a peer with a LastContact shorter than askedAfter, that peer was still alive after the first
-	// request was sent.
+	// isNamed is true if the operator gave this address, as opposed to raftctl finding it in a
+	// configuration.
+	isNamed bool
+
+	// askedAfter is the time from the first status request for this report to the request that
+	// produced this answer. If the field status shows a peer with a LastContact shorter than
+	// askedAfter, that peer was still alive after the first request was sent.
 	askedAfter time.Duration
 }
 
-// view holds the statuses collected from a cluster's servers. It also records which status is the leader's, and which is
-// the most up to date.
+// view holds the statuses collected from a cluster's servers. It also records which status is the
+// leader's, and which is the most up to date.
 type view struct {
 	now     time.Time
 	answers []answer       // the answers, except those from servers of other clusters
 	others  []*side        // the other clusters that have answered
 	cluster raft.ClusterID // the cluster ID; 0 if no server has reported it
-	latest  *raft.Status   // the most up-to-date status, which determines the members and the leader
-	leader  *raft.Status   // the leader's status; nil if there is no leader or it has not reported one
-	last    uint64         // the leader's last log index; if the leader's status is missing, the highest last index of any server
+
+	// latest is the most up-to-date status, which determines the members and the leader.
+	latest *raft.Status
+
+	// leader is the leader's status; nil if there is no leader or it has not reported one.
+	leader *raft.Status
+
+	// last is the leader's last log index; if the leader's status is missing, the highest last
+	// index of any server.
+	last uint64
 }
 
-// judge builds a report from the servers' answers. While there is a leader, a server counts as dead only if the
-// leader can't reach it either: a server that is behind a firewall or runs an older version may work perfectly.
+// judge builds a report from the servers' answers. While there is a leader, a server counts as dead
+// only if the leader can't reach it either: a server that is behind a firewall or runs an older
+// version may work perfectly.
 func judge(answers []answer, now time.Time) (r Report) {
 	v := newView(answers, now)
 	r = Report{At: now, Cluster: v.cluster}
@@ -118,8 +129,9 @@ func isNewer(a, b *raft.Status) bool {
 	return cmp.Or(cmp.Compare(a.Leader.Term, b.Leader.Term), cmp.Compare(a.LastIndex, b.LastIndex)) > 0
 }
 
-// hasLeader reports whether the cluster has a live leader: the leader has answered, if only with a certificate
-// that was refused, or a follower has heard from the leader while the statuses were being collected.
+// hasLeader reports whether the cluster has a live leader: the leader has answered, if only with a
+// certificate that was refused, or a follower has heard from the leader while the statuses were
+// being collected.
 func (v *view) hasLeader() bool {
 	l := v.latest.Leader
 	if v.leader != nil || l.ID == "" {
@@ -134,10 +146,11 @@ func (v *view) hasLeader() bool {
 	})
 }
 
-// isSettled reports whether the answers agree on a leader and on which servers are alive. The answers disagree during an
-// election. They also disagree just after a server has died, until the other servers notice. isSettled is also false if
-// there is a second leader, if the leader still probes a follower, or if a server has just begun to replay its log. These are
-// normal for a moment after an election, so the caller asks the servers again before it reports a problem.
+// isSettled reports whether the answers agree on a leader and on which servers are alive. The
+// answers disagree during an election. They also disagree just after a server has died, until the
+// other servers notice. isSettled is also false if there is a second leader, if the leader still
+// probes a follower, or if a server has just begun to replay its log. These are normal for a moment
+// after an election, so the caller asks the servers again before it reports a problem.
 func (v *view) isSettled() bool {
 	if slices.ContainsFunc(v.answers, func(a answer) bool {
 		return a.status != nil && (v.isRival(a.status) || v.hasDuplicateID(a) || beginsReplay(a.status))
@@ -157,9 +170,10 @@ func beginsReplay(s *raft.Status) bool {
 	return p.Condition != "" && p.Lasted.Duration < time.Second
 }
 
-// isInDoubt reports whether a member may have died without its leader noticing yet. That is the case if the leader still
-// considers the member reachable, although nobody has heard from the member since the collection of statuses began. r is
-// the leader's view of the member, or nil. a is the result of asking the member for its status.
+// isInDoubt reports whether a member may have died without its leader noticing yet. That is the
+// case if the leader still considers the member reachable, although nobody has heard from the
+// member since the collection of statuses began. r is the leader's view of the member, or nil. a is
+// the result of asking the member for its status.
 func (v *view) isInDoubt(r *raft.Replication, a answer) bool {
 	if r == nil || r.Phase == phaseUnreachable || a.isAlive() {
 		return false
@@ -175,8 +189,9 @@ func (v *view) nonmembers() []answer {
 	})
 }
 
-// asked returns the result of the status request to the member with the given ID. If the member has reported no status,
-// the result's error gives the reason. For example, a different server may have answered at the member's address.
+// asked returns the result of the status request to the member with the given ID. If the member has
+// reported no status, the result's error gives the reason. For example, a different server may have
+// answered at the member's address.
 func (v *view) asked(id raft.ServerID, address raft.ServerAddress) answer {
 	found := answer{address: address, err: errNotAsked}
 	if v.foreignAt(address) != nil {
@@ -208,7 +223,8 @@ const (
 	phaseUnreachable = "unreachable"
 )
 
-// counts reports whether a member is known to acknowledge entries in time, and so counts for writes.
+// counts reports whether a member is known to acknowledge entries in time, and so counts for
+// writes.
 func (s *Server) counts() bool { return s.Level != Unknown && s.conditions.Allow(health.KeepUp) }
 
 // lacksSpace reports whether the server's disk is full or too small for the next snapshot.
@@ -221,8 +237,8 @@ func (s *Server) isFull() bool { return s.conditions.Has(health.DiskFull) }
 // isEmptied reports whether a voter has lost its data, and there is no leader to resend the data.
 func (s *Server) isEmptied() bool { return s.State == stateEmptied }
 
-// quorum holds the number of voters, the size of a majority, and how many voters are active or in an unknown
-// state.
+// quorum holds the number of voters, the size of a majority, and how many voters are active or in
+// an unknown state.
 type quorum struct {
 	voters  int
 	need    int // size of a majority
@@ -245,7 +261,8 @@ func quorumOf(servers []Server) (q quorum) {
 	return q
 }
 
-// describeLeader returns a sentence that names the leader and the reason for the last change of leadership.
+// describeLeader returns a sentence that names the leader and the reason for the last change of
+// leadership.
 func (v *view) describeLeader() string {
 	l := v.latest.Leader
 	since := ""
@@ -265,7 +282,8 @@ func (v *view) describeLeader() string {
 	return string(l.ID) + " has been the leader" + since + reason + "."
 }
 
-// summarize returns the overall health of the cluster, and one or two sentences on whether writes work.
+// summarize returns the overall health of the cluster, and one or two sentences on whether writes
+// work.
 func (v *view) summarize(servers []Server, q quorum) (Health, string) {
 	var out, trouble, full []string
 	for _, s := range servers {
@@ -317,9 +335,9 @@ func (v *view) summarize(servers []Server, q quorum) (Health, string) {
 	}
 }
 
-// usesReserve reports whether writes succeed in time only because voters with a full disk store them
-// in their reserve. A leader accepts commands while the other voters that acknowledge entries at
-// all are a majority, and then commits with the fastest voters (R35).
+// usesReserve reports whether writes succeed in time only because voters with a full disk store
+// them in their reserve. A leader accepts commands while the other voters that acknowledge entries
+// at all are a majority, and then commits with the fastest voters (R35).
 func usesReserve(servers []Server, q quorum) bool {
 	withSpace, inTime := q.unknown, q.unknown
 	for _, s := range servers {

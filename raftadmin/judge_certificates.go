@@ -15,9 +15,10 @@ import (
 	"github.com/hashicorp/raft/internal/protocol/health"
 )
 
-// This file checks the servers' TLS certificates. An expired certificate does not break open connections, so it causes
-// failures only at a restart. If a certificate will expire soon, the report advises the operator but does not lower the
-// cluster's health rating, because some certificates are issued for only a few hours and are always close to expiry.
+// This file checks the servers' TLS certificates. An expired certificate does not break open
+// connections, so it causes failures only at a restart. If a certificate will expire soon, the
+// report advises the operator but does not lower the cluster's health rating, because some
+// certificates are issued for only a few hours and are always close to expiry.
 
 // certificateOf returns a server's certificate, or the zero value if none is known.
 func certificateOf(s *raft.Status) raft.Certificate {
@@ -35,7 +36,8 @@ func orNone(c *raft.Certificate) raft.Certificate {
 }
 
 // certificateAt returns what is known about a member's certificate. A server checks its certificate
-// against its own authorities, so a failed handshake of another server, or of raftctl, may say more.
+// against its own authorities, so a failed handshake of another server, or of raftctl, may say
+// more.
 func (v *view) certificateAt(m raft.Member, a answer) raft.Certificate {
 	c := certificateOf(a.status)
 	if c.Error != "" {
@@ -57,9 +59,9 @@ func (v *view) certificateAt(m raft.Member, a answer) raft.Certificate {
 	return c
 }
 
-// checkReconnect returns an error if a bad certificate would keep a member from reconnecting after a restart. That
-// is the case if the member's own certificate is bad, if the leader's is bad, or if the other voters with good
-// certificates are not a majority.
+// checkReconnect returns an error if a bad certificate would keep a member from reconnecting after
+// a restart. That is the case if the member's own certificate is bad, if the leader's is bad, or if
+// the other voters with good certificates are not a majority.
 func checkReconnect(servers []Server, restarted *Server) error {
 	if restarted.certificate.Error != "" {
 		return cannotReconnect(restarted.ID, restarted.certificate)
@@ -88,7 +90,8 @@ func cannotReconnect(id raft.ServerID, c raft.Certificate) error {
 	return fmt.Errorf("after a restart, %s could not reconnect: %s", id, c.Error)
 }
 
-// hasCertificateError reports whether any server has a certificate that would keep it from reconnecting after a restart.
+// hasCertificateError reports whether any server has a certificate that would keep it from
+// reconnecting after a restart.
 func hasCertificateError(servers []Server) bool {
 	return slices.ContainsFunc(servers, func(s Server) bool { return s.certificate.Error != "" })
 }
@@ -116,8 +119,8 @@ func adviseCertificates(servers []Server) (advice []string) {
 
 const datesAdvice = "Check the clocks, and replace the certificate if it is out of date: the log messages of its server name the file."
 
-// adviseHandshake returns the advice on a running server whose TLS handshake fails because a certificate has expired or
-// is not valid yet.
+// adviseHandshake returns the advice on a running server whose TLS handshake fails because a
+// certificate has expired or is not valid yet.
 func adviseHandshake(id raft.ServerID, reason string) string {
 	return fmt.Sprintf("%s runs, but %s. %s", id, reason, datesAdvice)
 }
@@ -135,8 +138,8 @@ var violatedDate = regexp.MustCompile(`^current time \S+ is (after|before) ([\dT
 
 func isAboutDates(text string) bool { return explainDates(text) != "" }
 
-// explainDates rewords a handshake error about a certificate that has expired or is not valid yet. It returns "" for any
-// other error.
+// explainDates rewords a handshake error about a certificate that has expired or is not valid yet.
+// It returns "" for any other error.
 func explainDates(text string) string {
 	if strings.Contains(text, expiredAlert) {
 		return "it rejects the caller's certificate as expired"

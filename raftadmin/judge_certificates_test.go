@@ -86,8 +86,8 @@ func newCertificateFiles(t *testing.T) *certificateFiles {
 
 func (f *certificateFiles) path(name string) string { return filepath.Join(f.dir, name+".pem") }
 
-// issue replaces a certificate with one that expires in the given number of days, and returns the formatted date of its
-// expiry.
+// issue replaces a certificate with one that expires in the given number of days, and returns the
+// formatted date of its expiry.
 func (f *certificateFiles) issue(name string, days int) string {
 	end := time.Now().AddDate(0, 0, days)
 	issued, err := f.authority.IssueUntil(end, name)
@@ -97,8 +97,8 @@ func (f *certificateFiles) issue(name string, days int) string {
 	return attest.Date(end)
 }
 
-// await repeats raftctl status, with the operator's certificate, until the command exits with the status exit and prints
-// want.
+// await repeats raftctl status, with the operator's certificate, until the command exits with the
+// status exit and prints want.
 func (f *certificateFiles) await(exit int, want string, args ...string) {
 	f.t.Helper()
 	args = append([]string{"status", "-tls", f.path("ops") + "," + f.path("ca")}, args...)
@@ -114,8 +114,8 @@ func (f *certificateFiles) await(exit int, want string, args ...string) {
 	}
 }
 
-// expire checks raftctl status and the metrics while the certificate of n3 is about to expire, has expired, and is
-// renewed. url is the URL of n3's handler, and metrics returns n3's metrics.
+// expire checks raftctl status and the metrics while the certificate of n3 is about to expire, has
+// expired, and is renewed. url is the URL of n3's handler, and metrics returns n3's metrics.
 func (f *certificateFiles) expire(address, url string, metrics func() string) {
 	f.await(0, "", "-restart", "n3", address)
 	date := f.issue("n3", 13)
@@ -148,7 +148,8 @@ func TestCertificateOfServerExpires(t *testing.T) {
 	}
 	web := httptest.NewServer(handler)
 	defer web.Close()
-	f.await(0, "All is well.", web.URL) // opens connections that stay open after n3's certificate expires
+	// Opens connections that stay open after n3's certificate expires.
+	f.await(0, "All is well.", web.URL)
 	f.expire(join[2], web.URL, func() string { return request(handler, "GET", "/raft/metrics", nil).Body.String() })
 
 	want := "the certificate in " + f.path("n3") + " expired on " + f.issue("n3", -1)

@@ -16,8 +16,8 @@ import (
 // internal/protocol/health says which abilities they take away.
 
 const (
-	// farBehind is the number of waiting entries above which a server of an earlier release counts as
-	// behind. Later releases measure how long entries wait.
+	// farBehind is the number of waiting entries above which a server of an earlier release counts
+	// as behind. Later releases measure how long entries wait.
 	farBehind = 10_000
 
 	// hungWrite is the minimum age of an unfinished write at which a disk counts as hung.
@@ -106,7 +106,8 @@ func (d diagnosis) level() Level {
 // state describes the worst condition that needs attention. It returns "" if there is none.
 func (d diagnosis) state() string { return d[(d.conditions() &^ health.Notices).Worst()] }
 
-// problemOf returns the entry of a server's own status for one of its conditions, or the zero value.
+// problemOf returns the entry of a server's own status for one of its conditions, or the zero
+// value.
 func problemOf(s *raft.Status, c health.Conditions) raft.Problem {
 	if s != nil {
 		if i := slices.IndexFunc(s.Problems, func(p raft.Problem) bool { return p.Server == s.ID && p.Condition == c.String() }); i >= 0 {
@@ -166,7 +167,8 @@ func isStaging(s *raft.Status) bool {
 	return slices.ContainsFunc(s.Members, func(m raft.Member) bool { return m.ID == s.ID && m.Staging })
 }
 
-// server builds the report's entry for one member: its condition, and how far it is behind the leader.
+// server builds the report's entry for one member: its condition, and how far it is behind the
+// leader.
 func (v *view) server(m raft.Member, states stateFindings) Server {
 	a, r := v.asked(m.ID, m.Address), m.Replication
 	s := Server{ID: m.ID, Address: m.Address, Voter: m.Voter, Staging: m.Staging, Status: a.status, certificate: v.certificateAt(m, a)}
@@ -210,8 +212,8 @@ func (v *view) server(m raft.Member, states stateFindings) Server {
 
 func isReached(r *raft.Replication) bool { return r != nil && r.Phase != phaseUnreachable }
 
-// describeUnasked describes a member that has reported no status, for the case that nothing is known
-// to be wrong with it. The level is Unknown if nobody can vouch for the member either.
+// describeUnasked describes a member that has reported no status, for the case that nothing is
+// known to be wrong with it. The level is Unknown if nobody can vouch for the member either.
 func (v *view) describeUnasked(s *Server, r *raft.Replication, a answer) (Level, string) {
 	isOld := errors.Is(a.err, errors.ErrUnsupported)
 	switch {
@@ -240,7 +242,8 @@ func (v *view) diagnose(s *Server, r *raft.Replication, a answer) diagnosis {
 		delete(d, health.NoLeader)
 		delete(d, health.StatesDiffer) // stateFindings says which servers differ
 	}
-	// The leader's findings follow from a fault that the server itself reports, which is then the better description.
+	// The leader's findings follow from a fault that the server itself reports, which is then the
+	// better description.
 	fault := ""
 	if d.level() == Bad {
 		fault = d.state()
@@ -314,12 +317,14 @@ func behindBy(s *Server) string {
 	return fmt.Sprintf("is %d entries behind", *s.Behind)
 }
 
-// isProbing reports whether a member answers the leader, but has not acknowledged the entries that it lacks.
+// isProbing reports whether a member answers the leader, but has not acknowledged the entries that
+// it lacks.
 func isProbing(r *raft.Replication) bool {
 	return r != nil && r.Phase == phaseProbing && r.Behind > 0
 }
 
-// describeNoEntries says why a member takes no entries, from the last error that the leader has seen.
+// describeNoEntries says why a member takes no entries, from the last error that the leader has
+// seen.
 func describeNoEntries(r *raft.Replication) string {
 	if isLost(r.LastError) {
 		return stateLost + lastPart(r.LastError)

@@ -8,12 +8,13 @@ import (
 	"github.com/hashicorp/raft/internal/protocol/health"
 )
 
-// This file evaluates the results of comparing the servers' state machines. A server whose state has diverged still takes
-// part in writes, so it is rated Warning instead of Bad.
+// This file evaluates the results of comparing the servers' state machines. A server whose state
+// has diverged still takes part in writes, so it is rated Warning instead of Bad.
 
-// differingSets groups the members into sets that have the same state, according to the comparison c. It returns nil if
-// all members have the same state. Servers that were removed after the comparison are ignored. Otherwise an idle cluster,
-// which runs no new comparison, would keep reporting that a former member's state differs.
+// differingSets groups the members into sets that have the same state, according to the comparison
+// c. It returns nil if all members have the same state. Servers that were removed after the
+// comparison are ignored. Otherwise an idle cluster, which runs no new comparison, would keep
+// reporting that a former member's state differs.
 func differingSets(c *raft.Comparison, members []raft.Member) (sets [][]raft.ServerID) {
 	if c == nil {
 		return nil
@@ -50,14 +51,17 @@ func newerComparison(c *raft.Comparison, s *raft.Status) *raft.Comparison {
 
 // stateFindings holds the differences between the members' states.
 type stateFindings struct {
-	latest    *raft.Comparison
-	diverged  []raft.ServerID   // the members whose state differs from the majority's
-	undecided [][]raft.ServerID // the sets of members that have the same state; only set if the states differ and no set is a majority
+	latest   *raft.Comparison
+	diverged []raft.ServerID // the members whose state differs from the majority's
+
+	// undecided is the sets of members that have the same state; only set if the states differ and
+	// no set is a majority.
+	undecided [][]raft.ServerID
 }
 
-// compareStates summarizes the state comparisons that the servers report. A member counts as diverged if either its own
-// status or the latest comparison says so. The member's own status is not enough, because the member may have missed the
-// result of that comparison.
+// compareStates summarizes the state comparisons that the servers report. A member counts as
+// diverged if either its own status or the latest comparison says so. The member's own status is
+// not enough, because the member may have missed the result of that comparison.
 func (v *view) compareStates() (f stateFindings) {
 	for _, m := range v.latest.Members {
 		f.latest = newerComparison(f.latest, v.asked(m.ID, m.Address).status)
@@ -84,8 +88,8 @@ func (f stateFindings) addTo(d diagnosis, id raft.ServerID) {
 	d.add(slices.Contains(slices.Concat(f.undecided...), id), health.StatesDiffer, "")
 }
 
-// describe returns sentences about the members whose states differ, to be appended to the report's summary. Each sentence
-// is preceded by a space.
+// describe returns sentences about the members whose states differ, to be appended to the report's
+// summary. Each sentence is preceded by a space.
 func (f stateFindings) describe() (text string) {
 	if len(f.diverged) > 0 {
 		text = " " + statesOf(f.diverged) + " from the majority's"
@@ -108,7 +112,8 @@ func statesOf(ids []raft.ServerID) string {
 	return fmt.Sprintf("The states of %s differ", and(texts(ids)))
 }
 
-// describeUndecided returns a sentence saying that the servers' states differ and that no state is shared by a majority.
+// describeUndecided returns a sentence saying that the servers' states differ and that no state is
+// shared by a majority.
 func describeUndecided(index uint64, sets [][]raft.ServerID) string {
 	text := fmt.Sprintf("The states differ at entry %d, and no state has a majority: %s", index, and(texts(sets[0])))
 	for _, set := range sets[1:] {

@@ -8,8 +8,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// compared adds the result of a state comparison at entry 17 to every server's status. diverged lists the IDs of the
-// diverged servers, separated by spaces. Each string in sets lists servers whose states are equal to each other.
+// compared adds the result of a state comparison at entry 17 to every server's status. diverged
+// lists the IDs of the diverged servers, separated by spaces. Each string in sets lists servers
+// whose states are equal to each other.
 func (c cluster) compared(diverged string, sets ...string) cluster {
 	ids := func(text string) (all []raft.ServerID) {
 		for _, id := range strings.Fields(text) {

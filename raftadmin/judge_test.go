@@ -17,8 +17,8 @@ var (
 	errStatusUnsupported = fmt.Errorf("%w: EOF", errors.ErrUnsupported)
 )
 
-// cluster holds the answers of the servers n1, n2, … to a status request. Its methods change the answers to simulate
-// faults.
+// cluster holds the answers of the servers n1, n2, … to a status request. Its methods change the
+// answers to simulate faults.
 type cluster []answer
 
 // healthy returns the answers of a healthy cluster whose leader is n2.
@@ -73,7 +73,8 @@ func (c cluster) dead(i int) cluster {
 	return c.silent(i, errRefused)
 }
 
-// askedAfter records that every server was queried at the time d after raftctl began to collect statuses.
+// askedAfter records that every server was queried at the time d after raftctl began to collect
+// statuses.
 func (c cluster) askedAfter(d time.Duration) cluster {
 	for i := range c {
 		c[i].askedAfter = d
@@ -104,8 +105,12 @@ func TestJudge(t *testing.T) {
 		cluster cluster
 		health  Health
 		summary string
-		states  string   // the first letter of each server's level, followed by * if the server may be restarted
-		advice  []string // texts that the advice must contain, in this order
+
+		// states is the first letter of each server's level, followed by * if the server may be
+		// restarted.
+		states string
+
+		advice []string // texts that the advice must contain, in this order
 	}{
 		{"three servers", healthy(3), Well, "All is well.", "g*g*g*", []string{"Safe to restart, one at a time: n1, n3, n2 (the leader last)."}},
 		{"one server", healthy(1), Well, "All is well.", "g", []string{"Restart no server"}},
@@ -213,7 +218,8 @@ Restart no other server now: writes would stop.
 	}
 }
 
-// The advice for a disk that is out of inodes mentions inodes, whether or not the disk has free space.
+// The advice for a disk that is out of inodes mentions inodes, whether or not the disk has free
+// space.
 func TestAdviceNamesInodes(t *testing.T) {
 	for _, free := range []int64{0, 1 << 30} {
 		if advice := spaceAdvice("n1", &raft.Space{Free: free, Needed: 1 << 20, Low: true, OutOfInodes: true}); !strings.Contains(advice, "inodes") {

@@ -9,20 +9,21 @@ import (
 	"github.com/hashicorp/raft/internal/protocol/health"
 )
 
-// This file judges the versions of the service that the servers run; see [raft.Raft.RequireVersion].
+// This file judges the versions of the service that the servers run; see
+// [raft.Raft.RequireVersion].
 
-// isTooOld reports whether a server's own status shows that its version is lower than the version that the cluster
-// requires.
+// isTooOld reports whether a server's own status shows that its version is lower than the version
+// that the cluster requires.
 func isTooOld(s *raft.Status) bool { return s.Version < s.RequiredVersion }
 
 func describeTooOld(version, required uint64) string {
 	return fmt.Sprintf("gets no entries: it has version %d, and the cluster requires %d", version, required)
 }
 
-// tooOldFor describes a member that the leader refuses because its version is too low. It returns ""
-// for any other member. r is the leader's view of the member, and own is the member's own status;
-// either may be nil. Servers of hashicorp/raft and of earlier releases don't know about required
-// versions, so only the leader's view reveals that they are too old.
+// tooOldFor describes a member that the leader refuses because its version is too low. It returns
+// "" for any other member. r is the leader's view of the member, and own is the member's own
+// status; either may be nil. Servers of hashicorp/raft and of earlier releases don't know about
+// required versions, so only the leader's view reveals that they are too old.
 func (v *view) tooOldFor(r *raft.Replication, own *raft.Status) string {
 	required := v.latest.RequiredVersion
 	if isReached(r) && r.Version < required && (own == nil || own.Version < required) && strings.Contains(r.LastError, raft.ErrOldVersion.Error()) {
@@ -86,7 +87,8 @@ func (r *Report) versionText(s *Server) string {
 	return "-"
 }
 
-// describeRequirement returns a sentence on the required version, or "" if the service uses no versions.
+// describeRequirement returns a sentence on the required version, or "" if the service uses no
+// versions.
 func (r *Report) describeRequirement() string {
 	switch required := requiredVersion(r.Servers); {
 	case required > 0:

@@ -11,9 +11,9 @@ import (
 	"sync"
 )
 
-// Main runs raftctl with the arguments that follow the program's name and returns the exit status. The status is 2 if the
-// command fails, or if the cluster can't accept writes. A service calls Main(os.Args[2:]) to offer raftctl as a
-// subcommand.
+// Main runs raftctl with the arguments that follow the program's name and returns the exit status.
+// The status is 2 if the command fails, or if the cluster can't accept writes. A service calls
+// Main(os.Args[2:]) to offer raftctl as a subcommand.
 func Main(args []string) (exit int) {
 	c := &command{out: os.Stdout, errors: os.Stderr}
 	return c.run(args)
@@ -114,12 +114,13 @@ func (*helpRequest) Error() string { return flag.ErrHelp.Error() }
 // flagsOf returns an empty flag set for a subcommand.
 func (c *command) flagsOf(name string) *flag.FlagSet {
 	f := flag.NewFlagSet("raftctl "+name, flag.ContinueOnError)
-	f.SetOutput(io.Discard) // silence package flag: the method run prints the errors and the help text
+	// Silence package flag: the method run prints the errors and the help text.
+	f.SetOutput(io.Discard)
 	return f
 }
 
-// parse parses the flags. It rejects a flag that follows an argument, because package flag would silently treat it as
-// another argument. After --, arguments may begin with a dash.
+// parse parses the flags. It rejects a flag that follows an argument, because package flag would
+// silently treat it as another argument. After --, arguments may begin with a dash.
 func parse(f *flag.FlagSet, args []string) error {
 	const dashed = "If this is an ID or a path, put -- before the first argument"
 	if err := f.Parse(args); err == flag.ErrHelp {

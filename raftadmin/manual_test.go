@@ -54,8 +54,8 @@ func manualBlocks(t *testing.T) (single, forHosts []string) {
 	return captures(block, before+after), captures(block, section)
 }
 
-// The manual's commands work when they are run in order against one cluster, and the cluster is healthy again after each
-// block.
+// The manual's commands work when they are run in order against one cluster, and the cluster is
+// healthy again after each block.
 func TestManual(t *testing.T) {
 	needTools(t, "bash", "curl")
 	t.Parallel()
@@ -108,8 +108,8 @@ func needTools(t *testing.T, names ...string) {
 	}
 }
 
-// site simulates the machines n1 to n4 that the manual's examples use. For each machine, the directory dir/ID stands in
-// for /var/lib.
+// site simulates the machines n1 to n4 that the manual's examples use. For each machine, the
+// directory dir/ID stands in for /var/lib.
 type site struct {
 	t         *testing.T
 	dir       string
@@ -194,8 +194,8 @@ func (s *site) systemctl(verb, id string) error {
 	return err
 }
 
-// prelude is a shell script that precedes each block of the manual. It redirects ssh to the test's servers, and shortens
-// sleep.
+// prelude is a shell script that precedes each block of the manual. It redirects ssh to the test's
+// servers, and shortens sleep.
 const prelude = `
 ssh() {
 	local id=$1; shift
@@ -227,8 +227,8 @@ func (s *site) run(t *testing.T, dir, block string) {
 	}
 }
 
-// awaitHealth waits until the running servers are exactly the members, and all are healthy voters that have caught up
-// with the leader.
+// awaitHealth waits until the running servers are exactly the members, and all are healthy voters
+// that have caught up with the leader.
 func (s *site) awaitHealth() {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)

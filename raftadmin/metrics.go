@@ -73,7 +73,8 @@ func metrics() []metric {
 	}, fsmMetrics(), certificateMetrics())
 }
 
-// fsmMetrics returns the metrics of the state machine. A host reports the highest value among its groups.
+// fsmMetrics returns the metrics of the state machine. A host reports the highest value among its
+// groups.
 func fsmMetrics() []metric {
 	return []metric{
 		{"raft_fsm_too_old", "1 if this server gets no entries because it is below the required version.", func(s *raft.Status) (float64, bool) {
@@ -94,7 +95,8 @@ func fsmMetrics() []metric {
 	}
 }
 
-// certificateMetrics returns the metrics of the TLS certificate. Single servers and hosts both report them.
+// certificateMetrics returns the metrics of the TLS certificate. Single servers and hosts both
+// report them.
 func certificateMetrics() []metric {
 	return []metric{
 		{"raft_certificate_seconds_left", "The time until the TLS certificate, or one that vouches for it, expires; negative afterwards.", func(s *raft.Status) (float64, bool) {
@@ -166,8 +168,8 @@ func serveMetrics(w http.ResponseWriter, text string) {
 	fmt.Fprint(w, text)
 }
 
-// metricsText renders a status in the text format of Prometheus. It omits unknown values, because a 0 would be
-// mistaken for a measurement.
+// metricsText renders a status in the text format of Prometheus. It omits unknown values, because a
+// 0 would be mistaken for a measurement.
 func metricsText(s *raft.Status) string {
 	var g gaugeWriter
 	for _, m := range metrics() {
@@ -195,8 +197,10 @@ func metricsText(s *raft.Status) string {
 
 // foundConditions collects the conditions that one or more statuses report.
 type foundConditions struct {
-	own     health.Conditions
-	members map[raft.ServerID]health.Conditions // the conditions that were observed on other servers
+	own health.Conditions
+
+	// members is the conditions that were observed on other servers.
+	members map[raft.ServerID]health.Conditions
 }
 
 func (f *foundConditions) add(s *raft.Status) {
@@ -257,8 +261,8 @@ func faultsOf(host *raftgroups.Host) (f groupFaults) {
 	return f
 }
 
-// hostMetricsText renders the status of a host. No metric is labeled by group, because a host may have thousands of
-// groups.
+// hostMetricsText renders the status of a host. No metric is labeled by group, because a host may
+// have thousands of groups.
 func hostMetricsText(s *raftgroups.Status, faults groupFaults) string {
 	var g gaugeWriter
 	g.write("raft_groups_running", "The number of groups that run on this host.", "", float64(s.Running))
@@ -294,7 +298,8 @@ func hostMetricsText(s *raftgroups.Status, faults groupFaults) string {
 	return g.text.String()
 }
 
-// gaugeWriter builds the text format of Prometheus. All values of one gauge must be written consecutively.
+// gaugeWriter builds the text format of Prometheus. All values of one gauge must be written
+// consecutively.
 type gaugeWriter struct {
 	text strings.Builder
 	last string // name of the gauge written last

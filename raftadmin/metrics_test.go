@@ -19,7 +19,8 @@ func TestMetrics(t *testing.T) {
 		"# HELP raft_term The latest term that this server has seen. It grows with every election.\n# TYPE raft_term gauge\nraft_term 4\n",
 		"\nraft_has_leader 1\n", "\nraft_is_leader 1\n", "\nraft_last_index 1766250000000001\n", "\nraft_write_age_seconds 1.5\n", "\nraft_write_time_seconds 0.0025\n",
 		"\nraft_member_reachable{member=\"a \\\"b\\\"\\\\\\n\uFFFD\"} 0\nraft_member_reachable{member=\"n3\"} 1\n",
-		"\n# TYPE raft_member_behind gauge\nraft_member_behind{member=\"n3\"} 0\n", // the member that has not answered has no sample
+		// The member that has not answered has no sample.
+		"\n# TYPE raft_member_behind gauge\nraft_member_behind{member=\"n3\"} 0\n",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("%q is missing in\n%s", want, text)

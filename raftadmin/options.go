@@ -43,8 +43,8 @@ func (o *options) addGroupFlag(f *flag.FlagSet) {
 	})
 }
 
-// checkAllGroups returns an error if -group was given with an empty value, for example from a script's unset variable.
-// The command would otherwise work on all groups by accident.
+// checkAllGroups returns an error if -group was given with an empty value, for example from a
+// script's unset variable. The command would otherwise work on all groups by accident.
 func (o *options) checkAllGroups() error {
 	if o.hasGroup {
 		return errors.New("-group is empty: name a group, or leave the flag out to mean all groups")
@@ -52,12 +52,12 @@ func (o *options) checkAllGroups() error {
 	return nil
 }
 
-// raftFlags formats the -group and -tls flags in use, each preceded by a space, for the commands that raftctl
-// suggests.
+// raftFlags formats the -group and -tls flags in use, each preceded by a space, for the commands
+// that raftctl suggests.
 func (o *options) raftFlags() string { return flagText("group", o.group) + flagText("tls", o.tlsFiles) }
 
-// tls returns the TLS settings from the certificate files named by the flag -tls, after checking that they
-// load and have not expired. It returns nil if the flag is not set.
+// tls returns the TLS settings from the certificate files named by the flag -tls, after checking
+// that they load and have not expired. It returns nil if the flag is not set.
 func (o *options) tls() (*raft.TransportTLS, error) {
 	if o.tlsFiles == "" {
 		return nil, nil
@@ -78,8 +78,8 @@ func (o *options) tls() (*raft.TransportTLS, error) {
 	return tls, own.CheckDates()
 }
 
-// token returns the HTTP bearer token from the file named by the flag -token-file. It returns "" if the flag is
-// not set.
+// token returns the HTTP bearer token from the file named by the flag -token-file. It returns "" if
+// the flag is not set.
 func (o *options) token() (string, error) {
 	if o.tokenFile == "" {
 		return "", nil

@@ -9,8 +9,9 @@ import (
 
 // This file sorts the names of groups and servers in natural order, so that g2 comes before g10.
 
-// compareNatural compares two names like strings.Compare, except that runs of digits are compared by their value. Names
-// that differ only in leading zeros are compared as strings, so the result is 0 only for equal names.
+// compareNatural compares two names like strings.Compare, except that runs of digits are compared
+// by their value. Names that differ only in leading zeros are compared as strings, so the result is
+// 0 only for equal names.
 func compareNatural[S ~string](a, b S) int {
 	x, y := string(a), string(b)
 	for x != "" && y != "" {
@@ -29,7 +30,8 @@ func compareNatural[S ~string](a, b S) int {
 	return cmp.Or(cmp.Compare(len(x), len(y)), cmp.Compare(a, b))
 }
 
-// cutNumberOrByte splits a non-empty text after its leading digits or, if it has none, after its first byte.
+// cutNumberOrByte splits a non-empty text after its leading digits or, if it has none, after its
+// first byte.
 func cutNumberOrByte(text string) (head, tail string) {
 	end := 1
 	for isDigit(text[0]) && end < len(text) && isDigit(text[end]) {

@@ -12,8 +12,8 @@ import (
 //go:embed *.html
 var templateFiles embed.FS
 
-// clusterTemplate and hostTemplate render the status pages of a cluster and of a host. page.html is the frame of both,
-// with the style and the script.
+// clusterTemplate and hostTemplate render the status pages of a cluster and of a host. page.html is
+// the frame of both, with the style and the script.
 var (
 	clusterTemplate = parsePage("page_cluster.html")
 	hostTemplate    = parsePage("page_host.html")
@@ -24,14 +24,15 @@ func parsePage(file string) *template.Template {
 	return template.Must(frame.ParseFS(templateFiles, "page.html", file))
 }
 
-// fragment is a piece of text on the status page. The browser may wrap lines inside a fragment unless the fragment is an
-// address.
+// fragment is a piece of text on the status page. The browser may wrap lines inside a fragment
+// unless the fragment is an address.
 type fragment struct {
 	Text      string
 	IsAddress bool
 }
 
-// wordWithPort matches a word that contains HOST:PORT, such as an address, a URL, or an ID that raftnode has generated.
+// wordWithPort matches a word that contains HOST:PORT, such as an address, a URL, or an ID that
+// raftnode has generated.
 var wordWithPort = regexp.MustCompile(`\S+:\d\S*`)
 
 // splitAtAddresses splits a text into its addresses and the parts between them.
@@ -43,8 +44,8 @@ func splitAtAddresses(text string) (fragments []fragment) {
 	return append(fragments, fragment{text[done:], false})
 }
 
-// page is the data of the status page. The server renders all text; the script in the browser only fetches the
-// page again and replaces the parts that have changed.
+// page is the data of the status page. The server renders all text; the script in the browser only
+// fetches the page again and replaces the parts that have changed.
 type page struct {
 	Report
 	Rows   []row
@@ -101,5 +102,6 @@ func servePage(w http.ResponseWriter, t *template.Template, content any) {
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.Header().Set("Content-Security-Policy",
 		fmt.Sprintf("default-src 'none'; connect-src 'self'; style-src 'unsafe-inline'; script-src 'nonce-%s'", nonce))
-	t.Execute(w, map[string]any{"Content": content, "Nonce": nonce}) // this fails only if the client has disconnected
+	// This fails only if the client has disconnected.
+	t.Execute(w, map[string]any{"Content": content, "Nonce": nonce})
 }

@@ -7,7 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file has the checks that raftctl makes on a report before it changes a cluster or allows a restart.
+// This file has the checks that raftctl makes on a report before it changes a cluster or allows a
+// restart.
 
 // checkConflict returns an error if it is not clear which cluster or leader a change is meant for.
 func (r *Report) checkConflict() error {
@@ -17,8 +18,8 @@ func (r *Report) checkConflict() error {
 	return lineErrorf("nothing was changed: %s. Name only members of one cluster; raftctl status says more", r.Conflict)
 }
 
-// checkMember returns an error unless id is the ID of a member. If the operator has typed a member's address instead of
-// its ID, the error says so.
+// checkMember returns an error unless id is the ID of a member. If the operator has typed a
+// member's address instead of its ID, the error says so.
 func (r *Report) checkMember(id raft.ServerID) error {
 	if inJSON := raft.ServerID([]rune(id)); r.Find(inJSON) != nil {
 		return nil
@@ -36,7 +37,8 @@ func (r *Report) checkMember(id raft.ServerID) error {
 	return lineErrorf("no member has the ID %s: the members are %s", quote(id), and(ids))
 }
 
-// checkChangeable returns an error if the group has no leader, or if the hosts disagree on its members or its leader.
+// checkChangeable returns an error if the group has no leader, or if the hosts disagree on its
+// members or its leader.
 func (g *groupVerdict) checkChangeable() error {
 	if g.Conflict != "" {
 		return lineErrorf("nothing was changed: %s", g.Conflict)
@@ -47,8 +49,8 @@ func (g *groupVerdict) checkChangeable() error {
 	return nil
 }
 
-// find returns the host with the given ID, or an error that lists the hosts. If the operator has typed a host's address
-// instead of its ID, the error says so.
+// find returns the host with the given ID, or an error that lists the hosts. If the operator has
+// typed a host's address instead of its ID, the error says so.
 func (r *hostsReport) find(id raft.ServerID) (*hostVerdict, error) {
 	if h := r.host(id); h != nil {
 		return h, nil
@@ -66,8 +68,8 @@ func (r *hostsReport) find(id raft.ServerID) (*hostVerdict, error) {
 	return nil, lineErrorf("no host has the ID %s: the hosts are %s", id, and(ids))
 }
 
-// mayRestart returns nil if every group is known to keep a majority while host id is down. Otherwise the error says why
-// the host must not be restarted.
+// mayRestart returns nil if every group is known to keep a majority while host id is down.
+// Otherwise the error says why the host must not be restarted.
 func (r *hostsReport) mayRestart(id raft.ServerID) error {
 	h, err := r.find(id)
 	if err != nil {
@@ -101,9 +103,10 @@ func (r *hostsReport) mayRestart(id raft.ServerID) error {
 	return nil
 }
 
-// checkComplete returns an error if groups may be missing from the report. Only a group's members know that the group
-// exists, so a group is missed if none of its members answers. checkComplete considers that possible if the number of
-// silent hosts is at least the size of the smallest known group.
+// checkComplete returns an error if groups may be missing from the report. Only a group's members
+// know that the group exists, so a group is missed if none of its members answers. checkComplete
+// considers that possible if the number of silent hosts is at least the size of the smallest known
+// group.
 func (r *hostsReport) checkComplete() error {
 	var silent []string
 	for _, h := range r.Hosts {

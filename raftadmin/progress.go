@@ -15,7 +15,8 @@ func (m *meter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// showProgress periodically prints a line such as "12 MB sent in 4 s", and prints a last line when end is called.
+// showProgress periodically prints a line such as "12 MB sent in 4 s", and prints a last line when
+// end is called.
 func (j *archiveJob) showProgress(verb string) (end func()) {
 	began, ended := time.Now(), make(chan struct{})
 	show := func() {

@@ -18,8 +18,9 @@ import (
 	"github.com/hashicorp/raft/raftwal"
 )
 
-// recover runs raftctl recover, which makes one server the only member of a cluster that has permanently lost
-// its majority. Without -yes it only prints which server that would be and what would be lost.
+// recover runs raftctl recover, which makes one server the only member of a cluster that has
+// permanently lost its majority. Without -yes it only prints which server that would be and what
+// would be lost.
 func (c *command) recover(name string, args []string) (exit int, err error) {
 	var id string
 	var opts options
@@ -93,15 +94,16 @@ func newestFlag(isSet bool) string {
 	return ""
 }
 
-// refuseUnchecked returns the error for a directory that raftctl could not check in full. A recovery can neither use nor
-// ignore such a directory, because it may be damaged, or may have the most complete log.
+// refuseUnchecked returns the error for a directory that raftctl could not check in full. A
+// recovery can neither use nor ignore such a directory, because it may be damaged, or may have the
+// most complete log.
 func refuseUnchecked(path, parts string) error {
 	return lineErrorf("nothing was changed: %s was not checked in full (%s), so raftctl can't tell which server has the most complete log. "+
 		"Recover with the service's own means, which call raft.RecoverCluster on its stores", path, parts)
 }
 
-// recovery describes the directory of a surviving server, as a candidate from which to recover a cluster that has lost
-// its majority.
+// recovery describes the directory of a surviving server, as a candidate from which to recover a
+// cluster that has lost its majority.
 type recovery struct {
 	*inspection
 	path string
@@ -115,9 +117,10 @@ func (r *recovery) idFlag() string {
 	return flagText("id", string(r.self.ID))
 }
 
-// planRecovery selects the directory with the most up-to-date log. It prints a line for each directory and
-// describes what a recovery would lose. If a majority of the voters still have their data, no recovery is needed, and
-// planRecovery returns an error. Copies from different moments look the same, so fromNewest overrides that.
+// planRecovery selects the directory with the most up-to-date log. It prints a line for each
+// directory and describes what a recovery would lose. If a majority of the voters still have their
+// data, no recovery is needed, and planRecovery returns an error. Copies from different moments
+// look the same, so fromNewest overrides that.
 func (c *command) planRecovery(opts *options, paths []string, id raft.ServerID, fromNewest bool) (*recovery, error) {
 	var all []recovery
 	t := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
@@ -203,8 +206,8 @@ func (r *recovery) identify(id raft.ServerID) error {
 	return lineErrorf("%s is not a member of the cluster in %s, whose members are %s", cmp.Or(r.id, id), r.path, strings.Join(members, ", "))
 }
 
-// countSurvivors returns the sorted IDs of the members whose data is lost, the number of voters that still have their
-// data, and the number of all voters.
+// countSurvivors returns the sorted IDs of the members whose data is lost, the number of voters
+// that still have their data, and the number of all voters.
 func countSurvivors(best *recovery, all []recovery) (lost []string, left, voters int) {
 	whole := slices.DeleteFunc(slices.Clone(all), func(r recovery) bool { return r.isDamaged() })
 	for _, r := range whole {
@@ -227,7 +230,8 @@ func countSurvivors(best *recovery, all []recovery) (lost []string, left, voters
 	return sortedNames(lost), left, voters
 }
 
-// describeLoss prints which entries a recovery would lose. lost lists the members that have no directory.
+// describeLoss prints which entries a recovery would lose. lost lists the members that have no
+// directory.
 func (c *command) describeLoss(best *recovery, all []recovery, lost []string, fromNewest bool) {
 	holders := and(lost)
 	if fromNewest {
@@ -255,7 +259,8 @@ func (r *recovery) run() error {
 	return errors.Join(r.recoverIn(store), store.Close())
 }
 
-// recoverIn writes a new configuration, in which r.self is the only member, to the server's log in the given store.
+// recoverIn writes a new configuration, in which r.self is the only member, to the server's log in
+// the given store.
 func (r *recovery) recoverIn(store logStore) error {
 	snaps, err := r.readSnapshots()
 	if err == nil {

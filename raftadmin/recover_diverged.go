@@ -8,12 +8,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file keeps raftctl recover from silently spreading a diverged state. The check is needed because, after a
-// recovery, all other servers copy the recovered server's state, and the recovered server is no longer marked as
-// diverged.
+// This file keeps raftctl recover from silently spreading a diverged state. The check is needed
+// because, after a recovery, all other servers copy the recovered server's state, and the recovered
+// server is no longer marked as diverged.
 
-// checkMark decodes the value of the stable store's key Diverged, and records it in l. That key is set when a comparison
-// of states finds that this server's state differs.
+// checkMark decodes the value of the stable store's key Diverged, and records it in l. That key is
+// set when a comparison of states finds that this server's state differs.
 func (l *inspection) checkMark(value string) {
 	var mark *raft.Comparison
 	if err := json.Unmarshal([]byte(value), &mark); err != nil && value != "" {
@@ -24,8 +24,8 @@ func (l *inspection) checkMark(value string) {
 	}
 }
 
-// trust is a tie-breaker between directories with equal logs: a recovery prefers the directory with the higher value. It
-// returns 0 if the server's state has diverged, and 1 otherwise.
+// trust is a tie-breaker between directories with equal logs: a recovery prefers the directory with
+// the higher value. It returns 0 if the server's state has diverged, and 1 otherwise.
 func (l *inspection) trust() int {
 	if l.divergedAt > 0 {
 		return 0
@@ -33,9 +33,10 @@ func (l *inspection) trust() int {
 	return 1
 }
 
-// checkState returns a warning if the directory chosen for the recovery belongs to a server whose state has diverged. If
-// the operator has also named the directory of a server that has not diverged, checkState returns an error instead. The
-// operator must then choose between the diverged server's later writes and the state that the majority agreed on.
+// checkState returns a warning if the directory chosen for the recovery belongs to a server whose
+// state has diverged. If the operator has also named the directory of a server that has not
+// diverged, checkState returns an error instead. The operator must then choose between the diverged
+// server's later writes and the state that the majority agreed on.
 func (r *recovery) checkState(all []recovery) (warning string, err error) {
 	if r.divergedAt == 0 {
 		return "", nil

@@ -6,15 +6,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file checks that the directories given to raftctl recover come from the same history of one cluster. Indexes and
-// terms of different histories can't be compared, and servers of different histories don't form a majority together.
+// This file checks that the directories given to raftctl recover come from the same history of one
+// cluster. Indexes and terms of different histories can't be compared, and servers of different
+// histories don't form a majority together.
 
-// recoveryLeap is a threshold for detecting a past recovery from the difference between two terms. Every recovery raises
-// the term by more than recoveryLeap, and elections never add that much.
+// recoveryLeap is a threshold for detecting a past recovery from the difference between two terms.
+// Every recovery raises the term by more than recoveryLeap, and elections never add that much.
 const recoveryLeap = 1 << 22
 
-// checkOneHistory returns an error if some directories are from before a recovery and some from after it, or if they
-// belong to different clusters. best is the directory with the latest entry.
+// checkOneHistory returns an error if some directories are from before a recovery and some from
+// after it, or if they belong to different clusters. best is the directory with the latest entry.
 func checkOneHistory(all []recovery, best *recovery) error {
 	var before, after []string
 	for _, r := range all {
@@ -44,9 +45,10 @@ func checkOneHistory(all []recovery, best *recovery) error {
 	return nil
 }
 
-// precedesRecovery reports whether directory a is from before a recovery and directory b from after it. If either
-// directory has no cluster ID, precedesRecovery looks for the large increase of the term that a recovery causes. That test
-// does not work for two servers that were each recovered separately.
+// precedesRecovery reports whether directory a is from before a recovery and directory b from after
+// it. If either directory has no cluster ID, precedesRecovery looks for the large increase of the
+// term that a recovery causes. That test does not work for two servers that were each recovered
+// separately.
 func precedesRecovery(a, b *raft.RecoveryPlan) bool {
 	if a.Cluster != 0 && b.Cluster != 0 {
 		return a.Cluster == b.FormerCluster
@@ -69,10 +71,11 @@ func shareMember(a, b *raft.RecoveryPlan) bool {
 	})
 }
 
-// hasForcedMembers reports whether the configuration in directory a was overwritten by a call of RecoverCluster with an
-// FSM. Such a call keeps the cluster ID and the term, and gives the new configuration the index 1. hasForcedMembers
-// detects the call by comparing directory a with directory b: a's snapshot is at least as new as b's latest
-// configuration, yet the two directories list different members.
+// hasForcedMembers reports whether the configuration in directory a was overwritten by a call of
+// RecoverCluster with an FSM. Such a call keeps the cluster ID and the term, and gives the new
+// configuration the index 1. hasForcedMembers detects the call by comparing directory a with
+// directory b: a's snapshot is at least as new as b's latest configuration, yet the two directories
+// list different members.
 func hasForcedMembers(a, b *raft.RecoveryPlan) bool {
 	if a.ConfigurationIndex != 1 || a.SnapshotIndex < max(1, b.ConfigurationIndex) {
 		return false

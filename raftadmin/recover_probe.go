@@ -11,16 +11,16 @@ import (
 	"github.com/hashicorp/raft/internal/transport/hostcall"
 )
 
-// This file probes the members of a cluster, so that raftctl recover can refuse to proceed while any member is still
-// running.
+// This file probes the members of a cluster, so that raftctl recover can refuse to proceed while
+// any member is still running.
 
 func refuseForAlive(alive []string) error {
 	return lineErrorf("nothing was changed: %s. A recovery now would create two clusters from the same data. "+
 		"If a majority of the servers can run again, start them; otherwise stop the servers that still run", strings.Join(alive, "; "))
 }
 
-// findAlive describes the members that are still running. A server that accepts connections counts as running
-// even if it does not answer, because it may only be paused.
+// findAlive describes the members that are still running. A server that accepts connections counts
+// as running even if it does not answer, because it may only be paused.
 func findAlive(trans raft.Transport, plan *raft.RecoveryPlan) (alive []string) {
 	members := plan.Configuration.Servers
 	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
@@ -37,8 +37,9 @@ func findAlive(trans raft.Transport, plan *raft.RecoveryPlan) (alive []string) {
 	return sortedNames(alive)
 }
 
-// probeMember probes a member's address and returns a phrase saying that a process still runs there. It
-// returns "" if the member is down or has no data, or if an unrelated cluster has taken its address.
+// probeMember probes a member's address and returns a phrase saying that a process still runs
+// there. It returns "" if the member is down or has no data, or if an unrelated cluster has taken
+// its address.
 func probeMember(ctx context.Context, trans raft.Transport, s raft.Server, plan *raft.RecoveryPlan) string {
 	status, err := raft.AskStatus(ctx, trans, s.Address)
 	switch {
@@ -53,7 +54,8 @@ func probeMember(ctx context.Context, trans raft.Transport, s raft.Server, plan 
 	}
 }
 
-// describeRunning does the work of probeMember when the server at the member's address has reported its status.
+// describeRunning does the work of probeMember when the server at the member's address has reported
+// its status.
 func describeRunning(status *raft.Status, s raft.Server, plan *raft.RecoveryPlan) string {
 	switch {
 	case status.LastIndex == 0:
@@ -115,7 +117,8 @@ func askMembers(p *hostsRecovery, opts *options) (addressProbes, error) {
 	})
 }
 
-// aliveIn returns a description of each member of r's group that is still running and may still have the group's data.
+// aliveIn returns a description of each member of r's group that is still running and may still
+// have the group's data.
 func (all addressProbes) aliveIn(r *recovery) (alive []string) {
 	for _, s := range r.plan.Configuration.Servers {
 		w, life := all[s.Address], ""

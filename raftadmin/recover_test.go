@@ -18,8 +18,9 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// After two of three servers are lost, raftctl recover lets the survivor form a new cluster of three with all its
-// entries. The command refuses while another server runs, or while a majority has its data.
+// After two of three servers are lost, raftctl recover lets the survivor form a new cluster of
+// three with all its entries. The command refuses while another server runs, or while a majority
+// has its data.
 func TestRecover(t *testing.T) {
 	for _, kind := range []string{"wal", "bolt"} {
 		t.Run(kind, func(t *testing.T) {
@@ -105,8 +106,8 @@ func TestRecover(t *testing.T) {
 	}
 }
 
-// Images of all volumes look like the directories of a healthy cluster. With -newest, raftctl recover
-// continues with the newest image, and the other servers rejoin empty.
+// Images of all volumes look like the directories of a healthy cluster. With -newest, raftctl
+// recover continues with the newest image, and the other servers rejoin empty.
 func TestRecoverFromImages(t *testing.T) {
 	join, dirs := freeAddresses(t, 3), []string{t.TempDir(), t.TempDir(), t.TempDir()}
 	fsms, nodes := make([]*rafttest.MockFSM, 3), make([]*raftnode.Node, 3)
@@ -152,8 +153,8 @@ func TestRecoverFromImages(t *testing.T) {
 	}
 }
 
-// Among several directories, raftctl recover chooses the most complete log. It rejects a wrong -id and missing
-// directories, and changes nothing without -yes.
+// Among several directories, raftctl recover chooses the most complete log. It rejects a wrong -id
+// and missing directories, and changes nothing without -yes.
 func TestRecoverChooses(t *testing.T) {
 	short, long := disk{store: "wal", entries: 50}.make(t), disk{store: "bolt", entries: 60, snapshot: 40, deleted: 20}.make(t)
 	for _, tt := range []struct {
@@ -178,7 +179,8 @@ func TestRecoverChooses(t *testing.T) {
 	}
 }
 
-// If the operator passes a backup to raftctl recover by mistake, the error says that the file is a backup.
+// If the operator passes a backup to raftctl recover by mistake, the error says that the file is a
+// backup.
 func TestRecoverRefusesBackup(t *testing.T) {
 	s := project{T: t, dir: t.TempDir()}
 	s.write("b.snap", "\x1f\x8b")

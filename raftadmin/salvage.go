@@ -18,10 +18,11 @@ import (
 	"github.com/hashicorp/raft/raftwal"
 )
 
-// This file finds the intact part of a damaged directory, and replaces the log by a copy of that part.
+// This file finds the intact part of a damaged directory, and replaces the log by a copy of that
+// part.
 
-// readRemains opens the readable parts of a damaged log. For a BoltDB file that does not open, it returns an empty
-// store.
+// readRemains opens the readable parts of a damaged log. For a BoltDB file that does not open, it
+// returns an empty store.
 func (l *inspection) readRemains() (logStore, error) {
 	switch {
 	case l.isOpen:
@@ -33,8 +34,8 @@ func (l *inspection) readRemains() (logStore, error) {
 	}
 }
 
-// intactPrefix returns the usable part of a damaged log: the entries from the newest intact snapshot up to the first
-// damaged or missing entry.
+// intactPrefix returns the usable part of a damaged log: the entries from the newest intact
+// snapshot up to the first damaged or missing entry.
 func (l *inspection) intactPrefix(remains logStore) *salvage.Prefix {
 	if len(l.whole) == 0 {
 		return salvage.IntactPrefix(remains, raft.SnapshotMeta{})
@@ -42,8 +43,9 @@ func (l *inspection) intactPrefix(remains logStore) *salvage.Prefix {
 	return salvage.IntactPrefix(remains, *l.whole[0])
 }
 
-// planSalvage sets l.plan to the state that a recovery can save from damaged files, or returns the reason why nothing
-// can be saved. If the log does not open, planSalvage also records which entries are damaged.
+// planSalvage sets l.plan to the state that a recovery can save from damaged files, or returns the
+// reason why nothing can be saved. If the log does not open, planSalvage also records which entries
+// are damaged.
 func (l *inspection) planSalvage() error {
 	switch {
 	case l.log == "":
@@ -104,8 +106,9 @@ func entryRange(first, last uint64) string {
 	return fmt.Sprintf("entries %d to %d", first, last)
 }
 
-// salvage recovers a server whose log is damaged. It copies the intact part of the log, runs the recovery on the copy,
-// and replaces the log with the copy. It returns the directory to which it has moved the damaged files.
+// salvage recovers a server whose log is damaged. It copies the intact part of the log, runs the
+// recovery on the copy, and replaces the log with the copy. It returns the directory to which it
+// has moved the damaged files.
 func (r *recovery) salvage() (originals string, err error) {
 	log, err := filepath.EvalSymlinks(r.log)
 	if err != nil {
@@ -113,15 +116,18 @@ func (r *recovery) salvage() (originals string, err error) {
 	}
 	dir := filepath.Dir(log)
 	if r.kind == layout.WAL {
-		dir = log // work inside the log's directory instead of replacing it: it may be a mount point, or may also contain the snapshots
+		// Work inside the log's directory instead of replacing it: it may be a mount point, or may
+		// also contain the snapshots.
+		dir = log
 		unlock, err := wal.Format{ErrLocked: r.inUse()}.Lock(dir)
 		if err != nil {
 			return "", err
 		}
 		defer unlock()
 	}
-	// The damaged log and its repaired copy are kept two directory levels below dir, where raftctl does not search for
-	// logs, so that no later command mistakes either of them for the server's log.
+	// The damaged log and its repaired copy are kept two directory levels below dir, where raftctl
+	// does not search for logs, so that no later command mistakes either of them for the server's
+	// log.
 	work, err := os.MkdirTemp(dir, "damaged-"+time.Now().UTC().Format("20060102-150405")+"-")
 	if err != nil {
 		return "", err
@@ -146,8 +152,8 @@ func (r *recovery) salvage() (originals string, err error) {
 	return originals, nil
 }
 
-// recoverCopy writes the intact part of the log to a new store in dir, and runs the recovery on that store. name is the
-// file name to use if the store is BoltDB.
+// recoverCopy writes the intact part of the log to a new store in dir, and runs the recovery on
+// that store. name is the file name to use if the store is BoltDB.
 func (r *recovery) recoverCopy(dir, name string) error {
 	remains, err := r.readRemains()
 	if err != nil {
@@ -198,9 +204,9 @@ func (s *stored) stableKeys() (keys []string, err error) {
 	return keys, err
 }
 
-// replaceWAL replaces the raftwal files in dir with the files in the directory copied. It moves the file wal.MarkName
-// first, and then the segments. That file shows that the directory holds a log, so if a crash interrupts the moves, a
-// server does not mistake the directory for an empty log.
+// replaceWAL replaces the raftwal files in dir with the files in the directory copied. It moves the
+// file wal.MarkName first, and then the segments. That file shows that the directory holds a log,
+// so if a crash interrupts the moves, a server does not mistake the directory for an empty log.
 func replaceWAL(dir, copied, originals string) error {
 	var segments []string
 	for _, d := range []string{dir, copied} {
@@ -220,8 +226,9 @@ func replaceWAL(dir, copied, originals string) error {
 	return replaceFiles(dir, copied, originals, segments...)
 }
 
-// replaceFiles moves the named files from dir to the directory originals, and then moves their replacements from the
-// directory copied to dir. The moves are durable. Files that do not exist are skipped.
+// replaceFiles moves the named files from dir to the directory originals, and then moves their
+// replacements from the directory copied to dir. The moves are durable. Files that do not exist are
+// skipped.
 func replaceFiles(dir, copied, originals string, names ...string) error {
 	for _, move := range [][2]string{{dir, originals}, {copied, dir}} {
 		from, to := move[0], move[1]

@@ -13,9 +13,10 @@ import (
 
 var shellSafe = regexp.MustCompile(`^[\w./:,@=+-]+$`)
 
-// quote formats an argument of a suggested command so that the operator can paste it into a shell. The result contains
-// no control character and no backquote, because a backquote ends a command in advice. Such characters are escaped in
-// the form $'…', which bash, zsh and POSIX.1-2024 understand.
+// quote formats an argument of a suggested command so that the operator can paste it into a shell.
+// The result contains no control character and no backquote, because a backquote ends a command in
+// advice. Such characters are escaped in the form $'…', which bash, zsh and POSIX.1-2024
+// understand.
 func quote[S ~string](arg S) string {
 	switch text := string(arg); {
 	case shellSafe.MatchString(text):
@@ -34,8 +35,8 @@ func quote[S ~string](arg S) string {
 	return string(quoted) + "'"
 }
 
-// operands quotes the arguments that follow the flags of a suggested command. It puts -- in front if an argument begins
-// with a dash.
+// operands quotes the arguments that follow the flags of a suggested command. It puts -- in front
+// if an argument begins with a dash.
 func operands[S ~string](args ...S) string {
 	var quoted []string
 	if slices.ContainsFunc(args, func(arg S) bool { return strings.HasPrefix(string(arg), "-") }) {

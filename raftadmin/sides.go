@@ -15,11 +15,12 @@ type side struct {
 	answers []answer       // only successful answers, so no status is nil
 }
 
-// splitByCluster separates the answers of the cluster that the operator means from the answers of other clusters. Failed
-// requests, and servers that have never been in a cluster, count as part of the operator's cluster.
+// splitByCluster separates the answers of the cluster that the operator means from the answers of
+// other clusters. Failed requests, and servers that have never been in a cluster, count as part of
+// the operator's cluster.
 //
-// The order of the answers is deliberately ignored: even the first address that the operator has named may belong to
-// another cluster.
+// The order of the answers is deliberately ignored: even the first address that the operator has
+// named may belong to another cluster.
 func splitByCluster(answers []answer) (own []answer, others []*side) {
 	var placed []answer
 	for _, a := range answers {
@@ -37,8 +38,9 @@ func splitByCluster(answers []answer) (own []answer, others []*side) {
 	return append(sides[0].answers, own...), sides[1:]
 }
 
-// sidesOf groups answers by cluster ID. A server without a cluster ID is assigned to a cluster with which it has a member
-// in common. If there are several such clusters, a cluster with the same leader is preferred.
+// sidesOf groups answers by cluster ID. A server without a cluster ID is assigned to a cluster with
+// which it has a member in common. If there are several such clusters, a cluster with the same
+// leader is preferred.
 func sidesOf(answers []answer) (sides []*side) {
 	slices.SortStableFunc(answers, func(a, b answer) int { // servers with a cluster ID come first
 		return cmp.Or(cmp.Compare(b.status.Cluster, a.status.Cluster), cmp.Compare(a.address, b.address))
@@ -75,8 +77,8 @@ func hasSameLeader(a, b *raft.Status) bool {
 	return a.Leader.ID == b.Leader.ID && a.Leader.Address == b.Leader.Address && a.Leader.Term == b.Leader.Term
 }
 
-// rank returns scores that measure how likely it is that s is the cluster the operator means. Callers compare the scores
-// in order; the first is the most important.
+// rank returns scores that measure how likely it is that s is the cluster the operator means.
+// Callers compare the scores in order; the first is the most important.
 func (s *side) rank(all []answer) []int {
 	number := map[bool]int{true: 1}
 	return []int{number[s.isNamed() || s.isListed(all)], number[s.works()], len(s.answers), number[s.isNamed()]}
@@ -86,9 +88,9 @@ func (s *side) isNamed() bool {
 	return slices.ContainsFunc(s.answers, func(a answer) bool { return a.isNamed })
 }
 
-// isListed reports whether most of the member addresses of cluster s appear in the configurations of the servers that the
-// operator named. An unrelated cluster that has merely taken over one member's address fails this test, however large
-// that cluster is.
+// isListed reports whether most of the member addresses of cluster s appear in the configurations
+// of the servers that the operator named. An unrelated cluster that has merely taken over one
+// member's address fails this test, however large that cluster is.
 func (s *side) isListed(all []answer) bool {
 	members, listed := s.latest().Members, 0
 	for _, m := range members {

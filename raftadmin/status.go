@@ -12,7 +12,8 @@ import (
 
 // This file implements raftctl status.
 
-// statusTimeout is how long servers have to report their status. It lets raftctl status finish within 2 s.
+// statusTimeout is how long servers have to report their status. It lets raftctl status finish
+// within 2 s.
 const statusTimeout = 1500 * time.Millisecond
 
 // statusPatience is how long raftctl status waits for the remaining URLs once one URL has answered.
@@ -54,8 +55,8 @@ func (c *command) status(name string, args []string) (exit int, err error) {
 	}
 }
 
-// answerRestart prints whether a server may be restarted now, and returns the exit status. A restart
-// stops all groups of a host, so the verdict on one group gives way to that on the hosts.
+// answerRestart prints whether a server may be restarted now, and returns the exit status. A
+// restart stops all groups of a host, so the verdict on one group gives way to that on the hosts.
 func (c *command) answerRestart(client client, r verdict, id raft.ServerID) (exit int) {
 	err, scope := r.mayRestart(id), ""
 	if one, ok := r.(*Report); ok && one.Group != "" && err == nil {

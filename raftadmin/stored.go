@@ -24,16 +24,23 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// This file locates and opens a server's files. It recognizes them by content, because services choose the names.
+// This file locates and opens a server's files. It recognizes them by content, because services
+// choose the names.
 
 // stored holds the paths of a server's log and snapshots.
 type stored struct {
-	home      string      // the directory in which the log and the snapshots are expected; empty for a group
-	log       string      // a directory or a BoltDB file; empty if no log is found
-	kind      layout.Kind // the format of log; None for a group
-	group     string      // the Raft group to read if log is the shared log of a raftgroups.Host; otherwise empty
-	snapshots string      // parent of the directory "snapshots"; empty if there is none
-	isPart    bool        // the user has named only the log, so the snapshots may be elsewhere
+	// home is the directory in which the log and the snapshots are expected; empty for a group.
+	home string
+
+	log  string      // a directory or a BoltDB file; empty if no log is found
+	kind layout.Kind // the format of log; None for a group
+
+	// group is the Raft group to read if log is the shared log of a raftgroups.Host; otherwise
+	// empty.
+	group string
+
+	snapshots string // parent of the directory "snapshots"; empty if there is none
+	isPart    bool   // the user has named only the log, so the snapshots may be elsewhere
 }
 
 // logStore combines a raft.LogStore and a raft.StableStore.
@@ -102,7 +109,8 @@ func findInDir(dir string) (s stored, err error) {
 		dir, layout.BoltName, snapshotsName)
 }
 
-// withoutCopies drops BoltDB files with names like raft.db.old from logs, unless no other log remains.
+// withoutCopies drops BoltDB files with names like raft.db.old from logs, unless no other log
+// remains.
 func withoutCopies(logs []layout.Log) []layout.Log {
 	originals := slices.DeleteFunc(slices.Clone(logs), func(l layout.Log) bool { return l.Kind == layout.Bolt && filepath.Ext(l.Path) != boltSuffix })
 	if len(originals) == 0 {
@@ -111,8 +119,8 @@ func withoutCopies(logs []layout.Log) []layout.Log {
 	return originals
 }
 
-// storedWith returns the paths for a server whose directory is home, given the logs found there. It fails if there are
-// several logs.
+// storedWith returns the paths for a server whose directory is home, given the logs found there. It
+// fails if there are several logs.
 func storedWith(home string, logs []layout.Log) (stored, error) {
 	s, log, parent := storedIn(home), logs[0], filepath.Join(home, "..")
 	switch {
@@ -189,8 +197,9 @@ func (s *stored) readBolt(path string) (logStore, error) {
 
 // readHashiWAL opens a log of hashicorp/raft-wal read-only.
 func (s *stored) readHashiWAL() (logStore, error) {
-	// The pages of the metadata file are verified first, because bbolt crashes the process on a damaged page. For an
-	// intact file, readBolt fails with ErrBucketNotFound, since the file is not a log.
+	// The pages of the metadata file are verified first, because bbolt crashes the process on a
+	// damaged page. For an intact file, readBolt fails with ErrBucketNotFound, since the file is
+	// not a log.
 	meta, err := s.readBolt(filepath.Join(s.log, layout.HashiWALName))
 	if err == nil {
 		err = meta.Close()
@@ -208,7 +217,8 @@ func (s *stored) readHashiWAL() (logStore, error) {
 	return store, nil
 }
 
-// lockTimeout is how long to wait for the lock of a BoltDB file, which another tool may hold briefly.
+// lockTimeout is how long to wait for the lock of a BoltDB file, which another tool may hold
+// briefly.
 const lockTimeout = 200 * time.Millisecond
 
 // readSnapshots opens the snapshot store read-only.

@@ -8,22 +8,27 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file finds the servers that answer but must not be treated as members, and builds the advice on them. Such a
-// server may have the only copy of acknowledged writes, so the advice is never to delete its data.
+// This file finds the servers that answer but must not be treated as members, and builds the advice
+// on them. Such a server may have the only copy of acknowledged writes, so the advice is never to
+// delete its data.
 
-// otherCluster is a substring of every error with which a server refuses a request from another cluster.
+// otherCluster is a substring of every error with which a server refuses a request from another
+// cluster.
 const otherCluster = "belongs to another cluster"
 
 // finding is a reason why one or more servers must not be treated as members.
 type finding struct {
 	answers []answer
-	state   string // the reason in a few words, such as "is not a member", printed after the server's ID
+
+	// state is the reason in a few words, such as "is not a member", printed after the server's ID.
+	state string
+
 	advice  string
 	isRival bool // the server is a second leader besides the cluster's leader
 }
 
-// findStrangers looks for four kinds of servers: servers of other clusters, second leaders, servers that duplicate a
-// member's ID, and non-members that seem to date from before a recovery.
+// findStrangers looks for four kinds of servers: servers of other clusters, second leaders, servers
+// that duplicate a member's ID, and non-members that seem to date from before a recovery.
 func (v *view) findStrangers() (found []finding) {
 	for _, s := range v.others {
 		found = append(found, finding{answers: s.answers, state: s.state(), advice: v.adviseOtherCluster(s)})
@@ -62,15 +67,16 @@ func (v *view) member(id raft.ServerID) *raft.Member {
 	return nil
 }
 
-// isRival reports whether the server with status s claims to be the leader, although the cluster has a different leader.
+// isRival reports whether the server with status s claims to be the leader, although the cluster
+// has a different leader.
 func (v *view) isRival(s *raft.Status) bool {
 	l := v.latest
 	return s.Role == raft.RoleLeader && (!hasSameLeader(s, l) || l.Role == raft.RoleLeader && !s.Leader.Since.Equal(l.Leader.Since))
 }
 
-// hasDuplicateID reports whether two running servers use the same ID: the server that gave the answer a, and a member at
-// its configured address. The result is false if the member has only moved, or if it advertises an address that differs
-// from the configured one.
+// hasDuplicateID reports whether two running servers use the same ID: the server that gave the
+// answer a, and a member at its configured address. The result is false if the member has only
+// moved, or if it advertises an address that differs from the configured one.
 func (v *view) hasDuplicateID(a answer) bool {
 	s := a.status
 	m := v.member(s.ID)
@@ -82,13 +88,13 @@ func (v *view) hasDuplicateID(a answer) bool {
 			return b.status.Address != s.Address
 		}
 	}
-	// If the answering server knows no leader, but the leader reaches a member with this ID, they are two different
-	// servers.
+	// If the answering server knows no leader, but the leader reaches a member with this ID, they
+	// are two different servers.
 	return s.Leader.ID == "" && m.Replication != nil && m.Replication.Phase != phaseUnreachable
 }
 
-// wasRemoved reports whether a server outside the configuration is a former member. A server counts as a former member if
-// it has the same cluster ID or the same leader as the cluster.
+// wasRemoved reports whether a server outside the configuration is a former member. A server counts
+// as a former member if it has the same cluster ID or the same leader as the cluster.
 func (v *view) wasRemoved(s *raft.Status) bool {
 	if s.Cluster == v.cluster && (s.Cluster != 0 || s.Role == raft.RoleRemoved) {
 		return true
@@ -106,7 +112,8 @@ func (v *view) foreignAt(address raft.ServerAddress) *side {
 	return nil
 }
 
-// isRefused reports whether the leader and a member refuse each other because their cluster IDs differ.
+// isRefused reports whether the leader and a member refuse each other because their cluster IDs
+// differ.
 func isRefused(r *raft.Replication) bool {
 	return r != nil && r.Phase == phaseUnreachable && strings.Contains(r.LastError, otherCluster)
 }
@@ -128,7 +135,8 @@ func locate(answers []answer) (names []string) {
 	return slices.Compact(sortedNames(names))
 }
 
-// stopAt returns the advice to stop a server. place says where the server runs, such as "there" or "at 10.0.0.1:7000".
+// stopAt returns the advice to stop a server. place says where the server runs, such as "there" or
+// "at 10.0.0.1:7000".
 func stopAt(s *raft.Status, place string) string {
 	if s.Group != "" { // the process runs other groups too
 		return "shut this group's node down " + place
@@ -153,8 +161,8 @@ func (v *view) adviseOtherCluster(s *side) string {
 	return advice
 }
 
-// adviseLockOut returns the advice for a real member that is wrongly refused as a server of another cluster, because it
-// was down while the cluster ID changed.
+// adviseLockOut returns the advice for a real member that is wrongly refused as a server of another
+// cluster, because it was down while the cluster ID changed.
 func adviseLockOut(id raft.ServerID) string {
 	return fmt.Sprintf("If %s is the right server, and was down while its cluster got a new ID, copy its files and start it once with ClusterIDDisabled: "+
 		"the leader then overwrites its data.", id)
@@ -184,9 +192,10 @@ func (r *Report) addFindings(found []finding) {
 	r.Advice = append(advice, r.Advice...)
 }
 
-// conflictOf describes the finding that makes it unsafe to change the cluster or to restart a server, or returns "" if
-// there is none. A server of another cluster that merely occupies a member's address is not a conflict, unless the
-// operator named that server. Otherwise the member could never be removed, because a conflict blocks all changes.
+// conflictOf describes the finding that makes it unsafe to change the cluster or to restart a
+// server, or returns "" if there is none. A server of another cluster that merely occupies a
+// member's address is not a conflict, unless the operator named that server. Otherwise the member
+// could never be removed, because a conflict blocks all changes.
 func conflictOf(found []finding) string {
 	for _, f := range found {
 		for _, a := range f.answers {

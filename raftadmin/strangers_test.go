@@ -40,8 +40,8 @@ func (c cluster) inNetwork(n int) cluster {
 	return c
 }
 
-// named marks the given servers as those whose addresses the operator typed on the command line. Servers are numbered
-// from 1.
+// named marks the given servers as those whose addresses the operator typed on the command line.
+// Servers are numbered from 1.
 func (c cluster) named(positions ...int) cluster {
 	for _, i := range positions {
 		c[i-1].isNamed = true
@@ -49,7 +49,8 @@ func (c cluster) named(positions ...int) cluster {
 	return c
 }
 
-// alone returns the answer of server i after a recovery has made it the only member of a cluster with the given ID.
+// alone returns the answer of server i after a recovery has made it the only member of a cluster
+// with the given ID.
 func alone(i int, id raft.ClusterID) answer {
 	a := healthy(3)[i-1]
 	s := a.status
@@ -152,12 +153,13 @@ func raftctl(args ...string) (exit int, text string) {
 	return exit, out.String()
 }
 
-// raftctl detects that two URLs belong to different clusters by comparing the reports from both. Neither URL's handler can
-// detect this, because each sees only its own cluster.
+// raftctl detects that two URLs belong to different clusters by comparing the reports from both.
+// Neither URL's handler can detect this, because each sees only its own cluster.
 func TestURLsOfTwoClusters(t *testing.T) {
 	reports := map[string]Report{
 		"a": judge(healthy(3).withID(ours).named(1), now), "a2": judge(healthy(3).withID(ours).named(2), now),
-		"b":   judge(healthy(3).withID(theirs).named(1), now), // cluster b uses the same addresses as cluster a, in another network
+		// Cluster b uses the same addresses as cluster a, in another network.
+		"b":   judge(healthy(3).withID(theirs).named(1), now),
 		"old": judge(healthy(3), now), "old-b": judge(healthy(3).inNetwork(1), now),
 		"member": judge(foreignDisk().named(1), now), "stranger": judge(foreignDisk().named(3), now),
 	}
@@ -186,8 +188,8 @@ func TestURLsOfTwoClusters(t *testing.T) {
 	}
 }
 
-// A command that names servers of two real clusters changes neither cluster. The page and the JSON status show the
-// cluster's ID.
+// A command that names servers of two real clusters changes neither cluster. The page and the JSON
+// status show the cluster's ID.
 func TestTwoRealClusters(t *testing.T) {
 	addresses := freeAddresses(t, 2)
 	var nodes []*raftnode.Node

@@ -10,10 +10,11 @@ import (
 	"github.com/hashicorp/raft/internal/codec/printable"
 )
 
-// This file escapes raftctl's output. Server IDs, group names and errors may contain any character, and must not be able
-// to send control sequences to the operator's terminal.
+// This file escapes raftctl's output. Server IDs, group names and errors may contain any character,
+// and must not be able to send control sequences to the operator's terminal.
 
-// terminal wraps raftctl's standard output or standard error. It escapes control characters other than newline and tab.
+// terminal wraps raftctl's standard output or standard error. It escapes control characters other
+// than newline and tab.
 type terminal struct {
 	mu *sync.Mutex // shared by the outputs of one command
 	w  io.Writer
@@ -73,14 +74,14 @@ func cells(texts ...string) string {
 	return strings.Join(texts, "\t")
 }
 
-// printLine formats one line of output and ends it with a newline. It escapes newlines and tabs in the arguments, so that
-// a server ID with a newline can't forge an extra line of output.
+// printLine formats one line of output and ends it with a newline. It escapes newlines and tabs in
+// the arguments, so that a server ID with a newline can't forge an extra line of output.
 func printLine(w io.Writer, format string, args ...any) {
 	fmt.Fprintln(w, printable.Line(fmt.Sprintf(format, args...)))
 }
 
-// lineErrorf returns an error whose text is escaped like a line of printLine. It is for errors that quote IDs and wrap
-// no other error.
+// lineErrorf returns an error whose text is escaped like a line of printLine. It is for errors that
+// quote IDs and wrap no other error.
 func lineErrorf(format string, args ...any) error {
 	return errors.New(printable.Line(fmt.Sprintf(format, args...)))
 }

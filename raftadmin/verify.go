@@ -19,46 +19,59 @@ import (
 // inspection is the result of reading a server's files.
 type inspection struct {
 	stored
-	isOpen   bool          // the log could be opened; if not, the fields below describe its readable parts, if any
-	id       raft.ServerID // the server's ID; empty if the files don't record it
-	term     uint64
-	vote     string // address of the candidate that the server voted for in term, if any
-	plan     raft.RecoveryPlan
-	first    uint64               // first index of the log
-	last     uint64               // last index of the log, 0 if the log is empty
-	checked  uint64               // last index that was read; less than last if too many entries are missing
-	terms    [2]uint64            // terms of the first and the last entry
-	written  time.Time            // when the leader appended the last entry
-	whole    []*raft.SnapshotMeta // the intact snapshots, newest first
-	notes    []string             // findings that are unusual but harmless
-	changed  bool                 // a running server changed the log while it was being read, so the findings are unreliable
-	problems []string             // findings of damage
-	failure  error                // the first read that failed without showing damage; see vfs.IsUnreadable
 
-	// unchecked says which parts of the server's files were not found or not understood, and why. Those parts may well be
-	// intact.
+	// isOpen is true if the log could be opened; if not, the fields below describe its readable
+	// parts, if any.
+	isOpen bool
+
+	id      raft.ServerID // the server's ID; empty if the files don't record it
+	term    uint64
+	vote    string // address of the candidate that the server voted for in term, if any
+	plan    raft.RecoveryPlan
+	first   uint64               // first index of the log
+	last    uint64               // last index of the log, 0 if the log is empty
+	checked uint64               // last index that was read; less than last if too many entries are missing
+	terms   [2]uint64            // terms of the first and the last entry
+	written time.Time            // when the leader appended the last entry
+	whole   []*raft.SnapshotMeta // the intact snapshots, newest first
+	notes   []string             // findings that are unusual but harmless
+
+	// changed is true if a running server changed the log while it was being read, so the findings
+	// are unreliable.
+	changed bool
+
+	problems []string // findings of damage
+
+	// failure is the first read that failed without showing damage; see vfs.IsUnreadable.
+	failure error
+
+	// unchecked says which parts of the server's files were not found or not understood, and why.
+	// Those parts may well be intact.
 	unchecked []string
 
-	// hasForeignSnapshots is true if the service keeps snapshots in its own format. Such a snapshot may cover any part of
-	// the log.
+	// hasForeignSnapshots is true if the service keeps snapshots in its own format. Such a snapshot
+	// may cover any part of the log.
 	hasForeignSnapshots bool
 
-	// skipped is a gap in the log that does not count as damage, because a snapshot may cover the missing entries; see
-	// skipGap.
+	// skipped is a gap in the log that does not count as damage, because a snapshot may cover the
+	// missing entries; see skipGap.
 	skipped gaps
 
-	// requiredVersion is the least Config.Version with which a server can start on these files, or 0.
+	// requiredVersion is the least Config.Version with which a server can start on these files,
+	// or 0.
 	requiredVersion uint64
 
-	// divergedAt is the log index at which a comparison found that the server's state differs from the other servers', or 0.
+	// divergedAt is the log index at which a comparison found that the server's state differs from
+	// the other servers', or 0.
 	divergedAt uint64
 
-	// unsalvageable is the reason why a recovery can't use any of the damaged files. If unsalvageable is nil, the field
-	// plan describes the intact part of the files.
+	// unsalvageable is the reason why a recovery can't use any of the damaged files. If
+	// unsalvageable is nil, the field plan describes the intact part of the files.
 	unsalvageable error
 }
 
-// verify reads and checks the files of a server at path, or those of one group if path is a host's directory.
+// verify reads and checks the files of a server at path, or those of one group if path is a host's
+// directory.
 func verify(path, group string) (*inspection, error) {
 	s, err := findStored(path, group)
 	if err != nil {
@@ -78,9 +91,10 @@ func verify(path, group string) (*inspection, error) {
 	return l, nil
 }
 
-// confirm repeats an inspection of a server's files until it finds no problem, or finds the same problem twice in a row.
-// A running server may delete segments and snapshots while they are being read. Such deletions look like damage, but
-// unlike real damage they appear in a different place each time.
+// confirm repeats an inspection of a server's files until it finds no problem, or finds the same
+// problem twice in a row. A running server may delete segments and snapshots while they are being
+// read. Such deletions look like damage, but unlike real damage they appear in a different place
+// each time.
 func confirm(read func() (*inspection, error)) (*inspection, error) {
 	const attempts = 20
 	var before []string
@@ -119,11 +133,12 @@ func (l *inspection) problem(format string, args ...any) {
 	l.problems = append(l.problems, err.Error())
 }
 
-// read checks the files once and records any damage in l.problems, and the parts that it could not check in l.unchecked.
-// It returns an error only if the files are inaccessible or the group does not exist.
+// read checks the files once and records any damage in l.problems, and the parts that it could not
+// check in l.unchecked. It returns an error only if the files are inaccessible or the group does
+// not exist.
 //
-// The log is opened before the snapshots are listed. In the other order, a running server could take a snapshot
-// and compact its log in between, which would look like a gap.
+// The log is opened before the snapshots are listed. In the other order, a running server could
+// take a snapshot and compact its log in between, which would look like a gap.
 func (l *inspection) read(openLog func() (logStore, error)) error {
 	store, logErr := openLog()
 	switch {
@@ -194,7 +209,8 @@ func (l *inspection) checkSnapshots(snaps raft.SnapshotStore) error {
 	return nil
 }
 
-// checkValues reads the term, the vote, the server ID, the required version and the key Diverged from the stable store.
+// checkValues reads the term, the vote, the server ID, the required version and the key Diverged
+// from the stable store.
 func (l *inspection) checkValues(store raft.StableStore) {
 	number := func(key string) uint64 {
 		n, err := store.GetUint64([]byte(key))
@@ -221,8 +237,9 @@ func (l *inspection) checkValues(store raft.StableStore) {
 	}
 }
 
-// checkVersion decodes the value of the stable store's key RequiredVersion. The value consists of two big-endian numbers.
-// The first is the version that a server needs in order to start on these files.
+// checkVersion decodes the value of the stable store's key RequiredVersion. The value consists of
+// two big-endian numbers. The first is the version that a server needs in order to start on these
+// files.
 func (l *inspection) checkVersion(value string) {
 	switch len(value) {
 	case 0:
@@ -233,8 +250,8 @@ func (l *inspection) checkVersion(value string) {
 	}
 }
 
-// maxMissing is the number of missing entries after which checkLog gives up. One flipped bit in a database's last
-// key can make the log seem to have 2^63 entries.
+// maxMissing is the number of missing entries after which checkLog gives up. One flipped bit in a
+// database's last key can make the log seem to have 2^63 entries.
 const maxMissing = 10_000
 
 // checkLog reads every entry and checks that none is missing and that terms never decrease.
@@ -295,9 +312,9 @@ func (l *inspection) checkLog(store raft.LogStore) {
 	}
 }
 
-// skipGap reports whether a snapshot may cover the missing entries that begin at index from, and if so records them in
-// l.skipped. Such a gap is normal in BoltDB and LMDB: a server of hashicorp/raft that receives a snapshot keeps its old
-// entries, and appends new ones after the snapshot.
+// skipGap reports whether a snapshot may cover the missing entries that begin at index from, and if
+// so records them in l.skipped. Such a gap is normal in BoltDB and LMDB: a server of hashicorp/raft
+// that receives a snapshot keeps its old entries, and appends new ones after the snapshot.
 func (l *inspection) skipGap(store raft.LogStore, from uint64) bool {
 	if l.kind != layout.Bolt && l.kind != layout.LMDB {
 		return false
@@ -314,8 +331,8 @@ func (l *inspection) skipGap(store raft.LogStore, from uint64) bool {
 	return true
 }
 
-// keepsValuesElsewhere reports whether the log store has entries but neither a current term nor a server ID. That happens
-// when a service uses a separate stable store.
+// keepsValuesElsewhere reports whether the log store has entries but neither a current term nor a
+// server ID. That happens when a service uses a separate stable store.
 func (l *inspection) keepsValuesElsewhere() bool {
 	return l.isOpen && l.group == "" && l.term == 0 && l.id == "" && l.last > 0
 }
@@ -346,7 +363,8 @@ func (g *gaps) String() string {
 	return fmt.Sprintf("%d entries between %d and %d", g.count, g.first, g.last)
 }
 
-// checkSnapshotAgainstLog checks that the newest snapshot is consistent with the log and with the current term.
+// checkSnapshotAgainstLog checks that the newest snapshot is consistent with the log and with the
+// current term.
 func (l *inspection) checkSnapshotAgainstLog(store raft.LogStore) {
 	if l.hasForeignSnapshots {
 		return

@@ -23,7 +23,8 @@ func list(names []string, last string) string {
 	return strings.Join(names, "")
 }
 
-// subject joins names with commas and "and", and appends the singular or plural verb, as in "a and b are".
+// subject joins names with commas and "and", and appends the singular or plural verb, as in "a and
+// b are".
 func subject(names []string, singular, plural string) string {
 	if len(names) == 1 {
 		return names[0] + " " + singular
@@ -31,8 +32,8 @@ func subject(names []string, singular, plural string) string {
 	return and(names) + " " + plural
 }
 
-// cause returns the message of the innermost wrapped error. The wrapping errors only repeat addresses that the report
-// already shows.
+// cause returns the message of the innermost wrapped error. The wrapping errors only repeat
+// addresses that the report already shows.
 func cause(err error) string {
 	if err == nil {
 		return "no answer"

@@ -7,7 +7,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/storetest"
 )
 
-// BenchmarkStoreLogs measures appends, and also reports the number of file writes per call of StoreLogs.
+// BenchmarkStoreLogs measures appends, and also reports the number of file writes per call of
+// StoreLogs.
 func BenchmarkStoreLogs(b *testing.B) {
 	storetest.BenchStoreLogs(b, func(b *testing.B, sync bool) storetest.Store {
 		s := open(b, Options{Path: filepath.Join(b.TempDir(), "raft.db"), NoSync: !sync})

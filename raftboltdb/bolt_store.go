@@ -17,8 +17,8 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// ErrKeyNotFound is returned by [BoltStore.Get] and [BoltStore.GetUint64] for a missing key. Every version of
-// raft recognizes it by its text.
+// ErrKeyNotFound is returned by [BoltStore.Get] and [BoltStore.GetUint64] for a missing key. Every
+// version of raft recognizes it by its text.
 var ErrKeyNotFound = errors.New("not found")
 
 var (
@@ -30,28 +30,30 @@ var (
 
 // Options holds the settings with which [New] opens a store.
 type Options struct {
-	// Path is the database file. Its directory must exist. If the file does not exist, it is created with mode 0600. While
-	// it is being created, its name has the suffix ".new".
+	// Path is the database file. Its directory must exist. If the file does not exist, it is
+	// created with mode 0600. While it is being created, its name has the suffix ".new".
 	Path string
 
-	// BoltOptions are passed to bbolt, and are not modified. Nil selects settings that suit a log: the free list is a map
-	// and is kept in memory only. If BoltOptions is not nil, its zero fields get bbolt's defaults, except that an empty
-	// FreelistType selects the map. BoltOptions.NoSync has no effect.
+	// BoltOptions are passed to bbolt, and are not modified. Nil selects settings that suit a log:
+	// the free list is a map and is kept in memory only. If BoltOptions is not nil, its zero fields
+	// get bbolt's defaults, except that an empty FreelistType selects the map. BoltOptions.NoSync
+	// has no effect.
 	BoltOptions *bbolt.Options
 
-	// NoSync skips the fsync of each transaction. A crash of the machine may then make the node forget votes and
-	// entries that other servers rely on. Use it in tests, or call [BoltStore.Sync] yourself.
+	// NoSync skips the fsync of each transaction. A crash of the machine may then make the node
+	// forget votes and entries that other servers rely on. Use it in tests, or call
+	// [BoltStore.Sync] yourself.
 	NoSync bool
 
-	// MsgpackUseNewTimeFormat makes the store write [raft.Log.AppendedAt] in the newer of two formats. The store reads both
-	// formats regardless of this setting.
+	// MsgpackUseNewTimeFormat makes the store write [raft.Log.AppendedAt] in the newer of two
+	// formats. The store reads both formats regardless of this setting.
 	MsgpackUseNewTimeFormat bool
 }
 
-// BoltStore is a [raft.LogStore] and a [raft.StableStore] in a bbolt file. It is also a [raft.RangeLogStore], a
-// [raft.CommitTrackingLogStore] and a [raft.BatchStableStore]. It is safe for concurrent use. Every call fails after
-// Close. Every call also fails after a disk error, because the contents of the disk are unknown until the file is
-// reopened.
+// BoltStore is a [raft.LogStore] and a [raft.StableStore] in a bbolt file. It is also a
+// [raft.RangeLogStore], a [raft.CommitTrackingLogStore] and a [raft.BatchStableStore]. It is safe
+// for concurrent use. Every call fails after Close. Every call also fails after a disk error,
+// because the contents of the disk are unknown until the file is reopened.
 type BoltStore struct {
 	// db changes only in reopen, which holds both writing and replacing. Other code holds either.
 	db        *bbolt.DB
@@ -63,8 +65,8 @@ type BoltStore struct {
 	pageSize int
 	newTime  bool
 
-	// reusesPages is true if the file system overwrites a free page of the file without needing more disk space. It is
-	// immutable too.
+	// reusesPages is true if the file system overwrites a free page of the file without needing
+	// more disk space. It is immutable too.
 	reusesPages bool
 
 	// writing is held during a write transaction. It protects reserve.
@@ -77,8 +79,8 @@ type BoltStore struct {
 	// staged is the commit index for the next StoreLogs, 0 if there is none.
 	staged atomic.Uint64
 
-	// batch is the buffer for the encoded entries of a transaction. Only the current write transaction uses the buffer, and
-	// bbolt runs one write transaction at a time.
+	// batch is the buffer for the encoded entries of a transaction. Only the current write
+	// transaction uses the buffer, and bbolt runs one write transaction at a time.
 	batch []byte
 }
 
@@ -95,10 +97,10 @@ func NewBoltStore(path string) (*BoltStore, error) {
 	return New(Options{Path: path})
 }
 
-// New opens a store. If the file is already open, in this process or another, New waits for BoltOptions.Timeout and then
-// fails with bbolt's ErrTimeout. If Timeout is 0, New waits ten seconds, and returns an error that wraps ErrTimeout and
-// names the file. If the file is damaged, the error tells the operator what to do. Other errors from bbolt are returned
-// unchanged.
+// New opens a store. If the file is already open, in this process or another, New waits for
+// BoltOptions.Timeout and then fails with bbolt's ErrTimeout. If Timeout is 0, New waits ten
+// seconds, and returns an error that wraps ErrTimeout and names the file. If the file is damaged,
+// the error tells the operator what to do. Other errors from bbolt are returned unchanged.
 func New(options Options) (*BoltStore, error) {
 	bolt := boltOptions(options.BoltOptions)
 	bolt.NoSync = options.NoSync
@@ -127,9 +129,9 @@ const emptyFile = 1
 // reserved is the suffix of the file that reserves disk space.
 const reserved = ".reserve"
 
-// prepare creates the buckets "logs" and "conf" in a new file, and makes the file's directory entry durable. It returns
-// an error if a previously used file lacks either bucket. It does not write to a file that has both buckets, because the
-// disk may be full.
+// prepare creates the buckets "logs" and "conf" in a new file, and makes the file's directory entry
+// durable. It returns an error if a previously used file lacks either bucket. It does not write to
+// a file that has both buckets, because the disk may be full.
 func (s *BoltStore) prepare() error {
 	var missing []string
 	transactions := 0
@@ -148,7 +150,8 @@ func (s *BoltStore) prepare() error {
 	case len(missing) == 0:
 	case s.db.IsReadOnly():
 		return fmt.Errorf("raftboltdb: %s has no bucket %s: %w", s.path, strings.Join(missing, " and "), bolterrors.ErrBucketNotFound)
-	case len(missing) == 1 || transactions > emptyFile: // the file's first transaction creates both buckets
+	case len(missing) == 1 || transactions > emptyFile:
+		// The file's first transaction creates both buckets.
 		return damaged(s.path, errors.New("the file has lost either its log or its term and vote, or it was copied while in use"))
 	default:
 		err = s.update(func(tx *bbolt.Tx) error {
@@ -164,12 +167,13 @@ func (s *BoltStore) prepare() error {
 	return vfs.SyncParent(syncDir, cmp.Or(path, s.path))
 }
 
-// syncDir makes the name of a new file durable; bbolt syncs only the content. It is a variable so that a test
-// can observe the call.
+// syncDir makes the name of a new file durable; bbolt syncs only the content. It is a variable so
+// that a test can observe the call.
 var syncDir = vfs.OS{}.SyncDir
 
-// Close waits for all transactions and closes the file. It first writes a checksum of the term, the vote and the log
-// indexes, so that the next New can detect damage to them; see the package documentation.
+// Close waits for all transactions and closes the file. It first writes a checksum of the term, the
+// vote and the log indexes, so that the next New can detect damage to them; see the package
+// documentation.
 func (s *BoltStore) Close() error {
 	if !s.options.ReadOnly {
 		_ = s.seal() // the data is complete even if this checksum can't be written
@@ -228,12 +232,12 @@ func (s *BoltStore) SetAll(values []raft.StableValue) error {
 	})
 }
 
-// SetsAllOf returns the store itself, which lets a node write several values at once with SetAll; see
-// [raft.OwnBatchStableStore].
+// SetsAllOf returns the store itself, which lets a node write several values at once with SetAll;
+// see [raft.OwnBatchStableStore].
 func (s *BoltStore) SetsAllOf() raft.StableStore { return s }
 
-// Get returns the value stored under a key. It returns [ErrKeyNotFound] if the key is missing, and a nil slice if the
-// value is empty.
+// Get returns the value stored under a key. It returns [ErrKeyNotFound] if the key is missing, and
+// a nil slice if the value is empty.
 func (s *BoltStore) Get(k []byte) ([]byte, error) {
 	var val []byte
 	err := s.view(func(tx *bbolt.Tx) error {
@@ -247,8 +251,8 @@ func (s *BoltStore) Get(k []byte) ([]byte, error) {
 	return val, err
 }
 
-// GetUint64 returns the integer stored under a key. For a missing key it returns [ErrKeyNotFound]. A value of
-// less than 8 bytes is an error.
+// GetUint64 returns the integer stored under a key. For a missing key it returns [ErrKeyNotFound].
+// A value of less than 8 bytes is an error.
 func (s *BoltStore) GetUint64(key []byte) (uint64, error) {
 	val, err := s.Get(key)
 	if err != nil {

@@ -158,8 +158,9 @@ func TestLocked(t *testing.T) {
 	}
 }
 
-// If a service is started twice, the second process must not hang silently on the store's file lock. Even if no timeout
-// is configured, every way of opening a locked file returns an error that names the file.
+// If a service is started twice, the second process must not hang silently on the store's file
+// lock. Even if no timeout is configured, every way of opening a locked file returns an error that
+// names the file.
 func TestFileInUse(t *testing.T) {
 	path := openNew(t).db.Path()
 	for name, open := range map[string]func() (*BoltStore, error){

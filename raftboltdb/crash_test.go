@@ -19,8 +19,8 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// This file tests crashes of the machine. Whichever of the unsynced writes survive, the store must open, keep every
-// acknowledged call, and keep either all or none of the interrupted call.
+// This file tests crashes of the machine. Whichever of the unsynced writes survive, the store must
+// open, keep every acknowledged call, and keep either all or none of the interrupted call.
 
 // few is the default number of crash states that are tried for each call and each kind of crash.
 const few = 4
@@ -40,8 +40,8 @@ func stateOf(s *BoltStore) (string, error) {
 	return state, err
 }
 
-// reopen writes the image to path, opens a store on that file, and passes the store to look. A panic is returned as an
-// error.
+// reopen writes the image to path, opens a store on that file, and passes the store to look. A
+// panic is returned as an error.
 func reopen(path string, i crashtest.Image, look func(*BoltStore) error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -59,7 +59,8 @@ func reopen(path string, i crashtest.Image, look func(*BoltStore) error) (err er
 	return errors.Join(look(s), s.Close())
 }
 
-// checkPages runs bbolt's consistency check, which verifies that each page is either used once or free.
+// checkPages runs bbolt's consistency check, which verifies that each page is either used once or
+// free.
 func checkPages(s *BoltStore) error {
 	return s.db.View(func(tx *bbolt.Tx) error {
 		var errs []error
@@ -70,8 +71,8 @@ func checkPages(s *BoltStore) error {
 	})
 }
 
-// newExplorer returns a storetest.Explorer that also simulates a second crash, while the store is being reopened after
-// the first crash. The second crash must not change the store's state.
+// newExplorer returns a storetest.Explorer that also simulates a second crash, while the store is
+// being reopened after the first crash. The second crash must not change the store's state.
 func newExplorer(t *testing.T) *storetest.Explorer {
 	x, path := &storetest.Explorer{Tally: crashtest.Tally{}}, filepath.Join(t.TempDir(), "crashed.db")
 	x.Load = func(image crashtest.Image) (state string, err error) {
@@ -152,8 +153,8 @@ func TestCrashInGrowth(t *testing.T) {
 	t.Log("crash states:", x.Tally)
 }
 
-// The simulated crashes are able to find bugs: if a store does not sync its writes, the test reports lost data and
-// damaged files.
+// The simulated crashes are able to find bugs: if a store does not sync its writes, the test
+// reports lost data and damaged files.
 func TestCrashFindsMissingFlush(t *testing.T) {
 	s := open(t, Options{Path: filepath.Join(t.TempDir(), "raft.db"), NoSync: true, BoltOptions: &bbolt.Options{}})
 	must(t, s.Sync())
@@ -174,8 +175,8 @@ func TestCrashFindsMissingFlush(t *testing.T) {
 	}
 }
 
-// The simulated crashes are able to find bugs: if a meta page reaches the disk before the pages that it points to, the
-// test reports the file as damaged.
+// The simulated crashes are able to find bugs: if a meta page reaches the disk before the pages
+// that it points to, the test reports the file as damaged.
 func TestCrashFindsMetaFirst(t *testing.T) {
 	s := open(t, Options{Path: filepath.Join(t.TempDir(), "raft.db"), BoltOptions: &bbolt.Options{}})
 	w := &storetest.Workload{Rand: rand.New(rand.NewPCG(2, 2)), Store: s, Term: 1}
@@ -202,8 +203,8 @@ func newBoltImage(t *testing.T) crashtest.Image {
 	return i
 }
 
-// A crash during the creation of a store leaves only a temporary file. The next opening replaces that file with an empty
-// store.
+// A crash during the creation of a store leaves only a temporary file. The next opening replaces
+// that file with an empty store.
 func TestCrashInCreation(t *testing.T) {
 	tally := crashtest.Tally{}
 	for _, c := range crashtest.UnflushedCrashes(crashtest.Image{}, newBoltImage(t), crashtest.Limit(8*few), 1) {
@@ -226,8 +227,8 @@ func TestCrashInCreation(t *testing.T) {
 	t.Log("crash states:", tally)
 }
 
-// This test shows why a store is created under a temporary name: under the final name, a crash during the creation could
-// leave a damaged file.
+// This test shows why a store is created under a temporary name: under the final name, a crash
+// during the creation could leave a damaged file.
 func TestCrashFindsCreationInPlace(t *testing.T) {
 	x := newExplorer(t)
 	wrong := x.Try(crashtest.UnflushedCrashes(crashtest.Image{}, newBoltImage(t), crashtest.Limit(8*few), 1), "log 0..0 commit 0:")
@@ -285,7 +286,8 @@ func TestMigrateToV2AfterCrash(t *testing.T) {
 	}
 }
 
-// Opening a store syncs its directory. Otherwise a crash could lose the file's name, and with it all acknowledged writes.
+// Opening a store syncs its directory. Otherwise a crash could lose the file's name, and with it
+// all acknowledged writes.
 func TestNameIsSynced(t *testing.T) {
 	var synced []string
 	defer func(f func(string) error) { syncDir = f }(syncDir)
@@ -297,7 +299,9 @@ func TestNameIsSynced(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // the second opening syncs too, because the creator of the file may have crashed before its sync
+	// The second opening syncs too, because the creator of the file may have crashed before its
+	// sync.
+	for range 2 {
 		synced = nil
 		s, err := NewBoltStore(filepath.Join(dir, "raft.db"))
 		if err != nil {

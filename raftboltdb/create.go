@@ -7,15 +7,16 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// unfinished is the suffix of a file that is being created. A crash may leave such a file behind; the next
-// attempt removes it.
+// unfinished is the suffix of a file that is being created. A crash may leave such a file behind;
+// the next attempt removes it.
 const unfinished = ".new"
 
-// create atomically creates an empty database at path, unless the path exists. bbolt initializes its file in place, so a
-// crash during the initialization would leave a partial file. Opening such a file makes bbolt fail or, more often, panic.
+// create atomically creates an empty database at path, unless the path exists. bbolt initializes
+// its file in place, so a crash during the initialization would leave a partial file. Opening such
+// a file makes bbolt fail or, more often, panic.
 //
-// The file gets its name by a hard link, because a link never replaces a file that another process has created in the
-// meantime. On a file system without links, bbolt creates the file in place.
+// The file gets its name by a hard link, because a link never replaces a file that another process
+// has created in the meantime. On a file system without links, bbolt creates the file in place.
 func create(path string, o *bbolt.Options) error {
 	if o.ReadOnly || o.OpenFile != nil {
 		return nil // no file is to be created, or the caller's OpenFile creates it
@@ -34,7 +35,8 @@ func create(path string, o *bbolt.Options) error {
 	if err := db.Close(); err != nil {
 		return err
 	}
-	_ = os.Link(tmp, path) // if linking fails, bbolt later creates the file in place, or reports why it can't
+	// If linking fails, bbolt later creates the file in place, or reports why it can't.
+	_ = os.Link(tmp, path)
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}

@@ -14,8 +14,8 @@ var damages = flag.Int("damages", 300, "how many times a file is damaged at rand
 
 const pageSize = storetest.PageSize
 
-// If a file is damaged after Close, the store either refuses to open with an error that says what to do, or still has
-// all its data.
+// If a file is damaged after Close, the store either refuses to open with an error that says what
+// to do, or still has all its data.
 func TestDamage(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	s := open(t, Options{Path: path, NoSync: true})
@@ -23,7 +23,8 @@ func TestDamage(t *testing.T) {
 	want, err := stateOf(s)
 	must(t, err, s.Close())
 	whole := fileBytes(t, path)
-	used := (len(bytes.TrimRight(whole, "\x00"))/pageSize + 1) * pageSize // the rest of the file is zeros
+	// The rest of the file is zeros.
+	used := (len(bytes.TrimRight(whole, "\x00"))/pageSize + 1) * pageSize
 
 	file := storetest.ClosedFile{Bytes: whole[:used], MetaBytes: 80, State: want, Remedy: remedy}
 	file.CheckDamage(t, *damages, func(b []byte) (string, error) {
@@ -37,7 +38,8 @@ func TestDamage(t *testing.T) {
 		}
 		got, err := stateOf(s)
 		if must(t, s.Close()); len(b) == 0 {
-			return want, err // an emptied file looks like a new store, so the test accepts the loss of its data
+			// An emptied file looks like a new store, so the test accepts the loss of its data.
+			return want, err
 		}
 		return got, err
 	})

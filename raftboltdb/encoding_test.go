@@ -65,8 +65,8 @@ func goldenBytes(t *testing.T, text *string, patternLength int) []byte {
 	return b
 }
 
-// same reports whether two entries are equal. It compares their times with Time.Equal, because go-msgpack may decode a
-// time whose nanoseconds field is more than one second.
+// same reports whether two entries are equal. It compares their times with Time.Equal, because
+// go-msgpack may decode a time whose nanoseconds field is more than one second.
 func same(a, b raft.Log) bool {
 	if !a.AppendedAt.Round(0).Add(0).Equal(b.AppendedAt.Round(0).Add(0)) {
 		return false
@@ -75,8 +75,8 @@ func same(a, b raft.Log) bool {
 	return reflect.DeepEqual(a, b)
 }
 
-// The store correctly reads files that hashicorp/raft-boltdb wrote. It encodes each entry to the same bytes as
-// raft-boltdb did, and appends a checksum.
+// The store correctly reads files that hashicorp/raft-boltdb wrote. It encodes each entry to the
+// same bytes as raft-boltdb did, and appends a checksum.
 func TestGolden(t *testing.T) {
 	for _, tt := range []struct {
 		file    string
@@ -235,8 +235,9 @@ func FuzzEncode(f *testing.F) {
 	})
 }
 
-// FuzzDecode checks that decodeEntry returns the same entry as go-msgpack for any input that go-msgpack accepts. A decoded
-// entry must survive another round trip, and decoding must not allocate much more than the size of the input.
+// FuzzDecode checks that decodeEntry returns the same entry as go-msgpack for any input that
+// go-msgpack accepts. A decoded entry must survive another round trip, and decoding must not
+// allocate much more than the size of the input.
 func FuzzDecode(f *testing.F) {
 	for _, newTime := range []bool{false, true} {
 		f.Add(appendEntry(nil, &raft.Log{Index: 300, Term: 2, Type: 5, Data: []byte("d"), AppendedAt: time.Unix(1, 2)}, newTime))
@@ -260,7 +261,9 @@ func FuzzDecode(f *testing.F) {
 		if wantErr != nil {
 			return
 		}
-		if errors.Is(err, logentry.ErrWrongSum) { // retry without the trailing bytes, which go-msgpack ignores but decodeEntry takes for a checksum
+		// Retry without the trailing bytes, which go-msgpack ignores but decodeEntry takes for a
+		// checksum.
+		if errors.Is(err, logentry.ErrWrongSum) {
 			got, err = decodeEntry(b[:read])
 		}
 		if err != nil || !same(got, want) {
@@ -282,8 +285,8 @@ func addGolden(f *testing.F) {
 	}
 }
 
-// checkAllocation runs f, which decodes size bytes, and fails the test if f allocates more than a few copies of those
-// bytes. Other goroutines may allocate meanwhile, so f gets several attempts.
+// checkAllocation runs f, which decodes size bytes, and fails the test if f allocates more than a
+// few copies of those bytes. Other goroutines may allocate meanwhile, so f gets several attempts.
 func checkAllocation(t *testing.T, size int, f func()) {
 	t.Helper()
 	limit := 64<<10 + 4*uint64(size)

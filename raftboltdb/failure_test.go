@@ -21,15 +21,17 @@ import (
 
 // This file tests what a store does after a write, a flush or a read of its file has failed.
 
-// After a failed flush, with any errno, every call fails and nothing more is written to the file, not even by Close. The
-// reopened store has all acknowledged data, whichever pages of the failed write have reached the disk.
+// After a failed flush, with any errno, every call fails and nothing more is written to the file,
+// not even by Close. The reopened store has all acknowledged data, whichever pages of the failed
+// write have reached the disk.
 func TestFlushFails(t *testing.T) {
 	for name, number := range map[string]syscall.Errno{"EIO": syscall.EIO, "a bad block": syscall.Errno(61), "a device without room": syscall.ENOSPC} {
 		for kind, write := range map[string]func(*BoltStore) error{
 			"entries":    func(s *BoltStore) error { return s.StoreLogs(entries(6, 9, 1)) },
 			"vote":       func(s *BoltStore) error { return s.SetUint64([]byte("CurrentTerm"), 8) },
 			"compaction": func(s *BoltStore) error { return s.DeleteRange(1, 3) },
-			"growth": func(s *BoltStore) error { // if growing the file fails, bbolt returns the error's text without the errno
+			"growth": func(s *BoltStore) error {
+				// If growing the file fails, bbolt returns the error's text without the errno.
 				return s.StoreLog(&raft.Log{Index: 6, Term: 1, Data: make([]byte, growStep)})
 			},
 		} {
@@ -66,7 +68,9 @@ func TestFlushFails(t *testing.T) {
 					for at := 0; at < len(before); at += pageSize {
 						if old := before[at : at+pageSize]; !bytes.Equal(old, after[at:at+pageSize]) {
 							if page := lost(at); at < 2*pageSize && disk == "zeros for new pages" {
-								copy(b[at:], old) // a meta page is never newly allocated, so a lost write leaves its old content, not zeros
+								// A meta page is never newly allocated, so a lost write leaves its
+								// old content, not zeros.
+								copy(b[at:], old)
 							} else {
 								copy(b[at:], page)
 							}
@@ -90,8 +94,8 @@ func TestFlushFails(t *testing.T) {
 	}
 }
 
-// Opening a store flushes its file, because pages of earlier writes may exist only in the page cache. If that flush
-// fails, the store does not open.
+// Opening a store flushes its file, because pages of earlier writes may exist only in the page
+// cache. If that flush fails, the store does not open.
 func TestOpeningFlushes(t *testing.T) {
 	crashtest.InChild(t, func(dir string) {
 		path := filepath.Join(dir, "raft.db")
@@ -112,7 +116,8 @@ func fileBytes(t *testing.T, path string) []byte {
 	return b
 }
 
-// A file that has been written to but lacks its buckets is refused as damaged. It is not treated as a new store.
+// A file that has been written to but lacks its buckets is refused as damaged. It is not treated as
+// a new store.
 func TestLostBuckets(t *testing.T) {
 	source := openNew(t)
 	must(t, source.StoreLogs(entries(1, 200, 1)), source.SetUint64([]byte("CurrentTerm"), 7))
@@ -141,7 +146,8 @@ func TestLostBuckets(t *testing.T) {
 		})
 	}
 
-	// Put a leaf page in the place of the newest root page. A copy of a file that was in use can look like this.
+	// Put a leaf page in the place of the newest root page. A copy of a file that was in use can
+	// look like this.
 	b := fileBytes(t, path)
 	m, err := newestMeta(bytes.NewReader(b), pageSize)
 	must(t, err)
@@ -159,8 +165,8 @@ func TestLostBuckets(t *testing.T) {
 	}
 }
 
-// A new bbolt file without buckets opens as an empty store. A crash during the first start of raft-boltdb leaves such a
-// file.
+// A new bbolt file without buckets opens as an empty store. A crash during the first start of
+// raft-boltdb leaves such a file.
 func TestFirstStart(t *testing.T) {
 	for name, options := range map[string]*bbolt.Options{"raft-boltdb": nil, "without a free list": {NoFreelistSync: true}} {
 		t.Run(name, func(t *testing.T) {
@@ -175,8 +181,8 @@ func TestFirstStart(t *testing.T) {
 	}
 }
 
-// If a page cannot be read, the call that reads it returns EIO instead of crashing the process. The store then refuses
-// writes.
+// If a page cannot be read, the call that reads it returns EIO instead of crashing the process. The
+// store then refuses writes.
 func TestReadFails(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("Windows cannot truncate a mapped file")
@@ -191,7 +197,8 @@ func TestReadFails(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := openNew(t)
 			must(t, s.StoreLogs(entries(1, 1000, 1)))
-			must(t, os.Truncate(s.path, 2*pageSize)) // a read beyond the end raises the same signal as an unreadable page
+			// A read beyond the end raises the same signal as an unreadable page.
+			must(t, os.Truncate(s.path, 2*pageSize))
 			if err := read(s); !errors.Is(err, syscall.EIO) {
 				t.Errorf("the call returned %v, want EIO", err)
 			}
@@ -216,8 +223,8 @@ func TestVisitPanics(t *testing.T) {
 	_ = s.ReadLogs(1, 2, func(*raft.Log) bool { panic("mine") })
 }
 
-// A program that had to wait for the file's lock sees all writes of the lock's previous holder, because opening a store
-// never replaces the file.
+// A program that had to wait for the file's lock sees all writes of the lock's previous holder,
+// because opening a store never replaces the file.
 func TestWaitsForSameFile(t *testing.T) {
 	s := openNew(t)
 	must(t, s.StoreLogs(entries(1, 5, 1)))

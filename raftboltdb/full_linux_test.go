@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// fullDisk is a file system on which creating a file fails with ENOSPC. Its Remove method first calls the hook "remove",
-// with which the test simulates the freed space.
+// fullDisk is a file system on which creating a file fails with ENOSPC. Its Remove method first
+// calls the hook "remove", with which the test simulates the freed space.
 type fullDisk struct {
 	vfs.FS
 	remove func()
@@ -26,9 +26,9 @@ func (d fullDisk) Remove(name string) error {
 	return d.FS.Remove(name)
 }
 
-// On a full disk, the store may use its reserved disk space to delete entries and to write stable values, but not to
-// append entries. Once a deletion has freed pages in the file, the store accepts entries again, even though it cannot
-// restore the reserve.
+// On a full disk, the store may use its reserved disk space to delete entries and to write stable
+// values, but not to append entries. Once a deletion has freed pages in the file, the store accepts
+// entries again, even though it cannot restore the reserve.
 func TestRoomForDeleting(t *testing.T) {
 	crashtest.InChild(t, func(dir string) {
 		limit := func(size uint64) { // a limit on the size of files simulates a full disk
@@ -61,7 +61,8 @@ func TestRoomForDeleting(t *testing.T) {
 		}
 		s.reusesPages = true // behave the same even if the test runs on a copy-on-write file system
 		s.reserve = reserve.New(fullDisk{vfs.OS{}, func() { limit(12 << 20) }}, path+reserved, reserveSize)
-		for i := uint64(0); s.reserve.IsKept(); i++ { // write stable values until the reserved space is used up
+		// Write stable values until the reserved space is used up.
+		for i := uint64(0); s.reserve.IsKept(); i++ {
 			must(t, s.Set(uint64Bytes(i+1), make([]byte, 64<<10)))
 		}
 		if err := store(); !isFull(err) || !strings.Contains(err.Error(), "refusing to store entries") {

@@ -10,8 +10,9 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// FuzzValues puts arbitrary bytes under the keys that the store uses. Each read must return the correct number or an
-// error, and the commit index must never exceed the last index. The structure of the bbolt file is left intact.
+// FuzzValues puts arbitrary bytes under the keys that the store uses. Each read must return the
+// correct number or an error, and the commit index must never exceed the last index. The structure
+// of the bbolt file is left intact.
 func FuzzValues(f *testing.F) {
 	s, err := New(Options{Path: filepath.Join(f.TempDir(), "raft.db"), NoSync: true})
 	must(f, err)
@@ -66,7 +67,8 @@ func checkCommit(t *testing.T, s *BoltStore, raw, key []byte) {
 	}
 }
 
-// checkLog checks FirstIndex and GetLog on a store whose only entry was written directly under the given key.
+// checkLog checks FirstIndex and GetLog on a store whose only entry was written directly under the
+// given key.
 func checkLog(t *testing.T, s *BoltStore, key []byte) {
 	t.Helper()
 	first, err := s.FirstIndex()

@@ -13,8 +13,8 @@ import (
 // lockRetry is the interval between attempts to lock a file.
 const lockRetry = 50 * time.Millisecond
 
-// lock takes the same flock that bbolt takes later on the same descriptor. The returned unlock does nothing:
-// closing the file releases the lock.
+// lock takes the same flock that bbolt takes later on the same descriptor. The returned unlock does
+// nothing: closing the file releases the lock.
 func lock(f *os.File, o *bbolt.Options) (unlock func() error, err error) {
 	how := syscall.LOCK_EX
 	if o.ReadOnly {

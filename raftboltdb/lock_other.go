@@ -10,9 +10,9 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// lock keeps writers away from a file until unlock is called. It does so by opening the file read-only with bbolt. It
-// does not lock the file directly, because bbolt's locking differs by platform, and a direct lock could block the lock
-// that bbolt takes.
+// lock keeps writers away from a file until unlock is called. It does so by opening the file
+// read-only with bbolt. It does not lock the file directly, because bbolt's locking differs by
+// platform, and a direct lock could block the lock that bbolt takes.
 func lock(f *os.File, o *bbolt.Options) (unlock func() error, err error) {
 	db, err := bbolt.Open(f.Name(), fileMode, &bbolt.Options{ReadOnly: true, Timeout: o.Timeout, PageSize: o.PageSize})
 	switch {

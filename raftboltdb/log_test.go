@@ -55,7 +55,8 @@ func indexes(t testing.TB, s *BoltStore) (all []uint64) {
 	return all
 }
 
-// StoreLogs encodes every batch into the same buffer. The bytes of an earlier batch must not appear in a later batch.
+// StoreLogs encodes every batch into the same buffer. The bytes of an earlier batch must not appear
+// in a later batch.
 func TestStoreLogsReusesItsBuffer(t *testing.T) {
 	s := openNew(t)
 	for i := uint64(1); i < 200; i += 10 {
@@ -97,8 +98,8 @@ func TestStoreLogsIsAtomic(t *testing.T) {
 	}
 }
 
-// If StoreLogs fails, the commit index that was staged for that call is dropped, because a later call may store
-// different entries.
+// If StoreLogs fails, the commit index that was staged for that call is dropped, because a later
+// call may store different entries.
 func TestCommitIndexOfFailedBatch(t *testing.T) {
 	s := openNew(t)
 	must(t, s.db.Update(func(tx *bbolt.Tx) error {
@@ -115,7 +116,8 @@ func TestCommitIndexOfFailedBatch(t *testing.T) {
 	}
 }
 
-// Until a commit index is stored, the file contains only the buckets that hashicorp/raft-boltdb creates.
+// Until a commit index is stored, the file contains only the buckets that hashicorp/raft-boltdb
+// creates.
 func TestNoBucketWithoutNeed(t *testing.T) {
 	s := openNew(t)
 	must(t, s.StoreLogs(entries(1, 3, 1)), s.SetUint64([]byte("k"), 1))
@@ -137,8 +139,8 @@ func TestNoBucketWithoutNeed(t *testing.T) {
 	}
 }
 
-// A file stays intact if it is opened with different bbolt options each time. That happens when this store and
-// raft-boltdb take turns using the file.
+// A file stays intact if it is opened with different bbolt options each time. That happens when
+// this store and raft-boltdb take turns using the file.
 func TestReopenWithOtherOptions(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	all := []*bbolt.Options{
@@ -163,8 +165,8 @@ func TestReopenWithOtherOptions(t *testing.T) {
 	}
 }
 
-// Every acknowledged write is in the file, so it survives if the process is killed. The test copies the file after each
-// write. The copy must open and have the same content as the store.
+// Every acknowledged write is in the file, so it survives if the process is killed. The test copies
+// the file after each write. The copy must open and have the same content as the store.
 func TestAcknowledgedIsInTheFile(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	s := openNew(t)
@@ -216,8 +218,8 @@ func TestLargeBufferIsNotKept(t *testing.T) {
 	}
 }
 
-// Close writes the list of free pages into the file. This store does not need the list. However, raft-boltdb v1 uses
-// boltdb/bolt, which cannot open a file without the list.
+// Close writes the list of free pages into the file. This store does not need the list. However,
+// raft-boltdb v1 uses boltdb/bolt, which cannot open a file without the list.
 func TestClosedFileHasItsFreelist(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	s := open(t, Options{Path: path})

@@ -26,7 +26,8 @@ func measure(metric []string, start time.Time) { metrics.MeasureSince(metric, st
 
 func measureEntry(size int) { metrics.AddSample(metricLogSize, float32(size)) }
 
-// measureBatch emits the size, duration and throughput metrics for one stored batch of n log entries.
+// measureBatch emits the size, duration and throughput metrics for one stored batch of n log
+// entries.
 func measureBatch(n, size int, start time.Time) {
 	metrics.AddSample(metricLogsPerBatch, float32(n))
 	metrics.AddSample(metricLogBatchSize, float32(size))
@@ -55,7 +56,8 @@ func (s *BoltStore) RunMetrics(ctx context.Context, interval time.Duration) {
 	}
 }
 
-// A statsReport turns bbolt's cumulative statistics into metrics for the interval between two reports.
+// A statsReport turns bbolt's cumulative statistics into metrics for the interval between two
+// reports.
 type statsReport struct{ last bbolt.Stats }
 
 func (r *statsReport) emit(now bbolt.Stats) {

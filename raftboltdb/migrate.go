@@ -8,13 +8,14 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// MigrateToV2 copies a file of the older library github.com/boltdb/bolt into a new file and returns the new
-// store, opened with defaults. The source is opened read-only; if a writer holds it for ten seconds, MigrateToV2
-// fails. The destination must not exist. An error or a crash leaves no destination: the copy has the suffix
-// ".new" until it is complete.
+// MigrateToV2 copies a file of the older library github.com/boltdb/bolt into a new file and returns
+// the new store, opened with defaults. The source is opened read-only; if a writer holds it for ten
+// seconds, MigrateToV2 fails. The destination must not exist. An error or a crash leaves no
+// destination: the copy has the suffix ".new" until it is complete.
 //
-// The two libraries have the same file format, so a file need not be migrated to be opened. Migrating still has two
-// benefits: the copy has no free pages, and the source file stays unchanged.
+// The two libraries have the same file format, so a file need not be migrated to be opened.
+// Migrating still has two benefits: the copy has no free pages, and the source file stays
+// unchanged.
 func MigrateToV2(source, destination string) (*BoltStore, error) {
 	if _, err := os.Stat(destination); err == nil {
 		return nil, fmt.Errorf("file exists in destination %v", destination)

@@ -9,9 +9,9 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// A store must access its file only through the descriptor that bbolt has opened, because on an SMB share the file's
-// lock blocks every other descriptor. The test gives bbolt an os.File whose Name is a nonexistent path, so any attempt
-// to reopen the file by that name fails.
+// A store must access its file only through the descriptor that bbolt has opened, because on an SMB
+// share the file's lock blocks every other descriptor. The test gives bbolt an os.File whose Name
+// is a nonexistent path, so any attempt to reopen the file by that name fails.
 func TestOpeningUsesOneDescriptor(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	s, err := NewBoltStore(path)

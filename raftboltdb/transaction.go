@@ -19,20 +19,20 @@ import (
 
 // This file runs transactions and decides what the store may do after one has failed (R16).
 //
-// A write that fails on a full disk is harmless: bbolt has only written to unreferenced pages. After any other
-// failure the content of the disk is unknown, and the page cache may show data that was never stored. The store
-// then fails every call and writes nothing until it is reopened.
+// A write that fails on a full disk is harmless: bbolt has only written to unreferenced pages.
+// After any other failure the content of the disk is unknown, and the page cache may show data that
+// was never stored. The store then fails every call and writes nothing until it is reopened.
 
 // reserveSize is the disk space held back for calls that must work on a full disk.
 const reserveSize = 1 << 20
 
-// reserveStep is how many bytes of the reserved disk space are released for a transaction at a time. It is small,
-// because other programs may take any space that the transaction does not use.
+// reserveStep is how many bytes of the reserved disk space are released for a transaction at a
+// time. It is small, because other programs may take any space that the transaction does not use.
 const reserveStep = 4 * reserve.Piece
 
-// update calls the function do in a transaction. The transaction is durable if update returns nil, and is rolled back
-// otherwise. If the disk is full, update releases some of the reserved disk space and calls do again. All writes use
-// update, except those that store log entries.
+// update calls the function do in a transaction. The transaction is durable if update returns nil,
+// and is rolled back otherwise. If the disk is full, update releases some of the reserved disk
+// space and calls do again. All writes use update, except those that store log entries.
 func (s *BoltStore) update(do func(*bbolt.Tx) error) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -43,8 +43,8 @@ func (s *BoltStore) update(do func(*bbolt.Tx) error) error {
 	return err
 }
 
-// updateLog runs a write transaction that stores log entries. It never uses the disk space reserved for term
-// and vote.
+// updateLog runs a write transaction that stores log entries. It never uses the disk space reserved
+// for term and vote.
 func (s *BoltStore) updateLog(logs []*raft.Log, do func(*bbolt.Tx) error) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -54,9 +54,9 @@ func (s *BoltStore) updateLog(logs []*raft.Log, do func(*bbolt.Tx) error) error 
 	return s.transact(do)
 }
 
-// ensureReserve returns an error if storing logs would leave no space for the term and vote. That space may be in the
-// database's free pages or in the reserve file. ensureReserve checks the free pages first, because each attempt to grow
-// the reserve file is slow on a full disk.
+// ensureReserve returns an error if storing logs would leave no space for the term and vote. That
+// space may be in the database's free pages or in the reserve file. ensureReserve checks the free
+// pages first, because each attempt to grow the reserve file is slow on a full disk.
 func (s *BoltStore) ensureReserve(logs []*raft.Log) error {
 	if s.reserve.IsWhole() || s.db.IsReadOnly() || s.failure.Load() != nil {
 		return nil
@@ -65,7 +65,8 @@ func (s *BoltStore) ensureReserve(logs []*raft.Log) error {
 	for _, l := range logs {
 		needed += len(l.Data) + len(l.Extensions)
 	}
-	// Count the free pages instead of using Stats.FreeAlloc, which is 0 until the first write transaction.
+	// Count the free pages instead of using Stats.FreeAlloc, which is 0 until the first write
+	// transaction.
 	if stats := s.db.Stats(); s.reusesPages && stats.FreePageN+stats.PendingPageN > needed/s.pageSize {
 		return nil
 	}
@@ -99,9 +100,9 @@ func (s *BoltStore) fail(err error) error {
 	return *s.failure.Load()
 }
 
-// judge classifies the error of a failed commit. A write to a full disk leaves the file intact, so the next transaction
-// may succeed; other failures make the store unusable. judge has to match the error's text, because bbolt does not wrap
-// some underlying errors.
+// judge classifies the error of a failed commit. A write to a full disk leaves the file intact, so
+// the next transaction may succeed; other failures make the store unusable. judge has to match the
+// error's text, because bbolt does not wrap some underlying errors.
 func (s *BoltStore) judge(err error) error {
 	var file *fs.PathError
 	text := err.Error()
@@ -112,7 +113,9 @@ func (s *BoltStore) judge(err error) error {
 		if full := s.fullErrorIn(text); full != nil {
 			return cmp.Or(s.reopen(), full)
 		}
-		return err // nothing was written yet; the function usable handles the errors that follow a failed mmap
+		// Nothing was written yet; the function usable handles the errors that follow a failed
+		// mmap.
+		return err
 	case strings.HasPrefix(text, "file resize error: "):
 		if full := s.fullErrorIn(text); full != nil {
 			return full
@@ -137,8 +140,9 @@ func isFull(err error) bool {
 	return vfs.IsFull(err) || errors.Is(err, syscall.EFBIG) && !vfs.IsBroken(err)
 }
 
-// usable turns ErrInvalidMapping into an I/O error. Once remapping the file has failed for lack of memory, bbolt returns
-// ErrInvalidMapping for ever. Retrying is then useless, and an I/O error makes the node stop so that it can be restarted.
+// usable turns ErrInvalidMapping into an I/O error. Once remapping the file has failed for lack of
+// memory, bbolt returns ErrInvalidMapping for ever. Retrying is then useless, and an I/O error
+// makes the node stop so that it can be restarted.
 func usable(err error) error {
 	if errors.Is(err, bolterrors.ErrInvalidMapping) {
 		return fmt.Errorf("raftboltdb: the file can't be used any more by this process: %w", vfs.Broken(err))
@@ -146,9 +150,9 @@ func usable(err error) error {
 	return err
 }
 
-// guard calls the function do. If do touches a page of the mapped file that the disk can't read, guard turns the memory
-// fault into an error. A fault that occurs outside of do, while bbolt commits, still ends the process, because recovering
-// there would leave bbolt's locks held.
+// guard calls the function do. If do touches a page of the mapped file that the disk can't read,
+// guard turns the memory fault into an error. A fault that occurs outside of do, while bbolt
+// commits, still ends the process, because recovering there would leave bbolt's locks held.
 func (s *BoltStore) guard(tx *bbolt.Tx, do func(*bbolt.Tx) error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {

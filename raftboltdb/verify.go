@@ -16,9 +16,10 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// This file checks the page structure of a database before bbolt uses it. bbolt does not validate pages, so a damaged
-// or missing page would crash the process, perhaps days later, with a signal or with a panic on one of bbolt's
-// goroutines. The values in the pages are checked elsewhere: entries by package logentry, the rest by seal.go.
+// This file checks the page structure of a database before bbolt uses it. bbolt does not validate
+// pages, so a damaged or missing page would crash the process, perhaps days later, with a signal or
+// with a panic on one of bbolt's goroutines. The values in the pages are checked elsewhere: entries
+// by package logentry, the rest by seal.go.
 
 // verify returns an error if a file is not an intact database.
 func verify(f *os.File) error {
@@ -40,9 +41,10 @@ func damaged(path string, err error) error {
 const remedy = "remove this server from the cluster and add it again empty; only if no other server has the data restore its files from a copy" +
 	", or keep them and see what raftctl recover can save"
 
-// These constants describe bbolt's file format. A page begins with its number, its kind, the number of its elements and
-// the number of its overflow pages. An element of a leaf page points to a key and a value. An element of a branch page
-// points to a key and a child page. All numbers are in native byte order.
+// These constants describe bbolt's file format. A page begins with its number, its kind, the number
+// of its elements and the number of its overflow pages. An element of a leaf page points to a key
+// and a value. An element of a branch page points to a key and a child page. All numbers are in
+// native byte order.
 const (
 	pageHead    = 16
 	elementSize = 16
@@ -61,7 +63,8 @@ const (
 
 var order = binary.NativeEndian
 
-// pages is a database file that is being checked for damage. The field end is the number of allocated pages.
+// pages is a database file that is being checked for damage. The field end is the number of
+// allocated pages.
 type pages struct {
 	f    io.ReaderAt
 	size int64
@@ -101,8 +104,8 @@ type meta struct{ root, freelist, end, txid, size uint64 }
 
 var errNoMeta = errors.New("both meta pages are damaged")
 
-// readMeta reads the meta page at an offset; ok is false if the page is damaged. It returns an error only if the read
-// fails or the file has an unsupported format version.
+// readMeta reads the meta page at an offset; ok is false if the page is damaged. It returns an
+// error only if the read fails or the file has an unsupported format version.
 func readMeta(f io.ReaderAt, at int64) (m meta, ok bool, err error) {
 	b := make([]byte, metaSize)
 	if _, err := f.ReadAt(b, at+pageHead); err != nil {
@@ -123,8 +126,8 @@ func readMeta(f io.ReaderAt, at int64) (m meta, ok bool, err error) {
 	return m, order.Uint64(b[metaSize-8:]) == sum.Sum64(), nil
 }
 
-// pageSizeOf reads the page size from either meta page. The second meta page's offset depends on the page size, so each
-// possible size is tried.
+// pageSizeOf reads the page size from either meta page. The second meta page's offset depends on
+// the page size, so each possible size is tried.
 func pageSizeOf(f io.ReaderAt) (size int64, err error) {
 	const smallest, largest = 1 << 10, 16 << 20
 	for at := int64(0); at <= largest; at = max(2*at, smallest) {
@@ -154,9 +157,9 @@ func newestMeta(f io.ReaderAt, size int64) (newest meta, err error) {
 	return newest, nil
 }
 
-// read reads database page id into the buffer for the given tree depth. It returns the page without its overflow pages,
-// and the length in bytes including the overflow pages. It marks all these pages as seen, and fails if one was seen
-// before.
+// read reads database page id into the buffer for the given tree depth. It returns the page without
+// its overflow pages, and the length in bytes including the overflow pages. It marks all these
+// pages as seen, and fails if one was seen before.
 func (p *pages) read(id uint64, depth int) (b []byte, length int64, err error) {
 	for len(p.bufs) <= depth {
 		p.bufs = append(p.bufs, make([]byte, p.size))
@@ -181,8 +184,8 @@ func (p *pages) read(id uint64, depth int) (b []byte, length int64, err error) {
 	return b, int64(more+1) * p.size, nil
 }
 
-// checkTree checks a page and its descendants, whose keys must be in [low, high). If low or high is nil, the range is
-// unbounded at that end.
+// checkTree checks a page and its descendants, whose keys must be in [low, high). If low or high is
+// nil, the range is unbounded at that end.
 func (p *pages) checkTree(id uint64, depth int, low, high []byte) error {
 	b, length, err := p.read(id, depth)
 	if err != nil {
@@ -194,8 +197,8 @@ func (p *pages) checkTree(id uint64, depth int, low, high []byte) error {
 	return nil
 }
 
-// node is a page of a B+tree. A small bucket has no page of its own: its node is stored inline, as a value in another
-// page.
+// node is a page of a B+tree. A small bucket has no page of its own: its node is stored inline, as
+// a value in another page.
 type node struct {
 	*pages
 	b      []byte // the node without its overflow pages
@@ -203,8 +206,8 @@ type node struct {
 	length int64
 }
 
-// bytes returns size bytes at an offset of a B+tree page, reading its overflow pages from the file if
-// necessary.
+// bytes returns size bytes at an offset of a B+tree page, reading its overflow pages from the file
+// if necessary.
 func (n node) bytes(from, size int64) ([]byte, error) {
 	if from+size > n.length {
 		return nil, errors.New("an element extends beyond the end of the page")

@@ -56,8 +56,8 @@ func TestDrainingOverridesAChosenLeader(t *testing.T) {
 	})
 }
 
-// A leader transfers its leadership every time its disk hangs, even if leader balancing keeps making that host the
-// leader again.
+// A leader transfers its leadership every time its disk hangs, even if leader balancing keeps
+// making that host the leader again.
 func TestLeaderThatWasHandedBackLeavesAHungDisk(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		group := c.found(1, abc...)[0]
@@ -69,8 +69,9 @@ func TestLeaderThatWasHandedBackLeavesAHungDisk(t *testing.T) {
 	})
 }
 
-// A host transfers its leadership when its disk hangs, even after an earlier transfer. In this test the host first hands
-// over to the host with the highest priority. That host dies, so the first host becomes the leader again.
+// A host transfers its leadership when its disk hangs, even after an earlier transfer. In this test
+// the host first hands over to the host with the highest priority. That host dies, so the first
+// host becomes the leader again.
 func TestLeaderThatHasGivenWayLeavesAHungDisk(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		all := []string{"a", "b", "c", "d", "e"}

@@ -26,8 +26,8 @@ func (f *hookedFSM) Apply(e *raft.Log) any {
 	return f.counter.Apply(e)
 }
 
-// foundHooked creates a group on a single host, with an FSM that calls before for each command, and waits until the
-// host leads the group.
+// foundHooked creates a group on a single host, with an FSM that calls before for each command, and
+// waits until the host leads the group.
 func (c *cluster) foundHooked(id, group string, before func()) *raftnode.Node {
 	node, err := c.hosts[id].Open(group, &hookedFSM{before: before}, id)
 	must(c, err)
@@ -45,7 +45,8 @@ func TestBlockedGroupsHoldABoundedShare(t *testing.T) {
 		for i := range groups {
 			node := c.foundHooked("a", fmt.Sprint("blocked", i), func() { <-unblock })
 			for begin := time.Now(); time.Since(begin) < time.Second && taken < 2*budget; taken += entry {
-				node.Apply(make([]byte, entry), time.Second) // returns at once until the group has used up its share of the memory budget
+				// Returns at once until the group has used up its share of the memory budget.
+				node.Apply(make([]byte, entry), time.Second)
 			}
 		}
 		if taken > budget {
@@ -157,8 +158,9 @@ func TestFSMProposesToAnotherGroupUnderLoad(t *testing.T) {
 	})
 }
 
-// Hosts that have all used up their memory budgets still make progress. Each host leads some groups and follows others, so
-// the hosts would deadlock if one had to wait for space in another host's budget.
+// Hosts that have all used up their memory budgets still make progress. Each host leads some groups
+// and follows others, so the hosts would deadlock if one had to wait for space in another host's
+// budget.
 func TestSaturatedHostsGoOn(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		c.config.MemoryBudget = 1 << 20
@@ -182,13 +184,14 @@ func TestSaturatedHostsGoOn(t *testing.T) {
 	})
 }
 
-// peakUse samples the use of a host's memory budget until the returned function is called. That function returns the
-// highest value that each field of budget.Use has reached.
+// peakUse samples the use of a host's memory budget until the returned function is called. That
+// function returns the highest value that each field of budget.Use has reached.
 func (c *cluster) peakUse(id string) func() budget.Use {
 	of, stop, result := private.BudgetOfCoordinator(c.hosts[id].coordinator), make(chan struct{}), make(chan budget.Use)
 	go func() {
 		var peak budget.Use
-		// A read from the disk reserves a whole request for an instant. The odd interval keeps samples off those instants.
+		// A read from the disk reserves a whole request for an instant. The odd interval keeps
+		// samples off those instants.
 		for ticks := time.Tick(10*time.Millisecond + time.Nanosecond); ; {
 			select {
 			case <-ticks:
@@ -236,7 +239,8 @@ func TestGroupsShareTheSnapshotSendRate(t *testing.T) {
 		c.start("a", "b")
 		names := c.found(groups, "a")
 		for _, group := range names {
-			c.hosts["a"].fsms[group].Store(rate) // the counter's value sets the size of the group's snapshot
+			// The counter's value sets the size of the group's snapshot.
+			c.hosts["a"].fsms[group].Store(rate)
 			must(c, c.hosts["a"].Node(group).Snapshot().Error())
 		}
 		for _, group := range names {

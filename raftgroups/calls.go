@@ -19,8 +19,8 @@ func init() {
 	private.CallerOf = func(host any) any { return hostcall.Caller(host.(*Host).hostCalls.call) }
 }
 
-// hostCalls sends and answers the requests that concern a whole host rather than one group. Package hostcall defines
-// these requests.
+// hostCalls sends and answers the requests that concern a whole host rather than one group. Package
+// hostcall defines these requests.
 type hostCalls struct {
 	host   *Host
 	remote hostcall.Caller
@@ -29,7 +29,8 @@ type hostCalls struct {
 	isDraining bool
 }
 
-// open starts answering the requests of other hosts. They are answered until the host's transport is closed.
+// open starts answering the requests of other hosts. They are answered until the host's transport
+// is closed.
 func (d *hostCalls) open(h *Host) error {
 	trans, err := h.network.Group(hostcall.Group)
 	if err != nil {
@@ -41,8 +42,8 @@ func (d *hostCalls) open(h *Host) error {
 	return nil
 }
 
-// call sends a request to the host at target. A request to this host itself needs no connection, and therefore works
-// even after a disk failure has closed the host's port.
+// call sends a request to the host at target. A request to this host itself needs no connection,
+// and therefore works even after a disk failure has closed the host's port.
 func (d *hostCalls) call(ctx context.Context, target raft.ServerAddress, req hostcall.Request) (hostcall.Page, error) {
 	if string(target) == d.host.Address() {
 		return d.answer(req)
@@ -83,13 +84,16 @@ func (d *hostCalls) emptyPage() hostcall.Page {
 	return hostcall.Page{ID: raft.ServerID(d.host.config.ID), Address: d.host.network.LocalAddr(), IsDraining: d.isDraining}
 }
 
-// pageGroups is the maximum number of groups described in one answer. Each group's description takes about 1 KiB.
+// pageGroups is the maximum number of groups described in one answer. Each group's description
+// takes about 1 KiB.
 const pageGroups = 500
 
-// describe returns one page of the host's list of groups, beginning with the first name that sorts after the given one.
+// describe returns one page of the host's list of groups, beginning with the first name that sorts
+// after the given one.
 func (d *hostCalls) describe(after string) (page hostcall.Page, err error) {
 	page, groups := d.emptyPage(), d.host.Groups()
-	d.host.network.CheckCertificate(page.ID, attest.Patience) // refreshes the certificate state that the statuses below report
+	// Refreshes the certificate state that the statuses below report.
+	d.host.network.CheckCertificate(page.ID, attest.Patience)
 	first, isFound := slices.BinarySearch(groups, after)
 	if isFound {
 		first++

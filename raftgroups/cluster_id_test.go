@@ -12,8 +12,8 @@ import (
 
 // This file tests how cluster IDs keep groups of the same name apart (R38).
 
-// A leftover replica of a deleted group cannot disturb a new group of the same name, even if the replica comes back with
-// a later term and a longer log.
+// A leftover replica of a deleted group cannot disturb a new group of the same name, even if the
+// replica comes back with a later term and a longer log.
 func TestDeletedGroupStaysOutOfItsNamesake(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		group := c.found(1, abc...)[0]
@@ -36,9 +36,9 @@ func TestDeletedGroupStaysOutOfItsNamesake(t *testing.T) {
 	})
 }
 
-// A follower of a different cluster must not confirm a leader's batched heartbeats. The test creates two clusters whose
-// groups have the same name, members, leader, term and index. It then redirects the first leader's connections to the
-// follower in the second cluster.
+// A follower of a different cluster must not confirm a leader's batched heartbeats. The test
+// creates two clusters whose groups have the same name, members, leader, term and index. It then
+// redirects the first leader's connections to the follower in the second cluster.
 func TestNamesakeConfirmsNoBatchedHeartbeat(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		var twins [2]*cluster
@@ -61,7 +61,8 @@ func TestNamesakeConfirmsNoBatchedHeartbeat(t *testing.T) {
 	})
 }
 
-// relay accepts connections to addr, and forwards them to the same address in the network of another cluster.
+// relay accepts connections to addr, and forwards them to the same address in the network of
+// another cluster.
 func (c *cluster) relay(addr raft.ServerAddress, to *cluster) {
 	listener, dialer := c.network.Listen(addr), to.network.Listen("relay")
 	c.Cleanup(func() { listener.Close() })
@@ -81,7 +82,8 @@ func (c *cluster) relay(addr raft.ServerAddress, to *cluster) {
 	}()
 }
 
-// Groups become idle and keep their leaders even if one host, leader or follower, has cluster IDs disabled.
+// Groups become idle and keep their leaders even if one host, leader or follower, has cluster IDs
+// disabled.
 func TestGroupsWithAHostWithoutIDsStayIdle(t *testing.T) {
 	for _, hadIDs := range []bool{false, true} {
 		virtual(t, func(c *cluster) {

@@ -27,7 +27,8 @@ func TestMain(m *testing.M) { leaks.Main(m) }
 
 var abc = []string{"a", "b", "c"}
 
-// cluster is a set of hosts on a simulated network and simulated disks. A host's ID is also its address.
+// cluster is a set of hosts on a simulated network and simulated disks. A host's ID is also its
+// address.
 type cluster struct {
 	*testing.T
 	config  Config // the template for all hosts
@@ -135,8 +136,8 @@ func (c *cluster) found(n int, hosts ...string) (groups []string) {
 	return groups
 }
 
-// write proposes one command to each group through the host id. It fails the test unless all succeed within the given
-// time.
+// write proposes one command to each group through the host id. It fails the test unless all
+// succeed within the given time.
 func (c *cluster) write(id string, within time.Duration, groups ...string) {
 	c.Helper()
 	ctx, cancel := context.WithTimeout(c.Context(), within)
@@ -164,7 +165,8 @@ func (c *cluster) leader(witness, group string) string {
 	return string(c.hosts[witness].Node(group).Status().Leader.ID)
 }
 
-// awaitSuccessors waits until the host witness sees a new leader in each of the groups. gone is the former leader.
+// awaitSuccessors waits until the host witness sees a new leader in each of the groups. gone is the
+// former leader.
 func (c *cluster) awaitSuccessors(witness, gone string, within time.Duration, groups ...string) {
 	c.Helper()
 	c.await("leaders other than "+gone, within, func() bool {

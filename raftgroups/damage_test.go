@@ -28,7 +28,9 @@ func TestDamagedReplicaReturnsByJoin(t *testing.T) {
 		hit, spared := groups[0], groups[1]
 		_, _, err := c.hosts["c"].Node(hit).Propose(c.Context(), text)
 		must(c, err)
-		c.write("c", time.Minute, spared) // add a later record, because damage in the last record would keep the whole host from starting
+		// Add a later record, because damage in the last record would keep the whole host from
+		// starting.
+		c.write("c", time.Minute, spared)
 		c.kill("c")
 		c.flip(c.hosts["c"], text)
 		c.boot("c", c.hosts["c"].drive.Restart())
@@ -52,8 +54,8 @@ func TestDamagedReplicaReturnsByJoin(t *testing.T) {
 	})
 }
 
-// Open refuses a group with an entry that was damaged while the host ran, even though the shared log's garbage
-// collection has since copied the entry into a record with a valid checksum.
+// Open refuses a group with an entry that was damaged while the host ran, even though the shared
+// log's garbage collection has since copied the entry into a record with a valid checksum.
 func TestDamageThatWasMovedFailsOpen(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		m, text := c.bootSmall("a"), []byte("acknowledged")

@@ -11,7 +11,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/simnet"
 )
 
-// distantCluster starts the hosts a, b and c on a network with delays. Each sync of their disks takes flush.
+// distantCluster starts the hosts a, b and c on a network with delays. Each sync of their disks
+// takes flush.
 func distantCluster(t *testing.T, network *simnet.Network, flush time.Duration) *cluster {
 	c := newCluster(t)
 	for _, id := range abc {

@@ -18,8 +18,8 @@ func (c *auditedCounter) Digest() (string, func(context.Context) ([]byte, error)
 	return "counter/1", func(context.Context) ([]byte, error) { return fmt.Append(nil, count), nil }
 }
 
-// State comparisons identify the diverged replicas of idle groups, and afterwards the groups use no more traffic or
-// goroutines than before (R41).
+// State comparisons identify the diverged replicas of idle groups, and afterwards the groups use no
+// more traffic or goroutines than before (R41).
 func TestDivergedReplicasOfIdleGroups(t *testing.T) {
 	const interval = 2 * time.Minute
 	virtual(t, func(c *cluster) {
@@ -34,7 +34,8 @@ func TestDivergedReplicasOfIdleGroups(t *testing.T) {
 			}
 		}
 		c.write("a", time.Minute, groups[:3]...)
-		// idleCost measures the hosts' traffic and counts their goroutines, after all groups have become idle.
+		// idleCost measures the hosts' traffic and counts their goroutines, after all groups have
+		// become idle.
 		idleCost := func(span time.Duration) (sent int64, goroutines int) {
 			time.Sleep(5 * silence)
 			syncs, before := c.hosts["a"].Status().Disk.Syncs, c.sent.Load()

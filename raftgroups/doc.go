@@ -1,6 +1,6 @@
-// Package raftgroups runs thousands of Raft groups in one process. The groups of a [Host] share one port, one
-// connection to each other host, their heartbeats, and the fsyncs of one log. Each group is an ordinary
-// [raftnode.Node]:
+// Package raftgroups runs thousands of Raft groups in one process. The groups of a [Host] share one
+// port, one connection to each other host, their heartbeats, and the fsyncs of one log. Each group
+// is an ordinary [raftnode.Node]:
 //
 //	host, err := raftgroups.Open(raftgroups.Config{ID: "a", Dir: "data", Advertise: "10.0.0.1:7000"})
 //	...
@@ -8,6 +8,7 @@
 //	...
 //	result, index, err := node.Propose(ctx, command)
 //
-// Every server of a group must run on a Host. Standalone servers of hashicorp/raft or package raftnode can't be
-// members. See docs/groups.md for the costs and limits, and examples/shards for a complete service.
+// Every server of a group must run on a Host. Standalone servers of hashicorp/raft or package
+// raftnode can't be members. See docs/groups.md for the costs and limits, and examples/shards for a
+// complete service.
 package raftgroups

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft/raftnode"
 )
 
-// This file reports the replicas that have failed or diverged. It keeps reporting them after the host has freed their
-// nodes.
+// This file reports the replicas that have failed or diverged. It keeps reporting them after the
+// host has freed their nodes.
 
 // Fault names a group in a [Status] whose replica has failed or diverged, and gives the reason.
 type Fault struct {
@@ -17,8 +17,8 @@ type Fault struct {
 	Reason string `json:"reason"`
 }
 
-// faults holds the reasons why Status lists a replica as Failed or Diverged. An empty string means that the replica has
-// not failed, or has not diverged.
+// faults holds the reasons why Status lists a replica as Failed or Diverged. An empty string means
+// that the replica has not failed, or has not diverged.
 type faults struct{ failure, divergence string }
 
 func faultsOf(node raft.Status) (f faults) {
@@ -34,8 +34,8 @@ func faultsOf(node raft.Status) (f faults) {
 	return f
 }
 
-// keepFaults remembers the failure and divergence of a stopped node that is about to be freed. It does nothing if
-// stopped is nil. The caller holds mu.
+// keepFaults remembers the failure and divergence of a stopped node that is about to be freed. It
+// does nothing if stopped is nil. The caller holds mu.
 func (h *Host) keepFaults(group string, stopped *raftnode.Node) {
 	if stopped == nil {
 		return
@@ -52,7 +52,8 @@ func (h *Host) forgetFaults(group string) {
 	delete(h.faults, group)
 }
 
-// lastFaults returns the failure and divergence, if any, of the node that last ran the group on this host.
+// lastFaults returns the failure and divergence, if any, of the node that last ran the group on
+// this host.
 func (h *Host) lastFaults(group string) faults {
 	h.mu.RLock()
 	defer h.mu.RUnlock()

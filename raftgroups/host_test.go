@@ -17,8 +17,8 @@ import (
 	"github.com/hashicorp/raft/internal/certs"
 )
 
-// When a machine dies, the groups that it led elect new leaders at once, spread over both surviving hosts, without
-// flooding the log.
+// When a machine dies, the groups that it led elect new leaders at once, spread over both surviving
+// hosts, without flooding the log.
 func TestMachineDies(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		var lines atomic.Int64
@@ -63,8 +63,8 @@ func TestNetworkIsCutAndMended(t *testing.T) {
 	})
 }
 
-// When one write hangs on a host's disk, the host transfers the leadership of all its groups, including idle ones. A
-// short stall causes no transfer.
+// When one write hangs on a host's disk, the host transfers the leadership of all its groups,
+// including idle ones. A short stall causes no transfer.
 func TestDiskHangs(t *testing.T) {
 	for hang, moves := range map[time.Duration]bool{silence / 3: false, 3 * silence: true} {
 		virtual(t, func(c *cluster) {
@@ -82,7 +82,8 @@ func TestDiskHangs(t *testing.T) {
 	}
 }
 
-// Leaders stay where they are if the disks of the other hosts hang too, whichever host notices first.
+// Leaders stay where they are if the disks of the other hosts hang too, whichever host notices
+// first.
 func TestAllDisksHang(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		groups := c.found(12, abc...)
@@ -125,8 +126,8 @@ func TestCloseTransfersLeadership(t *testing.T) {
 	})
 }
 
-// A restarted host catches up from snapshots in all its groups, even if the number of groups exceeds the limit on
-// concurrent snapshot transfers.
+// A restarted host catches up from snapshots in all its groups, even if the number of groups
+// exceeds the limit on concurrent snapshot transfers.
 func TestSnapshots(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		c.config.Tune = func(_ string, conf *raft.Config) { conf.TrailingLogs = 0 }
@@ -169,7 +170,8 @@ func TestDeadHostBlocksNoSnapshots(t *testing.T) {
 	})
 }
 
-// Snapshots that were already queued for a host when it stopped answering do not delay the snapshots for another host.
+// Snapshots that were already queued for a host when it stopped answering do not delay the
+// snapshots for another host.
 func TestSilentHostLeavesTheQueueOfSnapshots(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		c.config.Tune = func(_ string, conf *raft.Config) { conf.TrailingLogs, conf.SnapshotSendRate = 0, 64<<10 }
@@ -179,7 +181,8 @@ func TestSilentHostLeavesTheQueueOfSnapshots(t *testing.T) {
 		c.write("b", time.Second, groups...)
 		for _, group := range groups {
 			m := c.hosts[c.leader("a", group)]
-			m.fsms[group].Store(128 << 10) // make the snapshot so large that sending it takes seconds
+			// Make the snapshot so large that sending it takes seconds.
+			m.fsms[group].Store(128 << 10)
 			must(c, m.Node(group).Snapshot().Error())
 		}
 		c.start("c")
@@ -209,8 +212,8 @@ func TestJoinListIsKept(t *testing.T) {
 	})
 }
 
-// If a host deletes its replica while it is still a member of the group, reopening the group must not create a second
-// group of that name. Open therefore requires the list of hosts again.
+// If a host deletes its replica while it is still a member of the group, reopening the group must
+// not create a second group of that name. Open therefore requires the list of hosts again.
 func TestRemovedGroupNeedsItsList(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		group, m := c.found(1, abc...)[0], c.hosts["c"]
@@ -313,8 +316,8 @@ func TestBadConfig(t *testing.T) {
 	}
 }
 
-// Hosts work on real disks and over TCP with TLS. That includes commands so large that they use the separate connection
-// for large requests.
+// Hosts work on real disks and over TCP with TLS. That includes commands so large that they use the
+// separate connection for large requests.
 func TestTLS(t *testing.T) {
 	authority, err := certs.NewAuthority("test")
 	must(t, err)

@@ -12,7 +12,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file tests the situations in which an idle group needs to wake up and is most likely to fail to do so (R36, R37).
+// This file tests the situations in which an idle group needs to wake up and is most likely to fail
+// to do so (R36, R37).
 
 const silence = defaultSilence
 
@@ -53,8 +54,9 @@ func TestGroupsWithoutAMajorityBlockNoOthers(t *testing.T) {
 	})
 }
 
-// A leader whose main loop hangs is replaced, and the other groups of its host keep working. The test runs in real
-// time, because virtual time stops while a goroutine waits for the hung node's lock.
+// A leader whose main loop hangs is replaced, and the other groups of its host keep working. The
+// test runs in real time, because virtual time stops while a goroutine waits for the hung node's
+// lock.
 func TestHungLeaderIsReplaced(t *testing.T) {
 	c := newCluster(t)
 	var hangs atomic.Pointer[string]
@@ -124,7 +126,8 @@ func TestMemberAtADeadAddressDoesNotCount(t *testing.T) {
 func TestIdleReplicaHasOneGoroutine(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		c.found(6, abc...)
-		time.Sleep(5 * silence) // wait until the connections that were used to create the groups have closed
+		// Wait until the connections that were used to create the groups have closed.
+		time.Sleep(5 * silence)
 		before := goroutinesInBubble()
 		for _, id := range abc {
 			for _, group := range c.hosts[id].Groups()[:2] {
@@ -138,7 +141,8 @@ func TestIdleReplicaHasOneGoroutine(t *testing.T) {
 	})
 }
 
-// goroutinesInBubble waits until all goroutines in the test's synctest bubble are blocked, and then counts them.
+// goroutinesInBubble waits until all goroutines in the test's synctest bubble are blocked, and then
+// counts them.
 func goroutinesInBubble() int {
 	synctest.Wait()
 	stacks := make([]byte, 1<<20)

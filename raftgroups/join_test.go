@@ -28,7 +28,8 @@ func (c *cluster) waitJoined(id, group string, within time.Duration) error {
 	return c.hosts[id].WaitJoined(ctx, group)
 }
 
-// member returns the Member record that a group's leader has for the host id. It asks host "a" who the leader is.
+// member returns the Member record that a group's leader has for the host id. It asks host "a" who
+// the leader is.
 func (c *cluster) member(id, group string) raft.Member {
 	if leader := c.hosts[c.leader("a", group)]; leader != nil {
 		for _, m := range leader.Node(group).Status().Members {
@@ -40,7 +41,8 @@ func (c *cluster) member(id, group string) raft.Member {
 	return raft.Member{}
 }
 
-// takeOut removes a host from a group, and waits until the leader has stopped trying to notify that host.
+// takeOut removes a host from a group, and waits until the leader has stopped trying to notify that
+// host.
 func (c *cluster) takeOut(id, group string) {
 	c.Helper()
 	c.awaitSuccessors("a", id, time.Minute, group)
@@ -74,8 +76,8 @@ func (c *cluster) remove(group string, ids ...string) {
 	}
 }
 
-// leaveBehind creates a group on hosts a, b and c. It then shuts down the group's node on host c, and removes host c
-// from the group.
+// leaveBehind creates a group on hosts a, b and c. It then shuts down the group's node on host c,
+// and removes host c from the group.
 func (c *cluster) leaveBehind() (group string) {
 	group = c.found(1, abc...)[0]
 	c.stop(group, "c")
@@ -154,8 +156,8 @@ func TestHostThatIsTakenOutWhileItJoinsStaysOut(t *testing.T) {
 	})
 }
 
-// A host that has called Join for a group never helps to bootstrap that group, even after a restart. That changes only
-// when Open is called with a list of hosts.
+// A host that has called Join for a group never helps to bootstrap that group, even after a
+// restart. That changes only when Open is called with a list of hosts.
 func TestJoinFoundsNoGroup(t *testing.T) {
 	for _, joins := range abc {
 		virtual(t, func(c *cluster) {
@@ -176,8 +178,9 @@ func TestJoinFoundsNoGroup(t *testing.T) {
 	}
 }
 
-// If a host still has the replica of a deleted group, Join reports that the replica belongs to another cluster and
-// leaves it intact. It makes no difference whether the new group of that name lists the host as a voter.
+// If a host still has the replica of a deleted group, Join reports that the replica belongs to
+// another cluster and leaves it intact. It makes no difference whether the new group of that name
+// lists the host as a voter.
 func TestJoinReportsAForeignReplica(t *testing.T) {
 	for _, hosts := range [][]string{{"a", "b"}, abc} {
 		virtual(t, func(c *cluster) {

@@ -7,11 +7,13 @@ import (
 	"sync"
 )
 
-// maxRepeats is how many times the groups of a host may log the same message in one housekeepingInterval. Further repeats
-// are suppressed, because thousands of groups log the same message when a machine dies.
+// maxRepeats is how many times the groups of a host may log the same message in one
+// housekeepingInterval. Further repeats are suppressed, because thousands of groups log the same
+// message when a machine dies.
 const maxRepeats = 5
 
-// repeatLimiter counts identical log messages across all groups, so that frequent ones can be suppressed.
+// repeatLimiter counts identical log messages across all groups, so that frequent ones can be
+// suppressed.
 type repeatLimiter struct {
 	mu     sync.Mutex
 	counts map[message]int
@@ -45,8 +47,8 @@ func (l *repeatLimiter) report(logger *slog.Logger) {
 	}
 }
 
-// limitedHandler is a slog.Handler that suppresses messages that the host's groups repeat too often. It leaves
-// nothing out if debug messages are enabled.
+// limitedHandler is a slog.Handler that suppresses messages that the host's groups repeat too
+// often. It leaves nothing out if debug messages are enabled.
 type limitedHandler struct {
 	slog.Handler
 	limiter *repeatLimiter
@@ -72,8 +74,9 @@ func (h limitedHandler) WithGroup(name string) slog.Handler {
 	return limitedHandler{h.Handler.WithGroup(name), h.limiter}
 }
 
-// isRoutine reports whether a node's warning is normal while a group is being created or joined. A single server logs
-// such messages as warnings, as hashicorp/raft does, but a host creates and joins groups all the time.
+// isRoutine reports whether a node's warning is normal while a group is being created or joined. A
+// single server logs such messages as warnings, as hashicorp/raft does, but a host creates and
+// joins groups all the time.
 func isRoutine(r slog.Record) bool {
 	attr := func(key string) (value string) {
 		r.Attrs(func(a slog.Attr) bool {
@@ -91,9 +94,12 @@ func isRoutine(r slog.Record) bool {
 		return attr("last-index") == "0"
 	case "appendEntries rejected, sending older logs":
 		return attr("last-of-peer") == "0"
-	case "failed to appendEntries to", "failed to heartbeat to": // the request reached the peer before the peer learned that it had been admitted to the group
+	case "failed to appendEntries to", "failed to heartbeat to":
+		// The request reached the peer before the peer learned that it had been admitted to the
+		// group.
 		return strings.HasSuffix(attr("error"), "no cluster has taken it in")
 	}
 	isRefusal := strings.HasPrefix(r.Message, "rejecting ") && strings.Contains(r.Message, "vote request")
-	return isRefusal && attr("leader-id") != "" && attr("leader-id") == attr("candidate-id") // the candidate has already won the election
+	// The candidate has already won the election.
+	return isRefusal && attr("leader-id") != "" && attr("leader-id") == attr("candidate-id")
 }

@@ -11,14 +11,16 @@ import (
 	"github.com/hashicorp/raft/internal/transport/hostcall"
 )
 
-// Memberships asks other hosts which groups list this host's ID as a member. It returns a map from the name of each such
-// group to the addresses of the group's other members. After this host has lost its disk, call [Host.Join] with those
-// addresses for each group that [Host.Groups] does not list.
+// Memberships asks other hosts which groups list this host's ID as a member. It returns a map from
+// the name of each such group to the addresses of the group's other members. After this host has
+// lost its disk, call [Host.Join] with those addresses for each group that [Host.Groups] does not
+// list.
 //
-// hosts has one or more addresses. Memberships also asks all hosts that share a group with those hosts, and waits for
-// them until ctx is done, or for Config.Silence at most. An error means that the result may be incomplete, because a
-// host did not answer or a group was not running on any host that answered. The result then has the groups that were
-// found: join those, and ask again later.
+// hosts has one or more addresses. Memberships also asks all hosts that share a group with those
+// hosts, and waits for them until ctx is done, or for Config.Silence at most. An error means that
+// the result may be incomplete, because a host did not answer or a group was not running on any
+// host that answered. The result then has the groups that were found: join those, and ask again
+// later.
 func (h *Host) Memberships(ctx context.Context, hosts ...string) (map[string][]string, error) {
 	answers, err := h.survey(ctx, hosts)
 	if err != nil {
@@ -71,8 +73,8 @@ func (h *Host) survey(ctx context.Context, hosts []string) ([]hostcall.Answer, e
 	return hostcall.Survey(ctx, h.hostCalls.call, addresses), nil
 }
 
-// membershipsOf returns the groups that have self as a member, according to the other hosts' answers. If the result may
-// be incomplete, it also returns an error that says why.
+// membershipsOf returns the groups that have self as a member, according to the other hosts'
+// answers. If the result may be incomplete, it also returns an error that says why.
 func membershipsOf(self raft.ServerID, answers []hostcall.Answer) (map[string][]string, error) {
 	found := map[string][]string{}
 	err := visitGroups(self, answers, func(group string, newest *raft.Status) {
@@ -108,8 +110,8 @@ func visitGroups(self raft.ServerID, answers []hostcall.Answer, visit func(group
 	return errors.Join(gaps...)
 }
 
-// newestStatus returns the status of the replica with the most up-to-date configuration of a group, or nil if no replica
-// of the group runs.
+// newestStatus returns the status of the replica with the most up-to-date configuration of a group,
+// or nil if no replica of the group runs.
 func newestStatus(answers []hostcall.Answer, group string) *raft.Status {
 	var running []*raft.Status
 	for _, a := range answers {

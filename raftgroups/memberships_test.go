@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft/internal/transport/hostcall"
 )
 
-// A host with a new disk needs the address of only one other host to find and join all its groups. That includes groups
-// of which the other host is not a member.
+// A host with a new disk needs the address of only one other host to find and join all its groups.
+// That includes groups of which the other host is not a member.
 func TestMemberships(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		own := slices.Concat(c.found(2, "a", "b", "c"), c.found(2, "b", "c", "d"))

@@ -7,9 +7,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file stores the arguments with which a group was last opened, so that a restart needs only the group's name. A
-// host must never bootstrap a group alone just because the list of hosts was left out: the group may exist elsewhere,
-// and would then have two leaders.
+// This file stores the arguments with which a group was last opened, so that a restart needs only
+// the group's name. A host must never bootstrap a group alone just because the list of hosts was
+// left out: the group may exist elsewhere, and would then have two leaders.
 
 // opening holds the arguments of Open or Join.
 type opening struct {
@@ -17,7 +17,8 @@ type opening struct {
 	mode   joinMode
 }
 
-// joinMode says whether a replica may bootstrap its group or may only join it. The numeric values are stored on disk.
+// joinMode says whether a replica may bootstrap its group or may only join it. The numeric values
+// are stored on disk.
 type joinMode uint64
 
 const (
@@ -27,7 +28,8 @@ const (
 	asBefore                   // Open was called without hosts, so the stored mode applies; this value is never stored
 )
 
-// These StableStore keys hold the stored arguments of Open or Join. The addresses are separated by newlines.
+// These StableStore keys hold the stored arguments of Open or Join. The addresses are separated by
+// newlines.
 var (
 	keyJoin     = []byte("Join")
 	keyJoinMode = []byte("JoinMode")
@@ -35,8 +37,8 @@ var (
 
 var errNoJoin = errors.New("this host does not have the group: pass the addresses of all the group's hosts, including this host")
 
-// keep stores the arguments of Open or Join, and returns the arguments to use. If Open was called without a list of hosts,
-// keep returns the arguments stored earlier.
+// keep stores the arguments of Open or Join, and returns the arguments to use. If Open was called
+// without a list of hosts, keep returns the arguments stored earlier.
 func (r replica) keep(o opening) (opening, error) {
 	list, listErr := r.text(keyJoin)
 	mode, modeErr := r.number(keyJoinMode)
@@ -50,7 +52,8 @@ func (r replica) keep(o opening) (opening, error) {
 	case o.mode == asBefore:
 		return opening{strings.FieldsFunc(list, func(c rune) bool { return c == '\n' }), joinMode(mode)}, nil
 	case o.mode == asksToJoin && (r.store.IsEmpty() || joinMode(mode) == onlyJoins && term == 0):
-		o.mode = onlyJoins // the node has never been a member, so it asks to be added without the host's help
+		// The node has never been a member, so it asks to be added without the host's help.
+		o.mode = onlyJoins
 	}
 	others := strings.Join(o.others, "\n")
 	values := []raft.StableValue{{Key: keyJoin, Bytes: append([]byte{}, others...)}, {Key: keyJoinMode, Number: uint64(o.mode)}}
@@ -62,6 +65,6 @@ func (r replica) keep(o opening) (opening, error) {
 	return o, r.store.SetAll(values)
 }
 
-// stopAsking records on disk that the leader has added this host to the group. After a restart the host then does not ask
-// to be added again, which would undo any later removal from the group.
+// stopAsking records on disk that the leader has added this host to the group. After a restart the
+// host then does not ask to be added again, which would undo any later removal from the group.
 func (r replica) stopAsking() error { return r.store.SetUint64(keyJoinMode, uint64(onlyJoins)) }

@@ -7,11 +7,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file pings the other hosts to find out which of them are reachable. Only leaders send heartbeats, so without the
-// pings two hosts that lead no groups would know nothing about each other.
+// This file pings the other hosts to find out which of them are reachable. Only leaders send
+// heartbeats, so without the pings two hosts that lead no groups would know nothing about each
+// other.
 
-// silentAfter is how many consecutive pings a host must miss to count as silent. One missed ping is not enough, because a
-// ping may fail on a connection that has just been replaced.
+// silentAfter is how many consecutive pings a host must miss to count as silent. One missed ping is
+// not enough, because a ping may fail on a connection that has just been replaced.
 const silentAfter = 2
 
 // rollCall counts the pings that each peer has left unanswered.
@@ -25,8 +26,8 @@ type peerKey struct {
 	address raft.ServerAddress
 }
 
-// update sets the list of hosts to ping, and returns those among them that have missed at least silentAfter pings in a
-// row.
+// update sets the list of hosts to ping, and returns those among them that have missed at least
+// silentAfter pings in a row.
 func (r *rollCall) update(peers []Peer) (silent []raft.ServerID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -64,8 +65,8 @@ func (h *Host) callPeers(ctx context.Context) {
 	}
 }
 
-// answers reports whether another host responds. It sends an empty batch of heartbeats, which a host of any release
-// answers with its server ID.
+// answers reports whether another host responds. It sends an empty batch of heartbeats, which a
+// host of any release answers with its server ID.
 func (h *Host) answers(ctx context.Context, peer peerKey) bool {
 	ctx, cancel := context.WithTimeout(ctx, h.config.Silence)
 	defer cancel()

@@ -11,26 +11,28 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file removes a replica atomically. The snapshots can't be deleted in one step, so Remove first writes a removal
-// mark (a tombstone) to the shared log. A replica without the mark is complete, and a replica with the mark is never
-// started again.
+// This file removes a replica atomically. The snapshots can't be deleted in one step, so Remove
+// first writes a removal mark (a tombstone) to the shared log. A replica without the mark is
+// complete, and a replica with the mark is never started again.
 
-// keyRemoved is the StableStore key that marks a replica as being removed. Its value is the log's last index plus 1. After
-// a downgrade, an earlier release ignores the key, and may run the replica and append entries. The value then no longer
-// matches the last index, so the replica no longer counts as being removed.
+// keyRemoved is the StableStore key that marks a replica as being removed. Its value is the log's
+// last index plus 1. After a downgrade, an earlier release ignores the key, and may run the replica
+// and append entries. The value then no longer matches the last index, so the replica no longer
+// counts as being removed.
 var keyRemoved = []byte("Removed")
 
-// Remove deletes the log, the vote and the snapshots that this host stores for a group. The group's node must be shut
-// down first. Unless the whole group is to be deleted, first remove this host from the group's members. Otherwise the
-// group still counts on the deleted data, as if this host had lost its disk.
+// Remove deletes the log, the vote and the snapshots that this host stores for a group. The group's
+// node must be shut down first. Unless the whole group is to be deleted, first remove this host
+// from the group's members. Otherwise the group still counts on the deleted data, as if this host
+// had lost its disk.
 //
-// If the process crashes during Remove, the replica is either deleted completely, or is intact and still listed by
-// [Host.Groups]. If Remove returns an error, call it again.
+// If the process crashes during Remove, the replica is either deleted completely, or is intact and
+// still listed by [Host.Groups]. If Remove returns an error, call it again.
 func (h *Host) Remove(group string) error {
 	err := h.reserve(group, func() error {
-		// On a full disk the removal mark can't be written, so the deletion goes ahead without the mark. If that deletion is
-		// interrupted, checkWhole prevents the partly deleted replica from starting. A damaged replica needs no mark, because
-		// it is never started.
+		// On a full disk the removal mark can't be written, so the deletion goes ahead without the
+		// mark. If that deletion is interrupted, checkWhole prevents the partly deleted replica
+		// from starting. A damaged replica needs no mark, because it is never started.
 		if err := h.withReplica(group, replica.markRemoved); err != nil && !vfs.IsFull(err) && !errors.Is(err, sharedlog.ErrDamaged) {
 			return err
 		}
@@ -42,7 +44,8 @@ func (h *Host) Remove(group string) error {
 	return nil
 }
 
-// erase deletes a group's snapshots, and then its log and stable values, which include the removal mark.
+// erase deletes a group's snapshots, and then its log and stable values, which include the removal
+// mark.
 func (h *Host) erase(group string) error {
 	h.forgetFaults(group)
 	dir := layout.GroupDir(h.config.Dir, group)
@@ -55,8 +58,8 @@ func (h *Host) erase(group string) error {
 	return h.log.Remove(group)
 }
 
-// finishRemovals erases the replicas whose removal a crash has interrupted. A failure is only logged, so that the other
-// groups can still start.
+// finishRemovals erases the replicas whose removal a crash has interrupted. A failure is only
+// logged, so that the other groups can still start.
 func (h *Host) finishRemovals() {
 	for _, group := range h.Groups() {
 		if err := h.finishRemoval(group); errors.Is(err, sharedlog.ErrDamaged) {
@@ -79,7 +82,8 @@ func (h *Host) finishRemoval(group string) error {
 		if isMarked = mark == last+1; isMarked || mark == 0 {
 			return nil
 		}
-		return r.store.SetUint64(keyRemoved, 0) // clear the outdated mark, which could otherwise match the log again later
+		// Clear the outdated mark, which could otherwise match the log again later.
+		return r.store.SetUint64(keyRemoved, 0)
 	})
 	if err != nil || !isMarked {
 		return err

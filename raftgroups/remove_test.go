@@ -19,8 +19,9 @@ func (c *cluster) keepTrailing(entries uint64) {
 	c.config.Tune = func(_ string, conf *raft.Config) { conf.TrailingLogs = entries }
 }
 
-// foundWithSnapshots creates a group on host a alone, with three commands and two snapshots, and shuts it down. The log
-// is compacted some time after the snapshots are taken, as on a leader that is sending a snapshot.
+// foundWithSnapshots creates a group on host a alone, with three commands and two snapshots, and
+// shuts it down. The log is compacted some time after the snapshots are taken, as on a leader that
+// is sending a snapshot.
 func (c *cluster) foundWithSnapshots() (group string) {
 	group = c.found(1, "a")[0]
 	node := c.hosts["a"].Node(group)
@@ -38,7 +39,8 @@ func (c *cluster) foundWithSnapshots() (group string) {
 	return group
 }
 
-// expectCount opens a group on host a, writes one command, and checks that the FSM has then counted want commands.
+// expectCount opens a group on host a, writes one command, and checks that the FSM has then counted
+// want commands.
 func (c *cluster) expectCount(want int64, group string, join ...string) {
 	c.Helper()
 	c.open("a", group, join...)
@@ -77,8 +79,8 @@ func TestRemoveIsAtomic(t *testing.T) {
 	})
 }
 
-// failRemoval calls Remove on host "a", and injects a disk error so that Remove fails before it deletes any file. The
-// disk keeps returning errors until the caller clears the returned flag.
+// failRemoval calls Remove on host "a", and injects a disk error so that Remove fails before it
+// deletes any file. The disk keeps returning errors until the caller clears the returned flag.
 func (c *cluster) failRemoval(group string) (fails *atomic.Bool) {
 	fails = new(atomic.Bool)
 	fails.Store(true)
@@ -110,8 +112,9 @@ func TestReplicaIsNotStartedAfterAFailedRemove(t *testing.T) {
 	})
 }
 
-// An interrupted Remove leaves the replica marked for removal. An earlier release of this library ignores the mark and
-// may store more entries in the replica. In that case the mark no longer applies, and the replica is kept.
+// An interrupted Remove leaves the replica marked for removal. An earlier release of this library
+// ignores the mark and may store more entries in the replica. In that case the mark no longer
+// applies, and the replica is kept.
 func TestMarkOfARemovalIsVoidAfterMoreEntries(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		group := c.foundWithSnapshots()
@@ -125,8 +128,8 @@ func TestMarkOfARemovalIsVoidAfterMoreEntries(t *testing.T) {
 	})
 }
 
-// forgetBase clears both keys that name a replica's base snapshot. The replica then looks as if an earlier release of this
-// library had stored it.
+// forgetBase clears both keys that name a replica's base snapshot. The replica then looks as if an
+// earlier release of this library had stored it.
 func (c *cluster) forgetBase(id, group string) {
 	c.clearKey(id, group, keyBase)
 	c.clearKey(id, group, keyReceived)
@@ -136,8 +139,8 @@ func (c *cluster) clearKey(id, group string, key []byte) {
 	must(c, c.hosts[id].withReplica(group, func(r replica) error { return r.store.Set(key, nil) }))
 }
 
-// losses holds functions that each delete part of a group's directory. In earlier releases of this library, an
-// interrupted Remove could do the same damage.
+// losses holds functions that each delete part of a group's directory. In earlier releases of this
+// library, an interrupted Remove could do the same damage.
 var losses = map[string]func(drive *crashtest.Disk, dir string) error{
 	"directory": (*crashtest.Disk).RemoveAll,
 	"snapshots": func(drive *crashtest.Disk, dir string) error {
@@ -149,8 +152,8 @@ var losses = map[string]func(drive *crashtest.Disk, dir string) error{
 	},
 }
 
-// expectHalfRemoved checks that every attempt to open a partly deleted replica fails, until Remove has deleted the
-// rest.
+// expectHalfRemoved checks that every attempt to open a partly deleted replica fails, until Remove
+// has deleted the rest.
 func (c *cluster) expectHalfRemoved(id, group string) {
 	c.Helper()
 	m := c.hosts[id]
@@ -191,7 +194,8 @@ func TestHalfRemovedReplica(t *testing.T) {
 				if test.isOld {
 					c.forgetBase("a", group)
 				}
-				c.clearKey("a", group, keyReceived) // A crash may come before package raft has recorded the base.
+				// A crash may come before package raft has recorded the base.
+				c.clearKey("a", group, keyReceived)
 				must(c, losses[test.loss](c.hosts["a"].drive, layout.GroupDir("/data", group)))
 				if test.isWhole {
 					c.expectCount(4, group)
@@ -203,8 +207,9 @@ func TestHalfRemovedReplica(t *testing.T) {
 	}
 }
 
-// If a replica has lost a snapshot that it received from the leader, Open refuses the replica as partly deleted.
-// Installing such a snapshot empties the log regardless of TrailingLogs, so the log can't replace the snapshot.
+// If a replica has lost a snapshot that it received from the leader, Open refuses the replica as
+// partly deleted. Installing such a snapshot empties the log regardless of TrailingLogs, so the log
+// can't replace the snapshot.
 func TestHalfRemovedReplicaThatHadReceivedASnapshot(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		c.keepTrailing(1)
@@ -229,8 +234,8 @@ func TestHalfRemovedReplicaThatHadReceivedASnapshot(t *testing.T) {
 	})
 }
 
-// A replica that never had entries or snapshots is not mistaken for a half-removed one, even if it has already voted
-// while founding its group.
+// A replica that never had entries or snapshots is not mistaken for a half-removed one, even if it
+// has already voted while founding its group.
 func TestReplicaWithoutEntriesIsNotHalfRemoved(t *testing.T) {
 	for name, test := range map[string]struct {
 		trailing, term uint64

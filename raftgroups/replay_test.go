@@ -37,8 +37,8 @@ func (f *pausingFSM) Apply(*raft.Log) any {
 func (*pausingFSM) Snapshot() (raft.FSMSnapshot, error) { return nil, errors.New("no snapshots") }
 func (*pausingFSM) Restore(io.ReadCloser) error         { return errors.New("no snapshots") }
 
-// BenchmarkReplay measures the time from the start of a host until all its groups have applied their
-// logs again. Ten times as many groups should take about ten times as long.
+// BenchmarkReplay measures the time from the start of a host until all its groups have applied
+// their logs again. Ten times as many groups should take about ten times as long.
 func BenchmarkReplay(b *testing.B) {
 	for _, groups := range []int{300, 3000} {
 		b.Run(fmt.Sprint(groups), func(b *testing.B) {

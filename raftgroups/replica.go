@@ -15,9 +15,10 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file checks that a replica's log and snapshots belong together. They are stored separately, and in earlier
-// releases an interrupted Remove could delete the snapshots but leave the log. A replica that has lost a snapshot must
-// not vote, because it has forgotten entries that it acknowledged.
+// This file checks that a replica's log and snapshots belong together. They are stored separately,
+// and in earlier releases an interrupted Remove could delete the snapshots but leave the log. A
+// replica that has lost a snapshot must not vote, because it has forgotten entries that it
+// acknowledged.
 
 // replica is the stored state of one group on a host.
 type replica struct {
@@ -26,8 +27,9 @@ type replica struct {
 	dir   string
 }
 
-// HalfRemovedError says that a replica can't be started, because a snapshot is missing and the log no longer has the
-// entries that the snapshot covered. [Host.Remove] deletes the rest of the replica.
+// HalfRemovedError says that a replica can't be started, because a snapshot is missing and the log
+// no longer has the entries that the snapshot covered. [Host.Remove] deletes the rest of the
+// replica.
 type HalfRemovedError struct {
 	Dir string // the directory in which the snapshot is missing
 }
@@ -37,9 +39,10 @@ func (e *HalfRemovedError) Error() string {
 		"call Remove, and then Join if this host is to have the group; restore its files from a copy only if no other host has the data", e.Dir)
 }
 
-// DamagedReplicaError says that a replica can't be started, because its entries, its term or its vote are damaged in the
-// shared log. If the replica ran, it could contradict votes and acknowledgements that it has forgotten. The host refuses
-// to start the replica until [Host.Remove] deletes it.
+// DamagedReplicaError says that a replica can't be started, because its entries, its term or its
+// vote are damaged in the shared log. If the replica ran, it could contradict votes and
+// acknowledgements that it has forgotten. The host refuses to start the replica until [Host.Remove]
+// deletes it.
 type DamagedReplicaError struct {
 	Err error // the damage that was found
 }
@@ -52,14 +55,15 @@ func (e *DamagedReplicaError) Error() string {
 func (e *DamagedReplicaError) Unwrap() error { return e.Err }
 
 var (
-	// keyBase is a StableStore key. Its value is the ID of the snapshot that replaced the log when the log was last
-	// emptied, or noBase if the log was never emptied. Earlier releases do not write this key. keyReceived can't serve the
-	// same purpose, because a crash may come after the log is emptied and before package raft updates keyReceived.
+	// keyBase is a StableStore key. Its value is the ID of the snapshot that replaced the log when
+	// the log was last emptied, or noBase if the log was never emptied. Earlier releases do not
+	// write this key. keyReceived can't serve the same purpose, because a crash may come after the
+	// log is emptied and before package raft updates keyReceived.
 	keyBase = []byte("EmptiedFor")
 
-	// Package raft writes these StableStore keys. The first line of keyReceived's value is a snapshot ID. That ID identifies
-	// the most recent snapshot that either came from a leader or caused the log to be emptied as soon as the snapshot was
-	// stored.
+	// Package raft writes these StableStore keys. The first line of keyReceived's value is a
+	// snapshot ID. That ID identifies the most recent snapshot that either came from a leader or
+	// caused the log to be emptied as soon as the snapshot was stored.
 	keyTerm     = []byte("CurrentTerm")
 	keyReceived = []byte("UnrestoredSnapshot")
 )
@@ -87,7 +91,8 @@ func (r replica) number(key []byte) (uint64, error) {
 // position is the term and index of a snapshot's last entry.
 type position struct{ term, index uint64 }
 
-// positionOf parses the term and index out of a snapshot's ID. It returns zero if id is not a snapshot ID.
+// positionOf parses the term and index out of a snapshot's ID. It returns zero if id is not a
+// snapshot ID.
 func positionOf(id string) (p position) {
 	var msec int64
 	if _, err := fmt.Sscanf(id, "%d-%d-%d", &p.term, &p.index, &msec); err != nil || id != snapdir.NewID(p.term, p.index, msec) {
@@ -100,8 +105,9 @@ func (p position) isBefore(q position) bool {
 	return cmp.Or(cmp.Compare(p.term, q.term), cmp.Compare(p.index, q.index)) < 0
 }
 
-// newestSnapshot returns the ID of the newest snapshot that ends at or before the index upTo, or noBase if there is
-// none. It looks only at the snapshots' names, because the node itself reports damaged snapshots.
+// newestSnapshot returns the ID of the newest snapshot that ends at or before the index upTo, or
+// noBase if there is none. It looks only at the snapshots' names, because the node itself reports
+// damaged snapshots.
 func (r replica) newestSnapshot(upTo uint64) (string, error) {
 	entries, err := r.files.ReadDir(layout.GroupSnapshots(r.dir))
 	id := noBase
@@ -113,7 +119,8 @@ func (r replica) newestSnapshot(upTo uint64) (string, error) {
 	return id, err
 }
 
-// noteBase is called just before the log is emptied. It stores the ID of the snapshot that replaces the log's entries.
+// noteBase is called just before the log is emptied. It stores the ID of the snapshot that replaces
+// the log's entries.
 func (r replica) noteBase(last uint64) error {
 	id, err := r.newestSnapshot(last)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -122,8 +129,8 @@ func (r replica) noteBase(last uint64) error {
 	return r.store.Set(keyBase, []byte(id))
 }
 
-// checkWhole returns a HalfRemovedError if the replica has lost a snapshot that it needs. A log that begins at index 1
-// needs no snapshot.
+// checkWhole returns a HalfRemovedError if the replica has lost a snapshot that it needs. A log
+// that begins at index 1 needs no snapshot.
 func (r replica) checkWhole(conf *raft.Config) error {
 	first, err := r.store.FirstIndex()
 	if err != nil || first == 1 {
@@ -147,16 +154,18 @@ func (r replica) checkWhole(conf *raft.Config) error {
 	return nil
 }
 
-// hasLostBase reports whether a replica with an empty log has lost the snapshot that replaced its entries.
+// hasLostBase reports whether a replica with an empty log has lost the snapshot that replaced its
+// entries.
 func (r replica) hasLostBase(newest position, hasDir bool, conf *raft.Config) (bool, error) {
 	base, baseErr := r.text(keyBase)
 	received, receivedErr := r.text(keyReceived)
 	term, termErr := r.number(keyTerm)
 	received, _, _ = strings.Cut(received, "\n")
-	// An empty log with a term but no snapshot is ambiguous. The replica may have lost its snapshot. Or it may have
-	// bootstrapped its group and voted before storing its first entry. In that case it must start, because the group may
-	// need its vote. keyBase tells the two cases apart, but earlier releases did not write it. Without keyBase, the
-	// replica is accepted only if its snapshot directory exists and TrailingLogs is above 0. With that setting, the
+	// An empty log with a term but no snapshot is ambiguous. The replica may have lost its
+	// snapshot. Or it may have bootstrapped its group and voted before storing its first entry. In
+	// that case it must start, because the group may need its vote. keyBase tells the two cases
+	// apart, but earlier releases did not write it. Without keyBase, the replica is accepted only
+	// if its snapshot directory exists and TrailingLogs is above 0. With that setting, the
 	// replica's own snapshots can't have emptied the log.
 	isSuspect := term > 1 && newest == position{} && (!hasDir || base == "" && conf.TrailingLogs == 0)
 	return isSuspect || newest.isBefore(positionOf(base)) || newest.isBefore(positionOf(received)), errors.Join(baseErr, receivedErr, termErr)

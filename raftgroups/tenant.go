@@ -14,17 +14,19 @@ import (
 	"github.com/hashicorp/raft/raftnode"
 )
 
-// This file frees space on a nearly full disk. The group that holds the most bytes in the shared log takes a snapshot
-// and compacts its log. A group's base is the snapshot after which its log continues. Snapshots older than the base are
-// deleted. Groups take turns, so the disk needs room for only one more snapshot, not one for each group.
+// This file frees space on a nearly full disk. The group that holds the most bytes in the shared
+// log takes a snapshot and compacts its log. A group's base is the snapshot after which its log
+// continues. Snapshots older than the base are deleted. Groups take turns, so the disk needs room
+// for only one more snapshot, not one for each group.
 
 const (
-	// minHeld is how many bytes a group must hold in the shared log for a snapshot to be worthwhile. Below that, the
-	// snapshot's files would take more space than compacting the log frees.
+	// minHeld is how many bytes a group must hold in the shared log for a snapshot to be
+	// worthwhile. Below that, the snapshot's files would take more space than compacting the log
+	// frees.
 	minHeld = 16 << 10
 
-	// turnSilences is how long the other groups wait for one group's snapshot, in units of Config.Silence. The wait is
-	// limited because that group's FSM may hang.
+	// turnSilences is how long the other groups wait for one group's snapshot, in units of
+	// Config.Silence. The wait is limited because that group's FSM may hang.
 	turnSilences = 10
 
 	// firstPause and maxPause bound the backoff of a group whose snapshots free no space.
@@ -32,26 +34,35 @@ const (
 	maxPause   = 5 * time.Minute
 )
 
-// tenant tracks one running group's use of the host's disk. It implements [vfs.SharedDisk] for the group's node.
+// tenant tracks one running group's use of the host's disk. It implements [vfs.SharedDisk] for the
+// group's node.
 type tenant struct {
 	keeper    *spaceKeeper
 	store     *sharedlog.Store
 	snapshots *snapdir.Store
 	node      *raftnode.Node // set before the tenant is registered with keeper
 
-	base   atomic.Pointer[string] // the ID of the snapshot after which the log continues; nil if there is none
-	isBusy atomic.Bool            // the node is still taking its snapshot or compacting its log
+	// base is the ID of the snapshot after which the log continues; nil if there is none.
+	base atomic.Pointer[string]
+
+	isBusy atomic.Bool // the node is still taking its snapshot or compacting its log
 
 	// Only the goroutine of spaceKeeper.run uses these fields.
 	sized, pruned *string // sized is the last base whose size was read; pruned is the last base whose older snapshots were deleted
-	expected      int64   // the expected size of the next snapshot: the size of the base snapshot plus an eighth
-	goal          uint64  // the last compaction counts as successful once the log begins at this index
-	retryAt       time.Time
-	turns         again.Backoff
+
+	// expected is the expected size of the next snapshot: the size of the base snapshot plus an
+	// eighth.
+	expected int64
+
+	// goal is the last compaction counts as successful once the log begins at this index.
+	goal uint64
+
+	retryAt time.Time
+	turns   again.Backoff
 }
 
-// newTenant returns the tenant for a group's stores, and makes the group's node use the host's measurements of the
-// disk.
+// newTenant returns the tenant for a group's stores, and makes the group's node use the host's
+// measurements of the disk.
 func (k *spaceKeeper) newTenant(store *sharedlog.Store, snapshots any) *tenant {
 	t := &tenant{keeper: k, store: store, snapshots: private.SnapshotFilesOf(snapshots)}
 	t.snapshots.Watch = vfs.SpaceWatch{Measure: k.host.measure, LimitsLog: true, Shared: t}
@@ -93,7 +104,8 @@ func (k *spaceKeeper) all() []*tenant {
 	return slices.Collect(maps.Values(k.tenants))
 }
 
-// readSizes updates the expected size of each group's next snapshot. It does nothing unless hasNewBase is set.
+// readSizes updates the expected size of each group's next snapshot. It does nothing unless
+// hasNewBase is set.
 func (k *spaceKeeper) readSizes() {
 	if !k.hasNewBase.Swap(false) {
 		return
@@ -119,12 +131,14 @@ type chores struct {
 	prune   *tenant           // the group whose old snapshots are deleted
 	compact *tenant           // the group that takes a snapshot and compacts its log
 	held    sharedlog.Holding // the entries that the compacting group has in the shared log
-	aside   int64             // the bytes that commands must leave free for the snapshots of waiting groups
+
+	// aside is the bytes that commands must leave free for the snapshots of waiting groups.
+	aside int64
 }
 
-// plan chooses the groups that free disk space next. A snapshot that is not expected to fit is postponed until the disk
-// counts as full. At that point nothing else can free space, so the snapshot may use the free space that is kept as a
-// safety margin.
+// plan chooses the groups that free disk space next. A snapshot that is not expected to fit is
+// postponed until the disk counts as full. At that point nothing else can free space, so the
+// snapshot may use the free space that is kept as a safety margin.
 func (k *spaceKeeper) plan(stage vfs.DiskStage, isFull bool) (c chores) {
 	if !stage.Tight && !isFull {
 		return c
@@ -152,14 +166,14 @@ func (k *spaceKeeper) plan(stage vfs.DiskStage, isFull bool) (c chores) {
 	return c
 }
 
-// isReady reports whether a group may be asked to compact its log. That is the case if the group's last compaction freed
-// space, or if the backoff after an unsuccessful compaction is over.
+// isReady reports whether a group may be asked to compact its log. That is the case if the group's
+// last compaction freed space, or if the backoff after an unsuccessful compaction is over.
 func (t *tenant) isReady(held sharedlog.Holding, now time.Time) bool {
 	return !t.isBusy.Load() && isRunning(t.node) && (held.First >= t.goal || !now.Before(t.retryAt))
 }
 
-// begin starts a goroutine that does the chores in c: it deletes one group's old snapshots and compacts one group's log.
-// The goroutine then triggers a new measurement of the disk.
+// begin starts a goroutine that does the chores in c: it deletes one group's old snapshots and
+// compacts one group's log. The goroutine then triggers a new measurement of the disk.
 func (k *spaceKeeper) begin(c chores) {
 	var base string
 	if t := c.prune; t != nil {
@@ -186,8 +200,8 @@ func (k *spaceKeeper) begin(c chores) {
 	})
 }
 
-// giveTurn makes a group compact its log, with a new snapshot if necessary. It waits for the group to finish, up to a
-// timeout.
+// giveTurn makes a group compact its log, with a new snapshot if necessary. It waits for the group
+// to finish, up to a timeout.
 func (k *spaceKeeper) giveTurn(t *tenant, held sharedlog.Holding) {
 	done := make(chan struct{})
 	t.isBusy.Store(true)

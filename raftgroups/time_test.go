@@ -49,8 +49,8 @@ func TestHealthyFoundingAndJoinLogNoWarning(t *testing.T) {
 	})
 }
 
-// A node's routine warnings are logged at level Info instead. The same messages are still logged as warnings if their
-// attributes show a real problem.
+// A node's routine warnings are logged at level Info instead. The same messages are still logged as
+// warnings if their attributes show a real problem.
 func TestOnlyRoutineIsLowered(t *testing.T) {
 	const notTakenIn = "this server has no state, and no cluster has taken it in"
 	for _, c := range []struct{ message, key, routine, wrong string }{

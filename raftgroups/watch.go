@@ -9,29 +9,31 @@ import (
 	"github.com/hashicorp/raft/internal/telemetry/metrics"
 )
 
-// This file has the host's background goroutine, which detects a stalled or failed disk for all groups, and does the
-// periodic work.
+// This file has the host's background goroutine, which detects a stalled or failed disk for all
+// groups, and does the periodic work.
 
 const (
-	// looksPerSilence is how many times the host checks its disk for a stall in each period of Config.Silence.
+	// looksPerSilence is how many times the host checks its disk for a stall in each period of
+	// Config.Silence.
 	looksPerSilence = 12
 
-	// stallLooks is how many consecutive disk checks must find the same fsync unfinished before the disk counts as
-	// stalled. A stall makes the host transfer the leadership of all its groups, which is worthwhile only if the stall is
-	// long. The host counts checks instead of elapsed time, so that a pause of the whole process is not mistaken for a
-	// disk stall.
+	// stallLooks is how many consecutive disk checks must find the same fsync unfinished before the
+	// disk counts as stalled. A stall makes the host transfer the leadership of all its groups,
+	// which is worthwhile only if the stall is long. The host counts checks instead of elapsed
+	// time, so that a pause of the whole process is not mistaken for a disk stall.
 	stallLooks = 8
 
-	// recoveryLooks is how long the host keeps avoiding leadership after a disk stall has ended, counted in periodic disk
-	// checks.
+	// recoveryLooks is how long the host keeps avoiding leadership after a disk stall has ended,
+	// counted in periodic disk checks.
 	recoveryLooks = 20 * looksPerSilence
 
 	// housekeepingInterval is the time between reports of gauges and of repeated log messages.
 	housekeepingInterval = 10 * time.Second
 )
 
-// watch is the host's background loop. Until the host closes, it checks the disk for stalls and failure, frees stopped
-// nodes, removes garbage from the shared log, pings the other hosts, and reports metrics and suppressed log messages.
+// watch is the host's background loop. Until the host closes, it checks the disk for stalls and
+// failure, frees stopped nodes, removes garbage from the shared log, pings the other hosts, and
+// reports metrics and suppressed log messages.
 func (h *Host) watch() {
 	looks, housekeeping := time.Tick(h.config.Silence/looksPerSilence), time.Tick(housekeepingInterval)
 	calls := time.Tick(h.config.Silence)
@@ -64,8 +66,8 @@ func (h *Host) watch() {
 	}
 }
 
-// activity is a summary that changes whenever a host's peers may have changed. It includes the number of fsyncs, because
-// every membership change is written to the log.
+// activity is a summary that changes whenever a host's peers may have changed. It includes the
+// number of fsyncs, because every membership change is written to the log.
 type activity struct {
 	flushes uint64
 	nodes   int
@@ -78,15 +80,17 @@ func (h *Host) activity() activity {
 	return activity{flushes, len(h.nodes)}
 }
 
-// abandon closes a host whose disk has failed (R16). It closes the network port first, so that the other hosts elect
-// new leaders as promptly as if this process had ended.
+// abandon closes a host whose disk has failed (R16). It closes the network port first, so that the
+// other hosts elect new leaders as promptly as if this process had ended.
 func (h *Host) abandon(cause error) {
 	h.config.Logger.Error("the disk has failed, so all groups of this host stop: repair or replace it, and restart", "error", cause,
 		"hint", "repair or replace the disk, and then restart this host")
 	_ = h.network.Close()
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	go h.Close(ctx) // Close waits for the current goroutine, so it must run in another; a later call of Close returns the error
+	// Close waits for the current goroutine, so it must run in another; a later call of Close
+	// returns the error.
+	go h.Close(ctx)
 }
 
 func (h *Host) reportDisk(stats sharedlog.Stats) {
@@ -111,8 +115,8 @@ func (h *Host) releaseStopped() {
 	}
 }
 
-// diskJudge detects, from periodic checks, that an fsync of the host's shared log hangs. The disk then counts
-// as stalled until some time after the fsync has ended.
+// diskJudge detects, from periodic checks, that an fsync of the host's shared log hangs. The disk
+// then counts as stalled until some time after the fsync has ended.
 type diskJudge struct {
 	isStalled atomic.Bool
 
@@ -122,8 +126,8 @@ type diskJudge struct {
 	recovery int    // the number of periodic checks left until the disk stops counting as stalled
 }
 
-// look decides from the log's latest statistics whether the disk counts as stalled, and reports whether that
-// has changed since the previous call.
+// look decides from the log's latest statistics whether the disk counts as stalled, and reports
+// whether that has changed since the previous call.
 func (j *diskJudge) look(stats sharedlog.Stats) (changed bool) {
 	if j.waited++; stats.FlushAge == 0 || stats.Flushes != j.flushes {
 		j.waited = 0

@@ -9,7 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// BenchmarkExchange compares this transport with the TCP transport, on AppendEntries to a server that answers at once.
+// BenchmarkExchange compares this transport with the TCP transport, on AppendEntries to a server
+// that answers at once.
 func BenchmarkExchange(b *testing.B) {
 	for _, kind := range []string{"tcp", "grpc"} {
 		for _, entries := range []int{0, 1, 64} {
@@ -47,8 +48,8 @@ func BenchmarkExchange(b *testing.B) {
 	}
 }
 
-// openPair opens a client transport, and a server transport that answers every request. It returns the client and the
-// server's address.
+// openPair opens a client transport, and a server transport that answers every request. It returns
+// the client and the server's address.
 func openPair(b *testing.B, kind string) (raft.Transport, raft.ServerAddress) {
 	openOne := func() raft.Transport {
 		if kind == "grpc" {

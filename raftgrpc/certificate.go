@@ -13,9 +13,10 @@ import (
 	"google.golang.org/grpc/connectivity"
 )
 
-// WithCertificateWatch tells the transport which certificate its gRPC credentials use, since gRPC does not reveal that.
-// [raft.Status] then warns before the certificate expires, and raftctl advises against restarting a server whose
-// certificate would keep it from reconnecting, or that its peers would refuse.
+// WithCertificateWatch tells the transport which certificate its gRPC credentials use, since gRPC
+// does not reveal that. [raft.Status] then warns before the certificate expires, and raftctl
+// advises against restarting a server whose certificate would keep it from reconnecting, or that
+// its peers would refuse.
 //
 // Only Config, Skipped and the file names of source are used, so the result of
 // raftnode.TLSFiles can be passed. The option does not enable TLS on any connection.
@@ -23,19 +24,21 @@ func WithCertificateWatch(source *raft.TransportTLS) grpc.DialOption {
 	return option{set: func(s *settings) { s.watched = source }}
 }
 
-// CheckCertificate is like [raft.NetworkTransport.CheckCertificate]. It returns nil without [WithCertificateWatch].
+// CheckCertificate is like [raft.NetworkTransport.CheckCertificate]. It returns nil without
+// [WithCertificateWatch].
 func (t *Transport) CheckCertificate(id raft.ServerID, patience time.Duration) *raft.Certificate {
 	t.probes.Reprobe(patience)
 	return (*raft.Certificate)(t.certificate.State(string(id), patience))
 }
 
-// CheckPeerTrust is like [raft.NetworkTransport.CheckPeerTrust]. It returns nil without [WithCertificateWatch].
+// CheckPeerTrust is like [raft.NetworkTransport.CheckPeerTrust]. It returns nil without
+// [WithCertificateWatch].
 func (t *Transport) CheckPeerTrust(id raft.ServerID, addr raft.ServerAddress) error {
 	return t.probes.Distrust(string(id), string(addr))
 }
 
-// shakeHands opens a connection and ends it. It returns only errors about certificates. gRPC gives the
-// reason for a failed connection only to a call, which then fails without being sent.
+// shakeHands opens a connection and ends it. It returns only errors about certificates. gRPC gives
+// the reason for a failed connection only to a call, which then fails without being sent.
 func (t *Transport) shakeHands(id, addr string) error {
 	c, err := t.conns.dial(raft.ServerID(id), t.reach(raft.ServerID(id), raft.ServerAddress(addr)), false)
 	if err != nil {
@@ -68,7 +71,8 @@ func (t *Transport) spawn(f func()) bool {
 
 var errNoConfig = errors.New("WithCertificateWatch needs a Config that returns the server's certificate")
 
-// watchCertificate sets up the monitoring of the TLS certificate's expiry, and reads the certificate once.
+// watchCertificate sets up the monitoring of the TLS certificate's expiry, and reads the
+// certificate once.
 func (t *Transport) watchCertificate(source raft.TransportTLS) {
 	t.certificate = &attest.Watch{
 		Files: attest.Files{Certificate: source.CertificateFile, Authority: source.AuthorityFile}, Logger: t.logger,

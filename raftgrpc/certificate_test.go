@@ -53,7 +53,8 @@ func TestCertificateInStatus(t *testing.T) {
 	}
 }
 
-// A server's own authorities can't show that a peer lacks its authority, or has a certificate from another.
+// A server's own authorities can't show that a peer lacks its authority, or has a certificate from
+// another.
 func TestPeerTrust(t *testing.T) {
 	ours, err := certs.NewAuthority("ours")
 	must(t, err)
@@ -67,7 +68,8 @@ func TestPeerTrust(t *testing.T) {
 	}
 	own := configOf(ours, ours)
 	oldTLS := configOf(ours, other)
-	oldTLS.MaxVersion = tls.VersionTLS12 // refuses within the handshake, so that no write of gRPC can fail first
+	// Refuses within the handshake, so that no write of gRPC can fail first.
+	oldTLS.MaxVersion = tls.VersionTLS12
 	for name, tt := range map[string]struct {
 		peer      *tls.Config
 		isRefused bool

@@ -19,8 +19,8 @@ import (
 
 // This file is the client side of calls with one request and one response.
 
-// AppendEntries sends log entries or a heartbeat to a peer and waits for the response. If the peer answers
-// with an error, the returned error has exactly the peer's text.
+// AppendEntries sends log entries or a heartbeat to a peer and waits for the response. If the peer
+// answers with an error, the returned error has exactly the peer's text.
 func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if slices.Contains(args.Entries, nil) {
 		return errNilEntry
@@ -37,9 +37,9 @@ func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress, arg
 	})
 }
 
-// RequestPreVote asks a peer whether it would grant its vote, and waits for the response. The error wraps
-// io.EOF if the server does not know this request, and syscall.ECONNREFUSED if nobody listens at the address,
-// as with [raft.NetworkTransport].
+// RequestPreVote asks a peer whether it would grant its vote, and waits for the response. The error
+// wraps io.EOF if the server does not know this request, and syscall.ECONNREFUSED if nobody listens
+// at the address, as with [raft.NetworkTransport].
 func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	err := t.call(id, target, &resp.RPCHeader, func(c *conn) error {
 		return t.invoke(c, "RequestPreVote", wire.RequestPreVoteRequest.Message(args), wire.RequestPreVoteResponse.Message(resp))
@@ -53,8 +53,8 @@ func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 	return err
 }
 
-// isRefused reports whether err is "connection refused". It matches text, because gRPC does not wrap the
-// dialer's error.
+// isRefused reports whether err is "connection refused". It matches text, because gRPC does not
+// wrap the dialer's error.
 func isRefused(err error) bool {
 	text := status.Convert(err).Message()
 	return status.Code(err) == codes.Unavailable && strings.Contains(text, "Error while dialing") && dial.SaysRefused(text)
@@ -67,10 +67,10 @@ func (t *Transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args
 	})
 }
 
-// call performs one RPC over an idle connection, or a new one if none is idle. If the idle connection turns out to be
-// dead, the server has probably restarted, which breaks all connections to it. call then closes the other idle connections
-// to that server, and resends the request once over a new connection. The request may then arrive twice, which is
-// harmless.
+// call performs one RPC over an idle connection, or a new one if none is idle. If the idle
+// connection turns out to be dead, the server has probably restarted, which breaks all connections
+// to it. call then closes the other idle connections to that server, and resends the request once
+// over a new connection. The request may then arrive twice, which is harmless.
 func (t *Transport) call(id raft.ServerID, target raft.ServerAddress, answer *raft.RPCHeader, exchange func(*conn) error) error {
 	addr := t.reach(id, target)
 	if c := t.conns.take(id, addr); c != nil {
@@ -87,9 +87,9 @@ func (t *Transport) call(id raft.ServerID, target raft.ServerAddress, answer *ra
 	return t.cause(t.use(c, answer, exchange))
 }
 
-// use performs one RPC over c by calling exchange, and then returns c to the pool or closes it. answer is the header of
-// the response. If the wrong server has responded, c is closed so that the next call dials again: the host name may then
-// resolve to the right server.
+// use performs one RPC over c by calling exchange, and then returns c to the pool or closes it.
+// answer is the header of the response. If the wrong server has responded, c is closed so that the
+// next call dials again: the host name may then resolve to the right server.
 func (t *Transport) use(c *conn, answer *raft.RPCHeader, exchange func(*conn) error) error {
 	err := exchange(c)
 	isFromOtherServer := len(answer.ID) > 0 && c.id != "" && string(answer.ID) != string(c.id)
@@ -123,8 +123,8 @@ func (t *Transport) invoke(c *conn, method string, req, resp message) error {
 	return to.check(resp)
 }
 
-// isAnswer reports whether the peer has responded, even if with an error. A peer that is shutting down
-// returns Unavailable, which does not count.
+// isAnswer reports whether the peer has responded, even if with an error. A peer that is shutting
+// down returns Unavailable, which does not count.
 func isAnswer(err error) bool {
 	s, ok := status.FromError(err)
 	return ok && s.Code() != codes.Unavailable && s.Code() != codes.DeadlineExceeded && s.Code() != codes.Canceled
@@ -135,8 +135,9 @@ const maxRefusal = 4 << 10
 
 func bounded(refusal string) string { return refusal[:min(len(refusal), maxRefusal)] }
 
-// cause returns the error to report for a call. After Close, that is ErrTransportShutdown. If the peer's node has
-// returned an error, the result has exactly that error's text. Otherwise the result is gRPC's error.
+// cause returns the error to report for a call. After Close, that is ErrTransportShutdown. If the
+// peer's node has returned an error, the result has exactly that error's text. Otherwise the result
+// is gRPC's error.
 func (t *Transport) cause(err error) error {
 	if err != nil && t.isClosed() {
 		return raft.ErrTransportShutdown

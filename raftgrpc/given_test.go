@@ -6,8 +6,8 @@ import (
 	"github.com/hashicorp/raft/internal/given"
 )
 
-// The transport declares that a node may keep received requests without copying them. A type that wraps the transport
-// must not inherit that declaration.
+// The transport declares that a node may keep received requests without copying them. A type that
+// wraps the transport must not inherit that declaration.
 func TestRequestsAreGivenAway(t *testing.T) {
 	trans := new(Transport)
 	if !given.PassesOwnership(trans) || given.PassesOwnership(struct{ *Transport }{trans}) {

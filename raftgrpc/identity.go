@@ -19,18 +19,20 @@ import (
 // This file checks the sender ID of each message against the connection's TLS certificate (R29), if
 // WithTLSServerIDs is set.
 
-// WithTLSServerIDs authenticates servers by the certificates at both ends of each connection. Without it
-// anyone whom the [grpc.Server] admits, such as any client of the service, can impersonate any server of the
-// cluster.
+// WithTLSServerIDs authenticates servers by the certificates at both ends of each connection.
+// Without it anyone whom the [grpc.Server] admits, such as any client of the service, can
+// impersonate any server of the cluster.
 //
-// ids returns the IDs that the holder of a certificate may use. If it is nil, they are the certificate's DNS names and
-// URIs, compared exactly, without wildcards. A request meant for any other ID fails before it is sent, and requests and
-// responses that bear another ID are refused. Provide ids if your server IDs are not DNS names or URIs, for example if
-// they have the form host:port. A name shared by several certificates must not be any server's ID.
+// ids returns the IDs that the holder of a certificate may use. If it is nil, they are the
+// certificate's DNS names and URIs, compared exactly, without wildcards. A request meant for any
+// other ID fails before it is sent, and requests and responses that bear another ID are refused.
+// Provide ids if your server IDs are not DNS names or URIs, for example if they have the form
+// host:port. A name shared by several certificates must not be any server's ID.
 //
-// Both ends must use TLS from package credentials. The dial options must include this server's certificate,
-// and the [grpc.Server] must verify client certificates, with ClientAuth set to tls.VerifyClientCertIfGiven
-// or tls.RequireAndVerifyClientCert. Raft requests without a certificate are refused.
+// Both ends must use TLS from package credentials. The dial options must include this server's
+// certificate, and the [grpc.Server] must verify client certificates, with ClientAuth set to
+// tls.VerifyClientCertIfGiven or tls.RequireAndVerifyClientCert. Raft requests without a
+// certificate are refused.
 func WithTLSServerIDs(ids func(*x509.Certificate) []raft.ServerID) grpc.DialOption {
 	if ids == nil {
 		ids = attest.CertifiedServers[raft.ServerID]
@@ -65,7 +67,8 @@ func (t *Transport) caller(ctx context.Context) (*identity, error) {
 	return caller, t.forgery(ctx, err)
 }
 
-// attest checks an incoming request's sender ID against the caller's certificate, and fills in a missing ID.
+// attest checks an incoming request's sender ID against the caller's certificate, and fills in a
+// missing ID.
 func (t *Transport) attest(ctx context.Context, caller *identity, h *raft.RPCHeader) (err error) {
 	if caller != nil {
 		h.ID, err = caller.Attest(h.ID)
@@ -84,8 +87,9 @@ func (t *Transport) forgery(ctx context.Context, err error) error {
 	return status.Error(codes.Unauthenticated, err.Error())
 }
 
-// destination verifies that a call reaches the intended server. It implements gRPC's per-call credentials, because gRPC
-// consults credentials after connecting but before sending. A call to the wrong server thus fails before any data is sent.
+// destination verifies that a call reaches the intended server. It implements gRPC's per-call
+// credentials, because gRPC consults credentials after connecting but before sending. A call to the
+// wrong server thus fails before any data is sent.
 type destination struct {
 	t    *Transport
 	id   raft.ServerID            // the server that the call is meant for; empty accepts any
@@ -99,11 +103,12 @@ func (d *destination) options() []grpc.CallOption {
 	return []grpc.CallOption{grpc.PerRPCCredentials(d)}
 }
 
-// RequireTransportSecurity returns true, which tells gRPC to make the call only over a secure connection.
+// RequireTransportSecurity returns true, which tells gRPC to make the call only over a secure
+// connection.
 func (d *destination) RequireTransportSecurity() bool { return true }
 
-// GetRequestMetadata is called by gRPC before it sends a call. It adds no metadata, but fails if the
-// connection leads to a server other than the intended one.
+// GetRequestMetadata is called by gRPC before it sends a call. It adds no metadata, but fails if
+// the connection leads to a server other than the intended one.
 func (d *destination) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
 	info, _ := credentials.RequestInfoFromContext(ctx)
 	peer, err := d.t.identify(info.AuthInfo)

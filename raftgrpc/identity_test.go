@@ -15,11 +15,12 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// cluster is a host name in every test certificate, because gRPC checks the server's certificate against a host name.
+// cluster is a host name in every test certificate, because gRPC checks the server's certificate
+// against a host name.
 const cluster = "cluster"
 
-// openCertified returns a transport whose certificate has these names. Without names, the transport presents no client
-// certificate.
+// openCertified returns a transport whose certificate has these names. Without names, the transport
+// presents no client certificate.
 func openCertified(t *testing.T, a *certs.Authority, names ...string) *raftgrpc.Transport {
 	t.Helper()
 	server, err := a.Config(append(names, cluster)...)
@@ -69,8 +70,8 @@ func requestsOf(id string) map[string]func(from *raftgrpc.Transport, to raft.Ser
 	}
 }
 
-// With WithTLSServerIDs, a request or response is accepted only if its sender's ID is in the sender's certificate
-// (R29).
+// With WithTLSServerIDs, a request or response is accepted only if its sender's ID is in the
+// sender's certificate (R29).
 func TestCertificates(t *testing.T) {
 	for _, tt := range []struct {
 		name                       string
@@ -78,7 +79,8 @@ func TestCertificates(t *testing.T) {
 		accepted                   bool
 	}{
 		{"of both servers", "n1", "n2", "n1", "n2", true},
-		{"and a request without a sender", "n1", "n2", "", "n2", false}, // the certificate has two names, so the transport cannot infer the sender's ID
+		// The certificate has two names, so the transport cannot infer the sender's ID.
+		{"and a request without a sender", "n1", "n2", "", "n2", false},
 		{"and a request in another's name", "n1", "n2", "n3", "n2", false},
 		{"and an answer in another's name", "n1", "n2", "n1", "n3", false},
 		{"of another server than is meant", "n1", "n3", "n1", "n3", false},
@@ -117,8 +119,8 @@ func TestCertificates(t *testing.T) {
 	}
 }
 
-// With WithTLSServerIDs but without TLS no peer can be authenticated, so the transport neither sends nor accepts
-// requests.
+// With WithTLSServerIDs but without TLS no peer can be authenticated, so the transport neither
+// sends nor accepts requests.
 func TestCertificatesWithoutTLS(t *testing.T) {
 	from, to := open(t, raftgrpc.WithTLSServerIDs(nil)), open(t)
 	for name, request := range requestsOf("n1") {

@@ -14,24 +14,24 @@ const (
 	// maxMessage is gRPC's default limit on the size of a received message.
 	maxMessage = 4 << 20
 
-	// minMessage is the lowest message limit assumed for a server. Below it not even a vote request would
-	// fit.
+	// minMessage is the lowest message limit assumed for a server. Below it not even a vote request
+	// would fit.
 	minMessage = 1 << 10
 
-	// maxLimits bounds the number of servers whose limit is remembered. When that number is reached, all remembered
-	// message size limits are dropped and must be learned again.
+	// maxLimits bounds the number of servers whose limit is remembered. When that number is
+	// reached, all remembered message size limits are dropped and must be learned again.
 	maxLimits = 1000
 )
 
-// messageLimits remembers the message size limits of other servers. A server reveals its limit only in the
-// error for a message that exceeds it.
+// messageLimits remembers the message size limits of other servers. A server reveals its limit only
+// in the error for a message that exceeds it.
 type messageLimits struct {
 	mu    sync.Mutex
 	known map[raft.ServerAddress]int // only limits below maxMessage
 }
 
-// of returns the size in bytes of the largest message that a server accepts, or gRPC's default if no lower
-// limit is known.
+// of returns the size in bytes of the largest message that a server accepts, or gRPC's default if
+// no lower limit is known.
 func (l *messageLimits) of(server raft.ServerAddress) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -44,8 +44,9 @@ func (l *messageLimits) of(server raft.ServerAddress) int {
 // refusal matches gRPC's error for a message that is too large, before or after decompression.
 var refusal = regexp.MustCompile(`larger than max \(?(?:\d+ vs\. )?(\d+)`)
 
-// learn remembers a server's message size limit if err is a "message too large" error that names it. It returns
-// true if the limit is lower than previously known, so that resending in smaller messages can succeed.
+// learn remembers a server's message size limit if err is a "message too large" error that names
+// it. It returns true if the limit is lower than previously known, so that resending in smaller
+// messages can succeed.
 func (l *messageLimits) learn(server raft.ServerAddress, err error) bool {
 	if status.Code(err) != codes.ResourceExhausted {
 		return false
@@ -67,8 +68,8 @@ func (l *messageLimits) learn(server raft.ServerAddress, err error) bool {
 	return true
 }
 
-// piece returns a buffer for one chunk of a snapshot or large request: size bytes, or fewer if the server's
-// message limit requires it.
+// piece returns a buffer for one chunk of a snapshot or large request: size bytes, or fewer if the
+// server's message limit requires it.
 func (l *messageLimits) piece(server raft.ServerAddress, size int) []byte {
 	return make([]byte, min(size, l.of(server)-maxPieceOverhead))
 }

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// The transport lowers its estimate of a server's message size limit only when gRPC reports an oversized message. The
-// estimate never drops below minMessage.
+// The transport lowers its estimate of a server's message size limit only when gRPC reports an
+// oversized message. The estimate never drops below minMessage.
 func TestLearnLimits(t *testing.T) {
 	for _, tt := range []struct {
 		err  error

@@ -77,7 +77,8 @@ func (s *server) start(t *testing.T) {
 	must(t, err)
 }
 
-// stop shuts the server down as a service would: first the node, which closes its transport, and then the gRPC server.
+// stop shuts the server down as a service would: first the node, which closes its transport, and
+// then the gRPC server.
 func (s *server) stop(t *testing.T) {
 	t.Helper()
 	must(t, s.raft.Shutdown().Error())
@@ -147,8 +148,8 @@ func awaitAll(t *testing.T, all []*server, n uint64) {
 	})
 }
 
-// A cluster keeps committing while its connections break and its servers restart. A server that was down for long
-// catches up by a snapshot.
+// A cluster keeps committing while its connections break and its servers restart. A server that was
+// down for long catches up by a snapshot.
 func TestCluster(t *testing.T) {
 	all := startCluster(t)
 	n := uint64(0)

@@ -15,19 +15,20 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// This file splits and reassembles data that exceeds gRPC's message limit: snapshots, and requests with large
-// entries or commands.
+// This file splits and reassembles data that exceeds gRPC's message limit: snapshots, and requests
+// with large entries or commands.
 
-// These are the sizes in bytes of the pieces in which large requests and snapshots are sent. Larger pieces are faster, but
-// each must arrive within the timeout. Snapshot pieces are smaller because the leader may throttle a snapshot: a large
-// piece could then take longer than minStall, after which the receiver may give up.
+// These are the sizes in bytes of the pieces in which large requests and snapshots are sent. Larger
+// pieces are faster, but each must arrive within the timeout. Snapshot pieces are smaller because
+// the leader may throttle a snapshot: a large piece could then take longer than minStall, after
+// which the receiver may give up.
 const (
 	pieceSize         = 256 << 10
 	snapshotPieceSize = 64 << 10
 )
 
-// sendPieces sends the size bytes of data in pieces of len(piece), and closes the sending side of the stream.
-// A piece whose read failed is not sent.
+// sendPieces sends the size bytes of data in pieces of len(piece), and closes the sending side of
+// the stream. A piece whose read failed is not sent.
 func (s *stream) sendPieces(kind *wire.Kind[wire.Data], piece []byte, data io.Reader, size int64) error {
 	for {
 		n, err := fill(piece, data)
@@ -57,18 +58,20 @@ func fill(buf []byte, r io.Reader) (n int, err error) {
 	return n, err
 }
 
-// minStall is the lower bound of a receiver's timeout for the next chunk of a snapshot or large request.
+// minStall is the lower bound of a receiver's timeout for the next chunk of a snapshot or large
+// request.
 const minStall = 10 * time.Second
 
-// receiveWithin reads the next chunk from an incoming stream, and calls end if none arrives within the timeout
-// t.stall. end must make the call's handler return, which is the only way to interrupt RecvMsg.
+// receiveWithin reads the next chunk from an incoming stream, and calls end if none arrives within
+// the timeout t.stall. end must make the call's handler return, which is the only way to interrupt
+// RecvMsg.
 func (t *Transport) receiveWithin(s grpc.ServerStream, piece proto.Message, end func()) error {
 	defer time.AfterFunc(t.stall, end).Stop()
 	return s.RecvMsg(piece)
 }
 
-// pieceReader is an io.Reader over a snapshot or large request that arrives in pieces on a gRPC stream. It ends
-// the call if the next piece takes too long.
+// pieceReader is an io.Reader over a snapshot or large request that arrives in pieces on a gRPC
+// stream. It ends the call if the next piece takes too long.
 type pieceReader struct {
 	t      *Transport
 	ctx    context.Context // the context of the gRPC call
@@ -95,8 +98,8 @@ func (r *pieceReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// appendEntries sends a request over c and waits for the response. A request above the server's message limit
-// is sent in pieces, or whole if the server does not support pieces.
+// appendEntries sends a request over c and waits for the response. A request above the server's
+// message limit is sent in pieces, or whole if the server does not support pieces.
 func (t *Transport) appendEntries(c *conn, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	req, answer := wire.AppendEntriesRequest.Message(args), wire.AppendEntriesResponse.Message(resp)
 	if proto.Size(req) <= t.limits.of(c.addr) {
@@ -115,9 +118,10 @@ func (t *Transport) appendEntries(c *conn, args *raft.AppendEntriesRequest, resp
 	return err
 }
 
-// exchangeInPieces sends a request in pieces. If the server reports a lower message size limit, the request is sent once
-// more in smaller pieces. exchangeInPieces waits for the response until ctx is done or timeout expires; 0 means no
-// timeout. The error has the code Unimplemented if the server lacks the method.
+// exchangeInPieces sends a request in pieces. If the server reports a lower message size limit, the
+// request is sent once more in smaller pieces. exchangeInPieces waits for the response until ctx is
+// done or timeout expires; 0 means no timeout. The error has the code Unimplemented if the server
+// lacks the method.
 func (t *Transport) exchangeInPieces(ctx context.Context, c *conn, method *grpc.StreamDesc, req, answer message, timeout time.Duration) error {
 	whole, err := proto.Marshal(req)
 	if err != nil {
@@ -149,17 +153,18 @@ const (
 	maxRequestOverhead = 16 << 10
 	maxPieceOverhead   = 64
 
-	// maxRequest is the maximum size in bytes of a request that arrives in pieces. It fits one entry of the
-	// maximum size.
+	// maxRequest is the maximum size in bytes of a request that arrives in pieces. It fits one
+	// entry of the maximum size.
 	maxRequest = raft.MaxEntrySize + maxEntryOverhead + maxRequestOverhead
 
-	// maxPieces limits the total bytes of all requests that are being reassembled from pieces. A request that holds at
-	// least half of these bytes may continue beyond the limit; otherwise a very large request could never complete.
+	// maxPieces limits the total bytes of all requests that are being reassembled from pieces. A
+	// request that holds at least half of these bytes may continue beyond the limit; otherwise a
+	// very large request could never complete.
 	maxPieces = 64 << 20
 )
 
-// inPieces returns the descriptor, with its handler, of a streaming gRPC method that receives one large request
-// in chunks and answers it.
+// inPieces returns the descriptor, with its handler, of a streaming gRPC method that receives one
+// large request in chunks and answers it.
 func inPieces[Request, Response any](name string, requests *wire.Kind[Request], responses *wire.Kind[Response]) *grpc.StreamDesc {
 	return &grpc.StreamDesc{StreamName: name, ClientStreams: true, Handler: func(srv any, s grpc.ServerStream) error {
 		t := srv.(*Transport)
@@ -187,7 +192,8 @@ func inPieces[Request, Response any](name string, requests *wire.Kind[Request], 
 	}}
 }
 
-// answerPieces reassembles a request from its chunks, passes it to the Raft node, and returns the response.
+// answerPieces reassembles a request from its chunks, passes it to the Raft node, and returns the
+// response.
 func answerPieces[Request, Response any](r *pieceReader, requests *wire.Kind[Request], responses *wire.Kind[Response]) (proto.Message, error) {
 	whole, err := r.t.collect(r)
 	defer func() { r.t.pieces.Add(-int64(len(whole))) }()
@@ -201,8 +207,8 @@ func answerPieces[Request, Response any](r *pieceReader, requests *wire.Kind[Req
 	return exchange(r.ctx, r.t, req, nil, responses)
 }
 
-// collect reads all chunks of a large request into one buffer, within the memory limits. It adds len(whole) to
-// t.pieces, even on error; the caller must subtract it.
+// collect reads all chunks of a large request into one buffer, within the memory limits. It adds
+// len(whole) to t.pieces, even on error; the caller must subtract it.
 func (t *Transport) collect(r io.Reader) (whole []byte, err error) {
 	piece := make([]byte, pieceSize)
 	for err == nil {
@@ -219,10 +225,13 @@ func (t *Transport) collect(r io.Reader) (whole []byte, err error) {
 	return whole, err
 }
 
-// countPiece adds n received bytes to t.pieces, the total held for reassembling large requests. request is the size so
-// far of the request to which the bytes belong. countPiece fails if that size or the total exceeds its limit.
+// countPiece adds n received bytes to t.pieces, the total held for reassembling large requests.
+// request is the size so far of the request to which the bytes belong. countPiece fails if that
+// size or the total exceeds its limit.
 func (t *Transport) countPiece(n, request int) error {
-	if all := t.pieces.Add(int64(n)); all > maxPieces && all > 2*int64(request) { // exempt a request that holds at least half of the total, because it might otherwise never complete
+	// Exempt a request that holds at least half of the total, because it might otherwise never
+	// complete.
+	if all := t.pieces.Add(int64(n)); all > maxPieces && all > 2*int64(request) {
 		return status.Error(codes.ResourceExhausted, "this server has reached its memory limit while receiving other large requests; try again")
 	}
 	if request > maxRequest {

@@ -16,7 +16,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// When a client stops sending in the middle of a chunked request, the server ends the call and frees its memory.
+// When a client stops sending in the middle of a chunked request, the server ends the call and
+// frees its memory.
 func TestPiecesStall(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -65,7 +66,8 @@ func TestPiecesStall(t *testing.T) {
 	}
 }
 
-// Large requests that arrive at the same time share a memory limit. A single request may exceed that limit.
+// Large requests that arrive at the same time share a memory limit. A single request may exceed
+// that limit.
 func TestPiecesShareMemory(t *testing.T) {
 	trans := new(Transport)
 	if err := trans.countPiece(maxPieces+1, maxPieces+1); err != nil {

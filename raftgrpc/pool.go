@@ -17,34 +17,40 @@ import (
 // its commands and four for its reads.
 const maxIdle = 5
 
-// maxUnused is how long an idle connection is kept. Without this limit, connections to a server that has left the cluster
-// would stay open forever.
+// maxUnused is how long an idle connection is kept. Without this limit, connections to a server
+// that has left the cluster would stay open forever.
 const maxUnused = 10 * time.Minute
 
-// answerWindow is the flow-control window for responses, which are small. Without a fixed window gRPC would estimate
-// the window's size, at the cost of a ping for each response.
+// answerWindow is the flow-control window for responses, which are small. Without a fixed window
+// gRPC would estimate the window's size, at the cost of a ping for each response.
 const answerWindow = 64 << 10
 
-// A conn is a connection used by one call, pipeline or snapshot at a time. It is closed after an unanswered call. gRPC
-// could multiplex all traffic over one connection, but heartbeats would then queue behind entries on a slow link. Also, a
-// dead connection would stay in use until gRPC noticed, even if a new connection would work.
+// A conn is a connection used by one call, pipeline or snapshot at a time. It is closed after an
+// unanswered call. gRPC could multiplex all traffic over one connection, but heartbeats would then
+// queue behind entries on a slow link. Also, a dead connection would stay in use until gRPC
+// noticed, even if a new connection would work.
 type conn struct {
 	*grpc.ClientConn
-	id         raft.ServerID // the intended server
-	addr       raft.ServerAddress
-	piped      bool      // the connection belongs to a pipeline
-	generation int       // the value of connPool.generation when the connection was dialed; a connection of an older generation is not reused
-	kept       time.Time // when the connection last became idle
+	id    raft.ServerID // the intended server
+	addr  raft.ServerAddress
+	piped bool // the connection belongs to a pipeline
+
+	// generation is the value of connPool.generation when the connection was dialed; a connection
+	// of an older generation is not reused.
+	generation int
+
+	kept time.Time // when the connection last became idle
 
 	open context.Context // canceled when the connection is closed
 	end  context.CancelCauseFunc
 
-	// appends is a stream that is reused by all AppendEntries calls that are not part of a pipeline. It is nil until the
-	// first such call.
+	// appends is a stream that is reused by all AppendEntries calls that are not part of a
+	// pipeline. It is nil until the first such call.
 	appends *stream
 }
 
-// connPool creates and tracks the outgoing connections to other servers, and keeps idle ones for reuse.
+// connPool creates and tracks the outgoing connections to other servers, and keeps idle ones for
+// reuse.
 type connPool struct {
 	open    context.Context // canceled when the transport is closed
 	options []grpc.DialOption
@@ -77,8 +83,9 @@ func (p *connPool) check() error {
 	return c.Close()
 }
 
-// take removes the most recently used idle connection to the server id from the pool, and returns it. It returns nil if
-// the server has no idle connection, or if that connection leads to an address other than addr.
+// take removes the most recently used idle connection to the server id from the pool, and returns
+// it. It returns nil if the server has no idle connection, or if that connection leads to an
+// address other than addr.
 func (p *connPool) take(id raft.ServerID, addr raft.ServerAddress) *conn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -97,8 +104,8 @@ func (p *connPool) take(id raft.ServerID, addr raft.ServerAddress) *conn {
 	return c
 }
 
-// dial returns a new connection to a server; piped says that it is for a pipeline. gRPC connects lazily, at the
-// first call.
+// dial returns a new connection to a server; piped says that it is for a pipeline. gRPC connects
+// lazily, at the first call.
 func (p *connPool) dial(id raft.ServerID, addr raft.ServerAddress, piped bool) (*conn, error) {
 	client, err := grpc.NewClient(targetOf(addr), p.options...)
 	if err != nil {
@@ -116,8 +123,9 @@ func (p *connPool) dial(id raft.ServerID, addr raft.ServerAddress, piped bool) (
 	return c, nil
 }
 
-// targetOf converts an address to a gRPC target. A host:port is passed through to the dialer, which resolves
-// the host at every dial. An address with a scheme that gRPC knows, like unix: or dns:, is used as it is.
+// targetOf converts an address to a gRPC target. A host:port is passed through to the dialer, which
+// resolves the host at every dial. An address with a scheme that gRPC knows, like unix: or dns:, is
+// used as it is.
 func targetOf(addr raft.ServerAddress) string {
 	if u, err := url.Parse(string(addr)); err == nil && resolver.Get(u.Scheme) != nil {
 		return string(addr)
@@ -138,7 +146,8 @@ func (p *connPool) dropUnused(since time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for id, idle := range p.idle {
-		used := slices.IndexFunc(idle, func(c *conn) bool { return c.kept.After(since) }) // idle is sorted by conn.kept, oldest first
+		// idle is sorted by conn.kept, oldest first.
+		used := slices.IndexFunc(idle, func(c *conn) bool { return c.kept.After(since) })
 		if used < 0 {
 			p.dropIdle(id)
 			continue
@@ -175,8 +184,8 @@ func (p *connPool) closeIdle(id raft.ServerID) {
 	p.dropIdle(id)
 }
 
-// renew forces new connections. It closes idle connections and pipeline connections now, and all others when their
-// calls end.
+// renew forces new connections. It closes idle connections and pipeline connections now, and all
+// others when their calls end.
 func (p *connPool) renew() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -201,8 +210,8 @@ func (p *connPool) close() {
 	}
 }
 
-// drop closes a connection if it is still open. It does so in the background, because gRPC takes seconds to
-// close a dead connection. The caller holds p.mu.
+// drop closes a connection if it is still open. It does so in the background, because gRPC takes
+// seconds to close a dead connection. The caller holds p.mu.
 func (p *connPool) drop(c *conn) {
 	if _, ok := p.conns[c]; !ok {
 		return

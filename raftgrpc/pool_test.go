@@ -9,7 +9,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// The pool closes idle connections to servers that are no longer called, for example because they were removed.
+// The pool closes idle connections to servers that are no longer called, for example because they
+// were removed.
 func TestPoolForgetsServers(t *testing.T) {
 	var w workers
 	p := newConnPool(t.Context(), []grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials())}, &w)

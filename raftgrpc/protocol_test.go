@@ -18,8 +18,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// The tests in this file play the role of a different implementation of the same gRPC service. They use only the method
-// names and the messages that protoc generates.
+// The tests in this file play the role of a different implementation of the same gRPC service. They
+// use only the method names and the messages that protoc generates.
 
 var plainHeader = &pb.RPCHeader{ProtocolVersion: 3, Id: []byte("n1"), Addr: []byte("addr-1")}
 
@@ -116,8 +116,8 @@ func TestPlainClient(t *testing.T) {
 	}
 }
 
-// plainServer starts a server of another implementation, without pre-vote or any extension of this library, and returns
-// its address. It answers pipelines one request at a time.
+// plainServer starts a server of another implementation, without pre-vote or any extension of this
+// library, and returns its address. It answers pipelines one request at a time.
 func plainServer(t *testing.T, options ...grpc.ServerOption) raft.ServerAddress {
 	appendEntries := func(receive func(any) error) (*pb.AppendEntriesResponse, error) {
 		req := new(pb.AppendEntriesRequest)
@@ -219,8 +219,9 @@ func TestPlainServer(t *testing.T) {
 	}
 }
 
-// A server of another implementation receives large entries in one message, so that server needs the option
-// grpc.MaxRecvMsgSize. If the server lacks the option, the sender's error recommends setting it.
+// A server of another implementation receives large entries in one message, so that server needs
+// the option grpc.MaxRecvMsgSize. If the server lacks the option, the sender's error recommends
+// setting it.
 func TestPlainServerAndLargeEntries(t *testing.T) {
 	from := open(t)
 	entries := &raft.AppendEntriesRequest{RPCHeader: header, Term: 5, PrevLogEntry: 7, Entries: []*raft.Log{{Index: 8, Data: make([]byte, 5<<20)}}}
@@ -262,8 +263,8 @@ func TestLargeEntriesInPipeline(t *testing.T) {
 	}
 }
 
-// If a server has a low limit on message size, the transport learns the limit from the first refusal and sends larger
-// requests in pieces.
+// If a server has a low limit on message size, the transport learns the limit from the first
+// refusal and sends larger requests in pieces.
 func TestSmallMessages(t *testing.T) {
 	for _, limit := range []int{1 << 20, 100 << 10, 20 << 10} {
 		listener := listen(t)
@@ -280,7 +281,8 @@ func TestSmallMessages(t *testing.T) {
 				rpc.Respond(&raft.InstallSnapshotResponse{Success: true}, err)
 			}
 		})
-		for _, size := range []int{1500 << 10, 5 << 20} { // one size below gRPC's default limit, and one above
+		// One size below gRPC's default limit, and one above.
+		for _, size := range []int{1500 << 10, 5 << 20} {
 			data := make([]byte, size)
 			entries := &raft.AppendEntriesRequest{RPCHeader: header, Term: 5, Entries: []*raft.Log{{Index: 8, Data: data}}}
 			var appended raft.AppendEntriesResponse
@@ -315,8 +317,8 @@ func TestSmallMessages(t *testing.T) {
 	}
 }
 
-// A forwarded command is sent only once, even if the gRPC service configuration asks for retries. The leader may have
-// appended the command already, so a retry could apply it twice.
+// A forwarded command is sent only once, even if the gRPC service configuration asks for retries.
+// The leader may have appended the command already, so a retry could apply it twice.
 func TestForwardIsNotRetried(t *testing.T) {
 	calls := 0
 	listener := listen(t)

@@ -44,8 +44,8 @@ func pathOf(method string) string { return "/" + serviceName + "/" + method }
 // Register adds the transport's gRPC service to server. Call it before the server starts serving.
 func (t *Transport) Register(server grpc.ServiceRegistrar) { server.RegisterService(&service, t) }
 
-// method returns the descriptor of a unary gRPC method whose handler passes the request to the Raft node and
-// returns its response.
+// method returns the descriptor of a unary gRPC method whose handler passes the request to the Raft
+// node and returns its response.
 func method[Request, Response any](name string, requests *wire.Kind[Request], responses *wire.Kind[Response]) grpc.MethodDesc {
 	handle := func(srv any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
 		t := srv.(*Transport)
@@ -64,8 +64,8 @@ func method[Request, Response any](name string, requests *wire.Kind[Request], re
 	return grpc.MethodDesc{MethodName: name, Handler: handle}
 }
 
-// exchange authenticates an incoming request, passes it to the local Raft node, and waits for the response.
-// snapshot is the data of an InstallSnapshot request, otherwise nil.
+// exchange authenticates an incoming request, passes it to the local Raft node, and waits for the
+// response. snapshot is the data of an InstallSnapshot request, otherwise nil.
 func exchange[Request, Response any](ctx context.Context, t *Transport, req *wire.Message[Request], snapshot io.Reader, responses *wire.Kind[Response]) (*wire.Message[Response], error) {
 	caller, err := t.caller(ctx)
 	if err == nil {
@@ -86,8 +86,8 @@ func exchange[Request, Response any](ctx context.Context, t *Transport, req *wir
 
 var errClosed = status.Error(codes.Unavailable, "this server is shutting down")
 
-// dispatch passes a request to its handler if one is set, or else to the Consumer channel, and may block on
-// either. It returns the channel on which the response will arrive.
+// dispatch passes a request to its handler if one is set, or else to the Consumer channel, and may
+// block on either. It returns the channel on which the response will arrive.
 func (t *Transport) dispatch(ctx context.Context, req any, snapshot io.Reader) (<-chan raft.RPCResponse, error) {
 	if t.isClosed() {
 		return nil, errClosed
@@ -121,8 +121,8 @@ func isHeartbeat(req any) bool {
 		r.PrevLogEntry == 0 && r.PrevLogTerm == 0 && len(r.Entries) == 0 && r.LeaderCommitIndex == 0
 }
 
-// await waits for the local Raft node's response to an incoming request, and converts it for gRPC. If the node
-// has shut down it returns Unavailable, as if the process had died.
+// await waits for the local Raft node's response to an incoming request, and converts it for gRPC.
+// If the node has shut down it returns Unavailable, as if the process had died.
 func await[Response any](ctx context.Context, t *Transport, answer <-chan raft.RPCResponse, kind *wire.Kind[Response]) (*wire.Message[Response], error) {
 	select {
 	case got := <-answer:

@@ -12,25 +12,31 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// This file is the receiving side of a pipeline. Requests are dispatched without waiting for earlier responses, so that
-// later requests reach the node, and can share an fsync, while an earlier request waits for the disk.
+// This file is the receiving side of a pipeline. Requests are dispatched without waiting for
+// earlier responses, so that later requests reach the node, and can share an fsync, while an
+// earlier request waits for the disk.
 
-// receivedPipeline serves one stream of requests. A reader goroutine dispatches the requests and responds to
-// heartbeats; the call's handler goroutine sends all other responses.
+// receivedPipeline serves one stream of requests. A reader goroutine dispatches the requests and
+// responds to heartbeats; the call's handler goroutine sends all other responses.
 type receivedPipeline struct {
-	t          *Transport
-	stream     grpc.ServerStream
-	receive    func(p *receivedPipeline, req proto.Message) error
-	ctx        context.Context // the context of the gRPC call
-	end        context.CancelFunc
-	caller     *identity
-	dispatched chan received // the unanswered requests; sending to the channel never blocks, and it is closed when reading ends
+	t       *Transport
+	stream  grpc.ServerStream
+	receive func(p *receivedPipeline, req proto.Message) error
+	ctx     context.Context // the context of the gRPC call
+	end     context.CancelFunc
+	caller  *identity
+
+	// dispatched is the unanswered requests; sending to the channel never blocks, and it is closed
+	// when reading ends.
+	dispatched chan received
+
 	unanswered *writequeue.Unanswered
 	err        error  // why reading ended; set before dispatched is closed
 	from       string // the sender's ID; empty before the first request
 }
 
-// received is an incoming pipelined request that was passed to the Raft node and awaits its response.
+// received is an incoming pipelined request that was passed to the Raft node and awaits its
+// response.
 type received struct {
 	answer <-chan raft.RPCResponse
 	size   int64
@@ -108,7 +114,9 @@ func (p *receivedPipeline) readOne() error {
 		p.from = string(req.Body.ID)
 		p.t.sources.Add(p.from)
 	}
-	alone := isHeartbeat(req.Body) && p.unanswered.IsEmpty() // answer a heartbeat on this goroutine: the peer waits for the response before sending the next
+	// Answer a heartbeat on this goroutine: the peer waits for the response before sending the
+	// next.
+	alone := isHeartbeat(req.Body) && p.unanswered.IsEmpty()
 	answer, err := p.t.dispatch(p.ctx, req.Body, nil)
 	if err != nil {
 		return err

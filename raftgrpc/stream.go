@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// This file is the client side of streaming calls. A stream has no overall deadline; each send and receive
-// has its own timeout.
+// This file is the client side of streaming calls. A stream has no overall deadline; each send and
+// receive has its own timeout.
 
 // stream is an outgoing gRPC stream.
 type stream struct {
@@ -51,14 +51,14 @@ func (s *stream) within(timeout time.Duration, step func() error) error {
 	return err
 }
 
-// timeoutFor returns the timeout for a request: one call timeout for each pieceSize bytes, so that a slow
-// link is not mistaken for a dead one.
+// timeoutFor returns the timeout for a request: one call timeout for each pieceSize bytes, so that
+// a slow link is not mistaken for a dead one.
 func (t *Transport) timeoutFor(req proto.Message) time.Duration {
 	return t.timeout * time.Duration(1+proto.Size(req)/pieceSize)
 }
 
-// send sends a message within timeout. If the peer has already ended the call, send returns true, and the caller then
-// calls receive to learn why.
+// send sends a message within timeout. If the peer has already ended the call, send returns true,
+// and the caller then calls receive to learn why.
 func (s *stream) send(m message, timeout time.Duration) (answered bool, err error) {
 	err = s.within(timeout, func() error { return s.SendMsg(m) })
 	if err == io.EOF {
@@ -67,8 +67,8 @@ func (s *stream) send(m message, timeout time.Duration) (answered bool, err erro
 	return false, err
 }
 
-// receive reads the next response from the stream into m within timeout. With WithTLSServerIDs it checks the
-// sender's ID against the certificate.
+// receive reads the next response from the stream into m within timeout. With WithTLSServerIDs it
+// checks the sender's ID against the certificate.
 func (s *stream) receive(m message, timeout time.Duration) error {
 	if err := s.within(timeout, func() error { return s.RecvMsg(m) }); err != nil {
 		return err
@@ -76,7 +76,8 @@ func (s *stream) receive(m message, timeout time.Duration) error {
 	return s.to.check(m)
 }
 
-// exchange sends a request and waits for its answer. After an error the stream must not be used again.
+// exchange sends a request and waits for its answer. After an error the stream must not be used
+// again.
 func (s *stream) exchange(req, answer message) error {
 	err := s.within(s.t.timeoutFor(req), func() error {
 		if err := s.SendMsg(req); err != nil && err != io.EOF {
@@ -93,8 +94,8 @@ func (s *stream) exchange(req, answer message) error {
 	return err
 }
 
-// appendByStream performs one AppendEntries over a stream that the connection keeps open. Most of these requests are
-// heartbeats, which would take twice as long as unary calls.
+// appendByStream performs one AppendEntries over a stream that the connection keeps open. Most of
+// these requests are heartbeats, which would take twice as long as unary calls.
 func (t *Transport) appendByStream(c *conn, req, answer message) (err error) {
 	s := c.appends
 	if s == nil || s.ctx.Err() != nil {

@@ -34,13 +34,15 @@ func TestMain(m *testing.M) {
 	leaks.Main(m)
 }
 
-// The transport ignores HTTPS_PROXY and dials other servers directly, unless it has the option WithProxyFromEnvironment.
+// The transport ignores HTTPS_PROXY and dials other servers directly, unless it has the option
+// WithProxyFromEnvironment.
 func TestProxy(t *testing.T) {
 	to := open(t)
 	answer(t, to, func(rpc raft.RPC) { rpc.Respond(new(raft.AppendEntriesResponse), nil) })
 	_, port, err := net.SplitHostPort(string(to.LocalAddr()))
 	must(t, err)
-	addr := raft.ServerAddress("0.0.0.0:" + port) // 0.0.0.0 also reaches the local machine, but unlike 127.0.0.1 it is not exempt from the proxy
+	// 0.0.0.0 also reaches the local machine, but unlike 127.0.0.1 it is not exempt from the proxy.
+	addr := raft.ServerAddress("0.0.0.0:" + port)
 	must(t, open(t).AppendEntries("n2", addr, heartbeat(), new(raft.AppendEntriesResponse)))
 
 	from := open(t, raftgrpc.WithProxyFromEnvironment())
@@ -78,8 +80,8 @@ func TestConformance(t *testing.T) {
 	})
 }
 
-// open returns a transport that runs on its own gRPC server with the default limits. The transport uses TLS only if the
-// options include credentials.
+// open returns a transport that runs on its own gRPC server with the default limits. The transport
+// uses TLS only if the options include credentials.
 func open(t testing.TB, options ...grpc.DialOption) *raftgrpc.Transport {
 	t.Helper()
 	listener := listen(t)
@@ -112,7 +114,8 @@ func serve(t testing.TB, l net.Listener, trans *raftgrpc.Transport, options ...g
 	return server
 }
 
-// answer calls the given function for every request that the transport receives, until the test ends.
+// answer calls the given function for every request that the transport receives, until the test
+// ends.
 func answer(t testing.TB, trans raft.Transport, with func(raft.RPC)) {
 	go func() {
 		for {
@@ -140,8 +143,8 @@ func heartbeat() *raft.AppendEntriesRequest {
 	return &raft.AppendEntriesRequest{RPCHeader: header, Term: 1, Leader: header.Addr}
 }
 
-// When a snapshot's data is produced slowly, the transport sends the data in small pieces. The receiver therefore sees
-// progress and does not time out.
+// When a snapshot's data is produced slowly, the transport sends the data in small pieces. The
+// receiver therefore sees progress and does not time out.
 func TestSlowSnapshot(t *testing.T) {
 	from, to := open(t), open(t)
 	const part, size = 64 << 10, 4 * 64 << 10
@@ -160,7 +163,8 @@ func TestSlowSnapshot(t *testing.T) {
 	must(t, from.InstallSnapshot("n2", to.LocalAddr(), &raft.InstallSnapshotRequest{RPCHeader: header, Size: size}, new(raft.InstallSnapshotResponse), data))
 }
 
-// After a server restarts, the next call to it succeeds, even though the existing connections to it are dead.
+// After a server restarts, the next call to it succeeds, even though the existing connections to it
+// are dead.
 func TestServerIsRestarted(t *testing.T) {
 	listener := listen(t)
 	first := newTransport(listener)
@@ -187,8 +191,8 @@ func TestServerIsRestarted(t *testing.T) {
 	must(t, from.AppendEntries("n2", to, heartbeat(), new(raft.AppendEntriesResponse)))
 }
 
-// When a leader's process ends, the follower's transport reports the lost connection, and later calls to the leader
-// fail with ECONNREFUSED.
+// When a leader's process ends, the follower's transport reports the lost connection, and later
+// calls to the leader fail with ECONNREFUSED.
 func TestProcessEnds(t *testing.T) {
 	listener := listen(t)
 	leader, follower := newTransport(listener), open(t)
@@ -217,7 +221,8 @@ func TestProcessEnds(t *testing.T) {
 	}
 }
 
-// Heartbeats reach a server even while that server is not reading the entries and the snapshot that are sent to it.
+// Heartbeats reach a server even while that server is not reading the entries and the snapshot that
+// are sent to it.
 func TestHeartbeatsDoNotWait(t *testing.T) {
 	from, to := open(t), open(t)
 	to.SetHeartbeatHandler(func(rpc raft.RPC) { rpc.Respond(&raft.AppendEntriesResponse{Term: 1}, nil) })
@@ -245,8 +250,8 @@ type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { return len(p), nil }
 
-// To its peers, a node that was shut down looks like a dead process. Their calls do not return ErrRaftShutdown as if the
-// node had answered.
+// To its peers, a node that was shut down looks like a dead process. Their calls do not return
+// ErrRaftShutdown as if the node had answered.
 func TestNodeIsShutDown(t *testing.T) {
 	from, to := open(t), open(t)
 	answer(t, to, func(rpc raft.RPC) { rpc.Respond(nil, raft.ErrRaftShutdown) })
@@ -273,7 +278,8 @@ func TestRefusal(t *testing.T) {
 	}
 }
 
-// Forward delivers a command that exceeds gRPC's message limit, and returns when its context is canceled.
+// Forward delivers a command that exceeds gRPC's message limit, and returns when its context is
+// canceled.
 func TestForwardLarge(t *testing.T) {
 	from, to := open(t), open(t)
 	forward := func(ctx context.Context, size int) (arrived uint64, err error) {

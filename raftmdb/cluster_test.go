@@ -91,7 +91,8 @@ func (s *server) stop(t *testing.T) {
 	must(t, s.raft.Load().Shutdown().Error(), s.store.Close())
 }
 
-// move stops a server, copies its data to another kind of store, and starts the server on that store.
+// move stops a server, copies its data to another kind of store, and starts the server on that
+// store.
 func (s *server) move(t *testing.T, kind int) {
 	t.Helper()
 	s.stop(t)
@@ -103,7 +104,8 @@ func (s *server) move(t *testing.T, kind int) {
 	s.start(t, nil)
 }
 
-// No acknowledged command is lost when servers move between all kinds of stores while a client writes.
+// No acknowledged command is lost when servers move between all kinds of stores while a client
+// writes.
 func TestMoveUnderLoad(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		network := rafttest.NewNetwork(1)
@@ -149,7 +151,8 @@ func TestMoveUnderLoad(t *testing.T) {
 	})
 }
 
-// write sends commands to the current leader until stop is closed, and returns the acknowledged commands.
+// write sends commands to the current leader until stop is closed, and returns the acknowledged
+// commands.
 func write(servers []*server, stop chan struct{}) (acknowledged []string) {
 	for i := 0; ; i++ {
 		select {

@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/storetest"
 )
 
-// This file tests crashes of the machine. Whichever of the unsynced writes survive, the store must open, keep every
-// acknowledged call, and keep either all or none of the interrupted call.
+// This file tests crashes of the machine. Whichever of the unsynced writes survive, the store must
+// open, keep every acknowledged call, and keep either all or none of the interrupted call.
 
 // few is the default number of crash states that are tried for each call and each kind of crash.
 const few = 2
@@ -34,14 +34,16 @@ func stateOf(s *MDBStore) (string, error) {
 	return state, err
 }
 
-// A crash during a call keeps either all of that call or none of it, and keeps all earlier calls. LMDB writes in the same
-// order as bbolt: first the data pages, then a flush, and then one of two meta pages.
+// A crash during a call keeps either all of that call or none of it, and keeps all earlier calls.
+// LMDB writes in the same order as bbolt: first the data pages, then a flush, and then one of two
+// meta pages.
 func TestCrash(t *testing.T) {
 	base := t.TempDir()
 	must(t, os.Mkdir(filepath.Join(base, "mdb"), dirMode))
 	x := &storetest.Explorer{
 		Tally: crashtest.Tally{},
-		Skip:  "torn meta page", // LMDB's metadata fits into one sector, and LMDB relies on atomic writes of sectors
+		// LMDB's metadata fits into one sector, and LMDB relies on atomic writes of sectors.
+		Skip: "torn meta page",
 		Load: func(image crashtest.Image) (string, error) {
 			must(t, image.WriteFile(filepath.Join(base, "mdb", dataFile)))
 			s, err := open(base, 0, false)

@@ -20,8 +20,8 @@ var damages = flag.Int("damages", 100, "how many times a file is damaged at rand
 
 const pageSize = storetest.PageSize
 
-// If a file is damaged after Close, the store either refuses to open with an error that says what to do, or still has
-// all its data and accepts writes.
+// If a file is damaged after Close, the store either refuses to open with an error that says what
+// to do, or still has all its data and accepts writes.
 func TestDamage(t *testing.T) {
 	s := openNew(t)
 	storetest.Fill(t, s)
@@ -47,8 +47,9 @@ func TestDamage(t *testing.T) {
 	})
 }
 
-// Close stores a checksum of the term and vote, called the seal. When the store is next opened, it uses the seal to
-// detect damage. It skips that check if another program has written to the file in the meantime.
+// Close stores a checksum of the term and vote, called the seal. When the store is next opened, it
+// uses the seal to detect damage. It skips that check if another program has written to the file in
+// the meantime.
 func TestSeal(t *testing.T) {
 	s := openNew(t)
 	must(t, s.Set([]byte("LastVoteCand"), []byte("127.0.0.1:7001")), s.Close())
@@ -74,7 +75,8 @@ func TestSeal(t *testing.T) {
 	}
 }
 
-// The store refuses a data file that is damaged or belongs to another program, and does not change the file.
+// The store refuses a data file that is damaged or belongs to another program, and does not change
+// the file.
 func TestOtherFiles(t *testing.T) {
 	other := func(t *testing.T, steps ...func(txn) error) []byte {
 		dir := t.TempDir()
@@ -122,7 +124,8 @@ func TestOtherFiles(t *testing.T) {
 				_, err := tx.open("logs", true)
 				return err
 			})
-			b[pageSize+pageHead+24+dbSize+32]++ // change the count of entries in the newest meta page
+			// Change the count of entries in the newest meta page.
+			b[pageSize+pageHead+24+dbSize+32]++
 			return b
 		}(), "has 1 entries, not 2"},
 		"first pages of an empty file": {append(other(t, func(txn) error { return nil }), make([]byte, 20*pageSize)...), "describe an empty file"},
@@ -150,8 +153,9 @@ func TestOtherFiles(t *testing.T) {
 	}
 }
 
-// If raft-mdb crashes during its first transaction, the file has no databases, although it may contain pages that were
-// written for them. No write was ever acknowledged, so the file opens as an empty store.
+// If raft-mdb crashes during its first transaction, the file has no databases, although it may
+// contain pages that were written for them. No write was ever acknowledged, so the file opens as an
+// empty store.
 func TestFirstStartCutOff(t *testing.T) {
 	for _, more := range []int{0, 3 * pageSize} {
 		base := t.TempDir()

@@ -21,10 +21,12 @@ const (
 	dataFile = "data.mdb"
 	lockFile = "lock.mdb"
 
-	// lockSize is the number of bytes allocated for lock.mdb. It is enough for LMDB to track maxReaders readers.
+	// lockSize is the number of bytes allocated for lock.mdb. It is enough for LMDB to track
+	// maxReaders readers.
 	lockSize = 12 << 10
 
-	// reserveFile reserves disk space for term and vote, and for deleting entries; see package reserve.
+	// reserveFile reserves disk space for term and vote, and for deleting entries; see package
+	// reserve.
 	reserveFile = "reserve.tmp"
 	reserveSize = 1 << 20
 
@@ -37,9 +39,10 @@ var osFiles = vfs.OS{FilePerm: fileMode, DirPerm: dirMode}
 
 // directory is the directory of an environment, locked for exclusive use.
 //
-// There are two locks. A flock on the directory excludes other stores of this package, even in the same process: LMDB
-// loses its own locks if one process opens an environment twice. A write lock on the first byte of lock.mdb excludes all
-// other LMDB programs, which hold a read lock on that byte while they have the environment open.
+// There are two locks. A flock on the directory excludes other stores of this package, even in the
+// same process: LMDB loses its own locks if one process opens an environment twice. A write lock on
+// the first byte of lock.mdb excludes all other LMDB programs, which hold a read lock on that byte
+// while they have the environment open.
 type directory struct {
 	path string
 	dir  *os.File
@@ -47,8 +50,8 @@ type directory struct {
 	file vfs.File // data.mdb, opened before the first write so that its Sync reports every writeback error
 }
 
-// openDirectory locks the directory of an LMDB environment. It creates the directory and the environment if they are
-// missing. If sync is true, it also fsyncs what it creates.
+// openDirectory locks the directory of an LMDB environment. It creates the directory and the
+// environment if they are missing. If sync is true, it also fsyncs what it creates.
 func openDirectory(path string, sync bool) (*directory, error) {
 	if err := makeDir(path, sync); err != nil {
 		return nil, fmt.Errorf("raftmdb: %w", err)
@@ -80,13 +83,14 @@ func lockDir(path string, kind int) (*os.File, error) {
 	return dir, nil
 }
 
-// prepare creates the environment if it is missing. If sync is true, it also makes sure that data.mdb has the same
-// content on disk as in the page cache.
+// prepare creates the environment if it is missing. If sync is true, it also makes sure that
+// data.mdb has the same content on disk as in the page cache.
 func (d *directory) prepare(sync bool) error {
 	if err := d.lockOthers(); err != nil {
 		return err
 	}
-	// Allocate lock.mdb now: LMDB maps it, and touching an unallocated page on a full disk ends the process.
+	// Allocate lock.mdb now: LMDB maps it, and touching an unallocated page on a full disk ends the
+	// process.
 	if _, err := d.lock.WriteAt(make([]byte, lockSize), 0); err != nil {
 		return fmt.Errorf("raftmdb: %w", err)
 	}
@@ -97,7 +101,9 @@ func (d *directory) prepare(sync bool) error {
 		if err := reload(d.data()); err != nil {
 			return fmt.Errorf("raftmdb: %w", err)
 		}
-		if err := syncDir(d.path); err != nil { // sync again: the process that created data.mdb may have died before it synced the directory
+		// Sync again: the process that created data.mdb may have died before it synced the
+		// directory.
+		if err := syncDir(d.path); err != nil {
 			return err
 		}
 	}
@@ -106,8 +112,8 @@ func (d *directory) prepare(sync bool) error {
 	return err
 }
 
-// lockOthers locks out other LMDB programs. Opening the environment downgrades the lock to a read lock, so
-// lockOthers must be called again afterwards.
+// lockOthers locks out other LMDB programs. Opening the environment downgrades the lock to a read
+// lock, so lockOthers must be called again afterwards.
 func (d *directory) lockOthers() error {
 	first := syscall.Flock_t{Type: syscall.F_WRLCK, Whence: io.SeekStart, Len: 1}
 	if err := syscall.FcntlFlock(d.lock.Fd(), syscall.F_SETLK, &first); err != nil {
@@ -135,8 +141,9 @@ func (d *directory) close() error {
 // data returns the path of data.mdb.
 func (d *directory) data() string { return filepath.Join(d.path, dataFile) }
 
-// makeDir creates a directory and its parents. If the directory exists, makeDir still syncs its parent, because the
-// directory's creator may have died before that sync. This sync is skipped if permission to read the parent is denied.
+// makeDir creates a directory and its parents. If the directory exists, makeDir still syncs its
+// parent, because the directory's creator may have died before that sync. This sync is skipped if
+// permission to read the parent is denied.
 func makeDir(path string, sync bool) error {
 	made := os.Mkdir(path, dirMode)
 	if errors.Is(made, fs.ErrNotExist) {
@@ -160,8 +167,8 @@ var (
 	reload  = osFiles.Reload
 )
 
-// create atomically creates an empty environment, unless one exists. LMDB initializes its file in place, and
-// can't open a file whose initialization was interrupted by a crash.
+// create atomically creates an empty environment, unless one exists. LMDB initializes its file in
+// place, and can't open a file whose initialization was interrupted by a crash.
 func (d *directory) create(sync bool) error {
 	if _, err := os.Lstat(d.data()); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -170,7 +177,8 @@ func (d *directory) create(sync bool) error {
 	if err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, dirMode)); err != nil {
 		return err
 	}
-	err := os.WriteFile(filepath.Join(dir, lockFile), make([]byte, lockSize), fileMode) // LMDB maps this file; see prepare
+	// LMDB maps this file; see prepare.
+	err := os.WriteFile(filepath.Join(dir, lockFile), make([]byte, lockSize), fileMode)
 	if err == nil {
 		err = createEnv(dir, sync)
 	}
@@ -203,7 +211,8 @@ func createEnv(dir string, sync bool) error {
 	})
 }
 
-// flush makes a file durable, even on macOS, where LMDB's own fsync does not; see [MDBStore.commit].
+// flush makes a file durable, even on macOS, where LMDB's own fsync does not; see
+// [MDBStore.commit].
 func flush(name string) error {
 	f, err := osFiles.Open(name)
 	if err != nil {
@@ -212,7 +221,8 @@ func flush(name string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-// probeSpace returns an error if the disk is nearly full or data.mdb may not grow. It probes with a temporary file.
+// probeSpace returns an error if the disk is nearly full or data.mdb may not grow. It probes with a
+// temporary file.
 func (d *directory) probeSpace() error {
 	info, err := d.file.Stat()
 	if err != nil {

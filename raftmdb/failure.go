@@ -16,13 +16,13 @@ import (
 
 // This file decides what a store may do after a write or a read has failed.
 //
-// A write that fails on a full disk is harmless: LMDB has only written to unreferenced pages. After any other
-// failed write the content of the disk is unknown, and the page cache may show data that was never stored. The
-// store then fails every call and writes nothing until it is reopened (R16).
+// A write that fails on a full disk is harmless: LMDB has only written to unreferenced pages. After
+// any other failed write the content of the disk is unknown, and the page cache may show data that
+// was never stored. The store then fails every call and writes nothing until it is reopened (R16).
 
-// write calls f in a transaction that is durable if write returns nil, and is rolled back otherwise. If the disk is
-// full, write frees the reserved disk space and calls f again. All writes go through this method, except those that
-// store log entries.
+// write calls f in a transaction that is durable if write returns nil, and is rolled back
+// otherwise. If the disk is full, write frees the reserved disk space and calls f again. All writes
+// go through this method, except those that store log entries.
 func (s *MDBStore) write(f func(txn) error) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -33,8 +33,8 @@ func (s *MDBStore) write(f func(txn) error) error {
 	return err
 }
 
-// writeEntries runs a write transaction that stores log entries. It never uses the disk space reserved for
-// term and vote.
+// writeEntries runs a write transaction that stores log entries. It never uses the disk space
+// reserved for term and vote.
 func (s *MDBStore) writeEntries(logs []*raft.Log, f func(txn) error) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -44,9 +44,10 @@ func (s *MDBStore) writeEntries(logs []*raft.Log, f func(txn) error) error {
 	return s.transact(f)
 }
 
-// ensureReserve returns an error if storing logs would leave no disk space for the term and vote. That space may be in
-// the database's free pages or in the reserve file. ensureReserve checks the free pages before it tries to create the
-// reserve file, because that attempt is slow on a full disk.
+// ensureReserve returns an error if storing logs would leave no disk space for the term and vote.
+// That space may be in the database's free pages or in the reserve file. ensureReserve checks the
+// free pages before it tries to create the reserve file, because that attempt is slow on a full
+// disk.
 func (s *MDBStore) ensureReserve(logs []*raft.Log) error {
 	if s.reserve.IsKept() {
 		return nil
@@ -56,7 +57,8 @@ func (s *MDBStore) ensureReserve(logs []*raft.Log) error {
 		needed += len(l.Data) + len(l.Extensions)
 	}
 	var enough bool
-	err := s.readInSlot(func(tx txn) (err error) { // uses the reader slot kept for the writer, so it never waits for readers
+	// Uses the reader slot kept for the writer, so it never waits for readers.
+	err := s.readInSlot(func(tx txn) (err error) {
 		enough, err = tx.hasFreePages(uint64(needed/os.Getpagesize() + 1))
 		return err
 	})
@@ -69,8 +71,8 @@ func (s *MDBStore) ensureReserve(logs []*raft.Log) error {
 	return nil // ignore other disk errors here: the transaction will run into them too
 }
 
-// transact runs a write transaction, and marks the store as unusable if the disk is broken. The caller holds
-// s.writing.
+// transact runs a write transaction, and marks the store as unusable if the disk is broken. The
+// caller holds s.writing.
 func (s *MDBStore) transact(f func(txn) error) error {
 	err := s.run(s.commit, f)
 	if !vfs.IsBroken(err) {
@@ -84,11 +86,13 @@ func (s *MDBStore) transact(f func(txn) error) error {
 	return s.unusable
 }
 
-// commit runs f in a durable write transaction, and classifies a system error as a full disk or a broken one.
+// commit runs f in a durable write transaction, and classifies a system error as a full disk or a
+// broken one.
 func (s *MDBStore) commit(f func(txn) error) error {
 	err := s.env.write(f)
 	if err == nil && runtime.GOOS == "darwin" && s.env.flushes() {
-		err = s.dir.file.Sync() // F_FULLFSYNC: LMDB's plain fsync leaves the data in the drive's cache
+		// F_FULLFSYNC: LMDB's plain fsync leaves the data in the drive's cache.
+		err = s.dir.file.Sync()
 	}
 	var number syscall.Errno
 	if !errors.As(err, &number) {
@@ -97,9 +101,10 @@ func (s *MDBStore) commit(f func(txn) error) error {
 	return fmt.Errorf("raftmdb: writing to %s: %w", s.dir.data(), s.judge(err, number))
 }
 
-// judge classifies err, the error of a failed write, as a broken disk or a full disk, and wraps it accordingly. number is
-// err's errno. LMDB does not say whether a write or an fsync failed. To find out, judge syncs its own descriptor of the
-// file. That works because the kernel reports a failed writeback once to every open descriptor.
+// judge classifies err, the error of a failed write, as a broken disk or a full disk, and wraps it
+// accordingly. number is err's errno. LMDB does not say whether a write or an fsync failed. To find
+// out, judge syncs its own descriptor of the file. That works because the kernel reports a failed
+// writeback once to every open descriptor.
 func (s *MDBStore) judge(err error, number syscall.Errno) error {
 	if s.dir.file.Sync() != nil {
 		return vfs.Broken(err)
@@ -121,8 +126,9 @@ func isFull(err error) bool {
 	return !vfs.IsBroken(err) && (errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || errors.Is(err, syscall.EFBIG))
 }
 
-// guard calls f and returns an error if f causes a memory fault, which happens when the disk can't read a page of the
-// mapped file. Only faults in Go code can be caught. A fault inside LMDB ends the process.
+// guard calls f and returns an error if f causes a memory fault, which happens when the disk can't
+// read a page of the mapped file. Only faults in Go code can be caught. A fault inside LMDB ends
+// the process.
 func guard(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {

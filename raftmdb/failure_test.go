@@ -18,8 +18,8 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// After a failed flush, with any errno, every call reports the failure and nothing more is written to the file, not even
-// by Close. The reopened store has all acknowledged data.
+// After a failed flush, with any errno, every call reports the failure and nothing more is written
+// to the file, not even by Close. The reopened store has all acknowledged data.
 func TestFailedFlush(t *testing.T) {
 	for _, number := range []syscall.Errno{syscall.EIO, syscall.ENOSPC, syscall.ENODATA} {
 		t.Run(number.Error(), func(t *testing.T) {
@@ -52,8 +52,9 @@ func TestFailedFlush(t *testing.T) {
 	}
 }
 
-// After a failed flush the page cache may hold data that the disk lacks. Opening a store therefore locks the file and
-// reloads it before the first read, so that later writes build on the content of the disk.
+// After a failed flush the page cache may hold data that the disk lacks. Opening a store therefore
+// locks the file and reloads it before the first read, so that later writes build on the content of
+// the disk.
 func TestOpenReadsTheDisk(t *testing.T) {
 	s := openNew(t)
 	must(t, s.StoreLogs(entries(1, 3, 1)))
@@ -80,9 +81,12 @@ func TestOpenReadsTheDisk(t *testing.T) {
 
 // If a page that holds part of an entry cannot be read, only the calls that read this entry fail.
 func TestReadError(t *testing.T) {
-	crashtest.InChild(t, func(base string) { // run in a child, because an unhandled memory fault would kill the process
+	// Run in a child, because an unhandled memory fault would kill the process.
+	crashtest.InChild(t, func(base string) {
 		s := openIn(t, base)
-		for i := range uint64(9) { // these writes leave free pages, so only the large entry needs new pages at the end of the file
+		// These writes leave free pages, so only the large entry needs new pages at the end of the
+		// file.
+		for i := range uint64(9) {
 			must(t, s.StoreLogs(entries(i+1, i+1, 1)))
 		}
 		must(t, s.StoreLog(&raft.Log{Index: 10, Term: 1, Data: make([]byte, 1<<20)}), os.Truncate(s.dir.data(), 512<<10))
@@ -96,8 +100,8 @@ func TestReadError(t *testing.T) {
 	})
 }
 
-// limitedFiles is a file system that can refuse to create files with ENOSPC. Its Remove method raises the process's file
-// size limit, to simulate the space that the removal frees.
+// limitedFiles is a file system that can refuse to create files with ENOSPC. Its Remove method
+// raises the process's file size limit, to simulate the space that the removal frees.
 type limitedFiles struct {
 	vfs.FS
 	limit func(size uint64)
@@ -116,9 +120,9 @@ func (l *limitedFiles) Remove(name string) error {
 	return l.FS.Remove(name)
 }
 
-// On a full disk, the store may use its reserved disk space to delete entries and to write stable values, but not to
-// append entries. Once a deletion has freed pages in the file, the store accepts entries again, even though it cannot
-// restore the reserve.
+// On a full disk, the store may use its reserved disk space to delete entries and to write stable
+// values, but not to append entries. Once a deletion has freed pages in the file, the store accepts
+// entries again, even though it cannot restore the reserve.
 func TestRoomForDeleting(t *testing.T) {
 	var none syscall.Rlimit
 	must(t, syscall.Getrlimit(syscall.RLIMIT_FSIZE, &none))
@@ -145,7 +149,8 @@ func TestRoomForDeleting(t *testing.T) {
 		t.Fatal("the entries have used the reserved space")
 	}
 	files.full = true
-	for i := uint64(0); s.reserve.IsKept() && i < 100; i++ { // write stable values until the reserved space is used up
+	// Write stable values until the reserved space is used up.
+	for i := uint64(0); s.reserve.IsKept() && i < 100; i++ {
 		must(t, s.DeleteRange(i, i), s.Set(uint64Bytes(i+1), make([]byte, 64<<10)))
 	}
 	if err := store(); !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), "refusing to store entries") {

@@ -26,8 +26,8 @@ func init() {
 	}
 }
 
-// readOnlyStore reads an environment without creating or changing a file, not even lock.mdb. It must not be used
-// after Close.
+// readOnlyStore reads an environment without creating or changing a file, not even lock.mdb. It
+// must not be used after Close.
 type readOnlyStore struct {
 	reader
 	env env
@@ -43,7 +43,8 @@ type reader interface {
 	GetUint64(key []byte) (uint64, error)
 }
 
-// openReadOnly opens the environment in the directory path. It detects the same damage as [NewMDBStore].
+// openReadOnly opens the environment in the directory path. It detects the same damage as
+// [NewMDBStore].
 func openReadOnly(path string) (*readOnlyStore, error) {
 	dir, err := lockDir(path, syscall.LOCK_SH)
 	if err != nil {
@@ -67,9 +68,10 @@ func openReadOnly(path string) (*readOnlyStore, error) {
 	return s, nil
 }
 
-// checkUnused returns ErrLocked if another LMDB program has the environment in path open. It can't keep such a program
-// from starting later: that would need a write lock on lock.mdb, which a read-only store does not open for writing. The
-// caller must hold the directory's flock, because closing lock.mdb would drop the locks of an MDBStore in this process.
+// checkUnused returns ErrLocked if another LMDB program has the environment in path open. It can't
+// keep such a program from starting later: that would need a write lock on lock.mdb, which a
+// read-only store does not open for writing. The caller must hold the directory's flock, because
+// closing lock.mdb would drop the locks of an MDBStore in this process.
 func checkUnused(path string) error {
 	f, err := os.Open(filepath.Join(path, lockFile))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -105,7 +107,8 @@ func (s *readOnlyStore) openDatabases(tx txn) (err error) {
 	switch m.meta, err = tx.open(databaseNames[2], false); err {
 	case nil:
 		return m.checkSeal(tx)
-	case errNotFound: // the database "meta" is missing, so the file comes from raft-mdb and has no checksum
+	case errNotFound:
+		// The database "meta" is missing, so the file comes from raft-mdb and has no checksum.
 		return nil
 	default:
 		return err

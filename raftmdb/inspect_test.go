@@ -20,8 +20,9 @@ import (
 	"github.com/hashicorp/raft/raftadmin"
 )
 
-// serverFiles writes the files of n1, one of two voters, and returns their directory. The log has the entries from
-// deleted+1 to 100. The argument snapshot is the index of the server's snapshot, or 0 for no snapshot.
+// serverFiles writes the files of n1, one of two voters, and returns their directory. The log has
+// the entries from deleted+1 to 100. The argument snapshot is the index of the server's snapshot,
+// or 0 for no snapshot.
 func serverFiles(t *testing.T, snapshot, deleted uint64) string {
 	t.Helper()
 	var members raft.Configuration
@@ -80,8 +81,8 @@ func filesIn(t *testing.T, dir string) map[string]string {
 	return all
 }
 
-// expectInspect runs raftctl inspect and checks its exit status and output. It also checks that the command changes no
-// file.
+// expectInspect runs raftctl inspect and checks its exit status and output. It also checks that the
+// command changes no file.
 func expectInspect(t *testing.T, path string, wantExit int, want string) {
 	t.Helper()
 	before := filesIn(t, path)
@@ -93,8 +94,8 @@ func expectInspect(t *testing.T, path string, wantExit int, want string) {
 	}
 }
 
-// writeDirectly runs a transaction on a named database as raft-mdb would, without updating the checksum that Close
-// writes.
+// writeDirectly runs a transaction on a named database as raft-mdb would, without updating the
+// checksum that Close writes.
 func writeDirectly(t *testing.T, base, name string, f func(txn, database) error) {
 	t.Helper()
 	e, err := openEnv(filepath.Join(base, "mdb"), 1<<20, false)
@@ -119,8 +120,8 @@ func TestInspectHealthy(t *testing.T) {
 	}
 }
 
-// raftctl inspect accepts files that raft-mdb wrote. Such files have no database "meta". If raft-mdb's first start was
-// interrupted, they have no databases at all.
+// raftctl inspect accepts files that raft-mdb wrote. Such files have no database "meta". If
+// raft-mdb's first start was interrupted, they have no databases at all.
 func TestInspectRaftMDB(t *testing.T) {
 	base := t.TempDir()
 	dir := filepath.Join(base, "mdb")
@@ -190,8 +191,8 @@ func TestInspectDamaged(t *testing.T) {
 	}
 }
 
-// raftctl inspect never crashes on a randomly damaged file. It reports the damage, or prints the same as for the intact
-// file.
+// raftctl inspect never crashes on a randomly damaged file. It reports the damage, or prints the
+// same as for the intact file.
 func TestInspectRandomDamage(t *testing.T) {
 	base := serverFiles(t, 50, 30)
 	_, want := raftctl(t, "inspect", "-log", base)

@@ -16,8 +16,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file imitates hashicorp/raft-mdb: it makes the same calls of the C library, and writes entries in the same old
-// format.
+// This file imitates hashicorp/raft-mdb: it makes the same calls of the C library, and writes
+// entries in the same old format.
 
 // oldLog is a log entry with the fields that raft-mdb stores.
 type oldLog struct {

@@ -48,11 +48,11 @@ import (
 	"unsafe"
 )
 
-// This file wraps the C library; no other file uses cgo. Only a [txn] hands out slices that point into the map,
-// and they are invalid once the transaction ends.
+// This file wraps the C library; no other file uses cgo. Only a [txn] hands out slices that point
+// into the map, and they are invalid once the transaction ends.
 
-// This declaration fails to compile on 32-bit systems: the file format depends on the word size, and verify.go assumes
-// 64 bits.
+// This declaration fails to compile on 32-bit systems: the file format depends on the word size,
+// and verify.go assumes 64 bits.
 var _ [unsafe.Sizeof(C.size_t(0)) - 8]struct{}
 
 // lmdbError is one of LMDB's own error codes. Errors of the operating system are a [syscall.Errno].
@@ -68,7 +68,8 @@ const (
 
 func (e lmdbError) Error() string { return C.GoString(C.mdb_strerror(C.int(e))) }
 
-// Unwrap returns EIO if e says that the environment has become unusable. A Raft node stops when its store returns EIO.
+// Unwrap returns EIO if e says that the environment has become unusable. A Raft node stops when its
+// store returns EIO.
 func (e lmdbError) Unwrap() error {
 	if e == errPanic {
 		return syscall.EIO
@@ -104,9 +105,11 @@ func openEnv(dir string, mapSize uint64, sync bool) (env, error) {
 	return openEnvWith(dir, mapSize, C.MDB_NOSYNC)
 }
 
-// openEnvReadOnly opens an existing environment without using lock.mdb. The caller must keep writers away.
+// openEnvReadOnly opens an existing environment without using lock.mdb. The caller must keep
+// writers away.
 func openEnvReadOnly(dir string) (env, error) {
-	return openEnvWith(dir, 1<<20, C.MDB_RDONLY|C.MDB_NOLOCK) // LMDB enlarges the map to cover all used pages
+	// LMDB enlarges the map to cover all used pages.
+	return openEnvWith(dir, 1<<20, C.MDB_RDONLY|C.MDB_NOLOCK)
 }
 
 func openEnvWith(dir string, mapSize uint64, flags C.uint) (env, error) {
@@ -116,8 +119,11 @@ func openEnvWith(dir string, mapSize uint64, flags C.uint) (env, error) {
 	}
 	path := C.CString(dir)
 	defer C.free(unsafe.Pointer(path))
-	flags |= C.MDB_NOTLS // don't tie reader slots to threads: goroutines move between threads, and there may be more threads than slots
-	// The next two calls can fail only if the environment is already open, so their results are ignored.
+	// Don't tie reader slots to threads: goroutines move between threads, and there may be more
+	// threads than slots.
+	flags |= C.MDB_NOTLS
+	// The next two calls can fail only if the environment is already open, so their results are
+	// ignored.
 	C.mdb_env_set_maxdbs(e.c, C.MDB_dbi(len(databaseNames)))
 	C.mdb_env_set_maxreaders(e.c, maxReaders+1)
 	C.mdb_env_set_mapsize(e.c, C.size_t(mapSize))
@@ -143,8 +149,9 @@ func (e env) mapSize() uint64 {
 	return uint64(info.me_mapsize)
 }
 
-// remap maps the file with a new size, or with the size recorded in the file if size is 0. No transaction may be
-// open. After a failure nothing is mapped, and the environment can only be closed.
+// remap maps the file with a new size, or with the size recorded in the file if size is 0. No
+// transaction may be open. After a failure nothing is mapped, and the environment can only be
+// closed.
 func (e env) remap(size uint64) error { return errorOf(C.mdb_env_set_mapsize(e.c, C.size_t(size))) }
 
 // txn is an LMDB read or write transaction.
@@ -160,15 +167,17 @@ func (e env) read(f func(txn) error) error {
 	return f(tx)
 }
 
-// write calls f in a transaction that is durable if write returns nil, and is rolled back otherwise. LMDB serializes
-// write transactions with a lock that is owned by an OS thread, so write pins the goroutine to its thread.
+// write calls f in a transaction that is durable if write returns nil, and is rolled back
+// otherwise. LMDB serializes write transactions with a lock that is owned by an OS thread, so write
+// pins the goroutine to its thread.
 func (e env) write(f func(txn) error) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	return e.commit(0, f)
 }
 
-// readAndKeepDatabases calls f in a read transaction. If f returns nil, the databases that f has opened stay open.
+// readAndKeepDatabases calls f in a read transaction. If f returns nil, the databases that f has
+// opened stay open.
 func (e env) readAndKeepDatabases(f func(txn) error) error { return e.commit(C.MDB_RDONLY, f) }
 
 // commit calls f in a transaction, which it commits if f returns nil and aborts otherwise.
@@ -193,7 +202,8 @@ func (e env) commit(flags C.uint, f func(txn) error) error {
 // id returns the ID of a write transaction, or of the last commit that a read transaction sees.
 func (tx txn) id() uint64 { return uint64(C.mdb_txn_id(tx.c)) }
 
-// open returns a named database, which stays open with the environment if the transaction is committed.
+// open returns a named database, which stays open with the environment if the transaction is
+// committed.
 func (tx txn) open(name string, create bool) (database, error) {
 	c := C.CString(name)
 	defer C.free(unsafe.Pointer(c))

@@ -84,8 +84,8 @@ func TestManyReaders(t *testing.T) {
 	ended.Wait()
 }
 
-// A fatal LMDB error matches EIO in errors.Is. A node treats EIO as a broken disk and stops, and the store is reopened
-// when the node restarts. The error for a full memory map does not match EIO.
+// A fatal LMDB error matches EIO in errors.Is. A node treats EIO as a broken disk and stops, and
+// the store is reopened when the node restarts. The error for a full memory map does not match EIO.
 func TestPanicOfLMDB(t *testing.T) {
 	if !errors.Is(errPanic, syscall.EIO) || errors.Is(errMapFull, syscall.EIO) {
 		t.Errorf("%v does not stop a node, or %v does", errPanic, errMapFull)
@@ -105,8 +105,8 @@ func TestLargeEntry(t *testing.T) {
 	}
 }
 
-// Another writer may ignore the store's lock and write an entry beyond the end of the store's memory map. The store can
-// still read that entry.
+// Another writer may ignore the store's lock and write an entry beyond the end of the store's
+// memory map. The store can still read that entry.
 func TestMapOfAnotherProcess(t *testing.T) {
 	s, err := open(t.TempDir(), 1, false)
 	must(t, err)
@@ -140,15 +140,17 @@ func TestNoRoomToMap(t *testing.T) {
 	}
 }
 
-// On a full disk StoreLogs returns the system's error and stores nothing, and it succeeds again once there is space. A
-// limit on the size of files simulates the full disk.
+// On a full disk StoreLogs returns the system's error and stores nothing, and it succeeds again
+// once there is space. A limit on the size of files simulates the full disk.
 func TestFullDisk(t *testing.T) {
 	s := openNew(t)
 	must(t, s.StoreLogs(entries(1, 100, 1)))
 	before := contents(t, s)
 	var none syscall.Rlimit
 	must(t, syscall.Getrlimit(syscall.RLIMIT_FSIZE, &none))
-	const room = 4 << 20 // the limit also applies to the files that the test runner writes, so it must exceed their size
+	// The limit also applies to the files that the test runner writes, so it must exceed their
+	// size.
+	const room = 4 << 20
 	more := entries(101, 2000, 1)
 	for _, e := range more {
 		e.Data = make([]byte, 4<<10)

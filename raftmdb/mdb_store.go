@@ -17,8 +17,8 @@ import (
 )
 
 var (
-	// ErrKeyNotFound is returned by [MDBStore.Get] and [MDBStore.GetUint64] for a missing key. Every version of
-	// raft recognizes it by its text.
+	// ErrKeyNotFound is returned by [MDBStore.Get] and [MDBStore.GetUint64] for a missing key.
+	// Every version of raft recognizes it by its text.
 	ErrKeyNotFound = errors.New("not found")
 
 	// ErrClosed is returned by every call after Close.
@@ -31,16 +31,16 @@ var (
 // defaultMapSize is the initial size of the memory map, as in raft-mdb.
 const defaultMapSize = 128 << 20
 
-// maxReaders limits concurrent read transactions; further readers wait. Each reader takes a slot in lock.mdb, and the
-// file has one extra slot for the writer.
+// maxReaders limits concurrent read transactions; further readers wait. Each reader takes a slot in
+// lock.mdb, and the file has one extra slot for the writer.
 const maxReaders = 125
 
 // The named databases, in the order of their handles in [MDBStore].
 var databaseNames = [...]string{"logs", "conf", "meta"}
 
 // MDBStore is a [raft.LogStore] and a [raft.StableStore] in an LMDB environment. It is also a
-// [raft.RangeLogStore], a [raft.CommitTrackingLogStore] and a [raft.BatchStableStore]. It is safe for
-// concurrent use.
+// [raft.RangeLogStore], a [raft.CommitTrackingLogStore] and a [raft.BatchStableStore]. It is safe
+// for concurrent use.
 type MDBStore struct {
 	// Immutable.
 	env              env
@@ -50,8 +50,8 @@ type MDBStore struct {
 	// staged is the commit index for the next StoreLogs, 0 if there is none.
 	staged atomic.Uint64
 
-	// writing is held throughout a call that writes. It guards reserve, the disk space for calls that must work
-	// on a full disk, and buf, the buffer for one encoded entry.
+	// writing is held throughout a call that writes. It guards reserve, the disk space for calls
+	// that must work on a full disk, and buf, the buffer for one encoded entry.
 	writing sync.Mutex
 	reserve *reserve.File
 	buf     []byte
@@ -59,8 +59,9 @@ type MDBStore struct {
 	// readers is a semaphore with one element for each open read transaction.
 	readers chan struct{}
 
-	// mapped is held for reading during each transaction, and for writing while the file is mapped or unmapped.
-	// It guards unusable, the error that every call returns once the store is closed or has failed.
+	// mapped is held for reading during each transaction, and for writing while the file is mapped
+	// or unmapped. It guards unusable, the error that every call returns once the store is closed
+	// or has failed.
 	mapped   sync.RWMutex
 	unusable error
 }
@@ -73,12 +74,13 @@ var (
 	_ raft.BatchStableStore       = (*MDBStore)(nil)
 )
 
-// NewMDBStore opens the store in the directory base/mdb, which is created if necessary. It returns [ErrLocked]
-// if the directory is in use. The error for a damaged file says what to do.
+// NewMDBStore opens the store in the directory base/mdb, which is created if necessary. It returns
+// [ErrLocked] if the directory is in use. The error for a damaged file says what to do.
 func NewMDBStore(base string) (*MDBStore, error) { return NewMDBStoreWithSize(base, 0) }
 
-// NewMDBStoreWithSize opens the store in base/mdb with an initial size of the memory map in bytes; 0 means 128
-// MiB. The size is not a limit: the map grows with the log, and a write that grows it waits for readers.
+// NewMDBStoreWithSize opens the store in base/mdb with an initial size of the memory map in bytes;
+// 0 means 128 MiB. The size is not a limit: the map grows with the log, and a write that grows it
+// waits for readers.
 func NewMDBStoreWithSize(base string, maxSize uint64) (*MDBStore, error) {
 	return open(base, maxSize, true)
 }
@@ -126,7 +128,8 @@ func roundUp(size uint64) uint64 {
 	return (size + page - 1) / page * page
 }
 
-// prepare locks out other programs, opens the databases and verifies the checksum that the last Close wrote.
+// prepare locks out other programs, opens the databases and verifies the checksum that the last
+// Close wrote.
 func (s *MDBStore) prepare() error {
 	if err := s.dir.lockOthers(); err != nil {
 		return err
@@ -141,8 +144,8 @@ func (s *MDBStore) prepare() error {
 }
 
 func (s *MDBStore) openDatabases(tx txn) error {
-	// The first transaction creates "logs" and "conf". These databases may be missing only if that transaction has not been
-	// committed, for example because of a crash.
+	// The first transaction creates "logs" and "conf". These databases may be missing only if that
+	// transaction has not been committed, for example because of a crash.
 	isFirst := tx.id() == 1
 	for _, name := range databaseNames[:2] {
 		if _, err := tx.open(name, false); err != nil && !isFirst {
@@ -160,8 +163,9 @@ func (s *MDBStore) openDatabases(tx txn) error {
 
 func lostDatabase(name string) error { return fmt.Errorf("the file has lost its database %q", name) }
 
-// Close waits for all calls and closes the files. It first writes a checksum of the term, the vote and the log indexes,
-// so that the next open can detect damage to them; see the package documentation.
+// Close waits for all calls and closes the files. It first writes a checksum of the term, the vote
+// and the log indexes, so that the next open can detect damage to them; see the package
+// documentation.
 func (s *MDBStore) Close() error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -183,13 +187,14 @@ func (s *MDBStore) read(f func(txn) error) error {
 	return s.readInSlot(f)
 }
 
-// readInSlot calls f in a read transaction, for a caller that already has a slot in LMDB's table of readers.
+// readInSlot calls f in a read transaction, for a caller that already has a slot in LMDB's table of
+// readers.
 func (s *MDBStore) readInSlot(f func(txn) error) error {
 	return guard(func() error { return s.run(s.env.read, f) })
 }
 
-// run runs a transaction. It retries with a larger memory map if the map was full, or if another process has written
-// beyond the map's end.
+// run runs a transaction. It retries with a larger memory map if the map was full, or if another
+// process has written beyond the map's end.
 func (s *MDBStore) run(transaction func(func(txn) error) error, f func(txn) error) error {
 	for {
 		err := s.runOnce(transaction, f)
@@ -216,8 +221,8 @@ func (s *MDBStore) runOnce(transaction func(func(txn) error) error, f func(txn) 
 	return transaction(f)
 }
 
-// remap waits for all transactions to end, and then enlarges the memory map by the factor times. If times is 0, it uses
-// the map size that is recorded in the file.
+// remap waits for all transactions to end, and then enlarges the memory map by the factor times. If
+// times is 0, it uses the map size that is recorded in the file.
 func (s *MDBStore) remap(times uint64) error {
 	s.mapped.Lock()
 	defer s.mapped.Unlock()
@@ -225,8 +230,8 @@ func (s *MDBStore) remap(times uint64) error {
 		return s.unusable
 	}
 	size := times * s.env.mapSize()
-	// Check first that the new size can be mapped. LMDB unmaps the file before it maps it again, and can't recover if the
-	// new mapping fails.
+	// Check first that the new size can be mapped. LMDB unmaps the file before it maps it again,
+	// and can't recover if the new mapping fails.
 	if size > 0 {
 		if err := s.dir.tryMap(size); err != nil {
 			return fmt.Errorf("raftmdb: %s: mapping %d bytes: %w", s.dir.data(), size, err)
@@ -264,8 +269,8 @@ func (s *MDBStore) SetAll(values []raft.StableValue) error {
 	})
 }
 
-// SetsAllOf returns the store itself, which lets a node write several values at once with SetAll; see
-// [raft.OwnBatchStableStore].
+// SetsAllOf returns the store itself, which lets a node write several values at once with SetAll;
+// see [raft.OwnBatchStableStore].
 func (s *MDBStore) SetsAllOf() raft.StableStore { return s }
 
 func (s *MDBStore) set(tx txn, key, val []byte) error {
@@ -276,8 +281,8 @@ func (s *MDBStore) set(tx txn, key, val []byte) error {
 	return err
 }
 
-// Get returns the value stored under a key. It returns [ErrKeyNotFound] if the key is missing, and a nil slice if the
-// value is empty.
+// Get returns the value stored under a key. It returns [ErrKeyNotFound] if the key is missing, and
+// a nil slice if the value is empty.
 func (s *MDBStore) Get(key []byte) ([]byte, error) {
 	var val []byte
 	err := s.read(func(tx txn) error {
@@ -291,8 +296,8 @@ func (s *MDBStore) Get(key []byte) ([]byte, error) {
 	return val, err
 }
 
-// GetUint64 returns the number stored under a key. For a missing key it returns [ErrKeyNotFound]. A value of
-// less than 8 bytes is an error.
+// GetUint64 returns the number stored under a key. For a missing key it returns [ErrKeyNotFound]. A
+// value of less than 8 bytes is an error.
 func (s *MDBStore) GetUint64(key []byte) (uint64, error) {
 	val, err := s.Get(key)
 	if err != nil {

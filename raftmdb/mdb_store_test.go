@@ -74,8 +74,9 @@ func TestPanic(t *testing.T) {
 	}
 }
 
-// A store flushes each transaction, and syncs its directories when it is opened. Without the directory sync, a crash
-// could lose the files' directory entries, and thus all acknowledged writes.
+// A store flushes each transaction, and syncs its directories when it is opened. Without the
+// directory sync, a crash could lose the files' directory entries, and thus all acknowledged
+// writes.
 func TestSyncs(t *testing.T) {
 	var synced []string
 	defer func(f func(string) error) { syncDir = f }(syncDir)

@@ -20,11 +20,12 @@ import (
 
 // This file tests the locks between processes, and a store whose process is killed.
 
-// childRole is the environment variable that makes the test binary run as a child process that opens a store.
+// childRole is the environment variable that makes the test binary run as a child process that
+// opens a store.
 const childRole = "RAFTMDB_CHILD"
 
-// beChild is the main function of a child process. It acts on the store in the directory base, and prints the results.
-// The argument role selects the action.
+// beChild is the main function of a child process. It acts on the store in the directory base, and
+// prints the results. The argument role selects the action.
 func beChild(role, base string) {
 	switch role {
 	case "store": // write entries, and print the index of the last durable entry
@@ -54,8 +55,8 @@ func beChild(role, base string) {
 	}
 }
 
-// startChild starts a process that ends with the test, and returns a scanner of its standard output. The output remains
-// readable after the process has ended.
+// startChild starts a process that ends with the test, and returns a scanner of its standard
+// output. The output remains readable after the process has ended.
 func startChild(t *testing.T, role, base string) (*child.Child, *bufio.Scanner) {
 	t.Helper()
 	r, w, err := os.Pipe()
@@ -71,7 +72,8 @@ func startChild(t *testing.T, role, base string) (*child.Child, *bufio.Scanner) 
 	return c, bufio.NewScanner(r)
 }
 
-// After a process is killed at any moment, its store opens with all acknowledged writes and is no longer locked.
+// After a process is killed at any moment, its store opens with all acknowledged writes and is no
+// longer locked.
 func TestKilled(t *testing.T) {
 	base := t.TempDir()
 	for run := range 3 {
@@ -111,8 +113,9 @@ func scan(t *testing.T, out *bufio.Scanner) string {
 	return out.Text()
 }
 
-// This store and raft-mdb cannot have the same directory open at once, whichever of them opens it first. That holds even
-// though raft-mdb ignores the lock that this store takes on the directory itself.
+// This store and raft-mdb cannot have the same directory open at once, whichever of them opens it
+// first. That holds even though raft-mdb ignores the lock that this store takes on the directory
+// itself.
 func TestLockedByRaftMDB(t *testing.T) {
 	s := openNew(t)
 	expectLocked(t, s)
@@ -135,8 +138,8 @@ func expectLocked(t *testing.T, s *MDBStore) {
 	}
 }
 
-// Opening a directory a second time in the same process fails with ErrLocked. Otherwise closing the second store would
-// release the file locks that LMDB holds for the first store.
+// Opening a directory a second time in the same process fails with ErrLocked. Otherwise closing the
+// second store would release the file locks that LMDB holds for the first store.
 func TestOpenTwice(t *testing.T) {
 	s := openNew(t)
 	link := filepath.Join(t.TempDir(), "link")

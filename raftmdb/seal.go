@@ -8,19 +8,20 @@ import (
 	"hash/crc32"
 )
 
-// The seal is a checksum that Close writes over the data that has no checksum of its own: term and vote, the commit
-// index, and the indexes of the entries. The seal is checked only if nothing was written to the file after it. A
-// program that does not update the seal, such as raft-mdb, can therefore write to the file without making it look
-// damaged.
+// The seal is a checksum that Close writes over the data that has no checksum of its own: term and
+// vote, the commit index, and the indexes of the entries. The seal is checked only if nothing was
+// written to the file after it. A program that does not update the seal, such as raft-mdb, can
+// therefore write to the file without making it look damaged.
 
 var (
 	keySeal  = []byte("seal")
 	sumTable = crc32.MakeTable(crc32.Castagnoli)
 )
 
-// seal stores a checksum of the stable values and log indexes, from which the next open detects damage. The ID of the
-// transaction is stored with the checksum. LMDB's two meta pages describe the last two transactions. This transaction
-// writes only the checksum, so afterwards all stored data is reachable from either meta page.
+// seal stores a checksum of the stable values and log indexes, from which the next open detects
+// damage. The ID of the transaction is stored with the checksum. LMDB's two meta pages describe the
+// last two transactions. This transaction writes only the checksum, so afterwards all stored data
+// is reachable from either meta page.
 func (s *MDBStore) seal(tx txn) error {
 	sum, err := s.sumOf(tx)
 	if err != nil {
@@ -29,8 +30,8 @@ func (s *MDBStore) seal(tx txn) error {
 	return tx.put(s.meta, keySeal, binary.BigEndian.AppendUint32(uint64Bytes(tx.id()), sum))
 }
 
-// checkSeal returns an error if the file's content does not match the checksum written by Close, provided that
-// nothing was written since.
+// checkSeal returns an error if the file's content does not match the checksum written by Close,
+// provided that nothing was written since.
 func (s *MDBStore) checkSeal(tx txn) error {
 	seal, err := tx.get(s.meta, keySeal)
 	if err == errNotFound || err == nil && (len(seal) != 12 || binary.BigEndian.Uint64(seal) != tx.id()) {
@@ -46,8 +47,8 @@ func (s *MDBStore) checkSeal(tx txn) error {
 	return nil
 }
 
-// sumOf returns a CRC-32C of the stable store's keys and values, the log's indexes and the commit index. Close
-// stores it so that the next open can detect damage.
+// sumOf returns a CRC-32C of the stable store's keys and values, the log's indexes and the commit
+// index. Close stores it so that the next open can detect damage.
 func (s *MDBStore) sumOf(tx txn) (sum uint32, err error) {
 	add := func(b []byte) {
 		sum = crc32.Update(sum, sumTable, binary.BigEndian.AppendUint32(nil, uint32(len(b))))

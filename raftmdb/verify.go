@@ -14,9 +14,9 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file checks the page structure of a data file before LMDB uses it. LMDB does not validate pages, so a damaged or
-// missing page would crash the process with a signal, perhaps days later. The values in the pages are checked
-// elsewhere: entries by package logentry, the rest by seal.go.
+// This file checks the page structure of a data file before LMDB uses it. LMDB does not validate
+// pages, so a damaged or missing page would crash the process with a signal, perhaps days later.
+// The values in the pages are checked elsewhere: entries by package logentry, the rest by seal.go.
 
 // verify returns an error if a data file is damaged. The caller must keep writers away.
 func verify(path string) error {
@@ -40,10 +40,11 @@ func damaged(path string, err error) error {
 
 const remedy = "remove this server from the cluster and add it again empty; only if no other server has the data restore its files from a copy"
 
-// These constants describe LMDB's file format. A page begins with its number, its kind, and the bounds of its free space.
-// An overflow page has a page count in place of the bounds. The offsets of the page's nodes follow, two bytes each, in
-// key order. A node begins with the size of its value or, in a branch, the number of its child page. Then come the node's
-// flags, the size of its key, and the key. The first two pages are meta pages, written alternately. All numbers are in
+// These constants describe LMDB's file format. A page begins with its number, its kind, and the
+// bounds of its free space. An overflow page has a page count in place of the bounds. The offsets
+// of the page's nodes follow, two bytes each, in key order. A node begins with the size of its
+// value or, in a branch, the number of its child page. Then come the node's flags, the size of its
+// key, and the key. The first two pages are meta pages, written alternately. All numbers are in
 // native byte order.
 const (
 	pageHead = 16
@@ -61,9 +62,9 @@ const (
 
 	numberKeys = 8 // database flag: the keys are integers
 
-	// firstPages is an upper bound on the pages written by the first transaction, which creates the databases. If a crash
-	// interrupts that transaction, the file has up to this many pages although its meta pages describe it as empty. A
-	// larger file with such meta pages is damaged.
+	// firstPages is an upper bound on the pages written by the first transaction, which creates the
+	// databases. If a crash interrupts that transaction, the file has up to this many pages
+	// although its meta pages describe it as empty. A larger file with such meta pages is damaged.
 	firstPages = 16
 
 	noPage      = ^uint64(0)
@@ -84,7 +85,8 @@ func readDB(b []byte) dbRecord {
 	return dbRecord{flags: order.Uint16(b[4:]), depth: order.Uint16(b[6:]), entries: order.Uint64(b[32:]), root: order.Uint64(b[40:])}
 }
 
-// meta is the content of an LMDB meta page: page size, root databases, last page and transaction ID.
+// meta is the content of an LMDB meta page: page size, root databases, last page and transaction
+// ID.
 type meta struct {
 	pageSize   int64
 	free, main dbRecord
@@ -135,7 +137,8 @@ func newestMeta(f io.ReaderAt) (meta, error) {
 	return first, nil
 }
 
-// pages is an LMDB data file that is being checked for damage, with the set of pages referenced so far.
+// pages is an LMDB data file that is being checked for damage, with the set of pages referenced so
+// far.
 type pages struct {
 	f    io.ReaderAt
 	size int64
@@ -154,8 +157,9 @@ func verifyPages(f *os.File) error {
 	if err != nil {
 		return err
 	}
-	// Pages that were allocated and freed again are never written, so the file may end before its last page. Each
-	// unwritten page takes 8 bytes in the free list, so a file of n bytes can lack at most n/8 pages.
+	// Pages that were allocated and freed again are never written, so the file may end before its
+	// last page. Each unwritten page takes 8 bytes in the free list, so a file of n bytes can lack
+	// at most n/8 pages.
 	written := uint64(info.Size() / m.pageSize)
 	if m.txid == 0 && written > firstPages {
 		return errors.New("the meta pages describe an empty file, but the file has data")
@@ -185,7 +189,8 @@ type tree struct {
 	name  string
 	count uint64 // entries found so far
 
-	// value, if not nil, checks the value that is stored under key. It calls read to get the value's bytes.
+	// value, if not nil, checks the value that is stored under key. It calls read to get the
+	// value's bytes.
 	value func(key []byte, flags uint16, read func() ([]byte, error)) error
 }
 
@@ -204,13 +209,14 @@ func (p *pages) checkDatabase(name string, db dbRecord, flags uint16, value func
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	if t.count != db.entries {
-		return fmt.Errorf("%s has %d entries, not %d", name, t.count, db.entries) // typical of a copy made while in use
+		// Typical of a copy made while in use.
+		return fmt.Errorf("%s has %d entries, not %d", name, t.count, db.entries)
 	}
 	return nil
 }
 
-// checkNamed checks a record in LMDB's list of databases, and all pages of the database that it describes, for
-// damage.
+// checkNamed checks a record in LMDB's list of databases, and all pages of the database that it
+// describes, for damage.
 func (p *pages) checkNamed(key []byte, flags uint16, read func() ([]byte, error)) error {
 	b, err := read()
 	if err != nil {
@@ -225,9 +231,9 @@ func (p *pages) checkNamed(key []byte, flags uint16, read func() ([]byte, error)
 	return below.checkDatabase(fmt.Sprintf("database %q", key), readDB(b), 0, valuesOf(string(key)))
 }
 
-// valuesOf returns a function that checks whether a value belongs in the named database. A file that was copied while the
-// store was in use may have a page of the log in place of term and vote. Without this check the store would open such a
-// file, with term and vote missing.
+// valuesOf returns a function that checks whether a value belongs in the named database. A file
+// that was copied while the store was in use may have a page of the log in place of term and vote.
+// Without this check the store would open such a file, with term and vote missing.
 func valuesOf(name string) func(key []byte, flags uint16, read func() ([]byte, error)) error {
 	return func(key []byte, flags uint16, read func() ([]byte, error)) error {
 		mayBeIndex := len(key) == 8
@@ -249,8 +255,8 @@ func valuesOf(name string) func(key []byte, flags uint16, read func() ([]byte, e
 	}
 }
 
-// checkFree checks that no page in a record of the free list is in use: LMDB would overwrite it. The key is the
-// ID of the transaction that freed the pages.
+// checkFree checks that no page in a record of the free list is in use: LMDB would overwrite it.
+// The key is the ID of the transaction that freed the pages.
 func (p *pages) checkFree(key []byte, _ uint16, read func() ([]byte, error)) error {
 	b, err := read()
 	if err != nil {
@@ -274,8 +280,9 @@ func (p *pages) checkFree(key []byte, _ uint16, read func() ([]byte, error)) err
 	return nil
 }
 
-// use marks count consecutive pages, starting at page id, as referenced. It fails if one of them is out of range or
-// already marked. A page may be referenced only once, by a tree or by the free list.
+// use marks count consecutive pages, starting at page id, as referenced. It fails if one of them is
+// out of range or already marked. A page may be referenced only once, by a tree or by the free
+// list.
 func (p *pages) use(id, count uint64) error {
 	if id > p.last || count > p.last-id+1 {
 		return fmt.Errorf("page %d is out of range: the last page is %d", id, p.last)
@@ -338,8 +345,8 @@ var (
 	errMisplacedKey  = errors.New("a key is out of order or has an invalid size")
 )
 
-// checkTree checks a page and its descendants, whose keys must be in [low, high). If low or high is nil, the range is
-// unbounded at that end.
+// checkTree checks a page and its descendants, whose keys must be in [low, high). If low or high is
+// nil, the range is unbounded at that end.
 func (p *pages) checkTree(t *tree, id uint64, depth int, low, high []byte) error {
 	if err := p.use(id, 1); err != nil {
 		return err
@@ -418,7 +425,8 @@ func (t *tree) compare(a, b []byte) int {
 	return cmp.Compare(order.Uint64(a), order.Uint64(b))
 }
 
-// checkValue returns an error if a key-value pair in a leaf page, or its overflow pages, are malformed.
+// checkValue returns an error if a key-value pair in a leaf page, or its overflow pages, are
+// malformed.
 func (p *pages) checkValue(t *tree, n node) error {
 	if len(n.key) == 0 || t.flags == numberKeys && len(n.key) != 8 {
 		return errMisplacedKey
@@ -444,8 +452,8 @@ func (p *pages) checkValue(t *tree, n node) error {
 	return t.value(n.key, n.flags, read)
 }
 
-// checkOverflow returns an error unless the overflow pages that begin at page id can hold a value of size
-// bytes. It marks them as referenced.
+// checkOverflow returns an error unless the overflow pages that begin at page id can hold a value
+// of size bytes. It marks them as referenced.
 func (p *pages) checkOverflow(id uint64, size int64) error {
 	head := make([]byte, pageHead)
 	if id > p.last {

@@ -40,8 +40,8 @@ func (c *counter) Restore(r io.ReadCloser) error {
 	return err
 }
 
-// This example runs a replicated service on one server. To run it on several servers, set Advertise and Join; nothing
-// else changes.
+// This example runs a replicated service on one server. To run it on several servers, set Advertise
+// and Join; nothing else changes.
 func Example() {
 	dir, err := os.MkdirTemp("", "counter")
 	if err != nil {

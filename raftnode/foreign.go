@@ -13,17 +13,19 @@ import (
 	"github.com/hashicorp/raft/internal/storage/layout"
 )
 
-// This file keeps a server from starting with a new, empty log while its real log is in the same directory in another
-// format. Such a server would have forgotten its votes and its entries, and could become the leader without them.
+// This file keeps a server from starting with a new, empty log while its real log is in the same
+// directory in another format. Such a server would have forgotten its votes and its entries, and
+// could become the leader without them.
 
-// foreignLog is a log in Config.Dir that the default store does not open. Its Kind is layout.None if there is none.
+// foreignLog is a log in Config.Dir that the default store does not open. Its Kind is layout.None
+// if there is none.
 type foreignLog struct {
 	layout.Log
 	dir, own string // dir is Config.Dir, and own is the directory of the default log store
 }
 
-// findForeignLog looks in dir for a log other than the default log. If there is such a log and the default log does not
-// exist, findForeignLog returns an error. It creates no files.
+// findForeignLog looks in dir for a log other than the default log. If there is such a log and the
+// default log does not exist, findForeignLog returns an error. It creates no files.
 func findForeignLog(dir string) (foreignLog, error) {
 	dir = filepath.Clean(dir)
 	f := foreignLog{dir: dir, own: filepath.Join(dir, layout.OwnName)}
@@ -35,7 +37,9 @@ func findForeignLog(dir string) (foreignLog, error) {
 		for _, log := range layout.LogsIn(home) {
 			switch {
 			case isSameFile(log.Path, f.own) && log.Kind == layout.WAL, log.Path == layout.SharedLog(dir):
-			case log.Path == home && log.Kind == layout.LMDB: // this is a service's own LMDB database; a Raft log would be in the subdirectory mdb
+			case log.Path == home && log.Kind == layout.LMDB:
+				// This is a service's own LMDB database; a Raft log would be in the subdirectory
+				// mdb.
 			case log.Path == f.own:
 				return f, fmt.Errorf("%s has a log of %s: rename that directory and start the server again; the server will then fail with instructions for converting the log", f.own, openers[log.Kind])
 			case f.Kind == layout.None:
@@ -75,8 +79,8 @@ func (f foreignLog) refusal() error {
 		f.dir, f.Path, hint, openers[f.Kind], filepath.Join(home, layout.OwnName))
 }
 
-// judge returns an error if a foreign log exists and the default log is empty. If the default log has entries, judge only
-// logs a warning about the foreign log.
+// judge returns an error if a foreign log exists and the default log is empty. If the default log
+// has entries, judge only logs a warning about the foreign log.
 func (f foreignLog) judge(own raft.LogStore, logger hclog.Logger) error {
 	if f.Kind == layout.None {
 		return nil
@@ -98,9 +102,9 @@ func (f foreignLog) problem() error {
 	return fmt.Errorf("the log %s is ignored: if raftwal.Move has converted it, move it out of the directory, and restart", f.Path)
 }
 
-// markDefaultLog records with a marker file in dir whether the server uses the default log store. The file lets raftctl
-// inspect distinguish a lost log from a log in a custom store. Errors are ignored, because the server itself does not
-// need the file.
+// markDefaultLog records with a marker file in dir whether the server uses the default log store.
+// The file lets raftctl inspect distinguish a lost log from a log in a custom store. Errors are
+// ignored, because the server itself does not need the file.
 func markDefaultLog(dir string, isUsed bool) {
 	switch mark := filepath.Join(dir, layout.OwnMarkName); {
 	case isUsed:

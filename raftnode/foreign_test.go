@@ -19,10 +19,12 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file tests how Open treats logs of other formats. The conversion of a real log of hashicorp/raft-wal is tested in
-// testing/suites/compat, because only that module may import the package.
+// This file tests how Open treats logs of other formats. The conversion of a real log of
+// hashicorp/raft-wal is tested in testing/suites/compat, because only that module may import the
+// package.
 
-// place creates a file below dir. The file is a BoltDB log if its name ends in raft.db or .dat, and is empty otherwise.
+// place creates a file below dir. The file is a BoltDB log if its name ends in raft.db or .dat, and
+// is empty otherwise.
 func place(t *testing.T, dir, name string) {
 	t.Helper()
 	path := filepath.Join(dir, name)
@@ -78,7 +80,8 @@ func TestOpenRefusesForeignLog(t *testing.T) {
 	}
 }
 
-// If DIR/log contains a log of hashicorp/raft-wal, the error of Open names that format instead of reporting damage.
+// If DIR/log contains a log of hashicorp/raft-wal, the error of Open names that format instead of
+// reporting damage.
 func TestOpenRefusesForeignLogInItsPlace(t *testing.T) {
 	dir := t.TempDir()
 	place(t, dir, "log/00000000000000000001-0000000000000000.wal")
@@ -87,8 +90,8 @@ func TestOpenRefusesForeignLogInItsPlace(t *testing.T) {
 	}
 }
 
-// Open does not mistake a service's own database files for a Raft log. If raftnode's own log already has entries, a log
-// in another format causes only a warning.
+// Open does not mistake a service's own database files for a Raft log. If raftnode's own log
+// already has entries, a log in another format causes only a warning.
 func TestOpenBesideOtherFiles(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"data.mdb", "state/data.mdb", "wal-staging/00000001.wal", "empty.db"} {

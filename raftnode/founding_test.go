@@ -20,8 +20,8 @@ import (
 
 var runs = flag.Int("founding.runs", 15, "how many clusters are founded under faults")
 
-// world holds the state of one test run in a synctest bubble: the servers, and the writes that the servers have
-// acknowledged.
+// world holds the state of one test run in a synctest bubble: the servers, and the writes that the
+// servers have acknowledged.
 type world struct {
 	t       *testing.T
 	rng     *rand.Rand
@@ -48,7 +48,8 @@ func (b *lockedBuffer) Write(p []byte) (int, error) {
 	return b.Buffer.Write(p)
 }
 
-// server is one machine of the test: a raftnode.Node while it is up, and a disk that survives crashes.
+// server is one machine of the test: a raftnode.Node while it is up, and a disk that survives
+// crashes.
 type server struct {
 	*world
 	addr  raft.ServerAddress
@@ -59,8 +60,8 @@ type server struct {
 	node  *raftnode.Node // nil while the server is down
 }
 
-// journal is a state machine that fails the test if two servers apply different commands at the same index, even across
-// restarts.
+// journal is a state machine that fails the test if two servers apply different commands at the
+// same index, even across restarts.
 type journal struct {
 	rafttest.MockFSM
 	world *world
@@ -157,8 +158,9 @@ func (w *world) propose(s *server, command string, within time.Duration) bool {
 	return true
 }
 
-// Servers that know only each other's addresses form exactly one cluster, and lose no acknowledged write. The test
-// starts them in random order, crashes them at random moments, and wipes the disks of a minority.
+// Servers that know only each other's addresses form exactly one cluster, and lose no acknowledged
+// write. The test starts them in random order, crashes them at random moments, and wipes the disks
+// of a minority.
 func TestFounding(t *testing.T) {
 	for seed := range uint64(*runs) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -172,9 +174,9 @@ func TestFounding(t *testing.T) {
 	}
 }
 
-// Once a cluster has been formed, it accepts writes whenever a majority of its voters is running with intact disks. That
-// holds even if the server that formed the cluster is down, and one of the running voters has not received any entry
-// yet.
+// Once a cluster has been formed, it accepts writes whenever a majority of its voters is running
+// with intact disks. That holds even if the server that formed the cluster is down, and one of the
+// running voters has not received any entry yet.
 func TestFoundedMajority(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		w := newWorld(t, 1, 3)
@@ -221,8 +223,8 @@ func TestShutdownHandsOver(t *testing.T) {
 	})
 }
 
-// expectWritesWith crashes all servers, restarts two of them, and checks that they acknowledge a write within five
-// seconds.
+// expectWritesWith crashes all servers, restarts two of them, and checks that they acknowledge a
+// write within five seconds.
 func (w *world) expectWritesWith(two ...*server) {
 	for _, s := range w.servers {
 		s.crash()
@@ -237,7 +239,8 @@ func (w *world) expectWritesWith(two ...*server) {
 	}
 }
 
-// injectFaults starts the servers, and then crashes, isolates and wipes them at random while clients write.
+// injectFaults starts the servers, and then crashes, isolates and wipes them at random while
+// clients write.
 func (w *world) injectFaults() {
 	between := func(lo, hi time.Duration) time.Duration { return lo + time.Duration(w.rng.Int64N(int64(hi-lo))) }
 	w.net.SetLatency(0, between(1, 30*time.Millisecond))
@@ -288,8 +291,8 @@ func (w *world) injectFaults() {
 	clients.Wait()
 }
 
-// check starts all servers, and checks that they have the same state and have applied every acknowledged write exactly
-// once.
+// check starts all servers, and checks that they have the same state and have applied every
+// acknowledged write exactly once.
 func (w *world) check() {
 	w.net.Heal()
 	for _, s := range w.servers {
@@ -299,7 +302,8 @@ func (w *world) check() {
 	}
 	for _, s := range w.servers {
 		deadline := time.Now().Add(time.Minute)
-		for try := 0; !w.propose(s, fmt.Sprint(s.addr, " at last, try ", try), time.Until(deadline)); try++ { // each try has its own command, because a failed one may still be applied
+		// Each try has its own command, because a failed one may still be applied.
+		for try := 0; !w.propose(s, fmt.Sprint(s.addr, " at last, try ", try), time.Until(deadline)); try++ {
 			if !time.Now().Before(deadline) {
 				w.t.Fatalf("%s does not acknowledge a write within a minute", s.addr)
 			}

@@ -24,8 +24,8 @@ import (
 
 // This file tests disks that other programs have filled.
 
-// btrfsDisk returns a directory on a new btrfs file system. The mount is detached at once, so that it cannot outlive the
-// test.
+// btrfsDisk returns a directory on a new btrfs file system. The mount is detached at once, so that
+// it cannot outlive the test.
 func btrfsDisk(t *testing.T) string {
 	image, dir := filepath.Join(t.TempDir(), "image"), t.TempDir()
 	must(t, os.WriteFile(image, nil, 0o600), os.Truncate(image, 128<<20))
@@ -57,8 +57,8 @@ func fillUp(t *testing.T, dir string) {
 	must(t, f.Sync(), f.Close())
 }
 
-// The stores can save a new term on a full btrfs, where even an overwrite needs space. The test fills the disk again
-// before each start, as another program might.
+// The stores can save a new term on a full btrfs, where even an overwrite needs space. The test
+// fills the disk again before each start, as another program might.
 func TestVotesOnFullBtrfs(t *testing.T) {
 	type store interface {
 		raft.LogStore
@@ -77,10 +77,12 @@ func TestVotesOnFullBtrfs(t *testing.T) {
 				must(t, err)
 				must(t, do(s), s.Close())
 			}
-			use(func(s store) error { // writing and deleting a large entry leaves free pages in a Bolt file
+			// Writing and deleting a large entry leaves free pages in a Bolt file.
+			use(func(s store) error {
 				return errors.Join(s.StoreLog(&raft.Log{Index: 1, Term: 1, Data: make([]byte, 4<<20)}), s.DeleteRange(1, 1))
 			})
-			must(t, os.RemoveAll(filepath.Join(dir, "log.reserve"))) // simulate a log written by hashicorp/raft, which has no reserve file
+			// Simulate a log written by hashicorp/raft, which has no reserve file.
+			must(t, os.RemoveAll(filepath.Join(dir, "log.reserve")))
 			use(func(s store) error { return s.StoreLog(&raft.Log{Index: 1, Term: 1, Data: make([]byte, 512<<10)}) })
 			for term := range uint64(3) {
 				fillUp(t, dir)
@@ -90,8 +92,8 @@ func TestVotesOnFullBtrfs(t *testing.T) {
 	}
 }
 
-// A reserve file holds preallocated disk space. When part of that space is released on a full btrfs, other files can use
-// the part at once, without waiting for the rest to be released.
+// A reserve file holds preallocated disk space. When part of that space is released on a full
+// btrfs, other files can use the part at once, without waiting for the rest to be released.
 func TestReserveOnFullBtrfs(t *testing.T) {
 	const part = 4 * reserve.Piece
 	dir := btrfsDisk(t)
@@ -104,7 +106,8 @@ func TestReserveOnFullBtrfs(t *testing.T) {
 	}
 }
 
-// A server starts on a file system that is out of inodes, and reports the lack of inodes in its status and in errors.
+// A server starts on a file system that is out of inodes, and reports the lack of inodes in its
+// status and in errors.
 func TestOutOfInodes(t *testing.T) {
 	dir, _ := smallDisk(t, 50)
 	config := raftnode.Config{Dir: dir, Advertise: freeAddrs(t, 1)[0]}

@@ -41,7 +41,8 @@ func (c *Config) ensureID(addr raft.ServerAddress) (raft.ServerID, error) {
 		return "", fmt.Errorf("%s has a server's state but not its ID: if the server was started without this package, set ID to its LocalID; "+
 			"if its log is lost, empty the whole directory", c.Dir)
 	case len(c.Join) > 0:
-		id = "server-" + string(addr) // the server gets the same ID again after losing its disk, so the cluster recognizes it
+		// The server gets the same ID again after losing its disk, so the cluster recognizes it.
+		id = "server-" + string(addr)
 	default:
 		id = "server-" + rand.Text()[:8]
 	}

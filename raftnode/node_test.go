@@ -72,8 +72,8 @@ func stop(t *testing.T, node *raftnode.Node) {
 	}
 }
 
-// propose retries a command until it is acknowledged. The command may be applied more than once, because its outcome is
-// unknown if the leader stops meanwhile.
+// propose retries a command until it is acknowledged. The command may be applied more than once,
+// because its outcome is unknown if the leader stops meanwhile.
 func propose(t *testing.T, node *raftnode.Node, command string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
@@ -87,8 +87,9 @@ func propose(t *testing.T, node *raftnode.Node, command string) {
 	}
 }
 
-// A server that has lost its disk rejoins the cluster to which most servers on its Join list belong. If the list
-// includes a server of another cluster by mistake, the server does not join that cluster.
+// A server that has lost its disk rejoins the cluster to which most servers on its Join list
+// belong. If the list includes a server of another cluster by mistake, the server does not join
+// that cluster.
 func TestStrayOnTheList(t *testing.T) {
 	addrs, dir := freeAddrs(t, 4), t.TempDir()
 	slices.Sort(addrs)
@@ -109,8 +110,8 @@ func TestStrayOnTheList(t *testing.T) {
 	}
 }
 
-// Three servers form a cluster, using TCP with TLS and real files. One of them rejoins with an empty directory, a fourth
-// server joins later, and all four become voters.
+// Three servers form a cluster, using TCP with TLS and real files. One of them rejoins with an
+// empty directory, a fourth server joins later, and all four become voters.
 func TestServers(t *testing.T) {
 	authority, err := certs.NewAuthority("test")
 	if err != nil {
@@ -151,7 +152,8 @@ func TestServers(t *testing.T) {
 	}
 }
 
-// A single server that restarts at another address keeps its ID, and a server that joins it learns the new address.
+// A single server that restarts at another address keeps its ID, and a server that joins it learns
+// the new address.
 func TestAlone(t *testing.T) {
 	dir := t.TempDir()
 	node := open(t, raftnode.Config{Dir: dir})
@@ -170,7 +172,8 @@ func TestAlone(t *testing.T) {
 	}
 }
 
-// A service may call AddVoter itself, as with hashicorp/raft, for a server that is started with a Join list.
+// A service may call AddVoter itself, as with hashicorp/raft, for a server that is started with a
+// Join list.
 func TestAddVoterThatJoins(t *testing.T) {
 	addrs := freeAddrs(t, 2)
 	first := open(t, raftnode.Config{Dir: t.TempDir(), ID: "a", Advertise: addrs[0]})
@@ -181,8 +184,8 @@ func TestAddVoterThatJoins(t *testing.T) {
 	propose(t, open(t, raftnode.Config{Dir: t.TempDir(), ID: "b", Advertise: addrs[1], Join: addrs}), "b")
 }
 
-// Open refuses a directory that has snapshots but has lost its log, because the server has forgotten its votes and its
-// entries.
+// Open refuses a directory that has snapshots but has lost its log, because the server has
+// forgotten its votes and its entries.
 func TestLostLogBesideSnapshots(t *testing.T) {
 	dir, addrs := t.TempDir(), freeAddrs(t, 1)
 	config := raftnode.Config{Dir: dir, ID: "a", Advertise: addrs[0], Join: addrs}
@@ -206,7 +209,8 @@ func TestNewDirectoryWithOwnSnapshots(t *testing.T) {
 	propose(t, open(t, config), "a")
 }
 
-// Without a Logger, the warning about a changed address goes to raft.Config.LogOutput, as with hashicorp/raft.
+// Without a Logger, the warning about a changed address goes to raft.Config.LogOutput, as with
+// hashicorp/raft.
 func TestLogOutput(t *testing.T) {
 	dir, addrs := t.TempDir(), freeAddrs(t, 2)
 	for _, addr := range addrs {
@@ -223,16 +227,16 @@ func TestLogOutput(t *testing.T) {
 	}
 }
 
-// If a server was still waiting for the other servers on its Join list, it can be restarted without the list. It then
-// forms a single-server cluster.
+// If a server was still waiting for the other servers on its Join list, it can be restarted without
+// the list. It then forms a single-server cluster.
 func TestAloneAfterAll(t *testing.T) {
 	dir, addrs := t.TempDir(), freeAddrs(t, 2)
 	stop(t, open(t, raftnode.Config{Dir: dir, Advertise: addrs[0], Join: addrs}))
 	propose(t, open(t, raftnode.Config{Dir: dir, Advertise: addrs[0]}), "a")
 }
 
-// After two of three servers are lost with their disks, Recover lets the third continue with its data, and new servers
-// join it.
+// After two of three servers are lost with their disks, Recover lets the third continue with its
+// data, and new servers join it.
 func TestRecover(t *testing.T) {
 	addrs, dir := freeAddrs(t, 3), t.TempDir()
 	configOf := func(i int) raftnode.Config {
@@ -276,7 +280,8 @@ func TestRecover(t *testing.T) {
 	}
 }
 
-// Open rejects each invalid configuration at once with an error that says what to do, and leaves the directory usable.
+// Open rejects each invalid configuration at once with an error that says what to do, and leaves
+// the directory usable.
 func TestOpenRefuses(t *testing.T) {
 	addrs := freeAddrs(t, 3)
 	used, kept := t.TempDir(), t.TempDir()
@@ -322,7 +327,8 @@ func TestOpenRefuses(t *testing.T) {
 	propose(t, open(t, raftnode.Config{Dir: kept}), "a")
 }
 
-// A server that has a cluster of its own although Join lists others says so, until another has joined.
+// A server that has a cluster of its own although Join lists others says so, until another has
+// joined.
 func TestLoneServerWithJoinIsMisconfigured(t *testing.T) {
 	addrs, dir := freeAddrs(t, 2), t.TempDir()
 	stop(t, open(t, raftnode.Config{Dir: dir, Listen: addrs[0]}))

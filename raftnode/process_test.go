@@ -24,12 +24,12 @@ import (
 
 var processRuns = flag.Int("founding.processes", 1, "how many clusters of processes are founded under kills")
 
-// serverVariable is the environment variable that makes the test binary run as a server. Its value is the server's
-// address.
+// serverVariable is the environment variable that makes the test binary run as a server. Its value
+// is the server's address.
 const serverVariable = "RAFTNODE_TEST_SERVER"
 
-// kindVariable is the environment variable that selects the kind of server that the child process runs. Its value is a
-// key of the map "servers".
+// kindVariable is the environment variable that selects the kind of server that the child process
+// runs. Its value is a key of the map "servers".
 const kindVariable = "RAFTNODE_TEST_KIND"
 
 var servers = map[string]func(addr, dir string, join []string){"": serve}
@@ -42,8 +42,8 @@ func TestMain(m *testing.M) {
 	leaks.Main(m)
 }
 
-// serve runs a server until standard input ends. It proposes each line of input as a command, and prints "ok" or the
-// error. For the line "list" it prints all applied commands instead.
+// serve runs a server until standard input ends. It proposes each line of input as a command, and
+// prints "ok" or the error. For the line "list" it prints all applied commands instead.
 func serve(addr, dir string, join []string) {
 	fsm := new(rafttest.MockFSM)
 	node, err := raftnode.Open(raftnode.Config{
@@ -115,8 +115,8 @@ func (p *process) ask(line string) string {
 	return strings.TrimSpace(answer)
 }
 
-// Three processes with the same Join list form one cluster and lose no acknowledged write. The test starts them in
-// random order, kills them at random moments, and deletes the directory of one.
+// Three processes with the same Join list form one cluster and lose no acknowledged write. The test
+// starts them in random order, kills them at random moments, and deletes the directory of one.
 func TestProcesses(t *testing.T) {
 	for run := range *processRuns {
 		t.Run(fmt.Sprint(run), func(t *testing.T) {
@@ -158,8 +158,8 @@ func TestProcesses(t *testing.T) {
 	}
 }
 
-// writeWhileKilling kills and restarts servers while it writes to them, and returns the acknowledged commands. All
-// servers are up when it returns.
+// writeWhileKilling kills and restarts servers while it writes to them, and returns the
+// acknowledged commands. All servers are up when it returns.
 func writeWhileKilling(t *testing.T, all []*process, addrs []string, log io.Writer) (acked []string) {
 	const rounds = 8
 	wiped := rand.IntN(rounds)
@@ -167,7 +167,8 @@ func writeWhileKilling(t *testing.T, all []*process, addrs []string, log io.Writ
 		for _, i := range rand.Perm(len(all)) {
 			if p := all[i]; p.cmd == nil && (round == rounds || rand.IntN(3) > 0) {
 				p.start(t, log, addrs)
-				time.Sleep(time.Duration(rand.IntN(200)) * time.Millisecond) // a random delay varies the timing of the starts
+				// A random delay varies the timing of the starts.
+				time.Sleep(time.Duration(rand.IntN(200)) * time.Millisecond)
 			}
 		}
 		for i, p := range all {

@@ -36,8 +36,8 @@ const (
 
 func init() { servers["values"] = serveValues }
 
-// values is a state machine that maps keys to large values. Its snapshot is a copy of the map. Each command is stored as
-// a value, and the command's first eight bytes are the key.
+// values is a state machine that maps keys to large values. Its snapshot is a copy of the map. Each
+// command is stored as a value, and the command's first eight bytes are the key.
 type values map[uint64][]byte
 
 func (v values) Apply(e *raft.Log) any {
@@ -70,8 +70,8 @@ func (v values) Restore(r io.ReadCloser) error {
 	}
 }
 
-// serveValues runs a server with default settings. It writes each key that arrives on standard input, and
-// answers "ok", "full" or the error. It answers "count" with the number of keys.
+// serveValues runs a server with default settings. It writes each key that arrives on standard
+// input, and answers "ok", "full" or the error. It answers "count" with the number of keys.
 func serveValues(addr, dir string, join []string) {
 	log.SetPrefix(addr + " ")
 	log.SetFlags(log.Lmicroseconds)
@@ -100,8 +100,9 @@ func serveValues(addr, dir string, join []string) {
 	}
 }
 
-// smallDisk creates a detached tmpfs, which cannot outlive the test. It returns a path that child processes can use, and
-// a function that resizes the tmpfs. inodes limits the number of inodes; 0 means no limit.
+// smallDisk creates a detached tmpfs, which cannot outlive the test. It returns a path that child
+// processes can use, and a function that resizes the tmpfs. inodes limits the number of inodes; 0
+// means no limit.
 func smallDisk(t *testing.T, inodes int) (dir string, resize func(size int)) {
 	config, err := unix.Fsopen("tmpfs", unix.FSOPEN_CLOEXEC)
 	if err != nil {
@@ -118,9 +119,10 @@ func smallDisk(t *testing.T, inodes int) (dir string, resize func(size int)) {
 	}
 }
 
-// writeWhile writes through all servers at once, with one client per server. Each client passes its counts of successful
-// and refused writes to the function "more", and stops when that function returns false. writeWhile returns the total
-// counts. An answer other than success or refusal fails the test.
+// writeWhile writes through all servers at once, with one client per server. Each client passes its
+// counts of successful and refused writes to the function "more", and stops when that function
+// returns false. writeWhile returns the total counts. An answer other than success or refusal fails
+// the test.
 func writeWhile(t *testing.T, phase string, all []*process, key func() int64, more func(ok, full int) bool) (allOK, allFull int) {
 	var (
 		clients sync.WaitGroup
@@ -161,8 +163,8 @@ func writeWhile(t *testing.T, phase string, all []*process, key func() int64, mo
 	return allOK, allFull
 }
 
-// Three processes on small disks can overwrite their state indefinitely. When new data fills the disks,
-// writes are refused and have no effect, and they succeed again once there is space.
+// Three processes on small disks can overwrite their state indefinitely. When new data fills the
+// disks, writes are refused and have no effect, and they succeed again once there is space.
 func TestSmallDisks(t *testing.T) {
 	t.Setenv(kindVariable, "values")
 	output, err := os.Create(filepath.Join(t.TempDir(), "log"))
@@ -202,8 +204,8 @@ func TestSmallDisks(t *testing.T) {
 	_, refused := writeWhile(t, "overwriting", all, oldKey, func(ok, _ int) bool {
 		return len(all)*ok*valueSize < diskSize || time.Now().Before(end)
 	})
-	// Refused writes fail the test only if the flag -space.duration is set. In a short run, a busy machine may take
-	// snapshots too slowly to free the space in time.
+	// Refused writes fail the test only if the flag -space.duration is set. In a short run, a busy
+	// machine may take snapshots too slowly to free the space in time.
 	if refused > 0 && *overwriteFor > 0 {
 		t.Fatal("writes were refused although the state fits")
 	}

@@ -11,10 +11,11 @@ import (
 	"github.com/hashicorp/raft/internal/codec/pemfile"
 )
 
-// TLSFiles returns a server's TLS settings, read from two PEM files. The first file holds the server's key and its
-// certificate, which has the server's ID as a DNS name. The second file holds the certificate of the CA that has signed
-// the certificates of all servers. Both files are read again for every new connection, and every few seconds. Replace a
-// file atomically, for example by a rename, so that the server never reads a half-written file.
+// TLSFiles returns a server's TLS settings, read from two PEM files. The first file holds the
+// server's key and its certificate, which has the server's ID as a DNS name. The second file holds
+// the certificate of the CA that has signed the certificates of all servers. Both files are read
+// again for every new connection, and every few seconds. Replace a file atomically, for example by
+// a rename, so that the server never reads a half-written file.
 //
 // A byte-order mark, an indent and CRLF do no harm. A certificate that can't be used is skipped;
 // the server logs its line, and shows it in [raft.Certificate].Warning.
@@ -48,8 +49,8 @@ func TLSFiles(certificate, authority string) *raft.TransportTLS {
 	}
 }
 
-// checkUsages returns an error unless a certificate is valid for both TLS clients and TLS servers, since each
-// Raft server is both. Public authorities often issue certificates for one use only.
+// checkUsages returns an error unless a certificate is valid for both TLS clients and TLS servers,
+// since each Raft server is both. Public authorities often issue certificates for one use only.
 func checkUsages(certificate *x509.Certificate) error {
 	uses := certificate.ExtKeyUsage
 	if len(uses)+len(certificate.UnknownExtKeyUsage) == 0 || slices.Contains(uses, x509.ExtKeyUsageAny) {

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// checkUsages rejects a certificate that is valid only for TLS clients or only for TLS servers. With such a certificate,
-// the cluster would elect no leader and give no clear reason.
+// checkUsages rejects a certificate that is valid only for TLS clients or only for TLS servers.
+// With such a certificate, the cluster would elect no leader and give no clear reason.
 func TestCheckUsages(t *testing.T) {
 	for _, tt := range []struct {
 		about string

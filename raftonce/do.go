@@ -11,43 +11,47 @@ import (
 
 // This file has the functions that the FSM calls. docs/formats.md describes the records.
 //
-// Every ticket contains a log index. When the Store forgets a used ticket, head.horizon rises to at least that ticket's
-// index, and Do refuses all tickets at or below the horizon. A used ticket is thus either still recorded or refused, and
-// is never applied again, even if a client has made it up. Do also refuses a ticket unless the ticket's index is below
-// the index of the entry being applied. A made-up ticket therefore cannot raise the horizon so far that new tickets are
-// refused.
+// Every ticket contains a log index. When the Store forgets a used ticket, head.horizon rises to at
+// least that ticket's index, and Do refuses all tickets at or below the horizon. A used ticket is
+// thus either still recorded or refused, and is never applied again, even if a client has made it
+// up. Do also refuses a ticket unless the ticket's index is below the index of the entry being
+// applied. A made-up ticket therefore cannot raise the horizon so far that new tickets are refused.
 
-// DefaultLimit is the number of tickets that a Store keeps until [SetLimit] is called. It is the same in all releases,
-// because servers with different limits would diverge.
+// DefaultLimit is the number of tickets that a Store keeps until [SetLimit] is called. It is the
+// same in all releases, because servers with different limits would diverge.
 const DefaultLimit = 100_000
 
-// These errors are the reasons for refusing a ticket. Neither matches [raft.ErrNoEffect], since another copy of the
-// command may take effect.
+// These errors are the reasons for refusing a ticket. Neither matches [raft.ErrNoEffect], since
+// another copy of the command may take effect.
 var (
-	// ErrForgotten means that a ticket is too old to tell whether it was used. The outcome of its command is unknown.
+	// ErrForgotten means that a ticket is too old to tell whether it was used. The outcome of its
+	// command is unknown.
 	ErrForgotten = errors.New("raftonce: the ticket is too old to tell whether its command was applied: check the state before using a new one")
 
-	// ErrBadTicket means that a ticket is zero, or that its log index is ahead of the log. Such a ticket was made up,
-	// belongs to another group, or dates from before a recovery. The refusal is not recorded, so the ticket counts as
-	// new once the log has passed its index.
+	// ErrBadTicket means that a ticket is zero, or that its log index is ahead of the log. Such a
+	// ticket was made up, belongs to another group, or dates from before a recovery. The refusal is
+	// not recorded, so the ticket counts as new once the log has passed its index.
 	ErrBadTicket = errors.New("raftonce: the ticket is missing or ahead of this log: get tickets from NewTicket on this cluster")
 )
 
 // A Result is the answer of [Do]. An FSM can return it as its response.
 type Result struct {
-	Value    []byte // a copy of what apply returned when the ticket was first used; nil if apply returned an empty result
-	Repeated bool   // the command had been applied before
-	Refusal  error  // ErrForgotten or ErrBadTicket if this entry was not applied and there is no Value
+	// Value is a copy of what apply returned when the ticket was first used; nil if apply returned
+	// an empty result.
+	Value []byte
+
+	Repeated bool  // the command had been applied before
+	Refusal  error // ErrForgotten or ErrBadTicket if this entry was not applied and there is no Value
 }
 
-// Do calls apply if the ticket is new, and records its result. For a used ticket Do returns the first result, even
-// if the command is another one. Call it from FSM.Apply, with the entry's index. A refused ticket changes nothing,
-// and is reported in the Result.
+// Do calls apply if the ticket is new, and records its result. For a used ticket Do returns the
+// first result, even if the command is another one. Call it from FSM.Apply, with the entry's index.
+// A refused ticket changes nothing, and is reported in the Result.
 //
-// An error means that apply or the Store has failed: roll the transaction back, and return [raft.Halt]. If apply fails,
-// the ticket is not recorded, and apply must leave no change in memory. Some commands, such as an overdraft, are rejected
-// by all servers alike. apply must report such a rejection in its result and not as an error, because a Halt would stop
-// all servers.
+// An error means that apply or the Store has failed: roll the transaction back, and return
+// [raft.Halt]. If apply fails, the ticket is not recorded, and apply must leave no change in
+// memory. Some commands, such as an overdraft, are rejected by all servers alike. apply must report
+// such a rejection in its result and not as an error, because a Halt would stop all servers.
 func Do(s Store, t Ticket, index uint64, apply func() ([]byte, error)) (Result, error) {
 	record, err := s.Get(recordKey(t))
 	switch {
@@ -83,9 +87,10 @@ func refuse(reason error) Result {
 	return Result{Refusal: reason}
 }
 
-// SetLimit sets how many tickets the Store keeps, and forgets the oldest beyond that. A limit of 0 means
-// [DefaultLimit]. Call it only from FSM.Apply, and take the limit from the command, so that all servers change their
-// limit at the same log entry. Handle an error as you would an error from [Do].
+// SetLimit sets how many tickets the Store keeps, and forgets the oldest beyond that. A limit of 0
+// means [DefaultLimit]. Call it only from FSM.Apply, and take the limit from the command, so that
+// all servers change their limit at the same log entry. Handle an error as you would an error from
+// [Do].
 func SetLimit(s Store, limit uint64) error {
 	h, err := readHead(s)
 	if err != nil {
@@ -95,7 +100,8 @@ func SetLimit(s Store, limit uint64) error {
 	return h.trimAndWrite(s)
 }
 
-// head describes the queue of used tickets that a Store still remembers. They are numbered in the order of their use.
+// head describes the queue of used tickets that a Store still remembers. They are numbered in the
+// order of their use.
 type head struct {
 	first, next uint64 // the sequence numbers of the oldest ticket kept and of the next ticket to be recorded
 	limit       uint64
@@ -103,8 +109,11 @@ type head struct {
 }
 
 const (
-	headKey      = "head"
-	recordFormat = 1 // the first byte of each record; it ensures that the record of an empty result does not look like a missing record
+	headKey = "head"
+
+	// recordFormat is the first byte of each record; it ensures that the record of an empty result
+	// does not look like a missing record.
+	recordFormat = 1
 )
 
 func recordKey(t Ticket) []byte     { return []byte("t" + t.String()) }
@@ -127,8 +136,8 @@ func readHead(s Store) (head, error) {
 	return head{number(b), number(b[8:]), number(b[16:]), number(b[24:])}, nil
 }
 
-// remember stores the record of a new ticket. It reads the queue's bounds and limit from the Store again, because apply
-// may have called SetLimit.
+// remember stores the record of a new ticket. It reads the queue's bounds and limit from the Store
+// again, because apply may have called SetLimit.
 func remember(s Store, t Ticket, record []byte) error {
 	h, err := readHead(s)
 	if err != nil {
@@ -141,7 +150,8 @@ func remember(s Store, t Ticket, record []byte) error {
 	return h.trimAndWrite(s)
 }
 
-// trimAndWrite deletes the oldest tickets until no more than the limit remain, and writes h to the Store.
+// trimAndWrite deletes the oldest tickets until no more than the limit remain, and writes h to the
+// Store.
 func (h head) trimAndWrite(s Store) error {
 	for ; h.next-h.first > h.limit; h.first++ {
 		key := queueKey(h.first)

@@ -36,8 +36,8 @@ func same(t *testing.T, got, want any) {
 	}
 }
 
-// ticketAt builds a ticket with the given log index, without asking a node. The argument number distinguishes tickets
-// that have the same index.
+// ticketAt builds a ticket with the given log index, without asking a node. The argument number
+// distinguishes tickets that have the same index.
 func ticketAt(index, number uint64) (t raftonce.Ticket) {
 	binary.BigEndian.PutUint64(t[:], index)
 	binary.BigEndian.PutUint64(t[16:], number)
@@ -99,7 +99,8 @@ func TestKeptTicketIsAnsweredAtAnyAge(t *testing.T) {
 	same(t, do(t, s, ticketAt(2, 0), 12, ""), repeated("old"))
 	same(t, do(t, s, ticketAt(2, 0), 1, ""), repeated("old"))
 	do(t, s, ticketAt(12, 0), 13, "")
-	same(t, do(t, s, ticketAt(9, 0), 14, ""), forgotten) // ticket 9 stays refused, although the most recently dropped ticket has the lower index 2
+	// Ticket 9 stays refused, although the most recently dropped ticket has the lower index 2.
+	same(t, do(t, s, ticketAt(9, 0), 14, ""), forgotten)
 }
 
 func TestLimit(t *testing.T) {
@@ -118,7 +119,8 @@ func TestLimit(t *testing.T) {
 	same(t, len(*s), 1+2*3)
 }
 
-// No ticket is applied twice, even if tickets with random indexes are used in random order while the limit changes.
+// No ticket is applied twice, even if tickets with random indexes are used in random order while
+// the limit changes.
 func TestNoTicketIsAppliedTwice(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	s, first := new(raftonce.Map), map[raftonce.Ticket]string{}
@@ -136,7 +138,8 @@ func TestNoTicketIsAppliedTwice(t *testing.T) {
 			same(t, result, applied(value))
 			first[ticket] = value
 		}
-		if index%10 == 0 { // the tickets with random indexes do not cause a fresh ticket to be refused
+		// The tickets with random indexes do not cause a fresh ticket to be refused.
+		if index%10 == 0 {
 			same(t, do(t, s, ticketAt(index, 2), index+1, "new"), applied("new"))
 			index++
 		}
@@ -156,8 +159,9 @@ func TestFailedCommandRecordsNoTicket(t *testing.T) {
 	same(t, do(t, s, ticketAt(2, 0), 3, "b"), applied("b"))
 }
 
-// strictStore is a Store that can fail one call; the field "fail" is the number of that call. Like a database,
-// strictStore keeps the slices that are passed to Put, and reuses the memory of Get's result.
+// strictStore is a Store that can fail one call; the field "fail" is the number of that call. Like
+// a database, strictStore keeps the slices that are passed to Put, and reuses the memory of Get's
+// result.
 type strictStore struct {
 	values      map[string][]byte
 	lent        []byte
@@ -243,8 +247,8 @@ func TestMapSurvivesEncoding(t *testing.T) {
 	same(t, fromGob, m)
 }
 
-// The format of the stored records and the default limit must not change, because servers of different releases must
-// write the same records.
+// The format of the stored records and the default limit must not change, because servers of
+// different releases must write the same records.
 func TestStoredRecords(t *testing.T) {
 	s := new(raftonce.Map)
 	must(t, raftonce.SetLimit(s, 1))
@@ -280,7 +284,8 @@ func TestDamagedRecordsAreReported(t *testing.T) {
 	}
 }
 
-// openFast opens a boltCounter without fsync. The tests kill only servers, not machines, so no unsynced write is lost.
+// openFast opens a boltCounter without fsync. The tests kill only servers, not machines, so no
+// unsynced write is lost.
 func openFast(dir string) (*boltCounter, error) {
 	c, err := openBoltCounter(dir)
 	if err == nil {
@@ -289,7 +294,8 @@ func openFast(dir string) (*boltCounter, error) {
 	return c, err
 }
 
-// Both example FSMs pass rafttest.CheckFSM, which also takes snapshots while commands are being applied.
+// Both example FSMs pass rafttest.CheckFSM, which also takes snapshots while commands are being
+// applied.
 func TestExamplesAreSoundFSMs(t *testing.T) {
 	random := func(rng *rand.Rand) []byte {
 		cmd := command{Ticket: ticketAt(1+rng.Uint64N(100), rng.Uint64N(2)), Add: rng.IntN(100)}

@@ -16,13 +16,14 @@ import (
 	"github.com/hashicorp/raft/raftonce"
 )
 
-// bucketStore adapts a bbolt bucket to raftonce.Store. It is valid only during the bucket's transaction.
+// bucketStore adapts a bbolt bucket to raftonce.Store. It is valid only during the bucket's
+// transaction.
 type bucketStore struct{ *bbolt.Bucket }
 
 func (b bucketStore) Get(key []byte) ([]byte, error) { return b.Bucket.Get(key), nil }
 
-// boltCounter is a replicated counter in bbolt, and a raft.DurableFSM. One bucket holds the total, and another holds
-// the used tickets.
+// boltCounter is a replicated counter in bbolt, and a raft.DurableFSM. One bucket holds the total,
+// and another holds the used tickets.
 type boltCounter struct{ *bbolt.DB }
 
 var rowKey, ticketsKey = []byte("row"), []byte("tickets")
@@ -60,8 +61,8 @@ func openBoltCounter(dir string) (*boltCounter, error) {
 	})
 }
 
-// Apply writes the total, the ticket and the entry's index and term in one transaction, so they are stored together or
-// not at all.
+// Apply writes the total, the ticket and the entry's index and term in one transaction, so they are
+// stored together or not at all.
 func (c *boltCounter) Apply(entry *raft.Log) any {
 	var cmd command
 	if err := json.Unmarshal(entry.Data, &cmd); err != nil {
@@ -101,7 +102,8 @@ func (c *boltCounter) LastDurable() (index, term uint64, err error) {
 	return r.Index, r.Term, err
 }
 
-// Snapshot copies the state into memory. The example of raft.DurableFSM shows how to stream a large one.
+// Snapshot copies the state into memory. The example of raft.DurableFSM shows how to stream a large
+// one.
 func (c *boltCounter) Snapshot() (raft.FSMSnapshot, error) {
 	var state counter
 	err := c.View(func(tx *bbolt.Tx) error {
@@ -140,8 +142,8 @@ func (c *boltCounter) RestoreAt(snapshot io.ReadCloser, index, term uint64) erro
 // Restore is never called for a DurableFSM.
 func (c *boltCounter) Restore(snapshot io.ReadCloser) error { return c.RestoreAt(snapshot, 0, 0) }
 
-// This counter is kept in bbolt, and writes each ticket in the same transaction as the total. Used tickets are
-// therefore remembered after a restart.
+// This counter is kept in bbolt, and writes each ticket in the same transaction as the total. Used
+// tickets are therefore remembered after a restart.
 func Example_bbolt() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

@@ -91,8 +91,8 @@ func check(err error) {
 	}
 }
 
-// This example keeps a counter in memory. A client that has missed the answer resends its command with the same ticket,
-// and gets the result of the first attempt.
+// This example keeps a counter in memory. A client that has missed the answer resends its command
+// with the same ticket, and gets the result of the first attempt.
 func Example() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

@@ -23,14 +23,16 @@ import (
 
 var kills = flag.Int("kills", 10, "how many leaders each case of TestLeaderKills kills at least")
 
-// Every increment takes effect exactly once while leaders are killed repeatedly. A client whose own server dies retries
-// with the same ticket on another server.
+// Every increment takes effect exactly once while leaders are killed repeatedly. A client whose own
+// server dies retries with the same ticket on another server.
 func TestLeaderKills(t *testing.T) {
 	for name, c := range map[string]struct {
 		onBolt bool
 		limit  uint64
 	}{
-		"memory":             {false, 300}, // 300 tickets are enough to outlast a call's retries, and few enough to keep snapshots small
+		// 300 tickets are enough to outlast a call's retries, and few enough to keep snapshots
+		// small.
+		"memory":             {false, 300},
 		"bbolt":              {true, 300},
 		"memory, 10 tickets": {false, 10},
 		"bbolt, 10 tickets":  {true, 10},
@@ -118,7 +120,8 @@ type watchedBolt struct {
 
 func (c watchedBolt) Apply(entry *raft.Log) any { return c.w.watch(entry, c.boltCounter.Apply(entry)) }
 
-// watch checks that a ticket's command is applied by exactly one log entry, the same on all servers.
+// watch checks that a ticket's command is applied by exactly one log entry, the same on all
+// servers.
 func (w *world) watch(entry *raft.Log, response any) any {
 	var cmd command
 	result, ok := response.(raftonce.Result)
@@ -160,16 +163,17 @@ func (w *world) run(limit uint64) {
 	}
 }
 
-// isExercised reports whether the run has covered all cases of interest: unknown outcomes, snapshots, repeated tickets
-// and, if the test allows them, forgotten tickets.
+// isExercised reports whether the run has covered all cases of interest: unknown outcomes,
+// snapshots, repeated tickets and, if the test allows them, forgotten tickets.
 func (w *world) isExercised() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.unknown.Load() > 0 && w.snapshots.Load() > 0 && w.repeats > 0 && (w.forgotten > 0 || !w.mayForget)
 }
 
-// killLeader kills the leader, and restarts it once the other servers have moved on. Sometimes killLeader first cuts the
-// link from the leader to one follower, so that the follower misses the leader's last answers to forwarded commands.
+// killLeader kills the leader, and restarts it once the other servers have moved on. Sometimes
+// killLeader first cuts the link from the leader to one follower, so that the follower misses the
+// leader's last answers to forwarded commands.
 func (w *world) killLeader() {
 	leader := w.LeaderNode()
 	if deaf := w.Nodes()[rand.IntN(3)]; deaf != leader {
@@ -208,8 +212,8 @@ func (n countingNode) Propose(ctx context.Context, command []byte) (any, uint64,
 	return response, index, err
 }
 
-// onSurvivor calls f with a random server. If f fails and that server has been killed, onSurvivor picks a server again
-// and retries.
+// onSurvivor calls f with a random server. If f fails and that server has been killed, onSurvivor
+// picks a server again and retries.
 func (w *world) onSurvivor(f func(raftonce.Node) error) error {
 	for {
 		r := w.Nodes()[rand.IntN(3)].Raft()

@@ -16,7 +16,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// scriptedNode answers each call with the next of its errors, and repeats the last error when they run out.
+// scriptedNode answers each call with the next of its errors, and repeats the last error when they
+// run out.
 type scriptedNode struct {
 	errs     []error
 	response any
@@ -146,7 +147,8 @@ func TestFailedDatabaseHalts(t *testing.T) {
 		}
 		<-n.Raft().Done()
 		must(t, n.Start())
-		same(t, propose(t, n.Raft(), cmd), repeated("5")) // the server has applied the entry during its restart
+		// The server has applied the entry during its restart.
+		same(t, propose(t, n.Raft(), cmd), repeated("5"))
 	})
 }
 

@@ -9,13 +9,13 @@ import (
 	mathrand "math/rand/v2"
 )
 
-// A Ticket identifies a command and all its repetitions. As text and in JSON, a Ticket is 48 hexadecimal digits. A
-// service may hand that text to its own clients. The zero Ticket is refused.
+// A Ticket identifies a command and all its repetitions. As text and in JSON, a Ticket is 48
+// hexadecimal digits. A service may hand that text to its own clients. The zero Ticket is refused.
 type Ticket [24]byte
 
-// NewTicket returns a unique ticket that every server accepts. It calls [raft.Raft.ReadIndex], and blocks and fails as
-// ReadIndex does. ReadIndex is needed because a ticket holds a log index: with the local index of a lagging server, a new
-// ticket could be refused as too old.
+// NewTicket returns a unique ticket that every server accepts. It calls [raft.Raft.ReadIndex], and
+// blocks and fails as ReadIndex does. ReadIndex is needed because a ticket holds a log index: with
+// the local index of a lagging server, a new ticket could be refused as too old.
 func NewTicket(ctx context.Context, node Node) (Ticket, error) {
 	var t Ticket
 	index, err := node.ReadIndex(ctx)
@@ -28,8 +28,9 @@ func NewTicket(ctx context.Context, node Node) (Ticket, error) {
 }
 
 // TicketForTest returns a ticket for a test that has no node to ask, such as the workload of
-// rafttest.Simulate or rafttest.CheckFSM. The ticket depends only on rng. [Do] accepts it at any log
-// index above 1, until the Store first forgets a ticket. A service must use [NewTicket] instead.
+// rafttest.Simulate or rafttest.CheckFSM. The ticket depends only on rng. [Do] accepts it at any
+// log index above 1, until the Store first forgets a ticket. A service must use [NewTicket]
+// instead.
 func TicketForTest(rng *mathrand.Rand) (t Ticket) {
 	binary.BigEndian.PutUint64(t[:], 1)
 	binary.BigEndian.PutUint64(t[8:], rng.Uint64())

@@ -40,8 +40,8 @@ const maxKeySize = 1024
 
 // CallOnce is like [Call], for a request that the service's own client may repeat, on any server.
 // The client chooses a unique key of 1 to 1,024 bytes. For the time keep after the first call with
-// that key, an equal command gets the first call's result or rejection, and is not applied again.
-// A different command is rejected with [ErrKeyReused]. After a rejection, a client therefore needs a
+// that key, an equal command gets the first call's result or rejection, and is not applied again. A
+// different command is rejected with [ErrKeyReused]. After a rejection, a client therefore needs a
 // new key to try again. A key of another length is rejected too.
 //
 // The key and the outcome take memory until a timer removes them; see [Tx.After] for its precision.
@@ -137,7 +137,8 @@ func (r *Replica[S]) propose(ctx context.Context, body []byte, env envelope) (an
 		if node.proposals > 1 {
 			return nil, fmt.Errorf("raftstate: the outcome of the call is unknown: an answer was lost, and %v", response)
 		}
-		// The call's only entry was refused, so the call can begin anew on the state after that entry.
+		// The call's only entry was refused, so the call can begin anew on the state after that
+		// entry.
 	}
 }
 

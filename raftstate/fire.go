@@ -62,7 +62,8 @@ func (r *Replica[S]) fire(ctx context.Context, due []*alarm) (err error) {
 	postponed := 0
 	for _, a := range due {
 		data := r.fsm.machine.timerEntry(a.name, a.timer)
-		e, _ := r.fsm.machine.parse(data) // Tx.After has encoded the command, or Restore has checked it.
+		// Tx.After has encoded the command, or Restore has checked it.
+		e, _ := r.fsm.machine.parse(data)
 		if errVersion != nil && e.command.version > 0 {
 			postponed++
 			r.fsm.alarms.postpone(a, lastFirePause)

@@ -14,8 +14,8 @@ import (
 // Apply is a transaction on a private copy of the state. If it returns an error, the command is
 // rejected: its changes and its timers are dropped. See [NewRejection].
 //
-// Apply runs on every server, again after a restart, and as a trial before it is proposed. So it must depend
-// only on its receiver and its arguments, and must affect nothing but the arguments.
+// Apply runs on every server, again after a restart, and as a trial before it is proposed. So it
+// must depend only on its receiver and its arguments, and must affect nothing but the arguments.
 //
 // If Apply panics for a committed command, the server stops as described at [raft.Halt]. Usually
 // all servers do. A binary that mends the panic continues with that command.

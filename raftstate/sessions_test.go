@@ -84,7 +84,8 @@ func TestBackupFromTheFuture(t *testing.T) {
 	backup.Apply(&raft.Log{Index: 1 << 60, Data: bankMachine.entryOf(add{10}, envelope{})})
 	addSessions(backup, maxSessions+1)
 	runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
-		c.network.SetLatency(time.Second/10, time.Second/10) // A call that is always refused then times out.
+		// A call that is always refused then times out.
+		c.network.SetLatency(time.Second/10, time.Second/10)
 		must(t, c.restore(c.leader(0), backup.snapshot()))
 		for i := range 6 {
 			same(t, mustCall(c, i, add{1}), int64(11+i))
@@ -92,8 +93,8 @@ func TestBackupFromTheFuture(t *testing.T) {
 	})
 }
 
-// loseAnswer starts a call on a follower that hears nothing, and returns when the leader has applied
-// the call. The function wait heals the network, and returns the call's outcome.
+// loseAnswer starts a call on a follower that hears nothing, and returns when the leader has
+// applied the call. The function wait heals the network, and returns the call's outcome.
 func loseAnswer(c *cluster[bank], leader int) (wait func() (int64, error)) {
 	before := mustCall(c, leader+1, add{0})
 	c.network.Cut(c.address(leader), c.address(leader+1))

@@ -38,7 +38,8 @@ func TestStaleTimerEntries(t *testing.T) {
 	}
 	replaced, current := set(), set()
 	f.applyNext(replaced)
-	f.applyNext(bankMachine.entryOf(add{100}, envelope{Timer: "after:t", Set: 2})) // This is of another history.
+	// This is of another history.
+	f.applyNext(bankMachine.entryOf(add{100}, envelope{Timer: "after:t", Set: 2}))
 	same(t, f.current.Load().State.N, int64(0))
 	f.applyNext(current)
 	f.applyNext(current)
@@ -46,7 +47,8 @@ func TestStaleTimerEntries(t *testing.T) {
 }
 
 func TestTimersAcrossFailover(t *testing.T) {
-	for _, cutAfter := range []time.Duration{10 * time.Second, 20*time.Second + 3*time.Millisecond} { // The second cut hits entries in flight.
+	// The second cut hits entries in flight.
+	for _, cutAfter := range []time.Duration{10 * time.Second, 20*time.Second + 3*time.Millisecond} {
 		runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
 			const timers = 2 * fireBatch
 			leader, began := c.leader(0), time.Now()

@@ -109,7 +109,8 @@ func (m *Machine[S]) run(img *image[S], command *commandType, input reflect.Valu
 		t.err = returned[1].Interface().(error)
 	}
 	if t.err != nil {
-		t.rejection = rejectionOf(t.err) // The error's methods are the service's code, and may panic.
+		// The error's methods are the service's code, and may panic.
+		t.rejection = rejectionOf(t.err)
 	}
 	return t, nil
 }

@@ -28,8 +28,8 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-// A simulated cluster whose nodes use this store survives every kind of fault. That includes crashes after which only
-// some entries of a batch are on the disk.
+// A simulated cluster whose nodes use this store survives every kind of fault. That includes
+// crashes after which only some entries of a batch are on the disk.
 func TestSimulate(t *testing.T) {
 	rafttest.Simulate(t, rafttest.SimulateOptions{
 		Seed:     1,

@@ -42,8 +42,9 @@ func restoreItself(t *testing.T, leader *raft.Raft) {
 	must(t, leader.Restore(meta, state, 0))
 }
 
-// Move copies every stable value that a node has written. That includes the node's promise not to vote during a leader's
-// lease. Without that value the node could vote too early after the move (R20).
+// Move copies every stable value that a node has written. That includes the node's promise not to
+// vote during a leader's lease. Without that value the node could vote too early after the move
+// (R20).
 func TestMoveKeepsWhatNodesNote(t *testing.T) {
 	stores := map[raft.ServerID]notedKeys{}
 	race.Synctest(t, func(t *testing.T) {

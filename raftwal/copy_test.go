@@ -64,8 +64,8 @@ func TestMove(t *testing.T) {
 	must(t, s.Close())
 }
 
-// CopyStore copies the term to and from a store that keeps integers apart from other values, as raft.InmemStore does.
-// It does not modify the caller's slice of keys.
+// CopyStore copies the term to and from a store that keeps integers apart from other values, as
+// raft.InmemStore does. It does not modify the caller's slice of keys.
 func TestCopyNumbers(t *testing.T) {
 	src, back := raft.NewInmemStore(), raft.NewInmemStore()
 	must(t, src.SetUint64([]byte("CurrentTerm"), 7))
@@ -98,7 +98,8 @@ func TestCopyNumbers(t *testing.T) {
 	}
 }
 
-// Move succeeds despite the leftovers of an interrupted Move, and accepts a path that ends in a slash.
+// Move succeeds despite the leftovers of an interrupted Move, and accepts a path that ends in a
+// slash.
 func TestMoveAgain(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "log")
 	src := raft.NewInmemStore()
@@ -119,8 +120,8 @@ func TestMoveAgain(t *testing.T) {
 	}
 }
 
-// Move drops the entries below a gap in the log. Such a gap appears when a server installs a snapshot, which makes
-// those entries obsolete.
+// Move drops the entries below a gap in the log. Such a gap appears when a server installs a
+// snapshot, which makes those entries obsolete.
 func TestMoveAcrossAGap(t *testing.T) {
 	src := raft.NewInmemStore()
 	must(t, src.StoreLogs([]*raft.Log{{Index: 1, Term: 1}, {Index: 2, Term: 1}}))

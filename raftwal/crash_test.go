@@ -14,10 +14,11 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// The tests in this file crash a store at every file system call. For each crash they vary which unsynced data reaches
-// the disk.
+// The tests in this file crash a store at every file system call. For each crash they vary which
+// unsynced data reaches the disk.
 
-// disk is a simulated disk that counts modifying operations. It can fail or crash at a chosen operation.
+// disk is a simulated disk that counts modifying operations. It can fail or crash at a chosen
+// operation.
 type disk struct {
 	*crashtest.Disk
 	calls int
@@ -89,8 +90,8 @@ func (m model) clone() model {
 	return m
 }
 
-// at returns the expected content of a store whose log begins at index first. The first index can vary, because a crash
-// may undo some or all of a prefix deletion that was not yet durable.
+// at returns the expected content of a store whose log begins at index first. The first index can
+// vary, because a crash may undo some or all of a prefix deletion that was not yet durable.
 func (m model) at(first uint64) model {
 	for i, e := range m.back {
 		if e.Index == first {
@@ -189,8 +190,9 @@ func act(s *Store, m model, rng *rand.Rand) (after model, err error) {
 
 var small = Options{Dir: "d", SegmentSize: 4 << 10}
 
-// life opens a store on a disk and makes random calls until the machine crashes. It returns a model for each state that
-// the store may be in afterwards. A failed call may still have taken effect, unless a later call succeeded.
+// life opens a store on a disk and makes random calls until the machine crashes. It returns a model
+// for each state that the store may be in afterwards. A failed call may still have taken effect,
+// unless a later call succeeded.
 func life(d *disk, m model, rng *rand.Rand, actions int) (may []model, err error) {
 	s, err := openStore(small, d)
 	if err != nil {
@@ -238,8 +240,9 @@ var (
 	errDisk    = errors.New("the disk has failed")
 )
 
-// A crash of the process or the machine, at any moment, loses no acknowledged write. A call that was in progress or had
-// failed is either complete or absent. The reopened store keeps working until the next crash.
+// A crash of the process or the machine, at any moment, loses no acknowledged write. A call that
+// was in progress or had failed is either complete or absent. The reopened store keeps working
+// until the next crash.
 func TestCrashes(t *testing.T) {
 	states := 0
 	for seed := range *crashSeeds {
@@ -275,8 +278,8 @@ func TestCrashes(t *testing.T) {
 					t.Fatalf("seed %d, call %d, round %d: %v", seed, limit, round, err)
 				}
 				d = d.restarted()
-				// Open must make durable whatever it has read. Check that by sometimes cutting the power before any
-				// further write.
+				// Open must make durable whatever it has read. Check that by sometimes cutting the
+				// power before any further write.
 				if rng.IntN(2) == 0 {
 					d = d.crash(rng)
 				}
@@ -291,7 +294,8 @@ func TestCrashes(t *testing.T) {
 	t.Logf("%d states after a crash", states)
 }
 
-// found compares the store with the candidate models in may, and returns the last model that matches.
+// found compares the store with the candidate models in may, and returns the last model that
+// matches.
 func found(s *Store, may []model) (model, error) {
 	first, _ := s.FirstIndex()
 	var errs []error

@@ -44,8 +44,9 @@ func checkEntries(t *testing.T, s *Store, last uint64) {
 	}
 }
 
-// After any fsync fails, with any error, the store reports a broken disk and writes nothing more. The next process, on
-// a working disk, stores 20 more entries, and none of them is lost in a clean reboot.
+// After any fsync fails, with any error, the store reports a broken disk and writes nothing more.
+// The next process, on a working disk, stores 20 more entries, and none of them is lost in a clean
+// reboot.
 func TestFailedFlush(t *testing.T) {
 	roll := func(s *Store) error { return s.roll(nil) }
 	entry := func(s *Store) error { return store(s, 9000) }
@@ -103,8 +104,9 @@ func TestFailedFlush(t *testing.T) {
 	}
 }
 
-// An earlier version of this library ignored failed fsyncs, so it may have acknowledged entries that exist only in the
-// page cache. Open writes those entries to the disk, even if the kernel still reports the old fsync error.
+// An earlier version of this library ignored failed fsyncs, so it may have acknowledged entries
+// that exist only in the page cache. Open writes those entries to the disk, even if the kernel
+// still reports the old fsync error.
 func TestCacheAlone(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(middle, d)
@@ -129,8 +131,8 @@ func TestCacheAlone(t *testing.T) {
 	checkEntries(t, s, 21)
 }
 
-// When a single segment has filled the disk, compacting the log frees space again, also after a restart. A crash at any
-// moment of the compaction loses nothing.
+// When a single segment has filled the disk, compacting the log frees space again, also after a
+// restart. A crash at any moment of the compaction loses nothing.
 func TestFullDiskOfOneSegment(t *testing.T) {
 	for limit := 0; ; limit++ {
 		d := newDisk()
@@ -149,7 +151,8 @@ func TestFullDiskOfOneSegment(t *testing.T) {
 			s, err = openStore(middle, d)
 			must(t, err)
 			last, _ := s.LastIndex()
-			for s.reserve.IsKept() { // store terms, as elections would, until the reserved space is used up
+			// Store terms, as elections would, until the reserved space is used up.
+			for s.reserve.IsKept() {
 				must(t, s.SetUint64([]byte("term"), 7))
 			}
 			must(t, s.StoreLog(&raft.Log{Index: last + 1, Term: 7, Type: raft.LogNoop}))
@@ -184,8 +187,9 @@ func TestFullDiskOfOneSegment(t *testing.T) {
 	}
 }
 
-// When the store copies entries into a new segment, it syncs them before the segment gets its final name, so a crash
-// can't tear them. Damage to these entries is therefore reported as corruption, even if no record follows them.
+// When the store copies entries into a new segment, it syncs them before the segment gets its final
+// name, so a crash can't tear them. Damage to these entries is therefore reported as corruption,
+// even if no record follows them.
 func TestDamagedEntriesCarriedOver(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)
@@ -206,7 +210,8 @@ func TestDamagedEntriesCarriedOver(t *testing.T) {
 	}
 }
 
-// A store whose process is killed and restarted many times accumulates neither files nor open descriptors.
+// A store whose process is killed and restarted many times accumulates neither files nor open
+// descriptors.
 func TestManyStarts(t *testing.T) {
 	d := newDisk()
 	for i := range uint64(100) {
@@ -221,8 +226,9 @@ func TestManyStarts(t *testing.T) {
 	}
 }
 
-// Reloading a segment makes sure that its cached data is on the disk. Only the first Open of a long log reloads all
-// segments. Later calls reload just the last segment, because the older segments are known to be durable.
+// Reloading a segment makes sure that its cached data is on the disk. Only the first Open of a long
+// log reloads all segments. Later calls reload just the last segment, because the older segments
+// are known to be durable.
 func TestSettledSegmentsAreNotReloaded(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)
@@ -272,9 +278,10 @@ func (r *reloads) Reload(name string) error {
 	return r.FS.Reload(name)
 }
 
-// This version opens the files of every released version without loss, and can append to them. The files come from stores
-// whose process was killed. A directory named "V-after-downgrade" was first written by this version. The older version V
-// then truncated and continued the log, without updating the file that records where the log ends.
+// This version opens the files of every released version without loss, and can append to them. The
+// files come from stores whose process was killed. A directory named "V-after-downgrade" was first
+// written by this version. The older version V then truncated and continued the log, without
+// updating the file that records where the log ends.
 func TestReleasedVersions(t *testing.T) {
 	versions, err := os.ReadDir("testdata")
 	if err != nil || len(versions) == 0 {

@@ -17,8 +17,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 )
 
-// This file tests the mark: a file that records where the log ends. Open uses the mark to detect that the log has lost
-// its last records.
+// This file tests the mark: a file that records where the log ends. Open uses the mark to detect
+// that the log has lost its last records.
 
 var markPath = filepath.Join("d", wal.MarkName)
 
@@ -36,9 +36,9 @@ func rewrite(t *testing.T, d *crashtest.Disk, name string, change func([]byte) [
 	return old
 }
 
-// checkEndIsKnown makes copies of the store's files, damages the last record in each copy, and checks that Open refuses
-// the copy. If the error suggests deleting the file that records where the log ends, the store must open after that file
-// is deleted.
+// checkEndIsKnown makes copies of the store's files, damages the last record in each copy, and
+// checks that Open refuses the copy. If the error suggests deleting the file that records where the
+// log ends, the store must open after that file is deleted.
 func checkEndIsKnown(t *testing.T, s *Store, d *crashtest.Disk) {
 	t.Helper()
 	g := s.active()
@@ -75,8 +75,8 @@ func checkEndIsKnown(t *testing.T, s *Store, d *crashtest.Disk) {
 	}
 }
 
-// After the process is killed, Open detects damage to the last record, whether that record holds entries, a vote or a
-// deletion.
+// After the process is killed, Open detects damage to the last record, whether that record holds
+// entries, a vote or a deletion.
 func TestEndIsKnownAfterKill(t *testing.T) {
 	d, rng := newDisk(), rand.New(rand.NewPCG(1, 0))
 	s, err := openStore(small, d)
@@ -89,9 +89,10 @@ func TestEndIsKnownAfterKill(t *testing.T) {
 	}
 }
 
-// A power cut may leave the file that records where the log ends (the mark) stale, torn, unreadable or missing. The log
-// still opens with all its entries. Open also rewrites the mark at once: a follower may acknowledge the entries that Open
-// has found, so a later loss of those entries must be detected.
+// A power cut may leave the file that records where the log ends (the mark) stale, torn, unreadable
+// or missing. The log still opens with all its entries. Open also rewrites the mark at once: a
+// follower may acknowledge the entries that Open has found, so a later loss of those entries must
+// be detected.
 func TestMarkAfterPowerCut(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)
@@ -133,7 +134,8 @@ func TestMarkAfterPowerCut(t *testing.T) {
 	check(unreadable)
 }
 
-// Close syncs the file that records where the log ends, so a damaged last record is detected even after a power cut.
+// Close syncs the file that records where the log ends, so a damaged last record is detected even
+// after a power cut.
 func TestEndIsKnownAfterCloseAndPowerCut(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)
@@ -142,8 +144,8 @@ func TestEndIsKnownAfterCloseAndPowerCut(t *testing.T) {
 	checkEndIsKnown(t, s, d.Crash(crashtest.Nothing))
 }
 
-// A separate file records where the log ends. If that file can't be written, the store's calls still succeed. Once it
-// can be written again, the store updates it after the next record.
+// A separate file records where the log ends. If that file can't be written, the store's calls
+// still succeed. Once it can be written again, the store updates it after the next record.
 func TestMarkCannotBeWritten(t *testing.T) {
 	for _, failing := range []string{"create", "write"} {
 		for _, failure := range []syscall.Errno{syscall.ENOSPC, syscall.EIO, syscall.EMFILE} {
@@ -169,8 +171,8 @@ func TestMarkCannotBeWritten(t *testing.T) {
 	}
 }
 
-// A separate file records where the log ends. If Open runs out of file descriptors while opening that file, Open fails.
-// It must not treat the file as missing and replace it.
+// A separate file records where the log ends. If Open runs out of file descriptors while opening
+// that file, Open fails. It must not treat the file as missing and replace it.
 func TestMarkCannotBeOpened(t *testing.T) {
 	d := newDisk()
 	d.Before = func(op, path string) error {
@@ -184,8 +186,9 @@ func TestMarkCannotBeOpened(t *testing.T) {
 	}
 }
 
-// A separate file records where the log ends. Keeping that file up to date costs one write after each record's fsync.
-// With NoSync only Close writes the file, because otherwise the update could reach the disk before the record.
+// A separate file records where the log ends. Keeping that file up to date costs one write after
+// each record's fsync. With NoSync only Close writes the file, because otherwise the update could
+// reach the disk before the record.
 func TestCallsOfOneWrite(t *testing.T) {
 	for noSync, want := range map[bool]string{false: "write .wal, sync .wal, write closed", true: "write .wal"} {
 		d := newDisk()
@@ -206,8 +209,8 @@ func TestCallsOfOneWrite(t *testing.T) {
 	}
 }
 
-// A torn record has no effect. Even if its header is intact and says that a prefix of the log is deleted, the prefix
-// stays.
+// A torn record has no effect. Even if its header is intact and says that a prefix of the log is
+// deleted, the prefix stays.
 func TestTornRecordDeletesNothing(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)
@@ -225,7 +228,8 @@ func TestTornRecordDeletesNothing(t *testing.T) {
 	}
 }
 
-// Once this version has opened a log that an earlier release wrote, it detects damage to that log's last record.
+// Once this version has opened a log that an earlier release wrote, it detects damage to that log's
+// last record.
 func TestEndOfReleasedVersionsIsKnown(t *testing.T) {
 	versions, err := filepath.Glob(filepath.Join("testdata", "*"))
 	must(t, err)

@@ -11,7 +11,8 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// interrupted is a read-only file system that calls a hook before each directory listing, open and read.
+// interrupted is a read-only file system that calls a hook before each directory listing, open and
+// read.
 type interrupted struct {
 	vfs.ReadOnly
 	before func()
@@ -38,8 +39,8 @@ func (f interruptedFile) ReadAt(b []byte, at int64) (int, error) {
 	return f.File.ReadAt(b, at)
 }
 
-// A reader of a running server's directory never reports damage, no matter at which moment the server appends, truncates,
-// closes its store or reuses a segment.
+// A reader of a running server's directory never reports damage, no matter at which moment the
+// server appends, truncates, closes its store or reuses a segment.
 func TestReadWhileInUse(t *testing.T) {
 	fill := func(s *Store, n, size int) {
 		for range n {
@@ -69,7 +70,9 @@ func TestReadWhileInUse(t *testing.T) {
 			if err == nil {
 				err = errors.Join(reader.ReadLogs(reader.first, 15, func(*raft.Log) bool { return true }), reader.Close())
 			} else {
-				calls++ // the reader stopped early; raise the loop's bound so that later moments are tried too
+				// The reader stopped early; raise the loop's bound so that later moments are tried
+				// too.
+				calls++
 			}
 			if err != nil && !errors.Is(err, tt.allowed) {
 				t.Errorf("the server %s before call %d: %v", name, moment, err)

@@ -14,7 +14,8 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// evictionSpy is a file system that records the files whose descriptors are requested, as an eviction does.
+// evictionSpy is a file system that records the files whose descriptors are requested, as an
+// eviction does.
 type evictionSpy struct {
 	vfs.FS
 	evicted *[]string
@@ -35,8 +36,8 @@ func (f spiedFile) Fd() uintptr {
 	return f.File.(interface{ Fd() uintptr }).Fd()
 }
 
-// Old segments of large records leave the page cache, stay readable, and are not reused. Segments of small records and the
-// two newest segments stay in the cache.
+// Old segments of large records leave the page cache, stay readable, and are not reused. Segments
+// of small records and the two newest segments stay in the cache.
 func TestOldLargeRecordsLeaveThePageCache(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux is asked to evict files")

@@ -11,8 +11,8 @@ import (
 
 // This file reads entries.
 
-// GetLog reads the entry at an index, or returns [raft.ErrLogNotFound] if there is none. The caller owns Data and
-// Extensions. If GetLog fails, log is unchanged.
+// GetLog reads the entry at an index, or returns [raft.ErrLogNotFound] if there is none. The caller
+// owns Data and Extensions. If GetLog fails, log is unchanged.
 func (s *Store) GetLog(index uint64, log *raft.Log) error {
 	p, err := s.readPiece(index, index, piece{})
 	if err != nil {
@@ -21,8 +21,8 @@ func (s *Store) GetLog(index uint64, log *raft.Log) error {
 	return p.entry(0, log)
 }
 
-// ReadLogs calls visit with the entries from index first to index last, in order, until visit returns false. A slow visit
-// does not block writes.
+// ReadLogs calls visit with the entries from index first to index last, in order, until visit
+// returns false. A slow visit does not block writes.
 func (s *Store) ReadLogs(first, last uint64, visit func(*raft.Log) bool) error {
 	var p piece
 	var e raft.Log
@@ -50,8 +50,11 @@ func (s *Store) ReadsLogsOf() raft.LogStore { return s }
 
 // piece is the result of one read from a segment: consecutive entries and the bytes between them.
 type piece struct {
-	g      *segment // the segment that was read; only its name and salt are used, because its file may have been closed
-	index  uint64   // the log index of the first entry
+	// g is the segment that was read; only its name and salt are used, because its file may have
+	// been closed.
+	g *segment
+
+	index  uint64 // the log index of the first entry
 	frames []wal.Place
 	buf    []byte // the bytes read, from the first frame on
 }
@@ -59,8 +62,8 @@ type piece struct {
 // pieceSize limits the bytes of entries that are read in one step, unless a single entry is larger.
 const pieceSize = 256 << 10
 
-// readPiece reads the entry at index and, in the same read, some of the following entries, but none beyond last. It
-// reuses the buffers of old.
+// readPiece reads the entry at index and, in the same read, some of the following entries, but none
+// beyond last. It reuses the buffers of old.
 func (s *Store) readPiece(index, last uint64, old piece) (piece, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -89,7 +92,8 @@ func (s *Store) readPiece(index, last uint64, old piece) (piece, error) {
 	return p, nil
 }
 
-// entry verifies and decodes the i-th log entry of the read buffer into log, which then aliases the buffer.
+// entry verifies and decodes the i-th log entry of the read buffer into log, which then aliases the
+// buffer.
 func (p *piece) entry(i int, log *raft.Log) error {
 	index, at := p.index+uint64(i), p.frames[i]
 	return p.g.Decode(p.buf[at.At-p.frames[0].At:], at, index, p.g.Salt, log)

@@ -72,7 +72,8 @@ func TestReadLogsReadsPieces(t *testing.T) {
 	}
 }
 
-// ReadLogs returns ErrCorrupt for an entry that was damaged on the disk, after visiting the entries before it.
+// ReadLogs returns ErrCorrupt for an entry that was damaged on the disk, after visiting the entries
+// before it.
 func TestReadLogsChecks(t *testing.T) {
 	dir := t.TempDir()
 	s := open1(t, Options{Dir: dir})

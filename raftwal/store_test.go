@@ -124,7 +124,8 @@ func TestSegments(t *testing.T) {
 	}
 }
 
-// written creates a store with a few records, and returns its directory and the offset at which each record ends.
+// written creates a store with a few records, and returns its directory and the offset at which
+// each record ends.
 func written(t testing.TB) (dir string, ends []int64) {
 	dir = t.TempDir()
 	s := open1(t, Options{Dir: dir, SegmentSize: 8 << 10, NoSync: true})
@@ -137,8 +138,8 @@ func written(t testing.TB) (dir string, ends []int64) {
 	return dir, ends
 }
 
-// Open detects a damaged byte in any acknowledged record. If the file that records where the log ends (the mark) is
-// lost too, a damaged last record looks like a torn write and is dropped.
+// Open detects a damaged byte in any acknowledged record. If the file that records where the log
+// ends (the mark) is lost too, a damaged last record looks like a torn write and is dropped.
 func TestDamage(t *testing.T) {
 	dir, ends := written(t)
 	name, mark := wal.SegmentName(dir, 1), filepath.Join(dir, wal.MarkName)
@@ -178,9 +179,9 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// If the last segment is cut off in the middle of a record, Open normally drops that record. But the file that records
-// where the log ends may show that the record was durable. In that case Open reports corruption, as it does for a
-// missing segment.
+// If the last segment is cut off in the middle of a record, Open normally drops that record. But
+// the file that records where the log ends may show that the record was durable. In that case Open
+// reports corruption, as it does for a missing segment.
 func TestCut(t *testing.T) {
 	dir, ends := written(t)
 	name := wal.SegmentName(dir, 1)
@@ -224,8 +225,9 @@ func TestCut(t *testing.T) {
 	}
 }
 
-// A call that fails on a full disk changes nothing, and the store works again once there is space. ENOSPC from an fsync
-// counts as a broken disk instead, because the device has lost data that it had accepted.
+// A call that fails on a full disk changes nothing, and the store works again once there is space.
+// ENOSPC from an fsync counts as a broken disk instead, because the device has lost data that it
+// had accepted.
 func TestFullDisk(t *testing.T) {
 	for seed := range uint64(60) {
 		choices := rand.New(rand.NewPCG(seed, 2))
@@ -345,7 +347,8 @@ func TestOptions(t *testing.T) {
 	}
 }
 
-// The store handles extreme indexes and sizes: it either stores them like any others or returns an error.
+// The store handles extreme indexes and sizes: it either stores them like any others or returns an
+// error.
 func TestBounds(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)
@@ -373,8 +376,8 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// Damage to the first record of a segment is reported as corruption. That record cannot be torn, because it was durable
-// before the file got its name.
+// Damage to the first record of a segment is reported as corruption. That record cannot be torn,
+// because it was durable before the file got its name.
 func TestDamagedState(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)
@@ -393,8 +396,8 @@ func TestDamagedState(t *testing.T) {
 	}
 }
 
-// A record of an unknown kind, which a later version may write, makes Open fail instead of being dropped as a torn
-// write.
+// A record of an unknown kind, which a later version may write, makes Open fail instead of being
+// dropped as a torn write.
 func TestUnknownKind(t *testing.T) {
 	d := newDisk()
 	s, err := openStore(small, d)
@@ -475,7 +478,8 @@ func TestFullDiskCompacted(t *testing.T) {
 	}
 }
 
-// When all entries are deleted and the log restarts at a lower index, the old commit index is discarded.
+// When all entries are deleted and the log restarts at a lower index, the old commit index is
+// discarded.
 func TestCommitIndexOfNewLog(t *testing.T) {
 	s := open1(t, Options{Dir: t.TempDir()})
 	store := func(first, last, commit uint64) {
@@ -493,7 +497,8 @@ func TestCommitIndexOfNewLog(t *testing.T) {
 	}
 }
 
-// On a full disk the store refuses entries but still stores many terms and votes, also after a restart.
+// On a full disk the store refuses entries but still stores many terms and votes, also after a
+// restart.
 func TestRoomForVotes(t *testing.T) {
 	d := newDisk()
 	d.Room = 20 << 10
@@ -523,8 +528,8 @@ func TestRoomForVotes(t *testing.T) {
 	must(t, store())
 }
 
-// Open reports corruption if a segment file is missing, or if the mark, the file that records where the log ends,
-// belongs to another store. A missing or damaged mark is not an error.
+// Open reports corruption if a segment file is missing, or if the mark, the file that records where
+// the log ends, belongs to another store. A missing or damaged mark is not an error.
 func TestMissingFiles(t *testing.T) {
 	other, _ := written(t)
 	for what, want := range map[string]bool{"last": false, "all": false, "swapped": false, "mark": true, "damaged mark": true} {
@@ -579,13 +584,14 @@ func TestFailedRoll(t *testing.T) {
 	}
 }
 
-// After a failed write, the store writes the next record at the same offset. A crash must never leave a mixture of the
-// two records. Checksums would not reveal such a mixture, because they cover single entries, and each entry would be
-// intact.
+// After a failed write, the store writes the next record at the same offset. A crash must never
+// leave a mixture of the two records. Checksums would not reveal such a mixture, because they cover
+// single entries, and each entry would be intact.
 func TestNoMixture(t *testing.T) {
 	write := func(s *Store, term uint64) error {
 		at := s.segments[0].End + wal.HeadSize
-		pad := func(to int64) []byte { // pad returns data of the length that makes the first entry end at the given offset
+		// pad returns data of the length that makes the first entry end at the given offset.
+		pad := func(to int64) []byte {
 			empty, err := wal.AppendFrame(nil, &raft.Log{}, 0)
 			must(t, err)
 			return bytes.Repeat([]byte{byte(term)}, int(to-at)-len(empty))
@@ -597,7 +603,8 @@ func TestNoMixture(t *testing.T) {
 		s, err := openStore(small, d)
 		must(t, err)
 		must(t, s.Set([]byte("k"), nil))
-		must(t, s.keepReserve())           // reserve space now, so that the next disk call is the record's write
+		// Reserve space now, so that the next disk call is the record's write.
+		must(t, s.keepReserve())
 		d.fail, d.err = d.calls+2, errDisk // fail the fsync, after the whole record is written
 		if err := write(s, 1); !errors.Is(err, errDisk) {
 			t.Fatal(err)
@@ -641,8 +648,8 @@ func (s *syncedDirs) SyncDir(dir string) error {
 	return s.FS.SyncDir(dir)
 }
 
-// MakeDir makes the store's directory durable, even if the directory exists: the process that created it may have
-// crashed before syncing it.
+// MakeDir makes the store's directory durable, even if the directory exists: the process that
+// created it may have crashed before syncing it.
 func TestDirectoryIsDurable(t *testing.T) {
 	parent := t.TempDir()
 	for _, found := range []bool{false, true} {
@@ -663,8 +670,8 @@ func TestLargeBufferIsNotKept(t *testing.T) {
 	}
 }
 
-// After a restart the store appends to its last segment instead of creating a new one, so a service that restarts many
-// times does not fill its disk with files.
+// After a restart the store appends to its last segment instead of creating a new one, so a service
+// that restarts many times does not fill its disk with files.
 func TestStartsTakeLittleRoom(t *testing.T) {
 	dir := t.TempDir()
 	for i := range uint64(20) {
@@ -684,7 +691,8 @@ func TestStartsTakeLittleRoom(t *testing.T) {
 	}
 }
 
-// The last record of an older segment was acknowledged, so damage to it is never taken for a torn write.
+// The last record of an older segment was acknowledged, so damage to it is never taken for a torn
+// write.
 func TestOlderSegmentIsNeverTorn(t *testing.T) {
 	dir := t.TempDir()
 	s := open1(t, Options{Dir: dir, SegmentSize: 4 << 10, NoSync: true})

@@ -9,8 +9,9 @@ import (
 	"path/filepath"
 )
 
-// buildPeer builds the benchmark program peers/<name>, and writes the executable to dir/<name>. If checkout is not
-// empty, the source is peers/ours instead, built against the copy of this library in the directory checkout.
+// buildPeer builds the benchmark program peers/<name>, and writes the executable to dir/<name>. If
+// checkout is not empty, the source is peers/ours instead, built against the copy of this library
+// in the directory checkout.
 func buildPeer(ctx context.Context, dir, name, checkout string) (peer, error) {
 	path, err := filepath.Abs(filepath.Join(dir, name))
 	if err != nil {
@@ -34,8 +35,8 @@ func buildPeer(ctx context.Context, dir, name, checkout string) (peer, error) {
 	return peer{path, fmt.Sprintf("%.8x", sha256.Sum256(program))}, err
 }
 
-// writeModFile copies go.mod and go.sum to prefix.mod and prefix.sum. It then adds replace directives to prefix.mod, so
-// that a build takes this library from the directory checkout.
+// writeModFile copies go.mod and go.sum to prefix.mod and prefix.sum. It then adds replace
+// directives to prefix.mod, so that a build takes this library from the directory checkout.
 func writeModFile(ctx context.Context, prefix, checkout string) error {
 	for _, ext := range []string{".mod", ".sum"} {
 		data, err := os.ReadFile("go" + ext)

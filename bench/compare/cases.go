@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// A testCase is one workload together with the entrants that run it. An entrant is a library with a choice of store and
-// transport.
+// A testCase is one workload together with the entrants that run it. An entrant is a library with a
+// choice of store and transport.
 type testCase struct {
 	table    string // Cases with the same table are printed together.
 	column   string // The column names the case within its table, and is empty if the table has one case.
@@ -18,8 +18,8 @@ type testCase struct {
 
 func (c testCase) name() string { return strings.TrimSuffix(c.table+"/"+c.column, "/") }
 
-// A workload holds the flags that are passed to every entrant of a case. If a field is zero, the benchmark program uses
-// its default for that flag.
+// A workload holds the flags that are passed to every entrant of a case. If a field is zero, the
+// benchmark program uses its default for that flag.
 type workload struct {
 	name                                                      string
 	nodes, processes, groups, clients, writers, size, entries int
@@ -28,8 +28,8 @@ type workload struct {
 	delay, snapshots, least time.Duration
 }
 
-// An entrant is one competitor in a benchmark: a program in peers/ with a choice of store, transport and method of
-// reading. An empty field leaves the program's default.
+// An entrant is one competitor in a benchmark: a program in peers/ with a choice of store,
+// transport and method of reading. An empty field leaves the program's default.
 type entrant struct{ peer, store, transport, method string }
 
 // String returns the entrant's name in tables and flags, such as "ours+wal+tls".
@@ -38,7 +38,8 @@ func (e entrant) String() string {
 	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), "+")
 }
 
-// measurement returns the benchmark program and the command line that run this case for the entrant e.
+// measurement returns the benchmark program and the command line that run this case for the entrant
+// e.
 func (c testCase) measurement(e entrant) measurement {
 	w := c.load
 	args := "-workload " + w.name
@@ -81,9 +82,9 @@ const (
 	mib = 1 << 20
 )
 
-// allCases returns all cases, in the order in which they run in each round. If a case includes the baseline program
-// peers/limit, that program is the first entrant, because the tables show each result as a ratio to the first entrant's
-// result.
+// allCases returns all cases, in the order in which they run in each round. If a case includes the
+// baseline program peers/limit, that program is the first entrant, because the tables show each
+// result as a ratio to the first entrant's result.
 func allCases() []testCase {
 	return slices.Concat(writeCases(), readCases(), arrivalCases(), taskCases(), groupCases())
 }
@@ -111,7 +112,8 @@ func writeCases() []testCase {
 	add("write-64KiB/wal", workload{size: 64 * kib}, libraries, 1, 64)
 	add("processes-64KiB/wal", workload{processes: 3, size: 64 * kib}, libraries, 64)
 	add("biglog/wal", workload{entries: 1_000_000}, []entrant{upstreamBolt, upstreamWAL, oursWAL}, 64)
-	for _, nodes := range []int{1, 3, 5, 7} { // The baseline, peers/limit, runs only with three nodes.
+	// The baseline, peers/limit, runs only with three nodes.
+	for _, nodes := range []int{1, 3, 5, 7} {
 		all = append(all, testCase{"nodes/wal", fmt.Sprintf("n%d", nodes), workload{name: "write", nodes: nodes, clients: 64}, libraries[1:]})
 	}
 	return all
@@ -132,11 +134,13 @@ func readCases() []testCase {
 	}
 	add("read/quiet", workload{}, entrants)
 	add("read/processes", workload{processes: 3}, entrants)
-	add("read/writers", workload{writers: 16}, entrants[1:]) // The baseline, peers/limit, cannot mix reads with writes.
+	// The baseline, peers/limit, cannot mix reads with writes.
+	add("read/writers", workload{writers: 16}, entrants[1:])
 	return all
 }
 
-// arrivalCases returns the cases in which clients arrive at a fixed rate: between distant nodes, and beside snapshots.
+// arrivalCases returns the cases in which clients arrive at a fixed rate: between distant nodes,
+// and beside snapshots.
 func arrivalCases() []testCase {
 	var all []testCase
 	for _, rate := range []int{1000, 10_000} {
@@ -169,7 +173,9 @@ func groupCases() []testCase {
 		for _, groups := range []int{1, 100, 1000} {
 			w.processes, w.groups = 3, groups
 			entrants := []entrant{pebble, tan, oursShared}
-			if groups > 100 { // Dragonboat's store "tan" reserves about 64 MiB for each replica, which would fill most disks.
+			// Dragonboat's store "tan" reserves about 64 MiB for each replica, which would fill
+			// most disks.
+			if groups > 100 {
 				entrants = []entrant{pebble, oursShared}
 			}
 			if w.name == "write" {
@@ -181,7 +187,8 @@ func groupCases() []testCase {
 	return all
 }
 
-// shortened returns the workload with less data and fewer groups, for a quick check that the benchmark works.
+// shortened returns the workload with less data and fewer groups, for a quick check that the
+// benchmark works.
 func (w workload) shortened() workload {
 	w.entries /= 100
 	w.groups = min(w.groups, 10)

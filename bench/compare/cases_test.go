@@ -16,9 +16,9 @@ func TestCasesAreDistinct(t *testing.T) {
 	}
 }
 
-// The baseline program peers/limit takes part in every case in which three nodes write to an empty log, and in every
-// read-only case. The baseline is the first entrant, so that the tables show the other results as fractions of the
-// baseline's result.
+// The baseline program peers/limit takes part in every case in which three nodes write to an empty
+// log, and in every read-only case. The baseline is the first entrant, so that the tables show the
+// other results as fractions of the baseline's result.
 func TestLimitIsTheReference(t *testing.T) {
 	for _, c := range allCases() {
 		w := c.load
@@ -29,7 +29,8 @@ func TestLimitIsTheReference(t *testing.T) {
 	}
 }
 
-// The flags -run, -peers, -skip and -checkout select cases and entrants, and a wrong value gives an error.
+// The flags -run, -peers, -skip and -checkout select cases and entrants, and a wrong value gives an
+// error.
 func TestSelection(t *testing.T) {
 	for _, tt := range []struct {
 		selection
@@ -53,8 +54,8 @@ func TestSelection(t *testing.T) {
 	}
 }
 
-// A round runs each measurement once, and runs the measurements of one workload back to back. The order of a workload's
-// measurements is reversed and rotated in turn.
+// A round runs each measurement once, and runs the measurements of one workload back to back. The
+// order of a workload's measurements is reversed and rotated in turn.
 func TestPlan(t *testing.T) {
 	a, b := entrant{peer: "a", store: "bolt"}, entrant{peer: "b", store: "bolt"}
 	c := entrant{peer: "c", store: "bolt"}

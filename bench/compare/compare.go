@@ -10,7 +10,8 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// A comparison runs the selected benchmark cases repeatedly, once in each round, and collects the results.
+// A comparison runs the selected benchmark cases repeatedly, once in each round, and collects the
+// results.
 type comparison struct {
 	cases   []testCase
 	peers   map[string]peer
@@ -64,7 +65,8 @@ func (c *comparison) pending() []runID {
 	return all
 }
 
-// runOne runs a benchmark program once and records the outcome. If ctx is canceled during the run, nothing is recorded.
+// runOne runs a benchmark program once and records the outcome. If ctx is canceled during the run,
+// nothing is recorded.
 func (c *comparison) runOne(ctx context.Context, id runID) error {
 	p := c.peers[id.peer]
 	rec := record{Round: id.round, Peer: id.peer, Args: id.args, Build: p.build, At: time.Now().UTC()}

@@ -1,6 +1,7 @@
-// Command compare benchmarks this library, other Raft libraries, and a baseline that shows the fastest replication that
-// the hardware allows. It runs them in turn for several rounds, and prints the results as Markdown tables. It must be
-// started in its own directory. README.md describes the flags, the cases and the tables.
+// Command compare benchmarks this library, other Raft libraries, and a baseline that shows the
+// fastest replication that the hardware allows. It runs them in turn for several rounds, and prints
+// the results as Markdown tables. It must be started in its own directory. README.md describes the
+// flags, the cases and the tables.
 package main
 
 import (

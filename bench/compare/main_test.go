@@ -18,8 +18,8 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// If the environment variable named by fakeEnv is set, the test binary acts as a fake benchmark program and runs no
-// tests.
+// If the environment variable named by fakeEnv is set, the test binary acts as a fake benchmark
+// program and runs no tests.
 const fakeEnv = "COMPARE_FAKE_PEER"
 
 func TestMain(m *testing.M) {
@@ -30,9 +30,9 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// fakePeer stands in for a benchmark program. For each run of the workload "write", fakePeer appends a line to the file
-// named by the environment variable fakeEnv. The reported rate is the number of clients, or twice that number with
-// -store wal.
+// fakePeer stands in for a benchmark program. For each run of the workload "write", fakePeer
+// appends a line to the file named by the environment variable fakeEnv. The reported rate is the
+// number of clients, or twice that number with -store wal.
 func fakePeer() {
 	load.Main(map[string]func(load.Flags) (load.Metrics, error){
 		"write": func(f load.Flags) (load.Metrics, error) {
@@ -90,8 +90,9 @@ func note(text string) error {
 	return errors.Join(err, file.Close())
 }
 
-// fakes returns fake benchmark programs with the given names. The programs record their runs as lines in a file. Each
-// call of the returned function yields the lines that were added since the previous call.
+// fakes returns fake benchmark programs with the given names. The programs record their runs as
+// lines in a file. Each call of the returned function yields the lines that were added since the
+// previous call.
 func fakes(t *testing.T, names ...string) (map[string]peer, func() string) {
 	path, err := os.Executable()
 	if err != nil {
@@ -99,7 +100,8 @@ func fakes(t *testing.T, names ...string) (map[string]peer, func() string) {
 	}
 	notes := filepath.Join(t.TempDir(), "notes")
 	t.Setenv(fakeEnv, notes)
-	t.Setenv("GORACE", "atexit_sleep_ms=0") // Otherwise the race detector delays each exit by a second.
+	// Otherwise the race detector delays each exit by a second.
+	t.Setenv("GORACE", "atexit_sleep_ms=0")
 	peers := map[string]peer{}
 	for _, name := range names {
 		peers[name] = peer{path, "1"}
@@ -116,8 +118,8 @@ func fakes(t *testing.T, names ...string) (map[string]peer, func() string) {
 	}
 }
 
-// fakeCases returns cases for the fake benchmark programs. The entrant upstreamBolt appears in both tables, so two
-// cases with the same number of clients share its measurement.
+// fakeCases returns cases for the fake benchmark programs. The entrant upstreamBolt appears in both
+// tables, so two cases with the same number of clients share its measurement.
 func fakeCases() []testCase {
 	bolt := []entrant{upstreamBolt, {peer: "ours", store: "bolt"}}
 	wal := []entrant{upstreamBolt, {peer: "ours", store: "wal"}, {peer: "ours", store: "mem"}}
@@ -136,8 +138,8 @@ func newComparison(t *testing.T, peers map[string]peer, res *results) *compariso
 		dir: t.TempDir(), results: res, of: "ours", log: io.Discard}
 }
 
-// A comparison runs each measurement once per round, and changes the order from round to round. It prints the tables,
-// and leaves no files behind.
+// A comparison runs each measurement once per round, and changes the order from round to round. It
+// prints the tables, and leaves no files behind.
 func TestComparison(t *testing.T) {
 	peers, noted := fakes(t, "ours", "upstream")
 	res := newResults(fakeSetting)
@@ -159,7 +161,8 @@ func TestComparison(t *testing.T) {
 
 var rewrite = flag.Bool("rewrite", false, "rewrite the files of testdata")
 
-// golden fails the test unless got equals the content of the named file. With -rewrite it first updates the file.
+// golden fails the test unless got equals the content of the named file. With -rewrite it first
+// updates the file.
 func golden(t *testing.T, name, got string) {
 	t.Helper()
 	if *rewrite {
@@ -200,7 +203,8 @@ func TestInterruptedComparisonIsResumed(t *testing.T) {
 	if got, want := len(strings.Split(noted(), ", ")), 6; got != want {
 		t.Errorf("there were %d runs before the interruption, want %d", got, want)
 	}
-	appendTo(t, file, `{"round":2,"peer":"ours","args":"-wor`) // A killed process can leave half a line.
+	// A killed process can leave half a line.
+	appendTo(t, file, `{"round":2,"peer":"ours","args":"-wor`)
 
 	if res, err = openResults(file, fakeSetting); err != nil {
 		t.Fatal(err)
@@ -299,8 +303,8 @@ func TestPeerRunEndsWithItsContext(t *testing.T) {
 	waitUntilClosed(address)
 }
 
-// A run fails if the benchmark program leaves a child process behind. The child is killed, so that it cannot disturb
-// later runs.
+// A run fails if the benchmark program leaves a child process behind. The child is killed, so that
+// it cannot disturb later runs.
 func TestPeerRunKillsWhatThePeerStarted(t *testing.T) {
 	peers, noted := fakes(t, "ours")
 	_, err := peers["ours"].run(context.Background(), t.TempDir(), "-workload orphan", time.Second)
@@ -350,8 +354,8 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// The flag -list prints the selected cases. The flag -tables prints saved results. Those include the results of other
-// checkouts of this library, even if the command line has no -checkout flag.
+// The flag -list prints the selected cases. The flag -tables prints saved results. Those include
+// the results of other checkouts of this library, even if the command line has no -checkout flag.
 func TestListAndTables(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "results.jsonl")
 	const saved = `{}

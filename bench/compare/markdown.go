@@ -31,7 +31,8 @@ func (t table) withoutEmptyColumns() table {
 	return t
 }
 
-// String returns the table as Markdown. Cells are padded, so that the table is also readable in a terminal.
+// String returns the table as Markdown. Cells are padded, so that the table is also readable in a
+// terminal.
 func (t table) String() string {
 	widths := make([]int, len(t.rows[0]))
 	for _, row := range t.rows {

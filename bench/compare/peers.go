@@ -15,7 +15,8 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// A peer is a benchmark program that measures one Raft library, or the fastest replication that the hardware allows.
+// A peer is a benchmark program that measures one Raft library, or the fastest replication that the
+// hardware allows.
 type peer struct {
 	path  string
 	build string // This is a hash of the executable.
@@ -24,8 +25,8 @@ type peer struct {
 // runLimit is the timeout of one run, including its set-up.
 const runLimit = 15 * time.Minute
 
-// run runs the peer in a new directory below dir. It returns [load.ErrUnsupported] if the peer does not support the
-// arguments.
+// run runs the peer in a new directory below dir. It returns [load.ErrUnsupported] if the peer does
+// not support the arguments.
 func (p peer) run(ctx context.Context, dir, args string, measured time.Duration) (load.Metrics, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, runLimit, fmt.Errorf("the run did not finish within %v", runLimit))
 	defer cancel()
@@ -34,15 +35,16 @@ func (p peer) run(ctx context.Context, dir, args string, measured time.Duration)
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	if err := syncFileSystem(dir); err != nil { // Otherwise this run would flush the data of earlier runs.
+	// Otherwise this run would flush the data of earlier runs.
+	if err := syncFileSystem(dir); err != nil {
 		return nil, err
 	}
 
 	var stdout, stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, p.path, append(strings.Fields(args), "-time", measured.String(), "-dir", dir)...)
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	// The benchmark program's children must exit with it. If a child still holds the program's output open one second
-	// after the program has exited, the child is killed and the run fails.
+	// The benchmark program's children must exit with it. If a child still holds the program's
+	// output open one second after the program has exited, the child is killed and the run fails.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return killGroup(cmd) }
 	cmd.WaitDelay = time.Second

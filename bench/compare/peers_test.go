@@ -22,9 +22,9 @@ type peerTest struct {
 	flushes float64 // An operation must cost at least this many flushes.
 }
 
-// commonTests lists the tests that run against both this library and hashicorp/raft. With one client, a majority of the
-// nodes must flush for each write. A lower count means that the library writes through a method that hashi.Counting does
-// not wrap.
+// commonTests lists the tests that run against both this library and hashicorp/raft. With one
+// client, a majority of the nodes must flush for each write. A lower count means that the library
+// writes through a method that hashi.Counting does not wrap.
 var commonTests = []peerTest{
 	{"-store mem -clients 64", "rate p50 p99 p999 max cpu allocs bytes rss", 0},
 	{"-store bolt -processes 3 -entries 5000", "rate p50 p99 p999 max cpu allocs bytes rss flushes perflush", 4},
@@ -86,8 +86,9 @@ func (tt peerTest) check(t *testing.T, p peer) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The flush of the first measured operation may have happened during the warm-up, and is then not counted. On a
-	// slow machine that operation may be the only one, so the checks below allow for missing flushes.
+	// The flush of the first measured operation may have happened during the warm-up, and is then
+	// not counted. On a slow machine that operation may be the only one, so the checks below allow
+	// for missing flushes.
 	ops := max(m["rate"]*measured.Seconds(), 1)
 	for _, name := range strings.Fields(tt.metrics) {
 		if m[name] <= 0 && (ops > 64 || !strings.Contains(name, "flush")) {
@@ -113,8 +114,8 @@ func TestCheckoutIsBuilt(t *testing.T) {
 	}
 }
 
-// The benchmark program peers/ours imports no internal package of the library. The flag -checkout builds the program
-// against other versions of the library, which may lack that package.
+// The benchmark program peers/ours imports no internal package of the library. The flag -checkout
+// builds the program against other versions of the library, which may lack that package.
 func TestOursUsesOnlyPublicPackages(t *testing.T) {
 	out, err := exec.Command("go", "list", "-tags", "lmdb", "-f", `{{join .Imports "\n"}}`, "./peers/ours", "./hashi", "./hosts", "./load").Output()
 	if err != nil || strings.Contains(string(out), "/internal/") {

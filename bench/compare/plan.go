@@ -2,15 +2,17 @@ package main
 
 import "slices"
 
-// A measurement is a benchmark program (a peer) with its command line. Several cases can share one measurement.
+// A measurement is a benchmark program (a peer) with its command line. Several cases can share one
+// measurement.
 type measurement struct {
 	peer string
 	args string // The arguments do not include -dir and -time.
 }
 
-// plan returns the measurements of a round. Rounds are numbered from 1. Each measurement appears once, and the
-// measurements of one workload are adjacent. Every second round reverses their order, and the next one rotates it, because
-// a run is affected by the run before it: the kernel reuses freshly freed pages faster than others.
+// plan returns the measurements of a round. Rounds are numbered from 1. Each measurement appears
+// once, and the measurements of one workload are adjacent. Every second round reverses their order,
+// and the next one rotates it, because a run is affected by the run before it: the kernel reuses
+// freshly freed pages faster than others.
 func plan(cases []testCase, round int) []measurement {
 	var all []measurement
 	planned := map[measurement]bool{}

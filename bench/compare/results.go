@@ -26,7 +26,8 @@ type record struct {
 	Unsupported bool         `json:"unsupported,omitempty"` // The peer does not support the arguments.
 }
 
-// A setting describes the conditions that all runs in a results file share. It is stored as the file's first line.
+// A setting describes the conditions that all runs in a results file share. It is stored as the
+// file's first line.
 type setting struct {
 	Time  string `json:"time"` // Each run measured for this long.
 	Short bool   `json:"short"`
@@ -98,8 +99,9 @@ func (res *results) read(n int, line []byte) error {
 	return nil
 }
 
-// openResults opens or creates the named file of results for appending. It fails if the file's results were measured
-// under conditions other than s. With an empty name the results are only kept in memory.
+// openResults opens or creates the named file of results for appending. It fails if the file's
+// results were measured under conditions other than s. With an empty name the results are only kept
+// in memory.
 func openResults(name string, s setting) (*results, error) {
 	if name == "" {
 		return newResults(s), nil
@@ -129,7 +131,8 @@ func openResults(name string, s setting) (*results, error) {
 	return res, err
 }
 
-// add stores a record and appends it to the file at once, so that an interruption loses no finished run.
+// add stores a record and appends it to the file at once, so that an interruption loses no finished
+// run.
 func (res *results) add(rec record) error {
 	res.records[rec.id()] = rec
 	return res.append(rec)
@@ -160,8 +163,8 @@ func (res *results) done(id runID) bool {
 	return ok && rec.Failure == ""
 }
 
-// checkBuild returns an error if the results include runs of a different build of the named benchmark program. A median
-// that mixes the runs of two builds would be meaningless.
+// checkBuild returns an error if the results include runs of a different build of the named
+// benchmark program. A median that mixes the runs of two builds would be meaningless.
 func (res *results) checkBuild(peer, build string) error {
 	for _, rec := range res.records {
 		if rec.Peer == peer && rec.Build != build {
@@ -196,7 +199,8 @@ func (res *results) count(m measurement) (succeeded, failed int) {
 	return succeeded, failed
 }
 
-// checkouts returns the sorted names of the peers in the results that were built from other checkouts.
+// checkouts returns the sorted names of the peers in the results that were built from other
+// checkouts.
 func (res *results) checkouts() []string {
 	var names []string
 	for _, rec := range res.records {

@@ -7,8 +7,9 @@ import (
 	"testing"
 )
 
-// Runs cannot be added to a results file if they were made under other conditions or with another build of a benchmark
-// program. If a line of the file is damaged, the error gives the line's number.
+// Runs cannot be added to a results file if they were made under other conditions or with another
+// build of a benchmark program. If a line of the file is damaged, the error gives the line's
+// number.
 func TestResultsOfAnotherSetting(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "results.jsonl")
 	res, err := openResults(name, fakeSetting)

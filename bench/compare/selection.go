@@ -52,8 +52,8 @@ func (s selection) cases() ([]testCase, error) {
 	return selected, nil
 }
 
-// withCheckouts returns a copy of entrants. After each entrant that uses this library, it inserts an entrant with the
-// same settings for every checkout that -checkout names.
+// withCheckouts returns a copy of entrants. After each entrant that uses this library, it inserts
+// an entrant with the same settings for every checkout that -checkout names.
 func (s selection) withCheckouts(entrants []entrant) []entrant {
 	var all []entrant
 	for _, e := range entrants {

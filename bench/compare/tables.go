@@ -11,10 +11,12 @@ import (
 // A metric pairs a key of [load.Metrics] with its heading in tables.
 type metric struct{ key, heading string }
 
-// mainMetrics lists the metrics that can serve as a case's main result. The first one that the case reports is used.
+// mainMetrics lists the metrics that can serve as a case's main result. The first one that the case
+// reports is used.
 var mainMetrics = []metric{{"rate", "operations a second"}, {"seconds", "seconds"}, {"cpu", "µs of CPU a second"}}
 
-// mainMetrics returns the metrics that can serve as the workload's main result. If the rate is fixed, that is a latency.
+// mainMetrics returns the metrics that can serve as the workload's main result. If the rate is
+// fixed, that is a latency.
 func (w workload) mainMetrics() []metric {
 	switch {
 	case w.rate == 0:
@@ -56,8 +58,9 @@ func writeList(w io.Writer, cases []testCase) error {
 	return err
 }
 
-// writeTables prints three kinds of tables for the cases: results, details and ratios. The table of ratios compares one
-// benchmark program or entrant, named by the parameter "of", with every other entrant.
+// writeTables prints three kinds of tables for the cases: results, details and ratios. The table of
+// ratios compares one benchmark program or entrant, named by the parameter "of", with every other
+// entrant.
 func writeTables(w io.Writer, cases []testCase, res *results, of string) error {
 	var b strings.Builder
 	s := res.setting
@@ -95,7 +98,8 @@ func byTable(cases []testCase) [][]testCase {
 	return all
 }
 
-// mainMetric returns the metric that a table shows as the main result of its cases, or false if no run has succeeded.
+// mainMetric returns the metric that a table shows as the main result of its cases, or false if no
+// run has succeeded.
 func mainMetric(cases []testCase, res *results) (metric, bool) {
 	for _, m := range cases[0].load.mainMetrics() {
 		for _, c := range cases {
@@ -107,8 +111,9 @@ func mainMetric(cases []testCase, res *results) (metric, bool) {
 	return metric{}, false
 }
 
-// reference returns the results, by round, that serve as the basis for comparison in a case. They are the results of the
-// first entrant that has any. If the baseline program peers/limit has run, it is that entrant.
+// reference returns the results, by round, that serve as the basis for comparison in a case. They
+// are the results of the first entrant that has any. If the baseline program peers/limit has run,
+// it is that entrant.
 func reference(c testCase, res *results, m metric) series {
 	for _, e := range c.entrants {
 		if s := res.series(c.measurement(e), m.key); len(s) > 0 {
@@ -120,10 +125,10 @@ func reference(c testCase, res *results, m metric) series {
 
 // resultTable returns a table with a row for each entrant and a column for each case.
 //
-// In each round, the entrant's result is divided by the result of the reference entrant (see reference). A cell shows
-// the median of these ratios, preceded by a scaled result. The scaled result is that median ratio multiplied by the
-// reference entrant's median result. The entrant's own median result is not shown, because medians and ratios could rank
-// the entrants differently.
+// In each round, the entrant's result is divided by the result of the reference entrant (see
+// reference). A cell shows the median of these ratios, preceded by a scaled result. The scaled
+// result is that median ratio multiplied by the reference entrant's median result. The entrant's
+// own median result is not shown, because medians and ratios could rank the entrants differently.
 func resultTable(cases []testCase, res *results, m metric) table {
 	head := []string{"Entrant"}
 	for _, c := range cases {
@@ -147,7 +152,8 @@ func resultTable(cases []testCase, res *results, m metric) table {
 	return t.withoutEmptyColumns()
 }
 
-// heading returns the column heading for a case, for example "1,024 clients" if c.column is "c1024".
+// heading returns the column heading for a case, for example "1,024 clients" if c.column is
+// "c1024".
 func (c testCase) heading() string {
 	if c.column == "" {
 		return c.table
@@ -165,8 +171,8 @@ func (c testCase) heading() string {
 	return withCommas(c.column[1:]) + " " + noun
 }
 
-// detailTable returns a table with a row for each case and entrant. The row has the number of runs and the median of
-// each detail metric.
+// detailTable returns a table with a row for each case and entrant. The row has the number of runs
+// and the median of each detail metric.
 func detailTable(cases []testCase, res *results) table {
 	head := []string{"Case", "Entrant", "Runs"}
 	for _, m := range detailMetrics {
@@ -196,8 +202,9 @@ func detailTable(cases []testCase, res *results) table {
 	return t.withoutEmptyColumns()
 }
 
-// ratioTable returns a table with a row for each pair of entrants in each case. In every round, the first entrant's
-// result is divided by the second entrant's. The row shows the median of these ratios.
+// ratioTable returns a table with a row for each pair of entrants in each case. In every round, the
+// first entrant's result is divided by the second entrant's. The row shows the median of these
+// ratios.
 func ratioTable(cases []testCase, res *results, main metric, of string) table {
 	metrics := []metric{{"p99", "p99"}, {"cpu", "CPU"}, {"rss", "Peak memory"}, {"data", "Data"}, {"flushes", "Flushes"}}
 	head := []string{"Case", "Entrant", "Divided by", "Result", "Lowest", "Highest"}
@@ -229,9 +236,9 @@ func ratioTable(cases []testCase, res *results, main metric, of string) table {
 	return t.withoutEmptyColumns()
 }
 
-// pairs returns the pairs of entrants to compare. In each pair, the first entrant matches the name in the parameter
-// "of", and the second does not. Two checkouts of this library are paired only if they use the same store, transport
-// and method.
+// pairs returns the pairs of entrants to compare. In each pair, the first entrant matches the name
+// in the parameter "of", and the second does not. Two checkouts of this library are paired only if
+// they use the same store, transport and method.
 func (c testCase) pairs(of string) [][2]entrant {
 	var all [][2]entrant
 	for _, a := range c.entrants {

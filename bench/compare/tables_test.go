@@ -10,7 +10,8 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// resultsOf returns results in which the entrants of a case have the given rates, one for each round.
+// resultsOf returns results in which the entrants of a case have the given rates, one for each
+// round.
 func resultsOf(c testCase, rates ...[]float64) *results {
 	res := newResults(fakeSetting)
 	for i, e := range c.entrants {
@@ -25,9 +26,10 @@ func resultsOf(c testCase, rates ...[]float64) *results {
 
 var threeEntrants = testCase{"write", "c1024", workload{name: "write"}, []entrant{limit, etcd, oursWAL}}
 
-// The table computes a library's rate in two steps. It takes the median of the library's per-round ratios to the
-// baseline, and multiplies that ratio by the baseline's median rate. Here etcd has a higher median rate than the other
-// library but a lower median ratio, so the table must show the lower rate for etcd.
+// The table computes a library's rate in two steps. It takes the median of the library's per-round
+// ratios to the baseline, and multiplies that ratio by the baseline's median rate. Here etcd has a
+// higher median rate than the other library but a lower median ratio, so the table must show the
+// lower rate for etcd.
 func TestRatesFollowShares(t *testing.T) {
 	res := resultsOf(threeEntrants, []float64{1000, 2000, 4000}, []float64{400, 1000, 1200}, []float64{600, 900, 2000})
 	got := resultTable([]testCase{threeEntrants}, res, mainMetrics[0]).String()
@@ -42,8 +44,8 @@ func TestRatesFollowShares(t *testing.T) {
 	}
 }
 
-// A table's rates and its ratios to the baseline always rank the libraries in the same order, even with random results
-// and missing rounds.
+// A table's rates and its ratios to the baseline always rank the libraries in the same order, even
+// with random results and missing rounds.
 func TestRatesNeverContradictShares(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 1000 {
@@ -68,7 +70,8 @@ func TestRatesNeverContradictShares(t *testing.T) {
 	}
 }
 
-// The table of ratios divides the rates of two entrants within each round, and then takes the median.
+// The table of ratios divides the rates of two entrants within each round, and then takes the
+// median.
 func TestRatioTable(t *testing.T) {
 	res := resultsOf(threeEntrants, nil, []float64{100, 1, 10}, []float64{1, 10, 100})
 	for of, want := range map[string]string{"ours": "ours+wal etcd+wal 10.0 0.0100 10.0", "etcd+wal": "etcd+wal ours+wal 0.100 0.100 100"} {

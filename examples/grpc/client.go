@@ -19,8 +19,8 @@ const (
 	pause       = 100 * time.Millisecond // the pause between two tickets
 )
 
-// takeTickets takes n tickets one after the other and prints them. It then prints how many tickets the cluster has given
-// out in total.
+// takeTickets takes n tickets one after the other and prints them. It then prints how many tickets
+// the cluster has given out in total.
 func takeTickets(ctx context.Context, servers []raft.Server, n int) error {
 	var addresses []string
 	for _, server := range servers {
@@ -30,7 +30,8 @@ func takeTickets(ctx context.Context, servers []raft.Server, n int) error {
 	defer conn.Close()
 	client := pb.NewTicketsClient(conn)
 	for range n {
-		// All attempts use the same request ID, so that the service can recognize a request that it has already served.
+		// All attempts use the same request ID, so that the service can recognize a request that it
+		// has already served.
 		request := &pb.TakeRequest{RequestId: rand.Text()}
 		call, cancel := context.WithTimeout(ctx, callTimeout)
 		ticket, err := client.Take(call, request)

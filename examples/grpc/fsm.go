@@ -20,10 +20,11 @@ type tickets struct {
 
 func newTickets() *tickets { return &tickets{numbers: map[string]uint64{}} }
 
-// Apply runs on every server in the order of the log. It must be deterministic, so it uses no clock and no randomness.
+// Apply runs on every server in the order of the log. It must be deterministic, so it uses no clock
+// and no randomness.
 //
-// A request may be in the log more than once, because a client that gets no answer sends it again. Only the first copy
-// takes a ticket.
+// A request may be in the log more than once, because a client that gets no answer sends it again.
+// Only the first copy takes a ticket.
 func (t *tickets) Apply(entry *raft.Log) any {
 	var request pb.TakeRequest
 	if err := proto.Unmarshal(entry.Data, &request); err != nil {
@@ -47,8 +48,8 @@ func (t *tickets) last() uint64 {
 	return uint64(len(t.given))
 }
 
-// Snapshot returns at once without copying. That is safe because Apply only appends to the slice, and never changes the
-// part that Persist writes.
+// Snapshot returns at once without copying. That is safe because Apply only appends to the slice,
+// and never changes the part that Persist writes.
 func (t *tickets) Snapshot() (raft.FSMSnapshot, error) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()

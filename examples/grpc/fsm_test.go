@@ -12,7 +12,8 @@ import (
 	pb "github.com/hashicorp/raft/examples/grpc/ticketspb"
 )
 
-// The state machine passes the conformance checks of rafttest, which include snapshots and restores.
+// The state machine passes the conformance checks of rafttest, which include snapshots and
+// restores.
 func TestFSM(t *testing.T) {
 	rafttest.CheckFSM(t, func() raft.FSM { return newTickets() }, func(rng *rand.Rand) []byte {
 		return take(fmt.Sprint(rng.IntN(100)))

@@ -1,5 +1,5 @@
-// Command tickets hands out numbers, each exactly once, even if servers fail. It is an example of a service that serves
-// its own gRPC API on the port that Raft uses. README.md says how to run it.
+// Command tickets hands out numbers, each exactly once, even if servers fail. It is an example of a
+// service that serves its own gRPC API on the port that Raft uses. README.md says how to run it.
 package main
 
 import (

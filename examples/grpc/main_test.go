@@ -21,8 +21,8 @@ import (
 	pb "github.com/hashicorp/raft/examples/grpc/ticketspb"
 )
 
-// asCommand is the environment variable that makes the test binary run main, so that the test can start servers as child
-// processes.
+// asCommand is the environment variable that makes the test binary run main, so that the test can
+// start servers as child processes.
 const asCommand = "TICKETS_COMMAND"
 
 func TestMain(m *testing.M) {
@@ -30,17 +30,21 @@ func TestMain(m *testing.M) {
 		os.Exit(m.Run())
 	}
 	go func() {
-		io.Copy(io.Discard, os.Stdin) // standard input is a pipe from the test, so the child exits when the test does, even if the test is killed
+		// Standard input is a pipe from the test, so the child exits when the test does, even if
+		// the test is killed.
+		io.Copy(io.Discard, os.Stdin)
 		os.Exit(1)
 	}()
 	main()
 }
 
-// start runs the example program with args in a child process. The process is killed when the test ends.
+// start runs the example program with args in a child process. The process is killed when the test
+// ends.
 func start(t *testing.T, stdout io.Writer, args ...string) *exec.Cmd {
 	t.Helper()
 	cmd := exec.Command(os.Args[0], args...)
-	cmd.Env = append(os.Environ(), asCommand+"=1", "GORACE=atexit_sleep_ms=0") // without the GORACE setting, each child would take a second to exit
+	// Without the GORACE setting, each child would take a second to exit.
+	cmd.Env = append(os.Environ(), asCommand+"=1", "GORACE=atexit_sleep_ms=0")
 	cmd.Stdout, cmd.Stderr = stdout, t.Output()
 	if _, err := cmd.StdinPipe(); err != nil {
 		t.Fatal(err)
@@ -57,8 +61,8 @@ func kill(cmd *exec.Cmd) {
 	cmd.Wait()
 }
 
-// freeAddress returns a loopback address whose port is free. The port is below the ephemeral range, so that no outgoing
-// connection takes it while its server is down.
+// freeAddress returns a loopback address whose port is free. The port is below the ephemeral range,
+// so that no outgoing connection takes it while its server is down.
 func freeAddress(t *testing.T) string {
 	for {
 		address := fmt.Sprint("127.0.0.1:", 20_000+rand.IntN(10_000))
@@ -69,8 +73,8 @@ func freeAddress(t *testing.T) string {
 	}
 }
 
-// TestFailover kills and restarts each server in turn, including the leader, while clients take tickets. It checks that
-// every ticket is given out exactly once.
+// TestFailover kills and restarts each server in turn, including the leader, while clients take
+// tickets. It checks that every ticket is given out exactly once.
 func TestFailover(t *testing.T) {
 	var addresses, cluster []string
 	for i := range 3 {

@@ -50,8 +50,8 @@ func runServer(ctx context.Context, id raft.ServerID, servers []raft.Server, dir
 
 	conf := raft.DefaultConfig()
 	conf.LocalID = id
-	// Every server bootstraps with the same members. On a restart, BootstrapCluster changes nothing and returns
-	// ErrCantBootstrap.
+	// Every server bootstraps with the same members. On a restart, BootstrapCluster changes nothing
+	// and returns ErrCantBootstrap.
 	err = raft.BootstrapCluster(conf, store, store, snapshots, transport, raft.Configuration{Servers: servers})
 	if err != nil && err != raft.ErrCantBootstrap {
 		return err
@@ -76,15 +76,15 @@ func runServer(ctx context.Context, id raft.ServerID, servers []raft.Server, dir
 		err = node.Err()
 	case err = <-served:
 	}
-	// Shut Raft down before the gRPC server. That closes the transport and ends the streams from the other servers;
-	// otherwise GracefulStop would wait for those streams.
+	// Shut Raft down before the gRPC server. That closes the transport and ends the streams from
+	// the other servers; otherwise GracefulStop would wait for those streams.
 	err = errors.Join(err, node.Shutdown().Error())
 	server.GracefulStop()
 	return err
 }
 
-// handOver transfers leadership if node is the leader. Otherwise the other servers would notice the leader's absence
-// only after a timeout.
+// handOver transfers leadership if node is the leader. Otherwise the other servers would notice the
+// leader's absence only after a timeout.
 func handOver(node *raft.Raft) {
 	if node.State() != raft.Leader {
 		return

@@ -25,14 +25,15 @@ type service struct {
 	state *tickets
 }
 
-// Take implements [pb.TicketsServer]. It returns when the ticket is committed on a majority of the servers.
+// Take implements [pb.TicketsServer]. It returns when the ticket is committed on a majority of the
+// servers.
 func (s *service) Take(_ context.Context, request *pb.TakeRequest) (*pb.Ticket, error) {
 	id := request.GetRequestId()
 	if len(id) == 0 || len(id) > maxRequestID {
 		return nil, status.Errorf(codes.InvalidArgument, "request_id has %d bytes, but must have 1 to %d", len(id), maxRequestID)
 	}
-	// Only the request ID goes into the Raft log, because the client's request may carry megabytes of unknown protobuf
-	// fields.
+	// Only the request ID goes into the Raft log, because the client's request may carry megabytes
+	// of unknown protobuf fields.
 	command, err := proto.Marshal(&pb.TakeRequest{RequestId: id})
 	if err != nil {
 		return nil, err
@@ -56,8 +57,9 @@ func (s *service) Last(ctx context.Context, _ *pb.LastRequest) (*pb.Ticket, erro
 	return &pb.Ticket{Number: s.state.last()}, nil
 }
 
-// failure converts an error of Raft into the error for the client. If the write certainly had no effect, the client is
-// redirected to the leader. After any other error, the current leader or its successor may still apply the write.
+// failure converts an error of Raft into the error for the client. If the write certainly had no
+// effect, the client is redirected to the leader. After any other error, the current leader or its
+// successor may still apply the write.
 func (s *service) failure(err error) error {
 	switch err {
 	case raft.ErrNotLeader, raft.ErrLeadershipTransferInProgress, raft.ErrEnqueueTimeout:

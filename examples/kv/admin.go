@@ -15,8 +15,8 @@ const (
 	shortestToken = 16
 )
 
-// withoutEncoding converts ASCII text that a Windows editor has saved with a byte-order mark, or as UTF-16, into plain
-// ASCII.
+// withoutEncoding converts ASCII text that a Windows editor has saved with a byte-order mark, or as
+// UTF-16, into plain ASCII.
 var withoutEncoding = strings.NewReplacer("\xef\xbb\xbf", "", "\xff\xfe", "", "\xfe\xff", "", "\x00", "")
 
 // readToken returns the token in a file.
@@ -53,12 +53,14 @@ func isLocal(host string) bool {
 	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
-// authorize returns an error unless the request has the admin token. If no token is configured, it accepts any request
-// from this machine, unless a browser has sent the request on behalf of a web page.
+// authorize returns an error unless the request has the admin token. If no token is configured, it
+// accepts any request from this machine, unless a browser has sent the request on behalf of a web
+// page.
 func authorize(r *http.Request, token string) error {
 	if token != "" {
 		given, want := []byte(r.Header.Get("Authorization")), []byte(bearer+token)
-		if subtle.ConstantTimeCompare(given, want) != 1 { // a constant-time comparison does not leak the token through timing
+		// A constant-time comparison does not leak the token through timing.
+		if subtle.ConstantTimeCompare(given, want) != 1 {
 			return newProblem(http.StatusUnauthorized, "changes of the cluster need the token of -admin-token-file, as Authorization: Bearer TOKEN")
 		}
 		return nil
@@ -67,7 +69,8 @@ func authorize(r *http.Request, token string) error {
 	if err != nil || !net.ParseIP(host).IsLoopback() {
 		return newProblem(http.StatusForbidden, "without -admin-token-file, changes of the cluster are accepted from this machine only, not from %s", r.RemoteAddr)
 	}
-	if !isLocal(r.Host) { // this check prevents DNS rebinding, in which a page's own host name resolves to this machine
+	// This check prevents DNS rebinding, in which a page's own host name resolves to this machine.
+	if !isLocal(r.Host) {
 		return newProblem(http.StatusForbidden, "without -admin-token-file, changes of the cluster are accepted at localhost only, not at %s", r.Host)
 	}
 	if err := http.NewCrossOriginProtection().Check(r); err != nil {

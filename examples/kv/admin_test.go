@@ -12,7 +12,9 @@ func TestAuthorize(t *testing.T) {
 	const token = "0123456789abcdef"
 	for _, tt := range []struct {
 		name, token, from, header, value string
-		want                             int // the status code of the refusal, or 0 if the request is allowed
+
+		// want is the status code of the refusal, or 0 if the request is allowed.
+		want int
 	}{
 		{"the token", token, "192.0.2.1:1", "Authorization", "Bearer " + token, 0},
 		{"none", token, "127.0.0.1:1", "", "", 401},

@@ -11,7 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// status is the response of GET /status. It reports only what this node knows; no other node is asked.
+// status is the response of GET /status. It reports only what this node knows; no other node is
+// asked.
 type status struct {
 	ID     raft.ServerID `json:"id"`
 	State  string        `json:"state"` // Leader, Follower, Candidate, Non-voter, Removed or Stopped
@@ -36,7 +37,8 @@ type status struct {
 	Members []member `json:"members"`
 }
 
-// stateHash is the response of GET /hash. Nodes that have applied the same index have the same hash.
+// stateHash is the response of GET /hash. Nodes that have applied the same index have the same
+// hash.
 type stateHash struct {
 	Index uint64 `json:"hash_index"` // the index of the last write that the state contains
 	Hash  string `json:"hash"`
@@ -46,7 +48,9 @@ type member struct {
 	ID       raft.ServerID      `json:"id"`
 	RaftAddr raft.ServerAddress `json:"raft_addr"`
 	Suffrage string             `json:"suffrage"`
-	HTTPAddr string             `json:"http_addr"` // the address at which the member serves clients; see older.go
+
+	// HTTPAddr is the address at which the member serves clients; see older.go.
+	HTTPAddr string `json:"http_addr"`
 }
 
 // getStatus serves GET /status.
@@ -68,7 +72,8 @@ func (s *service) getStatus(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// getHash serves GET /hash. With ?at_least=INDEX it waits until this node has applied the log up to INDEX.
+// getHash serves GET /hash. With ?at_least=INDEX it waits until this node has applied the log up to
+// INDEX.
 func (s *service) getHash(w http.ResponseWriter, r *http.Request) error {
 	if at := r.URL.Query().Get("at_least"); at != "" {
 		index, err := strconv.ParseUint(at, 10, 64)
@@ -88,7 +93,8 @@ func (s *service) getHash(w http.ResponseWriter, r *http.Request) error {
 
 const maxJSON = 64 << 10
 
-// join serves POST /cluster/join. It adds a node to the cluster, or updates the address of a node that is already a voter.
+// join serves POST /cluster/join. It adds a node to the cluster, or updates the address of a node
+// that is already a voter.
 func (s *service) join(w http.ResponseWriter, r *http.Request) error {
 	var m member
 	body := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxJSON))
@@ -112,14 +118,15 @@ func (s *service) leave(w http.ResponseWriter, r *http.Request) error {
 	if err == nil && !isMember {
 		return notFound("%q is not a member of this cluster", id)
 	}
-	if err == nil && id != s.node.Status().ID { // a node that has removed itself can no longer propose commands
+	// A node that has removed itself can no longer propose commands.
+	if err == nil && id != s.node.Status().ID {
 		s.forget(r.Context(), id)
 	}
 	return s.changed(w, err)
 }
 
-// changed writes the HTTP response to a membership change; err is the result of the change. If the change has failed
-// because this node is not the leader, the error names the leader.
+// changed writes the HTTP response to a membership change; err is the result of the change. If the
+// change has failed because this node is not the leader, the error names the leader.
 func (s *service) changed(w http.ResponseWriter, err error) error {
 	if errors.Is(err, raft.ErrNotLeader) {
 		return unavailable("%w: the leader is %q", err, s.node.Status().Leader.ID)

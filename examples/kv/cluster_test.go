@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// freeAddr returns a loopback address whose port is free. The port is below the ephemeral range, so that no outgoing
-// connection takes the port before the test's node listens on it.
+// freeAddr returns a loopback address whose port is free. The port is below the ephemeral range, so
+// that no outgoing connection takes the port before the test's node listens on it.
 func freeAddr(t *testing.T) string {
 	t.Helper()
 	for {
@@ -60,8 +60,8 @@ func sameState(nodes ...*testNode) bool {
 	})
 }
 
-// Every node accepts reads and writes, and a read on any node sees the previous write. When the leader stops, the other
-// nodes continue to serve.
+// Every node accepts reads and writes, and a read on any node sees the previous write. When the
+// leader stops, the other nodes continue to serve.
 func TestCluster(t *testing.T) {
 	nodes := startCluster(t, func(*config) {})
 	for i := range 30 {
@@ -83,7 +83,8 @@ func TestCluster(t *testing.T) {
 	waitFor(t, "equal states", func() bool { return sameState(nodes[1:]...) })
 }
 
-// The HTTP API rejects invalid membership changes, moves a member to another address, and removes a member.
+// The HTTP API rejects invalid membership changes, moves a member to another address, and removes a
+// member.
 func TestMembers(t *testing.T) {
 	nodes := startCluster(t, func(*config) {})
 	nodes[0].must(204, "PUT", "/kv/a", "1")

@@ -6,8 +6,9 @@ import (
 	"fmt"
 )
 
-// op is the operation of a command. The numbers are stored on disk, so never reuse one. To add an operation, raise
-// ownVersion, and make the HTTP handler call RequireVersion before it proposes the new command; see deletePrefix.
+// op is the operation of a command. The numbers are stored on disk, so never reuse one. To add an
+// operation, raise ownVersion, and make the HTTP handler call RequireVersion before it proposes the
+// new command; see deletePrefix.
 type op byte
 
 const (
@@ -23,7 +24,8 @@ const (
 	newestOp = opDeletePrefix
 )
 
-// These constants are versions for raft.Config.Version. Programs that lack opDeletePrefix have version 0.
+// These constants are versions for raft.Config.Version. Programs that lack opDeletePrefix have
+// version 0.
 const (
 	prefixVersion = 1
 	ownVersion    = prefixVersion // this program's raft.Config.Version
@@ -38,7 +40,8 @@ type command struct {
 	value []byte
 }
 
-// maxKey is the longest key in bytes. A key is part of a URL, and servers and proxies limit the length of URLs.
+// maxKey is the longest key in bytes. A key is part of a URL, and servers and proxies limit the
+// length of URLs.
 const maxKey = 4096
 
 var (
@@ -46,8 +49,8 @@ var (
 	errNewCommand = errors.New("a newer version of this program has written the command: upgrade this node")
 )
 
-// appendCommand appends the encoding of a command to b, except for the command's value. The caller appends the value
-// itself, which avoids a copy.
+// appendCommand appends the encoding of a command to b, except for the command's value. The caller
+// appends the value itself, which avoids a copy.
 func appendCommand(b []byte, o op, key string) []byte {
 	b = append(b, byte(o))
 	b = binary.AppendUvarint(b, uint64(len(key)))

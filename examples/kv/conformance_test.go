@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// The FSM passes the conformance checks of rafttest. States are compared by their hash, because a snapshot lists the
-// keys in any order.
+// The FSM passes the conformance checks of rafttest. States are compared by their hash, because a
+// snapshot lists the keys in any order.
 func TestFSMConforms(t *testing.T) {
 	rafttest.CheckFSM(t, func() raft.FSM { return newFSM() }, randomCommand,
 		rafttest.FSMState(func(f raft.FSM) any {

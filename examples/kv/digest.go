@@ -7,16 +7,17 @@ import (
 	"fmt"
 )
 
-// A digest is a hash of a set of key-value pairs that does not depend on their order. It is the sum of the SHA-256 hashes
-// of all pairs; each hash is added as four 64-bit integers that wrap around. Adding or removing a pair therefore takes
-// constant time, and two nodes with the same pairs have the same digest.
+// A digest is a hash of a set of key-value pairs that does not depend on their order. It is the sum
+// of the SHA-256 hashes of all pairs; each hash is added as four 64-bit integers that wrap around.
+// Adding or removing a pair therefore takes constant time, and two nodes with the same pairs have
+// the same digest.
 //
-// A digest detects accidental differences between nodes. It does not resist an attacker who chooses keys and values to
-// produce a collision.
+// A digest detects accidental differences between nodes. It does not resist an attacker who chooses
+// keys and values to produce a collision.
 type digest [4]uint64
 
-// digestOf hashes one key and its value. The key's length is hashed first, so that moving a byte from the key to the
-// value changes the hash.
+// digestOf hashes one key and its value. The key's length is hashed first, so that moving a byte
+// from the key to the value changes the hash.
 func digestOf(key string, value []byte) digest {
 	head := make([]byte, 0, binary.MaxVarintLen64+len(key))
 	head = binary.AppendUvarint(head, uint64(len(key)))

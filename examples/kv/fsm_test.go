@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// randomLog returns a log of n random entries. It includes entries that are not commands, and commands that can't be
-// decoded.
+// randomLog returns a log of n random entries. It includes entries that are not commands, and
+// commands that can't be decoded.
 func randomLog(seed uint64, n int) []*raft.Log {
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	var logs []*raft.Log
@@ -32,8 +32,8 @@ func randomLog(seed uint64, n int) []*raft.Log {
 	return logs
 }
 
-// The same log always leads to the same state. It does not matter how the log is split into batches, or whether the
-// state is saved to a snapshot and restored in between.
+// The same log always leads to the same state. It does not matter how the log is split into
+// batches, or whether the state is saved to a snapshot and restored in between.
 func TestFSMIsDeterministic(t *testing.T) {
 	logs := randomLog(1, 2000)
 	want := newFSM()

@@ -9,9 +9,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// DELETE /keys is refused until all nodes are upgraded, although other requests work. The version that the cluster
-// requires of its nodes is raised only by the first successful DELETE /keys. The test also modifies one node's state
-// without going through Raft, and checks that CompareStates reports that node as diverged.
+// DELETE /keys is refused until all nodes are upgraded, although other requests work. The version
+// that the cluster requires of its nodes is raised only by the first successful DELETE /keys. The
+// test also modifies one node's state without going through Raft, and checks that CompareStates
+// reports that node as diverged.
 func TestDeletePrefixPassesTheGate(t *testing.T) {
 	nodes := startCluster(t, func(c *config) {
 		if c.id == "n3" {
@@ -69,8 +70,8 @@ func TestNewerCommandHaltsTheNode(t *testing.T) {
 	}
 }
 
-// The keys that hold the nodes' HTTP addresses are left out of the digest, and a deletion by prefix does not remove
-// them.
+// The keys that hold the nodes' HTTP addresses are left out of the digest, and a deletion by prefix
+// does not remove them.
 func TestAddressesAreNoKeysOfClients(t *testing.T) {
 	f := newFSM()
 	f.Apply(&raft.Log{Index: 1, Data: command{opSetMember, "n1", []byte("there")}.encode()})

@@ -32,7 +32,8 @@ func TestKeyRequests(t *testing.T) {
 		{"GET /kv/b?consistency=stale", "", 404, "no such key"},
 		{"GET /kv/a?consistency=maybe", "", 400, `consistency \"maybe\"`},
 		{"DELETE /kv/a", "", 204, ""},
-		{"DELETE /kv/a", "", 204, ""}, // deleting a missing key succeeds, so that a client can retry
+		// Deleting a missing key succeeds, so that a client can retry.
+		{"DELETE /kv/a", "", 204, ""},
 		{"GET /kv/a", "", 404, "no such key"},
 
 		{"PUT /kv/dir/sub/file.go", "slashes", 204, ""},
@@ -51,7 +52,8 @@ func TestKeyRequests(t *testing.T) {
 		{"PUT /kv/big", big, 204, ""},
 		{"GET /kv/big", "", 200, big},
 		{"PUT /kv/big", big + "!", 413, "larger than 100000 bytes"},
-		{"PUT /kv/big", strings.Repeat(big, 11), 413, "larger than 100000 bytes"}, // -max-inflight is 1000000
+		// -max-inflight is 1000000.
+		{"PUT /kv/big", strings.Repeat(big, 11), 413, "larger than 100000 bytes"},
 		{"GET /kv/big", "", 200, big},
 
 		{"PUT /kv/", "1", 400, "between 1 and 4096 bytes"},
@@ -110,7 +112,8 @@ func TestHeaders(t *testing.T) {
 func TestChunkedPut(t *testing.T) {
 	n := startNode(t)
 	for _, tt := range []struct{ size, code int }{{1000, 204}, {100_000, 204}, {100_001, 413}} {
-		body := io.MultiReader(strings.NewReader(strings.Repeat("x", tt.size))) // the MultiReader hides the body's length from net/http
+		// The MultiReader hides the body's length from net/http.
+		body := io.MultiReader(strings.NewReader(strings.Repeat("x", tt.size)))
 		req, err := http.NewRequest("PUT", n.url+"/kv/chunked", body)
 		if err != nil {
 			t.Fatal(err)
@@ -159,7 +162,8 @@ func TestStatus(t *testing.T) {
 	}
 }
 
-// Without a leader, writes and linearizable reads fail with a clear error, while stale reads and /status work.
+// Without a leader, writes and linearizable reads fail with a clear error, while stale reads and
+// /status work.
 func TestNoLeader(t *testing.T) {
 	conf := testConfig(t, "n1")
 	conf.requestTimeout = 100 * time.Millisecond
@@ -186,8 +190,8 @@ func TestNoLeader(t *testing.T) {
 	}
 }
 
-// A write with a conditional header such as If-Match is refused, because its client would wrongly rely on the condition
-// being checked.
+// A write with a conditional header such as If-Match is refused, because its client would wrongly
+// rely on the condition being checked.
 func TestConditionalWrites(t *testing.T) {
 	n := startTestNode(t, testConfig(t, "n1"))
 	n.must(204, "PUT", "/kv/a", "old")

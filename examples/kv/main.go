@@ -2,9 +2,9 @@
 // what a program built on this library looks like. "kv -help" tells how to run
 // it, README.md how to talk to it.
 //
-// The code in service.go routes a request to a handler in values.go, which proposes a command to the cluster. Raft
-// replicates the command and passes it to the FSM (fsm.go) on every node. The FSM applies the command to the state
-// (state.go).
+// The code in service.go routes a request to a handler in values.go, which proposes a command to
+// the cluster. Raft replicates the command and passes it to the FSM (fsm.go) on every node. The FSM
+// applies the command to the state (state.go).
 package main
 
 import (
@@ -48,7 +48,8 @@ func run(ctx context.Context, args []string, stdin io.Reader, stderr io.Writer) 
 	if err == nil {
 		err = errors.Join(s.wait(ctx), s.stop())
 	}
-	if err != nil && !errors.Is(err, context.Canceled) { // context.Canceled only means that the node was stopped before it found a cluster
+	// context.Canceled only means that the node was stopped before it found a cluster.
+	if err != nil && !errors.Is(err, context.Canceled) {
 		log.Error("stopped", "error", err)
 		return exitFailed
 	}

@@ -18,11 +18,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file provides compatibility with the first version of this program. Scripts written for that version keep
-// working, and its clusters can be upgraded one node at a time. A new program needs none of it.
+// This file provides compatibility with the first version of this program. Scripts written for that
+// version keep working, and its clusters can be upgraded one node at a time. A new program needs
+// none of it.
 //
-// The first version knew each node's HTTP address: followers forwarded requests to the leader by HTTP, and a new node
-// was given the HTTP addresses of members. Package raft now does both over the Raft addresses. These features remain:
+// The first version knew each node's HTTP address: followers forwarded requests to the leader by
+// HTTP, and a new node was given the HTTP addresses of members. Package raft now does both over the
+// Raft addresses. These features remain:
 //
 //	-bootstrap        has no effect, because a node without -join bootstraps anyway
 //	-http-advertise   sets the address in "http_addr", "leader_http" and "members" of /status
@@ -54,23 +56,26 @@ type olderStatus struct {
 // otherNodes returns the HTTP transport for requests to other nodes.
 func (c *config) otherNodes() *http.Transport {
 	return &http.Transport{
-		DialContext:           c.dialer(peerTimeout).DialContext,
-		IdleConnTimeout:       idleTimeout / 2,                // close idle connections before the other node does
-		ResponseHeaderTimeout: c.requestTimeout + time.Second, // outlast the other node's request timeout, so that its error response with the outcome arrives
+		DialContext: c.dialer(peerTimeout).DialContext,
+		// Close idle connections before the other node does.
+		IdleConnTimeout: idleTimeout / 2,
+		// Outlast the other node's request timeout, so that its error response with the outcome
+		// arrives.
+		ResponseHeaderTimeout: c.requestTimeout + time.Second,
 		DisableCompression:    true,
 	}
 }
 
-// joinPause is the time between two attempts to find the cluster. announcePause is the time between two checks of
-// whether the replicated state has this node's HTTP address.
+// joinPause is the time between two attempts to find the cluster. announcePause is the time between
+// two checks of whether the replicated state has this node's HTTP address.
 const (
 	joinPause     = time.Second
 	announcePause = 200 * time.Millisecond
 )
 
-// joinList returns the Raft addresses of the cluster's nodes. If -join lacks this node's own Raft address, the addresses
-// in -join are treated as HTTP addresses. A node without data then asks each of them for the list of members, until a
-// node answers.
+// joinList returns the Raft addresses of the cluster's nodes. If -join lacks this node's own Raft
+// address, the addresses in -join are treated as HTTP addresses. A node without data then asks each
+// of them for the list of members, until a node answers.
 func joinList(ctx context.Context, conf *config, store store, self raft.ServerAddress, log *slog.Logger) ([]string, error) {
 	if len(conf.join) == 0 || slices.Contains(conf.join, string(self)) {
 		return conf.join, nil
@@ -125,8 +130,9 @@ func membersAt(ctx context.Context, others *http.Transport, addr string) (member
 	return members, nil
 }
 
-// addressKey returns the key under which the replicated state stores a node's HTTP address. The key is longer than any
-// client's key, so the two can't collide, and nodes of all versions treat it as an ordinary key.
+// addressKey returns the key under which the replicated state stores a node's HTTP address. The key
+// is longer than any client's key, so the two can't collide, and nodes of all versions treat it as
+// an ordinary key.
 func addressKey(id raft.ServerID) string { return strings.Repeat("\x00", maxKey) + string(id) }
 
 // addressOf returns the HTTP address of a node, or "" if the node has not announced it.
@@ -143,9 +149,9 @@ func (s *service) announced(id raft.ServerID) string {
 	return string(e.value)
 }
 
-// announce writes this node's HTTP address to the replicated state at startup, and again whenever the stored address
-// differs, until ctx ends. A node without peers writes nothing, because it may still have to join a cluster, and can
-// join only while its log is almost empty.
+// announce writes this node's HTTP address to the replicated state at startup, and again whenever
+// the stored address differs, until ctx ends. A node without peers writes nothing, because it may
+// still have to join a cluster, and can join only while its log is almost empty.
 func (s *service) announce(ctx context.Context) {
 	tick := time.NewTicker(announcePause)
 	defer tick.Stop()
@@ -165,7 +171,8 @@ func (s *service) announce(ctx context.Context) {
 	}
 }
 
-// forget deletes a node's HTTP address from the replicated state. A failure is harmless, and is ignored.
+// forget deletes a node's HTTP address from the replicated state. A failure is harmless, and is
+// ignored.
 func (s *service) forget(ctx context.Context, id raft.ServerID) {
 	s.propose(ctx, command{op: opDelete, key: addressKey(id)}, command{op: opForgetMember, key: string(id)})
 }
@@ -182,19 +189,20 @@ func (s *service) propose(ctx context.Context, commands ...command) error {
 	return nil
 }
 
-// forwardedHeader marks a request that a node has forwarded. A request is forwarded only once; otherwise it could loop
-// between nodes that disagree on the leader.
+// forwardedHeader marks a request that a node has forwarded. A request is forwarded only once;
+// otherwise it could loop between nodes that disagree on the leader.
 const forwardedHeader = "Kv-Forwarded-By"
 
-// orLeader forwards a request to the leader by HTTP if err, the result of handling the request on this node, is
-// ErrNotLeader. Any other err is returned unchanged. body is the request's body.
+// orLeader forwards a request to the leader by HTTP if err, the result of handling the request on
+// this node, is ErrNotLeader. Any other err is returned unchanged. body is the request's body.
 func (s *service) orLeader(w http.ResponseWriter, r *http.Request, body []byte, err error) error {
 	leader := s.node.Status().Leader.ID
 	if !errors.Is(err, raft.ErrNotLeader) || leader == "" || leader == s.node.Status().ID || r.Header.Get(forwardedHeader) != "" {
 		return err
 	}
 	for end := time.Now().Add(5 * announcePause); s.addressOf(leader) == ""; time.Sleep(announcePause / 10) {
-		if time.Now().After(end) { // the leader runs a version that does not announce its HTTP address
+		// The leader runs a version that does not announce its HTTP address.
+		if time.Now().After(end) {
 			return err
 		}
 	}

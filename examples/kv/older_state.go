@@ -7,11 +7,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file reads the commands and snapshots that the first version of this program has stored; see older.go. Besides
-// the clients' data, that version's state had the HTTP addresses of the nodes.
+// This file reads the commands and snapshots that the first version of this program has stored; see
+// older.go. Besides the clients' data, that version's state had the HTTP addresses of the nodes.
 
-// modernize converts a command of the first version into the equivalent current command. It returns other commands
-// unchanged.
+// modernize converts a command of the first version into the equivalent current command. It returns
+// other commands unchanged.
 func (c command) modernize() command {
 	switch c.op {
 	case opSetMember:
@@ -30,9 +30,10 @@ func (c command) modernize() command {
 //	seal (32 bytes)
 const olderMagic = "kvsnap1\n"
 
-// olderState reads a snapshot of this program's first version into s, starting after the magic string. It returns the
-// checksum (seal) that the snapshot should end with. That checksum is the sum of the hashes of the index, the addresses
-// and the key-value pairs, each prefixed with a letter for its kind.
+// olderState reads a snapshot of this program's first version into s, starting after the magic
+// string. It returns the checksum (seal) that the snapshot should end with. That checksum is the
+// sum of the hashes of the index, the addresses and the key-value pairs, each prefixed with a
+// letter for its kind.
 func (d *decoder) olderState(s *state) [sha256.Size]byte {
 	var sum digest
 	add := func(kind byte, key string, value []byte) {

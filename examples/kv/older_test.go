@@ -17,10 +17,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// unpack extracts a data directory from an archive in testdata. A released version of this example wrote the directory,
-// and the archive is named after that version's commit. In each archive, a node n1 has written 20 keys three times,
-// taken a snapshot, and then deleted two keys and written two more. In the first version's archive, the cluster had a
-// second node for a while.
+// unpack extracts a data directory from an archive in testdata. A released version of this example
+// wrote the directory, and the archive is named after that version's commit. In each archive, a
+// node n1 has written 20 keys three times, taken a snapshot, and then deleted two keys and written
+// two more. In the first version's archive, the cluster had a second node for a while.
 func unpack(t *testing.T, version string) (dir string) {
 	t.Helper()
 	file, err := os.Open(filepath.Join("testdata", version+".tar.gz"))
@@ -52,8 +52,8 @@ func unpack(t *testing.T, version string) (dir string) {
 	}
 }
 
-// A node reads all the data that released versions of this example have stored. The data also survives a new snapshot
-// and a restart.
+// A node reads all the data that released versions of this example have stored. The data also
+// survives a new snapshot and a restart.
 func TestReleasedData(t *testing.T) {
 	for _, version := range []string{"3b0332f", "55ead08"} {
 		conf := testConfig(t, "n1")
@@ -85,9 +85,9 @@ func (n *testNode) checkReleasedData(version string) {
 	}
 }
 
-// The flags of this example's first release can still be used to form a cluster. The first node gets -bootstrap, and
-// the second node gets -join with the first node's HTTP address. A node that has data starts even if no other node
-// runs.
+// The flags of this example's first release can still be used to form a cluster. The first node
+// gets -bootstrap, and the second node gets -join with the first node's HTTP address. A node that
+// has data starts even if no other node runs.
 func TestOlderJoin(t *testing.T) {
 	first := testConfig(t, "n1")
 	first.older = olderConfig{bootstrap: true, httpAdvertise: "kv.example:80"}
@@ -112,8 +112,9 @@ func TestOlderJoin(t *testing.T) {
 	startTestNode(t, second).must(404, "GET", "/kv/b?consistency=stale", "")
 }
 
-// A leader that runs this example's first release does not accept forwarded calls on its Raft port. A follower therefore
-// forwards requests to such a leader by HTTP. The follower finds the leader's HTTP address in the Raft log.
+// A leader that runs this example's first release does not accept forwarded calls on its Raft port.
+// A follower therefore forwards requests to such a leader by HTTP. The follower finds the leader's
+// HTTP address in the Raft log.
 func TestOlderLeader(t *testing.T) {
 	leads := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
@@ -125,11 +126,13 @@ func TestOlderLeader(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer network.Close()
-	older := struct{ raft.Transport }{network} // the wrapper hides the transport's support for forwarding
+	// The wrapper hides the transport's support for forwarding.
+	older := struct{ raft.Transport }{network}
 
 	conf := testConfig(t, "n2")
 	conf.raftAddr = freeAddr(t)
-	conf.raft.HeartbeatTimeout, conf.raft.ElectionTimeout = patience, patience // n2 never starts an election, so n1 becomes the leader
+	// n2 never starts an election, so n1 becomes the leader.
+	conf.raft.HeartbeatTimeout, conf.raft.ElectionTimeout = patience, patience
 	members := raft.Configuration{Servers: []raft.Server{
 		{ID: "n1", Address: network.LocalAddr()}, {ID: "n2", Address: raft.ServerAddress(conf.raftAddr)},
 	}}

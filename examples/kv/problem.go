@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A problem is an error as a client sees it: a status code, a message and, for a write, whether the write may have taken
-// effect.
+// A problem is an error as a client sees it: a status code, a message and, for a write, whether the
+// write may have taken effect.
 //
 //	4xx                     the request is wrong; nothing was changed; don't retry as it is
 //	503, outcome "none"     nothing was changed; retry
@@ -46,7 +46,8 @@ func unavailable(format string, args ...any) error {
 	return newProblem(http.StatusServiceUnavailable, format, args...)
 }
 
-// problemOf converts err into a problem. The outcome is unknown unless err proves that the request had no effect.
+// problemOf converts err into a problem. The outcome is unknown unless err proves that the request
+// had no effect.
 func problemOf(err error) *problem {
 	var p *problem
 	var tooLarge *http.MaxBytesError
@@ -63,12 +64,14 @@ func problemOf(err error) *problem {
 	return &problem{status: http.StatusServiceUnavailable, outcome: outcomeUnknown, err: err}
 }
 
-// writeProblem writes the error response for a failed request. It responds even if the request was cancelled: the
-// client may have only half-closed its connection and still be reading, and net/http would otherwise send it a 200. The
-// response has an outcome ("none" or "unknown") only if the request may change the state.
+// writeProblem writes the error response for a failed request. It responds even if the request was
+// cancelled: the client may have only half-closed its connection and still be reading, and net/http
+// would otherwise send it a 200. The response has an outcome ("none" or "unknown") only if the
+// request may change the state.
 func writeProblem(w http.ResponseWriter, r *http.Request, err error) {
 	if r.Context().Err() != nil {
-		w.Header().Set("Connection", "close") // net/http would treat later requests on this connection as cancelled too
+		// net/http would treat later requests on this connection as cancelled too.
+		w.Header().Set("Connection", "close")
 	}
 	p := problemOf(err)
 	body := struct {

@@ -19,14 +19,20 @@ import (
 )
 
 const (
-	headerTimeout   = 5 * time.Second
-	readTimeout     = time.Minute     // limits reading a whole request, including its body
-	writeTimeout    = 2 * time.Minute // limits the time from the end of a request's header to the end of the response
-	idleTimeout     = 2 * time.Minute
-	shutdownTimeout = 10 * time.Second // limits the wait for requests in progress when the node stops
+	headerTimeout = 5 * time.Second
+	readTimeout   = time.Minute // limits reading a whole request, including its body
+
+	// writeTimeout limits the time from the end of a request's header to the end of the response.
+	writeTimeout = 2 * time.Minute
+
+	idleTimeout = 2 * time.Minute
+
+	// shutdownTimeout limits the wait for requests in progress when the node stops.
+	shutdownTimeout = 10 * time.Second
 )
 
-// A service combines a Raft node, the replicated state, and the HTTP server through which clients use them.
+// A service combines a Raft node, the replicated state, and the HTTP server through which clients
+// use them.
 type service struct {
 	conf   config
 	node   *raftnode.Node
@@ -46,7 +52,8 @@ type service struct {
 	tasks  sync.WaitGroup
 }
 
-// handler is like an http.HandlerFunc, but returns an error. The caller turns that error into the HTTP response.
+// handler is like an http.HandlerFunc, but returns an error. The caller turns that error into the
+// HTTP response.
 type handler func(http.ResponseWriter, *http.Request) error
 
 // startService starts a node and its HTTP server. It returns before the node has found a cluster.
@@ -59,7 +66,8 @@ func startService(ctx context.Context, conf config, log *slog.Logger) (*service,
 	if s.node, err = openNode(ctx, &conf, s.fsm, log); err != nil {
 		return nil, err
 	}
-	// The HTTP port opens only after the state is restored, so that clients go to another node until then.
+	// The HTTP port opens only after the state is restored, so that clients go to another node
+	// until then.
 	listener, err := net.Listen("tcp", conf.httpAddr)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("listening for clients: %w", err), s.node.Shutdown(context.Background()))
@@ -96,8 +104,8 @@ func openNode(ctx context.Context, conf *config, fsm *fsm, log *slog.Logger) (*r
 	if err := os.MkdirAll(conf.dataDir, 0o755); err != nil {
 		return nil, err
 	}
-	// The store is not wrapped in a raft.LogCache, because that cache limits the number of entries and not their size. A
-	// few hundred of the largest entries would not fit into memory.
+	// The store is not wrapped in a raft.LogCache, because that cache limits the number of entries
+	// and not their size. A few hundred of the largest entries would not fit into memory.
 	store, err := openStore(conf.dataDir, conf.store)
 	if err != nil {
 		return nil, fmt.Errorf("opening the log store: %w", err)
@@ -116,7 +124,8 @@ func openNode(ctx context.Context, conf *config, fsm *fsm, log *slog.Logger) (*r
 	}, fsm)
 }
 
-// ServeHTTP routes paths below /kv/ itself, because a ServeMux would redirect keys that contain "//" or "..".
+// ServeHTTP routes paths below /kv/ itself, because a ServeMux would redirect keys that contain
+// "//" or "..".
 func (s *service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	key, ok := strings.CutPrefix(r.URL.Path, "/kv/")
 	if !ok {
@@ -142,8 +151,8 @@ func (s *service) requestContext(r *http.Request) (context.Context, context.Canc
 	return context.WithTimeout(r.Context(), s.conf.requestTimeout)
 }
 
-// wait returns nil when ctx ends, or an error when the service can't continue, for example because a disk has failed or
-// the node was removed from the cluster.
+// wait returns nil when ctx ends, or an error when the service can't continue, for example because
+// a disk has failed or the node was removed from the cluster.
 func (s *service) wait(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
@@ -166,5 +175,6 @@ func (s *service) stop() error {
 	if err != nil {
 		err = s.http.Close() // Close aborts the requests that are still running
 	}
-	return errors.Join(err, s.node.Shutdown(context.Background())) // no deadline is needed: the leadership transfer ends within an election timeout
+	// No deadline is needed: the leadership transfer ends within an election timeout.
+	return errors.Join(err, s.node.Shutdown(context.Background()))
 }

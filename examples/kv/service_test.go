@@ -93,8 +93,8 @@ func (n *testNode) send(req *http.Request) (int, string, http.Header) {
 	return resp.StatusCode, string(b), resp.Header
 }
 
-// must fails the test unless the response has the given status code. It retries after a 503, as clients do, because the
-// leader may change on a busy machine.
+// must fails the test unless the response has the given status code. It retries after a 503, as
+// clients do, because the leader may change on a busy machine.
 func (n *testNode) must(code int, method, path, body string) (text string) {
 	n.t.Helper()
 	var got int
@@ -140,8 +140,8 @@ func TestRunExitCodes(t *testing.T) {
 	}
 }
 
-// A node that was stopped cleanly restarts with all its keys, and does not count its own snapshot as one received from a
-// leader.
+// A node that was stopped cleanly restarts with all its keys, and does not count its own snapshot
+// as one received from a leader.
 func TestRestart(t *testing.T) {
 	conf := testConfig(t, "n1")
 	conf.raft.SnapshotThreshold, conf.raft.TrailingLogs = 10, 1

@@ -15,7 +15,8 @@ type frozenState struct {
 	data  *frozenTable
 }
 
-// A change is a decoded command together with its hash, both of which are computed before the state is locked.
+// A change is a decoded command together with its hash, both of which are computed before the state
+// is locked.
 type change struct {
 	command
 	sum digest // the hash of the new key and value, for opPut

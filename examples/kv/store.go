@@ -22,13 +22,15 @@ type store interface {
 	io.Closer
 }
 
-// A storeKind is one implementation of store. name is the store's file or directory within the node's data directory.
+// A storeKind is one implementation of store. name is the store's file or directory within the
+// node's data directory.
 type storeKind struct {
 	name string
 	open func(dataDir, name string) (store, error)
 }
 
-// storeKinds maps the values of -store to their implementations. The build tag lmdb adds the LMDB store.
+// storeKinds maps the values of -store to their implementations. The build tag lmdb adds the LMDB
+// store.
 var storeKinds = map[string]storeKind{
 	"bolt": {"raft.db", func(dir, name string) (store, error) { return raftboltdb.NewBoltStore(filepath.Join(dir, name)) }},
 	"wal":  {"wal", func(dir, name string) (store, error) { return raftwal.Open(filepath.Join(dir, name)) }},
@@ -36,8 +38,8 @@ var storeKinds = map[string]storeKind{
 
 func storeNames() []string { return slices.Sorted(maps.Keys(storeKinds)) }
 
-// openStore opens a node's store. It fails if the directory has a store of another kind, because with a new, empty store
-// the node would forget votes and entries that other nodes rely on.
+// openStore opens a node's store. It fails if the directory has a store of another kind, because
+// with a new, empty store the node would forget votes and entries that other nodes rely on.
 func openStore(dataDir, kind string) (store, error) {
 	for _, other := range storeNames() {
 		_, err := os.Lstat(filepath.Join(dataDir, storeKinds[other].name))

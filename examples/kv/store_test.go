@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// openStore refuses a directory that holds another kind of log store. Otherwise the node would overlook the existing log
-// and start with an empty one.
+// openStore refuses a directory that holds another kind of log store. Otherwise the node would
+// overlook the existing log and start with an empty one.
 func TestOtherStoreIsRefused(t *testing.T) {
 	for _, first := range storeNames() {
 		dir := t.TempDir()

@@ -23,8 +23,8 @@ func listenForPeers(conf *config) (*peerStream, error) {
 	return &peerStream{l, conf}, err
 }
 
-// advertised is a net.Addr that keeps an address as the user wrote it. A host name is not resolved, so that the node is
-// still found after its IP address changes.
+// advertised is a net.Addr that keeps an address as the user wrote it. A host name is not resolved,
+// so that the node is still found after its IP address changes.
 type advertised string
 
 func (advertised) Network() string  { return "tcp" }

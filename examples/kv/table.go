@@ -6,24 +6,31 @@ import (
 	"strings"
 )
 
-// shardCount is the number of shards in a table. The first write to a shard after a snapshot copies that shard's map,
-// but not the values. Many shards keep that copy small: each shard has about a thousandth of the keys.
+// shardCount is the number of shards in a table. The first write to a shard after a snapshot copies
+// that shard's map, but not the values. Many shards keep that copy small: each shard has about a
+// thousandth of the keys.
 const shardCount = 1024
 
-// A table maps keys to values and owns both. Values are immutable: a write replaces the slice and never changes its
-// bytes. The method freeze, which takes a snapshot, therefore copies only one pointer for each of the 1024 shards,
-// whatever the table's size.
+// A table maps keys to values and owns both. Values are immutable: a write replaces the slice and
+// never changes its bytes. The method freeze, which takes a snapshot, therefore copies only one
+// pointer for each of the 1024 shards, whatever the table's size.
 //
-// A table is not safe for concurrent use. The result of freeze may be read concurrently with any use of the table.
+// A table is not safe for concurrent use. The result of freeze may be read concurrently with any
+// use of the table.
 type table struct {
 	seed   maphash.Seed
 	shards [shardCount]shard
-	keys   int   // the number of clients' keys, without the internal keys that hold nodes' HTTP addresses
-	bytes  int64 // the total size of the clients' keys and values
-	sum    digest
 
-	// clientSum is the digest of the clients' keys and values. Unlike sum, it omits the internal keys that hold the nodes'
-	// HTTP addresses. Those keys may differ between correct nodes that run different versions of this program.
+	// keys is the number of clients' keys, without the internal keys that hold nodes' HTTP
+	// addresses.
+	keys int
+
+	bytes int64 // the total size of the clients' keys and values
+	sum   digest
+
+	// clientSum is the digest of the clients' keys and values. Unlike sum, it omits the internal
+	// keys that hold the nodes' HTTP addresses. Those keys may differ between correct nodes that
+	// run different versions of this program.
 	clientSum digest
 }
 

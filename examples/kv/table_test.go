@@ -18,7 +18,8 @@ func (f *frozenTable) content() map[string]string {
 	return m
 }
 
-// Under random puts and deletions a table behaves like a plain map, and its frozen views never change.
+// Under random puts and deletions a table behaves like a plain map, and its frozen views never
+// change.
 func TestTableWalk(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	tab, model := newTable(), map[string]string{}

@@ -6,7 +6,8 @@ import (
 	"github.com/hashicorp/raft/raftnode"
 )
 
-// checkTLS returns an error if the TLS flags are incomplete, or if the files that they name can't be loaded.
+// checkTLS returns an error if the TLS flags are incomplete, or if the files that they name can't
+// be loaded.
 func (c *config) checkTLS() error {
 	switch {
 	case c.tlsCert != "" && c.tlsCA != "":

@@ -8,7 +8,8 @@ import (
 	"github.com/hashicorp/raft/internal/certs"
 )
 
-// Nodes replicate over TLS, and use replaced certificate files for new connections without a restart.
+// Nodes replicate over TLS, and use replaced certificate files for new connections without a
+// restart.
 func TestTLS(t *testing.T) {
 	dir := t.TempDir()
 	certifyAll := func(authority string) {
@@ -36,8 +37,8 @@ func TestTLS(t *testing.T) {
 	}
 }
 
-// certify writes the certificate authority a to authorityFile. It also issues a certificate for the node with the given
-// ID, and writes that certificate and its key to certFile.
+// certify writes the certificate authority a to authorityFile. It also issues a certificate for the
+// node with the given ID, and writes that certificate and its key to certFile.
 func certify(t *testing.T, a *certs.Authority, authorityFile, certFile, id string) {
 	t.Helper()
 	issued, err := a.Issue(id)

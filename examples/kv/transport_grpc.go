@@ -21,15 +21,17 @@ type grpcTransport struct {
 	server *grpc.Server
 }
 
-// Close closes the transport first and then the server, because the transport's streams never end by themselves.
+// Close closes the transport first and then the server, because the transport's streams never end
+// by themselves.
 func (t grpcTransport) Close() error {
 	err := t.Transport.Close()
 	t.server.Stop()
 	return err
 }
 
-// listen creates the transport between nodes. With the build tag grpc, this is a [raftgrpc.Transport], so that
-// testing/suites/process can run the same fault tests on gRPC as on TCP.
+// listen creates the transport between nodes. With the build tag grpc, this is a
+// [raftgrpc.Transport], so that testing/suites/process can run the same fault tests on gRPC as on
+// TCP.
 func listen(conf *config, log *slog.Logger) (raft.Transport, error) {
 	if conf.tlsCert != "" {
 		return nil, errors.New("-tls-cert: a program built with the tag grpc does not support TLS between nodes")

@@ -37,8 +37,8 @@ func (n *testNode) answer(c net.Conn) int {
 	return resp.StatusCode
 }
 
-// A client that announces a large value but doesn't send it does not use up the memory budget for other clients'
-// uploads.
+// A client that announces a large value but doesn't send it does not use up the memory budget for
+// other clients' uploads.
 func TestAnnouncedUploads(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
@@ -53,8 +53,8 @@ func TestAnnouncedUploads(t *testing.T) {
 	}
 }
 
-// A client that sends its whole value before it reads the response still receives the refusal, instead of a connection
-// reset.
+// A client that sends its whole value before it reads the response still receives the refusal,
+// instead of a connection reset.
 func TestRefusedUploads(t *testing.T) {
 	t.Parallel()
 	conf := testConfig(t, "n1")

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// indexHeader is the response header with a log index. For a write it is the write's index, and for a read it is the
-// index of the last write in the state that was read.
+// indexHeader is the response header with a log index. For a write it is the write's index, and for
+// a read it is the index of the last write in the state that was read.
 const indexHeader = "Kv-Index"
 
 // serveKey serves /kv/{key...}.
@@ -38,7 +38,8 @@ func (s *service) serveKey(w http.ResponseWriter, r *http.Request, key string) e
 	return newProblem(http.StatusMethodNotAllowed, "a key does not support the method %s", r.Method)
 }
 
-// get serves a linearizable read. With ?consistency=stale it reads this node's state instead, which may be out of date.
+// get serves a linearizable read. With ?consistency=stale it reads this node's state instead, which
+// may be out of date.
 func (s *service) get(w http.ResponseWriter, r *http.Request, key string) error {
 	switch c := r.URL.Query().Get("consistency"); c {
 	case "", "linearizable":
@@ -76,7 +77,9 @@ func (s *service) put(w http.ResponseWriter, r *http.Request, key string) error 
 	if !s.values.fits(r.ContentLength) {
 		return errBusy // refuse the value before the client sends it
 	}
-	r.Header.Del("Expect") // once reading starts, the client sends the whole body; discardBody drains it only without this header
+	// Once reading starts, the client sends the whole body; discardBody drains it only without this
+	// header.
+	r.Header.Del("Expect")
 	body := &countedReader{from: http.MaxBytesReader(w, r.Body, s.conf.maxValue), budget: &s.values}
 	defer body.giveBack()
 	cmd, err := readPut(body, key)
@@ -86,9 +89,9 @@ func (s *service) put(w http.ResponseWriter, r *http.Request, key string) error 
 	return s.orLeader(w, r, cmd[len(appendCommand(nil, opPut, key)):], s.write(w, r, cmd))
 }
 
-// deletePrefix serves DELETE /keys?prefix=P. Older nodes can't apply an opDeletePrefix command, so deletePrefix calls
-// RequireVersion first. After the first such request has succeeded, nodes can no longer be downgraded to an older
-// program.
+// deletePrefix serves DELETE /keys?prefix=P. Older nodes can't apply an opDeletePrefix command, so
+// deletePrefix calls RequireVersion first. After the first such request has succeeded, nodes can no
+// longer be downgraded to an older program.
 func (s *service) deletePrefix(w http.ResponseWriter, r *http.Request) error {
 	prefix := r.URL.Query().Get("prefix")
 	if prefix == "" || len(prefix) > maxKey {
@@ -102,8 +105,8 @@ func (s *service) deletePrefix(w http.ResponseWriter, r *http.Request) error {
 	return s.write(w, r, appendCommand(nil, opDeletePrefix, prefix))
 }
 
-// readPut reads a value into a command. The buffer grows as the value arrives, because a client may announce a large
-// value and send nothing.
+// readPut reads a value into a command. The buffer grows as the value arrives, because a client may
+// announce a large value and send nothing.
 func readPut(body io.Reader, key string) ([]byte, error) {
 	cmd := bytes.NewBuffer(appendCommand(nil, opPut, key))
 	_, err := cmd.ReadFrom(body)
@@ -120,8 +123,9 @@ func readPut(body io.Reader, key string) ([]byte, error) {
 // discardTimeout is how long the node keeps reading the body of a request that it has refused.
 const discardTimeout = 5 * time.Second
 
-// discardBody reads the rest of a refused value. Most clients send the whole body before they read the response, and
-// would otherwise see a connection reset. A client that waits for 100 Continue has sent no body, so nothing is read.
+// discardBody reads the rest of a refused value. Most clients send the whole body before they read
+// the response, and would otherwise see a connection reset. A client that waits for 100 Continue
+// has sent no body, so nothing is read.
 func (s *service) discardBody(w http.ResponseWriter, r *http.Request) {
 	if r.ContentLength == 0 || r.ContentLength > s.conf.maxValue || r.Header.Get("Expect") != "" {
 		return

@@ -244,7 +244,8 @@ func (c *processes) raftctl(command string, args ...string) {
 
 // request sends one request to server i. The status is 503 if the server does not answer.
 func (c *processes) request(ctx context.Context, i int, method, path, key string) (lease Lease, status int) {
-	r, _ := http.NewRequestWithContext(ctx, method, "http://"+c.web[i]+path, nil) // The URL is valid.
+	// The URL is valid.
+	r, _ := http.NewRequestWithContext(ctx, method, "http://"+c.web[i]+path, nil)
 	r.Header.Set("Idempotency-Key", key)
 	response, err := c.client.Do(r)
 	if err != nil {

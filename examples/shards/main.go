@@ -6,15 +6,16 @@
 //	curl -X PUT -d blue 127.0.0.1:8001/keys/colour
 //	curl 127.0.0.1:8002/keys/colour
 //
-// A process that is not among HOSTS starts without shards. These commands move shard 17 to such a process while clients
-// write:
+// A process that is not among HOSTS starts without shards. These commands move shard 17 to such a
+// process while clients write:
 //
 //	./shards -dir data4 -raft 127.0.0.1:7004 -http 127.0.0.1:8004 $HOSTS &
 //	curl -X PUT 127.0.0.1:8004/shards/17
 //	curl -X DELETE 127.0.0.1:8001/shards/17
 //
-// If a process loses its disk, restart it with an empty directory. It then gets its shards back from the other processes.
-// The shards are created only once all of HOSTS have answered that they have none.
+// If a process loses its disk, restart it with an empty directory. It then gets its shards back
+// from the other processes. The shards are created only once all of HOSTS have answered that they
+// have none.
 package main
 
 import (
@@ -66,9 +67,9 @@ func (s *service) start() (http.Handler, error) {
 	return mux, err
 }
 
-// refill joins the shards that list this host as a member but are not stored here, as after the loss
-// of a disk. A founder without shards creates them, but only if all other hosts have answered that
-// they have none. An empty disk and silent hosts do not prove that the service is new.
+// refill joins the shards that list this host as a member but are not stored here, as after the
+// loss of a disk. A founder without shards creates them, but only if all other hosts have answered
+// that they have none. An empty disk and silent hosts do not prove that the service is new.
 func (s *service) refill() error {
 	var founded []string
 	if slices.ContainsFunc(s.hosts, func(address string) bool { return address != s.host.Address() }) {
@@ -166,7 +167,8 @@ func (s *service) get(r *http.Request) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, err = node.ReadIndex(r.Context()) // after ReadIndex, the table contains all acknowledged writes
+	// After ReadIndex, the table contains all acknowledged writes.
+	_, err = node.ReadIndex(r.Context())
 	return t.get(r.PathValue("key")), err
 }
 
@@ -176,7 +178,8 @@ func (s *service) join(r *http.Request) ([]byte, error) {
 	if i, _ := strconv.Atoi(shard); strconv.Itoa(max(i, 0)%shards) != shard {
 		return nil, fmt.Errorf("the shard must be a number from 0 to %d", shards-1)
 	}
-	if old := s.host.Node(shard); old != nil { // this host may have been removed from the shard while it was down
+	// This host may have been removed from the shard while it was down.
+	if old := s.host.Node(shard); old != nil {
 		if err := old.Shutdown(r.Context()); err != nil {
 			return nil, err
 		}

@@ -17,7 +17,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// A shard moves from its leader to a fourth host, and back, while a client writes to it. No write fails or is lost.
+// A shard moves from its leader to a fourth host, and back, while a client writes to it. No write
+// fails or is lost.
 func TestMoveUnderLoad(t *testing.T) {
 	rafttest.Synctest(t, func(t *testing.T) {
 		network, founders := new(rafttest.StreamNetwork), []string{"a", "b", "c"}
@@ -82,8 +83,8 @@ func TestMoveUnderLoad(t *testing.T) {
 			t.Errorf("only %d writes during the moves", len(keys))
 		}
 
-		// A host that was removed from a shard can join the shard again, even if the host still has its old replica.
-		// When the PUT request returns, the leader lists the host as a voter.
+		// A host that was removed from a shard can join the shard again, even if the host still has
+		// its old replica. When the PUT request returns, the leader lists the host as a voter.
 		call("d", "PUT", "/shards/"+shard, "", http.StatusOK)
 		if err := errors.Join(hosts["d"].Node(shard).Shutdown(t.Context()), hosts[stays].Node(shard).HaveServerRemoved(t.Context(), "d")); err != nil {
 			t.Fatal(err)
@@ -101,8 +102,8 @@ func TestMoveUnderLoad(t *testing.T) {
 	})
 }
 
-// A host that has lost its disk rejoins the shards of which it is a member, but not the shard from which it was removed.
-// While the host reaches nobody, it founds nothing.
+// A host that has lost its disk rejoins the shards of which it is a member, but not the shard from
+// which it was removed. While the host reaches nobody, it founds nothing.
 func TestRefill(t *testing.T) {
 	rafttest.Synctest(t, func(t *testing.T) {
 		network, founders := new(rafttest.StreamNetwork), []string{"a", "b", "c"}
@@ -152,7 +153,8 @@ func TestRefill(t *testing.T) {
 	})
 }
 
-// A founder that is no member of any shard loses its disk. It sees that shards exist, and founds none.
+// A founder that is no member of any shard loses its disk. It sees that shards exist, and founds
+// none.
 func TestFormerFounderFoundsNothing(t *testing.T) {
 	rafttest.Synctest(t, func(t *testing.T) {
 		var network rafttest.StreamNetwork

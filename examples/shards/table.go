@@ -37,7 +37,8 @@ func (t *table) Apply(entry *raft.Log) any {
 }
 
 func (t *table) Snapshot() (raft.FSMSnapshot, error) {
-	values := maps.Clone(t.values) // no lock is needed, because Snapshot never runs during Apply or Restore
+	// No lock is needed, because Snapshot never runs during Apply or Restore.
+	values := maps.Clone(t.values)
 	return raft.SnapshotFunc(func(w io.Writer) error { return json.NewEncoder(w).Encode(values) }), nil
 }
 

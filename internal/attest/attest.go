@@ -1,5 +1,6 @@
-// Package attest checks the sender IDs in messages against the TLS certificate of the connection's remote end
-// (R29), and watches a server's own certificate. The type parameter ID stands for raft.ServerID.
+// Package attest checks the sender IDs in messages against the TLS certificate of the connection's
+// remote end (R29), and watches a server's own certificate. The type parameter ID stands for
+// raft.ServerID.
 package attest
 
 import (
@@ -9,7 +10,8 @@ import (
 	"io"
 )
 
-// CertifiedServers is the default mapping from a certificate to server IDs: its DNS names and its URIs.
+// CertifiedServers is the default mapping from a certificate to server IDs: its DNS names and its
+// URIs.
 func CertifiedServers[ID ~string](cert *x509.Certificate) []ID {
 	servers := make([]ID, 0, len(cert.DNSNames)+len(cert.URIs))
 	for _, name := range cert.DNSNames {
@@ -34,8 +36,8 @@ func (p *Peer[ID]) Includes(id []byte) bool {
 	return false
 }
 
-// Check fails if a message's sender ID is not in the certificate. It accepts an empty ID, because servers before v1.3.7
-// send no ID, and most error responses carry none.
+// Check fails if a message's sender ID is not in the certificate. It accepts an empty ID, because
+// servers before v1.3.7 send no ID, and most error responses carry none.
 func (p *Peer[ID]) Check(sender []byte) error {
 	if len(sender) > 0 && !p.Includes(sender) {
 		return fmt.Errorf("a message in the name of %q came with a certificate for %q", sender, p.Servers)
@@ -43,13 +45,14 @@ func (p *Peer[ID]) Check(sender []byte) error {
 	return nil
 }
 
-// ErrUnnamedSender is returned for a request without a sender ID if the certificate does not name exactly one
-// server.
+// ErrUnnamedSender is returned for a request without a sender ID if the certificate does not name
+// exactly one server.
 var ErrUnnamedSender = errors.New("a request without a ServerID came with a certificate that does not name exactly one: " +
 	"see raft.TransportTLS and raftgrpc.WithTLSServerIDs")
 
-// Attest returns the authenticated sender ID of a request. If the request has no ID, Attest returns the ID in the
-// certificate. Without an ID, the node would identify the sender by its address, which is not authenticated.
+// Attest returns the authenticated sender ID of a request. If the request has no ID, Attest returns
+// the ID in the certificate. Without an ID, the node would identify the sender by its address,
+// which is not authenticated.
 func (p *Peer[ID]) Attest(sender []byte) ([]byte, error) {
 	if len(sender) == 0 {
 		if len(p.Servers) != 1 {
@@ -60,9 +63,10 @@ func (p *Peer[ID]) Attest(sender []byte) ([]byte, error) {
 	return sender, p.Check(sender)
 }
 
-// Verified is a marker value for the Reader of a raft.RPC that asks for a backup. It means that the sender's
-// certificate was verified, and that the receiving transport requires a certificate on every connection. Transports
-// outside this module cannot import the marker, so they never serve backups by mistake.
+// Verified is a marker value for the Reader of a raft.RPC that asks for a backup. It means that the
+// sender's certificate was verified, and that the receiving transport requires a certificate on
+// every connection. Transports outside this module cannot import the marker, so they never serve
+// backups by mistake.
 var Verified io.Reader = verified{}
 
 type verified struct{}

@@ -16,19 +16,29 @@ import (
 // notice is how long before a certificate expires the server starts to warn about it.
 const notice = 14 * 24 * time.Hour
 
-// Files holds the file names of a TLS configuration, for use in error and log messages. Either name may be empty.
+// Files holds the file names of a TLS configuration, for use in error and log messages. Either name
+// may be empty.
 type Files struct{ Certificate, Authority string }
 
-// Certificate is the certificate that a TLS configuration presents, together with its chain of issuers.
+// Certificate is the certificate that a TLS configuration presents, together with its chain of
+// issuers.
 type Certificate struct {
-	config    *tls.Config
-	files     Files
-	presented []*x509.Certificate // the certificates that the server sends in a handshake, its own certificate first
-	chain     []*x509.Certificate // the chain from the server's certificate to the authority's, as far as it is known
-	issuerErr error               // why the certificate does not verify against the configured CA, ignoring dates
+	config *tls.Config
+	files  Files
+
+	// presented is the certificates that the server sends in a handshake, its own certificate
+	// first.
+	presented []*x509.Certificate
+
+	// chain is the chain from the server's certificate to the authority's, as far as it is known.
+	chain []*x509.Certificate
+
+	// issuerErr is why the certificate does not verify against the configured CA, ignoring dates.
+	issuerErr error
 }
 
-// Examine returns the certificate of a configuration, or an error if the configuration presents none.
+// Examine returns the certificate of a configuration, or an error if the configuration presents
+// none.
 func Examine(config *tls.Config, files Files) (*Certificate, error) {
 	presented, err := presentedBy(config)
 	if err != nil {
@@ -60,11 +70,12 @@ func presentedBy(config *tls.Config) ([]*x509.Certificate, error) {
 	return presented, err
 }
 
-// presentedInHandshake finds a server's certificates by a TLS handshake in memory, because only package tls can make a
-// valid argument for GetCertificate.
+// presentedInHandshake finds a server's certificates by a TLS handshake in memory, because only
+// package tls can make a valid argument for GetCertificate.
 func presentedInHandshake(config *tls.Config) ([]*x509.Certificate, error) {
 	near, far := net.Pipe()
-	client := tls.Client(near, &tls.Config{ServerName: config.ServerName, InsecureSkipVerify: true}) // Examine verifies the certificate
+	// Examine verifies the certificate.
+	client := tls.Client(near, &tls.Config{ServerName: config.ServerName, InsecureSkipVerify: true})
 	server := tls.Server(far, &tls.Config{GetCertificate: config.GetCertificate, SessionTicketsDisabled: true})
 	served := make(chan error)
 	go func() {
@@ -101,7 +112,8 @@ func firstToExpire(chain []*x509.Certificate) *x509.Certificate {
 	return slices.MinFunc(chain, byExpiry)
 }
 
-// CheckDates returns an error if a certificate of the chain has expired or is not valid yet. The error names the file and the date.
+// CheckDates returns an error if a certificate of the chain has expired or is not valid yet. The
+// error names the file and the date.
 func (c *Certificate) CheckDates() error {
 	now := c.now()
 	for _, cert := range c.chain {
@@ -115,11 +127,12 @@ func (c *Certificate) CheckDates() error {
 	return nil
 }
 
-// Check is like CheckDates, and also fails if the configuration's own authority does not vouch for the certificate.
+// Check is like CheckDates, and also fails if the configuration's own authority does not vouch for
+// the certificate.
 func (c *Certificate) Check() error { return cmp.Or(c.CheckDates(), c.issuerErr) }
 
-// checkBothEnds returns an error unless a peer with the same TLS configuration would accept the certificate both as a client
-// certificate and as a server certificate.
+// checkBothEnds returns an error unless a peer with the same TLS configuration would accept the
+// certificate both as a client certificate and as a server certificate.
 func (c *Certificate) checkBothEnds() error {
 	if c.issuerErr != nil {
 		return c.issuerErr
@@ -132,7 +145,8 @@ func (c *Certificate) checkBothEnds() error {
 	return nil
 }
 
-// name returns how messages refer to a certificate of the chain, such as "the certificate in n1.pem".
+// name returns how messages refer to a certificate of the chain, such as "the certificate in
+// n1.pem".
 func (c *Certificate) name(cert *x509.Certificate) string {
 	name, file := "the certificate", c.files.Certificate
 	switch i := slices.IndexFunc(c.presented, cert.Equal); {

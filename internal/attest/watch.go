@@ -14,18 +14,22 @@ import (
 	"github.com/hashicorp/raft/internal/telemetry/metrics"
 )
 
-// This file keeps a server informed about its own certificate. Open connections keep working after a certificate
-// expires, so without these checks nobody would notice the expiry until a restarted server fails to connect.
+// This file keeps a server informed about its own certificate. Open connections keep working after
+// a certificate expires, so without these checks nobody would notice the expiry until a restarted
+// server fails to connect.
 
 const (
-	// Patience is how long a response to an operator's request may be delayed while the certificate is reloaded.
+	// Patience is how long a response to an operator's request may be delayed while the certificate
+	// is reloaded.
 	Patience = 250 * time.Millisecond
 
-	// maxAge is how old the last reading of the certificate may be before State starts a new one in the background.
+	// maxAge is how old the last reading of the certificate may be before State starts a new one in
+	// the background.
 	maxAge = time.Second
 )
 
-// State describes a server's certificate. It has the same fields as raft.Certificate, where they are documented.
+// State describes a server's certificate. It has the same fields as raft.Certificate, where they
+// are documented.
 type State struct {
 	Expires time.Time
 	Warning string
@@ -33,13 +37,15 @@ type State struct {
 	Refused bool
 }
 
-// Checker is a transport that knows its certificate. The type parameters stand for raft.ServerID and raft.Certificate.
+// Checker is a transport that knows its certificate. The type parameters stand for raft.ServerID
+// and raft.Certificate.
 type Checker[ID, C any] interface {
 	CheckCertificate(id ID, patience time.Duration) *C
 }
 
-// Watch loads and checks a server's TLS configuration on demand. Reloads run on a separate goroutine, because reading the
-// files may hang. To use a Watch, set the exported fields and then call Read.
+// Watch loads and checks a server's TLS configuration on demand. Reloads run on a separate
+// goroutine, because reading the files may hang. To use a Watch, set the exported fields and then
+// call Read.
 type Watch struct {
 	Config    func() (*tls.Config, error)
 	Files     Files
@@ -54,24 +60,28 @@ type Watch struct {
 	pending chan struct{} // closed when the read in progress ends; nil if there is none
 }
 
-// reading is the immutable result of loading and checking the server's TLS certificate once; see Watch.Read.
+// reading is the immutable result of loading and checking the server's TLS certificate once; see
+// Watch.Read.
 type reading struct {
 	at          time.Time
 	loadErr     error        // why the configuration could not be read
 	certificate *Certificate // the last certificate that could be read; nil if there is none
 	servers     []string
-	skipped     []string    // the result of Watch.Skipped
-	logged      hclog.Level // the level of the last log line about the certificate; NoLevel while all is well
+	skipped     []string // the result of Watch.Skipped
 
-	// distrust is why a peer with the same TLS configuration would reject the certificate (see checkBothEnds), or nil. The
-	// error is reported only if an earlier certificate of this server has passed that check, because some valid setups
-	// never pass: a server need not trust its own issuer, and a server without peers needs no client certificate.
+	// logged is the level of the last log line about the certificate; NoLevel while all is well.
+	logged hclog.Level
+
+	// distrust is why a peer with the same TLS configuration would reject the certificate (see
+	// checkBothEnds), or nil. The error is reported only if an earlier certificate of this server
+	// has passed that check, because some valid setups never pass: a server need not trust its own
+	// issuer, and a server without peers needs no client certificate.
 	distrust   error
 	wasTrusted bool
 }
 
-// Read calls w.Config to load the TLS configuration, and checks the certificate. It returns the error of w.Config. Calls
-// must not overlap.
+// Read calls w.Config to load the TLS configuration, and checks the certificate. It returns the
+// error of w.Config. Calls must not overlap.
 func (w *Watch) Read() error {
 	var r reading
 	if last := w.last.Load(); last != nil {
@@ -117,8 +127,8 @@ func (w *Watch) noteSkipped(r *reading) {
 	}
 }
 
-// report emits the gauge of the certificate's remaining time, and logs when the certificate nears expiry, becomes
-// unusable or is renewed.
+// report emits the gauge of the certificate's remaining time, and logs when the certificate nears
+// expiry, becomes unusable or is renewed.
 func (w *Watch) report(r *reading) {
 	s, before := r.state(""), r.logged
 	metrics.SetGauge([]string{"raft", "certificate", "secondsLeft"}, float32(s.Expires.Sub(r.certificate.now()).Seconds()))
@@ -138,7 +148,8 @@ func (w *Watch) report(r *reading) {
 	}
 }
 
-// state evaluates the loaded certificate at the current time. Unless id is empty, the certificate must name that server ID.
+// state evaluates the loaded certificate at the current time. Unless id is empty, the certificate
+// must name that server ID.
 func (r *reading) state(id string) *State {
 	s, c := new(State), r.certificate
 	if r.loadErr != nil {
@@ -168,8 +179,9 @@ func (r *reading) state(id string) *State {
 	return s
 }
 
-// State returns the state of the certificate of the server with the given ID, or nil if w is nil. It waits up to patience
-// for the certificate to be reloaded. If the reload takes longer, State uses the previous result.
+// State returns the state of the certificate of the server with the given ID, or nil if w is nil.
+// It waits up to patience for the certificate to be reloaded. If the reload takes longer, State
+// uses the previous result.
 func (w *Watch) State(id string, patience time.Duration) *State {
 	if w == nil {
 		return nil
@@ -190,8 +202,9 @@ func (w *Watch) State(id string, patience time.Duration) *State {
 	return s
 }
 
-// awaitReading waits until the certificate has been loaded by a read that began after this call. A read that is already in
-// progress may have missed a change, so awaitReading then also waits for the next read.
+// awaitReading waits until the certificate has been loaded by a read that began after this call. A
+// read that is already in progress may have missed a change, so awaitReading then also waits for
+// the next read.
 func (w *Watch) awaitReading(patience time.Duration) {
 	timeout := time.NewTimer(patience)
 	defer timeout.Stop()
@@ -208,7 +221,8 @@ func (w *Watch) awaitReading(patience time.Duration) {
 	}
 }
 
-// refresh starts reloading the certificate, unless a reload is in progress. done is closed when that reload has ended.
+// refresh starts reloading the certificate, unless a reload is in progress. done is closed when
+// that reload has ended.
 func (w *Watch) refresh() (done <-chan struct{}, isNew bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -18,7 +18,8 @@ import (
 
 const day = 24 * time.Hour
 
-// server is a Watch whose TLS configuration the test can replace. It runs in virtual time, which begins on 2000-01-01.
+// server is a Watch whose TLS configuration the test can replace. It runs in virtual time, which
+// begins on 2000-01-01.
 type server struct {
 	*Watch
 	t         *testing.T
@@ -51,8 +52,8 @@ func newAuthority(t *testing.T) *certs.Authority {
 	return a
 }
 
-// issue returns a TLS configuration with a new certificate, which issuer signs and which expires after the given time.
-// The configuration trusts only s.authority.
+// issue returns a TLS configuration with a new certificate, which issuer signs and which expires
+// after the given time. The configuration trusts only s.authority.
 func (s *server) issue(issuer *certs.Authority, name string, left time.Duration) *tls.Config {
 	cert, err := issuer.IssueUntil(time.Now().Add(left), name)
 	if err != nil {
@@ -68,7 +69,8 @@ func (s *server) start(config *tls.Config) {
 	}
 }
 
-// expect reloads the certificate and compares its state with want. want.Error need only be a prefix of the actual error.
+// expect reloads the certificate and compares its state with want. want.Error need only be a prefix
+// of the actual error.
 func (s *server) expect(want State) {
 	s.t.Helper()
 	got := s.State("n1", Patience)
@@ -127,8 +129,9 @@ func TestBadRenewals(t *testing.T) {
 	})
 }
 
-// A server accepts its own certificate even if none of the authorities that it trusts has signed that certificate.
-// Servers may have self-signed certificates, and trust only those of the other servers.
+// A server accepts its own certificate even if none of the authorities that it trusts has signed
+// that certificate. Servers may have self-signed certificates, and trust only those of the other
+// servers.
 func TestServerNeedNotTrustItself(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		s := newServer(t)

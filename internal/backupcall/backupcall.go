@@ -1,7 +1,8 @@
 // Package backupcall carries backups over the Raft port, for raftctl.
 //
-// An archive travels in pieces, each in a Forward request of its own, so the transports need no stream for it. The client
-// picks a random number to identify the transfer, and sends one request at a time:
+// An archive travels in pieces, each in a Forward request of its own, so the transports need no
+// stream for it. The client picks a random number to identify the transfer, and sends one request
+// at a time:
 //
 //	backup:   BeginBackup, then Pull until the answer is empty
 //	restore:  BeginRestore, then Push for each piece, then Finish
@@ -42,7 +43,8 @@ const (
 	cancelTimeout = time.Second
 )
 
-// Caller sends a request to a server, and returns the piece of the archive that the response carries, if any.
+// Caller sends a request to a server, and returns the piece of the archive that the response
+// carries, if any.
 type Caller func(context.Context, Request) ([]byte, error)
 
 // Download asks a server to make a backup, and writes the archive to w.
@@ -84,11 +86,13 @@ func cancelAfter(ctx context.Context, call Caller, transfer uint64, err *error) 
 	if *err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cancelTimeout)
 		defer cancel()
-		_, _ = call(ctx, Request{Transfer: transfer, Step: Cancel}) // if this fails, the server still ends the transfer after maxSilence
+		// If this fails, the server still ends the transfer after maxSilence.
+		_, _ = call(ctx, Request{Transfer: transfer, Step: Cancel})
 	}
 }
 
-// nextPiece reads the next piece of a backup archive from r. The piece is empty only at the end of the archive.
+// nextPiece reads the next piece of a backup archive from r. The piece is empty only at the end of
+// the archive.
 func nextPiece(r io.Reader) (piece []byte, err error) {
 	piece = make([]byte, 0, pieceSize)
 	for len(piece) < pieceSize && err == nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// node is a fake Node. Backup writes state as the archive, and RestoreBackup reads len(state) bytes into it. Both then
-// return err.
+// node is a fake Node. Backup writes state as the archive, and RestoreBackup reads len(state) bytes
+// into it. Both then return err.
 type node struct {
 	state []byte
 	err   error
@@ -63,7 +63,8 @@ func TestTransfers(t *testing.T) {
 			if err := Upload(t.Context(), call, iotest.ErrReader(io.ErrNoProgress)); err != io.ErrNoProgress {
 				t.Errorf("the client can't read: %v", err)
 			}
-			synctest.Wait() // wait for the canceled call, which reads n.err, before changing that field
+			// Wait for the canceled call, which reads n.err, before changing that field.
+			synctest.Wait()
 			n.err = io.ErrUnexpectedEOF
 			if err := Download(t.Context(), call, io.Discard); !errors.Is(err, n.err) {
 				t.Errorf("the backup fails at its end: %v", err)
@@ -75,8 +76,8 @@ func TestTransfers(t *testing.T) {
 	}
 }
 
-// If a client abandons a transfer, the transfer ends after maxSilence or when the node stops. It then no longer counts
-// toward maxTransfers.
+// If a client abandons a transfer, the transfer ends after maxSilence or when the node stops. It
+// then no longer counts toward maxTransfers.
 func TestAbandonedTransfers(t *testing.T) {
 	serve(t, 3*pieceSize, func(t *testing.T, n *node, call Caller, stop func()) {
 		begin := func(number uint64) error {

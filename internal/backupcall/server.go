@@ -10,10 +10,12 @@ import (
 )
 
 const (
-	// maxTransfers limits the transfers of one node. Each holds a snapshot and some megabytes of memory.
+	// maxTransfers limits the transfers of one node. Each holds a snapshot and some megabytes of
+	// memory.
 	maxTransfers = 4
 
-	// maxSilence is how long a server waits for a client's next request. It includes the time to transmit one piece.
+	// maxSilence is how long a server waits for a client's next request. It includes the time to
+	// transmit one piece.
 	maxSilence = time.Minute
 )
 
@@ -29,13 +31,16 @@ type Server struct {
 	transfers map[uint64]*transfer
 }
 
-// transfer is a running call of the Node's Backup or RestoreBackup. The archive passes through a pipe.
+// transfer is a running call of the Node's Backup or RestoreBackup. The archive passes through a
+// pipe.
 type transfer struct {
 	begun  Step
 	r      *io.PipeReader
 	w      *io.PipeWriter
 	cancel context.CancelCauseFunc
-	silent *time.Timer // the timeout for the client's next request; stopped while one is being served
+
+	// silent is the timeout for the client's next request; stopped while one is being served.
+	silent *time.Timer
 
 	done chan struct{} // closed when the call has returned
 	err  error         // the result of the call
@@ -48,8 +53,8 @@ var (
 	errStopped  = errors.New("the server is shutting down")
 )
 
-// Serve answers one request of a backup or restore, and blocks until the node has done that step. The transfer is aborted
-// when the channel stopping is closed.
+// Serve answers one request of a backup or restore, and blocks until the node has done that step.
+// The transfer is aborted when the channel stopping is closed.
 func (s *Server) Serve(node Node, stopping <-chan struct{}, req Request) (piece []byte, err error) {
 	if req.Step == BeginBackup || req.Step == BeginRestore {
 		return nil, s.begin(node, stopping, req)
@@ -69,7 +74,8 @@ func (s *Server) Serve(node Node, stopping <-chan struct{}, req Request) (piece 
 		isOver = len(piece) == 0
 	case req.Step == Push && t.begun == BeginRestore && len(req.Data) == 1:
 		if _, closed := t.w.Write(req.Data[0]); closed != nil {
-			err = t.wait() // nil if the restore succeeded, and the unread rest of the archive was only padding
+			// Nil if the restore succeeded, and the unread rest of the archive was only padding.
+			err = t.wait()
 		}
 		isOver = false
 	case req.Step == Finish && t.begun == BeginRestore:
@@ -107,7 +113,8 @@ func (s *Server) begin(node Node, stopping <-chan struct{}, req Request) error {
 			s.end(req.Transfer, t, errStopped)
 		case <-ctx.Done():
 		}
-		_ = t.w.CloseWithError(context.Cause(ctx)) // never fails; unblocks both the reader and the writer of the pipe
+		// Never fails; unblocks both the reader and the writer of the pipe.
+		_ = t.w.CloseWithError(context.Cause(ctx))
 	}()
 	return nil
 }
@@ -128,7 +135,8 @@ func (t *transfer) wait() error {
 	return t.err
 }
 
-// end forgets a transfer, and cancels its call of Backup or RestoreBackup if that call is still running.
+// end forgets a transfer, and cancels its call of Backup or RestoreBackup if that call is still
+// running.
 func (s *Server) end(number uint64, t *transfer, cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,5 +1,5 @@
-// Package certs creates certificate authorities and certificates for tests and for trying out TLS. It does
-// not protect the private keys.
+// Package certs creates certificate authorities and certificates for tests and for trying out TLS.
+// It does not protect the private keys.
 package certs
 
 import (
@@ -42,8 +42,8 @@ func NewAuthority(name string) (*Authority, error) {
 	return &Authority{cert, key}, err
 }
 
-// Issue creates and signs a TLS certificate for both server and client use. Names that contain "://" become its
-// URIs, the others its DNS names.
+// Issue creates and signs a TLS certificate for both server and client use. Names that contain
+// "://" become its URIs, the others its DNS names.
 func (a *Authority) Issue(names ...string) (tls.Certificate, error) {
 	return a.IssueUntil(newTemplate("").NotAfter, names...)
 }
@@ -91,7 +91,8 @@ func Pool(authorities ...*Authority) *x509.CertPool {
 	return pool
 }
 
-// Config returns a TLS configuration that trusts this authority and has a newly issued certificate for names.
+// Config returns a TLS configuration that trusts this authority and has a newly issued certificate
+// for names.
 func (a *Authority) Config(names ...string) (*tls.Config, error) {
 	cert, err := a.Issue(names...)
 	return &tls.Config{Certificates: []tls.Certificate{cert}, RootCAs: Pool(a)}, err

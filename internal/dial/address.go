@@ -1,6 +1,7 @@
 package dial
 
-// HostPort is a TCP address whose host name is resolved each time that it is dialed. It is a net.Addr.
+// HostPort is a TCP address whose host name is resolved each time that it is dialed. It is a
+// net.Addr.
 type HostPort string
 
 // Network returns "tcp".

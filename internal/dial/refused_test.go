@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// IsRefused and SaysRefused recognize the error of dialing an address where nothing listens, also when a transport has
-// wrapped it.
+// IsRefused and SaysRefused recognize the error of dialing an address where nothing listens, also
+// when a transport has wrapped it.
 func TestIsRefused(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

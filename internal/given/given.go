@@ -1,6 +1,6 @@
-// Package given is a registry of transports that pass ownership of each request to the node. They never reuse
-// a request's memory, so the node can keep entries without copying them. Package raft recognizes its own
-// transports; those of other packages register here.
+// Package given is a registry of transports that pass ownership of each request to the node. They
+// never reuse a request's memory, so the node can keep entries without copying them. Package raft
+// recognizes its own transports; those of other packages register here.
 package given
 
 import (
@@ -10,11 +10,13 @@ import (
 
 var types sync.Map
 
-// By registers T as a transport that never reuses a request after delivering it, so the node may keep the request's
-// memory. Types that wrap T are not covered. Do not rename By: released versions of raftgrpc call it.
+// By registers T as a transport that never reuses a request after delivering it, so the node may
+// keep the request's memory. Types that wrap T are not covered. Do not rename By: released versions
+// of raftgrpc call it.
 func By[T any]() { types.Store(reflect.TypeFor[T](), nil) }
 
-// PassesOwnership reports whether trans is of a type that is registered as never reusing the requests that it delivers.
+// PassesOwnership reports whether trans is of a type that is registered as never reusing the
+// requests that it delivers.
 func PassesOwnership(trans any) bool {
 	_, ok := types.Load(reflect.TypeOf(trans))
 	return ok

@@ -1,12 +1,12 @@
-// Package leaks detects goroutines that are still running after tests have finished. Such a goroutine is a bug in the
-// library or in a test.
+// Package leaks detects goroutines that are still running after tests have finished. Such a
+// goroutine is a bug in the library or in a test.
 //
 // To check all tests of a package:
 //
 //	func TestMain(m *testing.M) { leaks.Main(m) }
 //
-// A single test or helper can call [Check], which attributes a leak to that test. Tests in a testing/synctest
-// bubble need neither, since the bubble waits for its goroutines.
+// A single test or helper can call [Check], which attributes a leak to that test. Tests in a
+// testing/synctest bubble need neither, since the bubble waits for its goroutines.
 package leaks
 
 import (
@@ -19,11 +19,12 @@ import (
 	"time"
 )
 
-// gracePeriod is how long goroutines get to exit. On a busy machine they may need a moment to notice a Close.
+// gracePeriod is how long goroutines get to exit. On a busy machine they may need a moment to
+// notice a Close.
 const gracePeriod = 10 * time.Second
 
-// Main runs a package's tests and exits the process. If the tests pass but leave new goroutines running, it
-// prints their stacks and exits with a failure.
+// Main runs a package's tests and exits the process. If the tests pass but leave new goroutines
+// running, it prints their stacks and exits with a failure.
 func Main(m *testing.M) { os.Exit(run(m, gracePeriod, os.Stderr)) }
 
 func run(m interface{ Run() int }, gracePeriod time.Duration, out io.Writer) (code int) {
@@ -39,9 +40,9 @@ func run(m interface{ Run() int }, gracePeriod time.Duration, out io.Writer) (co
 	return 1
 }
 
-// Check fails the test if goroutines started after this call are still running when the test ends. Call Check before
-// starting anything: cleanups run in reverse order, so the check then runs after all other cleanups. The test must not run
-// in parallel with others.
+// Check fails the test if goroutines started after this call are still running when the test ends.
+// Call Check before starting anything: cleanups run in reverse order, so the check then runs after
+// all other cleanups. The test must not run in parallel with others.
 func Check(t testing.TB) {
 	t.Helper()
 	check(t, gracePeriod)
@@ -60,8 +61,8 @@ func check(t testing.TB, gracePeriod time.Duration) {
 	})
 }
 
-// await waits for all goroutines that are not in before to exit. It returns the stacks of those still running
-// after gracePeriod.
+// await waits for all goroutines that are not in before to exit. It returns the stacks of those
+// still running after gracePeriod.
 func await(before map[string]string, gracePeriod time.Duration) (left []string) {
 	for deadline := time.Now().Add(gracePeriod); ; time.Sleep(time.Millisecond) {
 		left = nil
@@ -98,7 +99,8 @@ func allStacks() string {
 	}
 }
 
-// belongsToGo reports whether a goroutine belongs to the Go runtime, to os/signal or to package testing.
+// belongsToGo reports whether a goroutine belongs to the Go runtime, to os/signal or to package
+// testing.
 func belongsToGo(stack string) bool {
 	for _, mark := range []string{
 		"\ncreated by runtime.",

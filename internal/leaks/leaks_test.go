@@ -13,10 +13,12 @@ type tests func() int
 
 func (f tests) Run() int { return f() }
 
-// hidden blocks a deliberately leaked goroutine. The tests look for this function's name in the reported stacks.
+// hidden blocks a deliberately leaked goroutine. The tests look for this function's name in the
+// reported stacks.
 func hidden(begun, end chan struct{}) { close(begun); <-end }
 
-// leave leaks a goroutine until end is closed. It returns once the goroutine has entered the function hidden.
+// leave leaks a goroutine until end is closed. It returns once the goroutine has entered the
+// function hidden.
 func leave(end chan struct{}) {
 	begun := make(chan struct{})
 	go hidden(begun, end)

@@ -1,5 +1,5 @@
-// Package lmdbhook lets package raftadmin open LMDB stores without depending on cgo. Package raftmdb sets [Open]
-// in every program that links it.
+// Package lmdbhook lets package raftadmin open LMDB stores without depending on cgo. Package
+// raftmdb sets [Open] in every program that links it.
 package lmdbhook
 
 import (
@@ -16,8 +16,8 @@ type Store interface {
 	io.Closer
 }
 
-// Open opens the store whose data.mdb is in dir. If readOnly is set, it creates and changes no file. Open is nil
-// if the program does not link raftmdb.
+// Open opens the store whose data.mdb is in dir. If readOnly is set, it creates and changes no
+// file. Open is nil if the program does not link raftmdb.
 var Open func(dir string, readOnly bool) (Store, error)
 
 // ErrLocked is raftmdb.ErrLocked, which Open returns for a directory that is in use.

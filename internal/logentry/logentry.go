@@ -8,8 +8,9 @@ import (
 	"github.com/hashicorp/raft/internal/codec/msgpack"
 )
 
-// Entry has the same fields as raft.Log, in the same order, so that a *raft.Log can be converted to an
-// *Entry[raft.LogType]. This package cannot use raft's types directly, because package raft imports it.
+// Entry has the same fields as raft.Log, in the same order, so that a *raft.Log can be converted to
+// an *Entry[raft.LogType]. This package cannot use raft's types directly, because package raft
+// imports it.
 type Entry[Type ~uint8] struct {
 	Index      uint64
 	Term       uint64
@@ -19,18 +20,20 @@ type Entry[Type ~uint8] struct {
 	AppendedAt time.Time
 }
 
-// Append appends the encoding of e to b: a msgpack map of e's fields, sorted by name. go-msgpack produces the same bytes
-// for a raft.Log. newTime selects the newer of the two time formats; see [msgpack.AppendTimestamp].
+// Append appends the encoding of e to b: a msgpack map of e's fields, sorted by name. go-msgpack
+// produces the same bytes for a raft.Log. newTime selects the newer of the two time formats; see
+// [msgpack.AppendTimestamp].
 func (e *Entry[Type]) Append(b []byte, newTime bool) []byte {
 	return e.appendAfterData(msgpack.AppendBytes(e.appendBeforeData(b, newTime), e.Data))
 }
 
-// maxOverhead is an upper bound for the bytes of an encoded entry, not counting its Data and Extensions.
+// maxOverhead is an upper bound for the bytes of an encoded entry, not counting its Data and
+// Extensions.
 const maxOverhead = 128
 
-// Write writes to w the same bytes that Append produces, or a msgpack nil for a nil entry. Write needs no temporary
-// buffer: e.Data is copied straight into w's buffer, or bypasses that buffer if it is large. A write error is reported by
-// w.Flush.
+// Write writes to w the same bytes that Append produces, or a msgpack nil for a nil entry. Write
+// needs no temporary buffer: e.Data is copied straight into w's buffer, or bypasses that buffer if
+// it is large. A write error is reported by w.Flush.
 func (e *Entry[Type]) Write(w *bufio.Writer, newTime bool) {
 	if w.Available() < maxOverhead {
 		_ = w.Flush()
@@ -47,7 +50,8 @@ func (e *Entry[Type]) Write(w *bufio.Writer, newTime bool) {
 	}
 }
 
-// The msgpack map keys of an entry, already encoded. Each consists of a length byte and the field's name.
+// The msgpack map keys of an entry, already encoded. Each consists of a length byte and the field's
+// name.
 const (
 	keyAppendedAt = "\xaaAppendedAt"
 	keyData       = "\xa4Data"

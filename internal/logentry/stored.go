@@ -10,9 +10,9 @@ import (
 
 // This file defines the form of an entry in a database: its wire encoding, followed by a checksum.
 //
-// bbolt and LMDB have no checksums for values, so a flipped bit would be applied to the FSM or replicated.
-// hashicorp/raft ignores the checksum, because go-msgpack stops after one value. Entries that hashicorp/raft has
-// written have no checksum and are accepted unchecked.
+// bbolt and LMDB have no checksums for values, so a flipped bit would be applied to the FSM or
+// replicated. hashicorp/raft ignores the checksum, because go-msgpack stops after one value.
+// Entries that hashicorp/raft has written have no checksum and are accepted unchecked.
 
 const (
 	sumMark = 0xc1 // a byte that starts no msgpack value
@@ -34,7 +34,8 @@ func (e *Entry[Type]) AppendStored(b []byte, newTime bool) []byte {
 // ErrWrongSum is returned for an entry that does not match its checksum.
 var ErrWrongSum = errors.New("its checksum is wrong")
 
-// checkSum returns ErrWrongSum unless sum is empty or is the stored checksum of the encoded log entry.
+// checkSum returns ErrWrongSum unless sum is empty or is the stored checksum of the encoded log
+// entry.
 func checkSum(entry, sum []byte) error {
 	if len(sum) == 0 || len(sum) == SumSize && sum[0] == sumMark && binary.BigEndian.Uint32(sum[1:]) == crc32.Checksum(entry, sumTable) {
 		return nil
@@ -42,9 +43,9 @@ func checkSum(entry, sum []byte) error {
 	return ErrWrongSum
 }
 
-// DecodeStored decodes b into e and verifies the checksum. Afterwards e may alias b. Like go-msgpack, DecodeStored accepts
-// fields in any order, integers of any width, and an array instead of the map. It leaves missing fields zero and skips
-// unknown ones. After an error e is undefined.
+// DecodeStored decodes b into e and verifies the checksum. Afterwards e may alias b. Like
+// go-msgpack, DecodeStored accepts fields in any order, integers of any width, and an array instead
+// of the map. It leaves missing fields zero and skips unknown ones. After an error e is undefined.
 func (e *Entry[Type]) DecodeStored(b []byte) error {
 	*e = Entry[Type]{}
 	d := msgpack.NewBytes(b)
@@ -69,8 +70,8 @@ func (e *Entry[Type]) decodeAny(d *msgpack.Bytes) error {
 	}
 }
 
-// decodeWritten decodes a log entry quickly, provided that it has the exact form that this package writes. It
-// reports false, and leaves e undefined, for any other form and for malformed input.
+// decodeWritten decodes a log entry quickly, provided that it has the exact form that this package
+// writes. It reports false, and leaves e undefined, for any other form and for malformed input.
 func (e *Entry[Type]) decodeWritten(d *msgpack.Bytes) bool {
 	if !d.Cut("\x86\xaaAppendedAt") {
 		return false
@@ -107,8 +108,8 @@ func (e *Entry[Type]) decodeMap(d *msgpack.Bytes) error {
 	return err
 }
 
-// declared lists the field names of a log entry in the order in which they appear when it is encoded as a
-// msgpack array.
+// declared lists the field names of a log entry in the order in which they appear when it is
+// encoded as a msgpack array.
 var declared = [...]string{"Index", "Term", "Type", "Data", "Extensions", "AppendedAt"}
 
 func (e *Entry[Type]) decodeArray(d *msgpack.Bytes) error {

@@ -20,7 +20,8 @@ func buffer(conn net.Conn) net.Conn {
 	return c
 }
 
-// send writes the queued data. After Close it drains the queue and closes the underlying connection.
+// send writes the queued data. After Close it drains the queue and closes the underlying
+// connection.
 func (c *bufferedConn) send() {
 	defer c.Conn.Close()
 	for {

@@ -9,11 +9,12 @@ import (
 	"time"
 )
 
-// Network is an in-memory network. Each dial creates a [net.Pipe] to the listener, without delay. A is the type of the
-// addresses. If A is raft.ServerAddress, each [Layer] is a raft.StreamLayer.
+// Network is an in-memory network. Each dial creates a [net.Pipe] to the listener, without delay. A
+// is the type of the addresses. If A is raft.ServerAddress, each [Layer] is a raft.StreamLayer.
 type Network[A ~string] struct {
-	// Buffered lets writes return before the peer reads them. TLS needs this: closing a TLS connection holds
-	// a mutex while it writes, and a goroutine that waits for a mutex stops virtual time.
+	// Buffered lets writes return before the peer reads them. TLS needs this: closing a TLS
+	// connection holds a mutex while it writes, and a goroutine that waits for a mutex stops
+	// virtual time.
 	Buffered bool
 
 	listeners sync.Map // the listener at each address: a map from A to *Layer[A]

@@ -1,6 +1,7 @@
 // Package private has the hooks by which the packages of this module reach each other's unexported
 // parts, without adding to the public API. The package that owns a part sets its hook in an init
-// function. A parameter or result has the type any where the real type would close a cycle of imports.
+// function. A parameter or result has the type any where the real type would close a cycle of
+// imports.
 package private
 
 import (
@@ -14,24 +15,25 @@ import (
 
 // Package raft sets these hooks.
 var (
-	// OpenSnapshots opens a *raft.FileSnapshotStore on the given file system. Tests use that, and so does
-	// raftadmin, which inspects a server's files through [vfs.ReadOnly].
+	// OpenSnapshots opens a *raft.FileSnapshotStore on the given file system. Tests use that, and
+	// so does raftadmin, which inspects a server's files through [vfs.ReadOnly].
 	OpenSnapshots func(fsys vfs.FS, base string, retain int) (any, error)
 
 	// SnapshotFilesOf returns the Store inside a *raft.FileSnapshotStore.
 	SnapshotFilesOf func(snapshots any) *snapdir.Store
 
-	// WatchSpace makes a node monitor the free disk space of a *raft.FileSnapshotStore. The store must
-	// not be in use yet.
+	// WatchSpace makes a node monitor the free disk space of a *raft.FileSnapshotStore. The store
+	// must not be in use yet.
 	WatchSpace func(snapshots any, watch vfs.SpaceWatch)
 
 	// CompactLog makes a *raft.Raft delete the log entries that it does not need, when its
 	// [vfs.SharedDisk] is short of space. The call returns once the node has received the request.
 	CompactLog func(node any)
 
-	// WatchCondition makes a *raft.Raft report a condition in its Status whenever cause returns an error.
-	// The hook is for problems that only the packages around a node can see. The condition must take no
-	// ability away, because the node's own decisions do not see it, and cause must not block.
+	// WatchCondition makes a *raft.Raft report a condition in its Status whenever cause returns an
+	// error. The hook is for problems that only the packages around a node can see. The condition
+	// must take no ability away, because the node's own decisions do not see it, and cause must not
+	// block.
 	WatchCondition func(node any, c health.Conditions, cause func() error)
 
 	// BudgetOfCoordinator returns the memory budget of a *raft.Coordinator.
@@ -44,9 +46,9 @@ var OpenLog func(fsys vfs.FS, dir string) (any, error)
 
 // Package raftgroups sets these hooks.
 var (
-	// OpenHost starts a *raftgroups.Host on the given file system. config must be a raftgroups.Config. The
-	// file system may have two optional methods: Space() vfs.Space reports the disk space, and
-	// SegmentSize() int64 sets the size of the shared log's files.
+	// OpenHost starts a *raftgroups.Host on the given file system. config must be a
+	// raftgroups.Config. The file system may have two optional methods: Space() vfs.Space reports
+	// the disk space, and SegmentSize() int64 sets the size of the shared log's files.
 	OpenHost func(config any, disk vfs.FS) (any, error)
 
 	// BudgetOfHost returns the memory budget of a *raftgroups.Host.
@@ -56,6 +58,6 @@ var (
 	CallerOf func(host any) any
 )
 
-// RefusedTickets counts the tickets that raftonce has refused in this process. An FSM need not pass a
-// refusal on in its response, so the simulations have no other way to notice one.
+// RefusedTickets counts the tickets that raftonce has refused in this process. An FSM need not pass
+// a refusal on in its response, so the simulations have no other way to notice one.
 var RefusedTickets atomic.Uint64

@@ -12,7 +12,8 @@ import (
 
 const size = 1000
 
-// Give frees the reserved space on a full disk, even if an earlier process created the file that holds the space.
+// Give frees the reserved space on a full disk, even if an earlier process created the file that
+// holds the space.
 func TestRoom(t *testing.T) {
 	d := crashtest.NewDisk()
 	d.Room = 1 + size + 10 // crashtest.Disk.Room is the free space plus 1
@@ -43,7 +44,8 @@ func TestRoom(t *testing.T) {
 	}
 }
 
-// GiveSome frees the reserved space piece by piece, and Keep reserves it again once the disk has enough.
+// GiveSome frees the reserved space piece by piece, and Keep reserves it again once the disk has
+// enough.
 func TestGiveSome(t *testing.T) {
 	d := crashtest.NewDisk()
 	d.Room = 1 + size
@@ -84,8 +86,8 @@ func TestGiveSome(t *testing.T) {
 	free(size)
 }
 
-// If the file that reserves the space does not fit on the disk, Keep removes the partly written file. Give then has
-// nothing to free.
+// If the file that reserves the space does not fit on the disk, Keep removes the partly written
+// file. Give then has nothing to free.
 func TestNoRoom(t *testing.T) {
 	d := crashtest.NewDisk()
 	d.Room = 1 + size/2
@@ -98,8 +100,8 @@ func TestNoRoom(t *testing.T) {
 	}
 }
 
-// If the space is reserved by writing data to a file, that data is incompressible. The file therefore takes up its full
-// size even on a file system that compresses.
+// If the space is reserved by writing data to a file, that data is incompressible. The file
+// therefore takes up its full size even on a file system that compresses.
 func TestIsNotCompressible(t *testing.T) {
 	fsys := crashtest.NewDisk()
 	if err := New(fsys, "/reserve", size).Keep(); err != nil {

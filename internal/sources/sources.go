@@ -1,11 +1,11 @@
-// Package sources lets a transport detect that a peer's process has exited, by noticing that all connections from that
-// peer have closed.
+// Package sources lets a transport detect that a peer's process has exited, by noticing that all
+// connections from that peer have closed.
 package sources
 
 import "sync"
 
-// Sources counts, for each server ID, the connections on which that server sends AppendEntries requests. It is safe for
-// concurrent use, and its zero value is ready to use.
+// Sources counts, for each server ID, the connections on which that server sends AppendEntries
+// requests. It is safe for concurrent use, and its zero value is ready to use.
 type Sources struct {
 	mu      sync.Mutex
 	numbers map[string]int
@@ -29,9 +29,10 @@ func (s *Sources) Add(from string) {
 	s.numbers[from]++
 }
 
-// Remove decrements the count of connections from a server. byPeer is true if the remote end closed the connection. If
-// byPeer is true and no connection is left, Remove calls the function set by Handle, which may block. If from is empty,
-// the connection was never counted, and Remove does nothing.
+// Remove decrements the count of connections from a server. byPeer is true if the remote end closed
+// the connection. If byPeer is true and no connection is left, Remove calls the function set by
+// Handle, which may block. If from is empty, the connection was never counted, and Remove does
+// nothing.
 func (s *Sources) Remove(from string, byPeer bool) {
 	if from == "" {
 		return

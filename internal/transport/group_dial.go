@@ -8,18 +8,20 @@ import (
 	"github.com/hashicorp/raft/internal/transport/frames"
 )
 
-// This file dials the connections that groups share. Such a dial may take longer than the transport's timeout, because a
-// slow DNS lookup alone may exceed that timeout. The RPCs that wait for the dial still fail after the timeout. A second
-// dial then starts in parallel with the slow one, so that a server that has come back is reached without extra delay.
+// This file dials the connections that groups share. Such a dial may take longer than the
+// transport's timeout, because a slow DNS lookup alone may exceed that timeout. The RPCs that wait
+// for the dial still fail after the timeout. A second dial then starts in parallel with the slow
+// one, so that a server that has come back is reached without extra delay.
 
 var errStillDialing = fmt.Errorf("no connection yet: %w", os.ErrDeadlineExceeded)
 
-// SetGroupDialTimeout sets how long dialing a connection for groups may take. It has no effect unless it is longer than
-// the transport's timeout.
+// SetGroupDialTimeout sets how long dialing a connection for groups may take. It has no effect
+// unless it is longer than the transport's timeout.
 func (n *Transport) SetGroupDialTimeout(timeout time.Duration) { n.groupDial.Store(int64(timeout)) }
 
-// dialPatiently dials a connection for groups, and returns the result of the first attempt that ends. Each time the
-// transport's timeout passes without a result, it starts another attempt, or gives up if isWanted returns false.
+// dialPatiently dials a connection for groups, and returns the result of the first attempt that
+// ends. Each time the transport's timeout passes without a result, it starts another attempt, or
+// gives up if isWanted returns false.
 func (n *Transport) dialPatiently(id, addr string, isWanted func() bool) (*peerConn, error) {
 	timeout := time.Duration(n.groupDial.Load())
 	if n.timeout <= 0 || timeout <= n.timeout {
@@ -54,7 +56,8 @@ func (n *Transport) dialPatiently(id, addr string, isWanted func() bool) (*peerC
 	return nil, n.errors.Shutdown
 }
 
-// failWaiting fails the calls that wait for the link's connection, and frees their requests. The link goes on dialing.
+// failWaiting fails the calls that wait for the link's connection, and frees their requests. The
+// link goes on dialing.
 func (l *groupLink) failWaiting() (goesOn bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -6,25 +6,29 @@ import (
 	"sync/atomic"
 )
 
-// groupPipeline sends one group's AppendEntries requests over the shared connections without waiting for the
-// responses, and completes them in the order sent. It has no goroutine.
+// groupPipeline sends one group's AppendEntries requests over the shared connections without
+// waiting for the responses, and completes them in the order sent. It has no goroutine.
 type groupPipeline struct {
 	group    *Group
 	id, addr string
 	mayBlock atomic.Bool // true after sending a call whose Owner.Publish may block (see Call.IsPrompt)
 
-	mu           sync.Mutex
-	changed      sync.Cond  // signaled when a call is done, or the pipeline has ended
-	sent         []*Call    // the calls that are not completed yet
-	unanswered   int        // the number of calls in sent that are not extra, plus the slots that Reserve has granted for further calls
+	mu      sync.Mutex
+	changed sync.Cond // signaled when a call is done, or the pipeline has ended
+	sent    []*Call   // the calls that are not completed yet
+
+	// unanswered is the number of calls in sent that are not extra, plus the slots that Reserve has
+	// granted for further calls.
+	unanswered int
+
 	link         *groupLink // the connection of the latest request; nil before the first
 	isCompleting bool       // a goroutine is running the method complete
 	err          error      // the error that ended the pipeline
 	abandoned    chan struct{}
 }
 
-// Pipeline opens a pipeline over the shared connections. The caller must not reuse the Response of a Call that has failed:
-// the connection's read loop may still be decoding a late response into it.
+// Pipeline opens a pipeline over the shared connections. The caller must not reuse the Response of
+// a Call that has failed: the connection's read loop may still be decoding a late response into it.
 func (g *Group) Pipeline(id, target string) (Pipeline, error) {
 	if g.isClosed.Load() {
 		return nil, g.net.errors.Shutdown
@@ -49,9 +53,10 @@ func (p *groupPipeline) Reserve() error {
 	return p.err
 }
 
-// Send sends a request over either the ordinary connection or the connection for large requests. Requests on different
-// connections could overtake each other, so the pipeline switches connections only when the previous request has been
-// answered. For a large request, Send waits until it can switch.
+// Send sends a request over either the ordinary connection or the connection for large requests.
+// Requests on different connections could overtake each other, so the pipeline switches connections
+// only when the previous request has been answered. For a large request, Send waits until it can
+// switch.
 func (p *groupPipeline) Send(c *Call) error {
 	traits := p.group.net.protocol.Describe(c.Request)
 	p.mu.Lock()
@@ -60,7 +65,8 @@ func (p *groupPipeline) Send(c *Call) error {
 		p.changed.Wait()
 	}
 	if p.err == nil && !p.isWaiting() {
-		p.mu.Unlock() // unlock, because linkTo calls the service's ServerAddressProvider, which may block
+		// Unlock, because linkTo calls the service's ServerAddressProvider, which may block.
+		p.mu.Unlock()
 		link := p.group.net.linkTo(p.id, p.addr, traits.isBulk())
 		if p.mu.Lock(); !p.isWaiting() {
 			p.link = link
@@ -102,8 +108,9 @@ func (p *groupPipeline) send(c *Call, class Class) {
 	p.link.send(&c.shared, class, c.Request)
 }
 
-// complete passes finished calls to their owners in the order sent, and stops at the first unfinished call. It runs
-// whenever a call ends. A request that got no response breaks the pipeline; an error response from the peer does not.
+// complete passes finished calls to their owners in the order sent, and stops at the first
+// unfinished call. It runs whenever a call ends. A request that got no response breaks the
+// pipeline; an error response from the peer does not.
 func (p *groupPipeline) complete() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -130,8 +137,8 @@ func (p *groupPipeline) complete() {
 	p.isCompleting = false
 }
 
-// fail ends the pipeline and fails its unanswered calls with err, unless the pipeline has already ended. The caller holds
-// p.mu.
+// fail ends the pipeline and fails its unanswered calls with err, unless the pipeline has already
+// ended. The caller holds p.mu.
 func (p *groupPipeline) fail(err error) {
 	if p.err != nil {
 		return

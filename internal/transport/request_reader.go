@@ -11,32 +11,36 @@ import (
 // This file bounds the memory and time that receiving a single request may take.
 
 const (
-	// requestTime is how long each requestStep bytes of a request may take to arrive. The limit is per step
-	// so that a large request can cross a slow link. Senders usually give up earlier, after their own
-	// Timeout.
+	// requestTime is how long each requestStep bytes of a request may take to arrive. The limit is
+	// per step so that a large request can cross a slow link. Senders usually give up earlier,
+	// after their own Timeout.
 	requestTime = 2 * time.Minute
 	requestStep = streamBuffer
 
-	// countedStep is how much memory a request may allocate before that memory is added to the transport's total. Votes and
-	// heartbeats need less than this, so they never count toward the limit and never touch the shared counter.
+	// countedStep is how much memory a request may allocate before that memory is added to the
+	// transport's total. Votes and heartbeats need less than this, so they never count toward the
+	// limit and never touch the shared counter.
 	countedStep = 16 << 10
 )
 
 var errEvicted = errors.New("the connection was closed to free memory for other requests")
 
-// requestReader reads the requests of one connection and enforces the limits on memory and time. The read
-// loop owns it.
+// requestReader reads the requests of one connection and enforces the limits on memory and time.
+// The read loop owns it.
 type requestReader struct {
 	conn *serverConn
 	msgpack.Budget
-	isReceiving bool  // a request is partly read; false between requests
-	dueAt       int64 // the deadline is renewed once this many bytes of the request have arrived; 0 if no deadline is set
+	isReceiving bool // a request is partly read; false between requests
+
+	// dueAt is the deadline is renewed once this many bytes of the request have arrived; 0 if no
+	// deadline is set.
+	dueAt int64
 
 	counted atomic.Int64 // bytes of this request counted toward the transport's memory limit
 }
 
-// read decodes a request whose type byte has been read. The request's memory counts toward the limit until release is
-// called.
+// read decodes a request whose type byte has been read. The request's memory counts toward the
+// limit until release is called.
 func (r *requestReader) read(t byte) (any, error) {
 	r.begin()
 	defer r.end()
@@ -57,7 +61,8 @@ func (r *requestReader) end() {
 	}
 }
 
-// release stops counting the current request toward the transport's memory limit for partly received requests.
+// release stops counting the current request toward the transport's memory limit for partly
+// received requests.
 func (r *requestReader) release() {
 	if counted := r.counted.Load(); counted > 0 {
 		r.counted.Store(0)
@@ -65,8 +70,8 @@ func (r *requestReader) release() {
 	}
 }
 
-// Read reads from the connection. A deadline applies while a request is partly received. Between requests there is no
-// deadline.
+// Read reads from the connection. A deadline applies while a request is partly received. Between
+// requests there is no deadline.
 func (r *requestReader) Read(p []byte) (int, error) {
 	if r.isReceiving && r.Received >= r.dueAt {
 		r.dueAt = r.Received + requestStep
@@ -77,7 +82,8 @@ func (r *requestReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// allocate accounts for memory that the decoder is about to allocate, and fails if a limit forbids it.
+// allocate accounts for memory that the decoder is about to allocate, and fails if a limit forbids
+// it.
 func (r *requestReader) allocate(bytes int) error {
 	if err := r.Budget.Allocate(bytes); err != nil {
 		return err

@@ -9,10 +9,11 @@ import (
 	"github.com/hashicorp/raft/internal/telemetry/metrics"
 )
 
-// This file passes the requests of an incoming connection to the node, and writes the responses in request order. Only one
-// goroutine at a time may write to the connection. Usually that is the write loop, which runs only while requests are
-// unanswered. The read loop may write the response to a heartbeat itself. And if the node got a request through a Taker,
-// the node's own goroutine may write the response.
+// This file passes the requests of an incoming connection to the node, and writes the responses in
+// request order. Only one goroutine at a time may write to the connection. Usually that is the
+// write loop, which runs only while requests are unanswered. The read loop may write the response
+// to a heartbeat itself. And if the node got a request through a Taker, the node's own goroutine
+// may write the response.
 
 // exchange tracks an incoming request until its response is written.
 type exchange struct {
@@ -20,13 +21,14 @@ type exchange struct {
 	conn       *serverConn
 	dispatched time.Time // when the request was dispatched
 
-	// The node's response arrives through reply. If reply is nil, the node calls Respond, which stores it in response.
+	// The node's response arrives through reply. If reply is nil, the node calls Respond, which
+	// stores it in response.
 	reply    Reply
 	response Response
 	state    atomic.Uint32 // 0, hasTurn or responded
 
-	// answered is closed when the node has responded to a snapshot, so that the read loop can skip any unread
-	// data. It is nil for all requests but InstallSnapshot.
+	// answered is closed when the node has responded to a snapshot, so that the read loop can skip
+	// any unread data. It is nil for all requests but InstallSnapshot.
 	answered chan struct{}
 }
 
@@ -36,8 +38,8 @@ const (
 	responded
 )
 
-// dispatch passes an incoming request to handle, or to the Consumer channel if handle is nil, and arranges for
-// its response to be written. It has no timeout.
+// dispatch passes an incoming request to handle, or to the Consumer channel if handle is nil, and
+// arranges for its response to be written. It has no timeout.
 func (c *serverConn) dispatch(x *exchange, in Incoming, handle Handler) error {
 	start := time.Now()
 	x.dispatched = start
@@ -58,8 +60,8 @@ func (c *serverConn) dispatch(x *exchange, in Incoming, handle Handler) error {
 	return nil
 }
 
-// answerAlone waits for the response to the request x and sends it directly from the read loop. x must be the
-// only unanswered request.
+// answerAlone waits for the response to the request x and sends it directly from the read loop. x
+// must be the only unanswered request.
 func (c *serverConn) answerAlone(x *exchange) error {
 	err := c.answer(x)
 	if err == nil {
@@ -73,8 +75,9 @@ func (c *serverConn) answerAlone(x *exchange) error {
 	return nil
 }
 
-// pass hands a request to the node by calling take. No goroutine waits for the response. Instead, the goroutine that
-// calls Respond writes the response, provided that all earlier responses have been written by then.
+// pass hands a request to the node by calling take. No goroutine waits for the response. Instead,
+// the goroutine that calls Respond writes the response, provided that all earlier responses have
+// been written by then.
 func (c *serverConn) pass(x *exchange, req any, take Taker) {
 	x.dispatched = time.Now()
 	c.unanswered.Add(x.Cost)
@@ -82,12 +85,13 @@ func (c *serverConn) pass(x *exchange, req any, take Taker) {
 		c.exchanges.Next()
 		x.state.Store(hasTurn)
 	}
-	metrics.MeasureSinceWithLabels(metricRPCEnqueue, x.dispatched, x.Labels) // measure before calling take, which may process the request on this goroutine
+	// Measure before calling take, which may process the request on this goroutine.
+	metrics.MeasureSinceWithLabels(metricRPCEnqueue, x.dispatched, x.Labels)
 	take(req, x.Cost, x)
 }
 
-// Respond receives the node's response to a request that was passed through a Taker. If all earlier responses are written,
-// Respond writes this response to the connection.
+// Respond receives the node's response to a request that was passed through a Taker. If all earlier
+// responses are written, Respond writes this response to the connection.
 func (x *exchange) Respond(resp any, err error) {
 	x.response = Response{resp, err}
 	if x.state.Swap(responded) == hasTurn {
@@ -95,10 +99,11 @@ func (x *exchange) Respond(resp any, err error) {
 	}
 }
 
-// writeFrom writes responses in request order. It begins with the response to x, or with the next queued request if x is
-// nil. It returns when all requests are answered, or when it reaches a request that the node has not responded to yet. In
-// the latter case, the node's call of Respond resumes the writing. If isHurried is set, writeFrom never blocks: it hands
-// any work that might block to a new goroutine.
+// writeFrom writes responses in request order. It begins with the response to x, or with the next
+// queued request if x is nil. It returns when all requests are answered, or when it reaches a
+// request that the node has not responded to yet. In the latter case, the node's call of Respond
+// resumes the writing. If isHurried is set, writeFrom never blocks: it hands any work that might
+// block to a new goroutine.
 func (c *serverConn) writeFrom(x *exchange, isHurried bool) {
 	for {
 		if x == nil {
@@ -132,7 +137,8 @@ func (c *serverConn) writeFrom(x *exchange, isHurried bool) {
 	}
 }
 
-// write buffers the response to x if isDue is set. Otherwise it flushes the responses that are already buffered.
+// write buffers the response to x if isDue is set. Otherwise it flushes the responses that are
+// already buffered.
 func (c *serverConn) write(x *exchange, isDue bool) error {
 	if isDue {
 		return c.answer(x)
@@ -142,8 +148,8 @@ func (c *serverConn) write(x *exchange, isDue bool) error {
 
 func (c *serverConn) flush() error { return cmp.Or(c.socket.Drain(), c.w.Flush()) }
 
-// tryWrite is like write, but never blocks. If it returns false, a goroutine that may block must call write with the same
-// arguments.
+// tryWrite is like write, but never blocks. If it returns false, a goroutine that may block must
+// call write with the same arguments.
 func (c *serverConn) tryWrite(x *exchange, isDue bool) bool {
 	if isDue && (x.reply != nil || x.response.Error != nil) {
 		return false
@@ -171,9 +177,10 @@ func (c *serverConn) fail(err error) {
 	c.close()
 }
 
-// answer waits for the response to a request and writes it. If the node has shut down, answer closes the
-// connection instead, as if the process had died. The reason is that a busy hashicorp/raft leader that gets
-// an error over a working connection never replicates to this server again, even after a restart.
+// answer waits for the response to a request and writes it. If the node has shut down, answer
+// closes the connection instead, as if the process had died. The reason is that a busy
+// hashicorp/raft leader that gets an error over a working connection never replicates to this
+// server again, even after a restart.
 func (c *serverConn) answer(x *exchange) error {
 	resp, err := c.await(x)
 	if err != nil {

@@ -16,14 +16,16 @@ import (
 	"github.com/hashicorp/raft/internal/dial"
 )
 
-// This file performs the TLS handshakes. Whatever the user's tls.Config says, both ends require and verify a
-// certificate on every connection.
+// This file performs the TLS handshakes. Whatever the user's tls.Config says, both ends require and
+// verify a certificate on every connection.
 
 const (
-	// tlsRecord is the first byte of a TLS connection. A plaintext connection begins with a type byte instead.
+	// tlsRecord is the first byte of a TLS connection. A plaintext connection begins with a type
+	// byte instead.
 	tlsRecord = 0x16
 
-	// refusalLinger is the longest time that a refused connection stays open so that the peer can read the reason.
+	// refusalLinger is the longest time that a refused connection stays open so that the peer can
+	// read the reason.
 	refusalLinger = time.Second
 )
 
@@ -32,8 +34,9 @@ var (
 	errHungUp = errors.New("the server has hung up: it may not be configured for TLS")
 )
 
-// clientHandshake performs the client handshake and checks that the certificate names the server id. An empty id
-// accepts any server of the cluster; the IDs in its responses are still checked against its certificate.
+// clientHandshake performs the client handshake and checks that the certificate names the server
+// id. An empty id accepts any server of the cluster; the IDs in its responses are still checked
+// against its certificate.
 func (l *tlsLayer) clientHandshake(ctx context.Context, raw net.Conn, id string) (net.Conn, *identity, error) {
 	users, err := l.currentConfig()
 	if err != nil {
@@ -41,7 +44,9 @@ func (l *tlsLayer) clientHandshake(ctx context.Context, raw net.Conn, id string)
 	}
 	var peer *identity
 	c := users.Clone()
-	c.InsecureSkipVerify = true // the VerifyConnection callback below verifies the certificate, and checks the server ID instead of the host name
+	// The VerifyConnection callback below verifies the certificate, and checks the server ID
+	// instead of the host name.
+	c.InsecureSkipVerify = true
 	c.VerifyPeerCertificate = nil
 	c.VerifyConnection = func(state tls.ConnectionState) error {
 		if err := verifyServer(users, state); err != nil {
@@ -53,12 +58,14 @@ func (l *tlsLayer) clientHandshake(ctx context.Context, raw net.Conn, id string)
 		}
 		return nil
 	}
-	c.ClientSessionCache = nil // a resumed session would skip verification against the current configuration
+	// A resumed session would skip verification against the current configuration.
+	c.ClientSessionCache = nil
 	c.Renegotiation = tls.RenegotiateNever
 	c.DynamicRecordSizingDisabled = true // small records don't help: only whole messages are useful
 	conn := tls.Client(raw, c)
 	if err = conn.HandshakeContext(ctx); errors.Is(err, io.EOF) {
-		err = errHungUp // don't return io.EOF: callers take it to mean that the peer does not support pre-vote
+		// Don't return io.EOF: callers take it to mean that the peer does not support pre-vote.
+		err = errHungUp
 	}
 	return conn, peer, err
 }
@@ -91,8 +98,8 @@ func verifyServer(c *tls.Config, state tls.ConnectionState) error {
 	return nil
 }
 
-// accepted detects whether an incoming connection uses TLS, and authenticates it if so. It refuses a
-// plaintext connection unless AllowPlain is set.
+// accepted detects whether an incoming connection uses TLS, and authenticates it if so. It refuses
+// a plaintext connection unless AllowPlain is set.
 func (l *tlsLayer) accepted(raw net.Conn, timeout time.Duration) (net.Conn, *identity, error) {
 	conn, err := l.peek(raw, timeout)
 	if err != nil {
@@ -113,8 +120,8 @@ func (l *tlsLayer) accepted(raw net.Conn, timeout time.Duration) (net.Conn, *ide
 	}
 }
 
-// serverHandshake performs the TLS handshake on an incoming connection, and returns the secured connection and
-// the server IDs in the client's certificate.
+// serverHandshake performs the TLS handshake on an incoming connection, and returns the secured
+// connection and the server IDs in the client's certificate.
 func (l *tlsLayer) serverHandshake(raw net.Conn, timeout time.Duration) (net.Conn, *identity, error) {
 	users, err := l.currentConfig()
 	if err != nil {
@@ -123,7 +130,8 @@ func (l *tlsLayer) serverHandshake(raw net.Conn, timeout time.Duration) (net.Con
 	c := users.Clone()
 	c.ClientAuth = tls.RequireAndVerifyClientCert
 	c.ClientCAs = cmp.Or(c.ClientCAs, c.RootCAs)
-	c.GetConfigForClient = nil // a configuration returned by this callback would override the settings made here
+	// A configuration returned by this callback would override the settings made here.
+	c.GetConfigForClient = nil
 	c.SessionTicketsDisabled = true
 	c.DynamicRecordSizingDisabled = true
 	ctx, cancel := context.WithTimeout(l.open, timeout)
@@ -150,9 +158,9 @@ func (c *peekedConn) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// peek reads the first bytes of an accepted connection. A TLS client sends them at once. With AllowPlain
-// there is no timeout, because a leader's plaintext connection may stay silent until there are entries to
-// replicate.
+// peek reads the first bytes of an accepted connection. A TLS client sends them at once. With
+// AllowPlain there is no timeout, because a leader's plaintext connection may stay silent until
+// there are entries to replicate.
 func (l *tlsLayer) peek(raw net.Conn, timeout time.Duration) (*peekedConn, error) {
 	ctx := l.open
 	if !l.allowPlain {
@@ -166,9 +174,10 @@ func (l *tlsLayer) peek(raw net.Conn, timeout time.Duration) (*peekedConn, error
 	return &peekedConn{raw, buf[:n]}, err
 }
 
-// dismiss closes a refused connection in a way that lets the peer read the reason. It closes the write side first, so
-// that a peer that has pooled the connection does not wait for another response. It then discards input until the peer
-// closes or refusalLinger has passed, because closing with unread data would reset the connection.
+// dismiss closes a refused connection in a way that lets the peer read the reason. It closes the
+// write side first, so that a peer that has pooled the connection does not wait for another
+// response. It then discards input until the peer closes or refusalLinger has passed, because
+// closing with unread data would reset the connection.
 func (l *tlsLayer) dismiss(conn net.Conn) {
 	if c, ok := conn.(interface{ CloseWrite() error }); ok {
 		_ = c.CloseWrite()
@@ -180,15 +189,16 @@ func (l *tlsLayer) dismiss(conn net.Conn) {
 	conn.Close()
 }
 
-// isSilent reports whether a handshake failed because the peer went away, timed out or spoke another
-// protocol, rather than with a TLS error.
+// isSilent reports whether a handshake failed because the peer went away, timed out or spoke
+// another protocol, rather than with a TLS error.
 func isSilent(err error) bool {
 	var op *net.OpError
 	return errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) || errors.Is(err, context.Canceled) || errors.Is(err, errNoPeer) || dial.IsTimeout(err) ||
 		errors.As(err, &op) && op.Op != "remote error"
 }
 
-// begin registers a handshake in progress. If there are too many, it closes the connection of the oldest.
+// begin registers a handshake in progress. If there are too many, it closes the connection of the
+// oldest.
 func (l *tlsLayer) begin(g *greeting) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

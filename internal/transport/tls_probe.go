@@ -11,7 +11,8 @@ import (
 	"github.com/hashicorp/raft/internal/attest"
 )
 
-// Probes returns the tests of the peers' trust, or nil without TLS. All groups of a host share them.
+// Probes returns the tests of the peers' trust, or nil without TLS. All groups of a host share
+// them.
 func (n *Transport) Probes() *attest.Probes {
 	if n.tls == nil {
 		return nil
@@ -20,7 +21,8 @@ func (n *Transport) Probes() *attest.Probes {
 }
 
 // shakeHands opens a connection and ends it. It returns only errors about certificates. In TLS 1.3
-// the peer rejects a client's certificate after the handshake, so shakeHands reads until the peer closes.
+// the peer rejects a client's certificate after the handshake, so shakeHands reads until the peer
+// closes.
 func (n *Transport) shakeHands(id, addr string) error {
 	addr = n.address(id, addr)
 	if !n.tls.usesTLS(addr) {

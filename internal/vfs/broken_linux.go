@@ -2,9 +2,9 @@ package vfs
 
 import "syscall"
 
-// deviceErrors are the errnos that Linux returns for a failing block device (blk_errors in block/blk-core.c) or
-// a damaged file system. Devices can also cause ENOSPC, EAGAIN and ENOMEM, but these usually mean something
-// else.
+// deviceErrors are the errnos that Linux returns for a failing block device (blk_errors in
+// block/blk-core.c) or a damaged file system. Devices can also cause ENOSPC, EAGAIN and ENOMEM, but
+// these usually mean something else.
 var deviceErrors = []syscall.Errno{
 	syscall.EBADE,     // the device is reserved by another host
 	syscall.EILSEQ,    // a checksum of the device is wrong

@@ -35,8 +35,8 @@ func TestIsBroken(t *testing.T) {
 	}
 }
 
-// IsFull is true if a write failed because the disk is full, since the write can be retried. IsFull is false if an fsync
-// failed for the same reason, since a failed fsync has lost data.
+// IsFull is true if a write failed because the disk is full, since the write can be retried. IsFull
+// is false if an fsync failed for the same reason, since a failed fsync has lost data.
 func TestIsFull(t *testing.T) {
 	full := fullErrors[0]
 	for _, tt := range []struct {

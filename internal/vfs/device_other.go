@@ -2,6 +2,6 @@
 
 package vfs
 
-// OnDifferentDevices reports whether two paths are known to be on different file systems. It always returns false here,
-// because that information is not available on this operating system.
+// OnDifferentDevices reports whether two paths are known to be on different file systems. It always
+// returns false here, because that information is not available on this operating system.
 func OnDifferentDevices(a, b string) bool { return false }

@@ -27,13 +27,15 @@ type extentMap struct {
 const (
 	ioctlFiemap = 0xC020660B // FS_IOC_FIEMAP
 
-	// extentUnwritten combines the flags FIEMAP_EXTENT_UNWRITTEN and FIEMAP_EXTENT_DELALLOC. If the first write to an extent
-	// fails, the extent has one of these flags. The kernel version determines which one.
+	// extentUnwritten combines the flags FIEMAP_EXTENT_UNWRITTEN and FIEMAP_EXTENT_DELALLOC. If the
+	// first write to an extent fails, the extent has one of these flags. The kernel version
+	// determines which one.
 	extentUnwritten = 0x800 | 0x4
 )
 
-// unwrittenIn returns the parts of a span that belong to an extent but have not been written to the disk yet. If the file
-// system supports the query and the query fails, any part may be unwritten, so unwrittenIn returns the whole span.
+// unwrittenIn returns the parts of a span that belong to an extent but have not been written to the
+// disk yet. If the file system supports the query and the query fails, any part may be unwritten,
+// so unwrittenIn returns the whole span.
 func unwrittenIn(fd uintptr, s span) (unwritten []span) {
 	for at := s.from; at < s.to; {
 		m := extentMap{start: uint64(at), length: uint64(s.to - at)}
@@ -58,15 +60,18 @@ func unwrittenIn(fd uintptr, s span) (unwritten []span) {
 	return unwritten
 }
 
-// Fill implements [Filler]. ext4, xfs and tmpfs neither compress nor share blocks, so fallocate is enough there. btrfs can
-// free only whole extents, so each piece must get its own extent if truncation is to free it. On btrfs, Fill achieves this
-// by sending each piece to the disk before writing the next one.
+// Fill implements [Filler]. ext4, xfs and tmpfs neither compress nor share blocks, so fallocate is
+// enough there. btrfs can free only whole extents, so each piece must get its own extent if
+// truncation is to free it. On btrfs, Fill achieves this by sending each piece to the disk before
+// writing the next one.
 func (f osFile) Fill(at, size, piece int64) error {
 	var s unix.Statfs_t
-	_ = unix.Fstatfs(int(f.Fd()), &s) // if this fails, s.Type stays 0, and Fill uses the method for unknown file systems
+	// If this fails, s.Type stays 0, and Fill uses the method for unknown file systems.
+	_ = unix.Fstatfs(int(f.Fd()), &s)
 	switch uint32(s.Type) {
 	case unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.TMPFS_MAGIC:
-		if unix.Fallocate(int(f.Fd()), 0, at, size) == nil { // on failure, fall back to writing, which reports any real error
+		// On failure, fall back to writing, which reports any real error.
+		if unix.Fallocate(int(f.Fd()), 0, at, size) == nil {
 			return nil
 		}
 	case unix.BTRFS_SUPER_MAGIC:
@@ -75,7 +80,8 @@ func (f osFile) Fill(at, size, piece int64) error {
 			if err := WriteNoise(f, at, size); err != nil {
 				return err
 			}
-			_ = unix.SyncFileRange(int(f.Fd()), at, size, unix.SYNC_FILE_RANGE_WRITE) // after a failure, several pieces may share an extent, which is harmless
+			// After a failure, several pieces may share an extent, which is harmless.
+			_ = unix.SyncFileRange(int(f.Fd()), at, size, unix.SYNC_FILE_RANGE_WRITE)
 		}
 		return nil
 	}

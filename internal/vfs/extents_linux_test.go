@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// A filled file takes its full space on the disk, whether its blocks are preallocated or are written one after another.
+// A filled file takes its full space on the disk, whether its blocks are preallocated or are
+// written one after another.
 func TestFillTakesSpace(t *testing.T) {
 	const half = 1 << 20
 	f, err := OS{FilePerm: 0o600}.Create(filepath.Join(t.TempDir(), "reserve"))

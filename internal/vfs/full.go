@@ -9,8 +9,8 @@ import (
 	"syscall"
 )
 
-// IsFull reports whether an operation failed because of a full disk or a quota. A failed fsync never counts; see
-// Broken.
+// IsFull reports whether an operation failed because of a full disk or a quota. A failed fsync
+// never counts; see Broken.
 func IsFull(err error) bool {
 	if err == nil {
 		return false // a shortcut: every write calls IsFull, and errors.As allocates
@@ -22,8 +22,9 @@ func IsFull(err error) bool {
 // FullErrors returns the errnos for which [IsFull] is true.
 func FullErrors() []syscall.Errno { return slices.Clone(fullErrors) }
 
-// NameInodes adds an explanation to err if creating a file or a directory has failed because no inodes are left. The
-// explanation is needed because the operating system returns the same error as for a lack of disk space.
+// NameInodes adds an explanation to err if creating a file or a directory has failed because no
+// inodes are left. The explanation is needed because the operating system returns the same error as
+// for a lack of disk space.
 func NameInodes(err error) error {
 	var file *fs.PathError
 	if !IsFull(err) || !errors.As(err, &file) || !SpaceOf(filepath.Dir(file.Path)).OutOfInodes {

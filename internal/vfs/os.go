@@ -7,8 +7,8 @@ import (
 	"runtime"
 )
 
-// OS is the operating system's file system. New files get the permissions FilePerm and new directories get DirPerm,
-// before the umask is applied.
+// OS is the operating system's file system. New files get the permissions FilePerm and new
+// directories get DirPerm, before the umask is applied.
 type OS struct{ FilePerm, DirPerm fs.FileMode }
 
 func (o OS) Mkdir(dir string) error                    { return NameInodes(os.Mkdir(dir, o.DirPerm)) }
@@ -43,8 +43,9 @@ func (o OS) open(name string, flag int) (File, error) {
 // osFile is an open file. Its Sync may be quicker than that of an os.File.
 type osFile struct{ *os.File }
 
-// SyncDir fsyncs a directory. It does nothing on Windows, where directories can't be synced and the file system journals
-// changes to them anyway. It also does nothing on a file system that does not support the call.
+// SyncDir fsyncs a directory. It does nothing on Windows, where directories can't be synced and the
+// file system journals changes to them anyway. It also does nothing on a file system that does not
+// support the call.
 func (o OS) SyncDir(dir string) error {
 	if runtime.GOOS == "windows" {
 		return nil

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// SyncDir succeeds on a file system that does not support syncing directories, such as /proc on Linux.
+// SyncDir succeeds on a file system that does not support syncing directories, such as /proc on
+// Linux.
 func TestSyncDirUnsupported(t *testing.T) {
 	const dir = "/proc"
 	d, err := os.Open(dir)

@@ -6,12 +6,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// readAheadStep is the default readahead window of a device. Linux silently cuts each request down to the window.
+// readAheadStep is the default readahead window of a device. Linux silently cuts each request down
+// to the window.
 const readAheadStep = 128 << 10
 
-// ReadAhead asks the kernel to prefetch a file sequentially, for a caller that will read all of it in random order. It
-// prefetches no more than half the size of the machine's memory. Beyond that, later parts of the file would evict earlier
-// parts from the cache.
+// ReadAhead asks the kernel to prefetch a file sequentially, for a caller that will read all of it
+// in random order. It prefetches no more than half the size of the machine's memory. Beyond that,
+// later parts of the file would evict earlier parts from the cache.
 func ReadAhead(f *os.File) {
 	var machine unix.Sysinfo_t
 	info, err := f.Stat()
@@ -26,10 +27,11 @@ func ReadAhead(f *os.File) {
 	}
 }
 
-// Evict asks the kernel to drop a file's clean pages from the page cache. It does nothing for a file that is not the
-// operating system's.
+// Evict asks the kernel to drop a file's clean pages from the page cache. It does nothing for a
+// file that is not the operating system's.
 func Evict(file any) {
 	if f, ok := file.(interface{ Fd() uintptr }); ok {
-		_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) // ignore the error, because evicting is optional
+		// Ignore the error, because evicting is optional.
+		_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
 	}
 }

@@ -5,14 +5,16 @@ import (
 	"io/fs"
 )
 
-// ReadOnly is a view of the operating system's files for inspecting a server that may be running. Syncs and
-// locks do nothing, and every modification fails with [ErrReadOnly].
+// ReadOnly is a view of the operating system's files for inspecting a server that may be running.
+// Syncs and locks do nothing, and every modification fails with [ErrReadOnly].
 type ReadOnly struct{}
 
-// ErrReadOnly is returned by [ReadOnly] for a modification. Stores that get it skip their optional writes.
+// ErrReadOnly is returned by [ReadOnly] for a modification. Stores that get it skip their optional
+// writes.
 var ErrReadOnly = errors.New("the files are open for reading only")
 
-// Mkdir creates nothing and always returns fs.ErrExist. If the directory is missing, reading it fails later.
+// Mkdir creates nothing and always returns fs.ErrExist. If the directory is missing, reading it
+// fails later.
 func (ReadOnly) Mkdir(string) error { return fs.ErrExist }
 
 func (ReadOnly) ReadDir(dir string) ([]fs.DirEntry, error) { return OS{}.ReadDir(dir) }

@@ -11,23 +11,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Reload makes the disk match the cached pages of a file that is about to be opened for writing. The caller must
-// hold a lock that excludes other writers, and must not have mapped the file yet.
+// Reload makes the disk match the cached pages of a file that is about to be opened for writing.
+// The caller must hold a lock that excludes other writers, and must not have mapped the file yet.
 //
-// After a failed fsync Linux keeps the unwritten pages in its cache and marks them clean. Readers then see data that a
-// reboot loses, and on ext4 later writes to these pages are lost too, even after a successful fsync. Earlier releases may
-// have acknowledged data that exists only in the cache. Reload writes such pages with O_DIRECT, which stores them,
-// repairs their extents and drops them from the cache. Reload does not replace the file with a copy, because other
-// processes may be waiting for a lock on the file. It does not open a second descriptor, because on SMB the lock blocks
-// access through any other descriptor. The caller must not use f meanwhile.
+// After a failed fsync Linux keeps the unwritten pages in its cache and marks them clean. Readers
+// then see data that a reboot loses, and on ext4 later writes to these pages are lost too, even
+// after a successful fsync. Earlier releases may have acknowledged data that exists only in the
+// cache. Reload writes such pages with O_DIRECT, which stores them, repairs their extents and drops
+// them from the cache. Reload does not replace the file with a copy, because other processes may be
+// waiting for a lock on the file. It does not open a second descriptor, because on SMB the lock
+// blocks access through any other descriptor. The caller must not use f meanwhile.
 func Reload(f *os.File) error {
-	// The first fsync may report an error left by an earlier process, so only a second failure counts.
+	// The first fsync may report an error left by an earlier process, so only a second failure
+	// counts.
 	if f.Sync() != nil {
 		if err := (osFile{f}).Sync(); err != nil {
 			return err
 		}
 	}
-	cached, err := cachedPages(f) // do this before reading the file, because reads add pages to the cache
+	// do this before reading the file, because reads add pages to the cache.
+	cached, err := cachedPages(f)
 	if err != nil {
 		return err
 	}
@@ -37,7 +40,8 @@ func Reload(f *os.File) error {
 	return nil // the file system has no O_DIRECT
 }
 
-// directFile reads and writes a file while bypassing the page cache. It sets O_DIRECT for the duration of each call.
+// directFile reads and writes a file while bypassing the page cache. It sets O_DIRECT for the
+// duration of each call.
 type directFile struct{ f *os.File }
 
 func (d directFile) readAt(b []byte, at int64) (int, error)  { return d.do(d.f.ReadAt, b, at) }
@@ -57,17 +61,18 @@ func (d directFile) do(transfer func([]byte, int64) (int, error), b []byte, at i
 	return n, errors.Join(err, os.NewSyscallError("fcntl", restoring))
 }
 
-// pieceSize is the unit, in pages, in which Reload compares and writes. It is the size of Linux's largest folio.
-// A direct write drops every folio that it touches, so a smaller write could drop neighbouring pages that exist
-// only in the cache.
+// pieceSize is the unit, in pages, in which Reload compares and writes. It is the size of Linux's
+// largest folio. A direct write drops every folio that it touches, so a smaller write could drop
+// neighbouring pages that exist only in the cache.
 const pieceSize = 2048
 
 var pageSize = int64(os.Getpagesize())
 
-// storeCached writes the cached content of a file to the disk wherever the two differ. It works backwards from the end of
-// the file, so that a power cut midway leaves a file with a gap, which a store refuses to open. If storeCached worked
-// forwards, a power cut would leave a file that looks intact but lacks the newest data. Only pages marked in cached can
-// differ; if cached is nil, any page can.
+// storeCached writes the cached content of a file to the disk wherever the two differ. It works
+// backwards from the end of the file, so that a power cut midway leaves a file with a gap, which a
+// store refuses to open. If storeCached worked forwards, a power cut would leave a file that looks
+// intact but lacks the newest data. Only pages marked in cached can differ; if cached is nil, any
+// page can.
 func storeCached(f *os.File, disk directFile, cached []bool) error {
 	info, err := f.Stat()
 	if err != nil || info.Size() == 0 {
@@ -81,7 +86,9 @@ func storeCached(f *os.File, disk directFile, cached []bool) error {
 		defer unix.Munmap(*buf)
 	}
 	for first := (p.fileSize - 1) / pageSize / pieceSize * pieceSize; first >= 0; first -= pieceSize {
-		if first == 0 && p.written { // sync the rest first: a database's meta pages are at the start of the file, and must reach the disk last
+		// Sync the rest first: a database's meta pages are at the start of the file, and must reach
+		// the disk last.
+		if first == 0 && p.written {
 			if err := disk.sync(); err != nil {
 				return err
 			}
@@ -97,7 +104,8 @@ func storeCached(f *os.File, disk directFile, cached []bool) error {
 	return disk.sync()
 }
 
-// piece holds two copies of a part of a file: one read through the page cache, and one read directly from the disk.
+// piece holds two copies of a part of a file: one read through the page cache, and one read
+// directly from the disk.
 type piece struct {
 	f            *os.File
 	disk         directFile
@@ -106,8 +114,8 @@ type piece struct {
 	written      bool // whether any piece has been written
 }
 
-// store compares the cached content of the piece at offset at with the content on the disk, and rewrites the piece if
-// necessary.
+// store compares the cached content of the piece at offset at with the content on the disk, and
+// rewrites the piece if necessary.
 func (p *piece) store(at int64, isCached func(page int64) bool) error {
 	size := min(int64(len(p.read)), p.fileSize-at)
 	pages := roundUp(size) / pageSize
@@ -135,11 +143,12 @@ func (p *piece) store(at int64, isCached func(page int64) bool) error {
 	return nil
 }
 
-// storeRun makes the disk match the pages [from, to) of p.read, all of which have been read through the page cache. If the
-// data on the disk differs or is unreadable, storeRun writes all these pages at once. If the data is the same, storeRun
-// writes only cached pages whose extent is still marked as unwritten. Such pages hold zeros, and ext4 would lose later
-// writes to them. storeRun must not write to an intact file, because writing takes time, and needs free space on a
-// copy-on-write file system.
+// storeRun makes the disk match the pages [from, to) of p.read, all of which have been read through
+// the page cache. If the data on the disk differs or is unreadable, storeRun writes all these pages
+// at once. If the data is the same, storeRun writes only cached pages whose extent is still marked
+// as unwritten. Such pages hold zeros, and ext4 would lose later writes to them. storeRun must not
+// write to an intact file, because writing takes time, and needs free space on a copy-on-write file
+// system.
 func (p *piece) storeRun(at, from, to int64, isCached func(page int64) bool) error {
 	if from >= to {
 		return nil
@@ -158,7 +167,8 @@ func (p *piece) storeRun(at, from, to int64, isCached func(page int64) bool) err
 		if !anyCached(from, to, isCached) {
 			continue
 		}
-		if err := p.write(p.read[from*pageSize:to*pageSize], at+from*pageSize); err != nil && !IsFull(err) { // a full-disk error means that these pages are a hole in the file, so no data is lost
+		// A full-disk error means that these pages are a hole in the file, so no data is lost.
+		if err := p.write(p.read[from*pageSize:to*pageSize], at+from*pageSize); err != nil && !IsFull(err) {
 			return err
 		}
 	}
@@ -193,9 +203,9 @@ func (p *piece) write(b []byte, at int64) error {
 
 func roundUp(size int64) int64 { return (size + pageSize - 1) / pageSize * pageSize }
 
-// cachedPages reports which pages of a file are in the page cache. If the process runs under a seccomp filter, cachedPages
-// returns nil, which means unknown. It cannot call mincore then, because the filters of service managers may kill a
-// process for that call.
+// cachedPages reports which pages of a file are in the page cache. If the process runs under a
+// seccomp filter, cachedPages returns nil, which means unknown. It cannot call mincore then,
+// because the filters of service managers may kill a process for that call.
 func cachedPages(f *os.File) (cached []bool, err error) {
 	const window = 128 << 20
 	status, _ := os.ReadFile("/proc/self/status")

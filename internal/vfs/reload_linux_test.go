@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// openBoth uses two files to simulate one file whose page cache differs from the disk. The result f has the content of
-// the page cache, and the result disk has the content of the disk.
+// openBoth uses two files to simulate one file whose page cache differs from the disk. The result f
+// has the content of the page cache, and the result disk has the content of the disk.
 func openBoth(t *testing.T, read, stored []byte, flags int) (f *os.File, disk directFile) {
 	t.Helper()
 	dir := t.TempDir()
@@ -45,8 +45,8 @@ func content(size int64, seed uint64) []byte {
 	return b
 }
 
-// storeCached writes the cached pages that differ from the disk, wherever they are in the file, and skips parts of the
-// file that are not cached.
+// storeCached writes the cached pages that differ from the disk, wherever they are in the file, and
+// skips parts of the file that are not cached.
 func TestReloadStores(t *testing.T) {
 	piece := pieceSize * pageSize
 	whole := content(2*piece+3*pageSize, 1)
@@ -88,7 +88,8 @@ func TestReloadStores(t *testing.T) {
 	}
 }
 
-// If the disk still refuses writes, storeCached returns an error and the cached content stays readable.
+// If the disk still refuses writes, storeCached returns an error and the cached content stays
+// readable.
 func TestReloadFails(t *testing.T) {
 	whole := content(3*pageSize+5, 1)
 	f, disk := openBoth(t, whole, make([]byte, len(whole)), os.O_RDONLY)
@@ -145,8 +146,8 @@ func create(t *testing.T, content []byte) *os.File {
 	return f
 }
 
-// storeCached writes nothing for zeros that are already on the disk, or for holes. The disk is opened read-only here,
-// so any write would fail.
+// storeCached writes nothing for zeros that are already on the disk, or for holes. The disk is
+// opened read-only here, so any write would fail.
 func TestReloadLeavesZeros(t *testing.T) {
 	zeros := make([]byte, 64*pageSize)
 	f, disk := openBoth(t, zeros, zeros[:len(zeros)/2], os.O_RDONLY)
@@ -158,8 +159,8 @@ func TestReloadLeavesZeros(t *testing.T) {
 	}
 }
 
-// If the file system marks an extent as unwritten, the cached zeros of that extent are written to the disk. This holds for
-// any number of extents.
+// If the file system marks an extent as unwritten, the cached zeros of that extent are written to
+// the disk. This holds for any number of extents.
 func TestReloadRepairsExtents(t *testing.T) {
 	const extents = 50
 	f := create(t, nil)
@@ -190,7 +191,8 @@ func TestReloadRepairsExtents(t *testing.T) {
 	}
 }
 
-// ReadAhead prefetches most of a 64 MiB file. The file is larger than the readahead window of any device.
+// ReadAhead prefetches most of a 64 MiB file. The file is larger than the readahead window of any
+// device.
 func TestReadAhead(t *testing.T) {
 	f := create(t, make([]byte, 64<<20))
 	count := func() (cached, all int) {

@@ -12,17 +12,18 @@ const (
 	// shrinkStep is how many bytes of a large file are freed at a time.
 	shrinkStep = 16 << 20
 
-	// shrinkTime bounds the time of all steps. The rest of the file is then freed at once. Other users
-	// of the snapshot store wait meanwhile, and so does a Shutdown, which gives up after two seconds.
+	// shrinkTime bounds the time of all steps. The rest of the file is then freed at once. Other
+	// users of the snapshot store wait meanwhile, and so does a Shutdown, which gives up after two
+	// seconds.
 	shrinkTime = 500 * time.Millisecond
 )
 
 // RemoveInSteps removes a large file, and frees its blocks a few at a time. A file system that
-// discards freed blocks otherwise holds up the syncs of other files for as long as the whole file takes.
-// A file that is still open elsewhere, or has another hard link, keeps its contents.
+// discards freed blocks otherwise holds up the syncs of other files for as long as the whole file
+// takes. A file that is still open elsewhere, or has another hard link, keeps its contents.
 //
-// RemoveInSteps leaves a small file alone, and stops at an error. So the caller must still remove the
-// file, if that exists.
+// RemoveInSteps leaves a small file alone, and stops at an error. So the caller must still remove
+// the file, if that exists.
 func RemoveInSteps(fsys FS, name string) {
 	if _, isReal := fsys.(OS); !isReal {
 		return
@@ -42,7 +43,8 @@ func RemoveInSteps(fsys FS, name string) {
 		if f.Truncate(size) != nil || f.Sync() != nil {
 			return
 		}
-		time.Sleep(min(time.Since(began), time.Until(end))) // the log gets the disk for as long as the step has taken
+		// The log gets the disk for as long as the step has taken.
+		time.Sleep(min(time.Since(began), time.Until(end)))
 	}
 }
 

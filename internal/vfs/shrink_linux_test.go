@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// A follower may still be receiving an old snapshot, and an operator may have linked it into a backup.
+// A follower may still be receiving an old snapshot, and an operator may have linked it into a
+// backup.
 func TestRemoveInStepsSparesOtherUsers(t *testing.T) {
 	const size = 3 * shrinkStep
 	check := func(err error) {

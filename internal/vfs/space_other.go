@@ -2,6 +2,6 @@
 
 package vfs
 
-// SpaceOf returns zero for the total and the free disk space, which means unknown: this operating system is not
-// queried.
+// SpaceOf returns zero for the total and the free disk space, which means unknown: this operating
+// system is not queried.
 func SpaceOf(string) Space { return Space{} }

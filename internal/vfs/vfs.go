@@ -1,5 +1,5 @@
-// Package vfs is the file system interface between the stores and the operating system. Tests inject failures
-// and crashes behind it; see crashtest.Disk.
+// Package vfs is the file system interface between the stores and the operating system. Tests
+// inject failures and crashes behind it; see crashtest.Disk.
 package vfs
 
 import (
@@ -8,11 +8,12 @@ import (
 	"io/fs"
 )
 
-// FS is a file system. Only synced changes are sure to survive a crash. A file's content is durable after File.Sync. The
-// creation, renaming or removal of a file is durable after SyncDir on its directory.
+// FS is a file system. Only synced changes are sure to survive a crash. A file's content is durable
+// after File.Sync. The creation, renaming or removal of a file is durable after SyncDir on its
+// directory.
 type FS interface {
-	// Mkdir creates one directory. It returns fs.ErrExist if the name exists, and fs.ErrNotExist if the parent
-	// is missing.
+	// Mkdir creates one directory. It returns fs.ErrExist if the name exists, and fs.ErrNotExist if
+	// the parent is missing.
 	Mkdir(dir string) error
 
 	// ReadDir lists a directory, sorted by name.
@@ -39,8 +40,9 @@ type FS interface {
 	// SyncDir makes the names in a directory durable.
 	SyncDir(dir string) error
 
-	// Reload ensures that reading a file returns what is on the disk, and that later writes to the file reach the disk.
-	// Neither is certain if an fsync has failed in an earlier process. The file must be closed.
+	// Reload ensures that reading a file returns what is on the disk, and that later writes to the
+	// file reach the disk. Neither is certain if an fsync has failed in an earlier process. The
+	// file must be closed.
 	Reload(name string) error
 }
 
@@ -62,12 +64,14 @@ type File interface {
 
 // Filler is a File that can allocate disk space in the way that suits its file system.
 type Filler interface {
-	// Fill extends the file by size bytes, starting at offset at, and allocates disk space for all of those bytes. If the
-	// file is later truncated to a multiple of piece bytes, the space beyond the new end is freed.
+	// Fill extends the file by size bytes, starting at offset at, and allocates disk space for all
+	// of those bytes. If the file is later truncated to a multiple of piece bytes, the space beyond
+	// the new end is freed.
 	Fill(at, size, piece int64) error
 }
 
-// WriteNoise writes size random bytes at the offset at. No file system can compress or deduplicate them.
+// WriteNoise writes size random bytes at the offset at. No file system can compress or deduplicate
+// them.
 func WriteNoise(f io.WriterAt, at, size int64) error {
 	noise := make([]byte, size)
 	_, _ = rand.Read(noise) // never fails

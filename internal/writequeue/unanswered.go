@@ -3,24 +3,25 @@ package writequeue
 import "sync/atomic"
 
 const (
-	// MaxUnanswered and MaxUnansweredBytes bound the requests of one connection that have been read and not been answered.
-	// A single request may be larger than MaxUnansweredBytes.
+	// MaxUnanswered and MaxUnansweredBytes bound the requests of one connection that have been read
+	// and not been answered. A single request may be larger than MaxUnansweredBytes.
 	MaxUnanswered      = 64
 	MaxUnansweredBytes = 16 << 20
 )
 
-// Unanswered counts a connection's requests that have been read but not answered, for back-pressure. The read
-// loop calls Wait and Add; the goroutine that responds calls Remove.
+// Unanswered counts a connection's requests that have been read but not answered, for
+// back-pressure. The read loop calls Wait and Add; the goroutine that responds calls Remove.
 type Unanswered struct {
 	requests, bytes atomic.Int64
 	shrunk          chan struct{} // signals a Remove; capacity 1
 }
 
-// NewUnanswered returns a counter of a connection's requests that await a response, starting at zero.
+// NewUnanswered returns a counter of a connection's requests that await a response, starting at
+// zero.
 func NewUnanswered() *Unanswered { return &Unanswered{shrunk: make(chan struct{}, 1)} }
 
-// Wait blocks until the number and total size of a connection's unanswered requests are below their limits. It
-// returns false if dead is closed first.
+// Wait blocks until the number and total size of a connection's unanswered requests are below their
+// limits. It returns false if dead is closed first.
 func (u *Unanswered) Wait(dead <-chan struct{}) bool {
 	for u.requests.Load() >= MaxUnanswered || u.bytes.Load() >= MaxUnansweredBytes {
 		select {

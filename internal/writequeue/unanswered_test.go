@@ -7,8 +7,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// Wait blocks while the number or the total size of unanswered requests is at its limit. It returns when a request is
-// answered or the connection ends.
+// Wait blocks while the number or the total size of unanswered requests is at its limit. It returns
+// when a request is answered or the connection ends.
 func TestUnansweredWaits(t *testing.T) {
 	for name, full := range map[string]func(*Unanswered){
 		"requests": func(u *Unanswered) {

@@ -1,10 +1,11 @@
-// Package writequeue provides a connection's queue of pending writes and its count of unanswered requests.
+// Package writequeue provides a connection's queue of pending writes and its count of unanswered
+// requests.
 package writequeue
 
 import "sync"
 
-// Queue is a FIFO of items to write to a connection. It also tracks whether a write loop is running, so that
-// the loop needs to exist only while there are items.
+// Queue is a FIFO of items to write to a connection. It also tracks whether a write loop is
+// running, so that the loop needs to exist only while there are items.
 type Queue[T any] struct {
 	mu      sync.Mutex
 	waiting []*T
@@ -21,8 +22,8 @@ func (q *Queue[T]) Add(x *T) (first bool) {
 	return first
 }
 
-// TakeTurn makes the caller the connection's only writer, so that it need not queue its item, and returns true.
-// It returns false if another goroutine is writing.
+// TakeTurn makes the caller the connection's only writer, so that it need not queue its item, and
+// returns true. It returns false if another goroutine is writing.
 func (q *Queue[T]) TakeTurn() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -42,15 +43,17 @@ func (q *Queue[T]) Next() *T {
 	}
 	x := q.waiting[0]
 	if q.waiting[0] = nil; len(q.waiting) == 1 {
-		q.waiting = q.waiting[:0:1] // keep the slot, so that adding the next item needs no allocation
+		// Keep the slot, so that adding the next item needs no allocation.
+		q.waiting = q.waiting[:0:1]
 	} else {
 		q.waiting = q.waiting[1:]
 	}
 	return x
 }
 
-// StopIfEmpty marks the connection's write loop as stopped, unless items are still queued. done is true if the queue is
-// empty, and the loop must then return. last is true if the queue is empty and End has been called.
+// StopIfEmpty marks the connection's write loop as stopped, unless items are still queued. done is
+// true if the queue is empty, and the loop must then return. last is true if the queue is empty and
+// End has been called.
 func (q *Queue[T]) StopIfEmpty() (done, last bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -31,10 +31,11 @@ import (
 	"github.com/hashicorp/raft/raftnode"
 )
 
-// This file implements the child process that runs one host. The parent process calls the child by net/rpc over standard
-// input and output.
+// This file implements the child process that runs one host. The parent process calls the child by
+// net/rpc over standard input and output.
 
-// childVariable names the environment variable that makes this program run as a host. Its value is a childConfig as JSON.
+// childVariable names the environment variable that makes this program run as a host. Its value is
+// a childConfig as JSON.
 const childVariable = "RAFT_GROUPS_CHILD"
 
 type childConfig struct {
@@ -54,8 +55,8 @@ type Child struct {
 	counters []counter
 }
 
-// serveIfChild does nothing in the parent process. In a child process it runs raftctl, or runs a host until the parent
-// ends, and then exits.
+// serveIfChild does nothing in the parent process. In a child process it runs raftctl, or runs a
+// host until the parent ends, and then exits.
 func serveIfChild() {
 	if os.Getenv(raftctlVariable) != "" {
 		os.Exit(raftadmin.Main(os.Args[1:]))
@@ -111,8 +112,8 @@ func (c *Child) start() error {
 	})
 }
 
-// sharedLog opens a host whose groups share one log. The groups take snapshots often, so that even a run of a few
-// minutes sends snapshots to followers.
+// sharedLog opens a host whose groups share one log. The groups take snapshots often, so that even
+// a run of a few minutes sends snapshots to followers.
 func (c *Child) sharedLog() (opener, error) {
 	var disk vfs.FS // nil selects the real file system
 	if c.MayFill {
@@ -126,8 +127,9 @@ func (c *Child) sharedLog() (opener, error) {
 	return c.host.Open, err
 }
 
-// separateLogs gives each group its own log. The groups still share the transport and the heartbeats, as they do in a
-// raftgroups.Host. A comparison with sharedLog therefore measures only the difference between the logs.
+// separateLogs gives each group its own log. The groups still share the transport and the
+// heartbeats, as they do in a raftgroups.Host. A comparison with sharedLog therefore measures only
+// the difference between the logs.
 func (c *Child) separateLogs() (opener, error) {
 	network := raft.NewNetworkTransport(c.network, 0, c.Silence, nil)
 	hosts, err := network.Group("")
@@ -147,7 +149,8 @@ func (c *Child) separateLogs() (opener, error) {
 	}, err
 }
 
-// forEach calls do for each number from 0 to n-1, with up to 64 calls running at once. It stops when a call fails.
+// forEach calls do for each number from 0 to n-1, with up to 64 calls running at once. It stops
+// when a call fails.
 func forEach(n int, do func(int) error) error {
 	ctx, fail := context.WithCancelCause(context.Background())
 	defer fail(nil)
@@ -222,7 +225,8 @@ func (c *Child) Leaders(_ bool, leaders *[]raft.LeaderInfo) error {
 
 const clients = 1000
 
-// Write runs clients that send 256-byte commands to the groups that this host leads, and returns the number of writes.
+// Write runs clients that send 256-byte commands to the groups that this host leads, and returns
+// the number of writes.
 func (c *Child) Write(_ bool, total *int64) error {
 	defer c.profile()()
 	var done sync.WaitGroup
@@ -242,7 +246,9 @@ func (c *Child) Write(_ bool, total *int64) error {
 // Idle waits, and reports the idle process's CPU time, number of file descriptors and memory use.
 func (c *Child) Idle(_ bool, report *string) error {
 	for range 4 {
-		debug.FreeOSMemory() // release memory now rather than minutes later; several calls are needed, because each one only halves idle stacks
+		// Release memory now rather than minutes later; several calls are needed, because each one
+		// only halves idle stacks.
+		debug.FreeOSMemory()
 	}
 	defer c.profile()()
 	var memory runtime.MemStats
@@ -266,7 +272,8 @@ func processorTime() time.Duration {
 	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
-// profile starts profiling if -profile is set and this is the first host. It returns the function that stops profiling.
+// profile starts profiling if -profile is set and this is the first host. It returns the function
+// that stops profiling.
 func (c *Child) profile() (end func()) {
 	if c.Profile == "" || c.Address != c.Hosts[0] {
 		return func() {}

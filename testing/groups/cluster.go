@@ -38,7 +38,8 @@ func startCluster(o options, dir string, out io.Writer) (*cluster, error) {
 	c := &cluster{options: o, out: out, histories: make([]history, o.Groups)}
 	var hosts []string
 	for i := range c.processes {
-		// Each host gets a loopback address of its own, so that no other program takes its port while the host is down.
+		// Each host gets a loopback address of its own, so that no other program takes its port
+		// while the host is down.
 		free, err := net.Listen("tcp", fmt.Sprintf("127.77.%d.%d:0", rand.IntN(256), i+1))
 		if err != nil {
 			return c, err
@@ -120,11 +121,13 @@ func (p *process) start() error {
 	}
 	cmd := exec.Command(self)
 	cmd.Env = append(os.Environ(), childVariable+"="+string(config))
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // a call that hangs must not keep the host alive
+	// A call that hangs must not keep the host alive.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	return p.StartRPC(p.config.ID, cmd)
 }
 
-// call calls a method of the process's Child. The timeout is far longer than any timeout within the child.
+// call calls a method of the process's Child. The timeout is far longer than any timeout within the
+// child.
 func (p *process) call(method string, args, reply any) error {
 	return p.Call(method, args, reply, 2*stuckAfter+p.config.Time)
 }

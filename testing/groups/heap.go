@@ -17,9 +17,9 @@ const (
 	heapBudgets = 3 // during each fault, the clients write this many times the memory budget
 )
 
-// heap injects three faults into the last host, one after the other, while the other hosts take writes: a restart, a
-// full disk and a slow network. The scenario fails if the heap of a healthy host grows by twice the memory budget
-// before the last host has caught up.
+// heap injects three faults into the last host, one after the other, while the other hosts take
+// writes: a restart, a full disk and a slow network. The scenario fails if the heap of a healthy
+// host grows by twice the memory budget before the last host has caught up.
 func (c *cluster) heap() error {
 	victim := &c.processes[len(c.processes)-1]
 	for _, trouble := range []struct {
@@ -34,7 +34,8 @@ func (c *cluster) heap() error {
 			if err := trouble.begin(); err != nil {
 				return err
 			}
-			time.Sleep(c.Silence) // give the groups that the faulty host led time to elect other leaders
+			// Give the groups that the faulty host led time to elect other leaders.
+			time.Sleep(c.Silence)
 			return errors.Join(c.writeBulk(), c.heal(), c.awaitGroups())
 		})
 		if err != nil {
@@ -48,7 +49,8 @@ func (c *cluster) heap() error {
 	return nil
 }
 
-// heapGrowth runs do, and returns the largest growth of the live heap on the first two hosts during that time.
+// heapGrowth runs do, and returns the largest growth of the live heap on the first two hosts during
+// that time.
 func (c *cluster) heapGrowth(do func() error) (int64, error) {
 	var before [2]int64
 	var grown int64

@@ -13,10 +13,11 @@ var (
 	errRefused         = errors.New("the increment was refused")
 )
 
-// history checks the operations on one counter for linearizability while they happen. Each operation returns the
-// counter's value, which gives the operation's place in the order, so no search for an order is needed. Three
-// rules must hold. An operation never returns less than a value that was returned before it began. No two
-// increments return the same value. The counter never exceeds the number of increments that may have happened.
+// history checks the operations on one counter for linearizability while they happen. Each
+// operation returns the counter's value, which gives the operation's place in the order, so no
+// search for an order is needed. Three rules must hold. An operation never returns less than a
+// value that was returned before it began. No two increments return the same value. The counter
+// never exceeds the number of increments that may have happened.
 type history struct {
 	mu       sync.Mutex
 	highest  int64 // the highest result so far
@@ -24,7 +25,8 @@ type history struct {
 	returned map[int64]bool
 }
 
-// begin records the start of an operation, and returns the lowest counter value that the operation may correctly return.
+// begin records the start of an operation, and returns the lowest counter value that the operation
+// may correctly return.
 func (h *history) begin(writes bool) (floor int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -1,6 +1,7 @@
 //go:build linux
 
-// Groups runs three processes of package raftgroups on the loopback interface, and measures them or injects faults:
+// Groups runs three processes of package raftgroups on the loopback interface, and measures them or
+// injects faults:
 //
 //	go run ./testing/groups -groups 10000 idle
 //	go run ./testing/groups -groups 1000 write kill cut starve

@@ -22,22 +22,24 @@ import (
 const raftctlVariable = "RAFT_GROUPS_RAFTCTL"
 
 const (
-	// balanceSilences is how long the leaders may take to spread over the hosts again, in multiples of the option
-	// Silence. By default that is a minute.
+	// balanceSilences is how long the leaders may take to spread over the hosts again, in multiples
+	// of the option Silence. By default that is a minute.
 	balanceSilences = 20
 
-	// If a run has at least evenGroups groups, the fraction of groups that each host leads must be between minShare and
-	// maxShare, and raftctl status must finish within statusLimit. Smaller runs are not checked, because leaders are
-	// assigned to hosts by a hash, which is less even for a small number of groups.
+	// If a run has at least evenGroups groups, the fraction of groups that each host leads must be
+	// between minShare and maxShare, and raftctl status must finish within statusLimit. Smaller
+	// runs are not checked, because leaders are assigned to hosts by a hash, which is less even for
+	// a small number of groups.
 	evenGroups         = 1000
 	minShare, maxShare = 0.28, 0.39
 	statusLimit        = 3 * time.Second
 )
 
-// rolling restarts the hosts one by one under load. It fails if a write fails during the restarts, if the leaders are
-// not spread over the hosts afterwards, or if raftctl is slow.
+// rolling restarts the hosts one by one under load. It fails if a write fails during the restarts,
+// if the leaders are not spread over the hosts afterwards, or if raftctl is slow.
 func (c *cluster) rolling() error {
-	var serving [len(c.processes)]sync.RWMutex // clients read-lock a host during a call, so that a restart waits for the call
+	// Clients read-lock a host during a call, so that a restart waits for the call.
+	var serving [len(c.processes)]sync.RWMutex
 	var writes atomic.Int64
 	var clients sync.WaitGroup
 	ctx, stop := context.WithCancel(context.Background())
@@ -69,7 +71,8 @@ func (c *cluster) rolling() error {
 	return err
 }
 
-// restart waits until raftctl status -restart allows the restart of a host, and then closes and starts the host.
+// restart waits until raftctl status -restart allows the restart of a host, and then closes and
+// starts the host.
 func (c *cluster) restart(p *process, serving sync.Locker) error {
 	if _, err := c.awaitRaftctl("status", "-restart", p.config.ID); err != nil {
 		return err
@@ -79,8 +82,8 @@ func (c *cluster) restart(p *process, serving sync.Locker) error {
 	return errors.Join(p.call("Close", true, nil), p.Kill(), c.heal())
 }
 
-// awaitRaftctl repeats a raftctl command against all hosts until the command exits with 0. It returns the duration of
-// the successful attempt.
+// awaitRaftctl repeats a raftctl command against all hosts until the command exits with 0. It
+// returns the duration of the successful attempt.
 func (c *cluster) awaitRaftctl(args ...string) (time.Duration, error) {
 	self, err := os.Executable()
 	if err != nil {

@@ -35,16 +35,18 @@ func (c *cluster) write() error {
 		return err
 	})
 	for g := range c.histories {
-		c.histories[g].possible += total.Load() + clients // any of the writes may have gone to this group
+		// Any of the writes may have gone to this group.
+		c.histories[g].possible += total.Load() + clients
 	}
 	fmt.Fprintf(c.out, "write: %.0f writes a second by %d clients\n", float64(total.Load())/c.Time.Seconds(), clients)
 	return err
 }
 
-// failover injects a fault into the host that leads the first group. It prints how long it takes until another host
-// knows a new leader for every group that the faulty host led.
+// failover injects a fault into the host that leads the first group. It prints how long it takes
+// until another host knows a new leader for every group that the faulty host led.
 func (c *cluster) failover(name string, fault func(*process) error) error {
-	time.Sleep(c.Silence) // followers rate-limit their probes of the leader, so wait until they may probe again
+	// Followers rate-limit their probes of the leader, so wait until they may probe again.
+	time.Sleep(c.Silence)
 	before, err := c.processes[0].leaders()
 	if err != nil {
 		return err
@@ -79,9 +81,9 @@ func (c *cluster) failover(name string, fault func(*process) error) error {
 	return errors.Join(c.heal(), c.awaitGroups())
 }
 
-// starve pauses host processes while clients keep some of the groups busy. It has three phases: one process is
-// paused for 6/7 of the time, then all processes are paused for 6/7 of the time, and then all are paused
-// continuously. It fails if 1 % of the groups change their term.
+// starve pauses host processes while clients keep some of the groups busy. It has three phases: one
+// process is paused for 6/7 of the time, then all processes are paused for 6/7 of the time, and
+// then all are paused continuously. It fails if 1 % of the groups change their term.
 func (c *cluster) starve() error {
 	_, err := c.underLoad(func(context.Context) error {
 		return errors.Join(c.starveSome(1, c.Silence/5), c.starveSome(3, c.Silence/5), c.starveSome(3, c.Time))
@@ -89,8 +91,8 @@ func (c *cluster) starve() error {
 	return err
 }
 
-// starveSome repeatedly pauses the given number of processes. The argument stopped is the length of each pause. The
-// processes run only briefly between pauses.
+// starveSome repeatedly pauses the given number of processes. The argument stopped is the length of
+// each pause. The processes run only briefly between pauses.
 func (c *cluster) starveSome(processes int, stopped time.Duration) error {
 	before, beforeErr := c.processes[0].leaders()
 	starveErr := forEach(processes, func(i int) (err error) {
@@ -120,7 +122,8 @@ func (c *cluster) starveSome(processes int, stopped time.Duration) error {
 	return nil
 }
 
-// faults kills, pauses or cuts off one process at a time, and sometimes two, while clients use all groups on all hosts.
+// faults kills, pauses or cuts off one process at a time, and sometimes two, while clients use all
+// groups on all hosts.
 func (c *cluster) faults() error {
 	kinds, faults := []func(*process) error{(*process).Kill, (*process).pause, (*process).cut}, 0
 	operations, err := c.underLoad(func(ctx context.Context) (err error) {
@@ -144,9 +147,9 @@ func (c *cluster) faults() error {
 	return err
 }
 
-// underLoad runs the callback while clients read and write on all hosts. It returns how many client operations
-// succeeded. If an operation hangs or is not linearizable, underLoad cancels the callback's context and returns an
-// error.
+// underLoad runs the callback while clients read and write on all hosts. It returns how many client
+// operations succeeded. If an operation hangs or is not linearizable, underLoad cancels the
+// callback's context and returns an error.
 func (c *cluster) underLoad(do func(context.Context) error) (int64, error) {
 	ctx, stop := context.WithCancel(context.Background())
 	var operations atomic.Int64
@@ -155,7 +158,8 @@ func (c *cluster) underLoad(do func(context.Context) error) (int64, error) {
 	for i := range failures {
 		running.Go(func() {
 			for pace := time.Tick(50 * time.Millisecond); ctx.Err() == nil; <-pace {
-				g := rand.IntN(1 + rand.IntN(1+rand.IntN(c.Groups))) // some groups are busy, and many idle
+				// Some groups are busy, and many idle.
+				g := rand.IntN(1 + rand.IntN(1+rand.IntN(c.Groups)))
 				if err := c.operate(&c.processes[i%len(c.processes)], Operation{Group: g, Writes: rand.IntN(3) > 0, Timeout: c.Silence / 3}); err == nil {
 					operations.Add(1)
 				} else if errors.Is(err, errNotLinearizable) || errors.Is(err, child.ErrHangs) {

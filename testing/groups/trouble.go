@@ -85,8 +85,8 @@ type fillableFile struct {
 	isFull *atomic.Bool
 }
 
-// refuses reports whether a write fails with ENOSPC. Small writes always succeed. They also succeed on a real full
-// disk, because the log reserves space for votes.
+// refuses reports whether a write fails with ENOSPC. Small writes always succeed. They also succeed
+// on a real full disk, because the log reserves space for votes.
 func (f fillableFile) refuses(p []byte) bool { return f.isFull.Load() && len(p) >= heapEntry }
 
 func (f fillableFile) Write(p []byte) (int, error) {

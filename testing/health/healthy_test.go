@@ -17,7 +17,8 @@ import (
 
 var healthyTime = flag.Duration("healthy", 3*time.Minute, "the virtual time of TestHealthyClusters, which is spread over many clusters")
 
-// Clusters under load, with slow FSMs, slow lines and large snapshots, keep their leader and report no problem.
+// Clusters under load, with slow FSMs, slow lines and large snapshots, keep their leader and report
+// no problem.
 func TestHealthyClusters(t *testing.T) {
 	for seed, left := uint64(0), *healthyTime; left > 0; seed++ {
 		span := min(left, 10*time.Minute)
@@ -55,7 +56,8 @@ func runHealthy(t *testing.T, rng *rand.Rand, span time.Duration) {
 			}
 		}
 	})
-	// One follower is replaced early on, so that it receives a snapshot. It may be behind until it is well again.
+	// One follower is replaced early on, so that it receives a snapshot. It may be behind until it
+	// is well again.
 	time.Sleep(45 * time.Second)
 	behind := l.Others(leader)[0]
 	behind.Wipe()

@@ -32,7 +32,8 @@ func withVoters(t *testing.T, voters int, test func(t *testing.T, l *healthlab.L
 	})
 }
 
-// A leader without a majority that takes entries fails its commands, and can still remove the voter.
+// A leader without a majority that takes entries fails its commands, and can still remove the
+// voter.
 func TestLeaderRemovesAVoterThatTakesNoEntries(t *testing.T) {
 	withVoters(t, 2, func(t *testing.T, l *healthlab.Lab, leader *healthlab.Server) {
 		n, failing := leader.Node(), l.Others(leader)[0]
@@ -66,7 +67,8 @@ func TestBriefRefusalIsOnlyADelay(t *testing.T) {
 	})
 }
 
-// A leader keeps leading through a hung write exactly if the other voters are no majority, even if they are down.
+// A leader keeps leading through a hung write exactly if the other voters are no majority, even if
+// they are down.
 func TestLeaderWithAHungWrite(t *testing.T) {
 	for voters := 1; voters <= 3; voters++ {
 		withVoters(t, voters, func(t *testing.T, l *healthlab.Lab, leader *healthlab.Server) {
@@ -86,7 +88,8 @@ func TestLeaderWithAHungWrite(t *testing.T) {
 	}
 }
 
-// When the leader dies, the follower that is up to date takes over at once, whichever has the lower ID.
+// When the leader dies, the follower that is up to date takes over at once, whichever has the lower
+// ID.
 func TestReplayingServerLetsAnotherGoFirst(t *testing.T) {
 	for i := range 2 {
 		withVoters(t, 3, func(t *testing.T, l *healthlab.Lab, leader *healthlab.Server) {

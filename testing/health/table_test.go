@@ -79,7 +79,8 @@ func (c cell) play(t *testing.T) (wrong error) {
 	return wrong
 }
 
-// checkReported returns an error unless the condition is in a Status, and lowers the verdict as it should.
+// checkReported returns an error unless the condition is in a Status, and lowers the verdict as it
+// should.
 func (c cell) checkReported(l *healthlab.Lab, v healthlab.Verdict) error {
 	// The groups of a host share its disk and its connections, so these faults show as others.
 	const seenByHost = health.CannotForward | health.SlowNetwork | health.DiskFails | health.NoEntries | health.LostLog |

@@ -1,5 +1,6 @@
-// Package load tests that much work from callers costs a leader no leadership. Its servers talk over
-// TCP in real time. The tests have a process of their own, because they install global metrics sinks.
+// Package load tests that much work from callers costs a leader no leadership. Its servers talk
+// over TCP in real time. The tests have a process of their own, because they install global metrics
+// sinks.
 package load
 
 import (
@@ -29,7 +30,8 @@ func TestBurstOfCallsKeepsTheLeader(t *testing.T) {
 	for name, sink := range map[string]metrics.MetricSink{
 		"InmemSink": metrics.NewInmemSink(10*time.Second, time.Minute),
 		"slow sink": hookedSink(func(name string) {
-			if name != "raft.fsm.apply" { // this metric only slows the FSM down, and with it the test
+			// This metric only slows the FSM down, and with it the test.
+			if name != "raft.fsm.apply" {
 				time.Sleep(100 * time.Microsecond)
 			}
 		}),

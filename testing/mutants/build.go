@@ -56,7 +56,8 @@ func (b *build) binary(ctx context.Context, pkg string) (string, error) {
 	}
 	binary := filepath.Join(b.dir, strings.ReplaceAll(pkg, "/", "-")+".test")
 	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-vet=off", "-overlay", b.overlay, "-o", binary)
-	cmd.Dir = filepath.Join(b.root, filepath.FromSlash(pkg)) // some packages are in modules of their own
+	// Some packages are in modules of their own.
+	cmd.Dir = filepath.Join(b.root, filepath.FromSlash(pkg))
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("the tests do not build: %w\n%s", err, out)
 	}
@@ -64,12 +65,12 @@ func (b *build) binary(ctx context.Context, pkg string) (string, error) {
 	return binary, nil
 }
 
-// limit is the timeout of one test run (a stage). A run normally takes seconds. If it times out, the mutant has
-// probably caused a hang, and counts as caught.
+// limit is the timeout of one test run (a stage). A run normally takes seconds. If it times out,
+// the mutant has probably caused a hang, and counts as caught.
 const limit = 4 * time.Minute
 
-// run runs the tests of s with the named mutant switched on, or with no mutant if the name is empty. It returns a
-// summary of the test failure, or "" if the tests pass.
+// run runs the tests of s with the named mutant switched on, or with no mutant if the name is
+// empty. It returns a summary of the test failure, or "" if the tests pass.
 func (b *build) run(ctx context.Context, s stage, mutant string) (caughtBy string, err error) {
 	binary, err := b.binary(ctx, s.pkg)
 	if err != nil {

@@ -14,10 +14,11 @@ import (
 // mutants gets a Go variable of the same name.
 const switchName = "MUTANT"
 
-// combine returns one source file that contains all the given mutants, each behind a run-time switch. This avoids a
-// separate build for each mutant, which would take longer than most tests. Each mutant becomes a mutated copy of the
-// function that it changes. The original function calls that copy when the switch names the mutant. The second result
-// lists the mutants that cannot be switched this way.
+// combine returns one source file that contains all the given mutants, each behind a run-time
+// switch. This avoids a separate build for each mutant, which would take longer than most tests.
+// Each mutant becomes a mutated copy of the function that it changes. The original function calls
+// that copy when the switch names the mutant. The second result lists the mutants that cannot be
+// switched this way.
 func combine(source string, all []mutant) (combined string, left []mutant, err error) {
 	original, err := parseDecls(source)
 	if err != nil {
@@ -81,8 +82,9 @@ func parseDecls(source string) ([]decl, error) {
 	return decls, nil
 }
 
-// switched returns the insertions that add a mutant to the original source, behind a run-time switch. That works only
-// if the mutant changes nothing but the body of one function. Otherwise switched returns false.
+// switched returns the insertions that add a mutant to the original source, behind a run-time
+// switch. That works only if the mutant changes nothing but the body of one function. Otherwise
+// switched returns false.
 func switched(original, changed []decl, name string) ([]insertion, bool) {
 	if len(original) != len(changed) {
 		return nil, false
@@ -111,9 +113,10 @@ func switched(original, changed []decl, name string) ([]insertion, bool) {
 	return edits, len(edits) > 0
 }
 
-// callOf generates code to be inserted into the body of f. The code forwards f's arguments to the function whose name
-// is in the parameter other, and then returns. The result ok is false if a parameter of f has no name. It is also false
-// if f calls recover, because recover would have no effect in the nested call.
+// callOf generates code to be inserted into the body of f. The code forwards f's arguments to the
+// function whose name is in the parameter other, and then returns. The result ok is false if a
+// parameter of f has no name. It is also false if f calls recover, because recover would have no
+// effect in the nested call.
 func callOf(f *ast.FuncDecl, other string) (call string, ok bool) {
 	ok = !recovers(f.Body)
 	names := func(l *ast.FieldList) (all []string) {

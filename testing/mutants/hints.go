@@ -8,8 +8,9 @@ import (
 	"sync"
 )
 
-// hintsFile is the path, from the root of the repository, of the file that lists which test last caught each mutant.
-// Running that test first is much quicker than running all tests. A missing or outdated hint only costs time.
+// hintsFile is the path, from the root of the repository, of the file that lists which test last
+// caught each mutant. Running that test first is much quicker than running all tests. A missing or
+// outdated hint only costs time.
 const hintsFile = "testing/mutants/hints.txt"
 
 const hintsHead = "# mutant, package, and the test that last caught the mutant. Written by `make mutants`.\n"

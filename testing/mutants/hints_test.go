@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// Hints survive saving and loading. The test that a hint names runs first, and all tests still run if it passes.
+// Hints survive saving and loading. The test that a hint names runs first, and all tests still run
+// if it passes.
 func TestHints(t *testing.T) {
 	kept, removed := mutant{name: "kept", file: "a.go"}, mutant{name: "removed", file: "a.go"}
 	h, err := readHints(filepath.Base(hintsFile))

@@ -71,8 +71,9 @@ type stage struct {
 // slowTests matches the slowest tests of the root package, apart from the simulator.
 const slowTests = "^(FuzzNode|TestLeaderBoundsWhatItHolds|TestLogValuesAreReadable|TestDocumentedLogLines|Test.*Crash.*)$"
 
-// stages returns the test runs that may catch a mutant, the quickest first: the test that caught the mutant last time,
-// the tests of the mutated package, the tests of the root package, and the tests of whole nodes and hosts.
+// stages returns the test runs that may catch a mutant, the quickest first: the test that caught
+// the mutant last time, the tests of the mutated package, the tests of the root package, and the
+// tests of whole nodes and hosts.
 func (l *lab) stages(m mutant) (all []stage) {
 	if l.tests != "" {
 		return []stage{{".", []string{"-test.short=false", "-test.run", l.tests}}}
@@ -138,8 +139,8 @@ func (l *lab) buildAlone(m mutant) (*build, error) {
 	return newBuild(l.root, filepath.Join(l.dir, m.name), map[string]string{m.file: mutated})
 }
 
-// checkPasses checks that a stage passes without any mutant, because a test that always fails would seem to catch every
-// mutant. Each stage is checked only once.
+// checkPasses checks that a stage passes without any mutant, because a test that always fails would
+// seem to catch every mutant. Each stage is checked only once.
 func (l *lab) checkPasses(ctx context.Context, s stage) error {
 	key := fmt.Sprint(s)
 	l.mu.Lock()

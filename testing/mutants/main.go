@@ -37,9 +37,9 @@ func main() {
 	}
 }
 
-// check tests the mutants, and returns an error if one survives. The parameter "which" is a regular expression that
-// selects the mutants. The parameter "tests" is a regular expression that selects the tests; if it is empty, all tests
-// run.
+// check tests the mutants, and returns an error if one survives. The parameter "which" is a regular
+// expression that selects the mutants. The parameter "tests" is a regular expression that selects
+// the tests; if it is empty, all tests run.
 func check(ctx context.Context, which, tests string, parallel int) error {
 	match, err := regexp.Compile(which)
 	if err != nil {
@@ -77,8 +77,8 @@ func check(ctx context.Context, which, tests string, parallel int) error {
 	return ctx.Err()
 }
 
-// testAll tests the mutants concurrently, and prints one line for each. The argument parallel limits how many run at
-// once.
+// testAll tests the mutants concurrently, and prints one line for each. The argument parallel
+// limits how many run at once.
 func testAll(ctx context.Context, l *lab, all []mutant, parallel int) (survived, broken int) {
 	var mu sync.Mutex
 	var group sync.WaitGroup

@@ -65,8 +65,9 @@ func TestNodeGroupCommit(t *testing.T) {
 	})
 }
 
-// Several clients each propose a new command as soon as their previous one is answered. The very first entry gets a
-// disk write of its own, because the disk is idle. Even so, the clients end up sharing their disk writes.
+// Several clients each propose a new command as soon as their previous one is answered. The very
+// first entry gets a disk write of its own, because the disk is idle. Even so, the clients end up
+// sharing their disk writes.
 func TestNodeClientsShareBatches(t *testing.T) {
 	const latency, flush = time.Millisecond / 2, 10 * time.Millisecond
 	const clients, rounds = 8, 20
@@ -257,8 +258,9 @@ func TestNodeLeadershipLost(t *testing.T) {
 	})
 }
 
-// A future succeeds only if its own entry was committed. Here the server loses and regains the leadership, and a
-// different entry is committed at the same index in between. The future must fail.
+// A future succeeds only if its own entry was committed. Here the server loses and regains the
+// leadership, and a different entry is committed at the same index in between. The future must
+// fail.
 func TestNodeSuccessIsTiedToTheEntry(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		old := c.leader()

@@ -34,8 +34,9 @@ func (a *acks) list() []string {
 	return slices.Clone(a.commands)
 }
 
-// A backup contains every command that was acknowledged before the backup began, even if clients keep writing. Any
-// server can make the backup. Restoring it brings that state back, both in the same cluster and in a new one.
+// A backup contains every command that was acknowledged before the backup began, even if clients
+// keep writing. Any server can make the backup. Restoring it brings that state back, both in the
+// same cluster and in a new one.
 func TestBackup(t *testing.T) {
 	var archive bytes.Buffer
 	var had []string
@@ -121,7 +122,8 @@ func (cancel cancelingWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Backup reads ahead of its writer. The end of the context must also stop a backup that has read the whole state.
+// Backup reads ahead of its writer. The end of the context must also stop a backup that has read
+// the whole state.
 func TestBackupEndsWithItsContext(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, _ := c.split()

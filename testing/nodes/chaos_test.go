@@ -26,7 +26,8 @@ func TestNodeChaos(t *testing.T) {
 			bubble(t, options{size: 5, latency: 2 * time.Millisecond, sync: 3 * time.Millisecond, config: config, prepare: shelves}, func(t *testing.T, c *cluster) {
 				m := &mischief{c: c, rng: rand.New(rand.NewPCG(seed, 0))}
 				m.run(40 * time.Second)
-				time.Sleep(10 * time.Second) // a server that campaigned while cut off may depose one more leader
+				// A server that campaigned while cut off may depose one more leader.
+				time.Sleep(10 * time.Second)
 				c.leader().apply("end")
 				m.check(c.converge())
 			})

@@ -12,7 +12,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file tests the cluster ID (R38): servers of other clusters are refused, and the cluster's own members never are.
+// This file tests the cluster ID (R38): servers of other clusters are refused, and the cluster's
+// own members never are.
 
 // withoutClusterKey is a disk that refuses to read the cluster ID. A server on it behaves like
 // an older version: its messages carry no cluster ID, and the stored ID stays unchanged.
@@ -25,7 +26,8 @@ func (d withoutClusterKey) Get(key []byte) ([]byte, error) {
 	return d.disk.Get(key)
 }
 
-// SetsAllOf tells the node that it may still call the wrapped disk's SetAll, although this wrapper overrides Get.
+// SetsAllOf tells the node that it may still call the wrapped disk's SetAll, although this wrapper
+// overrides Get.
 func (d withoutClusterKey) SetsAllOf() raft.StableStore { return d }
 
 // restartAs restarts servers, as an older version if isOld is set and otherwise as this
@@ -42,8 +44,8 @@ func restartAs(isOld bool, servers ...*node) {
 
 func startsOld(n *node) { n.isOld = true }
 
-// agreedID waits until all running servers, except those of an older version, have the same cluster ID and
-// have applied a new write. It returns the cluster ID.
+// agreedID waits until all running servers, except those of an older version, have the same cluster
+// ID and have applied a new write. It returns the cluster ID.
 func (c *cluster) agreedID() (id raft.ClusterID) {
 	c.t.Helper()
 	c.wait("one cluster ID", func() bool {
@@ -69,8 +71,8 @@ func (c *cluster) expectID(want raft.ClusterID) {
 	}
 }
 
-// neighbour returns a second cluster on the same network, with the same server IDs and other addresses. Its servers are
-// not running.
+// neighbour returns a second cluster on the same network, with the same server IDs and other
+// addresses. Its servers are not running.
 func (c *cluster) neighbour(size int) *cluster {
 	other := &cluster{t: c.t, opts: options{size: size}, net: c.net, history: &history{commands: map[uint64]string{}}}
 	for range size {
@@ -390,7 +392,8 @@ func TestClusterIDDisabledLetsARefusedMemberIn(t *testing.T) {
 		c.agreedID()
 		last := c.nodes[2]
 		last.stop()
-		for _, n := range c.nodes[:2] { // erases the cluster ID on two servers, as an older version would
+		// Erases the cluster ID on two servers, as an older version would.
+		for _, n := range c.nodes[:2] {
 			n.stop()
 			if err := n.disk.Set([]byte("Cluster"), nil); err != nil {
 				t.Fatal(err)
@@ -412,7 +415,8 @@ func TestClusterIDDisabledLetsARefusedMemberIn(t *testing.T) {
 	})
 }
 
-// Two servers each start as a single-server cluster. The first server then tries to add the second to its cluster.
+// Two servers each start as a single-server cluster. The first server then tries to add the second
+// to its cluster.
 func TestServersThatBeganAloneMerge(t *testing.T) {
 	begin := map[string]func(*node){
 		"BootstrapCluster": func(n *node) { n.bootstrap(members(n)); n.start() },
@@ -475,8 +479,8 @@ func TestAskingOneselfToBeAddedFails(t *testing.T) {
 	})
 }
 
-// TimeoutNow carries no cluster ID, and a server of another cluster may have the same server ID as the leader. A
-// follower therefore tells the two apart by the sender's address.
+// TimeoutNow carries no cluster ID, and a server of another cluster may have the same server ID as
+// the leader. A follower therefore tells the two apart by the sender's address.
 func TestNeighboursTimeoutNowIsIgnored(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()

@@ -181,8 +181,8 @@ func (n *node) restart() {
 	n.start()
 }
 
-// end unblocks all disks and FSMs that the test has blocked, and shuts the nodes down. Finally it waits for pending
-// requests to time out, because no goroutine may outlive the synctest bubble.
+// end unblocks all disks and FSMs that the test has blocked, and shuts the nodes down. Finally it
+// waits for pending requests to time out, because no goroutine may outlive the synctest bubble.
 func (c *cluster) end() {
 	c.net.Intercept(nil)
 	for _, n := range c.nodes {
@@ -307,8 +307,8 @@ func (c *cluster) heartbeatsOnly() {
 // errPending is returned by outcome for a future that does not complete in time.
 var errPending = errors.New("the future is not done")
 
-// outcome returns a future's error, or errPending if the future does not complete within a minute of
-// virtual time (the constant patience).
+// outcome returns a future's error, or errPending if the future does not complete within a minute
+// of virtual time (the constant patience).
 func outcome(f raft.Future) error {
 	done := make(chan error, 1)
 	go func() { done <- f.Error() }()

@@ -31,7 +31,8 @@ func TestNodeRestoreCommittedLogs(t *testing.T) {
 				lead.fill(10000)
 				change := lead.AddNonvoter("x", "x", 0, 0)
 				c.must(change)
-				lead.apply("y") // this write also stores a commit index that covers the configuration change
+				// This write also stores a commit index that covers the configuration change.
+				lead.apply("y")
 				lead.apply("z")
 				want := c.converge()
 				for _, n := range c.nodes {

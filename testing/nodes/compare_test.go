@@ -16,8 +16,11 @@ import (
 
 // digestSettings change how a server's journal computes digests. They outlive a restart.
 type digestSettings struct {
-	isWrong  atomic.Bool // the digest is computed as if the state had one more command
-	isOther  atomic.Bool // the digest is reported under another scheme name, so it cannot be compared
+	isWrong atomic.Bool // the digest is computed as if the state had one more command
+
+	// isOther is the digest is reported under another scheme name, so it cannot be compared.
+	isOther atomic.Bool
+
 	hangs    atomic.Bool // computing the digest blocks until its context ends
 	captured atomic.Int32
 	running  atomic.Int32
@@ -86,7 +89,9 @@ func (c *cluster) wantMarked(marked ...*node) {
 func TestEqualStatesUnderLoad(t *testing.T) {
 	comparing(t, options{latency: time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster, _ map[*node]*digestSettings) {
 		lead, followers := c.split()
-		followers[0].fsm.applyTime = 10 * time.Millisecond // this FSM lags, so it handles the request for a digest in the middle of a backlog of entries
+		// This FSM lags, so it handles the request for a digest in the middle of a backlog of
+		// entries.
+		followers[0].fsm.applyTime = 10 * time.Millisecond
 		for _, n := range c.nodes {
 			for range 10 {
 				lead.apply("x")
@@ -159,7 +164,8 @@ func TestDivergedLeaderHandsOver(t *testing.T) {
 		if next.State() != raft.Leader || next.CurrentTerm() != term+1 {
 			t.Errorf("%v is in term %d, want one transfer after term %d", next, next.CurrentTerm(), term)
 		}
-		for range 3 { // even if an operator makes the diverged server the leader, it gives the leadership up
+		// Even if an operator makes the diverged server the leader, it gives the leadership up.
+		for range 3 {
 			c.must(c.leader().LeadershipTransferToServer(lead.id, lead.addr))
 			if time.Sleep(15 * time.Second); lead.State() == raft.Leader {
 				t.Fatal("the diverged server goes on leading")

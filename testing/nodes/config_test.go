@@ -159,7 +159,8 @@ func TestNodeProtocolVersions(t *testing.T) {
 				if err := lead.disk.GetLog(1, &e); err != nil || e.Type != tt.bootstrap {
 					t.Errorf("bootstrapped with %v, error %v, want %v", e.Type, err, tt.bootstrap)
 				}
-				c.must(lead.Barrier(0)) // waits until the change is applied, so that GetConfiguration reports its index
+				// Waits until the change is applied, so that GetConfiguration reports its index.
+				c.must(lead.Barrier(0))
 				if err := lead.disk.GetLog(lead.GetConfiguration().Index(), &e); err != nil || e.Type != tt.change {
 					t.Errorf("the change was written as %v, error %v, want %v", e.Type, err, tt.change)
 				}

@@ -22,12 +22,12 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file tests machine crashes of a node that keeps its log in a Bolt file and its snapshots in files. A crash may
-// happen at any moment. NewRaft must accept whatever log and snapshots survive, and no acknowledged write may be
-// missing.
+// This file tests machine crashes of a node that keeps its log in a Bolt file and its snapshots in
+// files. A crash may happen at any moment. NewRaft must accept whatever log and snapshots survive,
+// and no acknowledged write may be missing.
 
-// watched is a node that records the disk states that a crash could leave behind. It records them at each write to the
-// log, and before each file operation of the snapshot store.
+// watched is a node that records the disk states that a crash could leave behind. It records them
+// at each write to the log, and before each file operation of the snapshot store.
 type watched struct {
 	*raft.Raft
 	t    *testing.T
@@ -109,8 +109,8 @@ func (w *watched) owe(f func(*owed)) {
 	f(&w.owed)
 }
 
-// beforeFileOp runs before each file operation of the snapshot store. It records the disk states that a
-// crash at this moment could leave.
+// beforeFileOp runs before each file operation of the snapshot store. It records the disk states
+// that a crash at this moment could leave.
 func (w *watched) beforeFileOp(op, path string) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -123,7 +123,8 @@ func (w *watched) beforeFileOp(op, path string) error {
 	return nil
 }
 
-// wrote runs after each write to the log. It records the disk states that a crash during that write could leave.
+// wrote runs after each write to the log. It records the disk states that a crash during that write
+// could leave.
 func (w *watched) wrote() {
 	image := w.read()
 	snaps := w.fs.Crashes(crashtest.Limit(4), uint64(image.Size))
@@ -146,7 +147,8 @@ type storedJournal struct {
 	index, term uint64
 }
 
-// diskJournal is a test FSM that implements raft.DurableFSM. It saves its state after every second entry.
+// diskJournal is a test FSM that implements raft.DurableFSM. It saves its state after every second
+// entry.
 type diskJournal struct {
 	*journal
 	storedJournal
@@ -167,7 +169,8 @@ func (j *diskJournal) reopen(fsm *journal) raft.FSM {
 	return j
 }
 
-// flush saves the FSM's state. Before and after saving, it records the disk states that a crash could leave.
+// flush saves the FSM's state. Before and after saving, it records the disk states that a crash
+// could leave.
 func (j *diskJournal) flush(index, term uint64) {
 	state := storedJournal{j.list(), index, term}
 	if j.w == nil {
@@ -292,7 +295,8 @@ func mustDo(t *testing.T, f raft.Future) {
 	}
 }
 
-// end stops the node. It then starts a new node on each recorded post-crash disk state, and returns the first error.
+// end stops the node. It then starts a new node on each recorded post-crash disk state, and returns
+// the first error.
 func (w *watched) end(config raft.Configuration) error {
 	w.t.Helper()
 	mustDo(w.t, w.Shutdown())
@@ -336,14 +340,15 @@ func (w *watched) reopen(c nodeCrash, config raft.Configuration) error {
 			return err
 		}
 	}
-	// The term is read from the store and not from the node, because the node would hide a stale term by
-	// raising it to the term of its last log entry.
+	// The term is read from the store and not from the node, because the node would hide a stale
+	// term by raising it to the term of its last log entry.
 	term, err := bolt.GetUint64([]byte("CurrentTerm"))
 	if term < c.term {
 		return errors.Join(fmt.Errorf("the stable store has term %d, but the node was in term %d", term, c.term), err)
 	}
 	conf := *w.conf
-	conf.LocalID = "reader" // this ID is not a member, so the node appends no entry before the check
+	// This ID is not a member, so the node appends no entry before the check.
+	conf.LocalID = "reader"
 	state := newJournal(conf.LocalID)
 	var fsm raft.FSM = state
 	if w.disk != nil {
@@ -363,8 +368,9 @@ func (w *watched) reopen(c nodeCrash, config raft.Configuration) error {
 	return errors.Join(err, r.Shutdown().Error())
 }
 
-// withLog returns all commands that a restarted node has. It starts with the argument restored, which lists the
-// commands already in the FSM, and appends the commands in the log that the FSM has not applied yet.
+// withLog returns all commands that a restarted node has. It starts with the argument restored,
+// which lists the commands already in the FSM, and appends the commands in the log that the FSM has
+// not applied yet.
 func withLog(restored []string, log raft.LogStore, applied string, last uint64) ([]string, error) {
 	base, err := strconv.ParseUint(applied, 10, 64)
 	if err != nil {
@@ -399,9 +405,9 @@ func (o owed) check(r *raft.Raft, commands func() ([]string, error)) error {
 	return fmt.Errorf("the node has %q, but %q was acknowledged", got, o.acked)
 }
 
-// crashAlone bootstraps a single server, which then takes snapshots, compacts its log, restores a backup and restarts.
-// Throughout, crashAlone records the disk states that a crash could leave. It then starts a node on each of these
-// states, and returns the first error.
+// crashAlone bootstraps a single server, which then takes snapshots, compacts its log, restores a
+// backup and restarts. Throughout, crashAlone records the disk states that a crash could leave. It
+// then starts a node on each of these states, and returns the first error.
 func crashAlone(t *testing.T, onDisk bool, left func(op, path string) bool) (err error) {
 	race.Synctest(t, func(t *testing.T) {
 		w := newWatched(t, rafttest.NewNetwork(1), "x", left)
@@ -455,8 +461,8 @@ func TestNodeCrashAlone(t *testing.T) {
 	}
 }
 
-// After any crash, a DurableFSM is given every entry exactly once (R27). This holds no matter how much of the log, the
-// snapshots and the FSM's own state has survived.
+// After any crash, a DurableFSM is given every entry exactly once (R27). This holds no matter how
+// much of the log, the snapshots and the FSM's own state has survived.
 func TestNodeCrashAloneWithDurableFSM(t *testing.T) {
 	if err := crashAlone(t, true, nil); err != nil {
 		t.Error(err)

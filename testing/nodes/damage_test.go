@@ -128,8 +128,8 @@ func within(d time.Duration, condition func() bool) bool {
 	return true
 }
 
-// apply applies a command on the leader, and waits until all servers have it. It returns all commands that
-// the leader has applied.
+// apply applies a command on the leader, and waits until all servers have it. It returns all
+// commands that the leader has applied.
 func apply(servers []*fileServer, command string) (commands string, err error) {
 	var leader *fileServer
 	done := within(time.Minute, func() bool {
@@ -196,8 +196,9 @@ func filesIn(t *testing.T, dir string) (names []string) {
 	return names
 }
 
-// damageFile deletes, truncates, empties, replaces or corrupts a file, choosing at random. A replacement is the file of
-// the same name from another directory. The map others lists those directories.
+// damageFile deletes, truncates, empties, replaces or corrupts a file, choosing at random. A
+// replacement is the file of the same name from another directory. The map others lists those
+// directories.
 func damageFile(dir, name string, others map[string]string, rng *rand.Rand) (what string, err error) {
 	path := filepath.Join(dir, name)
 	b, err := os.ReadFile(path)
@@ -250,7 +251,8 @@ func withoutSums(t *testing.T, path string) {
 	}
 }
 
-// A damaged file may keep its server from running, but must never cause the loss of an acknowledged write.
+// A damaged file may keep its server from running, but must never cause the loss of an acknowledged
+// write.
 func TestDamagedFiles(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
@@ -298,8 +300,8 @@ func TestDamagedFiles(t *testing.T) {
 	}
 }
 
-// resume restarts the servers after a file of the first server was damaged. It returns a short description of the
-// outcome, or an error if data was lost silently.
+// resume restarts the servers after a file of the first server was damaged. It returns a short
+// description of the outcome, or an error if data was lost silently.
 func resume(t *testing.T, open func(string) (fileStore, error), dir string, n int) (result string, err error) {
 	var want []string
 	for _, name := range []string{"a", "b"} {

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft/testing/internal/gate"
 )
 
-// disk is the log store and the stable store of a server. It is an in-memory store whose writes a test can
-// delay, block or make fail.
+// disk is the log store and the stable store of a server. It is an in-memory store whose writes a
+// test can delay, block or make fail.
 type disk struct {
 	raft.InmemCommitTrackingStore
 	sync    time.Duration // how long a write takes
@@ -43,8 +43,8 @@ func (d *disk) failReads(err error) {
 	d.reading.Store(&err)
 }
 
-// GetLog returns the injected read error, if there is one. The node makes all its reads through GetLog, because disk does
-// not announce support for ReadLogs.
+// GetLog returns the injected read error, if there is one. The node makes all its reads through
+// GetLog, because disk does not announce support for ReadLogs.
 func (d *disk) GetLog(index uint64, e *raft.Log) error {
 	if err := d.reading.Load(); err != nil {
 		return *err
@@ -80,8 +80,8 @@ func (d *disk) DeleteRange(lo, hi uint64) error {
 	return d.InmemCommitTrackingStore.DeleteRange(lo, hi)
 }
 
-// SetAll writes values such as the term and the vote. It simulates no delay, as if the values were flushed together
-// with the next write of entries.
+// SetAll writes values such as the term and the vote. It simulates no delay, as if the values were
+// flushed together with the next write of entries.
 func (d *disk) SetAll(values []raft.StableValue) error {
 	d.gate.Pass(nil)
 	if err := d.stable.Load(); err != nil {

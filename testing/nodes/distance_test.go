@@ -50,7 +50,8 @@ type tapped struct {
 	count    atomic.Int64
 }
 
-// tap wraps a transport. If isOld is set, the node seems to run hashicorp/raft, which knows no capabilities.
+// tap wraps a transport. If isOld is set, the node seems to run hashicorp/raft, which knows no
+// capabilities.
 func tap(t *testing.T, trans *raft.NetworkTransport, isOld bool) *tapped {
 	p := &tapped{wrapped: wrapped{trans, trans}, requests: make(chan raft.RPC, 1000)}
 	go func() {
@@ -73,7 +74,8 @@ func tap(t *testing.T, trans *raft.NetworkTransport, isOld bool) *tapped {
 func (p *tapped) Consumer() <-chan raft.RPC { return p.requests }
 
 // A leader sends more requests in a round trip than the ordinary window only through this library's
-// pipeline, to a distant follower of this library, and up to a MaxRPCsInFlight that the user has set.
+// pipeline, to a distant follower of this library, and up to a MaxRPCsInFlight that the user has
+// set.
 func TestDistantWindow(t *testing.T) {
 	same := func(trans *raft.NetworkTransport) raft.Transport { return trans }
 	wrap := func(trans *raft.NetworkTransport) raft.Transport { return wrapped{trans, trans} }
@@ -125,7 +127,8 @@ func TestDistantWindow(t *testing.T) {
 	}
 }
 
-// Reads go on while the followers' disks hang, although the answers of the pipelines wait for those disks.
+// Reads go on while the followers' disks hang, although the answers of the pipelines wait for those
+// disks.
 func TestDistantReadsDoNotWaitForDisks(t *testing.T) {
 	place := distant.Continents
 	place.Run(t, func(t *testing.T, network *simnet.Network) {
@@ -160,7 +163,8 @@ func TestDistantRouteGetsLonger(t *testing.T) {
 func TestDistantLargeBatchOnAThinLine(t *testing.T) {
 	distant.Continents.Run(t, func(t *testing.T, network *simnet.Network) {
 		_, follower := plainTCP.Start(t, network, distant.Continents.Flush)
-		distant.Arrive(t, follower, distant.Write, 1_000_000, 200) // these show that the line is fast
+		// These show that the line is fast.
+		distant.Arrive(t, follower, distant.Write, 1_000_000, 200)
 		time.AfterFunc(time.Millisecond, func() { network.SetConnRate(distant.ThinLine) })
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -171,7 +175,8 @@ func TestDistantLargeBatchOnAThinLine(t *testing.T) {
 	})
 }
 
-// A caller on a follower hears of its commit at once, although a later caller's command is not committed yet.
+// A caller on a follower hears of its commit at once, although a later caller's command is not
+// committed yet.
 func TestDistantCommitNoticeIsNotPostponed(t *testing.T) {
 	place := distant.Continents
 	place.Run(t, func(t *testing.T, network *simnet.Network) {

@@ -83,16 +83,17 @@ func (a *account) Digest() (string, func(context.Context) ([]byte, error)) {
 	return "account/1", func(context.Context) ([]byte, error) { return fmt.Append(nil, b), nil }
 }
 
-// bank is a cluster whose FSMs have the type account. Before a fault is planted, lead is the leader and
-// victim is a follower.
+// bank is a cluster whose FSMs have the type account. Before a fault is planted, lead is the leader
+// and victim is a follower.
 type bank struct {
 	*cluster
 	lead, victim *node
 	accounts     map[*node]*account
 }
 
-// For each planted fault, every server reports the divergence after the first automatic comparison of the FSM states.
-// Some faults model a bug in the binary. All servers have such a bug, but only one server triggers it.
+// For each planted fault, every server reports the divergence after the first automatic comparison
+// of the FSM states. Some faults model a bug in the binary. All servers have such a bug, but only
+// one server triggers it.
 func TestPlantedFaultsAreFound(t *testing.T) {
 	const interval = 5 * time.Minute
 	for _, tt := range []struct {

@@ -21,7 +21,8 @@ func forBothVotes(t *testing.T, opts options, test func(t *testing.T, c *cluster
 	}
 }
 
-// A cluster elects a leader, and elects another when the first leader stops. The old leader then rejoins.
+// A cluster elects a leader, and elects another when the first leader stops. The old leader then
+// rejoins.
 func TestNodeElection(t *testing.T) {
 	forBothVotes(t, options{latency: time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster) {
 		first := c.leader()
@@ -29,7 +30,8 @@ func TestNodeElection(t *testing.T) {
 		first.stop()
 		stopped := time.Now()
 		second, _ := c.split()
-		// A dead leader is noticed within 3 heartbeat timeouts. The election takes 2 more timeouts, or 4 after a split vote.
+		// A dead leader is noticed within 3 heartbeat timeouts. The election takes 2 more timeouts,
+		// or 4 after a split vote.
 		if took := time.Since(stopped); took > 10*time.Second {
 			t.Errorf("failover took %v", took)
 		}
@@ -42,8 +44,8 @@ func TestNodeElection(t *testing.T) {
 	})
 }
 
-// A leader that loses contact with a majority steps down, and then reports that there is no leader. It does so within
-// LeaderLeaseTimeout plus the interval at which it checks its lease.
+// A leader that loses contact with a majority steps down, and then reports that there is no leader.
+// It does so within LeaderLeaseTimeout plus the interval at which it checks its lease.
 func TestNodeLease(t *testing.T) {
 	forBothVotes(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -65,8 +67,9 @@ func TestNodeLease(t *testing.T) {
 	})
 }
 
-// A server that returns from a partition does not disturb the others. With pre-vote, its term has not grown in the
-// meantime. Without pre-vote, the others refuse to vote for it as long as their leader is alive.
+// A server that returns from a partition does not disturb the others. With pre-vote, its term has
+// not grown in the meantime. Without pre-vote, the others refuse to vote for it as long as their
+// leader is alive.
 func TestNodeReturnIsQuiet(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -115,8 +118,8 @@ func TestNodeOneWayPartition(t *testing.T) {
 	}
 }
 
-// One of three servers is down, and messages from the remaining follower to the leader are lost. Once those messages
-// get through again, the cluster soon has a leader.
+// One of three servers is down, and messages from the remaining follower to the leader are lost.
+// Once those messages get through again, the cluster soon has a leader.
 func TestNodeHalfLostFollower(t *testing.T) {
 	forBothVotes(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -149,7 +152,8 @@ func TestNodePartialPartition(t *testing.T) {
 	})
 }
 
-// A cluster soon elects a leader even if only some of its servers use pre-vote, which makes their terms drift apart.
+// A cluster soon elects a leader even if only some of its servers use pre-vote, which makes their
+// terms drift apart.
 func TestNodeMixedPreVote(t *testing.T) {
 	bubble(t, options{size: 5, prepare: func(n *node) {
 		n.conf.PreVoteDisabled = len(n.c.nodes)%2 == 0
@@ -223,8 +227,8 @@ func TestNodeSingle(t *testing.T) {
 	})
 }
 
-// A server without any state starts no election until it is bootstrapped. A running server can be bootstrapped only
-// once, and only with a configuration in which it is a voter.
+// A server without any state starts no election until it is bootstrapped. A running server can be
+// bootstrapped only once, and only with a configuration in which it is a voter.
 func TestNodeBootstrapLater(t *testing.T) {
 	bubble(t, options{size: 1}, func(t *testing.T, c *cluster) {
 		n := c.add()

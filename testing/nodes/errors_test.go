@@ -87,7 +87,8 @@ func TestDocumentedErrors(t *testing.T) {
 	}
 	for name, matches := range documented {
 		err, ok := libraryErrors[name]
-		if !ok && strings.HasPrefix(name, "raftmdb.") { // raftmdb is another module, and cannot be imported here
+		// Raftmdb is another module, and cannot be imported here.
+		if !ok && strings.HasPrefix(name, "raftmdb.") {
 			continue
 		}
 		if !ok || errors.Is(err, raft.ErrNoEffect) != matches {

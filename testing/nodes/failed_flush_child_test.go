@@ -47,9 +47,9 @@ func startAlone(t *testing.T, store fileStore, bootstrap bool) *alone {
 	return a
 }
 
-// This test repeats TestFailedFlush on real files. It runs in a child process, in which every flush fails from a
-// certain point on. The node stops, whatever the errno is. After a restart the node has every acknowledged write,
-// whether or not the unflushed pages have survived.
+// This test repeats TestFailedFlush on real files. It runs in a child process, in which every flush
+// fails from a certain point on. The node stops, whatever the errno is. After a restart the node
+// has every acknowledged write, whether or not the unflushed pages have survived.
 func TestFailedFlushOfFiles(t *testing.T) {
 	const acked = 20
 	for kind, open := range map[string]func(dir string) (fileStore, error){
@@ -111,8 +111,9 @@ func TestFailedFlushOfFiles(t *testing.T) {
 	}
 }
 
-// forgetUnflushed resets the pages of the files in the directory "now" to their contents in the earlier copy "before".
-// This simulates a reboot, which loses the changes to pages that never reached the disk.
+// forgetUnflushed resets the pages of the files in the directory "now" to their contents in the
+// earlier copy "before". This simulates a reboot, which loses the changes to pages that never
+// reached the disk.
 func forgetUnflushed(t *testing.T, before, now string) {
 	t.Helper()
 	const page = 4096

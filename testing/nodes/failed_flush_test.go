@@ -15,7 +15,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// onDisk is the only server of its cluster. Its log and snapshots are on a simulated disk in memory.
+// onDisk is the only server of its cluster. Its log and snapshots are on a simulated disk in
+// memory.
 type onDisk struct {
 	*raft.Raft
 	log   *raftwal.Store
@@ -75,7 +76,8 @@ func (s *onDisk) stop(t *testing.T) {
 // cleanly. Every acknowledged entry must survive.
 func TestFailedFlush(t *testing.T) {
 	for _, failure := range []syscall.Errno{syscall.EIO, syscall.ENOSPC, syscall.ENXIO} {
-		for after := range 5 { // covers the flushes of entries, of a new segment, and of its directory
+		// Covers the flushes of entries, of a new segment, and of its directory.
+		for after := range 5 {
 			t.Run(fmt.Sprintf("%v after %d", failure, after), func(t *testing.T) {
 				race.Synctest(t, func(t *testing.T) {
 					disk := crashtest.NewDisk()

@@ -15,8 +15,9 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file tests servers whose logs conflict, for example after an uncommitted Restore (R39). The tests check which
-// state a server shows to clients and which state it discards. The file also tests damaged storage on a single server.
+// This file tests servers whose logs conflict, for example after an uncommitted Restore (R39). The
+// tests check which state a server shows to clients and which state it discards. The file also
+// tests damaged storage on a single server.
 
 // soon returns a context that ends after ten seconds, which is ample for a call that can succeed.
 func soon(t *testing.T) context.Context {
@@ -66,8 +67,8 @@ func TestTentativeStateIsHidden(t *testing.T) {
 	}
 }
 
-// A leader's heartbeats reach the followers, but its entries do not. It therefore stays the leader but cannot commit a
-// Restore. Clients must not see the restored state meanwhile.
+// A leader's heartbeats reach the followers, but its entries do not. It therefore stays the leader
+// but cannot commit a Restore. Clients must not see the restored state meanwhile.
 func TestLeaderHidesItsUncommittedRestore(t *testing.T) {
 	bubble(t, options{config: rarely}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
@@ -88,8 +89,9 @@ func TestLeaderHidesItsUncommittedRestore(t *testing.T) {
 	})
 }
 
-// loseMajority simulates data loss on a majority of the servers. Afterwards, only the server returned as keeper still
-// has the acknowledged write "kept". The other servers have lost that write, and have committed the write "later".
+// loseMajority simulates data loss on a majority of the servers. Afterwards, only the server
+// returned as keeper still has the acknowledged write "kept". The other servers have lost that
+// write, and have committed the write "later".
 func (c *cluster) loseMajority() (keeper, lead *node) {
 	keeper, followers := c.split()
 	keeper.apply("a")
@@ -103,7 +105,8 @@ func (c *cluster) loseMajority() (keeper, lead *node) {
 	c.net.Heal()
 	c.isolate(keeper)
 	followers[1].start()
-	c.history.forget() // this data loss is intended, so the check that all FSMs agree must not report it
+	// This data loss is intended, so the check that all FSMs agree must not report it.
+	c.history.forget()
 	lead = c.leaderOf(followers...)
 	lead.apply("later")
 	return keeper, lead
@@ -134,8 +137,8 @@ func TestLastCopyIsKept(t *testing.T) {
 	})
 }
 
-// A clean shutdown stores the latest commit index. During normal operation, the node writes that index to the LogStore
-// only together with the next entry.
+// A clean shutdown stores the latest commit index. During normal operation, the node writes that
+// index to the LogStore only together with the next entry.
 func TestLastCopyIsKeptAfterAShutdown(t *testing.T) {
 	bubble(t, options{config: func(c *raft.Config) { c.RestoreCommittedLogs = true }}, func(t *testing.T, c *cluster) {
 		keeper, _ := c.loseMajority()
@@ -182,8 +185,8 @@ func TestDisputeEnds(t *testing.T) {
 	})
 }
 
-// A server that an operator left out of RecoverCluster can simply be added again, even though that server must then
-// discard committed entries.
+// A server that an operator left out of RecoverCluster can simply be added again, even though that
+// server must then discard committed entries.
 func TestServerLeftOutOfARecoveryIsAddedAgain(t *testing.T) {
 	for _, hasFSM := range []bool{false, true} {
 		bubble(t, options{}, func(t *testing.T, c *cluster) {
@@ -206,14 +209,17 @@ func TestServerLeftOutOfARecoveryIsAddedAgain(t *testing.T) {
 	}
 }
 
-// A server's FSM has refused the first snapshot that the server received. The FSM is left without a state, although the
-// server's log is complete. The leader must send another snapshot before it promotes the server to voter.
+// A server's FSM has refused the first snapshot that the server received. The FSM is left without a
+// state, although the server's log is complete. The leader must send another snapshot before it
+// promotes the server to voter.
 func TestStrandedFSMGetsASnapshotAndOnlyThenAVote(t *testing.T) {
 	bubble(t, options{config: trailing(100)}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
 		next := c.others(lead)[0]
 		config := next.ReloadableConfig()
-		config.TrailingLogs = 1000 // keep all entries, so that this server never has to send a snapshot just because an entry is missing
+		// Keep all entries, so that this server never has to send a snapshot just because an entry
+		// is missing.
+		config.TrailingLogs = 1000
 		if err := next.ReloadConfig(config); err != nil {
 			t.Fatal(err)
 		}
@@ -237,10 +243,11 @@ func TestStrandedFSMGetsASnapshotAndOnlyThenAVote(t *testing.T) {
 	})
 }
 
-// failRestore makes the leader restore a snapshot that is never committed, and then disconnects that leader. It
-// returns:
+// failRestore makes the leader restore a snapshot that is never committed, and then disconnects
+// that leader. It returns:
 //   - tentative: the disconnected leader;
-//   - stranded: a follower whose FSM has refused the snapshot, and that has no earlier snapshot to fall back on;
+//   - stranded: a follower whose FSM has refused the snapshot, and that has no earlier snapshot to
+//     fall back on;
 //   - intact: the other followers, which see nothing of the restore and commit "b".
 func (c *cluster) failRestore() (tentative, stranded *node, intact []*node) {
 	tentative, followers := c.split()
@@ -266,9 +273,9 @@ func (c *cluster) failRestore() (tentative, stranded *node, intact []*node) {
 	return tentative, stranded, intact
 }
 
-// A server's FSM has refused a snapshot and is left without a usable state. That server is the only one that can win an
-// election. Once it leads, its only follower needs a snapshot, which the FSM cannot provide. The server therefore
-// stops, because only a restart can rebuild its FSM.
+// A server's FSM has refused a snapshot and is left without a usable state. That server is the only
+// one that can win an election. Once it leads, its only follower needs a snapshot, which the FSM
+// cannot provide. The server therefore stops, because only a restart can rebuild its FSM.
 func TestStrandedLeaderWithoutASuccessorStops(t *testing.T) {
 	bubble(t, options{config: rarely}, func(t *testing.T, c *cluster) {
 		_, stranded, intact := c.failRestore()
@@ -284,9 +291,9 @@ func TestStrandedLeaderWithoutASuccessorStops(t *testing.T) {
 	})
 }
 
-// A leader whose FSM has no usable state cannot send a snapshot. Here the leader's majority depends on a follower that
-// needs a snapshot, so the leader can never commit the first entry of its term. The leader must therefore transfer its
-// leadership without waiting for that commit.
+// A leader whose FSM has no usable state cannot send a snapshot. Here the leader's majority depends
+// on a follower that needs a snapshot, so the leader can never commit the first entry of its term.
+// The leader must therefore transfer its leadership without waiting for that commit.
 func TestStrandedLeaderHandsOverBeforeItCommits(t *testing.T) {
 	bubble(t, options{size: 5, config: rarely}, func(t *testing.T, c *cluster) {
 		tentative, stranded, intact := c.failRestore()

@@ -15,7 +15,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// haltingJournal is an FSM that returns raft.Halt for the command "bad", as long as cause holds an error.
+// haltingJournal is an FSM that returns raft.Halt for the command "bad", as long as cause holds an
+// error.
 type haltingJournal struct {
 	*journal
 	cause *atomic.Pointer[error]
@@ -28,8 +29,9 @@ func (j haltingJournal) Apply(e *raft.Log) any {
 	return j.journal.Apply(e)
 }
 
-// haltingBatches is a BatchingFSM. While the field cause is set, it fails every batch that contains the command "bad".
-// It applies no entry of such a batch, and calls the function in the field shape to build the results.
+// haltingBatches is a BatchingFSM. While the field cause is set, it fails every batch that contains
+// the command "bad". It applies no entry of such a batch, and calls the function in the field shape
+// to build the results.
 type haltingBatches struct {
 	haltingJournal
 	shape func(halt any, entries int) []any
@@ -42,8 +44,8 @@ func (j haltingBatches) ApplyBatch(entries []*raft.Log) []any {
 	return batchJournal{j.journal}.ApplyBatch(entries)
 }
 
-// An FSM that returns raft.Halt stops its node, whichever error it gives as the cause. No later entry is
-// applied. After a restart, the entry at which the FSM halted is applied once.
+// An FSM that returns raft.Halt stops its node, whichever error it gives as the cause. No later
+// entry is applied. After a restart, the entry at which the FSM halted is applied once.
 func TestNodeHalts(t *testing.T) {
 	causes := []error{io.ErrUnexpectedEOF, raft.ErrNotLeader, raft.ErrRaftShutdown, &raft.StoreError{Op: "get", Err: io.EOF}}
 	shapes := map[string]func(any, int) []any{

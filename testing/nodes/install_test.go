@@ -190,8 +190,8 @@ func TestNodeStartRestoreFails(t *testing.T) {
 	})
 }
 
-// A snapshot is sent only once, even if the leader compacts its log several times during the transfer. This works
-// because the leader keeps the entries that follow the snapshot.
+// A snapshot is sent only once, even if the leader compacts its log several times during the
+// transfer. This works because the leader keeps the entries that follow the snapshot.
 func TestNodeInstallSlowerThanTheLog(t *testing.T) {
 	config := func(conf *raft.Config) {
 		conf.SnapshotThreshold, conf.SnapshotInterval, conf.TrailingLogs = 10, 100*time.Millisecond, 10
@@ -247,8 +247,9 @@ func TestNodeInstallInterrupted(t *testing.T) {
 	})
 }
 
-// A follower has uncommitted entries from a deposed leader. When it installs a snapshot, it discards all of those
-// entries, whether they lie before or after the snapshot's index. The follower can become the leader afterwards.
+// A follower has uncommitted entries from a deposed leader. When it installs a snapshot, it
+// discards all of those entries, whether they lie before or after the snapshot's index. The
+// follower can become the leader afterwards.
 func TestNodeInstallOnDivergentLog(t *testing.T) {
 	bubble(t, options{config: trailing(0)}, func(t *testing.T, c *cluster) {
 		old := c.leader()

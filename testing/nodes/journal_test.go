@@ -30,7 +30,8 @@ func (h *history) record(id raft.ServerID, index uint64, cmd string) {
 	h.commands[index] = cmd
 }
 
-// forget clears the recorded commands, so that a test can make FSMs apply different commands at one index on purpose.
+// forget clears the recorded commands, so that a test can make FSMs apply different commands at one
+// index on purpose.
 func (h *history) forget() {
 	h.mu.Lock()
 	defer h.mu.Unlock()

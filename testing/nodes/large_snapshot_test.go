@@ -94,7 +94,8 @@ func sendLarge(t *testing.T, size, rate int64, leaderFiles vfs.FS, listen func(r
 	<-away.fsm.restoring
 	if rate > 0 {
 		took, want := time.Since(start), time.Duration(size/rate)*time.Second
-		if took < want || took > want+time.Second/2 { // the extra half second allows for a pause after each broken connection
+		// The extra half second allows for a pause after each broken connection.
+		if took < want || took > want+time.Second/2 {
 			t.Errorf("%d bytes took %v at %d a second, want %v", size, took, rate, want)
 		}
 	}
@@ -192,7 +193,8 @@ func (f *largeFSM) Restore(rc io.ReadCloser) error {
 	return nil
 }
 
-// generated is a reader of reproducible bytes. The content varies with the offset, so that misplaced data is noticed.
+// generated is a reader of reproducible bytes. The content varies with the offset, so that
+// misplaced data is noticed.
 type generated struct {
 	size, at int64
 	block    []byte
@@ -259,8 +261,8 @@ func (f *generatedFile) Seek(to int64, whence int) (int64, error) {
 	return to, nil
 }
 
-// brokenWire is a StreamLayer that breaks its connections each time a fixed number of bytes has been sent,
-// largeCuts times in all.
+// brokenWire is a StreamLayer that breaks its connections each time a fixed number of bytes has
+// been sent, largeCuts times in all.
 type brokenWire struct {
 	raft.StreamLayer
 	every int64 // the number of bytes between two cuts

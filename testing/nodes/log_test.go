@@ -78,8 +78,8 @@ func (s *fullStore) Create(v raft.SnapshotVersion, index, term uint64, c raft.Co
 	return s.SnapshotStore.Create(v, index, term, c, ci, t)
 }
 
-// A server logs a lasting problem when the problem begins, once a minute while it lasts, and when it ends. The other
-// servers log only a few lines, at the beginning and at the end.
+// A server logs a lasting problem when the problem begins, once a minute while it lasts, and when
+// it ends. The other servers log only a few lines, at the beginning and at the end.
 func TestNodeLogsLastingProblems(t *testing.T) {
 	refuseSnapshots := func(m rafttest.Message) error {
 		if _, ok := m.Request.(*raft.InstallSnapshotRequest); ok {

@@ -64,8 +64,8 @@ func (f heldFSM) Apply(e *raft.Log) any {
 	return f.journal.Apply(e)
 }
 
-// Membership changes can be chained even if the FSM is busy: after one change, GetConfiguration returns an index that
-// is a valid prevIndex for the next. A hung FSM blocks no change.
+// Membership changes can be chained even if the FSM is busy: after one change, GetConfiguration
+// returns an index that is a valid prevIndex for the next. A hung FSM blocks no change.
 func TestNodeChainsChanges(t *testing.T) {
 	prepare := func(n *node) { n.user = func(j *journal) raft.FSM { return heldFSM{j} } }
 	bubble(t, options{prepare: prepare}, func(t *testing.T, c *cluster) {
@@ -108,7 +108,8 @@ func TestNodeAddedVoterCounts(t *testing.T) {
 	})
 }
 
-// A membership change with a prevIndex succeeds only if prevIndex is the index of the latest configuration.
+// A membership change with a prevIndex succeeds only if prevIndex is the index of the latest
+// configuration.
 func TestNodePrevIndex(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
@@ -126,7 +127,8 @@ func TestNodePrevIndex(t *testing.T) {
 			t.Error("the server was added despite the outdated prevIndex")
 		}
 		c.must(lead.AddNonvoter("y", "y", x.Index(), 0))
-		c.must(lead.Barrier(0)) // GetConfiguration reports the change's index only once the FSM has applied the change
+		// GetConfiguration reports the change's index only once the FSM has applied the change.
+		c.must(lead.Barrier(0))
 		c.must(lead.AddNonvoter("z", "z", lead.GetConfiguration().Index(), 0))
 	})
 }
@@ -158,8 +160,9 @@ func TestNodeBadChanges(t *testing.T) {
 	})
 }
 
-// Membership changes are made one at a time (R8). A second change waits for the first to be committed. The wait is
-// limited by the second call's timeout, or by a default if the call has no timeout.
+// Membership changes are made one at a time (R8). A second change waits for the first to be
+// committed. The wait is limited by the second call's timeout, or by a default if the call has no
+// timeout.
 func TestNodeOneChangeAtATime(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -213,7 +216,8 @@ func TestNodeChangeWaitsForTerm(t *testing.T) {
 	})
 }
 
-// A leader that removes itself keeps leading until the removal is committed. It then shuts down or becomes a follower.
+// A leader that removes itself keeps leading until the removal is committed. It then shuts down or
+// becomes a follower.
 func TestNodeLeaderRemovesItself(t *testing.T) {
 	for _, shutdown := range []bool{true, false} {
 		config := func(conf *raft.Config) { conf.ShutdownOnRemove = shutdown }
@@ -331,8 +335,8 @@ func TestNodeChangeFallsBack(t *testing.T) {
 	})
 }
 
-// A voter with a stale configuration votes for a candidate with a newer log, even if the candidate is not in that
-// configuration.
+// A voter with a stale configuration votes for a candidate with a newer log, even if the candidate
+// is not in that configuration.
 func TestNodeVoterWithStaleConfiguration(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -342,8 +346,9 @@ func TestNodeVoterWithStaleConfiguration(t *testing.T) {
 		x.start()
 		c.must(lead.AddVoter(x.id, x.addr, 0, 0))
 		c.converge()
-		// Only the new server gets the next entry. After the leader stops, three of the four voters remain: the new
-		// server, the server with the stale configuration, and a server whose log is shorter than the new server's.
+		// Only the new server gets the next entry. After the leader stops, three of the four voters
+		// remain: the new server, the server with the stale configuration, and a server whose log
+		// is shorter than the new server's.
 		c.cut(lead, followers[1])
 		before := lead.LastIndex()
 		lead.Apply([]byte("a"), 0)
@@ -392,8 +397,9 @@ func TestNodeChangeWithBusyFSM(t *testing.T) {
 			if done := outcome(f) == nil; done == told {
 				t.Errorf("the FSM is a ConfigurationStore: %t, the call returned: %t; want exactly one to be true", told, done)
 			}
-			// GetConfiguration reports the index of the last applied configuration. A change that passes this index as
-			// prevIndex must fail, because a newer change is waiting to be applied.
+			// GetConfiguration reports the index of the last applied configuration. A change that
+			// passes this index as prevIndex must fail, because a newer change is waiting to be
+			// applied.
 			if index := lead.GetConfiguration().Index(); index != before || index > lead.AppliedIndex() {
 				t.Errorf("the configuration's index is %d, was %d, applied is %d", index, before, lead.AppliedIndex())
 			}

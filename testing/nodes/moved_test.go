@@ -41,8 +41,8 @@ func (n *node) knows(servers ...*node) bool {
 	return known == len(servers)
 }
 
-// Servers come back at new addresses. Once there is a leader, it finds them within two election timeouts, and writes
-// their new addresses to the configuration. No operator is needed.
+// Servers come back at new addresses. Once there is a leader, it finds them within two election
+// timeouts, and writes their new addresses to the configuration. No operator is needed.
 func TestNodeMoves(t *testing.T) {
 	for _, tt := range []struct {
 		name string
@@ -218,7 +218,8 @@ func TestMovesOverTCP(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		_, _, err := servers[0].Propose(ctx, []byte("x"))
-		for err != nil && ctx.Err() == nil { // retries, because the outcome is unknown if the leader was stopped
+		// Retries, because the outcome is unknown if the leader was stopped.
+		for err != nil && ctx.Err() == nil {
 			_, _, err = servers[0].Propose(ctx, []byte("x"))
 		}
 		if err != nil {
@@ -226,8 +227,8 @@ func TestMovesOverTCP(t *testing.T) {
 		}
 	}
 	write()
-	// Wait until every server has an entry after the bootstrap entry. A server with only the bootstrap entry would not
-	// be recognized at a new address (R33).
+	// Wait until every server has an entry after the bootstrap entry. A server with only the
+	// bootstrap entry would not be recognized at a new address (R33).
 	for _, s := range servers {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -235,7 +236,8 @@ func TestMovesOverTCP(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for i, s := range servers { // moves two servers at a time; trying every pair ensures that the leader moves too
+	// Moves two servers at a time; trying every pair ensures that the leader moves too.
+	for i, s := range servers {
 		next := servers[(i+1)%3]
 		stop(s)
 		stop(next)
@@ -252,12 +254,15 @@ func TestMovesOverTCP(t *testing.T) {
 	}
 }
 
-// areKnown reports whether each server has stored a configuration with the current addresses of all servers.
+// areKnown reports whether each server has stored a configuration with the current addresses of all
+// servers.
 func areKnown(servers []*tcpServer) bool {
 	for _, s := range servers {
 		known := s.GetConfiguration().Configuration().Servers
 		if status := s.Status(); status.DurableIndex < status.LastIndex {
-			return false // the configuration may not be on disk yet, and a restart could make s forget the only peer address that still works
+			// The configuration may not be on disk yet, and a restart could make s forget the only
+			// peer address that still works.
+			return false
 		}
 		for _, o := range servers {
 			if !slices.Contains(known, raft.Server{ID: o.conf.LocalID, Address: o.trans.LocalAddr()}) {

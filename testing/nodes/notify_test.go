@@ -53,7 +53,8 @@ func TestNodeFullNotifyCh(t *testing.T) {
 	})
 }
 
-// LeaderCh keeps only the newest value. By the time a value is received, State already reports the matching role.
+// LeaderCh keeps only the newest value. By the time a value is received, State already reports the
+// matching role.
 func TestNodeLeaderCh(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()

@@ -49,8 +49,8 @@ func TestOverloadIsRefusedEarly(t *testing.T) {
 	})
 }
 
-// Commands that wait for the followers are no overload. When they are committed all at once, a caller
-// still waits only until the FSM has applied one more.
+// Commands that wait for the followers are no overload. When they are committed all at once, a
+// caller still waits only until the FSM has applied one more.
 func TestLeaderAdmitsWhatHashicorpAdmits(t *testing.T) {
 	const commands, timeout = 2 * heldByHashicorp, 5 * time.Millisecond
 	bubble(t, smallDelays, func(t *testing.T, c *cluster) {

@@ -157,8 +157,8 @@ func TestNodeSlowDisks(t *testing.T) {
 	}
 }
 
-// A leader with AvoidLeadership stays the leader unless a voter without that setting is available. If one is, the
-// leadership is transferred exactly once.
+// A leader with AvoidLeadership stays the leader unless a voter without that setting is available.
+// If one is, the leadership is transferred exactly once.
 func TestNodeAvoidLeadership(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
@@ -199,7 +199,9 @@ func TestNodeAvoidLeadership(t *testing.T) {
 				if clients.pause > 200*time.Millisecond {
 					t.Errorf("no write for %v", clients.pause)
 				}
-				lead.stop() // if a server was down, it is started next, so that a majority remains without the leader
+				// If a server was down, it is started next, so that a majority remains without the
+				// leader.
+				lead.stop()
 				if tt.down != "" {
 					c.nodes[2].start()
 				}

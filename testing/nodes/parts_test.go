@@ -50,8 +50,8 @@ func (refusingPipe) AppendEntries(*raft.AppendEntriesRequest, *raft.AppendEntrie
 	return nil, errors.New("the stream was closed by a proxy")
 }
 
-// strictPipe is a pipeline that counts how often it is misused. It is a misuse to send a request during or after Close,
-// or to call Consumer a second time.
+// strictPipe is a pipeline that counts how often it is misused. It is a misuse to send a request
+// during or after Close, or to call Consumer a second time.
 type strictPipe struct {
 	raft.AppendPipeline
 	faults *atomic.Int32
@@ -163,8 +163,8 @@ func TestNodeCommandsAreCopies(t *testing.T) {
 	})
 }
 
-// sealing is a LogStore that modifies entries, as a store that keeps checksums does. If an entry's Extensions are
-// empty, the store writes a marker (the seal) into them.
+// sealing is a LogStore that modifies entries, as a store that keeps checksums does. If an entry's
+// Extensions are empty, the store writes a marker (the seal) into them.
 type sealing struct {
 	raft.LogStore
 	seal []byte
@@ -186,7 +186,8 @@ func TestNodeStoreWritesIntoEntries(t *testing.T) {
 	prepare := func(n *node) { n.logs = &sealing{n.disk, []byte("by " + n.id)} }
 	bubble(t, options{prepare: prepare}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
-		lead.fill(10) // the followers may get the first of these entries before the store has set its Extensions
+		// The followers may get the first of these entries before the store has set its Extensions.
+		lead.fill(10)
 		last := lead.Apply([]byte("x"), 0)
 		c.must(last)
 		c.converge()
@@ -199,8 +200,8 @@ func TestNodeStoreWritesIntoEntries(t *testing.T) {
 	})
 }
 
-// The leader's requests for two different members both reach the same follower, which answers them all. The leader must
-// count that follower only once towards a majority (R26).
+// The leader's requests for two different members both reach the same follower, which answers them
+// all. The leader must count that follower only once towards a majority (R26).
 func TestNodeAnswerCountsOnce(t *testing.T) {
 	bubble(t, options{size: 5}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
@@ -372,8 +373,8 @@ func TestStableStoreOfThreeKeys(t *testing.T) {
 
 var errPebble = errors.New("pebble: not found")
 
-// ownWords is a StableStore whose Get reports a missing key with an error of its own instead of the usual "not found".
-// Its GetUint64 is that of the wrapped store.
+// ownWords is a StableStore whose Get reports a missing key with an error of its own instead of the
+// usual "not found". Its GetUint64 is that of the wrapped store.
 type ownWords struct{ raft.StableStore }
 
 func (s ownWords) Get(key []byte) ([]byte, error) {
@@ -563,9 +564,10 @@ func (headerless) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft
 	return nil, raft.ErrPipelineReplicationNotSupported
 }
 
-// Replication works even if an answer does not carry the expected server ID (R26). That can happen for two reasons.
-// Some transports drop the answer's header, or copy it from the request. Also, a server that was upgraded from protocol
-// version 2, where IDs are addresses, may use its new ID before the configuration lists that ID.
+// Replication works even if an answer does not carry the expected server ID (R26). That can happen
+// for two reasons. Some transports drop the answer's header, or copy it from the request. Also, a
+// server that was upgraded from protocol version 2, where IDs are addresses, may use its new ID
+// before the configuration lists that ID.
 func TestNodeAnswersWithOtherIDs(t *testing.T) {
 	t.Run("none", func(t *testing.T) {
 		prepare := func(n *node) { n.wire = func(trans raft.Transport) raft.Transport { return headerless{trans} } }
@@ -765,7 +767,9 @@ func TestLeaderWithBlockedLogger(t *testing.T) {
 		block := make(chan struct{})
 		old.conf.Logger.(blockingLogger).block.Store(&block)
 		go old.AddNonvoter("n9", "addr-n9", 0, 0) // makes the leader log a line
-		select {                                  // wait on channels: virtual time stops once a heartbeat blocks on the old leader's lock, so polling with Sleep would hang
+		// Wait on channels: virtual time stops once a heartbeat blocks on the old leader's lock, so
+		// polling with Sleep would hang.
+		select {
 		case <-others[0].LeaderCh():
 		case <-others[1].LeaderCh():
 		case <-time.After(patience):

@@ -35,7 +35,8 @@ func (c cutter) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, 
 	return &cutConn{Conn: conn, cutter: c}, nil
 }
 
-// draw picks at random the point at which the current request or its answer is cut off. It returns "" for no cut.
+// draw picks at random the point at which the current request or its answer is cut off. It returns
+// "" for no cut.
 func (c cutter) draw() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -78,8 +79,9 @@ func (c *cutConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Commands are forwarded over connections that break at random, while leaders change and followers install snapshots.
-// Each command is applied at most once. A command whose error matches ErrNoEffect is never applied.
+// Commands are forwarded over connections that break at random, while leaders change and followers
+// install snapshots. Each command is applied at most once. A command whose error matches
+// ErrNoEffect is never applied.
 func TestNodeProposeThroughCuts(t *testing.T) {
 	const commands, clients = 1000, 10
 	network, cuts := new(pipenet.Network[raft.ServerAddress]), map[string]int{}

@@ -120,9 +120,9 @@ func TestNodeProposeWaitsForALeader(t *testing.T) {
 	})
 }
 
-// Forwarding is unavailable if the transport cannot forward, or if the leader does not announce support for it, as with
-// hashicorp/raft. Propose and ReadIndex then work only on the leader. On a follower they fail with ErrNotLeader and
-// have no effect.
+// Forwarding is unavailable if the transport cannot forward, or if the leader does not announce
+// support for it, as with hashicorp/raft. Propose and ReadIndex then work only on the leader. On a
+// follower they fail with ErrNotLeader and have no effect.
 func TestNodeProposeWithoutForwarding(t *testing.T) {
 	type plain struct{ raft.Transport }
 	for name, without := range map[string]func(*node) bool{
@@ -162,8 +162,8 @@ func TestNodeProposeWithoutForwarding(t *testing.T) {
 	}
 }
 
-// A non-member can ask any server for that server's identity. A non-member can also ask a follower to add it to the
-// cluster, and the follower forwards the request to the leader.
+// A non-member can ask any server for that server's identity. A non-member can also ask a follower
+// to add it to the cluster, and the follower forwards the request to the leader.
 func TestNodeAsksToBeAdded(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()

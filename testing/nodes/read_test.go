@@ -25,8 +25,8 @@ func TestNodeReadIndex(t *testing.T) {
 		if err != nil || index != want {
 			t.Errorf("read index %d, error %v, want %d", index, err, want)
 		}
-		// The read first waits for a heartbeat round that is already under way. That round began before the read,
-		// so it cannot confirm the read.
+		// The read first waits for a heartbeat round that is already under way. That round began
+		// before the read, so it cannot confirm the read.
 		if took := time.Since(start); took < 2*latency || took > 4*latency {
 			t.Errorf("took %v, want one or two round trips of %v", took, 2*latency)
 		}
@@ -97,7 +97,8 @@ func TestNodeNonvotersConfirmNothing(t *testing.T) {
 // A read is not confirmed by the answer to a heartbeat that was sent before the read arrived,
 // because the leader may have been deposed in between.
 func TestNodeOldAnswersConfirmNothing(t *testing.T) {
-	const latency = 30 * time.Millisecond // short enough that a heartbeat is answered before the next is sent
+	// Short enough that a heartbeat is answered before the next is sent.
+	const latency = 30 * time.Millisecond
 	bubble(t, options{latency: latency}, func(t *testing.T, c *cluster) {
 		old, followers := c.split()
 		beats := make(chan struct{})
@@ -122,8 +123,9 @@ func TestNodeOldAnswersConfirmNothing(t *testing.T) {
 	})
 }
 
-// A leader is cut off, and another server is elected. The old leader must not confirm a read that began after the cut,
-// even though its own clock showed that its lease was still valid when the read began.
+// A leader is cut off, and another server is elected. The old leader must not confirm a read that
+// began after the cut, even though its own clock showed that its lease was still valid when the
+// read began.
 func TestNodePausedLeader(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		old, followers := c.split()

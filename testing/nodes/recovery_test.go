@@ -35,7 +35,8 @@ func (c *cluster) addEmpty() *node {
 	return n
 }
 
-// expectRefused starts a server, and fails the test unless the server keeps its cluster ID and its log.
+// expectRefused starts a server, and fails the test unless the server keeps its cluster ID and its
+// log.
 func (n *node) expectRefused() {
 	n.c.t.Helper()
 	n.start()
@@ -130,7 +131,8 @@ func TestRecallCoversOnlyTheFormerID(t *testing.T) {
 	})
 }
 
-// recoverApart stops a cluster that has applied "x", and recovers two servers with an FSM, each alone.
+// recoverApart stops a cluster that has applied "x", and recovers two servers with an FSM, each
+// alone.
 func (c *cluster) recoverApart() (a, b *node) {
 	c.agreedID()
 	c.stopAll()
@@ -296,7 +298,8 @@ func TestAdmittedServerVotesAfterAMissedRecovery(t *testing.T) {
 			c.must(c.leader().AddVoter(late.id, late.addr, 0, 0))
 			late.start()
 			c.settle()
-			if !isAdmissionLost { // the second recovery replaces the configuration that has added the server
+			// The second recovery replaces the configuration that has added the server.
+			if !isAdmissionLost {
 				c.stopAll()
 				survivor.recoverWith(true, members(survivor, late))
 				late.start()

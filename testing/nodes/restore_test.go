@@ -167,14 +167,15 @@ func TestNodeRestoreWithUnfinishedUpload(t *testing.T) {
 	}
 }
 
-// A new cluster that is restored from a backup reuses no log index of the lost cluster, because services use indexes as
-// versions. It does not matter how much the lost cluster wrote after the backup, whether Restore gets the backup's
-// metadata, or how often the restore is repeated.
+// A new cluster that is restored from a backup reuses no log index of the lost cluster, because
+// services use indexes as versions. It does not matter how much the lost cluster wrote after the
+// backup, whether Restore gets the backup's metadata, or how often the restore is repeated.
 func TestNodeRestoreReusesNoIndex(t *testing.T) {
 	var highest uint64
 	for round := range 3 {
 		bubble(t, options{size: 1, config: rarely}, func(t *testing.T, c *cluster) {
-			time.Sleep(time.Duration(round) * time.Hour) // every bubble starts at the same virtual time; this makes the rounds differ
+			// Every bubble starts at the same virtual time; this makes the rounds differ.
+			time.Sleep(time.Duration(round) * time.Hour)
 			lead := c.leader()
 			if highest > 0 {
 				state := encodeJournal("a")
@@ -258,7 +259,8 @@ func TestNodeRestoreDeposed(t *testing.T) {
 	})
 }
 
-// If the leader's FSM refuses a Restore and cannot be rolled back to its previous state, the leader steps down.
+// If the leader's FSM refuses a Restore and cannot be rolled back to its previous state, the leader
+// steps down.
 func TestNodeRestoreFSMFails(t *testing.T) {
 	bubble(t, options{config: rarely}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
@@ -287,15 +289,16 @@ func TestNodeRestoreShutdown(t *testing.T) {
 	})
 }
 
-// A leader's Restore is never committed, and the node then follows a new leader. After a restart the node
-// still has the entries that it acknowledged to the new leader.
+// A leader's Restore is never committed, and the node then follows a new leader. After a restart
+// the node still has the entries that it acknowledged to the new leader.
 func TestNodeForkedRestart(t *testing.T) {
 	bubble(t, options{config: trailing(2), prepare: shelves}, func(t *testing.T, c *cluster) {
 		old, _ := c.split()
 		old.fill(20)
 		c.converge()
 		for _, n := range c.nodes {
-			c.must(n.Snapshot()) // gives the next leader a snapshot that is older than the Restore below
+			// Gives the next leader a snapshot that is older than the Restore below.
+			c.must(n.Snapshot())
 		}
 		c.isolate(old)
 		if err := old.restoreTo("fork"); err == nil {

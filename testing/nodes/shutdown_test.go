@@ -48,7 +48,8 @@ func (n *node) allCalls() map[string]<-chan error {
 	return outcomes
 }
 
-// Whichever part of a node hangs, Shutdown returns within two seconds, and every call that is under way completes by then.
+// Whichever part of a node hangs, Shutdown returns within two seconds, and every call that is under
+// way completes by then.
 func TestNodeShutdown(t *testing.T) {
 	for _, tt := range []struct {
 		name  string

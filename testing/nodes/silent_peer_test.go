@@ -9,8 +9,8 @@ import (
 
 // This file tests how a leader treats a server that does not answer.
 
-// Heartbeats to a dead server back off, even while reads are served, because each heartbeat may cost a
-// connection handshake and a FailedHeartbeatObservation.
+// Heartbeats to a dead server back off, even while reads are served, because each heartbeat may
+// cost a connection handshake and a FailedHeartbeatObservation.
 func TestNodeSilentPeerIsRarelyAsked(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -21,16 +21,18 @@ func TestNodeSilentPeerIsRarelyAsked(t *testing.T) {
 		for start := time.Now(); time.Since(start) < time.Minute; {
 			c.must(lead.VerifyLeader())
 		}
-		rare := 2 * int(time.Minute/(lead.conf.LeaderLeaseTimeout/2)) // the limit is twice the expected number of heartbeats, because two may be in flight at once
+		// The limit is twice the expected number of heartbeats, because two may be in flight at
+		// once.
+		rare := 2 * int(time.Minute/(lead.conf.LeaderLeaseTimeout/2))
 		if n := len(failures()) - before; n == 0 || n > rare {
 			t.Errorf("%d heartbeats to a dead server in a minute, want up to %d", n, rare)
 		}
 	})
 }
 
-// The leader sends heartbeats to a silent server less and less often. Even so, a server that comes back gets a
-// heartbeat before its election timeout expires. If the leader needs that server for a majority, the answer also
-// arrives before the leader's lease expires.
+// The leader sends heartbeats to a silent server less and less often. Even so, a server that comes
+// back gets a heartbeat before its election timeout expires. If the leader needs that server for a
+// majority, the answer also arrives before the leader's lease expires.
 func TestNodeSilentPeerIsBackInTime(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -49,8 +51,8 @@ func TestNodeSilentPeerIsBackInTime(t *testing.T) {
 	})
 }
 
-// A heartbeat may fail after the peer has already answered a later one. Such a failure does not mark the peer as silent
-// again.
+// A heartbeat may fail after the peer has already answered a later one. Such a failure does not
+// mark the peer as silent again.
 func TestNodeResumedOnce(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()

@@ -124,8 +124,8 @@ func TestSnapshotThatNeverOpensIsReplaced(t *testing.T) {
 	}
 }
 
-// While no snapshot opens, the follower still stores entries, so the cluster keeps its majority. Its
-// FSM gets none of them, and a request for a snapshot fails instead of waiting.
+// While no snapshot opens, the follower still stores entries, so the cluster keeps its majority.
+// Its FSM gets none of them, and a request for a snapshot fails instead of waiting.
 func TestFollowerWithoutAnOpenSnapshotStillAcknowledges(t *testing.T) {
 	withOvertakenFollower(t, func(c *cluster, store *customStore, lead, other, away *node) {
 		store.failedOpens.Store(1 << 40)

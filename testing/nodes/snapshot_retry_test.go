@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// snapshotWire is a transport that counts the snapshots it sends. While the field hangs is set, each
-// transfer of a snapshot fails after ten seconds.
+// snapshotWire is a transport that counts the snapshots it sends. While the field hangs is set,
+// each transfer of a snapshot fails after ten seconds.
 type snapshotWire struct {
 	raft.Transport
 	sent  *atomic.Int32

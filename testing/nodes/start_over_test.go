@@ -164,13 +164,15 @@ func TestLoneServerWithoutCommandsJoinsInAnyTerm(t *testing.T) {
 					id := first.Status().Cluster
 					if addEachOther {
 						if restarts == [2]int{0, 0} {
-							first, second = second, first // in the first term the lower ID stays the leader
+							// In the first term the lower ID stays the leader.
+							first, second = second, first
 							first.apply("a")
 							id = first.Status().Cluster
 						}
 						second.AddVoter(first.id, first.addr, 0, 0)
 					}
-					_ = outcome(first.AddVoter(second.id, second.addr, 0, 0)) // the second server's term may depose the first
+					// The second server's term may depose the first.
+					_ = outcome(first.AddVoter(second.id, second.addr, 0, 0))
 					c.expect("a")
 					c.expectID(id)
 				})

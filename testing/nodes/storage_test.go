@@ -133,7 +133,8 @@ func TestNodeStoreError(t *testing.T) {
 					}
 				} else {
 					lead.apply("a")
-					c.must(lead.LeadershipTransferToServer(followers[1].id, followers[1].addr)) // forces a write of the new term
+					// Forces a write of the new term.
+					c.must(lead.LeadershipTransferToServer(followers[1].id, followers[1].addr))
 					c.leaderOf(followers[1]).apply("b")
 				}
 				c.wait("the node to stop", func() bool { return broken.State() == raft.Shutdown })
@@ -214,9 +215,9 @@ func TestNodeUnreadableEntries(t *testing.T) {
 	}
 }
 
-// A leader whose disk hangs tries to transfer its leadership. If the transfer fails, the leader steps down, even though
-// the followers still answer its heartbeats. Another server takes over, and the old leader does not lead again while
-// its disk hangs.
+// A leader whose disk hangs tries to transfer its leadership. If the transfer fails, the leader
+// steps down, even though the followers still answer its heartbeats. Another server takes over, and
+// the old leader does not lead again while its disk hangs.
 func TestNodeHungDisk(t *testing.T) {
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		hung, others := c.split()
@@ -285,8 +286,8 @@ func TestNodeHungFollower(t *testing.T) {
 	})
 }
 
-// If a follower under load refuses AppendEntries requests, or its pipeline breaks, replication to that
-// follower does not get stuck. It resumes within a heartbeat interval.
+// If a follower under load refuses AppendEntries requests, or its pipeline breaks, replication to
+// that follower does not get stuck. It resumes within a heartbeat interval.
 func TestNodeRefusedAppend(t *testing.T) {
 	for _, latency := range []time.Duration{0, 5 * time.Millisecond} {
 		bubble(t, options{latency: latency, sync: latency}, func(t *testing.T, c *cluster) {
@@ -351,9 +352,9 @@ func TestNodeCatchUp(t *testing.T) {
 	})
 }
 
-// After a failed write has stopped a node, the node writes nothing more, not even writes that were already
-// queued (R16). A later write would land after a gap, or after entries that should have been deleted, and
-// the next start would mistake the result for a valid log.
+// After a failed write has stopped a node, the node writes nothing more, not even writes that were
+// already queued (R16). A later write would land after a gap, or after entries that should have
+// been deleted, and the next start would mistake the result for a valid log.
 func TestNoWriteAfterAFatalWrite(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		conf := raft.DefaultConfig()

@@ -161,8 +161,8 @@ func TestNodeTLSRotation(t *testing.T) {
 	})
 }
 
-// Two rolling restarts turn TLS on, and two more turn it off. Writes that are made between the restarts reach every
-// server.
+// Two rolling restarts turn TLS on, and two more turn it off. Writes that are made between the
+// restarts reach every server.
 func TestNodeTLSTurnedOn(t *testing.T) {
 	all := newTLSCluster(t)
 	opts := all.options()

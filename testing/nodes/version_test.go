@@ -30,7 +30,8 @@ func (n *node) restartAs(v uint64) {
 	n.start()
 }
 
-// wantOld checks that err matches both ErrOldVersion and ErrNoEffect, and that it names the server id.
+// wantOld checks that err matches both ErrOldVersion and ErrNoEffect, and that it names the server
+// id.
 func wantOld(t *testing.T, err error, id raft.ServerID) {
 	t.Helper()
 	if !errors.Is(err, raft.ErrOldVersion) || !errors.Is(err, raft.ErrNoEffect) || !strings.Contains(err.Error(), string(id)) {
@@ -47,7 +48,9 @@ func TestVersionIsRequiredOnceAllMembersHaveIt(t *testing.T) {
 		wantOld(t, followers[1].require(2), followers[0].id)
 		followers[0].stop()
 		wantOld(t, followers[1].require(2), followers[0].id)
-		followers[1].restartAs(1) // the older version can start, because the refused RequireVersion calls have stored nothing
+		// The older version can start, because the refused RequireVersion calls have stored
+		// nothing.
+		followers[1].restartAs(1)
 		followers[1].restartAs(2)
 		followers[0].conf.Version = 2
 		followers[0].start()
@@ -86,7 +89,8 @@ func TestOldServerDoesNotJoin(t *testing.T) {
 			t.Fatal(err)
 		}
 		n := c.add()
-		wantOld(t, lead.AddVoter(n.id, n.addr, 0, 0).Error(), n.id) // the server is not running, so its version is unknown
+		// The server is not running, so its version is unknown.
+		wantOld(t, lead.AddVoter(n.id, n.addr, 0, 0).Error(), n.id)
 		n.conf.Version = 1
 		n.start()
 		wantOld(t, lead.AddServer(t.Context(), n.id, n.addr), n.id)
@@ -99,8 +103,8 @@ func TestOldServerDoesNotJoin(t *testing.T) {
 	})
 }
 
-// A member comes back with an empty disk and a version that is too old. The leader sends it neither entries nor a
-// snapshot, and the member would refuse them anyway.
+// A member comes back with an empty disk and a version that is too old. The leader sends it neither
+// entries nor a snapshot, and the member would refuse them anyway.
 func TestOldMemberGetsNothing(t *testing.T) {
 	for name, isCompacted := range map[string]bool{"entries": false, "snapshot": true} {
 		t.Run(name, func(t *testing.T) {
@@ -151,9 +155,9 @@ func TestOldMemberGetsNothing(t *testing.T) {
 	}
 }
 
-// An earlier release of this library ignores the version that RequireVersion has stored, and starts anyway. A member
-// that is downgraded to such a release gets no entries from the leader. The member itself does not know why, so the
-// leader must report the reason.
+// An earlier release of this library ignores the version that RequireVersion has stored, and starts
+// anyway. A member that is downgraded to such a release gets no entries from the leader. The member
+// itself does not know why, so the leader must report the reason.
 func TestLeaderNamesMemberThatWentBack(t *testing.T) {
 	bubble(t, options{config: version(2)}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -176,8 +180,8 @@ func TestLeaderNamesMemberThatWentBack(t *testing.T) {
 	})
 }
 
-// RequireVersion fails after the leader has stored the required version. Members that are downgraded after this failure
-// still get entries from the leader.
+// RequireVersion fails after the leader has stored the required version. Members that are
+// downgraded after this failure still get entries from the leader.
 func TestUnfinishedRequirementStopsNoWrites(t *testing.T) {
 	bubble(t, options{config: version(2), latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -260,7 +264,8 @@ func TestBackupCarriesTheRequiredVersion(t *testing.T) {
 	})
 }
 
-// A server whose version is too old cannot be added, even by a call that began before RequireVersion completed.
+// A server whose version is too old cannot be added, even by a call that began before
+// RequireVersion completed.
 func TestOldServerDoesNotJoinByAnEarlierCall(t *testing.T) {
 	bubble(t, options{config: version(2)}, func(t *testing.T, c *cluster) {
 		lead, old := c.leader(), c.add()
@@ -286,7 +291,8 @@ func TestOldServerDoesNotJoinByAnEarlierCall(t *testing.T) {
 		required := make(chan error, 1)
 		go func() { required <- lead.require(2) }()
 		synctest.Wait()
-		lead.AddVoter(lead.id, lead.addr, 0, 0) // a dummy change, which both RequireVersion and the next AddVoter must wait for
+		// A dummy change, which both RequireVersion and the next AddVoter must wait for.
+		lead.AddVoter(lead.id, lead.addr, 0, 0)
 		added := lead.AddVoter(old.id, old.addr, 0, 0)
 		if err := <-required; err != nil {
 			t.Fatal(err)

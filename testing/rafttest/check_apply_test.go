@@ -111,8 +111,9 @@ func TestCheckFSM(t *testing.T) {
 	})
 }
 
-// A Network uses its own short timeouts, and ignores the timeout that the conformance suite asks for. The checks run in
-// virtual time, so that those short timeouts cannot expire just because the machine is slow.
+// A Network uses its own short timeouts, and ignores the timeout that the conformance suite asks
+// for. The checks run in virtual time, so that those short timeouts cannot expire just because the
+// machine is slow.
 func TestCheckTransportOfNetwork(t *testing.T) {
 	s := transportSuite(func(n int, _ time.Duration) ([]raft.Transport, error) {
 		network := NewNetwork(1)

@@ -39,8 +39,8 @@ func pattern(size int, seed uint64) []byte {
 	return b
 }
 
-// diffLog describes how two entries differ, or returns "" if they are equal. Nil and empty slices are equal,
-// and time zones are ignored.
+// diffLog describes how two entries differ, or returns "" if they are equal. Nil and empty slices
+// are equal, and time zones are ignored.
 func diffLog(got, want *raft.Log) string {
 	var diffs []string
 	if got.Index != want.Index || got.Term != want.Term || got.Type != want.Type {

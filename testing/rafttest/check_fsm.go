@@ -16,33 +16,36 @@ import (
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
-// CheckFSM tests an implementation of [raft.FSM], including the optional interfaces [raft.BatchingFSM],
-// [raft.ConfigurationStore], [raft.DurableFSM] and [raft.ComparableFSM]; it logs which of them the FSM lacks. Each
-// check is a subtest of t. It gets fresh FSMs from newFSM, and closes them if they implement [io.Closer]. For a
-// DurableFSM pass [FSMDirectory], which adds checks of the state that a killed process leaves on disk.
+// CheckFSM tests an implementation of [raft.FSM], including the optional interfaces
+// [raft.BatchingFSM], [raft.ConfigurationStore], [raft.DurableFSM] and [raft.ComparableFSM]; it
+// logs which of them the FSM lacks. Each check is a subtest of t. It gets fresh FSMs from newFSM,
+// and closes them if they implement [io.Closer]. For a DurableFSM pass [FSMDirectory], which adds
+// checks of the state that a killed process leaves on disk.
 //
-// command returns one command of a random workload, and must take all its randomness from rng. Choose commands whose
-// order affects both the state and the results. A check fails if the FSM returns a [raft.Halt].
+// command returns one command of a random workload, and must take all its randomness from rng.
+// Choose commands whose order affects both the state and the results. A check fails if the FSM
+// returns a [raft.Halt].
 //
-// Two checks detect an FSM that reads the clock, by applying the same commands some 400 days later in virtual
-// time. They call newFSM inside a [testing/synctest] bubble.
+// Two checks detect an FSM that reads the clock, by applying the same commands some 400 days later
+// in virtual time. They call newFSM inside a [testing/synctest] bubble.
 //
-// Results of Apply are compared with [reflect.DeepEqual], except that errors are compared by their text. States are
-// compared by the bytes of their snapshots; use [FSMState] if the FSM can encode one state in several ways.
+// Results of Apply are compared with [reflect.DeepEqual], except that errors are compared by their
+// text. States are compared by the bytes of their snapshots; use [FSMState] if the FSM can encode
+// one state in several ways.
 func CheckFSM(t *testing.T, newFSM func() raft.FSM, command func(rng *rand.Rand) []byte, options ...CheckOption) {
 	t.Helper()
 	o := newCheckOptions(options)
 	fsmSuite(t, newFSM, command, o).test(t, o)
 }
 
-// FSMState sets the function with which [CheckFSM] extracts the state of an FSM. Two states are compared with
-// [reflect.DeepEqual].
+// FSMState sets the function with which [CheckFSM] extracts the state of an FSM. Two states are
+// compared with [reflect.DeepEqual].
 func FSMState(state func(raft.FSM) any) CheckOption {
 	return func(o *checkOptions) { o.fsmState = state }
 }
 
-// fsmSuite returns the checks of CheckFSM. The checks use t only for virtual time and child processes, not to report
-// failures.
+// fsmSuite returns the checks of CheckFSM. The checks use t only for virtual time and child
+// processes, not to report failures.
 func fsmSuite(t *testing.T, newFSM func() raft.FSM, command func(rng *rand.Rand) []byte, o *checkOptions) suite {
 	beVictim(t, command, o)
 	return bindChecks(checksFor(t, newFSM, o), func(p *probe) *fsmProbe {
@@ -53,10 +56,12 @@ func fsmSuite(t *testing.T, newFSM func() raft.FSM, command func(rng *rand.Rand)
 	})
 }
 
-// checksFor returns the checks for the interfaces that the FSMs from newFSM implement, and logs which interfaces they lack.
+// checksFor returns the checks for the interfaces that the FSMs from newFSM implement, and logs
+// which interfaces they lack.
 func checksFor(t *testing.T, newFSM func() raft.FSM, o *checkOptions) []check[*fsmProbe] {
 	var fsm raft.FSM
-	_ = caught(func() error { fsm = newFSM(); return sim.CloseFSM(fsm) }) // the checks themselves will report an error or a panic
+	// The checks themselves will report an error or a panic.
+	_ = caught(func() error { fsm = newFSM(); return sim.CloseFSM(fsm) })
 	_, isBatching := fsm.(raft.BatchingFSM)
 	_, isStore := fsm.(raft.ConfigurationStore)
 	_, isDurable := fsm.(raft.DurableFSM)
@@ -338,7 +343,8 @@ type fsmProbe struct {
 	openFSM func(dir string) (raft.DurableFSM, error)
 }
 
-// log generates size log entries with commands from the user's workload; equal seeds give equal entries.
+// log generates size log entries with commands from the user's workload; equal seeds give equal
+// entries.
 func (m *fsmProbe) log(seed uint64, size int) []*raft.Log {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	var log []*raft.Log
@@ -419,16 +425,16 @@ func (m *fsmProbe) sameState(what string, got, want any) {
 	}
 }
 
-// sameResults fails the running check if two FSMs returned different results for the same log. where describes
-// the two FSMs.
+// sameResults fails the running check if two FSMs returned different results for the same log.
+// where describes the two FSMs.
 func (m *fsmProbe) sameResults(where string, log []*raft.Log, a, b []any) {
 	if diff := resultsApart(log, a, b); diff != "" {
 		m.errorf("%s: %s", where, diff)
 	}
 }
 
-// memorySink is an in-memory snapshot sink with limited capacity. The field room is the capacity in bytes, and writes
-// beyond it fail. A negative value means no limit.
+// memorySink is an in-memory snapshot sink with limited capacity. The field room is the capacity in
+// bytes, and writes beyond it fail. A negative value means no limit.
 type memorySink struct {
 	bytes.Buffer
 	room              int

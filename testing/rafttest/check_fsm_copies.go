@@ -14,10 +14,11 @@ import (
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
-// This file compares instances of an FSM that apply the same commands, as the servers of a cluster do.
+// This file compares instances of an FSM that apply the same commands, as the servers of a cluster
+// do.
 
-// muchLater is how far virtual time advances to expose an FSM that reads the clock: far enough to change every
-// field of a date and of a time of day.
+// muchLater is how far virtual time advances to expose an FSM that reads the clock: far enough to
+// change every field of a date and of a time of day.
 const muchLater = 400*24*time.Hour + 5*time.Hour + 7*time.Minute + 11*time.Second
 
 // effect holds the responses and the final state of a fresh FSM that has applied a log.
@@ -41,8 +42,9 @@ func (m *fsmProbe) effectLater(age time.Duration, log []*raft.Log) (e effect) {
 	return e
 }
 
-// later runs the callback in a synctest bubble whose clock has advanced by the duration age. Afterwards it closes the
-// FSMs that the callback created. It does not wait for goroutines that an FSM leaves running after Close.
+// later runs the callback in a synctest bubble whose clock has advanced by the duration age.
+// Afterwards it closes the FSMs that the callback created. It does not wait for goroutines that an
+// FSM leaves running after Close.
 func (m *fsmProbe) later(age time.Duration, do func()) {
 	done := make(chan struct{})
 	go func() {
@@ -62,16 +64,16 @@ func (m *fsmProbe) later(age time.Duration, do func()) {
 	<-done
 }
 
-// checkDeterminism verifies that two FSMs that apply the same log at about the same time reach the same results
-// and state.
+// checkDeterminism verifies that two FSMs that apply the same log at about the same time reach the
+// same results and state.
 func (m *fsmProbe) checkDeterminism() {
 	if diff := effectsApart(m.log(1, 500), m.effect, m.effect); diff != "" {
 		m.errorf("%s\n%s", diff, usualCauses)
 	}
 }
 
-// checkClock verifies that an FSM does not depend on the current time, by comparing it with one that applies
-// the same log much later.
+// checkClock verifies that an FSM does not depend on the current time, by comparing it with one
+// that applies the same log much later.
 func (m *fsmProbe) checkClock() {
 	log := m.log(1, 500)
 	early := func(log []*raft.Log) effect { return m.effectLater(0, log) }
@@ -84,8 +86,8 @@ func (m *fsmProbe) checkClock() {
 	}
 }
 
-// effectsApart applies the same log twice, once with each of the two given functions. It describes the first command
-// after which the results or states differ, or returns "" if they agree.
+// effectsApart applies the same log twice, once with each of the two given functions. It describes
+// the first command after which the results or states differ, or returns "" if they agree.
 func effectsApart(log []*raft.Log, one, other func([]*raft.Log) effect) string {
 	a, b := one(log), other(log)
 	if diff := resultsApart(log, a.results, b.results); diff != "" {
@@ -112,8 +114,8 @@ func resultsApart(log []*raft.Log, a, b []any) string {
 	return ""
 }
 
-// checkCommands verifies that the workload is reproducible and changes the state. Otherwise the other checks
-// would pass trivially.
+// checkCommands verifies that the workload is reproducible and changes the state. Otherwise the
+// other checks would pass trivially.
 func (m *fsmProbe) checkCommands() {
 	log, again := m.log(1, 300), m.log(1, 300)
 	for i, e := range log {
@@ -126,8 +128,8 @@ func (m *fsmProbe) checkCommands() {
 	}
 }
 
-// another makes an FSM with newFSM and registers it for closing. It fails the check if newFSM returns nil, or returns
-// the same FSM as in its previous call.
+// another makes an FSM with newFSM and registers it for closing. It fails the check if newFSM
+// returns nil, or returns the same FSM as in its previous call.
 func (m *fsmProbe) another(newFSM func() raft.FSM) raft.FSM {
 	fsm := newFSM()
 	if fsm == nil {
@@ -153,8 +155,8 @@ func (m *fsmProbe) closeFSMs() {
 	m.made = nil
 }
 
-// applyOne gives fsm a copy of one command and returns the result. A panic or a Halt fails the check, with the
-// command in the message.
+// applyOne gives fsm a copy of one command and returns the result. A panic or a Halt fails the
+// check, with the command in the message.
 func (m *fsmProbe) applyOne(fsm raft.FSM, e *raft.Log) any {
 	defer func() {
 		if v := recover(); v != nil {

@@ -68,7 +68,8 @@ var digestChecks = []check[*fsmProbe]{
 				m.sameResults("with digests between the commands, and without", log, m.apply(with, log), m.apply(without, log))
 				m.digest(with)
 				_, sum := m.capture(with)
-				_, _ = sum(cancelled) // the result of a canceled digest is ignored, as it is on a real node
+				// The result of a canceled digest is ignored, as it is on a real node.
+				_, _ = sum(cancelled)
 			}
 			m.sameState("the state", m.state(with), m.state(without))
 			m.restore(with, m.snapshot(without))
@@ -77,7 +78,8 @@ var digestChecks = []check[*fsmProbe]{
 	},
 }
 
-// fsmDigest is a computed digest of an FSM's state: the scheme that Digest returns, and the hash from its sum function.
+// fsmDigest is a computed digest of an FSM's state: the scheme that Digest returns, and the hash
+// from its sum function.
 type fsmDigest struct{ scheme, sum string }
 
 func (d fsmDigest) String() string { return fmt.Sprintf("%.32x of the scheme %q", d.sum, d.scheme) }
@@ -138,14 +140,15 @@ func (m *fsmProbe) checkDigestMoment() {
 	defer func() { <-done }()
 	select {
 	case <-isAhead:
-	case <-time.After(time.Second): // Apply may block until sum has run, for example while sum holds a bbolt read transaction
+	case <-time.After(time.Second):
+		// Apply may block until sum has run, for example while sum holds a bbolt read transaction.
 	}
 	m.sameDigest("that was computed after later commands", m.compute(scheme, sum), want)
 }
 
-// checkDigestFollows checks that digests differ exactly when states differ. Two FSMs start from the same state and
-// apply different commands at the same index. Their snapshots can then differ only in the commands' effects, not in a
-// stored log index or entry count.
+// checkDigestFollows checks that digests differ exactly when states differ. Two FSMs start from the
+// same state and apply different commands at the same index. Their snapshots can then differ only
+// in the commands' effects, not in a stored log index or entry count.
 func (m *fsmProbe) checkDigestFollows() {
 	a, b := m.newFSM(), m.newFSM()
 	others := m.log(2, 100)

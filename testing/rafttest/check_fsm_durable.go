@@ -18,15 +18,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file checks that a DurableFSM reports the index and term of its last durable entry correctly, even after its
-// process was killed in the middle of a call.
+// This file checks that a DurableFSM reports the index and term of its last durable entry
+// correctly, even after its process was killed in the middle of a call.
 
-// FSMDirectory sets the function with which [CheckFSM] opens a [raft.DurableFSM] in a directory, as a service
-// does at startup. The directory exists, and is empty at first. An FSM that is an [io.Closer] is closed before the
-// directory is opened again.
+// FSMDirectory sets the function with which [CheckFSM] opens a [raft.DurableFSM] in a directory, as
+// a service does at startup. The directory exists, and is empty at first. An FSM that is an
+// [io.Closer] is closed before the directory is opened again.
 //
-// The suite reruns the calling test in child processes, which get killed. Each child repeats everything that the test does
-// before CheckFSM. A test should therefore call CheckFSM with this option only once, and before any slow work.
+// The suite reruns the calling test in child processes, which get killed. Each child repeats
+// everything that the test does before CheckFSM. A test should therefore call CheckFSM with this
+// option only once, and before any slow work.
 func FSMDirectory(open func(dir string) (raft.DurableFSM, error)) CheckOption {
 	return func(o *checkOptions) { o.openFSM = open }
 }
@@ -89,7 +90,8 @@ func (m *fsmProbe) checkLastDurable() {
 		before = last
 	}
 	snapshot := m.snapshot(fsm)
-	for _, at := range []entryPosition{{1000, 9}, {7, 1}} { // a snapshot from a diverged history may have a lower index and term
+	// A snapshot from a diverged history may have a lower index and term.
+	for _, at := range []entryPosition{{1000, 9}, {7, 1}} {
 		m.must(fsm.RestoreAt(io.NopCloser(bytes.NewReader(snapshot)), at.Index, at.Term), "RestoreAt")
 		if last := m.lastDurable(fsm); last != at {
 			m.errorf("after RestoreAt with %+v LastDurable returns %+v", at, last)
@@ -138,7 +140,8 @@ func (m *fsmProbe) checkKilledRestoring() {
 	for i, size := range []int{200, 300} {
 		original := m.newFSM()
 		m.apply(original, m.durableLog(size))
-		at := entryPosition{uint64(1000 * (i + 1)), uint64(50 + i)} // deliberately unlike the index and term of any entry that the snapshot covers
+		// Deliberately unlike the index and term of any entry that the snapshot covers.
+		at := entryPosition{uint64(1000 * (i + 1)), uint64(50 + i)}
 		file := filepath.Join(m.dir, fmt.Sprint("snapshot", i))
 		m.must(os.WriteFile(file, m.snapshot(original), 0o600), "write a snapshot")
 		v.Snapshots = append(v.Snapshots, victimSnapshot{file, at})
@@ -156,7 +159,8 @@ func (m *fsmProbe) checkKilledRestoring() {
 	}
 }
 
-// directory makes an empty directory for a DurableFSM. It skips the check if the option FSMDirectory was not given.
+// directory makes an empty directory for a DurableFSM. It skips the check if the option
+// FSMDirectory was not given.
 func (m *fsmProbe) directory() string {
 	if m.openFSM == nil {
 		m.skipf("the option FSMDirectory is missing")
@@ -166,8 +170,8 @@ func (m *fsmProbe) directory() string {
 	return dir
 }
 
-// reopen opens the FSM that a killed process left in dir, calls look with the FSM and the index and term of its
-// last durable entry, and closes the FSM.
+// reopen opens the FSM that a killed process left in dir, calls look with the FSM and the index and
+// term of its last durable entry, and closes the FSM.
 func (m *fsmProbe) reopen(dir string, look func(fsm raft.DurableFSM, last entryPosition)) {
 	fsm, err := m.openFSM(dir)
 	m.must(err, "open the FSM after its process was killed")
@@ -179,14 +183,19 @@ func (m *fsmProbe) reopen(dir string, look func(fsm raft.DurableFSM, last entryP
 	look(fsm, m.lastDurable(fsm))
 }
 
-// victim describes a child process that calls an FSM and kills itself in the middle of a call. The child
-// reruns the test, and finds this description in an environment variable.
+// victim describes a child process that calls an FSM and kills itself in the middle of a call. The
+// child reruns the test, and finds this description in an environment variable.
 type victim struct {
 	Call      string
 	Directory string
 	Snapshots []victimSnapshot
-	Calls     int     // how many FSM calls the child process completes before it schedules its own kill
-	Moment    float64 // how long the child process waits before killing itself, as a fraction of an average FSM call
+
+	// Calls is how many FSM calls the child process completes before it schedules its own kill.
+	Calls int
+
+	// Moment is how long the child process waits before killing itself, as a fraction of an average
+	// FSM call.
+	Moment float64
 }
 
 type victimSnapshot struct {
@@ -220,8 +229,8 @@ func (m *fsmProbe) kill(v victim) {
 	}
 }
 
-// beVictim does nothing, unless this is a child process that was started to be killed. In such a process it calls the
-// FSM repeatedly until the kill.
+// beVictim does nothing, unless this is a child process that was started to be killed. In such a
+// process it calls the FSM repeatedly until the kill.
 func beVictim(t *testing.T, command func(rng *rand.Rand) []byte, o *checkOptions) {
 	task := os.Getenv(victimKey)
 	if task == "" || o.openFSM == nil {
@@ -236,8 +245,8 @@ func beVictim(t *testing.T, command func(rng *rand.Rand) []byte, o *checkOptions
 	t.Fatal(err)
 }
 
-// live is the main function of a child process. It opens the FSM, calls the FSM repeatedly, and kills the process in
-// the middle of a call. It returns only on an error.
+// live is the main function of a child process. It opens the FSM, calls the FSM repeatedly, and
+// kills the process in the middle of a call. It returns only on an error.
 func (v victim) live(log []*raft.Log, o *checkOptions) error {
 	fsm, err := o.openFSM(v.Directory)
 	if err != nil {
@@ -262,7 +271,8 @@ func (v victim) live(log []*raft.Log, o *checkOptions) error {
 			return err
 		}
 	}
-	time.Sleep(time.Minute) // all entries were applied before the scheduled kill, so wait for the kill
+	// All entries were applied before the scheduled kill, so wait for the kill.
+	time.Sleep(time.Minute)
 	return errors.New("the process could not kill itself")
 }
 
@@ -285,7 +295,8 @@ func (v victim) call(fsm raft.DurableFSM, i int, log *[]*raft.Log) error {
 	return nil
 }
 
-// restoreAny restores a snapshot as a server would: with RestoreAt for a DurableFSM, otherwise with Restore.
+// restoreAny restores a snapshot as a server would: with RestoreAt for a DurableFSM, otherwise with
+// Restore.
 func restoreAny(fsm raft.FSM, snapshot io.ReadCloser) error {
 	if d, ok := fsm.(raft.DurableFSM); ok {
 		return d.RestoreAt(snapshot, 1, 1) // a position before all entries that the checks apply

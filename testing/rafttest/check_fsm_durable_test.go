@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// fileFSM is a DurableFSM that stores the state of a tableFSM in a file. The field fault names a bug to plant. Apart
-// from that bug, the FSM is correct.
+// fileFSM is a DurableFSM that stores the state of a tableFSM in a file. The field fault names a
+// bug to plant. Apart from that bug, the FSM is correct.
 type fileFSM struct {
 	tableFSM
 	file  string
@@ -46,15 +46,16 @@ func openFile(dir, fault string) (*fileFSM, error) {
 	return f, err
 }
 
-// newFile returns a fileFSM that keeps its state only in memory. It is for the checks that do not kill and restart a
-// process.
+// newFile returns a fileFSM that keeps its state only in memory. It is for the checks that do not
+// kill and restart a process.
 func newFile(fault string) raft.FSM {
 	f := &fileFSM{fault: fault}
 	newTable(&f.tableFSM)
 	return f
 }
 
-// write saves the current state to the file, together with the given index and term of the last applied entry.
+// write saves the current state to the file, together with the given index and term of the last
+// applied entry.
 func (f *fileFSM) write(last entryPosition) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// kill simulates a killed process: it copies the files of the open store, and reopens the store from the
-// copy.
+// kill simulates a killed process: it copies the files of the open store, and reopens the store
+// from the copy.
 func (s *openStore[S]) kill() {
 	if s.volatile {
 		s.skipf("the store keeps nothing when it is closed")
@@ -26,8 +26,9 @@ func (s *openStore[S]) kill() {
 	s.openNow()
 }
 
-// copyAtRest copies a directory in which a store may be doing background work. It retries until no file changes during
-// the copy, because a killed process leaves all its files as they were at one instant.
+// copyAtRest copies a directory in which a store may be doing background work. It retries until no
+// file changes during the copy, because a killed process leaves all its files as they were at one
+// instant.
 func copyAtRest(to, from string) error {
 	const timeout = 10 * time.Second
 	for start := time.Now(); ; time.Sleep(pollInterval) {

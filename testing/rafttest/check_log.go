@@ -12,13 +12,13 @@ import (
 )
 
 // CheckLogStore tests an implementation of [raft.LogStore], including the optional interfaces
-// [raft.RangeLogStore], [raft.MonotonicLogStore] and [raft.CommitTrackingLogStore]. Each check is a subtest
-// of t with a fresh store.
+// [raft.RangeLogStore], [raft.MonotonicLogStore] and [raft.CommitTrackingLogStore]. Each check is a
+// subtest of t with a fresh store.
 //
-// open opens the store in a directory, which is empty at first. To check persistence, the suite closes the
-// store, if it is an [io.Closer], and calls open again with the same directory; use [Volatile] for an
-// in-memory store. One check opens the files that a killed process would leave. The suite cannot detect a
-// missing fsync, which loses data only when the power fails.
+// open opens the store in a directory, which is empty at first. To check persistence, the suite
+// closes the store, if it is an [io.Closer], and calls open again with the same directory; use
+// [Volatile] for an in-memory store. One check opens the files that a killed process would leave.
+// The suite cannot detect a missing fsync, which loses data only when the power fails.
 func CheckLogStore(t *testing.T, open func(dir string) (raft.LogStore, error), options ...CheckOption) {
 	t.Helper()
 	o := newCheckOptions(options)
@@ -388,8 +388,8 @@ func (l *logProbe) checkAliasing() {
 	l.verifyAndReopen()
 }
 
-// checkRanges reads every range of a short log, both fully and with an early stop. The other checks exercise
-// ReadLogs too, through verify.
+// checkRanges reads every range of a short log, both fully and with an early stop. The other checks
+// exercise ReadLogs too, through verify.
 func (l *logProbe) checkRanges() {
 	l.ranges() // skips the check unless the store is a RangeLogStore
 	verify := func(low, high uint64) {
@@ -416,8 +416,8 @@ func (l *logProbe) checkRanges() {
 	}
 }
 
-// checkRandom compares the store with a map under random operations of the kinds that raft uses: append,
-// delete a suffix, delete a prefix, and restart at a higher index.
+// checkRandom compares the store with a map under random operations of the kinds that raft uses:
+// append, delete a suffix, delete a prefix, and restart at a higher index.
 func (l *logProbe) checkRandom() {
 	const seed, operations = 1, 150
 	rng := rand.New(rand.NewPCG(seed, 0))
@@ -445,8 +445,8 @@ func (l *logProbe) checkRandom() {
 	l.verify()
 }
 
-// checkConcurrency appends entries and deletes at both ends of the log, while concurrent readers verify the
-// entries that must exist.
+// checkConcurrency appends entries and deletes at both ends of the log, while concurrent readers
+// verify the entries that must exist.
 func (l *logProbe) checkConcurrency() {
 	const (
 		rounds = 20
@@ -454,7 +454,8 @@ func (l *logProbe) checkConcurrency() {
 		keep   = 40 // entries that stay when a prefix is deleted
 		redone = 4  // entries that are deleted from the end, and written anew
 	)
-	// At any moment, the store must contain every index in [low, high], and no index outside (gone, top].
+	// At any moment, the store must contain every index in [low, high], and no index outside (gone,
+	// top].
 	var low, high, gone, top atomic.Uint64
 	var stop atomic.Bool
 	low.Store(1)
@@ -542,7 +543,8 @@ func (l *logProbe) checkConcurrency() {
 		top.Store(next + batch - 1)
 		l.put(next, next+batch-1, term)
 		next += batch
-		high.Store(next - 1 - redone) // the entries after this index may be deleted by the code below
+		// The entries after this index may be deleted by the code below.
+		high.Store(next - 1 - redone)
 		if first := low.Load(); next > first+2*keep {
 			low.Store(next - keep)
 			l.remove(first, next-keep-1)

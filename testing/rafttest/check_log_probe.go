@@ -17,8 +17,12 @@ type logProbe struct {
 
 	operations []string
 	model      map[uint64]*raft.Log
-	touched    map[uint64]bool // the indexes to read when the store is checked, including those that must be absent
-	highest    uint64          // the highest index ever stored
+
+	// touched is the indexes to read when the store is checked, including those that must be
+	// absent.
+	touched map[uint64]bool
+
+	highest uint64 // the highest index ever stored
 }
 
 // record appends the description of a store call to the list that failure messages show.
@@ -48,8 +52,8 @@ func (l *logProbe) remember(e *raft.Log) {
 	l.touch(e.Index-1, e.Index, e.Index+1)
 }
 
-// put generates entries of one term with the indexes first to last, writes them to the store under test, and
-// adds them to its expected content.
+// put generates entries of one term with the indexes first to last, writes them to the store under
+// test, and adds them to its expected content.
 func (l *logProbe) put(first, last, term uint64) { l.storeBatch(logEntries(first, last, term)) }
 
 func (l *logProbe) storeBatch(batch []*raft.Log) {
@@ -127,8 +131,8 @@ func (l *logProbe) ranges() raft.RangeLogStore {
 	return ranges
 }
 
-// readsRanges returns store as a RangeLogStore. It returns false if the store lacks ReadLogs or only inherits
-// it from an embedded store.
+// readsRanges returns store as a RangeLogStore. It returns false if the store lacks ReadLogs or
+// only inherits it from an embedded store.
 func readsRanges(store raft.LogStore) (raft.RangeLogStore, bool) {
 	ranges, ok := store.(raft.RangeLogStore)
 	if !ok || ranges.ReadsLogsOf() != store {
@@ -137,8 +141,8 @@ func readsRanges(store raft.LogStore) (raft.RangeLogStore, bool) {
 	return ranges, true
 }
 
-// verifyRange checks that ReadLogs returns the expected entries from first to last. The parameter enough is the number
-// of entries after which verifyRange tells ReadLogs to stop.
+// verifyRange checks that ReadLogs returns the expected entries from first to last. The parameter
+// enough is the number of entries after which verifyRange tells ReadLogs to stop.
 func (l *logProbe) verifyRange(first, last uint64, enough int) {
 	what := fmt.Sprintf("after %s: ReadLogs(%d, %d) for %d entries", l.history(), first, last, enough)
 	next, more := first, true

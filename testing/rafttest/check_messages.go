@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file builds and compares the messages that CheckTransport sends. It uses reflection, so new fields are
-// covered automatically.
+// This file builds and compares the messages that CheckTransport sends. It uses reflection, so new
+// fields are covered automatically.
 
 // exchange is a request and its expected response. data is the snapshot that follows an
 // InstallSnapshotRequest.
@@ -23,8 +23,8 @@ type exchange struct {
 	data              []byte
 }
 
-// exchanges returns sample requests, with their responses, for testing a transport: at least two of each type,
-// and heartbeats.
+// exchanges returns sample requests, with their responses, for testing a transport: at least two of
+// each type, and heartbeats.
 func exchanges() []exchange {
 	var all []exchange
 	for _, seed := range []uint64{1 << 40, math.MaxUint64 - 100} {
@@ -38,7 +38,8 @@ func exchanges() []exchange {
 		data := pattern(100_000, 1)
 		all = append(all, fullInstall(data, seed, 0), fullInstall(data, seed, 7))
 	}
-	for _, cluster := range []uint64{0, 1, math.MaxUint64 - 1, math.MaxUint64} { // the lowest bit of Cluster is a flag, so test with the bit set and clear
+	// The lowest bit of Cluster is a flag, so test with the bit set and clear.
+	for _, cluster := range []uint64{0, 1, math.MaxUint64 - 1, math.MaxUint64} {
 		beat := heartbeat(5)
 		beat.Cluster = cluster
 		all = append(all, exchange{request: beat, response: &raft.AppendEntriesResponse{Term: 5, Success: true, Cluster: cluster}})
@@ -62,9 +63,9 @@ func fullRequestVote() *raft.RequestVoteRequest {
 	return fill(new(raft.RequestVoteRequest), 1<<40)
 }
 
-// fullInstall returns a sample InstallSnapshot request with its data and response. arrived is the byte offset at which
-// the transfer resumes, or 0. The checks use a nonzero offset only with a transport that implements
-// [raft.WithForwarding].
+// fullInstall returns a sample InstallSnapshot request with its data and response. arrived is the
+// byte offset at which the transfer resumes, or 0. The checks use a nonzero offset only with a
+// transport that implements [raft.WithForwarding].
 func fullInstall(data []byte, seed uint64, arrived int64) exchange {
 	req := fill(new(raft.InstallSnapshotRequest), seed)
 	req.Size, req.Offset = arrived+int64(len(data)), arrived
@@ -143,7 +144,8 @@ func zeroResponse(request any) any {
 	}
 }
 
-// junkResponse returns a response for request, filled with values that the transport must overwrite.
+// junkResponse returns a response for request, filled with values that the transport must
+// overwrite.
 func junkResponse(request any) any {
 	resp := zeroResponse(request)
 	seed := uint64(77)
@@ -151,9 +153,10 @@ func junkResponse(request any) any {
 	return resp
 }
 
-// diff describes how a received message differs from the one sent, or returns "" if they agree. A transport without
-// [raft.WithForwarding] may have been written for hashicorp/raft, so it is allowed to drop the fields that this library
-// has added. Servers work without those fields. Any transport may drop the field Cluster.
+// diff describes how a received message differs from the one sent, or returns "" if they agree. A
+// transport without [raft.WithForwarding] may have been written for hashicorp/raft, so it is
+// allowed to drop the fields that this library has added. Servers work without those fields. Any
+// transport may drop the field Cluster.
 func (n *transportProbe) diff(got, want any) string {
 	_, forwards := n.trans[0].(raft.WithForwarding)
 	if got != nil && reflect.TypeOf(got) == reflect.TypeOf(want) && !reflect.ValueOf(got).IsNil() {
@@ -164,8 +167,8 @@ func (n *transportProbe) diff(got, want any) string {
 	return diffMessage(got, want)
 }
 
-// withoutMissing returns a copy of the expected message, want. An optional field that is zero in got is also zero in
-// the copy.
+// withoutMissing returns a copy of the expected message, want. An optional field that is zero in
+// got is also zero in the copy.
 func withoutMissing(got, want reflect.Value, isOptional func(reflect.StructField) bool) any {
 	less := reflect.New(want.Type())
 	less.Elem().Set(want)
@@ -177,8 +180,8 @@ func withoutMissing(got, want reflect.Value, isOptional func(reflect.StructField
 	return less.Interface()
 }
 
-// diffMessage describes how two messages differ, or returns "" if they are equal. Nil and empty slices are
-// equal.
+// diffMessage describes how two messages differ, or returns "" if they are equal. Nil and empty
+// slices are equal.
 func diffMessage(got, want any) string {
 	g, w := reflect.ValueOf(got), reflect.ValueOf(want)
 	if got == nil || g.Type() != w.Type() || g.IsNil() {

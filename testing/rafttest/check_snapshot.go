@@ -18,14 +18,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// CheckSnapshotStore tests an implementation of [raft.SnapshotStore]. Each check is a subtest of t with a
-// fresh store. The store may retain any number of older snapshots. One check searches the store's files for
-// the bytes of a snapshot, and corrupts them.
+// CheckSnapshotStore tests an implementation of [raft.SnapshotStore]. Each check is a subtest of t
+// with a fresh store. The store may retain any number of older snapshots. One check searches the
+// store's files for the bytes of a snapshot, and corrupts them.
 //
-// open opens the store in a directory, which is empty at first. To check persistence, the suite closes the
-// store, if it is an [io.Closer], and calls open again with the same directory; use [Volatile] for an
-// in-memory store. One check opens the files that a killed process would leave. The suite cannot detect a
-// missing fsync, which loses data only when the power fails.
+// open opens the store in a directory, which is empty at first. To check persistence, the suite
+// closes the store, if it is an [io.Closer], and calls open again with the same directory; use
+// [Volatile] for an in-memory store. One check opens the files that a killed process would leave.
+// The suite cannot detect a missing fsync, which loses data only when the power fails.
 func CheckSnapshotStore(t *testing.T, open func(dir string) (raft.SnapshotStore, error), options ...CheckOption) {
 	t.Helper()
 	o := newCheckOptions(options)
@@ -125,7 +125,8 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 		func(s *snapshotProbe) {
 			before, after := newSnapshotOf(5, 2, 100), newSnapshotOf(9, 2, 50_000)
 			sink := s.create(after)
-			s.cleanup(func() { _ = sink.Cancel() }) // close the sink's files, as the exit of a real process would
+			// Close the sink's files, as the exit of a real process would.
+			s.cleanup(func() { _ = sink.Cancel() })
 			s.verifyList()
 			s.write(before)
 			s.fill(sink, after)
@@ -174,7 +175,8 @@ var snapshotStoreChecks = []check[*snapshotProbe]{
 				s.must(sink.Close(), "%s Close", end)
 			}
 			s.must(sink.Cancel(), "Cancel after Close")
-			_, _ = sink.Write([]byte("more")) // a Write after Close may fail, but must not change the snapshot
+			// A Write after Close may fail, but must not change the snapshot.
+			_, _ = sink.Write([]byte("more"))
 			s.verifyOpen(snap)
 			s.reopen()
 			s.verifyOpen(snap)
@@ -365,8 +367,8 @@ func (s *snapshotProbe) checkDamage() {
 	}
 }
 
-// fileWith searches the store's directory for a file whose content equals data. It returns the file's path and
-// content, or "" if there is none.
+// fileWith searches the store's directory for a file whose content equals data. It returns the
+// file's path and content, or "" if there is none.
 func (s *snapshotProbe) fileWith(data []byte) (path string, content []byte) {
 	err := filepath.WalkDir(s.dir, func(name string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {
@@ -396,7 +398,8 @@ type snapshotOf struct {
 	data        []byte
 }
 
-// newSnapshotOf generates the data and metadata of a test snapshot; equal parameters give equal content.
+// newSnapshotOf generates the data and metadata of a test snapshot; equal parameters give equal
+// content.
 func newSnapshotOf(index, term uint64, size int) *snapshotOf {
 	return &snapshotOf{
 		index: index, term: term, configIndex: index / 2,
@@ -462,7 +465,8 @@ func (s *snapshotProbe) verifyList(want ...*snapshotOf) {
 	}
 }
 
-// verifyNewest checks that the store lists the given snapshot first, as its latest, with the right metadata.
+// verifyNewest checks that the store lists the given snapshot first, as its latest, with the right
+// metadata.
 func (s *snapshotProbe) verifyNewest(want *snapshotOf) {
 	metas := s.list()
 	if len(metas) == 0 {
@@ -508,8 +512,8 @@ func (s *snapshotProbe) verifyOpen(snap *snapshotOf) {
 	}
 }
 
-// read loads a snapshot from the store, and fails the check if its bytes or metadata differ from those written.
-// It returns the error if the snapshot cannot be opened or read.
+// read loads a snapshot from the store, and fails the check if its bytes or metadata differ from
+// those written. It returns the error if the snapshot cannot be opened or read.
 func (s *snapshotProbe) read(snap *snapshotOf) error {
 	meta, r, err := s.store.Open(snap.id)
 	if err != nil {

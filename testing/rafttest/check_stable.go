@@ -15,13 +15,13 @@ import (
 )
 
 // CheckStableStore tests an implementation of [raft.StableStore], including the optional interface
-// [raft.BatchStableStore]. Each check is a subtest of t with a fresh store. It does not matter whether Set and
-// SetUint64 share a key space, because raft never uses both methods on one key.
+// [raft.BatchStableStore]. Each check is a subtest of t with a fresh store. It does not matter
+// whether Set and SetUint64 share a key space, because raft never uses both methods on one key.
 //
-// open opens the store in a directory, which is empty at first. To check persistence, the suite closes the
-// store, if it is an [io.Closer], and calls open again with the same directory; use [Volatile] for an
-// in-memory store. One check opens the files that a killed process would leave. The suite cannot detect a
-// missing fsync, which loses data only when the power fails.
+// open opens the store in a directory, which is empty at first. To check persistence, the suite
+// closes the store, if it is an [io.Closer], and calls open again with the same directory; use
+// [Volatile] for an in-memory store. One check opens the files that a killed process would leave.
+// The suite cannot detect a missing fsync, which loses data only when the power fails.
 func CheckStableStore(t *testing.T, open func(dir string) (raft.StableStore, error), options ...CheckOption) {
 	t.Helper()
 	o := newCheckOptions(options)
@@ -270,7 +270,8 @@ func (s *stableProbe) checkSetAll() {
 	}
 }
 
-// stableProbe is the state of one running stable store check, including a model of the expected content.
+// stableProbe is the state of one running stable store check, including a model of the expected
+// content.
 type stableProbe struct {
 	*openStore[raft.StableStore]
 	values  map[string][]byte
@@ -301,8 +302,8 @@ func (s *stableProbe) setNumber(key string, n uint64) {
 	s.must(s.store.SetUint64([]byte(key), n), "SetUint64(%q, %d)", key, n)
 }
 
-// missing returns nil if the results of a read are valid for a missing key: a zero value, and no error or
-// "not found".
+// missing returns nil if the results of a read are valid for a missing key: a zero value, and no
+// error or "not found".
 func missing(zero bool, err error) error {
 	if err != nil && err.Error() != "not found" {
 		return err

@@ -14,9 +14,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file is the framework of the conformance suites. A check is a function that collects findings;
-// CheckLogStore and the other suites turn the findings into failed subtests. Checks do not report to the
-// testing.T, so the suites' own tests can run them on faulty implementations and inspect the findings.
+// This file is the framework of the conformance suites. A check is a function that collects
+// findings; CheckLogStore and the other suites turn the findings into failed subtests. Checks do
+// not report to the testing.T, so the suites' own tests can run them on faulty implementations and
+// inspect the findings.
 
 // checkLimit is the timeout of one check. Only a check that hangs reaches it.
 const checkLimit = 30 * time.Second
@@ -31,21 +32,22 @@ type checkOptions struct {
 	openFSM    func(dir string) (raft.DurableFSM, error)
 }
 
-// Volatile declares that a store loses its content when it is closed. The suite then never reopens the store,
-// and does not check persistence. Suites that open no directory ignore the option.
+// Volatile declares that a store loses its content when it is closed. The suite then never reopens
+// the store, and does not check persistence. Suites that open no directory ignore the option.
 func Volatile() CheckOption {
 	return func(o *checkOptions) { o.volatile = true }
 }
 
-// Deviation declares that the implementation is known to fail a check, and gives the reason why the failure is
-// acceptable. The argument check is the name of the subtest. If the check fails, the subtest logs the failures and is
-// marked as skipped. If the check passes, the subtest fails, so that the outdated option gets removed.
+// Deviation declares that the implementation is known to fail a check, and gives the reason why the
+// failure is acceptable. The argument check is the name of the subtest. If the check fails, the
+// subtest logs the failures and is marked as skipped. If the check passes, the subtest fails, so
+// that the outdated option gets removed.
 func Deviation(check, reason string) CheckOption {
 	return func(o *checkOptions) { o.deviations[check] = deviation{reason: reason} }
 }
 
-// RareDeviation declares that the implementation fails a check intermittently, and why this is accepted.
-// Unlike with [Deviation], the check is allowed to pass.
+// RareDeviation declares that the implementation fails a check intermittently, and why this is
+// accepted. Unlike with [Deviation], the check is allowed to pass.
 func RareDeviation(check, reason string) CheckOption {
 	return func(o *checkOptions) { o.deviations[check] = deviation{reason, true} }
 }
@@ -71,8 +73,8 @@ type check[R any] struct {
 	run       func(R)
 }
 
-// suite is the list of conformance checks for one interface, such as LogStore. Each check sets up a fresh instance of
-// the implementation under test.
+// suite is the list of conformance checks for one interface, such as LogStore. Each check sets up a
+// fresh instance of the implementation under test.
 type suite []check[*probe]
 
 // bindChecks builds a suite whose checks each run on a fresh result of setUp.
@@ -113,8 +115,8 @@ func (s suite) test(t *testing.T, o *checkOptions) {
 	}
 }
 
-// probe collects the failure messages (findings) and cleanups of one running conformance check, as a testing.T
-// does for a test.
+// probe collects the failure messages (findings) and cleanups of one running conformance check, as
+// a testing.T does for a test.
 type probe struct {
 	dir   string        // a temporary directory, empty at first
 	ended chan struct{} // closed when the check has returned, before the cleanups
@@ -136,8 +138,9 @@ func (v verdict) report(c check[*probe]) string {
 	return fmt.Sprintf("%s\ncontract:  %s\notherwise: %s", strings.Join(v.findings, "\n"), c.contract, c.otherwise)
 }
 
-// examine runs one conformance check and returns its result. The check has its own goroutine, so that a panic,
-// or a hang for longer than limit, becomes a failure message. A hang leaks the goroutine.
+// examine runs one conformance check and returns its result. The check has its own goroutine, so
+// that a panic, or a hang for longer than limit, becomes a failure message. A hang leaks the
+// goroutine.
 func examine(c check[*probe], dir string, limit time.Duration) verdict {
 	p := &probe{dir: dir, ended: make(chan struct{})}
 	done := p.spawn(func() {
@@ -200,7 +203,8 @@ func (p *probe) must(err error, format string, args ...any) {
 	}
 }
 
-// skipf ends the running check as skipped, with the reason why it does not apply to the implementation.
+// skipf ends the running check as skipped, with the reason why it does not apply to the
+// implementation.
 func (p *probe) skipf(format string, args ...any) {
 	p.mu.Lock()
 	p.skipped = fmt.Sprintf(format, args...)
@@ -231,7 +235,8 @@ func (p *probe) cleanUp() {
 	}
 }
 
-// openStore holds the store under test, which a check can close and reopen in its temporary directory.
+// openStore holds the store under test, which a check can close and reopen in its temporary
+// directory.
 type openStore[S any] struct {
 	*probe
 	open     func(dir string) (S, error)

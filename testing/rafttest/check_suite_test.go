@@ -72,8 +72,8 @@ func durable[S any](make func() S) func(dir string) (S, error) {
 	}
 }
 
-// The suites turn each deviation and each failure into the right subtest result. Some of those subtests must fail, so
-// this test runs the suite in a child process.
+// The suites turn each deviation and each failure into the right subtest result. Some of those
+// subtests must fail, so this test runs the suite in a child process.
 func TestCheckOptions(t *testing.T) {
 	const key = "RAFTTEST_CHECK_OPTIONS"
 	if os.Getenv(key) != "" {

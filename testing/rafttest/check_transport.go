@@ -13,18 +13,20 @@ import (
 )
 
 // CheckTransport tests an implementation of [raft.Transport], including the optional interfaces
-// [raft.WithPreVote], [raft.WithForwarding] and [raft.WithClose]. Each check is a subtest of t with fresh
-// transports.
+// [raft.WithPreVote], [raft.WithForwarding] and [raft.WithClose]. Each check is a subtest of t with
+// fresh transports.
 //
-// open returns n transports that can all reach each other. timeout is how long a call may wait for its
-// response: a minute in most checks, to tolerate a slow machine, and a fraction of a second in checks with an
-// unresponsive peer. The suite closes the transports that implement [raft.WithClose].
+// open returns n transports that can all reach each other. timeout is how long a call may wait for
+// its response: a minute in most checks, to tolerate a slow machine, and a fraction of a second in
+// checks with an unresponsive peer. The suite closes the transports that implement
+// [raft.WithClose].
 //
-// A transport may drop the Cluster field of messages, but must not change its value. If the field is dropped, a
-// [raft.ClusterID] does not protect the servers from other clusters.
+// A transport may drop the Cluster field of messages, but must not change its value. If the field
+// is dropped, a [raft.ClusterID] does not protect the servers from other clusters.
 //
-// The checks use a transport as a server does. They receive requests from Consumer, or through the heartbeat
-// handler once one is set. Pipelines are optional: see [raft.ErrPipelineReplicationNotSupported].
+// The checks use a transport as a server does. They receive requests from Consumer, or through the
+// heartbeat handler once one is set. Pipelines are optional: see
+// [raft.ErrPipelineReplicationNotSupported].
 func CheckTransport(t *testing.T, open func(n int, timeout time.Duration) ([]raft.Transport, error), options ...CheckOption) {
 	t.Helper()
 	transportSuite(open).test(t, newCheckOptions(options))

@@ -11,7 +11,8 @@ import (
 
 // This file has the longer checks of CheckTransport, except those of pipelines.
 
-// checkExchange makes one call, and verifies the request at the receiver and the response at the sender.
+// checkExchange makes one call, and verifies the request at the receiver and the response at the
+// sender.
 func (n *transportProbe) checkExchange(from, to int, handle *responder, e exchange) {
 	handle.set(e)
 	got := junkResponse(e.request)
@@ -52,8 +53,8 @@ func (n *transportProbe) checkConcurrentCalls() {
 	}
 }
 
-// checkEcho verifies that a call gets its own response and not that of another call. It sends a term to a peer, which
-// must answer with the same term.
+// checkEcho verifies that a call gets its own response and not that of another call. It sends a
+// term to a peer, which must answer with the same term.
 func (n *transportProbe) checkEcho(from, to int, term uint64) {
 	var got uint64
 	var err error
@@ -206,8 +207,8 @@ func (n *transportProbe) checkClosedPeer() {
 	n.reach(0, 2)
 }
 
-// reach sends RequestVote from one transport to another until a request is answered. It fails the check after 50
-// attempts. On a busy machine single attempts may time out.
+// reach sends RequestVote from one transport to another until a request is answered. It fails the
+// check after 50 attempts. On a busy machine single attempts may time out.
 func (n *transportProbe) reach(from, to int) {
 	const attempts = 50
 	var err error

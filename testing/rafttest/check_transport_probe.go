@@ -37,8 +37,8 @@ func (n *transportProbe) open(count int, timeout time.Duration) {
 
 func serverID(i int) raft.ServerID { return raft.ServerID(fmt.Sprint("server-", i)) }
 
-// serve passes the requests of transport i to handle, one at a time as a server does, until the check ends or
-// stop is called.
+// serve passes the requests of transport i to handle, one at a time as a server does, until the
+// check ends or stop is called.
 func (n *transportProbe) serve(i int, handle func(raft.RPC)) (stop func()) {
 	stopped := make(chan struct{})
 	requests := n.trans[i].Consumer()
@@ -61,7 +61,8 @@ func (n *transportProbe) serve(i int, handle func(raft.RPC)) (stop func()) {
 	}
 }
 
-// verifyRPC checks that only a snapshot request has a Reader, and that the response channel is buffered.
+// verifyRPC checks that only a snapshot request has a Reader, and that the response channel is
+// buffered.
 func (n *transportProbe) verifyRPC(rpc raft.RPC) {
 	_, isSnapshot := rpc.Command.(*raft.InstallSnapshotRequest)
 	if (rpc.Reader != nil) != isSnapshot {
@@ -84,14 +85,15 @@ func (n *transportProbe) unsupported(request any) bool {
 		_, ok = n.trans[0].(raft.WithForwarding)
 	case *raft.InstallSnapshotRequest:
 		if req.Delivery != 0 {
-			_, ok = n.trans[0].(raft.WithForwarding) // servers resume snapshots only over such transports
+			// Servers resume snapshots only over such transports.
+			_, ok = n.trans[0].(raft.WithForwarding)
 		}
 	}
 	return !ok
 }
 
-// send sends a request of any type. response must be of the matching type; data is the snapshot of an
-// InstallSnapshotRequest.
+// send sends a request of any type. response must be of the matching type; data is the snapshot of
+// an InstallSnapshotRequest.
 func (n *transportProbe) send(from, to int, request, response any, data io.Reader) error {
 	trans, id, addr := n.trans[from], serverID(to), n.trans[to].LocalAddr()
 	if n.unsupported(request) {
@@ -132,8 +134,8 @@ func (n *transportProbe) sendTo(pipe raft.AppendPipeline, term uint64) raft.Appe
 	return f
 }
 
-// echo is a request handler for transport checks. It answers AppendEntries and RequestVote with the request's
-// term, and other requests with an empty response.
+// echo is a request handler for transport checks. It answers AppendEntries and RequestVote with the
+// request's term, and other requests with an empty response.
 func echo(rpc raft.RPC) {
 	switch req := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:

@@ -159,8 +159,9 @@ func (f *faultyFuture) Error() error {
 	return nil
 }
 
-// futures returns a wrapper for pipelines. The wrapper collects futures in groups of the given size, and passes each
-// group to the callback, which may modify it. The group is then delivered on the Consumer channel.
+// futures returns a wrapper for pipelines. The wrapper collects futures in groups of the given
+// size, and passes each group to the callback, which may modify it. The group is then delivered on
+// the Consumer channel.
 func futures(group int, change func([]raft.AppendFuture)) func(raft.AppendPipeline) raft.AppendPipeline {
 	return func(pipe raft.AppendPipeline) raft.AppendPipeline {
 		changed, closed := make(chan raft.AppendFuture, 1000), make(chan struct{})
@@ -191,9 +192,9 @@ func futures(group int, change func([]raft.AppendFuture)) func(raft.AppendPipeli
 	}
 }
 
-// faultyTransports returns the conformance suite for a faulty transport. The first callback creates each faulty
-// transport, which is then wrapped around an InmemTransport. The second callback is called with each of these
-// InmemTransports.
+// faultyTransports returns the conformance suite for a faulty transport. The first callback creates
+// each faulty transport, which is then wrapped around an InmemTransport. The second callback is
+// called with each of these InmemTransports.
 func faultyTransports(open func() faultyTransport, note func(*raft.InmemTransport)) suite {
 	return transportSuite(func(n int, timeout time.Duration) ([]raft.Transport, error) {
 		all, err := openInmem(n, timeout)
@@ -207,8 +208,8 @@ func faultyTransports(open func() faultyTransport, note func(*raft.InmemTranspor
 	})
 }
 
-// delivering returns the conformance suite for a faulty transport. For each AppendEntries request, the transport calls
-// deliver to build the RPC that the receiver gets.
+// delivering returns the conformance suite for a faulty transport. For each AppendEntries request,
+// the transport calls deliver to build the RPC that the receiver gets.
 func delivering(deliver func(request any, answer chan raft.RPCResponse) raft.RPC) suite {
 	return transportSuite(func(n int, timeout time.Duration) ([]raft.Transport, error) {
 		all, err := openInmem(n, timeout)
@@ -233,7 +234,8 @@ func TestCheckTransportFindsFaults(t *testing.T) {
 		faults = append(faults, fault{name: name, found: found, suite: faultyTransports(open, func(*raft.InmemTransport) {})})
 		return &faults[len(faults)-1]
 	}
-	// addHang adds a test case with a transport that hangs. After the check, closing the underlying transports ends the hang.
+	// addHang adds a test case with a transport that hangs. After the check, closing the underlying
+	// transports ends the hang.
 	addHang := func(name string, open func(released <-chan struct{}) faultyTransport, found map[string]string) {
 		var mu sync.Mutex
 		var opened []*raft.InmemTransport

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// defaultLongstop is how long a test cluster waits for a condition before failing the test, unless
-	// LongstopTimeout is set.
+	// defaultLongstop is how long a test cluster waits for a condition before failing the test,
+	// unless LongstopTimeout is set.
 	defaultLongstop = 15 * time.Second
 
 	// pollInterval is the pause between two evaluations of an awaited condition.
@@ -28,48 +28,51 @@ type MakeClusterOpts struct {
 	// Peers is the number of servers.
 	Peers int
 
-	// Bootstrap gives every server an initial configuration with all servers as voters. Without it the
-	// servers are connected but have no configuration.
+	// Bootstrap gives every server an initial configuration with all servers as voters. Without it
+	// the servers are connected but have no configuration.
 	Bootstrap bool
 
-	// Conf is the configuration of every server, except that LocalID is derived from each server's address. If Conf is
-	// nil, the servers use short timeouts suitable for tests. A server logs to the test unless Logger or LogOutput is set.
+	// Conf is the configuration of every server, except that LocalID is derived from each server's
+	// address. If Conf is nil, the servers use short timeouts suitable for tests. A server logs to
+	// the test unless Logger or LogOutput is set.
 	Conf *raft.Config
 
-	// ConfigStoreFSM gives the servers FSMs that also record configurations: [MockFSMConfigStore] rather than
-	// [MockFSM].
+	// ConfigStoreFSM gives the servers FSMs that also record configurations: [MockFSMConfigStore]
+	// rather than [MockFSM].
 	ConfigStoreFSM bool
 
-	// MakeFSMFunc, if not nil, makes a server's FSM at every start. An FSM that is an [io.Closer] is closed
-	// when the test ends. Until then the test may inspect the FSM, or close it.
+	// MakeFSMFunc, if not nil, makes a server's FSM at every start. An FSM that is an [io.Closer]
+	// is closed when the test ends. Until then the test may inspect the FSM, or close it.
 	MakeFSMFunc func() raft.FSM
 
-	// LongstopTimeout is how long the cluster's helpers wait for a condition before failing the test; 15 seconds
-	// if it is 0.
+	// LongstopTimeout is how long the cluster's helpers wait for a condition before failing the
+	// test; 15 seconds if it is 0.
 	LongstopTimeout time.Duration
 
-	// MonotonicLogs gives the servers log stores that refuse gaps and overwrites, of type [MockMonotonicLogStore].
+	// MonotonicLogs gives the servers log stores that refuse gaps and overwrites, of type
+	// [MockMonotonicLogStore].
 	MonotonicLogs bool
 
 	// CommitTrackingLogs gives the servers log stores that also keep the commit index, of type
 	// [raft.InmemCommitTrackingStore]. It cannot be combined with MonotonicLogs.
 	CommitTrackingLogs bool
 
-	// PropagateError makes [MakeClusterCustomWithErr] return an error if a server does not start. Without PropagateError,
-	// such a server fails the test.
+	// PropagateError makes [MakeClusterCustomWithErr] return an error if a server does not start.
+	// Without PropagateError, such a server fails the test.
 	PropagateError bool
 
-	// Seed seeds the random faults of the network and the disks. A nonzero seed also gives the servers fixed IDs and
-	// addresses (server-1 at addr-1, and so on), so that runs can be compared. Two clusters that both have a nonzero seed
-	// cannot be merged, because their addresses collide.
+	// Seed seeds the random faults of the network and the disks. A nonzero seed also gives the
+	// servers fixed IDs and addresses (server-1 at addr-1, and so on), so that runs can be
+	// compared. Two clusters that both have a nonzero seed cannot be merged, because their
+	// addresses collide.
 	Seed uint64
 
 	// Network connects the servers. Nil means a new network without faults.
 	Network *Network
 
-	// MakeDisk makes the stores of a new or wiped server. If it is nil, the log and stable stores are in
-	// memory and snapshots are in a temporary directory. It cannot be combined with MonotonicLogs or
-	// CommitTrackingLogs.
+	// MakeDisk makes the stores of a new or wiped server. If it is nil, the log and stable stores
+	// are in memory and snapshots are in a temporary directory. It cannot be combined with
+	// MonotonicLogs or CommitTrackingLogs.
 	MakeDisk func(id raft.ServerID) (*Disk, error)
 
 	// Configure, if not nil, changes the configuration of each server, LocalID
@@ -77,8 +80,8 @@ type MakeClusterOpts struct {
 	Configure func(conf *raft.Config)
 }
 
-// Cluster is a group of servers in one process, connected by a [Network]. Nodes, Node and Network may be
-// called from any goroutine, all other methods only from the test's goroutine.
+// Cluster is a group of servers in one process, connected by a [Network]. Nodes, Node and Network
+// may be called from any goroutine, all other methods only from the test's goroutine.
 type Cluster struct {
 	t        *testing.T
 	opts     MakeClusterOpts
@@ -101,8 +104,8 @@ func MakeCluster(n int, t *testing.T, conf *raft.Config) *Cluster {
 	return MakeClusterCustom(t, &MakeClusterOpts{Peers: n, Bootstrap: true, Conf: conf})
 }
 
-// MakeClusterNoBootstrap starts a test cluster without bootstrapping it: the servers can reach each other and
-// wait for a configuration.
+// MakeClusterNoBootstrap starts a test cluster without bootstrapping it: the servers can reach each
+// other and wait for a configuration.
 func MakeClusterNoBootstrap(n int, t *testing.T, conf *raft.Config) *Cluster {
 	t.Helper()
 	return MakeClusterCustom(t, &MakeClusterOpts{Peers: n, Conf: conf})
@@ -119,8 +122,8 @@ func MakeClusterCustom(t *testing.T, opts *MakeClusterOpts) *Cluster {
 	return c
 }
 
-// MakeClusterCustomWithErr starts a cluster. If a server fails to start and opts.PropagateError is set, the cluster is
-// closed, and is returned together with that server's error.
+// MakeClusterCustomWithErr starts a cluster. If a server fails to start and opts.PropagateError is
+// set, the cluster is closed, and is returned together with that server's error.
 func MakeClusterCustomWithErr(t *testing.T, opts *MakeClusterOpts) (*Cluster, error) {
 	t.Helper()
 	c, err := newCluster(t, opts)
@@ -148,7 +151,9 @@ func newCluster(t *testing.T, opts *MakeClusterOpts) (*Cluster, error) {
 	if err := opts.validate(); err != nil {
 		return c, err
 	}
-	defer t.Cleanup(c.end) // registered last, so that it runs first: the servers stop before their directories are removed
+	// Registered last, so that it runs first: the servers stop before their directories are
+	// removed.
+	defer t.Cleanup(c.end)
 
 	var all raft.Configuration
 	for range opts.Peers {
@@ -195,7 +200,8 @@ func (c *Cluster) newNode() (*Node, error) {
 	n := &Node{cluster: c, conf: &conf}
 	n.addr, conf.LocalID = c.newName()
 	if conf.ProtocolVersion < 3 {
-		conf.LocalID = raft.ServerID(n.addr) // older protocol versions require the ID to be the address
+		// Older protocol versions require the ID to be the address.
+		conf.LocalID = raft.ServerID(n.addr)
 	}
 	if c.opts.Configure != nil {
 		c.opts.Configure(&conf)
@@ -257,8 +263,8 @@ func newStores(opts *MakeClusterOpts) (raft.LogStore, raft.StableStore) {
 	}
 }
 
-// FileSnapTest returns a new directory, and a snapshot store that keeps three snapshots there. The directory is removed
-// when the test ends.
+// FileSnapTest returns a new directory, and a snapshot store that keeps three snapshots there. The
+// directory is removed when the test ends.
 func FileSnapTest(t *testing.T) (string, *raft.FileSnapshotStore) {
 	t.Helper()
 	dir := t.TempDir()
@@ -269,8 +275,8 @@ func FileSnapTest(t *testing.T) (string, *raft.FileSnapshotStore) {
 	return dir, store
 }
 
-// Close resumes paused servers and hung disks, shuts all servers down and waits for them. It is called
-// automatically when the test ends, and may be called more than once.
+// Close resumes paused servers and hung disks, shuts all servers down and waits for them. It is
+// called automatically when the test ends, and may be called more than once.
 func (c *Cluster) Close() {
 	c.t.Helper()
 	futures := c.takeEnding()
@@ -305,8 +311,8 @@ func (c *Cluster) takeFSMs() []io.Closer {
 	return open
 }
 
-// closeAgain closes an FSM that the test may have closed already. If the second Close panics, the panic
-// becomes an error.
+// closeAgain closes an FSM that the test may have closed already. If the second Close panics, the
+// panic becomes an error.
 func closeAgain(fsm io.Closer) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -353,11 +359,12 @@ func (c *Cluster) Node(id raft.ServerID) *Node {
 	return nil
 }
 
-// AddNode starts a new server that is connected to the others but has no configuration. It fails the test if
-// the server does not start.
+// AddNode starts a new server that is connected to the others but has no configuration. It fails
+// the test if the server does not start.
 func (c *Cluster) AddNode() *Node {
 	c.t.Helper()
-	defer c.t.Cleanup(c.end) // registered last, so that the servers stop before their directories are removed
+	// Registered last, so that the servers stop before their directories are removed.
+	defer c.t.Cleanup(c.end)
 	n, err := c.newNode()
 	if err == nil {
 		err = n.Start()
@@ -368,8 +375,9 @@ func (c *Cluster) AddNode() *Node {
 	return n
 }
 
-// Merge moves the servers of other into c, and joins the two networks. The two groups stay partitioned until
-// [Cluster.FullyConnect] is called. Merge fails the test if an address occurs in both clusters.
+// Merge moves the servers of other into c, and joins the two networks. The two groups stay
+// partitioned until [Cluster.FullyConnect] is called. Merge fails the test if an address occurs in
+// both clusters.
 func (c *Cluster) Merge(other *Cluster) {
 	c.t.Helper()
 	if err := c.network.merge(other.network); err != nil {
@@ -384,16 +392,16 @@ func (c *Cluster) Merge(other *Cluster) {
 	c.nodes = append(c.nodes, moved...)
 }
 
-// RemoveServer makes c forget a server: the cluster's helpers no longer check it or shut it down. The Raft
-// configuration does not change.
+// RemoveServer makes c forget a server: the cluster's helpers no longer check it or shut it down.
+// The Raft configuration does not change.
 func (c *Cluster) RemoveServer(id raft.ServerID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.nodes = slices.DeleteFunc(c.nodes, func(n *Node) bool { return n.id == id })
 }
 
-// IndexOf returns the position of r's server in [Cluster.Nodes], or -1 if r is not a running server of this
-// cluster.
+// IndexOf returns the position of r's server in [Cluster.Nodes], or -1 if r is not a running server
+// of this cluster.
 func (c *Cluster) IndexOf(r *raft.Raft) int {
 	return slices.IndexFunc(c.Nodes(), func(n *Node) bool { return r != nil && n.Raft() == r })
 }

@@ -22,7 +22,8 @@ func TestClusterIDSurvivesCrash(t *testing.T) {
 			}
 			return nil
 		})
-		c.WaitForApplied(acknowledge(c, "second")) // a server stores the cluster ID before it applies later entries
+		// A server stores the cluster ID before it applies later entries.
+		c.WaitForApplied(acknowledge(c, "second"))
 		for _, n := range c.Nodes() {
 			n.Crash()
 		}

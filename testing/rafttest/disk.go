@@ -13,13 +13,14 @@ import (
 // ErrCrashed is returned by every store that was obtained from a [Disk] before its latest crash.
 var ErrCrashed = errors.New("the disk has crashed")
 
-// Disk wraps the stores of one server and injects faults into them. The underlying stores hold the durable
-// content. The server uses the wrappers from LogStore, StableStore and SnapshotStore, which are valid until
-// the next Crash. A wrapper implements [raft.MonotonicLogStore], [raft.CommitTrackingLogStore] or
-// [raft.BatchStableStore] exactly if the underlying store does.
+// Disk wraps the stores of one server and injects faults into them. The underlying stores hold the
+// durable content. The server uses the wrappers from LogStore, StableStore and SnapshotStore, which
+// are valid until the next Crash. A wrapper implements [raft.MonotonicLogStore],
+// [raft.CommitTrackingLogStore] or [raft.BatchStableStore] exactly if the underlying store does.
 //
-// A new Disk has no faults. Faults affect only writes, that is, changes to the log, the stable store or a snapshot.
-// Reads never block, and fail only after a crash. All methods may be called from any goroutine.
+// A new Disk has no faults. Faults affect only writes, that is, changes to the log, the stable
+// store or a snapshot. Reads never block, and fail only after a crash. All methods may be called
+// from any goroutine.
 type Disk struct {
 	// Immutable: the underlying stores, which survive crashes.
 	logs   raft.LogStore
@@ -50,8 +51,8 @@ type DiskCounts struct {
 	Forgotten      int // writes that were acknowledged and lost, see SetLying
 }
 
-// NewDisk returns a disk on top of the given stores, which hold the durable content. seed seeds its random
-// choices. logs and stable may be the same object.
+// NewDisk returns a disk on top of the given stores, which hold the durable content. seed seeds its
+// random choices. logs and stable may be the same object.
 func NewDisk(logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore, seed uint64) *Disk {
 	return &Disk{
 		logs: logs, stable: stable, snaps: snaps,
@@ -60,8 +61,8 @@ func NewDisk(logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotSto
 	}
 }
 
-// NewMemDisk returns an empty in-memory disk. Its log store tracks the commit index, its stable store
-// supports SetAll, and its snapshot store retains one snapshot.
+// NewMemDisk returns an empty in-memory disk. Its log store tracks the commit index, its stable
+// store supports SetAll, and its snapshot store retains one snapshot.
 func NewMemDisk(seed uint64) *Disk {
 	store := raft.NewInmemCommitTrackingStore()
 	return NewDisk(store, store, raft.NewInmemSnapshotStore(), seed)
@@ -81,25 +82,26 @@ func (d *Disk) Hang() { d.gate.Hold() }
 // Release unblocks the writes that Hang holds up.
 func (d *Disk) Release() { d.gate.Release() }
 
-// Fail makes log and snapshot writes fail with err, including writes in progress. As on a full disk, a failed
-// append or deletion may be partly done, without leaving a gap. Fail(nil) ends the fault.
+// Fail makes log and snapshot writes fail with err, including writes in progress. As on a full
+// disk, a failed append or deletion may be partly done, without leaving a gap. Fail(nil) ends the
+// fault.
 func (d *Disk) Fail(err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.failure = err
 }
 
-// FailStable makes writes to the stable store fail with err and have no effect, including writes in progress.
-// FailStable(nil) ends the fault.
+// FailStable makes writes to the stable store fail with err and have no effect, including writes in
+// progress. FailStable(nil) ends the fault.
 func (d *Disk) FailStable(err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.stableFailure = err
 }
 
-// SetLying makes the disk acknowledge writes before they are durable. A crash then picks a random point within the last
-// tenth of a second, and undoes all writes after that point, if there are any. Compacting the log or finishing a
-// snapshot makes all earlier writes durable.
+// SetLying makes the disk acknowledge writes before they are durable. A crash then picks a random
+// point within the last tenth of a second, and undoes all writes after that point, if there are
+// any. Compacting the log or finishing a snapshot makes all earlier writes durable.
 //
 // No cluster is safe on such a disk. Use it to verify that your checks detect lost writes.
 func (d *Disk) SetLying(lying bool) {

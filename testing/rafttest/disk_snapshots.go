@@ -8,7 +8,8 @@ import (
 
 // This file has the snapshot store wrapper of a Disk.
 
-// SnapshotStore returns a snapshot store that is subject to the disk's faults, for use until the next crash.
+// SnapshotStore returns a snapshot store that is subject to the disk's faults, for use until the
+// next crash.
 func (d *Disk) SnapshotStore() raft.SnapshotStore { return &diskSnapshots{d, d.present()} }
 
 type diskSnapshots struct {
@@ -54,8 +55,8 @@ func (s *diskSnapshots) write(w *write) error {
 	return s.disk.write(s.boot, w, &s.disk.counts.SnapshotWrites)
 }
 
-// whole turns a function into an all-or-nothing disk write. Depending on the fraction of the write that is to take
-// effect, the function is either called or skipped.
+// whole turns a function into an all-or-nothing disk write. Depending on the fraction of the write
+// that is to take effect, the function is either called or skipped.
 func whole(do func() error) func(fraction) (int, int, error) {
 	return func(f fraction) (int, int, error) {
 		if f.of(1) == 0 {
@@ -65,15 +66,15 @@ func whole(do func() error) func(fraction) (int, int, error) {
 	}
 }
 
-// diskSink wraps a snapshot sink to inject a Disk's faults into its writes. A crash neither closes nor cancels
-// the underlying sink.
+// diskSink wraps a snapshot sink to inject a Disk's faults into its writes. A crash neither closes
+// nor cancels the underlying sink.
 type diskSink struct {
 	*diskSnapshots
 	sink raft.SnapshotSink
 }
 
-// Write passes snapshot data to the underlying sink, subject to the disk's faults. It adds no latency, like a
-// write to a file before its fsync.
+// Write passes snapshot data to the underlying sink, subject to the disk's faults. It adds no
+// latency, like a write to a file before its fsync.
 func (s *diskSink) Write(p []byte) (written int, err error) {
 	err = s.write(&write{instant: true, do: func(f fraction) (int, int, error) {
 		var err error

@@ -41,7 +41,8 @@ func (s *diskLogs) extended() raft.LogStore {
 	}
 }
 
-// StableStore returns a stable store that is subject to the disk's faults, for use until the next crash.
+// StableStore returns a stable store that is subject to the disk's faults, for use until the next
+// crash.
 func (d *Disk) StableStore() raft.StableStore {
 	s := &diskStable{disk: d, boot: d.present()}
 	if b, ok := d.stable.(raft.BatchStableStore); ok {
@@ -57,9 +58,12 @@ func (d *Disk) present() *boot {
 }
 
 type diskLogs struct {
-	disk   *Disk
-	boot   *boot
-	ranges raft.LogStore // the result of ReadsLogsOf: the outermost wrapper, or nil if the underlying store has no ReadLogs
+	disk *Disk
+	boot *boot
+
+	// ranges is the result of ReadsLogsOf: the outermost wrapper, or nil if the underlying store
+	// has no ReadLogs.
+	ranges raft.LogStore
 }
 
 func (s *diskLogs) FirstIndex() (index uint64, err error) {
@@ -100,8 +104,9 @@ func (s *diskLogs) StoreLogs(logs []*raft.Log) error {
 	})
 }
 
-// store writes entries to the underlying log store. The parameter all is true if logs is the whole batch. Only then is
-// the staged commit index written too, because that index may lie beyond the end of a partly written batch.
+// store writes entries to the underlying log store. The parameter all is true if logs is the whole
+// batch. Only then is the staged commit index written too, because that index may lie beyond the
+// end of a partly written batch.
 func (s *diskLogs) store(logs []*raft.Log, all bool) error {
 	commit := s.boot.staged.Swap(0)
 	if !all {
@@ -126,14 +131,16 @@ func (s *diskLogs) beforeStore(logs []*raft.Log) (revert func()) {
 	lo, hi := logs[0].Index, logs[len(logs)-1].Index
 	before := s.entries(lo, hi)
 	return func() {
-		_ = s.disk.logs.DeleteRange(lo, hi) // errors are ignored, because Crash has no way to report them
+		// Errors are ignored, because Crash has no way to report them.
+		_ = s.disk.logs.DeleteRange(lo, hi)
 		_ = s.disk.logs.StoreLogs(before)
 	}
 }
 
-// DeleteRange deletes entries in an order that leaves no gap if it is interrupted: backward if the range includes the last
-// entry, otherwise forward. A deletion of the whole log also runs backward: this log may conflict with the leader's, and
-// an interrupted deletion must not leave only the newest, conflicting entries.
+// DeleteRange deletes entries in an order that leaves no gap if it is interrupted: backward if the
+// range includes the last entry, otherwise forward. A deletion of the whole log also runs backward:
+// this log may conflict with the leader's, and an interrupted deletion must not leave only the
+// newest, conflicting entries.
 func (s *diskLogs) DeleteRange(lo, hi uint64) error {
 	w := &write{do: func(f fraction) (int, int, error) { return s.delete(lo, hi, f) }}
 	if s.reachesEnd(hi) {
@@ -201,9 +208,9 @@ type diskCommits struct {
 	store raft.CommitTrackingLogStore
 }
 
-// StageCommitIndex keeps a commit index in memory, to be written with the next entries. The index is not passed on
-// yet, because the underlying store might persist it at once, and a crash would then leave a commit index beyond the
-// written entries.
+// StageCommitIndex keeps a commit index in memory, to be written with the next entries. The index
+// is not passed on yet, because the underlying store might persist it at once, and a crash would
+// then leave a commit index beyond the written entries.
 func (c diskCommits) StageCommitIndex(index uint64) error {
 	return c.logs.disk.read(c.logs.boot, func() error {
 		c.logs.boot.staged.Store(index)
@@ -248,8 +255,8 @@ func (s *diskStable) SetUint64(key []byte, value uint64) error {
 	return s.write(func() error { return s.disk.stable.SetUint64(key, value) }, raft.StableValue{Key: key, Number: value})
 }
 
-// write calls the function do, which sets values in the stable store. The call counts as one atomic write and is
-// subject to the disk's faults.
+// write calls the function do, which sets values in the stable store. The call counts as one atomic
+// write and is subject to the disk's faults.
 func (s *diskStable) write(do func() error, values ...raft.StableValue) error {
 	return s.disk.write(s.boot, &write{
 		do:      whole(do),
@@ -258,8 +265,8 @@ func (s *diskStable) write(do func() error, values ...raft.StableValue) error {
 	}, &s.disk.counts.StableWrites)
 }
 
-// before returns a function that restores the current values of the given keys. A missing key is restored as
-// empty, because a StableStore cannot delete keys.
+// before returns a function that restores the current values of the given keys. A missing key is
+// restored as empty, because a StableStore cannot delete keys.
 func (s *diskStable) before(values []raft.StableValue) (revert func()) {
 	var old []func() error
 	for _, v := range values {
@@ -288,8 +295,8 @@ func (b *diskBatches) SetAll(values []raft.StableValue) error {
 	return b.write(func() error { return b.store.SetAll(values) }, values...)
 }
 
-// SetsAllOf returns the wrapper itself to enable SetAll, or nil if a server would not use the SetAll of the
-// underlying store.
+// SetsAllOf returns the wrapper itself to enable SetAll, or nil if a server would not use the
+// SetAll of the underlying store.
 func (b *diskBatches) SetsAllOf() raft.StableStore {
 	if _, ok := setsAll(b.disk.stable); !ok {
 		return nil

@@ -134,8 +134,9 @@ func (s slowLogs) StoreLogs(logs []*raft.Log) error {
 	return s.LogStore.StoreLogs(logs)
 }
 
-// When Crash interrupts a write, it may still read the write's entries. The write must therefore not return until Crash
-// has finished reading them. Conversely, Crash waits for a write that has already reached the underlying store.
+// When Crash interrupts a write, it may still read the write's entries. The write must therefore
+// not return until Crash has finished reading them. Conversely, Crash waits for a write that has
+// already reached the underlying store.
 func TestDiskCrashWaits(t *testing.T) {
 	for _, hang := range []bool{true, false} {
 		race.Synctest(t, func(t *testing.T) {
@@ -364,8 +365,8 @@ func spiedDisk(t *testing.T) (*Disk, *spy) {
 	return NewDisk(s, s, s, 1), s
 }
 
-// After a crash, the stores that the Disk handed out earlier return ErrCrashed, and pass no more calls to the
-// underlying stores.
+// After a crash, the stores that the Disk handed out earlier return ErrCrashed, and pass no more
+// calls to the underlying stores.
 func TestDiskDead(t *testing.T) {
 	d, s := spiedDisk(t)
 	calls := storeCalls(t, d)
@@ -578,7 +579,8 @@ func TestDiskCommitIndex(t *testing.T) {
 		if want := map[bool]uint64{true: 6, false: 2}[how == "all"]; commit != want {
 			t.Errorf("the commit index is %d after a write of which %s was done", commit, how)
 		}
-		must(t, s.StoreLogs(entries(last+1, last+1))) // this write must not store the commit index that was staged before the crash
+		// This write must not store the commit index that was staged before the crash.
+		must(t, s.StoreLogs(entries(last+1, last+1)))
 		if after, _ := s.GetCommitIndex(); after != commit {
 			t.Errorf("commit index became %d without being staged", after)
 		}

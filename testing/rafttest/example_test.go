@@ -16,8 +16,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// Two transports exchange a request and its answer, without any node. After the link from the receiver to the sender
-// is cut, the answer is lost and the call times out.
+// Two transports exchange a request and its answer, without any node. After the link from the
+// receiver to the sender is cut, the answer is lost and the call times out.
 func ExampleNetwork() {
 	network := rafttest.NewNetwork(1)
 	a, b := network.Join("a"), network.Join("b")
@@ -114,9 +114,10 @@ func (s wordsSnapshot) Persist(sink raft.SnapshotSink) error {
 
 func (s wordsSnapshot) Release() {}
 
-// Model.Check compares a history of client calls with the committed log. In this example it finds a read that misses an
-// earlier write. You can get the log from the leader, or from an FSM that records the entries. Each entry must carry
-// the Extensions of its operation, which the client passes to [Raft.ApplyLog].
+// Model.Check compares a history of client calls with the committed log. In this example it finds a
+// read that misses an earlier write. You can get the log from the leader, or from an FSM that
+// records the entries. Each entry must carry the Extensions of its operation, which the client
+// passes to [Raft.ApplyLog].
 func ExampleModel() {
 	history := rafttest.NewHistory()
 

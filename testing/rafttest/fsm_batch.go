@@ -4,8 +4,9 @@ package rafttest
 
 import "github.com/hashicorp/raft"
 
-// ApplyBatch applies several entries in order and returns a result for each; see [raft.BatchingFSM]. The result of a
-// command is the same as with Apply, and the result of a configuration entry is nil.
+// ApplyBatch applies several entries in order and returns a result for each; see
+// [raft.BatchingFSM]. The result of a command is the same as with Apply, and the result of a
+// configuration entry is nil.
 func (m *MockFSM) ApplyBatch(logs []*raft.Log) []any {
 	m.Lock()
 	defer m.Unlock()

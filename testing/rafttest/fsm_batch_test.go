@@ -11,8 +11,9 @@ import (
 
 var _ raft.BatchingFSM = (*MockFSM)(nil)
 
-// ApplyBatch returns a count for each command and nil for a configuration. This test calls it directly. With the build tag
-// batchtest, all test clusters use ApplyBatch, so the package's other tests cover batching inside a node.
+// ApplyBatch returns a count for each command and nil for a configuration. This test calls it
+// directly. With the build tag batchtest, all test clusters use ApplyBatch, so the package's other
+// tests cover batching inside a node.
 func TestApplyBatch(t *testing.T) {
 	var fsm MockFSM
 	conf := raft.Configuration{Servers: []raft.Server{{ID: "a", Address: "b"}}}

@@ -50,7 +50,8 @@ func tableDigest(f *tableFSM) (string, sumFunc) {
 	return "table/1", summed(f.table)
 }
 
-// digestingFile is a fileFSM with a digest. As a planted bug, the digest can include the FSM's position in the log.
+// digestingFile is a fileFSM with a digest. As a planted bug, the digest can include the FSM's
+// position in the log.
 type digestingFile struct {
 	*fileFSM
 	hasPosition bool
@@ -199,7 +200,8 @@ func (f haltingBatches) ApplyBatch(entries []*raft.Log) []any {
 	return responses
 }
 
-// Simulate restarts a server whose FSM returns a Halt, and the restarted server applies the failed entry exactly once.
+// Simulate restarts a server whose FSM returns a Halt, and the restarted server applies the failed
+// entry exactly once.
 func TestSimulateRestartsAfterAHalt(t *testing.T) {
 	for seed, wrap := range []func(*haltingSum) raft.FSM{
 		func(f *haltingSum) raft.FSM { return f },

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft/testing/internal/gate"
 )
 
-// heldBy wraps fsm so that it can be paused: every call blocks while g is held. The wrapper has exactly the optional
-// methods that fsm has.
+// heldBy wraps fsm so that it can be paused: every call blocks while g is held. The wrapper has
+// exactly the optional methods that fsm has.
 func heldBy(fsm raft.FSM, g *gate.Gate) raft.FSM {
 	h := &heldFSM{fsm, g}
 	batching, isBatching := fsm.(raft.BatchingFSM)

@@ -6,8 +6,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// heldLogger blocks every log call while its server is paused. A server logs before it steps down or campaigns, so
-// blocking the log call keeps a paused server from doing either.
+// heldLogger blocks every log call while its server is paused. A server logs before it steps down
+// or campaigns, so blocking the log call keeps a paused server from doing either.
 type heldLogger struct {
 	hclog.Logger
 	endpoint *endpoint

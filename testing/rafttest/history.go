@@ -34,15 +34,15 @@ func (k OperationKind) String() string {
 type Outcome int
 
 const (
-	// Unknown means that the operation may have taken effect, or may do so later. It is also the outcome of a
-	// call that has not returned.
+	// Unknown means that the operation may have taken effect, or may do so later. It is also the
+	// outcome of a call that has not returned.
 	Unknown Outcome = iota
 
 	// Done means that the operation took effect between its call and its return.
 	Done
 
-	// Refused means that the operation had no effect and never will. For a read it only means that there is
-	// no result.
+	// Refused means that the operation had no effect and never will. For a read it only means that
+	// there is no result.
 	Refused
 )
 
@@ -58,8 +58,8 @@ func (o Outcome) String() string {
 	}
 }
 
-// OutcomeOf classifies the error of [raft.Raft.Apply] or a similar call. The result says whether the command took
-// effect, had no effect, or has an unknown outcome.
+// OutcomeOf classifies the error of [raft.Raft.Apply] or a similar call. The result says whether
+// the command took effect, had no effect, or has an unknown outcome.
 func OutcomeOf(err error) Outcome {
 	switch err {
 	case nil:
@@ -75,8 +75,8 @@ func OutcomeOf(err error) Outcome {
 
 // Operation is one call of a client to a cluster.
 type Operation struct {
-	// ID identifies the operation; it is nonzero and unique within a history. The log entry of a write carries the
-	// ID, see [Operation.Extensions].
+	// ID identifies the operation; it is nonzero and unique within a history. The log entry of a
+	// write carries the ID, see [Operation.Extensions].
 	ID uint64
 
 	Client int
@@ -92,13 +92,13 @@ type Operation struct {
 	Result  any    // the response of the FSM to a write, or the result of a read
 	Index   uint64 // the log index of a write whose outcome is Done
 
-	// Call and Return are sequence numbers, from 1, in the total order of the history's calls and returns. An
-	// operation precedes another if it returned before the other was called. Return is 0 while the call is
-	// pending.
+	// Call and Return are sequence numbers, from 1, in the total order of the history's calls and
+	// returns. An operation precedes another if it returned before the other was called. Return is
+	// 0 while the call is pending.
 	Call, Return uint64
 
-	// CalledAt and ReturnedAt are the times since the history began. They are only for reports: they cannot order
-	// operations, because many operations may happen at the same virtual time.
+	// CalledAt and ReturnedAt are the times since the history began. They are only for reports:
+	// they cannot order operations, because many operations may happen at the same virtual time.
 	CalledAt, ReturnedAt time.Duration
 }
 
@@ -145,8 +145,8 @@ type History struct {
 // NewHistory returns an empty history that begins now.
 func NewHistory() *History { return &History{start: time.Now()} }
 
-// Begin records a call that is about to be made, and sets its ID, Call and CalledAt. Change the returned
-// operation only through End.
+// Begin records a call that is about to be made, and sets its ID, Call and CalledAt. Change the
+// returned operation only through End.
 func (h *History) Begin(op Operation) *Operation {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -156,8 +156,8 @@ func (h *History) Begin(op Operation) *Operation {
 	return &op
 }
 
-// End records that the call has returned. It calls finish, under the history's lock, to set the outcome and
-// the result.
+// End records that the call has returned. It calls finish, under the history's lock, to set the
+// outcome and the result.
 func (h *History) End(op *Operation, finish func(*Operation)) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -47,15 +47,17 @@ type Model struct {
 	// It may be nil if there are no reads.
 	Read func(fsm raft.FSM, query any) any
 
-	// Equal compares the responses of writes and the results of reads. If it is nil, errors are compared by
-	// their text and other values with [reflect.DeepEqual].
+	// Equal compares the responses of writes and the results of reads. If it is nil, errors are
+	// compared by their text and other values with [reflect.DeepEqual].
 	Equal func(a, b any) bool
 
-	unmarked bool // the cluster's FSMs did not see the entries' Extensions, so a replay strips them too
+	// unmarked is true if the cluster's FSMs did not see the entries' Extensions, so a replay
+	// strips them too.
+	unmarked bool
 }
 
-// apply applies an entry to fsm and returns the response. It first strips the Extensions if the cluster's FSMs
-// did not see them.
+// apply applies an entry to fsm and returns the response. It first strips the Extensions if the
+// cluster's FSMs did not see them.
 func (m Model) apply(fsm raft.FSM, e raft.Log) any {
 	if m.unmarked {
 		e.Extensions = nil
@@ -63,20 +65,22 @@ func (m Model) apply(fsm raft.FSM, e raft.Log) any {
 	return sim.ApplyTo(fsm, &e)
 }
 
-// Check returns nil if a history is linearizable. committed must hold every command that the cluster has
-// committed, in index order. The error joins the first few violations, each of type [*Violation].
+// Check returns nil if a history is linearizable. committed must hold every command that the
+// cluster has committed, in index order. The error joins the first few violations, each of type
+// [*Violation].
 //
-// The check is exact and takes nearly linear time, because the log gives the order of the writes. It verifies
-// that
+// The check is exact and takes nearly linear time, because the log gives the order of the writes.
+// It verifies that
 //
-//   - every command in the log belongs to an operation, and occurs only once; an acknowledged
-//     write is in the log at the index that its client was told, and a refused write is not in the log;
+//   - every command in the log belongs to an operation, and occurs only once; an acknowledged write
+//     is in the log at the index that its client was told, and a refused write is not in the log;
 //   - if one write returned before another was called, the first precedes the second in the log;
 //   - the responses are those of a replay of the log on a fresh FSM;
-//   - each read's result matches the replayed state after some entry. That state includes every write that returned
-//     before the read was called, includes no write that was called after the read returned, and is no older than the
-//     state seen by any read that returned before this read was called. Each read is matched to the earliest such
-//     state, which leaves the most states available to later reads.
+//   - each read's result matches the replayed state after some entry. That state includes every
+//     write that returned before the read was called, includes no write that was called after the
+//     read returned, and is no older than the state seen by any read that returned before this read
+//     was called. Each read is matched to the earliest such state, which leaves the most states
+//     available to later reads.
 func (m Model) Check(ops []Operation, committed []raft.Log) error {
 	c := &logCheck{Model: m, log: committed, at: map[uint64]uint64{}}
 	if c.Equal == nil {
@@ -90,7 +94,8 @@ func (m Model) Check(ops []Operation, committed []raft.Log) error {
 	return errors.Join(c.broken...)
 }
 
-// logCheck is the working state of one linearizability check of a history against the committed log.
+// logCheck is the working state of one linearizability check of a history against the committed
+// log.
 type logCheck struct {
 	Model
 	log    []raft.Log
@@ -120,8 +125,8 @@ func (c *logCheck) sort(ops []Operation) {
 	slices.SortFunc(c.reads, byCall)
 }
 
-// locate finds the log index of each client write. It reports a violation for a committed entry that no client
-// sent, that was refused, or that occurs twice.
+// locate finds the log index of each client write. It reports a violation for a committed entry
+// that no client sent, that was refused, or that occurs twice.
 func (c *logCheck) locate() {
 	byID := make(map[uint64]*Operation, len(c.writes))
 	for _, op := range c.writes {
@@ -144,7 +149,8 @@ func (c *logCheck) locate() {
 	}
 }
 
-// acknowledged checks that every acknowledged write is in the log, at the index that its client was told.
+// acknowledged checks that every acknowledged write is in the log, at the index that its client was
+// told.
 func (c *logCheck) acknowledged() {
 	for _, op := range c.writes {
 		switch at := c.at[op.ID]; {
@@ -157,8 +163,8 @@ func (c *logCheck) acknowledged() {
 	}
 }
 
-// order checks that the log respects real time: if write A returned before write B was called, A must precede B in the
-// log.
+// order checks that the log respects real time: if write A returned before write B was called, A
+// must precede B in the log.
 func (c *logCheck) order() {
 	last := newest(c.writes, c.place)
 	for _, op := range c.writes {
@@ -172,9 +178,9 @@ func (c *logCheck) order() {
 // place returns the log index of a write, or 0 if the write is not in the log.
 func (c *logCheck) place(op *Operation) uint64 { return c.at[op.ID] }
 
-// newest returns a lookup function. Given the sequence number of a call, the function finds the operation with the
-// highest log index among those that succeeded before that call. Successive lookups must not use decreasing sequence
-// numbers.
+// newest returns a lookup function. Given the sequence number of a call, the function finds the
+// operation with the highest log index among those that succeeded before that call. Successive
+// lookups must not use decreasing sequence numbers.
 func newest(ops []*Operation, index func(*Operation) uint64) func(call uint64) (*Operation, uint64) {
 	returned := slices.DeleteFunc(slices.Clone(ops), func(op *Operation) bool { return op.Return == 0 || op.Outcome != Done })
 	slices.SortFunc(returned, func(a, b *Operation) int { return cmp.Compare(a.Return, b.Return) })
@@ -191,16 +197,17 @@ func newest(ops []*Operation, index func(*Operation) uint64) func(call uint64) (
 	}
 }
 
-// readPoint is a read and the range of states that the read may have observed. The range runs from the state after entry
-// lo to the state after entry hi.
+// readPoint is a read and the range of states that the read may have observed. The range runs from
+// the state after entry lo to the state after entry hi.
 type readPoint struct {
 	op     *Operation
 	lo, hi uint64
 	tried  bool // readAt has examined this read, and has raised lo to the state that earlier reads saw
 }
 
-// readPoints returns a range of log indexes for each read. The read may have seen the state after any entry in that
-// range. The range is bounded by the writes that precede and follow the read in real time.
+// readPoints returns a range of log indexes for each read. The read may have seen the state after
+// any entry in that range. The range is bounded by the writes that precede and follow the read in
+// real time.
 func (c *logCheck) readPoints() []*readPoint {
 	points := make([]*readPoint, len(c.reads))
 	last := newest(c.writes, c.place)
@@ -231,7 +238,8 @@ func (c *logCheck) lastIndex() uint64 {
 	return c.log[len(c.log)-1].Index
 }
 
-// replay applies the log to a fresh FSM, and compares the recorded responses and read results with those of that FSM.
+// replay applies the log to a fresh FSM, and compares the recorded responses and read results with
+// those of that FSM.
 func (c *logCheck) replay() {
 	byIndex := make(map[uint64]*Operation, len(c.writes))
 	for _, op := range c.writes {
@@ -252,8 +260,9 @@ func (c *logCheck) replay() {
 	}
 }
 
-// readAt compares the pending reads, sorted by call, with the FSM's state after the entry at index, and returns the
-// reads that remain pending. A read that does not match, and cannot have seen a later state, is a violation.
+// readAt compares the pending reads, sorted by call, with the FSM's state after the entry at index,
+// and returns the reads that remain pending. A read that does not match, and cannot have seen a
+// later state, is a violation.
 func (c *logCheck) readAt(fsm raft.FSM, index uint64, points []*readPoint) []*readPoint {
 	kept := points[:0]
 	limit := ^uint64(0) // the earliest Return of any read that remains pending
@@ -271,7 +280,8 @@ func (c *logCheck) readAt(fsm raft.FSM, index uint64, points []*readPoint) []*re
 			kept = append(kept, p)
 			limit = min(limit, p.op.Return)
 		default:
-			if len(c.broken) < sim.MaxViolations { // limits the calls of wrongRead, each of which replays the whole log
+			// Limits the calls of wrongRead, each of which replays the whole log.
+			if len(c.broken) < sim.MaxViolations {
 				c.wrongRead(p)
 			}
 		}
@@ -279,8 +289,9 @@ func (c *logCheck) readAt(fsm raft.FSM, index uint64, points []*readPoint) []*re
 	return kept
 }
 
-// wrongRead adds the violation for a read with a wrong result. It replays the log to tell whether the result comes
-// from a state that is too old, from a state that is too new, or from no state at all.
+// wrongRead adds the violation for a read with a wrong result. It replays the log to tell whether
+// the result comes from a state that is too old, from a state that is too new, or from no state at
+// all.
 func (c *logCheck) wrongRead(p *readPoint) {
 	fsm := c.NewFSM()
 	fits := func() bool { return c.Equal(c.Read(fsm, p.op.Query), p.op.Result) }

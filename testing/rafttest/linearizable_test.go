@@ -130,8 +130,8 @@ func TestModelCheck(t *testing.T) {
 		{"of what never was", "ab", []event{wrote("a", 1, 2, 1, "a"), wrote("b", 3, 4, 2, "ab"), read(5, 6, "b")}, impossibleRead},
 		{"of what was lost", "b", []event{unknown("a", 1), read(2, 3, "a"), wrote("b", 4, 5, 1, "b")}, impossibleRead},
 
-		// A write with an unknown outcome may take effect at any time after it was called. What a read may see is then
-		// limited only by the results of earlier reads.
+		// A write with an unknown outcome may take effect at any time after it was called. What a
+		// read may see is then limited only by the results of earlier reads.
 		{"a chain of reads", "abc", []event{
 			unknown("a", 1), unknown("b", 2), unknown("c", 3),
 			read(4, 5, "a"), read(6, 7, "ab"), read(8, 9, "abc")}, ""},
@@ -160,8 +160,8 @@ func properties(err error) string {
 	return strings.Join(names, ", ")
 }
 
-// Model.Check, which greedily matches each read to the earliest possible state, agrees with an exhaustive search on
-// random histories.
+// Model.Check, which greedily matches each read to the earliest possible state, agrees with an
+// exhaustive search on random histories.
 func TestModelCheckAgreesWithSearch(t *testing.T) {
 	both := [2]int{}
 	for seed := range uint64(3000) {
@@ -258,8 +258,8 @@ type stackError struct{ frame int }
 
 func (*stackError) Error() string { return "no such key" }
 
-// refusingFSM returns a stackError for every command. Two such FSMs return errors with the same text, but with different
-// values in the field frame.
+// refusingFSM returns a stackError for every command. Two such FSMs return errors with the same
+// text, but with different values in the field frame.
 type refusingFSM struct {
 	textFSM
 	frame int

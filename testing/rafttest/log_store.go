@@ -7,9 +7,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// MockMonotonicLogStore is an in-memory [raft.MonotonicLogStore]. It refuses an entry that would overwrite another entry
-// or leave a gap. A test can use it to check that the code under test never attempts such a write. The zero value is an
-// empty store.
+// MockMonotonicLogStore is an in-memory [raft.MonotonicLogStore]. It refuses an entry that would
+// overwrite another entry or leave a gap. A test can use it to check that the code under test never
+// attempts such a write. The zero value is an empty store.
 type MockMonotonicLogStore struct {
 	once  sync.Once
 	store *raft.InmemStore
@@ -41,8 +41,8 @@ func (m *MockMonotonicLogStore) StoreLog(log *raft.Log) error {
 	return m.StoreLogs([]*raft.Log{log})
 }
 
-// StoreLogs stores entries. Each entry must directly follow the previous entry, except that an empty store may begin
-// at any index. If an entry breaks this rule, no entry is stored.
+// StoreLogs stores entries. Each entry must directly follow the previous entry, except that an
+// empty store may begin at any index. If an entry breaks this rule, no entry is stored.
 func (m *MockMonotonicLogStore) StoreLogs(logs []*raft.Log) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -59,7 +59,8 @@ func (m *MockMonotonicLogStore) StoreLogs(logs []*raft.Log) error {
 	return m.inmem().StoreLogs(logs)
 }
 
-// DeleteRange deletes a prefix or a suffix of the log. It refuses any other range, which would leave a gap.
+// DeleteRange deletes a prefix or a suffix of the log. It refuses any other range, which would
+// leave a gap.
 func (m *MockMonotonicLogStore) DeleteRange(min, max uint64) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// testLog writes a server's log to a test. After close it discards the output, because logging to a finished
-// test panics.
+// testLog writes a server's log to a test. After close it discards the output, because logging to a
+// finished test panics.
 type testLog struct {
 	mu     sync.Mutex
 	t      *testing.T

@@ -23,16 +23,17 @@ const (
 	maxLateness = time.Second
 )
 
-// Network connects servers within one process, and can drop, delay, duplicate and stall their messages. A new
-// Network has no faults: every message arrives at once. All methods may be called from any goroutine.
+// Network connects servers within one process, and can drop, delay, duplicate and stall their
+// messages. A new Network has no faults: every message arrives at once. All methods may be called
+// from any goroutine.
 //
-// A call times out after half a second, InstallSnapshot after five seconds. If a request or its response is
-// lost, the caller waits for the timeout, as in a real partition. A server that is down refuses requests at
-// once.
+// A call times out after half a second, InstallSnapshot after five seconds. If a request or its
+// response is lost, the caller waits for the timeout, as in a real partition. A server that is down
+// refuses requests at once.
 //
-// A pipeline behaves like a TCP connection: its messages stay in order, and none arrives after a lost one.
-// All other messages may be reordered. Requests are copied, but their entries are shared and must not be
-// modified.
+// A pipeline behaves like a TCP connection: its messages stay in order, and none arrives after a
+// lost one. All other messages may be reordered. Requests are copied, but their entries are shared
+// and must not be modified.
 type Network struct {
 	fabric atomic.Pointer[fabric]
 }
@@ -44,11 +45,14 @@ type fabric struct {
 	latency     span
 	loss        float64
 	duplication float64
-	endpoints   map[raft.ServerAddress]*endpoint // the transport at each address, including closed ones
-	cuts        map[link]bool
-	stalls      map[raft.ServerAddress]*stall
-	intercept   func(Message) error
-	counts      NetworkCounts
+
+	// endpoints is the transport at each address, including closed ones.
+	endpoints map[raft.ServerAddress]*endpoint
+
+	cuts      map[link]bool
+	stalls    map[raft.ServerAddress]*stall
+	intercept func(Message) error
+	counts    NetworkCounts
 }
 
 // link identifies a one-way network path from one server to another.
@@ -69,7 +73,8 @@ type Message struct {
 	Request any
 }
 
-// NetworkCounts counts the messages and faults of a [Network]. A message is a request or a response.
+// NetworkCounts counts the messages and faults of a [Network]. A message is a request or a
+// response.
 type NetworkCounts struct {
 	Sent       int // messages sent, not counting duplicates
 	Lost       int // messages lost at random, on a cut link, or after a loss in the same pipeline
@@ -78,8 +83,9 @@ type NetworkCounts struct {
 	Stalled    int // messages that were held up at least once
 }
 
-// NewNetwork returns a network without servers. seed seeds its random choices. Runs with the same seed are similar but
-// not identical, because goroutines take random numbers in the order in which they are scheduled.
+// NewNetwork returns a network without servers. seed seeds its random choices. Runs with the same
+// seed are similar but not identical, because goroutines take random numbers in the order in which
+// they are scheduled.
 func NewNetwork(seed uint64) *Network {
 	n := new(Network)
 	n.fabric.Store(&fabric{
@@ -91,7 +97,8 @@ func NewNetwork(seed uint64) *Network {
 	return n
 }
 
-// lock acquires the network's mutex and returns the fabric that the mutex guards. The caller must unlock the fabric's mu.
+// lock acquires the network's mutex and returns the fabric that the mutex guards. The caller must
+// unlock the fabric's mu.
 func (n *Network) lock() *fabric {
 	for {
 		f := n.fabric.Load()
@@ -103,8 +110,9 @@ func (n *Network) lock() *fabric {
 	}
 }
 
-// Join connects a server and returns its transport, which implements [raft.WithPreVote] and [raft.WithClose].
-// It closes any earlier transport with the same address. Cuts and stalls of the address remain in force.
+// Join connects a server and returns its transport, which implements [raft.WithPreVote] and
+// [raft.WithClose]. It closes any earlier transport with the same address. Cuts and stalls of the
+// address remain in force.
 func (n *Network) Join(addr raft.ServerAddress) raft.Transport { return n.join(addr) }
 
 func (n *Network) join(addr raft.ServerAddress) *endpoint {
@@ -133,24 +141,25 @@ func (n *Network) SetLoss(p float64) {
 	f.loss = p
 }
 
-// SetDuplication duplicates each future request, except InstallSnapshot and Forward, with probability p. The
-// duplicate arrives up to a second later, out of order, and its response is discarded.
+// SetDuplication duplicates each future request, except InstallSnapshot and Forward, with
+// probability p. The duplicate arrives up to a second later, out of order, and its response is
+// discarded.
 func (n *Network) SetDuplication(p float64) {
 	f := n.lock()
 	defer f.mu.Unlock()
 	f.duplication = p
 }
 
-// Cut drops all messages from one server to another, including those in flight. The opposite direction is not
-// affected.
+// Cut drops all messages from one server to another, including those in flight. The opposite
+// direction is not affected.
 func (n *Network) Cut(from, to raft.ServerAddress) {
 	f := n.lock()
 	defer f.mu.Unlock()
 	f.cuts[link{from, to}] = true
 }
 
-// EndConnections closes the connections from a server to all others, as the exit of its process would; see
-// [raft.WithConnectionLoss]. The server's later messages are delivered normally.
+// EndConnections closes the connections from a server to all others, as the exit of its process
+// would; see [raft.WithConnectionLoss]. The server's later messages are delivered normally.
 func (n *Network) EndConnections(from raft.ServerAddress) {
 	f := n.lock()
 	defer f.mu.Unlock()
@@ -162,8 +171,8 @@ func (n *Network) Isolate(addr raft.ServerAddress) {
 	n.Partition([]raft.ServerAddress{addr})
 }
 
-// Partition cuts all links between different sides, in both directions. Servers that have joined but are not
-// listed form one more side. Links within a side do not change.
+// Partition cuts all links between different sides, in both directions. Servers that have joined
+// but are not listed form one more side. Links within a side do not change.
 func (n *Network) Partition(sides ...[]raft.ServerAddress) {
 	f := n.lock()
 	defer f.mu.Unlock()
@@ -192,8 +201,8 @@ func (n *Network) Heal() {
 	clear(f.cuts)
 }
 
-// Stall holds back all messages from and to a server, as if its process were stopped. Calls time out, but no
-// message is lost.
+// Stall holds back all messages from and to a server, as if its process were stopped. Calls time
+// out, but no message is lost.
 func (n *Network) Stall(addr raft.ServerAddress) {
 	f := n.lock()
 	defer f.mu.Unlock()
@@ -202,8 +211,8 @@ func (n *Network) Stall(addr raft.ServerAddress) {
 	}
 }
 
-// Resume ends a Stall and delivers the held messages in their original order, even those whose call has timed
-// out.
+// Resume ends a Stall and delivers the held messages in their original order, even those whose call
+// has timed out.
 func (n *Network) Resume(addr raft.ServerAddress) {
 	f := n.lock()
 	defer f.mu.Unlock()
@@ -218,16 +227,17 @@ func (n *Network) Resume(addr raft.ServerAddress) {
 	}
 }
 
-// Intercept installs a hook that is called once for each request before it is sent. The hook runs on the
-// sender's goroutine and may block. An error from the hook fails the request and its pipeline, if any.
-// Intercept(nil) removes the hook.
+// Intercept installs a hook that is called once for each request before it is sent. The hook runs
+// on the sender's goroutine and may block. An error from the hook fails the request and its
+// pipeline, if any. Intercept(nil) removes the hook.
 func (n *Network) Intercept(hook func(Message) error) {
 	f := n.lock()
 	defer f.mu.Unlock()
 	f.intercept = hook
 }
 
-// intercepted passes a request to the hook of Intercept, if there is one, and returns the hook's error.
+// intercepted passes a request to the hook of Intercept, if there is one, and returns the hook's
+// error.
 func (n *Network) intercepted(l link, request any) error {
 	f := n.lock()
 	hook := f.intercept
@@ -238,15 +248,17 @@ func (n *Network) intercepted(l link, request any) error {
 	return hook(Message{l.from, l.to, request})
 }
 
-// Counts returns how many messages the network has carried, lost, duplicated, refused and stalled so far.
+// Counts returns how many messages the network has carried, lost, duplicated, refused and stalled
+// so far.
 func (n *Network) Counts() NetworkCounts {
 	f := n.lock()
 	defer f.mu.Unlock()
 	return f.counts
 }
 
-// merge moves all servers from other into n. The moved servers stay partitioned from n's own servers until Heal. The cuts
-// and stalls that were set on other remain in force. Its latency, loss and duplication settings and its Intercept hook are dropped.
+// merge moves all servers from other into n. The moved servers stay partitioned from n's own
+// servers until Heal. The cuts and stalls that were set on other remain in force. Its latency, loss
+// and duplication settings and its Intercept hook are dropped.
 func (n *Network) merge(other *Network) error {
 	if n.fabric.Load() == other.fabric.Load() {
 		return nil
@@ -289,8 +301,8 @@ type stream struct {
 	broken bool      // a packet was lost, so all later ones are dropped
 }
 
-// packet is a message in flight on the simulated network. arrive delivers it, and is called with the network's
-// lock held.
+// packet is a message in flight on the simulated network. arrive delivers it, and is called with
+// the network's lock held.
 type packet struct {
 	link
 	stream  *stream
@@ -314,9 +326,9 @@ func (f *fabric) send(p *packet) {
 	time.AfterFunc(latency, s.next)
 }
 
-// next is called when the latency timer of any packet of the stream fires. To keep the packets in order, next always
-// delivers the oldest packet, even if the timer belongs to another packet. Every packet still takes at least the
-// minimum latency to arrive.
+// next is called when the latency timer of any packet of the stream fires. To keep the packets in
+// order, next always delivers the oldest packet, even if the timer belongs to another packet. Every
+// packet still takes at least the minimum latency to arrive.
 func (s *stream) next() {
 	f := s.net.lock()
 	defer f.mu.Unlock()
@@ -351,8 +363,8 @@ func (f *fabric) hold(s *stall, p *packet) {
 	s.held = append(s.held, p)
 }
 
-// stalled returns the queue that holds back a link's messages if Stall is in force at either end, and otherwise
-// nil.
+// stalled returns the queue that holds back a link's messages if Stall is in force at either end,
+// and otherwise nil.
 func (f *fabric) stalled(l link) *stall {
 	if s := f.stalls[l.from]; s != nil {
 		return s

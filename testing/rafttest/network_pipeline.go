@@ -8,12 +8,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// pipelineWindow is how many requests a pipeline accepts before AppendEntries blocks. A request counts until
-// its future is sent to the Consumer channel.
+// pipelineWindow is how many requests a pipeline accepts before AppendEntries blocks. A request
+// counts until its future is sent to the Consumer channel.
 const pipelineWindow = 128
 
-// pipeline is a connection for AppendEntries requests. It keeps requests and responses in order. A single goroutine,
-// which executes the run method, completes the futures.
+// pipeline is a connection for AppendEntries requests. It keeps requests and responses in order. A
+// single goroutine, which executes the run method, completes the futures.
 type pipeline struct {
 	// Immutable.
 	endpoint *endpoint
@@ -21,7 +21,9 @@ type pipeline struct {
 
 	there, home *stream // the streams for requests and for responses, respectively; guarded by the network's lock
 
-	slots    chan struct{}    // a semaphore: each request holds a slot until its future is sent on p.finished
+	// slots is a semaphore: each request holds a slot until its future is sent on p.finished.
+	slots chan struct{}
+
 	sent     chan *pipeAppend // the unanswered requests; buffered for a whole window
 	finished chan raft.AppendFuture
 	broken   chan struct{} // closed when the pipeline fails or is closed
@@ -113,8 +115,8 @@ func (p *pipeline) send(a *pipeAppend) error {
 
 func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.finished }
 
-// Close ends the pipeline and fails all unanswered requests. Their futures may not appear on the Consumer
-// channel.
+// Close ends the pipeline and fails all unanswered requests. Their futures may not appear on the
+// Consumer channel.
 func (p *pipeline) Close() error {
 	p.closing.Do(func() { close(p.closed) })
 	p.fail(raft.ErrPipelineShutdown)
@@ -138,8 +140,9 @@ func (p *pipeline) failure() error {
 	return p.err
 }
 
-// run sends each response back through the network. When the response reaches the sender, run completes the request's
-// future and passes the future to the consumer. It does all of this in the order of the requests.
+// run sends each response back through the network. When the response reaches the sender, run
+// completes the request's future and passes the future to the consumer. It does all of this in the
+// order of the requests.
 func (p *pipeline) run() {
 	var queue []*pipeAppend // sent and not finished
 	answered := 0           // how many requests at the head of queue have a response in flight
@@ -163,7 +166,9 @@ func (p *pipeline) run() {
 		case r := <-answer:
 			queue[answered].reply(r)
 			answered++
-		case r := <-back: // if the server is down, the connection error arrives here directly, and nothing arrives on the answer channel
+		case r := <-back:
+			// If the server is down, the connection error arrives here directly, and nothing
+			// arrives on the answer channel.
 			queue[0].finish(copyAnswer(r, queue[0].resp))
 			done = append(done, queue[0])
 			queue, answered = queue[1:], max(answered-1, 0)
@@ -179,7 +184,8 @@ func (p *pipeline) run() {
 	}
 }
 
-// abort fails all unfinished requests, and passes to the consumer every future that it has not received yet.
+// abort fails all unfinished requests, and passes to the consumer every future that it has not
+// received yet.
 func (p *pipeline) abort(done, queue []*pipeAppend) {
 	for len(p.sent) > 0 { // a broken pipeline accepts no more requests
 		queue = append(queue, <-p.sent)

@@ -7,8 +7,8 @@ import (
 
 var errSenderGone = errors.New("the sender of the snapshot has gone")
 
-// snapshotStream gives the receiver of an InstallSnapshot request access to the sender's reader. Reads block
-// while the link is cut or stalled, and fail once the sender's call has returned.
+// snapshotStream gives the receiver of an InstallSnapshot request access to the sender's reader.
+// Reads block while the link is cut or stalled, and fail once the sender's call has returned.
 type snapshotStream struct {
 	net  *Network
 	link link
@@ -44,7 +44,8 @@ func (s *snapshotStream) Read(p []byte) (int, error) {
 	}
 }
 
-// read gets the next bytes of the snapshot from the sender's reader. An error also ends the sender's call.
+// read gets the next bytes of the snapshot from the sender's reader. An error also ends the
+// sender's call.
 func (s *snapshotStream) read(p []byte) (int, error) {
 	n, err := s.data.Read(p)
 	if err != nil && err != io.EOF {
@@ -56,8 +57,8 @@ func (s *snapshotStream) read(p []byte) (int, error) {
 	return n, err
 }
 
-// await waits until the link can carry data, and returns false if the sender's call ends first. A read that finds the
-// link cut never resumes, because lost data is not retransmitted.
+// await waits until the link can carry data, and returns false if the sender's call ends first. A
+// read that finds the link cut never resumes, because lost data is not retransmitted.
 func (s *snapshotStream) await() bool {
 	for {
 		moves := s.obstacle()
@@ -72,8 +73,8 @@ func (s *snapshotStream) await() bool {
 	}
 }
 
-// obstacle returns nil if the link can carry snapshot data now, or else a channel to wait on. For a stalled
-// link the channel is closed when the stall ends; for a cut link it is never closed.
+// obstacle returns nil if the link can carry snapshot data now, or else a channel to wait on. For a
+// stalled link the channel is closed when the stall ends; for a cut link it is never closed.
 func (s *snapshotStream) obstacle() <-chan struct{} {
 	f := s.net.lock()
 	defer f.mu.Unlock()
@@ -86,7 +87,8 @@ func (s *snapshotStream) obstacle() <-chan struct{} {
 	return nil
 }
 
-// failures returns the channel that receives the first error of the sender's reader. It returns nil if s is nil.
+// failures returns the channel that receives the first error of the sender's reader. It returns nil
+// if s is nil.
 func (s *snapshotStream) failures() <-chan error {
 	if s == nil {
 		return nil

@@ -134,8 +134,9 @@ func TestNetworkLoss(t *testing.T) {
 				}
 			}
 		}
-		// The request and the answer are each lost with probability 0.3, so a call fails with probability 1 - 0.7*0.7 =
-		// 0.51. If only the answer is lost, the receiver has still seen the request.
+		// The request and the answer are each lost with probability 0.3, so a call fails with
+		// probability 1 - 0.7*0.7 = 0.51. If only the answer is lost, the receiver has still seen
+		// the request.
 		if seen := len(b.got()); failed < 30 || failed > 70 || seen <= 100-failed {
 			t.Errorf("%d of 100 have failed, %d were seen", failed, seen)
 		}
@@ -212,7 +213,8 @@ func TestNetworkPartition(t *testing.T) {
 	}
 }
 
-// A call to a server that is down is refused at once. When a server goes down, the calls that it has made fail too.
+// A call to a server that is down is refused at once. When a server goes down, the calls that it
+// has made fail too.
 func TestNetworkDown(t *testing.T) {
 	onNetwork(t, func(t *testing.T, n *Network, a, b, _ *party) {
 		n.SetLatency(time.Millisecond, time.Millisecond)
@@ -512,8 +514,8 @@ func TestNetworkPipelineWindow(t *testing.T) {
 	})
 }
 
-// snapshotReceiver starts a fake server that accepts one InstallSnapshot request, and passes the snapshot's reader to
-// the callback.
+// snapshotReceiver starts a fake server that accepts one InstallSnapshot request, and passes the
+// snapshot's reader to the callback.
 func snapshotReceiver(t *testing.T, n *Network, read func(io.Reader) error) {
 	e := n.join("receiver")
 	t.Cleanup(e.close)

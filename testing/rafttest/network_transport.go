@@ -16,7 +16,8 @@ import (
 
 // This file has endpoint, the transport of one server in a Network.
 
-// inboxSize is the capacity of the Consumer channel. Further requests wait in the endpoint's backlog.
+// inboxSize is the capacity of the Consumer channel. Further requests wait in the endpoint's
+// backlog.
 const inboxSize = 128
 
 var (
@@ -36,12 +37,17 @@ type endpoint struct {
 	closing  sync.Once
 
 	// Guarded by the lock of the network.
-	backlog   []raft.RPC                           // incoming requests that wait for space in the Consumer channel; pump moves them there
-	heartbeat func(raft.RPC)                       // handles heartbeats; may be nil
-	forwarded func(raft.RPC)                       // handles forwarded requests; may be nil
-	batches   func(raft.RPC)                       // handles a Coordinator's batched heartbeats; may be nil
-	lost      func(raft.ServerID)                  // is called when a peer's connection closes; may be nil
-	sources   map[raft.ServerAddress]raft.ServerID // the servers that have sent AppendEntries here, by address
+	backlog   []raft.RPC     // incoming requests that wait for space in the Consumer channel; pump moves them there
+	heartbeat func(raft.RPC) // handles heartbeats; may be nil
+	forwarded func(raft.RPC) // handles forwarded requests; may be nil
+
+	// batches handles a Coordinator's batched heartbeats; may be nil.
+	batches func(raft.RPC)
+
+	lost func(raft.ServerID) // is called when a peer's connection closes; may be nil
+
+	// sources is the servers that have sent AppendEntries here, by address.
+	sources map[raft.ServerAddress]raft.ServerID
 }
 
 var (
@@ -65,22 +71,25 @@ func (e *endpoint) EncodePeer(_ raft.ServerID, addr raft.ServerAddress) []byte {
 
 func (e *endpoint) DecodePeer(b []byte) raft.ServerAddress { return raft.ServerAddress(b) }
 
-// SetHeartbeatHandler sets cb as the handler for heartbeats. Each call of cb runs on a new goroutine.
+// SetHeartbeatHandler sets cb as the handler for heartbeats. Each call of cb runs on a new
+// goroutine.
 func (e *endpoint) SetHeartbeatHandler(cb func(raft.RPC)) {
 	f := e.net.lock()
 	defer f.mu.Unlock()
 	e.heartbeat = cb
 }
 
-// SetConnectionLossHandler sets the function to call when a peer closes its connection. Only peers that have sent
-// AppendEntries to this endpoint are reported. Each call of cb runs on a new goroutine.
+// SetConnectionLossHandler sets the function to call when a peer closes its connection. Only peers
+// that have sent AppendEntries to this endpoint are reported. Each call of cb runs on a new
+// goroutine.
 func (e *endpoint) SetConnectionLossHandler(cb func(raft.ServerID)) {
 	f := e.net.lock()
 	defer f.mu.Unlock()
 	e.lost = cb
 }
 
-// SetForwardHandler sets cb as the handler for forwarded requests. Each call of cb runs on a new goroutine.
+// SetForwardHandler sets cb as the handler for forwarded requests. Each call of cb runs on a new
+// goroutine.
 func (e *endpoint) SetForwardHandler(cb func(raft.RPC)) {
 	f := e.net.lock()
 	defer f.mu.Unlock()
@@ -99,8 +108,8 @@ func (e *endpoint) close() {
 	e.leave(f)
 }
 
-// leave closes a server's transport, and reports a lost connection to each peer that has received AppendEntries from
-// this server. The caller holds the network's lock.
+// leave closes a server's transport, and reports a lost connection to each peer that has received
+// AppendEntries from this server. The caller holds the network's lock.
 func (e *endpoint) leave(f *fabric) {
 	e.closing.Do(func() {
 		close(e.closed)
@@ -108,8 +117,9 @@ func (e *endpoint) leave(f *fabric) {
 	})
 }
 
-// endConnections reports that the connections from the given address have closed. It notifies every server that has
-// received AppendEntries from that address. A notification can be lost like any message.
+// endConnections reports that the connections from the given address have closed. It notifies every
+// server that has received AppendEntries from that address. A notification can be lost like any
+// message.
 func (f *fabric) endConnections(from raft.ServerAddress) {
 	for to, peer := range f.endpoints {
 		id, ok := peer.sources[from]
@@ -134,8 +144,8 @@ func (e *endpoint) isClosed() bool {
 	}
 }
 
-// put passes a request to the server's handler or Consumer channel, without blocking. The caller holds the
-// network's lock.
+// put passes a request to the server's handler or Consumer channel, without blocking. The caller
+// holds the network's lock.
 func (e *endpoint) put(rpc raft.RPC) {
 	if e.heartbeat != nil && isHeartbeat(rpc.Command) {
 		go e.beat(e.heartbeat, rpc)
@@ -168,7 +178,8 @@ func (e *endpoint) beat(handle func(raft.RPC), rpc raft.RPC) {
 	}
 }
 
-// isHeartbeat reports whether req is an AppendEntries request without entries, log position or commit index.
+// isHeartbeat reports whether req is an AppendEntries request without entries, log position or
+// commit index.
 func isHeartbeat(req any) bool {
 	r, ok := req.(*raft.AppendEntriesRequest)
 	return ok && r.Term != 0 && r.PrevLogEntry == 0 && r.PrevLogTerm == 0 && len(r.Entries) == 0 && r.LeaderCommitIndex == 0
@@ -187,7 +198,8 @@ func (e *endpoint) pump() {
 		}
 		f = e.net.lock()
 		e.backlog = slices.Delete(e.backlog, 0, 1)
-		more = len(e.backlog) > 0 // if the backlog is empty, this goroutine exits; put starts a new one when needed
+		// If the backlog is empty, this goroutine exits; put starts a new one when needed.
+		more = len(e.backlog) > 0
 		f.mu.Unlock()
 	}
 }
@@ -252,15 +264,16 @@ func callUntil[R any](e *endpoint, to raft.ServerAddress, expired <-chan struct{
 	}
 }
 
-// copyAnswer copies the body of a response into resp and returns its error. As on a real network, a remote
-// error keeps only its text.
+// copyAnswer copies the body of a response into resp and returns its error. As on a real network, a
+// remote error keeps only its text.
 func copyAnswer[R any](a raft.RPCResponse, resp *R) error {
 	var body R
 	if b, ok := a.Response.(*R); ok && b != nil {
 		body = *b
 	}
 	*resp = body
-	if a.Error == nil || errors.Is(a.Error, raft.ErrNoEffect) || errors.Is(a.Error, syscall.ECONNREFUSED) { // local errors keep their type
+	// Local errors keep their type.
+	if a.Error == nil || errors.Is(a.Error, raft.ErrNoEffect) || errors.Is(a.Error, syscall.ECONNREFUSED) {
 		return a.Error
 	}
 	return errors.New(a.Error.Error())
@@ -302,13 +315,14 @@ func (x *roundTrip) send() {
 	f := x.endpoint.net.lock()
 	defer f.mu.Unlock()
 	if _, once := x.request.(*raft.ForwardRequest); !once && x.data == nil && f.happens(f.duplication) {
-		f.repeat(x) // make the duplicate first, because the receiver owns the request once it is sent
+		// Make the duplicate first, because the receiver owns the request once it is sent.
+		f.repeat(x)
 	}
 	f.send(&packet{link: x.link, stream: x.there, arrive: x.deliver})
 }
 
-// deliver passes the request to its receiver, or refuses it if the receiver is down. The caller holds the
-// network's lock.
+// deliver passes the request to its receiver, or refuses it if the receiver is down. The caller
+// holds the network's lock.
 func (x *roundTrip) deliver(f *fabric) {
 	peer := f.endpoints[x.to]
 	if peer == nil || peer.isClosed() {
@@ -346,7 +360,8 @@ func (x *roundTrip) sendHome(f *fabric, a raft.RPCResponse) {
 	f.send(&packet{link: link{x.to, x.from}, stream: x.home, arrive: func(*fabric) { x.back <- a }})
 }
 
-// repeat schedules the delivery of a duplicate of a request after a random delay. Its response is discarded.
+// repeat schedules the delivery of a duplicate of a request after a random delay. Its response is
+// discarded.
 func (f *fabric) repeat(x *roundTrip) {
 	f.counts.Duplicated++
 	request := copyRequest(x.request)

@@ -9,9 +9,9 @@ import (
 	"github.com/hashicorp/raft/testing/internal/gate"
 )
 
-// Node is one server of a [Cluster]: a disk that survives restarts, and a Raft instance while the server is
-// up. Start, Stop, Crash, Wipe, Pause and Resume must not be called concurrently. The other methods may be
-// called from any goroutine.
+// Node is one server of a [Cluster]: a disk that survives restarts, and a Raft instance while the
+// server is up. Start, Stop, Crash, Wipe, Pause and Resume must not be called concurrently. The
+// other methods may be called from any goroutine.
 type Node struct {
 	// Immutable.
 	cluster *Cluster
@@ -41,8 +41,8 @@ func (n *Node) ID() raft.ServerID { return n.id }
 // Address returns the server's address, which does not change.
 func (n *Node) Address() raft.ServerAddress { return n.addr }
 
-// Raft returns the server's Raft instance, or nil after Stop or Crash. An instance that has shut itself down
-// is still returned, although Up reports false.
+// Raft returns the server's Raft instance, or nil after Stop or Crash. An instance that has shut
+// itself down is still returned, although Up reports false.
 func (n *Node) Raft() *raft.Raft {
 	if r := n.present(); r != nil {
 		return r.raft
@@ -76,8 +76,8 @@ func (n *Node) present() *run {
 	return n.run
 }
 
-// begin starts a server for the first time, after bootstrapping its stores if the cluster's options ask for
-// that.
+// begin starts a server for the first time, after bootstrapping its stores if the cluster's options
+// ask for that.
 func (n *Node) begin(all raft.Configuration) error {
 	if n.cluster.opts.Bootstrap {
 		d, trans := n.disk, newEndpoint(n.cluster.network, n.addr)
@@ -88,8 +88,8 @@ func (n *Node) begin(all raft.Configuration) error {
 	return n.Start()
 }
 
-// Start starts the server from its disk, with a new FSM. It returns an error if the server is already up or
-// NewRaft fails.
+// Start starts the server from its disk, with a new FSM. It returns an error if the server is
+// already up or NewRaft fails.
 func (n *Node) Start() error {
 	if n.Up() {
 		return fmt.Errorf("server %s is up", n.id)
@@ -125,8 +125,8 @@ func (n *Node) newFSM() raft.FSM {
 	return fsm
 }
 
-// takeDown marks the server as down and closes its Coordinator. It returns the running instance for the caller
-// to stop, or nil if the server was down already.
+// takeDown marks the server as down and closes its Coordinator. It returns the running instance for
+// the caller to stop, or nil if the server was down already.
 func (n *Node) takeDown() *run {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -136,8 +136,8 @@ func (n *Node) takeDown() *run {
 	return r
 }
 
-// Stop shuts the server down, waits for it, and returns the error of Shutdown. After Stop returns, the disk no longer
-// changes, even if some of the server's goroutines or writes are still hung.
+// Stop shuts the server down, waits for it, and returns the error of Shutdown. After Stop returns,
+// the disk no longer changes, even if some of the server's goroutines or writes are still hung.
 func (n *Node) Stop() error {
 	n.Resume()
 	r := n.takeDown()
@@ -149,8 +149,9 @@ func (n *Node) Stop() error {
 	return err
 }
 
-// Crash simulates a power failure of the server: it disconnects the server and crashes its disk, see [Disk.Crash].
-// Pending futures fail, except those that need neither the disk nor the network to complete.
+// Crash simulates a power failure of the server: it disconnects the server and crashes its disk,
+// see [Disk.Crash]. Pending futures fail, except those that need neither the disk nor the network
+// to complete.
 func (n *Node) Crash() {
 	r := n.takeDown()
 	if r == nil {
@@ -170,7 +171,8 @@ func (n *Node) Wipe() {
 	if n.Up() {
 		n.cluster.FailNowf("server %s is up and can't be wiped", n.id)
 	}
-	defer n.cluster.t.Cleanup(n.cluster.end) // cleanups run in reverse order, so the servers stop before their directories are removed
+	// Cleanups run in reverse order, so the servers stop before their directories are removed.
+	defer n.cluster.t.Cleanup(n.cluster.end)
 	disk, err := n.cluster.newDisk(n.id)
 	if err != nil {
 		n.cluster.FailNowf("disk of server %s: %v", n.id, err)
@@ -180,9 +182,10 @@ func (n *Node) Wipe() {
 	n.disk = disk
 }
 
-// Pause freezes the server until Resume, much as SIGSTOP would. The server's messages are stalled in both directions,
-// its disk writes hang, its FSM is not called, and it neither steps down nor campaigns. Code that is already running
-// continues until it reaches one of these points. Pause does nothing if the server is down.
+// Pause freezes the server until Resume, much as SIGSTOP would. The server's messages are stalled
+// in both directions, its disk writes hang, its FSM is not called, and it neither steps down nor
+// campaigns. Code that is already running continues until it reaches one of these points. Pause
+// does nothing if the server is down.
 func (n *Node) Pause() {
 	r := n.present()
 	if r == nil {

@@ -157,8 +157,8 @@ func TestNodePause(t *testing.T) {
 	})
 }
 
-// After AddNode has started a server, Cluster.Node finds that server by its ID. Each of the Wait methods returns once
-// its condition holds.
+// After AddNode has started a server, Cluster.Node finds that server by its ID. Each of the Wait
+// methods returns once its condition holds.
 func TestWaits(t *testing.T) {
 	inBubble(t, MakeClusterOpts{Peers: 3}, func(t *testing.T, c *Cluster) {
 		index := acknowledge(c, "a", "b")
@@ -258,8 +258,8 @@ func TestMergeNetworks(t *testing.T) {
 	})
 }
 
-// To be able to pause a node, the cluster wraps the node's FSM. The wrapper has the same optional methods as the user's
-// FSM, and every method blocks while the node is paused.
+// To be able to pause a node, the cluster wraps the node's FSM. The wrapper has the same optional
+// methods as the user's FSM, and every method blocks while the node is paused.
 func TestHeldFSM(t *testing.T) {
 	for _, tt := range []struct {
 		fsm             raft.FSM

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// wedgedFSM is an FSM that calls the function in the field third when it gets its third command. Tests supply a
-// function that hangs or panics.
+// wedgedFSM is an FSM that calls the function in the field third when it gets its third command.
+// Tests supply a function that hangs or panics.
 type wedgedFSM struct {
 	sumFSM
 	commands int
@@ -26,8 +26,9 @@ func (f *wedgedFSM) Apply(e *raft.Log) any {
 	return f.sumFSM.Apply(e)
 }
 
-// A simulation that hangs, fails or panics always prints its seed. If the process survives, the simulation also prints
-// its schedule of faults. The simulations run in a child process, because such failures end the test or the process.
+// A simulation that hangs, fails or panics always prints its seed. If the process survives, the
+// simulation also prints its schedule of faults. The simulations run in a child process, because
+// such failures end the test or the process.
 func TestSimulateAlwaysNamesItsSeed(t *testing.T) {
 	const key = "RAFTTEST_SIMULATE_SEED"
 	if os.Getenv(key) == "" {

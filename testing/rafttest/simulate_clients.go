@@ -18,9 +18,9 @@ const maxPending = 8
 // enqueueTimeout is how long a call waits for a busy leader to accept it.
 const enqueueTimeout = time.Second
 
-// simClient is a simulated client, which sends random reads and writes to the servers, mostly to the leader.
-// Its calls are asynchronous, so a call that hangs on one server does not keep the client from calling the next
-// leader.
+// simClient is a simulated client, which sends random reads and writes to the servers, mostly to
+// the leader. Its calls are asynchronous, so a call that hangs on one server does not keep the
+// client from calling the next leader.
 type simClient struct {
 	*simulation
 	number  int
@@ -33,8 +33,8 @@ func (s *simulation) newClient(number int) *simClient {
 	return &simClient{simulation: s, number: number, rng: s.source(uint64(number) + 1)}
 }
 
-// work is a simulated client's loop: it starts random reads and writes, occasionally in bursts, until fault
-// injection ends.
+// work is a simulated client's loop: it starts random reads and writes, occasionally in bursts,
+// until fault injection ends.
 func (c *simClient) work() {
 	for {
 		time.Sleep(sim.Around(c.rng, c.opts.Pace))
@@ -77,7 +77,8 @@ type simWrite struct {
 	command []byte
 }
 
-// draw generates a random command for a server. The command suits the binary, old or new, that the server runs.
+// draw generates a random command for a server. The command suits the binary, old or new, that the
+// server runs.
 func (c *simClient) draw(server *simServer, rng *rand.Rand) simWrite {
 	life, command := server.life.Load(), c.opts.Command
 	if life != nil && life.fsm.isOld {
@@ -89,8 +90,8 @@ func (c *simClient) draw(server *simServer, rng *rand.Rand) simWrite {
 // proposeTimeout is the average timeout of a client's call of Propose.
 const proposeTimeout = 5 * time.Second
 
-// propose submits a command by calling Propose, and records the outcome in the history. The server need not be the
-// leader.
+// propose submits a command by calling Propose, and records the outcome in the history. The server
+// need not be the leader.
 func (c *simClient) propose(w simWrite, timeout time.Duration) {
 	if w.life == nil || !c.passesGate(w) {
 		return
@@ -104,16 +105,16 @@ func (c *simClient) propose(w simWrite, timeout time.Duration) {
 	})
 }
 
-// commandMark is the prefix of commands sent with Propose. Propose cannot set Extensions, so the operation's ID
-// follows this prefix in the command's data.
+// commandMark is the prefix of commands sent with Propose. Propose cannot set Extensions, so the
+// operation's ID follows this prefix in the command's data.
 const commandMark = "\x00rafttest.Propose\x00"
 
 func markCommand(op *Operation, command []byte) []byte {
 	return slices.Concat([]byte(commandMark), op.Extensions(), command)
 }
 
-// unmarkCommand moves the operation's ID from the Data of an entry sent with Propose to the entry's Extensions, so
-// that the entry looks like one sent with ApplyLog.
+// unmarkCommand moves the operation's ID from the Data of an entry sent with Propose to the entry's
+// Extensions, so that the entry looks like one sent with ApplyLog.
 func unmarkCommand(e *raft.Log) {
 	if marked, ok := bytes.CutPrefix(e.Data, []byte(commandMark)); ok && len(marked) >= 8 {
 		e.Extensions, e.Data = marked[:8:8], marked[8:]
@@ -151,8 +152,8 @@ func (c *simClient) write(w simWrite) Outcome {
 	return outcome
 }
 
-// readMethods are the ways to make a read linearizable. Each method's wait function returns the server whose FSM is safe
-// to read afterwards.
+// readMethods are the ways to make a read linearizable. Each method's wait function returns the
+// server whose FSM is safe to read afterwards.
 var readMethods = []struct {
 	name string
 	wait func(s *simulation, asked, other *life) (*life, error)

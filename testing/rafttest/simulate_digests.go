@@ -9,7 +9,8 @@ import (
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
-// This file checks the results of the state digest comparisons that the servers make during a simulation.
+// This file checks the results of the state digest comparisons that the servers make during a
+// simulation.
 
 // The values of Violation.Property for the comparisons of a raft.ComparableFSM.
 const (
@@ -22,8 +23,8 @@ type simDigests struct {
 	user raft.ComparableFSM
 }
 
-// Digest calls Digest on the user's FSM. If a fault slows down the server's snapshots, the returned function that
-// computes the digest is delayed by the same time.
+// Digest calls Digest on the user's FSM. If a fault slows down the server's snapshots, the returned
+// function that computes the digest is delayed by the same time.
 func (d simDigests) Digest() (string, func(context.Context) ([]byte, error)) {
 	f := d.fsm
 	f.checkNotHalted("Digest")
@@ -46,8 +47,9 @@ func (d simDigests) Digest() (string, func(context.Context) ([]byte, error)) {
 	}
 }
 
-// checkVerdict fails the simulation if req reports that the servers' states differ. req is the request that tells a
-// member the result of a comparison of state digests. Any goroutine may call checkVerdict.
+// checkVerdict fails the simulation if req reports that the servers' states differ. req is the
+// request that tells a member the result of a comparison of state digests. Any goroutine may call
+// checkVerdict.
 func (s *simulation) checkVerdict(req *raft.ForwardRequest) {
 	var c raft.Comparison
 	s.check(json.Unmarshal(req.Commands[0], &c))

@@ -28,8 +28,8 @@ func TestExampleSimulate(t *testing.T) {
 	t.Logf("%v of virtual time\n%v", report.Virtual, &report.SimulateCounts)
 }
 
-// forgettingWords is the next release of the example FSM, the type words. It adds the command "-WORD", which deletes
-// the count of WORD. The old release would count that command as a word.
+// forgettingWords is the next release of the example FSM, the type words. It adds the command
+// "-WORD", which deletes the count of WORD. The old release would count that command as a word.
 type forgettingWords struct{ *words }
 
 func (w forgettingWords) Apply(log *raft.Log) any {

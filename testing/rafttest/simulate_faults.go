@@ -11,21 +11,31 @@ import (
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
-// Fault is a kind of event that [Simulate] injects. Faults that have a duration end after a random time. FaultAddVoter
-// and the constants listed after it are actions of an operator.
+// Fault is a kind of event that [Simulate] injects. Faults that have a duration end after a random
+// time. FaultAddVoter and the constants listed after it are actions of an operator.
 type Fault string
 
 const (
-	FaultCut             Fault = "cut"              // two servers cannot reach each other
-	FaultOneWayCut       Fault = "one-way cut"      // a server cannot send to, or cannot receive from, one peer or all peers
-	FaultIsolation       Fault = "isolation"        // one server is cut off from all others
-	FaultDeposition      Fault = "deposition"       // the leader is isolated and then gets many writes
-	FaultPartition       Fault = "partition"        // the cluster is split in two
-	FaultLoss            Fault = "loss"             // a share of all messages is dropped
-	FaultDuplication     Fault = "duplication"      // a share of all requests arrives again, late
-	FaultSlowNetwork     Fault = "slow network"     // all messages are delayed
-	FaultLateSnapshot    Fault = "late snapshot"    // a snapshot that was sent earlier arrives again
-	FaultLostConnections Fault = "lost connections" // a server's connections close; it can reconnect at once
+	FaultCut Fault = "cut" // two servers cannot reach each other
+
+	// FaultOneWayCut is a server cannot send to, or cannot receive from, one peer or all peers.
+	FaultOneWayCut Fault = "one-way cut"
+
+	FaultIsolation Fault = "isolation" // one server is cut off from all others
+
+	// FaultDeposition is the leader is isolated and then gets many writes.
+	FaultDeposition Fault = "deposition"
+
+	FaultPartition   Fault = "partition"    // the cluster is split in two
+	FaultLoss        Fault = "loss"         // a share of all messages is dropped
+	FaultDuplication Fault = "duplication"  // a share of all requests arrives again, late
+	FaultSlowNetwork Fault = "slow network" // all messages are delayed
+
+	// FaultLateSnapshot is a snapshot that was sent earlier arrives again.
+	FaultLateSnapshot Fault = "late snapshot"
+
+	// FaultLostConnections is a server's connections close; it can reconnect at once.
+	FaultLostConnections Fault = "lost connections"
 
 	FaultSlowDisk    Fault = "slow disk"
 	FaultHungDisk    Fault = "hung disk"
@@ -34,7 +44,9 @@ const (
 	FaultBrokenDisk  Fault = "broken disk"  // writes fail with EIO: the server stops, and is restarted
 	FaultBrokenState Fault = "broken state" // writes to the stable store fail: the server stops, and is restarted
 
-	FaultCrash        Fault = "crash"         // a server crashes and restarts; a write in progress may be torn or lost
+	// FaultCrash is a server crashes and restarts; a write in progress may be torn or lost.
+	FaultCrash Fault = "crash"
+
 	FaultWriteCrash   Fault = "write crash"   // a crash in the middle of a write
 	FaultPowerFailure Fault = "power failure" // most servers crash at once
 	FaultRestart      Fault = "restart"       // a server shuts down cleanly and restarts
@@ -45,12 +57,20 @@ const (
 	FaultFailingSnapshot Fault = "failing snapshot"
 	FaultFailingRestore  Fault = "failing restore"
 
-	FaultAddVoter    Fault = "add voter" // a new server, a removed server or a nonvoter becomes a voter
+	// FaultAddVoter is a new server, a removed server or a nonvoter becomes a voter.
+	FaultAddVoter Fault = "add voter"
+
 	FaultAddNonvoter Fault = "add nonvoter"
-	FaultJoin        Fault = "join" // an operator calls AddServer, and may give up before the server is a voter
-	FaultDemotion    Fault = "demotion"
-	FaultRemoval     Fault = "removal"
-	FaultWipe        Fault = "wipe"        // a removed server's disk is erased before it is added again
+
+	// FaultJoin is an operator calls AddServer, and may give up before the server is a voter.
+	FaultJoin Fault = "join"
+
+	FaultDemotion Fault = "demotion"
+	FaultRemoval  Fault = "removal"
+
+	// FaultWipe is a removed server's disk is erased before it is added again.
+	FaultWipe Fault = "wipe"
+
 	FaultReplacement Fault = "replacement" // a server loses its disk, and a new server replaces it
 
 	FaultTransfer     Fault = "transfer"
@@ -59,13 +79,14 @@ const (
 	FaultReload       Fault = "reload" // ReloadConfig sets other timeouts and limits
 )
 
-// Faults selects the faults of a simulation. The zero value selects all kinds, at a rate drawn from the seed.
+// Faults selects the faults of a simulation. The zero value selects all kinds, at a rate drawn from
+// the seed.
 type Faults struct {
 	Only    []Fault // the kinds of faults to inject; nil means all
 	Without []Fault
 
-	// Every is the average time between faults. A fault lasts from a fraction of a second to several seconds,
-	// so faults may overlap. A negative value disables faults.
+	// Every is the average time between faults. A fault lasts from a fraction of a second to
+	// several seconds, so faults may overlap. A negative value disables faults.
 	Every time.Duration
 }
 
@@ -88,14 +109,16 @@ type faultKind struct {
 	fault  Fault
 	weight int
 
-	// begin injects the fault with the given server as its target. The result undo ends the fault, and may be nil. The
-	// result done is false if the fault is not possible now. A fault is normally counted when begin returns. If the field
-	// later is true, the fault takes effect at a later time, and the code that injects it must count it then.
+	// begin injects the fault with the given server as its target. The result undo ends the fault,
+	// and may be nil. The result done is false if the fault is not possible now. A fault is
+	// normally counted when begin returns. If the field later is true, the fault takes effect at a
+	// later time, and the code that injects it must count it then.
 	begin func(s *simulation, on *simServer) (undo func(), done bool)
 	later bool
 }
 
-// faultKinds lists all kinds of faults. It is filled in func init, to avoid an initialization cycle.
+// faultKinds lists all kinds of faults. It is filled in func init, to avoid an initialization
+// cycle.
 var faultKinds []faultKind
 
 func init() {
@@ -175,8 +198,8 @@ func (s *simulation) drawKind() faultKind {
 	panic("unreachable")
 }
 
-// undoLater schedules the end of an injected fault: after a random time, or when the simulation ends all
-// faults.
+// undoLater schedules the end of an injected fault: after a random time, or when the simulation
+// ends all faults.
 func (s *simulation) undoLater(undo func()) {
 	t := &trouble{undo}
 	s.troubles = append(s.troubles, t)
@@ -207,8 +230,8 @@ func (s *simulation) any() *simServer {
 	return all[s.rng.IntN(len(all))]
 }
 
-// while returns a random duration for a fault: often about as long as an election takes, and now and then much
-// longer.
+// while returns a random duration for a fault: often about as long as an election takes, and now
+// and then much longer.
 func (s *simulation) while() time.Duration {
 	d := sim.Around(s.rng, 2*s.plan.heartbeat)
 	if s.rng.IntN(4) == 0 {
@@ -243,8 +266,8 @@ func isolate(s *simulation, on *simServer) (func(), bool) {
 	return s.sever("isolate", func(from, to *simServer) bool { return from == on || to == on })
 }
 
-// depose isolates the leader and sends it many writes. These writes cannot commit, so the isolated server will have to
-// truncate its log when it rejoins.
+// depose isolates the leader and sends it many writes. These writes cannot commit, so the isolated
+// server will have to truncate its log when it rejoins.
 func depose(s *simulation, _ *simServer) (func(), bool) {
 	leader := s.leader()
 	if leader == nil {
@@ -267,9 +290,9 @@ func partition(s *simulation, on *simServer) (func(), bool) {
 	return s.sever("partition", func(from, to *simServer) bool { return side[from] != side[to] })
 }
 
-// sever cuts the network links for which cut returns true. The argument what names the fault in the trace. The returned
-// function restores these links, except those that another fault has cut too. The boolean result reports whether sever
-// has cut any link.
+// sever cuts the network links for which cut returns true. The argument what names the fault in the
+// trace. The returned function restores these links, except those that another fault has cut too.
+// The boolean result reports whether sever has cut any link.
 func (s *simulation) sever(what string, cut func(from, to *simServer) bool) (func(), bool) {
 	var links []link
 	for _, a := range s.servers() {
@@ -471,9 +494,9 @@ func pause(s *simulation, on *simServer) (func(), bool) {
 
 // FSM faults.
 
-// troubleFSM injects a fault into a server's FSM. The callback begin changes the FSM's fault settings to start the
-// fault. The returned function ends the fault by running the callback end. The boolean result is false if the server is
-// down.
+// troubleFSM injects a fault into a server's FSM. The callback begin changes the FSM's fault
+// settings to start the fault. The returned function ends the fault by running the callback end.
+// The boolean result is false if the server is down.
 func (s *simulation) troubleFSM(on *simServer, what string, begin, end func(*fsmTrouble)) (func(), bool) {
 	life := on.life.Load()
 	if life == nil {
@@ -495,8 +518,8 @@ func slowSnapshot(s *simulation, on *simServer) (func(), bool) {
 		func(t *fsmTrouble) { t.persist, t.restore = 0, 0 })
 }
 
-// The two faults below make one operation of a server fail: either its next snapshot, or its next restore of a snapshot
-// from the leader. Each fault stays armed until that operation happens.
+// The two faults below make one operation of a server fail: either its next snapshot, or its next
+// restore of a snapshot from the leader. Each fault stays armed until that operation happens.
 
 func failSnapshot(s *simulation, on *simServer) (func(), bool) {
 	_, done := s.troubleFSM(on, "failing snapshot", func(t *fsmTrouble) { t.persists = 1 }, nil)

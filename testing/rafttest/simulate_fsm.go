@@ -25,8 +25,8 @@ const (
 	haltedFSMUsed    = "FSM called after a Halt"
 )
 
-// journal keeps in memory every entry that any FSM of a simulation has applied, to check that the servers
-// agree.
+// journal keeps in memory every entry that any FSM of a simulation has applied, to check that the
+// servers agree.
 type journal struct {
 	violate func(*Violation)
 	seed    uint64 // the simulation's random seed
@@ -46,8 +46,8 @@ func newJournal(violate func(*Violation)) *journal {
 	return &journal{violate: violate, applied: map[uint64]journalEntry{}}
 }
 
-// note keeps a copy of an entry that a server applies. It reports a violation if another server has applied a
-// different entry at that index, or a different number of entries before it.
+// note keeps a copy of an entry that a server applies. It reports a violation if another server has
+// applied a different entry at that index, or a different number of entries before it.
 func (j *journal) note(f *simFSM, e *raft.Log) {
 	j.mu.Lock()
 	known, isKnown := j.applied[e.Index]
@@ -107,11 +107,11 @@ type fsmTrouble struct {
 	persists int // how many of the next calls of Persist fail
 }
 
-// simFSM wraps the user's FSM for one run of a server. It reports applied entries to the journal, and injects
-// FSM faults.
+// simFSM wraps the user's FSM for one run of a server. It reports applied entries to the journal,
+// and injects FSM faults.
 //
-// It prefixes the user's snapshots with a header: the index of the last applied entry, and the number of
-// applied entries.
+// It prefixes the user's snapshots with a header: the index of the last applied entry, and the
+// number of applied entries.
 type simFSM struct {
 	raft.FSM
 	journal *journal
@@ -143,8 +143,9 @@ func readPosition(r io.Reader) (p position, err error) {
 	return position{binary.BigEndian.Uint64(header[:8]), binary.BigEndian.Uint64(header[8:])}, err
 }
 
-// newSimFSM wraps the user's FSM. The wrapper implements ComparableFSM, BatchingFSM and ConfigurationStore if the
-// user's FSM does, except that BatchingFSM takes precedence over ConfigurationStore.
+// newSimFSM wraps the user's FSM. The wrapper implements ComparableFSM, BatchingFSM and
+// ConfigurationStore if the user's FSM does, except that BatchingFSM takes precedence over
+// ConfigurationStore.
 func newSimFSM(user raft.FSM, j *journal, counts *eventCounts) raft.FSM {
 	f := &simFSM{FSM: user, journal: j, counts: counts}
 	batching, isBatching := user.(raft.BatchingFSM)
@@ -191,8 +192,9 @@ func (f *simFSM) troubles() fsmTrouble {
 	return f.trouble
 }
 
-// fails reports whether the current call should fail. The callback returns the counter of how many more calls of this
-// kind must fail. If that counter is positive, fails decrements it and returns true.
+// fails reports whether the current call should fail. The callback returns the counter of how many
+// more calls of this kind must fail. If that counter is positive, fails decrements it and returns
+// true.
 func (f *simFSM) fails(left func(*fsmTrouble) *int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -204,8 +206,8 @@ func (f *simFSM) fails(left func(*fsmTrouble) *int) bool {
 	return true
 }
 
-// begin is called when a server has finished starting, and gives the server's ID to its FSM wrapper. Later restores count
-// as snapshots installed by a leader.
+// begin is called when a server has finished starting, and gives the server's ID to its FSM
+// wrapper. Later restores count as snapshots installed by a leader.
 func (f *simFSM) begin(server raft.ServerID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -219,7 +221,8 @@ func (f *simFSM) name() raft.ServerID {
 	return f.server
 }
 
-// delay sleeps for an injected delay, or until the fault ends. The function trouble picks the delay from the fault settings.
+// delay sleeps for an injected delay, or until the fault ends. The function trouble picks the delay
+// from the fault settings.
 func (f *simFSM) delay(trouble func(*fsmTrouble) time.Duration) {
 	const slice = 100 * time.Millisecond
 	for slept := time.Duration(0); ; slept += slice {
@@ -256,9 +259,9 @@ func (f *simFSM) checkNotHalted(call string) {
 	}
 }
 
-// take runs before the user's FSM applies an entry: it sleeps for any injected delay, and checks that the entry comes
-// in order and is the same as on other servers. It removes the operation's ID from the entry's Extensions, because a
-// service may interpret that field, as go-raftchunking does.
+// take runs before the user's FSM applies an entry: it sleeps for any injected delay, and checks
+// that the entry comes in order and is the same as on other servers. It removes the operation's ID
+// from the entry's Extensions, because a service may interpret that field, as go-raftchunking does.
 func (f *simFSM) take(given *raft.Log) {
 	unmarkCommand(given)
 	marked := *given
@@ -290,8 +293,8 @@ func (f *simFSM) Snapshot() (raft.FSMSnapshot, error) {
 
 var errTrouble = errors.New("rafttest: a failure injected by the simulation")
 
-// Restore loads a snapshot into the user's FSM, subject to injected delays and failures. It first reads the
-// applied index and the entry count that simSnapshot put before the data.
+// Restore loads a snapshot into the user's FSM, subject to injected delays and failures. It first
+// reads the applied index and the entry count that simSnapshot put before the data.
 func (f *simFSM) Restore(r io.ReadCloser) (err error) {
 	if f.summing.Load() > 0 {
 		f.journal.violate(violation(restoredWhileSumming, "on %s", f.name()))
@@ -330,8 +333,8 @@ func (f *simFSM) countInstall() {
 	}
 }
 
-// simSnapshot wraps a snapshot of the user's FSM, and writes the last applied index and the entry count before
-// its data.
+// simSnapshot wraps a snapshot of the user's FSM, and writes the last applied index and the entry
+// count before its data.
 type simSnapshot struct {
 	raft.FSMSnapshot
 	fsm *simFSM
@@ -354,7 +357,8 @@ func (s *simSnapshot) Persist(sink raft.SnapshotSink) error {
 	return err
 }
 
-// simBatchingFSM wraps a user's raft.BatchingFSM in a simulation, to record applied entries and inject faults.
+// simBatchingFSM wraps a user's raft.BatchingFSM in a simulation, to record applied entries and
+// inject faults.
 type simBatchingFSM struct {
 	*simFSM
 	user raft.BatchingFSM
@@ -371,8 +375,8 @@ func (f simBatchingFSM) ApplyBatch(entries []*raft.Log) (responses []any) {
 	return responses
 }
 
-// simConfigurationStore wraps a user's raft.ConfigurationStore in a simulation, to record applied entries and
-// inject faults.
+// simConfigurationStore wraps a user's raft.ConfigurationStore in a simulation, to record applied
+// entries and inject faults.
 type simConfigurationStore struct {
 	*simFSM
 	user raft.ConfigurationStore

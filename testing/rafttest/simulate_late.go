@@ -9,17 +9,18 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file delivers a leader's snapshot a second time, at a point when the follower may already have newer entries.
-// Duplicates of other kinds of requests are made by the Network.
+// This file delivers a leader's snapshot a second time, at a point when the follower may already
+// have newer entries. Duplicates of other kinds of requests are made by the Network.
 
-// ghost is a made-up address. A simulation uses it as the sender when it delivers a snapshot a second time.
+// ghost is a made-up address. A simulation uses it as the sender when it delivers a snapshot a
+// second time.
 const ghost raft.ServerAddress = "ghost"
 
 // maxSent is how many sent snapshots are kept for a second delivery.
 const maxSent = 4
 
-// sentSnapshots keeps copies of the latest snapshots that leaders sent, so that a simulation can deliver them
-// again. It is safe for any goroutine.
+// sentSnapshots keeps copies of the latest snapshots that leaders sent, so that a simulation can
+// deliver them again. It is safe for any goroutine.
 type sentSnapshots struct {
 	mu  sync.Mutex
 	all []sentSnapshot
@@ -31,7 +32,8 @@ type sentSnapshot struct {
 	state   []byte
 }
 
-// keep saves a copy of an outgoing snapshot for a later duplicate delivery, if the sender's disk still has it.
+// keep saves a copy of an outgoing snapshot for a later duplicate delivery, if the sender's disk
+// still has it.
 func (k *sentSnapshots) keep(from *Disk, to raft.ServerAddress, request *raft.InstallSnapshotRequest) {
 	state, err := readSnapshot(from.SnapshotStore(), request)
 	if err != nil {
@@ -71,8 +73,8 @@ func readSnapshot(store raft.SnapshotStore, request *raft.InstallSnapshotRequest
 	return nil, raft.ErrLogNotFound
 }
 
-// repeatSnapshot injects a late duplicate: it sends a random earlier InstallSnapshot request to its receiver
-// again.
+// repeatSnapshot injects a late duplicate: it sends a random earlier InstallSnapshot request to its
+// receiver again.
 func repeatSnapshot(s *simulation, _ *simServer) (func(), bool) {
 	all := s.sent.list()
 	if len(all) == 0 {

@@ -7,15 +7,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file changes the membership during a simulation, one change at a time, as a careful operator would.
-// simServer holds the operator's knowledge of each server.
+// This file changes the membership during a simulation, one change at a time, as a careful operator
+// would. simServer holds the operator's knowledge of each server.
 
 // changeTimeout is how long a membership change waits for the leader to start it.
 const changeTimeout = time.Second
 
-// change asks the leader for a membership change, and does not wait for the result. When the change ends, the callback
-// done is called with the entry's index or the error. After an error the outcome is unknown. change returns false if
-// there is no leader or another membership change is pending.
+// change asks the leader for a membership change, and does not wait for the result. When the change
+// ends, the callback done is called with the entry's index or the error. After an error the outcome
+// is unknown. change returns false if there is no leader or another membership change is pending.
 func (s *simulation) change(fault Fault, on *simServer, ask func(*raft.Raft) raft.IndexFuture, done func(index uint64, err error)) bool {
 	leader := s.leader()
 	if s.changing || leader == nil {
@@ -43,7 +43,8 @@ func (s *simulation) change(fault Fault, on *simServer, ask func(*raft.Raft) raf
 
 func ignore(uint64, error) {}
 
-// configuration returns the members of the leader's latest configuration, or nil if there is no leader.
+// configuration returns the members of the leader's latest configuration, or nil if there is no
+// leader.
 func (s *simulation) configuration() map[raft.ServerID]raft.ServerSuffrage {
 	leader := s.leader()
 	if leader == nil {
@@ -56,7 +57,8 @@ func (s *simulation) configuration() map[raft.ServerID]raft.ServerSuffrage {
 	return members
 }
 
-// spareVoters reports whether the cluster has enough voters that one of them can be removed or demoted.
+// spareVoters reports whether the cluster has enough voters that one of them can be removed or
+// demoted.
 func (s *simulation) spareVoters() bool { return s.voters() > min(3, s.opts.Nodes) }
 
 // voters counts the voters that have not lost their disk.
@@ -70,8 +72,8 @@ func (s *simulation) voters() int {
 	return voters
 }
 
-// outsider starts and returns a server that is not a member, creating one if necessary. It returns nil if
-// there is no leader or there are too many servers.
+// outsider starts and returns a server that is not a member, creating one if necessary. It returns
+// nil if there is no leader or there are too many servers.
 func (s *simulation) outsider() *simServer {
 	members, present := s.configuration(), 0
 	for _, sv := range s.servers() {
@@ -149,8 +151,8 @@ func remove(s *simulation, on *simServer) (func(), bool) {
 	})
 }
 
-// remove asks the leader to take a server out of the configuration, without waiting. done is called if the
-// change succeeds. remove returns false if there is no leader or another change is pending.
+// remove asks the leader to take a server out of the configuration, without waiting. done is called
+// if the change succeeds. remove returns false if there is no leader or another change is pending.
 func (s *simulation) remove(fault Fault, on *simServer, done func()) bool {
 	return s.change(fault, on, func(r *raft.Raft) raft.IndexFuture {
 		return r.RemoveServer(on.ID(), 0, changeTimeout)
@@ -162,8 +164,8 @@ func (s *simulation) remove(fault Fault, on *simServer, done func()) bool {
 	})
 }
 
-// wipe erases the disk of a removed server, which may later rejoin under the same ID. If no server can be wiped safely,
-// wipe tries to remove the given server from the cluster instead.
+// wipe erases the disk of a removed server, which may later rejoin under the same ID. If no server
+// can be wiped safely, wipe tries to remove the given server from the cluster instead.
 func wipe(s *simulation, on *simServer) (func(), bool) {
 	for _, sv := range s.servers() {
 		if sv.spare && !sv.lost && s.forgottenByAll(sv) {
@@ -177,9 +179,9 @@ func wipe(s *simulation, on *simServer) (func(), bool) {
 	return remove(s, on)
 }
 
-// forgottenByAll reports whether every server knows that the removal of sv is committed. Until then wiping sv is
-// unsafe: sv would forget its log and its earlier vote, and could then help to elect a candidate that has an older
-// configuration.
+// forgottenByAll reports whether every server knows that the removal of sv is committed. Until then
+// wiping sv is unsafe: sv would forget its log and its earlier vote, and could then help to elect a
+// candidate that has an older configuration.
 func (s *simulation) forgottenByAll(sv *simServer) bool {
 	for _, other := range s.servers() {
 		if other == sv || other.lost {
@@ -196,7 +198,8 @@ func (s *simulation) forgottenByAll(sv *simServer) bool {
 	return true
 }
 
-// replace destroys a voter's disk permanently. Later, simulation.tend removes that server and adds a new server.
+// replace destroys a voter's disk permanently. Later, simulation.tend removes that server and adds
+// a new server.
 func replace(s *simulation, on *simServer) (func(), bool) {
 	suffrage, ok := s.configuration()[on.ID()]
 	if !ok || suffrage != raft.Voter || s.lostMember() != nil || !s.spareVoters() || s.voters() < 3 || s.changing {
@@ -209,8 +212,8 @@ func replace(s *simulation, on *simServer) (func(), bool) {
 	return nil, true
 }
 
-// lostMember returns the server that has permanently lost its disk but is still in the configuration, or nil.
-// There is at most one.
+// lostMember returns the server that has permanently lost its disk but is still in the
+// configuration, or nil. There is at most one.
 func (s *simulation) lostMember() *simServer {
 	members := s.configuration()
 	for _, sv := range s.servers() {

@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
-// The wrapper that countTruncations returns has the same optional interfaces as the wrapped store. It counts only
-// deletions of a log suffix.
+// The wrapper that countTruncations returns has the same optional interfaces as the wrapped store.
+// It counts only deletions of a log suffix.
 func TestCountTruncations(t *testing.T) {
 	for _, store := range []raft.LogStore{
 		raft.NewInmemStore(),
@@ -50,8 +50,8 @@ func TestCountTruncations(t *testing.T) {
 	}
 }
 
-// twoFSMs returns two simFSMs that share a journal. It also returns a function that lists the violations found since
-// its previous call.
+// twoFSMs returns two simFSMs that share a journal. It also returns a function that lists the
+// violations found since its previous call.
 func twoFSMs() (a, b *simFSM, found func() string) {
 	var properties []string
 	j := newJournal(func(v *Violation) { properties = append(properties, v.Property) })
@@ -191,7 +191,8 @@ func (f *membersFSM) StoreConfiguration(index uint64, c raft.Configuration) {
 func TestSimulateKeepsConfigurations(t *testing.T) {
 	opts := sumOptions(1)
 	opts.Duration, opts.Query, opts.Read = 30*time.Second, nil, nil
-	opts.Equal = func(a, b any) bool { return true } // the responses depend on configurations, which the replay omits
+	// The responses depend on configurations, which the replay omits.
+	opts.Equal = func(a, b any) bool { return true }
 	opts.NewFSM = func() raft.FSM { return new(membersFSM) }
 	Simulate(t, opts)
 }

@@ -26,8 +26,9 @@ const (
 	hookFailed   = "hook" // a hook returned an error that is not a Violation
 )
 
-// simulation is the state of one call of Simulate. Its methods run on the goroutine that runs simulation.play, unless
-// their comments say otherwise. The embedded Agenda is the queue of work scheduled for that goroutine.
+// simulation is the state of one call of Simulate. Its methods run on the goroutine that runs
+// simulation.play, unless their comments say otherwise. The embedded Agenda is the queue of work
+// scheduled for that goroutine.
 type simulation struct {
 	sim.Agenda
 	opts    SimulateOptions
@@ -39,14 +40,16 @@ type simulation struct {
 	begin   time.Time
 	took    time.Duration
 
-	cuts      map[link]int // how many faults cut each link
-	troubles  []*trouble
-	disks     []*Disk                // every disk created, including wiped ones
-	fsms      []*simFSM              // the servers' FSMs that are not closed yet
-	replays   []raft.FSM             // the FSMs made for replays, closed at the end
-	members   map[raft.ServerID]bool // the members of the final configuration
-	changing  bool                   // a change of the membership is under way
-	startsOld bool                   // the server that is being started runs the old binary of an Upgrade
+	cuts     map[link]int // how many faults cut each link
+	troubles []*trouble
+	disks    []*Disk                // every disk created, including wiped ones
+	fsms     []*simFSM              // the servers' FSMs that are not closed yet
+	replays  []raft.FSM             // the FSMs made for replays, closed at the end
+	members  map[raft.ServerID]bool // the members of the final configuration
+	changing bool                   // a change of the membership is under way
+
+	// startsOld is true if the server that is being started runs the old binary of an Upgrade.
+	startsOld bool
 
 	isUnchanged bool // no command has changed the state
 
@@ -67,7 +70,8 @@ type simulation struct {
 	schedule []string
 }
 
-// simServer is one server of a simulation, with its running instance and whether it is paused, removed or lost.
+// simServer is one server of a simulation, with its running instance and whether it is paused,
+// removed or lost.
 type simServer struct {
 	*Node
 	life      atomic.Pointer[life] // nil while the node is down
@@ -140,8 +144,8 @@ func (s *simulation) drawPlan() {
 	s.tracef("plan %+v", *p)
 }
 
-// configure fills a server's raft.Config with random settings. Some settings are the same for all servers of the
-// simulation, and others are chosen for each server.
+// configure fills a server's raft.Config with random settings. Some settings are the same for all
+// servers of the simulation, and others are chosen for each server.
 func (s *simulation) configure(c *raft.Config) {
 	p := &s.plan
 	c.Logger = s.opts.Logger.Named(string(c.LocalID))
@@ -204,7 +208,8 @@ func (s *simulation) closeFSMs(isOver func(*simFSM) bool) {
 	})
 }
 
-// fail marks the simulation as failed, and adds err to the errors that it returns. Any goroutine may call it.
+// fail marks the simulation as failed, and adds err to the errors that it returns. Any goroutine
+// may call it.
 func (s *simulation) fail(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -213,7 +218,8 @@ func (s *simulation) fail(err error) {
 	}
 }
 
-// hooked fails the simulation with a Violation if err is not nil. The error typically comes from one of the user's hooks.
+// hooked fails the simulation with a Violation if err is not nil. The error typically comes from
+// one of the user's hooks.
 func (s *simulation) hooked(what string, err error) {
 	var v *Violation
 	if err != nil && !errors.As(err, &v) {
@@ -239,8 +245,8 @@ func (s *simulation) err() error {
 	return errors.Join(s.broken...)
 }
 
-// tracef formats a timestamped line about an action on the cluster, keeps it for the report, and writes it to
-// Trace, if set.
+// tracef formats a timestamped line about an action on the cluster, keeps it for the report, and
+// writes it to Trace, if set.
 func (s *simulation) tracef(format string, args ...any) {
 	line := fmt.Sprintf("%9.3f ", time.Since(s.begin).Seconds()) + fmt.Sprintf(format, args...)
 	s.schedule = append(s.schedule, line)
@@ -249,8 +255,8 @@ func (s *simulation) tracef(format string, args ...any) {
 	}
 }
 
-// request is called for every request on the network: it saves snapshots for a duplicate delivery, checks the results
-// of digest comparisons, and calls Hooks.Request. Any goroutine may call it.
+// request is called for every request on the network: it saves snapshots for a duplicate delivery,
+// checks the results of digest comparisons, and calls Hooks.Request. Any goroutine may call it.
 func (s *simulation) request(m Message) error {
 	if m.From == ghost {
 		return nil
@@ -285,8 +291,8 @@ func (s *simulation) leader() (best *simServer) {
 	return best
 }
 
-// anyLeader picks a random server that claims to be the leader. Occasionally it picks from all servers instead. Any
-// goroutine may call it.
+// anyLeader picks a random server that claims to be the leader. Occasionally it picks from all
+// servers instead. Any goroutine may call it.
 func (s *simulation) anyLeader(rng *rand.Rand) *simServer {
 	all := s.servers()
 	leaders := slices.DeleteFunc(slices.Clone(all), func(sv *simServer) bool {
@@ -299,8 +305,9 @@ func (s *simulation) anyLeader(rng *rand.Rand) *simServer {
 	return leaders[rng.IntN(len(leaders))]
 }
 
-// await runs its first argument on a new goroutine, because any request to a paused server blocks. The resulting error
-// is then passed to the callback done, which runs on the simulation's main goroutine.
+// await runs its first argument on a new goroutine, because any request to a paused server blocks.
+// The resulting error is then passed to the callback done, which runs on the simulation's main
+// goroutine.
 func (s *simulation) await(call func() error, done func(error)) {
 	result := make(chan error, 1)
 	s.calls.Add(1)
@@ -320,8 +327,8 @@ func (s *simulation) await(call func() error, done func(error)) {
 	s.In(0, look)
 }
 
-// heal ends all faults, and upgrades every server to the new binary. It starts the servers that are down, and stops the
-// servers that were removed.
+// heal ends all faults, and upgrades every server to the new binary. It starts the servers that are
+// down, and stops the servers that were removed.
 func (s *simulation) heal() {
 	s.tracef("heal")
 	s.healed.Store(true)
@@ -346,7 +353,8 @@ func (s *simulation) heal() {
 	}
 }
 
-// settle waits for the cluster to recover, and records a violation if that takes longer than SettleWithin.
+// settle waits for the cluster to recover, and records a violation if that takes longer than
+// SettleWithin.
 func (s *simulation) settle() {
 	deadline := s.begin.Add(s.opts.Duration + s.opts.SettleWithin)
 	last := s.newClient(s.opts.Clients)
@@ -355,7 +363,8 @@ func (s *simulation) settle() {
 		missing  func() error
 	}{
 		{notServing, func() error { return s.serves(last) }},
-		{noAnswer, s.answered}, // must precede the convergence check: once it passes, all client writes have ended
+		// Must precede the convergence check: once it passes, all client writes have ended.
+		{noAnswer, s.answered},
 		{notConverged, s.converged},
 	} {
 		for err := goal.missing(); err != nil; err = goal.missing() {
@@ -368,8 +377,8 @@ func (s *simulation) settle() {
 	}
 }
 
-// serves is polled to test that the cluster accepts writes again. It returns nil once a write of client c has
-// succeeded. If the client has no write pending, serves starts one.
+// serves is polled to test that the cluster accepts writes again. It returns nil once a write of
+// client c has succeeded. If the client has no write pending, serves starts one.
 func (s *simulation) serves(c *simClient) error {
 	if c.pending.Load() > 0 {
 		return errors.New("a write is pending")
@@ -386,7 +395,8 @@ func (s *simulation) serves(c *simClient) error {
 	return errors.New("nothing written")
 }
 
-// converged returns nil if every member has applied the leader's whole log and none awaits promotion.
+// converged returns nil if every member has applied the leader's whole log and none awaits
+// promotion.
 func (s *simulation) converged() error {
 	leader := s.leader()
 	if leader == nil {
@@ -415,8 +425,8 @@ func (s *simulation) converged() error {
 	return nil
 }
 
-// answered returns nil if all calls have returned. It first cancels the clients' context, because a read on a
-// removed server would wait forever.
+// answered returns nil if all calls have returned. It first cancels the clients' context, because a
+// read on a removed server would wait forever.
 func (s *simulation) answered() error {
 	s.cancel()
 	if n := s.calls.Load(); n > 0 {
@@ -450,16 +460,16 @@ func (s *simulation) stopAll() {
 	}
 	s.took = time.Since(s.begin)
 	time.Sleep(time.Minute)
-	// Close the FSMs that simulation.compare does not need. Otherwise their goroutines would keep running throughout the
-	// long sleep in compare.
+	// Close the FSMs that simulation.compare does not need. Otherwise their goroutines would keep
+	// running throughout the long sleep in compare.
 	s.closeFSMs(func(f *simFSM) bool {
 		return !slices.ContainsFunc(s.servers(), func(sv *simServer) bool { return sv.last == f })
 	})
 }
 
-// compare checks that the clients' history is linearizable, and that each member's final FSM equals a replay of the log.
-// The replay runs much later in virtual time. That exposes an FSM whose state depends on the clock, even if the FSM uses
-// only a coarse value such as the date.
+// compare checks that the clients' history is linearizable, and that each member's final FSM equals
+// a replay of the log. The replay runs much later in virtual time. That exposes an FSM whose state
+// depends on the clock, even if the FSM uses only a coarse value such as the date.
 func (s *simulation) compare() {
 	time.Sleep(muchLater)
 	committed := s.journal.commands()
@@ -485,7 +495,8 @@ func (s *simulation) compare() {
 	}
 }
 
-// model returns the reference for the linearizability check, built from the user's FSM and callbacks.
+// model returns the reference for the linearizability check, built from the user's FSM and
+// callbacks.
 func (s *simulation) model() Model {
 	return Model{NewFSM: s.newReplay, Read: s.opts.Read, Equal: s.opts.Equal, unmarked: true}
 }
@@ -506,8 +517,8 @@ func (s *simulation) replay(log []raft.Log) raft.FSM {
 	return fsm
 }
 
-// origin returns a hint about why FSMs have diverged. It replays the log twice, a long time apart. If the two replays
-// differ, origin finds the first command that makes them differ.
+// origin returns a hint about why FSMs have diverged. It replays the log twice, a long time apart.
+// If the two replays differ, origin finds the first command that makes them differ.
 func (s *simulation) origin(log []raft.Log) string {
 	differs := func(entries int) bool {
 		early := s.replay(log[:entries])

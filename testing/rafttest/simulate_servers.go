@@ -15,10 +15,11 @@ import (
 func (s *simulation) boot(t *testing.T) {
 	s.startsOld = s.opts.Upgrade != nil
 	s.cluster = MakeClusterCustom(t, &MakeClusterOpts{
-		Peers:           s.opts.Nodes,
-		Bootstrap:       true,
-		Conf:            raft.DefaultConfig(),
-		Seed:            cmp.Or(s.opts.Seed, 1), // a nonzero seed gives the servers the same names in every run
+		Peers:     s.opts.Nodes,
+		Bootstrap: true,
+		Conf:      raft.DefaultConfig(),
+		// A nonzero seed gives the servers the same names in every run.
+		Seed:            cmp.Or(s.opts.Seed, 1),
 		Network:         s.net,
 		MakeDisk:        s.makeDisk,
 		MakeFSMFunc:     s.makeFSM,
@@ -72,8 +73,9 @@ func (s *simulation) makeFSM() raft.FSM {
 	return fsm
 }
 
-// begun is called when a server has just started. It makes the server available to clients, registers an observer that
-// counts the server's election wins, counts the start, and calls Hooks.Started.
+// begun is called when a server has just started. It makes the server available to clients,
+// registers an observer that counts the server's election wins, counts the start, and calls
+// Hooks.Started.
 func (s *simulation) begun(sv *simServer) {
 	life := &life{sv.Raft(), sv.FSM().(interface{ base() *simFSM }).base()}
 	life.fsm.begin(sv.ID())
@@ -87,7 +89,8 @@ func (s *simulation) begun(sv *simServer) {
 	}
 }
 
-// observe is an observer filter that counts each time a server becomes leader. It lets no observation through.
+// observe is an observer filter that counts each time a server becomes leader. It lets no
+// observation through.
 func (s *simulation) observe(o *raft.Observation) bool {
 	if o.Data == raft.Leader {
 		s.counts.add(&s.counts.n.Elections)
@@ -149,8 +152,8 @@ func (s *simulation) wipe(sv *simServer) {
 	sv.Wipe()
 }
 
-// look periodically calls Hooks.Looked for each running server. Like a supervisor, it restarts servers that
-// have shut themselves down.
+// look periodically calls Hooks.Looked for each running server. Like a supervisor, it restarts
+// servers that have shut themselves down.
 func (s *simulation) look() {
 	s.In(s.plan.heartbeat/4, s.look)
 	for _, sv := range s.servers() {
@@ -179,8 +182,8 @@ func (s *simulation) stopped(sv *simServer, life *life) {
 	}
 }
 
-// report builds the Report of a finished simulation: its faults, client calls, committed commands and
-// counters.
+// report builds the Report of a finished simulation: its faults, client calls, committed commands
+// and counters.
 func (s *simulation) report() *Report {
 	r := &Report{Seed: s.opts.Seed, Virtual: s.took, SimulateCounts: s.counts.n, Schedule: s.schedule, Unchanged: s.isUnchanged}
 	r.History, r.Committed = s.history.Operations(), s.journal.commands()

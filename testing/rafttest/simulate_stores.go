@@ -9,8 +9,8 @@ type countingLogs struct {
 	ranges    raft.LogStore // what ReadsLogsOf returns: the outermost wrapper, or nil if the underlying store has no ReadLogs
 }
 
-// countTruncations wraps a log store so that every deletion of a log suffix calls truncated. The wrapper keeps
-// the store's optional interfaces.
+// countTruncations wraps a log store so that every deletion of a log suffix calls truncated. The
+// wrapper keeps the store's optional interfaces.
 func countTruncations(logs raft.LogStore, truncated func()) raft.LogStore {
 	s := &countingLogs{LogStore: logs, truncated: truncated}
 	store := s.extended()

@@ -16,17 +16,18 @@ import (
 
 // This file runs two binaries of a service in one simulated cluster.
 
-// Upgrade makes [Simulate] run an old and a new binary of a service in one cluster. [SimulateOptions] describes the new
-// binary. All servers begin with the old binary, and are then upgraded and rolled back in random order while faults are
-// injected. A server whose old binary fails with [raft.ErrOldVersion] is upgraded again. All servers are upgraded when
-// the faults end.
+// Upgrade makes [Simulate] run an old and a new binary of a service in one cluster.
+// [SimulateOptions] describes the new binary. All servers begin with the old binary, and are then
+// upgraded and rolled back in random order while faults are injected. A server whose old binary
+// fails with [raft.ErrOldVersion] is upgraded again. All servers are upgraded when the faults end.
 //
-// The old and the new FSM are compared on the part of the log that has reached at least one old FSM. On that part they
-// must give equal responses, reach equal states, and be able to restore each other's snapshots. Otherwise the
-// simulation fails, and names the first command for which Gate must call RequireVersion.
+// The old and the new FSM are compared on the part of the log that has reached at least one old
+// FSM. On that part they must give equal responses, reach equal states, and be able to restore each
+// other's snapshots. Otherwise the simulation fails, and names the first command for which Gate
+// must call RequireVersion.
 //
-// Clients read only from servers that run the new binary. SameState is called only with new FSMs, whereas Equal is called
-// with responses of both old and new FSMs.
+// Clients read only from servers that run the new binary. SameState is called only with new FSMs,
+// whereas Equal is called with responses of both old and new FSMs.
 type Upgrade struct {
 	// OldVersion and NewVersion are the binaries' [raft.Config.Version].
 	OldVersion, NewVersion uint64
@@ -35,14 +36,14 @@ type Upgrade struct {
 	OldFSM     func() raft.FSM
 	OldCommand func(rng *rand.Rand, client int) []byte
 
-	// Gate is the check that the new binary makes before it proposes a command. It should call [raft.Raft.RequireVersion]
-	// for commands that the old binary does not understand. If Gate returns an error, the command is dropped. If Gate is
-	// nil, every command is proposed.
+	// Gate is the check that the new binary makes before it proposes a command. It should call
+	// [raft.Raft.RequireVersion] for commands that the old binary does not understand. If Gate
+	// returns an error, the command is dropped. If Gate is nil, every command is proposed.
 	Gate func(ctx context.Context, r *raft.Raft, command []byte) error
 }
 
-// ungated is the Violation.Property that is reported when an old FSM receives a command or a snapshot that it does not
-// understand.
+// ungated is the Violation.Property that is reported when an old FSM receives a command or a
+// snapshot that it does not understand.
 const ungated = "old FSM does not understand the new one"
 
 func (u *Upgrade) validate() error {
@@ -52,7 +53,8 @@ func (u *Upgrade) validate() error {
 	return nil
 }
 
-// setVersion sets c.Version to the version of the binary, old or new, that the server is about to start.
+// setVersion sets c.Version to the version of the binary, old or new, that the server is about to
+// start.
 func (s *simulation) setVersion(c *raft.Config) {
 	switch u := s.opts.Upgrade; {
 	case u == nil:
@@ -63,8 +65,9 @@ func (s *simulation) setVersion(c *raft.Config) {
 	}
 }
 
-// exchange upgrades a server or, a little less often, rolls one back. It also schedules its own next call. The calls are
-// paced so that all servers run the new binary about halfway through the simulation.
+// exchange upgrades a server or, a little less often, rolls one back. It also schedules its own
+// next call. The calls are paced so that all servers run the new binary about halfway through the
+// simulation.
 func (s *simulation) exchange() {
 	if s.healed.Load() {
 		return
@@ -114,7 +117,8 @@ func (s *simulation) countExchange(before, now *simFSM) {
 	}
 }
 
-// passesGate reports whether a write may be proposed. On a server with the new binary, Upgrade.Gate decides that.
+// passesGate reports whether a write may be proposed. On a server with the new binary, Upgrade.Gate
+// decides that.
 func (s *simulation) passesGate(w simWrite) bool {
 	u := s.opts.Upgrade
 	if u == nil || u.Gate == nil || w.fsm.isOld {
@@ -125,7 +129,8 @@ func (s *simulation) passesGate(w simWrite) bool {
 	return u.Gate(ctx, w.raft, w.command) == nil
 }
 
-// reach records that the FSM has received the log up to index, either by applying entries or by restoring a snapshot.
+// reach records that the FSM has received the log up to index, either by applying entries or by
+// restoring a snapshot.
 func (f *simFSM) reach(index uint64) {
 	if f.isOld {
 		f.journal.mu.Lock()
@@ -134,7 +139,8 @@ func (f *simFSM) reach(index uint64) {
 	}
 }
 
-// containPanic turns a panic of the old binary's FSM into a violation, and passes the violation to fail. Call it with defer.
+// containPanic turns a panic of the old binary's FSM into a violation, and passes the violation to
+// fail. Call it with defer.
 func (f *simFSM) containPanic(call string, fail func(error)) {
 	if !f.isOld {
 		return
@@ -146,8 +152,9 @@ func (f *simFSM) containPanic(call string, fail func(error)) {
 	}
 }
 
-// checkUpgrade takes the part of the log that old FSMs have received, and replays it on one FSM of each binary. A
-// difference between the two FSMs is reported before all other violations, because it may be their cause.
+// checkUpgrade takes the part of the log that old FSMs have received, and replays it on one FSM of
+// each binary. A difference between the two FSMs is reported before all other violations, because
+// it may be their cause.
 func (s *simulation) checkUpgrade() {
 	log := slices.DeleteFunc(s.journal.entries(), func(e raft.Log) bool { return e.Index > s.journal.lastOld })
 	if s.binariesApart(log, 1+len(log)/100) == nil {
@@ -160,8 +167,9 @@ func (s *simulation) checkUpgrade() {
 	}
 }
 
-// binariesApart applies a log to an old and a new FSM, and returns their first difference as an error. It compares every
-// response. It compares the states after every stride entries, and at the end.
+// binariesApart applies a log to an old and a new FSM, and returns their first difference as an
+// error. It compares every response. It compares the states after every stride entries, and at the
+// end.
 func (s *simulation) binariesApart(log []raft.Log, stride int) (err error) {
 	older, newer, model := s.opts.Upgrade.OldFSM(), s.opts.NewFSM(), s.model()
 	defer func() { s.check(errors.Join(sim.CloseFSM(older), sim.CloseFSM(newer))) }()
@@ -189,10 +197,11 @@ func (s *simulation) binariesApart(log []raft.Log, stride int) (err error) {
 	return nil
 }
 
-// exchangeStates checks that snapshots work across an upgrade and a rollback. The argument older is an FSM of the old
-// binary, and newer is an FSM of the new binary. To test an upgrade, it restores the old FSM's snapshot with the new
-// binary. To test a rollback, it restores the new FSM's snapshot with the old binary, and upgrades that state again.
-// Both results must equal the new FSM's state.
+// exchangeStates checks that snapshots work across an upgrade and a rollback. The argument older is
+// an FSM of the old binary, and newer is an FSM of the new binary. To test an upgrade, it restores
+// the old FSM's snapshot with the new binary. To test a rollback, it restores the new FSM's
+// snapshot with the old binary, and upgrades that state again. Both results must equal the new
+// FSM's state.
 func (s *simulation) exchangeStates(older, newer raft.FSM) error {
 	upgraded, rolledBack, upgradedAgain := s.opts.NewFSM(), s.opts.Upgrade.OldFSM(), s.opts.NewFSM()
 	defer func() {

@@ -18,8 +18,9 @@ import (
 
 var upgradeSeeds = flag.Uint64("upgrades", 4, "how many clusters TestSimulateUpgrades simulates")
 
-// releasedFSM is a sumFSM of version 1 or 2. Version 2 adds commands that begin with "new". Once the FSM has applied
-// such a command, its snapshots also begin with "new". Version 1 panics on these commands and snapshots.
+// releasedFSM is a sumFSM of version 1 or 2. Version 2 adds commands that begin with "new". Once
+// the FSM has applied such a command, its snapshots also begin with "new". Version 1 panics on
+// these commands and snapshots.
 type releasedFSM struct {
 	digestingSum
 	version int
@@ -61,9 +62,9 @@ func (f *releasedFSM) Restore(r io.ReadCloser) error {
 	return f.sumFSM.Restore(io.NopCloser(bytes.NewReader(bytes.TrimPrefix(data, []byte("new")))))
 }
 
-// upgradeOptions returns the options for simulating an upgrade of a releasedFSM. The simulation's final write is always a
-// version 2 command. For that write to succeed, the upgraded cluster must have a leader, and the Gate function in the
-// options must accept the command.
+// upgradeOptions returns the options for simulating an upgrade of a releasedFSM. The simulation's
+// final write is always a version 2 command. For that write to succeed, the upgraded cluster must
+// have a leader, and the Gate function in the options must accept the command.
 func upgradeOptions(seed uint64) SimulateOptions {
 	opts := sumOptions(seed)
 	old := opts.Command
@@ -87,8 +88,8 @@ func upgradeOptions(seed uint64) SimulateOptions {
 	return opts
 }
 
-// An old FSM never gets a command or snapshot that needs the new version, whatever the order of upgrades, rollbacks
-// and faults (rule R42 of docs/architecture.md).
+// An old FSM never gets a command or snapshot that needs the new version, whatever the order of
+// upgrades, rollbacks and faults (rule R42 of docs/architecture.md).
 func TestSimulateUpgrades(t *testing.T) {
 	var total SimulateCounts
 	isEnough := func() bool { return total.Upgrades > 0 && total.Rollbacks > 0 && total.Comparisons > 0 }
@@ -109,8 +110,8 @@ func TestSimulateUpgrades(t *testing.T) {
 	}
 }
 
-// Once the cluster requires the new version, a server that is rolled back to the old version fails to start. The
-// simulation then upgrades that server again.
+// Once the cluster requires the new version, a server that is rolled back to the old version fails
+// to start. The simulation then upgrades that server again.
 func TestSimulateRefusesRollbacks(t *testing.T) {
 	opts := upgradeOptions(1)
 	opts.Nodes, opts.Faults.Every, opts.Duration = 1, -1, 2*time.Minute
@@ -137,8 +138,8 @@ func quirkyTable(quirk func(f *tableFSM, key, value string) any) func() raft.FSM
 	}
 }
 
-// Simulate detects a service that sends a new command without calling RequireVersion first. It does so whether the old FSM
-// panics, halts, returns an error, ignores the command or fails to restore.
+// Simulate detects a service that sends a new command without calling RequireVersion first. It does
+// so whether the old FSM panics, halts, returns an error, ignores the command or fails to restore.
 func TestSimulateFindsAForgottenGate(t *testing.T) {
 	understands := func(f *tableFSM, key, value string) any { f.set(key, value); return nil }
 	restores := func(after func(f *tableFSM) error) func() raft.FSM {

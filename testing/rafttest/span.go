@@ -8,7 +8,8 @@ import (
 // span is a range of durations, both ends included.
 type span struct{ min, max time.Duration }
 
-// newSpan returns the range between two durations, in either order. A negative duration counts as 0.
+// newSpan returns the range between two durations, in either order. A negative duration counts
+// as 0.
 func newSpan(a, b time.Duration) span {
 	a, b = max(a, 0), max(b, 0)
 	return span{min(a, b), max(a, b)}

@@ -12,8 +12,9 @@ import (
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
-// WaitEventChan returns a channel that is closed when a server emits an observation that matches filter, or
-// when ctx ends. A nil filter matches every observation. Observations from before the call are ignored.
+// WaitEventChan returns a channel that is closed when a server emits an observation that matches
+// filter, or when ctx ends. A nil filter matches every observation. Observations from before the
+// call are ignored.
 func (c *Cluster) WaitEventChan(ctx context.Context, filter raft.FilterFn) <-chan struct{} {
 	seen, stop := c.observe(filter)
 	out := make(chan struct{})
@@ -28,16 +29,16 @@ func (c *Cluster) WaitEventChan(ctx context.Context, filter raft.FilterFn) <-cha
 	return out
 }
 
-// WaitEvent waits until a server emits an observation that matches filter, or until timeout has passed. A
-// timeout does not fail the test.
+// WaitEvent waits until a server emits an observation that matches filter, or until timeout has
+// passed. A timeout does not fail the test.
 func (c *Cluster) WaitEvent(filter raft.FilterFn, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	<-c.WaitEventChan(ctx, filter)
 }
 
-// observe sends the servers' observations that match filter to a channel of capacity one, until stop is
-// called.
+// observe sends the servers' observations that match filter to a channel of capacity one, until
+// stop is called.
 func (c *Cluster) observe(filter raft.FilterFn) (seen <-chan raft.Observation, stop func()) {
 	ch := make(chan raft.Observation, 1)
 	var deregister []func()
@@ -53,8 +54,9 @@ func (c *Cluster) observe(filter raft.FilterFn) (seen <-chan raft.Observation, s
 	}
 }
 
-// GetInState waits until the cluster is stable, and returns the servers in state s, possibly none. The cluster is
-// stable when no server has changed its state for three times the longer of HeartbeatTimeout and ElectionTimeout.
+// GetInState waits until the cluster is stable, and returns the servers in state s, possibly none.
+// The cluster is stable when no server has changed its state for three times the longer of
+// HeartbeatTimeout and ElectionTimeout.
 func (c *Cluster) GetInState(s raft.RaftState) []*raft.Raft {
 	c.t.Helper()
 	changed, stop := c.observe(func(o *raft.Observation) bool {
@@ -63,8 +65,8 @@ func (c *Cluster) GetInState(s raft.RaftState) []*raft.Raft {
 	})
 	defer stop()
 
-	// A follower may take three heartbeat timeouts to notice that its leader is gone, and a candidate may take two
-	// election timeouts to try again.
+	// A follower may take three heartbeat timeouts to notice that its leader is gone, and a
+	// candidate may take two election timeouts to try again.
 	var settled time.Duration
 	for _, n := range c.Nodes() {
 		settled = max(settled, 3*n.conf.HeartbeatTimeout, 3*n.conf.ElectionTimeout)
@@ -100,8 +102,8 @@ func (c *Cluster) inState(s raft.RaftState) []*raft.Raft {
 
 func (c *Cluster) states() string { return fmt.Sprint(c.rafts()) }
 
-// Leader waits until exactly one server leads and a majority confirms its leadership, and returns that
-// server.
+// Leader waits until exactly one server leads and a majority confirms its leadership, and returns
+// that server.
 func (c *Cluster) Leader() *raft.Raft {
 	c.t.Helper()
 	var leader *raft.Raft
@@ -172,7 +174,8 @@ func (c *Cluster) WaitForReplication(fsmLength int) {
 	})
 }
 
-// EnsureLeader waits until every server reports expect as the leader's address; "" stands for no leader.
+// EnsureLeader waits until every server reports expect as the leader's address; "" stands for no
+// leader.
 func (c *Cluster) EnsureLeader(t *testing.T, expect raft.ServerAddress) {
 	t.Helper()
 	c.waitFor(t, fmt.Sprintf("leader %q everywhere", expect), func() error {
@@ -185,9 +188,10 @@ func (c *Cluster) EnsureLeader(t *testing.T, expect raft.ServerAddress) {
 	})
 }
 
-// EnsureSame waits until the [MockFSM]s of all servers have recorded the same commands and configurations. An FSM that
-// was restored from a snapshot has not seen the earlier configurations. So if one FSM has recorded only n configurations
-// and another has more, only the latest n are compared.
+// EnsureSame waits until the [MockFSM]s of all servers have recorded the same commands and
+// configurations. An FSM that was restored from a snapshot has not seen the earlier configurations.
+// So if one FSM has recorded only n configurations and another has more, only the latest n are
+// compared.
 func (c *Cluster) EnsureSame(t *testing.T) {
 	t.Helper()
 	c.waitFor(t, "equal FSMs", func() error {
@@ -214,8 +218,8 @@ func sameFSM(idA, idB raft.ServerID, a, b *MockFSM) error {
 	return nil
 }
 
-// differentCommands is the error for two FSMs with different commands. It computes the difference only when it is
-// printed, because waitFor discards most of these errors while it polls.
+// differentCommands is the error for two FSMs with different commands. It computes the difference
+// only when it is printed, because waitFor discards most of these errors while it polls.
 type differentCommands struct {
 	idA, idB raft.ServerID
 	a, b     commands
@@ -256,7 +260,8 @@ func (c *Cluster) mock(n *Node) *MockFSM {
 	return m
 }
 
-// waitFor polls condition until it returns nil. After LongstopTimeout it fails the test with the last error.
+// waitFor polls condition until it returns nil. After LongstopTimeout it fails the test with the
+// last error.
 func (c *Cluster) waitFor(t *testing.T, what string, condition func() error) {
 	t.Helper()
 	deadline := time.Now().Add(c.longstop)

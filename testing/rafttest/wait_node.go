@@ -11,8 +11,8 @@ import (
 
 // This file has the waiting helpers that hashicorp/raft lacks.
 
-// WaitFor polls condition until it returns nil. After [MakeClusterOpts].LongstopTimeout it fails the test
-// with the last error. The argument what describes the condition in that message.
+// WaitFor polls condition until it returns nil. After [MakeClusterOpts].LongstopTimeout it fails
+// the test with the last error. The argument what describes the condition in that message.
 func (c *Cluster) WaitFor(what string, condition func() error) {
 	c.t.Helper()
 	c.waitFor(c.t, what, condition)
@@ -46,7 +46,8 @@ func (c *Cluster) started() []*Node {
 	return slices.DeleteFunc(c.Nodes(), func(n *Node) bool { return n.Raft() == nil })
 }
 
-// WaitForApplied waits until the given servers, by default all that are up, have applied the log up to index.
+// WaitForApplied waits until the given servers, by default all that are up, have applied the log up
+// to index.
 func (c *Cluster) WaitForApplied(index uint64, nodes ...*Node) {
 	c.t.Helper()
 	c.WaitFor(fmt.Sprintf("application of entry %d", index), func() error {
@@ -59,8 +60,8 @@ func (c *Cluster) WaitForApplied(index uint64, nodes ...*Node) {
 	})
 }
 
-// WaitForConfiguration waits until every server that is up has want as its latest configuration. The order of
-// the members does not matter.
+// WaitForConfiguration waits until every server that is up has want as its latest configuration.
+// The order of the members does not matter.
 func (c *Cluster) WaitForConfiguration(want raft.Configuration) {
 	c.t.Helper()
 	servers := byID(want)
@@ -79,8 +80,8 @@ func byID(c raft.Configuration) []raft.Server {
 	return slices.SortedFunc(slices.Values(c.Servers), func(a, b raft.Server) int { return cmp.Compare(a.ID, b.ID) })
 }
 
-// WaitForSnapshot waits until the given servers, by default all that are up, have a snapshot at index or
-// above.
+// WaitForSnapshot waits until the given servers, by default all that are up, have a snapshot at
+// index or above.
 func (c *Cluster) WaitForSnapshot(index uint64, nodes ...*Node) {
 	c.t.Helper()
 	c.WaitFor(fmt.Sprintf("snapshots at %d", index), func() error {

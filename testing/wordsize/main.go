@@ -66,7 +66,8 @@ func run(ctx context.Context, node *raftnode.Node, line string) error {
 	return nil
 }
 
-// state is the number of commands, the index of the last one, and the size of the snapshot's filler.
+// state is the number of commands, the index of the last one, and the size of the snapshot's
+// filler.
 type state struct{ Commands, Index, Size uint64 }
 
 // ballast is a state machine with a small state and snapshots of any size.

@@ -79,8 +79,8 @@ func newCluster(lib Library, f load.Flags) (*cluster, error) {
 	return c, nil
 }
 
-// startCluster starts the cluster that f describes. When startCluster returns, the first node is the leader and all
-// nodes have applied the commands with which their stores were prefilled.
+// startCluster starts the cluster that f describes. When startCluster returns, the first node is
+// the leader and all nodes have applied the commands with which their stores were prefilled.
 func startCluster(lib Library, f load.Flags) (*cluster, error) {
 	if f.Processes != 1 && f.Processes != f.Nodes {
 		return nil, fmt.Errorf("%d nodes in %d processes: %w", f.Nodes, f.Processes, load.ErrUnsupported)
@@ -120,8 +120,8 @@ func (c *cluster) spread() error {
 	return nil
 }
 
-// begin prefills the stores of all nodes and starts the nodes. It handles the nodes concurrently, because prefilling a
-// large store is slow.
+// begin prefills the stores of all nodes and starts the nodes. It handles the nodes concurrently,
+// because prefilling a large store is slow.
 func (c *cluster) begin() error {
 	var begins []func() error
 	for _, n := range c.nodes {
@@ -141,7 +141,8 @@ func (c *cluster) begin() error {
 	return err
 }
 
-// settle makes the first node the leader, and waits until all running nodes have applied their prefilled commands.
+// settle makes the first node the leader, and waits until all running nodes have applied their
+// prefilled commands.
 func (c *cluster) settle() error {
 	if err := c.nodes[0].campaign(); err != nil {
 		return err
@@ -181,7 +182,8 @@ func (c *cluster) counts() ([]uint64, error) {
 	return all, nil
 }
 
-// lead waits until the first node is the leader. If another node wins the election, that node transfers its leadership.
+// lead waits until the first node is the leader. If another node wins the election, that node
+// transfers its leadership.
 func (c *cluster) lead() error {
 	first := c.nodes[0]
 	return await("the first node leads", func() (bool, error) {

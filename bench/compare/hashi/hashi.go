@@ -1,10 +1,11 @@
-// Package hashi measures a library that has the API of hashicorp/raft. The same source is built against hashicorp/raft
-// v1.8.0 and against this repository, and [Library] holds the differences. Nodes use the default configuration, except
-// that they take snapshots only with -snapshots (snapshots.go).
+// Package hashi measures a library that has the API of hashicorp/raft. The same source is built
+// against hashicorp/raft v1.8.0 and against this repository, and [Library] holds the differences.
+// Nodes use the default configuration, except that they take snapshots only with -snapshots
+// (snapshots.go).
 //
-// Nodes communicate by TCP over the loopback interface. By default they all run in one process. With -processes, each
-// node has its own process (remote.go). A workload that needs a long log or a large snapshot writes that data directly
-// into the stores before the nodes start (seed.go).
+// Nodes communicate by TCP over the loopback interface. By default they all run in one process.
+// With -processes, each node has its own process (remote.go). A workload that needs a long log or a
+// large snapshot writes that data directly into the stores before the nodes start (seed.go).
 package hashi
 
 import (
@@ -19,24 +20,28 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// Library holds the parts of the benchmark program that differ between the Raft libraries under test.
+// Library holds the parts of the benchmark program that differ between the Raft libraries under
+// test.
 type Library struct {
-	// Stores maps each value of the flag -store to a store. The values "mem" and "raft-wal" are always available.
+	// Stores maps each value of the flag -store to a store. The values "mem" and "raft-wal" are
+	// always available.
 	Stores map[string]OpenStore
 
 	// Transports maps values of -transport to transports. Plain TCP is always available.
 	Transports map[string]OpenTransport
 
-	// Reads maps each value of the flag -method to a kind of linearizable read. The value "verify" is always available.
+	// Reads maps each value of the flag -method to a kind of linearizable read. The value "verify"
+	// is always available.
 	Reads map[string]ReadMethod
 
-	// OpenHost starts a server that runs many Raft groups, for the flag -groups. It is nil if the library has no such
-	// server.
+	// OpenHost starts a server that runs many Raft groups, for the flag -groups. It is nil if the
+	// library has no such server.
 	OpenHost hosts.Open
 }
 
-// OpenTransport opens a transport that listens at the server's address. The returned function closes the transport.
-// Transports other than TCP are used only when all servers run in one process.
+// OpenTransport opens a transport that listens at the server's address. The returned function
+// closes the transport. Transports other than TCP are used only when all servers run in one
+// process.
 type OpenTransport func(raft.Server, hclog.Logger) (trans raft.Transport, closing func() error, err error)
 
 // openTCP opens a plain TCP transport, which listens behind the node's relay if there is one.

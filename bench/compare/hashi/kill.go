@@ -9,8 +9,9 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// kill measures the time from killing the leader's process to the next successful write. It kills at least one leader,
-// and repeats until the benchmark's duration has passed. Each node runs in its own process.
+// kill measures the time from killing the leader's process to the next successful write. It kills
+// at least one leader, and repeats until the benchmark's duration has passed. Each node runs in its
+// own process.
 func kill(lib Library, f load.Flags) (load.Metrics, error) {
 	if f.Nodes < 3 || f.Processes != f.Nodes || f.Store == "mem" || f.Transport != "" {
 		return nil, fmt.Errorf("kill with %d nodes in %d processes on store %s: %w", f.Nodes, f.Processes, f.Store, load.ErrUnsupported)
@@ -105,8 +106,8 @@ func (c *cluster) nextLeader(nodes []*remote, commands *commands) (*remote, erro
 	}
 }
 
-// agree writes one command and waits until all nodes have applied it, so that the cluster is healthy before the next
-// kill.
+// agree writes one command and waits until all nodes have applied it, so that the cluster is
+// healthy before the next kill.
 func (c *cluster) agree(leader *remote, commands *commands) error {
 	if err := leader.write(commands.next()); err != nil {
 		return fmt.Errorf("writing through the leader: %w", err)

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// An fsm adapts a [load.Machine] to [raft.FSM]. It takes no snapshots, and can restore only the snapshots that
-// [seed.writeSnapshot] writes.
+// An fsm adapts a [load.Machine] to [raft.FSM]. It takes no snapshots, and can restore only the
+// snapshots that [seed.writeSnapshot] writes.
 type fsm struct{ *load.Machine }
 
 // NewFSM returns an FSM that applies its commands to m.
@@ -22,8 +22,8 @@ func (f fsm) Snapshot() (raft.FSMSnapshot, error) {
 	return nil, errors.New("the benchmark's FSM takes no snapshots")
 }
 
-// Restore applies each piece of the snapshot as a command, so that the machine's state shows whether the whole snapshot
-// has arrived.
+// Restore applies each piece of the snapshot as a command, so that the machine's state shows
+// whether the whole snapshot has arrived.
 func (f fsm) Restore(r io.ReadCloser) error {
 	defer r.Close()
 	f.Machine.Restore(load.State{})

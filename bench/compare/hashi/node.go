@@ -13,7 +13,8 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// A spec holds the settings of one node. If the node runs in a child process, the parent sends the spec as JSON.
+// A spec holds the settings of one node. If the node runs in a child process, the parent sends the
+// spec as JSON.
 type spec struct {
 	Server    raft.Server
 	Dir       string
@@ -110,7 +111,8 @@ func (n *node) start() (err error) {
 	return nil
 }
 
-// prepare opens the node's stores and prefills them with the initial log or snapshot. The stores stay open.
+// prepare opens the node's stores and prefills them with the initial log or snapshot. The stores
+// stay open.
 func (n *node) prepare() error {
 	if err := n.openDisk(); err != nil {
 		return err
@@ -146,8 +148,9 @@ func (n *node) stop() error {
 
 func (n *node) leads() bool { return n.raft != nil && n.raft.State() == raft.Leader }
 
-// campaign makes the node start an election now, so that the benchmark need not wait for an election timeout. It lowers
-// HeartbeatTimeout, which makes both this library and hashicorp/raft check their election timer at once.
+// campaign makes the node start an election now, so that the benchmark need not wait for an
+// election timeout. It lowers HeartbeatTimeout, which makes both this library and hashicorp/raft
+// check their election timer at once.
 func (n *node) campaign() error {
 	usual := n.raft.ReloadableConfig()
 	lowered := usual
@@ -160,7 +163,8 @@ func (n *node) handOver(to raft.Server) error {
 	return n.raft.LeadershipTransferToServer(to.ID, to.Address).Error()
 }
 
-// report returns the node's state and the resource usage of this process. The node must be the only one in the process.
+// report returns the node's state and the resource usage of this process. The node must be the only
+// one in the process.
 func (n *node) report() (load.Report, error) {
 	return load.Report{State: n.machine.State(), Usage: load.Usage{Flushes: n.flushes.Count()}}.WithProcess()
 }

@@ -47,7 +47,8 @@ func TestUnsupported(t *testing.T) {
 	}
 }
 
-// A corruptingStore drops the last byte of each command that is read from it. Only the third node gets such a store.
+// A corruptingStore drops the last byte of each command that is read from it. Only the third node
+// gets such a store.
 type corruptingStore struct{ memStore }
 
 var corrupting = Library{Stores: map[string]OpenStore{"corrupting": openCorrupting}}

@@ -88,7 +88,8 @@ func (r *remote) Report() (load.Report, error) {
 // stop closes the child's input, which makes the child exit.
 func (r *remote) stop() error { return r.child.Stop() }
 
-// serveRemote runs in the child. It answers questions until the parent closes standard input or dies.
+// serveRemote runs in the child. It answers questions until the parent closes standard input or
+// dies.
 func serveRemote(lib Library) {
 	s := served{lib: lib}
 	questions, answers := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
@@ -112,7 +113,8 @@ func serveRemote(lib Library) {
 	}
 }
 
-// The type served holds the node that a child process runs. The node is nil until the parent asks the child to start it.
+// The type served holds the node that a child process runs. The node is nil until the parent asks
+// the child to start it.
 type served struct {
 	lib  Library
 	node *node

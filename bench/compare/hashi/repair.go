@@ -12,8 +12,8 @@ import (
 
 // This file has the workloads in which a node recovers after it was down.
 
-// restart measures the time from opening the stores of a single-node cluster until the node has applied its log,
-// including the election. The metric "open" is the time until NewRaft returns.
+// restart measures the time from opening the stores of a single-node cluster until the node has
+// applied its log, including the election. The metric "open" is the time until NewRaft returns.
 func restart(lib Library, f load.Flags) (load.Metrics, error) {
 	f.Nodes = 1
 	c, err := newStoppedCluster(lib, f, 1)
@@ -40,8 +40,8 @@ func restart(lib Library, f load.Flags) (load.Metrics, error) {
 	return m, errors.Join(err, c.stop())
 }
 
-// catchup measures the time that a follower with an empty log needs to open its stores, fetch the leader's log and
-// apply it.
+// catchup measures the time that a follower with an empty log needs to open its stores, fetch the
+// leader's log and apply it.
 func catchup(lib Library, f load.Flags) (load.Metrics, error) {
 	c, err := newStoppedCluster(lib, f, 3)
 	if err != nil {
@@ -55,7 +55,8 @@ func catchup(lib Library, f load.Flags) (load.Metrics, error) {
 	return c.bringBack(f, last)
 }
 
-// snapshot measures the time that a follower needs to open its stores, receive the leader's snapshot and restore it.
+// snapshot measures the time that a follower needs to open its stores, receive the leader's
+// snapshot and restore it.
 func snapshot(lib Library, f load.Flags) (load.Metrics, error) {
 	c, err := newStoppedCluster(lib, f, 3)
 	if err != nil {
@@ -69,8 +70,8 @@ func snapshot(lib Library, f load.Flags) (load.Metrics, error) {
 	return c.bringBack(f, c.nodes[len(c.nodes)-1])
 }
 
-// newStoppedCluster makes a cluster without starting it. It returns ErrUnsupported unless f asks for at least the given
-// number of nodes, a single process, and stores on disk.
+// newStoppedCluster makes a cluster without starting it. It returns ErrUnsupported unless f asks
+// for at least the given number of nodes, a single process, and stores on disk.
 func newStoppedCluster(lib Library, f load.Flags, nodes int) (*cluster, error) {
 	if f.Processes != 1 || f.Store == "mem" || f.Nodes < nodes {
 		return nil, fmt.Errorf("%s with %d nodes in %d processes on store %s: %w",
@@ -79,7 +80,8 @@ func newStoppedCluster(lib Library, f load.Flags, nodes int) (*cluster, error) {
 	return newCluster(lib, f)
 }
 
-// prepareAndClose prefills the node's stores and closes the log store, so that resume can start the node.
+// prepareAndClose prefills the node's stores and closes the log store, so that resume can start the
+// node.
 func (n *node) prepareAndClose() error {
 	if err := n.prepare(); err != nil {
 		return err
@@ -87,7 +89,8 @@ func (n *node) prepareAndClose() error {
 	return n.store.Close()
 }
 
-// bringBack starts all nodes except the last, and measures how long the last node takes to catch up with them.
+// bringBack starts all nodes except the last, and measures how long the last node takes to catch up
+// with them.
 func (c *cluster) bringBack(f load.Flags, last *node) (load.Metrics, error) {
 	up := &cluster{nodes: c.nodes[:len(c.nodes)-1]}
 	m, err := up.timeCatchUp(f, last)
@@ -97,9 +100,10 @@ func (c *cluster) bringBack(f load.Flags, last *node) (load.Metrics, error) {
 	return m, errors.Join(err, c.stop())
 }
 
-// timeCatchUp starts the cluster without the node missing, then starts that node and measures how long it takes to catch
-// up. The first leader has repeatedly failed to reach the node, and its retry backoff would add a random delay to the
-// result. To avoid that delay, timeCatchUp transfers the leadership to another node just before the measurement.
+// timeCatchUp starts the cluster without the node missing, then starts that node and measures how
+// long it takes to catch up. The first leader has repeatedly failed to reach the node, and its
+// retry backoff would add a random delay to the result. To avoid that delay, timeCatchUp transfers
+// the leadership to another node just before the measurement.
 func (c *cluster) timeCatchUp(f load.Flags, missing *node) (load.Metrics, error) {
 	if err := c.begin(); err != nil {
 		return nil, err
@@ -122,8 +126,8 @@ func (c *cluster) timeCatchUp(f load.Flags, missing *node) (load.Metrics, error)
 	})
 }
 
-// resetPeakMemory frees the garbage left from prefilling the stores, and resets the process's peak resident memory, so
-// that the measured peak excludes the set-up.
+// resetPeakMemory frees the garbage left from prefilling the stores, and resets the process's peak
+// resident memory, so that the measured peak excludes the set-up.
 func resetPeakMemory() error {
 	debug.FreeOSMemory()
 	if err := os.WriteFile("/proc/self/clear_refs", []byte("5"), 0); err != nil {

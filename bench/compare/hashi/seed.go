@@ -12,7 +12,8 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// A seed describes the log or snapshot with which a node's stores are prefilled before its first start.
+// A seed describes the log or snapshot with which a node's stores are prefilled before its first
+// start.
 type seed struct {
 	Servers []raft.Server // The first entry of the log is a configuration of these servers.
 	Entries int           // This many commands follow the configuration.
@@ -33,7 +34,8 @@ const (
 	snapshotPiece = 64 << 10
 )
 
-// write prefills empty stores. It stores the current term, and then the log or the snapshot that p describes.
+// write prefills empty stores. It stores the current term, and then the log or the snapshot that p
+// describes.
 func (p seed) write(logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore) error {
 	if err := stable.SetUint64([]byte("CurrentTerm"), seedTerm); err != nil {
 		return fmt.Errorf("setting the term: %w", err)
@@ -113,7 +115,8 @@ type commands struct {
 
 func newCommands(size int) *commands {
 	c := &commands{template: make([]byte, size)}
-	rand.New(rand.NewSource(2)).Read(c.template) // Random bytes keep a disk or file system from compressing the data.
+	// Random bytes keep a disk or file system from compressing the data.
+	rand.New(rand.NewSource(2)).Read(c.template)
 	return c
 }
 

@@ -27,7 +27,8 @@ func (b *batches) StoreLogs(logs []*raft.Log) error {
 	return b.InmemStore.StoreLogs(logs)
 }
 
-// A prefilled log has the configuration and then the commands in order, and is stored in batches of limited size.
+// A prefilled log has the configuration and then the commands in order, and is stored in batches of
+// limited size.
 func TestSeedLog(t *testing.T) {
 	for _, p := range []seed{
 		{Servers: servers, Entries: 0, Size: 8},
@@ -76,8 +77,8 @@ func TestSeedLog(t *testing.T) {
 	}
 }
 
-// Restoring a seeded snapshot gives the same state as applying its commands. A truncated or changed snapshot gives a
-// different state.
+// Restoring a seeded snapshot gives the same state as applying its commands. A truncated or changed
+// snapshot gives a different state.
 func TestSeedSnapshot(t *testing.T) {
 	snaps, err := raft.NewFileSnapshotStoreWithLogger(t.TempDir(), 1, hclog.NewNullLogger())
 	if err != nil {

@@ -15,8 +15,9 @@ import (
 
 // This file gives the nodes a large state, and makes them take snapshots under load.
 
-// A largeFSM is an fsm whose snapshots hold the machine's state and many more bytes. Those bytes never
-// change, like the pages of a copy-on-write database, so taking a snapshot costs the FSM nothing.
+// A largeFSM is an fsm whose snapshots hold the machine's state and many more bytes. Those bytes
+// never change, like the pages of a copy-on-write database, so taking a snapshot costs the FSM
+// nothing.
 type largeFSM struct {
 	fsm
 	bulk []byte
@@ -24,7 +25,8 @@ type largeFSM struct {
 
 func newLargeFSM(m *load.Machine, size int) largeFSM {
 	bulk := make([]byte, size)
-	rand.New(rand.NewSource(1)).Read(bulk) // Random bytes keep a disk or file system from compressing the data.
+	// Random bytes keep a disk or file system from compressing the data.
+	rand.New(rand.NewSource(1)).Read(bulk)
 	return largeFSM{fsm{m}, bulk}
 }
 
@@ -61,7 +63,8 @@ func (s largeSnapshot) Persist(sink raft.SnapshotSink) error {
 
 func (largeSnapshot) Release() {}
 
-// A snapshotter makes a node take snapshots at a fixed interval. Each snapshot also compacts the log.
+// A snapshotter makes a node take snapshots at a fixed interval. Each snapshot also compacts the
+// log.
 type snapshotter struct {
 	stopping, stopped chan struct{}
 
@@ -70,7 +73,8 @@ type snapshotter struct {
 	err   error
 }
 
-// startSnapshots begins to take a snapshot every n.Snapshots. The nodes take turns, as they share a disk.
+// startSnapshots begins to take a snapshot every n.Snapshots. The nodes take turns, as they share a
+// disk.
 func (n *node) startSnapshots() *snapshotter {
 	s := &snapshotter{stopping: make(chan struct{}), stopped: make(chan struct{})}
 	turn := time.Duration(slices.Index(n.Seed.Servers, n.Server) + 1)
@@ -97,7 +101,8 @@ func (n *node) startSnapshots() *snapshotter {
 	return s
 }
 
-// stop waits for the snapshot in progress, and returns the error of a snapshot that has failed. s may be nil.
+// stop waits for the snapshot in progress, and returns the error of a snapshot that has failed. s
+// may be nil.
 func (s *snapshotter) stop() error {
 	if s == nil {
 		return nil

@@ -18,8 +18,8 @@ type Store interface {
 	io.Closer
 }
 
-// Flushes counts the disk flushes (fsyncs) that calls to a store have caused. It does not count a store's occasional
-// internal flushes, such as those for growing a file or starting a segment.
+// Flushes counts the disk flushes (fsyncs) that calls to a store have caused. It does not count a
+// store's occasional internal flushes, such as those for growing a file or starting a segment.
 type Flushes struct {
 	n     atomic.Uint64
 	extra time.Duration // Each flush is delayed by this long.
@@ -36,14 +36,15 @@ func (f *Flushes) add(n uint64) {
 // Costs holds the number of flushes that a store needs for each kind of call.
 type Costs struct{ Append, Delete, Set uint64 }
 
-// BoltCommit is the number of flushes in a bbolt transaction: one for the data pages and one for the meta page.
+// BoltCommit is the number of flushes in a bbolt transaction: one for the data pages and one for
+// the meta page.
 const BoltCommit = 2
 
 // BoltCosts are the costs of a store in which every call is a bbolt transaction.
 var BoltCosts = Costs{Append: BoltCommit, Delete: BoltCommit, Set: BoltCommit}
 
-// Counting wraps the methods of a store that write, and counts their flushes. A counting store embeds Counting, and
-// embeds the real store one level deeper:
+// Counting wraps the methods of a store that write, and counts their flushes. A counting store
+// embeds Counting, and embeds the real store one level deeper:
 //
 //	type boltStore struct {
 //		Counting
@@ -52,8 +53,8 @@ var BoltCosts = Costs{Append: BoltCommit, Delete: BoltCommit, Set: BoltCommit}
 //
 //	type boltMethods struct{ *raftboltdb.BoltStore }
 //
-// The methods of Counting then hide the store's methods that write, and the library still finds all of the store's
-// optional methods.
+// The methods of Counting then hide the store's methods that write, and the library still finds all
+// of the store's optional methods.
 type Counting struct {
 	store   Store
 	flushes *Flushes
@@ -95,11 +96,12 @@ func (c *Counting) SetUint64(key []byte, val uint64) error {
 	return c.store.SetUint64(key, val)
 }
 
-// CountSet counts one write to the stable store. A store's wrapper calls CountSet from the write methods that Counting
-// does not wrap, such as SetAll, which hashicorp/raft lacks.
+// CountSet counts one write to the stable store. A store's wrapper calls CountSet from the write
+// methods that Counting does not wrap, such as SetAll, which hashicorp/raft lacks.
 func (c *Counting) CountSet() { c.flushes.add(c.costs.Set) }
 
-// OpenStore opens a store in an existing directory. The store counts each of its disk flushes in the given counter.
+// OpenStore opens a store in an existing directory. The store counts each of its disk flushes in
+// the given counter.
 type OpenStore func(dir string, flushes *Flushes) (Store, error)
 
 // common holds the stores that work with both libraries.
@@ -113,8 +115,9 @@ type memStore struct{ *raft.InmemStore }
 
 func (memStore) Close() error { return nil }
 
-// A raftWAL wraps hashicorp/raft-wal and counts its flushes. Close also closes the metadata database, which raft-wal
-// v0.4.0 leaves open. Otherwise that database's lock would prevent reopening the directory.
+// A raftWAL wraps hashicorp/raft-wal and counts its flushes. Close also closes the metadata
+// database, which raft-wal v0.4.0 leaves open. Otherwise that database's lock would prevent
+// reopening the directory.
 type raftWAL struct {
 	Counting
 	walMethods
@@ -125,8 +128,8 @@ type walMethods struct{ *wal.WAL }
 
 var _ raft.MonotonicLogStore = (*raftWAL)(nil)
 
-// OpenRaftWAL opens a hashicorp/raft-wal store. An append costs one flush. A deletion or a write to the stable store
-// costs one bbolt transaction.
+// OpenRaftWAL opens a hashicorp/raft-wal store. An append costs one flush. A deletion or a write to
+// the stable store costs one bbolt transaction.
 func OpenRaftWAL(dir string, flushes *Flushes) (Store, error) {
 	meta := new(metadb.BoltMetaDB)
 	s, err := wal.Open(dir, wal.WithMetaStore(meta))

@@ -56,8 +56,8 @@ func (c *cluster) stop() error {
 	return each(len(c.members), func(i int) error { return c.members[i].Close() })
 }
 
-// evenLeaders returns the host that should lead each group. It assigns the groups round-robin, beginning with the last
-// host.
+// evenLeaders returns the host that should lead each group. It assigns the groups round-robin,
+// beginning with the last host.
 func (c *cluster) evenLeaders() []int {
 	leaders := make([]int, c.groups)
 	for group := range leaders {
@@ -86,8 +86,8 @@ func (c *cluster) Propose(command []byte) error {
 	return c.first.Propose(int(c.turn.Add(1)%uint64(c.groups)), command)
 }
 
-// Machines implements [load.System]. It returns nil, because each host reports the combined state of its groups through
-// Remotes.
+// Machines implements [load.System]. It returns nil, because each host reports the combined state
+// of its groups through Remotes.
 func (c *cluster) Machines() []*load.Machine { return nil }
 
 // Flushes implements [load.System]. It returns 0: each host reports its flushes through Remotes.
@@ -101,7 +101,8 @@ func (c *cluster) Remotes() (all []load.Remote) {
 	return all
 }
 
-// each calls do(i) for every i from 0 to n-1, with up to 64 calls running concurrently. It returns the first error.
+// each calls do(i) for every i from 0 to n-1, with up to 64 calls running concurrently. It returns
+// the first error.
 func each(n int, do func(int) error) error {
 	errs, slots := make([]error, n), make(chan struct{}, 64)
 	var calls sync.WaitGroup

@@ -1,8 +1,9 @@
-// Package hosts measures libraries that run many Raft groups in one process. A host is a server that has a replica of
-// every group. A benchmark program implements [Host], and passes the constructor of its Host to [Measure] and [Serve].
+// Package hosts measures libraries that run many Raft groups in one process. A host is a server
+// that has a replica of every group. A benchmark program implements [Host], and passes the
+// constructor of its Host to [Measure] and [Serve].
 //
-// Host 0 runs in the measuring process, together with the clients. By default the other hosts run there too. With
-// -processes, each of the other hosts runs in its own child process.
+// Host 0 runs in the measuring process, together with the clients. By default the other hosts run
+// there too. With -processes, each of the other hosts runs in its own child process.
 package hosts
 
 import (
@@ -16,22 +17,25 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// A Host is a server that runs one replica of every group. Hosts and groups are numbered from 0. All methods except
-// Close are called concurrently.
+// A Host is a server that runs one replica of every group. Hosts and groups are numbered from 0.
+// All methods except Close are called concurrently.
 type Host interface {
-	// Start starts this host's replica of a group. The replica applies the group's commands to machine.
+	// Start starts this host's replica of a group. The replica applies the group's commands to
+	// machine.
 	Start(group int, machine *load.Machine) error
 
 	// Leader returns the host that leads a group as far as this host knows, or -1.
 	Leader(group int) int
 
-	// Transfer tries to move the leadership of a group from this host to another. The caller checks the result.
+	// Transfer tries to move the leadership of a group from this host to another. The caller checks
+	// the result.
 	Transfer(group, to int)
 
 	// Propose returns when this host has applied the command.
 	Propose(group int, command []byte) error
 
-	// Flushes returns how often the host has waited for its disk, or 0 if the library does not count that.
+	// Flushes returns how often the host has waited for its disk, or 0 if the library does not
+	// count that.
 	Flushes() uint64
 
 	Close() error
@@ -48,14 +52,16 @@ type Spec struct {
 	Watched   bool // The run explains changes of leader (see [Watcher]).
 }
 
-// A Watcher is a [Host] that can explain changes of leader. If its Spec is Watched, it prints its log
-// to standard error, and Propose goes on working under another leader.
+// A Watcher is a [Host] that can explain changes of leader. If its Spec is Watched, it prints its
+// log to standard error, and Propose goes on working under another leader.
 type Watcher interface {
-	// Watch calls changed for each later change of a group's leader, with a description and the reason.
+	// Watch calls changed for each later change of a group's leader, with a description and the
+	// reason.
 	Watch(group int, changed func(string))
 }
 
-// Open starts a host without groups. It returns [load.ErrUnsupported] for a store that the library lacks.
+// Open starts a host without groups. It returns [load.ErrUnsupported] for a store that the library
+// lacks.
 type Open func(Spec) (Host, error)
 
 // Measure runs the workload that f names: write, idle or kill. Without -groups there is one group.
@@ -111,7 +117,8 @@ func write(c *cluster, f load.Flags) (load.Metrics, error) {
 	return m, err
 }
 
-// idle measures a cluster without client requests, in which every host leads an equal share of the groups.
+// idle measures a cluster without client requests, in which every host leads an equal share of the
+// groups.
 func idle(c *cluster, f load.Flags) (load.Metrics, error) {
 	if err := c.arrange(c.evenLeaders()); err != nil {
 		return nil, err
@@ -119,9 +126,10 @@ func idle(c *cluster, f load.Flags) (load.Metrics, error) {
 	return load.Idle(c, f.Options())
 }
 
-// kill spreads the leaderships evenly over the hosts, and then kills the last host's process. It measures the time
-// until host 0 knows new leaders for the groups that the killed host led. The metric "p50" is the time for half of
-// those groups, and the metric "seconds" is the time for all of them.
+// kill spreads the leaderships evenly over the hosts, and then kills the last host's process. It
+// measures the time until host 0 knows new leaders for the groups that the killed host led. The
+// metric "p50" is the time for half of those groups, and the metric "seconds" is the time for all
+// of them.
 func kill(c *cluster, f load.Flags) (load.Metrics, error) {
 	leaders, victim := c.evenLeaders(), len(c.members)-1
 	if err := c.arrange(leaders); err != nil {

@@ -67,8 +67,8 @@ func TestFlushes(t *testing.T) {
 	}
 }
 
-// Before it measures, each workload moves the leadership of every group to the host where the workload needs it. A run
-// fails if a host applies a command to the wrong group.
+// Before it measures, each workload moves the leadership of every group to the host where the
+// workload needs it. A run fails if a host applies a command to the wrong group.
 func TestMeasure(t *testing.T) {
 	for _, tt := range []struct {
 		workload string

@@ -16,9 +16,9 @@ type member interface {
 	load.Remote
 	startGroups() error
 
-	// arrange moves leaderships to their intended hosts, which leaders lists by group. It transfers the leadership of
-	// each group that this host leads but should not. It reports whether, as far as this host knows, every group already
-	// has its intended leader.
+	// arrange moves leaderships to their intended hosts, which leaders lists by group. It transfers
+	// the leadership of each group that this host leads but should not. It reports whether, as far
+	// as this host knows, every group already has its intended leader.
 	arrange(leaders []int) (done bool, err error)
 
 	Close() error
@@ -51,8 +51,8 @@ func (l *local) arrange(leaders []int) (bool, error) {
 	return slices.Equal(seen, leaders), err
 }
 
-// Report implements [load.Remote]. The report's usage holds only the flushes, because CPU time and memory are measured
-// per process, not per host.
+// Report implements [load.Remote]. The report's usage holds only the flushes, because CPU time and
+// memory are measured per process, not per host.
 func (l *local) Report() (load.Report, error) {
 	return load.Report{State: load.CombinedState(l.machines), Usage: load.Usage{Flushes: l.Flushes()}}, nil
 }
@@ -72,8 +72,8 @@ type response struct {
 	Report load.Report
 }
 
-// childArg is the command-line argument that marks a child process as a host. The benchmark program may also start
-// other kinds of child processes.
+// childArg is the command-line argument that marks a child process as a host. The benchmark program
+// may also start other kinds of child processes.
 const childArg = "host"
 
 func openRemote(spec Spec) (r remote, err error) {
@@ -113,8 +113,8 @@ func (r remote) Report() (load.Report, error) {
 
 func (r remote) Close() error { return r.child.Stop() }
 
-// If [Measure] started this process, Serve runs a host and then exits. Otherwise Serve returns at once. A benchmark
-// program calls Serve at the start of main.
+// If [Measure] started this process, Serve runs a host and then exits. Otherwise Serve returns at
+// once. A benchmark program calls Serve at the start of main.
 func Serve(open Open) {
 	if !load.IsChild() || !slices.Contains(os.Args[1:], childArg) {
 		return

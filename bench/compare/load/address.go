@@ -8,8 +8,9 @@ import (
 	"runtime"
 )
 
-// FreeAddresses returns n different loopback addresses on which nothing listens. Their ports are below the range
-// that the system uses for outgoing connections, so that they are still free when a node starts or restarts.
+// FreeAddresses returns n different loopback addresses on which nothing listens. Their ports are
+// below the range that the system uses for outgoing connections, so that they are still free when a
+// node starts or restarts.
 func FreeAddresses(n int) ([]string, error) {
 	const first, last, maxFailures = 20000, 32000, 100
 	var addresses []string
@@ -27,8 +28,9 @@ func FreeAddresses(n int) ([]string, error) {
 	return addresses, nil
 }
 
-// ownLoopback returns a loopback IP address that no other running process chooses, so that two tests cannot choose the
-// same free port at the same time. Only Linux has more than one such address by default.
+// ownLoopback returns a loopback IP address that no other running process chooses, so that two
+// tests cannot choose the same free port at the same time. Only Linux has more than one such
+// address by default.
 func ownLoopback() string {
 	if runtime.GOOS != "linux" {
 		return "127.0.0.1"

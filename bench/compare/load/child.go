@@ -9,8 +9,9 @@ import (
 	"os/exec"
 )
 
-// A Child is another process of this program. Parent and child exchange JSON values over the child's standard input and
-// output. The child must exit when its input ends, because its parent has then finished or died.
+// A Child is another process of this program. Parent and child exchange JSON values over the
+// child's standard input and output. The child must exit when its input ends, because its parent
+// has then finished or died.
 type Child struct {
 	cmd   *exec.Cmd
 	stdin io.Closer
@@ -21,11 +22,12 @@ type Child struct {
 // childEnv is set in the environment of a child.
 const childEnv = "RAFT_COMPARE_CHILD"
 
-// IsChild reports whether this process is a [Child]. A program that starts children calls IsChild first in main.
+// IsChild reports whether this process is a [Child]. A program that starts children calls IsChild
+// first in main.
 func IsChild() bool { return os.Getenv(childEnv) != "" }
 
-// StartChild starts a child with the given arguments. It fails in a child, so that a program that forgets to call
-// [IsChild] cannot start processes without end.
+// StartChild starts a child with the given arguments. It fails in a child, so that a program that
+// forgets to call [IsChild] cannot start processes without end.
 func StartChild(args ...string) (*Child, error) {
 	if IsChild() {
 		return nil, errors.New("a child process tried to start a child of its own; main must check load.IsChild first")
@@ -70,5 +72,6 @@ func (c *Child) Kill() error {
 	return err
 }
 
-// Stop closes the child's input and waits until the child has exited. It returns an error if the child has failed.
+// Stop closes the child's input and waits until the child has exited. It returns an error if the
+// child has failed.
 func (c *Child) Stop() error { return errors.Join(c.stdin.Close(), c.cmd.Wait()) }

@@ -16,12 +16,12 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// noTest is the first argument of every child process in these tests. The flag matches no test, so a child that misses
-// the IsChild check still cannot run the tests and start further children.
+// noTest is the first argument of every child process in these tests. The flag matches no test, so
+// a child that misses the IsChild check still cannot run the tests and start further children.
 const noTest = "-test.run=^$"
 
-// beChild sends its arguments to the parent and then echoes every value that it receives. Its exit status is not zero
-// if it has any argument besides noTest.
+// beChild sends its arguments to the parent and then echoes every value that it receives. Its exit
+// status is not zero if it has any argument besides noTest.
 func beChild(args []string) (status int) {
 	in, out := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
 	var said any = args

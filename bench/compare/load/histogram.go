@@ -6,9 +6,10 @@ import (
 	"time"
 )
 
-// A histogram counts durations in a fixed amount of memory. Buckets for longer durations are proportionally wider, so
-// the error of a quantile is always below 1 %. All clients share one histogram, because a histogram for each of 1,024
-// clients would distort the measured memory usage. The zero value is an empty histogram.
+// A histogram counts durations in a fixed amount of memory. Buckets for longer durations are
+// proportionally wider, so the error of a quantile is always below 1 %. All clients share one
+// histogram, because a histogram for each of 1,024 clients would distort the measured memory usage.
+// The zero value is an empty histogram.
 type histogram struct {
 	count   atomic.Uint64
 	largest atomic.Int64 // This is the exact maximum, in nanoseconds.
@@ -33,8 +34,8 @@ func (h *histogram) record(d time.Duration) {
 	}
 }
 
-// quantile returns the q-quantile of the recorded durations, for example the median for 0.5. It returns 0 if the
-// histogram is empty.
+// quantile returns the q-quantile of the recorded durations, for example the median for 0.5. It
+// returns 0 if the histogram is empty.
 func (h *histogram) quantile(q float64) time.Duration {
 	rank := min(uint64(q*float64(h.count.Load())), h.count.Load()-1)
 	seen := uint64(0)
@@ -49,8 +50,8 @@ func (h *histogram) quantile(q float64) time.Duration {
 
 func (h *histogram) max() time.Duration { return time.Duration(h.largest.Load()) }
 
-// bucket returns the bucket for a duration of ns nanoseconds. Each short duration has its own bucket. Longer durations
-// share a bucket if their leading bits are equal.
+// bucket returns the bucket for a duration of ns nanoseconds. Each short duration has its own
+// bucket. Longer durations share a bucket if their leading bits are equal.
 func bucket(ns uint64) int {
 	ns = min(ns, 1<<longest-1)
 	shift := max(bits.Len64(ns)-precision-1, 0)

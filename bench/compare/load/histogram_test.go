@@ -12,7 +12,9 @@ func TestHistogramError(t *testing.T) {
 	for d := time.Duration(1); d < time.Hour/4; d += d/301 + 1 {
 		var h histogram
 		h.record(d)
-		h.record(time.Hour / 3) // The histogram reports its maximum exactly, so add a larger value to test the rounding of d.
+		// The histogram reports its maximum exactly, so add a larger value to test the rounding of
+		// d.
+		h.record(time.Hour / 3)
 		if got := h.quantile(0.4); got < d-d/100 || got > d+d/100 {
 			t.Fatalf("the duration %d ns was reported as %d ns", d, got)
 		}
@@ -73,7 +75,8 @@ func TestRecordAllocatesNothing(t *testing.T) {
 	}
 }
 
-// BenchmarkLoop measures the overhead that the load generator (the type loop) adds to each operation.
+// BenchmarkLoop measures the overhead that the load generator (the type loop) adds to each
+// operation.
 func BenchmarkLoop(b *testing.B) {
 	l := loop{}
 	l.phase.Store(measuring)

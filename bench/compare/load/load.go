@@ -13,8 +13,8 @@ import (
 
 // A System is a running cluster that has a leader and can be put under load.
 type System interface {
-	// Propose replicates a command, and returns when the leader has applied it. Many goroutines call it at once. The
-	// System may keep the command.
+	// Propose replicates a command, and returns when the leader has applied it. Many goroutines
+	// call it at once. The System may keep the command.
 	Propose(command []byte) error
 
 	// Machines returns the machines of all nodes in this process.
@@ -33,21 +33,22 @@ type Distributed interface {
 	Remotes() []Remote
 }
 
-// A Remote is a node whose state is available only through its Report method, usually because the node runs in another
-// process.
+// A Remote is a node whose state is available only through its Report method, usually because the
+// node runs in another process.
 type Remote interface {
 	// Report returns the node's current state and usage.
 	Report() (Report, error)
 }
 
-// A Report holds the state of a [Remote]'s machine and the resources that the Remote has used. A Report can be sent as
-// JSON.
+// A Report holds the state of a [Remote]'s machine and the resources that the Remote has used. A
+// Report can be sent as JSON.
 type Report struct {
 	State State
 	Usage Usage
 }
 
-// WithProcess returns r plus the resource usage of this process. A [Child] calls WithProcess before it sends a report.
+// WithProcess returns r plus the resource usage of this process. A [Child] calls WithProcess before
+// it sends a report.
 func (r Report) WithProcess() (Report, error) {
 	u, err := Self()
 	return Report{r.State, r.Usage.add(u)}, err
@@ -61,7 +62,8 @@ type Options struct {
 	Size    int           // A command has this many bytes, at least 8.
 	Time    time.Duration // The measurement takes this long. A warm-up of Time/5 precedes it.
 
-	// CPU and memory profiles of the measurement are written to these files. An empty name turns that profile off.
+	// CPU and memory profiles of the measurement are written to these files. An empty name turns
+	// that profile off.
 	CPUProfile, MemProfile string
 }
 
@@ -82,8 +84,9 @@ type Options struct {
 // [Task] reports seconds and rss. [Idle] reports cpu in µs per second, goroutines, rss and data.
 type Metrics map[string]float64
 
-// Write measures how fast the system replicates commands. All commands are distinct. Afterwards Write checks that every
-// node has applied each command exactly once, and in the same order as the other nodes.
+// Write measures how fast the system replicates commands. All commands are distinct. Afterwards
+// Write checks that every node has applied each command exactly once, and in the same order as the
+// other nodes.
 func Write(sys System, o Options) (Metrics, error) {
 	p, err := newProposals(sys, o.Size)
 	if err != nil {
@@ -104,8 +107,9 @@ func Write(sys System, o Options) (Metrics, error) {
 	return m, nil
 }
 
-// Read measures the rate and latency of calls to the function read. Each client passes its own number to that function,
-// and clients are numbered from 0. Meanwhile o.Writers goroutines write commands, which are checked as in [Write].
+// Read measures the rate and latency of calls to the function read. Each client passes its own
+// number to that function, and clients are numbered from 0. Meanwhile o.Writers goroutines write
+// commands, which are checked as in [Write].
 func Read(sys System, o Options, read func(client int) error) (Metrics, error) {
 	p, err := newProposals(sys, o.Size)
 	if err != nil {
@@ -148,7 +152,8 @@ func Fill(sys System, entries, size int) error {
 	return p.check()
 }
 
-// Task runs task once and measures its duration. The reported peak memory may have been reached before the task began.
+// Task runs task once and measures its duration. The reported peak memory may have been reached
+// before the task began.
 func Task(o Options, task func() error) (Metrics, error) {
 	stop, err := startProfiles(o)
 	if err != nil {
@@ -185,8 +190,8 @@ func Idle(sys System, o Options) (Metrics, error) {
 	}, nil
 }
 
-// A proposals value generates the commands that are written to a system. All commands differ, so that a Machine's
-// digest changes if they are reordered.
+// A proposals value generates the commands that are written to a system. All commands differ, so
+// that a Machine's digest changes if they are reordered.
 type proposals struct {
 	sys      System
 	template []byte
@@ -204,7 +209,8 @@ func newProposals(sys System, size int) (*proposals, error) {
 		return nil, err
 	}
 	p := &proposals{sys: sys, template: make([]byte, size), before: before}
-	rand.New(rand.NewSource(1)).Read(p.template) // Random bytes keep a disk or file system from compressing the data.
+	// Random bytes keep a disk or file system from compressing the data.
+	rand.New(rand.NewSource(1)).Read(p.template)
 	return p, nil
 }
 
@@ -215,15 +221,15 @@ func (p *proposals) propose(int) error {
 	return p.sys.Propose(command)
 }
 
-// check verifies that all nodes have applied the same commands, and as many as were proposed. No proposal may be in
-// progress.
+// check verifies that all nodes have applied the same commands, and as many as were proposed. No
+// proposal may be in progress.
 func (p *proposals) check() error {
 	now, err := agree(time.Now().Add(patience), statesOf(p.sys))
 	if err != nil {
 		return err
 	}
-	// Find how many commands were written before this run. A follower may have been lagging when p.before was recorded,
-	// so use the highest count in p.before, which is the leader's.
+	// Find how many commands were written before this run. A follower may have been lagging when
+	// p.before was recorded, so use the highest count in p.before, which is the leader's.
 	old := uint64(0)
 	for _, s := range p.before {
 		old = max(old, s.Count)

@@ -87,9 +87,9 @@ func TestWrite(t *testing.T) {
 		if !slices.IsSorted([]float64{m["p50"], m["p99"], m["p999"], m["max"]}) {
 			t.Errorf("quantiles are not in order: %v", m)
 		}
-		// An operation that overlaps the start or end of the measurement is only partly counted. On a busy machine, that
-		// can distort the metrics of a run. A real counting bug would show in every run, so the test passes as soon as
-		// one run is correct.
+		// An operation that overlaps the start or end of the measurement is only partly counted. On
+		// a busy machine, that can distort the metrics of a run. A real counting bug would show in
+		// every run, so the test passes as soon as one run is correct.
 		if deviation = deviates(m); deviation == "" {
 			return
 		}
@@ -97,8 +97,8 @@ func TestWrite(t *testing.T) {
 	t.Error(deviation)
 }
 
-// deviates checks the metrics of a run on the fake system. It returns a description of the first wrong metric, or "" if
-// all metrics are right.
+// deviates checks the metrics of a run on the fake system. It returns a description of the first
+// wrong metric, or "" if all metrics are right.
 func deviates(m map[string]float64) string {
 	if m["flushes"] < 2.9 || m["flushes"] > 3.1 || m["perflush"] < 0.9 || m["perflush"] > 1.1 {
 		return fmt.Sprintf("%.2f flushes per operation, %.2f entries per flush, want 3 and 1", m["flushes"], m["perflush"])

@@ -8,8 +8,9 @@ import (
 	"time"
 )
 
-// A loop is one run under load. The loop is closed: each client starts its next operation when its previous one has
-// returned. With Options.Rate it is open: clients arrive on schedule, whatever the others wait for.
+// A loop is one run under load. The loop is closed: each client starts its next operation when its
+// previous one has returned. With Options.Rate it is open: clients arrive on schedule, whatever the
+// others wait for.
 type loop struct {
 	options Options
 	usage   func() (Usage, error)
@@ -62,18 +63,20 @@ func (l *loop) run() (Metrics, error) {
 	}
 }
 
-// calmMonitor computes for a moment, so that the Go runtime's monitor thread (sysmon) slows down to one check in 10 ms.
+// calmMonitor computes for a moment, so that the Go runtime's monitor thread (sysmon) slows down to
+// one check in 10 ms.
 //
-// With more concurrent fsyncs than processors, the monitor stays in the state in which the load finds it. An alert monitor
-// keeps taking processors away from fsyncs, which keeps it alert and costs a fifth of the CPU time. Without this function,
-// the last step of a peer's set-up would decide the state, and with it 10 % of the result.
+// With more concurrent fsyncs than processors, the monitor stays in the state in which the load
+// finds it. An alert monitor keeps taking processors away from fsyncs, which keeps it alert and
+// costs a fifth of the CPU time. Without this function, the last step of a peer's set-up would
+// decide the state, and with it 10 % of the result.
 func calmMonitor() {
 	for start := time.Now(); time.Since(start) < 50*time.Millisecond; {
 	}
 }
 
-// client calls op until the loop is over or op fails. The end time of one operation is the start time of the next, so
-// each operation reads the clock only once.
+// client calls op until the loop is over or op fails. The end time of one operation is the start
+// time of the next, so each operation reads the clock only once.
 func (l *loop) client(i int, op func(int) error, latencies *histogram) {
 	start := time.Now()
 	last := time.Duration(0)
@@ -90,8 +93,8 @@ func (l *loop) client(i int, op func(int) error, latencies *histogram) {
 	}
 }
 
-// arrive starts clients at a fixed rate until the loop is over. A client that arrives within the measured
-// time counts, however late it starts or ends.
+// arrive starts clients at a fixed rate until the loop is over. A client that arrives within the
+// measured time counts, however late it starts or ends.
 func (l *loop) arrive(clients *sync.WaitGroup) {
 	start := time.Now()
 	for i := 0; ; i++ {
@@ -118,8 +121,8 @@ func (l *loop) fail(client int, err error) {
 	}
 }
 
-// measure waits until the warm-up is over, and then measures the clients' operations. If no operation finishes within
-// Options.Time, the measurement is extended until one does.
+// measure waits until the warm-up is over, and then measures the clients' operations. If no
+// operation finishes within Options.Time, the measurement is extended until one does.
 func (l *loop) measure() (span, error) {
 	if err := l.wait(l.options.Time / 5); err != nil {
 		return span{}, err
@@ -135,7 +138,8 @@ func (l *loop) measure() (span, error) {
 	})
 }
 
-// measured reports whether the clients, and the writers if there are any, have finished an operation.
+// measured reports whether the clients, and the writers if there are any, have finished an
+// operation.
 func (l *loop) measured() bool {
 	return l.ops.count.Load() > 0 && (l.options.Writers == 0 || l.extra.count.Load() > 0)
 }

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// With a fixed rate, a stall counts for every client that arrives during it, even if the stall outlasts
-// the measured time.
+// With a fixed rate, a stall counts for every client that arrives during it, even if the stall
+// outlasts the measured time.
 func TestArrivalsCountAStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()

@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// A Machine is the state machine of one node. It counts the applied commands, and keeps a digest that depends on their
-// content and order. A Machine is safe for concurrent use.
+// A Machine is the state machine of one node. It counts the applied commands, and keeps a digest
+// that depends on their content and order. A Machine is safe for concurrent use.
 type Machine struct {
 	mu    sync.Mutex
 	state State
@@ -22,7 +22,8 @@ type State struct {
 // NewMachine returns a machine that has applied nothing.
 func NewMachine() *Machine { return new(Machine) }
 
-// Apply applies a command and keeps no reference to data. It returns nil, because no workload uses the response.
+// Apply applies a command and keeps no reference to data. It returns nil, because no workload uses
+// the response.
 func (m *Machine) Apply(data []byte) any {
 	m.mu.Lock()
 	m.state = m.state.after(data)
@@ -47,7 +48,8 @@ func (m *Machine) Restore(s State) {
 // Count returns the number of commands applied.
 func (m *Machine) Count() uint64 { return m.State().Count }
 
-// CombinedState returns one state for the machines of all groups on a node, so that nodes can be compared.
+// CombinedState returns one state for the machines of all groups on a node, so that nodes can be
+// compared.
 func CombinedState(machines []Machine) (all State) {
 	for i := range machines {
 		s := machines[i].State()
@@ -56,8 +58,8 @@ func CombinedState(machines []Machine) (all State) {
 	return all
 }
 
-// The digest uses the Castagnoli polynomial, which CPUs compute in hardware, so that applying a command hardly affects
-// the measurement.
+// The digest uses the Castagnoli polynomial, which CPUs compute in hardware, so that applying a
+// command hardly affects the measurement.
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // after returns the state that follows s when data is applied.

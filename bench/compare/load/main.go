@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// Flags holds the command line of a benchmark program in peers/. The help texts in parse describe the fields.
+// Flags holds the command line of a benchmark program in peers/. The help texts in parse describe
+// the fields.
 type Flags struct {
 	Workload  string
 	Store     string
@@ -48,8 +49,8 @@ func (f Flags) Options() Options {
 	}
 }
 
-// ErrUnsupported means that a benchmark program lacks the requested workload, store, method or transport. The
-// comparison then leaves the run out instead of counting it as failed.
+// ErrUnsupported means that a benchmark program lacks the requested workload, store, method or
+// transport. The comparison then leaves the run out instead of counting it as failed.
 var ErrUnsupported = errors.New("not supported")
 
 // Unsupported is the exit status of a program whose workload returned [ErrUnsupported].
@@ -139,7 +140,8 @@ func parse(args []string, stderr io.Writer) (Flags, error) {
 	set.StringVar(&f.Dir, "dir", "", "`directory` for the files of the cluster; must be empty")
 	set.StringVar(&f.CPUProfile, "cpuprofile", "", "`file` for a CPU profile of the measured time")
 	set.StringVar(&f.MemProfile, "memprofile", "", "`file` for a profile of the allocations in the measured time")
-	set.Usage = func() {} // The list of flags would push an error out of the output that the comparison shows.
+	// The list of flags would push an error out of the output that the comparison shows.
+	set.Usage = func() {}
 	err := set.Parse(args)
 	if errors.Is(err, flag.ErrHelp) {
 		set.PrintDefaults()

@@ -8,7 +8,8 @@ import (
 	"runtime/pprof"
 )
 
-// startProfiles starts the profiles that o names. The returned function stops them and writes their files.
+// startProfiles starts the profiles that o names. The returned function stops them and writes their
+// files.
 func startProfiles(o Options) (stop func() error, err error) {
 	stopCPU, err := startCPUProfile(o.CPUProfile)
 	if err != nil {
@@ -39,19 +40,21 @@ func startCPUProfile(name string) (stop func() error, err error) {
 	}, nil
 }
 
-// memProfileRate is the number of allocated bytes between two samples of the memory profile. This rate yields enough
-// samples in a run of a few seconds.
+// memProfileRate is the number of allocated bytes between two samples of the memory profile. This
+// rate yields enough samples in a run of a few seconds.
 const memProfileRate = 64 << 10
 
-// withoutMemProfile turns memory profiling off until the measurement starts, so that the profile excludes the set-up.
+// withoutMemProfile turns memory profiling off until the measurement starts, so that the profile
+// excludes the set-up.
 func withoutMemProfile() { runtime.MemProfileRate = 0 }
 
 func writeMemProfile(name string) error {
 	if name == "" {
 		return nil
 	}
-	defer withoutMemProfile() // Reset the rate only after writing the profile, because pprof scales the samples by the rate.
-	runtime.GC()              // Allocations appear in the profile only after a garbage collection.
+	// Reset the rate only after writing the profile, because pprof scales the samples by the rate.
+	defer withoutMemProfile()
+	runtime.GC() // Allocations appear in the profile only after a garbage collection.
 	file, err := os.Create(name)
 	if err != nil {
 		return fmt.Errorf("memory profile: %w", err)

@@ -11,9 +11,9 @@ import (
 	"time"
 )
 
-// This file puts distance between the nodes. A relay forwards the TCP connections to one address, and
-// delays both directions. The relays run in a process of their own, so that they do not wait for a
-// node's goroutines, and their CPU time is not counted.
+// This file puts distance between the nodes. A relay forwards the TCP connections to one address,
+// and delays both directions. The relays run in a process of their own, so that they do not wait
+// for a node's goroutines, and their CPU time is not counted.
 
 // relayEnv is set in the environment of the process that runs the relays.
 const relayEnv = "RAFT_COMPARE_RELAYS"
@@ -24,8 +24,9 @@ type relayOrder struct {
 	Delay  time.Duration
 }
 
-// Reach returns the address that the other nodes must dial to reach a node that listens at target. With
-// -delay that is a new relay, and otherwise target itself. Only one goroutine at a time may call Reach.
+// Reach returns the address that the other nodes must dial to reach a node that listens at target.
+// With -delay that is a new relay, and otherwise target itself. Only one goroutine at a time may
+// call Reach.
 func (f Flags) Reach(target string) (address string, err error) {
 	if f.relays == nil {
 		return target, nil
@@ -74,13 +75,15 @@ func (o relayOrder) serve(listener net.Listener) {
 	}
 }
 
-// copyLate writes everything that it reads from src to dst, after the delay. It closes dst at the end.
+// copyLate writes everything that it reads from src to dst, after the delay. It closes dst at the
+// end.
 func copyLate(dst io.WriteCloser, src io.Reader, delay time.Duration) {
 	type packet struct {
 		data []byte
 		due  time.Time
 	}
-	line := make(chan packet, 1<<12) // The line holds far more packets than arrive within the delay.
+	// The line holds far more packets than arrive within the delay.
+	line := make(chan packet, 1<<12)
 	go func() {
 		defer close(line)
 		buf := make([]byte, 64<<10)

@@ -22,8 +22,8 @@ type Usage struct {
 	Data    uint64        // This is the current resident memory that is not backed by files, or 0 without /proc.
 }
 
-// Self returns the usage of this process, except for the flushes, which the stores count. It briefly stops all
-// goroutines.
+// Self returns the usage of this process, except for the flushes, which the stores count. It
+// briefly stops all goroutines.
 func Self() (Usage, error) {
 	var cpu syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &cpu); err != nil {
@@ -44,13 +44,14 @@ func Self() (Usage, error) {
 	}, nil
 }
 
-// add returns the sum of u and v. The memory peaks are added as if they had occurred at the same time.
+// add returns the sum of u and v. The memory peaks are added as if they had occurred at the same
+// time.
 func (u Usage) add(v Usage) Usage {
 	return Usage{u.CPU + v.CPU, u.Allocs + v.Allocs, u.Bytes + v.Bytes, u.Flushes + v.Flushes, u.RSS + v.RSS, u.Data + v.Data}
 }
 
-// perOp returns the resource usage per operation. u is the usage before the operations, now is the usage after them,
-// and ops is their number.
+// perOp returns the resource usage per operation. u is the usage before the operations, now is the
+// usage after them, and ops is their number.
 func (u Usage) perOp(now Usage, ops float64) Metrics {
 	return Metrics{
 		"cpu":    float64(now.CPU-u.CPU) / float64(time.Microsecond) / ops,
@@ -63,8 +64,9 @@ func (u Usage) perOp(now Usage, ops float64) Metrics {
 
 func mebibytes(bytes uint64) float64 { return float64(bytes) / (1 << 20) }
 
-// resident reads two values for this process from /proc: the peak resident memory, and the current resident memory that
-// is not backed by files. The peak from getrusage is unsuitable, because a child inherits its parent's peak.
+// resident reads two values for this process from /proc: the peak resident memory, and the current
+// resident memory that is not backed by files. The peak from getrusage is unsuitable, because a
+// child inherits its parent's peak.
 func resident() (peak, data uint64, err error) {
 	const name = "/proc/self/status"
 	status, err := os.ReadFile(name)

@@ -1,5 +1,5 @@
-// Package leader supports gRPC services in which only one server, the leader, answers calls. Clients use [Conn], and
-// servers use [Redirect].
+// Package leader supports gRPC services in which only one server, the leader, answers calls.
+// Clients use [Conn], and servers use [Redirect].
 package leader
 
 import (
@@ -20,17 +20,22 @@ import (
 )
 
 const (
-	attemptTimeout = 2 * time.Second       // limits one attempt, so that a hung server does not use up the caller's deadline
-	shortestPause  = 20 * time.Millisecond // the backoff after the first attempt; it doubles with each attempt
-	longestPause   = time.Second
+	// attemptTimeout limits one attempt, so that a hung server does not use up the caller's
+	// deadline.
+	attemptTimeout = 2 * time.Second
+
+	// shortestPause is the backoff after the first attempt; it doubles with each attempt.
+	shortestPause = 20 * time.Millisecond
+
+	longestPause = time.Second
 )
 
-// ErrOutcomeUnknown means that a call may have taken effect, or may still take effect later. To find out, make the same
-// call again, with the same ID in the request.
+// ErrOutcomeUnknown means that a call may have taken effect, or may still take effect later. To
+// find out, make the same call again, with the same ID in the request.
 var ErrOutcomeUnknown = errors.New("outcome unknown")
 
-// A Conn sends calls to the leader, whichever server that is at the time. Generated clients take it in place of a
-// [grpc.ClientConn]. Its methods may be called from several goroutines at once.
+// A Conn sends calls to the leader, whichever server that is at the time. Generated clients take it
+// in place of a [grpc.ClientConn]. Its methods may be called from several goroutines at once.
 type Conn struct {
 	options []grpc.DialOption
 	servers []string
@@ -42,13 +47,14 @@ type Conn struct {
 
 var _ grpc.ClientConnInterface = (*Conn)(nil)
 
-// NewConn returns a Conn to the cluster that the servers belong to; the list need not be complete. It does not connect
-// yet. The options are passed to [grpc.NewClient].
+// NewConn returns a Conn to the cluster that the servers belong to; the list need not be complete.
+// It does not connect yet. The options are passed to [grpc.NewClient].
 func NewConn(servers []string, options ...grpc.DialOption) *Conn {
 	// Shorten the backoff for reconnecting, which by default grows to two minutes.
 	retry := grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: attemptTimeout}
 	retry.Backoff.BaseDelay, retry.Backoff.MaxDelay = shortestPause, longestPause
-	// Keepalive pings detect a silently broken connection within seconds; TCP alone would take a quarter of an hour.
+	// Keepalive pings detect a silently broken connection within seconds; TCP alone would take a
+	// quarter of an hour.
 	alive := keepalive.ClientParameters{Time: 10 * time.Second, Timeout: attemptTimeout}
 	own := []grpc.DialOption{grpc.WithConnectParams(retry), grpc.WithKeepaliveParams(alive)}
 	return &Conn{
@@ -59,11 +65,11 @@ func NewConn(servers []string, options ...grpc.DialOption) *Conn {
 	}
 }
 
-// Invoke makes a call, and retries it until a leader has answered or ctx ends. The service must therefore recognize a
-// repeated request by an ID in the request, and ctx should have a deadline.
+// Invoke makes a call, and retries it until a leader has answered or ctx ends. The service must
+// therefore recognize a repeated request by an ID in the request, and ctx should have a deadline.
 //
-// Invoke returns the leader's answer, even if it is an error. If ctx ends first, the error wraps [ErrOutcomeUnknown],
-// unless it is certain that the call has had no effect and will have none.
+// Invoke returns the leader's answer, even if it is an error. If ctx ends first, the error wraps
+// [ErrOutcomeUnknown], unless it is certain that the call has had no effect and will have none.
 func (c *Conn) Invoke(ctx context.Context, method string, request, answer any, options ...grpc.CallOption) error {
 	unknown := false
 	for pause := shortestPause; ; pause = min(2*pause, longestPause) {
@@ -83,7 +89,8 @@ func (c *Conn) Invoke(ctx context.Context, method string, request, answer any, o
 		c.leave(server, leader)
 
 		select {
-		case <-time.After(rand.N(pause)): // random jitter keeps clients that failed together from retrying together
+		case <-time.After(rand.N(pause)):
+			// Random jitter keeps clients that failed together from retrying together.
 		case <-ctx.Done():
 			if unknown {
 				return fmt.Errorf("%w: %w, last error: %w", ErrOutcomeUnknown, ctx.Err(), err)
@@ -112,8 +119,8 @@ func (c *Conn) connect() (server string, conn *grpc.ClientConn, err error) {
 	return c.leader, c.conns[c.leader], nil
 }
 
-// leave switches away from a server that has failed: to the leader that the server has named, or else to the next server
-// in the list.
+// leave switches away from a server that has failed: to the leader that the server has named, or
+// else to the next server in the list.
 func (c *Conn) leave(server, leader string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -16,7 +16,8 @@ import (
 	pb "github.com/hashicorp/raft/examples/grpc/ticketspb"
 )
 
-// server is the behaviour of a fake server: the function returns the error for each call of Take, or nil for success.
+// server is the behaviour of a fake server: the function returns the error for each call of Take,
+// or nil for success.
 type server func(context.Context) error
 
 type service struct {
@@ -31,7 +32,8 @@ func (s service) Take(ctx context.Context, _ *pb.TakeRequest) (*pb.Ticket, error
 // nowhere is an address that refuses connections.
 const nowhere = "127.0.0.1:1"
 
-// serve starts a fake server and returns its address. If s is nil, it returns an address that refuses connections.
+// serve starts a fake server and returns its address. If s is nil, it returns an address that
+// refuses connections.
 func serve(t *testing.T, s server) string {
 	t.Helper()
 	if s == nil {
@@ -106,8 +108,8 @@ func TestInvoke(t *testing.T) {
 				return err
 			}
 			err := take()
-			// If the deadline passes during an attempt instead of between two attempts, the call correctly reports an
-			// unknown outcome. Repeat the call in that case.
+			// If the deadline passes during an attempt instead of between two attempts, the call
+			// correctly reports an unknown outcome. Repeat the call in that case.
 			for tries := 0; tries < 20 && tt.timeout == short && unknown(err) && !tt.want(err); tries++ {
 				err = take()
 			}

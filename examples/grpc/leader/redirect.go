@@ -11,8 +11,9 @@ const (
 	leaderAddress = "leader"     // the key of the leader's address in ErrorInfo.Metadata
 )
 
-// Redirect returns the error with which a server refuses a call, for example because it is not the leader. The error
-// promises that the call has had no effect and will have none. leader is the leader's address, or "" if it isn't known.
+// Redirect returns the error with which a server refuses a call, for example because it is not the
+// leader. The error promises that the call has had no effect and will have none. leader is the
+// leader's address, or "" if it isn't known.
 func Redirect(leader string, reason error) error {
 	refusal := status.New(codes.Unavailable, reason.Error())
 	detailed, err := refusal.WithDetails(&errdetails.ErrorInfo{

@@ -2,9 +2,10 @@
 //
 //	certs -dir DIR n1 n2 n3
 //
-// This writes DIR/ca.crt for -tls-ca, and DIR/n1.pem and so on for -tls-cert. A second run reuses the certificate
-// authority, so nodes can be added and certificates replaced while a cluster runs. Anyone who can read DIR/ca.key can
-// impersonate any node: for a real cluster, use an authority that protects its key.
+// This writes DIR/ca.crt for -tls-ca, and DIR/n1.pem and so on for -tls-cert. A second run reuses
+// the certificate authority, so nodes can be added and certificates replaced while a cluster runs.
+// Anyone who can read DIR/ca.key can impersonate any node: for a real cluster, use an authority
+// that protects its key.
 package main
 
 import (
@@ -51,7 +52,8 @@ func run(dir string, ids []string) error {
 	return nil
 }
 
-// openAuthority reads the certificate authority from its files, or creates a new one if they don't exist.
+// openAuthority reads the certificate authority from its files, or creates a new one if they don't
+// exist.
 func openAuthority(certFile, keyFile string) (*certs.Authority, error) {
 	cert, err := os.ReadFile(certFile)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -19,8 +19,9 @@ const (
 	longestPause   = 500 * time.Millisecond
 )
 
-// A client sends requests to the cluster through any of its nodes. It retries a request at the next node if there is no
-// leader, which is safe for a PUT because PUT is idempotent. A client is safe for concurrent use.
+// A client sends requests to the cluster through any of its nodes. It retries a request at the next
+// node if there is no leader, which is safe for a PUT because PUT is idempotent. A client is safe
+// for concurrent use.
 type client struct {
 	http    http.Client
 	addrs   []string
@@ -38,8 +39,8 @@ func newClient(addrs []string, connections int) *client {
 // errWrong marks a response that a retry would not change.
 var errWrong = errors.New("unexpected answer")
 
-// put writes a value, and returns nil if the write was acknowledged. The attempts begin at the node with the index
-// given by the argument first.
+// put writes a value, and returns nil if the write was acknowledged. The attempts begin at the node
+// with the index given by the argument first.
 func (c *client) put(ctx context.Context, first int, key string, value []byte) error {
 	_, err := c.retry(ctx, first, func(ctx context.Context, addr string) ([]byte, error) {
 		return c.do(ctx, http.MethodPut, keyURL(addr, key, ""), value)
@@ -64,8 +65,8 @@ func keyURL(addr, key, query string) string {
 	return u.String()
 }
 
-// retry tries the nodes in turn. It stops when a request succeeds, when a request fails with an error that a retry
-// would not change, or when ctx ends.
+// retry tries the nodes in turn. It stops when a request succeeds, when a request fails with an
+// error that a retry would not change, or when ctx ends.
 func (c *client) retry(ctx context.Context, first int, try func(context.Context, string) ([]byte, error)) ([]byte, error) {
 	for i, pause := first, firstPause; ; i, pause = i+1, min(2*pause, longestPause) {
 		b, err := try(ctx, c.addrs[i%len(c.addrs)])

@@ -14,7 +14,8 @@ import (
 	"strings"
 )
 
-// maxFile is the size of the largest file that the demo loads. A kv node accepts values of up to 64 MiB by default.
+// maxFile is the size of the largest file that the demo loads. A kv node accepts values of up to 64
+// MiB by default.
 const maxFile = 64 << 20
 
 // An item is a file to load. The key is its path below the root.
@@ -32,8 +33,9 @@ func goRoot(ctx context.Context) (string, error) {
 	return strings.TrimSpace(string(out)), nil
 }
 
-// collect lists all files in root/src. As long as the list has fewer than minKeys files or minBytes bytes, collect adds
-// the other directories of root, one at a time. The result is shuffled with a fixed seed.
+// collect lists all files in root/src. As long as the list has fewer than minKeys files or minBytes
+// bytes, collect adds the other directories of root, one at a time. The result is shuffled with a
+// fixed seed.
 func collect(root string, minKeys int, minBytes int64) ([]item, error) {
 	dirs, err := directories(root)
 	if err != nil {

@@ -75,8 +75,8 @@ func TestDemo(t *testing.T) {
 	checkCleanedUp(t, out.String(), 3, 0)
 }
 
-// A demo that ends early fails, and leaves no process and no data behind. The nodes' logs are kept, unless the user has
-// interrupted the demo.
+// A demo that ends early fails, and leaves no process and no data behind. The nodes' logs are kept,
+// unless the user has interrupted the demo.
 func TestDemoEndsEarly(t *testing.T) {
 	if testing.Short() {
 		t.Skip("this test starts three processes, so -short skips it")
@@ -139,8 +139,9 @@ func removeLeader(t *testing.T, out string) {
 	}
 }
 
-// checkCleanedUp checks that the demo has cleaned up. The demo must have started the given number of nodes, and none of
-// them may still accept connections. Only log files may remain, and logs is their expected number.
+// checkCleanedUp checks that the demo has cleaned up. The demo must have started the given number
+// of nodes, and none of them may still accept connections. Only log files may remain, and logs is
+// their expected number.
 func checkCleanedUp(t *testing.T, out string, started, logs int) {
 	t.Helper()
 	nodes := servesAt.FindAllStringSubmatch(out, -1)

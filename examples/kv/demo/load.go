@@ -19,10 +19,15 @@ type load struct {
 	keys  atomic.Int64        // the number of acknowledged keys
 	bytes atomic.Int64
 
-	half     int64
-	halfway  chan struct{} // closed when half of the keys are acknowledged
-	killed   atomic.Int64  // the Unix time in nanoseconds at which the leader was killed; 0 until then
-	recovery atomic.Int64  // the time in nanoseconds from the kill to the first success of a write that began after the kill
+	half    int64
+	halfway chan struct{} // closed when half of the keys are acknowledged
+
+	// killed is the Unix time in nanoseconds at which the leader was killed; 0 until then.
+	killed atomic.Int64
+
+	// recovery is the time in nanoseconds from the kill to the first success of a write that began
+	// after the kill.
+	recovery atomic.Int64
 }
 
 func newLoad(items int) *load {
@@ -77,8 +82,8 @@ func (d *demo) loadAndKill(ctx context.Context) error {
 	return d.reportLoad(took)
 }
 
-// putItem writes one file, and retries until the write is acknowledged. The clients start at different nodes, so
-// followers forward many of the requests.
+// putItem writes one file, and retries until the write is acknowledged. The clients start at
+// different nodes, so followers forward many of the requests.
 func (d *demo) putItem(ctx context.Context, i int) error {
 	content, err := os.ReadFile(d.items[i].path)
 	if err != nil {
@@ -122,8 +127,8 @@ func (d *demo) progress(ctx context.Context, begin time.Time) {
 	}
 }
 
-// killHalfway kills the leader when half of the keys are written, and reports how long the other nodes take to elect a
-// leader and to acknowledge a write.
+// killHalfway kills the leader when half of the keys are written, and reports how long the other
+// nodes take to elect a leader and to acknowledge a write.
 func (d *demo) killHalfway(ctx context.Context) error {
 	select {
 	case <-d.load.halfway:
@@ -155,8 +160,8 @@ func (d *demo) killHalfway(ctx context.Context) error {
 	return nil
 }
 
-// each calls do for every i from 0 to n-1, using the given number of goroutines. After the first error it cancels the
-// running calls, starts no more, and returns that error.
+// each calls do for every i from 0 to n-1, using the given number of goroutines. After the first
+// error it cancels the running calls, starts no more, and returns that error.
 func each(ctx context.Context, workers, n int, do func(ctx context.Context, i int) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

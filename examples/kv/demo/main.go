@@ -4,8 +4,8 @@
 //
 //	go run ./demo
 //
-// The demo needs only the go command, and cleans up after itself. If a check fails, it exits with 1 and keeps the nodes'
-// logs.
+// The demo needs only the go command, and cleans up after itself. If a check fails, it exits with 1
+// and keeps the nodes' logs.
 package main
 
 import (
@@ -74,8 +74,8 @@ func parseOptions(args []string, stderr io.Writer) (options, error) {
 	return o, nil
 }
 
-// perform runs the demo in a temporary directory, prints the result, and cleans up in every case. ctx ends when the user
-// interrupts the demo.
+// perform runs the demo in a temporary directory, prints the result, and cleans up in every case.
+// ctx ends when the user interrupts the demo.
 func perform(ctx context.Context, opts options, out *printer) error {
 	dir, err := os.MkdirTemp("", "kv-demo-")
 	if err != nil {
@@ -93,7 +93,8 @@ func perform(ctx context.Context, opts options, out *printer) error {
 	case ctx.Err() != nil:
 		err = fmt.Errorf("interrupted: %w", context.Cause(ctx))
 	case running.Err() != nil:
-		err = context.Cause(running) // report why the run was cancelled; the error from d.run is only a consequence
+		// Report why the run was cancelled; the error from d.run is only a consequence.
+		err = context.Cause(running)
 	}
 	if err != nil {
 		out.line("FAILED: %v", err)
@@ -104,7 +105,8 @@ func perform(ctx context.Context, opts options, out *printer) error {
 	return errors.Join(err, d.cleanUp(keepLogs))
 }
 
-// cleanUp removes the demo's files, except the nodes' logs if keepLogs is set. With -keep it removes nothing.
+// cleanUp removes the demo's files, except the nodes' logs if keepLogs is set. With -keep it
+// removes nothing.
 func (d *demo) cleanUp(keepLogs bool) error {
 	if d.opts.keep {
 		d.out.line("data and logs are in %s", d.dir)

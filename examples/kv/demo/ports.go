@@ -7,8 +7,8 @@ import (
 	"net"
 )
 
-// The nodes' ports are below the ephemeral range, so that no outgoing connection takes the port of a node while that node
-// is down.
+// The nodes' ports are below the ephemeral range, so that no outgoing connection takes the port of
+// a node while that node is down.
 const (
 	firstPort = 20_000
 	lastPort  = 29_999
@@ -23,7 +23,8 @@ func freeAddresses(n int) ([]string, error) {
 		if err != nil {
 			continue
 		}
-		defer l.Close() // the listeners stay open until the function returns, so that no address is chosen twice
+		// The listeners stay open until the function returns, so that no address is chosen twice.
+		defer l.Close()
 		if free = append(free, addr); len(free) == n {
 			return free, nil
 		}

@@ -16,8 +16,9 @@ import (
 
 const stopTimeout = 15 * time.Second
 
-// A process holds the command line of one node, and the child process while the node runs. The node exits even if the
-// demo is killed, because it stops when its standard input, a pipe from the demo, is closed.
+// A process holds the command line of one node, and the child process while the node runs. The node
+// exits even if the demo is killed, because it stops when its standard input, a pipe from the demo,
+// is closed.
 type process struct {
 	id       string
 	binary   string
@@ -132,8 +133,9 @@ func (d *demo) newProcesses() ([]*process, error) {
 	return all, nil
 }
 
-// nodeFlags returns the flags that all nodes share. The flags make snapshots frequent. By the time the killed node restarts,
-// the leader has therefore compacted the entries that the node lacks, and the node must catch up from a snapshot.
+// nodeFlags returns the flags that all nodes share. The flags make snapshots frequent. By the time
+// the killed node restarts, the leader has therefore compacted the entries that the node lacks, and
+// the node must catch up from a snapshot.
 func (d *demo) nodeFlags() []string {
 	return []string{
 		"-stop-on-eof",

@@ -112,8 +112,8 @@ func (d *demo) waitForCluster(ctx context.Context) error {
 	return nil
 }
 
-// findLeader waits until one of the running nodes is the leader. If two nodes claim to be, it returns the one with the
-// higher term.
+// findLeader waits until one of the running nodes is the leader. If two nodes claim to be, it
+// returns the one with the higher term.
 func (d *demo) findLeader(ctx context.Context) (leader *process, status nodeStatus, err error) {
 	err = poll(ctx, "a leader", func() bool {
 		for _, p := range d.living() {
@@ -140,8 +140,8 @@ func (d *demo) living() []*process {
 
 func (d *demo) stop(ctx context.Context) error {
 	begin := time.Now()
-	// Close idle connections first. If a connection has never carried a request, a node's HTTP server waits for that
-	// connection at shutdown.
+	// Close idle connections first. If a connection has never carried a request, a node's HTTP
+	// server waits for that connection at shutdown.
 	d.client.http.CloseIdleConnections()
 	var errs []error
 	for _, p := range d.nodes {

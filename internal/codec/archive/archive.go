@@ -1,5 +1,6 @@
-// Package archive writes and reads backups in the format of github.com/hashicorp/raft-snapshot: a gzipped tar
-// file with a snapshot's metadata, its state, and the checksums of both. Both directions stream the state.
+// Package archive writes and reads backups in the format of github.com/hashicorp/raft-snapshot: a
+// gzipped tar file with a snapshot's metadata, its state, and the checksums of both. Both
+// directions stream the state.
 package archive
 
 import (
@@ -11,31 +12,34 @@ import (
 	"time"
 )
 
-// The files of an archive, in the order in which they are written. Readers skip any other file, such as a
-// sealed copy of the checksums.
+// The files of an archive, in the order in which they are written. Readers skip any other file,
+// such as a sealed copy of the checksums.
 const (
 	metaName  = "meta.json"
 	stateName = "state.bin"
 	sumsName  = "SHA256SUMS"
 )
 
-// maxMeta limits the size in bytes of a backup's metadata file and of its checksum file, both of which are read into
-// memory. The limit leaves 256 bytes of metadata for each server in a configuration of the maximum size.
+// maxMeta limits the size in bytes of a backup's metadata file and of its checksum file, both of
+// which are read into memory. The limit leaves 256 bytes of metadata for each server in a
+// configuration of the maximum size.
 const maxMeta = 16 << 20
 
-// Origin says where and when a backup was made. Its fields are stored in meta.json after the snapshot's own fields, and
-// other programs ignore them there. They cannot have a file of their own, because raft-snapshot would refuse such an
-// archive.
+// Origin says where and when a backup was made. Its fields are stored in meta.json after the
+// snapshot's own fields, and other programs ignore them there. They cannot have a file of their
+// own, because raft-snapshot would refuse such an archive.
 type Origin struct {
 	Cluster string    `json:",omitempty"` // the cluster's ID in hexadecimal, if it had one
 	Group   string    `json:",omitempty"`
 	Time    time.Time `json:",omitzero"`
 
-	RequiredVersion uint64 `json:",omitempty"` // the oldest version of the service that is sure to be able to read the state
+	// RequiredVersion is the oldest version of the service that is sure to be able to read the
+	// state.
+	RequiredVersion uint64 `json:",omitempty"`
 }
 
-// Write writes a backup archive to w: a snapshot's metadata, its state, and the checksums of both. state must
-// yield exactly size bytes. w may be an [Announcer].
+// Write writes a backup archive to w: a snapshot's metadata, its state, and the checksums of both.
+// state must yield exactly size bytes. w may be an [Announcer].
 func Write(w io.Writer, meta []byte, state io.Reader, size int64) error {
 	if len(meta) > maxMeta {
 		return tooLarge(metaName)
@@ -82,8 +86,10 @@ func tarLength(files []file) int64 {
 	const record = 512
 	length := int64(2 * record) // two empty records end a tar file
 	for _, f := range files {
-		var head bytes.Buffer                           // the header of a file of 8 GiB or more takes several records
-		_ = tar.NewWriter(&head).WriteHeader(&f.Header) // an invalid header is reported later, when Write writes it
+		// The header of a file of 8 GiB or more takes several records.
+		var head bytes.Buffer
+		// An invalid header is reported later, when Write writes it.
+		_ = tar.NewWriter(&head).WriteHeader(&f.Header)
 		length += int64(head.Len()) + parts(f.Size, record)*record
 	}
 	return length

@@ -78,8 +78,9 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// An archive consists of several gzip members, which together form one file that any gzip reader accepts. This package's
-// Reader detects missing or reordered members, even if each member is intact.
+// An archive consists of several gzip members, which together form one file that any gzip reader
+// accepts. This package's Reader detects missing or reordered members, even if each member is
+// intact.
 func TestMembers(t *testing.T) {
 	state := noise(3*blockSize + 5)
 	good := written(t, state)
@@ -160,16 +161,16 @@ func packed(entries ...entry) []byte {
 	return zipped(b.Bytes())
 }
 
-// entriesOf returns the files of an archive. format is the format string for SHA256SUMS, with one verb for the
-// metadata's checksum and one for the state's.
+// entriesOf returns the files of an archive. format is the format string for SHA256SUMS, with one
+// verb for the metadata's checksum and one for the state's.
 func entriesOf(meta, state, format string) (_, _, sums entry) {
 	return entry{metaName, meta}, entry{stateName, state}, entry{sumsName, fmt.Sprintf(format, sha256.Sum256([]byte(meta)), sha256.Sum256([]byte(state)))}
 }
 
 const usualSums = "%x  meta.json\n%x  state.bin\n"
 
-// The Reader verifies the archive's files by SHA256SUMS. It can't rely on gzip's checksum, which is computed anew when
-// somebody unpacks an archive and packs it again.
+// The Reader verifies the archive's files by SHA256SUMS. It can't rely on gzip's checksum, which is
+// computed anew when somebody unpacks an archive and packs it again.
 func TestFiles(t *testing.T) {
 	meta, state, sums := entriesOf(metaOf("st"), "st", usualSums)
 	withSums := func(format string) []byte { return packed(entriesOf(meta.content, "st", format)) }
@@ -219,8 +220,9 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-// tempDisk creates a directory and makes it the process's temporary directory. The callback "free" returns the simulated
-// amount of free space in that directory. The test fails if a file is left in the directory at the end.
+// tempDisk creates a directory and makes it the process's temporary directory. The callback "free"
+// returns the simulated amount of free space in that directory. The test fails if a file is left in
+// the directory at the end.
 func tempDisk(t *testing.T, free func() int64) (dir string) {
 	dir = t.TempDir()
 	for _, name := range []string{"TMPDIR", "TMP"} {
@@ -261,7 +263,8 @@ func TestLargeStateFirst(t *testing.T) {
 	}
 }
 
-// The Reader ends with its context even if it needs no more input, as in the holes of a sparse file.
+// The Reader ends with its context even if it needs no more input, as in the holes of a sparse
+// file.
 func TestContextEndsTheExpansion(t *testing.T) {
 	state := strings.Repeat("\x00", spoolMemory+1)
 	meta, zeros, sums := entriesOf(metaOf(state), state, usualSums)
@@ -298,8 +301,8 @@ type announcer struct {
 
 func (a *announcer) Announce(length int64) { a.announced, a.before = int(length), a.Len() }
 
-// The length given to an Announcer equals the archive's real length, even if compression stops early because of a full
-// disk or a timeout.
+// The length given to an Announcer equals the archive's real length, even if compression stops
+// early because of a full disk or a timeout.
 func TestAnnouncer(t *testing.T) {
 	filler := strings.Repeat("-", 4*blockSize)
 	large := noise(spoolMemory) + filler

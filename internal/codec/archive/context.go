@@ -6,8 +6,8 @@ import (
 	"io"
 )
 
-// WithContext returns a writer that fails once ctx is done. It does not interrupt a Write that blocks. The result is an
-// [Announcer] if w is one.
+// WithContext returns a writer that fails once ctx is done. It does not interrupt a Write that
+// blocks. The result is an [Announcer] if w is one.
 func WithContext(ctx context.Context, w io.Writer) io.Writer {
 	if a, ok := w.(Announcer); ok {
 		return contextAnnouncer{contextWriter{ctx, w}, a}

@@ -13,9 +13,9 @@ import (
 	"sync"
 )
 
-// A gzip file may be a series of members, each with a header and a checksum (RFC 1952). This package writes one member
-// for each block of the tar file, and notes the member's length in an extra field of its header. That lets several
-// cores compress or expand one archive in parallel.
+// A gzip file may be a series of members, each with a header and a checksum (RFC 1952). This
+// package writes one member for each block of the tar file, and notes the member's length in an
+// extra field of its header. That lets several cores compress or expand one archive in parallel.
 
 const (
 	maxStored = 1<<16 - 1 // the maximum size of one uncompressed deflate block
@@ -26,17 +26,19 @@ const (
 	storedHeader  = 5
 	maxMember     = 2 * blockSize
 
-	// memberMark is the start of every gzip member that this package writes. Its bytes declare deflate compression, a header checksum, no
-	// timestamp, and an extra field named "RL". That field holds the member's length and a checksum of the compressed bytes after the
-	// header. gzip's own checksum covers only the decompressed bytes, so it misses damage that leaves them unchanged.
+	// memberMark is the start of every gzip member that this package writes. Its bytes declare
+	// deflate compression, a header checksum, no timestamp, and an extra field named "RL". That
+	// field holds the member's length and a checksum of the compressed bytes after the header.
+	// gzip's own checksum covers only the decompressed bytes, so it misses damage that leaves them
+	// unchanged.
 	memberMark = "\x1f\x8b\x08\x06\x00\x00\x00\x00\x00\xff" + "\x0c\x00" + "RL\x08\x00"
 )
 
 // blocksAtOnce returns how many blocks of one archive are compressed or expanded in parallel.
 func blocksAtOnce() int { return min(runtime.GOMAXPROCS(0)+1, 8) }
 
-// block holds a part of the tar file in both forms: plain, and compressed as a gzip member. A goroutine computes one
-// form from the other.
+// block holds a part of the tar file in both forms: plain, and compressed as a gzip member. A
+// goroutine computes one form from the other.
 type block struct {
 	plain  []byte
 	member bytes.Buffer
@@ -45,7 +47,9 @@ type block struct {
 }
 
 var (
-	blocks    = sync.Pool{New: func() any { return &block{plain: make([]byte, 0, blockSize+1)} }} // the spare byte shows a member that is too long
+	// blocks is the spare byte shows a member that is too long.
+	blocks = sync.Pool{New: func() any { return &block{plain: make([]byte, 0, blockSize+1)} }}
+
 	inflaters = sync.Pool{New: func() any { return flate.NewReader(nil) }}
 	deflaters = sync.Pool{New: func() any {
 		w, _ := flate.NewWriter(nil, flate.BestSpeed) // fails only for an unknown level
@@ -60,8 +64,8 @@ func newBlock() *block {
 	return b
 }
 
-// pack encodes the block's plain bytes as a gzip member, without compression if isStored is set. Writes to its buffer
-// can't fail.
+// pack encodes the block's plain bytes as a gzip member, without compression if isStored is set.
+// Writes to its buffer can't fail.
 func (b *block) pack(isStored bool) {
 	b.member.Write(make([]byte, memberHeader))
 	if isStored {
@@ -77,8 +81,8 @@ func (b *block) pack(isStored bool) {
 	copy(b.member.Bytes(), headerOf(b.member.Bytes()))
 }
 
-// store appends the plain bytes in deflate's uncompressed form. Package flate is not used, because the length of its
-// output cannot be predicted.
+// store appends the plain bytes in deflate's uncompressed form. Package flate is not used, because
+// the length of its output cannot be predicted.
 func (b *block) store() {
 	left := len(b.plain)
 	for part := range slices.Chunk(b.plain, maxStored) {
@@ -92,7 +96,8 @@ func (b *block) store() {
 	}
 }
 
-// storedLength returns the total length of the gzip members that hold the given number of bytes without compression.
+// storedLength returns the total length of the gzip members that hold the given number of bytes
+// without compression.
 func storedLength(plain int64) int64 {
 	return plain + parts(plain, maxStored)*storedHeader + parts(plain, blockSize)*int64(memberHeader+memberTrailer)
 }
@@ -103,7 +108,8 @@ func headerOf(member []byte) []byte {
 	return binary.LittleEndian.AppendUint16(header, uint16(crc32.ChecksumIEEE(header)))
 }
 
-// lengthIn returns the length of the gzip member that begins with header, or 0 if another program wrote that member.
+// lengthIn returns the length of the gzip member that begins with header, or 0 if another program
+// wrote that member.
 func lengthIn(header []byte) int {
 	if len(header) < memberHeader || !bytes.HasPrefix(header, []byte(memberMark)) {
 		return 0
@@ -126,7 +132,8 @@ func (b *block) unpack() {
 	packed := bytes.NewReader(member[memberHeader : len(member)-memberTrailer])
 	r := inflaters.Get().(io.Reader)
 	defer inflaters.Put(r)
-	err := r.(flate.Resetter).Reset(packed, nil) // packed is an io.ByteReader, so r reads no byte too many
+	// packed is an io.ByteReader, so r reads no byte too many.
+	err := r.(flate.Resetter).Reset(packed, nil)
 	for n := 0; err == nil && len(b.plain) <= blockSize; b.plain = b.plain[:len(b.plain)+n] {
 		n, err = r.Read(b.plain[len(b.plain) : blockSize+1])
 	}

@@ -19,16 +19,20 @@ import (
 	"github.com/hashicorp/raft/internal/node/snapio"
 )
 
-// Reader reads the snapshot's state from an archive. The checksums are at the end of the archive, so neither the Reader's
-// fields nor the state are verified until Read has returned io.EOF.
+// Reader reads the snapshot's state from an archive. The checksums are at the end of the archive,
+// so neither the Reader's fields nor the state are verified until Read has returned io.EOF.
 //
-// Reader also accepts an archive that was unpacked and packed again. The files may be in any order, and the checksums may be
-// in the formats of sha256sum, sha256sum --tag and openssl dgst.
+// Reader also accepts an archive that was unpacked and packed again. The files may be in any order,
+// and the checksums may be in the formats of sha256sum, sha256sum --tag and openssl dgst.
 type Reader struct {
-	Meta []byte // the content of meta.json; the Reader refuses it if it lists more servers than a configuration may have
-	Size int64  // the length of the state, according to Meta
+	// Meta is the content of meta.json; the Reader refuses it if it lists more servers than a
+	// configuration may have.
+	Meta []byte
 
-	// Packed is the modification time of state.bin in the archive. It serves as the date of a backup that has no Origin.
+	Size int64 // the length of the state, according to Meta
+
+	// Packed is the modification time of state.bin in the archive. It serves as the date of a
+	// backup that has no Origin.
 	Packed time.Time
 
 	unzipped *unzipper
@@ -52,8 +56,8 @@ func newReader(archive io.Reader) *Reader {
 	return r
 }
 
-// NewReader reads an archive up to the start of the state. If the state precedes the metadata, NewReader reads and verifies
-// the whole archive, and keeps the state until Close.
+// NewReader reads an archive up to the start of the state. If the state precedes the metadata,
+// NewReader reads and verifies the whole archive, and keeps the state until Close.
 func NewReader(archive io.Reader) (*Reader, error) {
 	return NewReaderContext(context.Background(), archive)
 }
@@ -77,8 +81,8 @@ func NewReaderContext(ctx context.Context, archive io.Reader) (*Reader, error) {
 	return r, nil
 }
 
-// Verify reads and checks a whole archive, and discards the state: only the exported fields of the returned Reader are of
-// use. It needs no temporary file.
+// Verify reads and checks a whole archive, and discards the state: only the exported fields of the
+// returned Reader are of use. It needs no temporary file.
 func Verify(archive io.Reader) (*Reader, error) {
 	r := newReader(archive)
 	_, err := io.Copy(io.Discard, r)
@@ -93,7 +97,8 @@ type (
 func (f readerFunc) Read(p []byte) (int, error)  { return f(p) }
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
-// keep buffers a part of the snapshot's state, for an archive in which the state precedes the metadata.
+// keep buffers a part of the snapshot's state, for an archive in which the state precedes the
+// metadata.
 func (r *Reader) keep(p []byte) (int, error) {
 	r.early.stateSize = r.listed
 	if err := r.early.reserve(r.listed - r.early.size); err != nil {
@@ -103,8 +108,8 @@ func (r *Reader) keep(p []byte) (int, error) {
 	return r.early.Write(p)
 }
 
-// Read reads the next bytes of the snapshot's state from the backup archive. It returns io.EOF only after it
-// has read the whole archive and found it intact.
+// Read reads the next bytes of the snapshot's state from the backup archive. It returns io.EOF only
+// after it has read the whole archive and found it intact.
 func (r *Reader) Read(p []byte) (int, error) { return r.state.Read(p) }
 
 // Close frees the temporary file, if there is one. It may be called during a Read.
@@ -114,7 +119,8 @@ func (r *Reader) Close() {
 	}
 }
 
-// readState reads the state from the tar file. As in raft-snapshot, further files named state.bin continue the state.
+// readState reads the state from the tar file. As in raft-snapshot, further files named state.bin
+// continue the state.
 func (r *Reader) readState(p []byte) (n int, err error) {
 	for n == 0 && r.err == nil && len(p) > 0 {
 		n, err = r.files.Read(p)
@@ -128,8 +134,8 @@ func (r *Reader) readState(p []byte) (n int, err error) {
 	return n, r.err
 }
 
-// nextState advances to the next file named state.bin, and reads any metadata and checksums on the way. If there is no such
-// file it sets r.err, which is io.EOF for an intact archive.
+// nextState advances to the next file named state.bin, and reads any metadata and checksums on the
+// way. If there is no such file it sets r.err, which is io.EOF for an intact archive.
 func (r *Reader) nextState() {
 	for r.err == nil {
 		head, err := r.files.Next()
@@ -192,7 +198,8 @@ func (r *Reader) verify() error {
 	switch err := r.unzipped.finishMember(); {
 	case err != nil:
 		return unreadable(err)
-	case r.unzipped.err == io.EOF && (r.Meta == nil || r.sums == nil): // the gzip file ends in the middle of the tar file
+	case r.unzipped.err == io.EOF && (r.Meta == nil || r.sums == nil):
+		// The gzip file ends in the middle of the tar file.
 		return unreadable(io.ErrUnexpectedEOF)
 	case r.Meta == nil || r.sums == nil || !r.hasState && r.Size != 0:
 		return errIncomplete
@@ -215,8 +222,8 @@ func (r *Reader) wrongSize(size int64) error {
 	return fmt.Errorf("the archive is damaged: its state has %d bytes, and should have %d", size, r.Size)
 }
 
-// unreadable wraps an error from reading a backup archive in a message that says whether the archive is
-// truncated or damaged. The result never matches io.EOF.
+// unreadable wraps an error from reading a backup archive in a message that says whether the
+// archive is truncated or damaged. The result never matches io.EOF.
 func unreadable(err error) error {
 	var corrupt flate.CorruptInputError
 	switch {

@@ -17,9 +17,10 @@ const (
 // spaceOf measures the free disk space. It is a variable so that tests can replace it.
 var spaceOf = vfs.SpaceOf
 
-// spool buffers data for later reading: the beginning in memory, and the rest in a temporary file that only its owner
-// can read. The file may share a disk with the Raft log. The spool therefore always leaves spareSpace bytes free, plus
-// room for the two snapshots that are written when a backup is restored.
+// spool buffers data for later reading: the beginning in memory, and the rest in a temporary file
+// that only its owner can read. The file may share a disk with the Raft log. The spool therefore
+// always leaves spareSpace bytes free, plus room for the two snapshots that are written when a
+// backup is restored.
 type spool struct {
 	stateSize int64
 	size      int64 // the number of bytes written
@@ -28,8 +29,8 @@ type spool struct {
 	hasName   bool // the file must be removed after closing: this system cannot remove an open file
 }
 
-// reserve returns an error unless the spool has room for the given number of additional bytes. It creates the temporary
-// file if those bytes do not fit in memory.
+// reserve returns an error unless the spool has room for the given number of additional bytes. It
+// creates the temporary file if those bytes do not fit in memory.
 func (s *spool) reserve(more int64) (err error) {
 	if s.file == nil && more <= spoolMemory-s.size {
 		return nil
@@ -39,7 +40,8 @@ func (s *spool) reserve(more int64) (err error) {
 	}
 	if s.file == nil {
 		if s.file, err = os.CreateTemp("", "raft-backup-*.tmp"); err == nil {
-			s.hasName = os.Remove(s.file.Name()) != nil // the space of an unlinked file is freed even after a crash
+			// The space of an unlinked file is freed even after a crash.
+			s.hasName = os.Remove(s.file.Name()) != nil
 		}
 	}
 	return err
@@ -63,7 +65,8 @@ func (s *spool) content() io.Reader {
 	return io.MultiReader(inMemory, io.NewSectionReader(s.file, 0, s.size-inMemory.Size()))
 }
 
-// close deletes the temporary file. A reader returned by content may still be in use; its reads of the file then fail.
+// close deletes the temporary file. A reader returned by content may still be in use; its reads of
+// the file then fail.
 func (s *spool) close() {
 	if s.file == nil {
 		return

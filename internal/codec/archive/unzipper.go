@@ -7,8 +7,8 @@ import (
 	"io"
 )
 
-// unzipper reads a gzip file. The caller's goroutine reads the compressed input. Each gzip member whose header states
-// its length is decompressed on another goroutine.
+// unzipper reads a gzip file. The caller's goroutine reads the compressed input. Each gzip member
+// whose header states its length is decompressed on another goroutine.
 type unzipper struct {
 	in      *bufio.Reader
 	current io.Reader // the rest of the member that is being read; nil between two members
@@ -55,7 +55,8 @@ func (u *unzipper) nextMember() error {
 	return u.err
 }
 
-// readAhead starts decompressing the next gzip members in the background. It stops at one whose header states no length.
+// readAhead starts decompressing the next gzip members in the background. It stops at one whose
+// header states no length.
 func (u *unzipper) readAhead() {
 	for u.err == nil && len(u.ahead) < blocksAtOnce() {
 		header, err := u.in.Peek(memberHeader)
@@ -76,8 +77,8 @@ func (u *unzipper) readAhead() {
 	}
 }
 
-// finishMember verifies the checksum of the current gzip member. It ignores any bytes after the member, such as the zeros
-// with which tar programs pad their last record.
+// finishMember verifies the checksum of the current gzip member. It ignores any bytes after the
+// member, such as the zeros with which tar programs pad their last record.
 func (u *unzipper) finishMember() error {
 	if u.current == nil {
 		return nil

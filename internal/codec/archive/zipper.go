@@ -5,19 +5,23 @@ import (
 	"time"
 )
 
-// Announcer is a writer that must be told the length of an archive before it receives the first byte.
+// Announcer is a writer that must be told the length of an archive before it receives the first
+// byte.
 //
-// To find that length, [Write] first compresses the archive into a temporary buffer. If the buffer is full or maxDelay has
-// passed, the rest of the archive is left uncompressed, so that its length can be computed in advance.
+// To find that length, [Write] first compresses the archive into a temporary buffer. If the buffer
+// is full or maxDelay has passed, the rest of the archive is left uncompressed, so that its length
+// can be computed in advance.
 type Announcer interface {
 	io.Writer
 	Announce(length int64)
 }
 
-// maxDelay limits how long an Announcer waits for the length. Proxies commonly give up after a minute of silence.
+// maxDelay limits how long an Announcer waits for the length. Proxies commonly give up after a
+// minute of silence.
 const maxDelay = 20 * time.Second
 
-// zipper writes a gzip file. Other goroutines compress the blocks, and the caller's goroutine writes them.
+// zipper writes a gzip file. Other goroutines compress the blocks, and the caller's goroutine
+// writes them.
 type zipper struct {
 	w        io.Writer
 	left     int64    // the number of input bytes that have not been passed on for compression yet
@@ -86,7 +90,8 @@ func (z *zipper) drain(keep int) error {
 	return nil
 }
 
-// announce tells the Announcer the archive's total length, and then writes the output that was buffered until now.
+// announce tells the Announcer the archive's total length, and then writes the output that was
+// buffered until now.
 func (z *zipper) announce() error {
 	if err := z.drain(0); err != nil {
 		return err

@@ -1,4 +1,5 @@
-// Package handwritten reads hand-edited text files, in any of the encodings that common editors produce.
+// Package handwritten reads hand-edited text files, in any of the encodings that common editors
+// produce.
 package handwritten
 
 import (
@@ -10,11 +11,12 @@ import (
 	"unicode/utf16"
 )
 
-// maxSize limits the size of a file in bytes. The limit leaves 256 bytes for each server in a configuration of the maximum size.
+// maxSize limits the size of a file in bytes. The limit leaves 256 bytes for each server in a
+// configuration of the maximum size.
 const maxSize = 16 << 20
 
-// ReadFile returns a text file as UTF-8 without a byte-order mark. Windows editors and shells often write
-// UTF-16, or UTF-8 with such a mark.
+// ReadFile returns a text file as UTF-8 without a byte-order mark. Windows editors and shells often
+// write UTF-16, or UTF-8 with such a mark.
 func ReadFile(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -31,8 +33,8 @@ func ReadFile(path string) ([]byte, error) {
 	return Decode(b), nil
 }
 
-// Decode converts text to UTF-8 without a byte-order mark. It detects unmarked UTF-16 by a zero byte in the
-// first character, which it assumes to be ASCII.
+// Decode converts text to UTF-8 without a byte-order mark. It detects unmarked UTF-16 by a zero
+// byte in the first character, which it assumes to be ASCII.
 func Decode(b []byte) []byte {
 	switch {
 	case bytes.HasPrefix(b, []byte{0xef, 0xbb, 0xbf}):

@@ -5,7 +5,8 @@ import (
 	"math"
 )
 
-// The first bytes of the msgpack formats. The "fix" formats store a small value or length in the low bits of that byte.
+// The first bytes of the msgpack formats. The "fix" formats store a small value or length in the
+// low bits of that byte.
 const (
 	fixMap   = 0x80
 	fixArray = 0x90
@@ -80,8 +81,8 @@ func AppendUint(b []byte, v uint64) []byte {
 	}
 }
 
-// AppendInt appends v to b as a msgpack signed integer. Even a positive value above 127 uses a signed format, of at
-// least 16 bits. For example, 128 is encoded as d1 00 80.
+// AppendInt appends v to b as a msgpack signed integer. Even a positive value above 127 uses a
+// signed format, of at least 16 bits. For example, 128 is encoded as d1 00 80.
 func AppendInt(b []byte, v int64) []byte {
 	switch {
 	case v >= -32 && v <= math.MaxInt8:
@@ -102,13 +103,14 @@ func AppendString(b []byte, s string) []byte {
 	return append(appendRawHeader(b, len(s)), s...)
 }
 
-// AppendKey appends a field name to b as a msgpack string. For speed it assumes fewer than 32 bytes.
+// AppendKey appends a field name to b as a msgpack string. For speed it assumes fewer than 32
+// bytes.
 func AppendKey(b []byte, name string) []byte {
 	return append(append(b, fixRaw|byte(len(name))), name...)
 }
 
-// AppendBytes appends v as a msgpack string, or as nil if v is nil, so that a nil slice differs from an empty
-// one.
+// AppendBytes appends v as a msgpack string, or as nil if v is nil, so that a nil slice differs
+// from an empty one.
 func AppendBytes(b, v []byte) []byte {
 	if v == nil {
 		return AppendNil(b)
@@ -116,11 +118,12 @@ func AppendBytes(b, v []byte) []byte {
 	return append(appendRawHeader(b, len(v)), v...)
 }
 
-// AppendBytesHeader appends only the header of a non-nil slice of n bytes. The caller sends the bytes
-// separately.
+// AppendBytesHeader appends only the header of a non-nil slice of n bytes. The caller sends the
+// bytes separately.
 func AppendBytesHeader(b []byte, n int) []byte { return appendRawHeader(b, n) }
 
-// AppendMapHeader appends the header of a msgpack map to b. The caller appends n key-value pairs next.
+// AppendMapHeader appends the header of a msgpack map to b. The caller appends n key-value pairs
+// next.
 func AppendMapHeader(b []byte, n int) []byte {
 	return appendHeader(b, n, header{fixMap, 16, map16, map32})
 }
@@ -134,9 +137,9 @@ func appendRawHeader(b []byte, n int) []byte {
 	return appendHeader(b, n, header{fixRaw, 32, raw16, raw32})
 }
 
-// A header describes how strings, arrays or maps encode their length n. If n is below limit, the encoding is the single
-// byte fixed|n. Otherwise it is the format byte wide followed by n in 16 bits, or the format byte huge followed by n in
-// 32 bits.
+// A header describes how strings, arrays or maps encode their length n. If n is below limit, the
+// encoding is the single byte fixed|n. Otherwise it is the format byte wide followed by n in 16
+// bits, or the format byte huge followed by n in 32 bits.
 type header struct {
 	fixed      byte
 	limit      int

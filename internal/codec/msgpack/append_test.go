@@ -101,8 +101,8 @@ func TestAppendTime(t *testing.T) {
 	}
 }
 
-// AppendTime writes a time as UTC if the older format cannot express its zone. That format has two bytes for the offset
-// in minutes, and reserves -1 for UTC.
+// AppendTime writes a time as UTC if the older format cannot express its zone. That format has two
+// bytes for the offset in minutes, and reserves -1 for UTC.
 func TestAppendTimeOfUnsupportedZone(t *testing.T) {
 	for _, offset := range []int{-60, 40000 * 60} {
 		at := time.Unix(1715949296, 5).In(time.FixedZone("", offset))

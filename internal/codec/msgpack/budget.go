@@ -11,8 +11,9 @@ import (
 type Budget struct{ Received, Allocated int64 }
 
 const (
-	// MemoryPerByte is how many bytes a decoder may allocate for each byte received. Legitimate messages need at most five.
-	// The worst case is a message full of empty log entries, as encoded by an old release.
+	// MemoryPerByte is how many bytes a decoder may allocate for each byte received. Legitimate
+	// messages need at most five. The worst case is a message full of empty log entries, as encoded
+	// by an old release.
 	MemoryPerByte = 8
 
 	// memoryAhead is how many bytes a decoder may allocate before any input has arrived.
@@ -21,7 +22,8 @@ const (
 
 var ErrInflated = errors.New("the message would need far more memory than its encoded size justifies")
 
-// Allocate counts an allocation. It fails if the total allocated is more than the bytes received so far allow.
+// Allocate counts an allocation. It fails if the total allocated is more than the bytes received so
+// far allow.
 func (a *Budget) Allocate(bytes int) error {
 	a.Allocated += int64(bytes)
 	if a.Allocated > MemoryPerByte*a.Received+memoryAhead {

@@ -8,10 +8,11 @@ import (
 	"time"
 )
 
-// Bytes decodes consecutive values from a byte slice. It never allocates more than the size of its input,
-// whatever lengths the input claims. After an error its position is undefined.
+// Bytes decodes consecutive values from a byte slice. It never allocates more than the size of its
+// input, whatever lengths the input claims. After an error its position is undefined.
 //
-// The methods that read an integer, a boolean, a time or bytes return the zero value for a msgpack nil.
+// The methods that read an integer, a boolean, a time or bytes return the zero value for a msgpack
+// nil.
 type Bytes struct{ rest []byte }
 
 // NewBytes returns a decoder of b. Slices read from it may alias b.
@@ -46,16 +47,16 @@ func (d *Bytes) ReadNil() bool {
 	return true
 }
 
-// ReadMapHeader reads the header of a msgpack map and returns its number of key-value pairs. It fails if the
-// input is too short for so many.
+// ReadMapHeader reads the header of a msgpack map and returns its number of key-value pairs. It
+// fails if the input is too short for so many.
 func (d *Bytes) ReadMapHeader() (int, error) { return d.readContainer(KindMap, 2) }
 
-// ReadArrayHeader reads the header of a msgpack array and returns its number of elements. It fails if the input
-// is too short for so many.
+// ReadArrayHeader reads the header of a msgpack array and returns its number of elements. It fails
+// if the input is too short for so many.
 func (d *Bytes) ReadArrayHeader() (int, error) { return d.readContainer(KindArray, 1) }
 
-// readContainer reads the header of a msgpack map or array and returns its number of elements. It fails if the
-// input is too short for so many elements of size bytes each.
+// readContainer reads the header of a msgpack map or array and returns its number of elements. It
+// fails if the input is too short for so many elements of size bytes each.
 func (d *Bytes) readContainer(kind Kind, size uint64) (int, error) {
 	if err := d.expect(kind); err != nil {
 		return 0, err
@@ -70,8 +71,9 @@ func (d *Bytes) readContainer(kind Kind, size uint64) (int, error) {
 	return int(n), nil
 }
 
-// ReadBytes decodes the next value, a string or an array of integers, as a byte slice that may alias the input;
-// nil gives a nil slice. As in go-msgpack, a map counts as an array of alternating keys and values.
+// ReadBytes decodes the next value, a string or an array of integers, as a byte slice that may
+// alias the input; nil gives a nil slice. As in go-msgpack, a map counts as an array of alternating
+// keys and values.
 func (d *Bytes) ReadBytes() ([]byte, error) {
 	switch d.Kind() {
 	case KindNil:
@@ -105,8 +107,8 @@ func (d *Bytes) readRaw() ([]byte, error) {
 	return d.take(n)
 }
 
-// readNumbers reads n integers as bytes. n and err are the results of reading the header of the array or map. If err is
-// not nil, readNumbers just returns it.
+// readNumbers reads n integers as bytes. n and err are the results of reading the header of the
+// array or map. If err is not nil, readNumbers just returns it.
 func (d *Bytes) readNumbers(n int, err error) ([]byte, error) {
 	if err != nil {
 		return nil, err
@@ -120,7 +122,8 @@ func (d *Bytes) readNumbers(n int, err error) ([]byte, error) {
 	return b, nil
 }
 
-// ReadUint decodes the next msgpack integer, of any width, as a uint64. A negative integer is an error.
+// ReadUint decodes the next msgpack integer, of any width, as a uint64. A negative integer is an
+// error.
 func (d *Bytes) ReadUint() (uint64, error) {
 	v, negative, err := d.readInteger()
 	if err == nil && negative {
@@ -149,7 +152,8 @@ func (d *Bytes) ReadInt() (int64, error) {
 
 func errOverflow(v uint64) error { return fmt.Errorf("msgpack: number %d is too large", v) }
 
-// readInteger decodes the next msgpack integer. v holds its 64 bits in two's complement, and negative reports its sign.
+// readInteger decodes the next msgpack integer. v holds its 64 bits in two's complement, and
+// negative reports its sign.
 func (d *Bytes) readInteger() (v uint64, negative bool, err error) {
 	if d.ReadNil() {
 		return 0, false, nil

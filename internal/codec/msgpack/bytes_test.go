@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/go-msgpack/v2/codec"
 )
 
-// read decodes one value of the type that the argument "as" names. It returns the value as text, or "error" if decoding
-// fails.
+// read decodes one value of the type that the argument "as" names. It returns the value as text, or
+// "error" if decoding fails.
 func read(d *Bytes, as string) string {
 	var v any
 	var err error
@@ -127,7 +127,8 @@ func TestRead(t *testing.T) {
 		{"d6ff00000001", "time", "1970-01-01T00:00:01Z"},
 		{"d7ff0000000400000001", "time", "1970-01-01T00:00:01.000000001Z"},
 		{"c70cff00000001ffffffffffffffff", "time", "1969-12-31T23:59:59.000000001Z"},
-		{"d90f010000000eddd945f02f075f79ffff", "time", "error"}, // the older time format is accepted only as a msgpack fixstr
+		// The older time format is accepted only as a msgpack fixstr.
+		{"d90f010000000eddd945f02f075f79ffff", "time", "error"},
 		{"d60100000001", "time", "error"},
 		{"d6ff000000", "time", "error"},
 		{"a0", "time", "error"},
@@ -195,8 +196,8 @@ func TestSkipDepth(t *testing.T) {
 	}
 }
 
-// A time that arrives with too many nanoseconds is normalized: it compares correctly, and is unchanged when it is
-// encoded and decoded again.
+// A time that arrives with too many nanoseconds is normalized: it compares correctly, and is
+// unchanged when it is encoded and decoded again.
 func TestReadTimeOfTooManyNanoseconds(t *testing.T) {
 	for _, nsec := range []string{"3b9aca00", "3fffffff", "7fffffff", "80000000", "ffffffff"} {
 		in, err := hex.DecodeString("af01" + "0000000eddd945f0" + nsec + "ffff")
@@ -216,8 +217,8 @@ func TestReadTimeOfTooManyNanoseconds(t *testing.T) {
 	}
 }
 
-// If the input declares a huge length but does not contain that much data, the decoder does not allocate the declared
-// length (R17).
+// If the input declares a huge length but does not contain that much data, the decoder does not
+// allocate the declared length (R17).
 func TestReadAllocatesNoMoreThanItReceived(t *testing.T) {
 	for _, in := range []string{"dbffffffff", "c6ffffffff", "ddffffffff01", "dfffffffff0101"} {
 		b, _ := hex.DecodeString(in)
@@ -233,8 +234,8 @@ func TestReadAllocatesNoMoreThanItReceived(t *testing.T) {
 	}
 }
 
-// FuzzRead compares the decoder with go-msgpack. Any input that go-msgpack accepts for a type must be accepted here
-// too, with the same result.
+// FuzzRead compares the decoder with go-msgpack. Any input that go-msgpack accepts for a type must
+// be accepted here too, with the same result.
 func FuzzRead(f *testing.F) {
 	for _, v := range edges() {
 		f.Add(AppendInt(nil, v))

@@ -7,7 +7,8 @@ import (
 	"sync"
 )
 
-// A Codec encodes or decodes one struct, field by field, so that one list of its fields serves both directions.
+// A Codec encodes or decodes one struct, field by field, so that one list of its fields serves both
+// directions.
 type Codec struct {
 	// For encoding.
 	out    []byte
@@ -22,8 +23,9 @@ type Codec struct {
 	isFirstPass bool
 }
 
-// codecs is a pool that saves allocating a Codec for each message. Passing a Codec by value would save that too, but the
-// copies would force each short-lived writer goroutine to grow its stack, which costs microseconds.
+// codecs is a pool that saves allocating a Codec for each message. Passing a Codec by value would
+// save that too, but the copies would force each short-lived writer goroutine to grow its stack,
+// which costs microseconds.
 var codecs = sync.Pool{New: func() any { return new(Codec) }}
 
 func newCodec() *Codec { return codecs.Get().(*Codec) }
@@ -33,7 +35,8 @@ func (c *Codec) free() {
 	codecs.Put(c)
 }
 
-// Append appends a struct to b as a map. The function fields must pass each field of the struct to a method of the Codec.
+// Append appends a struct to b as a map. The function fields must pass each field of the struct to
+// a method of the Codec.
 func Append(b []byte, fields func(*Codec)) []byte {
 	c := newCodec()
 	defer c.free()
@@ -41,33 +44,35 @@ func Append(b []byte, fields func(*Codec)) []byte {
 	return c.out
 }
 
-// Split writes prefix and then a struct to w, without flushing. The struct must have one [List] field. Split calls the
-// callback elements to write that list's elements directly to w, which saves copying them. prefix may point into
-// w.AvailableBuffer().
+// Split writes prefix and then a struct to w, without flushing. The struct must have one [List]
+// field. Split calls the callback elements to write that list's elements directly to w, which saves
+// copying them. prefix may point into w.AvailableBuffer().
 func Split(w *bufio.Writer, prefix []byte, fields func(*Codec), elements func()) {
 	c := newCodec()
 	defer c.free()
 	c.splits = true
 	c.encode(prefix, fields)
-	c.rest = append(c.rest, c.out[c.listAt:]...) // save the rest, because writing the list's elements will overwrite w's buffer
+	// Save the rest, because writing the list's elements will overwrite w's buffer.
+	c.rest = append(c.rest, c.out[c.listAt:]...)
 	_, _ = w.Write(c.out[:c.listAt])
 	elements()
 	_, _ = w.Write(c.rest)
 }
 
-// encode sets c.out to b followed by the encoded struct. It fills in the map header last, when the number of fields is
-// known.
+// encode sets c.out to b followed by the encoded struct. It fills in the map header last, when the
+// number of fields is known.
 func (c *Codec) encode(b []byte, fields func(*Codec)) {
 	c.out = append(b, 0)
 	fields(c)
 	var room [5]byte
 	header := AppendMapHeader(room[:0], c.count)
-	c.out = slices.Replace(c.out, len(b), len(b)+1, header...) // one byte was reserved, which is enough for up to 15 fields
+	// One byte was reserved, which is enough for up to 15 fields.
+	c.out = slices.Replace(c.out, len(b), len(b)+1, header...)
 	c.listAt += len(header) - 1
 }
 
-// Read decodes a struct. A missing field keeps its value, unless it is optional. A nil in place of the struct
-// sets all fields to zero.
+// Read decodes a struct. A missing field keeps its value, unless it is optional. A nil in place of
+// the struct sets all fields to zero.
 func Read(d *Stream, fields func(*Codec)) {
 	c := newCodec()
 	defer c.free()
@@ -81,15 +86,15 @@ func Read(d *Stream, fields func(*Codec)) {
 	}
 }
 
-// key begins the encoding of a field: it returns the output with the field's name appended as a map key, and
-// increments the field count.
+// key begins the encoding of a field: it returns the output with the field's name appended as a map
+// key, and increments the field count.
 func (c *Codec) key(name string) []byte {
 	c.count++
 	return AppendKey(c.out, name)
 }
 
-// isNext reports whether the next value to decode belongs to the given field, which is identified by name in a
-// map and by position in an array.
+// isNext reports whether the next value to decode belongs to the given field, which is identified
+// by name in a map and by position in an array.
 func (c *Codec) isNext(name string, position uint64) bool {
 	return c.input.Nil || c.input.Is(name, position)
 }
@@ -150,8 +155,8 @@ func (c *Codec) ByteSlices(name string, position uint64, v *[][]byte) {
 	}
 }
 
-// List encodes or decodes a field that is an array. The caller supplies the functions that encode one element and that
-// decode the whole array.
+// List encodes or decodes a field that is an array. The caller supplies the functions that encode
+// one element and that decode the whole array.
 func List[T any](c *Codec, name string, position uint64, v *[]T, appendOne func([]byte, T) []byte, readAll func(*Stream) []T) {
 	switch {
 	case c.splits:
@@ -164,9 +169,9 @@ func List[T any](c *Codec, name string, position uint64, v *[]T, appendOne func(
 	}
 }
 
-// visitsOptional reports whether c must process the optional field v. A decoder always must, and an encoder only if the
-// field is not zero. In a decoder's first pass, visitsOptional also clears the field, which may still hold a value from an
-// earlier message.
+// visitsOptional reports whether c must process the optional field v. A decoder always must, and an
+// encoder only if the field is not zero. In a decoder's first pass, visitsOptional also clears the
+// field, which may still hold a value from an earlier message.
 func visitsOptional[T comparable](c *Codec, v *T) bool {
 	var zero T
 	if c.isFirstPass {

@@ -1,7 +1,7 @@
 package msgpack
 
-// Struct begins to read a struct, which may be encoded as a map of names to values or as an array of values in
-// declaration order.
+// Struct begins to read a struct, which may be encoded as a map of names to values or as an array
+// of values in declaration order.
 func (d *Stream) Struct() Fields {
 	f := Fields{d: d}
 	c := d.next()
@@ -18,8 +18,8 @@ func (d *Stream) Struct() Fields {
 	return f
 }
 
-// Fields matches the fields of an encoded struct against those that the caller knows. In each pass of the loop
-// the caller offers all of its fields:
+// Fields matches the fields of an encoded struct against those that the caller knows. In each pass
+// of the loop the caller offers all of its fields:
 //
 //	for f := d.Struct(); f.More(); {
 //		if f.Is("Index", 0) {
@@ -30,8 +30,8 @@ func (d *Stream) Struct() Fields {
 //		}
 //	}
 //
-// Fields may arrive in any order, and unknown ones are skipped. One pass suffices if they arrive in the order
-// offered; go-msgpack writes them sorted by name.
+// Fields may arrive in any order, and unknown ones are skipped. One pass suffices if they arrive in
+// the order offered; go-msgpack writes them sorted by name.
 type Fields struct {
 	// Nil is true if the input has nil in place of the struct.
 	Nil bool
@@ -46,8 +46,8 @@ type Fields struct {
 	name  []byte // the map key of the pending field; points into the stream's buffer
 }
 
-// More reports whether the encoded struct has fields left to read. It first skips a field that the caller did
-// not recognize. It returns false after an error.
+// More reports whether the encoded struct has fields left to read. It first skips a field that the
+// caller did not recognize. It returns false after an error.
 func (f *Fields) More() bool {
 	if f.pending && !f.matched {
 		f.d.Skip()
@@ -57,8 +57,8 @@ func (f *Fields) More() bool {
 	return (f.pending || f.left > 0) && f.d.err == nil
 }
 
-// Is reports whether the next field is the one with this name and this position in the struct's declaration.
-// If so, the caller must read its value.
+// Is reports whether the next field is the one with this name and this position in the struct's
+// declaration. If so, the caller must read its value.
 func (f *Fields) Is(name string, position uint64) bool {
 	if !f.pending {
 		if f.left == 0 {
@@ -80,8 +80,8 @@ func (f *Fields) Is(name string, position uint64) bool {
 	return false
 }
 
-// takeKey consumes the next map key if it equals name, has the shortest encoding, and is already buffered. Otherwise it
-// consumes nothing and returns false.
+// takeKey consumes the next map key if it equals name, has the shortest encoding, and is already
+// buffered. Otherwise it consumes nothing and returns false.
 func (d *Stream) takeKey(name string) bool {
 	size := 1 + len(name)
 	if d.err != nil || len(name) > 0x1f || d.r.Buffered() < size {

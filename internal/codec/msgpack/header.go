@@ -2,8 +2,8 @@ package msgpack
 
 import "fmt"
 
-// This file interprets the first byte of a value, for both Bytes and Stream. That byte gives the value's
-// kind. A small integer or length is part of the byte; a larger one follows it.
+// This file interprets the first byte of a value, for both Bytes and Stream. That byte gives the
+// value's kind. A small integer or length is part of the byte; a larger one follows it.
 
 // A Kind is the type of an encoded value.
 type Kind uint8
@@ -66,12 +66,12 @@ var widths = [256]uint8{
 	uint64Byte: 8, int64Byte: 8,
 }
 
-// integerIn decodes a msgpack fixint, a small integer that is stored in the single byte c, as 64 bits in two's
-// complement.
+// integerIn decodes a msgpack fixint, a small integer that is stored in the single byte c, as 64
+// bits in two's complement.
 func integerIn(c byte) (v uint64, negative bool) { return uint64(int8(c)), int8(c) < 0 }
 
-// integerBehind decodes a multi-byte msgpack integer from its format byte c and its payload v. If the format is signed,
-// the payload is sign-extended.
+// integerBehind decodes a multi-byte msgpack integer from its format byte c and its payload v. If
+// the format is signed, the payload is sign-extended.
 func integerBehind(c byte, v uint64) (_ uint64, negative bool) {
 	if c <= uint64Byte {
 		return v, false

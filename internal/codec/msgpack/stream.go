@@ -9,15 +9,16 @@ import (
 	"time"
 )
 
-// Stream decodes consecutive values from a connection. It never consumes bytes beyond the requested value.
-// Its allocations grow with the bytes actually received, never with a length that the input claims.
+// Stream decodes consecutive values from a connection. It never consumes bytes beyond the requested
+// value. Its allocations grow with the bytes actually received, never with a length that the input
+// claims.
 //
-// After the first error every value reads as zero and every container as empty, so a decoder needs to check
-// Err only at the end of a message. Input that ends within a value gives [io.ErrUnexpectedEOF]. A nil in
-// place of an integer, a boolean, a time or bytes reads as zero.
+// After the first error every value reads as zero and every container as empty, so a decoder needs
+// to check Err only at the end of a message. Input that ends within a value gives
+// [io.ErrUnexpectedEOF]. A nil in place of an integer, a boolean, a time or bytes reads as zero.
 type Stream struct {
-	// Allocating, if set, is called with the size of each allocation before it is made. If it returns an
-	// error, the stream fails with that error instead of allocating.
+	// Allocating, if set, is called with the size of each allocation before it is made. If it
+	// returns an error, the stream fails with that error instead of allocating.
 	Allocating func(bytes int) error
 
 	r    *bufio.Reader
@@ -29,18 +30,20 @@ const (
 	// maxShort is an upper bound on the length of a known field name or an encoded time.
 	maxShort = 64
 
-	// firstStep is the most that is allocated for a string, in bytes, before any of its content has arrived.
+	// firstStep is the most that is allocated for a string, in bytes, before any of its content has
+	// arrived.
 	firstStep = 64 << 10
 
-	// Strings of up to shortString bytes do not get their own allocation. They share blocks of up to roomSize bytes.
+	// Strings of up to shortString bytes do not get their own allocation. They share blocks of up
+	// to roomSize bytes.
 	shortString = 512
 	roomSize    = 2 << 10
 
 	// zoneMemory is the memory allocated for a time zone other than UTC and Local.
 	zoneMemory = 160
 
-	// maxPending limits how many elements of nested maps and arrays Skip may still have to read, according to their
-	// headers.
+	// maxPending limits how many elements of nested maps and arrays Skip may still have to read,
+	// according to their headers.
 	maxPending = 1 << 40
 )
 
@@ -50,8 +53,8 @@ const MaxBytes = 1 << 30
 // ErrTooLong is wrapped by the error for a value that exceeds its length limit.
 var ErrTooLong = errors.New("msgpack: value is too long")
 
-// NewStream returns a decoder that reads from r, whose buffer must hold at least 64 bytes. The caller may
-// read from r directly between two values.
+// NewStream returns a decoder that reads from r, whose buffer must hold at least 64 bytes. The
+// caller may read from r directly between two values.
 func NewStream(r *bufio.Reader) *Stream { return &Stream{r: r} }
 
 // Err returns the first error, if there was one.
@@ -69,8 +72,8 @@ func (d *Stream) Fail(err error) {
 	d.err = err
 }
 
-// Allocate asks the Allocating callback, if any, for permission to allocate this many bytes. A refusal fails the
-// stream. The result is true if the stream has no error.
+// Allocate asks the Allocating callback, if any, for permission to allocate this many bytes. A
+// refusal fails the stream. The result is true if the stream has no error.
 func (d *Stream) Allocate(bytes int) bool {
 	if d.err == nil && d.Allocating != nil {
 		if err := d.Allocating(bytes); err != nil {
@@ -140,8 +143,9 @@ func (d *Stream) Bytes() []byte { return d.bytes(d.next(), MaxBytes) }
 // BytesUpTo reads a byte string into a new slice, and fails if it is longer than limit.
 func (d *Stream) BytesUpTo(limit int) []byte { return d.bytes(d.next(), uint64(limit)) }
 
-// ShortBytes reads a byte string. Short results share one allocation, so retaining one of them keeps up to 2 KiB alive.
-// The argument expected is the caller's estimate of how many such strings remain to be read, including this one.
+// ShortBytes reads a byte string. Short results share one allocation, so retaining one of them
+// keeps up to 2 KiB alive. The argument expected is the caller's estimate of how many such strings
+// remain to be read, including this one.
 func (d *Stream) ShortBytes(expected int) []byte {
 	c := d.next()
 	if kinds[c] != KindRaw {
@@ -223,8 +227,9 @@ func (d *Stream) Time() time.Time {
 	return t
 }
 
-// Array reads the header of an array, or of a map (see Bytes). The caller reads the n values next. isNil distinguishes
-// nil from an empty array. n comes unchecked from the input, so the caller must not use it as the size of an allocation.
+// Array reads the header of an array, or of a map (see Bytes). The caller reads the n values next.
+// isNil distinguishes nil from an empty array. n comes unchecked from the input, so the caller must
+// not use it as the size of an allocation.
 func (d *Stream) Array() (n uint64, isNil bool) {
 	c := d.next()
 	switch kinds[c] {
@@ -240,8 +245,8 @@ func (d *Stream) Array() (n uint64, isNil bool) {
 	}
 }
 
-// Skip discards one value of any kind, including nested values. It counts the remaining values instead of
-// recursing, so deep nesting uses no stack.
+// Skip discards one value of any kind, including nested values. It counts the remaining values
+// instead of recursing, so deep nesting uses no stack.
 func (d *Stream) Skip() {
 	for pending := uint64(1); pending > 0 && d.err == nil; pending-- {
 		pending += d.skipOne()
@@ -251,8 +256,8 @@ func (d *Stream) Skip() {
 	}
 }
 
-// skipOne skips a simple value, or only the header of a map or array. It returns the number of values inside the map or
-// array.
+// skipOne skips a simple value, or only the header of a map or array. It returns the number of
+// values inside the map or array.
 func (d *Stream) skipOne() (contained uint64) {
 	c := d.next()
 	switch kinds[c] {
@@ -277,8 +282,8 @@ func (d *Stream) skipOne() (contained uint64) {
 
 func (d *Stream) integer() (v uint64, negative bool) { return d.integerFrom(d.next()) }
 
-// integerFrom reads the rest of the msgpack integer whose first byte is c. v holds its 64 bits in two's complement, and
-// negative reports its sign.
+// integerFrom reads the rest of the msgpack integer whose first byte is c. v holds its 64 bits in
+// two's complement, and negative reports its sign.
 func (d *Stream) integerFrom(c byte) (v uint64, negative bool) {
 	switch {
 	case kinds[c] == KindInt && widths[c] == 0:
@@ -315,8 +320,8 @@ func (d *Stream) timeExt(c byte) (time.Time, error) {
 	return parseTimestamp(d.short(n))
 }
 
-// short returns the next n bytes, which are valid until the next read. If n exceeds maxShort, it skips them
-// and returns nil.
+// short returns the next n bytes, which are valid until the next read. If n exceeds maxShort, it
+// skips them and returns nil.
 func (d *Stream) short(n uint64) []byte {
 	if n > maxShort {
 		d.discard(n)
@@ -357,8 +362,9 @@ func (d *Stream) fits(n, limit uint64) bool {
 	return d.err == nil
 }
 
-// take reads n bytes into a slice of exactly that capacity, and fails if n exceeds limit. The slice starts at
-// firstStep bytes, or at the amount already buffered, and doubles only when it has been filled.
+// take reads n bytes into a slice of exactly that capacity, and fails if n exceeds limit. The slice
+// starts at firstStep bytes, or at the amount already buffered, and doubles only when it has been
+// filled.
 func (d *Stream) take(n, limit uint64) []byte {
 	if !d.fits(n, limit) {
 		return nil

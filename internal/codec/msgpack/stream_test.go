@@ -21,7 +21,8 @@ func newTestStreamFrom(src io.Reader) (*Stream, *bufio.Reader) {
 	return NewStream(r), r
 }
 
-// streamReads maps each type name in the test tables below to the Stream method that reads that type.
+// streamReads maps each type name in the test tables below to the Stream method that reads that
+// type.
 var streamReads = map[string]func(d *Stream) any{
 	"uint":   func(d *Stream) any { return d.Uint() },
 	"uint8":  func(d *Stream) any { return d.Uint8() },

@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// AppendTime appends t in the older of the two time formats: a msgpack string that holds the result of
-// [time.Time.MarshalBinary]. That encoding includes the offset of the time zone. If MarshalBinary cannot encode the
-// offset, t is converted to UTC.
+// AppendTime appends t in the older of the two time formats: a msgpack string that holds the result
+// of [time.Time.MarshalBinary]. That encoding includes the offset of the time zone. If
+// MarshalBinary cannot encode the offset, t is converted to UTC.
 func AppendTime(b []byte, t time.Time) []byte {
 	at := len(b)
 	b = append(b, fixRaw)
@@ -21,8 +21,9 @@ func AppendTime(b []byte, t time.Time) []byte {
 	return out
 }
 
-// AppendTimestamp appends t in the newer time format: a msgpack string that holds the payload of msgpack's timestamp
-// extension, without the extension's header. The time zone is not encoded. The zero time is encoded as nil.
+// AppendTimestamp appends t in the newer time format: a msgpack string that holds the payload of
+// msgpack's timestamp extension, without the extension's header. The time zone is not encoded. The
+// zero time is encoded as nil.
 func AppendTimestamp(b []byte, t time.Time) []byte {
 	if t.IsZero() {
 		return AppendNil(b)
@@ -39,9 +40,9 @@ func AppendTimestamp(b []byte, t time.Time) []byte {
 	}
 }
 
-// parseTime decodes a time from p, the content of a msgpack string. p holds either Go's binary time format (the older
-// format) or a msgpack timestamp (the newer one). short means that the string had a one-byte header. Only then is the
-// older format tried.
+// parseTime decodes a time from p, the content of a msgpack string. p holds either Go's binary time
+// format (the older format) or a msgpack timestamp (the newer one). short means that the string had
+// a one-byte header. Only then is the older format tried.
 func parseTime(p []byte, short bool) (time.Time, error) {
 	var t time.Time
 	if short && t.UnmarshalBinary(p) == nil {
@@ -50,9 +51,9 @@ func parseTime(p []byte, short bool) (time.Time, error) {
 	return parseTimestamp(p)
 }
 
-// wellFormed normalizes a decoded time, so that its nanoseconds are below one second and it has no monotonic clock
-// reading. This is needed because UnmarshalBinary accepts any number of nanoseconds, and a negative number looks like a
-// monotonic reading.
+// wellFormed normalizes a decoded time, so that its nanoseconds are below one second and it has no
+// monotonic clock reading. This is needed because UnmarshalBinary accepts any number of
+// nanoseconds, and a negative number looks like a monotonic reading.
 func wellFormed(t time.Time) time.Time {
 	return time.Unix(t.Unix(), int64(t.Nanosecond())).In(t.Location())
 }

@@ -50,7 +50,8 @@ func Read(path string) (*File, error) {
 		if strings.HasPrefix(strings.TrimSpace(whole), "#") {
 			continue
 		}
-		whole = strings.ReplaceAll(whole, "----------BEGIN", "-----\r-----BEGIN") // The first file lacked its last newline.
+		// The first file lacked its last newline.
+		whole = strings.ReplaceAll(whole, "----------BEGIN", "-----\r-----BEGIN")
 		for line := range strings.SplitSeq(whole, "\r") {
 			line = strings.TrimSpace(line)
 			isFirst, isLast := isBoundary(line, "BEGIN "), isBoundary(line, "END ")

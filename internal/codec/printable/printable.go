@@ -1,4 +1,5 @@
-// Package printable escapes characters that could control a terminal or make one text look like another.
+// Package printable escapes characters that could control a terminal or make one text look like
+// another.
 package printable
 
 import (
@@ -8,11 +9,12 @@ import (
 	"unicode/utf8"
 )
 
-// Line returns s with escapes in place of control characters, line breaks, Unicode marks that change the text direction,
-// and invalid UTF-8.
+// Line returns s with escapes in place of control characters, line breaks, Unicode marks that
+// change the text direction, and invalid UTF-8.
 func Line[S ~string](s S) string { return escape(string(s), "") }
 
-// Text is like [Line], but keeps newlines and tabs. Applied to the output of encoding/json, it yields equivalent JSON.
+// Text is like [Line], but keeps newlines and tabs. Applied to the output of encoding/json, it
+// yields equivalent JSON.
 func Text(s string) string { return escape(s, "\n\t") }
 
 func escape(s, kept string) string {

@@ -12,18 +12,20 @@ import (
 	"github.com/hashicorp/raft/internal/codec/handwritten"
 )
 
-// This file reads the files that operators write by hand for raft.RecoverCluster. Operators write them during an outage,
-// with whatever editor is at hand. So several text encodings are accepted, and errors include the line number.
+// This file reads the files that operators write by hand for raft.RecoverCluster. Operators write
+// them during an outage, with whatever editor is at hand. So several text encodings are accepted,
+// and errors include the line number.
 
-// maxElement limits the size in bytes of one server's JSON object. The limit is needed because finding a mistake in an
-// object takes many times as much memory as the object's text.
+// maxElement limits the size in bytes of one server's JSON object. The limit is needed because
+// finding a mistake in an object takes many times as much memory as the object's text.
 const maxElement = 256 << 10
 
-// ReadFile parses the first JSON value in a file as an array of servers. form describes the expected format of one
-// element, for use in error messages.
+// ReadFile parses the first JSON value in a file as an array of servers. form describes the
+// expected format of one element, for use in error messages.
 //
-// check validates the servers. Along with an error, check must return the position of the first invalid server in the
-// array. If no single server is to blame, check must return the length of the array instead.
+// check validates the servers. Along with an error, check must return the position of the first
+// invalid server in the array. If no single server is to blame, check must return the length of the
+// array instead.
 func ReadFile[T any](path, form string, check func([]T) (wrong int, err error)) error {
 	text, err := handwritten.ReadFile(path)
 	if err != nil {
@@ -63,7 +65,8 @@ func ReadFile[T any](path, form string, check func([]T) (wrong int, err error)) 
 			return at(begins[i], fmt.Errorf("%q is not a known key, so the server would become a voter; for a non-voter, write \"non_voter\": true", name))
 		}
 	}
-	// hashicorp/raft ignores any text after the array. So does this function, unless the text looks like more servers.
+	// hashicorp/raft ignores any text after the array. So does this function, unless the text looks
+	// like more servers.
 	if more := bytes.IndexAny(text[d.InputOffset():], `{"`); more >= 0 {
 		return at(d.InputOffset()+int64(more), errors.New("the text after the closing ] would be ignored: put all servers in one array"))
 	}
@@ -77,7 +80,8 @@ func ReadFile[T any](path, form string, check func([]T) (wrong int, err error)) 
 	}
 }
 
-// repeatedKey returns a key that a server's JSON object has twice, or "". Decoding would keep only the last value.
+// repeatedKey returns a key that a server's JSON object has twice, or "". Decoding would keep only
+// the last value.
 func repeatedKey(element json.RawMessage) string {
 	d := json.NewDecoder(bytes.NewReader(element))
 	if open, _ := d.Token(); open != json.Delim('{') {
@@ -100,9 +104,9 @@ func repeatedKey(element json.RawMessage) string {
 // serverKeys are the keys that raft.ReadConfigJSON reads from a server's JSON object.
 var serverKeys = []string{"id", "address", "non_voter"}
 
-// mistypedSuffrage returns a key of a server's JSON object that was apparently meant to make the server a non-voter, but
-// has no effect. It returns "" if there is no such key. The key may be a misspelling of non_voter, or may have been copied
-// from a printed raft.Server or raft.Member.
+// mistypedSuffrage returns a key of a server's JSON object that was apparently meant to make the
+// server a non-voter, but has no effect. It returns "" if there is no such key. The key may be a
+// misspelling of non_voter, or may have been copied from a printed raft.Server or raft.Member.
 func mistypedSuffrage(element json.RawMessage) string {
 	var fields map[string]any
 	if json.Unmarshal(element, &fields) != nil {
@@ -127,8 +131,8 @@ func plainWord(s string) string {
 	return strings.NewReplacer("-", "", "_", "").Replace(strings.ToLower(s))
 }
 
-// offsetOf returns the byte offset of a JSON decoding error. If the error has no offset, it returns the argument
-// unknown.
+// offsetOf returns the byte offset of a JSON decoding error. If the error has no offset, it returns
+// the argument unknown.
 func offsetOf(err error, unknown int64) int64 {
 	var syntax *json.SyntaxError
 	var value *json.UnmarshalTypeError
@@ -142,8 +146,9 @@ func offsetOf(err error, unknown int64) int64 {
 	}
 }
 
-// explainSyntax adds a likely cause to the error for a file that is not a JSON array. offset is the position of the
-// syntax error, which lies before, inside or after the offending character, depending on Go's version.
+// explainSyntax adds a likely cause to the error for a file that is not a JSON array. offset is the
+// position of the syntax error, which lies before, inside or after the offending character,
+// depending on Go's version.
 func explainSyntax(err error, text []byte, offset int64, form string) error {
 	if !errors.As(err, new(*json.SyntaxError)) {
 		return fmt.Errorf("the file must be an array of servers, and each server must be %s: %w", form, err)

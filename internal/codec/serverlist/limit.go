@@ -1,4 +1,5 @@
-// Package serverlist reads JSON lists of servers, and enforces the size limits of a Raft configuration.
+// Package serverlist reads JSON lists of servers, and enforces the size limits of a Raft
+// configuration.
 package serverlist
 
 import (
@@ -8,7 +9,8 @@ import (
 	"github.com/hashicorp/raft/internal/codec/msgpack"
 )
 
-// CheckCount returns an error if a configuration with this many servers would be too large to decode.
+// CheckCount returns an error if a configuration with this many servers would be too large to
+// decode.
 func CheckCount(servers int) error {
 	if servers > msgpack.MaxListed {
 		return fmt.Errorf("a configuration has at most %d servers, and this one has %d", msgpack.MaxListed, servers)
@@ -16,8 +18,8 @@ func CheckCount(servers int) error {
 	return nil
 }
 
-// Counted is a placeholder for a JSON array of servers. Decoding into it only checks the number of servers, and stores
-// none.
+// Counted is a placeholder for a JSON array of servers. Decoding into it only checks the number of
+// servers, and stores none.
 type Counted struct{}
 
 func (*Counted) UnmarshalJSON(text []byte) error {

@@ -58,7 +58,8 @@ type (
 		*store
 		_ T
 	}
-	// twoParts inherits SetAll from one embedded type, but Set from another that is embedded less deeply.
+	// twoParts inherits SetAll from one embedded type, but Set from another that is embedded less
+	// deeply.
 	twoParts struct {
 		deepStore
 		plain

@@ -80,7 +80,8 @@ func TestLaneAdmitsInOrder(t *testing.T) {
 		}{
 			{func() { first.Add(-90) }, nil},
 			{first.Close, []int{0}},
-			{func() { first.Add(-10) }, []int{0}}, // releasing bytes after Close, as a late answer would, admits no waiting account
+			// Releasing bytes after Close, as a late answer would, admits no waiting account.
+			{func() { first.Add(-10) }, []int{0}},
 			{accounts[0].Close, []int{0, 2}},
 		} {
 			synctest.Wait()

@@ -24,9 +24,9 @@ type Host struct {
 	destinations map[string]*Destination
 }
 
-// Destination holds the limits on data in flight to one other host. Each host has its own limits, so a slow host does not
-// delay the others. Catch-up traffic has its own limit too, so groups that are behind do not delay groups that are up to
-// date.
+// Destination holds the limits on data in flight to one other host. Each host has its own limits,
+// so a slow host does not delay the others. Catch-up traffic has its own limit too, so groups that
+// are behind do not delay groups that are up to date.
 type Destination struct {
 	Current   *Lane // bytes of entries that were sent from memory
 	CatchUp   *Lane // bytes of entries that were read from the disk
@@ -40,7 +40,8 @@ func NewHost() *Host {
 	return h
 }
 
-// Resize sets the size of the budget in bytes. A Destination that [Host.To] has already returned keeps its old limits.
+// Resize sets the size of the budget in bytes. A Destination that [Host.To] has already returned
+// keeps its old limits.
 func (h *Host) Resize(bytes int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -51,8 +52,8 @@ func (h *Host) Resize(bytes int) {
 	h.applyBytes.Store(int64(min(max(bytes/1024, 4<<10), 256<<10)))
 }
 
-// ApplyBytes returns how many bytes of entries each group may pass to its state machine at a time. It
-// does not depend on the other groups: smaller batches would only make a busy host slower still.
+// ApplyBytes returns how many bytes of entries each group may pass to its state machine at a time.
+// It does not depend on the other groups: smaller batches would only make a busy host slower still.
 func (h *Host) ApplyBytes() int { return int(h.applyBytes.Load()) }
 
 // To returns the limits on data in flight to the host with the given ID.
@@ -67,7 +68,8 @@ func (h *Host) To(id string) *Destination {
 	return d
 }
 
-// Use reports how much of each part of a budget is in use. The last three fields are totals over all destinations.
+// Use reports how much of each part of a budget is in use. The last three fields are totals over
+// all destinations.
 type Use struct{ Proposals, Cache, Current, CatchUp, Snapshots int }
 
 // InUse returns how much of each part of the budget the Raft groups are using now.

@@ -5,7 +5,8 @@ import (
 	"sync"
 )
 
-// Lane limits the amount of data in flight to one other host. Senders that have to wait are admitted in order of arrival.
+// Lane limits the amount of data in flight to one other host. Senders that have to wait are
+// admitted in order of arrival.
 type Lane struct {
 	size int
 
@@ -34,8 +35,8 @@ func (l *Lane) InFlight() int {
 	return l.used
 }
 
-// Account records how much one replication session has in flight in a Lane. It is safe for concurrent use. A nil Account
-// has no limit.
+// Account records how much one replication session has in flight in a Lane. It is safe for
+// concurrent use. A nil Account has no limit.
 type Account struct {
 	lane     *Lane
 	held     int
@@ -45,7 +46,8 @@ type Account struct {
 // Open returns an empty Account.
 func (l *Lane) Open() *Account { return &Account{lane: l} }
 
-// Add adjusts the account's amount in flight by amount. Unlike Await, it does not wait for room in the lane.
+// Add adjusts the account's amount in flight by amount. Unlike Await, it does not wait for room in
+// the lane.
 func (a *Account) Add(amount int) {
 	if a == nil || amount == 0 {
 		return
@@ -63,8 +65,8 @@ func (a *Account) add(amount int) {
 	}
 }
 
-// Await waits until the lane has room, and then counts the amount as in flight. If the given channel is closed first, Await
-// returns false, and the caller must close the Account.
+// Await waits until the lane has room, and then counts the amount as in flight. If the given
+// channel is closed first, Await returns false, and the caller must close the Account.
 func (a *Account) Await(amount int, over <-chan struct{}) bool {
 	if a == nil {
 		return true
@@ -85,7 +87,8 @@ func (a *Account) Await(amount int, over <-chan struct{}) bool {
 	}
 }
 
-// Close returns to the lane the whole amount that the account has in flight. Later changes of the account are ignored.
+// Close returns to the lane the whole amount that the account has in flight. Later changes of the
+// account are ignored.
 func (a *Account) Close() {
 	if a == nil {
 		return

@@ -1,4 +1,5 @@
-// Package budget divides the memory of one process, and its traffic to other hosts, among many Raft groups.
+// Package budget divides the memory of one process, and its traffic to other hosts, among many Raft
+// groups.
 package budget
 
 import (
@@ -7,8 +8,9 @@ import (
 )
 
 // Pool is an amount of memory that many holders share. A holder may take more only while it holds
-// less than the pool's free space. No holder waits for another, because a holder that has nothing may
-// always take one item of any size. As a result, the pool can exceed its size by one item per holder.
+// less than the pool's free space. No holder waits for another, because a holder that has nothing
+// may always take one item of any size. As a result, the pool can exceed its size by one item per
+// holder.
 //
 // Each holder that never releases anything halves the free space, so a few of them leave the others
 // only that one item. A pool with a reserve avoids this: see [Pool.Reserve].
@@ -30,7 +32,8 @@ func (p *Pool) Resize(bytes int) { p.size.Store(int64(bytes)) }
 // Used returns how many bytes the holders have together.
 func (p *Pool) Used() int { return int(p.used.Load()) }
 
-// Share is one holder's part of a Pool. It is not safe for concurrent use. Without a Pool it has no limit.
+// Share is one holder's part of a Pool. It is not safe for concurrent use. Without a Pool it has no
+// limit.
 type Share struct {
 	Pool *Pool
 	held int
@@ -44,8 +47,8 @@ func (s *Share) Hold(bytes int) {
 	}
 }
 
-// Limit returns how many bytes this holder may use: half of the pool's bytes that the other holders are not using,
-// or its part of the reserve if that is more.
+// Limit returns how many bytes this holder may use: half of the pool's bytes that the other holders
+// are not using, or its part of the reserve if that is more.
 func (s *Share) Limit() int {
 	if s.Pool == nil {
 		return math.MaxInt

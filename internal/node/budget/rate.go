@@ -5,14 +5,15 @@ import (
 	"time"
 )
 
-// Rate limits the combined rate of snapshot transfers. Rates are in bytes per second; 0 is unlimited.
+// Rate limits the combined rate of snapshot transfers. Rates are in bytes per second; 0 is
+// unlimited.
 type Rate struct {
 	mu  sync.Mutex
 	due time.Time // when more may be sent
 }
 
-// Pause returns how long the caller must wait before it sends more snapshot data, to stay within the rate
-// limit.
+// Pause returns how long the caller must wait before it sends more snapshot data, to stay within
+// the rate limit.
 func (r *Rate) Pause(rate int64) time.Duration {
 	if rate == 0 {
 		return 0
@@ -22,7 +23,8 @@ func (r *Rate) Pause(rate int64) time.Duration {
 	return time.Until(r.due)
 }
 
-// Sent records that the given number of bytes was sent, which delays the next send according to rate.
+// Sent records that the given number of bytes was sent, which delays the next send according to
+// rate.
 func (r *Rate) Sent(bytes int, rate int64) {
 	if rate == 0 {
 		return

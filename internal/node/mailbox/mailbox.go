@@ -1,4 +1,5 @@
-// Package mailbox queues the events of a state machine that needs no goroutine of its own while it is idle.
+// Package mailbox queues the events of a state machine that needs no goroutine of its own while it
+// is idle.
 package mailbox
 
 import (
@@ -7,13 +8,15 @@ import (
 	"time"
 )
 
-// Box is a queue of events, which at most one goroutine processes ("serves") at a time. A sender that finds the box idle
-// becomes responsible for it: the sender must either call [Box.Take] until that returns nil, or call [Box.Leave] to hand
-// the work to another goroutine. So every event is taken, in the order of arrival, and an idle box costs no goroutine.
+// Box is a queue of events, which at most one goroutine processes ("serves") at a time. A sender
+// that finds the box idle becomes responsible for it: the sender must either call [Box.Take] until
+// that returns nil, or call [Box.Leave] to hand the work to another goroutine. So every event is
+// taken, in the order of arrival, and an idle box costs no goroutine.
 //
 // A Box has no limit. Each sender either waits ([Box.Hand]) or bounds the number of its own events.
 type Box struct {
-	// Summon starts another goroutine that takes and processes the queued events. It must not block.
+	// Summon starts another goroutine that takes and processes the queued events. It must not
+	// block.
 	Summon func()
 
 	mu       sync.Mutex
@@ -48,7 +51,8 @@ func (b *Box) put(l letter) Outcome {
 	if b.isClosed {
 		return Refused
 	}
-	if b.next > 0 && len(b.letters) == cap(b.letters) { // reuse the slots of taken events; otherwise a busy queue would grow forever
+	// Reuse the slots of taken events; otherwise a busy queue would grow forever.
+	if b.next > 0 && len(b.letters) == cap(b.letters) {
 		b.letters, b.next = slices.Delete(b.letters, 0, b.next), 0
 	}
 	b.letters = append(b.letters, l)
@@ -59,7 +63,8 @@ func (b *Box) put(l letter) Outcome {
 	return Yours
 }
 
-// Post queues an event for another goroutine, and returns false if the box is closed. It never waits.
+// Post queues an event for another goroutine, and returns false if the box is closed. It never
+// waits.
 func (b *Box) Post(event any) bool {
 	outcome := b.Put(event)
 	if outcome == Yours {
@@ -68,8 +73,9 @@ func (b *Box) Post(event any) bool {
 	return outcome != Refused
 }
 
-// Hand queues an event for another goroutine, and waits for the outcome: Taken, Refused or Expired. The argument expired
-// is a timer's channel; if it fires first, the outcome is Expired. A nil channel means no timeout.
+// Hand queues an event for another goroutine, and waits for the outcome: Taken, Refused or Expired.
+// The argument expired is a timer's channel; if it fires first, the outcome is Expired. A nil
+// channel means no timeout.
 func (b *Box) Hand(event any, expired <-chan time.Time) Outcome {
 	taken := make(chan Outcome, 1)
 	switch b.put(letter{event, taken}) {
@@ -87,7 +93,8 @@ func (b *Box) Hand(event any, expired <-chan time.Time) Outcome {
 	}
 }
 
-// withdraw removes a waiting sender's event from the queue, unless the event has already been taken or refused.
+// withdraw removes a waiting sender's event from the queue, unless the event has already been taken
+// or refused.
 func (b *Box) withdraw(taken chan Outcome) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -97,7 +104,8 @@ func (b *Box) withdraw(taken chan Outcome) {
 	}
 }
 
-// Take removes and returns the oldest event. If there is none it returns nil, and the box is idle again.
+// Take removes and returns the oldest event. If there is none it returns nil, and the box is idle
+// again.
 func (b *Box) Take() any {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -114,8 +122,8 @@ func (b *Box) Take() any {
 	return l.event
 }
 
-// Leave tells the box that the caller stops taking events. If events are left, Leave calls Summon, so that another
-// goroutine takes them.
+// Leave tells the box that the caller stops taking events. If events are left, Leave calls Summon,
+// so that another goroutine takes them.
 func (b *Box) Leave() {
 	b.mu.Lock()
 	hasMore := b.next < len(b.letters)
@@ -126,8 +134,8 @@ func (b *Box) Leave() {
 	}
 }
 
-// Close makes the box refuse all later events, and refuses the queued events whose senders wait in Hand. It returns the
-// other queued events, which the caller must dispose of.
+// Close makes the box refuse all later events, and refuses the queued events whose senders wait in
+// Hand. It returns the other queued events, which the caller must dispose of.
 func (b *Box) Close() (left []any) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// The first sender to an idle mailbox is asked to process the mailbox's events. No other sender is asked until the
-// mailbox has been emptied.
+// The first sender to an idle mailbox is asked to process the mailbox's events. No other sender is
+// asked until the mailbox has been emptied.
 func TestFirstSenderServes(t *testing.T) {
 	summons := 0
 	b := Box{Summon: func() { summons++ }}
@@ -27,7 +27,8 @@ func TestFirstSenderServes(t *testing.T) {
 	}
 }
 
-// With many concurrent senders the mailbox delivers every event, and the events of each sender stay in order.
+// With many concurrent senders the mailbox delivers every event, and the events of each sender stay
+// in order.
 func TestNoEventIsLost(t *testing.T) {
 	const senders, each = 4, 2000
 	var (
@@ -76,8 +77,8 @@ func TestBoxThatIsNeverEmptyStaysSmall(t *testing.T) {
 	}
 }
 
-// A sender that waits in Hand learns whether its event was taken, has expired or was refused. An expired or refused
-// event is never delivered.
+// A sender that waits in Hand learns whether its event was taken, has expired or was refused. An
+// expired or refused event is never delivered.
 func TestHand(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		b := Box{Summon: func() {}}

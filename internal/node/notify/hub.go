@@ -1,7 +1,8 @@
-// Package notify delivers a node's events to the user's channels, so that a slow receiver never blocks the node.
+// Package notify delivers a node's events to the user's channels, so that a slow receiver never
+// blocks the node.
 //
-// The node only adds values to a queue. Each slow receiver is served by a goroutine of its own, which exists only while
-// its queue is not empty.
+// The node only adds values to a queue. Each slow receiver is served by a goroutine of its own,
+// which exists only while its queue is not empty.
 package notify
 
 import (
@@ -16,10 +17,13 @@ const MaxQueued = 4096
 // StopTimeout is how long a shutdown waits for an observer's filter to return.
 const StopTimeout = time.Second
 
-// Hub delivers changes of leadership to Raft.LeaderCh and Config.NotifyCh, and observations of type T to observers. Only
-// Stop and AwaitFilters block, for a limited time. All methods except Leadership are safe for concurrent use.
+// Hub delivers changes of leadership to Raft.LeaderCh and Config.NotifyCh, and observations of type
+// T to observers. Only Stop and AwaitFilters block, for a limited time. All methods except
+// Leadership are safe for concurrent use.
 type Hub[T any] struct {
-	leader chan bool     // reports gain or loss of leadership; capacity 1, holds only the newest value
+	// leader reports gain or loss of leadership; capacity 1, holds only the newest value.
+	leader chan bool
+
 	notify *outbox[bool] // nil without a Config.NotifyCh
 
 	mu        sync.RWMutex // guards the fields below
@@ -35,7 +39,8 @@ type Listener[T any] struct {
 	Sent, Dropped *atomic.Uint64  // counters of the sent and the dropped observations
 }
 
-// NewHub returns a hub without observers. notifyCh receives every change of leadership, and may be nil.
+// NewHub returns a hub without observers. notifyCh receives every change of leadership, and may be
+// nil.
 func NewHub[T any](notifyCh chan<- bool) *Hub[T] {
 	h := &Hub[T]{leader: make(chan bool, 1), observers: make(map[any]*outbox[T])}
 	if notifyCh != nil {
@@ -47,7 +52,8 @@ func NewHub[T any](notifyCh chan<- bool) *Hub[T] {
 // LeaderCh returns the channel that holds the newest unread change of the node's leadership.
 func (h *Hub[T]) LeaderCh() <-chan bool { return h.leader }
 
-// Leadership notifies listeners that the node has gained or lost leadership. Only the main loop calls it.
+// Leadership notifies listeners that the node has gained or lost leadership. Only the main loop
+// calls it.
 func (h *Hub[T]) Leadership(leads bool) {
 	select {
 	case <-h.leader: // discard an unread older value
@@ -59,11 +65,12 @@ func (h *Hub[T]) Leadership(leads bool) {
 	}
 }
 
-// filterTimeout is how long the node waits for observers' filters to run after a change of role or leader.
+// filterTimeout is how long the node waits for observers' filters to run after a change of role or
+// leader.
 const filterTimeout = 5 * time.Millisecond
 
-// AwaitFilters waits up to filterTimeout for observers' filters to process their queues. Some filters query the
-// node, and expect to find the state that the observation describes.
+// AwaitFilters waits up to filterTimeout for observers' filters to process their queues. Some
+// filters query the node, and expect to find the state that the observation describes.
 func (h *Hub[T]) AwaitFilters() {
 	var running []<-chan struct{}
 	h.mu.RLock()
@@ -96,7 +103,8 @@ func (h *Hub[T]) Observe(o T) {
 	}
 }
 
-// Register adds an observer, which receives all later observations. key identifies the observer and must be comparable.
+// Register adds an observer, which receives all later observations. key identifies the observer and
+// must be comparable.
 func (h *Hub[T]) Register(key any, l Listener[T]) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -114,8 +122,8 @@ func (h *Hub[T]) Register(key any, l Listener[T]) {
 	}
 }
 
-// Deregister removes an observer. After Deregister returns, nothing more is sent to the observer's channel, so the
-// caller may close the channel.
+// Deregister removes an observer. After Deregister returns, nothing more is sent to the observer's
+// channel, so the caller may close the channel.
 func (h *Hub[T]) Deregister(key any) {
 	h.mu.Lock()
 	box := h.observers[key]
@@ -127,8 +135,9 @@ func (h *Hub[T]) Deregister(key any) {
 	}
 }
 
-// Stop shuts the hub down. Queued values are still delivered if the listener's channel has space. Nothing is sent after
-// Stop returns. Stop never waits for a full channel, but it waits up to StopTimeout for filters that are running.
+// Stop shuts the hub down. Queued values are still delivered if the listener's channel has space.
+// Nothing is sent after Stop returns. Stop never waits for a full channel, but it waits up to
+// StopTimeout for filters that are running.
 func (h *Hub[T]) Stop() {
 	h.mu.Lock()
 	var boxes []interface {

@@ -25,8 +25,8 @@ type outbox[T any] struct {
 	silent  bool       // no further value may be sent to the channel
 }
 
-// put sends v to the listener's channel at once if possible, and otherwise queues it for the delivery
-// goroutine. Order is preserved.
+// put sends v to the listener's channel at once if possible, and otherwise queues it for the
+// delivery goroutine. Order is preserved.
 func (o *outbox[T]) put(v T) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -53,9 +53,9 @@ func (o *outbox[T]) running() <-chan struct{} {
 	return o.idle
 }
 
-// offer tries to send v to the listener's channel without blocking. If the channel is full and the listener is a
-// blocking one, offer returns false, and the caller must send v later. For any other listener, a full channel causes v
-// to be dropped.
+// offer tries to send v to the listener's channel without blocking. If the channel is full and the
+// listener is a blocking one, offer returns false, and the caller must send v later. For any other
+// listener, a full channel causes v to be dropped.
 func (o *outbox[T]) offer(v T) bool {
 	select {
 	case o.to <- v:
@@ -72,7 +72,8 @@ func (o *outbox[T]) offer(v T) bool {
 	return true
 }
 
-// run is the delivery goroutine. It filters and sends queued values, and exits when the queue is empty.
+// run is the delivery goroutine. It filters and sends queued values, and exits when the queue is
+// empty.
 func (o *outbox[T]) run() {
 	for {
 		o.mu.Lock()
@@ -91,8 +92,8 @@ func (o *outbox[T]) run() {
 	}
 }
 
-// send sends v to the listener's channel. For a blocking listener it waits until the channel has space or the
-// outbox is closed.
+// send sends v to the listener's channel. For a blocking listener it waits until the channel has
+// space or the outbox is closed.
 func (o *outbox[T]) send(v T) {
 	o.sending.Lock()
 	defer o.sending.Unlock()
@@ -107,8 +108,8 @@ func (o *outbox[T]) send(v T) {
 	}
 }
 
-// close stops accepting values and makes the remaining sends non-blocking. The returned channel is closed when
-// the queue has drained.
+// close stops accepting values and makes the remaining sends non-blocking. The returned channel is
+// closed when the queue has drained.
 func (o *outbox[T]) close() <-chan struct{} {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -124,8 +125,8 @@ func (o *outbox[T]) close() <-chan struct{} {
 	return done
 }
 
-// silence discards the queue. Once silence has returned, nothing more is sent to the listener. Call close first, so that a
-// send in progress ends promptly.
+// silence discards the queue. Once silence has returned, nothing more is sent to the listener. Call
+// close first, so that a send in progress ends promptly.
 func (o *outbox[T]) silence() {
 	o.mu.Lock()
 	o.queue = nil

@@ -5,8 +5,8 @@ import (
 	"sync"
 )
 
-// Watch broadcasts a changing value to any number of channels, each of which holds only the newest value. The zero
-// Watch is ready to use. No method blocks while it holds mu.
+// Watch broadcasts a changing value to any number of channels, each of which holds only the newest
+// value. The zero Watch is ready to use. No method blocks while it holds mu.
 type Watch[T any] struct {
 	mu        sync.Mutex
 	newest    T
@@ -14,9 +14,9 @@ type Watch[T any] struct {
 	ended     bool
 }
 
-// Subscribe returns a channel that receives the current value and each change. The channel is closed when ctx is done,
-// by a callback registered with ctx. End unregisters that callback, because a long-lived ctx would otherwise keep the
-// node in memory.
+// Subscribe returns a channel that receives the current value and each change. The channel is
+// closed when ctx is done, by a callback registered with ctx. End unregisters that callback,
+// because a long-lived ctx would otherwise keep the node in memory.
 func (w *Watch[T]) Subscribe(ctx context.Context) <-chan T {
 	c := make(chan T, 1)
 	if !w.add(c) {

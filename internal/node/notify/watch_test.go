@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// A slow receiver misses older values and gets only the newest one. After End, the receiver's channel is closed.
+// A slow receiver misses older values and gets only the newest one. After End, the receiver's
+// channel is closed.
 func TestSlowReceiverGetsNewestValue(t *testing.T) {
 	var w Watch[int]
 	c := w.Subscribe(t.Context())

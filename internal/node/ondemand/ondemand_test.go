@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// queue is a Worker that counts the items sent to a channel. The counter has no lock, so the race detector reports any
-// two calls of Step that run at the same time.
+// queue is a Worker that counts the items sent to a channel. The counter has no lock, so the race
+// detector reports any two calls of Step that run at the same time.
 type queue struct {
 	Worker
 	goroutines sync.WaitGroup

@@ -2,10 +2,10 @@ package ondemand
 
 import "sync"
 
-// Pool runs many short tasks on a few goroutines, so that their stacks stay in the CPU cache. A task may block
-// indefinitely without delaying other tasks, because the pool keeps one spare goroutine runnable whenever tasks are
-// queued. The Go scheduler runs that spare as soon as a processor is free, for example because a task has blocked. An idle
-// Pool has no goroutine.
+// Pool runs many short tasks on a few goroutines, so that their stacks stay in the CPU cache. A
+// task may block indefinitely without delaying other tasks, because the pool keeps one spare
+// goroutine runnable whenever tasks are queued. The Go scheduler runs that spare as soon as a
+// processor is free, for example because a task has blocked. An idle Pool has no goroutine.
 type Pool struct {
 	mu       sync.Mutex
 	tasks    []func()
@@ -17,7 +17,8 @@ type Pool struct {
 func (p *Pool) Go(task func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.next > len(p.tasks)/2 && len(p.tasks) == cap(p.tasks) { // reuse the slots of taken tasks; otherwise a busy queue would grow forever
+	// Reuse the slots of taken tasks; otherwise a busy queue would grow forever.
+	if p.next > len(p.tasks)/2 && len(p.tasks) == cap(p.tasks) {
 		n := copy(p.tasks, p.tasks[p.next:])
 		clear(p.tasks[n:])
 		p.tasks, p.next = p.tasks[:n], 0
@@ -26,8 +27,9 @@ func (p *Pool) Go(task func()) {
 	p.keepSpare()
 }
 
-// GoNext is like Go, but puts the task at the front of the queue if there is room. It is for a task that continues the
-// caller's work, and should run while that work's data is still in the processor's cache.
+// GoNext is like Go, but puts the task at the front of the queue if there is room. It is for a task
+// that continues the caller's work, and should run while that work's data is still in the
+// processor's cache.
 func (p *Pool) GoNext(task func()) {
 	p.mu.Lock()
 	if p.next == 0 {

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// Blocked tasks, however many, never delay another task. The synctest bubble also checks that an idle pool has no
-// goroutine.
+// Blocked tasks, however many, never delay another task. The synctest bubble also checks that an
+// idle pool has no goroutine.
 func TestBlockedTasksHoldUpNoOther(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		var p Pool
@@ -27,7 +27,8 @@ func TestBlockedTasksHoldUpNoOther(t *testing.T) {
 }
 
 func TestPoolThatIsNeverIdleStaysSmall(t *testing.T) {
-	p := Pool{hasSpare: true} // With hasSpare set, the pool starts no goroutine, so the test can dequeue the tasks itself.
+	// With hasSpare set, the pool starts no goroutine, so the test can dequeue the tasks itself.
+	p := Pool{hasSpare: true}
 	p.Go(func() {})
 	for range 1000 {
 		p.Go(func() {})
@@ -39,7 +40,8 @@ func TestPoolThatIsNeverIdleStaysSmall(t *testing.T) {
 }
 
 func TestGoNextOvertakes(t *testing.T) {
-	p, order := Pool{hasSpare: true}, "" // With hasSpare set, the pool starts no goroutine, so the test can dequeue the tasks itself.
+	// With hasSpare set, the pool starts no goroutine, so the test can dequeue the tasks itself.
+	p, order := Pool{hasSpare: true}, ""
 	p.Go(func() { p.GoNext(func() { order += "a" }) })
 	p.Go(func() { order += "b" })
 	for task := p.take(false); task != nil; task = p.take(false) {

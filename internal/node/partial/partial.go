@@ -1,8 +1,9 @@
-// Package partial keeps a partly received snapshot, so that the leader can resume the transfer after a broken
-// connection (R32).
+// Package partial keeps a partly received snapshot, so that the leader can resume the transfer
+// after a broken connection (R32).
 //
-// Each transfer is identified by a random number, called its delivery. Only the original sender knows that number. So no
-// other server, whose snapshot might have different bytes, can resume the transfer.
+// Each transfer is identified by a random number, called its delivery. Only the original sender
+// knows that number. So no other server, whose snapshot might have different bytes, can resume the
+// transfer.
 package partial
 
 import (
@@ -15,7 +16,8 @@ import (
 // Sink holds the bytes of a snapshot that have arrived.
 type Sink interface{ Cancel() error }
 
-// Stream identifies one request that carries a snapshot, or the rest of one. It is safe for concurrent use.
+// Stream identifies one request that carries a snapshot, or the rest of one. It is safe for
+// concurrent use.
 type Stream struct{ cancelled atomic.Bool }
 
 // Cancel asks the goroutine that reads the stream to stop.
@@ -24,8 +26,8 @@ func (s *Stream) Cancel() { s.cancelled.Store(true) }
 // IsCancelled reports whether Cancel has been called.
 func (s *Stream) IsCancelled() bool { return s.cancelled.Load() }
 
-// Snapshot tracks the progress of a follower's latest snapshot transfer. It is safe for concurrent use, and its zero
-// value tracks no transfer.
+// Snapshot tracks the progress of a follower's latest snapshot transfer. It is safe for concurrent
+// use, and its zero value tracks no transfer.
 type Snapshot struct {
 	mu       sync.Mutex
 	delivery uint64    // identifies the transfer; 0 if it cannot be resumed
@@ -37,7 +39,8 @@ type Snapshot struct {
 	expiry   *time.Timer
 }
 
-// ErrCannotResume is returned for a request that does not continue the interrupted transfer from where it stopped.
+// ErrCannotResume is returned for a request that does not continue the interrupted transfer from
+// where it stopped.
 var ErrCannotResume = errors.New("cannot resume the snapshot: the request does not continue the bytes that this server has received")
 
 // Begin starts to track a new transfer, and discards the sink of an interrupted one.
@@ -49,8 +52,9 @@ func (s *Snapshot) Begin(stream *Stream, delivery uint64) {
 	discard(old)
 }
 
-// Resume returns the sink that Keep has retained, so that the transfer can continue. It fails with ErrCannotResume unless
-// delivery identifies the interrupted transfer and offset is the number of bytes that have arrived.
+// Resume returns the sink that Keep has retained, so that the transfer can continue. It fails with
+// ErrCannotResume unless delivery identifies the interrupted transfer and offset is the number of
+// bytes that have arrived.
 func (s *Snapshot) Resume(stream *Stream, delivery uint64, offset int64) (Sink, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -67,8 +71,8 @@ func (s *Snapshot) Resume(stream *Stream, delivery uint64, offset int64) (Sink, 
 	return sink, nil
 }
 
-// Keep retains the sink of an interrupted snapshot transfer, for at most the duration lifetime. It returns false if the
-// transfer cannot be resumed, and the caller must then cancel the sink.
+// Keep retains the sink of an interrupted snapshot transfer, for at most the duration lifetime. It
+// returns false if the transfer cannot be resumed, and the caller must then cancel the sink.
 func (s *Snapshot) Keep(stream *Stream, sink Sink, arrived int64, lifetime time.Duration) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -90,7 +94,8 @@ func (s *Snapshot) GiveUp(stream *Stream) {
 	}
 }
 
-// Complete records that all size bytes of a transfer have been received, so that Arrived can report this to the leader.
+// Complete records that all size bytes of a transfer have been received, so that Arrived can report
+// this to the leader.
 func (s *Snapshot) Complete(stream *Stream, size int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -99,8 +104,8 @@ func (s *Snapshot) Complete(stream *Stream, size int64) {
 	}
 }
 
-// Refuse records why a fully received snapshot could not be installed. If the connection breaks before the leader gets the
-// response, the leader asks for this error later.
+// Refuse records why a fully received snapshot could not be installed. If the connection breaks
+// before the leader gets the response, the leader asks for this error later.
 func (s *Snapshot) Refuse(delivery uint64, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -109,8 +114,9 @@ func (s *Snapshot) Refuse(delivery uint64, err error) {
 	}
 }
 
-// Arrived returns how many bytes of a transfer have arrived, or 0 for an unknown transfer. refusal is the error that was
-// passed to Refuse, if any. If a stream is still writing, Arrived cancels that stream and sets isWriting.
+// Arrived returns how many bytes of a transfer have arrived, or 0 for an unknown transfer. refusal
+// is the error that was passed to Refuse, if any. If a stream is still writing, Arrived cancels
+// that stream and sets isWriting.
 func (s *Snapshot) Arrived(delivery uint64) (bytes int64, isWriting bool, refusal error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -144,8 +150,9 @@ func (s *Snapshot) Drop() {
 	discard(old)
 }
 
-// forget clears the record of the transfer, and returns the retained sink, or nil. The caller holds s.mu, and must unlock
-// before it discards the sink: the disk may hang, and Arrived must not wait for it.
+// forget clears the record of the transfer, and returns the retained sink, or nil. The caller holds
+// s.mu, and must unlock before it discards the sink: the disk may hang, and Arrived must not wait
+// for it.
 func (s *Snapshot) forget() Sink {
 	old := s.sink
 	if old != nil {

@@ -12,8 +12,8 @@ func (s *sink) Cancel() error {
 	return nil
 }
 
-// interrupted returns a snapshot transfer with the ID 7 that was interrupted after 100 bytes. It also returns the sink
-// that holds those 100 bytes.
+// interrupted returns a snapshot transfer with the ID 7 that was interrupted after 100 bytes. It
+// also returns the sink that holds those 100 bytes.
 func interrupted(t *testing.T) (*Snapshot, *sink) {
 	s, stream, kept := new(Snapshot), new(Stream), new(sink)
 	t.Cleanup(s.Drop)
@@ -38,8 +38,8 @@ func TestResume(t *testing.T) {
 	}
 }
 
-// Starting a new transfer discards the sink that was kept from an interrupted transfer, so the disk never holds two
-// partial snapshots.
+// Starting a new transfer discards the sink that was kept from an interrupted transfer, so the disk
+// never holds two partial snapshots.
 func TestBeginDiscardsRetainedSink(t *testing.T) {
 	s, kept := interrupted(t)
 	if s.Begin(new(Stream), 8); !kept.isCancelled {

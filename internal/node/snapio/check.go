@@ -7,10 +7,11 @@ import (
 	"io"
 )
 
-// Exact wraps the reader of an outgoing snapshot, and checks that the snapshot has the size given in its metadata. On a
-// mismatch the reader returns an error instead of the last bytes. The last bytes must be withheld because a hashicorp/raft
-// receiver accepts a snapshot as soon as it has read size bytes. The transport cannot make this check, because a wrapping
-// transport may compress the data.
+// Exact wraps the reader of an outgoing snapshot, and checks that the snapshot has the size given
+// in its metadata. On a mismatch the reader returns an error instead of the last bytes. The last
+// bytes must be withheld because a hashicorp/raft receiver accepts a snapshot as soon as it has
+// read size bytes. The transport cannot make this check, because a wrapping transport may compress
+// the data.
 func Exact(source io.Reader, size int64) io.Reader {
 	return &exactReader{source: source, size: size, left: size}
 }
@@ -42,7 +43,8 @@ func (r *exactReader) Read(p []byte) (n int, err error) {
 	}
 }
 
-// expectEnd returns io.EOF if the snapshot ends at its declared size, and an error if more bytes follow.
+// expectEnd returns io.EOF if the snapshot ends at its declared size, and an error if more bytes
+// follow.
 func (r *exactReader) expectEnd() error {
 	var b [1]byte
 	if n, err := io.ReadFull(r.source, b[:]); n == 0 {
@@ -51,7 +53,8 @@ func (r *exactReader) expectEnd() error {
 	return fmt.Errorf("snapshot is longer than its %d bytes", r.size)
 }
 
-// CheckAtEnd returns a reader that calls check when source ends. If the check fails, its error replaces io.EOF.
+// CheckAtEnd returns a reader that calls check when source ends. If the check fails, its error
+// replaces io.EOF.
 func CheckAtEnd(source io.Reader, check func() error) io.Reader { return &checkedReader{source, check} }
 
 type checkedReader struct {
@@ -67,7 +70,8 @@ func (r *checkedReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// WithContext returns a reader that fails once ctx is done. It does not interrupt a Read that blocks.
+// WithContext returns a reader that fails once ctx is done. It does not interrupt a Read that
+// blocks.
 func WithContext(ctx context.Context, source io.Reader) io.Reader { return &contextReader{ctx, source} }
 
 type contextReader struct {

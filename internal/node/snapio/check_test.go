@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// The check runs after all data has been read. If the check fails, the reader returns the check's error instead of
-// io.EOF.
+// The check runs after all data has been read. If the check fails, the reader returns the check's
+// error instead of io.EOF.
 func TestCheckAtEnd(t *testing.T) {
 	for _, want := range []error{nil, errors.New("the check has failed")} {
 		data, err := io.ReadAll(CheckAtEnd(strings.NewReader("state"), func() error { return want }))

@@ -1,5 +1,5 @@
-// Package snapio provides readers for the data of snapshots and backups. They count bytes, check the size, or stop when
-// a context is done.
+// Package snapio provides readers for the data of snapshots and backups. They count bytes, check
+// the size, or stop when a context is done.
 package snapio
 
 import (
@@ -35,8 +35,8 @@ func (c *Counter) Count() int64 { return c.count.Load() }
 // progressInterval is how often a long transfer or restore is logged.
 const progressInterval = 10 * time.Second
 
-// LogProgress periodically logs how many bytes have been read from r, out of a total of size. The returned function stop
-// logs the count once more, and waits for the logging goroutine to exit.
+// LogProgress periodically logs how many bytes have been read from r, out of a total of size. The
+// returned function stop logs the count once more, and waits for the logging goroutine to exit.
 func LogProgress(logger hclog.Logger, text string, r *Counter, size int64) (stop func()) {
 	stopping, ended := make(chan struct{}), make(chan struct{})
 	report := func() {

@@ -38,8 +38,9 @@ func TestNewIsNeverTakenForNoID(t *testing.T) {
 	}
 }
 
-// Advance chooses the cluster ID tag that a leader sends next. The cluster has five voters. Each case lists the tags
-// that the other voters sent when they acknowledged an entry. Some voters may not have answered.
+// Advance chooses the cluster ID tag that a leader sends next. The cluster has five voters. Each
+// case lists the tags that the other voters sent when they acknowledged an entry. Some voters may
+// not have answered.
 func TestAdvance(t *testing.T) {
 	asking := func(own ID) Agreement { return Begin(own.Offer(), false, draw) }
 	for _, tt := range []struct {

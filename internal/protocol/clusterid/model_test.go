@@ -7,10 +7,11 @@ import (
 	"testing"
 )
 
-// This file model-checks the rules for cluster IDs, by exploring every sequence of events in a cluster of three voters.
-// The model represents a log by the term of its last entry. Requests can be lost, repeated and delayed without limit. A
-// server may crash after storing its cluster ID tag but before storing its entries. Servers can be upgraded, be
-// downgraded, and get new disks. Membership changes are not modelled; the tests in package fuzzy cover them.
+// This file model-checks the rules for cluster IDs, by exploring every sequence of events in a
+// cluster of three voters. The model represents a log by the term of its last entry. Requests can
+// be lost, repeated and delayed without limit. A server may crash after storing its cluster ID tag
+// but before storing its entries. Servers can be upgraded, be downgraded, and get new disks.
+// Membership changes are not modelled; the tests in package fuzzy cover them.
 
 var elections = flag.Int("model.elections", 2, "the number of elections in each history of TestModel, at most 3")
 
@@ -23,7 +24,10 @@ type server struct {
 	term, lastTerm uint8 // lastTerm is 0 for the bootstrap entry
 	tag            Tag
 	isOld          bool // the server runs a version without cluster IDs
-	missedTerm     bool // the server has entered a new term on a version without cluster IDs since it stored its tag
+
+	// missedTerm is true if the server has entered a new term on a version without cluster IDs
+	// since it stored its tag.
+	missedTerm bool
 }
 
 type leader struct {
@@ -31,7 +35,11 @@ type leader struct {
 	server  int
 	isAlive bool
 	isOld   bool
-	sent    [3]Tag // the tags of the leader's requests in flight: [0] has no ID, [1] offers an ID, [2] makes the ID binding
+
+	// sent is the tags of the leader's requests in flight: [0] has no ID, [1] offers an ID, [2]
+	// makes the ID binding.
+	sent [3]Tag
+
 	acked   [voters]bool
 	members [voters]Member
 	isSaved bool // the leader's own cluster tag is durable
@@ -94,8 +102,8 @@ const (
 	answers
 )
 
-// deliver hands server i a request from the leader of the given term. The model treats a leader's writes to its own disk
-// as requests that the leader sends to itself.
+// deliver hands server i a request from the leader of the given term. The model treats a leader's
+// writes to its own disk as requests that the leader sends to itself.
 func (c cluster) deliver(term uint8, sent Tag, i, reach int) (next cluster, ok bool) {
 	s, l := &c.servers[i], &c.leaders[term]
 	isOwn := l.server == i
@@ -126,8 +134,8 @@ func (c cluster) deliver(term uint8, sent Tag, i, reach int) (next cluster, ok b
 	return c, true
 }
 
-// advance moves the leader of the given term to the next step of agreeing on a cluster ID. The leader does not wait for
-// members that have not answered.
+// advance moves the leader of the given term to the next step of agreeing on a cluster ID. The
+// leader does not wait for members that have not answered.
 func (c cluster) advance(term uint8) cluster {
 	l := &c.leaders[term]
 	var census Census
@@ -205,7 +213,8 @@ func (c cluster) eachMove(visit func(next cluster, move string, args ...any)) {
 	}
 }
 
-// key encodes a state of the model for comparison. It omits the leader of a term if every server is in a later term.
+// key encodes a state of the model for comparison. It omits the leader of a term if every server is
+// in a later term.
 func (c *cluster) key() string {
 	bit := func(b bool) byte {
 		if b {
@@ -228,9 +237,9 @@ func (c *cluster) key() string {
 	return string(b)
 }
 
-// fault checks two properties of a state, and returns an error if either is violated. First, no member may reject the
-// newest leader's cluster ID, even after an upgrade. Second, once all servers are upgraded and connected, they must all
-// permanently adopt the same cluster ID.
+// fault checks two properties of a state, and returns an error if either is violated. First, no
+// member may reject the newest leader's cluster ID, even after an upgrade. Second, once all servers
+// are upgraded and connected, they must all permanently adopt the same cluster ID.
 func (c cluster) fault() error {
 	best := 0
 	for i := range voters {
@@ -256,8 +265,8 @@ func (c cluster) fault() error {
 	return nil
 }
 
-// explore visits every state that is reachable from c, depth first. It returns the first violation that it finds, and
-// the steps that led to that violation.
+// explore visits every state that is reachable from c, depth first. It returns the first violation
+// that it finds, and the steps that led to that violation.
 func explore(c cluster, seen map[string]bool) (history []string, err error) {
 	if err := c.fault(); err != nil {
 		return nil, err

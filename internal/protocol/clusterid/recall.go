@@ -18,7 +18,8 @@ func ServersOf(ids []string) Servers {
 	return Servers(b)
 }
 
-// IDs returns the server IDs in the set. If the encoding is damaged, it returns those before the damage.
+// IDs returns the server IDs in the set. If the encoding is damaged, it returns those before the
+// damage.
 func (s Servers) IDs() (ids []string) {
 	for b := []byte(s); len(b) > 0; {
 		length, n := binary.Uvarint(b)

@@ -6,15 +6,17 @@ import "encoding/binary"
 type Record struct {
 	Tag Tag
 
-	// Term is a copy of the server's current term. While its cluster ID is final, the server updates Term before it enters a new
-	// term. A current term above Term therefore shows that the server has since run a version of the library without cluster IDs.
+	// Term is a copy of the server's current term. While its cluster ID is final, the server
+	// updates Term before it enters a new term. A current term above Term therefore shows that the
+	// server has since run a version of the library without cluster IDs.
 	Term uint64
 
 	// Recovery is zero unless a recovery has generated the cluster ID. Only the recovered server
 	// knows the recovery's entry.
 	Recovery Recovery
 
-	// Recalled lists the members that were added after the recovery, and may still have the former ID.
+	// Recalled lists the members that were added after the recovery, and may still have the former
+	// ID.
 	Recalled Servers
 }
 
@@ -39,7 +41,8 @@ func (r Record) Encode() []byte {
 	return b
 }
 
-// Decode parses the result of Encode, and ignores any bytes after it. ok is false if b is too short.
+// Decode parses the result of Encode, and ignores any bytes after it. ok is false if b is too
+// short.
 func Decode(b []byte) (r Record, ok bool) {
 	if len(b) < recordSize {
 		return Record{}, false
@@ -53,19 +56,22 @@ func Decode(b []byte) (r Record, ok bool) {
 	return r, true
 }
 
-// AtStart returns the record that a starting server must use in place of the stored record r. term is the server's current
-// term, and lastTerm the term of its last log entry.
+// AtStart returns the record that a starting server must use in place of the stored record r. term
+// is the server's current term, and lastTerm the term of its last log entry.
 func (r Record) AtStart(term, lastTerm uint64) Record {
 	switch {
 	case lastTerm < r.Recovery.Term: // the recovery was interrupted before it wrote its log entry
 		return Record{Tag: r.Recovery.Former.Offer()}
-	case r.Tag.Bound() != 0 && r.Term < term: // a release without cluster IDs has run since the record was stored, so the other servers with this ID may be gone
+	case r.Tag.Bound() != 0 && r.Term < term:
+		// A release without cluster IDs has run since the record was stored, so the other servers
+		// with this ID may be gone.
 		r.Tag = r.Tag.ID().Offer()
 	}
 	return r
 }
 
-// With returns a copy of the record with the cluster tag t, which the server adopts in the given term.
+// With returns a copy of the record with the cluster tag t, which the server adopts in the given
+// term.
 func (r Record) With(t Tag, term uint64) Record {
 	if t.ID() != r.Tag.ID() {
 		r.Recovery, r.Recalled = Recovery{}, ""
@@ -74,11 +80,12 @@ func (r Record) With(t Tag, term uint64) Record {
 	return r
 }
 
-// Renewed returns the record to store for a recovery of the cluster. id is the new cluster ID, and index and term are the
-// position of the configuration entry that the recovery appends.
+// Renewed returns the record to store for a recovery of the cluster. id is the new cluster ID, and
+// index and term are the position of the configuration entry that the recovery appends.
 func (r Record) Renewed(id ID, index, term uint64) Record {
 	former := r.Tag.ID()
-	if r.Recovery.Index != 0 && r.Recovery.Index+1 == index { // no entry follows the previous recovery, so its cluster ID was never used
+	// No entry follows the previous recovery, so its cluster ID was never used.
+	if r.Recovery.Index != 0 && r.Recovery.Index+1 == index {
 		former = r.Recovery.Former
 	}
 	return Record{Tag: id.Binding(), Term: term, Recovery: Recovery{former, index, term}}

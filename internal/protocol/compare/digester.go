@@ -1,5 +1,6 @@
-// Package compare contains the Raft-independent parts of comparing the servers' state machines. It computes one server's
-// digest, collects the digests of all servers, and determines which servers have diverged.
+// Package compare contains the Raft-independent parts of comparing the servers' state machines. It
+// computes one server's digest, collects the digests of all servers, and determines which servers
+// have diverged.
 package compare
 
 import (
@@ -12,10 +13,12 @@ import (
 	"sync/atomic"
 )
 
-// tagPrefix begins the Extensions of the log entry at which the servers compare their states. A random salt follows.
+// tagPrefix begins the Extensions of the log entry at which the servers compare their states. A
+// random salt follows.
 const tagPrefix = "raft-compare/1:"
 
-// NewTag returns a random tag that identifies a new comparison of state machines. It goes into a log entry's Extensions.
+// NewTag returns a random tag that identifies a new comparison of state machines. It goes into a
+// log entry's Extensions.
 func NewTag() []byte { return []byte(tagPrefix + rand.Text()) }
 
 // IsTag reports whether the Extensions of a no-op entry ask for a comparison.
@@ -24,21 +27,31 @@ func IsTag(extensions []byte) bool { return bytes.HasPrefix(extensions, []byte(t
 // Sum computes the digest of a captured state.
 type Sum = func(context.Context) ([]byte, error)
 
-// Digester computes the digests of a state machine. It runs one computation at a time, and keeps the latest digest. Begin,
-// Discard and Interrupt must be called on the goroutine that calls the state machine. Any goroutine may call the other methods.
+// Digester computes the digests of a state machine. It runs one computation at a time, and keeps
+// the latest digest. Begin, Discard and Interrupt must be called on the goroutine that calls the
+// state machine. Any goroutine may call the other methods.
 type Digester struct {
 	Capture func() (scheme string, sum Sum)
-	Go      func(func())  // starts a goroutine
-	Turn    chan struct{} // a lock (capacity 1) that lets one Digester of a host compute at a time; may be nil
+	Go      func(func()) // starts a goroutine
+
+	// Turn is a lock (capacity 1) that lets one Digester of a host compute at a time; may be nil.
+	Turn chan struct{}
 
 	HasChanged atomic.Bool // a command has been applied since the last capture
 
 	isUnjudged atomic.Bool
 	running    atomic.Int32 // the number of digest computations that have not ended
-	last       *job         // the most recently started job; it ends last, because each job waits for the previous one
 
-	mu     sync.Mutex
-	latest *job // the job for the last comparison entry applied; nil if no digest was started for that entry, or the state has since been replaced
+	// last is the most recently started job; it ends last, because each job waits for the previous
+	// one.
+	last *job
+
+	mu sync.Mutex
+
+	// latest is the job for the last comparison entry applied; nil if no digest was started for
+	// that entry, or the state has since been replaced.
+	latest *job
+
 	closed bool
 }
 
@@ -50,8 +63,9 @@ type job struct {
 	answer Answer
 }
 
-// Begin cancels the previous computation, captures the FSM's state, and starts to compute the digest of that state. Begin
-// captures nothing if two earlier computations are still running, which happens when one ignores its context.
+// Begin cancels the previous computation, captures the FSM's state, and starts to compute the
+// digest of that state. Begin captures nothing if two earlier computations are still running, which
+// happens when one ignores its context.
 func (d *Digester) Begin(tag []byte) {
 	d.Discard()
 	if d.running.Load() > 1 {
@@ -77,8 +91,8 @@ func (d *Digester) Begin(tag []byte) {
 	})
 }
 
-// compute calls sum once no other Raft group on this host is computing a digest. If ctx is cancelled, compute calls sum
-// without waiting, so that sum can release the captured state.
+// compute calls sum once no other Raft group on this host is computing a digest. If ctx is
+// cancelled, compute calls sum without waiting, so that sum can release the captured state.
 func (d *Digester) compute(ctx context.Context, tag, scheme string, sum Sum) Answer {
 	if sum == nil {
 		return Answer{Missing: "Digest has returned no function"}
@@ -97,11 +111,13 @@ func (d *Digester) compute(ctx context.Context, tag, scheme string, sum Sum) Ans
 	if err != nil {
 		return Answer{Missing: fmt.Sprintf("computing the digest has failed: %v", err)}
 	}
-	salted := sha256.Sum256(append([]byte(tag), digest...)) // hash the digest, because the FSM's digest may reveal the state and have any length
+	// Hash the digest, because the FSM's digest may reveal the state and have any length.
+	salted := sha256.Sum256(append([]byte(tag), digest...))
 	return Answer{Scheme: scheme, Sum: salted[:]}
 }
 
-// Discard cancels and forgets the latest digest. The FSM's state then counts as unchecked until a comparison has judged it.
+// Discard cancels and forgets the latest digest. The FSM's state then counts as unchecked until a
+// comparison has judged it.
 func (d *Digester) Discard() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -112,8 +128,8 @@ func (d *Digester) Discard() {
 	d.isUnjudged.Store(true)
 }
 
-// Interrupt cancels and forgets the latest digest, and waits until its computation has ended. It does nothing on a nil
-// Digester.
+// Interrupt cancels and forgets the latest digest, and waits until its computation has ended. It
+// does nothing on a nil Digester.
 func (d *Digester) Interrupt() {
 	if d == nil {
 		return
@@ -123,7 +139,8 @@ func (d *Digester) Interrupt() {
 	}
 }
 
-// Close cancels the running digest computation and any that is started later. It does nothing on a nil Digester.
+// Close cancels the running digest computation and any that is started later. It does nothing on a
+// nil Digester.
 func (d *Digester) Close() {
 	if d == nil {
 		return
@@ -134,8 +151,8 @@ func (d *Digester) Close() {
 	d.Discard()
 }
 
-// Answer returns this server's digest for the comparison that tag identifies. The state machine must have reached the
-// comparison's log entry. Answer waits for the computation until ctx is done.
+// Answer returns this server's digest for the comparison that tag identifies. The state machine
+// must have reached the comparison's log entry. Answer waits for the computation until ctx is done.
 func (d *Digester) Answer(ctx context.Context, tag []byte) Answer {
 	d.mu.Lock()
 	j := d.latest
@@ -151,8 +168,8 @@ func (d *Digester) Answer(ctx context.Context, tag []byte) Answer {
 	}
 }
 
-// Judged records that the comparison identified by tag has a verdict. It reports whether the latest digest belongs to that
-// comparison.
+// Judged records that the comparison identified by tag has a verdict. It reports whether the latest
+// digest belongs to that comparison.
 func (d *Digester) Judged(tag []byte) bool {
 	if d == nil {
 		return false
@@ -167,6 +184,6 @@ func (d *Digester) Judged(tag []byte) bool {
 	return isLatest
 }
 
-// IsUnjudged reports whether the FSM's state still awaits the verdict of a comparison with the other servers. It is false
-// for a nil Digester.
+// IsUnjudged reports whether the FSM's state still awaits the verdict of a comparison with the
+// other servers. It is false for a nil Digester.
 func (d *Digester) IsUnjudged() bool { return d != nil && d.isUnjudged.Load() }

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// blockingSums counts the digest computations of some Digesters. Each computation blocks until the test releases it, even
-// if its context is cancelled.
+// blockingSums counts the digest computations of some Digesters. Each computation blocks until the
+// test releases it, even if its context is cancelled.
 type blockingSums struct {
 	captured, called, running atomic.Int32
 	release                   chan struct{}

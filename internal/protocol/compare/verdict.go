@@ -27,12 +27,13 @@ const (
 	ForDigest Wait = "digest" // the digest is being computed
 )
 
-// maxAsksForEntry limits how often a server is asked for its digest while it has not reached the comparison's log entry.
-// Such a server requests a new comparison once it has caught up.
+// maxAsksForEntry limits how often a server is asked for its digest while it has not reached the
+// comparison's log entry. Such a server requests a new comparison once it has caught up.
 const maxAsksForEntry = 10
 
-// Collect asks all members for their digests concurrently, and asks a member again while its answer has a Wait reason. The function
-// ask must block for a while before it returns such an answer. When ctx is done, Collect returns each member's last answer.
+// Collect asks all members for their digests concurrently, and asks a member again while its answer
+// has a Wait reason. The function ask must block for a while before it returns such an answer. When
+// ctx is done, Collect returns each member's last answer.
 func Collect[ID comparable](ctx context.Context, members []ID, ask func(context.Context, ID) (Answer, error)) map[ID]Answer {
 	answers := make([]Answer, len(members))
 	var wg sync.WaitGroup
@@ -65,7 +66,8 @@ func poll(ctx context.Context, ask func() (Answer, error)) (last Answer) {
 	return last
 }
 
-// Early returns a context that ends a little before ctx, so that there is time to report on the members that have answered.
+// Early returns a context that ends a little before ctx, so that there is time to report on the
+// members that have answered.
 func Early(ctx context.Context) (context.Context, context.CancelFunc) {
 	if deadline, ok := ctx.Deadline(); ok {
 		return context.WithDeadline(ctx, deadline.Add(-min(time.Until(deadline)/5, 5*time.Second)))
@@ -75,7 +77,10 @@ func Early(ctx context.Context) (context.Context, context.CancelFunc) {
 
 // Verdict is the result of a comparison.
 type Verdict[ID cmp.Ordered] struct {
-	Equal    [][]ID // the sets of members with equal digests, each sorted; the set with most voters is first
+	// Equal is the sets of members with equal digests, each sorted; the set with most voters is
+	// first.
+	Equal [][]ID
+
 	Missing  map[ID]string
 	Diverged []ID // the members outside Equal[0], if Equal[0] holds a majority of all voters
 
@@ -87,8 +92,8 @@ const otherScheme = "the server's digest has the scheme"
 // IsOtherScheme reports whether a reason in Verdict.Missing is that the member has another scheme.
 func IsOtherScheme(missing string) bool { return strings.HasPrefix(missing, otherScheme) }
 
-// Judge groups the members by their digests, and determines which members have diverged. Only digests of the same
-// scheme can be compared, so Judge uses the scheme that most voters have.
+// Judge groups the members by their digests, and determines which members have diverged. Only
+// digests of the same scheme can be compared, so Judge uses the scheme that most voters have.
 func Judge[ID cmp.Ordered](answers map[ID]Answer, voters []ID) (v Verdict[ID]) {
 	votes := func(set []ID) (n int) {
 		for _, id := range set {
@@ -98,8 +103,8 @@ func Judge[ID cmp.Ordered](answers map[ID]Answer, voters []ID) (v Verdict[ID]) {
 		}
 		return n
 	}
-	// split groups members by the key of their answers. It sorts the groups by their number of voters and then by size, largest
-	// first.
+	// split groups members by the key of their answers. It sorts the groups by their number of
+	// voters and then by size, largest first.
 	split := func(members []ID, key func(Answer) string) [][]ID {
 		sets := map[string][]ID{}
 		for _, id := range members {

@@ -10,10 +10,14 @@ import (
 
 func TestJudge(t *testing.T) {
 	for _, tt := range []struct {
-		name    string
-		answers string // the answers of the members a, b, c, …; "1x" is digest x of scheme 1, and "-" is no digest
-		voters  string
-		want    string // three lists: the sets of members with equal digests, the missing members, and the diverged members
+		name string
+
+		// answers is the answers of the members a, b, c, …; "1x" is digest x of scheme 1, and "-"
+		// is no digest.
+		answers string
+
+		voters string
+		want   string // three lists: the sets of members with equal digests, the missing members, and the diverged members
 	}{
 		{"all equal", "1x 1x 1x", "abc", "[[a b c]] [] []"},
 		{"one differs", "1y 1x 1x", "abc", "[[b c] [a]] [] [a]"},

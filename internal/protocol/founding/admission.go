@@ -1,5 +1,5 @@
-// Package founding decides whether a server without a log founds a cluster, joins one or waits. Its functions are pure.
-// The rule that they follow, R31, is in bootstrap.go of package raft.
+// Package founding decides whether a server without a log founds a cluster, joins one or waits. Its
+// functions are pure. The rule that they follow, R31, is in bootstrap.go of package raft.
 package founding
 
 import (
@@ -10,36 +10,44 @@ import (
 	"github.com/hashicorp/raft/internal/protocol/clusterid"
 )
 
-// Admission is the persistent record of whether a server started with JoinCluster may take part in the cluster. It is
-// immutable: each change creates a new value. A server started without JoinCluster has a nil Admission, and may always
-// take part.
+// Admission is the persistent record of whether a server started with JoinCluster may take part in
+// the cluster. It is immutable: each change creates a new value. A server started without
+// JoinCluster has a nil Admission, and may always take part.
 type Admission struct {
-	Number   uint64   // a random number that identifies this server's disk
-	Servers  []string // the sorted addresses passed to JoinCluster
-	Founders []uint64 // the random numbers that identify the disks of the cluster's founders, if known
-	Since    uint64   // the index of the configuration that admitted this server; 0 if none has
-	Term     uint64   `json:",omitempty"` // the term in which this server was admitted; 0 if it is not known
+	Number  uint64   // a random number that identifies this server's disk
+	Servers []string // the sorted addresses passed to JoinCluster
 
-	// Cluster is the cluster ID that the server learned when it was admitted, if any. It is stored under its own key (R38).
+	// Founders is the random numbers that identify the disks of the cluster's founders, if known.
+	Founders []uint64
+
+	Since uint64 // the index of the configuration that admitted this server; 0 if none has
+
+	// Term is the term in which this server was admitted; 0 if it is not known.
+	Term uint64 `json:",omitempty"`
+
+	// Cluster is the cluster ID that the server learned when it was admitted, if any. It is stored
+	// under its own key (R38).
 	Cluster clusterid.ID `json:"-"`
 }
 
-// isFounder reports whether this server is one of the cluster's original members and has not lost its disk since.
+// isFounder reports whether this server is one of the cluster's original members and has not lost
+// its disk since.
 func (a *Admission) isFounder() bool { return slices.Contains(a.Founders, a.Number) }
 
-// IsAdmitted reports whether a cluster was founded with this server, or a leader has admitted it. It is false for a
-// server that was started without JoinCluster.
+// IsAdmitted reports whether a cluster was founded with this server, or a leader has admitted it.
+// It is false for a server that was started without JoinCluster.
 func (a *Admission) IsAdmitted() bool { return a != nil && (a.isFounder() || a.Since > 0) }
 
-// MayVote reports whether the server may vote and campaign. caughtUp is the index through which the server is
-// known to have the cluster's log. A server that is not a founder must wait until its log includes the configuration that admitted it. By
-// then the log has every committed entry that the server may have acknowledged before losing an earlier disk.
+// MayVote reports whether the server may vote and campaign. caughtUp is the index through which the
+// server is known to have the cluster's log. A server that is not a founder must wait until its log
+// includes the configuration that admitted it. By then the log has every committed entry that the
+// server may have acknowledged before losing an earlier disk.
 func (a *Admission) MayVote(caughtUp uint64) bool {
 	return a == nil || a.isFounder() || a.Since > 0 && caughtUp >= a.Since
 }
 
-// Numbers returns the values that this server reports to others that want to found a cluster: the random number of its
-// disk, the hash of its address list, and the founders' disk numbers.
+// Numbers returns the values that this server reports to others that want to found a cluster: the
+// random number of its disk, the hash of its address list, and the founders' disk numbers.
 func (a *Admission) Numbers() []uint64 {
 	if a == nil {
 		return nil

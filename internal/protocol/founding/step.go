@@ -8,7 +8,8 @@ import (
 	"github.com/hashicorp/raft/internal/protocol/clusterid"
 )
 
-// Introduction is a server's report about itself to another server that wants to found or join a cluster.
+// Introduction is a server's report about itself to another server that wants to found or join a
+// cluster.
 type Introduction struct {
 	ID       string
 	Leader   string   // the ID of the leader that the server follows; empty if it has none
@@ -21,7 +22,8 @@ type Introduction struct {
 	Err      error        // not nil if the server did not respond
 }
 
-// Step is the next action of a server that is not in a cluster yet: found one, join one, or wait. Exactly one field is set.
+// Step is the next action of a server that is not in a cluster yet: found one, join one, or wait.
+// Exactly one field is set.
 type Step struct {
 	Found bool     // bootstrap a cluster in which all listed servers are voters
 	Enter []uint64 // take part as a founder of the existing cluster; the values are the disk numbers of its founders
@@ -29,16 +31,17 @@ type Step struct {
 	Wait  string   // keep waiting; the text says for what, and is logged after the words "waits for"
 }
 
-// NextStep decides whether a server without a log founds a cluster, joins one or waits. The arguments before and now hold
-// the listed servers' responses to the previous and the current poll. Both are in the order of the address list, and include
-// this server's own response. round counts the polls, so that each request for admission goes to another member.
+// NextStep decides whether a server without a log founds a cluster, joins one or waits. The
+// arguments before and now hold the listed servers' responses to the previous and the current poll.
+// Both are in the order of the address list, and include this server's own response. round counts
+// the polls, so that each request for admission goes to another member.
 func (a *Admission) NextStep(self string, before, now []Introduction, round int) Step {
 	var own clusterid.Tag
 	if i := slices.Index(a.Servers, self); i >= 0 {
 		own = now[i].Tag
 	}
-	// The cluster that admitted this server may have changed its cluster ID since. This server would then reject the cluster's
-	// messages, so it must be admitted again.
+	// The cluster that admitted this server may have changed its cluster ID since. This server
+	// would then reject the cluster's messages, so it must be admitted again.
 	isSuccessor := func(s Introduction) bool { return s.HasLog && own.Refuses(s.Tag, false) }
 	for _, s := range now {
 		if slices.Contains(s.Founders, a.Number) && (!a.isFounder() || isSuccessor(s) && s.Former == 0) {
@@ -66,9 +69,10 @@ func (a *Admission) NextStep(self string, before, now []Introduction, round int)
 	return Step{Found: true}
 }
 
-// followersOfOneLeader looks for a leader that is followed by a majority of the servers that have a log. It returns the
-// positions, in the slice now, of that leader's followers. Requiring a majority guards against a listed address that has
-// come to belong to another cluster. A server is not counted if another server's recovery has replaced its cluster ID.
+// followersOfOneLeader looks for a leader that is followed by a majority of the servers that have a
+// log. It returns the positions, in the slice now, of that leader's followers. Requiring a majority
+// guards against a listed address that has come to belong to another cluster. A server is not
+// counted if another server's recovery has replaced its cluster ID.
 func followersOfOneLeader(now []Introduction) (members []int) {
 	var counted []int
 	for i, s := range now {
@@ -90,9 +94,9 @@ func followersOfOneLeader(now []Introduction) (members []int) {
 	return members
 }
 
-// ClusterID returns the ID of the cluster that was founded with the given disk numbers, or 0 if no server reports a
-// final ID for that cluster. The answer of a server with a log is preferred: a founder that crashed before writing its
-// first entry may have founded the cluster a second time.
+// ClusterID returns the ID of the cluster that was founded with the given disk numbers, or 0 if no
+// server reports a final ID for that cluster. The answer of a server with a log is preferred: a
+// founder that crashed before writing its first entry may have founded the cluster a second time.
 func ClusterID(now []Introduction, founders []uint64) (id clusterid.ID) {
 	for _, s := range now {
 		if slices.Equal(s.Founders, founders) && s.Tag.Bound() != 0 && (s.HasLog || id == 0) {

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// The next step of a server without a log follows from the listed servers' responses in two rounds. In the table each
-// letter is one server's response:
+// The next step of a server without a log follows from the listed servers' responses in two rounds.
+// In the table each letter is one server's response:
 //
 //	.  has no log
 //	L  has a log, and follows the leader n9
@@ -62,7 +62,8 @@ func TestFoundingStep(t *testing.T) {
 		{1, "", "...", 0, "wait for all servers to confirm in a second round that they have no log"},
 		{1, "...", "...", 0, "found"},
 		{2, "...", "...", 0, "wait for a1, the first server on the join list, to found the cluster"},
-		{1, "..w", "...", 0, "wait for all servers to confirm in a second round that they have no log"}, // a3 may have voted between the rounds
+		// a3 may have voted between the rounds.
+		{1, "..w", "...", 0, "wait for all servers to confirm in a second round that they have no log"},
 		{1, "..L", "...", 0, "wait for all servers to confirm in a second round that they have no log"},
 		{1, "..x", "...", 0, "wait for all servers to confirm in a second round that they have no log"},
 		{1, "..x", "..x", 0, "wait for an answer from a3: silence"},
@@ -80,8 +81,10 @@ func TestFoundingStep(t *testing.T) {
 		{12, "Fwx", "Fwx", 0, "ask a1"},     // a founder has lost its disk
 		{2, "Ff.", "Ff.", 0, "wait for the leader"},
 		{2, "LL.", "L..", 7, "wait for the leader"},
-		{1, "f..", "f..", 0, "found"},               // the server crashed while bootstrapping the cluster
-		{1, "ff.", "f.F", 0, "wait for the leader"}, // same crash, but another server already has the log
+		// The server crashed while bootstrapping the cluster.
+		{1, "f..", "f..", 0, "found"},
+		// Same crash, but another server already has the log.
+		{1, "ff.", "f.F", 0, "wait for the leader"},
 	} {
 		servers := list[:len(tt.now)]
 		a := &Admission{Number: uint64(tt.self), Servers: servers, Since: tt.since}

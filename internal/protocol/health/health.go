@@ -77,7 +77,8 @@ const (
 	// All is the set of all conditions.
 	All = end - 1
 
-	// Preferences only rank the servers that could lead. They are no problems, and are not reported.
+	// Preferences only rank the servers that could lead. They are no problems, and are not
+	// reported.
 	Preferences = AvoidsLeadership | DiskStalled
 
 	// Notices are reported, but need no action at once. A server that has no others is well.
@@ -146,7 +147,8 @@ var takers = func() (takers [2 * Return]Conditions) {
 	return takers
 }()
 
-// SlowWrite is the usual duration of a write above which a disk is slow. Tests on real disks raise it.
+// SlowWrite is the usual duration of a write above which a disk is slow. Tests on real disks raise
+// it.
 var SlowWrite = 100 * time.Millisecond
 
 // If returns c if holds is true, and otherwise no condition.

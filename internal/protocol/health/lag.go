@@ -2,11 +2,12 @@ package health
 
 import "time"
 
-// Late is how long an entry may wait for a follower or a state machine before a client would notice.
+// Late is how long an entry may wait for a follower or a state machine before a client would
+// notice.
 const Late = 5 * time.Second
 
-// Lag finds out whether entries wait long for a follower or a state machine. It times one entry after
-// the other, so the number of waiting entries plays no part.
+// Lag finds out whether entries wait long for a follower or a state machine. It times one entry
+// after the other, so the number of waiting entries plays no part.
 type Lag struct {
 	index   uint64    // the entry that is being timed
 	since   time.Time // when that entry began to wait

@@ -1,5 +1,6 @@
-// Package landmark tells whether two servers' logs belong to the same cluster, by comparing the checksums of a sample of
-// their entries (R33). The comparison needs no cluster ID, so it also works with servers of earlier releases.
+// Package landmark tells whether two servers' logs belong to the same cluster, by comparing the
+// checksums of a sample of their entries (R33). The comparison needs no cluster ID, so it also
+// works with servers of earlier releases.
 package landmark
 
 import (
@@ -9,26 +10,30 @@ import (
 	"slices"
 )
 
-// Mark holds the index, term and checksum of a log entry. With term 0 it holds the index and checksum of a configuration.
+// Mark holds the index, term and checksum of a log entry. With term 0 it holds the index and
+// checksum of a configuration.
 type Mark struct{ Index, Term, Sum uint64 }
 
 var table = crc64.MakeTable(crc64.ECMA)
 
-// Of returns the Mark (index, term and checksum) of a log entry or a configuration with the given data.
+// Of returns the Mark (index, term and checksum) of a log entry or a configuration with the given
+// data.
 func Of(index, term uint64, data []byte) Mark { return Mark{index, term, crc64.Checksum(data, table)} }
 
 const (
-	// Dense is how many of the newest log entries a sample includes without gaps. Before those entries the sample thins out:
-	// each sampled entry is twice as far from the end of the log as the previous one.
+	// Dense is how many of the newest log entries a sample includes without gaps. Before those
+	// entries the sample thins out: each sampled entry is twice as far from the end of the log as
+	// the previous one.
 	Dense = 32
 
 	// MaxBytes limits how many bytes of entries are read for one sample.
 	MaxBytes = 1 << 20
 )
 
-// Sample returns a sample of a log as a flat list of numbers: the Mark (index, term and checksum) of a configuration, and
-// then the Marks of some entries up to the index last, newest first. read returns the Mark and the size of the entry at an
-// index, or false if that entry is missing or unreadable.
+// Sample returns a sample of a log as a flat list of numbers: the Mark (index, term and checksum)
+// of a configuration, and then the Marks of some entries up to the index last, newest first. read
+// returns the Mark and the size of the entry at an index, or false if that entry is missing or
+// unreadable.
 func Sample(configuration Mark, last uint64, read func(index uint64) (m Mark, size int, ok bool)) []uint64 {
 	numbers := []uint64{configuration.Index, configuration.Term, configuration.Sum}
 	total := 0
@@ -56,17 +61,18 @@ func Parse(numbers []uint64) (marks []Mark) {
 	return marks
 }
 
-// ErrForeignLog reports that another server's log has an entry with the same index and term as a local entry, but different
-// data.
+// ErrForeignLog reports that another server's log has an entry with the same index and term as a
+// local entry, but different data.
 var ErrForeignLog = errors.New("the server's log belongs to another cluster")
 
-// Recognize returns an error unless a sample of another server's log shows that the log belongs to this cluster (R33).
-// theirs is the sample, entry reads the local log, last is the local log's last index, and configurations are the marks
-// of the locally known configurations.
+// Recognize returns an error unless a sample of another server's log shows that the log belongs to
+// this cluster (R33). theirs is the sample, entry reads the local log, last is the local log's last
+// index, and configurations are the marks of the locally known configurations.
 //
-// Within a cluster, index and term identify an entry, and logs that share an entry are equal up to it. So one shared entry
-// is proof enough. The first entry of a log is an exception, since any server can be bootstrapped the same way. If the
-// local log has compacted all the sampled entries, it is enough that the sampled configuration is in configurations.
+// Within a cluster, index and term identify an entry, and logs that share an entry are equal up to
+// it. So one shared entry is proof enough. The first entry of a log is an exception, since any
+// server can be bootstrapped the same way. If the local log has compacted all the sampled entries,
+// it is enough that the sampled configuration is in configurations.
 func Recognize(theirs []Mark, entry func(index uint64) (m Mark, size int, ok bool), configurations []Mark, last uint64) error {
 	shared, compared, configured := false, false, false
 	newest := uint64(0)

@@ -7,10 +7,12 @@ import (
 	"testing"
 )
 
-// Another server's log belongs to this cluster if the two logs share an entry. The other log is rejected if it has an
-// entry with the same index and term as a local entry, but with different data (R33).
+// Another server's log belongs to this cluster if the two logs share an entry. The other log is
+// rejected if it has an entry with the same index and term as a local entry, but with different
+// data (R33).
 func TestRecognize(t *testing.T) {
-	marks := func(text string) (all []Mark) { // each word is INDEX@TERM:DATA for an entry, or INDEX:DATA for a configuration
+	// Each word is INDEX@TERM:DATA for an entry, or INDEX:DATA for a configuration.
+	marks := func(text string) (all []Mark) {
 		for word := range strings.FieldsSeq(text) {
 			id, data, _ := strings.Cut(word, ":")
 			index, term, _ := strings.Cut(id, "@")

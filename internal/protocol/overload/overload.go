@@ -17,7 +17,8 @@ import "time"
 
 const (
 	// A batch has Config.MaxAppendEntries entries, and at least minBatch. hashicorp/raft queues 128
-	// batches for its FSM, besides the batch that is being applied and the one that waits for a place.
+	// batches for its FSM, besides the batch that is being applied and the one that waits for a
+	// place.
 	minBatch      = 64
 	heldBatches   = 130
 	batchesToDisk = 4
@@ -89,6 +90,6 @@ func (l *Limit) Room(queued int) int {
 // Applied returns the applied index of the observed log.
 func (l *Limit) Applied() uint64 { return l.log.Applied }
 
-// IsRationing reports whether Room has found the allowance used up by commands that are not committed
-// yet. Callers then wait for the leader's next write, which should not be delayed.
+// IsRationing reports whether Room has found the allowance used up by commands that are not
+// committed yet. Callers then wait for the leader's next write, which should not be delayed.
 func (l *Limit) IsRationing() bool { return l.isRationing }

@@ -6,29 +6,33 @@ import (
 	"time"
 )
 
-// Pace times the leader's batches, so that they are as large as the load allows. No proposal waits much longer than
-// it takes to commit the batch in flight. Pace has no settings.
+// Pace times the leader's batches, so that they are as large as the load allows. No proposal waits
+// much longer than it takes to commit the batch in flight. Pace has no settings.
 //
-// The rate of small writes is limited by the rate of fsyncs, so each batch should include every client. But
-// clients that wait for a response before they propose again tend to split into groups that alternate, each
-// waiting for the other's batch. So when fsync dominates the latency of a write:
+// The rate of small writes is limited by the rate of fsyncs, so each batch should include every
+// client. But clients that wait for a response before they propose again tend to split into groups
+// that alternate, each waiting for the other's batch. So when fsync dominates the latency of a
+// write:
 //
-//   - The leader starts no batch while any entry is uncommitted, so that no disk is busy with a small batch
-//     when a large one arrives. It waits only for a few of its own fsync times, so distant followers do not
-//     stall it (hold).
-//   - Once everything is committed, the leader waits half an fsync time for the same clients to propose again
-//     and join the queued proposals (gather). The wait ends early once those proposals have arrived. If they
-//     do not arrive in time, the leader skips the wait more and more often.
+//   - The leader starts no batch while any entry is uncommitted, so that no disk is busy with a
+//     small batch when a large one arrives. It waits only for a few of its own fsync times, so
+//     distant followers do not stall it (hold).
+//   - Once everything is committed, the leader waits half an fsync time for the same clients to
+//     propose again and join the queued proposals (gather). The wait ends early once those
+//     proposals have arrived. If they do not arrive in time, the leader skips the wait more and
+//     more often.
 //
-// When fsync is a small part of the latency, batches are pipelined: the leader starts one when its disk is idle
-// and there are at least as many queued proposals as uncommitted entries.
+// When fsync is a small part of the latency, batches are pipelined: the leader starts one when its
+// disk is idle and there are at least as many queued proposals as uncommitted entries.
 //
-// When the network dominates the latency, the leader spreads its batches evenly over the round trip.
+// When the network dominates the latency, the leader spreads its batches evenly over the round
+// trip.
 //
-// A lone proposal is never delayed in order to fill a batch. It waits only for the proposals before it.
+// A lone proposal is never delayed in order to fill a batch. It waits only for the proposals before
+// it.
 type Pace struct {
-	// Network is the round trip to the nearest majority, without any disk. The caller leaves it at 0
-	// unless that majority is distant and takes many requests at a time.
+	// Network is the round trip to the nearest majority, without any disk. The caller leaves it at
+	// 0 unless that majority is distant and takes many requests at a time.
 	Network time.Duration
 
 	flush time.Duration // how long the last batch took on this node's disk
@@ -43,8 +47,9 @@ type Pace struct {
 }
 
 const (
-	// A write counts as disk-bound if its commit latency is at most slowFlushes times the duration of a local fsync. The
-	// factor is this high because a commit takes about five fsync times when seven servers share one disk.
+	// A write counts as disk-bound if its commit latency is at most slowFlushes times the duration
+	// of a local fsync. The factor is this high because a commit takes about five fsync times when
+	// seven servers share one disk.
 	slowFlushes = 6
 
 	// Up to batchesPerTrip batches are spread over a round trip, at least minSpacing apart. Closer
@@ -55,15 +60,17 @@ const (
 	minHold = time.Millisecond // the resolution of timers
 	maxSkip = 127
 
-	// maxGather caps the wait for clients, which would otherwise be seconds after one stalled fsync.
+	// maxGather caps the wait for clients, which would otherwise be seconds after one stalled
+	// fsync.
 	maxGather = 50 * time.Millisecond
 )
 
-// Never is an unreachable threshold of queued proposals: it tells the leader not to start a batch yet.
+// Never is an unreachable threshold of queued proposals: it tells the leader not to start a batch
+// yet.
 const Never = math.MaxInt
 
-// Enough returns how many proposals must be queued for the leader to start a batch. uncommitted is the number
-// of uncommitted entries, and writing is true while the local disk is busy with a batch.
+// Enough returns how many proposals must be queued for the leader to start a batch. uncommitted is
+// the number of uncommitted entries, and writing is true while the local disk is busy with a batch.
 func (p *Pace) Enough(now time.Time, uncommitted int, writing bool) int {
 	switch {
 	case uncommitted == 0 && now.Before(p.gather):
@@ -81,8 +88,8 @@ func (p *Pace) Enough(now time.Time, uncommitted int, writing bool) int {
 	}
 }
 
-// Deadline returns when the leader's current wait before starting a batch expires, or zero if no timed wait is
-// in force. uncommitted is the number of uncommitted entries.
+// Deadline returns when the leader's current wait before starting a batch expires, or zero if no
+// timed wait is in force. uncommitted is the number of uncommitted entries.
 func (p *Pace) Deadline(now time.Time, uncommitted int) time.Time {
 	at := p.hold
 	if uncommitted == 0 {
@@ -106,9 +113,9 @@ func (p *Pace) networkBound() bool {
 	return p.Network > 0 && 2*p.flush <= p.Network && p.span <= 2*p.Network
 }
 
-// Written sets how long the leader's next batch may wait for the previous one to commit. took is the time that the local
-// disk needed to store the previous batch, uncommitted is the number of uncommitted entries, and waiting is the number of
-// queued proposals.
+// Written sets how long the leader's next batch may wait for the previous one to commit. took is
+// the time that the local disk needed to store the previous batch, uncommitted is the number of
+// uncommitted entries, and waiting is the number of queued proposals.
 func (p *Pace) Written(now time.Time, took time.Duration, uncommitted, waiting int) {
 	p.flush, p.hold = took, time.Time{}
 	switch {
@@ -119,17 +126,17 @@ func (p *Pace) Written(now time.Time, took time.Duration, uncommitted, waiting i
 	}
 }
 
-// Hurry shortens the wait of the next batch as far as timers allow, because callers are blocked until
-// that batch is written.
+// Hurry shortens the wait of the next batch as far as timers allow, because callers are blocked
+// until that batch is written.
 func (p *Pace) Hurry(now time.Time) {
 	if soon := now.Add(minHold); soon.Before(p.hold) {
 		p.hold = soon
 	}
 }
 
-// Committed decides, after n proposals have committed, whether the leader delays its next batch so that their
-// clients can propose again. took is the commit latency of the last proposal, uncommitted the number of entries
-// still uncommitted, and waiting the number of queued proposals.
+// Committed decides, after n proposals have committed, whether the leader delays its next batch so
+// that their clients can propose again. took is the commit latency of the last proposal,
+// uncommitted the number of entries still uncommitted, and waiting the number of queued proposals.
 func (p *Pace) Committed(now time.Time, took time.Duration, n, uncommitted, waiting int) {
 	p.span = took
 	switch {
@@ -141,9 +148,9 @@ func (p *Pace) Committed(now time.Time, took time.Duration, n, uncommitted, wait
 	}
 }
 
-// Took tells p that the leader has started a batch of n proposals, which ends any wait for clients. If the leader was
-// waiting for more than n proposals, the wait has not paid off. Took then doubles the number of batches that start without
-// such a wait.
+// Took tells p that the leader has started a batch of n proposals, which ends any wait for clients.
+// If the leader was waiting for more than n proposals, the wait has not paid off. Took then doubles
+// the number of batches that start without such a wait.
 func (p *Pace) Took(n int) {
 	if p.gather.IsZero() {
 		return

@@ -7,7 +7,8 @@ import (
 
 const ms = time.Millisecond
 
-// When fsync dominates the latency of a write, the leader starts no batch while earlier entries are uncommitted.
+// When fsync dominates the latency of a write, the leader starts no batch while earlier entries are
+// uncommitted.
 func TestPaceDiskBound(t *testing.T) {
 	now := time.Now()
 	var p Pace
@@ -56,8 +57,8 @@ func TestPaceAfterStall(t *testing.T) {
 	}
 }
 
-// When fsync is a small part of the latency, the leader starts a batch as soon as the number of queued proposals reaches
-// the number of uncommitted proposals.
+// When fsync is a small part of the latency, the leader starts a batch as soon as the number of
+// queued proposals reaches the number of uncommitted proposals.
 func TestPaceNotDiskBound(t *testing.T) {
 	now := time.Now()
 	var p Pace
@@ -72,9 +73,9 @@ func TestPaceNotDiskBound(t *testing.T) {
 	}
 }
 
-// The leader may delay a batch to give clients time to send more proposals. If no proposals arrive in time, the leader
-// delays batches less and less often. As soon as one delay does collect the proposals, the leader goes back to delaying
-// every batch.
+// The leader may delay a batch to give clients time to send more proposals. If no proposals arrive
+// in time, the leader delays batches less and less often. As soon as one delay does collect the
+// proposals, the leader goes back to delaying every batch.
 func TestPaceFutileWaits(t *testing.T) {
 	now := time.Now()
 	p := Pace{flush: ms}
@@ -96,7 +97,8 @@ func TestPaceFutileWaits(t *testing.T) {
 	}
 }
 
-// When the network dominates the latency, batches are spread over the round trip, unless commits are late.
+// When the network dominates the latency, batches are spread over the round trip, unless commits
+// are late.
 func TestPaceNetworkBound(t *testing.T) {
 	for _, tt := range []struct{ network, flush, span, wait time.Duration }{
 		{64 * ms, ms / 2, 65 * ms, 3 * ms / 2},

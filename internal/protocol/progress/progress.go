@@ -1,16 +1,18 @@
-// Package progress tracks how much of the leader's log a follower has, and decides what to send next.
+// Package progress tracks how much of the leader's log a follower has, and decides what to send
+// next.
 //
-// The leader probes a follower with one request at a time until it finds the last common entry. It steps back
-// by doubling distances and then bisects, so the number of round trips is logarithmic in the divergence. It
-// then streams entries, limited by bytes and by a window of requests. A follower that needs compacted entries
-// gets a snapshot. A follower that has lost its disk is detected even in an idle cluster: its heartbeat
-// responses report a last index below what it acknowledged, and the leader probes again (Distrust).
+// The leader probes a follower with one request at a time until it finds the last common entry. It
+// steps back by doubling distances and then bisects, so the number of round trips is logarithmic in
+// the divergence. It then streams entries, limited by bytes and by a window of requests. A follower
+// that needs compacted entries gets a snapshot. A follower that has lost its disk is detected even
+// in an idle cluster: its heartbeat responses report a last index below what it acknowledged, and
+// the leader probes again (Distrust).
 package progress
 
 import "fmt"
 
-// Progress is the leader's view of one follower's log. It is a state machine without side effects; package raft
-// sends the requests that it calls for.
+// Progress is the leader's view of one follower's log. It is a state machine without side effects;
+// package raft sends the requests that it calls for.
 //
 //	            acked                       probing:   one request at a time
 //	probing ───────────► streaming          streaming: a window of requests
@@ -28,21 +30,24 @@ type Progress struct {
 	bytes    int // the total size of the entries in unanswered requests
 	Window   int // how many requests may be unanswered while streaming
 
-	// Fetching is true while the replicator reads a request's entries from the store, so that their number is
-	// not known yet.
+	// Fetching is true while the replicator reads a request's entries from the store, so that their
+	// number is not known yet.
 	Fetching bool
 
-	// Epoch is incremented whenever probing restarts. The search for the last common entry ignores responses to requests of
-	// an earlier epoch.
+	// Epoch is incremented whenever probing restarts. The search for the last common entry ignores
+	// responses to requests of an earlier epoch.
 	Epoch int
 
-	// These fields track the search for the last common entry. ceiling is the highest index that may still match. step
-	// is how far the last probe moved back, and doubles with each rejection. Once a probe matches below ceiling, the
-	// search bisects.
+	// These fields track the search for the last common entry. ceiling is the highest index that
+	// may still match. step is how far the last probe moved back, and doubles with each rejection.
+	// Once a probe matches below ceiling, the search bisects.
 	ceiling   uint64
 	step      uint64
 	Searching bool
-	climbed   bool // the search has already moved above Match once, after the follower rejected a probe at Match
+
+	// climbed is true if the search has already moved above Match once, after the follower rejected
+	// a probe at Match.
+	climbed bool
 
 	SentCommit uint64 // the highest commit index sent to the follower
 }
@@ -65,22 +70,25 @@ func (p *Progress) String() string {
 }
 
 const (
-	// windowBytes limits the total size in bytes of the entries in unanswered requests to one follower.
+	// windowBytes limits the total size in bytes of the entries in unanswered requests to one
+	// follower.
 	windowBytes = 16 << 20
 
-	// searchSlack ends the search for the last common entry early. Once the search has narrowed to this many entries,
-	// resending them is cheaper than further probes.
+	// searchSlack ends the search for the last common entry early. Once the search has narrowed to
+	// this many entries, resending them is cheaper than further probes.
 	searchSlack = 64
 )
 
-// New returns the leader's initial replication state for a follower. The leader's first request will probe whether the
-// follower has the entry at index last. window limits the number of unanswered requests.
+// New returns the leader's initial replication state for a follower. The leader's first request
+// will probe whether the follower has the entry at index last. window limits the number of
+// unanswered requests.
 func New(last uint64, window int) Progress {
 	return Progress{Next: last + 1, ceiling: last, Window: window}
 }
 
-// Wants reports whether the leader should send a request now. That request may be a probe, or may carry entries up to the
-// index last. If tellCommit is set, a new commit index is also a reason to send one.
+// Wants reports whether the leader should send a request now. That request may be a probe, or may
+// carry entries up to the index last. If tellCommit is set, a new commit index is also a reason to
+// send one.
 func (p *Progress) Wants(last uint64, tellCommit bool) bool {
 	switch p.State {
 	case Probing:
@@ -92,15 +100,15 @@ func (p *Progress) Wants(last uint64, tellCommit bool) bool {
 	}
 }
 
-// ProbesEmpty reports whether the next request should carry no entries, because the leader is still searching
-// for the last common entry.
+// ProbesEmpty reports whether the next request should carry no entries, because the leader is still
+// searching for the last common entry.
 func (p *Progress) ProbesEmpty() bool { return p.State == Probing && p.Searching && p.Next > 1 }
 
 // Unanswered is how many bytes of entries are in requests that have not been answered.
 func (p *Progress) Unanswered() int { return p.bytes }
 
-// Sent counts an AppendEntries request as in flight, given the number and total size of its entries and its
-// commit index. While streaming it advances the next index to send.
+// Sent counts an AppendEntries request as in flight, given the number and total size of its entries
+// and its commit index. While streaming it advances the next index to send.
 func (p *Progress) Sent(entries, bytes int, commit uint64) {
 	p.Inflight++
 	p.bytes += bytes
@@ -110,9 +118,9 @@ func (p *Progress) Sent(entries, bytes int, commit uint64) {
 	}
 }
 
-// Fetched records that a request's entries have been read from the log store. Its arguments are the number of entries,
-// their total size, and the request's commit index. Fetched counts the bytes as in flight and, while streaming, advances
-// the next index to send.
+// Fetched records that a request's entries have been read from the log store. Its arguments are the
+// number of entries, their total size, and the request's commit index. Fetched counts the bytes as
+// in flight and, while streaming, advances the next index to send.
 func (p *Progress) Fetched(entries, bytes int, commit uint64) {
 	p.Fetching = false
 	p.SentCommit = max(p.SentCommit, commit)
@@ -122,9 +130,9 @@ func (p *Progress) Fetched(entries, bytes int, commit uint64) {
 	}
 }
 
-// Acked handles a successful AppendEntries response: it raises the follower's match index to match and, after a
-// probe, chooses the next probe or starts streaming. bytes is the size of the request's entries, and epoch the
-// value of p.Epoch when it was sent.
+// Acked handles a successful AppendEntries response: it raises the follower's match index to match
+// and, after a probe, chooses the next probe or starts streaming. bytes is the size of the
+// request's entries, and epoch the value of p.Epoch when it was sent.
 func (p *Progress) Acked(match uint64, bytes, epoch int) {
 	p.Replied(bytes)
 	if match > p.Match {
@@ -141,10 +149,11 @@ func (p *Progress) Acked(match uint64, bytes, epoch int) {
 	p.State, p.Searching, p.step, p.Next = Streaming, false, 0, p.Match+1
 }
 
-// Rejected handles a rejected AppendEntries request. It chooses the next index to probe, or returns true if the follower
-// needs a snapshot. prev is the request's PrevLogEntry, and hint is the last index that the follower has reported. bytes
-// is the size of the request's entries. epoch is the value that p.Epoch had when the request was sent. The leader knows
-// the terms of the entries from floor to last.
+// Rejected handles a rejected AppendEntries request. It chooses the next index to probe, or returns
+// true if the follower needs a snapshot. prev is the request's PrevLogEntry, and hint is the last
+// index that the follower has reported. bytes is the size of the request's entries. epoch is the
+// value that p.Epoch had when the request was sent. The leader knows the terms of the entries from
+// floor to last.
 func (p *Progress) Rejected(prev, hint uint64, bytes, epoch int, floor, last uint64) (needsSnapshot bool) {
 	p.Replied(bytes)
 	if epoch != p.Epoch {
@@ -153,8 +162,8 @@ func (p *Progress) Rejected(prev, hint uint64, bytes, epoch int, floor, last uin
 	switch {
 	case prev > max(p.Match, floor):
 	case prev <= p.Match && hint > prev && !p.climbed:
-		// The follower has compacted the entry that it acknowledged, so its log is ahead of Match. Search
-		// upward.
+		// The follower has compacted the entry that it acknowledged, so its log is ahead of Match.
+		// Search upward.
 		p.Epoch++
 		p.State, p.Searching, p.step, p.climbed = Probing, true, 1, true
 		p.ceiling = min(hint, last)
@@ -178,8 +187,8 @@ func (p *Progress) Rejected(prev, hint uint64, bytes, epoch int, floor, last uin
 	return false
 }
 
-// bisect takes one step of the binary search for the last entry that leader and follower share: the next probe
-// is halfway between the known match and the highest possible one.
+// bisect takes one step of the binary search for the last entry that leader and follower share: the
+// next probe is halfway between the known match and the highest possible one.
 func (p *Progress) bisect() {
 	p.step = 0
 	p.probeAt(p.Match + (p.ceiling-p.Match+1)/2)
@@ -187,8 +196,8 @@ func (p *Progress) bisect() {
 
 func (p *Progress) probeAt(prev uint64) { p.Next = prev + 1 }
 
-// Failed forgets all requests in flight to the follower, whose responses will never arrive, and falls back from
-// streaming to probing.
+// Failed forgets all requests in flight to the follower, whose responses will never arrive, and
+// falls back from streaming to probing.
 func (p *Progress) Failed() {
 	p.Inflight, p.bytes, p.Fetching = 0, 0, false
 	p.Epoch++
@@ -199,10 +208,10 @@ func (p *Progress) Failed() {
 	}
 }
 
-// Distrust resets the follower's match index to 0. The follower may still have most entries, so probing restarts at index
-// prev, unless a snapshot is being sent. The probes carry entries, so they can overwrite conflicting entries in the
-// follower's log. This matters for a hashicorp/raft follower, which keeps a deposed leader's entries even after installing
-// a snapshot.
+// Distrust resets the follower's match index to 0. The follower may still have most entries, so
+// probing restarts at index prev, unless a snapshot is being sent. The probes carry entries, so
+// they can overwrite conflicting entries in the follower's log. This matters for a hashicorp/raft
+// follower, which keeps a deposed leader's entries even after installing a snapshot.
 func (p *Progress) Distrust(prev uint64) {
 	p.Match = 0
 	if p.State != Installing {
@@ -216,15 +225,15 @@ func (p *Progress) Install() {
 	p.Epoch++
 }
 
-// Installed raises the follower's match index to the index of the snapshot that it has installed, and resumes
-// probing from there.
+// Installed raises the follower's match index to the index of the snapshot that it has installed,
+// and resumes probing from there.
 func (p *Progress) Installed(index uint64) {
 	p.Match = max(p.Match, index)
 	p.Restart(p.Match)
 }
 
-// Restart makes the leader probe the follower's log again, one request at a time. The first probe asks whether the
-// follower has the entry at prev.
+// Restart makes the leader probe the follower's log again, one request at a time. The first probe
+// asks whether the follower has the entry at prev.
 func (p *Progress) Restart(prev uint64) {
 	p.State = Probing
 	p.Epoch++

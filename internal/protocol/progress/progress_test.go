@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// do applies an event, written as text such as "sent 2", to p. A response belongs to the current epoch unless the text
-// begins with "late".
+// do applies an event, written as text such as "sent 2", to p. A response belongs to the current
+// epoch unless the text begins with "late".
 func (p *Progress) do(t *testing.T, event string) {
 	t.Helper()
 	late, epoch := "", p.Epoch
@@ -29,7 +29,9 @@ func (p *Progress) do(t *testing.T, event string) {
 		p.Fetched(int(a), 10*int(a), 0)
 	case "acked2": // the arguments are the match index and the request's number of entries
 		p.Acked(a, 10*int(b), epoch)
-	case "rejected2": // the arguments are the request's previous index and the follower's last index; the leader has entries 2 to 1,000,000
+	case "rejected2":
+		// The arguments are the request's previous index and the follower's last index; the leader
+		// has entries 2 to 1,000,000.
 		if p.Rejected(a, b, 0, epoch, 2, 1_000_000) {
 			p.Install()
 		}
@@ -44,9 +46,9 @@ func (p *Progress) do(t *testing.T, event string) {
 	}
 }
 
-// Progress moves through the expected states for sequences of events. The leader's log ends at index 20, and the leader
-// can probe no lower than index 2 (the floor). Each step gives an event, the state afterwards, and whether a request
-// should be sent.
+// Progress moves through the expected states for sequences of events. The leader's log ends at
+// index 20, and the leader can probe no lower than index 2 (the floor). Each step gives an event,
+// the state afterwards, and whether a request should be sent.
 func TestProgress(t *testing.T) {
 	type step struct {
 		event string
@@ -86,7 +88,8 @@ func TestProgress(t *testing.T) {
 			{"sent 0", "probing match=0 next=14 inflight=1", false},
 			{"rejected 13 99", "probing match=0 next=6 inflight=0", true},
 			{"sent 0", "probing match=0 next=6 inflight=1", false},
-			{"rejected 5 99", "probing match=0 next=3 inflight=0", true}, // the search has reached the floor
+			// The search has reached the floor.
+			{"rejected 5 99", "probing match=0 next=3 inflight=0", true},
 			{"sent 0", "probing match=0 next=3 inflight=1", false},
 			{"rejected 2 99", "installing match=0 next=3 inflight=0", false},
 		}},
@@ -120,7 +123,8 @@ func TestProgress(t *testing.T) {
 			{"sent 2", "streaming match=9 next=12 inflight=1", true},
 			{"sent 2", "streaming match=9 next=14 inflight=2", false},
 			{"rejected 11 10", "probing match=9 next=11 inflight=1", false},
-			{"late rejected 13 10", "probing match=9 next=11 inflight=0", true}, // a stale rejection changes nothing
+			// A stale rejection changes nothing.
+			{"late rejected 13 10", "probing match=9 next=11 inflight=0", true},
 		}},
 		{"a late answer does not end a search", []step{
 			{"restart 9", "probing match=0 next=10 inflight=0", true},
@@ -187,8 +191,8 @@ func TestProgress(t *testing.T) {
 	}
 }
 
-// Wants asks for a request when there are entries or a commit index to send, but only within the limits on requests and
-// bytes in flight.
+// Wants asks for a request when there are entries or a commit index to send, but only within the
+// limits on requests and bytes in flight.
 func TestProgressWants(t *testing.T) {
 	for _, tt := range []struct {
 		name       string
@@ -211,8 +215,8 @@ func TestProgressWants(t *testing.T) {
 	}
 }
 
-// While the leader searches for the last common entry, its probes carry no entries, except for a probe at the very
-// start of the log.
+// While the leader searches for the last common entry, its probes carry no entries, except for a
+// probe at the very start of the log.
 func TestProgressProbesEmpty(t *testing.T) {
 	p := New(20, 4)
 	if p.ProbesEmpty() {
@@ -245,13 +249,15 @@ func TestProgressSentCommit(t *testing.T) {
 	}
 }
 
-// walkRequest is a request that is in flight during one of the random event sequences of TestProgressInvariant.
+// walkRequest is a request that is in flight during one of the random event sequences of
+// TestProgressInvariant.
 type walkRequest struct {
 	prev           uint64
 	entries, epoch int
 }
 
-// Random sequences of events, with arbitrary hints from the follower, never break the invariants of Progress.
+// Random sequences of events, with arbitrary hints from the follower, never break the invariants of
+// Progress.
 func TestProgressInvariant(t *testing.T) {
 	const last, floor = 40, 5
 	for seed := range uint64(3000) {
@@ -314,8 +320,8 @@ func TestProgressInvariant(t *testing.T) {
 	}
 }
 
-// search simulates a leader that probes a follower to find the last entry that their logs have in common. It returns the
-// number of round trips, and the previous-entry index of the last probe.
+// search simulates a leader that probes a follower to find the last entry that their logs have in
+// common. It returns the number of round trips, and the previous-entry index of the last probe.
 func search(t *testing.T, last, floor, common uint64, hint func() uint64) (trips int, prev uint64) {
 	t.Helper()
 	p := New(last, 4)
@@ -349,8 +355,8 @@ func search(t *testing.T, last, floor, common uint64, hint func() uint64) (trips
 	return trips, prev
 }
 
-// When a follower's log has diverged, the leader finds the last common entry in a logarithmic number of round trips. The
-// leader needs no snapshot, and resends few entries.
+// When a follower's log has diverged, the leader finds the last common entry in a logarithmic
+// number of round trips. The leader needs no snapshot, and resends few entries.
 func TestProgressSearch(t *testing.T) {
 	for seed := range uint64(3000) {
 		rng := rand.New(rand.NewPCG(seed, 0))
@@ -372,8 +378,8 @@ func TestProgressSearch(t *testing.T) {
 	}
 }
 
-// If a follower merely lags behind, the leader finds the end of the follower's log in two round trips. The leader uses
-// the last index that the follower reports in its rejection.
+// If a follower merely lags behind, the leader finds the end of the follower's log in two round
+// trips. The leader uses the last index that the follower reports in its rejection.
 func TestProgressSearchBehind(t *testing.T) {
 	for _, follower := range []uint64{0, 1, 500, 999_999} {
 		trips, prev := search(t, 1_000_000, 0, follower, func() uint64 { return follower })
@@ -383,8 +389,8 @@ func TestProgressSearchBehind(t *testing.T) {
 	}
 }
 
-// The search for the last common entry ends in a logarithmic number of round trips even if the follower reports wrong
-// last indexes.
+// The search for the last common entry ends in a logarithmic number of round trips even if the
+// follower reports wrong last indexes.
 func TestProgressSearchHostileHints(t *testing.T) {
 	for seed := range uint64(2000) {
 		rng := rand.New(rand.NewPCG(seed, 0))
@@ -400,7 +406,8 @@ func TestProgressSearchHostileHints(t *testing.T) {
 	}
 }
 
-// A new search for the last common entry starts with a step of one, however far an earlier search had stepped back.
+// A new search for the last common entry starts with a step of one, however far an earlier search
+// had stepped back.
 func TestProgressSearchAgain(t *testing.T) {
 	p := New(100_000, 4)
 	for _, hint := range []uint64{99_999, 99_998, 99_996, 99_992} {

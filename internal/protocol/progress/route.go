@@ -13,7 +13,8 @@ import (
 // round trip. That news comes too late for a sudden burst, so the bytes in flight are limited too:
 // to twice as many as the line has been seen to carry without such a delay.
 type Route struct {
-	Shortest time.Duration // the shortest round trip of this period and the last; 0 before the first
+	// Shortest is the shortest round trip of this period and the last; 0 before the first.
+	Shortest time.Duration
 
 	recent time.Duration // the shortest round trip of this period
 	ends   time.Time     // when this period ends
@@ -27,11 +28,12 @@ const (
 	// route can get longer without breaking a connection.
 	routePeriod = 10 * time.Second
 
-	// firstExtraBytes is how many bytes may be in flight on a line that has not been tried yet. They
-	// take a quarter of a second at 1 Mbit/s.
+	// firstExtraBytes is how many bytes may be in flight on a line that has not been tried yet.
+	// They take a quarter of a second at 1 Mbit/s.
 	firstExtraBytes = 32 << 10
 
-	// maxExtraBytes is the number of bytes in flight from which no extra request is sent on any line.
+	// maxExtraBytes is the number of bytes in flight from which no extra request is sent on any
+	// line.
 	maxExtraBytes = 1 << 20
 )
 
@@ -44,8 +46,8 @@ func (r *Route) Measured(now time.Time, took time.Duration) {
 	r.Shortest, r.recent = min(r.Shortest, took), min(r.recent, took)
 }
 
-// Answered records the round trip of a request of the window. bytes is how many bytes were in flight
-// once the request was sent.
+// Answered records the round trip of a request of the window. bytes is how many bytes were in
+// flight once the request was sent.
 func (r *Route) Answered(now time.Time, took time.Duration, bytes int) {
 	r.Measured(now, took)
 	r.last, r.carried = took, max(r.carried, bytes)
@@ -54,9 +56,9 @@ func (r *Route) Answered(now time.Time, took time.Duration, bytes int) {
 	}
 }
 
-// HasRoom reports whether an extra request may follow the given number of bytes in flight. waited is
-// how long the leader has been waiting for the next answer. An answer that takes longer than patience
-// is late on any route, because the shortest round trip may have been measured in a queue.
+// HasRoom reports whether an extra request may follow the given number of bytes in flight. waited
+// is how long the leader has been waiting for the next answer. An answer that takes longer than
+// patience is late on any route, because the shortest round trip may have been measured in a queue.
 func (r *Route) HasRoom(bytes int, waited, patience time.Duration) bool {
 	isPrompt := max(r.last, waited) <= min(2*r.Shortest, patience)
 	return isPrompt && bytes < min(max(firstExtraBytes, 2*r.carried), maxExtraBytes)

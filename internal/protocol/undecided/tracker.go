@@ -1,13 +1,15 @@
-// Package undecided determines the outcome of a proposed command that this node cannot commit itself. The command's index
-// and term are known. The outcome depends on which of the following the local FSM applies or restores (R22):
+// Package undecided determines the outcome of a proposed command that this node cannot commit
+// itself. The command's index and term are known. The outcome depends on which of the following the
+// local FSM applies or restores (R22):
 //
 //   - The entry with that index and term: the command has taken effect.
-//   - An entry of a later term, at that index or below: the command never takes effect. Terms never decrease
-//     along a log, so no log has both entries, and every later leader has the applied one.
-//   - A snapshot that covers the index: the outcome is unknown, because a snapshot from Raft.Restore covers the
-//     indexes of uncommitted entries without containing them.
+//   - An entry of a later term, at that index or below: the command never takes effect. Terms never
+//     decrease along a log, so no log has both entries, and every later leader has the applied one.
+//   - A snapshot that covers the index: the outcome is unknown, because a snapshot from
+//     Raft.Restore covers the indexes of uncommitted entries without containing them.
 //
-// Truncation of the entry from the local log proves nothing: other servers may still have it, and commit it.
+// Truncation of the entry from the local log proves nothing: other servers may still have it, and
+// commit it.
 package undecided
 
 import (
@@ -46,7 +48,8 @@ var (
 	ErrCovered = errors.New("the outcome is unknown: a snapshot has replaced the part of the log that may contain the command")
 )
 
-// Tracker holds the commands that wait for their outcome. It is safe for concurrent use, and its zero value is empty.
+// Tracker holds the commands that wait for their outcome. It is safe for concurrent use, and its
+// zero value is empty.
 type Tracker struct {
 	active atomic.Int32 // the number of waiting commands plus the number of unanswered batches
 
@@ -56,9 +59,9 @@ type Tracker struct {
 	lastIndex, lastTerm uint64               // the last applied entry that the FSM runner has reported
 	closed              error                // not nil once the node has shut down
 
-	// unanswered counts the forwarded batches that the leader has not answered yet. The leader's response uses a separate
-	// connection, and may arrive after the command has been applied here. So results are kept in recent while unanswered
-	// is positive.
+	// unanswered counts the forwarded batches that the leader has not answered yet. The leader's
+	// response uses a separate connection, and may arrive after the command has been applied here.
+	// So results are kept in recent while unanswered is positive.
 	unanswered int
 	recent     []Result // the results of the latest entries, with consecutive indexes
 }
@@ -72,8 +75,9 @@ const MaxRecent = 1 << 14
 // IsActive reports whether the tracker needs to be told of applied entries.
 func (t *Tracker) IsActive() bool { return t.active.Load() > 0 }
 
-// BeginBatch starts keeping the FSM's results before commands are forwarded, since they may be applied here before the
-// leader reports their indexes. The caller must call EndBatch when the leader has responded or the batch is abandoned.
+// BeginBatch starts keeping the FSM's results before commands are forwarded, since they may be
+// applied here before the leader reports their indexes. The caller must call EndBatch when the
+// leader has responded or the batch is abandoned.
 func (t *Tracker) BeginBatch() {
 	t.active.Add(1)
 	t.mu.Lock()
@@ -104,7 +108,8 @@ func (t *Tracker) Await(c Command) {
 		if t.waiting == nil {
 			t.waiting = map[uint64][]Command{}
 		}
-		if len(t.waiting) >= max(t.sweepAt, minSweep) { // abandoned commands pile up while the FSM hangs
+		// Abandoned commands pile up while the FSM hangs.
+		if len(t.waiting) >= max(t.sweepAt, minSweep) {
 			t.end(nil, Command.IsComplete)
 			t.sweepAt = 2 * len(t.waiting)
 		}
@@ -117,8 +122,8 @@ func (t *Tracker) Await(c Command) {
 	}
 }
 
-// complete completes a command that was appended at the index r.Index. If the command's term is r.Term, the command gets
-// the FSM's result. Otherwise it fails with ErrOverwritten.
+// complete completes a command that was appended at the index r.Index. If the command's term is
+// r.Term, the command gets the FSM's result. Otherwise it fails with ErrOverwritten.
 func (r *Result) complete(c Command) {
 	if _, term := c.Position(); term != r.Term {
 		c.Complete(nil, ErrOverwritten)
@@ -127,8 +132,8 @@ func (r *Result) complete(c Command) {
 	c.Complete(r.Response, r.Err)
 }
 
-// Applied passes the FSM's result for an entry to the commands that wait for it. The FSM runner calls it for each entry,
-// in order, while IsActive is true.
+// Applied passes the FSM's result for an entry to the commands that wait for it. The FSM runner
+// calls it for each entry, in order, while IsActive is true.
 func (t *Tracker) Applied(r Result) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -152,8 +157,8 @@ func (t *Tracker) Applied(r Result) {
 	t.recent = append(t.recent, r)
 }
 
-// reached remembers the index and term of the last entry that the FSM has applied. If that entry begins a new term, all
-// waiting commands of older terms fail as overwritten.
+// reached remembers the index and term of the last entry that the FSM has applied. If that entry
+// begins a new term, all waiting commands of older terms fail as overwritten.
 func (t *Tracker) reached(index, term uint64) {
 	isNewTerm := term > t.lastTerm
 	t.lastIndex, t.lastTerm = index, term
@@ -162,7 +167,8 @@ func (t *Tracker) reached(index, term uint64) {
 	}
 }
 
-// end removes every waiting command for which isOver returns true, and completes the command with err.
+// end removes every waiting command for which isOver returns true, and completes the command with
+// err.
 func (t *Tracker) end(err error, isOver func(Command) bool) {
 	for index, commands := range t.waiting {
 		left := slices.DeleteFunc(commands, func(c Command) bool {
@@ -179,8 +185,8 @@ func (t *Tracker) end(err error, isOver func(Command) bool) {
 	}
 }
 
-// Restored fails the commands whose indexes a snapshot covers. The FSM runner calls it after restoring the snapshot that
-// ends at the given index and term.
+// Restored fails the commands whose indexes a snapshot covers. The FSM runner calls it after
+// restoring the snapshot that ends at the given index and term.
 func (t *Tracker) Restored(index, term uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -189,8 +195,8 @@ func (t *Tracker) Restored(index, term uint64) {
 	t.reached(index, term)
 }
 
-// Close fails all waiting commands, and all later ones, with err. If Close is called again, later commands still get the
-// first error.
+// Close fails all waiting commands, and all later ones, with err. If Close is called again, later
+// commands still get the first error.
 func (t *Tracker) Close(err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

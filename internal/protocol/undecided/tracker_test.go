@@ -21,7 +21,8 @@ func (c *command) Complete(_ any, err error) {
 	}
 }
 
-// While the FSM hangs, the tracker forgets commands whose callers have given up, and keeps the others.
+// While the FSM hangs, the tracker forgets commands whose callers have given up, and keeps the
+// others.
 func TestLeftProposalsAreForgotten(t *testing.T) {
 	var tracker Tracker
 	waiting := &command{index: 1}

@@ -1,6 +1,6 @@
-// Package crc64 computes the checksum of a snapshot's state: CRC-64 with the ECMA polynomial, as hash/crc64
-// does. The checksum dominates the CPU time of reading and writing snapshots. On processors with carry-less
-// multiplication this package is several times as fast as hash/crc64.
+// Package crc64 computes the checksum of a snapshot's state: CRC-64 with the ECMA polynomial, as
+// hash/crc64 does. The checksum dominates the CPU time of reading and writing snapshots. On
+// processors with carry-less multiplication this package is several times as fast as hash/crc64.
 package crc64
 
 import (

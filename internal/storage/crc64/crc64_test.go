@@ -10,7 +10,8 @@ import (
 // Digest computes the same checksum as hash/crc64, however the data is split into writes.
 func TestDigest(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
-	state := make([]byte, 200<<10) // larger than foldPiece, so the assembly routine is called several times
+	// Larger than foldPiece, so the assembly routine is called several times.
+	state := make([]byte, 200<<10)
 	for i := range state {
 		state[i] = byte(random.Uint32())
 	}

@@ -14,10 +14,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file reads a segment file of raft-wal. A segment consists of a header followed by frames, which are aligned to 8
-// bytes. Each frame starts with an 8-byte head: byte 0 is the frame's kind, and bytes 4 to 7 hold a little-endian number. In
-// a commit frame, that number is the CRC-32C of all bytes since the previous commit frame. In other frames, it is the length
-// of the data that follows.
+// This file reads a segment file of raft-wal. A segment consists of a header followed by frames,
+// which are aligned to 8 bytes. Each frame starts with an 8-byte head: byte 0 is the frame's kind,
+// and bytes 4 to 7 hold a little-endian number. In a commit frame, that number is the CRC-32C of
+// all bytes since the previous commit frame. In other frames, it is the length of the data that
+// follows.
 
 const (
 	magic       = 0x58eb6b0d
@@ -33,7 +34,8 @@ const (
 
 var table = crc32.MakeTable(crc32.Castagnoli)
 
-// segment describes one segment file, as stored in raft-wal's JSON list of segments. The field names match the JSON keys.
+// segment describes one segment file, as stored in raft-wal's JSON list of segments. The field
+// names match the JSON keys.
 type segment struct {
 	ID, Codec          uint64
 	BaseIndex          uint64    // the first entry in the file
@@ -47,8 +49,8 @@ func (g *segment) path(dir string) string {
 	return filepath.Join(dir, fmt.Sprintf("%020d-%016x.wal", g.BaseIndex, g.ID))
 }
 
-// read returns the encoded entries of a segment, from BaseIndex up to the first wrong checksum. An invalid last batch is not
-// an error, because a crash may have interrupted its write.
+// read returns the encoded entries of a segment, from BaseIndex up to the first wrong checksum. An
+// invalid last batch is not an error, because a crash may have interrupted its write.
 func (g *segment) read(dir string) (entries [][]byte, err error) {
 	name := g.path(dir)
 	b, err := os.ReadFile(name)
@@ -79,7 +81,8 @@ func (g *segment) header() (b []byte) {
 	return b
 }
 
-// readBatches returns the entries of the intact batches at the start of a segment, and the offset where those batches end.
+// readBatches returns the entries of the intact batches at the start of a segment, and the offset
+// where those batches end.
 func readBatches(b []byte) (entries [][]byte, end int) {
 	committed := 0
 	for at := headerSize; at+frameHead <= len(b); {
@@ -100,9 +103,10 @@ func readBatches(b []byte) (entries [][]byte, end int) {
 	return entries[:committed], end
 }
 
-// hasBatchAfter reports whether an intact batch follows the invalid batch that starts at b[broken]. Each batch is durable
-// before the next is written, so a crash can tear only the last one. An intact later batch therefore proves that the file is
-// damaged. The search checksums each byte at most once.
+// hasBatchAfter reports whether an intact batch follows the invalid batch that starts at b[broken].
+// Each batch is durable before the next is written, so a crash can tear only the last one. An
+// intact later batch therefore proves that the file is damaged. The search checksums each byte at
+// most once.
 func hasBatchAfter(b []byte, broken int) bool {
 	start := 0 // the end of the last frame that looks like a commit
 	for at := broken; at+frameHead <= len(b); at += frameHead {
@@ -117,8 +121,8 @@ func hasBatchAfter(b []byte, broken int) bool {
 	return false
 }
 
-// decodeEntry decodes a log entry of hashicorp/raft-wal. Index, term and type are varints. Data and extensions follow, each
-// with a length prefix, and the time comes last.
+// decodeEntry decodes a log entry of hashicorp/raft-wal. Index, term and type are varints. Data and
+// extensions follow, each with a length prefix, and the time comes last.
 func decodeEntry(b []byte, e *raft.Log) (ok bool) {
 	var numbers [5]uint64
 	var data [2][]byte

@@ -8,10 +8,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The tests that read files written by hashicorp/raft-wal are in testing/suites/compat, because that module may import
-// hashicorp/raft-wal.
+// The tests that read files written by hashicorp/raft-wal are in testing/suites/compat, because
+// that module may import hashicorp/raft-wal.
 
-// Reading a segment with arbitrary content never panics, and never returns an entry from beyond the intact batches.
+// Reading a segment with arbitrary content never panics, and never returns an entry from beyond the
+// intact batches.
 func FuzzSegment(f *testing.F) {
 	b := append(new(segment).header(), entryFrame, 0, 0, 0, 7, 0, 0, 0, 1, 1, 0, 1, 'x', 0, 1, 0)
 	f.Add(binary.LittleEndian.AppendUint32(append(b, commitFrame, 0, 0, 0), crc32.Checksum(b, table)))

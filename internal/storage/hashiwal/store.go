@@ -1,7 +1,8 @@
-// Package hashiwal reads a log of github.com/hashicorp/raft-wal, for raftctl inspect. It changes no file.
+// Package hashiwal reads a log of github.com/hashicorp/raft-wal, for raftctl inspect. It changes no
+// file.
 //
-// Such a log is a directory. Its Bolt file has the stable values and, as JSON, the list of segments. Each segment is a
-// file that segment.go reads.
+// Such a log is a directory. Its Bolt file has the stable values and, as JSON, the list of
+// segments. Each segment is a file that segment.go reads.
 package hashiwal
 
 import (
@@ -21,7 +22,8 @@ import (
 	"github.com/hashicorp/raft/internal/storage/salvage"
 )
 
-// ErrUndecided is wrapped by the error for a log that this package can't read, although the log may be intact.
+// ErrUndecided is wrapped by the error for a log that this package can't read, although the log may
+// be intact.
 var ErrUndecided = errors.New("only hashicorp/raft-wal can open this log")
 
 // Store is a read-only log and stable store. It is not safe for concurrent use.
@@ -41,8 +43,8 @@ var (
 	bucketStable        = []byte("stable")
 )
 
-// Open opens the log in dir. The pages of the log's Bolt file must be intact. If a running server keeps the log locked
-// for longer than timeout, Open returns bbolt's ErrTimeout.
+// Open opens the log in dir. The pages of the log's Bolt file must be intact. If a running server
+// keeps the log locked for longer than timeout, Open returns bbolt's ErrTimeout.
 func Open(dir string, timeout time.Duration) (*Store, error) {
 	db, err := bbolt.Open(filepath.Join(dir, layout.HashiWALName), 0, &bbolt.Options{ReadOnly: true, Timeout: timeout})
 	if err != nil {
@@ -55,7 +57,8 @@ func Open(dir string, timeout time.Duration) (*Store, error) {
 	return s, nil
 }
 
-// listSegments reads the list of segments, and finds the last entry of the segment that is still being appended to.
+// listSegments reads the list of segments, and finds the last entry of the segment that is still
+// being appended to.
 func (s *Store) listSegments() error {
 	list, err := s.value(bucketMeta, keyMeta)
 	if err != nil || list == nil {
@@ -115,7 +118,8 @@ func (s *Store) LastIndex() (uint64, error) {
 	return s.segments[len(s.segments)-1].MaxIndex, nil
 }
 
-// GetLog reads an entry. It verifies the entry's whole segment, and keeps the segment in memory for the next call.
+// GetLog reads an entry. It verifies the entry's whole segment, and keeps the segment in memory for
+// the next call.
 func (s *Store) GetLog(index uint64, e *raft.Log) error {
 	i := slices.IndexFunc(s.segments, func(g segment) bool { return max(g.BaseIndex, g.MinIndex) <= index && index <= g.MaxIndex })
 	if i < 0 {

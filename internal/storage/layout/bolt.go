@@ -8,8 +8,9 @@ import (
 	"slices"
 )
 
-// This file distinguishes a Raft log in BoltDB from a service's other Bolt files, by the names of their buckets. It reads
-// only the meta pages and the root page, and does not assume that those pages are valid.
+// This file distinguishes a Raft log in BoltDB from a service's other Bolt files, by the names of
+// their buckets. It reads only the meta pages and the root page, and does not assume that those
+// pages are valid.
 
 const (
 	boltMagic   = 0xED0CDAED
@@ -24,8 +25,8 @@ const (
 
 var order = binary.NativeEndian
 
-// isBoltLog reports whether the file at path is a raft-boltdb log. Such a file has the buckets "logs" and "conf", or has
-// this library's file of reserved disk space next to it (see HasReserve).
+// isBoltLog reports whether the file at path is a raft-boltdb log. Such a file has the buckets
+// "logs" and "conf", or has this library's file of reserved disk space next to it (see HasReserve).
 func isBoltLog(path string) bool {
 	f, err := os.Open(path)
 	if err != nil {
@@ -36,9 +37,9 @@ func isBoltLog(path string) bool {
 	return slices.Contains(names, "logs") && slices.Contains(names, "conf") || HasReserve(path)
 }
 
-// MayBeBoltLog reports whether the file at path may be a BoltDB log, intact or damaged. Use it for a file that the user
-// has named as a Raft log. It returns false for a file of another format, and for a Bolt file whose buckets are not those
-// of a log.
+// MayBeBoltLog reports whether the file at path may be a BoltDB log, intact or damaged. Use it for
+// a file that the user has named as a Raft log. It returns false for a file of another format, and
+// for a Bolt file whose buckets are not those of a log.
 func MayBeBoltLog(path string) bool {
 	f, err := os.Open(path)
 	if err != nil {
@@ -57,8 +58,8 @@ func MayBeBoltLog(path string) bool {
 	return isFirstPage || bytes.Contains(start, order.AppendUint32(nil, boltMagic))
 }
 
-// buckets returns the bucket names that are stored in the root page of a Bolt file. ok is false if the file is damaged or
-// has another format.
+// buckets returns the bucket names that are stored in the root page of a Bolt file. ok is false if
+// the file is damaged or has another format.
 func buckets(f io.ReaderAt) (names []string, ok bool) {
 	read := func(at, size uint64) []byte {
 		b := make([]byte, size)

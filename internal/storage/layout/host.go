@@ -14,11 +14,12 @@ import (
 //	shared/                  the log of all groups, see package sharedlog
 //	groups/NAME/snapshots/   the snapshots of one group
 
-// MaxGroupName is the maximum length of a group's name, in bytes. A name of this length still fits into a file name
-// after escaping.
+// MaxGroupName is the maximum length of a group's name, in bytes. A name of this length still fits
+// into a file name after escaping.
 const MaxGroupName = 80
 
-// SharedLog returns the path, within a host's directory, of the write-ahead log that all its Raft groups share.
+// SharedLog returns the path, within a host's directory, of the write-ahead log that all its Raft
+// groups share.
 func SharedLog(dir string) string { return filepath.Join(dir, "shared") }
 
 // GroupDir returns the path, within a host's directory, under which one Raft group keeps its
@@ -41,7 +42,8 @@ var deviceName = regexp.MustCompile(`^(con|prn|aux|nul|com[0-9]|lpt[0-9])$`)
 
 // EscapeGroup turns a group's name into a file name. Bytes other than a-z, 0-9, '-' and '_' are
 // written as %xx. This keeps a path inside its directory, and keeps different names distinct even
-// on a file system that ignores case. For Windows, the first byte of a device's name is escaped too.
+// on a file system that ignores case. For Windows, the first byte of a device's name is escaped
+// too.
 func EscapeGroup(name string, isForWindows bool) string {
 	isReserved := isForWindows && deviceName.MatchString(name)
 	var escaped strings.Builder

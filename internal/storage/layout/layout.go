@@ -1,5 +1,6 @@
-// Package layout finds the Raft logs in a directory, whichever library or service has written them. It takes no lock,
-// changes no file, and imports no database package. It also defines the paths within the directory of a raftgroups.Host.
+// Package layout finds the Raft logs in a directory, whichever library or service has written them.
+// It takes no lock, changes no file, and imports no database package. It also defines the paths
+// within the directory of a raftgroups.Host.
 package layout
 
 import (
@@ -28,30 +29,36 @@ type Log struct {
 
 // Customary names of files.
 const (
-	BoltName      = "raft.db"
-	HashiWALName  = "wal-meta.db" // in a directory of hashicorp/raft-wal
-	LMDBName      = "data.mdb"    // in a directory of LMDB
-	OwnName       = "log"         // the directory in which raftnode keeps its log
-	OwnMarkName   = "log.default" // an empty marker file beside OwnName; it survives if that directory is lost
-	ReserveSuffix = ".reserve"    // suffix of the file that reserves disk space for a Bolt file or a snapshot directory
+	BoltName     = "raft.db"
+	HashiWALName = "wal-meta.db" // in a directory of hashicorp/raft-wal
+	LMDBName     = "data.mdb"    // in a directory of LMDB
+	OwnName      = "log"         // the directory in which raftnode keeps its log
+
+	// OwnMarkName is an empty marker file beside OwnName; it survives if that directory is lost.
+	OwnMarkName = "log.default"
+
+	ReserveSuffix = ".reserve" // suffix of the file that reserves disk space for a Bolt file or a snapshot directory
 
 	lmdbDirName = "mdb"
 	walMarkName = "closed"
 )
 
-// These patterns match the whole name of a segment file, because etcd and rqlite (for SQLite) also name files *.wal.
+// These patterns match the whole name of a segment file, because etcd and rqlite (for SQLite) also
+// name files *.wal.
 var (
 	walSegment      = regexp.MustCompile(`^[0-9a-f]{16}\.wal$`)
 	hashiWALSegment = regexp.MustCompile(`^[0-9]{20}-[0-9a-f]{16}\.wal$`)
 )
 
-// Homes returns the directories in which a service with the data directory dir may keep its log and its snapshots: dir
-// itself (rqlite), dir/raft (Consul, Vault and OpenBao), and dir/server/raft (Nomad).
+// Homes returns the directories in which a service with the data directory dir may keep its log and
+// its snapshots: dir itself (rqlite), dir/raft (Consul, Vault and OpenBao), and dir/server/raft
+// (Nomad).
 func Homes(dir string) []string {
 	return []string{dir, filepath.Join(dir, "raft"), filepath.Join(dir, "server", "raft")}
 }
 
-// LogsIn returns the logs directly in dir, and dir itself if that is a log. It skips anything that it cannot read.
+// LogsIn returns the logs directly in dir, and dir itself if that is a log. It skips anything that
+// it cannot read.
 func LogsIn(dir string) (logs []Log) {
 	if kind := kindOfDir(dir); kind != None {
 		logs = append(logs, Log{dir, kind})
@@ -62,7 +69,8 @@ func LogsIn(dir string) (logs []Log) {
 		switch info, err := os.Stat(path); { // follows a link
 		case err != nil:
 		case info.IsDir():
-			if kind := kindOfDir(path); kind != None && (kind != LMDB || e.Name() == lmdbDirName) { // an LMDB directory with another name may hold the service's own data
+			// An LMDB directory with another name may hold the service's own data.
+			if kind := kindOfDir(path); kind != None && (kind != LMDB || e.Name() == lmdbDirName) {
 				logs = append(logs, Log{path, kind})
 			}
 		case !info.Mode().IsRegular():
@@ -91,9 +99,9 @@ func kindOfDir(dir string) Kind {
 	return None
 }
 
-// HasReserve reports whether there is a file that reserves disk space beside the Bolt file or snapshot directory at
-// path. If there is, this library wrote that store. A false result proves nothing: early releases did not create the
-// file, and it may be missing on a full disk.
+// HasReserve reports whether there is a file that reserves disk space beside the Bolt file or
+// snapshot directory at path. If there is, this library wrote that store. A false result proves
+// nothing: early releases did not create the file, and it may be missing on a full disk.
 func HasReserve(path string) bool {
 	_, err := os.Stat(path + ReserveSuffix)
 	return err == nil

@@ -13,8 +13,8 @@ type Store interface {
 	raft.StableStore
 }
 
-// Prefix is a read-only view of a damaged store. Its log begins right after a given snapshot, and ends before the first
-// entry that is missing or damaged.
+// Prefix is a read-only view of a damaged store. Its log begins right after a given snapshot, and
+// ends before the first entry that is missing or damaged.
 type Prefix struct {
 	ReadOnly
 	source      Store
@@ -23,9 +23,9 @@ type Prefix struct {
 	failure     error  // the failed read, if any, that has hidden the end of the prefix
 }
 
-// IntactPrefix returns a view of source with the intact, consecutive entries that follow snapshot. If there is no
-// snapshot, pass one whose Index and Term are 0. If a read fails without showing damage, the view's
-// FirstIndex and LastIndex return that error, because the entry may be intact.
+// IntactPrefix returns a view of source with the intact, consecutive entries that follow snapshot.
+// If there is no snapshot, pass one whose Index and Term are 0. If a read fails without showing
+// damage, the view's FirstIndex and LastIndex return that error, because the entry may be intact.
 func IntactPrefix(source Store, snapshot raft.SnapshotMeta) *Prefix {
 	p := &Prefix{source: source, term: snapshot.Term}
 	var e raft.Log
@@ -36,7 +36,8 @@ func IntactPrefix(source Store, snapshot raft.SnapshotMeta) *Prefix {
 		}
 		return err == nil
 	}
-	if read(snapshot.Index) && e.Term != snapshot.Term { // the log conflicts with the snapshot, so its entries are obsolete
+	// The log conflicts with the snapshot, so its entries are obsolete.
+	if read(snapshot.Index) && e.Term != snapshot.Term {
 		return p
 	}
 	for i := snapshot.Index + 1; read(i) && e.Term >= p.term; i++ {
@@ -48,7 +49,8 @@ func IntactPrefix(source Store, snapshot raft.SnapshotMeta) *Prefix {
 // FirstIndex returns the index after the snapshot, or 0 if that entry is not intact.
 func (p *Prefix) FirstIndex() (uint64, error) { return p.first, p.failure }
 
-// LastIndex returns the index of the last intact entry of the prefix, or 0 if no entry follows the snapshot.
+// LastIndex returns the index of the last intact entry of the prefix, or 0 if no entry follows the
+// snapshot.
 func (p *Prefix) LastIndex() (uint64, error) { return p.last, p.failure }
 
 // GetLog reads an entry of the prefix.
@@ -62,8 +64,8 @@ func (p *Prefix) GetLog(index uint64, e *raft.Log) error {
 // Get returns a stable value of the source.
 func (p *Prefix) Get(key []byte) ([]byte, error) { return p.source.Get(key) }
 
-// GetUint64 returns a stable value of the source. For the current term it returns at least the term of the last entry,
-// because the damage may have destroyed the latest stored term.
+// GetUint64 returns a stable value of the source. For the current term it returns at least the term
+// of the last entry, because the damage may have destroyed the latest stored term.
 func (p *Prefix) GetUint64(key []byte) (uint64, error) {
 	n, err := p.source.GetUint64(key)
 	if string(key) == "CurrentTerm" && n < p.term {

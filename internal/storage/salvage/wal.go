@@ -1,4 +1,5 @@
-// Package salvage reads the intact parts of a damaged log, for raftctl inspect and raftctl recover. It changes no file.
+// Package salvage reads the intact parts of a damaged log, for raftctl inspect and raftctl recover.
+// It changes no file.
 package salvage
 
 import (
@@ -16,21 +17,22 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file reads a raftwal directory that is too damaged for raftwal to open. Each record and each entry has a checksum
-// that covers its position, so the records after a damaged one can be found and trusted.
+// This file reads a raftwal directory that is too damaged for raftwal to open. Each record and each
+// entry has a checksum that covers its position, so the records after a damaged one can be found
+// and trusted.
 
 const walMagic = "raftwal1"
 
-// WAL is a read-only store with the intact entries and the last intact stable values of a raftwal directory. It is not
-// safe for concurrent use.
+// WAL is a read-only store with the intact entries and the last intact stable values of a raftwal
+// directory. It is not safe for concurrent use.
 type WAL struct {
 	ReadOnly
 	first, next uint64  // the log's index range [first, next), according to the last intact record
 	entries     []place // the intact entries, by index
 	values      map[string][]byte
 
-	// hasGap is true if records were lost after the last entry that was read. The lost records may have replaced that
-	// entry.
+	// hasGap is true if records were lost after the last entry that was read. The lost records may
+	// have replaced that entry.
 	hasGap bool
 
 	loaded  *segment // the file whose content is in memory
@@ -57,7 +59,8 @@ func ReadWAL(dir string) (*WAL, error) {
 		return nil, err
 	}
 	w := &WAL{values: map[string][]byte{}}
-	var before wal.Header // the previous segment's number, and the offset at which its last record ends
+	// The previous segment's number, and the offset at which its last record ends.
+	var before wal.Header
 	for _, f := range files {
 		if filepath.Ext(f.Name()) != wal.Suffix {
 			continue
@@ -67,7 +70,8 @@ func ReadWAL(dir string) (*WAL, error) {
 			return nil, err
 		}
 		h, ok := wal.ParseHeader(w.content, walMagic)
-		if !ok && len(w.content) >= wal.HeaderSize+wal.HeadSize { // the segment header is damaged, so take the salt from the first record's head
+		// The segment header is damaged, so take the salt from the first record's head.
+		if !ok && len(w.content) >= wal.HeaderSize+wal.HeadSize {
 			h.Salt = binary.LittleEndian.Uint64(w.content[wal.HeaderSize+wal.HeadSize-8:])
 		}
 		g.salt = h.Salt
@@ -91,8 +95,8 @@ func (w *WAL) load(g *segment) (err error) {
 	return err
 }
 
-// scan applies the intact records of the loaded segment, and returns the offset at which the last one ends. goesOn is
-// false if a record contradicts the earlier records.
+// scan applies the intact records of the loaded segment, and returns the offset at which the last
+// one ends. goesOn is false if a record contradicts the earlier records.
 func (w *WAL) scan(g *segment) (end int, goesOn bool) {
 	end = wal.HeaderSize
 	for at := end; at < len(w.content); {
@@ -111,9 +115,9 @@ func (w *WAL) scan(g *segment) (end int, goesOn bool) {
 	return end, true
 }
 
-// apply updates the store with the record at the offset at. It returns false if the record's log index is lower than the
-// index that the earlier records have reached. In that case either a truncation record was lost, or the file belongs to
-// another log.
+// apply updates the store with the record at the offset at. It returns false if the record's log
+// index is lower than the index that the earlier records have reached. In that case either a
+// truncation record was lost, or the file belongs to another log.
 func (w *WAL) apply(g *segment, h wal.Head, at int) bool {
 	record := w.content[at:min(len(w.content), at+wal.HeadSize+int(h.Length))]
 	switch h.Kind {
@@ -143,8 +147,8 @@ func (w *WAL) apply(g *segment, h wal.Head, at int) bool {
 	return true
 }
 
-// addValues adds the stable values of a record, if they are intact. It returns false if they belong to a different
-// server.
+// addValues adds the stable values of a record, if they are intact. It returns false if they belong
+// to a different server.
 func (w *WAL) addValues(h wal.Head, record []byte) bool {
 	sealed, values := h, map[string][]byte{}
 	if sealed.Seal(record); sealed != h || wal.ParseValues(record[wal.HeadSize:], values) != nil {
@@ -159,9 +163,9 @@ func (w *WAL) addValues(h wal.Head, record []byte) bool {
 
 // addEntries adds the intact entries of a record whose body is at an offset.
 //
-// If records were lost between two consecutive entries, the lost records may have replaced the earlier entry. So the later
-// entry is added only if both entries have the same term. Otherwise the usable part of the log ends with the earlier
-// entry.
+// If records were lost between two consecutive entries, the lost records may have replaced the
+// earlier entry. So the later entry is added only if both entries have the same term. Otherwise the
+// usable part of the log ends with the earlier entry.
 func (w *WAL) addEntries(g *segment, h wal.Head, body []byte, at int) {
 	for index := h.Index; index < h.Index+uint64(h.Sum) && len(body) >= wal.FrameHead; index++ {
 		var e raft.Log
@@ -193,7 +197,8 @@ func (w *WAL) find(index uint64) (i int, isIntact bool) {
 // FirstIndex returns the index of the oldest entry, intact or not.
 func (w *WAL) FirstIndex() (uint64, error) { return w.first, nil }
 
-// LastIndex returns the log's last index according to the intact records, even if the entry at that index is damaged.
+// LastIndex returns the log's last index according to the intact records, even if the entry at that
+// index is damaged.
 func (w *WAL) LastIndex() (uint64, error) { return max(w.next, 1) - 1, nil }
 
 var errDamaged = errors.New("the entry is damaged or missing in the files")

@@ -21,8 +21,9 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// write runs a script against a new store. In the script, "3.2" appends entry 3 of term 2, and "-3" deletes entry 3 and
-// all later entries. write returns the store's directory, and the log after each step, formatted by describe.
+// write runs a script against a new store. In the script, "3.2" appends entry 3 of term 2, and "-3"
+// deletes entry 3 and all later entries. write returns the store's directory, and the log after
+// each step, formatted by describe.
 func write(t *testing.T, segmentSize int64, script string) (dir string, logs []string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -60,8 +61,8 @@ func salvaged(t *testing.T, dir string, snapshot raft.SnapshotMeta) string {
 	return describe(t, IntactPrefix(w, snapshot))
 }
 
-// Whichever bytes are lost, the salvaged entries are a prefix of a log that the server once had. They never mix entries
-// from before and after a truncation.
+// Whichever bytes are lost, the salvaged entries are a prefix of a log that the server once had.
+// They never mix entries from before and after a truncation.
 func TestPrefixIsOfOneHistory(t *testing.T) {
 	for _, segmentSize := range []int64{512, 1 << 20} {
 		dir, logs := write(t, segmentSize, "1.1 2.1 3.1 4.1 -3 3.2 4.2 5.2 6.2 -6 6.3 7.3")

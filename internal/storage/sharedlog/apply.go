@@ -8,9 +8,11 @@ import (
 	"github.com/hashicorp/raft/internal/storage/wal"
 )
 
-// This file applies durable records to the in-memory index. That happens after each flush, and when the log is opened.
+// This file applies durable records to the in-memory index. That happens after each flush, and when
+// the log is opened.
 
-// replay updates the in-memory index with one record that was read from disk while the log is opened.
+// replay updates the in-memory index with one record that was read from disk while the log is
+// opened.
 func (l *Log) replay(file *wal.Segment, h wal.Head, body []byte) error {
 	l.needed = h.First
 	switch h.Kind {
@@ -27,8 +29,8 @@ func (l *Log) replay(file *wal.Segment, h wal.Head, body []byte) error {
 	}
 }
 
-// checkComplete returns ErrCorrupt, wrapped, if a needed segment file or a group's log entry is missing after
-// the log has been read from disk.
+// checkComplete returns ErrCorrupt, wrapped, if a needed segment file or a group's log entry is
+// missing after the log has been read from disk.
 func (l *Log) checkComplete() error {
 	if len(l.segments) > 0 && l.segments[0].Number > l.needed {
 		return fmt.Errorf("%w: %s is missing", ErrCorrupt, wal.SegmentName(l.path, l.segments[0].Number-1))
@@ -41,8 +43,8 @@ func (l *Log) checkComplete() error {
 	return nil
 }
 
-// apply updates the in-memory index with the operations of a durable record. The record must be the next one in the last
-// segment. The caller holds l.mu.
+// apply updates the in-memory index with the operations of a durable record. The record must be the
+// next one in the last segment. The caller holds l.mu.
 func (l *Log) apply(h wal.Head, body []byte) error {
 	end := l.active().size + wal.HeadSize + int64(len(body))
 	l.active().size += h.Size()
@@ -65,14 +67,15 @@ func (l *Log) apply(h wal.Head, body []byte) error {
 	return nil
 }
 
-// applyOperation updates a group's in-memory bounds, entry positions or stable values with one stored
-// operation, whose payload is at the given offset of the last segment.
+// applyOperation updates a group's in-memory bounds, entry positions or stable values with one
+// stored operation, whose payload is at the given offset of the last segment.
 func (l *Log) applyOperation(g *group, op operation, at int64) error {
 	g.drop(0, op.first)
 	g.drop(op.next, math.MaxUint64)
 	visible := op.bounds
 	if op.next > 0 {
-		visible.first = max(op.first, g.first) // the group may have deleted a prefix during the flush
+		// The group may have deleted a prefix during the flush.
+		visible.first = max(op.first, g.first)
 	}
 	if !visible.isValid() {
 		return wal.ErrMisplaced
@@ -90,8 +93,8 @@ func (l *Log) applyOperation(g *group, op operation, at int64) error {
 	return nil
 }
 
-// applyEntries adds the file positions of an operation's log entries to the group's in-memory index. Their own
-// checksums are verified when they are read.
+// applyEntries adds the file positions of an operation's log entries to the group's in-memory
+// index. Their own checksums are verified when they are read.
 func (l *Log) applyEntries(g *group, op operation, at int64) error {
 	l.frames = l.frames[:0]
 	for b := op.payload; len(b) > 0; {

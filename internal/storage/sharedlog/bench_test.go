@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft/raftwal"
 )
 
-// BenchmarkStoreLogs compares one log that all groups share with a separate raftwal store per group. In each iteration,
-// every group stores one batch.
+// BenchmarkStoreLogs compares one log that all groups share with a separate raftwal store per
+// group. In each iteration, every group stores one batch.
 func BenchmarkStoreLogs(b *testing.B) {
 	for _, tt := range []struct{ groups, batch int }{{1, 1}, {1, 512}, {100, 1}} {
 		name := fmt.Sprintf("groups=%d/batch=%d/", tt.groups, tt.batch)

@@ -12,37 +12,46 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file empties and removes the oldest segment. The flusher (see flush.go) does all the reading, writing and index
-// updates itself. So no truncation or vote can happen between reading live data and writing the copy.
+// This file empties and removes the oldest segment. The flusher (see flush.go) does all the
+// reading, writing and index updates itself. So no truncation or vote can happen between reading
+// live data and writing the copy.
 
 const (
-	minSegments   = 4  // no live data is copied while the log is smaller than this many segments
-	graceSegments = 2  // how many segments the log may grow by while cleaning waits for requested snapshots
-	largeShare    = 64 // a group whose entries fill more than 1/largeShare of a segment is asked to take a snapshot
+	minSegments = 4 // no live data is copied while the log is smaller than this many segments
 
-	// readCost is how many bytes each disk read counts as. Live data is copied out of an old segment in steps, and each step
-	// has a budget of bytes. If reads were free, a step that copies scattered entries could block all groups for tens of
-	// thousands of reads.
+	// graceSegments is how many segments the log may grow by while cleaning waits for requested
+	// snapshots.
+	graceSegments = 2
+
+	// largeShare is a group whose entries fill more than 1/largeShare of a segment is asked to take
+	// a snapshot.
+	largeShare = 64
+
+	// readCost is how many bytes each disk read counts as. Live data is copied out of an old
+	// segment in steps, and each step has a budget of bytes. If reads were free, a step that copies
+	// scattered entries could block all groups for tens of thousands of reads.
 	readCost = 1 << 10
 
-	// unreadableAfter is how long reads of the oldest segment must keep failing before the unreadable entries are
-	// treated as damaged. The log would otherwise grow without bound.
+	// unreadableAfter is how long reads of the oldest segment must keep failing before the
+	// unreadable entries are treated as damaged. The log would otherwise grow without bound.
 	unreadableAfter = time.Minute
 )
 
-// cleaning tracks the progress of copying the live data out of the oldest segment, so that its file can be
-// removed.
+// cleaning tracks the progress of copying the live data out of the oldest segment, so that its file
+// can be removed.
 type cleaning struct {
 	of     *segment
 	groups []*group // the groups that may still have live data in the segment
 	asked  bool     // some groups were asked to take a snapshot
 	failed bool     // a failure was logged
 
-	failingSince time.Time // when reads of the segment began to fail; zero if the last step could read everything
+	// failingSince is when reads of the segment began to fail; zero if the last step could read
+	// everything.
+	failingSince time.Time
 }
 
-// oldestNeeded returns the sequence number of the oldest segment file with data that a group still needs, or
-// else of the newest file.
+// oldestNeeded returns the sequence number of the oldest segment file with data that a group still
+// needs, or else of the newest file.
 func (l *Log) oldestNeeded() uint64 {
 	for _, s := range l.segments {
 		if s.live > 0 {
@@ -52,7 +61,8 @@ func (l *Log) oldestNeeded() uint64 {
 	return l.active().Number
 }
 
-// removeOld removes the segment files that are no longer needed according to the last durable record.
+// removeOld removes the segment files that are no longer needed according to the last durable
+// record.
 func (l *Log) removeOld() {
 	for l.segments[0].Number < l.needed {
 		l.mu.Lock()
@@ -78,9 +88,9 @@ func (l *Log) needsCleaning() bool {
 	return size > limit || l.segments[0].live == 0
 }
 
-// clean copies some live data from the oldest segment to the end of the log, if that segment is due to be
-// removed. written is the number of bytes that the groups have just stored. clean copies more when written is larger, so
-// that cleaning keeps up with the growth of the log.
+// clean copies some live data from the oldest segment to the end of the log, if that segment is due
+// to be removed. written is the number of bytes that the groups have just stored. clean copies more
+// when written is larger, so that cleaning keeps up with the growth of the log.
 func (l *Log) clean(written int64) error {
 	if !l.needsCleaning() {
 		l.cleaningErr.Store(nil)
@@ -117,8 +127,8 @@ func (l *Log) CleaningError() error {
 	return nil
 }
 
-// planCleaning lists the groups with live data in the oldest segment. It asks the groups that have a lot of data there
-// to take a snapshot. It does this only once for each segment.
+// planCleaning lists the groups with live data in the oldest segment. It asks the groups that have
+// a lot of data there to take a snapshot. It does this only once for each segment.
 func (l *Log) planCleaning() {
 	oldest := l.segments[0]
 	if l.cleaning.of == oldest {
@@ -148,9 +158,10 @@ func (l *Log) planCleaning() {
 	}
 }
 
-// cleanStep copies live data from the oldest segment into one new record at the end of the log. It copies about budget
-// bytes; a small budget is raised to a minimum. If no live data is left, cleanStep writes an empty record whose header
-// declares the segment obsolete, so that the segment is removed.
+// cleanStep copies live data from the oldest segment into one new record at the end of the log. It
+// copies about budget bytes; a small budget is raised to a minimum. If no live data is left,
+// cleanStep writes an empty record whose header declares the segment obsolete, so that the segment
+// is removed.
 func (l *Log) cleanStep(budget int64) error {
 	m := mover{from: l.cleaning.of, record: l.newRecord(), budget: max(budget, min(maxShare, l.options.SegmentSize/2))}
 	groups := l.cleaning.groups
@@ -192,8 +203,8 @@ func (l *Log) cleanStep(budget int64) error {
 	return nil
 }
 
-// noteUnreadable records a failed read of a group's entries. After the first failure it asks the group for a snapshot,
-// which may make the entries obsolete.
+// noteUnreadable records a failed read of a group's entries. After the first failure it asks the
+// group for a snapshot, which may make the entries obsolete.
 func (l *Log) noteUnreadable(g *group) {
 	if !l.cleaning.failingSince.IsZero() {
 		return
@@ -204,7 +215,8 @@ func (l *Log) noteUnreadable(g *group) {
 	}
 }
 
-// mover builds one record of live data copied from the oldest segment, so that the segment can be removed.
+// mover builds one record of live data copied from the oldest segment, so that the segment can be
+// removed.
 type mover struct {
 	from   *segment
 	record []byte
@@ -214,8 +226,8 @@ type mover struct {
 	lost    []string // the group of each entry that could not be read
 }
 
-// move copies a group's live entries and stable values from the old segment into the new record, until the
-// budget of bytes is used up.
+// move copies a group's live entries and stable values from the old segment into the new record,
+// until the budget of bytes is used up.
 func (m *mover) move(f io.ReaderAt, g *group) error {
 	if g.home == m.from {
 		m.record = operation{kind: opValues, bounds: g.bounds, payload: g.values}.append(m.record, g.name)
@@ -237,12 +249,13 @@ func (m *mover) move(f io.ReaderAt, g *group) error {
 	return nil
 }
 
-// copyFrames copies encoded entries (frames) from the old segment into the new record, as the payload of the record's
-// last operation. It copies as many as the budget allows, and at least one.
+// copyFrames copies encoded entries (frames) from the old segment into the new record, as the
+// payload of the record's last operation. It copies as many as the budget allows, and at least one.
 //
-// The frames' checksums are copied without being verified. So a damaged entry does not stop the cleaning, and its group
-// still gets an error when reading that entry. The frames' lengths are taken from the in-memory index, because a damaged
-// length from the disk would make the whole record malformed.
+// The frames' checksums are copied without being verified. So a damaged entry does not stop the
+// cleaning, and its group still gets an error when reading that entry. The frames' lengths are
+// taken from the in-memory index, because a damaged length from the disk would make the whole
+// record malformed.
 func (m *mover) copyFrames(f io.ReaderAt, group string, frames []wal.Place) error {
 	n := 0
 	for ; n < len(frames) && m.budget > 0; n++ {
@@ -264,8 +277,8 @@ func (m *mover) copyFrames(f io.ReaderAt, group string, frames []wal.Place) erro
 	return nil
 }
 
-// read appends frames of the old segment to the record. If m.givesUp is set, each unreadable frame is replaced by
-// zeros, which fail the frame's checksum and so count as a damaged entry.
+// read appends frames of the old segment to the record. If m.givesUp is set, each unreadable frame
+// is replaced by zeros, which fail the frame's checksum and so count as a damaged entry.
 func (m *mover) read(f io.ReaderAt, group string, frames []wal.Place) error {
 	record, err := appendFrames(m.record, f, frames)
 	switch {

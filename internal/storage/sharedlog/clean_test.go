@@ -13,8 +13,9 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// Old segments are removed even if idle groups have entries in them. The log asks a group for a snapshot only if the group
-// has many entries in old segments, and the group may ignore the request.
+// Old segments are removed even if idle groups have entries in them. The log asks a group for a
+// snapshot only if the group has many entries in old segments, and the group may ignore the
+// request.
 func TestQuietGroups(t *testing.T) {
 	var asked []string
 	options := small(crashtest.NewDisk())
@@ -35,8 +36,9 @@ func TestQuietGroups(t *testing.T) {
 	checkLog(t, large, 1)
 }
 
-// A log without obsolete data is not cleaned, even if group names take up most of its space. The log keeps just two
-// files open: the last segment, and the file that records where the durable part of the log ends.
+// A log without obsolete data is not cleaned, even if group names take up most of its space. The
+// log keeps just two files open: the last segment, and the file that records where the durable part
+// of the log ends.
 func TestLiveDataStays(t *testing.T) {
 	d := crashtest.NewDisk()
 	l := open(t, "d", small(d))
@@ -52,8 +54,8 @@ func TestLiveDataStays(t *testing.T) {
 	}
 }
 
-// A reader looks up where an entry is stored. Before the reader reads it, the entry is moved and its old segment is
-// reused. The reader must still get the entry.
+// A reader looks up where an entry is stored. Before the reader reads it, the entry is moved and
+// its old segment is reused. The reader must still get the entry.
 func TestMovedUnderReader(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		l := open(t, "d", small(crashtest.NewDisk()))
@@ -63,7 +65,8 @@ func TestMovedUnderReader(t *testing.T) {
 		for len(l.segments) < minSegments {
 			must(t, add(busy, 3000))
 		}
-		// Two slow readers of a later segment use up all file descriptors that the log allows for reading.
+		// Two slow readers of a later segment use up all file descriptors that the log allows for
+		// reading.
 		gate, held := make(chan struct{}), l.segments[len(l.segments)-2]
 		for range 2 {
 			start(t, func() error { return held.Read(func(io.ReaderAt) error { <-gate; return nil }) })
@@ -78,7 +81,8 @@ func TestMovedUnderReader(t *testing.T) {
 	})
 }
 
-// No entry is lost when groups write, truncate, compact and read concurrently while old segments are being emptied.
+// No entry is lost when groups write, truncate, compact and read concurrently while old segments
+// are being emptied.
 func TestConcurrency(t *testing.T) {
 	const groups, entries = 8, 150
 	d := crashtest.NewDisk()

@@ -17,7 +17,8 @@ import (
 
 var crashSeeds = flag.Uint64("crash.seeds", 1, "number of random histories that TestCrashes runs")
 
-// content is everything that one group has stored: its entries, its commit index and one stable value.
+// content is everything that one group has stored: its entries, its commit index and one stable
+// value.
 type content struct {
 	first, commit uint64
 	entries       []string
@@ -50,7 +51,8 @@ func contentOf(l *Log, name string) (c content, err error) {
 	return c, err
 }
 
-// history makes random calls on a log, for one busy group and some quiet ones, and tracks their expected content.
+// history makes random calls on a log, for one busy group and some quiet ones, and tracks their
+// expected content.
 type history struct {
 	t   *testing.T
 	rng *rand.Rand
@@ -114,8 +116,8 @@ func (h *history) act(l *Log) {
 	}
 }
 
-// check fails the test unless each group has its expected content or one of the alternatives in may. It returns the
-// content found.
+// check fails the test unless each group has its expected content or one of the alternatives in
+// may. It returns the content found.
 func (h *history) check(l *Log, may [6][]content) (found [6]content) {
 	for i := range h.now {
 		c, err := contentOf(l, fmt.Sprint(i))
@@ -127,8 +129,8 @@ func (h *history) check(l *Log, may [6][]content) (found [6]content) {
 	return found
 }
 
-// checkCrashes opens and checks the log in each simulated crash state that was recorded since the previous call of
-// checkCrashes.
+// checkCrashes opens and checks the log in each simulated crash state that was recorded since the
+// previous call of checkCrashes.
 func (h *history) checkCrashes() {
 	for _, d := range h.crashes {
 		l, err := Open("d", small(d))
@@ -141,19 +143,21 @@ func (h *history) checkCrashes() {
 
 func (h *history) some() crashtest.Choose { return crashtest.Some(h.rng.Uint64(), h.rng.Uint64()) }
 
-// live simulates one process that uses the log on the disk d. About one in every failEvery disk operations fails. live
-// returns the state of the disk after the process has ended.
+// live simulates one process that uses the log on the disk d. About one in every failEvery disk
+// operations fails. live returns the state of the disk after the process has ended.
 func (h *history) live(d *crashtest.Disk, failEvery int) *crashtest.Disk {
 	l, err := Open("d", small(d))
 	must(h.t, err)
-	h.now, h.may = h.check(l, h.may), [6][]content{} // the content found after this restart must survive later crashes
+	// The content found after this restart must survive later crashes.
+	h.now, h.may = h.check(l, h.may), [6][]content{}
 	broken := false
 	d.Reached = h.some()
 	d.Before = func(op, path string) error {
 		if !isChange(op) {
 			return nil
 		}
-		if broken && op != "remove" { // the log may still remove the temporary file whose fsync failed
+		// The log may still remove the temporary file whose fsync failed.
+		if broken && op != "remove" {
 			h.t.Errorf("%s of %s after a failed flush", op, path)
 		}
 		h.crashes = append(h.crashes, d.Crash(h.some()))
@@ -185,9 +189,9 @@ func (h *history) live(d *crashtest.Disk, failEvery int) *crashtest.Disk {
 	return d.Restart()
 }
 
-// The test simulates a crash before each file system operation. No acknowledged write may be lost, and the interrupted
-// call must take effect completely or not at all. The crashes also happen during cleaning, and after failed writes and
-// fsyncs.
+// The test simulates a crash before each file system operation. No acknowledged write may be lost,
+// and the interrupted call must take effect completely or not at all. The crashes also happen
+// during cleaning, and after failed writes and fsyncs.
 func TestCrashes(t *testing.T) {
 	states, cleaned := 0, 0
 	for seed := range *crashSeeds {

@@ -11,21 +11,23 @@ import (
 
 // This file limits the effect of disk damage to the groups whose live data is damaged.
 //
-// A record with a wrong checksum is applied only if the checksums show where the damage is. That is possible in two
-// cases: the damage lies entirely within the content of entries, or it is a single flipped bit anywhere. In both cases
-// the heads of all operations in the record are known, so no truncation or removal is lost.
+// A record with a wrong checksum is applied only if the checksums show where the damage is. That is
+// possible in two cases: the damage lies entirely within the content of entries, or it is a single
+// flipped bit anywhere. In both cases the heads of all operations in the record are known, so no
+// truncation or removal is lost.
 //
-// A damaged entry or set of values is never used. If the damaged data is still live after the whole log has been replayed,
-// Open marks the group as damaged. It does so by making the group's stable values undecodable. This mark needs no special
-// handling: cleaning copies it with the values, and Remove deletes it with the values. Earlier releases also refuse to
-// open a group with such values.
+// A damaged entry or set of values is never used. If the damaged data is still live after the whole
+// log has been replayed, Open marks the group as damaged. It does so by making the group's stable
+// values undecodable. This mark needs no special handling: cleaning copies it with the values, and
+// Remove deletes it with the values. Earlier releases also refuse to open a group with such values.
 
-// ErrDamaged reports that a group cannot be opened because it may have lost entries or stable values. It is returned
-// wrapped, and it matches ErrCorrupt.
+// ErrDamaged reports that a group cannot be opened because it may have lost entries or stable
+// values. It is returned wrapped, and it matches ErrCorrupt.
 var ErrDamaged = fmt.Errorf("%w in the data of this group", ErrCorrupt)
 
-// malformed is the byte that marks a group as damaged. It is appended to the group's encoded stable values, or replaces
-// them. The values then cannot be decoded, because the byte begins a varint that never ends.
+// malformed is the byte that marks a group as damaged. It is appended to the group's encoded stable
+// values, or replaces them. The values then cannot be decoded, because the byte begins a varint
+// that never ends.
 const malformed = 0xff
 
 // isDamaged reports whether the group's values are malformed.
@@ -39,7 +41,8 @@ func (g *group) isDamaged() bool {
 	return !isKey
 }
 
-// IsDamaged reports whether the named group is marked as damaged. For such a group, [Log.Store] returns ErrDamaged.
+// IsDamaged reports whether the named group is marked as damaged. For such a group, [Log.Store]
+// returns ErrDamaged.
 func (l *Log) IsDamaged(name string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -57,8 +60,8 @@ type part struct {
 
 func (p part) isBad() bool { return p.syndrome != 0 }
 
-// partsOf returns the positions of the entries and stable values in a record's body, in order. It fails if the body is
-// malformed.
+// partsOf returns the positions of the entries and stable values in a record's body, in order. It
+// fails if the body is malformed.
 func partsOf(body []byte) (parts []part, err error) {
 	for b := body; len(b) > 0; {
 		op, name, rest, err := cutOperation(b)
@@ -85,10 +88,10 @@ func partsOf(body []byte) (parts []part, err error) {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// hitEntries returns the entries in a record's body whose own checksums are wrong. ok is true only if the rest of the
-// body is intact. To check that, hitEntries recomputes the record's checksum as if each damaged entry still had its
-// original content. This needs only the entry's stored checksum, because entries and records use the same linear
-// checksum (a CRC).
+// hitEntries returns the entries in a record's body whose own checksums are wrong. ok is true only
+// if the rest of the body is intact. To check that, hitEntries recomputes the record's checksum as
+// if each damaged entry still had its original content. This needs only the entry's stored
+// checksum, because entries and records use the same linear checksum (a CRC).
 func hitEntries(body []byte, sum uint32) (hit []part, ok bool) {
 	parts, err := partsOf(body)
 	crc, from := uint32(0), 0
@@ -100,9 +103,10 @@ func hitEntries(body []byte, sum uint32) (hit []part, ok bool) {
 	return hit, err == nil && crc32.Update(crc, castagnoli, body[from:]) == sum
 }
 
-// hitByBit tries to repair a record's body on the assumption that one flipped bit has caused the wrong checksum. It
-// returns the entry or the stable values that contain the bit, if any. Larger damage can look like one flipped bit by
-// chance. So ok is true only if the repaired body is well-formed and all its entries are intact.
+// hitByBit tries to repair a record's body on the assumption that one flipped bit has caused the
+// wrong checksum. It returns the entry or the stable values that contain the bit, if any. Larger
+// damage can look like one flipped bit by chance. So ok is true only if the repaired body is
+// well-formed and all its entries are intact.
 func hitByBit(body []byte, sum uint32) (hit []part, ok bool) {
 	bit := flippedBit(crc32.Checksum(body, castagnoli)^sum, len(body))
 	if bit < 0 {
@@ -117,8 +121,9 @@ func hitByBit(body []byte, sum uint32) (hit []part, ok bool) {
 	return slices.DeleteFunc(parts, func(p part) bool { return at < p.from || at >= p.to }), true
 }
 
-// flippedBit finds the single flipped bit that explains a wrong checksum over size bytes. syndrome is the XOR of the
-// computed and the stored checksum. flippedBit returns the bit's position, or -1 if there is no such bit.
+// flippedBit finds the single flipped bit that explains a wrong checksum over size bytes. syndrome
+// is the XOR of the computed and the stored checksum. flippedBit returns the bit's position, or -1
+// if there is no such bit.
 func flippedBit(syndrome uint32, size int) int {
 	change := uint32(1)
 	for bit := 8*size - 1; bit >= 0; bit-- {
@@ -137,8 +142,8 @@ type hitEntry struct {
 	at    uint32
 }
 
-// mend decides whether a record with a wrong checksum can still be applied, and notes the damaged entries and values in
-// it; see [wal.Mend].
+// mend decides whether a record with a wrong checksum can still be applied, and notes the damaged
+// entries and values in it; see [wal.Mend].
 func (l *Log) mend(file *wal.Segment, body []byte, sum uint32) bool {
 	hit, ok := hitEntries(body, sum)
 	if !ok {
@@ -156,10 +161,11 @@ func (l *Log) mend(file *wal.Segment, body []byte, sum uint32) bool {
 	return true
 }
 
-// markDamaged marks a group as damaged if one of its live entries is damaged. It runs after all records have been applied.
-// At first the mark exists only in memory, so it must be written before the damaged record is removed. To ensure that, the
-// mark counts as live data of the damaged entry's segment, or of an earlier segment. Cleaning then copies the mark before
-// removing that segment.
+// markDamaged marks a group as damaged if one of its live entries is damaged. It runs after all
+// records have been applied. At first the mark exists only in memory, so it must be written before
+// the damaged record is removed. To ensure that, the mark counts as live data of the damaged
+// entry's segment, or of an earlier segment. Cleaning then copies the mark before removing that
+// segment.
 func (l *Log) markDamaged() {
 	for _, e := range l.hit {
 		g := l.groups[e.group]

@@ -12,9 +12,10 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 )
 
-// eventful returns a disk with a closed log. The log has been through every kind of change that a damaged record could
-// undo: a replaced vote, a truncation, a removed group, a recreated group and moved data. Data that a group still needs
-// has the text "LIVE", followed by the group's name. Obsolete data has the text "DEAD".
+// eventful returns a disk with a closed log. The log has been through every kind of change that a
+// damaged record could undo: a replaced vote, a truncation, a removed group, a recreated group and
+// moved data. Data that a group still needs has the text "LIVE", followed by the group's name.
+// Obsolete data has the text "DEAD".
 func eventful(t *testing.T) *crashtest.Disk {
 	d := crashtest.NewDisk()
 	l := open(t, "d", small(d))
@@ -33,7 +34,8 @@ func eventful(t *testing.T) *crashtest.Disk {
 	))
 	l.waitIdle()
 	must(t, errors.Join(
-		l.roll(), cut.Set(key, []byte("LIVEc")), // the group's values are in a later segment than its entries
+		// The group's values are in a later segment than its entries.
+		l.roll(), cut.Set(key, []byte("LIVEc")),
 		put(gone, 1, "DEAD"), gone.Set(key, []byte("DEAD")), gone.Close(), l.Remove("g"),
 		put(again, 1, "DEAD"), again.Close(), l.Remove("a"), put(storeOf(t, l, "a"), 1, "LIVEa"),
 		storeOf(t, l, "z").Set(key, []byte("LAST")), l.Close(),
@@ -41,8 +43,8 @@ func eventful(t *testing.T) *crashtest.Disk {
 	return d
 }
 
-// survivors opens the log on d and returns it with the names of its damaged groups. It fails the test if any other
-// group differs from want.
+// survivors opens the log on d and returns it with the names of its damaged groups. It fails the
+// test if any other group differs from want.
 func survivors(t *testing.T, d *crashtest.Disk, want map[string]content) (l *Log, damaged []string) {
 	t.Helper()
 	l = open(t, "d", small(d))
@@ -74,8 +76,9 @@ func contents(t *testing.T, d *crashtest.Disk) (all map[string]content, files []
 	return all, files
 }
 
-// Flipping any one bit never brings back a deleted vote, entry or group. At most one group is damaged: the group whose
-// data contains the bit. Until that group is removed, opening it fails, even after restarts and cleaning.
+// Flipping any one bit never brings back a deleted vote, entry or group. At most one group is
+// damaged: the group whose data contains the bit. Until that group is removed, opening it fails,
+// even after restarts and cleaning.
 func TestFlippedBit(t *testing.T) {
 	good := eventful(t)
 	want, files := contents(t, good)
@@ -99,8 +102,9 @@ func TestFlippedBit(t *testing.T) {
 	}
 }
 
-// checkLasts checks that damage persists. It repeatedly cleans the oldest segment and simulates a power cut, and expects
-// the same damaged groups each time. It then checks that Remove clears the damage.
+// checkLasts checks that damage persists. It repeatedly cleans the oldest segment and simulates a
+// power cut, and expects the same damaged groups each time. It then checks that Remove clears the
+// damage.
 func checkLasts(t *testing.T, l *Log, d *crashtest.Disk, want map[string]content, damaged []string) {
 	t.Helper()
 	for range 3 {
@@ -119,8 +123,9 @@ func checkLasts(t *testing.T, l *Log, d *crashtest.Disk, want map[string]content
 	}
 }
 
-// If several bits are damaged inside an entry, only that entry's group is affected. Such damage anywhere else could make
-// it impossible to tell which group a record belongs to, so Open refuses the whole log.
+// If several bits are damaged inside an entry, only that entry's group is affected. Such damage
+// anywhere else could make it impossible to tell which group a record belongs to, so Open refuses
+// the whole log.
 func TestLargerDamage(t *testing.T) {
 	good := eventful(t)
 	want, files := contents(t, good)
@@ -129,7 +134,8 @@ func TestLargerDamage(t *testing.T) {
 		damaged []string // nil: the log is refused
 	}{{"LIVEc", []string{"c"}}, {"LIVEv", nil}, {"\x01\x01c", nil}} {
 		d := good.Crash(crashtest.Everything)
-		overwrite(t, d, files[0], bytes.Index(readFile(t, d, files[0]), []byte(c.find)), 1, 1, 'm') // in the last test case, this changes the group name in a truncation record to "m"
+		// In the last test case, this changes the group name in a truncation record to "m".
+		overwrite(t, d, files[0], bytes.Index(readFile(t, d, files[0]), []byte(c.find)), 1, 1, 'm')
 		if c.damaged == nil {
 			wantErr(t, errOf(Open("d", small(d))), ErrCorrupt)
 		} else if _, damaged := survivors(t, d, want); !slices.Equal(damaged, c.damaged) {
@@ -138,8 +144,8 @@ func TestLargerDamage(t *testing.T) {
 	}
 }
 
-// Cleaning copies an entry to a new segment. Damage to the old copy is then harmless, even if a crash has prevented the
-// removal of the old segment.
+// Cleaning copies an entry to a new segment. Damage to the old copy is then harmless, even if a
+// crash has prevented the removal of the old segment.
 func TestDamageOfMovedOriginal(t *testing.T) {
 	d := crashtest.NewDisk()
 	l := open(t, "d", small(d))
@@ -153,8 +159,8 @@ func TestDamageOfMovedOriginal(t *testing.T) {
 	checkLog(t, storeOf(t, open(t, "d", small(d)), "quiet"), 1)
 }
 
-// If a crash may have torn the last record, that record was never acknowledged. Open therefore drops the record, and does
-// not mark the record's group as damaged.
+// If a crash may have torn the last record, that record was never acknowledged. Open therefore
+// drops the record, and does not mark the record's group as damaged.
 func TestTornEntryIsNoDamage(t *testing.T) {
 	d, last := written(t), wal.SegmentName("d", 3)
 	must(t, d.Remove(filepath.Join("d", wal.MarkName)))

@@ -31,7 +31,8 @@ func overwrite(t testing.TB, d *crashtest.Disk, name string, at int, b ...byte) 
 	must(t, errors.Join(errOf(f.WriteAt(b, int64(at))), f.Close()))
 }
 
-// written returns a disk that holds a closed log with three segments. The first segment contains only a vote.
+// written returns a disk that holds a closed log with three segments. The first segment contains
+// only a vote.
 func written(t testing.TB) *crashtest.Disk {
 	d := crashtest.NewDisk()
 	l := open(t, "d", small(d))
@@ -40,8 +41,8 @@ func written(t testing.TB) *crashtest.Disk {
 	return d
 }
 
-// Open refuses a log with a damaged byte, unless the byte is padding or within an entry. Open also refuses a log with a
-// missing segment, or with a segment of another log.
+// Open refuses a log with a damaged byte, unless the byte is padding or within an entry. Open also
+// refuses a log with a missing segment, or with a segment of another log.
 func TestDamage(t *testing.T) {
 	good, other := written(t), written(t)
 	for number := range uint64(3) {
@@ -66,16 +67,16 @@ func TestDamage(t *testing.T) {
 		must(t, d.Remove(name))
 		wantErr(t, errOf(Open("d", small(d))), ErrCorrupt)
 	}
-	// The file that records the log's durable end is removed here. Open must still detect the damage, because a later
-	// record proves that the damaged record was acknowledged.
+	// The file that records the log's durable end is removed here. Open must still detect the
+	// damage, because a later record proves that the damaged record was acknowledged.
 	must(t, good.Remove(filepath.Join("d", wal.MarkName)))
 	last := wal.SegmentName("d", 3)
 	overwrite(t, good, last, bytes.Index(readFile(t, good, last), []byte("b/2.")), 0)
 	wantErr(t, errOf(open(t, "d", small(good)).Store("b")), ErrDamaged)
 }
 
-// If the last record is lost after the process was killed, Open detects the loss. It makes no difference whether the
-// record came from a group's write or from the cleaning of old segments.
+// If the last record is lost after the process was killed, Open detects the loss. It makes no
+// difference whether the record came from a group's write or from the cleaning of old segments.
 func TestEndIsKnownAfterKill(t *testing.T) {
 	d := crashtest.NewDisk()
 	l := open(t, "d", small(d))
@@ -95,8 +96,8 @@ func TestEndIsKnownAfterKill(t *testing.T) {
 	}
 }
 
-// An entry is damaged while the log is open. After cleaning has moved the entry to a new segment, reading the entry
-// still fails, and other groups are unaffected.
+// An entry is damaged while the log is open. After cleaning has moved the entry to a new segment,
+// reading the entry still fails, and other groups are unaffected.
 func TestDamagedEntryIsMoved(t *testing.T) {
 	d := crashtest.NewDisk()
 	l := open(t, "d", small(d))
@@ -111,8 +112,9 @@ func TestDamagedEntryIsMoved(t *testing.T) {
 	checkLog(t, storeOf(t, l, "busy"), 40)
 }
 
-// On a full disk the log still stores votes and no-op entries. After compaction the log stores commands again. That must
-// work even though every segment has live data, and even though the votes have used up their reserved disk space.
+// On a full disk the log still stores votes and no-op entries. After compaction the log stores
+// commands again. That must work even though every segment has live data, and even though the votes
+// have used up their reserved disk space.
 func TestFullDisk(t *testing.T) {
 	for room := 20 << 10; room < 100<<10; room += 19001 {
 		t.Run(fmt.Sprint(room), func(t *testing.T) {
@@ -147,7 +149,8 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-// When a command does not fit on the disk, a vote in the same flush still succeeds, and so do later, smaller commands.
+// When a command does not fit on the disk, a vote in the same flush still succeeds, and so do
+// later, smaller commands.
 func TestCommandThatDoesNotFit(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		d := crashtest.NewDisk()
@@ -165,12 +168,13 @@ func TestCommandThatDoesNotFit(t *testing.T) {
 	})
 }
 
-// The flusher does not wait for the logger. Writes get their results while the disk fills up and has space again, and
-// Close waits until the lines are logged, in order.
+// The flusher does not wait for the logger. Writes get their results while the disk fills up and
+// has space again, and Close waits until the lines are logged, in order.
 func TestBlockedLoggerStopsNoWrite(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		d := crashtest.NewDisk()
-		lines, output := io.Pipe() // Each line blocks the logger until the test reads from the pipe.
+		// Each line blocks the logger until the test reads from the pipe.
+		lines, output := io.Pipe()
 		l := open(t, "d", Options{FS: d, SegmentSize: 16 << 10, Logger: hclog.New(&hclog.LoggerOptions{Output: output})})
 		s := storeOf(t, l, "a")
 		must(t, add(s, 10))

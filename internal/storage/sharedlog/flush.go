@@ -11,31 +11,39 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file implements group commit: concurrent writes share one fsync. One goroutine at a time, the flusher, writes to
-// the directory and changes the index. If there is no flusher, the caller of a write takes that role for one record. For a
-// lone writer this saves two goroutine switches. If more work remains after that record, the caller starts a background
-// goroutine as the next flusher.
+// This file implements group commit: concurrent writes share one fsync. One goroutine at a time,
+// the flusher, writes to the directory and changes the index. If there is no flusher, the caller of
+// a write takes that role for one record. For a lone writer this saves two goroutine switches. If
+// more work remains after that record, the caller starts a background goroutine as the next
+// flusher.
 
 const (
-	maxShare = 1 << 20 // the most bytes that one group may write in a flush, unless a single entry is larger
-	maxFlush = 4 << 20 // the most bytes in one flush; vital requests, such as votes, may fill a flush up to twice this size
+	// maxShare is the most bytes that one group may write in a flush, unless a single entry is
+	// larger.
+	maxShare = 1 << 20
+
+	// maxFlush is the most bytes in one flush; vital requests, such as votes, may fill a flush up
+	// to twice this size.
+	maxFlush = 4 << 20
 )
 
-// request is one group's encoded write, queued for the next fsync of the shared log. A group has at most one request at a
-// time.
+// request is one group's encoded write, queued for the next fsync of the shared log. A group has at
+// most one request at a time.
 type request struct {
 	encoded []byte
 	vital   bool // the request may overtake others, and use reserved space on a full disk
 	err     error
 
-	// When the write has ended, the flusher closes r.done if it is set. Otherwise the flusher releases r.store's write
-	// lock and calls r.then. All three fields are nil if the caller flushes the request itself.
+	// When the write has ended, the flusher closes r.done if it is set. Otherwise the flusher
+	// releases r.store's write lock and calls r.then. All three fields are nil if the caller
+	// flushes the request itself.
 	done  chan struct{}
 	store *Store
 	then  func(error)
 }
 
-// requests is a pool of requests and their buffers, so that an idle group does not have to keep a buffer.
+// requests is a pool of requests and their buffers, so that an idle group does not have to keep a
+// buffer.
 var requests = sync.Pool{New: func() any { return new(request) }}
 
 func newRequest(vital bool) *request {
@@ -51,8 +59,8 @@ func (r *request) recycle() {
 	}
 }
 
-// begin queues a write whose result is reported to the callback r.then. It does not wait, and returns false if the log is
-// closed.
+// begin queues a write whose result is reported to the callback r.then. It does not wait, and
+// returns false if the log is closed.
 func (l *Log) begin(r *request) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -66,8 +74,8 @@ func (l *Log) begin(r *request) bool {
 	return true
 }
 
-// submit queues a write and waits until it is durable and visible to readers, or has failed. It takes ownership
-// of r.
+// submit queues a write and waits until it is durable and visible to readers, or has failed. It
+// takes ownership of r.
 func (l *Log) submit(r *request) error {
 	defer r.recycle()
 	l.mu.Lock()
@@ -90,8 +98,8 @@ func (l *Log) submit(r *request) error {
 	return r.err
 }
 
-// becomeFlusher makes the caller the flusher, the one goroutine that writes to the log, and returns true. It
-// returns false if there is one already. The caller holds l.mu.
+// becomeFlusher makes the caller the flusher, the one goroutine that writes to the log, and returns
+// true. It returns false if there is one already. The caller holds l.mu.
 func (l *Log) becomeFlusher() bool {
 	if l.flushing {
 		return false
@@ -100,9 +108,9 @@ func (l *Log) becomeFlusher() bool {
 	return true
 }
 
-// keepFlushing reports whether the flusher has more work. If not, the calling goroutine stops being the flusher.
-// succeeded is false if the flusher's last write failed. In that case only queued requests count as work, so that
-// background writes are not retried in a busy loop.
+// keepFlushing reports whether the flusher has more work. If not, the calling goroutine stops being
+// the flusher. succeeded is false if the flusher's last write failed. In that case only queued
+// requests count as work, so that background writes are not retried in a busy loop.
 func (l *Log) keepFlushing(succeeded bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -124,8 +132,8 @@ func (l *Log) waitIdle() {
 	}
 }
 
-// runFlusher is the background loop that writes to the log. It alternates between queued writes and emptying
-// old segments until neither has work.
+// runFlusher is the background loop that writes to the log. It alternates between queued writes and
+// emptying old segments until neither has work.
 func (l *Log) runFlusher() {
 	for {
 		var err error
@@ -147,7 +155,8 @@ func (l *Log) runFlusher() {
 	}
 }
 
-// flushQueue stores the next batch of queued writes, wakes their callers, and returns the batch's size in bytes.
+// flushQueue stores the next batch of queued writes, wakes their callers, and returns the batch's
+// size in bytes.
 func (l *Log) flushQueue() int64 {
 	batch, size := l.takeBatch()
 	if len(batch) == 0 {
@@ -167,9 +176,10 @@ func (l *Log) flushQueue() int64 {
 	return size
 }
 
-// takeBatch dequeues the writes that will share one fsync, and returns them with their size in bytes. It takes as many
-// of the oldest writes as fit, and at least one. It also takes vital writes, such as votes, from further back in the
-// queue, so that an election does not wait for a backlog of entries.
+// takeBatch dequeues the writes that will share one fsync, and returns them with their size in
+// bytes. It takes as many of the oldest writes as fit, and at least one. It also takes vital
+// writes, such as votes, from further back in the queue, so that an election does not wait for a
+// backlog of entries.
 func (l *Log) takeBatch() (batch []*request, size int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -188,8 +198,8 @@ func (l *Log) takeBatch() (batch []*request, size int64) {
 	return batch, size
 }
 
-// noteBroken checks whether the disk has failed and, the first time, logs the error and stores it for all
-// groups to see.
+// noteBroken checks whether the disk has failed and, the first time, logs the error and stores it
+// for all groups to see.
 func (l *Log) noteBroken() {
 	if err := l.dir.Err(); err != nil && l.broken == nil {
 		l.mu.Lock()
@@ -201,8 +211,8 @@ func (l *Log) noteBroken() {
 	}
 }
 
-// logLater runs a function that logs a line on another goroutine, because a blocked logger must not stop the flusher. The
-// lines keep their order.
+// logLater runs a function that logs a line on another goroutine, because a blocked logger must not
+// stop the flusher. The lines keep their order.
 func (l *Log) logLater(log func()) {
 	previous, done := l.logged, make(chan struct{})
 	l.logged = done
@@ -213,9 +223,10 @@ func (l *Log) logLater(log func()) {
 	}()
 }
 
-// writeRequests writes one record that holds the pending log compactions and a batch of requests. The batch may be empty.
-// Every operation in the record sets its group's index range, and the last one wins. So the compactions are written first,
-// because a request of the same group has a newer range.
+// writeRequests writes one record that holds the pending log compactions and a batch of requests.
+// The batch may be empty. Every operation in the record sets its group's index range, and the last
+// one wins. So the compactions are written first, because a request of the same group has a newer
+// range.
 func (l *Log) writeRequests(batch []*request) error {
 	record := l.newRecord()
 	var trimmed []*group
@@ -240,12 +251,12 @@ func (l *Log) writeRequests(batch []*request) error {
 	return err
 }
 
-// newRecord returns the reusable buffer for a log record. The buffer contains only space for the record's head, and the
-// caller appends operations to it.
+// newRecord returns the reusable buffer for a log record. The buffer contains only space for the
+// record's head, and the caller appends operations to it.
 func (l *Log) newRecord() []byte { return slices.Grow(l.buf[:0], wal.HeadSize)[:wal.HeadSize] }
 
-// writeRecord appends a record to the log durably, updates the in-memory index, and removes the segments that
-// were already obsolete before this record.
+// writeRecord appends a record to the log durably, updates the in-memory index, and removes the
+// segments that were already obsolete before this record.
 func (l *Log) writeRecord(record []byte) error {
 	if err := l.dir.Err(); err != nil {
 		return err

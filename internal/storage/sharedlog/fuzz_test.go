@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 )
 
-// Given a record with an arbitrary body and valid checksums, Open either reports corruption or returns a log that can
-// be read, cleaned and reopened.
+// Given a record with an arbitrary body and valid checksums, Open either reports corruption or
+// returns a log that can be read, cleaned and reopened.
 func FuzzOperations(f *testing.F) {
 	frame, err := wal.AppendFrame(nil, &raft.Log{Index: 2}, newGroup("b").salt)
 	must(f, err)

@@ -8,22 +8,22 @@ import (
 	"github.com/hashicorp/raft/internal/storage/wal"
 )
 
-// This file holds the in-memory index, which records where on the disk each group's live data is. Log.mu guards all of
-// it.
+// This file holds the in-memory index, which records where on the disk each group's live data is.
+// Log.mu guards all of it.
 
 // segment is a file of the log. Only the flusher changes its counters.
 type segment struct {
 	*wal.Segment
 	size int64 // the offset in the file at which the last indexed record ends
 
-	// live is an upper bound for the bytes that must be copied before the segment can be removed. It includes the
-	// headers of operations. If headers counted as garbage, a log of tiny groups would still appear to be mostly garbage
-	// after each copy, and cleaning would never stop.
+	// live is an upper bound for the bytes that must be copied before the segment can be removed.
+	// It includes the headers of operations. If headers counted as garbage, a log of tiny groups
+	// would still appear to be mostly garbage after each copy, and cleaning would never stop.
 	live int64
 }
 
-// group is the in-memory state of one Raft group in the shared log: the positions of its entries, and its
-// stable values.
+// group is the in-memory state of one Raft group in the shared log: the positions of its entries,
+// and its stable values.
 type group struct {
 	name string
 	salt uint64 // seeds the checksums of the group's entries
@@ -63,17 +63,18 @@ func newGroup(name string) *group {
 // isEmpty reports whether the group has neither log entries nor stable values.
 func (g *group) isEmpty() bool { return g.next == 0 && g.home == nil }
 
-// overhead returns the maximum size in bytes of the header of one of the group's operations in the log,
-// including the group's name.
+// overhead returns the maximum size in bytes of the header of one of the group's operations in the
+// log, including the group's name.
 func (g *group) overhead() int64 { return int64(maxOpHead + len(g.name)) }
 
-// find returns the position in g.runs of the first run of consecutive entries that ends after index.
+// find returns the position in g.runs of the first run of consecutive entries that ends after
+// index.
 func (g *group) find(index uint64) int {
 	return sort.Search(len(g.runs), func(i int) bool { return g.runs[i].next() > index })
 }
 
-// split makes sure that no run contains both index-1 and index, by dividing a run in two if necessary. It returns the
-// position in g.runs of the first run that begins at or after index.
+// split makes sure that no run contains both index-1 and index, by dividing a run in two if
+// necessary. It returns the position in g.runs of the first run that begins at or after index.
 func (g *group) split(index uint64) int {
 	i := g.find(index)
 	if i == len(g.runs) || g.runs[i].index >= index {
@@ -87,8 +88,8 @@ func (g *group) split(index uint64) int {
 	return i + 1
 }
 
-// drop removes the entries [from, to) from the group's in-memory index, and returns the position in g.runs
-// where they were.
+// drop removes the entries [from, to) from the group's in-memory index, and returns the position in
+// g.runs where they were.
 func (g *group) drop(from, to uint64) int {
 	i := g.split(from)
 	j := g.split(to)
@@ -101,8 +102,9 @@ func (g *group) drop(from, to uint64) int {
 	return i
 }
 
-// put adds the file positions of consecutive log entries to the group's in-memory index, replacing earlier positions of
-// the same entries. The new positions must be in the last segment. put makes its own copy of r.frames.
+// put adds the file positions of consecutive log entries to the group's in-memory index, replacing
+// earlier positions of the same entries. The new positions must be in the last segment. put makes
+// its own copy of r.frames.
 func (g *group) put(r run) {
 	i := g.drop(r.index, r.next())
 	size := totalSize(r.frames)
@@ -116,8 +118,8 @@ func (g *group) put(r run) {
 	g.runs = slices.Insert(g.runs, i, run{r.in, r.index, slices.Clone(r.frames)})
 }
 
-// setValues replaces the group's encoded stable values in memory, and counts their bytes as live in the segment
-// that now holds them.
+// setValues replaces the group's encoded stable values in memory, and counts their bytes as live in
+// the segment that now holds them.
 func (g *group) setValues(in *segment, values []byte) {
 	if g.home != nil {
 		g.home.live -= g.overhead() + int64(len(g.values))
@@ -129,8 +131,8 @@ func (g *group) setValues(in *segment, values []byte) {
 	}
 }
 
-// firstMissing returns the index of the group's first log entry that no segment holds, or g.next if all are
-// present.
+// firstMissing returns the index of the group's first log entry that no segment holds, or g.next if
+// all are present.
 func (g *group) firstMissing() uint64 {
 	next := g.first
 	for _, r := range g.runs {

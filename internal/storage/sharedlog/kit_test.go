@@ -39,7 +39,8 @@ func storeOf(t testing.TB, l *Log, name string) *Store {
 	return s
 }
 
-// entry returns a log entry with size bytes of data. The data is derived from the group's name and the index.
+// entry returns a log entry with size bytes of data. The data is derived from the group's name and
+// the index.
 func entry(s *Store, index uint64, size int) *raft.Log {
 	word := fmt.Appendf(nil, "%s/%d.", s.group.name, index)
 	return &raft.Log{Index: index, Term: 1, Data: bytes.Repeat(word, size/len(word)+1)[:size]}
@@ -57,7 +58,8 @@ func compact(s *Store) error {
 	return s.DeleteRange(1, last-1)
 }
 
-// churn writes and deletes about n segments' worth of entries, and waits until the log has finished cleaning.
+// churn writes and deletes about n segments' worth of entries, and waits until the log has finished
+// cleaning.
 func churn(t testing.TB, s *Store, n int) {
 	t.Helper()
 	for range 4 * n {
@@ -91,8 +93,8 @@ func isChange(op string) bool {
 	return !slices.Contains([]string{"open", "readdir", "read", "stat", "close"}, op)
 }
 
-// quickFS is a file system without fsync. While the channel gate is set, each Sync of a segment blocks until it receives
-// from gate.
+// quickFS is a file system without fsync. While the channel gate is set, each Sync of a segment
+// blocks until it receives from gate.
 type quickFS struct {
 	vfs.FS
 	gate atomic.Pointer[chan struct{}]

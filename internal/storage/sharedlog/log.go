@@ -20,20 +20,24 @@ type Options struct {
 	// Logger is told when the disk is full or fails. Nil discards the messages.
 	Logger hclog.Logger
 
-	// FS replaces the file system of the operating system. The directory is locked only if FS is nil.
+	// FS replaces the file system of the operating system. The directory is locked only if FS is
+	// nil.
 	FS vfs.FS
 
-	// ReadOnly opens the directory without locking or changing it. FS is ignored, and the operating system's file system
-	// is used. The log keeps a file descriptor open for each segment, and writes fail with [vfs.ErrReadOnly]. If a
-	// running host removes or reuses a segment meanwhile, Open or a read may fail with [wal.ErrChanged].
+	// ReadOnly opens the directory without locking or changing it. FS is ignored, and the operating
+	// system's file system is used. The log keeps a file descriptor open for each segment, and
+	// writes fail with [vfs.ErrReadOnly]. If a running host removes or reuses a segment meanwhile,
+	// Open or a read may fail with [wal.ErrChanged].
 	ReadOnly bool
 
-	// SegmentSize is the size in bytes at which a new file is started: 4 KiB to 1 GiB, or 0 for 64 MiB.
+	// SegmentSize is the size in bytes at which a new file is started: 4 KiB to 1 GiB, or 0 for 64
+	// MiB.
 	SegmentSize int64
 
-	// NeedsSnapshot, if not nil, is called when an open group has many entries in the segment that will be removed next.
-	// It should ask the group to take a snapshot and compact its log. If the group does not delete the entries soon,
-	// they are copied. No group can write until NeedsSnapshot returns, so it must not wait for the snapshot.
+	// NeedsSnapshot, if not nil, is called when an open group has many entries in the segment that
+	// will be removed next. It should ask the group to take a snapshot and compact its log. If the
+	// group does not delete the entries soon, they are copied. No group can write until
+	// NeedsSnapshot returns, so it must not wait for the snapshot.
 	NeedsSnapshot func(group string)
 }
 
@@ -43,7 +47,8 @@ const MaxName = 255
 const minSegmentSize = 4 << 10
 
 var (
-	// ErrKeyNotFound is returned for a missing stable value. Package raft recognizes it by its text.
+	// ErrKeyNotFound is returned for a missing stable value. Package raft recognizes it by its
+	// text.
 	ErrKeyNotFound = errors.New("not found")
 
 	// ErrClosed is returned by calls on a closed Log or Store.
@@ -97,10 +102,12 @@ type Log struct {
 	broken     error
 	closed     bool
 
-	cleaningErr atomic.Pointer[error] // why the latest attempt to empty the oldest segment failed; nil if it did not
+	// cleaningErr is why the latest attempt to empty the oldest segment failed; nil if it did not.
+	cleaningErr atomic.Pointer[error]
 }
 
-// Open opens the log in dir, which it creates if necessary; the parent must exist. It reads and verifies all segments.
+// Open opens the log in dir, which it creates if necessary; the parent must exist. It reads and
+// verifies all segments.
 func Open(dir string, options Options) (*Log, error) {
 	options.SegmentSize = cmp.Or(options.SegmentSize, wal.DefaultSegmentSize)
 	if options.SegmentSize < minSegmentSize || options.SegmentSize > wal.MaxSegmentSize {
@@ -141,8 +148,9 @@ func Open(dir string, options Options) (*Log, error) {
 	return l, nil
 }
 
-// Store opens the store of the named group. For a new name the store is empty. A group has at most one open Store. If the
-// group's live data is damaged, Store returns [ErrDamaged] until the group is removed.
+// Store opens the store of the named group. For a new name the store is empty. A group has at most
+// one open Store. If the group's live data is damaged, Store returns [ErrDamaged] until the group
+// is removed.
 func (l *Log) Store(name string) (*Store, error) {
 	if l.IsDamaged(name) {
 		return nil, ErrDamaged
@@ -170,14 +178,16 @@ func (l *Log) openStore(name string) (*Store, error) {
 	return &Store{log: l, group: g, writing: make(turn, 1)}, nil
 }
 
-// forgetIfUnused frees the memory of a group if the group is closed and has no data. The caller holds l.mu.
+// forgetIfUnused frees the memory of a group if the group is closed and has no data. The caller
+// holds l.mu.
 func (l *Log) forgetIfUnused(g *group) {
 	if !g.open && g.isEmpty() {
 		delete(l.groups, g.name)
 	}
 }
 
-// Groups returns the sorted names of the groups that have entries or stable values, whether they are open or not.
+// Groups returns the sorted names of the groups that have entries or stable values, whether they
+// are open or not.
 func (l *Log) Groups() []string {
 	var names []string
 	l.mu.Lock()
@@ -191,9 +201,9 @@ func (l *Log) Groups() []string {
 	return names
 }
 
-// Remove durably deletes the entries and values of a group, which must not be open. If the group is opened again, its
-// Store is empty, like a new disk: the server has forgotten its votes and must join its cluster again (R31). Removing an
-// unknown group is not an error.
+// Remove durably deletes the entries and values of a group, which must not be open. If the group is
+// opened again, its Store is empty, like a new disk: the server has forgotten its votes and must
+// join its cluster again (R31). Removing an unknown group is not an error.
 func (l *Log) Remove(name string) error {
 	s, err := l.openStore(name)
 	if err != nil {
@@ -215,7 +225,8 @@ type Stats struct {
 	Err        error         // not nil once the disk has failed; every write fails from then on
 }
 
-// Stats returns the log's current disk usage, flush times and failure, if any. It does not wait for the disk.
+// Stats returns the log's current disk usage, flush times and failure, if any. It does not wait for
+// the disk.
 func (l *Log) Stats() Stats {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -228,8 +239,8 @@ func (l *Log) Stats() Stats {
 	return stats
 }
 
-// usage returns the total size of the log's segments, and how many of those bytes are still needed. The caller
-// is the flusher or holds l.mu.
+// usage returns the total size of the log's segments, and how many of those bytes are still needed.
+// The caller is the flusher or holds l.mu.
 func (l *Log) usage() (size, live int64) {
 	for _, s := range l.segments {
 		size, live = size+s.size, live+s.live
@@ -240,8 +251,8 @@ func (l *Log) usage() (size, live int64) {
 // active returns the newest segment, to which records are appended.
 func (l *Log) active() *segment { return l.segments[len(l.segments)-1] }
 
-// Close completes the queued writes, closes the files and unlocks the directory. Stores that are still open return
-// ErrClosed from then on.
+// Close completes the queued writes, closes the files and unlocks the directory. Stores that are
+// still open return ErrClosed from then on.
 func (l *Log) Close() error {
 	l.mu.Lock()
 	wasClosed := l.closed

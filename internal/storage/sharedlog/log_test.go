@@ -74,8 +74,8 @@ func TestReadOnly(t *testing.T) {
 	checkLog(t, s, 3)
 }
 
-// While another Log appends to, truncates and cleans the same directory, a read-only Open either succeeds or returns
-// ErrChanged. Open never reports that the last records are missing.
+// While another Log appends to, truncates and cleans the same directory, a read-only Open either
+// succeeds or returns ErrChanged. Open never reports that the last records are missing.
 func TestReadOnlyWhileWriting(t *testing.T) {
 	dir := t.TempDir()
 	l := open(t, dir, small(&quickFS{FS: wal.OS}))
@@ -119,8 +119,8 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// start runs call in a goroutine, and returns once the call has finished or is blocked on a flush. The returned function
-// reports whether the call has finished.
+// start runs call in a goroutine, and returns once the call has finished or is blocked on a flush.
+// The returned function reports whether the call has finished.
 func start(t *testing.T, call func() error) (isDone func() bool) {
 	done := make(chan struct{}, 1)
 	go func() {
@@ -134,7 +134,8 @@ func start(t *testing.T, call func() error) (isDone func() bool) {
 	}
 }
 
-// Writes that arrive during a flush share the next one. Reads and Stats do not wait for the flush, but Close does.
+// Writes that arrive during a flush share the next one. Reads and Stats do not wait for the flush,
+// but Close does.
 func TestSharedFlush(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		fsys := &quickFS{FS: wal.OS}
@@ -191,8 +192,8 @@ func TestFairness(t *testing.T) {
 	})
 }
 
-// If a group deletes a prefix of its log while an earlier record is being flushed, that record does not bring the prefix
-// back.
+// If a group deletes a prefix of its log while an earlier record is being flushed, that record does
+// not bring the prefix back.
 func TestDeletionDuringFlush(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		fsys := &quickFS{FS: crashtest.NewDisk()}
@@ -247,8 +248,9 @@ func TestTenThousandGroups(t *testing.T) {
 	}
 }
 
-// BeginStoreLogs reports the result of a write only once the write is durable. It accepts a write only if the write is
-// small, the entries leave no gap in the log, and no other write is in progress. All other writes must use StoreLogs.
+// BeginStoreLogs reports the result of a write only once the write is durable. It accepts a write
+// only if the write is small, the entries leave no gap in the log, and no other write is in
+// progress. All other writes must use StoreLogs.
 func TestBeginStoreLogs(t *testing.T) {
 	disk := &quickFS{FS: crashtest.NewDisk()}
 	s := storeOf(t, open(t, "/log", Options{FS: disk}), "g")
@@ -276,7 +278,8 @@ func TestBeginStoreLogs(t *testing.T) {
 	checkLog(t, s, 3)
 }
 
-// A reader that stops early has caused little reading in vain, and one that goes on gets large pieces.
+// A reader that stops early has caused little reading in vain, and one that goes on gets large
+// pieces.
 func TestPiecesGrow(t *testing.T) {
 	s := storeOf(t, open(t, t.TempDir(), Options{}), "g")
 	var entries []*raft.Log

@@ -17,18 +17,20 @@ const (
 	opValues
 )
 
-// maxOpHead is the maximum size in bytes of an encoded operation, without the name of its group and its
-// payload.
+// maxOpHead is the maximum size in bytes of an encoded operation, without the name of its group and
+// its payload.
 const maxOpHead = 1 + 2 + 4*binary.MaxVarintLen64 + 4
 
-// bounds are the extent of a group's log, [first, next), and its commit index. They are zero for an empty log.
+// bounds are the extent of a group's log, [first, next), and its commit index. They are zero for an
+// empty log.
 type bounds struct{ first, next, commit uint64 }
 
 func (b bounds) isValid() bool {
 	return b == bounds{} || 0 < b.first && b.first < b.next && b.commit < b.next
 }
 
-// operation is one change to a Raft group as the shared log stores it: entries, a deletion, or stable values.
+// operation is one change to a Raft group as the shared log stores it: entries, a deletion, or
+// stable values.
 type operation struct {
 	kind opKind
 	bounds
@@ -48,16 +50,16 @@ func (op operation) append(b []byte, group string) []byte {
 	return append(b, op.payload...)
 }
 
-// sealPayload fills in the length field of an encoded operation whose payload, b[start:], was appended
-// afterwards.
+// sealPayload fills in the length field of an encoded operation whose payload, b[start:], was
+// appended afterwards.
 func sealPayload(b []byte, start int) {
 	binary.LittleEndian.PutUint32(b[start-4:], uint32(len(b)-start))
 }
 
 var errMalformed = errors.New("an operation is malformed although its checksum is right")
 
-// cutOperation decodes the operation at the start of b, which is not empty, and returns it with the name of its
-// group and the remaining bytes. The results alias b.
+// cutOperation decodes the operation at the start of b, which is not empty, and returns it with the
+// name of its group and the remaining bytes. The results alias b.
 func cutOperation(b []byte) (op operation, group, rest []byte, err error) {
 	op.kind = opKind(b[0])
 	group, b, ok := wal.CutBytes(b[1:])
@@ -79,8 +81,9 @@ func cutOperation(b []byte) (op operation, group, rest []byte, err error) {
 	return op, group, b[size:], nil
 }
 
-// sizeOf returns the total size of the length-prefixed item at the start of b, and whether b holds all of it.
-// head is the size of the item's header, whose first 4 bytes give the length of the rest.
+// sizeOf returns the total size of the length-prefixed item at the start of b, and whether b holds
+// all of it. head is the size of the item's header, whose first 4 bytes give the length of the
+// rest.
 func sizeOf(b []byte, head int) (size int, ok bool) {
 	if len(b) < head {
 		return 0, false

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft/internal/storage/wal"
 )
 
-// GetLog reads the entry at index into log, or returns [raft.ErrLogNotFound] if there is none. The caller owns log.Data
-// and log.Extensions. After an error, *log is unchanged.
+// GetLog reads the entry at index into log, or returns [raft.ErrLogNotFound] if there is none. The
+// caller owns log.Data and log.Extensions. After an error, *log is unchanged.
 func (s *Store) GetLog(index uint64, log *raft.Log) error {
 	var p piece
 	if err := s.readPiece(index, index, &p); err != nil {
@@ -19,8 +19,8 @@ func (s *Store) GetLog(index uint64, log *raft.Log) error {
 	return p.in.Decode(p.buf, p.frames[0], index, s.group.salt, log)
 }
 
-// ReadLogs calls visit with the entries first to last, in order, until visit returns false. A slow visit
-// blocks neither writes nor other readers.
+// ReadLogs calls visit with the entries first to last, in order, until visit returns false. A slow
+// visit blocks neither writes nor other readers.
 func (s *Store) ReadLogs(first, last uint64, visit func(*raft.Log) bool) error {
 	var p piece
 	var e raft.Log
@@ -52,16 +52,19 @@ type piece struct {
 }
 
 const (
-	// A reader may stop long before its last index. So the first piece is small, and each further one
-	// is twice as large: little is read in vain.
+	// A reader may stop long before its last index. So the first piece is small, and each further
+	// one is twice as large: little is read in vain.
 	firstPieceSize = 16 << 10
 
-	pieceSize    = 256 << 10 // bounds the bytes of a piece and of one read, unless an entry is larger
-	pieceEntries = 1024      // the most entries in a piece; bounds how long a read keeps the segment from being closed
+	pieceSize = 256 << 10 // bounds the bytes of a piece and of one read, unless an entry is larger
+
+	// pieceEntries is the most entries in a piece; bounds how long a read keeps the segment from
+	// being closed.
+	pieceEntries = 1024
 )
 
-// readPiece reads encoded log entries from disk into p, reusing p's memory. It reads the entry at index and possibly
-// some later ones, but none beyond last.
+// readPiece reads encoded log entries from disk into p, reusing p's memory. It reads the entry at
+// index and possibly some later ones, but none beyond last.
 func (s *Store) readPiece(index, last uint64, p *piece) error {
 	for {
 		if err := s.locate(index, last, p); err != nil {
@@ -74,14 +77,15 @@ func (s *Store) readPiece(index, last uint64, p *piece) error {
 		if err == nil {
 			return nil
 		}
-		if err != wal.ErrRetired { // ErrRetired means that the entries were just moved or deleted: look them up again
+		// ErrRetired means that the entries were just moved or deleted: look them up again.
+		if err != wal.ErrRetired {
 			return p.in.UnlessRecycled(fmt.Errorf("shared log: reading entry %d of group %q: %w", index, s.group.name, err))
 		}
 	}
 }
 
-// locate looks up the segment and the file positions of the entries from index on, up to last or the size limit
-// of one read, and stores them in p.
+// locate looks up the segment and the file positions of the entries from index on, up to last or
+// the size limit of one read, and stores them in p.
 func (s *Store) locate(index, last uint64, p *piece) error {
 	s.log.mu.Lock()
 	defer s.log.mu.Unlock()
@@ -103,11 +107,12 @@ func (s *Store) locate(index, last uint64, p *piece) error {
 	return nil
 }
 
-// isNear reports whether at most 4 KiB separate two entries in a file, so that one read is cheaper than two.
+// isNear reports whether at most 4 KiB separate two entries in a file, so that one read is cheaper
+// than two.
 func isNear(a, b wal.Place) bool { return b.At-a.End() <= 4<<10 }
 
-// appendFrames reads the encoded log entries at the given ascending positions of f, and appends them to b
-// without the bytes between them.
+// appendFrames reads the encoded log entries at the given ascending positions of f, and appends
+// them to b without the bytes between them.
 func appendFrames(b []byte, f io.ReaderAt, frames []wal.Place) ([]byte, error) {
 	for len(frames) > 0 {
 		n, start := 1, frames[0].At
@@ -121,7 +126,8 @@ func appendFrames(b []byte, f io.ReaderAt, frames []wal.Place) ([]byte, error) {
 			return nil, err
 		}
 		for _, p := range frames[:n] {
-			b = append(b, span[p.At-start:][:p.Size]...) // moves the frames together within b, dropping the bytes between them
+			// Moves the frames together within b, dropping the bytes between them.
+			b = append(b, span[p.At-start:][:p.Size]...)
 		}
 		frames = frames[n:]
 	}

@@ -9,18 +9,19 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file keeps the log working on a full disk. Only the flusher calls the unexported functions in this file.
+// This file keeps the log working on a full disk. Only the flusher calls the unexported functions
+// in this file.
 
-// space holds two files that reserve disk space, one for votes and one for cleaning. Commands are stored only while both
-// files have their full size. Cleaning needs some space before it can free any, so it has a separate file that elections
-// cannot use up.
+// space holds two files that reserve disk space, one for votes and one for cleaning. Commands are
+// stored only while both files have their full size. Cleaning needs some space before it can free
+// any, so it has a separate file that elections cannot use up.
 type space struct {
 	votes, cleaning growingReserve
 	isFull          bool // set when a write finds the disk full; cleared when a batch succeeds with both reserves complete
 }
 
-// votesPerGroup is the disk space in bytes that is reserved for each group to hold an election on a full disk:
-// enough for a term, a vote and a no-op.
+// votesPerGroup is the disk space in bytes that is reserved for each group to hold an election on a
+// full disk: enough for a term, a vote and a no-op.
 const votesPerGroup = 1 << 10
 
 func newSpace(c wal.Config) space {
@@ -30,13 +31,16 @@ func newSpace(c wal.Config) space {
 	return space{votes: named(""), cleaning: named("-cleaning")}
 }
 
-// growingReserve is a filler file that reserves disk space. It grows in steps as needed, so that a small log
-// takes little space.
+// growingReserve is a filler file that reserves disk space. It grows in steps as needed, so that a
+// small log takes little space.
 type growingReserve struct {
 	fs   vfs.FS
 	name string
 	step int64
-	size int64 // the size that the file is known to have; a file left by an earlier process may be larger
+
+	// size is the size that the file is known to have; a file left by an earlier process may be
+	// larger.
+	size int64
 }
 
 // keep grows the filler file until it reserves at least size bytes of disk space plus one step.
@@ -49,8 +53,8 @@ func (r *growingReserve) keep(size int64) error {
 	return nil
 }
 
-// shrink frees surplus reserved disk space: it truncates the filler file to size plus one step, rounded up to
-// whole steps.
+// shrink frees surplus reserved disk space: it truncates the filler file to size plus one step,
+// rounded up to whole steps.
 func (r *growingReserve) shrink(size int64) {
 	size = (size + 2*r.step - 1) / r.step * r.step
 	f, err := r.fs.OpenReadWrite(r.name)
@@ -63,18 +67,20 @@ func (r *growingReserve) shrink(size int64) {
 	}
 }
 
-// release frees the reserved disk space by removing the filler file, and reports whether there was one.
+// release frees the reserved disk space by removing the filler file, and reports whether there was
+// one.
 func (r *growingReserve) release() bool {
 	r.size = 0
 	return r.fs.Remove(r.name) == nil
 }
 
-// writeBatch stores a batch of queued writes, whose total size in bytes is size, and sets the error of each write. If the
-// disk is full and no space can be reclaimed, writeBatch stores only the vital writes, such as votes, which may use
-// reserved space.
+// writeBatch stores a batch of queued writes, whose total size in bytes is size, and sets the error
+// of each write. If the disk is full and no space can be reclaimed, writeBatch stores only the
+// vital writes, such as votes, which may use reserved space.
 func (l *Log) writeBatch(batch []*request, size int64) {
 	err := l.writeWithReserves(batch, size)
-	if vfs.IsFull(err) { // retry, because the failed attempt has released preallocated and surplus reserved space
+	// Retry, because the failed attempt has released preallocated and surplus reserved space.
+	if vfs.IsFull(err) {
 		err = l.writeWithReserves(batch, size)
 	}
 	for vfs.IsFull(err) && l.reclaim() {
@@ -95,9 +101,9 @@ func (l *Log) writeBatch(batch []*request, size int64) {
 	}
 }
 
-// writeWithReserves reserves disk space for votes and for emptying a segment, and then writes a batch of the
-// given size. If the disk is full it frees preallocated space and the part of the reserve that was meant for
-// the batch.
+// writeWithReserves reserves disk space for votes and for emptying a segment, and then writes a
+// batch of the given size. If the disk is full it frees preallocated space and the part of the
+// reserve that was meant for the batch.
 func (l *Log) writeWithReserves(batch []*request, size int64) error {
 	if err := l.dir.Err(); err != nil {
 		return err
@@ -121,8 +127,8 @@ func (l *Log) writeWithReserves(batch []*request, size int64) error {
 	return err
 }
 
-// mostLive returns the largest number of live bytes in any segment, which is enough disk space to copy any one
-// segment's data.
+// mostLive returns the largest number of live bytes in any segment, which is enough disk space to
+// copy any one segment's data.
 func (l *Log) mostLive() (most int64) {
 	for _, s := range l.segments {
 		most = max(most, s.live)
@@ -130,8 +136,8 @@ func (l *Log) mostLive() (most int64) {
 	return most
 }
 
-// writeVital writes only those requests of a batch that must succeed on a full disk, such as votes, and sets
-// their errors. It uses the space reserved for votes if necessary.
+// writeVital writes only those requests of a batch that must succeed on a full disk, such as votes,
+// and sets their errors. It uses the space reserved for votes if necessary.
 func (l *Log) writeVital(batch []*request) {
 	var vital []*request
 	for _, r := range batch {
@@ -151,8 +157,8 @@ func (l *Log) writeVital(batch []*request) {
 	}
 }
 
-// writeTrimmed writes a record of the log compactions that groups have so far made only in memory. Compactions
-// free disk space, so the record may use all reserved space.
+// writeTrimmed writes a record of the log compactions that groups have so far made only in memory.
+// Compactions free disk space, so the record may use all reserved space.
 func (l *Log) writeTrimmed() error {
 	l.mu.Lock()
 	pending := len(l.trimmed)
@@ -163,8 +169,9 @@ func (l *Log) writeTrimmed() error {
 	return l.usingReserves(func() error { return l.writeRequests(nil) })
 }
 
-// usingReserves calls write. As long as write fails because the disk is full, usingReserves releases reserved disk space
-// and retries. Afterwards it refills the cleaning reserve as far as possible, so that votes cannot take that space.
+// usingReserves calls write. As long as write fails because the disk is full, usingReserves
+// releases reserved disk space and retries. Afterwards it refills the cleaning reserve as far as
+// possible, so that votes cannot take that space.
 func (l *Log) usingReserves(write func() error) error {
 	err := write()
 	if !vfs.IsFull(err) {
@@ -175,29 +182,30 @@ func (l *Log) usingReserves(write func() error) error {
 	}
 	if l.dir.Err() == nil {
 		l.dir.Trim()
-		_ = l.dir.Fail(l.space.cleaning.keep(l.mostLive())) // if this fails, the next batch refills the reserve
+		// If this fails, the next batch refills the reserve.
+		_ = l.dir.Fail(l.space.cleaning.keep(l.mostLive()))
 	}
 	return err
 }
 
-// SetTight tells the log whether its disk is short of space. While space is short, the log removes obsolete data sooner,
-// and does not keep the file of a removed segment for reuse.
+// SetTight tells the log whether its disk is short of space. While space is short, the log removes
+// obsolete data sooner, and does not keep the file of a removed segment for reuse.
 func (l *Log) SetTight(isTight bool) {
 	if !l.isTight.Swap(isTight) && isTight {
 		l.startFlusher()
 	}
 }
 
-// Reclaim makes the log free as much disk space as it can, as if a write had found the disk full. A caller needs Reclaim
-// if it refuses commands before the disk is completely full, because then no write fails and the log would not free the
-// space by itself. Reclaim does not wait.
+// Reclaim makes the log free as much disk space as it can, as if a write had found the disk full. A
+// caller needs Reclaim if it refuses commands before the disk is completely full, because then no
+// write fails and the log would not free the space by itself. Reclaim does not wait.
 func (l *Log) Reclaim() {
 	l.mustReclaim.Store(true)
 	l.startFlusher()
 }
 
-// Tidy resumes cleaning that a crash or a failure has interrupted. Without Tidy, cleaning resumes only at the next
-// write. Tidy does not wait.
+// Tidy resumes cleaning that a crash or a failure has interrupted. Without Tidy, cleaning resumes
+// only at the next write. Tidy does not wait.
 func (l *Log) Tidy() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -225,9 +233,9 @@ func (l *Log) reclaim() bool {
 	return l.freeGarbage()
 }
 
-// freeGarbage frees disk space, and reports whether it freed any. Starting with the oldest segment, it selects segments
-// until at least one eighth of the selected bytes are obsolete, and then empties those segments. With fewer obsolete
-// bytes, copying the live data would not be worthwhile.
+// freeGarbage frees disk space, and reports whether it freed any. Starting with the oldest segment,
+// it selects segments until at least one eighth of the selected bytes are obsolete, and then
+// empties those segments. With fewer obsolete bytes, copying the live data would not be worthwhile.
 func (l *Log) freeGarbage() bool {
 	if l.dir.DropSpare() {
 		return true
@@ -240,7 +248,8 @@ func (l *Log) freeGarbage() bool {
 	for _, s := range l.segments {
 		size, garbage = size+s.size, garbage+s.size-s.live
 		if garbage >= max(size/8, l.space.cleaning.step) {
-			_ = l.usingReserves(func() error { return l.emptyThrough(s) }) // on failure, the caller reports the original full-disk error
+			// On failure, the caller reports the original full-disk error.
+			_ = l.usingReserves(func() error { return l.emptyThrough(s) })
 			break
 		}
 	}
@@ -248,8 +257,8 @@ func (l *Log) freeGarbage() bool {
 	return after < before
 }
 
-// emptyThrough removes all segment files up to and including last, after copying their live data to the end of
-// the log.
+// emptyThrough removes all segment files up to and including last, after copying their live data to
+// the end of the log.
 func (l *Log) emptyThrough(last *segment) error {
 	if last == l.active() {
 		if err := l.roll(); err != nil {

@@ -12,7 +12,8 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// badSectorFS simulates a bad sector: any read of the named file fails if the read covers a given offset.
+// badSectorFS simulates a bad sector: any read of the named file fails if the read covers a given
+// offset.
 type badSectorFS struct {
 	vfs.FS
 	name string
@@ -39,8 +40,8 @@ func (f badSectorFile) ReadAt(p []byte, at int64) (int, error) {
 	return f.File.ReadAt(p, at)
 }
 
-// A temporary read error during cleaning loses nothing. A permanent one loses only the unreadable entry, and the log
-// still stays small.
+// A temporary read error during cleaning loses nothing. A permanent one loses only the unreadable
+// entry, and the log still stays small.
 func TestUnreadableEntry(t *testing.T) {
 	for _, lasts := range []bool{false, true} {
 		race.Synctest(t, func(t *testing.T) {
@@ -74,8 +75,8 @@ func TestUnreadableEntry(t *testing.T) {
 	}
 }
 
-// The log normally keeps some disk space that deleted entries have used. SetTight and Reclaim make the log free that
-// space.
+// The log normally keeps some disk space that deleted entries have used. SetTight and Reclaim make
+// the log free that space.
 func TestTightAndReclaim(t *testing.T) {
 	l := open(t, "d", small(crashtest.NewDisk()))
 	must(t, add(storeOf(t, l, "quiet"), 100))

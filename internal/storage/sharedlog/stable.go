@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft/internal/storage/wal"
 )
 
-// SetAll stores several keys and their values atomically. Each call rewrites all stable values of the group. Their total
-// size is limited to 1 MiB.
+// SetAll stores several keys and their values atomically. Each call rewrites all stable values of
+// the group. Their total size is limited to 1 MiB.
 func (s *Store) SetAll(values []raft.StableValue) error {
 	s.writing.take()
 	defer s.writing.give()
@@ -29,8 +29,9 @@ func (s *Store) SetAll(values []raft.StableValue) error {
 	return s.write(operation{kind: opValues, bounds: b, payload: encoded})
 }
 
-// decodeValues decodes a group's stable values into a map. If a key occurs twice, its last value wins. Groups keep their
-// values encoded, because a map would take more memory than everything else that an idle group holds.
+// decodeValues decodes a group's stable values into a map. If a key occurs twice, its last value
+// wins. Groups keep their values encoded, because a map would take more memory than everything else
+// that an idle group holds.
 func (s *Store) decodeValues(encoded []byte) (map[string][]byte, error) {
 	values := map[string][]byte{}
 	if err := wal.ParseValues(encoded, values); err != nil {
@@ -39,8 +40,8 @@ func (s *Store) decodeValues(encoded []byte) (map[string][]byte, error) {
 	return values, nil
 }
 
-// SetsAllOf returns the store itself, which lets a node write several values at once with SetAll; see
-// [raft.OwnBatchStableStore].
+// SetsAllOf returns the store itself, which lets a node write several values at once with SetAll;
+// see [raft.OwnBatchStableStore].
 func (s *Store) SetsAllOf() raft.StableStore { return s }
 
 // Set stores a value under a key.

@@ -14,12 +14,12 @@ import (
 
 // This file encodes and decodes meta.json.
 //
-// The format is that of hashicorp/raft plus a final field, which hashicorp/raft ignores: a checksum of all
-// preceding bytes. Without it a flipped bit could silently change the cluster's membership or the snapshot's
-// term.
+// The format is that of hashicorp/raft plus a final field, which hashicorp/raft ignores: a checksum
+// of all preceding bytes. Without it a flipped bit could silently change the cluster's membership
+// or the snapshot's term.
 
-// Meta describes a snapshot, as raft.SnapshotMeta does. Its fields, including nested ones, have the same names and order as
-// in meta.json.
+// Meta describes a snapshot, as raft.SnapshotMeta does. Its fields, including nested ones, have the
+// same names and order as in meta.json.
 type Meta struct {
 	Version            int
 	ID                 string
@@ -53,8 +53,8 @@ func NewID(term, index uint64, msec int64) string {
 	return fmt.Sprintf("%d-%d-%d", term, index, msec)
 }
 
-// Compare orders two snapshots of one store by term, then index, then creation time. The result is positive if m
-// is newer.
+// Compare orders two snapshots of one store by term, then index, then creation time. The result is
+// positive if m is newer.
 func (m *Meta) Compare(o *Meta) int {
 	// IDs end with the creation time: compare it as a number.
 	return cmp.Or(cmp.Compare(m.Term, o.Term), cmp.Compare(m.Index, o.Index), cmp.Compare(len(m.ID), len(o.ID)), strings.Compare(m.ID, o.ID))
@@ -66,8 +66,8 @@ type metaFile struct {
 	Meta
 	CRC []byte // checksum of the snapshot's state file
 
-	// Members is the configuration in its log encoding. It is set only if an ID or address is not valid UTF-8,
-	// which JSON would alter.
+	// Members is the configuration in its log encoding. It is set only if an ID or address is not
+	// valid UTF-8, which JSON would alter.
 	Members []byte `json:",omitempty"`
 }
 
@@ -93,9 +93,9 @@ func encodeMeta(meta *metaFile, members Members) ([]byte, error) {
 
 var errMetaDamaged = errors.New(metaName + " is damaged")
 
-// decodeMeta decodes a snapshot's metadata. name is the name of the snapshot's directory. decodeMeta fails if the ID, term
-// or index in the metadata does not match that name. So misplaced or damaged metadata cannot make a snapshot pass for
-// another one, or for one of a later term.
+// decodeMeta decodes a snapshot's metadata. name is the name of the snapshot's directory.
+// decodeMeta fails if the ID, term or index in the metadata does not match that name. So misplaced
+// or damaged metadata cannot make a snapshot pass for another one, or for one of a later term.
 func decodeMeta(b []byte, name string, members Members) (*metaFile, error) {
 	var m struct {
 		metaFile
@@ -131,16 +131,17 @@ func decodeMeta(b []byte, name string, members Members) (*metaFile, error) {
 	return &m.metaFile, nil
 }
 
-// hasAllFields reports whether the JSON in b has every field that the encoding of m has. It is used for metadata without a
-// checksum, where a damaged field name would otherwise go unnoticed. Version 0, written by early releases of
-// hashicorp/raft, has fewer fields.
+// hasAllFields reports whether the JSON in b has every field that the encoding of m has. It is used
+// for metadata without a checksum, where a damaged field name would otherwise go unnoticed. Version
+// 0, written by early releases of hashicorp/raft, has fewer fields.
 func hasAllFields(b []byte, m *metaFile) bool {
 	if m.Version == 0 {
 		return len(m.Configuration.Servers) == 0
 	}
 	written, err := json.Marshal(m)
 	var got, want any
-	_ = json.NewDecoder(bytes.NewReader(b)).Decode(&got) // cannot fail: the caller has decoded b already
+	// Cannot fail: the caller has decoded b already.
+	_ = json.NewDecoder(bytes.NewReader(b)).Decode(&got)
 	return err == nil && json.Unmarshal(written, &want) == nil && covers(got, want)
 }
 

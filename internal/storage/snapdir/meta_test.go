@@ -11,7 +11,8 @@ var someMeta = metaFile{Meta{Version: 1, ID: "2-41-1700000000000", Index: 41, Te
 	Configuration: Configuration{Servers: []Server{{0, "a", "addr-a"}, {1, "b", "addr-b"}}}, ConfigurationIndex: 3, Size: 9},
 	[]byte("checksum"), nil}
 
-// A flipped bit anywhere in a snapshot's metadata is either detected or has no effect on the decoded values.
+// A flipped bit anywhere in a snapshot's metadata is either detected or has no effect on the
+// decoded values.
 func TestSnapshotMetadataWithAFlippedBit(t *testing.T) {
 	whole, err := encodeMeta(&someMeta, Members{})
 	must(t, err)
@@ -27,8 +28,8 @@ func TestSnapshotMetadataWithAFlippedBit(t *testing.T) {
 	}
 }
 
-// Metadata written by hashicorp/raft has no checksum. decodeMeta still detects a damaged field name, and a term or
-// index that contradicts the directory's name.
+// Metadata written by hashicorp/raft has no checksum. decodeMeta still detects a damaged field
+// name, and a term or index that contradicts the directory's name.
 func TestSnapshotMetadataWithoutChecksum(t *testing.T) {
 	whole, err := encodeMeta(&someMeta, Members{})
 	must(t, err)

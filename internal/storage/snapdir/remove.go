@@ -14,10 +14,11 @@ import (
 
 // This file removes old snapshots and the leftovers of unfinished ones.
 
-// Reap removes the snapshots beyond the retention count, and any leftovers of crashes. keep is the ID of a snapshot that
-// has just been finished and is about to be opened. Reap never removes that snapshot, even if it does not sort as the
-// newest. That can happen because snapshots from a history that the cluster has abandoned may have higher terms or
-// indexes. A marked snapshot does not count as retained, because it may lack data.
+// Reap removes the snapshots beyond the retention count, and any leftovers of crashes. keep is the
+// ID of a snapshot that has just been finished and is about to be opened. Reap never removes that
+// snapshot, even if it does not sort as the newest. That can happen because snapshots from a
+// history that the cluster has abandoned may have higher terms or indexes. A marked snapshot does
+// not count as retained, because it may lack data.
 func (s *Store) Reap(keep string) error {
 	all, err := s.List()
 	if err != nil {
@@ -45,17 +46,20 @@ func (s *Store) Remove(id string) error {
 	return errors.Join(s.hide(id), s.removeLeftovers(nil))
 }
 
-// hide renames a snapshot so that it is no longer listed, and queues it for deletion. The caller holds s.mu.
+// hide renames a snapshot so that it is no longer listed, and queues it for deletion. The caller
+// holds s.mu.
 func (s *Store) hide(id string) error {
 	path := filepath.Join(s.Dir, id)
 	left := path + tmpSuffix
 	s.logger.Info("reaping snapshot", "path", path)
 	err := s.rename(path, left)
-	if errors.Is(err, syscall.EXDEV) { // an overlay file system does not rename directories of its lower layer
+	// An overlay file system does not rename directories of its lower layer.
+	if errors.Is(err, syscall.EXDEV) {
 		left = path
 		err = s.rename(filepath.Join(path, metaName), filepath.Join(path, metaName+tmpSuffix))
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // a concurrent call may have removed the snapshot
+	// A concurrent call may have removed the snapshot.
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		s.logger.Error("failed to reap snapshot", "path", path, "error", err)
 		return err
 	}
@@ -64,7 +68,8 @@ func (s *Store) hide(id string) error {
 	return nil
 }
 
-// isHalfRemoved reports whether the named directory is the remainder of a snapshot whose deletion was interrupted.
+// isHalfRemoved reports whether the named directory is the remainder of a snapshot whose deletion
+// was interrupted.
 func (s *Store) isHalfRemoved(name string) bool {
 	inside, err := s.fs.ReadDir(filepath.Join(s.Dir, name))
 	has := func(name string) bool {
@@ -73,9 +78,10 @@ func (s *Store) isHalfRemoved(name string) bool {
 	return err == nil && (len(inside) == 0 || has(metaName+tmpSuffix) && !has(metaName))
 }
 
-// removeAll deletes the directory of a snapshot that is no longer listed. Such a directory usually has the suffix .tmp. If
-// renaming the directory was impossible, a file meta.json.tmp inside marks it for deletion instead. In that case removeAll
-// deletes the state file first, so that a crash cannot leave a state file in an unmarked directory.
+// removeAll deletes the directory of a snapshot that is no longer listed. Such a directory usually
+// has the suffix .tmp. If renaming the directory was impossible, a file meta.json.tmp inside marks
+// it for deletion instead. In that case removeAll deletes the state file first, so that a crash
+// cannot leave a state file in an unmarked directory.
 func (s *Store) removeAll(path string) error {
 	if strings.HasSuffix(path, tmpSuffix) {
 		vfs.RemoveInSteps(s.fs, filepath.Join(path, stateName))
@@ -93,9 +99,10 @@ func (s *Store) removeAll(path string) error {
 	return s.fs.RemoveAll(path)
 }
 
-// syncNames syncs the store's directory, making renames durable. After a failure the names on disk are unknown,
-// and a later success proves nothing: ext4 reports success after its journal has failed. So the error is
-// permanent, and no snapshot is created or removed until the store is reopened.
+// syncNames syncs the store's directory, making renames durable. After a failure the names on disk
+// are unknown, and a later success proves nothing: ext4 reports success after its journal has
+// failed. So the error is permanent, and no snapshot is created or removed until the store is
+// reopened.
 func (s *Store) syncNames() error {
 	if err := s.unsynced.Load(); err != nil {
 		return *err
@@ -108,22 +115,23 @@ func (s *Store) syncNames() error {
 	return err
 }
 
-// rename renames a path in the store, which makes a snapshot appear or disappear. It holds s.names, so that it never
-// overlaps with a listing of the snapshots.
+// rename renames a path in the store, which makes a snapshot appear or disappear. It holds s.names,
+// so that it never overlaps with a listing of the snapshots.
 func (s *Store) rename(from, to string) error {
 	s.names.Lock()
 	defer s.names.Unlock()
 	return s.fs.Rename(from, to)
 }
 
-// removeLeftovers deletes the directories of unfinished and removed snapshots. It skips a directory that is still being
-// written. It also skips X.tmp if the path X is in names. Leftovers that cannot be deleted stay queued. The caller holds
-// s.mu.
+// removeLeftovers deletes the directories of unfinished and removed snapshots. It skips a directory
+// that is still being written. It also skips X.tmp if the path X is in names. Leftovers that cannot
+// be deleted stay queued. The caller holds s.mu.
 func (s *Store) removeLeftovers(names map[string]bool) error {
 	if len(s.leftovers) == 0 {
 		return nil
 	}
-	if err := s.syncNames(); err != nil { // the renames must be durable before any contents are deleted
+	// The renames must be durable before any contents are deleted.
+	if err := s.syncNames(); err != nil {
 		s.logger.Error("failed to sync snapshot directory", "error", err)
 		return err
 	}

@@ -11,8 +11,8 @@ import (
 
 // This file writes a snapshot, which becomes visible only once all of it is durable.
 
-// Sink writes one snapshot. The caller must call either Finish or Cancel, exactly once. A Sink is not safe for concurrent
-// use.
+// Sink writes one snapshot. The caller must call either Finish or Cancel, exactly once. A Sink is
+// not safe for concurrent use.
 type Sink struct {
 	store *Store
 	meta  metaFile
@@ -47,19 +47,20 @@ func (s *Sink) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// ReadFrom appends the contents of r, up to EOF, to the snapshot. After a write error the snapshot cannot be
-// completed.
+// ReadFrom appends the contents of r, up to EOF, to the snapshot. After a write error the snapshot
+// cannot be completed.
 func (s *Sink) ReadFrom(r io.Reader) (int64, error) {
 	n, err := s.w.ReadFrom(r)
 	s.meta.Size += n
 	return n, err
 }
 
-// EndWith makes writes fail with err once the channel stopping is closed. After that, the snapshot cannot be completed.
+// EndWith makes writes fail with err once the channel stopping is closed. After that, the snapshot
+// cannot be completed.
 func (s *Sink) EndWith(stopping <-chan struct{}, err error) { s.w.stop = stop{stopping, err} }
 
-// Finish makes the snapshot durable and visible. It deletes no older snapshot, because the new one may still prove
-// unusable; see EndTrial.
+// Finish makes the snapshot durable and visible. It deletes no older snapshot, because the new one
+// may still prove unusable; see EndTrial.
 func (s *Sink) Finish() error {
 	defer s.setLive(false)
 	if err := s.finish(); err != nil {
@@ -80,8 +81,8 @@ func (s *Sink) Cancel() error {
 	return s.discard()
 }
 
-// EndTrial cleans up once it is known whether a finished snapshot is usable. If good is true, it removes the
-// snapshots beyond the retention count; otherwise it removes this one.
+// EndTrial cleans up once it is known whether a finished snapshot is usable. If good is true, it
+// removes the snapshots beyond the retention count; otherwise it removes this one.
 func (s *Sink) EndTrial(good bool) error {
 	defer s.store.refillReserve()
 	if !good {
@@ -91,7 +92,8 @@ func (s *Sink) EndTrial(good bool) error {
 	return nil
 }
 
-// finish makes the snapshot durable and visible: it syncs the contents first, then renames the directory.
+// finish makes the snapshot durable and visible: it syncs the contents first, then renames the
+// directory.
 func (s *Sink) finish() error {
 	if err := s.finishState(); err != nil {
 		return err
@@ -117,15 +119,15 @@ func (s *Sink) finish() error {
 		return err
 	}
 	if err := s.store.syncNames(); err != nil {
-		// The snapshot may not be durable, so rename it back to keep it from being listed. A crash may undo that rename,
-		// which is safe because discard leaves the snapshot's files intact.
+		// The snapshot may not be durable, so rename it back to keep it from being listed. A crash
+		// may undo that rename, which is safe because discard leaves the snapshot's files intact.
 		return errors.Join(err, s.store.rename(path, s.tmp))
 	}
 	return nil
 }
 
-// finishState flushes, syncs and closes the snapshot's state file, and puts its checksum into the metadata in
-// memory.
+// finishState flushes, syncs and closes the snapshot's state file, and puts its checksum into the
+// metadata in memory.
 func (s *Sink) finishState() (err error) {
 	if s.meta.CRC, err = s.w.finish(); err != nil {
 		return err
@@ -152,8 +154,8 @@ func (s *Sink) writeMeta() error {
 	return errors.Join(err, f.Close())
 }
 
-// discard closes and deletes the unfinished snapshot. A failed deletion is retried when the next snapshot is
-// finished.
+// discard closes and deletes the unfinished snapshot. A failed deletion is retried when the next
+// snapshot is finished.
 func (s *Sink) discard() error {
 	s.setLive(false)
 	var closeErr error
@@ -163,7 +165,8 @@ func (s *Sink) discard() error {
 		s.state = nil
 	}
 	if s.store.unsynced.Load() != nil {
-		return closeErr // after a crash the directory may reappear under its final name, so keep its files
+		// After a crash the directory may reappear under its final name, so keep its files.
+		return closeErr
 	}
 	defer s.store.refillReserve()
 	err := s.store.fs.RemoveAll(s.tmp)

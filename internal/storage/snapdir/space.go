@@ -8,19 +8,20 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file frees disk space for snapshots, and prevents snapshots from using the space that the log needs (R35).
+// This file frees disk space for snapshots, and prevents snapshots from using the space that the
+// log needs (R35).
 
-// SetBase tells the store the ID of the base snapshot, which the log's entries follow. Snapshots older than the base may
-// be deleted to free space.
+// SetBase tells the store the ID of the base snapshot, which the log's entries follow. Snapshots
+// older than the base may be deleted to free space.
 func (s *Store) SetBase(id string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.base = id
 }
 
-// freeSpace tries to free n bytes of disk space, and reports whether it freed anything. It first tries to shrink the
-// reserve file. Failing that, it deletes the oldest snapshot, if that is older than the snapshot set by SetBase. The
-// caller holds s.mu.
+// freeSpace tries to free n bytes of disk space, and reports whether it freed anything. It first
+// tries to shrink the reserve file. Failing that, it deletes the oldest snapshot, if that is older
+// than the snapshot set by SetBase. The caller holds s.mu.
 func (s *Store) freeSpace(n int) bool {
 	if s.Reserve != nil && s.Reserve.GiveSome(int64(max(n, minFreed))) {
 		return true
@@ -33,8 +34,8 @@ func (s *Store) freeSpace(n int) bool {
 	return errors.Join(s.hide(all[len(all)-1].ID), s.removeLeftovers(nil)) == nil
 }
 
-// refillReserve restores the reserve file to its full size, if the disk has enough free space. The reserve lets a later
-// snapshot be written on a full disk.
+// refillReserve restores the reserve file to its full size, if the disk has enough free space. The
+// reserve lets a later snapshot be written on a full disk.
 func (s *Store) refillReserve() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -61,8 +62,8 @@ func (s *Store) lockAndFreeSpace(n int) bool {
 	return s.freeSpace(n)
 }
 
-// spaceFreeingFile is a snapshot file whose Write frees space and retries when the disk is full. Sync is never
-// retried, because a failed sync has lost the written data.
+// spaceFreeingFile is a snapshot file whose Write frees space and retries when the disk is full.
+// Sync is never retried, because a failed sync has lost the written data.
 type spaceFreeingFile struct {
 	vfs.File
 	store *Store
@@ -85,8 +86,8 @@ func (f spaceFreeingFile) Write(p []byte) (n int, err error) {
 
 var ErrTooLarge = errors.New("the snapshot does not fit on the disk beside the log: free some space")
 
-// staysAboveFloor reports whether the disk would still have the free space that the log needs (s.Floor) after a write of n
-// bytes.
+// staysAboveFloor reports whether the disk would still have the free space that the log needs
+// (s.Floor) after a write of n bytes.
 func (s *Store) staysAboveFloor(n int) bool {
 	floor := s.Floor.Load()
 	if floor == 0 {
@@ -105,9 +106,10 @@ func (s *Store) SizeOf(id string) int64 {
 	return meta.Size
 }
 
-// RemoveOlderThan deletes the snapshots that are older than the snapshot with the ID base. It returns true if it has
-// attempted a deletion. It verifies the base snapshot first, because the older snapshots are the fallback if the base is
-// damaged. Verifying is expensive, so a repeated call with the same base does nothing.
+// RemoveOlderThan deletes the snapshots that are older than the snapshot with the ID base. It
+// returns true if it has attempted a deletion. It verifies the base snapshot first, because the
+// older snapshots are the fallback if the base is damaged. Verifying is expensive, so a repeated
+// call with the same base does nothing.
 func (s *Store) RemoveOlderThan(base string, stopping <-chan struct{}) bool {
 	s.mu.Lock()
 	isDone := s.pruned == base
@@ -128,8 +130,8 @@ func (s *Store) RemoveOlderThan(base string, stopping <-chan struct{}) bool {
 	return true
 }
 
-// isIntact reads a snapshot and reports whether its checksum is right. It returns false early once stopping is
-// closed.
+// isIntact reads a snapshot and reports whether its checksum is right. It returns false early once
+// stopping is closed.
 func (s *Store) isIntact(id string, stopping <-chan struct{}) bool {
 	_, state, err := s.OpenStream(id)
 	if err != nil {

@@ -13,27 +13,29 @@ import (
 
 // This file writes and reads the state in a snapshot.
 //
-// Writing happens in the background. Checksumming and disk I/O take about as long as receiving a snapshot or
-// encoding an FSM's state, so they run concurrently with the producer.
+// Writing happens in the background. Checksumming and disk I/O take about as long as receiving a
+// snapshot or encoding an FSM's state, so they run concurrently with the producer.
 
 const (
-	// stateBuffer is the size in bytes of each buffer through which a snapshot's state file is written.
+	// stateBuffer is the size in bytes of each buffer through which a snapshot's state file is
+	// written.
 	stateBuffer = 128 << 10
 
-	// stateBuffers is the number of buffers through which a snapshot is written: one being filled, one being
-	// written, and spares that absorb delays on either side.
+	// stateBuffers is the number of buffers through which a snapshot is written: one being filled,
+	// one being written, and spares that absorb delays on either side.
 	stateBuffers = 4
 
-	// stateFlush is how many bytes of a snapshot are written between background syncs, which keep the final
-	// sync short.
+	// stateFlush is how many bytes of a snapshot are written between background syncs, which keep
+	// the final sync short.
 	stateFlush = 32 << 20
 
-	// pacedFlush replaces stateFlush for a snapshot that is written beside the log. A sync of the log
-	// waits for the disk to finish the sync of a snapshot, so that sync must be short.
+	// pacedFlush replaces stateFlush for a snapshot that is written beside the log. A sync of the
+	// log waits for the disk to finish the sync of a snapshot, so that sync must be short.
 	pacedFlush = 8 << 20
 )
 
-// stop makes reads or writes fail with an error once a channel is closed. The zero value never makes them fail.
+// stop makes reads or writes fail with an error once a channel is closed. The zero value never
+// makes them fail.
 type stop struct {
 	stopping <-chan struct{}
 	err      error
@@ -51,15 +53,17 @@ func (s stop) check() error {
 // errStopped interrupts a read or write of the store whose result is no longer needed.
 var errStopped = errors.New("stopped")
 
-// stateWriter writes a file through buffers and computes its checksum. It is not safe for concurrent use. When the first
-// buffer is full, it starts two goroutines: one writes the file and one syncs it. The method end stops both.
+// stateWriter writes a file through buffers and computes its checksum. It is not safe for
+// concurrent use. When the first buffer is full, it starts two goroutines: one writes the file and
+// one syncs it. The method end stops both.
 type stateWriter struct {
 	f      vfs.File
 	buffer int   // size of each buffer
 	flush  int64 // bytes between syncs
 
-	// isPaced makes writes wait while a sync is running and the next one is due. Otherwise they fill
-	// the page cache much faster than the disk empties it, and that sync has to store all of it.
+	// isPaced makes writes wait while a sync is running and the next one is due. Otherwise they
+	// fill the page cache much faster than the disk empties it, and that sync has to store all of
+	// it.
 	isPaced bool
 
 	stop stop // makes writes fail once the node shuts down, so that the snapshot cannot be completed
@@ -80,14 +84,14 @@ func newStateWriter(f vfs.File, buffer int, flush int64) *stateWriter {
 	return &stateWriter{f: f, buffer: buffer, flush: flush}
 }
 
-// Pace keeps the snapshot from holding up other writes to its disk, at some cost in speed. It must be
-// called before the first write.
+// Pace keeps the snapshot from holding up other writes to its disk, at some cost in speed. It must
+// be called before the first write.
 func (s *Sink) Pace() { s.w.pace() }
 
 func (w *stateWriter) pace() { w.isPaced, w.flush = true, min(w.flush, pacedFlush) }
 
-// Write copies p into buffers that are written to the file in the background. It may return the error of an
-// earlier background write.
+// Write copies p into buffers that are written to the file in the background. It may return the
+// error of an earlier background write.
 func (w *stateWriter) Write(p []byte) (int, error) {
 	n := 0
 	for n < len(p) {
@@ -102,7 +106,8 @@ func (w *stateWriter) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// ReadFrom writes the contents of r up to EOF. It reads directly into the buffers, which saves a copy.
+// ReadFrom writes the contents of r up to EOF. It reads directly into the buffers, which saves a
+// copy.
 func (w *stateWriter) ReadFrom(r io.Reader) (n int64, err error) {
 	for err == nil {
 		if err = w.ensureBuffer(); err != nil {
@@ -119,7 +124,8 @@ func (w *stateWriter) ReadFrom(r io.Reader) (n int64, err error) {
 	return n, err
 }
 
-// ensureBuffer ensures that w.buf has free capacity, passing a full buffer to the writing goroutine.
+// ensureBuffer ensures that w.buf has free capacity, passing a full buffer to the writing
+// goroutine.
 func (w *stateWriter) ensureBuffer() error {
 	w.fail(w.stop.check())
 	if err := w.err(); err != nil {
@@ -178,7 +184,8 @@ func (w *stateWriter) put(b []byte) error {
 	return err
 }
 
-// wantSync counts n written bytes, and requests a background sync once w.flush bytes have accumulated.
+// wantSync counts n written bytes, and requests a background sync once w.flush bytes have
+// accumulated.
 func (w *stateWriter) wantSync(n int) {
 	if w.dirty += int64(n); w.dirty < w.flush {
 		return
@@ -201,8 +208,8 @@ func (w *stateWriter) runSync() {
 	}
 }
 
-// fail records the first non-nil error. All later writes of the snapshot fail with that error. The error is never cleared,
-// because a later sync can succeed even though a failed sync has lost data.
+// fail records the first non-nil error. All later writes of the snapshot fail with that error. The
+// error is never cleared, because a later sync can succeed even though a failed sync has lost data.
 func (w *stateWriter) fail(err error) {
 	if err != nil {
 		w.failed.CompareAndSwap(nil, &err)
@@ -216,7 +223,8 @@ func (w *stateWriter) err() error {
 	return nil
 }
 
-// finish writes the remaining buffered bytes, syncs the file and returns the checksum of its contents.
+// finish writes the remaining buffered bytes, syncs the file and returns the checksum of its
+// contents.
 func (w *stateWriter) finish() ([]byte, error) {
 	w.end()
 	if err := w.err(); err != nil {
@@ -244,15 +252,17 @@ func (w *stateWriter) end() {
 	w.full = nil
 }
 
-// Store.Open reads a snapshot's state file twice: once to verify it, and once for the caller. To send a snapshot to a
-// follower, or to restore one that was just received, the library uses OpenStream, which verifies during a single read.
+// Store.Open reads a snapshot's state file twice: once to verify it, and once for the caller. To
+// send a snapshot to a follower, or to restore one that was just received, the library uses
+// OpenStream, which verifies during a single read.
 
-// streamHold is the minimum number of bytes at the end of a snapshot that are withheld from its reader until
-// the checksum is verified.
+// streamHold is the minimum number of bytes at the end of a snapshot that are withheld from its
+// reader until the checksum is verified.
 const streamHold = 64 << 10
 
-// OpenStream opens a snapshot whose checksum is verified while it is read. If the snapshot is damaged, Read returns an
-// error instead of the final bytes. Later calls of OpenStream then verify that snapshot before returning it, as Open does.
+// OpenStream opens a snapshot whose checksum is verified while it is read. If the snapshot is
+// damaged, Read returns an error instead of the final bytes. Later calls of OpenStream then verify
+// that snapshot before returning it, as Open does.
 func (s *Store) OpenStream(id string) (*Meta, io.ReadCloser, error) {
 	if s.isSuspect(id) {
 		return s.Open(id)
@@ -264,8 +274,9 @@ func (s *Store) OpenStream(id string) (*Meta, io.ReadCloser, error) {
 	return &meta.Meta, &Stream{store: s, meta: meta, f: f, left: meta.Size}, nil
 }
 
-// Verify returns an error if a snapshot from OpenStream is damaged. The stream checks the checksum only when it reaches
-// the end of the snapshot. So if the caller has stopped reading earlier, Verify reads the whole snapshot again.
+// Verify returns an error if a snapshot from OpenStream is damaged. The stream checks the checksum
+// only when it reaches the end of the snapshot. So if the caller has stopped reading earlier,
+// Verify reads the whole snapshot again.
 func Verify(stream io.Reader) error {
 	s, ok := stream.(*Stream)
 	if !ok || s.whole {
@@ -281,8 +292,9 @@ func Verify(stream io.Reader) error {
 	return rc.Close()
 }
 
-// FoundDamaged reports whether a snapshot from OpenStream turned out to be corrupt or unreadable while it was read. This
-// happens at most once per snapshot, because later calls of OpenStream verify that snapshot before returning it.
+// FoundDamaged reports whether a snapshot from OpenStream turned out to be corrupt or unreadable
+// while it was read. This happens at most once per snapshot, because later calls of OpenStream
+// verify that snapshot before returning it.
 func FoundDamaged(stream io.Reader) bool {
 	s, ok := stream.(*Stream)
 	return ok && s.store.isSuspect(s.meta.ID)
@@ -296,8 +308,9 @@ func EndWith(stream io.Reader, stopping <-chan struct{}, err error) {
 	}
 }
 
-// WasEnded reports whether a shutdown interrupted the reading of a snapshot (see EndWith). The check is needed because the
-// code that read the snapshot may have mistaken the error for the end of the data.
+// WasEnded reports whether a shutdown interrupted the reading of a snapshot (see EndWith). The
+// check is needed because the code that read the snapshot may have mistaken the error for the end
+// of the data.
 func WasEnded(stream io.Reader) bool {
 	s, ok := stream.(*Stream)
 	return ok && s.err != nil && s.err == s.stop.err
@@ -338,9 +351,9 @@ func (s *Stream) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// fill reads the next chunk of the state into s.buf, from which small reads are served. The last chunk has at least
-// streamHold bytes, unless the entire state is smaller. fill returns the last chunk, together with io.EOF, only if the
-// checksum is correct.
+// fill reads the next chunk of the state into s.buf, from which small reads are served. The last
+// chunk has at least streamHold bytes, unless the entire state is smaller. fill returns the last
+// chunk, together with io.EOF, only if the checksum is correct.
 func (s *Stream) fill() ([]byte, error) {
 	if s.buf == nil {
 		s.buf = make([]byte, max(0, min(s.left, 2*streamHold)))
@@ -375,18 +388,19 @@ func (s *Stream) take(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// stateMark is a point to which the reading of a snapshot can rewind: a byte offset, with the checksum of all
-// preceding bytes.
+// stateMark is a point to which the reading of a snapshot can rewind: a byte offset, with the
+// checksum of all preceding bytes.
 type stateMark struct {
 	at  int64
 	crc crc64.Digest
 }
 
-// markInterval is the number of bytes between checksum checkpoints in a snapshot stream, which bounds how much a
-// rewind must reread.
+// markInterval is the number of bytes between checksum checkpoints in a snapshot stream, which
+// bounds how much a rewind must reread.
 const markInterval = 4 << 20
 
-// lastMark returns the stream's latest checksum checkpoint, or the start of the stream if there is none.
+// lastMark returns the stream's latest checksum checkpoint, or the start of the stream if there is
+// none.
 func (s *Stream) lastMark() stateMark {
 	if len(s.marks) == 0 {
 		return stateMark{}
@@ -394,8 +408,8 @@ func (s *Stream) lastMark() stateMark {
 	return s.marks[len(s.marks)-1]
 }
 
-// GoBack rewinds the stream to an offset that it has already read. The final checksum still covers the entire
-// state.
+// GoBack rewinds the stream to an offset that it has already read. The final checksum still covers
+// the entire state.
 func (s *Stream) GoBack(to int64) error {
 	if s.err != nil && s.err != io.EOF {
 		return s.err
@@ -428,8 +442,8 @@ func (s *Stream) finish() error {
 	return nil
 }
 
-// fail ends the stream with err and, unless the file was merely closed, marks the snapshot to be verified before
-// it is read again.
+// fail ends the stream with err and, unless the file was merely closed, marks the snapshot to be
+// verified before it is read again.
 func (s *Stream) fail(err error) error {
 	s.err = err
 	if !errors.Is(err, fs.ErrClosed) { // a closed file does not indicate damage

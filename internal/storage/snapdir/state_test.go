@@ -88,8 +88,8 @@ func (f *slowFile) close() {
 	f.closed = true
 }
 
-// With a stateWriter, three things run concurrently: the caller produces data, the data is written to the file, and the
-// file is synced.
+// With a stateWriter, three things run concurrently: the caller produces data, the data is written
+// to the file, and the file is synced.
 func TestStateWriterOverlaps(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		f := &slowFile{t: t, write: time.Second, sync: 3 * time.Second}
@@ -107,8 +107,8 @@ func TestStateWriterOverlaps(t *testing.T) {
 		if is := f.state(); is.written != 200 || is.durable != 200 || is.syncs < 4 {
 			t.Errorf("%d bytes written, %d of them durable, in %d syncs", is.written, is.durable, is.syncs)
 		}
-		// The time limit allows 20 s to produce the data. The rest covers writing the last buffer, finishing a sync in
-		// progress, and the final sync.
+		// The time limit allows 20 s to produce the data. The rest covers writing the last buffer,
+		// finishing a sync in progress, and the final sync.
 		if took, limit := time.Since(start), 30*time.Second; took > limit {
 			t.Errorf("took %v, more than %v", took, limit)
 		}
@@ -136,7 +136,8 @@ func TestStateWriterIsPaced(t *testing.T) {
 	})
 }
 
-// If a background write or fsync fails, the stateWriter reports the error and stops, even if later calls would succeed.
+// If a background write or fsync fails, the stateWriter reports the error and stops, even if later
+// calls would succeed.
 func TestStateWriterFails(t *testing.T) {
 	for _, failing := range []string{"write", "sync"} {
 		race.Synctest(t, func(t *testing.T) {
@@ -165,7 +166,8 @@ func TestStateWriterFails(t *testing.T) {
 	}
 }
 
-// cancel discards the unwritten buffers, and the file is not used afterwards. A leaked goroutine would fail the test.
+// cancel discards the unwritten buffers, and the file is not used afterwards. A leaked goroutine
+// would fail the test.
 func TestStateWriterCancel(t *testing.T) {
 	for after := range 12 {
 		race.Synctest(t, func(t *testing.T) {
@@ -214,8 +216,9 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// Once a sync of the snapshot directory has failed, Create keeps failing even if the disk works again. The kernel may have
-// dropped the unsynced changes, so a later successful sync does not prove that they are durable (R16).
+// Once a sync of the snapshot directory has failed, Create keeps failing even if the disk works
+// again. The kernel may have dropped the unsynced changes, so a later successful sync does not
+// prove that they are durable (R16).
 func TestFailedDirectorySyncIsPermanent(t *testing.T) {
 	disk := crashtest.NewDisk()
 	s := new(Store)

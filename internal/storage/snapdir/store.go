@@ -1,14 +1,15 @@
-// Package snapdir manages the directory of a raft.FileSnapshotStore, without importing package raft. The layout is:
+// Package snapdir manages the directory of a raft.FileSnapshotStore, without importing package
+// raft. The layout is:
 //
 //	base/snapshots/TERM-INDEX-MILLISECONDS/meta.json   what the snapshot is, and its checksum
 //	base/snapshots/TERM-INDEX-MILLISECONDS/state.bin   what the FSM wrote
 //	base/snapshots/....tmp/                            not a snapshot: being written, being removed, or a leftover
 //	base/snapshots.reserve                             space for the next snapshot on a full disk
 //
-// A directory without the .tmp suffix always holds a complete snapshot. The directory gets its final name only after its
-// files are durable, and gets the suffix back before any file is deleted. So a crash never leaves a partial snapshot under
-// a final name. A directory in the lower layer of an overlay file system cannot be renamed; its meta.json is renamed to
-// meta.json.tmp instead.
+// A directory without the .tmp suffix always holds a complete snapshot. The directory gets its
+// final name only after its files are durable, and gets the suffix back before any file is deleted.
+// So a crash never leaves a partial snapshot under a final name. A directory in the lower layer of
+// an overlay file system cannot be renamed; its meta.json is renamed to meta.json.tmp instead.
 package snapdir
 
 import (
@@ -44,17 +45,18 @@ const (
 	tmpSuffix      = ".tmp"
 	snapshotBuffer = 64 << 10
 
-	// reserveSize is the disk space reserved for writing a snapshot on a full disk. A larger snapshot fits only after older
-	// snapshots, or the log entries that the latest snapshot covers, have been deleted.
+	// reserveSize is the disk space reserved for writing a snapshot on a full disk. A larger
+	// snapshot fits only after older snapshots, or the log entries that the latest snapshot covers,
+	// have been deleted.
 	reserveSize = 4 << 20
 
-	// minFreed is the least number of bytes of reserved disk space that is released at a time, since inodes and
-	// directory entries need space too.
+	// minFreed is the least number of bytes of reserved disk space that is released at a time,
+	// since inodes and directory entries need space too.
 	minFreed = 64 << 10
 )
 
-// ownName matches the names of directories that this store creates. Only those are ever cleaned up as
-// leftovers.
+// ownName matches the names of directories that this store creates. Only those are ever cleaned up
+// as leftovers.
 var ownName = regexp.MustCompile(`^\d+-\d+-\d+(\` + tmpSuffix + `)?$`)
 
 // Store is a directory of snapshots. It is safe for concurrent use.
@@ -84,14 +86,14 @@ type Store struct {
 	base      string          // ID of the snapshot that the log's entries follow; older snapshots may be deleted to free space
 	pruned    string          // the argument of the last call of RemoveOlderThan
 
-	// names guards the names in the snapshot directory. Listing the snapshots takes the read lock, and renaming a snapshot
-	// takes the write lock. Without the lock, a listing that overlaps with renames might show neither the old snapshot nor
-	// the new one.
+	// names guards the names in the snapshot directory. Listing the snapshots takes the read lock,
+	// and renaming a snapshot takes the write lock. Without the lock, a listing that overlaps with
+	// renames might show neither the old snapshot nor the new one.
 	names sync.RWMutex
 }
 
-// liveSinks holds the .tmp directories that any sink in this process is writing. Several stores may be open on
-// one directory, and none may delete another's unfinished snapshot as a leftover.
+// liveSinks holds the .tmp directories that any sink in this process is writing. Several stores may
+// be open on one directory, and none may delete another's unfinished snapshot as a leftover.
 var liveSinks = struct {
 	sync.Mutex
 	dirs map[liveSink]bool
@@ -102,21 +104,22 @@ type liveSink struct {
 	tmp string
 }
 
-// Files returns the file system for the store in the directory base. New files get the permissions of the store's
-// snapshots directory.
+// Files returns the file system for the store in the directory base. New files get the permissions
+// of the store's snapshots directory.
 func Files(base string) vfs.FS {
 	perm := permissionsOf(filepath.Join(base, snapshotsDir))
 	return vfs.OS{FilePerm: perm &^ 0o111, DirPerm: perm}
 }
 
-// KeepReserve makes a new store reserve disk space, so that it can still write a snapshot when the disk is full.
+// KeepReserve makes a new store reserve disk space, so that it can still write a snapshot when the
+// disk is full.
 func (s *Store) KeepReserve() {
 	s.Reserve = reserve.New(s.fs, s.Dir+reserveSuffix, reserveSize)
 	_ = s.Reserve.Keep() // on a full disk, the next snapshot tries again
 }
 
-// permissionsOf removes all access for "others" from dir and returns the permissions for new snapshots in it.
-// Group permissions are kept, because a backup job may depend on them.
+// permissionsOf removes all access for "others" from dir and returns the permissions for new
+// snapshots in it. Group permissions are kept, because a backup job may depend on them.
 func permissionsOf(dir string) fs.FileMode {
 	const others = 0o007
 	info, err := os.Stat(dir)
@@ -143,7 +146,8 @@ func (s *Store) Init(fsys vfs.FS, base string, retain int, members Members, logg
 	if err := vfs.MkdirDurable(fsys, dir); err != nil {
 		return fmt.Errorf("snapshot path not accessible: %w", err)
 	}
-	if err := fsys.SyncDir(dir); err != nil { // an earlier process may have crashed between a rename and its sync
+	// An earlier process may have crashed between a rename and its sync.
+	if err := fsys.SyncDir(dir); err != nil {
 		return fmt.Errorf("snapshot path not accessible: %w", err)
 	}
 	entries, err := fsys.ReadDir(dir)
@@ -205,8 +209,8 @@ func (s *Store) begin(sink *Sink) error {
 	return nil
 }
 
-// makeTmp picks an unused ID for the sink and creates its temporary directory. It recreates the store's
-// directory if that was deleted, since without snapshots the log would grow forever.
+// makeTmp picks an unused ID for the sink and creates its temporary directory. It recreates the
+// store's directory if that was deleted, since without snapshots the log would grow forever.
 func (s *Store) makeTmp(sink *Sink) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -226,13 +230,14 @@ func (s *Store) makeTmp(sink *Sink) error {
 		taken[strings.TrimSuffix(e.Name(), tmpSuffix)] = true
 		names[filepath.Join(s.Dir, e.Name())] = true
 	}
-	// Delete leftovers to free space for the new snapshot. If both X.tmp and X exist, keep X.tmp until the new snapshot is
-	// finished. On some file systems, a crash during a rename leaves both names pointing to the same directory, so deleting
-	// X.tmp would destroy X.
+	// Delete leftovers to free space for the new snapshot. If both X.tmp and X exist, keep X.tmp
+	// until the new snapshot is finished. On some file systems, a crash during a rename leaves both
+	// names pointing to the same directory, so deleting X.tmp would destroy X.
 	_ = s.removeLeftovers(names)
 	meta := &sink.meta
 	msec := time.Now().UnixMilli()
-	for name := range taken { // the new snapshot must sort as the newest even if the clock went back
+	// The new snapshot must sort as the newest even if the clock went back.
+	for name := range taken {
 		var term, index uint64
 		var other int64
 		if _, err := fmt.Sscanf(name, "%d-%d-%d", &term, &index, &other); err == nil && term == meta.Term && index == meta.Index {
@@ -356,7 +361,8 @@ func (s *Store) Open(id string) (*Meta, io.ReadCloser, error) {
 	return &meta.Meta, &stateReader{bufio.NewReaderSize(f, snapshotBuffer), f}, nil
 }
 
-// openState returns a snapshot's metadata and its opened state file, without verifying that file's checksum.
+// openState returns a snapshot's metadata and its opened state file, without verifying that file's
+// checksum.
 func (s *Store) openState(id string) (*metaFile, vfs.File, error) {
 	if id == "" || id == "." || id == ".." || strings.ContainsAny(id, `/\`) || strings.HasSuffix(id, tmpSuffix) {
 		return nil, nil, fmt.Errorf("invalid snapshot ID %q", id)
@@ -390,9 +396,9 @@ func verifyState(f vfs.File, meta *metaFile) error {
 
 var errCRCMismatch = errors.New("CRC mismatch")
 
-// check returns an error unless the checksum and size of a snapshot's data match its metadata. A correct
-// checksum with a wrong size means that the metadata is damaged: its other fields cannot be trusted, and
-// sending the snapshot would always fail.
+// check returns an error unless the checksum and size of a snapshot's data match its metadata. A
+// correct checksum with a wrong size means that the metadata is damaged: its other fields cannot be
+// trusted, and sending the snapshot would always fail.
 func (m *metaFile) check(crc crc64.Digest, size int64) error {
 	if !bytes.Equal(crc.Sum(), m.CRC) {
 		return errCRCMismatch

@@ -1,8 +1,8 @@
-// Package stablekeys names the keys that a node keeps in its StableStore, reads them, and finds out which of them a
-// third-party store accepts.
+// Package stablekeys names the keys that a node keeps in its StableStore, reads them, and finds out
+// which of them a third-party store accepts.
 //
-// Term and vote have a form that hashicorp/raft can read and write too. Their keys are written in one transaction if the
-// store supports that, and otherwise in this order:
+// Term and vote have a form that hashicorp/raft can read and write too. Their keys are written in
+// one transaction if the store supports that, and otherwise in this order:
 //
 //	CurrentTerm    the term
 //	LastVoteCand   the candidate's address, as sent

@@ -11,7 +11,10 @@ import (
 type Vote struct {
 	Term    uint64
 	Address string // the candidate's address; empty if the server has not voted in this term
-	ID      string // the candidate's server ID; empty if there is no vote, or if hashicorp/raft stored the vote
+
+	// ID is the candidate's server ID; empty if there is no vote, or if hashicorp/raft stored the
+	// vote.
+	ID string
 }
 
 // Vote reads the term and the vote, as written by this library or by hashicorp/raft.
@@ -52,8 +55,8 @@ func (v Vote) Encode() []byte {
 	return append(b, v.ID...)
 }
 
-// decodeID returns the server ID in a LastVoteID record, or "" if the record has another term or address than v. That
-// happens if the server has since voted under hashicorp/raft.
+// decodeID returns the server ID in a LastVoteID record, or "" if the record has another term or
+// address than v. That happens if the server has since voted under hashicorp/raft.
 func (v Vote) decodeID(rec []byte) string {
 	if len(rec) < 8 || binary.BigEndian.Uint64(rec) != v.Term {
 		return ""
@@ -69,8 +72,8 @@ func (v Vote) decodeID(rec []byte) string {
 	return string(names[n:])
 }
 
-// ReadCluster reads the record of the cluster ID. The record's tag is None if there is no record, and Absent if the store
-// refuses the key.
+// ReadCluster reads the record of the cluster ID. The record's tag is None if there is no record,
+// and Absent if the store refuses the key.
 func (k Keys) ReadCluster() (r clusterid.Record, isStored bool, err error) {
 	value, refusal, failure := k.ReadAdded(Cluster)
 	switch {
@@ -85,9 +88,9 @@ func (k Keys) ReadCluster() (r clusterid.Record, isStored bool, err error) {
 	return r, isStored, nil
 }
 
-// OpenCluster reads the record of the cluster ID, for a caller that will write the record later. It also tests that the
-// store accepts a write of the key, because a store may accept the keys of earlier releases and still refuse this one.
-// k.Store must be the result of Check.
+// OpenCluster reads the record of the cluster ID, for a caller that will write the record later. It
+// also tests that the store accepts a write of the key, because a store may accept the keys of
+// earlier releases and still refuse this one. k.Store must be the result of Check.
 func (k Keys) OpenCluster() (clusterid.Record, error) {
 	r, isStored, err := k.ReadCluster()
 	if err != nil || isStored || k.IsNative || r.Tag == clusterid.Absent {

@@ -2,8 +2,9 @@ package stablekeys
 
 import "testing"
 
-// The server ID in LastVoteID is valid only if the term and address stored with the ID match the stored vote.
-// hashicorp/raft does not update LastVoteID, so the ID is stale once hashicorp/raft has stored a later vote.
+// The server ID in LastVoteID is valid only if the term and address stored with the ID match the
+// stored vote. hashicorp/raft does not update LastVoteID, so the ID is stale once hashicorp/raft
+// has stored a later vote.
 func TestVoteIDBelongsToOneVote(t *testing.T) {
 	record := Vote{Term: 5, Address: "10.0.0.1:7000", ID: "n1"}.Encode()
 	for vote, want := range map[Vote]string{

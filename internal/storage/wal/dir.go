@@ -25,8 +25,8 @@ const (
 	ReservePrefix = "reserve" // begins the name of a file that reserves disk space
 )
 
-// Format holds the name, magic bytes and errors that distinguish one kind of log built on this package from
-// another.
+// Format holds the name, magic bytes and errors that distinguish one kind of log built on this
+// package from another.
 type Format struct {
 	Name       string // prefix of error texts
 	Magic      string // the first 8 bytes of each segment
@@ -35,12 +35,14 @@ type Format struct {
 	Remedy     string // tells the operator what to do if Open finds damage
 }
 
-// Lock locks a directory of the operating system against other processes and other callers in this one.
+// Lock locks a directory of the operating system against other processes and other callers in this
+// one.
 func (f Format) Lock(dir string) (unlock func() error, err error) {
 	return lock(filepath.Join(dir, "lock"), f.ErrLocked)
 }
 
-// OS is the operating system's file system. The files that it creates are readable only by their owner.
+// OS is the operating system's file system. The files that it creates are readable only by their
+// owner.
 var OS = vfs.OS{FilePerm: 0o600, DirPerm: 0o700}
 
 // MakeDir creates a directory if necessary. If sync is set, MakeDir also syncs the parent, so that
@@ -57,8 +59,8 @@ func MakeDir(fsys vfs.FS, dir string, sync bool) error {
 	return vfs.SyncParent(fsys.SyncDir, dir)
 }
 
-// Config holds the settings for opening a write-ahead log: its format, its directory, and how its segment files
-// are written.
+// Config holds the settings for opening a write-ahead log: its format, its directory, and how its
+// segment files are written.
 type Config struct {
 	Format
 	FS          vfs.FS
@@ -69,8 +71,8 @@ type Config struct {
 	Mend        Mend // if nil, Open fails on any damage
 }
 
-// maxReaders limits how many readers may each have their own descriptor for a segment file at the same time. The limit
-// saves file descriptors.
+// maxReaders limits how many readers may each have their own descriptor for a segment file at the
+// same time. The limit saves file descriptors.
 const maxReaders = 2
 
 // Dir is an open directory of segments. One goroutine at a time, the writer, may call its methods.
@@ -80,12 +82,19 @@ type Dir struct {
 
 	segments   []*Segment // the log's files, oldest first
 	appendable bool       // records may be added to the last segment
-	dirtyTail  bool       // a partly written record may follow the last valid record of the last segment
-	broken     error      // the error that showed the disk to be broken, or nil
-	spare      int64      // size of the file that is kept for the next segment, 0 if there is none
+
+	// dirtyTail is true if a partly written record may follow the last valid record of the last
+	// segment.
+	dirtyTail bool
+
+	broken error // the error that showed the disk to be broken, or nil
+	spare  int64 // size of the file that is kept for the next segment, 0 if there is none
 
 	// See mark.go.
-	mark      Header           // the log's durable end, as last read from or written to markFile; zero if unknown
+
+	// mark is the log's durable end, as last read from or written to markFile; zero if unknown.
+	mark Header
+
 	markFile  vfs.File         // nil if the file has yet to be created
 	markBytes [HeaderSize]byte // a buffer for writeMark, which saves an allocation for each record
 }
@@ -93,9 +102,9 @@ type Dir struct {
 // Last returns the newest segment, to which records are appended. There must be one.
 func (d *Dir) Last() *Segment { return d.segments[len(d.segments)-1] }
 
-// Fail returns err, the error of a write. If err means that the disk is broken, Fail also stores err for Err to return.
-// After such a failure the page cache may hold data that the disk lacks. So nothing more may be written until the next
-// Open has compared the cache with the disk (R16).
+// Fail returns err, the error of a write. If err means that the disk is broken, Fail also stores
+// err for Err to return. After such a failure the page cache may hold data that the disk lacks. So
+// nothing more may be written until the next Open has compared the cache with the disk (R16).
 func (d *Dir) Fail(err error) error {
 	if d.broken == nil && vfs.IsBroken(err) {
 		d.broken = fmt.Errorf("%s: nothing is written to %s until it is opened again, because the state of the disk is unknown after this error: %w", d.Name, d.Path, err)
@@ -106,12 +115,13 @@ func (d *Dir) Fail(err error) error {
 // Err returns an error once the disk is broken. The writer checks it before it changes anything.
 func (d *Dir) Err() error { return d.broken }
 
-// Prepare reports whether a record of at most size bytes can be appended to the last segment file; if not, the caller
-// must start a new one. isEmpty tells Prepare that the last segment holds no data that is still needed. In that case a
-// record of any size fits, provided that the segment is less than half full.
+// Prepare reports whether a record of at most size bytes can be appended to the last segment file;
+// if not, the caller must start a new one. isEmpty tells Prepare that the last segment holds no
+// data that is still needed. In that case a record of any size fits, provided that the segment is
+// less than half full.
 //
-// If an earlier write has failed, Prepare first truncates the partly written record and syncs the file. Otherwise a crash
-// could leave a mixture of the failed record and the new one.
+// If an earlier write has failed, Prepare first truncates the partly written record and syncs the
+// file. Otherwise a crash could leave a mixture of the failed record and the new one.
 func (d *Dir) Prepare(size int64, isEmpty bool) (ready bool, err error) {
 	if !d.appendable {
 		return false, nil
@@ -133,8 +143,9 @@ func (d *Dir) Prepare(size int64, isEmpty bool) (ready bool, err error) {
 	return true, nil
 }
 
-// Append adds a record to the last segment and makes the record durable. The caller must call Prepare or Install first.
-// Append overwrites the first HeadSize bytes of record with h. The remaining bytes are the record's body.
+// Append adds a record to the last segment and makes the record durable. The caller must call
+// Prepare or Install first. Append overwrites the first HeadSize bytes of record with h. The
+// remaining bytes are the record's body.
 func (d *Dir) Append(h Head, record []byte) error {
 	g := d.Last()
 	record = h.Finish(record, g.Salt, g.End)
@@ -150,15 +161,16 @@ func (d *Dir) Append(h Head, record []byte) error {
 	return nil
 }
 
-// Trim truncates the newest segment file after its last record, to free disk space. It ignores errors.
+// Trim truncates the newest segment file after its last record, to free disk space. It ignores
+// errors.
 func (d *Dir) Trim() {
 	if len(d.segments) > 0 {
 		_ = d.Last().cut() // a failure only wastes disk space
 	}
 }
 
-// NextSegment returns the segment that would follow the last one, and its initial content for Install: the header and a
-// record of KindState.
+// NextSegment returns the segment that would follow the last one, and its initial content for
+// Install: the header and a record of KindState.
 func (d *Dir) NextSegment(state Head, body []byte) (g *Segment, content []byte) {
 	var salt [8]byte
 	_, _ = rand.Read(salt[:]) // never fails
@@ -173,8 +185,8 @@ func (d *Dir) NextSegment(state Head, body []byte) (g *Segment, content []byte) 
 	return g, append(h.Append(nil, d.Magic), state.Finish(record, h.Salt, HeaderSize)...)
 }
 
-// Install creates the file of the segment g with the given content, and makes g the last segment. The file is renamed to
-// its final name only after the content is durable.
+// Install creates the file of the segment g with the given content, and makes g the last segment.
+// The file is renamed to its final name only after the content is durable.
 func (d *Dir) Install(g *Segment, content []byte) error {
 	d.Trim()
 	name, err := d.createFile(g)
@@ -183,7 +195,9 @@ func (d *Dir) Install(g *Segment, content []byte) error {
 	}
 	err = errors.Join(g.write(0, content), g.f.Close()) // some systems cannot rename an open file
 	if err == nil {
-		d.appendable = false // even a failed rename may take effect, and the new header records where the current segment ends
+		// Even a failed rename may take effect, and the new header records where the current
+		// segment ends.
+		d.appendable = false
 		err = d.FS.Rename(name, g.Name)
 	}
 	if err == nil && d.Sync {
@@ -205,13 +219,14 @@ func (d *Dir) Install(g *Segment, content []byte) error {
 	return nil
 }
 
-// cachedSegments is how many of the newest segments EvictOld leaves in the page cache. They hold the entries that a slow
-// FSM has yet to apply.
+// cachedSegments is how many of the newest segments EvictOld leaves in the page cache. They hold
+// the entries that a slow FSM has yet to apply.
 const cachedSegments = 2
 
-// EvictOld drops the newest segment but two from the page cache, if it consists mostly of large records. Call it after
-// Install. A log of large records grows so fast that it would displace the service's own files, and the kernel fills pages
-// that it has just freed faster than others. A later read of the segment goes to the disk.
+// EvictOld drops the newest segment but two from the page cache, if it consists mostly of large
+// records. Call it after Install. A log of large records grows so fast that it would displace the
+// service's own files, and the kernel fills pages that it has just freed faster than others. A
+// later read of the segment goes to the disk.
 func (d *Dir) EvictOld() {
 	if len(d.segments) <= cachedSegments {
 		return
@@ -221,8 +236,8 @@ func (d *Dir) EvictOld() {
 	}
 }
 
-// createFile opens a temporary file for a new segment and returns its name. It reuses the file of a removed
-// segment if one was kept, because its blocks are allocated already.
+// createFile opens a temporary file for a new segment and returns its name. It reuses the file of a
+// removed segment if one was kept, because its blocks are allocated already.
 func (d *Dir) createFile(g *Segment) (name string, err error) {
 	if d.spare == 0 {
 		name = filepath.Join(d.Path, "next"+TmpSuffix)
@@ -241,8 +256,9 @@ func (d *Dir) createFile(g *Segment) (name string, err error) {
 
 func (d *Dir) spareName() string { return filepath.Join(d.Path, "spare"+TmpSuffix) }
 
-// RetireOldest removes the oldest segment, which must not be the last. If reuse is set its file may be kept for
-// the next new segment. An evicted file is not kept, because a small write into it would first have to read a page.
+// RetireOldest removes the oldest segment, which must not be the last. If reuse is set its file may
+// be kept for the next new segment. An evicted file is not kept, because a small write into it
+// would first have to read a page.
 func (d *Dir) RetireOldest(reuse bool) {
 	g := d.segments[0]
 	d.segments = d.segments[1:]
@@ -261,7 +277,8 @@ func (d *Dir) DropSpare() bool {
 	return had && d.FS.Remove(d.spareName()) == nil
 }
 
-// Close syncs the file that records the log's durable end (see mark.go), unless the disk is broken, and closes the files.
+// Close syncs the file that records the log's durable end (see mark.go), unless the disk is broken,
+// and closes the files.
 func (d *Dir) Close() error {
 	if d.broken == nil && len(d.segments) > 0 {
 		d.Trim() // saves the next Open from scanning the preallocated space

@@ -1,6 +1,7 @@
-// Package wal keeps a directory of append-only segment files. Package raftwal builds the log of one node on it, and
-// package sharedlog that of many groups. Those packages define what records mean. This package makes records durable,
-// distinguishes a write torn by a crash from corruption, and stops writing when the disk fails.
+// Package wal keeps a directory of append-only segment files. Package raftwal builds the log of one
+// node on it, and package sharedlog that of many groups. Those packages define what records mean.
+// This package makes records durable, distinguishes a write torn by a crash from corruption, and
+// stops writing when the disk fails.
 //
 // # Format
 //
@@ -12,7 +13,8 @@
 //	24  end of the previous segment, 0 if there is none  8
 //	32  checksum                                         4, and 4 of padding
 //
-// Records follow, the first of [KindState]. A record is a [Head] and a body, padded to a multiple of 8 bytes:
+// Records follow, the first of [KindState]. A record is a [Head] and a body, padded to a multiple
+// of 8 bytes:
 //
 //	0   checksum of the head, seeded with salt and offset  4 bytes
 //	4   Kind, flags                                        1 each, and 2 of padding
@@ -22,9 +24,10 @@
 //
 // # Crashes
 //
-// A segment gets its name only when its first record is durable, and each record is durable before the next is written.
-// So a crash can tear only the last record of the last segment. After the fsync of each record, the log's end is written
-// to the file [MarkName], called the mark; see mark.go. An invalid record counts as damage if a valid record follows it,
-// or if the next segment or the mark shows that the segment ends later. Open fails on damage, unless the caller can
+// A segment gets its name only when its first record is durable, and each record is durable before
+// the next is written. So a crash can tear only the last record of the last segment. After the
+// fsync of each record, the log's end is written to the file [MarkName], called the mark; see
+// mark.go. An invalid record counts as damage if a valid record follows it, or if the next segment
+// or the mark shows that the segment ends later. Open fails on damage, unless the caller can
 // confine the damage to part of its data (see mend.go).
 package wal

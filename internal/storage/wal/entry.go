@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// CheckFollows returns an error unless logs, which is not empty, has consecutive indexes that begin with next. A next of 0
-// stands for an empty log, which may begin anywhere.
+// CheckFollows returns an error unless logs, which is not empty, has consecutive indexes that begin
+// with next. A next of 0 stands for an empty log, which may begin anywhere.
 func CheckFollows(logs []*raft.Log, next uint64) error {
 	if next > 0 && logs[0].Index != next {
 		return fmt.Errorf("entry %d does not follow the last entry, %d; to overwrite entries, delete them first", logs[0].Index, next-1)
@@ -25,9 +25,10 @@ func CheckFollows(logs []*raft.Log, next uint64) error {
 	return nil
 }
 
-// IsVital reports whether entries may use the disk space that is reserved for votes. No-ops may use it, because a new
-// leader cannot commit until its no-op is stored, and without commits the log cannot be compacted to free space.
-// Configuration entries may use it too, so that a server with a full disk can be removed.
+// IsVital reports whether entries may use the disk space that is reserved for votes. No-ops may use
+// it, because a new leader cannot commit until its no-op is stored, and without commits the log
+// cannot be compacted to free space. Configuration entries may use it too, so that a server with a
+// full disk can be removed.
 func IsVital(logs []*raft.Log) bool {
 	for _, e := range logs {
 		if e.Type != raft.LogNoop && e.Type != raft.LogConfiguration {
@@ -40,8 +41,9 @@ func IsVital(logs []*raft.Log) bool {
 // FrameSize returns an upper bound for the bytes that a log entry takes in a segment file.
 func FrameSize(e *raft.Log) int { return FrameHead + 40 + len(e.Extensions) + len(e.Data) }
 
-// Fitting returns the number n of leading entries whose encoding fits into limit bytes, and an upper bound for their
-// encoded size. The first entry is always included, even if it exceeds the limit.
+// Fitting returns the number n of leading entries whose encoding fits into limit bytes, and an
+// upper bound for their encoded size. The first entry is always included, even if it exceeds the
+// limit.
 func Fitting(logs []*raft.Log, limit int) (n, size int) {
 	for n < len(logs) && (n == 0 || size+FrameSize(logs[n]) <= limit) {
 		size += FrameSize(logs[n])
@@ -50,8 +52,8 @@ func Fitting(logs []*raft.Log, limit int) (n, size int) {
 	return n, size
 }
 
-// AppendFrame appends the stored form of a log entry, called a frame, to b: its length, a checksum seeded with
-// salt, and its fields except for the index.
+// AppendFrame appends the stored form of a log entry, called a frame, to b: its length, a checksum
+// seeded with salt, and its fields except for the index.
 func AppendFrame(b []byte, e *raft.Log, salt uint64) ([]byte, error) {
 	at := len(b)
 	b = append(b, make([]byte, FrameHead)...)
@@ -81,16 +83,18 @@ func FrameSum(content []byte, index, salt uint64) uint32 {
 	return crc32.Update(seed(salt, index), table, content)
 }
 
-// FrameSyndrome returns the XOR of a frame's computed and stored checksums, which is 0 if the frame is intact.
+// FrameSyndrome returns the XOR of a frame's computed and stored checksums, which is 0 if the frame
+// is intact.
 func FrameSyndrome(frame []byte, index, salt uint64) uint32 {
 	return FrameSum(frame[FrameHead:], index, salt) ^ binary.LittleEndian.Uint32(frame[4:])
 }
 
-// maxFrame is the maximum size in bytes of an encoded log entry. It keeps offsets and lengths within 32 bits.
+// maxFrame is the maximum size in bytes of an encoded log entry. It keeps offsets and lengths
+// within 32 bits.
 const maxFrame = 2 << 30
 
-// CutFrame verifies the length and checksum of the stored log entry at the start of b, and returns its encoded
-// fields and the bytes after it, or ErrTorn. index and salt seed the checksum.
+// CutFrame verifies the length and checksum of the stored log entry at the start of b, and returns
+// its encoded fields and the bytes after it, or ErrTorn. index and salt seed the checksum.
 func CutFrame(b []byte, index, salt uint64) (content, rest []byte, err error) {
 	if len(b) < FrameHead {
 		return nil, nil, ErrTorn

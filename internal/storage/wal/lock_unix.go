@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// lock takes an exclusive lock on a file, which excludes other processes and other callers in this process. If the lock
-// is already held, the error wraps errLocked.
+// lock takes an exclusive lock on a file, which excludes other processes and other callers in this
+// process. If the lock is already held, the error wraps errLocked.
 func lock(name string, errLocked error) (unlock func() error, err error) {
 	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {

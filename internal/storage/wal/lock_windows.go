@@ -9,9 +9,9 @@ import (
 // sharingViolation is ERROR_SHARING_VIOLATION: the file is open elsewhere.
 const sharingViolation = syscall.Errno(32)
 
-// lock takes an exclusive lock on a file by opening it for writing, shared only with readers. That excludes other
-// processes and other callers in this process, but lets a program copy the directory. If the lock is already held, the error
-// wraps errLocked.
+// lock takes an exclusive lock on a file by opening it for writing, shared only with readers. That
+// excludes other processes and other callers in this process, but lets a program copy the
+// directory. If the lock is already held, the error wraps errLocked.
 func lock(name string, errLocked error) (unlock func() error, err error) {
 	path, err := syscall.UTF16PtrFromString(name)
 	if err != nil {

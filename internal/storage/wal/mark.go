@@ -7,23 +7,27 @@ import (
 	"path/filepath"
 )
 
-// This file maintains the mark: a small file that records a position up to which the log is known to be durable.
-// Without the mark, a damaged or missing end of the log looks like a record torn by a crash, and would be dropped.
+// This file maintains the mark: a small file that records a position up to which the log is known
+// to be durable. Without the mark, a damaged or missing end of the log looks like a record torn by
+// a crash, and would be dropped.
 //
-// The mark is updated after a record has become durable and before the record is acknowledged. The log's durable end never
-// moves backwards, because even a deletion appends a record. So an outdated mark is still true. For that reason the mark
-// needs no fsync, and a failure to write the mark is ignored.
+// The mark is updated after a record has become durable and before the record is acknowledged. The
+// log's durable end never moves backwards, because even a deletion appends a record. So an outdated
+// mark is still true. For that reason the mark needs no fsync, and a failure to write the mark is
+// ignored.
 
-// MarkName is the name of the file that records how far the log is durable (the mark). The file holds a Header with the
-// number, the salt and the end of the last segment.
+// MarkName is the name of the file that records how far the log is durable (the mark). The file
+// holds a Header with the number, the salt and the end of the last segment.
 const MarkName = "closed"
 
 func (d *Dir) markPath() string { return filepath.Join(d.Path, MarkName) }
 
-// openMark reads the file that records how far the log is durable (the mark), and keeps it open. A missing or damaged file
-// is ignored, because a power cut can cause either.
+// openMark reads the file that records how far the log is durable (the mark), and keeps it open. A
+// missing or damaged file is ignored, because a power cut can cause either.
 func (d *Dir) openMark() error {
-	_ = d.reload(d.markPath(), false) // without a reload, updates of the mark might not reach the disk after an earlier failed writeback
+	// Without a reload, updates of the mark might not reach the disk after an earlier failed
+	// writeback.
+	_ = d.reload(d.markPath(), false)
 	f, err := d.FS.OpenReadWrite(d.markPath())
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
@@ -35,15 +39,16 @@ func (d *Dir) openMark() error {
 	n, _ := f.ReadAt(b, 0) // a failed read is treated like a damaged file
 	var ok bool
 	if d.mark, ok = ParseHeader(b[:n], d.Magic); !ok {
-		_ = f.Close() // writeMark will recreate the file, because overwriting an unreadable block would fail
+		// writeMark will recreate the file, because overwriting an unreadable block would fail.
+		_ = f.Close()
 		return nil
 	}
 	d.markFile = f
 	return nil
 }
 
-// advanceMark records the current end of the log, which must be durable, in the mark file. If fsyncs are turned off it does
-// nothing, because the mark could reach the disk before the records.
+// advanceMark records the current end of the log, which must be durable, in the mark file. If
+// fsyncs are turned off it does nothing, because the mark could reach the disk before the records.
 func (d *Dir) advanceMark() {
 	if d.Sync {
 		_ = d.writeMark() // the next record tries again
@@ -71,23 +76,26 @@ func (d *Dir) writeMark() error {
 	return nil
 }
 
-// storeMark records the current end of the log in the mark file and syncs that file. It ignores errors.
+// storeMark records the current end of the log in the mark file and syncs that file. It ignores
+// errors.
 func (d *Dir) storeMark() {
 	if d.writeMark() == nil && d.Sync && d.markFile.Sync() == nil {
 		_ = d.FS.SyncDir(d.Path)
 	}
 }
 
-// endLost is the explanation given in the error if the log is shorter than the mark file says it should be.
+// endLost is the explanation given in the error if the log is shorter than the mark file says it
+// should be.
 const endLost = "acknowledged writes are lost or damaged, or the directory was copied while its server ran"
 
-// onlyMarkError wraps an error of checkMark if that error is the log's only problem. The log ends earlier than the mark
-// file says, and would open if the mark file were removed.
+// onlyMarkError wraps an error of checkMark if that error is the log's only problem. The log ends
+// earlier than the mark file says, and would open if the mark file were removed.
 type onlyMarkError struct{ error }
 
 func (e onlyMarkError) Unwrap() error { return e.error }
 
-// checkMark returns an error if the segments end before the position that the mark file records as durable.
+// checkMark returns an error if the segments end before the position that the mark file records as
+// durable.
 func (d *Dir) checkMark() error {
 	m := d.mark
 	if m == (Header{}) {

@@ -12,14 +12,15 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// ErrChanged means that a running server has added, removed or reused a segment while the log was being read without its
-// lock. It is returned wrapped, and does not indicate damage.
+// ErrChanged means that a running server has added, removed or reused a segment while the log was
+// being read without its lock. It is returned wrapped, and does not indicate damage.
 var ErrChanged = errors.New("was changed by a running server while it was read: try again, or stop the server first")
 
 func (d *Dir) changed() error { return fmt.Errorf("%s: %s %w", d.Name, d.Path, ErrChanged) }
 
-// Open reads an existing directory. It passes every record to apply, oldest first, and then calls check, which returns an
-// error if the records do not add up to a complete log. Everything that Open has read is durable when it returns.
+// Open reads an existing directory. It passes every record to apply, oldest first, and then calls
+// check, which returns an error if the records do not add up to a complete log. Everything that
+// Open has read is durable when it returns.
 func Open(config Config, apply Apply, check func() error) (*Dir, error) {
 	d := &Dir{Config: config, readers: make(chan struct{}, maxReaders)}
 	if err := d.load(apply, check); err != nil {
@@ -40,7 +41,8 @@ func (d *Dir) withRemedy(err error) error {
 }
 
 func (d *Dir) load(apply Apply, check func() error) error {
-	if err := d.openMark(); err != nil { // read the mark before the segments, because a running server keeps advancing the mark
+	// Read the mark before the segments, because a running server keeps advancing the mark.
+	if err := d.openMark(); err != nil {
 		return err
 	}
 	names, temporary, err := d.list()
@@ -64,10 +66,12 @@ func (d *Dir) load(apply Apply, check func() error) error {
 			return fmt.Errorf("%s: syncing the directory after reading the log: %w", d.Name, err)
 		}
 	}
-	d.advanceMark() // the mark may be stale after a crash, and the caller may acknowledge any record that Open has read
-	// Earlier releases did not set the flag Settled in a segment. Without that flag, Open must compare all older segment
-	// files with the disk, which is slow. So if the last segment lacks the flag, the next write starts a new segment that
-	// has it.
+	// The mark may be stale after a crash, and the caller may acknowledge any record that Open has
+	// read.
+	d.advanceMark()
+	// Earlier releases did not set the flag Settled in a segment. Without that flag, Open must
+	// compare all older segment files with the disk, which is slow. So if the last segment lacks
+	// the flag, the next write starts a new segment that has it.
 	d.appendable, d.dirtyTail = len(d.segments) == 1 || d.Last().settled || !d.Sync, true
 	return d.remove(names[:len(names)-len(d.segments)])
 }
@@ -96,8 +100,9 @@ func (d *Dir) remove(names []string) error {
 	return nil
 }
 
-// readAll replays the segments that follow the last gap in the segment numbers. Files before a gap are obsolete. They had
-// already been removed, but a crash has undone their removal while a later file stayed removed.
+// readAll replays the segments that follow the last gap in the segment numbers. Files before a gap
+// are obsolete. They had already been removed, but a crash has undone their removal while a later
+// file stayed removed.
 func (d *Dir) readAll(names []string, apply Apply, check func() error) error {
 	settled := false
 	for _, name := range slices.Backward(names) {
@@ -124,12 +129,14 @@ func (d *Dir) readAll(names []string, apply Apply, check func() error) error {
 	if short != nil && incomplete == nil {
 		return onlyMarkError{short}
 	}
-	return cmp.Or(short, incomplete) // report a lost end of the log first: a lost record may explain why segments are missing
+	// Report a lost end of the log first: a lost record may explain why segments are missing.
+	return cmp.Or(short, incomplete)
 }
 
-// reload makes the disk match the cached content of a file, which requires a slow comparison of disk and cache. settled
-// means that the file is known to have been durable. In that case reload skips the comparison and only syncs the file,
-// because someone may have just copied the file into the directory.
+// reload makes the disk match the cached content of a file, which requires a slow comparison of
+// disk and cache. settled means that the file is known to have been durable. In that case reload
+// skips the comparison and only syncs the file, because someone may have just copied the file into
+// the directory.
 func (d *Dir) reload(name string, settled bool) error {
 	if !d.Sync {
 		return nil
@@ -161,6 +168,7 @@ func (d *Dir) openSegment(name string) (*Segment, error) {
 	if !ok || SegmentName(d.Path, h.Number) != name {
 		return nil, errors.Join(fmt.Errorf("%w: %s has an invalid segment header", d.ErrCorrupt, name), f.Close())
 	}
-	state, _ := ParseHead(b[HeaderSize:], h.Salt, HeaderSize) // ignore the error here, because replay parses this head again and reports it
+	// Ignore the error here, because replay parses this head again and reports it.
+	state, _ := ParseHead(b[HeaderSize:], h.Salt, HeaderSize)
 	return &Segment{Header: h, Name: name, dir: d, f: f, written: info.Size(), settled: state.Settled, IsMended: isMended}, nil
 }

@@ -10,12 +10,14 @@ import (
 	"slices"
 )
 
-// Apply is a callback through which Open lets the caller rebuild its state. Open calls it for each stored record; g.End is
-// that record's offset. body is valid only until the callback returns. The callback must return ErrTorn if an entry in the
-// record has a wrong checksum. Any other error means that the log is damaged.
+// Apply is a callback through which Open lets the caller rebuild its state. Open calls it for each
+// stored record; g.End is that record's offset. body is valid only until the callback returns. The
+// callback must return ErrTorn if an entry in the record has a wrong checksum. Any other error
+// means that the log is damaged.
 type Apply func(g *Segment, h Head, body []byte) error
 
-// ErrMisplaced reports a record that has a correct checksum, but contradicts itself or the records before it.
+// ErrMisplaced reports a record that has a correct checksum, but contradicts itself or the records
+// before it.
 var ErrMisplaced = errors.New("the record contradicts itself or the records before it")
 
 // replay passes the records of all segments to apply.
@@ -47,11 +49,12 @@ type scanner struct {
 
 const readSize = 1 << 20
 
-// replay passes the records of one segment to apply, up to the offset end. If end is negative, replay continues up to the
-// first torn record.
+// replay passes the records of one segment to apply, up to the offset end. If end is negative,
+// replay continues up to the first torn record.
 func (r *scanner) replay(end int64, apply Apply) error {
 	g, d := r.g, r.g.dir
-	initial := 1       // how many records were written together with the segment's header, and so cannot be torn
+	// How many records were written together with the segment's header, and so cannot be torn.
+	initial := 1
 	reread := int64(0) // offset of the last record that was read twice
 	g.End = HeaderSize
 	r.seek(g.End)
@@ -72,8 +75,8 @@ func (r *scanner) replay(end int64, apply Apply) error {
 			if err := r.checkTorn(); err == nil || reread == g.End {
 				return err
 			}
-			// A running server may have just written both the invalid record and the valid one after it. If so, the invalid
-			// record is complete by now, so read it again.
+			// A running server may have just written both the invalid record and the valid one
+			// after it. If so, the invalid record is complete by now, so read it again.
 			reread = g.End
 			r.seek(g.End)
 			continue
@@ -95,8 +98,8 @@ func (r *scanner) replay(end int64, apply Apply) error {
 
 func (r *scanner) seek(at int64) { r.buffered.Reset(io.NewSectionReader(r.f, at, r.g.written-at)) }
 
-// record reads the record at g.End. The body is valid until the next call. record returns ErrTorn if there is no valid
-// record. Any other error comes from reading the file.
+// record reads the record at g.End. The body is valid until the next call. record returns ErrTorn
+// if there is no valid record. Any other error comes from reading the file.
 func (r *scanner) record() (Head, []byte, error) {
 	var b [HeadSize]byte
 	if _, err := io.ReadFull(r.buffered, b[:]); err != nil {
@@ -128,8 +131,9 @@ func tornAtEOF(err error) error {
 	return err
 }
 
-// checkTorn returns nil if the invalid record at g.End may be a write that a crash has torn. If a valid record follows it,
-// the invalid record must have been acknowledged, so checkTorn returns an error that reports corruption.
+// checkTorn returns nil if the invalid record at g.End may be a write that a crash has torn. If a
+// valid record follows it, the invalid record must have been acknowledged, so checkTorn returns an
+// error that reports corruption.
 func (r *scanner) checkTorn() error {
 	g := r.g
 	at := g.End + Alignment

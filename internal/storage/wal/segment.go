@@ -35,8 +35,8 @@ type Segment struct {
 	retired bool
 }
 
-// Place is the offset and size of an encoded log entry in its segment file. Both fit in 32 bits because of the limits
-// MaxSegmentSize and maxFrame.
+// Place is the offset and size of an encoded log entry in its segment file. Both fit in 32 bits
+// because of the limits MaxSegmentSize and maxFrame.
 type Place struct{ At, Size uint32 }
 
 // End returns the file offset just past the encoded entry.
@@ -59,8 +59,8 @@ func (h Header) Append(b []byte, magic string) []byte {
 	return append(b, 0, 0, 0, 0)
 }
 
-// ParseHeader decodes the segment header at the start of b. ok is false if b is too short, or if the magic bytes
-// or the checksum are wrong.
+// ParseHeader decodes the segment header at the start of b. ok is false if b is too short, or if
+// the magic bytes or the checksum are wrong.
 func ParseHeader(b []byte, magic string) (h Header, ok bool) {
 	if len(b) < HeaderSize || string(b[:8]) != magic || crc32.Checksum(b[:32], table) != binary.LittleEndian.Uint32(b[32:]) {
 		return Header{}, false
@@ -80,7 +80,8 @@ func SegmentName(dir string, number uint64) string {
 // ErrRetired is returned by Read after the segment was removed or its directory closed.
 var ErrRetired = errors.New("the segment is no longer in use")
 
-// Read calls read with the segment's open file, which is neither removed nor reused until read returns.
+// Read calls read with the segment's open file, which is neither removed nor reused until read
+// returns.
 func (g *Segment) Read(read func(io.ReaderAt) error) error {
 	g.mu.RLock()
 	if g.f != nil {
@@ -93,8 +94,8 @@ func (g *Segment) Read(read func(io.ReaderAt) error) error {
 	return g.ReadNow(read)
 }
 
-// ReadNow opens the segment's file and calls read with it, ignoring the limit on concurrent readers. It is meant for the
-// goroutine that writes the log, which must not wait for readers.
+// ReadNow opens the segment's file and calls read with it, ignoring the limit on concurrent
+// readers. It is meant for the goroutine that writes the log, which must not wait for readers.
 func (g *Segment) ReadNow(read func(io.ReaderAt) error) error {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
@@ -109,8 +110,8 @@ func (g *Segment) ReadNow(read func(io.ReaderAt) error) error {
 	return read(f)
 }
 
-// Decode verifies the checksum of the stored log entry at the start of b, which was read from file position p,
-// and decodes it into e, which then aliases b. index and salt seed the checksum.
+// Decode verifies the checksum of the stored log entry at the start of b, which was read from file
+// position p, and decodes it into e, which then aliases b. index and salt seed the checksum.
 func (g *Segment) Decode(b []byte, p Place, index, salt uint64, e *raft.Log) error {
 	content, _, err := CutFrame(b[:p.Size], index, salt)
 	if err != nil {
@@ -122,8 +123,8 @@ func (g *Segment) Decode(b []byte, p Place, index, salt uint64, e *raft.Log) err
 	return nil
 }
 
-// UnlessRecycled takes the error of a failed read. It returns ErrChanged if another process has reused the segment's file
-// for a later segment, and err otherwise.
+// UnlessRecycled takes the error of a failed read. It returns ErrChanged if another process has
+// reused the segment's file for a later segment, and err otherwise.
 func (g *Segment) UnlessRecycled(err error) error {
 	b := make([]byte, HeaderSize)
 	_ = g.Read(func(f io.ReaderAt) error { // if the read fails, b holds no valid header
@@ -136,8 +137,8 @@ func (g *Segment) UnlessRecycled(err error) error {
 	return err
 }
 
-// close waits for current readers and closes the segment's file. If retire is set, later reads fail. Otherwise each later
-// read opens the file itself.
+// close waits for current readers and closes the segment's file. If retire is set, later reads
+// fail. Otherwise each later read opens the file itself.
 func (g *Segment) close(retire bool) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -149,12 +150,12 @@ func (g *Segment) close(retire bool) error {
 	return f.Close()
 }
 
-// GrowStep is how many bytes a segment preallocates at a time. Preallocating pays off because an fsync takes twice as long
-// if the file has grown.
+// GrowStep is how many bytes a segment preallocates at a time. Preallocating pays off because an
+// fsync takes twice as long if the file has grown.
 const GrowStep = 1 << 20
 
-// largeRecord is the record size, in bytes, from which a segment preallocates no space. For such records, writing zeros in
-// advance costs more time than it saves in later fsyncs.
+// largeRecord is the record size, in bytes, from which a segment preallocates no space. For such
+// records, writing zeros in advance costs more time than it saves in later fsyncs.
 const largeRecord = 128 << 10
 
 var zeros [GrowStep]byte
@@ -177,7 +178,8 @@ func (g *Segment) write(at int64, buf []byte) error {
 	return g.f.Sync()
 }
 
-// grow preallocates space after a record of the given size, unless the record is large or the disk is full.
+// grow preallocates space after a record of the given size, unless the record is large or the disk
+// is full.
 func (g *Segment) grow(size int64) {
 	step := min(GrowStep, g.dir.SegmentSize)
 	if size >= min(step, largeRecord) {
@@ -190,7 +192,8 @@ func (g *Segment) grow(size int64) {
 	g.written += step
 }
 
-// cut truncates the segment file after its last record, dropping preallocated space and any failed write.
+// cut truncates the segment file after its last record, dropping preallocated space and any failed
+// write.
 func (g *Segment) cut() error {
 	err := g.f.Truncate(g.End)
 	if err == nil {

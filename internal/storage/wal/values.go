@@ -17,8 +17,8 @@ func SortedValues(values map[string][]byte) (sorted []raft.StableValue) {
 	return sorted
 }
 
-// AppendValues appends key-value pairs to b, each key and each value preceded by its length. An integer value
-// takes 8 bytes, big-endian.
+// AppendValues appends key-value pairs to b, each key and each value preceded by its length. An
+// integer value takes 8 bytes, big-endian.
 func AppendValues(b []byte, values []raft.StableValue) []byte {
 	for _, v := range values {
 		val := v.Bytes
@@ -47,8 +47,8 @@ func ParseValues(b []byte, values map[string][]byte) error {
 	return nil
 }
 
-// CutBytes returns the byte string at the start of b, which has a varint length prefix, and the remaining bytes.
-// ok is false if the prefix is invalid or b is too short.
+// CutBytes returns the byte string at the start of b, which has a varint length prefix, and the
+// remaining bytes. ok is false if the prefix is invalid or b is too short.
 func CutBytes(b []byte) (val, rest []byte, ok bool) {
 	n, k := binary.Uvarint(b)
 	if k <= 0 || n > uint64(len(b)-k) {

@@ -11,13 +11,13 @@ import (
 // Interval is how often a persistent failure is logged again.
 const Interval = time.Minute
 
-// Lasting is how long a failure must persist to be logged before Interval has passed. This shorter wait applies only to
-// a failure that has come back after its recovery was logged.
+// Lasting is how long a failure must persist to be logged before Interval has passed. This shorter
+// wait applies only to a failure that has come back after its recovery was logged.
 const Lasting = 10 * time.Second
 
-// Log rate-limits the log lines about one recurring failure: one line when it begins, one per minute
-// while it persists, and one on recovery. A flapping failure gets no more lines than that, but is logged within
-// seconds if it becomes persistent.
+// Log rate-limits the log lines about one recurring failure: one line when it begins, one per
+// minute while it persists, and one on recovery. A flapping failure gets no more lines than that,
+// but is logged within seconds if it becomes persistent.
 type Log struct {
 	*history // nil until the first failure, to save memory: a host has hundreds of thousands of Logs, and most never see a failure
 }
@@ -35,15 +35,17 @@ type history struct {
 // Func writes a log message at a fixed level, as a logger's Warn or Error method does.
 type Func func(text string, args ...any)
 
-// Failed counts one occurrence of a recurring failure, and logs it if the rate limit allows. Repeated lines include the
-// number of failures since the last line, and the total duration. Failed reports whether it has logged. Callers can
-// then also log the wording of earlier releases, which users' alerts may match.
+// Failed counts one occurrence of a recurring failure, and logs it if the rate limit allows.
+// Repeated lines include the number of failures since the last line, and the total duration. Failed
+// reports whether it has logged. Callers can then also log the wording of earlier releases, which
+// users' alerts may match.
 func (t *Log) Failed(now time.Time, log Func, text string, args ...any) (told bool) {
 	if t.history == nil {
 		t.history = new(history)
 	}
 	t.repeats = !t.since.IsZero()
-	if t.since.IsZero() || now.Sub(t.last) > 2*Interval { // treat a long gap as a new run of failures, since some callers never report a recovery
+	// Treat a long gap as a new run of failures, since some callers never report a recovery.
+	if t.since.IsZero() || now.Sub(t.last) > 2*Interval {
 		t.since = now
 	}
 	t.last = now

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// A failure is logged when it begins, once a minute while it lasts, and when it ends. A failure that comes and goes is
-// not logged more often than that.
+// A failure is logged when it begins, once a minute while it lasts, and when it ends. A failure
+// that comes and goes is not logged more often than that.
 func TestFailureLog(t *testing.T) {
 	const interval = 100 * time.Millisecond
 	for _, tt := range []struct {

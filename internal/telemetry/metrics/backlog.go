@@ -7,7 +7,8 @@ import (
 )
 
 const (
-	// maxSamples bounds the memory of a Timer. Further samples are dropped until the sink catches up.
+	// maxSamples bounds the memory of a Timer. Further samples are dropped until the sink catches
+	// up.
 	maxSamples = 4096
 
 	// turn is how many increments or samples one call of EmitSome emits, so that the backlog of one
@@ -15,7 +16,8 @@ const (
 	turn = 64
 )
 
-// Counter holds increments of a counter that the sink has yet to get. It is safe for concurrent use.
+// Counter holds increments of a counter that the sink has yet to get. It is safe for concurrent
+// use.
 type Counter struct{ pending atomic.Int64 }
 
 // Incr counts one increment. It never blocks.
@@ -47,8 +49,8 @@ type Timer struct {
 	pending []time.Duration
 }
 
-// Add records n samples, whose values it gets from sample. If not all fit, it keeps an evenly spaced
-// selection. It does not wait for the sink.
+// Add records n samples, whose values it gets from sample. If not all fit, it keeps an evenly
+// spaced selection. It does not wait for the sink.
 func (t *Timer) Add(n int, sample func(i int) time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

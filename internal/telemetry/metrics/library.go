@@ -14,8 +14,8 @@ type Label struct {
 	Value string
 }
 
-// sink is the set of methods that this package uses from either metrics library. L is that library's Label
-// type.
+// sink is the set of methods that this package uses from either metrics library. L is that
+// library's Label type.
 type sink[L ~struct {
 	Name  string
 	Value string
@@ -27,16 +27,16 @@ type sink[L ~struct {
 	MeasureSinceWithLabels(name []string, start time.Time, labels []L)
 }
 
-// library adapts one of the two metrics libraries. A service installs its sink in the library's global
-// instance.
+// library adapts one of the two metrics libraries. A service installs its sink in the library's
+// global instance.
 type library[L ~struct {
 	Name  string
 	Value string
 }, S sink[L]] struct {
 	global func() S
 
-	// unset is the library's default global instance, which discards all metrics. It is nil if the service
-	// installed its own before this package was initialized.
+	// unset is the library's default global instance, which discards all metrics. It is nil if the
+	// service installed its own before this package was initialized.
 	unset S
 }
 
@@ -56,9 +56,9 @@ func newLibrary[L ~struct {
 	return l
 }
 
-// installed returns the global metrics instance if the service has configured one, and nil otherwise. It never returns the
-// default instance, which takes a global lock even to discard a metric. That would be costly for the metrics that are
-// emitted per entry.
+// installed returns the global metrics instance if the service has configured one, and nil
+// otherwise. It never returns the default instance, which takes a global lock even to discard a
+// metric. That would be costly for the metrics that are emitted per entry.
 func (l *library[L, S]) installed() (none S) {
 	if m := l.global(); m != l.unset {
 		return m

@@ -1,6 +1,7 @@
-// Package metrics emits metrics to github.com/armon/go-metrics and to its successor, github.com/hashicorp/go-metrics. A
-// service installs a sink in the global instance of either metrics library. Every metric goes to each of the two that has
-// a sink. The other packages of this module emit metrics only through this package.
+// Package metrics emits metrics to github.com/armon/go-metrics and to its successor,
+// github.com/hashicorp/go-metrics. A service installs a sink in the global instance of either
+// metrics library. Every metric goes to each of the two that has a sink. The other packages of this
+// module emit metrics only through this package.
 package metrics
 
 import "time"
@@ -32,11 +33,12 @@ func AddSample(name []string, value float32) {
 	second.addSample(name, value)
 }
 
-// MeasureSince emits the time since start as a timing metric, in the unit that the service has configured.
+// MeasureSince emits the time since start as a timing metric, in the unit that the service has
+// configured.
 func MeasureSince(name []string, start time.Time) { MeasureSinceWithLabels(name, start, nil) }
 
-// MeasureSinceWithLabels emits the time since start as a timing metric with labels, in the unit that the service
-// has configured.
+// MeasureSinceWithLabels emits the time since start as a timing metric with labels, in the unit
+// that the service has configured.
 func MeasureSinceWithLabels(name []string, start time.Time, labels []Label) {
 	first.measureSince(name, start, labels)
 	second.measureSince(name, start, labels)

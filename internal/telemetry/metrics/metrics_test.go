@@ -9,8 +9,8 @@ import (
 	hashicorp "github.com/hashicorp/go-metrics"
 )
 
-// captureArmon installs an in-memory sink in armon/go-metrics, and returns a function that lists the metrics received.
-// captureHashicorp does the same for hashicorp/go-metrics.
+// captureArmon installs an in-memory sink in armon/go-metrics, and returns a function that lists
+// the metrics received. captureHashicorp does the same for hashicorp/go-metrics.
 func captureArmon(t *testing.T) func() []string {
 	sink := armon.NewInmemSink(time.Hour, time.Hour)
 	conf := armon.DefaultConfig("")
@@ -48,8 +48,8 @@ func namesOf[V any](names []string, kind string, values map[string]V) []string {
 	return names
 }
 
-// A service may install a global sink in armon/go-metrics, in hashicorp/go-metrics, or in both. Every metric reaches
-// each installed sink.
+// A service may install a global sink in armon/go-metrics, in hashicorp/go-metrics, or in both.
+// Every metric reaches each installed sink.
 func TestEmitsIntoGlobalSinks(t *testing.T) {
 	if Installed() || first.unset == nil || second.unset == nil {
 		t.Error("a library's default instance, which discards all metrics, is mistaken for an installed sink")

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Saturation measures the fraction of time that a goroutine is busy. It emits a sample at most once a second,
-// when the goroutine wakes up. It measures nothing while no sink is installed.
+// Saturation measures the fraction of time that a goroutine is busy. It emits a sample at most once
+// a second, when the goroutine wakes up. It measures nothing while no sink is installed.
 type Saturation struct {
 	Thread string // the goroutine's name in the metric
 
@@ -24,8 +24,8 @@ func (s *Saturation) Wait() {
 	s.waiting = time.Now()
 }
 
-// Waited marks the end of the goroutine's idle period. If a second has passed since the last sample, Waited emits the
-// fraction of that time in which the goroutine was busy.
+// Waited marks the end of the goroutine's idle period. If a second has passed since the last
+// sample, Waited emits the fraction of that time in which the goroutine was busy.
 func (s *Saturation) Waited(end time.Time) {
 	if s.waiting.IsZero() {
 		return

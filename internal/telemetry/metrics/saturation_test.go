@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Saturation is the fraction of time that a goroutine is busy. Each sample covers only the time since the previous
-// sample.
+// Saturation is the fraction of time that a goroutine is busy. Each sample covers only the time
+// since the previous sample.
 func TestSaturationBeginsAnew(t *testing.T) {
 	emitted := captureArmon(t)
 	s := Saturation{Thread: "test"}

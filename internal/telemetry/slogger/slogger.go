@@ -137,8 +137,8 @@ func (w *lineWriter) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// cutLevel splits a level prefix like [WARN] off a line. If timestamp is set, the prefix may follow a
-// timestamp.
+// cutLevel splits a level prefix like [WARN] off a line. If timestamp is set, the prefix may follow
+// a timestamp.
 func cutLevel(line string, timestamp bool) (text string, level hclog.Level) {
 	before, rest, _ := strings.Cut(line, "[")
 	name, text, found := strings.Cut(rest, "]")

@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// slogLines returns a logger with the given level, and a function that fetches the newly logged lines. The lines are
-// JSON with the quotes and the timestamp removed.
+// slogLines returns a logger with the given level, and a function that fetches the newly logged
+// lines. The lines are JSON with the quotes and the timestamp removed.
 func slogLines(level slog.Leveler) (hclog.Logger, func() string) {
 	var out bytes.Buffer
 	handler := slog.NewJSONHandler(&out, &slog.HandlerOptions{Level: level, ReplaceAttr: func(groups []string, a slog.Attr) slog.Attr {

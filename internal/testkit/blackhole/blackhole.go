@@ -10,24 +10,27 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Stream is a raft.StreamLayer on which a test can simulate a network outage. During the outage, dials time out. A
-// connection that is used during the outage dies silently and permanently: it drops all data, and the other end does not
-// see it close.
+// Stream is a raft.StreamLayer on which a test can simulate a network outage. During the outage,
+// dials time out. A connection that is used during the outage dies silently and permanently: it
+// drops all data, and the other end does not see it close.
 type Stream struct {
 	raft.StreamLayer
 	isCut atomic.Bool
 }
 
-// Wrap wraps a stream layer so that a test can simulate a network outage. The network works at first.
+// Wrap wraps a stream layer so that a test can simulate a network outage. The network works at
+// first.
 func Wrap(s raft.StreamLayer) *Stream { return &Stream{StreamLayer: s} }
 
 // SetCut starts or ends a simulated network outage, in which all traffic is silently dropped.
 func (s *Stream) SetCut(isCut bool) { s.isCut.Store(isCut) }
 
-// Accept waits for the next incoming connection, and wraps it so that a simulated outage affects it.
+// Accept waits for the next incoming connection, and wraps it so that a simulated outage affects
+// it.
 func (s *Stream) Accept() (net.Conn, error) { return s.wrap(s.StreamLayer.Accept()) }
 
-// Dial connects to an address. During a simulated outage it waits for the whole timeout and then fails.
+// Dial connects to an address. During a simulated outage it waits for the whole timeout and then
+// fails.
 func (s *Stream) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	if s.isCut.Load() {
 		time.Sleep(timeout)
@@ -75,8 +78,8 @@ func (c *conn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// keepAlive simulates TCP keep-alive. When one end closes a dead connection, the other end notices only after this
-// delay.
+// keepAlive simulates TCP keep-alive. When one end closes a dead connection, the other end notices
+// only after this delay.
 const keepAlive = time.Minute
 
 func (c *conn) Close() error {

@@ -1,9 +1,9 @@
 //go:build unix
 
-// Package child supervises the child processes of tests. A [Server] lets a test start, call, signal, stop and kill a
-// process, and keeps the log of that process. A [Monitor] polls servers and waits for conditions. [FreeAddr] reserves
-// ports. The test or program that starts the processes is called the driver. When the driver exits for any reason, all
-// of its child processes exit too.
+// Package child supervises the child processes of tests. A [Server] lets a test start, call,
+// signal, stop and kill a process, and keeps the log of that process. A [Monitor] polls servers and
+// waits for conditions. [FreeAddr] reserves ports. The test or program that starts the processes is
+// called the driver. When the driver exits for any reason, all of its child processes exit too.
 package child
 
 import (
@@ -22,10 +22,11 @@ type Child struct {
 	exited chan struct{} // closed when the process is gone and cmd.ProcessState is set
 }
 
-// Start starts cmd in its own process group, so that a signal from the terminal reaches only the parent. The child exits
-// when the parent does. For that to work, cmd must exit at the end of its standard input, which is a pipe that closes
-// when the parent exits. Even a child that was suspended by a signal exits, because the system sends SIGHUP and SIGCONT
-// to a stopped process group that has lost its parent.
+// Start starts cmd in its own process group, so that a signal from the terminal reaches only the
+// parent. The child exits when the parent does. For that to work, cmd must exit at the end of its
+// standard input, which is a pipe that closes when the parent exits. Even a child that was
+// suspended by a signal exits, because the system sends SIGHUP and SIGCONT to a stopped process
+// group that has lost its parent.
 func Start(cmd *exec.Cmd) (*Child, error) {
 	if cmd.SysProcAttr == nil {
 		cmd.SysProcAttr = new(syscall.SysProcAttr)
@@ -48,13 +49,15 @@ func (c *Child) wait() {
 	close(c.exited)
 }
 
-// Pid returns the ID of the process. After the process has exited, the system may give the ID to another process.
+// Pid returns the ID of the process. After the process has exited, the system may give the ID to
+// another process.
 func (c *Child) Pid() int { return c.cmd.Process.Pid }
 
 // Signal sends a signal to the process, and fails if the process has exited.
 func (c *Child) Signal(s os.Signal) error { return c.cmd.Process.Signal(s) }
 
-// Kill ends the process with SIGKILL and waits until the process has exited. Kill may be called more than once.
+// Kill ends the process with SIGKILL and waits until the process has exited. Kill may be called
+// more than once.
 func (c *Child) Kill() {
 	c.killed.Store(true)
 	_ = c.cmd.Process.Kill() // Kill fails only if the process has exited already
@@ -65,7 +68,8 @@ func (c *Child) Kill() {
 // Exited returns a channel that is closed when the process has exited.
 func (c *Child) Exited() <-chan struct{} { return c.exited }
 
-// Crashed returns the exit state of a process that has ended for any reason other than Kill. It returns nil otherwise.
+// Crashed returns the exit state of a process that has ended for any reason other than Kill. It
+// returns nil otherwise.
 func (c *Child) Crashed() *os.ProcessState {
 	select {
 	case <-c.exited:

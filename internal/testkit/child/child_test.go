@@ -77,7 +77,8 @@ func TestStartFails(t *testing.T) {
 	}
 }
 
-// A child process ends when its driver is killed, whether the child is waiting for input or stopped by a signal.
+// A child process ends when its driver is killed, whether the child is waiting for input or stopped
+// by a signal.
 func TestDiesWithDriver(t *testing.T) {
 	const variable = "CHILD_TEST_DRIVER"
 	if signal, is := os.LookupEnv(variable); is {
@@ -105,7 +106,8 @@ func TestDiesWithDriver(t *testing.T) {
 				t.Fatalf("the driver printed %q, %v; want the word ready", said[:n], err)
 			}
 			c.Kill()
-			// The driver's child keeps the other end of the pipe open, so the read ends only when that child has exited.
+			// The driver's child keeps the other end of the pipe open, so the read ends only when
+			// that child has exited.
 			_ = r.SetReadDeadline(time.Now().Add(patience))
 			if _, err := io.ReadAll(r); err != nil {
 				t.Errorf("a process outlived its driver: %v", err)
@@ -129,8 +131,8 @@ func driver(t *testing.T, signal string) {
 		t.Fatal(err)
 	}
 	if s == syscall.SIGSTOP {
-		// Wait until the child has stopped. If it stopped only after this process was killed, the system would never
-		// resume it.
+		// Wait until the child has stopped. If it stopped only after this process was killed, the
+		// system would never resume it.
 		var status syscall.WaitStatus
 		for !status.Stopped() {
 			if _, err := syscall.Wait4(c.Pid(), &status, syscall.WUNTRACED, nil); err != nil && err != syscall.EINTR {

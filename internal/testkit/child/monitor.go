@@ -11,8 +11,8 @@ import (
 // PollInterval is the pause between two requests for a server's status.
 const PollInterval = 50 * time.Millisecond
 
-// A Monitor polls the servers of a cluster and waits for conditions. It records the first failure, and every wait then
-// returns an error. A Monitor's methods may be called from any goroutine.
+// A Monitor polls the servers of a cluster and waits for conditions. It records the first failure,
+// and every wait then returns an error. A Monitor's methods may be called from any goroutine.
 type Monitor struct {
 	epoch    time.Time
 	describe func() string
@@ -20,8 +20,8 @@ type Monitor struct {
 	fail     context.CancelCauseFunc
 }
 
-// NewMonitor returns a Monitor whose clock starts now. describe returns the state of all servers, which is added to
-// the error when a wait times out.
+// NewMonitor returns a Monitor whose clock starts now. describe returns the state of all servers,
+// which is added to the error when a wait times out.
 func NewMonitor(describe func() string) *Monitor {
 	m := &Monitor{epoch: time.Now(), describe: describe}
 	m.failed, m.fail = context.WithCancelCause(context.Background())
@@ -50,7 +50,8 @@ type Poll struct {
 // IsCurrent reports whether the polled process is still the running process of s.
 func (p Poll) IsCurrent(s *Server) bool { return p.Run != nil && p.Run == s.Current() }
 
-// Watch calls poll repeatedly, whenever s is running, until ctx ends. If s crashes, the Monitor records a failure.
+// Watch calls poll repeatedly, whenever s is running, until ctx ends. If s crashes, the Monitor
+// records a failure.
 func (m *Monitor) Watch(ctx context.Context, s *Server, poll func(Poll)) {
 	for ; ctx.Err() == nil; Sleep(ctx, PollInterval) {
 		if err := s.CheckAlive(); err != nil {
@@ -63,8 +64,8 @@ func (m *Monitor) Watch(ctx context.Context, s *Server, poll func(Poll)) {
 	}
 }
 
-// Await waits until cond holds. It returns an error if the timeout expires, the Monitor records a failure, or ctx ends.
-// The error includes the argument "what", which describes the condition.
+// Await waits until cond holds. It returns an error if the timeout expires, the Monitor records a
+// failure, or ctx ends. The error includes the argument "what", which describes the condition.
 func (m *Monitor) Await(ctx context.Context, timeout time.Duration, what string, cond func() bool) error {
 	deadline := time.After(timeout)
 	for !cond() {

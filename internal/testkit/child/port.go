@@ -9,17 +9,18 @@ import (
 	"sync"
 )
 
-// reserved holds the UDP sockets that reserve ports for this process. Without a reference, the garbage collector would
-// close them.
+// reserved holds the UDP sockets that reserve ports for this process. Without a reference, the
+// garbage collector would close them.
 var reserved struct {
 	sync.Mutex
 	ports []net.PacketConn
 }
 
-// FreeAddr returns an unused loopback address for a server that has yet to start. While this process lives, no other call
-// of FreeAddr on the machine returns the same address. To ensure that, FreeAddr holds the UDP port of the same number as a
-// lock, and leaves the TCP port to the server. The port is below the ephemeral range, so that no outgoing connection takes
-// it while the server is down.
+// FreeAddr returns an unused loopback address for a server that has yet to start. While this
+// process lives, no other call of FreeAddr on the machine returns the same address. To ensure that,
+// FreeAddr holds the UDP port of the same number as a lock, and leaves the TCP port to the server.
+// The port is below the ephemeral range, so that no outgoing connection takes it while the server
+// is down.
 func FreeAddr() (string, error) {
 	const first, last = 20000, 32000
 	var err error
@@ -32,8 +33,8 @@ func FreeAddr() (string, error) {
 	return "", fmt.Errorf("no free port: %w", err)
 }
 
-// reserve opens the UDP port of addr for as long as this process lives. It fails if the UDP port or the
-// TCP port is in use.
+// reserve opens the UDP port of addr for as long as this process lives. It fails if the UDP port or
+// the TCP port is in use.
 func reserve(addr string) error {
 	port, err := net.ListenPacket("udp", addr)
 	if err != nil {

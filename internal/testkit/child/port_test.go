@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// FreeAddr never returns an address twice. Without the reservation, some of 500 random ports would repeat.
+// FreeAddr never returns an address twice. Without the reservation, some of 500 random ports would
+// repeat.
 func TestFreeAddr(t *testing.T) {
 	given := map[string]bool{}
 	for range 500 {

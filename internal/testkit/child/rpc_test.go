@@ -17,7 +17,8 @@ type Doubler struct{}
 func (Doubler) Double(n int, twice *int) error { *twice = 2 * n; return nil }
 func (Doubler) Hang(int, *int) error           { time.Sleep(patience); return nil }
 
-// An RPC reaches the server's current process, also after a restart, and fails if that process hangs or has been killed.
+// An RPC reaches the server's current process, also after a restart, and fails if that process
+// hangs or has been killed.
 func TestCall(t *testing.T) {
 	const variable = "CHILD_TEST_RPC"
 	if os.Getenv(variable) != "" {

@@ -14,12 +14,14 @@ import (
 	"time"
 )
 
-// A Server is a member of a test cluster. Each start of the server runs a new process, and at most one of these
-// processes runs at a time. All of them write to the same log file. A Server's methods may be called from any goroutine.
+// A Server is a member of a test cluster. Each start of the server runs a new process, and at most
+// one of these processes runs at a time. All of them write to the same log file. A Server's methods
+// may be called from any goroutine.
 type Server struct {
 	LogPath string // receives the standard error of every process
 
-	client atomic.Pointer[rpc.Client] // the connection to the process that StartRPC has started last
+	// client is the connection to the process that StartRPC has started last.
+	client atomic.Pointer[rpc.Client]
 
 	mu       sync.Mutex
 	name     string // the name of the latest process, for messages
@@ -32,8 +34,9 @@ type Server struct {
 // ErrDown is returned by methods that need a running process when the server is down.
 var ErrDown = errors.New("process is down")
 
-// Start runs cmd as the server's next process, and returns without waiting for the process to answer. Start sets GORACE so
-// that the process exits at its first data race. The argument name identifies the process in the log and in errors.
+// Start runs cmd as the server's next process, and returns without waiting for the process to
+// answer. Start sets GORACE so that the process exits at its first data race. The argument name
+// identifies the process in the log and in errors.
 func (s *Server) Start(name string, cmd *exec.Cmd) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -47,8 +50,8 @@ func (s *Server) Start(name string, cmd *exec.Cmd) error {
 	s.name = name
 	s.runs++
 	fmt.Fprintf(log, "=== run %d of %s\n", s.runs, name)
-	// Wrapping the file makes package exec give the child a pipe instead of the file. The parent then writes the log
-	// file, so a file size limit on the child does not affect the log.
+	// Wrapping the file makes package exec give the child a pipe instead of the file. The parent
+	// then writes the log file, so a file size limit on the child does not affect the log.
 	cmd.Stderr = struct{ *os.File }{log}
 	cmd.Env = append(cmd.Environ(), "GORACE=halt_on_error=1")
 	if s.live, err = Start(cmd); err != nil {
@@ -79,7 +82,8 @@ func (s *Server) Signal(sig os.Signal) error {
 	return s.live.Signal(sig)
 }
 
-// Kill ends the process, if there is one, with SIGKILL. It returns an error if the process had crashed before.
+// Kill ends the process, if there is one, with SIGKILL. It returns an error if the process had
+// crashed before.
 func (s *Server) Kill() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -117,15 +121,16 @@ func (s *Server) Stop(sig os.Signal, code int) error {
 	return nil
 }
 
-// AllowFailure sets whether the process may exit with code 1, as it does when it cannot go on with a full disk.
-// After such an exit the server is down, and CheckAlive reports no error.
+// AllowFailure sets whether the process may exit with code 1, as it does when it cannot go on with
+// a full disk. After such an exit the server is down, and CheckAlive reports no error.
 func (s *Server) AllowFailure(allow bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mayFail = allow
 }
 
-// AllowedFailures returns how many times a process has exited with code 1 while AllowFailure permitted that.
+// AllowedFailures returns how many times a process has exited with code 1 while AllowFailure
+// permitted that.
 func (s *Server) AllowedFailures() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -168,7 +173,8 @@ func (s *Server) LogSize() int64 {
 	return info.Size()
 }
 
-// LogSince returns what has been written to the log file after offset, which is an earlier result of LogSize.
+// LogSince returns what has been written to the log file after offset, which is an earlier result
+// of LogSize.
 func (s *Server) LogSince(offset int64) (string, error) {
 	f, err := os.Open(s.LogPath)
 	if err != nil {

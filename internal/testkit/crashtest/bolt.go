@@ -11,13 +11,15 @@ type Crash struct {
 	Image Image
 }
 
-// BoltCrashes returns the states in which a crash during one bbolt write transaction may leave the file. The arguments
-// before and after are the file's content before and after the transaction. bbolt grows the file, writes the data pages,
-// and writes one of the two meta pages, with an fsync after each step. Until the last step, the other meta page
-// describes the old state, whose pages are untouched.
+// BoltCrashes returns the states in which a crash during one bbolt write transaction may leave the
+// file. The arguments before and after are the file's content before and after the transaction.
+// bbolt grows the file, writes the data pages, and writes one of the two meta pages, with an fsync
+// after each step. Until the last step, the other meta page describes the old state, whose pages
+// are untouched.
 //
-// The result has three sets of states. In up to limit states, each page is either written or missing. In up to limit
-// more, pages are torn (partly written). In the remaining states, just one page is written, missing or torn.
+// The result has three sets of states. In up to limit states, each page is either written or
+// missing. In up to limit more, pages are torn (partly written). In the remaining states, just one
+// page is written, missing or torn.
 func BoltCrashes(before, after Image, limit int, seed uint64) []Crash {
 	pages := before.changed(after)
 	var metas []int64
@@ -39,8 +41,9 @@ func BoltCrashes(before, after Image, limit int, seed uint64) []Crash {
 	return append(crashes, Crash{"all", after})
 }
 
-// UnflushedCrashes returns the states in which a crash may leave a file whose writes were not synced: any subset of
-// the writes survives, and the file has any size between its old size and its new size.
+// UnflushedCrashes returns the states in which a crash may leave a file whose writes were not
+// synced: any subset of the writes survives, and the file has any size between its old size and its
+// new size.
 func UnflushedCrashes(before, after Image, limit int, seed uint64) (crashes []Crash) {
 	pages := before.changed(after)
 	var sizes []int64
@@ -59,8 +62,9 @@ func UnflushedCrashes(before, after Image, limit int, seed uint64) (crashes []Cr
 
 func isMeta(n int64) bool { return n < 2 }
 
-// unflushed returns the file contents that a crash may leave while the given pages are not yet synced. Any subset of
-// those pages may have reached the disk, and a page may be only partly written.
+// unflushed returns the file contents that a crash may leave while the given pages are not yet
+// synced. Any subset of those pages may have reached the disk, and a page may be only partly
+// written.
 func unflushed(before, after Image, pages []int64, limit int, seed uint64) []Crash {
 	subsets, _ := States(limit, seed, func(choose Choose) Image {
 		return choosePages(before, after, pages, choose)
@@ -79,12 +83,12 @@ func unflushed(before, after Image, pages []int64, limit int, seed uint64) []Cra
 	return crashes
 }
 
-// maxSingled limits, approximately, how many pages of one write are tested individually. Testing a page individually
-// means simulating crashes in which only that page is written, missing or torn.
+// maxSingled limits, approximately, how many pages of one write are tested individually. Testing a
+// page individually means simulating crashes in which only that page is written, missing or torn.
 const maxSingled = 16
 
-// singled returns crash states that single out pages[i]. In each state, that page is the only one written, or is the
-// only one missing, or is partly written.
+// singled returns crash states that single out pages[i]. In each state, that page is the only one
+// written, or is the only one missing, or is partly written.
 func singled(before, after Image, pages []int64, i, limit int) []Crash {
 	n := pages[i]
 	others := slices.Delete(slices.Clone(pages), i, i+1)
@@ -101,8 +105,9 @@ func singled(before, after Image, pages []int64, i, limit int) []Crash {
 	return crashes
 }
 
-// tornMeta returns simulated crash states of a bbolt file in which meta page n is partly written. The metadata fits in
-// one sector, so most disks write it atomically. bbolt's checksum is meant to protect against the disks that do not.
+// tornMeta returns simulated crash states of a bbolt file in which meta page n is partly written.
+// The metadata fits in one sector, so most disks write it atomically. bbolt's checksum is meant to
+// protect against the disks that do not.
 func tornMeta(before, after Image, n int64) (crashes []Crash) {
 	const word = 8
 	old, new := before.page(n), after.page(n)

@@ -7,9 +7,9 @@ import (
 
 // This file simulates the page cache of a [Disk] during and after a failed sync.
 
-// reach simulates the arrival of a write at the disk: it applies the write to c, the durable content of a file. The
-// write is dropped if an earlier failed sync marked the target page as unwritten (see [leftPage]). The write must be a
-// truncation or lie within one page.
+// reach simulates the arrival of a write at the disk: it applies the write to c, the durable
+// content of a file. The write is dropped if an earlier failed sync marked the target page as
+// unwritten (see [leftPage]). The write must be a truncation or lie within one page.
 func (n *diskNode) reach(c *content, w diskWrite) {
 	if !w.cut && n.left[int(w.at)/cachePage].unwritten {
 		c.resize(max(len(c.bytes), int(w.at)+len(w.data)))
@@ -18,8 +18,8 @@ func (n *diskNode) reach(c *content, w diskWrite) {
 	c.apply(w)
 }
 
-// flush simulates a sync that stores all pending writes. If an earlier background writeback failed and no sync has
-// reported the error yet, flush returns that error.
+// flush simulates a sync that stores all pending writes. If an earlier background writeback failed
+// and no sync has reported the error yet, flush returns that error.
 func (n *diskNode) flush() error {
 	for _, w := range n.writes {
 		if len(n.left) == 0 {
@@ -31,13 +31,15 @@ func (n *diskNode) flush() error {
 		}
 	}
 	n.writes = nil
-	n.durable.resize(len(n.data.bytes)) // an earlier, failed sync may have lost a change of the file's size
+	// An earlier, failed sync may have lost a change of the file's size.
+	n.durable.resize(len(n.data.bytes))
 	err := n.failure
 	n.failure = nil
 	return err
 }
 
-// failFlush simulates a sync that fails after storing some sectors. The function reached selects those sectors.
+// failFlush simulates a sync that fails after storing some sectors. The function reached selects
+// those sectors.
 func (n *diskNode) failFlush(reached Choose) {
 	if n.left == nil {
 		n.left = map[int]leftPage{}
@@ -56,8 +58,9 @@ func (n *diskNode) failFlush(reached Choose) {
 	n.writes = nil
 }
 
-// evict drops pages from the simulated page cache, so that reads return the content of the disk. It considers only the
-// pages that a failed sync did not store, and choose decides which of them are dropped.
+// evict drops pages from the simulated page cache, so that reads return the content of the disk. It
+// considers only the pages that a failed sync did not store, and choose decides which of them are
+// dropped.
 func (n *diskNode) evict(choose Choose) {
 	for _, page := range slices.Sorted(maps.Keys(n.left)) {
 		from := page * cachePage
@@ -87,16 +90,16 @@ func (n *diskNode) files(f func(*diskNode)) {
 	}
 }
 
-// Evict drops from the page cache the pages that a failed sync did not store, as a kernel does under memory pressure.
-// A page is dropped if choose returns 1.
+// Evict drops from the page cache the pages that a failed sync did not store, as a kernel does
+// under memory pressure. A page is dropped if choose returns 1.
 func (d *Disk) Evict(choose Choose) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.root.files(func(n *diskNode) { n.evict(choose) })
 }
 
-// FailWriteback simulates a failed background writeback of all unsynced data. The next Sync of each affected file
-// returns err, even in another process. Later calls of Sync do not repeat the error.
+// FailWriteback simulates a failed background writeback of all unsynced data. The next Sync of each
+// affected file returns err, even in another process. Later calls of Sync do not repeat the error.
 func (d *Disk) FailWriteback(err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -108,8 +111,8 @@ func (d *Disk) FailWriteback(err error) {
 	})
 }
 
-// Reload syncs a file and makes its durable content match the cached content. Pages that failed syncs did not store
-// are written to the disk one at a time, from the end of the file to its start.
+// Reload syncs a file and makes its durable content match the cached content. Pages that failed
+// syncs did not store are written to the disk one at a time, from the end of the file to its start.
 func (d *Disk) Reload(name string) error {
 	f, err := d.Open(name)
 	if err != nil {

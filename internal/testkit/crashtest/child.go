@@ -10,17 +10,18 @@ import (
 	"testing"
 )
 
-// childDir names the environment variable that is set when a test runs as a child process. Its value is the directory
-// that the child must use.
+// childDir names the environment variable that is set when a test runs as a child process. Its
+// value is the directory that the child must use.
 const childDir = "RAFT_CRASHTEST_CHILD_DIR"
 
-// skipped is the exit code by which a child process tells the parent test that it has called t.Skip.
+// skipped is the exit code by which a child process tells the parent test that it has called
+// t.Skip.
 const skipped = 77
 
-// InChild runs the function part in a child process, and passes it an empty directory. InChild returns that directory
-// once the child has exited. If part fails or skips, the calling test fails or skips too. The child reruns the calling
-// test from the start, including the code before InChild. After part, the child exits without running cleanups, as if it
-// had been killed.
+// InChild runs the function part in a child process, and passes it an empty directory. InChild
+// returns that directory once the child has exited. If part fails or skips, the calling test fails
+// or skips too. The child reruns the calling test from the start, including the code before
+// InChild. After part, the child exits without running cleanups, as if it had been killed.
 func InChild(t *testing.T, part func(dir string)) (dir string) {
 	t.Helper()
 	if dir := os.Getenv(childDir); dir != "" {
@@ -52,9 +53,9 @@ func InChild(t *testing.T, part func(dir string)) (dir string) {
 	return dir
 }
 
-// FailFlushes makes every later fsync of this process fail with the given errno, while writes still reach the
-// page cache. It skips the test on systems that can't do this. The effect can't be undone, so call it within
-// InChild.
+// FailFlushes makes every later fsync of this process fail with the given errno, while writes still
+// reach the page cache. It skips the test on systems that can't do this. The effect can't be
+// undone, so call it within InChild.
 func FailFlushes(t *testing.T, number syscall.Errno) {
 	t.Helper()
 	if err := failFlushes(number); err != nil {

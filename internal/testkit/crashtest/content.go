@@ -2,8 +2,8 @@ package crashtest
 
 import "slices"
 
-// content holds the bytes of a simulated file. Copies of a content share memory until one of them changes, so that
-// writes and simulated crashes do not have to copy every file.
+// content holds the bytes of a simulated file. Copies of a content share memory until one of them
+// changes, so that writes and simulated crashes do not have to copy every file.
 type content struct {
 	bytes    []byte
 	isShared bool // another copy of the file's content may share these bytes

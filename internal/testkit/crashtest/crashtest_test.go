@@ -53,8 +53,9 @@ func TestImage(t *testing.T) {
 	}
 }
 
-// A transaction writes two data pages and a meta page. In the crash states from BoltCrashes, the meta page is on the
-// disk only if both data pages are. UnflushedCrashes also returns states that have the meta page but lack a data page.
+// A transaction writes two data pages and a meta page. In the crash states from BoltCrashes, the
+// meta page is on the disk only if both data pages are. UnflushedCrashes also returns states that
+// have the meta page but lack a data page.
 func TestBoltCrashes(t *testing.T) {
 	page := func(c byte) []byte { return slices.Repeat([]byte{c}, pageSize) }
 	before := Image{Size: int64(4 * pageSize)}.with(0, page('m'))

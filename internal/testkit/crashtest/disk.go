@@ -16,26 +16,28 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// Disk is an in-memory file system that distinguishes durable data from data in the page cache. [Disk.Crash]
-// keeps everything that was synced and a chosen part of the rest. Each sector of each write may be kept or lost,
-// a file may be longer than its written data, and changes of names may be lost or reordered, independently in
-// each directory.
+// Disk is an in-memory file system that distinguishes durable data from data in the page cache.
+// [Disk.Crash] keeps everything that was synced and a chosen part of the rest. Each sector of each
+// write may be kept or lost, a file may be longer than its written data, and changes of names may
+// be lost or reordered, independently in each directory.
 //
-// A failed sync behaves as on Linux. Reads return the written data until its pages are evicted from the cache (see
-// [Disk.Evict]). After the eviction, reads return the content of the disk. No later sync stores the written data; only
-// [Disk.Reload] does. If the failed write was to newly allocated blocks, later writes to those blocks are lost too,
-// although their sync succeeds. This imitates ext4, where the extent stays "unwritten" until the pages are evicted.
+// A failed sync behaves as on Linux. Reads return the written data until its pages are evicted from
+// the cache (see [Disk.Evict]). After the eviction, reads return the content of the disk. No later
+// sync stores the written data; only [Disk.Reload] does. If the failed write was to newly allocated
+// blocks, later writes to those blocks are lost too, although their sync succeeds. This imitates
+// ext4, where the extent stays "unwritten" until the pages are evicted.
 //
 // As on Windows, nothing is renamed or removed while it is open.
 type Disk struct {
-	// Before is a hook with which a test injects faults. It is called before each operation, with the operation's name
-	// and path. It is also called after a write, with the name "written". The hook may call Crash or Damage, but no
-	// other method of the disk. If the hook returns an error, the operation fails and has no effect. There are two
-	// exceptions: Close still closes the file, and Sync behaves as described at [ErrCrashed].
+	// Before is a hook with which a test injects faults. It is called before each operation, with
+	// the operation's name and path. It is also called after a write, with the name "written". The
+	// hook may call Crash or Damage, but no other method of the disk. If the hook returns an error,
+	// the operation fails and has no effect. There are two exceptions: Close still closes the file,
+	// and Sync behaves as described at [ErrCrashed].
 	Before func(op, path string) error
 
-	// Room is the free space in bytes; 0 means unlimited. Writes never use the last byte, so a full disk has a Room of 1
-	// and does not look unlimited.
+	// Room is the free space in bytes; 0 means unlimited. Writes never use the last byte, so a full
+	// disk has a Room of 1 and does not look unlimited.
 	Room int
 
 	// Reached chooses which sectors still reach the disk when a sync fails. The default is Nothing.
@@ -49,11 +51,12 @@ type Disk struct {
 
 // These errors have a special meaning when Before returns them.
 var (
-	// ErrCrashed means that the machine has stopped. If the Before hook returns any other error for a Sync, the Sync
-	// fails as on a faulty disk; see [Disk].
+	// ErrCrashed means that the machine has stopped. If the Before hook returns any other error for
+	// a Sync, the Sync fails as on a faulty disk; see [Disk].
 	ErrCrashed = errors.New("the machine has crashed")
 
-	// ErrPretend, returned by a test's hook, makes the simulated disk skip the operation and report success.
+	// ErrPretend, returned by a test's hook, makes the simulated disk skip the operation and report
+	// success.
 	ErrPretend = errors.New("skip the operation and report success")
 )
 
@@ -61,15 +64,18 @@ var (
 type diskNode struct {
 	data, durable content
 	writes        []diskWrite
-	left          map[int]leftPage // the pages that a failed sync left only in the cache, by page number
-	failure       error            // error of a background writeback, which the next Sync returns
+
+	// left is the pages that a failed sync left only in the cache, by page number.
+	left map[int]leftPage
+
+	failure error // error of a background writeback, which the next Sync returns
 
 	names, onDisk map[string]*diskNode // a directory's cached and durable entries; nil for a file
 	renames       []func(names map[string]*diskNode)
 }
 
-// leftPage is a cached page that a failed sync did not store. The page is marked clean, although the disk has different
-// content.
+// leftPage is a cached page that a failed sync did not store. The page is marked clean, although
+// the disk has different content.
 type leftPage struct {
 	unwritten bool // later writes to the page do not reach the disk either
 }
@@ -95,11 +101,12 @@ func newDiskDir(names map[string]*diskNode) *diskNode {
 	return &diskNode{names: names, onDisk: maps.Clone(names)}
 }
 
-// Restart returns the file system as a restarted process sees it after a kill: unsynced changes are still in the cache.
+// Restart returns the file system as a restarted process sees it after a kill: unsynced changes are
+// still in the cache.
 func (d *Disk) Restart() *Disk { return newDisk(d.root) }
 
-// Crash returns a copy of the file system as it would be after a power cut now. choose decides which unsynced
-// changes survive.
+// Crash returns a copy of the file system as it would be after a power cut now. choose decides
+// which unsynced changes survive.
 func (d *Disk) Crash(choose Choose) *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -122,7 +129,8 @@ func (d *Disk) Damage(path string) {
 	}
 }
 
-// Free returns the free space in bytes. Unlike reading the field Room, it is safe while the disk is in use.
+// Free returns the free space in bytes. Unlike reading the field Room, it is safe while the disk is
+// in use.
 func (d *Disk) Free() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -159,8 +167,8 @@ func (n *diskNode) print(b *strings.Builder, path string) {
 	}
 }
 
-// crash returns the state of a file or directory after a crash. The argument "left" caches the result for each file,
-// because after a crash the same file may appear under two names.
+// crash returns the state of a file or directory after a crash. The argument "left" caches the
+// result for each file, because after a crash the same file may appear under two names.
 func (n *diskNode) crash(choose Choose, left map[*diskNode]*diskNode) *diskNode {
 	if left[n] != nil {
 		return left[n]
@@ -181,7 +189,8 @@ func (n *diskNode) crash(choose Choose, left map[*diskNode]*diskNode) *diskNode 
 	return left[n]
 }
 
-// chooseChanges picks which unsynced changes of a directory survive a simulated crash, and in which order.
+// chooseChanges picks which unsynced changes of a directory survive a simulated crash, and in which
+// order.
 func chooseChanges(pending []func(map[string]*diskNode), choose Choose) (changes []func(map[string]*diskNode)) {
 	var kept []func(map[string]*diskNode)
 	for _, change := range pending {
@@ -238,14 +247,15 @@ func (n *diskNode) write(w diskWrite) {
 	}
 }
 
-// rename changes the entries of a simulated directory, and adds the change to those that a crash may lose.
+// rename changes the entries of a simulated directory, and adds the change to those that a crash
+// may lose.
 func (n *diskNode) rename(change func(names map[string]*diskNode)) {
 	change(n.names)
 	n.renames = append(n.renames, change)
 }
 
-// do calls the Before hook and then runs a file system operation. If the hook returns an error, the operation is not
-// run.
+// do calls the Before hook and then runs a file system operation. If the hook returns an error, the
+// operation is not run.
 func (d *Disk) do(op, path string, f func() error) error {
 	d.turn.Lock()
 	defer d.turn.Unlock()
@@ -296,8 +306,9 @@ func (d *Disk) isBusy(n *diskNode) bool {
 	return false
 }
 
-// grow takes free space for a file that grows by the given number of bytes. It returns the number of bytes granted, which
-// is smaller if the simulated disk fills up. A negative argument frees space.
+// grow takes free space for a file that grows by the given number of bytes. It returns the number
+// of bytes granted, which is smaller if the simulated disk fills up. A negative argument frees
+// space.
 func (d *Disk) grow(by int) int {
 	if d.Room > 0 {
 		by = min(by, d.Room-1)
@@ -538,7 +549,8 @@ func (f *diskFile) Sync() error {
 	return flushError(err)
 }
 
-// flushError wraps the error of a simulated fsync with vfs.Broken. It returns nil and ErrCrashed unchanged.
+// flushError wraps the error of a simulated fsync with vfs.Broken. It returns nil and ErrCrashed
+// unchanged.
 func flushError(err error) error {
 	if err == ErrCrashed {
 		return err

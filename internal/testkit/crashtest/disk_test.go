@@ -83,15 +83,19 @@ func useFiles(fsys vfs.FS, dir string) string {
 	return b.String()
 }
 
-// Data that was written before a failed Sync is lost, even if a later Sync succeeds. Reads still return the data until
-// it is evicted from the page cache. If the data went to a newly allocated block, later writes to that block are lost
-// too, unless the page was first evicted or the file was reloaded.
+// Data that was written before a failed Sync is lost, even if a later Sync succeeds. Reads still
+// return the data until it is evicted from the page cache. If the data went to a newly allocated
+// block, later writes to that block are lost too, unless the page was first evicted or the file was
+// reloaded.
 func TestDiskFailedSync(t *testing.T) {
 	const page = cachePage
 	for name, tt := range map[string]struct {
 		at     int64 // the offset of the write whose Sync fails
 		before func(d *Disk) error
-		cached string // the two bytes read at that offset, after a later write has set the second byte
+
+		// cached is the two bytes read at that offset, after a later write has set the second byte.
+		cached string
+
 		stored string // the same two bytes after a crash
 	}{
 		"rewritten":           {at: 1, cached: "bc", stored: "\x00c"},
@@ -169,7 +173,8 @@ func TestDiskFailedWriteback(t *testing.T) {
 	}
 }
 
-// Changing one copy of a file's content does not affect other copies, although the copies share memory.
+// Changing one copy of a file's content does not affect other copies, although the copies share
+// memory.
 func TestContentCopies(t *testing.T) {
 	var c content
 	c.apply(diskWrite{data: []byte("abcd")})

@@ -10,10 +10,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// failFlushes makes every later sync system call of this process fail with the given errno. It installs a
-// seccomp filter, which needs no privileges and applies to C code as well.
+// failFlushes makes every later sync system call of this process fail with the given errno. It
+// installs a seccomp filter, which needs no privileges and applies to C code as well.
 func failFlushes(number syscall.Errno) error {
-	filter := []unix.SockFilter{{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}} // load the system call number
+	// Load the system call number.
+	filter := []unix.SockFilter{{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}}
 	calls := []uint32{unix.SYS_FSYNC, unix.SYS_FDATASYNC, unix.SYS_MSYNC, unix.SYS_SYNCFS}
 	for i, call := range calls {
 		filter = append(filter, unix.SockFilter{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: call, Jt: uint8(len(calls) - i)})

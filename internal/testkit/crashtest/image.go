@@ -40,8 +40,8 @@ func whole(page []byte) []byte {
 	return b
 }
 
-// WriteFile writes the image to a new file. An existing file is removed, not overwritten, as it may still be
-// open.
+// WriteFile writes the image to a new file. An existing file is removed, not overwritten, as it may
+// still be open.
 func (i Image) WriteFile(path string) error {
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
@@ -60,7 +60,8 @@ func (i Image) WriteFile(path string) error {
 	return errors.Join(err, f.Close())
 }
 
-// page returns page n of the file, or zeros if that page is a hole. The caller must not modify the result.
+// page returns page n of the file, or zeros if that page is a hole. The caller must not modify the
+// result.
 func (i Image) page(n int64) []byte {
 	if p := i.pages[n]; p != nil {
 		return p

@@ -15,7 +15,8 @@ func (n *diskNode) size() int {
 	return size
 }
 
-// SetRoom sets the free space in bytes. Unlike writing the field Room, it is safe while the disk is in use.
+// SetRoom sets the free space in bytes. Unlike writing the field Room, it is safe while the disk is
+// in use.
 func (d *Disk) SetRoom(bytes int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -35,8 +35,8 @@ type Server struct {
 // Connect returns the transport of the server at a port.
 type Connect func(*testing.T, *simnet.Port) raft.Transport
 
-// Cluster starts the servers a, b and c with the default settings, and stops them when the test ends.
-// The first one leads, and has committed a command.
+// Cluster starts the servers a, b and c with the default settings, and stops them when the test
+// ends. The first one leads, and has committed a command.
 func (connect Connect) Cluster(t *testing.T, network *simnet.Network, flush time.Duration) []Server {
 	var servers []Server
 	var all raft.Configuration

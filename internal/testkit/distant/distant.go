@@ -1,5 +1,6 @@
-// Package distant tests a cluster whose servers are far apart, in virtual time. Processors cost nothing
-// there, so all latency above the physical limit is time in which a call waits for other calls.
+// Package distant tests a cluster whose servers are far apart, in virtual time. Processors cost
+// nothing there, so all latency above the physical limit is time in which a call waits for other
+// calls.
 package distant
 
 import (
@@ -31,8 +32,8 @@ var (
 	Continents = Place{80 * ms, ms}
 )
 
-// Start starts a cluster of three servers whose disks take flush for a write, and stops it when the test
-// ends. It returns the leader and a follower, after a first command.
+// Start starts a cluster of three servers whose disks take flush for a write, and stops it when the
+// test ends. It returns the leader and a follower, after a first command.
 type Start func(t *testing.T, network *simnet.Network, flush time.Duration) (leader, follower *raft.Raft)
 
 // Run runs a test in virtual time, with a network that has the place's round trip.
@@ -60,8 +61,8 @@ func Read(r *raft.Raft) error {
 	return err
 }
 
-// Arrive makes n calls at random times, rate of them a second, whatever the earlier ones wait for. It
-// returns their latencies in the order of arrival. A failed call fails the test.
+// Arrive makes n calls at random times, rate of them a second, whatever the earlier ones wait for.
+// It returns their latencies in the order of arrival. A failed call fails the test.
 func Arrive(t *testing.T, r *raft.Raft, call Call, rate, n int) []time.Duration {
 	took, rng := make([]time.Duration, n), rand.New(rand.NewPCG(1, 2))
 	var clients sync.WaitGroup
@@ -124,7 +125,8 @@ func (g goal) check(t *testing.T, start Start, network *simnet.Network, p Place,
 	if g.isOnFollower {
 		r = follower
 	}
-	// The calls of the first 20 round trips open the connections, and widen gRPC's flow-control windows.
+	// The calls of the first 20 round trips open the connections, and widen gRPC's flow-control
+	// windows.
 	warmUp := max(100, int(time.Duration(rate)*20*p.RoundTrip/time.Second))
 	took := Arrive(t, r, g.call, rate, warmUp+max(400, rate/4))[warmUp:]
 	slices.Sort(took)

@@ -95,7 +95,8 @@ func diskCases() []Case {
 			Cause: func(l *Lab, s *Server) {
 				l.must(l.onLeaders(func(n *raftnode.Node) error { return n.RequireVersion(context.Background(), 1) }))
 				if s.isOutdated = l.Hosts; l.Hosts {
-					replaceDisk(l, s) // a group does not open on data that requires a higher version
+					// A group does not open on data that requires a higher version.
+					replaceDisk(l, s)
 				} else {
 					refuseKey(true)(l, s)
 				}
@@ -108,7 +109,8 @@ func diskCases() []Case {
 	}
 }
 
-// refuseKey restarts a server with a stable store that refuses the key of the required version, or accepts it.
+// refuseKey restarts a server with a stable store that refuses the key of the required version, or
+// accepts it.
 func refuseKey(refuses bool) func(*Lab, *Server) {
 	return func(_ *Lab, s *Server) {
 		s.refusesVersionKey.Store(refuses)
@@ -308,7 +310,8 @@ func (l *Lab) add(s *Server) {
 	l.must(l.onLeaders(func(n *raftnode.Node) error {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
-		_ = n.AddServer(ctx, raft.ServerID(s.ID), raft.ServerAddress(s.ID)) // the leader goes on after the timeout
+		// The leader goes on after the timeout.
+		_ = n.AddServer(ctx, raft.ServerID(s.ID), raft.ServerAddress(s.ID))
 		return nil
 	}))
 }
@@ -343,7 +346,8 @@ func memberCases() []Case {
 				l.found(strangers...)
 				for _, x := range strangers {
 					for _, n := range x.nodes() {
-						n.AddNonvoter(raft.ServerID(s.ID), raft.ServerAddress(s.ID), 0, 0) // only a leader does it
+						// Only a leader does it.
+						n.AddNonvoter(raft.ServerID(s.ID), raft.ServerAddress(s.ID), 0, 0)
 					}
 				}
 			},

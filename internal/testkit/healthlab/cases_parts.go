@@ -63,7 +63,8 @@ func (s *Server) flipLargeCommand() error {
 // crowded is the number of connections that a transport keeps.
 const crowded = 1024
 
-// crowd opens more idle connections to a server than its transport keeps, for a quarter of a minute.
+// crowd opens more idle connections to a server than its transport keeps, for a quarter of a
+// minute.
 func crowd(l *Lab, s *Server) {
 	port := l.Network.Listen("crowd")
 	defer port.Close()

@@ -72,7 +72,8 @@ func (l *Lab) askCluster(v *Verdict) {
 	v.Health, v.Advice, v.Text = r.Health, strings.Join(r.Advice, "\n"), text.String()
 }
 
-// askHosts asks the handler of a host whose lines work, because a handler reports what its host can see.
+// askHosts asks the handler of a host whose lines work, because a handler reports what its host can
+// see.
 func (l *Lab) askHosts(v *Verdict) {
 	v.Health = raftadmin.Stopped
 	i := slices.IndexFunc(l.Members, func(s *Server) bool {
@@ -117,8 +118,8 @@ func (v Verdict) wrong(format string, args ...any) error {
 	return fmt.Errorf("%s, but the report had said:\n%s", fmt.Sprintf(format, args...), v.Text)
 }
 
-// CheckWrites tries whether writes work as the verdict says. A verdict that no longer holds when the
-// write has ended is not blamed.
+// CheckWrites tries whether writes work as the verdict says. A verdict that no longer holds when
+// the write has ended is not blamed.
 func (l *Lab) CheckWrites(v Verdict) error {
 	stopped := v.Health == raftadmin.Stopped
 	err := l.Write(8, inTime)
@@ -131,7 +132,8 @@ func (l *Lab) CheckWrites(v Verdict) error {
 	return v.wrong("no write was acknowledged (%v)", err)
 }
 
-// CheckWell tries a verdict that all is well: each member serves a write and a read, and the states are equal.
+// CheckWell tries a verdict that all is well: each member serves a write and a read, and the states
+// are equal.
 func (l *Lab) CheckWell(v Verdict) error {
 	if v.Health != raftadmin.Well {
 		return nil
@@ -195,8 +197,8 @@ func (l *Lab) AwaitWell() error {
 	})
 }
 
-// ofWholeHost are the conditions on which the view of hosts gives the same advice as that of a cluster.
-// For the others it may refer to the view of a group.
+// ofWholeHost are the conditions on which the view of hosts gives the same advice as that of a
+// cluster. For the others it may refer to the view of a group.
 const ofWholeHost = health.Misconfigured | health.DiskDamaged | health.ShedsConnections | health.Stranger | health.DiskFull |
 	health.DiskLow | health.CertificateExpires | health.CertificateRefused | health.Down
 

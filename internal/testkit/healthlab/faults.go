@@ -25,7 +25,9 @@ import (
 // Faults are the switches of one server. The times are time.Durations.
 type Faults struct {
 	ApplyTime, RestoreTime, WriteTime, LineDelay atomic.Int64
-	SnapshotPadding                              atomic.Int64 // the bytes that a snapshot has beyond the state
+
+	// SnapshotPadding is the bytes that a snapshot has beyond the state.
+	SnapshotPadding atomic.Int64
 
 	failsSnapshots, failsRestores, failsDigests  atomic.Bool
 	hangsWrites, failsWrites, failsReads         atomic.Bool
@@ -197,8 +199,8 @@ func (d hostDisk) OpenReadWrite(name string) (vfs.File, error) {
 	return d.timed(name, d.Disk.OpenReadWrite)
 }
 
-// timed opens a file, whose syncs take time if it belongs to the shared log. The snapshot store syncs
-// under a lock, and virtual time stands still while a goroutine waits for a lock.
+// timed opens a file, whose syncs take time if it belongs to the shared log. The snapshot store
+// syncs under a lock, and virtual time stands still while a goroutine waits for a lock.
 func (d hostDisk) timed(name string, open func(string) (vfs.File, error)) (vfs.File, error) {
 	f, err := open(name)
 	if err != nil || filepath.Dir(name) != layout.SharedLog(hostDir) {

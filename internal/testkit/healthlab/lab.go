@@ -1,6 +1,6 @@
 // Package healthlab holds the verdicts of raftctl against what really happens. A Lab is a cluster,
-// or a set of hosts, in virtual time. Cases puts a server into each condition of package health, and
-// the checks try what a report claims.
+// or a set of hosts, in virtual time. Cases puts a server into each condition of package health,
+// and the checks try what a report claims.
 package healthlab
 
 import (
@@ -38,7 +38,8 @@ type Lab struct {
 	Members []*Server
 	Network *simnet.Network
 
-	// Distort, if set, changes each verdict before it is checked. It plants faults in the checks' input.
+	// Distort, if set, changes each verdict before it is checked. It plants faults in the checks'
+	// input.
 	Distort func(*Verdict)
 
 	all         sync.Map // from an ID to its *Server, for members and strangers
@@ -58,7 +59,8 @@ func New(layout Layout) *Lab {
 		l.Logger = slog.New(slog.DiscardHandler)
 	}
 	var err error
-	if l.dir, err = os.MkdirTemp("/dev/shm", "healthlab"); err != nil { // on a disk, syncs would take most of the time
+	// On a disk, syncs would take most of the time.
+	if l.dir, err = os.MkdirTemp("/dev/shm", "healthlab"); err != nil {
 		l.dir, err = os.MkdirTemp("", "healthlab")
 	}
 	l.must(err)
@@ -169,7 +171,8 @@ func (l *Lab) Run(d time.Duration) {
 	}
 }
 
-// onLeaders calls f with the leader of each group, until each call has succeeded or a minute is over.
+// onLeaders calls f with the leader of each group, until each call has succeeded or a minute is
+// over.
 func (l *Lab) onLeaders(f func(*raftnode.Node) error) error {
 	var errs []error
 	for _, group := range l.groups {

@@ -24,11 +24,14 @@ type Server struct {
 	ID string
 	Faults
 
-	lab          *Lab
-	join         []string
-	isFounder    bool // the next start founds the groups; later starts on an empty disk join them
-	certificate  atomic.Pointer[tls.Config]
-	isDistrusted bool          // the certificate comes from an authority that the others do not trust
+	lab         *Lab
+	join        []string
+	isFounder   bool // the next start founds the groups; later starts on an empty disk join them
+	certificate atomic.Pointer[tls.Config]
+
+	// isDistrusted is true if the certificate comes from an authority that the others do not trust.
+	isDistrusted bool
+
 	isOutdated   bool          // the service's version is below the usual one
 	extraSilence time.Duration // how much longer this host's Silence is than usual
 	mends        []func()      // end the cuts of the server's lines

@@ -9,10 +9,10 @@ import (
 
 // Synctest is [synctest.Test], made safe for the race detector.
 //
-// In Go 1.25 and 1.26 all timers of a synctest bubble share one race detector context. Two threads that fire timers at
-// the same moment corrupt that context, and the process dies with SIGSEGV. So under the race detector Synctest sets
-// GOMAXPROCS to 1 while a bubble exists. The detector still finds races, since it judges by synchronization and not by
-// timing.
+// In Go 1.25 and 1.26 all timers of a synctest bubble share one race detector context. Two threads
+// that fire timers at the same moment corrupt that context, and the process dies with SIGSEGV. So
+// under the race detector Synctest sets GOMAXPROCS to 1 while a bubble exists. The detector still
+// finds races, since it judges by synchronization and not by timing.
 func Synctest(t *testing.T, f func(*testing.T)) {
 	t.Helper()
 	if Enabled {

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// This test checks the workaround in Synctest. If the test called synctest.Test directly, it would crash under the race
-// detector on a machine with two cores.
+// This test checks the workaround in Synctest. If the test called synctest.Test directly, it would
+// crash under the race detector on a machine with two cores.
 func TestTimersFireOnManyGoroutines(t *testing.T) {
 	before := runtime.GOMAXPROCS(0)
 	Synctest(t, func(*testing.T) {

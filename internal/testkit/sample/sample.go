@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Fields yields, for each exported field of a struct type, the field's name and a pointer to a struct in which
-// only that field is set. Last it yields "*" and a struct with all fields set.
+// Fields yields, for each exported field of a struct type, the field's name and a pointer to a
+// struct in which only that field is set. Last it yields "*" and a struct with all fields set.
 func Fields(t reflect.Type) iter.Seq2[string, any] {
 	return func(yield func(string, any) bool) {
 		var f filler
@@ -28,7 +28,8 @@ func Fields(t reflect.Type) iter.Seq2[string, any] {
 	}
 }
 
-// A filler generates non-zero values from a counter, so that neighboring fields differ and a test notices swapped fields.
+// A filler generates non-zero values from a counter, so that neighboring fields differ and a test
+// notices swapped fields.
 type filler struct{ count int64 }
 
 func (f *filler) fill(v reflect.Value) {

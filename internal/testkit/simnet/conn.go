@@ -14,20 +14,26 @@ type conn struct {
 	peer     *conn
 	in       *path // the path on which the connection receives bytes
 	incoming []packet
-	freeAt   time.Time // the time at which the incoming bytes will have been sent at the connection's own rate
+
+	// freeAt is the time at which the incoming bytes will have been sent at the connection's own
+	// rate.
+	freeAt time.Time
+
 	deadline time.Time // the deadline of reads
 	isClosed bool
 	alarm    *time.Timer   // wakes the reader
 	woken    chan struct{} // signals the reader; its capacity is 1
 }
 
-// packet is data in transit. A packet without data signals that the sender has closed the connection.
+// packet is data in transit. A packet without data signals that the sender has closed the
+// connection.
 type packet struct {
 	data []byte
 	due  time.Time
 }
 
-// packetBytes is the maximum size of a packet. Long writes are split, so that they arrive gradually over a slow link.
+// packetBytes is the maximum size of a packet. Long writes are split, so that they arrive gradually
+// over a slow link.
 const packetBytes = 16 << 10
 
 func (n *Network) newConn(port *Port, in *path) *conn {
@@ -53,7 +59,8 @@ func (c *conn) Read(b []byte) (int, error) {
 	}
 }
 
-// take copies the bytes that have arrived into b. If none have arrived, take sets the timer that wakes the reader.
+// take copies the bytes that have arrived into b. If none have arrived, take sets the timer that
+// wakes the reader.
 func (c *conn) take(b []byte) (int, error) {
 	c.port.network.mu.Lock()
 	defer c.port.network.mu.Unlock()
@@ -76,8 +83,8 @@ func (c *conn) take(b []byte) (int, error) {
 	return n, nil
 }
 
-// setAlarm sets the timer that wakes the reader. The timer fires at the read deadline or when the next packet arrives,
-// whichever is earlier.
+// setAlarm sets the timer that wakes the reader. The timer fires at the read deadline or when the
+// next packet arrives, whichever is earlier.
 func (c *conn) setAlarm() {
 	at := c.deadline
 	if len(c.incoming) > 0 && c.in.cuts == 0 && (at.IsZero() || c.incoming[0].due.Before(at)) {

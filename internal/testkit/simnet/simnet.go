@@ -1,5 +1,6 @@
-// Package simnet simulates a network between processes, in virtual time. Like TCP, it keeps the bytes of a connection in
-// order. Bytes that are sent during a partition are delivered when the partition ends. Writes never block.
+// Package simnet simulates a network between processes, in virtual time. Like TCP, it keeps the
+// bytes of a connection in order. Bytes that are sent during a partition are delivered when the
+// partition ends. Writes never block.
 package simnet
 
 import (
@@ -16,7 +17,8 @@ import (
 // Latency is how long bytes take from one address to another, unless SetLatency changes it.
 const Latency = 2 * time.Millisecond
 
-// Network connects the ports of simulated processes. Several faults may be in force at the same time.
+// Network connects the ports of simulated processes. Several faults may be in force at the same
+// time.
 type Network struct {
 	mu    sync.Mutex
 	ports map[string]*Port
@@ -65,8 +67,8 @@ func (n *Network) Cut(from, to string) (mend func()) {
 	}
 }
 
-// SetRate limits all connections from one address to another to a total of rate bytes per second. A rate of 0 removes
-// the limit for later writes.
+// SetRate limits all connections from one address to another to a total of rate bytes per second. A
+// rate of 0 removes the limit for later writes.
 func (n *Network) SetRate(from, to string, rate int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -81,8 +83,9 @@ func (n *Network) SetLatency(d time.Duration) {
 	n.latency = d
 }
 
-// SetConnRate limits each direction of each connection to rate bytes per second. Unlike with SetRate,
-// a busy connection does not delay the others. A rate of 0 removes the limit for later writes.
+// SetConnRate limits each direction of each connection to rate bytes per second. Unlike with
+// SetRate, a busy connection does not delay the others. A rate of 0 removes the limit for later
+// writes.
 func (n *Network) SetConnRate(rate int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -122,7 +125,8 @@ func (p *Port) Accept() (net.Conn, error) {
 	}
 }
 
-// Dial connects to an address, which takes one round trip. While either direction is cut, Dial retries every second.
+// Dial connects to an address, which takes one round trip. While either direction is cut, Dial
+// retries every second.
 func (p *Port) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	deadline := time.Now().Add(timeout)
 	p.network.mu.Lock()

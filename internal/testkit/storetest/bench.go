@@ -8,7 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file has the benchmarks that raftboltdb and raftmdb share, so that their results can be compared.
+// This file has the benchmarks that raftboltdb and raftmdb share, so that their results can be
+// compared.
 
 const benchEntrySize = 256
 

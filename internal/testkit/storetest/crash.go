@@ -37,25 +37,26 @@ func LogState(s Store) (string, error) {
 	return b.String(), nil
 }
 
-// An Explorer opens a store on each file that a simulated crash leaves, and checks that the store is in one of the
-// allowed states.
+// An Explorer opens a store on each file that a simulated crash leaves, and checks that the store
+// is in one of the allowed states.
 type Explorer struct {
-	// Load opens a store on a file's content, checks the structure of the file, and returns the store's state as text.
+	// Load opens a store on a file's content, checks the structure of the file, and returns the
+	// store's state as text.
 	Load func(crashtest.Image) (state string, err error)
 
 	// Skip names a kind of crash that the store need not survive.
 	Skip string
 
-	// Again is an optional hook for further checks. After each write, CheckSteps calls it with one randomly chosen
-	// crash state.
+	// Again is an optional hook for further checks. After each write, CheckSteps calls it with one
+	// randomly chosen crash state.
 	Again func(crash crashtest.Crash, seed uint64) []error
 
 	// Tally counts the crashes that were tried, and must not be nil.
 	Tally crashtest.Tally
 }
 
-// Try opens the store after each of the crashes. It returns one error for each crash after which the store fails to open
-// or is in a state that is not allowed.
+// Try opens the store after each of the crashes. It returns one error for each crash after which
+// the store fails to open or is in a state that is not allowed.
 func (x *Explorer) Try(crashes []crashtest.Crash, allowed ...string) (wrong []error) {
 	for _, c := range crashes {
 		if c.Kind == x.Skip {
@@ -73,9 +74,10 @@ func (x *Explorer) Try(crashes []crashtest.Crash, allowed ...string) (wrong []er
 	return wrong
 }
 
-// CheckSteps makes random writes to a store. It checks that a crash during a write keeps either all of that write or
-// none of it, and keeps all earlier writes. For each write it tries up to limit crashes of each kind. The function
-// capture returns the store's present state, in the format of Load, and the content of the store's file.
+// CheckSteps makes random writes to a store. It checks that a crash during a write keeps either all
+// of that write or none of it, and keeps all earlier writes. For each write it tries up to limit
+// crashes of each kind. The function capture returns the store's present state, in the format of
+// Load, and the content of the store's file.
 func (x *Explorer) CheckSteps(t *testing.T, s Store, seed, steps uint64, limit int, capture func() (string, crashtest.Image)) {
 	t.Helper()
 	w := &Workload{Rand: rand.New(rand.NewPCG(seed, 7)), Store: s, Term: 1}
@@ -91,7 +93,8 @@ func (x *Explorer) CheckSteps(t *testing.T, s Store, seed, steps uint64, limit i
 			wrong = append(wrong, x.Again(crashes[w.Rand.IntN(len(crashes))], step)...)
 		}
 		wrong = append(wrong, x.Try(crashes[:1], before)...)
-		wrong = append(wrong, x.Try(crashes[len(crashes)-1:], state)...) // in the last crash state the write is complete
+		// In the last crash state the write is complete.
+		wrong = append(wrong, x.Try(crashes[len(crashes)-1:], state)...)
 		if len(wrong) > 0 {
 			t.Fatalf("seed %d, step %d, %s: %v, and %d more errors", seed, step, call, wrong[0], len(wrong)-1)
 		}

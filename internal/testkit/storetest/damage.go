@@ -15,8 +15,9 @@ import (
 // PageSize is the size of a page in the files of raftboltdb and raftmdb.
 const PageSize = 4096
 
-// Damage returns a copy of a database file with one random corruption, and a description of the corruption. The file
-// begins with two meta pages, and metaBytes is the number of bytes in use on each of them.
+// Damage returns a copy of a database file with one random corruption, and a description of the
+// corruption. The file begins with two meta pages, and metaBytes is the number of bytes in use on
+// each of them.
 func Damage(whole []byte, metaBytes int, seed int) (what string, b []byte) {
 	rng := rand.New(rand.NewPCG(uint64(seed), 0))
 	b = bytes.Clone(whole)
@@ -39,7 +40,8 @@ func Damage(whole []byte, metaBytes int, seed int) (what string, b []byte) {
 	return "a flipped bit", b
 }
 
-// Fill gives a store a term, a vote, a commit index and the entries 101 to 300. The last entry spans several pages.
+// Fill gives a store a term, a vote, a commit index and the entries 101 to 300. The last entry
+// spans several pages.
 func Fill(t *testing.T, s Store) {
 	t.Helper()
 	Must(t, s.SetAll([]raft.StableValue{
@@ -61,9 +63,9 @@ type ClosedFile struct {
 	Remedy    string // the advice that an error about a damaged file must contain
 }
 
-// CheckDamage corrupts copies of the file at random. For each copy, the store must either fail with an error that
-// contains f.Remedy, or still have all its data. The function load opens a store on a copy and returns the store's
-// state.
+// CheckDamage corrupts copies of the file at random. For each copy, the store must either fail with
+// an error that contains f.Remedy, or still have all its data. The function load opens a store on a
+// copy and returns the store's state.
 func (f ClosedFile) CheckDamage(t *testing.T, copies int, load func(damaged []byte) (state string, err error)) {
 	counts := map[string]int{}
 	for seed := range copies {
@@ -89,8 +91,9 @@ func (f ClosedFile) CheckDamage(t *testing.T, copies int, load func(damaged []by
 // PutRaw writes a key and a value into the log of a store, bypassing the store's encoding.
 type PutRaw func(t testing.TB, s Store, key, value []byte)
 
-// CheckCorruptEntry checks that GetLog refuses an entry that is malformed or has the wrong index, and leaves the caller's
-// Log unchanged. pkg is the prefix of the store's errors, and encode returns an entry as the store writes it.
+// CheckCorruptEntry checks that GetLog refuses an entry that is malformed or has the wrong index,
+// and leaves the caller's Log unchanged. pkg is the prefix of the store's errors, and encode
+// returns an entry as the store writes it.
 func CheckCorruptEntry(t *testing.T, open Open, put PutRaw, pkg string, encode func(*raft.Log) []byte) {
 	good, corrupt := encode(&raft.Log{Index: 5, Term: 1, Data: []byte("x")}), pkg+": entry 5 is corrupt: "
 	for _, tt := range []struct {
@@ -117,7 +120,8 @@ func CheckCorruptEntry(t *testing.T, open Open, put PutRaw, pkg string, encode f
 	}
 }
 
-// CheckCorruptKey checks that FirstIndex and DeleteRange fail if the log has a key that is not an index.
+// CheckCorruptKey checks that FirstIndex and DeleteRange fail if the log has a key that is not an
+// index.
 func CheckCorruptKey(t *testing.T, open Open, put PutRaw) {
 	s := open(t)
 	put(t, s, []byte("key"), nil)

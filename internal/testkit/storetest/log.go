@@ -1,5 +1,5 @@
-// Package storetest has the test code that raftboltdb and raftmdb share: sample entries, a workload like a node's,
-// benchmarks, and checks of logs, stable values, crashes and damaged files.
+// Package storetest has the test code that raftboltdb and raftmdb share: sample entries, a workload
+// like a node's, benchmarks, and checks of logs, stable values, crashes and damaged files.
 package storetest
 
 import (
@@ -37,7 +37,8 @@ func Must(t testing.TB, errs ...error) {
 	}
 }
 
-// Entries generates test log entries with the indexes first to last, the given term, and data of varying sizes.
+// Entries generates test log entries with the indexes first to last, the given term, and data of
+// varying sizes.
 func Entries(first, last, term uint64) []*raft.Log {
 	var logs []*raft.Log
 	for i := first; i <= last; i++ {
@@ -124,8 +125,9 @@ func CheckLog(t *testing.T, open Open) {
 	}
 }
 
-// CheckDeleteRangeOfManyPages deletes ranges that span many leaf and branch pages. A cursor that deletes entries while it
-// iterates is most likely to skip some at the borders of pages. The function indexes lists the keys of the store's log.
+// CheckDeleteRangeOfManyPages deletes ranges that span many leaf and branch pages. A cursor that
+// deletes entries while it iterates is most likely to skip some at the borders of pages. The
+// function indexes lists the keys of the store's log.
 func CheckDeleteRangeOfManyPages(t *testing.T, s Store, indexes func() []uint64) {
 	Must(t, s.StoreLogs(Entries(1, 5000, 1)), s.DeleteRange(2, 2), s.DeleteRange(1, 2999), s.DeleteRange(4001, 4990))
 	var want []uint64
@@ -143,8 +145,8 @@ func CheckDeleteRangeOfManyPages(t *testing.T, s Store, indexes func() []uint64)
 	}
 }
 
-// CheckGetLogAllocates calls GetLog twice with the same Log. It checks that the second call does not overwrite the bytes
-// that the first call returned.
+// CheckGetLogAllocates calls GetLog twice with the same Log. It checks that the second call does
+// not overwrite the bytes that the first call returned.
 func CheckGetLogAllocates(t *testing.T, open Open) {
 	s := open(t)
 	Must(t, s.StoreLogs([]*raft.Log{
@@ -162,12 +164,13 @@ func CheckGetLogAllocates(t *testing.T, open Open) {
 	if l.Data != nil || l.Extensions != nil {
 		t.Errorf("entry 3 is empty, but was read with the bytes %q, %q of another entry", l.Data, l.Extensions)
 	}
-	Must(t, s.Close()) // Close unmaps the file, so the next line would fault if Data pointed into the mapping
+	// Close unmaps the file, so the next line would fault if Data pointed into the mapping.
+	Must(t, s.Close())
 	kept.Data[0] = 'F'
 }
 
-// CheckCommitIndex tests that a log store persists the right commit index after various writes and deletions.
-// reopen must close the store and open it again.
+// CheckCommitIndex tests that a log store persists the right commit index after various writes and
+// deletions. reopen must close the store and open it again.
 func CheckCommitIndex(t *testing.T, open Open, reopen func(testing.TB, Store) Store) {
 	for _, tt := range []struct {
 		name string

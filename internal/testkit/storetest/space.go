@@ -9,10 +9,11 @@ import (
 
 // This file checks the disk space that a store reserves for term and vote.
 
-// CheckFreePagesServeAsReserve checks when a store creates the file that reserves disk space for the term and vote.
-// While the database has enough free pages, those pages serve as the reserve, and the store must not create the file.
-// The store must create the file once log entries could use up the free pages. The function open must open the same
-// store each time. size is the amount of space that the store reserves.
+// CheckFreePagesServeAsReserve checks when a store creates the file that reserves disk space for
+// the term and vote. While the database has enough free pages, those pages serve as the reserve,
+// and the store must not create the file. The store must create the file once log entries could use
+// up the free pages. The function open must open the same store each time. size is the amount of
+// space that the store reserves.
 func CheckFreePagesServeAsReserve(t *testing.T, size int, open func() (Store, *reserve.File)) {
 	s, reserved := open()
 	store := func(index uint64, size int) error {

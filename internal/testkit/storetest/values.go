@@ -10,7 +10,8 @@ import (
 
 // This file checks the methods of a stable store, and the methods of a closed store.
 
-// CheckValues checks that Get and GetUint64 return the values that were set. notFound is the error of a missing key.
+// CheckValues checks that Get and GetUint64 return the values that were set. notFound is the error
+// of a missing key.
 func CheckValues(t *testing.T, s Store, notFound error) {
 	Must(t,
 		s.Set([]byte("bytes"), []byte("v")),
@@ -49,8 +50,8 @@ func CheckValues(t *testing.T, s Store, notFound error) {
 	}
 }
 
-// CheckSetAll checks that SetAll stores all of its values, or none if one key is invalid. It returns the error of SetAll
-// for an empty key.
+// CheckSetAll checks that SetAll stores all of its values, or none if one key is invalid. It
+// returns the error of SetAll for an empty key.
 func CheckSetAll(t *testing.T, s Store) error {
 	Must(t, s.SetAll([]raft.StableValue{
 		{Key: []byte("n"), Number: 5},

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Workload generates random writes to a store under test, like those of a Raft node: appends, deletions, terms
-// and votes. Each call is one transaction.
+// Workload generates random writes to a store under test, like those of a Raft node: appends,
+// deletions, terms and votes. Each call is one transaction.
 type Workload struct {
 	Rand  *rand.Rand
 	Store Store
@@ -35,7 +35,8 @@ func (w *Workload) Append(first uint64, n int) error {
 	return w.Store.StoreLogs(logs)
 }
 
-// Step makes one random write to the store under test and returns its description. Indexes start at 1.
+// Step makes one random write to the store under test and returns its description. Indexes start
+// at 1.
 func (w *Workload) Step() (call string, err error) {
 	first, _ := w.Store.FirstIndex()
 	last, _ := w.Store.LastIndex()

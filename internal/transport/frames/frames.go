@@ -1,6 +1,6 @@
-// Package frames lets many goroutines send messages over one connection without blocking on the connection. Each goroutine
-// encodes its message into a [Frame] and puts the frame into the connection's [Queue]. A single goroutine writes all queued
-// frames together.
+// Package frames lets many goroutines send messages over one connection without blocking on the
+// connection. Each goroutine encodes its message into a [Frame] and puts the frame into the
+// connection's [Queue]. A single goroutine writes all queued frames together.
 package frames
 
 import (
@@ -15,21 +15,23 @@ type Frame struct {
 	// Urgent makes the frame overtake ordinary frames that are queued for the connection.
 	Urgent bool
 
-	// Owner can cancel the frame just before it is written, and is notified afterwards. It may be nil.
+	// Owner can cancel the frame just before it is written, and is notified afterwards. It may be
+	// nil.
 	Owner Owner
 
 	data bytes.Buffer
 	next *Frame
 }
 
-// Owner lets the sender of a queued message cancel it just before it is written, and learn when the write has
-// ended. The Queue calls its methods on the goroutine that writes.
+// Owner lets the sender of a queued message cancel it just before it is written, and learn when the
+// write has ended. The Queue calls its methods on the goroutine that writes.
 type Owner interface {
-	// Begin is called just before a queued frame is written. If it returns false the frame is dropped.
+	// Begin is called just before a queued frame is written. If it returns false the frame is
+	// dropped.
 	Begin() bool
 
-	// Written tells the sender that the frame has been passed to the connection's buffered writer, even if that
-	// write failed.
+	// Written tells the sender that the frame has been passed to the connection's buffered writer,
+	// even if that write failed.
 	Written()
 }
 
@@ -38,7 +40,8 @@ var (
 	encoders = sync.Pool{New: func() any { return bufio.NewWriter(nil) }}
 )
 
-// maxReused is the capacity in bytes of the largest message buffer that is returned to the pool for reuse.
+// maxReused is the capacity in bytes of the largest message buffer that is returned to the pool for
+// reuse.
 const maxReused = 2 << 20
 
 // Encode calls write and returns its output as a frame, ready to be queued.
@@ -83,7 +86,8 @@ func (l *list) pop() *Frame {
 	return f
 }
 
-// Queue holds the frames that wait for a connection. It has no limit: its users bound what they put in.
+// Queue holds the frames that wait for a connection. It has no limit: its users bound what they put
+// in.
 type Queue struct {
 	filled chan struct{} // signals that a frame has been queued; capacity 1
 
@@ -94,8 +98,8 @@ type Queue struct {
 // NewQueue returns an empty queue.
 func NewQueue() *Queue { return &Queue{filled: make(chan struct{}, 1)} }
 
-// Put queues an encoded message for writing to the connection, and takes ownership of it. Frames of equal
-// urgency keep their order.
+// Put queues an encoded message for writing to the connection, and takes ownership of it. Frames of
+// equal urgency keep their order.
 func (q *Queue) Put(f *Frame) {
 	q.mu.Lock()
 	if f.Urgent {
@@ -119,7 +123,8 @@ func (q *Queue) take() *Frame {
 	return q.others.pop()
 }
 
-// Run writes frames to w until that fails or stop is closed. It flushes whenever the queue is empty.
+// Run writes frames to w until that fails or stop is closed. It flushes whenever the queue is
+// empty.
 func (q *Queue) Run(w *bufio.Writer, stop <-chan struct{}) error {
 	for {
 		select {
@@ -127,7 +132,8 @@ func (q *Queue) Run(w *bufio.Writer, stop <-chan struct{}) error {
 		case <-stop:
 			return nil
 		}
-		runtime.Gosched() // let other senders queue their frames first, so that one system call writes them all
+		// Let other senders queue their frames first, so that one system call writes them all.
+		runtime.Gosched()
 		for f := q.take(); f != nil; f = q.take() {
 			if err := f.writeTo(w); err != nil {
 				return err

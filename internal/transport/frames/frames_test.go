@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// withdrawn stands for a caller that has withdrawn its queued frame, so the frame must not be written.
+// withdrawn stands for a caller that has withdrawn its queued frame, so the frame must not be
+// written.
 type withdrawn struct{}
 
 func (withdrawn) Begin() bool { return false }
@@ -17,7 +18,8 @@ type failingWriter struct{}
 
 func (failingWriter) Write(p []byte) (int, error) { return 0, errors.New(string(p)) }
 
-// The queue sends all waiting frames in one write, with urgent frames first, and omits withdrawn frames.
+// The queue sends all waiting frames in one write, with urgent frames first, and omits withdrawn
+// frames.
 func TestQueue(t *testing.T) {
 	q := NewQueue()
 	for _, letter := range "aAb-Bc" {

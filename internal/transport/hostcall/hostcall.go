@@ -1,7 +1,7 @@
 // Package hostcall carries the requests that concern a whole raftgroups.Host.
 //
-// They are Forward requests for the group [Group] of the shared transport. The only command of a request is a [Request]
-// in JSON, and the Status of its response is a [Page] in JSON.
+// They are Forward requests for the group [Group] of the shared transport. The only command of a
+// request is a [Request] in JSON, and the Status of its response is a [Page] in JSON.
 package hostcall
 
 import (
@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/raft/internal/transport"
 )
 
-// Group is the reserved group name to which requests for a whole host are addressed. It is longer than layout.MaxGroupName,
-// so no Raft group can have that name.
+// Group is the reserved group name to which requests for a whole host are addressed. It is longer
+// than layout.MaxGroupName, so no Raft group can have that name.
 const Group = "the requests that concern a whole host, under a name that is too long for any of its groups"
 
 // Kind says what a [Request] asks for.
@@ -39,9 +39,12 @@ type Page struct {
 	ID         raft.ServerID      `json:"id"`
 	Address    raft.ServerAddress `json:"address"`
 	IsDraining bool               `json:"draining,omitempty"`
-	Status     json.RawMessage    `json:"status,omitempty"` // a raftgroups.Status, on the first page
-	Replicas   []Replica          `json:"replicas,omitempty"`
-	HasMore    bool               `json:"more,omitempty"` // further groups follow on the next page
+
+	// Status is a raftgroups.Status, on the first page.
+	Status json.RawMessage `json:"status,omitempty"`
+
+	Replicas []Replica `json:"replicas,omitempty"`
+	HasMore  bool      `json:"more,omitempty"` // further groups follow on the next page
 }
 
 // Replica describes a host's local copy of one Raft group.
@@ -49,7 +52,8 @@ type Replica struct {
 	Group  []byte       `json:"group"`
 	Status *raft.Status `json:"status,omitempty"` // nil if the group does not run
 
-	// Joins has the addresses of the hosts through which a replica joins its group, while it knows no members.
+	// Joins has the addresses of the hosts through which a replica joins its group, while it knows
+	// no members.
 	Joins []string `json:"joins,omitempty"`
 }
 
@@ -62,7 +66,8 @@ func CallerOf(host any) Caller { return private.CallerOf(host).(Caller) }
 // ErrTooOld is returned for a server that does not support requests to a whole host.
 var ErrTooOld = errors.New("the server is too old for requests to a whole host, or is a single server")
 
-// Over returns a Caller that uses the transport of [Group]. self is the caller's server ID, if it has one.
+// Over returns a Caller that uses the transport of [Group]. self is the caller's server ID, if it
+// has one.
 func Over(trans *raft.GroupTransport, self raft.ServerID) Caller {
 	return func(ctx context.Context, target raft.ServerAddress, req Request) (page Page, err error) {
 		command, err := json.Marshal(req)
@@ -82,7 +87,8 @@ func Over(trans *raft.GroupTransport, self raft.ServerID) Caller {
 	}
 }
 
-// isAbsent reports whether err means that the server is running but does not have the requested group.
+// isAbsent reports whether err means that the server is running but does not have the requested
+// group.
 func isAbsent(err error) bool { return errors.Is(err, transport.ErrGroupAbsent) }
 
 // Serve passes each request that arrives on the transport of [Group] to the function answer.

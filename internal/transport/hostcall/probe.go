@@ -8,15 +8,18 @@ import (
 	"github.com/hashicorp/raft/internal/dial"
 )
 
-// Heartbeats is the reserved group name to which batched heartbeats are addressed. It is the same in all releases.
+// Heartbeats is the reserved group name to which batched heartbeats are addressed. It is the same
+// in all releases.
 const Heartbeats = ""
 
-// badBatch is the error text with which a raft.Coordinator refuses any request other than batched heartbeats.
+// badBatch is the error text with which a raft.Coordinator refuses any request other than batched
+// heartbeats.
 const badBatch = "the request is no batch of heartbeats"
 
-// AreHosts reports whether the servers are multi-group hosts rather than single Raft servers. It works whichever release the
-// servers run. The first response that reveals the kind of server decides the result. trans must be the transport of the
-// group [Heartbeats]. The probe is addressed to that group because a host never answers a request that names no group.
+// AreHosts reports whether the servers are multi-group hosts rather than single Raft servers. It
+// works whichever release the servers run. The first response that reveals the kind of server
+// decides the result. trans must be the transport of the group [Heartbeats]. The probe is addressed
+// to that group because a host never answers a request that names no group.
 func AreHosts(ctx context.Context, trans *raft.GroupTransport, servers []raft.ServerAddress) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

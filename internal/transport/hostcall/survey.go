@@ -10,16 +10,17 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Answer holds a host's description of itself, or the error with which the request to that host has failed.
+// Answer holds a host's description of itself, or the error with which the request to that host has
+// failed.
 type Answer struct {
 	Asked raft.ServerAddress
 	Page  // the first page of the host's response, extended by the replicas from all later pages
 	Err   error
 }
 
-// Survey asks the hosts at the given addresses to describe themselves. It then asks every other host that is a member of one
-// of their groups. It asks each address once, waits for unresponsive hosts until ctx is done, and returns the answers sorted
-// by address.
+// Survey asks the hosts at the given addresses to describe themselves. It then asks every other
+// host that is a member of one of their groups. It asks each address once, waits for unresponsive
+// hosts until ctx is done, and returns the answers sorted by address.
 func Survey(ctx context.Context, call Caller, addresses []raft.ServerAddress) (all []Answer) {
 	asked, answers := map[raft.ServerAddress]bool{}, make(chan Answer)
 	ask := func(address raft.ServerAddress) {

@@ -15,8 +15,9 @@ var ErrCommandTimeout = errors.New("command timed out")
 
 var errEnqueueTimeout = errors.New("command enqueue timeout")
 
-// Pipeline sends requests of type Req over a link without waiting for their responses, of type Resp. Each request has a
-// future of type F, and the pipeline's goroutine completes the futures in order.
+// Pipeline sends requests of type Req over a link without waiting for their responses, of type
+// Resp. Each request has a future of type F, and the pipeline's goroutine completes the futures in
+// order.
 type Pipeline[Req, Resp, F any] struct {
 	// Immutable.
 	link      *Link
@@ -38,9 +39,9 @@ type pending[Resp, F any] struct {
 	answer <-chan Resp
 }
 
-// NewPipeline starts a pipeline to a peer; the channel requests is the peer's queue of incoming requests. The pipeline
-// fails with errClosed when it is closed or the link is cut. It calls complete once for each future, with the response or
-// with the error that has ended the pipeline.
+// NewPipeline starts a pipeline to a peer; the channel requests is the peer's queue of incoming
+// requests. The pipeline fails with errClosed when it is closed or the link is cut. It calls
+// complete once for each future, with the response or with the error that has ended the pipeline.
 func NewPipeline[Req, Resp, F any](link *Link, requests chan<- Req, timeout time.Duration, errClosed error,
 	complete func(F, Resp, error)) *Pipeline[Req, Resp, F] {
 	p := &Pipeline[Req, Resp, F]{
@@ -63,8 +64,9 @@ func (p *Pipeline[Req, Resp, F]) Reserve() error {
 	return p.end.Failure()
 }
 
-// Send delivers a request, whose response will arrive on the channel answer. If handler is nil, the request goes into
-// the peer's queue. Otherwise Send calls handler with the request on a new goroutine.
+// Send delivers a request, whose response will arrive on the channel answer. If handler is nil, the
+// request goes into the peer's queue. Otherwise Send calls handler with the request on a new
+// goroutine.
 func (p *Pipeline[Req, Resp, F]) Send(req Req, handler func(Req), answer <-chan Resp, future F) error {
 	if handler != nil {
 		go handler(req)
@@ -92,15 +94,16 @@ func (p *Pipeline[Req, Resp, F]) enqueue(req Req) error {
 // Consumer returns the channel of completed futures.
 func (p *Pipeline[Req, Resp, F]) Consumer() <-chan F { return p.finished }
 
-// Close fails all unanswered requests and ends the pipeline. Their futures are not guaranteed to appear on
-// Consumer.
+// Close fails all unanswered requests and ends the pipeline. Their futures are not guaranteed to
+// appear on Consumer.
 func (p *Pipeline[Req, Resp, F]) Close() error {
 	p.end.Abandon()
 	p.end.Fail(p.errClosed)
 	return nil
 }
 
-// readLoop completes the requests in the order sent. When the pipeline ends it fails the remaining ones.
+// readLoop completes the requests in the order sent. When the pipeline ends it fails the remaining
+// ones.
 func (p *Pipeline[Req, Resp, F]) readLoop() {
 	for {
 		select {
@@ -120,7 +123,8 @@ func (p *Pipeline[Req, Resp, F]) readLoop() {
 	}
 }
 
-// receive completes a request's future with the response or an error, and passes the future to Consumer.
+// receive completes a request's future with the response or an error, and passes the future to
+// Consumer.
 func (p *Pipeline[Req, Resp, F]) receive(a pending[Resp, F]) {
 	p.await(a)
 	<-p.slots

@@ -1,5 +1,6 @@
-// Package nowait lets a goroutine write to a connection without ever blocking. The goroutine can then send a small message
-// itself, which saves the cost of handing the message to a separate writer goroutine.
+// Package nowait lets a goroutine write to a connection without ever blocking. The goroutine can
+// then send a small message itself, which saves the cost of handing the message to a separate
+// writer goroutine.
 package nowait
 
 import (
@@ -8,14 +9,19 @@ import (
 	"syscall"
 )
 
-// Writer writes to a connection. Between [Writer.Hurry] and [Writer.Relax] it never blocks: it writes as many bytes as fit
-// into the socket's send buffer, and keeps the rest in memory for a later call. It is not safe for concurrent use.
+// Writer writes to a connection. Between [Writer.Hurry] and [Writer.Relax] it never blocks: it
+// writes as many bytes as fit into the socket's send buffer, and keeps the rest in memory for a
+// later call. It is not safe for concurrent use.
 //
 // After a failed write, the Writer sends nothing more. The peer may have a part of a message, and
 // would read further bytes as the rest of it.
 type Writer struct {
-	blocking  io.Writer
-	socket    syscall.RawConn // nil unless the connection is plain TCP; if nil, a non-blocking write keeps all its bytes in memory
+	blocking io.Writer
+
+	// socket is nil unless the connection is plain TCP; if nil, a non-blocking write keeps all its
+	// bytes in memory.
+	socket syscall.RawConn
+
 	isHurried bool
 	kept      []byte
 	err       error // the error of the first failed write
@@ -24,8 +30,8 @@ type Writer struct {
 	offer   func(fd uintptr) // writes w.offered to the socket; created once, to avoid allocating a closure per write
 }
 
-// NewWriter returns a Writer for conn. The argument blocking is the writer to use for writes that may block; it must write
-// to conn, and can add deadlines.
+// NewWriter returns a Writer for conn. The argument blocking is the writer to use for writes that
+// may block; it must write to conn, and can add deadlines.
 func NewWriter(conn net.Conn, blocking io.Writer) *Writer {
 	w := &Writer{blocking: blocking}
 	if tcp, ok := conn.(*net.TCPConn); ok {
@@ -45,8 +51,8 @@ func NewWriter(conn net.Conn, blocking io.Writer) *Writer {
 // fails only if an earlier write has failed.
 func (w *Writer) Hurry() { w.isHurried = true }
 
-// Relax lets writes block again, and reports whether everything was written. If not, a goroutine that may block must call
-// Drain, which also reports any error of the connection.
+// Relax lets writes block again, and reports whether everything was written. If not, a goroutine
+// that may block must call Drain, which also reports any error of the connection.
 func (w *Writer) Relax() (isWritten bool) {
 	w.isHurried = false
 	return len(w.kept) == 0 && w.err == nil

@@ -26,8 +26,8 @@ func tcpPair(t *testing.T) (a, b net.Conn) {
 	return a, b
 }
 
-// After Hurry is called, writes do not block even if the peer is not reading. The peer later receives all bytes in
-// order.
+// After Hurry is called, writes do not block even if the peer is not reading. The peer later
+// receives all bytes in order.
 func TestHurriedWritesNeverBlock(t *testing.T) {
 	for name, connect := range map[string]func(*testing.T) (a, b net.Conn){
 		"TCP":  tcpPair,

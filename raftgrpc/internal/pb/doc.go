@@ -1,5 +1,6 @@
-// Package pb has the messages of the service RaftTransport as protoc generates them. Package wire encodes and decodes
-// messages without these types; they only serve to describe the messages to interceptors and to tests.
+// Package pb has the messages of the service RaftTransport as protoc generates them. Package wire
+// encodes and decodes messages without these types; they only serve to describe the messages to
+// interceptors and to tests.
 package pb
 
 // protoc is 3.21 or newer; Debian has it as protobuf-compiler.

@@ -1,9 +1,11 @@
-// The messages of the service RaftTransport, which many services with hashicorp/raft speak over gRPC.
-// Their names and numbers must stay as they are: a cluster moves to this transport server by server.
+// The messages of the service RaftTransport, which many services with hashicorp/raft speak over
+// gRPC. Their names and numbers must stay as they are: a cluster moves to this transport server by
+// server.
 //
-// On the wire the service has no package: its methods are called /RaftTransport/AppendEntries and so on.
-// Its messages have one here, because a Go program can't have two messages of the same name, and may
-// well have linked another implementation of the same protocol. Names of messages are not sent.
+// On the wire the service has no package: its methods are called /RaftTransport/AppendEntries and
+// so on. Its messages have one here, because a Go program can't have two messages of the same name,
+// and may well have linked another implementation of the same protocol. Names of messages are not
+// sent.
 //
 // Fields from 100 on only github.com/hashicorp/raft/raftgrpc sends.
 
@@ -1610,24 +1612,37 @@ var file_raftgrpc_internal_pb_messages_proto_depIdxs = []int32{
 	1,  // 12: raftgrpc.RequestPreVoteResponse.rpc_header:type_name -> raftgrpc.RPCHeader
 	1,  // 13: raftgrpc.ForwardRequest.rpc_header:type_name -> raftgrpc.RPCHeader
 	1,  // 14: raftgrpc.ForwardResponse.rpc_header:type_name -> raftgrpc.RPCHeader
-	3,  // 15: raftgrpc.RaftTransport.AppendEntriesPipeline:input_type -> raftgrpc.AppendEntriesRequest
+	// 15: raftgrpc.RaftTransport.AppendEntriesPipeline:input_type -> raftgrpc.AppendEntriesRequest.
+	3,
 	3,  // 16: raftgrpc.RaftTransport.AppendEntries:input_type -> raftgrpc.AppendEntriesRequest
 	5,  // 17: raftgrpc.RaftTransport.RequestVote:input_type -> raftgrpc.RequestVoteRequest
 	7,  // 18: raftgrpc.RaftTransport.TimeoutNow:input_type -> raftgrpc.TimeoutNowRequest
 	9,  // 19: raftgrpc.RaftTransport.InstallSnapshot:input_type -> raftgrpc.InstallSnapshotRequest
 	11, // 20: raftgrpc.RaftTransport.RequestPreVote:input_type -> raftgrpc.RequestPreVoteRequest
-	13, // 21: raftgrpc.RaftTransport.AppendEntriesChunked:input_type -> raftgrpc.AppendEntriesChunkedRequest
-	13, // 22: raftgrpc.RaftTransport.AppendEntriesChunkedPipeline:input_type -> raftgrpc.AppendEntriesChunkedRequest
+	// 21: raftgrpc.RaftTransport.AppendEntriesChunked:input_type ->
+	// raftgrpc.AppendEntriesChunkedRequest.
+	13,
+	// 22: raftgrpc.RaftTransport.AppendEntriesChunkedPipeline:input_type ->
+	// raftgrpc.AppendEntriesChunkedRequest.
+	13,
 	14, // 23: raftgrpc.RaftTransport.Forward:input_type -> raftgrpc.ForwardRequest
-	13, // 24: raftgrpc.RaftTransport.ForwardChunked:input_type -> raftgrpc.AppendEntriesChunkedRequest
-	4,  // 25: raftgrpc.RaftTransport.AppendEntriesPipeline:output_type -> raftgrpc.AppendEntriesResponse
-	4,  // 26: raftgrpc.RaftTransport.AppendEntries:output_type -> raftgrpc.AppendEntriesResponse
-	6,  // 27: raftgrpc.RaftTransport.RequestVote:output_type -> raftgrpc.RequestVoteResponse
-	8,  // 28: raftgrpc.RaftTransport.TimeoutNow:output_type -> raftgrpc.TimeoutNowResponse
-	10, // 29: raftgrpc.RaftTransport.InstallSnapshot:output_type -> raftgrpc.InstallSnapshotResponse
+	// 24: raftgrpc.RaftTransport.ForwardChunked:input_type -> raftgrpc.AppendEntriesChunkedRequest.
+	13,
+	// 25: raftgrpc.RaftTransport.AppendEntriesPipeline:output_type ->
+	// raftgrpc.AppendEntriesResponse.
+	4,
+	4, // 26: raftgrpc.RaftTransport.AppendEntries:output_type -> raftgrpc.AppendEntriesResponse
+	6, // 27: raftgrpc.RaftTransport.RequestVote:output_type -> raftgrpc.RequestVoteResponse
+	8, // 28: raftgrpc.RaftTransport.TimeoutNow:output_type -> raftgrpc.TimeoutNowResponse
+	// 29: raftgrpc.RaftTransport.InstallSnapshot:output_type -> raftgrpc.InstallSnapshotResponse.
+	10,
 	12, // 30: raftgrpc.RaftTransport.RequestPreVote:output_type -> raftgrpc.RequestPreVoteResponse
-	4,  // 31: raftgrpc.RaftTransport.AppendEntriesChunked:output_type -> raftgrpc.AppendEntriesResponse
-	4,  // 32: raftgrpc.RaftTransport.AppendEntriesChunkedPipeline:output_type -> raftgrpc.AppendEntriesResponse
+	// 31: raftgrpc.RaftTransport.AppendEntriesChunked:output_type ->
+	// raftgrpc.AppendEntriesResponse.
+	4,
+	// 32: raftgrpc.RaftTransport.AppendEntriesChunkedPipeline:output_type ->
+	// raftgrpc.AppendEntriesResponse.
+	4,
 	15, // 33: raftgrpc.RaftTransport.Forward:output_type -> raftgrpc.ForwardResponse
 	15, // 34: raftgrpc.RaftTransport.ForwardChunked:output_type -> raftgrpc.ForwardResponse
 	25, // [25:35] is the sub-list for method output_type

@@ -8,8 +8,9 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// A coder visits all fields of a message in turn. Depending on its mode it sums the fields' sizes, encodes the fields,
-// decodes the field whose number matches the current input, or finds the message's RPCHeader.
+// A coder visits all fields of a message in turn. Depending on its mode it sums the fields' sizes,
+// encodes the fields, decodes the field whose number matches the current input, or finds the
+// message's RPCHeader.
 type coder struct {
 	mode  coding
 	size  int             // the encoded size of the fields visited so far, when sizing
@@ -39,8 +40,8 @@ const (
 )
 
 const (
-	// Decoding may allocate a fixed memoryAhead bytes, and a further memoryPerByte bytes for each byte of the message. A
-	// small entry needs about five times its encoded size in memory.
+	// Decoding may allocate a fixed memoryAhead bytes, and a further memoryPerByte bytes for each
+	// byte of the message. A small entry needs about five times its encoded size in memory.
 	memoryPerByte = 8
 	memoryAhead   = 128 << 10
 )
@@ -58,8 +59,8 @@ func (c *coder) free() {
 	coders.Put(c)
 }
 
-// next parses the next protobuf field of the input and makes it the current one. It returns false at the end of
-// the input or after an error.
+// next parses the next protobuf field of the input and makes it the current one. It returns false
+// at the end of the input or after an error.
 func (c *coder) next() bool {
 	if len(c.in) == 0 || c.err != nil {
 		return false
@@ -95,21 +96,22 @@ func (c *coder) fail(err error) bool {
 	return false
 }
 
-// has reports whether the current input field has this number and wire type. A field with the wrong type is
-// treated as unknown.
+// has reports whether the current input field has this number and wire type. A field with the wrong
+// type is treated as unknown.
 func (c *coder) has(number protowire.Number, kind protowire.Type) bool {
 	return c.number == number && c.kind == kind
 }
 
-// allocate subtracts bytes from the memory that decoding may still use. If too little is left, it fails the
-// decoding and returns false.
+// allocate subtracts bytes from the memory that decoding may still use. If too little is left, it
+// fails the decoding and returns false.
 func (c *coder) allocate(bytes int) bool {
 	c.budget -= int64(bytes)
 	return c.budget >= 0 || c.fail(errInflated)
 }
 
-// expected counts the occurrences of the current field from here to the end of the message, so that a list can be
-// allocated once. Growing the list by appending would allocate several times its final size.
+// expected counts the occurrences of the current field from here to the end of the message, so that
+// a list can be allocated once. Growing the list by appending would allocate several times its
+// final size.
 func (c *coder) expected() int {
 	n := 1
 	for rest := c.in; len(rest) > 0; {
@@ -141,7 +143,8 @@ func (c *coder) uint64(number protowire.Number, v *uint64) {
 
 func (c *coder) int64(number protowire.Number, v *int64) {
 	u := uint64(*v)
-	if c.uint64(number, &u); c.mode == reading { // never write while encoding: other goroutines may share the message
+	// Never write while encoding: other goroutines may share the message.
+	if c.uint64(number, &u); c.mode == reading {
 		*v = int64(u)
 	}
 }
@@ -173,8 +176,8 @@ func (c *coder) bytes(number protowire.Number, v *[]byte) {
 	}
 }
 
-// byteSlices sizes, encodes or decodes a repeated protobuf field of byte strings. Empty strings in the list are encoded
-// too.
+// byteSlices sizes, encodes or decodes a repeated protobuf field of byte strings. Empty strings in
+// the list are encoded too.
 func (c *coder) byteSlices(number protowire.Number, list *[][]byte) {
 	switch c.mode {
 	case reading:
@@ -227,8 +230,8 @@ func (c *coder) uint64s(number protowire.Number, list *[]uint64) {
 	}
 }
 
-// readUint64s appends the unsigned integers in the current field to list, if the field has the given number. It
-// accepts the packed and the unpacked form, as protobuf requires.
+// readUint64s appends the unsigned integers in the current field to list, if the field has the
+// given number. It accepts the packed and the unpacked form, as protobuf requires.
 func (c *coder) readUint64s(number protowire.Number, list *[]uint64) {
 	field := c.value
 	if c.has(number, protowire.VarintType) {
@@ -259,8 +262,8 @@ func (c *coder) readUint64s(number protowire.Number, list *[]uint64) {
 	}
 }
 
-// header sizes, encodes, decodes or finds a message's RPCHeader. The header is sent even if it is empty: other
-// implementations may rely on it.
+// header sizes, encodes, decodes or finds a message's RPCHeader. The header is sent even if it is
+// empty: other implementations may rely on it.
 func (c *coder) header(number protowire.Number, h *raft.RPCHeader) {
 	switch c.mode {
 	case reading:
@@ -287,7 +290,8 @@ func sizeHeader(h *raft.RPCHeader) int {
 	return c.size
 }
 
-// The functions below size and encode single fields. As usual in protobuf, they leave out zero values.
+// The functions below size and encode single fields. As usual in protobuf, they leave out zero
+// values.
 
 func sizeUint(number protowire.Number, v uint64) int {
 	if v == 0 {

@@ -59,8 +59,8 @@ func sizeEntry(e *raft.Log) int {
 		protowire.SizeTag(entryAppendedAt) + protowire.SizeBytes(sizeTime(e.AppendedAt))
 }
 
-// appendEntry appends the protobuf encoding of a log entry to b. The entry's timestamp is sent even if it is zero,
-// because other implementations read a missing timestamp as the year 1970.
+// appendEntry appends the protobuf encoding of a log entry to b. The entry's timestamp is sent even
+// if it is zero, because other implementations read a missing timestamp as the year 1970.
 func appendEntry(b []byte, e *raft.Log) []byte {
 	b = appendUint(b, entryIndex, e.Index)
 	b = appendUint(b, entryTerm, e.Term)
@@ -76,8 +76,8 @@ func sizeTime(t time.Time) int {
 	return sizeUint(timeSeconds, uint64(t.Unix())) + sizeUint(timeNanos, uint64(t.Nanosecond()))
 }
 
-// entryRoom allocates a message's entries, and their short payloads, in blocks. Retaining one entry keeps its
-// whole block alive.
+// entryRoom allocates a message's entries, and their short payloads, in blocks. Retaining one entry
+// keeps its whole block alive.
 type entryRoom struct {
 	entries int // entries left to decode, including the current one
 	logs    []raft.Log
@@ -95,8 +95,8 @@ const (
 
 var errTooManyEntries = errors.New("too many entries in one request")
 
-// expectEntries returns an empty slice with capacity for all entries of the message. The current field is the
-// first entry.
+// expectEntries returns an empty slice with capacity for all entries of the message. The current
+// field is the first entry.
 func (c *coder) expectEntries() []*raft.Log {
 	n := c.expected()
 	if n > maxEntries {
@@ -162,7 +162,8 @@ func (c *coder) readEntry(e *raft.Log) {
 	}
 }
 
-// shortBytes copies a decoded payload. Short copies are cut from a shared block, to save allocations.
+// shortBytes copies a decoded payload. Short copies are cut from a shared block, to save
+// allocations.
 func (c *coder) shortBytes(b []byte) []byte {
 	n := len(b)
 	if n > shortData {

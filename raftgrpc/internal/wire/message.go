@@ -1,8 +1,9 @@
-// Package wire turns the messages of package raft into those of the service RaftTransport, and back.
+// Package wire turns the messages of package raft into those of the service RaftTransport, and
+// back.
 //
-// A [Message] is a [proto.Message], so it works with any gRPC server, client and interceptor. But it encodes
-// and decodes itself, directly from and to the structs of package raft. That saves a copy of every entry, and
-// bounds the memory that an untrusted message can allocate (R17).
+// A [Message] is a [proto.Message], so it works with any gRPC server, client and interceptor. But
+// it encodes and decodes itself, directly from and to the structs of package raft. That saves a
+// copy of every entry, and bounds the memory that an untrusted message can allocate (R17).
 package wire
 
 import (
@@ -22,7 +23,8 @@ func newKind[T any](generated proto.Message, visit func(*coder, *T)) *Kind[T] {
 	return &Kind[T]{visit, generated.ProtoReflect()}
 }
 
-// Message wraps body as a protobuf message. Encoding that message reads from body, and decoding writes into body.
+// Message wraps body as a protobuf message. Encoding that message reads from body, and decoding
+// writes into body.
 func (k *Kind[T]) Message(body *T) *Message[T] {
 	m := &Message[T]{Body: body, kind: k}
 	m.reflection = reflection{k.generated, m}
@@ -55,12 +57,13 @@ func (m *Message[T]) Reset() {
 	*m.Body = zero
 }
 
-// ProtoReflect returns the protobuf reflection view of the message, for the codec and for interceptors, which
-// may read the message but not change it.
+// ProtoReflect returns the protobuf reflection view of the message, for the codec and for
+// interceptors, which may read the message but not change it.
 func (m *Message[T]) ProtoReflect() protoreflect.Message { return &m.reflection }
 
-// visit takes a coder from the pool, initializes it from the argument `as`, and passes each field of the message to it.
-// It returns the pooled coder, which holds the result. The caller must free that coder.
+// visit takes a coder from the pool, initializes it from the argument `as`, and passes each field
+// of the message to it. It returns the pooled coder, which holds the result. The caller must free
+// that coder.
 func (m *Message[T]) visit(as coder) *coder {
 	c := coders.Get().(*coder)
 	*c = as
@@ -91,16 +94,17 @@ func (m *Message[T]) decode(b []byte) error {
 	return c.err
 }
 
-// generated converts the wrapped Raft message to a new value of the corresponding type in package pb.
+// generated converts the wrapped Raft message to a new value of the corresponding type in package
+// pb.
 func (m *Message[T]) generated() protoreflect.Message {
 	g := m.kind.generated.New()
 	_ = proto.Unmarshal(m.encode(nil), g.Interface()) // cannot fail on this package's own encoding
 	return g
 }
 
-// reflection implements protoreflect.Message for this package's type Message. Descriptors come from the corresponding
-// type in package pb. To provide field values, reflection converts the wrapped Raft message to that pb type on demand.
-// Encoding and decoding are left to the type Message.
+// reflection implements protoreflect.Message for this package's type Message. Descriptors come from
+// the corresponding type in package pb. To provide field values, reflection converts the wrapped
+// Raft message to that pb type on demand. Encoding and decoding are left to the type Message.
 type reflection struct {
 	protoreflect.Message
 	of interface {

@@ -17,7 +17,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// example pairs a message of this package with the equivalent message of the type that protoc generated.
+// example pairs a message of this package with the equivalent message of the type that protoc
+// generated.
 type example struct {
 	message   proto.Message
 	empty     func() proto.Message
@@ -110,8 +111,9 @@ func TestFields(t *testing.T) {
 	}
 }
 
-// Every exported field of package raft's messages survives a round trip through the generated protobuf type. The test
-// finds the fields by reflection, so it fails if a new field is missing from fields.go or messages.proto.
+// Every exported field of package raft's messages survives a round trip through the generated
+// protobuf type. The test finds the fields by reflection, so it fails if a new field is missing
+// from fields.go or messages.proto.
 func TestEveryField(t *testing.T) {
 	for _, s := range examples() {
 		if _, isPiece := s.message.(*Message[Data]); isPiece {
@@ -131,7 +133,8 @@ func TestEveryField(t *testing.T) {
 	}
 }
 
-// Several goroutines may encode the same message at once, as they do when a request goes to several servers.
+// Several goroutines may encode the same message at once, as they do when a request goes to several
+// servers.
 func TestEncodeTogether(t *testing.T) {
 	for _, s := range examples() {
 		var all sync.WaitGroup
@@ -152,8 +155,8 @@ func marshal(t testing.TB, m proto.Message) []byte {
 	return b
 }
 
-// gRPC interceptors inspect messages through protobuf reflection. Seen that way, each message looks the same as the
-// generated type.
+// gRPC interceptors inspect messages through protobuf reflection. Seen that way, each message looks
+// the same as the generated type.
 func TestReflection(t *testing.T) {
 	for _, s := range examples() {
 		got, err := protojson.Marshal(s.message)
@@ -176,12 +179,13 @@ func TestReflection(t *testing.T) {
 	}
 }
 
-// FuzzMessages decodes arbitrary bytes as each kind of message. An accepted message must equal what the generated type
-// decodes, and memory must stay proportional to the input (R17).
+// FuzzMessages decodes arbitrary bytes as each kind of message. An accepted message must equal what
+// the generated type decodes, and memory must stay proportional to the input (R17).
 func FuzzMessages(f *testing.F) {
 	for i, s := range examples() {
 		f.Add(byte(i), marshal(f, s.message), 1)
-		f.Add(byte(i), []byte("\x18\x01\x1a\x01\x01"), 1) // a list of numbers in both forms, unpacked and packed
+		// A list of numbers in both forms, unpacked and packed.
+		f.Add(byte(i), []byte("\x18\x01\x1a\x01\x01"), 1)
 	}
 	for _, hostile := range []string{"\x32\x00", "\x32\x02\x22\x00", "\x32\x03\x22\x01a", "\x32\x02\x32\x00", "\x0a\x02\x12\x00", "\x0a\x00"} {
 		f.Add(byte(0), []byte(hostile), 1<<16)
@@ -195,7 +199,8 @@ func FuzzMessages(f *testing.F) {
 		s := all[int(kind)%len(all)]
 		got, want := s.empty(), s.generated.ProtoReflect().New().Interface()
 		var err error
-		const constant, perByte = 256 << 10, 2 * memoryPerByte // twice the decoder's memory limit, because a slice is reallocated as it grows
+		// Twice the decoder's memory limit, because a slice is reallocated as it grows.
+		const constant, perByte = 256 << 10, 2 * memoryPerByte
 		if took := allocated(func() { err = proto.Unmarshal(b, got) }); took > constant+perByte*uint64(len(b)) {
 			t.Errorf("%d bytes took %d bytes of memory", len(b), took)
 		}
@@ -220,8 +225,9 @@ func allocated(f func()) uint64 {
 	return after.TotalAlloc - before.TotalAlloc
 }
 
-// normalize makes a generated message comparable with this package's encoding. It adds the header and the entries'
-// times, which are always sent, and removes snapshot data, which travels in separate messages.
+// normalize makes a generated message comparable with this package's encoding. It adds the header
+// and the entries' times, which are always sent, and removes snapshot data, which travels in
+// separate messages.
 func normalize(m protoreflect.Message) {
 	m.Mutable(m.Descriptor().Fields().ByName("rpc_header"))
 	if r, ok := m.Interface().(*pb.InstallSnapshotRequest); ok {

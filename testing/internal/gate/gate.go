@@ -3,8 +3,8 @@ package gate
 
 import "sync"
 
-// Gate is a barrier that a test can open and shut. While the gate is shut, Pass blocks. The zero value is an open gate.
-// A Gate is safe for concurrent use.
+// Gate is a barrier that a test can open and shut. While the gate is shut, Pass blocks. The zero
+// value is an open gate. A Gate is safe for concurrent use.
 type Gate struct {
 	mu   sync.Mutex
 	shut chan struct{} // nil while the gate is open

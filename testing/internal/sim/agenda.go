@@ -15,8 +15,8 @@ type agendaItem struct {
 	do func()
 }
 
-// In schedules do to run after d. Functions due at the same time run in the order in which they were
-// scheduled.
+// In schedules do to run after d. Functions due at the same time run in the order in which they
+// were scheduled.
 func (a *Agenda) In(d time.Duration, do func()) {
 	at := time.Now().Add(d)
 	i := len(a.items)
@@ -26,8 +26,8 @@ func (a *Agenda) In(d time.Duration, do func()) {
 	a.items = slices.Insert(a.items, i, agendaItem{at, do})
 }
 
-// Until runs the scheduled functions as they become due. It returns at the given deadline, or as soon as the callback
-// returns true.
+// Until runs the scheduled functions as they become due. It returns at the given deadline, or as
+// soon as the callback returns true.
 func (a *Agenda) Until(end time.Time, enough func() bool) {
 	for !enough() {
 		if len(a.items) == 0 || a.items[0].at.After(end) {

@@ -13,8 +13,8 @@ import (
 // hungAfter is the real time after which a simulation prints a warning that it may be deadlocked.
 const hungAfter = 3 * time.Minute
 
-// RunBubble is like [synctest.Test], but returns an error instead of panicking or ending the calling
-// goroutine, so that the caller can still produce a report.
+// RunBubble is like [synctest.Test], but returns an error instead of panicking or ending the
+// calling goroutine, so that the caller can still produce a report.
 func RunBubble(t *testing.T, seed uint64, f func(*testing.T)) error {
 	defer time.AfterFunc(hungAfter, func() {
 		fmt.Fprintf(os.Stderr, "rafttest: the simulation of seed %d has taken %v; if it never ends, look for a mutex that is never unlocked, which stops virtual time\n",

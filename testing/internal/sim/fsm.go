@@ -10,16 +10,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// OwnEntry returns a deep copy of an entry. An FSM may modify and retain the copy, just as it may with the entries that
-// a real server passes to it.
+// OwnEntry returns a deep copy of an entry. An FSM may modify and retain the copy, just as it may
+// with the entries that a real server passes to it.
 func OwnEntry(e *raft.Log) *raft.Log {
 	own := *e
 	own.Data, own.Extensions = bytes.Clone(e.Data), bytes.Clone(e.Extensions)
 	return &own
 }
 
-// ApplyTo passes a copy of a log entry to fsm, through the method that a server would use, and returns the
-// response.
+// ApplyTo passes a copy of a log entry to fsm, through the method that a server would use, and
+// returns the response.
 func ApplyTo(fsm raft.FSM, e *raft.Log) any {
 	e = OwnEntry(e)
 	batching, ok := fsm.(raft.BatchingFSM)
@@ -54,15 +54,16 @@ func SameResult(a, b any) bool {
 	return reflect.DeepEqual(a, b)
 }
 
-// SameSnapshots reports whether two FSMs produce byte-identical snapshots. It returns false if either snapshot fails.
-// Simulations use it when the option SameState is not set.
+// SameSnapshots reports whether two FSMs produce byte-identical snapshots. It returns false if
+// either snapshot fails. Simulations use it when the option SameState is not set.
 func SameSnapshots(a, b raft.FSM) bool {
 	x, err := StateOf(a)
 	y, err2 := StateOf(b)
 	return errors.Join(err, err2) == nil && bytes.Equal(x, y)
 }
 
-// StatesApart describes how the state of a server's FSM differs from the state of an FSM that has replayed the log.
+// StatesApart describes how the state of a server's FSM differs from the state of an FSM that has
+// replayed the log.
 func StatesApart(fsm, replayed raft.FSM) string {
 	x, err := StateOf(fsm)
 	y, err2 := StateOf(replayed)

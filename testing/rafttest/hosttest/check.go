@@ -18,15 +18,17 @@ import (
 // This file has the checks at the end of a simulation of hosts.
 
 const (
-	// balanceWithin is how long the leaders may take to return to their preferred hosts. The limit is high because a
-	// leader backs off after several leadership transfers.
+	// balanceWithin is how long the leaders may take to return to their preferred hosts. The limit
+	// is high because a leader backs off after several leadership transfers.
 	balanceWithin = 20 * time.Minute
 
-	// quietTime is how long the leaders must remain unchanged after the clients have stopped and the faults have ended.
+	// quietTime is how long the leaders must remain unchanged after the clients have stopped and
+	// the faults have ended.
 	quietTime = 5 * time.Second
 )
 
-// checkEnd stops the clients and checks the states, the status, the leaders and the resources of the recovered hosts.
+// checkEnd stops the clients and checks the states, the status, the leaders and the resources of
+// the recovered hosts.
 func (f *fleet) checkEnd() {
 	for _, g := range f.groups {
 		g.endClients()
@@ -62,7 +64,8 @@ func firstError[T any](all []T, check func(T) error) error {
 	return nil
 }
 
-// terms returns the term of each group's leader. It leaves out a leader that was the target of a requested transfer.
+// terms returns the term of each group's leader. It leaves out a leader that was the target of a
+// requested transfer.
 func (f *fleet) terms() map[string]uint64 {
 	terms := map[string]uint64{}
 	for _, g := range f.groups {
@@ -116,8 +119,8 @@ func (g *simGroup) checkStates() {
 	}
 }
 
-// checkLeader returns nil if the group's leader is on the host with the highest leadership priority, or was the target
-// of a requested leadership transfer.
+// checkLeader returns nil if the group's leader is on the host with the highest leadership
+// priority, or was the target of a requested leadership transfer.
 func (g *simGroup) checkLeader() error {
 	leader, own := g.leader()
 	if leader == nil {
@@ -143,10 +146,12 @@ func (m *machine) checkStatus() error {
 	return nil
 }
 
-// checkResources returns an error if an idle host still uses some of its memory budget, or if its log holds too much
-// garbage.
+// checkResources returns an error if an idle host still uses some of its memory budget, or if its
+// log holds too much garbage.
 func (m *machine) checkResources() error {
-	const garbage = 16 * hostSegment // a generous allowance: the log keeps four segments, and each may exceed its size limit by one batch
+	// A generous allowance: the log keeps four segments, and each may exceed its size limit by one
+	// batch.
+	const garbage = 16 * hostSegment
 	p := m.running()
 	if held := private.BudgetOfHost(p.Host).InUse(); held != (budget.Use{}) {
 		return fmt.Errorf("%s is idle, but still uses %+v of its memory budget", m, held)
@@ -208,7 +213,8 @@ func (g *simGroup) checkHistory() {
 		f.fail(v.Property, "%s: %s", g, v.Detail)
 	}
 	for _, fsm := range replays {
-		_ = sim.CloseFSM(fsm) // the error is ignored: Close was already checked on the replicas' FSMs
+		// The error is ignored: Close was already checked on the replicas' FSMs.
+		_ = sim.CloseFSM(fsm)
 	}
 	for _, op := range ops {
 		switch {

@@ -22,8 +22,8 @@ const (
 	hostDir     = "/data"
 	minHostDisk = 8 << 20
 
-	// hostSegment is the size of a file of the shared log. It is small, so that even a short run fills and cleans up
-	// many files.
+	// hostSegment is the size of a file of the shared log. It is small, so that even a short run
+	// fills and cleans up many files.
 	hostSegment = 32 << 10
 
 	syncTime = time.Millisecond
@@ -77,7 +77,8 @@ func (d *hostDisk) remains() *crashtest.Disk {
 	return d.Restart()
 }
 
-// setTaken simulates another program that occupies the given number of bytes, or all free bytes if there are fewer.
+// setTaken simulates another program that occupies the given number of bytes, or all free bytes if
+// there are fewer.
 func (d *hostDisk) setTaken(bytes int) { d.SetRoom(max(d.size-d.Used()-bytes, 1)) }
 
 func (d *hostDisk) hangs() bool {
@@ -94,9 +95,9 @@ func (d *hostDisk) OpenReadWrite(name string) (vfs.File, error) {
 	return d.timed(name, d.Disk.OpenReadWrite)
 }
 
-// timed opens a file whose syncs may take virtual time. Only the syncs of the shared log are delayed. Delaying a sync
-// of the snapshot store could deadlock: that store holds a lock while it syncs, and virtual time stands still while
-// another goroutine waits for the lock.
+// timed opens a file whose syncs may take virtual time. Only the syncs of the shared log are
+// delayed. Delaying a sync of the snapshot store could deadlock: that store holds a lock while it
+// syncs, and virtual time stands still while another goroutine waits for the lock.
 func (d *hostDisk) timed(name string, open func(string) (vfs.File, error)) (vfs.File, error) {
 	f, err := open(name)
 	if err != nil || filepath.Dir(name) != layout.SharedLog(hostDir) {

@@ -19,19 +19,34 @@ import (
 
 // These faults exist only in [Simulate].
 const (
-	FaultLostDisk      rafttest.Fault = "lost disk"      // a host starts on an empty disk, and joins its groups again
-	FaultFlippedBit    rafttest.Fault = "flipped bit"    // a bit of the shared log flips while the host is down
-	FaultFlood         rafttest.Fault = "flood"          // all groups of a host get large commands at once
-	FaultReopen        rafttest.Fault = "reopen"         // one replica shuts down, and is opened again
-	FaultDrain         rafttest.Fault = "drain"          // a host hands over its leaderships, as with raftctl drain
-	FaultMove          rafttest.Fault = "move"           // a host joins a group, and another host leaves it
-	FaultDeletion      rafttest.Fault = "deletion"       // a group is deleted, and a new group is founded, often with the same name
-	FaultBackup        rafttest.Fault = "restore"        // a backup is taken, and restored a little later
-	FaultRefusedBackup rafttest.Fault = "refused backup" // the FSM refuses a backup, and loses its state in the attempt
+	// FaultLostDisk is a host starts on an empty disk, and joins its groups again.
+	FaultLostDisk rafttest.Fault = "lost disk"
+
+	// FaultFlippedBit is a bit of the shared log flips while the host is down.
+	FaultFlippedBit rafttest.Fault = "flipped bit"
+
+	FaultFlood  rafttest.Fault = "flood"  // all groups of a host get large commands at once
+	FaultReopen rafttest.Fault = "reopen" // one replica shuts down, and is opened again
+
+	// FaultDrain is a host hands over its leaderships, as with raftctl drain.
+	FaultDrain rafttest.Fault = "drain"
+
+	// FaultMove is a host joins a group, and another host leaves it.
+	FaultMove rafttest.Fault = "move"
+
+	// FaultDeletion is a group is deleted, and a new group is founded, often with the same name.
+	FaultDeletion rafttest.Fault = "deletion"
+
+	// FaultBackup is a backup is taken, and restored a little later.
+	FaultBackup rafttest.Fault = "restore"
+
+	// FaultRefusedBackup is the FSM refuses a backup, and loses its state in the attempt.
+	FaultRefusedBackup rafttest.Fault = "refused backup"
 )
 
-// AllFaults returns the kinds of faults that [Simulate] injects. The faults defined in package rafttest affect a whole
-// host here, except for FaultSlowFSM. FaultCrash kills a process. FaultWriteCrash and FaultPowerFailure cut the power.
+// AllFaults returns the kinds of faults that [Simulate] injects. The faults defined in package
+// rafttest affect a whole host here, except for FaultSlowFSM. FaultCrash kills a process.
+// FaultWriteCrash and FaultPowerFailure cut the power.
 func AllFaults() (all []rafttest.Fault) {
 	for _, k := range hostFaults {
 		all = append(all, k.fault)
@@ -39,8 +54,8 @@ func AllFaults() (all []rafttest.Fault) {
 	return all
 }
 
-// hostFault defines how, and how often, one kind of fault is injected. The function begin injects the fault and
-// records it with fleet.note, or does nothing if the fault is not possible now.
+// hostFault defines how, and how often, one kind of fault is injected. The function begin injects
+// the fault and records it with fleet.note, or does nothing if the fault is not possible now.
 type hostFault struct {
 	fault  rafttest.Fault
 	weight int
@@ -129,8 +144,8 @@ func (f *fleet) disconnect(in injection) {
 	in.machine.process.Load().port.Disconnect()
 }
 
-// longestHang is the time after which a disk or an FSM stops hanging by itself. The goroutine that injects faults
-// cannot always end the hang, because it may itself be blocked on that disk or FSM.
+// longestHang is the time after which a disk or an FSM stops hanging by itself. The goroutine that
+// injects faults cannot always end the hang, because it may itself be blocked on that disk or FSM.
 const longestHang = 20 * time.Second
 
 func (f *fleet) hangDisk(in injection) {
@@ -150,7 +165,8 @@ func (f *fleet) hangFSM(in injection) {
 	}
 }
 
-// fillDisk fills a host's disk, either completely or so that the free space is near one of the host's low-space thresholds.
+// fillDisk fills a host's disk, either completely or so that the free space is near one of the
+// host's low-space thresholds.
 func (f *fleet) fillDisk(in injection) {
 	m, p := in.machine, in.machine.process.Load()
 	if m.taken > 0 {
@@ -172,8 +188,8 @@ func (f *fleet) breakDisk(in injection) {
 	in.machine.process.Load().disk.isBroken.Store(true)
 }
 
-// loseData erases or damages a host's disk. It first waits until each group of that host has recovered from earlier
-// data losses.
+// loseData erases or damages a host's disk. It first waits until each group of that host has
+// recovered from earlier data losses.
 func (f *fleet) loseData(in injection) {
 	m := in.machine
 	isAtRisk := func(g *simGroup) bool { return slices.Contains(g.members, m) && (!g.isWhole || g.leaving != nil) }
@@ -217,7 +233,8 @@ func (f *fleet) failPower(in injection) {
 	for _, m := range in.group.members {
 		if p := m.running(); p != nil {
 			p.disk.opsToPowerCut.Store(1)
-			_, _ = p.disk.ReadDir(hostDir) // triggers the power cut now, without waiting for the host's next disk operation
+			// Triggers the power cut now, without waiting for the host's next disk operation.
+			_, _ = p.disk.ReadDir(hostDir)
 		}
 	}
 }
@@ -276,8 +293,8 @@ func (f *fleet) move(in injection) {
 	g.members, g.joining, g.leaving = append(g.members, to), to, in.machine
 }
 
-// delete deletes a group and creates a new group in its place. All replicas stop at once, so that the new group can
-// reuse the name.
+// delete deletes a group and creates a new group in its place. All replicas stop at once, so that
+// the new group can reuse the name.
 func (f *fleet) delete(in injection) {
 	g, name := in.group, in.group.name
 	f.note(in, g)
@@ -292,8 +309,8 @@ func (f *fleet) delete(in injection) {
 	f.groups[slices.Index(f.groups, g)] = f.found(name)
 }
 
-// restore takes a backup on one host, and restores it on the leader. The leader's host often has a power cut during
-// the restore.
+// restore takes a backup on one host, and restores it on the leader. The leader's host often has a
+// power cut during the restore.
 func (f *fleet) restore(in injection) {
 	g, source := in.group, in.machine.replica(in.group)
 	_, leader := g.leader()
@@ -319,8 +336,8 @@ func (f *fleet) restore(in injection) {
 	})
 }
 
-// restore restores a backup on the leader. It first records the operation in the history, and writes the operation's ID
-// into the backup's snapshot.
+// restore restores a backup on the leader. It first records the operation in the history, and
+// writes the operation's ID into the backup's snapshot.
 func (g *simGroup) restore(leader *simReplica, backup *bytes.Buffer, isRefused bool) {
 	var state []byte
 	old, err := archive.NewReader(backup)

@@ -17,19 +17,20 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file wraps the caller's FSM on simulated hosts. Each command carries the ID of its client operation, and each
-// snapshot carries the ID of the last operation that it contains. The ID of the last applied operation, called the
-// mark, identifies an FSM's state. The wrapper removes the IDs before the caller's FSM sees the data.
+// This file wraps the caller's FSM on simulated hosts. Each command carries the ID of its client
+// operation, and each snapshot carries the ID of the last operation that it contains. The ID of the
+// last applied operation, called the mark, identifies an FSM's state. The wrapper removes the IDs
+// before the caller's FSM sees the data.
 
-// wrapCommand returns the data of a write's log entry: the operation's ID, the length of the command, the command, and
-// padding.
+// wrapCommand returns the data of a write's log entry: the operation's ID, the length of the
+// command, the command, and padding.
 func wrapCommand(op *rafttest.Operation, padding int) []byte {
 	data := binary.BigEndian.AppendUint32(op.Extensions(), uint32(len(op.Command)))
 	return append(append(data, op.Command...), make([]byte, padding)...)
 }
 
-// unwrapCommand reverses wrapCommand: the returned entry has the caller's command as Data, and the operation's ID as
-// Extensions.
+// unwrapCommand reverses wrapCommand: the returned entry has the caller's command as Data, and the
+// operation's ID as Extensions.
 func unwrapCommand(e raft.Log) raft.Log {
 	size := binary.BigEndian.Uint32(e.Data[markBytes:])
 	e.Extensions, e.Data = bytes.Clone(e.Data[:markBytes]), bytes.Clone(e.Data[markBytes+4:][:size])
@@ -39,18 +40,20 @@ func unwrapCommand(e raft.Log) raft.Log {
 const (
 	markBytes = 8
 
-	// refusedMark is a special operation ID. Every FSM refuses to restore a snapshot that carries refusedMark. After the
-	// failed restore, the FSM records refusedMark as the ID of its last operation.
+	// refusedMark is a special operation ID. Every FSM refuses to restore a snapshot that carries
+	// refusedMark. After the failed restore, the FSM records refusedMark as the ID of its last
+	// operation.
 	refusedMark = math.MaxUint64
 
-	// restoreTime is how long Restore waits before it changes the state, so that faults can occur during a restore.
+	// restoreTime is how long Restore waits before it changes the state, so that faults can occur
+	// during a restore.
 	restoreTime = 50 * time.Millisecond
 )
 
 var errRefusedBackup = errors.New("the simulation has made this backup unusable")
 
-// markedState is the caller's FSM together with the ID of the last operation applied to it. Its Apply method can
-// replay the entries that [ledger.log] returns.
+// markedState is the caller's FSM together with the ID of the last operation applied to it. Its
+// Apply method can replay the entries that [ledger.log] returns.
 type markedState struct {
 	raft.FSM
 	last uint64 // the operation ID of the last write or restore; 0 at first
@@ -58,14 +61,19 @@ type markedState struct {
 
 // markedRead is the result of a read.
 type markedRead struct {
-	After  uint64 // the ID of the last write or restore that the FSM had applied at the time of the read
+	// After is the ID of the last write or restore that the FSM had applied at the time of the
+	// read.
+	After uint64
+
 	Result any
 }
 
-// restoreEntry is the log type of a synthetic entry that represents the restore of a backup. The entry's Data is the snapshot.
+// restoreEntry is the log type of a synthetic entry that represents the restore of a backup. The
+// entry's Data is the snapshot.
 const restoreEntry = raft.LogBarrier
 
-// Apply applies an entry that unwrapCommand has returned. For an entry of type restoreEntry it restores the snapshot instead.
+// Apply applies an entry that unwrapCommand has returned. For an entry of type restoreEntry it
+// restores the snapshot instead.
 func (s *markedState) Apply(e *raft.Log) any {
 	if s.last = sim.OperationID(e.Extensions); e.Type == restoreEntry {
 		return s.FSM.Restore(io.NopCloser(bytes.NewReader(e.Data)))
@@ -118,7 +126,8 @@ func (f *markedFSM) Snapshot() (raft.FSMSnapshot, error) {
 	return markedSnapshot{snapshot, f.state.last}, err
 }
 
-// forNode returns the FSM to pass to a node. The result implements raft.ComparableFSM if the caller's FSM does.
+// forNode returns the FSM to pass to a node. The result implements raft.ComparableFSM if the
+// caller's FSM does.
 func (f *markedFSM) forNode() raft.FSM {
 	if user, ok := f.state.FSM.(raft.ComparableFSM); ok {
 		return comparableMarkedFSM{f, user}
@@ -140,8 +149,8 @@ func (f comparableMarkedFSM) Digest() (string, func(context.Context) ([]byte, er
 	return f.user.Digest()
 }
 
-// close closes the FSM of a replica that has stopped. It fails the simulation if the replica's last comparison of
-// state digests found that the replicas differ.
+// close closes the FSM of a replica that has stopped. It fails the simulation if the replica's last
+// comparison of state digests found that the replicas differ.
 func (r *simReplica) close() {
 	if c := r.Status().Comparison; c != nil && len(c.Equal) > 1 {
 		r.fsm.group.fleet.fail(sim.DifferentDigests, "at entry %d the replicas of %s have different digests; the sets of equal replicas are %v", c.Index, r.fsm.group, c.Equal)

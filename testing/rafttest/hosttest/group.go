@@ -14,7 +14,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file simulates one Raft group: its members, its clients, and the moves of its replicas from host to host.
+// This file simulates one Raft group: its members, its clients, and the moves of its replicas from
+// host to host.
 
 // simGroup is one simulated Raft group, from its creation to its deletion.
 type simGroup struct {
@@ -27,10 +28,15 @@ type simGroup struct {
 
 	// Owned by the goroutine that injects faults.
 	members          []*machine
-	joining, leaving *machine          // the hosts that a replica is moving to and from; each becomes nil once it has joined or left
-	chosen           map[*machine]bool // the hosts to which a caller has asked to transfer the leadership
-	isFounded        bool              // all initial members have become voters
-	isWhole          bool              // all members have become voters, and none has lost data since
+	joining, leaving *machine // the hosts that a replica is moving to and from; each becomes nil once it has joined or left
+
+	// chosen is the hosts to which a caller has asked to transfer the leadership.
+	chosen map[*machine]bool
+
+	isFounded bool // all initial members have become voters
+
+	// isWhole is true if all members have become voters, and none has lost data since.
+	isWhole bool
 }
 
 const clientsPerGroup = 2
@@ -60,8 +66,8 @@ func (g *simGroup) addresses() (all []string) {
 	return all
 }
 
-// runClient sends reads and writes to random hosts that run the group, including former members. Occasional long pauses
-// let the group become idle.
+// runClient sends reads and writes to random hosts that run the group, including former members.
+// Occasional long pauses let the group become idle.
 func (g *simGroup) runClient(ctx context.Context, rng *rand.Rand, client int) {
 	for {
 		pause := sim.Around(rng, g.fleet.opts.Pace)
@@ -87,7 +93,8 @@ func (g *simGroup) runClient(ctx context.Context, rng *rand.Rand, client int) {
 	}
 }
 
-// write proposes a command. The padding enlarges the entry, so that the log and the host's memory budget fill up.
+// write proposes a command. The padding enlarges the entry, so that the log and the host's memory
+// budget fill up.
 func (g *simGroup) write(ctx context.Context, r *simReplica, rng *rand.Rand, client, padding int) error {
 	op := g.history.Begin(rafttest.Operation{Client: client, Server: r.fsm.server, Command: g.fleet.opts.Command(rng, g.name)})
 	result, index, err := r.Propose(ctx, wrapCommand(op, padding))
@@ -112,8 +119,8 @@ func (g *simGroup) read(ctx context.Context, r *simReplica, rng *rand.Rand, clie
 
 var errProcessEnded = errors.New("the process has ended")
 
-// end records the result of a call. If the replica's process has ended, the outcome counts as unknown, because a real
-// client would not have received the response.
+// end records the result of a call. If the replica's process has ended, the outcome counts as
+// unknown, because a real client would not have received the response.
 func (g *simGroup) end(op *rafttest.Operation, r *simReplica, result any, index uint64, err error) {
 	if r.process.hasEnded() {
 		err = errProcessEnded
@@ -133,7 +140,8 @@ func (g *simGroup) leader() (*machine, *simReplica) {
 	return nil, nil
 }
 
-// advanceMove continues moving a replica between hosts: once the new host is a voter, it removes the old host from the group.
+// advanceMove continues moving a replica between hosts: once the new host is a voter, it removes
+// the old host from the group.
 func (g *simGroup) advanceMove() {
 	if m := g.joining; m != nil {
 		r := m.replica(g)
@@ -155,7 +163,8 @@ func (g *simGroup) advanceMove() {
 	}
 }
 
-// checkWhole returns nil if every member serves reads and has a configuration in which all members are voters.
+// checkWhole returns nil if every member serves reads and has a configuration in which all members
+// are voters.
 func (g *simGroup) checkWhole() error {
 	if g.leaving != nil {
 		return fmt.Errorf("%s has not finished its move from %s%s", g, g.leaving, g.describe())

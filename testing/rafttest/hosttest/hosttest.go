@@ -1,5 +1,6 @@
-// Package hosttest tests a service with many Raft groups. [Simulate] runs the service's FSMs on several hosts of package
-// raftgroups in virtual time, injects faults, and checks the results. Package rafttest simulates a single cluster.
+// Package hosttest tests a service with many Raft groups. [Simulate] runs the service's FSMs on
+// several hosts of package raftgroups in virtual time, injects faults, and checks the results.
+// Package rafttest simulates a single cluster.
 package hosttest
 
 import (
@@ -19,30 +20,39 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// Options configures [Simulate]. NewFSM and Command are required. The callbacks are called from many goroutines. They
-// get the name of a group: "g1", "g2" and so on. A group that replaces the deleted group "g1" either reuses that name
-// or gets a suffix, as in "g1.2".
+// Options configures [Simulate]. NewFSM and Command are required. The callbacks are called from
+// many goroutines. They get the name of a group: "g1", "g2" and so on. A group that replaces the
+// deleted group "g1" either reuses that name or gets a suffix, as in "g1.2".
 type Options struct {
-	// Seed determines the hosts' settings, the faults and the commands, but not the order of simultaneous events.
+	// Seed determines the hosts' settings, the faults and the commands, but not the order of
+	// simultaneous events.
 	Seed uint64
 
-	Hosts    int           // the number of hosts: at least 3, and 5 by default
-	Groups   int           // the number of groups, 3 by default; each runs on three hosts, and on four during a move
-	Duration time.Duration // how long faults are injected, in virtual time; a minute by default
-	Pace     time.Duration // the average time between the calls of each of a group's two clients; a second by default
-	DiskSize int           // the size of each host's disk in bytes; 32 MiB by default
+	Hosts int // the number of hosts: at least 3, and 5 by default
 
-	// NewFSM makes an empty FSM at every start of a replica. The FSM receives only commands, one at a time. An FSM that is
-	// an [io.Closer] is closed after its last use. SameState compares two FSMs. If SameState is nil, equal states must
-	// produce identical snapshots.
+	// Groups is the number of groups, 3 by default; each runs on three hosts, and on four during a
+	// move.
+	Groups int
+
+	Duration time.Duration // how long faults are injected, in virtual time; a minute by default
+
+	// Pace is the average time between the calls of each of a group's two clients; a second by
+	// default.
+	Pace time.Duration
+
+	DiskSize int // the size of each host's disk in bytes; 32 MiB by default
+
+	// NewFSM makes an empty FSM at every start of a replica. The FSM receives only commands, one at
+	// a time. An FSM that is an [io.Closer] is closed after its last use. SameState compares two
+	// FSMs. If SameState is nil, equal states must produce identical snapshots.
 	NewFSM    func(group string) raft.FSM
 	SameState func(a, b raft.FSM) bool
 
 	// Command returns a random command.
 	Command func(rng *rand.Rand, group string) []byte
 
-	// Query returns a random query, and Read answers it from an FSM. If both are nil, a read checks only which commands
-	// the FSM has applied.
+	// Query returns a random query, and Read answers it from an FSM. If both are nil, a read checks
+	// only which commands the FSM has applied.
 	Query func(rng *rand.Rand, group string) any
 	Read  func(fsm raft.FSM, query any) any
 
@@ -52,12 +62,13 @@ type Options struct {
 	// Faults selects the kinds of faults to inject, from among [AllFaults].
 	Faults rafttest.Faults
 
-	// SettleWithin is the time limit for recovery after all faults have ended. Within this time, every replica must be a
-	// voter and serve reads. The default is two minutes.
+	// SettleWithin is the time limit for recovery after all faults have ended. Within this time,
+	// every replica must be a voter and serve reads. The default is two minutes.
 	SettleWithin time.Duration
 
-	// Configure adjusts a host's configuration at each start. It must not change ID, Dir or Stream. The
-	// configuration's Tune function is already set: it gives the nodes the random settings derived from the seed.
+	// Configure adjusts a host's configuration at each start. It must not change ID, Dir or Stream.
+	// The configuration's Tune function is already set: it gives the nodes the random settings
+	// derived from the seed.
 	Configure func(*raftgroups.Config)
 
 	// Logger receives the hosts' logs; nil discards them.
@@ -78,20 +89,23 @@ type Report struct {
 	Writes, Reads, Restores int
 }
 
-// Simulate runs the caller's FSMs on hosts of package raftgroups in virtual time. The hosts use their real shared log
-// and transport, on simulated disks and a simulated network. Simulate injects random faults, derived from the seed, and
-// handles the failures as a real service should, for example by restarting hosts. When all faults have ended, it checks
-// that
+// Simulate runs the caller's FSMs on hosts of package raftgroups in virtual time. The hosts use
+// their real shared log and transport, on simulated disks and a simulated network. Simulate injects
+// random faults, derived from the seed, and handles the failures as a real service should, for
+// example by restarting hosts. When all faults have ended, it checks that
 //
-//   - each group's writes, reads and restores are linearizable (see [rafttest.Model.Check]), and its replicas have the same state;
-//   - each replica is a voter and serves reads within SettleWithin, and no replica has stopped unless a fault explains it;
+//   - each group's writes, reads and restores are linearizable (see [rafttest.Model.Check]), and
+//     its replicas have the same state;
+//   - each replica is a voter and serves reads within SettleWithin, and no replica has stopped
+//     unless a fault explains it;
 //   - the leader of each group returns to its preferred host, and stays there;
-//   - each host reports no problems, knows which groups it is a member of, has released all of its memory budget, and
-//     has removed obsolete entries from its log.
+//   - each host reports no problems, knows which groups it is a member of, has released all of its
+//     memory budget, and has removed obsolete entries from its log.
 //
-// If a check fails, Simulate fails t with the seed and the faults. It always returns the report. With the defaults it
-// takes less than a second. It may be called from parallel tests, but not inside a synctest bubble. Simulate creates its
-// own bubble, so the FSMs and callbacks must not wait for anything outside that bubble. They must not sleep either.
+// If a check fails, Simulate fails t with the seed and the faults. It always returns the report.
+// With the defaults it takes less than a second. It may be called from parallel tests, but not
+// inside a synctest bubble. Simulate creates its own bubble, so the FSMs and callbacks must not
+// wait for anything outside that bubble. They must not sleep either.
 func Simulate(t *testing.T, opts Options) *Report {
 	t.Helper()
 	report, err := SimulateWithErr(t, opts)
@@ -101,7 +115,8 @@ func Simulate(t *testing.T, opts Options) *Report {
 	return report
 }
 
-// SimulateWithErr is like [Simulate], but returns an error instead of failing t, as [rafttest.SimulateWithErr] does.
+// SimulateWithErr is like [Simulate], but returns an error instead of failing t, as
+// [rafttest.SimulateWithErr] does.
 func SimulateWithErr(t *testing.T, opts Options) (*Report, error) {
 	t.Helper()
 	report := &Report{Seed: opts.Seed, Faults: map[rafttest.Fault]int{}}

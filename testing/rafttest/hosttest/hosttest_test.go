@@ -68,8 +68,8 @@ func TestHostsUnderFaults(t *testing.T) {
 	}
 }
 
-// A replica that is shut down while its disk hangs cannot be opened until the write returns. The simulation must
-// recognize the error of Open as a result of the hang.
+// A replica that is shut down while its disk hangs cannot be opened until the write returns. The
+// simulation must recognize the error of Open as a result of the hang.
 func TestHostsReopenAfterAHang(t *testing.T) {
 	opts, _ := tallyOptions(rafttest.FaultHungDisk, FaultReopen)
 	opts.Faults.Every = 300 * time.Millisecond
@@ -130,14 +130,17 @@ func TestHostsRefuseOptions(t *testing.T) {
 	}
 }
 
-// The ledger places a restore between two writes in the order of operations. The linearizability check rejects
-// histories that contradict this order. Operation 1 is a write at index 5, operation 2 is the restore, and operation 3
-// is a write at index 9.
+// The ledger places a restore between two writes in the order of operations. The linearizability
+// check rejects histories that contradict this order. Operation 1 is a write at index 5, operation
+// 2 is the restore, and operation 3 is a write at index 9.
 func TestLedgerOrdersRestores(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
 		restore rafttest.Outcome
-		after   uint64 // the ID of the operation that the FSM had applied just before the second write
+
+		// after is the ID of the operation that the FSM had applied just before the second write.
+		after uint64
+
 		finding string
 	}{
 		{"a restore that succeeds", rafttest.Done, 2, ""},

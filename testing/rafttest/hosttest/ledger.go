@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file merges the commands that the replicas of a group have applied into one log. The group's history is checked
-// against that log.
+// This file merges the commands that the replicas of a group have applied into one log. The group's
+// history is checked against that log.
 
 // ledger records every command that any replica of a group has applied.
 type ledger struct {
@@ -23,8 +23,11 @@ type ledger struct {
 
 // ledgerLine records a log entry as it was applied by the first replica to reach its index.
 type ledgerLine struct {
-	entry  raft.Log // the entry as unwrapCommand returns it
-	after  uint64   // the ID of the last write or restore that the FSM had applied before this entry
+	entry raft.Log // the entry as unwrapCommand returns it
+
+	// after is the ID of the last write or restore that the FSM had applied before this entry.
+	after uint64
+
 	server raft.ServerID
 }
 
@@ -32,8 +35,8 @@ func (l ledgerLine) String() string {
 	return fmt.Sprintf("%s has applied operation #%d at index %d after operation #%d", l.server, sim.OperationID(l.entry.Extensions), l.entry.Index, l.after)
 }
 
-// add records a command that a replica applies. It returns an error if another replica has applied a different command
-// at that index, or has applied the command after a different operation.
+// add records a command that a replica applies. It returns an error if another replica has applied
+// a different command at that index, or has applied the command after a different operation.
 func (l *ledger) add(line ledgerLine) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -46,13 +49,15 @@ func (l *ledger) add(line ledgerLine) error {
 	return nil
 }
 
-// viaRestore is the value of Operation.Via for the restore of a backup. The Command of such an operation is the snapshot.
+// viaRestore is the value of Operation.Via for the restore of a backup. The Command of such an
+// operation is the snapshot.
 const viaRestore = "RestoreBackup"
 
-// log returns, in order, the commands and the backup restores that have taken effect. A restore has taken effect if its
-// call succeeded, or if a command or a read has seen the restored state. Restores do not overlap, so they take effect
-// in the order of their calls. Each restore leaves a gap in the log indexes. In the result, the restore appears as an
-// entry with an index in that gap. That index is also stored in the Index field of the restore's element of ops.
+// log returns, in order, the commands and the backup restores that have taken effect. A restore has
+// taken effect if its call succeeded, or if a command or a read has seen the restored state.
+// Restores do not overlap, so they take effect in the order of their calls. Each restore leaves a
+// gap in the log indexes. In the result, the restore appears as an entry with an index in that gap.
+// That index is also stored in the Index field of the restore's element of ops.
 func (l *ledger) log(ops []rafttest.Operation) (log []raft.Log, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -20,10 +20,11 @@ import (
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
-// This file simulates the application that runs on each host. The application follows docs/groups.md, so any failure
-// is a bug of the library or of the FSM.
+// This file simulates the application that runs on each host. The application follows
+// docs/groups.md, so any failure is a bug of the library or of the FSM.
 
-// machine is a simulated host, with the state that survives restarts of its process. Its ID is also its address.
+// machine is a simulated host, with the state that survives restarts of its process. Its ID is also
+// its address.
 type machine struct {
 	fleet   *fleet
 	id      string
@@ -85,7 +86,8 @@ func (m *machine) replica(g *simGroup) *simReplica {
 	return nil
 }
 
-// start starts a process on the machine. A failure is tolerated only if the disk is full or damaged.
+// start starts a process on the machine. A failure is tolerated only if the disk is full or
+// damaged.
 func (m *machine) start() {
 	f, port := m.fleet, m.fleet.network.Listen(m.id)
 	p := &process{port: port, wasFull: m.taken > 0}
@@ -161,8 +163,8 @@ func (m *machine) shutDown() {
 	}
 }
 
-// expect checks the error from the named call, and returns true if it is nil. If there is an error that no injected
-// fault explains, expect fails the simulation.
+// expect checks the error from the named call, and returns true if it is nil. If there is an error
+// that no injected fault explains, expect fails the simulation.
 func (m *machine) expect(p *process, err error, call string) bool {
 	if err != nil && !p.hasCause() && !(p.hasHung && isHang(err)) {
 		m.fleet.fail(failedCall, "%s on %s: %v", call, m, err)
@@ -172,15 +174,16 @@ func (m *machine) expect(p *process, err error, call string) bool {
 	return err == nil
 }
 
-// isHang reports whether err says that Shutdown gave up waiting for work that hangs, or that such work keeps a group
-// from being opened.
+// isHang reports whether err says that Shutdown gave up waiting for work that hangs, or that such
+// work keeps a group from being opened.
 func isHang(err error) bool { return strings.Contains(err.Error(), " hang") }
 
-// hasCause reports whether an injected fault explains a failure: the process has ended, or its disk is broken or has been
-// full.
+// hasCause reports whether an injected fault explains a failure: the process has ended, or its disk
+// is broken or has been full.
 func (p *process) hasCause() bool { return p.hasEnded() || p.wasFull || p.disk.isBroken.Load() }
 
-// heal cancels a scheduled power cut, kills a process whose disk has failed, and lets the next process start at once.
+// heal cancels a scheduled power cut, kills a process whose disk has failed, and lets the next
+// process start at once.
 func (m *machine) heal() {
 	if p := m.process.Load(); p != nil {
 		p.disk.opsToPowerCut.Store(0)
@@ -191,7 +194,8 @@ func (m *machine) heal() {
 	m.startAt = time.Time{}
 }
 
-// tend restarts the process when the restart is due, and opens and removes replicas to match the groups' members.
+// tend restarts the process when the restart is due, and opens and removes replicas to match the
+// groups' members.
 func (m *machine) tend() {
 	switch p := m.process.Load(); {
 	case p == nil && !time.Now().Before(m.startAt):
@@ -223,8 +227,9 @@ func (m *machine) tendReplicas(p *process) {
 	}
 }
 
-// checkReplicas forgets the replicas that have stopped by themselves. A replica may stop only because of a disk fault,
-// because its FSM has refused a snapshot, or because the replica has been moved to another host.
+// checkReplicas forgets the replicas that have stopped by themselves. A replica may stop only
+// because of a disk fault, because its FSM has refused a snapshot, or because the replica has been
+// moved to another host.
 func (m *machine) checkReplicas(p *process) {
 	for key, value := range p.replicas.Range {
 		g, r := key.(*simGroup), value.(*simReplica)
@@ -239,8 +244,9 @@ func (m *machine) checkReplicas(p *process) {
 	}
 }
 
-// open starts the machine's replica of a group. A host with stored state reopens the replica. A host without state
-// joins the group if the group is known to exist, and otherwise passes the initial members to Open.
+// open starts the machine's replica of a group. A host with stored state reopens the replica. A
+// host without state joins the group if the group is known to exist, and otherwise passes the
+// initial members to Open.
 func (m *machine) open(p *process, g *simGroup) {
 	start, list := p.Open, g.addresses()
 	switch isStored := slices.Contains(p.Groups(), g.name); {
@@ -268,13 +274,15 @@ func (m *machine) open(p *process, g *simGroup) {
 func (m *machine) close(g *simGroup) {
 	if p := m.process.Load(); p != nil {
 		if r, ok := p.replicas.LoadAndDelete(g); ok {
-			_ = within(0, r.(*simReplica).Shutdown) // the error is ignored, because checkReplicas reports replicas that fail unexpectedly
+			// The error is ignored, because checkReplicas reports replicas that fail unexpectedly.
+			_ = within(0, r.(*simReplica).Shutdown)
 			r.(*simReplica).close()
 		}
 	}
 }
 
-// drop stops a replica, and schedules the removal of its data. Sometimes the power fails during the removal.
+// drop stops a replica, and schedules the removal of its data. Sometimes the power fails during the
+// removal.
 func (m *machine) drop(g *simGroup) {
 	m.close(g)
 	m.unwanted[g.name] = true

@@ -13,10 +13,11 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file runs a simulation of hosts: it starts the hosts, injects random faults, ends the faults, and records these
-// actions.
+// This file runs a simulation of hosts: it starts the hosts, injects random faults, ends the
+// faults, and records these actions.
 
-// fleet is one simulation of hosts. One goroutine, the driver, injects the faults and acts as the service on every host.
+// fleet is one simulation of hosts. One goroutine, the driver, injects the faults and acts as the
+// service on every host.
 type fleet struct {
 	opts    Options
 	began   time.Time
@@ -81,7 +82,8 @@ func (f *fleet) play() {
 	for _, m := range f.hosts {
 		m.start()
 	}
-	if f.rng.IntN(2) == 0 && !f.settle() { // half of the runs do not wait, so that faults occur while the groups are being created
+	// Half of the runs do not wait, so that faults occur while the groups are being created.
+	if f.rng.IntN(2) == 0 && !f.settle() {
 		return
 	}
 	f.scheduleFaults()
@@ -93,8 +95,8 @@ func (f *fleet) play() {
 	}
 }
 
-// every schedules a function to run repeatedly on the goroutine that injects faults. The average pause between runs is
-// d.
+// every schedules a function to run repeatedly on the goroutine that injects faults. The average
+// pause between runs is d.
 func (f *fleet) every(d time.Duration, do func()) {
 	f.agenda.In(sim.Around(f.rng, d), func() {
 		do()
@@ -122,8 +124,8 @@ func (f *fleet) scheduleFaults() {
 	})
 }
 
-// later schedules a call of end, the function that ends a fault. The call happens after a random time, or when the
-// simulation ends all faults.
+// later schedules a call of end, the function that ends a fault. The call happens after a random
+// time, or when the simulation ends all faults.
 func (f *fleet) later(in injection, end func()) {
 	once := sync.OnceFunc(func() {
 		f.tell("end of %s at %s", in.fault, in.machine.id)
@@ -133,8 +135,8 @@ func (f *fleet) later(in injection, end func()) {
 	f.agenda.In(sim.Around(f.rng, sim.Pick(f.rng, 300*time.Millisecond, 3*time.Second, 10*time.Second)), once)
 }
 
-// tend does the work of each host's application: it restarts processes, opens and removes replicas, and continues
-// moving replicas between hosts.
+// tend does the work of each host's application: it restarts processes, opens and removes replicas,
+// and continues moving replicas between hosts.
 func (f *fleet) tend() {
 	for _, m := range f.hosts {
 		m.tend()
@@ -154,7 +156,8 @@ func (f *fleet) heal() {
 	}
 }
 
-// settle ends all faults, and reports whether every replica is a voter and serves reads within SettleWithin.
+// settle ends all faults, and reports whether every replica is a voter and serves reads within
+// SettleWithin.
 func (f *fleet) settle() bool {
 	f.tell("waiting for all replicas")
 	f.isHealing = true
@@ -171,8 +174,8 @@ func (f *fleet) settle() bool {
 	})
 }
 
-// await calls the function obstacle repeatedly until it returns nil. If that takes longer than limit, await reports a
-// violation of the given property.
+// await calls the function obstacle repeatedly until it returns nil. If that takes longer than
+// limit, await reports a violation of the given property.
 func (f *fleet) await(limit, pause time.Duration, property string, obstacle func() error) bool {
 	for deadline := time.Now().Add(limit); !f.hasFailed(); time.Sleep(pause) {
 		err := obstacle()

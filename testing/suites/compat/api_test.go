@@ -13,9 +13,9 @@ import (
 	"golang.org/x/tools/go/packages"
 )
 
-// TestAPI checks that this library has the whole API of hashicorp/raft v1.8.0, also with the build tag
-// hashicorpmetrics, and that rafttest has that release's test helpers. The expected API is listed in files, one
-// item per line. Additional API is allowed.
+// TestAPI checks that this library has the whole API of hashicorp/raft v1.8.0, also with the build
+// tag hashicorpmetrics, and that rafttest has that release's test helpers. The expected API is
+// listed in files, one item per line. Additional API is allowed.
 //
 // The format is that of the api/*.txt files in Go's repository, with these differences. Types
 // from outside the standard library carry their import path, and the package's own types carry
@@ -45,8 +45,8 @@ func TestAPI(t *testing.T) {
 	}
 }
 
-// rafttestNames translates the names in rafttest's API to those in hashicorp/raft's. In hashicorp/raft the test helpers
-// are in package raft, and the cluster type is unexported.
+// rafttestNames translates the names in rafttest's API to those in hashicorp/raft's. In
+// hashicorp/raft the test helpers are in package raft, and the cluster type is unexported.
 var rafttestNames = strings.NewReplacer(
 	"pkg rafttest,", "pkg raft,",
 	"github.com/hashicorp/raft.", "",

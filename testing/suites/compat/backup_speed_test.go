@@ -22,9 +22,10 @@ import (
 
 var stateMiB = flag.Int("state-mib", 8, "the size of the state in BenchmarkBackup")
 
-// BenchmarkBackup times whole backups and restores of one server, with this library and with raft-snapshot. The
-// time of a backup includes taking the snapshot and writing the archive to a file. The FSM only copies bytes, so a
-// real FSM would add its own time to the results of both libraries.
+// BenchmarkBackup times whole backups and restores of one server, with this library and with
+// raft-snapshot. The time of a backup includes taking the snapshot and writing the archive to a
+// file. The FSM only copies bytes, so a real FSM would add its own time to the results of both
+// libraries.
 func BenchmarkBackup(b *testing.B) {
 	fsm, dir := &blobFSM{state: records(*stateMiB << 20)}, b.TempDir()
 	node, err := raftnode.Open(raftnode.Config{Dir: filepath.Join(dir, "node"), Logger: slog.New(slog.DiscardHandler)}, fsm)
@@ -36,7 +37,8 @@ func BenchmarkBackup(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			b.SetBytes(int64(len(fsm.state)))
 			for b.Loop() {
-				_, _, err := node.Propose(b.Context(), nil) // so that the next snapshot is a new one
+				// So that the next snapshot is a new one.
+				_, _, err := node.Propose(b.Context(), nil)
 				f, openErr := os.OpenFile(filepath.Join(dir, archive), flags, 0o600)
 				if err := errors.Join(err, openErr); err != nil {
 					b.Fatal(err)
@@ -62,7 +64,8 @@ func BenchmarkBackup(b *testing.B) {
 	run("snapshot.Restore", "theirs", os.O_RDONLY, func(f *os.File) error { return snapshot.Restore(quiet, f, node.Raft) })
 }
 
-// records returns lines of JSON as a service might store them: fixed names, common words, numbers, times and random IDs.
+// records returns lines of JSON as a service might store them: fixed names, common words, numbers,
+// times and random IDs.
 func records(size int) []byte {
 	random := rand.New(rand.NewPCG(1, 2))
 	words := make([]string, 4096)

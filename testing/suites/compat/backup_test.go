@@ -13,7 +13,8 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This library and raft-snapshot can restore each other's archives, although this library's have more metadata.
+// This library and raft-snapshot can restore each other's archives, although this library's have
+// more metadata.
 func TestBackupsOfRaftSnapshot(t *testing.T) {
 	check := func(err error) {
 		t.Helper()

@@ -33,11 +33,13 @@ const (
 	// This deviation is harmless, because this library never reads below FirstIndex.
 	keptSegment = "raft-wal still returns the entries of a deleted prefix until their segment is removed"
 
-	// This deviation is harmless, because a leader whose GetLog fails sends the entry at its next attempt.
+	// This deviation is harmless, because a leader whose GetLog fails sends the entry at its next
+	// attempt.
 	closedSegment = "raft-wal may close the segment that GetLog reads from when a prefix is deleted"
 
-	// This deviation matters with raft-wal v0.4.0. After a server has truncated a conflicting suffix, it must not be
-	// restarted until a snapshot or a full segment has replaced the truncated segment.
+	// This deviation matters with raft-wal v0.4.0. After a server has truncated a conflicting
+	// suffix, it must not be restarted until a snapshot or a full segment has replaced the
+	// truncated segment.
 	lostSegment = "v0.4.0 does not seal the segment that it cuts a suffix from, and after a restart can't read the rest of it"
 )
 

@@ -41,7 +41,8 @@ func TestGettingStarted(t *testing.T) {
 	bash.Env = append(os.Environ(), "GOWORK=off", "GOFLAGS="+os.Getenv("GOFLAGS")+" -mod=mod")
 	bash.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	bash.Cancel = func() error { return syscall.Kill(-bash.Process.Pid, syscall.SIGKILL) }
-	output, err := os.Create(filepath.Join(t.TempDir(), "output")) // use a file: the background servers would keep a pipe open, and Run would not return
+	// Use a file: the background servers would keep a pipe open, and Run would not return.
+	output, err := os.Create(filepath.Join(t.TempDir(), "output"))
 	if err != nil {
 		t.Fatal(err)
 	}

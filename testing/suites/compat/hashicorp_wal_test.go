@@ -39,8 +39,8 @@ func openConsulWAL(dir string) (_ store, err error) {
 	return w, err
 }
 
-// consulServer starts a server, writes 40 commands, and stops the server. It takes a snapshot after the first 10
-// commands. It returns the server's directory and the commands.
+// consulServer starts a server, writes 40 commands, and stops the server. It takes a snapshot after
+// the first 10 commands. It returns the server's directory and the commands.
 func consulServer(t *testing.T) (dir string, commands []string) {
 	svc := newService(t, 1, openConsulWAL)
 	svc.start(t)
@@ -67,8 +67,8 @@ func raftctl(t *testing.T, args ...string) (exit int, text string) {
 	return exit, string(b)
 }
 
-// raftnode refuses to open a directory that hashicorp/raft-wal has written, and its error recommends raftwal.Move.
-// After the move, raftnode opens the directory and finds every write.
+// raftnode refuses to open a directory that hashicorp/raft-wal has written, and its error
+// recommends raftwal.Move. After the move, raftnode opens the directory and finds every write.
 func TestHashicorpWALIsTakenOver(t *testing.T) {
 	dir, commands := consulServer(t)
 	config, fsm := raftnode.Config{Dir: dir, ID: "n0", Logger: slog.New(slog.DiscardHandler)}, new(listFSM)
@@ -88,8 +88,9 @@ func TestHashicorpWALIsTakenOver(t *testing.T) {
 
 func TestHashicorpWALIsInspected(t *testing.T) {
 	intact, _ := consulServer(t)
-	// inSegment returns a function that finds the segment file containing the given text, and replaces the file's
-	// contents with the result of the callback. If the callback returns nil, the file is deleted.
+	// inSegment returns a function that finds the segment file containing the given text, and
+	// replaces the file's contents with the result of the callback. If the callback returns nil,
+	// the file is deleted.
 	inSegment := func(text string, change func(b []byte, at int) []byte) func(*testing.T, string) {
 		return func(t *testing.T, dir string) {
 			names, _ := filepath.Glob(filepath.Join(dir, "wal", "*.wal"))
@@ -115,8 +116,8 @@ func TestHashicorpWALIsInspected(t *testing.T) {
 			check(t, do(s), s.Close())
 		}
 	}
-	// threeMore returns a function that appends the entries 43 to 45 in a new last segment, and then runs the given
-	// callback.
+	// threeMore returns a function that appends the entries 43 to 45 in a new last segment, and
+	// then runs the given callback.
 	threeMore := func(then func(*testing.T, string)) func(*testing.T, string) {
 		return func(t *testing.T, dir string) {
 			inStore(func(s store) error {
@@ -164,8 +165,8 @@ func TestHashicorpWALIsInspected(t *testing.T) {
 	}
 }
 
-// The command "raftctl recover" compares a raft-wal log with the logs of the other servers. If the raft-wal log is
-// the most complete, the command refuses to recover and recommends raftwal.Move.
+// The command "raftctl recover" compares a raft-wal log with the logs of the other servers. If the
+// raft-wal log is the most complete, the command refuses to recover and recommends raftwal.Move.
 func TestHashicorpWALIsNotRecovered(t *testing.T) {
 	svc := newService(t, 3, openConsulWAL)
 	svc.start(t)

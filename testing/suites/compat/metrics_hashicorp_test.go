@@ -17,7 +17,8 @@ func captureHashicorp(t *testing.T) func() []string {
 	if _, err := metrics.NewGlobal(conf, sink); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _, _ = metrics.NewGlobal(conf, new(metrics.BlackholeSink)) }) // later tests run in virtual time, and must not use this sink
+	// Later tests run in virtual time, and must not use this sink.
+	t.Cleanup(func() { _, _ = metrics.NewGlobal(conf, new(metrics.BlackholeSink)) })
 	return func() []string {
 		var names []string
 		for _, interval := range sink.Data() {

@@ -8,9 +8,9 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 )
 
-// captureGlobal captures the metrics that are sent to the global sink of go-metrics. There are two go-metrics modules,
-// armon's and hashicorp's, and captureGlobal picks the one that raft-boltdb uses. With raft-boltdb v2.3.1, a build tag
-// selects the module.
+// captureGlobal captures the metrics that are sent to the global sink of go-metrics. There are two
+// go-metrics modules, armon's and hashicorp's, and captureGlobal picks the one that raft-boltdb
+// uses. With raft-boltdb v2.3.1, a build tag selects the module.
 func captureGlobal(t *testing.T) func() []string {
 	if hasBuildTag("hashicorpmetrics") || isAtLeast(t, raftboltdb.New, "v2.4.2") {
 		return captureHashicorp(t)
@@ -18,8 +18,8 @@ func captureGlobal(t *testing.T) func() []string {
 	return captureArmon(t)
 }
 
-// This library and raft-boltdb must emit their metrics through the same go-metrics module, because a service installs
-// only one sink.
+// This library and raft-boltdb must emit their metrics through the same go-metrics module, because
+// a service installs only one sink.
 func TestMetricsArriveInOneSink(t *testing.T) {
 	emitted := captureGlobal(t)
 	svc := newService(t, 1, stores["raft-boltdb"])
@@ -45,7 +45,8 @@ func TestMetricsOfACluster(t *testing.T) {
 		"raft.state.follower", "raft.state.candidate", "raft.state.leader", "raft.candidate.electSelf",
 		"raft.rpc.appendEntries", "raft.rpc.appendEntries.storeLogs", "raft.rpc.processHeartbeat", "raft.rpc.requestVote",
 		"raft.replication.appendEntries.rpc", "raft.replication.appendEntries.logs", "raft.replication.heartbeat",
-		"raft.thread.main.saturation", // the list has no gauges, because the test captures only counters and samples
+		// The list has no gauges, because the test captures only counters and samples.
+		"raft.thread.main.saturation",
 	} {
 		waitFor(t, want, func() bool {
 			return slices.ContainsFunc(emitted(), func(name string) bool { return name == want || strings.HasPrefix(name, want+";") })

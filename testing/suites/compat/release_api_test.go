@@ -11,11 +11,12 @@ import (
 // releasedPackages are the folders of all packages that programs import.
 var releasedPackages = []string{".", "raftadmin", "raftboltdb", "raftgroups", "raftgrpc", "raftnode", "raftonce", "raftstate", "raftstate/statetest", "raftwal", "testing/rafttest", "testing/rafttest/hosttest"}
 
-// This test checks that every identifier that an earlier release exported still exists with the same type. No interface
-// may gain a method, because that would break the programs that implement it. The released metric names and log
-// messages must still exist too, although text may be appended to a log message. For each release, a file lists what
-// that release added. The earliest files describe hashicorp/raft and raft-boltdb. testdata/gone.txt lists the accepted
-// removals, with their reasons.
+// This test checks that every identifier that an earlier release exported still exists with the
+// same type. No interface may gain a method, because that would break the programs that implement
+// it. The released metric names and log messages must still exist too, although text may be
+// appended to a log message. For each release, a file lists what that release added. The earliest
+// files describe hashicorp/raft and raft-boltdb. testdata/gone.txt lists the accepted removals,
+// with their reasons.
 func TestReleasedAPI(t *testing.T) {
 	have := loggedTexts(t, "../../..")
 	for _, dir := range releasedPackages {

@@ -21,8 +21,8 @@ import (
 	"github.com/hashicorp/raft/raftwal"
 )
 
-// release is a flag that makes the tests record the current API and data under a release name. Later versions are
-// compared with that recording. `make release` sets the flag.
+// release is a flag that makes the tests record the current API and data under a release name.
+// Later versions are compared with that recording. `make release` sets the flag.
 var release = flag.String("release", "", "add the API and the data of a release with this name to testdata/releases")
 
 // layouts are the ways to keep a server's state in a directory. Each zip file in
@@ -35,8 +35,8 @@ var layouts = map[string]func(dir string) (store, error){
 	},
 }
 
-// releasedWords is the number of commands that each server in testdata/releases has applied. Each server has one
-// snapshot, which covers the first half of those commands.
+// releasedWords is the number of commands that each server in testdata/releases has applied. Each
+// server has one snapshot, which covers the first half of those commands.
 const releasedWords = 40
 
 // wordList is an FSM that keeps its commands as a list of words.
@@ -88,8 +88,8 @@ func wordsTo(n int) string {
 	return l.String()
 }
 
-// lead starts a server on the data in dir, waits until the server is the leader, calls the function use, and shuts the
-// server down. If dir has no data yet, the server bootstraps a cluster of one.
+// lead starts a server on the data in dir, waits until the server is the leader, calls the function
+// use, and shuts the server down. If dir has no data yet, the server bootstraps a cluster of one.
 func lead(t *testing.T, dir, layout string, use func(*raft.Raft, *wordList)) {
 	t.Helper()
 	stores, err := layouts[layout](dir)
@@ -120,8 +120,9 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// The current version opens the stores and snapshots that each release has written, and becomes leader with the
-// full state. The same holds after the current version has itself written to those files.
+// The current version opens the stores and snapshots that each release has written, and becomes
+// leader with the full state. The same holds after the current version has itself written to those
+// files.
 func TestReleasedData(t *testing.T) {
 	if *release != "" {
 		for layout := range layouts {
@@ -153,8 +154,8 @@ func TestReleasedData(t *testing.T) {
 	}
 }
 
-// checkEntries reads every entry of the log. Starting the server would not test them all, because the server skips the
-// entries that its snapshot covers.
+// checkEntries reads every entry of the log. Starting the server would not test them all, because
+// the server skips the entries that its snapshot covers.
 func checkEntries(t *testing.T, dir, layout string) {
 	t.Helper()
 	s, err := layouts[layout](dir)
@@ -191,8 +192,8 @@ func addData(t *testing.T, name, layout string) {
 	pack(t, dir, filepath.Join("testdata/releases", name+".zip"))
 }
 
-// pack writes a directory to a zip file. Some files only reserve disk space, and hold megabytes of random bytes
-// that do not compress. pack first overwrites these files with zeros.
+// pack writes a directory to a zip file. Some files only reserve disk space, and hold megabytes of
+// random bytes that do not compress. pack first overwrites these files with zeros.
 func pack(t *testing.T, dir, file string) {
 	t.Helper()
 	must(t, filepath.Walk(dir, func(path string, info os.FileInfo, err error) error {

@@ -28,8 +28,9 @@ type releasedGroup struct {
 	snapshots []int  // the number of words in each snapshot, newest first
 }
 
-// releasedGroups are the Raft groups, by name, in each raftgroups.Host directory that was saved from a release.
-// Each host also had the group removedGroup, which was removed before the directory was saved.
+// releasedGroups are the Raft groups, by name, in each raftgroups.Host directory that was saved
+// from a release. Each host also had the group removedGroup, which was removed before the directory
+// was saved.
 var releasedGroups = map[string]releasedGroup{
 	"empty":       {dir: "empty"},
 	"log-only":    {dir: "log-only", words: 7},
@@ -42,9 +43,9 @@ const (
 	hostTrailingLogs = 15
 )
 
-// The current version opens the directory of a raftgroups.Host from each release, and finds all groups, entries,
-// votes and snapshots. In every group the host becomes leader with the full state. The same holds after the
-// current version has itself written to the shared log.
+// The current version opens the directory of a raftgroups.Host from each release, and finds all
+// groups, entries, votes and snapshots. In every group the host becomes leader with the full state.
+// The same holds after the current version has itself written to the shared log.
 func TestReleasedHost(t *testing.T) {
 	if *release != "" {
 		dir := t.TempDir()
@@ -78,7 +79,8 @@ func TestReleasedHost(t *testing.T) {
 // groupWord returns the nth command of a group. No two groups have the same command.
 func groupWord(group string, n int) string { return fmt.Sprint("word ", n, " of ", group) }
 
-// groupWords returns a group's commands with the numbers first through last, in the format that a wordList prints.
+// groupWords returns a group's commands with the numbers first through last, in the format that a
+// wordList prints.
 func groupWords(group string, first, last int) string {
 	var words []string
 	for n := first; n <= last; n++ {
@@ -87,7 +89,8 @@ func groupWords(group string, first, last int) string {
 	return strings.Join(words, "\n")
 }
 
-// runHost starts a host on the data in dir, calls the function use, and then stops the host. It runs in virtual time.
+// runHost starts a host on the data in dir, calls the function use, and then stops the host. It
+// runs in virtual time.
 func runHost(t *testing.T, dir string, use func(*testing.T, *raftgroups.Host)) {
 	t.Helper()
 	race.Synctest(t, func(t *testing.T) {
@@ -102,7 +105,8 @@ func runHost(t *testing.T, dir string, use func(*testing.T, *raftgroups.Host)) {
 	})
 }
 
-// leadGroup opens a group whose only member is this host, and waits until the group has applied its whole log.
+// leadGroup opens a group whose only member is this host, and waits until the group has applied its
+// whole log.
 func leadGroup(t *testing.T, host *raftgroups.Host, name string, join ...string) (*raftnode.Node, *wordList) {
 	t.Helper()
 	list := new(wordList)
@@ -117,8 +121,8 @@ func leadGroup(t *testing.T, host *raftgroups.Host, name string, join ...string)
 	return node, list
 }
 
-// fillHost creates the releasedGroups on a new host. The groups write in turns, so their entries alternate in the
-// shared log.
+// fillHost creates the releasedGroups on a new host. The groups write in turns, so their entries
+// alternate in the shared log.
 func fillHost(t *testing.T, host *raftgroups.Host) {
 	groups := maps.Clone(releasedGroups)
 	groups[removedGroup] = releasedGroup{words: 10, snapshots: []int{5}}
@@ -148,8 +152,8 @@ func checkGroupNames(t *testing.T, got []string) {
 	}
 }
 
-// checkHostFiles reads every entry, vote and snapshot of a host. Starting the host would not check them all,
-// because each group reads only its newest snapshot and the entries after it.
+// checkHostFiles reads every entry, vote and snapshot of a host. Starting the host would not check
+// them all, because each group reads only its newest snapshot and the entries after it.
 func checkHostFiles(t *testing.T, dir string) {
 	t.Helper()
 	log, err := sharedlog.Open(filepath.Join(dir, "shared"), sharedlog.Options{ReadOnly: true})

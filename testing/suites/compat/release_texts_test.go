@@ -16,8 +16,8 @@ import (
 // never appear in a service.
 var notLibrary = []string{"bench", "examples", "fuzzy", "testing", "tools"}
 
-// loggedTexts lists the log messages and metric names in the library's source. They must stay stable, because alerts
-// and dashboards depend on them.
+// loggedTexts lists the log messages and metric names in the library's source. They must stay
+// stable, because alerts and dashboards depend on them.
 func loggedTexts(t *testing.T, root string) (lines []string) {
 	t.Helper()
 	must(t, filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
@@ -51,11 +51,13 @@ func loggedTexts(t *testing.T, root string) (lines []string) {
 	return slices.Compact(lines)
 }
 
-// metricPrefixes maps each helper function that builds a metric name to the prefix that the function adds.
+// metricPrefixes maps each helper function that builds a metric name to the prefix that the
+// function adds.
 var metricPrefixes = map[string]string{"name": "raft.boltdb.", "metric": "raft.replication."}
 
-// textsOf returns the log messages or the metric name in a call expression. A log message is the first argument after
-// the name of a logger method, as in Info("text") or Failed(now, logger.Info, "text").
+// textsOf returns the log messages or the metric name in a call expression. A log message is the
+// first argument after the name of a logger method, as in Info("text") or Failed(now, logger.Info,
+// "text").
 func textsOf(call *ast.CallExpr) (lines []string) {
 	if f, ok := call.Fun.(*ast.Ident); ok && metricPrefixes[f.Name] != "" {
 		return []string{"metric, " + metricPrefixes[f.Name] + strings.Join(literals(call.Args), ".")}
@@ -87,7 +89,8 @@ func fixedStart(e ast.Expr) (text string, isWhole bool) {
 	return strings.Join(values, ""), values != nil
 }
 
-// literals returns the values of a list of string literals, or nil if the list contains any other expression.
+// literals returns the values of a list of string literals, or nil if the list contains any other
+// expression.
 func literals(list []ast.Expr) (values []string) {
 	for _, e := range list {
 		lit, ok := e.(*ast.BasicLit)

@@ -47,9 +47,9 @@ func (w *walStore) Close() error {
 	return errors.Join(w.WAL.Close(), w.meta.Close())
 }
 
-// This test runs a service on each of hashicorp's stores, as a single node and as a cluster of three. The service
-// writes commands, restarts, and must still have them. After the first restart the nodes replay their logs. After the
-// second restart they restore a snapshot before they replay.
+// This test runs a service on each of hashicorp's stores, as a single node and as a cluster of
+// three. The service writes commands, restarts, and must still have them. After the first restart
+// the nodes replay their logs. After the second restart they restore a snapshot before they replay.
 func TestStores(t *testing.T) {
 	for name, open := range stores {
 		for _, size := range []int{1, 3} {

@@ -15,8 +15,9 @@ import (
 // go.mod pins the versions of hashicorp's stores. `make newer` runs the same tests with later
 // versions.
 
-// isAtLeast reports whether the module that defines a function has at least the given version. It reads the version
-// from the function's file path, because that path is the only place where a test binary records the version.
+// isAtLeast reports whether the module that defines a function has at least the given version. It
+// reads the version from the function's file path, because that path is the only place where a test
+// binary records the version.
 func isAtLeast(t *testing.T, function any, version string) bool {
 	at := reflect.ValueOf(function).Pointer()
 	file, _ := runtime.FuncForPC(at).FileLine(at)

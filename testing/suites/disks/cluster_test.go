@@ -40,8 +40,8 @@ func TestCluster(t *testing.T) {
 // writesPerFault is the number of commands that are proposed while a disk fails.
 const writesPerFault = 25
 
-// failBesideMajority breaks the victim's disk while both other servers run. Those two servers must keep committing
-// commands.
+// failBesideMajority breaks the victim's disk while both other servers run. Those two servers must
+// keep committing commands.
 func (c *cluster) failBesideMajority(victim, other *server) {
 	c.breakDisk(victim)
 	for range writesPerFault {
@@ -51,9 +51,10 @@ func (c *cluster) failBesideMajority(victim, other *server) {
 	c.restart(victim)
 }
 
-// failWithinMajority breaks the disk of the server victim while the server absent is down, so that every commit depends
-// on the broken disk. It then stops the server partner and starts absent. At that point victim is the only running
-// server that has the new entries, so the check fails if victim has lost an acknowledged entry.
+// failWithinMajority breaks the disk of the server victim while the server absent is down, so that
+// every commit depends on the broken disk. It then stops the server partner and starts absent. At
+// that point victim is the only running server that has the new entries, so the check fails if
+// victim has lost an acknowledged entry.
 func (c *cluster) failWithinMajority(victim, partner, absent *server) {
 	c.cutPower(absent)
 	c.await("a write to two servers", func() error { return c.write(partner) })
@@ -79,7 +80,9 @@ type cluster struct {
 
 	proposed     uint64   // the number of the last command
 	acknowledged []uint64 // the commands that must never be lost
-	applied      []uint64 // the applied commands at the last check; later checks must find them as a prefix
+
+	// applied is the applied commands at the last check; later checks must find them as a prefix.
+	applied []uint64
 }
 
 // A server is a machine that runs a node.
@@ -122,8 +125,9 @@ func (c *cluster) cutPower(servers ...*server) {
 	c.sum.PowerCuts += len(servers)
 }
 
-// restart repairs the disks of stopped servers and starts their nodes. It reboots a machine only if the file system no
-// longer accepts writes. Without a reboot, the data of failed writes stays in the page cache.
+// restart repairs the disks of stopped servers and starts their nodes. It reboots a machine only if
+// the file system no longer accepts writes. Without a reboot, the data of failed writes stays in
+// the page cache.
 func (c *cluster) restart(servers ...*server) {
 	c.t.Helper()
 	for _, s := range servers {

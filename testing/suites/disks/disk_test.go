@@ -104,8 +104,8 @@ func (d *Disk) CutPowerAfter(calls int, _ *none) error {
 	return nil
 }
 
-// CutPower simulates a power cut, in which the disk loses some of its unflushed sectors. All reads, writes and flushes
-// then fail until PowerOn is called.
+// CutPower simulates a power cut, in which the disk loses some of its unflushed sectors. All reads,
+// writes and flushes then fail until PowerOn is called.
 func (d *Disk) CutPower(none, *none) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -85,8 +85,8 @@ func (h *history) deleteEnd(p *process) error {
 	return err
 }
 
-// check verifies that the recorded calls could have produced the store's content. The history then adopts that content
-// as the starting point for later calls.
+// check verifies that the recorded calls could have produced the store's content. The history then
+// adopts that content as the starting point for later calls.
 func (h *history) check(held Held) error {
 	switch {
 	case held.Last < h.low || held.Last > h.high:

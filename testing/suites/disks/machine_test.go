@@ -23,8 +23,8 @@ type machine struct {
 
 const diskSize = 320 << 20 // xfs needs at least 300 MiB
 
-// fileSystems maps each file system type to the command that formats a file with it. ext4 is set to turn read-only
-// after an error, as in common distributions. A remount makes ext4 writable again.
+// fileSystems maps each file system type to the command that formats a file with it. ext4 is set to
+// turn read-only after an error, as in common distributions. A remount makes ext4 writable again.
 var fileSystems = map[string][]string{
 	"ext4": {"mkfs.ext4", "-q", "-e", "remount-ro", "-E", "lazy_itable_init=0"},
 	"xfs":  {"mkfs.xfs", "-q"},
@@ -67,8 +67,8 @@ func (m *machine) boot() error {
 	return err
 }
 
-// halt kills the process and unmounts the file system. The kernel writes back its cache, unless the disk fails those
-// writes.
+// halt kills the process and unmounts the file system. The kernel writes back its cache, unless the
+// disk fails those writes.
 func (m *machine) halt() {
 	m.kill()
 	if m.mounted {
@@ -77,8 +77,8 @@ func (m *machine) halt() {
 	}
 }
 
-// reboot unmounts the file system and mounts it again. If the mount fails, reboot ends the disk's injected faults.
-// If the mount still fails, reboot repairs the file system.
+// reboot unmounts the file system and mounts it again. If the mount fails, reboot ends the disk's
+// injected faults. If the mount still fails, reboot repairs the file system.
 func (m *machine) reboot() {
 	m.t.Helper()
 	m.halt()
@@ -95,14 +95,15 @@ func (m *machine) reboot() {
 	must(m.t, err)
 }
 
-// fsck repairs an ext4 file system, as a booting machine does, and returns the output of e2fsck. A repair can be needed
-// because the superblock spans two sectors. If a power cut leaves only one of them written, the checksum is wrong and
-// the kernel refuses to mount the file system.
+// fsck repairs an ext4 file system, as a booting machine does, and returns the output of e2fsck. A
+// repair can be needed because the superblock spans two sectors. If a power cut leaves only one of
+// them written, the checksum is wrong and the kernel refuses to mount the file system.
 func (m *machine) fsck() []byte {
 	loop, err := attach(m.device)
 	must(m.t, err)
 	defer loop.Close()
-	report, _ := exec.Command("e2fsck", "-y", loop.Name()).CombinedOutput() // the next mount shows whether it helped
+	// The next mount shows whether it helped.
+	report, _ := exec.Command("e2fsck", "-y", loop.Name()).CombinedOutput()
 	return report
 }
 
@@ -122,8 +123,8 @@ func (m *machine) kill() {
 	}
 }
 
-// canWrite reports whether the file system still accepts writes. After some errors it refuses them until it is
-// remounted.
+// canWrite reports whether the file system still accepts writes. After some errors it refuses them
+// until it is remounted.
 func (m *machine) canWrite() bool {
 	return command("dd", "if=/dev/zero", "of="+filepath.Join(m.dir, "probe"), "bs=4096", "count=1", "conv=fsync") == nil
 }

@@ -1,19 +1,22 @@
-// Package disks runs the stores of this library, alone and in clusters, on file systems whose disks fail and lose
-// power. A disk is a loop device on a file that FUSE serves, which needs Linux and root.
+// Package disks runs the stores of this library, alone and in clusters, on file systems whose disks
+// fail and lose power. A disk is a loop device on a file that FUSE serves, which needs Linux and
+// root.
 //
-// A FUSE server that holds the last reference to a file system on its own disk deadlocks as it exits: the kernel
-// unmounts that file system and waits for the server to answer. From then on sync(2) hangs on the whole machine
-// until a reboot. The processes are arranged so that this cannot happen, whichever of them is killed:
+// A FUSE server that holds the last reference to a file system on its own disk deadlocks as it
+// exits: the kernel unmounts that file system and waits for the server to answer. From then on
+// sync(2) hangs on the whole machine until a reboot. The processes are arranged so that this cannot
+// happen, whichever of them is killed:
 //
-//   - The rack serves all disks. It has its own mount namespace, in which no disk is ever mounted, opens no loop
-//     device and starts no process. It exits only after the kernel has released every disk. If it is killed, requests
-//     to its disks fail instead of waiting.
-//   - The tests mount the disks in another namespace. When the last process there exits, the kernel unmounts the file
-//     systems and then detaches their loop devices.
+//   - The rack serves all disks. It has its own mount namespace, in which no disk is ever mounted,
+//     opens no loop device and starts no process. It exits only after the kernel has released every
+//     disk. If it is killed, requests to its disks fail instead of waiting.
+//   - The tests mount the disks in another namespace. When the last process there exits, the kernel
+//     unmounts the file systems and then detaches their loop devices.
 //   - Each store or node runs in a child of the tests, and dies with them.
 //
-// No arrangement protects against a bug in the kernel. Linux 6.18 has oopsed in about one of 60 histories on xfs, which
-// left a file system that could not be unmounted and a hanging sync(2). xfs therefore runs only with -xfs.
+// No arrangement protects against a bug in the kernel. Linux 6.18 has oopsed in about one of 60
+// histories on xfs, which left a file system that could not be unmounted and a hanging sync(2). xfs
+// therefore runs only with -xfs.
 package disks
 
 import (
@@ -34,7 +37,8 @@ var (
 	xfs      = flag.Bool("xfs", false, "also run on xfs, which can crash the kernel")
 )
 
-// roleVariable is the environment variable that tells a process of this program which part it plays.
+// roleVariable is the environment variable that tells a process of this program which part it
+// plays.
 const (
 	roleVariable = "DISKS_ROLE"
 	roleRack     = "rack"
@@ -70,8 +74,8 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// runRackAndTests starts the disk server (Rack) and the test process, and waits for both. A socket on their
-// standard input connects them.
+// runRackAndTests starts the disk server (Rack) and the test process, and waits for both. A socket
+// on their standard input connects them.
 func runRackAndTests() error {
 	for _, device := range []string{"/dev/fuse", loopControl} {
 		f, err := os.OpenFile(device, os.O_RDWR, 0)
@@ -95,7 +99,8 @@ func runRackAndTests() error {
 	return errors.Join(err, server.Wait())
 }
 
-// startWithOwnMounts starts this program in a new mount namespace. The given socket is handed over to the new process.
+// startWithOwnMounts starts this program in a new mount namespace. The given socket is handed over
+// to the new process.
 func startWithOwnMounts(role string, socket int, attributes syscall.SysProcAttr) (*exec.Cmd, error) {
 	conn := os.NewFile(uintptr(socket), role)
 	defer conn.Close()

@@ -11,15 +11,16 @@ import (
 
 const loopControl = "/dev/loop-control"
 
-// maxRequest limits the size of disk requests so that FUSE never splits one, even if each sector is in a different
-// memory page. FUSE splits a request that touches more pages than fit into maxFUSERequest. If only a later part of
-// a split write failed, the loop device would report the short write as a success, which no real disk does.
+// maxRequest limits the size of disk requests so that FUSE never splits one, even if each sector is
+// in a different memory page. FUSE splits a request that touches more pages than fit into
+// maxFUSERequest. If only a later part of a split write failed, the loop device would report the
+// short write as a success, which no real disk does.
 const maxFUSERequest = 1 << 20
 
 var maxRequest = maxFUSERequest / os.Getpagesize() * sector
 
-// mount mounts, at dir, the file system that is stored in file. It uses a new loop device, which the kernel detaches
-// when the file system is unmounted.
+// mount mounts, at dir, the file system that is stored in file. It uses a new loop device, which
+// the kernel detaches when the file system is unmounted.
 func mount(file, dir, system string) error {
 	loop, err := attach(file)
 	if err != nil {
@@ -33,7 +34,8 @@ func mount(file, dir, system string) error {
 	return os.NewSyscallError("mount", unix.Mount(loop.Name(), dir, system, 0, ""))
 }
 
-// attach returns a loop device for a file. The device is detached when it is neither open nor mounted.
+// attach returns a loop device for a file. The device is detached when it is neither open nor
+// mounted.
 func attach(file string) (*os.File, error) {
 	backing, err := unix.Open(file, unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -65,9 +67,9 @@ func attach(file string) (*os.File, error) {
 	}
 }
 
-// unmount waits until a file system is no longer in use, and unmounts it. The kernel may hold the files of a process
-// for a moment after the process has exited. A lazy unmount would not work here, because it returns while the file
-// system is still active.
+// unmount waits until a file system is no longer in use, and unmounts it. The kernel may hold the
+// files of a process for a moment after the process has exited. A lazy unmount would not work here,
+// because it returns while the file system is still active.
 func unmount(dir string) error {
 	for retry := time.Tick(10 * time.Millisecond); ; <-retry {
 		if err := unix.Unmount(dir, 0); err != unix.EBUSY && err != unix.EINTR {

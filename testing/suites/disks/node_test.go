@@ -26,7 +26,8 @@ type Member struct {
 	Bootstrap []raft.Server // the initial configuration, at the first start only
 }
 
-// Start opens the stores and starts a node that takes snapshots and compacts its log every few entries.
+// Start opens the stores and starts a node that takes snapshots and compacts its log every few
+// entries.
 func (s *Server) Start(m Member, _ *none) error {
 	store, err := stores[m.Kind](m.Dir)
 	if err != nil {
@@ -67,7 +68,8 @@ func (s *Server) Propose(number uint64, _ *none) error {
 	return errors.Join(err, s.node.Err())
 }
 
-// Applied does a linearizable read, and replies with the numbers of the commands that this node has applied.
+// Applied does a linearizable read, and replies with the numbers of the commands that this node has
+// applied.
 func (s *Server) Applied(_ none, numbers *[]uint64) error {
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
@@ -76,8 +78,8 @@ func (s *Server) Applied(_ none, numbers *[]uint64) error {
 	return errors.Join(err, s.node.Err())
 }
 
-// unixStream connects nodes through Unix sockets. With TCP, another program could take a node's port while the node is
-// down.
+// unixStream connects nodes through Unix sockets. With TCP, another program could take a node's
+// port while the node is down.
 type unixStream struct{ net.Listener }
 
 func (unixStream) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
@@ -89,8 +91,8 @@ func numbered(number uint64) []byte {
 	return append(binary.BigEndian.AppendUint64(nil, number), content(number, 0)...)
 }
 
-// A ledger is a state machine that records the number of each command that it applies. It skips commands whose data is
-// corrupt.
+// A ledger is a state machine that records the number of each command that it applies. It skips
+// commands whose data is corrupt.
 type ledger struct {
 	mu      sync.Mutex
 	numbers []uint64

@@ -15,8 +15,8 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// Rack serves the simulated disks through FUSE, in a process of its own. The tests call the methods of Rack and of each
-// Disk through net/rpc.
+// Rack serves the simulated disks through FUSE, in a process of its own. The tests call the methods
+// of Rack and of each Disk through net/rpc.
 type Rack struct {
 	calls *rpc.Server
 
@@ -33,15 +33,17 @@ type slot struct {
 
 // NewDisk describes a disk to serve.
 type NewDisk struct {
-	Image string // the file with the disk's content, and the name under which net/rpc knows the Disk
-	Seed  uint64
+	// Image is the file with the disk's content, and the name under which net/rpc knows the Disk.
+	Image string
+
+	Seed uint64
 }
 
 // none is the type for an RPC that takes no argument or returns no reply.
 type none = struct{}
 
-// serveRack answers calls until the test process has ended, cleanly or not, and then removes the disks that the
-// tests have left behind.
+// serveRack answers calls until the test process has ended, cleanly or not, and then removes the
+// disks that the tests have left behind.
 func serveRack(conn io.ReadWriteCloser) {
 	signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGPIPE)
 	r := &Rack{calls: rpc.NewServer(), slots: map[string]slot{}}
@@ -74,7 +76,8 @@ func (r *Rack) Add(d NewDisk, path *string) error {
 	}
 	s.disk = &Disk{file: file, cached: map[int64][]byte{}, rng: rand.New(rand.NewPCG(d.Seed, 1))}
 
-	// Avoid fs.Mount: it opens a file on the new mount, so this process would wait for its own FUSE server.
+	// Avoid fs.Mount: it opens a file on the new mount, so this process would wait for its own FUSE
+	// server.
 	options := &fuse.MountOptions{DirectMountStrict: true, FsName: "disk", MaxWrite: maxFUSERequest}
 	s.server, err = fuse.NewServer(fs.NewNodeFS(&directory{disk: s.disk}, &fs.Options{}), s.dir, options)
 	if err != nil {
@@ -97,8 +100,8 @@ func (r *Rack) Remove(image string, _ *none) error {
 	return r.slots[image].close()
 }
 
-// close waits until no loop device refers to the disk, and then releases the disk. The disk is still served during the
-// wait.
+// close waits until no loop device refers to the disk, and then releases the disk. The disk is
+// still served during the wait.
 func (s slot) close() error {
 	err := unmount(s.dir)
 	s.server.Wait()

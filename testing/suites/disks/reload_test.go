@@ -13,17 +13,18 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This test makes an fsync fail for a range of a file that holds only zeros. The page cache and the disk then have the
-// same content, and only the file's extents show the failure. Some kernels lose later writes to such a range. The test
-// checks that these writes survive a reboot if Reload was called first. The random tests almost never produce this
-// case.
+// This test makes an fsync fail for a range of a file that holds only zeros. The page cache and the
+// disk then have the same content, and only the file's extents show the failure. Some kernels lose
+// later writes to such a range. The test checks that these writes survive a reboot if Reload was
+// called first. The random tests almost never produce this case.
 func TestZerosAfterFailedSync(t *testing.T) {
 	m := newMachine(t, "ext4", 1)
 	name, want := filepath.Join(m.dir, "log"), bytes.Repeat([]byte("entry..."), 8<<10)
 	f, err := os.Create(name)
 	must(t, err)
 	defer f.Close()
-	_, err = f.Write(want) // allocates blocks first, so that the injected failure hits file data rather than metadata
+	// Allocates blocks first, so that the injected failure hits file data rather than metadata.
+	_, err = f.Write(want)
 	must(t, errors.Join(err, unix.Syncfs(int(f.Fd()))))
 	_, err = f.Write(make([]byte, len(want)))
 	must(t, err)

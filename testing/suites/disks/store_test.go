@@ -25,7 +25,8 @@ type store interface {
 	io.Closer
 }
 
-// stores maps each kind of store to a function that opens such a store in a directory. The build tag lmdb adds raftmdb.
+// stores maps each kind of store to a function that opens such a store in a directory. The build
+// tag lmdb adds raftmdb.
 var stores = map[string]func(dir string) (store, error){
 	"raftboltdb": func(dir string) (store, error) { return raftboltdb.NewBoltStore(filepath.Join(dir, "raft.db")) },
 	"raftwal": func(dir string) (store, error) {
@@ -33,7 +34,8 @@ var stores = map[string]func(dir string) (store, error){
 	},
 }
 
-// Server runs a store in a process of its own, and optionally a node on that store. The tests call it through net/rpc.
+// Server runs a store in a process of its own, and optionally a node on that store. The tests call
+// it through net/rpc.
 type Server struct {
 	store  store
 	node   *raft.Raft // nil until Start
@@ -156,6 +158,6 @@ func (p *process) call(method string, arg, reply any) error {
 	return p.supervisor.Call(method, arg, reply, time.Minute)
 }
 
-// kill ends the process at once. It ignores the error if the process has already crashed, because a failing disk may
-// cause such a crash.
+// kill ends the process at once. It ignores the error if the process has already crashed, because a
+// failing disk may cause such a crash.
 func (p *process) kill() { _ = p.supervisor.Kill() }

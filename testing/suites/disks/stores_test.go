@@ -7,12 +7,12 @@ import (
 	"testing"
 )
 
-// A store on a failing disk either has everything that it has acknowledged, or refuses to open. Once the disk is
-// repaired, the store must open and have all acknowledged data.
+// A store on a failing disk either has everything that it has acknowledged, or refuses to open.
+// Once the disk is repaired, the store must open and have all acknowledged data.
 func TestStores(t *testing.T) { runHistories(t, *runs, live) }
 
-// For each kind of store on each file system, runHistories makes count calls to the function run. Each call tests one
-// random sequence of operations and faults.
+// For each kind of store on each file system, runHistories makes count calls to the function run.
+// Each call tests one random sequence of operations and faults.
 func runHistories(t *testing.T, count int, run func(t *testing.T, kind, system string, seed uint64, sum *tally)) {
 	for system, tool := range fileSystems {
 		if system == "xfs" && !*xfs {
@@ -39,8 +39,8 @@ func runHistories(t *testing.T, count int, run func(t *testing.T, kind, system s
 // exercised anything.
 type tally struct{ Acknowledged, FailedCalls, Refusals, PowerCuts, Reboots, Kills int }
 
-// live runs one random test of a store. It starts and ends the store's process ten times, while the disk fails at
-// random.
+// live runs one random test of a store. It starts and ends the store's process ten times, while the
+// disk fails at random.
 func live(t *testing.T, kind, system string, seed uint64, sum *tally) {
 	const lives = 10
 	rng := rand.New(rand.NewPCG(seed, 0))

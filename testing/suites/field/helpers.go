@@ -22,9 +22,9 @@ const raftPath = "github.com/hashicorp/raft"
 // this library has in package rafttest.
 var helper = regexp.MustCompile(`^(FileSnapTest|MakeCluster\w*|Mock\w+)$`)
 
-// importHelpers rewrites the Go files below dir so that they import the test helpers from the import path in the
-// parameter helpers. A project that moves to this library would make the same change. Nothing else in the files
-// changes.
+// importHelpers rewrites the Go files below dir so that they import the test helpers from the
+// import path in the parameter helpers. A project that moves to this library would make the same
+// change. Nothing else in the files changes.
 func importHelpers(dir, helpers string) error {
 	if helpers == raftPath {
 		return nil
@@ -45,8 +45,8 @@ func importHelpers(dir, helpers string) error {
 	})
 }
 
-// withHelpersFrom rewrites one Go file so that it imports the test helpers from the given import path instead of from
-// package raft. It returns nil if the file uses no test helper.
+// withHelpersFrom rewrites one Go file so that it imports the test helpers from the given import
+// path instead of from package raft. It returns nil if the file uses no test helper.
 func withHelpersFrom(helpers string, text []byte) ([]byte, error) {
 	fset := token.NewFileSet()
 	file, err := parser.ParseFile(fset, "", text, parser.ParseComments)

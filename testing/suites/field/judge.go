@@ -15,7 +15,10 @@ import (
 // These limits are the same for both libraries.
 const (
 	patience = 2 * time.Minute // the timeout of one test
-	tries    = 5               // the maximum number of runs of one test; some tests are flaky, especially on busy machines
+
+	// tries is the maximum number of runs of one test; some tests are flaky, especially on busy
+	// machines.
+	tries = 5
 )
 
 // An outcome is how a test ended.
@@ -85,8 +88,8 @@ func (p program) command(ctx context.Context, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// list returns the tests and examples that match pattern. The pattern must not be empty, because a test binary
-// ignores an empty -test.list flag and runs the tests instead of listing them.
+// list returns the tests and examples that match pattern. The pattern must not be empty, because a
+// test binary ignores an empty -test.list flag and runs the tests instead of listing them.
 func (p program) list(ctx context.Context, pattern string) (tests []string, err error) {
 	out, err := p.command(ctx, "-test.list", pattern).Output()
 	if err != nil {

@@ -33,9 +33,9 @@ func main() {
 	}
 }
 
-// compareAll prints the table of results, adding a row as each module finishes. The returned error contains the output
-// of every test whose result differs between the two libraries. If a module could not be tested, the error also says
-// why.
+// compareAll prints the table of results, adding a row as each module finishes. The returned error
+// contains the output of every test whose result differs between the two libraries. If a module
+// could not be tested, the error also says why.
 func compareAll(ctx context.Context, moduleName, testName string) error {
 	match, err := regexp.Compile(moduleName)
 	if err != nil {

@@ -47,8 +47,8 @@ func counts(results []result) string {
 	return strings.Join(parts, ", ")
 }
 
-// differing returns those of this library's results that differ from hashicorp/raft's. Both lists must cover the same
-// tests.
+// differing returns those of this library's results that differ from hashicorp/raft's. Both lists
+// must cover the same tests.
 func differing(theirs, ours []result) (list []result) {
 	for i, r := range ours {
 		if theirs[i].outcome != r.outcome {

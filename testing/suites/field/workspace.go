@@ -28,11 +28,12 @@ func thisLibrary(root string) library {
 	return library{replacement: root, helpers: raftPath + "/testing/rafttest"}
 }
 
-// workspace is the go.mod of an empty module that requires the module under test and selects the Raft library. The
-// go command obeys only this file's replace lines, and ignores those of the required modules.
+// workspace is the go.mod of an empty module that requires the module under test and selects the
+// Raft library. The go command obeys only this file's replace lines, and ignores those of the
+// required modules.
 //
-// The file pins go-metrics to v0.6.1. hashicorp/raft v1.8.0 asks for go-metrics v0.7.0, but with that version a
-// program that also uses raft-boltdb v2.3.1 does not build.
+// The file pins go-metrics to v0.6.1. hashicorp/raft v1.8.0 asks for go-metrics v0.7.0, but with
+// that version a program that also uses raft-boltdb v2.3.1 does not build.
 const workspace = `module field
 
 go 1.25.0

@@ -19,8 +19,9 @@ func (n *nemesis) follow(ctx context.Context, p *process) error {
 	})
 }
 
-// lag keeps the follower p down until the leader has compacted the entries that p needs. It reports whether p was
-// then sent a snapshot. p may get none if the leader changes, because the new leader may still have the entries.
+// lag keeps the follower p down until the leader has compacted the entries that p needs. It reports
+// whether p was then sent a snapshot. p may get none if the leader changes, because the new leader
+// may still have the entries.
 func (n *nemesis) lag(ctx context.Context, p *process) (bool, error) {
 	n.shoot(p)
 	has, err := n.lastIndex(ctx, time.Now())
@@ -65,16 +66,17 @@ func (n *nemesis) largeEntries(ctx context.Context, lead, p *process) (bool, err
 	return acked == count && s.Installs == 0, nil
 }
 
-// userRestore pauses the clients and makes the leader call Restore with a snapshot of its own current state. The state
-// does not change, but the leader must still send the snapshot to every other server. userRestore reports whether
-// Restore succeeded and p received the snapshot.
+// userRestore pauses the clients and makes the leader call Restore with a snapshot of its own
+// current state. The state does not change, but the leader must still send the snapshot to every
+// other server. userRestore reports whether Restore succeeded and p received the snapshot.
 func (n *nemesis) userRestore(ctx context.Context, lead, p *process) (bool, error) {
 	n.writers.pause()
 	defer n.writers.resume()
 	if err := n.converge(ctx); err != nil {
 		return false, err
 	}
-	n.writers.burst(lead, 1, 1) // hashicorp/raft takes no snapshot if the last entry is a configuration
+	// hashicorp/raft takes no snapshot if the last entry is a configuration.
+	n.writers.burst(lead, 1, 1)
 	before, _ := n.c.last(p)
 	done := lead.do(ctx, callTimeout, control.Restore, nil, nil).Outcome == control.Acked
 	if err := n.converge(ctx); err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// The checks in this file are pure functions of the recorded data, so that unit tests can verify that each check
-// detects a violation.
+// The checks in this file are pure functions of the recorded data, so that unit tests can verify
+// that each check detects a violation.
 
 // write is a command that a client sent. Start and End are on the driver's
 // clock; End is when the outcome was known.
@@ -136,10 +136,10 @@ type dump struct {
 	entries  []control.Entry
 }
 
-// checkLogs checks that two logs have the same entry at every index that both contain. All entries are committed by the
-// time of this check. A difference is tolerated at an index that either node's snapshot covers, because hashicorp/raft
-// keeps its old entries when it installs a snapshot, even entries that were never committed. The return value named
-// dead counts the tolerated differences.
+// checkLogs checks that two logs have the same entry at every index that both contain. All entries
+// are committed by the time of this check. A difference is tolerated at an index that either node's
+// snapshot covers, because hashicorp/raft keeps its old entries when it installs a snapshot, even
+// entries that were never committed. The return value named dead counts the tolerated differences.
 func checkLogs(a, b dump) (dead int, err error) {
 	var wrong suite.Findings
 	at := map[uint64]control.Entry{}

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// sent returns a write of client 1 that lasted from start to end, in milliseconds. An acknowledged write gets the
-// log index i and the term 1.
+// sent returns a write of client 1 that lasted from start to end, in milliseconds. An acknowledged
+// write gets the log index i and the term 1.
 func sent(seq uint32, start, end int, outcome control.Outcome, i uint64) write {
 	w := write{Client: 1, Seq: seq, Sum: uint64(seq), Node: "n1",
 		Start: time.Duration(start) * time.Millisecond, End: time.Duration(end) * time.Millisecond}

@@ -17,8 +17,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// writers is a set of clients, with a history of their results. Each client sends one command after the other,
-// either to the leader or to any server for forwarding.
+// writers is a set of clients, with a history of their results. Each client sends one command after
+// the other, either to the leader or to any server for forwarding.
 type writers struct {
 	c     *cluster
 	pace  time.Duration
@@ -39,7 +39,8 @@ type writers struct {
 // applyTimeout is how long a client waits for the outcome of a command before giving up.
 const applyTimeout = 5 * time.Second
 
-// startWriters starts n clients that run until ctx ends. Call the method wait to wait until they have exited.
+// startWriters starts n clients that run until ctx ends. Call the method wait to wait until they
+// have exited.
 func startWriters(ctx context.Context, c *cluster, n int, pace time.Duration, seed uint64) *writers {
 	w := &writers{c: c, pace: pace, extra: uint32(n) + 1, rng: rand.New(rand.NewPCG(seed, uint64(n)+1))}
 	for i := range n {
@@ -63,7 +64,8 @@ func (w *writers) run(ctx context.Context, client uint32, rng *rand.Rand) {
 		if rng.IntN(4) == 0 {
 			call = control.Propose
 		}
-		if p == nil || call == control.Propose || rng.IntN(50) == 0 { // sometimes sends to a server that may not be the leader
+		// Sometimes sends to a server that may not be the leader.
+		if p == nil || call == control.Propose || rng.IntN(50) == 0 {
 			all := w.c.members()
 			p = all[rng.IntN(len(all))]
 		}
@@ -111,20 +113,23 @@ func (w *writers) burst(p *process, n, size int) (acked int) {
 	return acked
 }
 
-// mark is a unique command that is added to a restored state, so that the checks can tell whether the restore took effect.
+// mark is a unique command that is added to a restored state, so that the checks can tell whether
+// the restore took effect.
 type mark struct {
 	writeID
 	cmd []byte
 }
 
-// newMark returns a new command for marking a restored state. It uses the same client ID as the method burst.
+// newMark returns a new command for marking a restored state. It uses the same client ID as the
+// method burst.
 func (w *writers) newMark() mark {
 	w.extraSeq++
 	return mark{writeID{w.extra, w.extraSeq}, command(w.rng, w.extra, w.extraSeq, 1)}
 }
 
-// restore makes p restore a snapshot that holds p's own state plus the command m. The history records the restore as a
-// write of m. Before the restore, p disconnects itself from the servers in cutFrom.
+// restore makes p restore a snapshot that holds p's own state plus the command m. The history
+// records the restore as a write of m. Before the restore, p disconnects itself from the servers in
+// cutFrom.
 func (w *writers) restore(p *process, m mark, cutFrom []*process) control.Result {
 	return w.send(p, control.Restore, url.Values{"cut": addresses(cutFrom)}, m.client, m.seq, m.cmd)
 }
@@ -159,10 +164,11 @@ func sum(cmd []byte) uint64 {
 	return binary.BigEndian.Uint64(h.Sum(nil))
 }
 
-// verify repeatedly calls VerifyLeader on every server that was last seen as the leader. If a command of a newer term
-// was acknowledged before the call, the call must fail, because a read from that server would miss the command. verify
-// does not wait for one call before it makes the next. This ensures that a suspended leader still receives calls after
-// a new leader is elected, when a stale read is possible.
+// verify repeatedly calls VerifyLeader on every server that was last seen as the leader. If a
+// command of a newer term was acknowledged before the call, the call must fail, because a read from
+// that server would miss the command. verify does not wait for one call before it makes the next.
+// This ensures that a suspended leader still receives calls after a new leader is elected, when a
+// stale read is possible.
 func (w *writers) verify(ctx context.Context) {
 	var asked sync.WaitGroup
 	defer asked.Wait()
@@ -182,9 +188,10 @@ func (w *writers) verify(ctx context.Context) {
 	}
 }
 
-// noteVerified counts a successful VerifyLeader. The call should not have succeeded if the server's term was outdated.
-// With this library, such a success fails the run. With hashicorp/raft it is only counted, because that library is
-// known to accept the answer to an earlier heartbeat as a confirmation.
+// noteVerified counts a successful VerifyLeader. The call should not have succeeded if the server's
+// term was outdated. With this library, such a success fails the run. With hashicorp/raft it is
+// only counted, because that library is known to accept the answer to an earlier heartbeat as a
+// confirmation.
 func (c *cluster) noteVerified(p *process, lib library, term, acked uint64) {
 	stale := term < acked
 	c.mu.Lock()

@@ -34,7 +34,8 @@ type cluster struct {
 	stats   stats
 }
 
-// seen is the latest status that a server reported, with the time at which the status was requested.
+// seen is the latest status that a server reported, with the time at which the status was
+// requested.
 type seen struct {
 	control.Status
 	child.Poll
@@ -107,8 +108,8 @@ func (c *cluster) setMembers(members []*process) {
 	c.procs = members
 }
 
-// add creates a server with the same flags and library as the given server. The new server is not in any Raft
-// configuration yet, but the clients, the wait functions and the checks now include it.
+// add creates a server with the same flags and library as the given server. The new server is not
+// in any Raft configuration yet, but the clients, the wait functions and the checks now include it.
 func (c *cluster) add(ctx context.Context, like *process) (*process, error) {
 	p, err := c.layOut(like.library())
 	if err != nil {
@@ -186,9 +187,9 @@ func (c *cluster) watch(ctx context.Context, p *process) {
 	})
 }
 
-// learn records and checks a server's status. If the server's term has decreased, the run fails, unless the server
-// runs hashicorp/raft. That library is known to have this bug (hazard S3 in ../safety/README.md), so the decrease
-// is only counted.
+// learn records and checks a server's status. If the server's term has decreased, the run fails,
+// unless the server runs hashicorp/raft. That library is known to have this bug (hazard S3 in
+// ../safety/README.md), so the decrease is only counted.
 func (c *cluster) learn(p *process, now seen) {
 	lib := p.library()
 	c.mu.Lock()
@@ -211,8 +212,8 @@ func (c *cluster) learn(p *process, now seen) {
 	}
 }
 
-// noteInstall records in the statistics that p has installed n snapshots. There is a separate count for each
-// combination of the leader's library and p's library.
+// noteInstall records in the statistics that p has installed n snapshots. There is a separate count
+// for each combination of the leader's library and p's library.
 func (c *cluster) noteInstall(p *process, now seen, n int) {
 	from := "unknown"
 	for _, q := range c.procs {
@@ -231,8 +232,8 @@ func (c *cluster) last(p *process) (seen, bool) {
 	return s, s.IsCurrent(&p.Server)
 }
 
-// leader returns the server with the highest term among those that recently reported being the leader. It returns nil
-// if there is none.
+// leader returns the server with the highest term among those that recently reported being the
+// leader. It returns nil if there is none.
 func (c *cluster) leader() *process {
 	var best *process
 	var term uint64

@@ -54,8 +54,8 @@ func upgradeTwice(s *session) []step {
 	}
 }
 
-// upgradeWithoutOne upgrades all servers except one, which is down. That server then restarts with the old library and
-// is upgraded too. It must adopt the cluster ID of the other servers.
+// upgradeWithoutOne upgrades all servers except one, which is down. That server then restarts with
+// the old library and is upgraded too. It must adopt the cluster ID of the other servers.
 func upgradeWithoutOne(s *session) []step {
 	n, all := s.nemesis, s.c.members()
 	dead := all[n.rng.IntN(len(all))]
@@ -75,8 +75,9 @@ func upgradeWithoutOne(s *session) []step {
 	}
 }
 
-// roll returns a step that switches all servers to the library lib in random order, skipping those that already run it.
-// After each restart, the step waits until the restarted server has applied new commands.
+// roll returns a step that switches all servers to the library lib in random order, skipping those
+// that already run it. After each restart, the step waits until the restarted server has applied
+// new commands.
 func (s *session) roll(lib library, stop func(*process) error) step {
 	return step{"change all libraries", func(ctx context.Context) error {
 		n, members := s.nemesis, s.c.members()
@@ -95,8 +96,8 @@ func (s *session) roll(lib library, stop func(*process) error) step {
 	}}
 }
 
-// identified returns a step that waits until all servers report the same cluster ID. If *id is empty, the step
-// stores the cluster ID there. Otherwise the cluster ID must equal *id.
+// identified returns a step that waits until all servers report the same cluster ID. If *id is
+// empty, the step stores the cluster ID there. Otherwise the cluster ID must equal *id.
 func (s *session) identified(id *string) step {
 	return step{"one ID", func(ctx context.Context) error {
 		var ids []string
@@ -124,8 +125,8 @@ func (s *session) identified(id *string) step {
 	}}
 }
 
-// shown returns a step that runs all checks. If they pass, the step marks the scenario as passed in the coverage table.
-// The table entry is the one for an upgrade from the cluster's initial library.
+// shown returns a step that runs all checks. If they pass, the step marks the scenario as passed in
+// the coverage table. The table entry is the one for an upgrade from the cluster's initial library.
 func (s *session) shown(scenario string) step {
 	return step{scenario, func(ctx context.Context) error {
 		if err := s.checkpoint(ctx); err != nil {

@@ -17,7 +17,8 @@ type cell struct {
 
 func (c cell) String() string { return fmt.Sprintf("%s: %s -> %s", c.scenario, c.from, c.to) }
 
-// coverage counts how often each scenario has passed with each pair of libraries. The zero value is ready to use.
+// coverage counts how often each scenario has passed with each pair of libraries. The zero value is
+// ready to use.
 type coverage struct {
 	mu    sync.Mutex
 	times map[cell]int
@@ -89,8 +90,8 @@ func short(name string) string {
 	return strings.TrimPrefix(strings.TrimPrefix(name, peerPrefix), releasePrefix)
 }
 
-// writeColumns prints a table. The first column is left-aligned, and the others are right-aligned. Each line is printed
-// with a single Write call.
+// writeColumns prints a table. The first column is left-aligned, and the others are right-aligned.
+// Each line is printed with a single Write call.
 func writeColumns(out io.Writer, lines [][]string) {
 	widths := make([]int, len(lines[0]))
 	for _, line := range lines {

@@ -97,9 +97,10 @@ func (n *nemesis) pauseLeader(ctx context.Context, p *process) (*process, error)
 	return next, n.whole(ctx)
 }
 
-// elect forces the election of p in a cluster of three servers. The other two are the follower named voter and the
-// current leader, named lead. elect suspends the follower until its log has fallen behind, and then kills the leader
-// and resumes the follower. Now only p can win, and p needs the follower's vote. elect reports whether p was elected.
+// elect forces the election of p in a cluster of three servers. The other two are the follower
+// named voter and the current leader, named lead. elect suspends the follower until its log has
+// fallen behind, and then kills the leader and resumes the follower. Now only p can win, and p
+// needs the follower's vote. elect reports whether p was elected.
 func (n *nemesis) elect(ctx context.Context, p, voter, lead *process) (bool, error) {
 	if err := voter.Signal(syscall.SIGSTOP); err != nil {
 		return false, err
@@ -125,7 +126,8 @@ func (n *nemesis) elect(ctx context.Context, p, voter, lead *process) (bool, err
 	return next == p, n.revive(ctx, lead)
 }
 
-// lastIndex returns the leader's last index. It waits for a status that was requested after the given time.
+// lastIndex returns the leader's last index. It waits for a status that was requested after the
+// given time.
 func (n *nemesis) lastIndex(ctx context.Context, since time.Time) (uint64, error) {
 	var last uint64
 	err := n.c.Await(ctx, recovery, "the leader tells its last index", func() bool {

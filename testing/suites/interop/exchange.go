@@ -7,7 +7,8 @@ import (
 
 // This file has the actions in which one library runs on the data that another has written.
 
-// replace calls the given stop function on p. It then restarts p on the same data directory, with the library lib.
+// replace calls the given stop function on p. It then restarts p on the same data directory, with
+// the library lib.
 func (n *nemesis) replace(ctx context.Context, p *process, lib library, stop func(*process) error) error {
 	if err := stop(p); err != nil {
 		return err
@@ -34,9 +35,10 @@ func (n *nemesis) restart(ctx context.Context, p *process, end func(*process) er
 	return n.start(ctx, p)
 }
 
-// electAcross checks that p can be elected after q has changed its library. It forces two elections in which p
-// needs q's vote. In the first, q runs p's library, so p learns that q supports that library's features. In the
-// second, q runs its usual library again. electAcross reports whether p won both elections.
+// electAcross checks that p can be elected after q has changed its library. It forces two elections
+// in which p needs q's vote. In the first, q runs p's library, so p learns that q supports that
+// library's features. In the second, q runs its usual library again. electAcross reports whether p
+// won both elections.
 func (n *nemesis) electAcross(ctx context.Context, p, q *process) (bool, error) {
 	usual := q.library()
 	if err := n.replace(ctx, q, p.library(), n.kill); err != nil {
@@ -66,9 +68,9 @@ func (n *nemesis) takeOver(ctx context.Context, p *process, lib library) error {
 	return n.replace(ctx, p, usual, n.stop)
 }
 
-// recoverAll waits until all servers have converged, kills them, rewrites their configuration with RecoverCluster, and
-// starts them again. For p it uses the RecoverCluster of the library lib. Every other server is recovered with its own
-// library.
+// recoverAll waits until all servers have converged, kills them, rewrites their configuration with
+// RecoverCluster, and starts them again. For p it uses the RecoverCluster of the library lib. Every
+// other server is recovered with its own library.
 func (n *nemesis) recoverAll(ctx context.Context, p *process, lib library) error {
 	n.writers.pause()
 	defer n.writers.resume()

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// This file has the scenarios in which two servers of this library call CompareStates and RequireVersion, while
-// the third server's library supports neither call.
+// This file has the scenarios in which two servers of this library call CompareStates and
+// RequireVersion, while the third server's library supports neither call.
 
 const (
 	guardsUnused     = "version announced, nothing changes"
@@ -33,8 +33,8 @@ func guardJobs(others []string) []job {
 	return all
 }
 
-// guardCells returns the coverage table entries for CompareStates and RequireVersion in clusters that include one
-// of the given libraries.
+// guardCells returns the coverage table entries for CompareStates and RequireVersion in clusters
+// that include one of the given libraries.
 func guardCells(others []string) []cell {
 	var cells []cell
 	for _, name := range others {
@@ -46,8 +46,8 @@ func guardCells(others []string) []cell {
 	return cells
 }
 
-// guards returns the steps that test CompareStates and RequireVersion in a cluster whose first server runs a
-// library without these calls.
+// guards returns the steps that test CompareStates and RequireVersion in a cluster whose first
+// server runs a library without these calls.
 func guards(s *session) []step {
 	n, members := s.nemesis, s.c.members()
 	old, own := members[0], members[1:]
@@ -80,8 +80,8 @@ func guards(s *session) []step {
 		})
 }
 
-// nothingChanges checks that all servers apply commands, and that no server reports a required version or a past
-// comparison of FSM states.
+// nothingChanges checks that all servers apply commands, and that no server reports a required
+// version or a past comparison of FSM states.
 func nothingChanges(n *nemesis, ctx context.Context, _, old *process, own []*process) error {
 	for _, p := range append([]*process{old}, own...) {
 		if err := n.follow(ctx, p); err != nil {
@@ -94,8 +94,8 @@ func nothingChanges(n *nemesis, ctx context.Context, _, old *process, own []*pro
 	return nil
 }
 
-// onEach sends a control request to each server, and repeats the request until isWanted accepts the result. The retries
-// are needed because a few requests may fail during an election.
+// onEach sends a control request to each server, and repeats the request until isWanted accepts the
+// result. The retries are needed because a few requests may fail during an election.
 func (n *nemesis) onEach(ctx context.Context, servers []*process, path string, isWanted func(control.Result) bool) error {
 	for _, p := range servers {
 		var res control.Result
@@ -110,8 +110,8 @@ func (n *nemesis) onEach(ctx context.Context, servers []*process, path string, i
 	return nil
 }
 
-// refusesVersion checks that RequireVersion fails and changes nothing. The error must name the server that runs the old
-// library.
+// refusesVersion checks that RequireVersion fails and changes nothing. The error must name the
+// server that runs the old library.
 func refusesVersion(n *nemesis, ctx context.Context, leader, old *process, own []*process) error {
 	err := n.onEach(ctx, own, control.Require, func(res control.Result) bool {
 		return res.Outcome == control.Refused && res.IsTooOld && strings.Contains(res.Error, old.id) && !strings.Contains(res.Error, "does not answer")
@@ -122,8 +122,9 @@ func refusesVersion(n *nemesis, ctx context.Context, leader, old *process, own [
 	return nothingChanges(n, ctx, leader, old, own)
 }
 
-// comparesWithout checks that CompareStates reports the server that runs the old library as not compared. If that
-// server is the leader, CompareStates must instead fail with errors.ErrUnsupported.
+// comparesWithout checks that CompareStates reports the server that runs the old library as not
+// compared. If that server is the leader, CompareStates must instead fail with
+// errors.ErrUnsupported.
 func comparesWithout(n *nemesis, ctx context.Context, _, old *process, own []*process) error {
 	err := n.onEach(ctx, own, control.Compare, func(res control.Result) bool {
 		if n.c.leader() == old {
@@ -137,7 +138,8 @@ func comparesWithout(n *nemesis, ctx context.Context, _, old *process, own []*pr
 	return n.follow(ctx, old)
 }
 
-// isOneSet reports whether CompareStates has compared exactly these servers, and found their states equal.
+// isOneSet reports whether CompareStates has compared exactly these servers, and found their states
+// equal.
 func isOneSet(res control.Result, servers []*process) bool {
 	return len(res.Equal) == 1 && slices.EqualFunc(res.Equal[0], servers, func(id string, p *process) bool { return id == p.id })
 }
@@ -151,8 +153,8 @@ func (n *nemesis) guardAll(ctx context.Context) error {
 	return n.onEach(ctx, all, control.Compare, func(res control.Result) bool { return isOneSet(res, all) })
 }
 
-// starve downgrades p to the library lib, although RequireVersion has been called on the cluster. The leader must
-// send p no entries until p is upgraded again.
+// starve downgrades p to the library lib, although RequireVersion has been called on the cluster.
+// The leader must send p no entries until p is upgraded again.
 func (n *nemesis) starve(ctx context.Context, p, witness *process, lib library) error {
 	usual := p.library()
 	if err := n.stop(p); err != nil {

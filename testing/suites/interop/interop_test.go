@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// TestMatrix runs every scenario in clusters that mix this library with the newest release of hashicorp/raft. Each
-// library takes a turn as the majority. The test also runs a rolling upgrade and a rolling downgrade.
+// TestMatrix runs every scenario in clusters that mix this library with the newest release of
+// hashicorp/raft. Each library takes a turn as the majority. The test also runs a rolling upgrade
+// and a rolling downgrade.
 func TestMatrix(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
@@ -14,8 +15,8 @@ func TestMatrix(t *testing.T) {
 	runShort(t, matrix{releases: releases[:1]})
 }
 
-// TestClusterID checks that all servers have the same cluster ID after an upgrade. It upgrades from the newest
-// release of hashicorp/raft, and from the newest release of this library.
+// TestClusterID checks that all servers have the same cluster ID after an upgrade. It upgrades from
+// the newest release of hashicorp/raft, and from the newest release of this library.
 func TestClusterID(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
@@ -33,8 +34,8 @@ func TestClusterID(t *testing.T) {
 	})
 }
 
-// TestGuards calls CompareStates and RequireVersion while one server runs an older library: the newest release of
-// hashicorp/raft, or an earlier release of this library.
+// TestGuards calls CompareStates and RequireVersion while one server runs an older library: the
+// newest release of hashicorp/raft, or an earlier release of this library.
 func TestGuards(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")

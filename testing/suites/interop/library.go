@@ -9,16 +9,16 @@ import (
 	"github.com/hashicorp/raft/testing/suites/internal/program"
 )
 
-// library is a Raft implementation and the node program that is built from it. The implementation is this
-// repository's current code, an earlier release of that code, or hashicorp/raft.
+// library is a Raft implementation and the node program that is built from it. The implementation
+// is this repository's current code, an earlier release of that code, or hashicorp/raft.
 type library struct {
 	name   string
 	binary string
 }
 
-// These constants are used in the names of libraries. This repository's current code is named "ours". The name of a
-// hashicorp/raft release begins with peerPrefix. The name of an earlier release of this library begins with
-// releasePrefix.
+// These constants are used in the names of libraries. This repository's current code is named
+// "ours". The name of a hashicorp/raft release begins with peerPrefix. The name of an earlier
+// release of this library begins with releasePrefix.
 const (
 	ours       = "ours"
 	peerPrefix = "upstream-"
@@ -27,8 +27,8 @@ const (
 // peer reports whether the library is a release of hashicorp/raft.
 func (l library) peer() bool { return strings.HasPrefix(l.name, peerPrefix) }
 
-// build compiles the node program once for each named library, and writes the binaries to dir. If race is true, the
-// nodes that use this repository's current code are built with the race detector.
+// build compiles the node program once for each named library, and writes the binaries to dir. If
+// race is true, the nodes that use this repository's current code are built with the race detector.
 func build(ctx context.Context, peers, dir string, names []string, race bool) (map[string]library, error) {
 	libs := map[string]library{}
 	for _, name := range names {
@@ -48,9 +48,9 @@ func build(ctx context.Context, peers, dir string, names []string, race bool) (m
 	return libs, nil
 }
 
-// sourceOf returns the source directory of a library's node program, and the go build flags that select the
-// library. A release of hashicorp/raft without a directory of its own uses peers/upstream. Any files that the
-// flags refer to are written below dir.
+// sourceOf returns the source directory of a library's node program, and the go build flags that
+// select the library. A release of hashicorp/raft without a directory of its own uses
+// peers/upstream. Any files that the flags refer to are written below dir.
 func sourceOf(ctx context.Context, peers, dir, name string) (source string, flags []string, err error) {
 	if commit, isRelease := strings.CutPrefix(name, releasePrefix); isRelease {
 		flags, err := releaseFlags(ctx, peers, commit, filepath.Join(dir, "build-"+name))

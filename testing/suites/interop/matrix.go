@@ -11,9 +11,10 @@ import (
 	"time"
 )
 
-// The matrix is a set of test clusters that together run every scenario between this library and each tested release
-// of hashicorp/raft. Each scenario runs twice, with the roles of the two libraries swapped. A coverage table records
-// the scenarios that pass. The run fails if a required cell of that table stays empty.
+// The matrix is a set of test clusters that together run every scenario between this library and
+// each tested release of hashicorp/raft. Each scenario runs twice, with the roles of the two
+// libraries swapped. A coverage table records the scenarios that pass. The run fails if a required
+// cell of that table stays empty.
 
 // releases are the versions of hashicorp/raft that the matrix mixes with this library.
 var releases = []string{peerPrefix + "1.8.0", peerPrefix + "1.7.3", peerPrefix + "1.6.0"}
@@ -22,8 +23,8 @@ var releases = []string{peerPrefix + "1.8.0", peerPrefix + "1.7.3", peerPrefix +
 // request.
 const noPreVotes = peerPrefix + "1.6.0"
 
-// These are the names of this library and of hashicorp/raft when they are built with a gRPC transport. A cluster
-// cannot mix gRPC nodes with nodes that use the TCP transport.
+// These are the names of this library and of hashicorp/raft when they are built with a gRPC
+// transport. A cluster cannot mix gRPC nodes with nodes that use the TCP transport.
 const (
 	oursGRPC = ours + "-grpc"
 	peerGRPC = peerPrefix + "grpc"
@@ -32,8 +33,8 @@ const (
 // jobTimeout is the time limit for running one test cluster.
 const jobTimeout = 8 * time.Minute
 
-// job describes one test cluster. All clusters start from the same options, and the tune function adjusts those options
-// for this cluster.
+// job describes one test cluster. All clusters start from the same options, and the tune function
+// adjusts those options for this cluster.
 type job struct {
 	name string
 	mix  []string
@@ -70,10 +71,11 @@ func jobs(releases []string, short bool) []job {
 	return append(all, job{"tour of all", slices.Concat([]string{ours, ours}, releases), whole})
 }
 
-// cautious returns the libraries in mix that must run with pre-vote disabled. There are such libraries only if mix
-// includes the release noPreVotes, which never grants a pre-vote. With pre-vote enabled, a server of a newer
-// hashicorp/raft release could not win an election in which it needs the old server's vote. The documentation also
-// advises operators to disable pre-vote in this case. Servers of this library can leave pre-vote enabled.
+// cautious returns the libraries in mix that must run with pre-vote disabled. There are such
+// libraries only if mix includes the release noPreVotes, which never grants a pre-vote. With
+// pre-vote enabled, a server of a newer hashicorp/raft release could not win an election in which
+// it needs the old server's vote. The documentation also advises operators to disable pre-vote in
+// this case. Servers of this library can leave pre-vote enabled.
 func cautious(mix []string) []string {
 	if !slices.Contains(mix, noPreVotes) {
 		return nil
@@ -119,13 +121,19 @@ func required(releases []string, short bool) []cell {
 
 // matrix holds the settings for running a set of test clusters that together cover all scenarios.
 type matrix struct {
-	releases  []string // the hashicorp/raft releases to mix with this library in the general scenarios
+	// releases is the hashicorp/raft releases to mix with this library in the general scenarios.
+	releases []string
+
 	earlier   []string // the libraries to upgrade from, in the cluster ID scenarios
 	restorers []string // the libraries to mix with this one, in the Restore scenarios
-	unguarded []string // the libraries to mix with this one, in the CompareStates and RequireVersion scenarios
-	short     bool     // skips the scenarios that mix protocol versions, and the clusters that mix three libraries
-	parallel  int      // how many clusters run at a time
-	options            // the options that all clusters share; every cluster writes its output to options.out
+
+	// unguarded is the libraries to mix with this one, in the CompareStates and RequireVersion
+	// scenarios.
+	unguarded []string
+
+	short    bool // skips the scenarios that mix protocol versions, and the clusters that mix three libraries
+	parallel int  // how many clusters run at a time
+	options       // the options that all clusters share; every cluster writes its output to options.out
 }
 
 // run runs all clusters, even after one has failed, and prints the totals and the coverage

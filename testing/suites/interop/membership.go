@@ -26,8 +26,8 @@ var (
 	remove      = change{"remove", ""}
 )
 
-// change applies the given changes to p's membership, in order. It sends each change to the current leader, and
-// retries until the change has taken effect.
+// change applies the given changes to p's membership, in order. It sends each change to the current
+// leader, and retries until the change has taken effect.
 func (n *nemesis) change(ctx context.Context, p *process, changes ...change) error {
 	for _, ch := range changes {
 		if err := n.changeOnce(ctx, p, ch); err != nil {
@@ -58,7 +58,8 @@ func (n *nemesis) changeOnce(ctx context.Context, p *process, ch change) error {
 	return fmt.Errorf("%s of %s: %s\n%s", ch.op, p.id, last.Error, n.c.describe())
 }
 
-// suffrage returns p's suffrage in the configuration of the server lead, or "" if p is not a member.
+// suffrage returns p's suffrage in the configuration of the server lead, or "" if p is not a
+// member.
 func (n *nemesis) suffrage(lead, p *process) string {
 	s, _ := n.c.last(lead)
 	for _, srv := range s.Servers {
@@ -69,8 +70,8 @@ func (n *nemesis) suffrage(lead, p *process) string {
 	return ""
 }
 
-// join replaces the server old with a new server that runs the same library. It applies the given membership changes
-// to the new server, and then removes old permanently.
+// join replaces the server old with a new server that runs the same library. It applies the given
+// membership changes to the new server, and then removes old permanently.
 func (n *nemesis) join(ctx context.Context, old *process, changes ...change) error {
 	fresh, err := n.c.add(ctx, old)
 	if err != nil {
@@ -96,7 +97,8 @@ func (n *nemesis) join(ctx context.Context, old *process, changes ...change) err
 	return n.whole(ctx)
 }
 
-// removeLeader makes the leader p remove itself, and then makes the next leader add p again. It returns the next leader.
+// removeLeader makes the leader p remove itself, and then makes the next leader add p again. It
+// returns the next leader.
 func (n *nemesis) removeLeader(ctx context.Context, p *process) (*process, error) {
 	if err := n.change(ctx, p, remove); err != nil {
 		return nil, err

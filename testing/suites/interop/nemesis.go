@@ -21,8 +21,9 @@ type nemesis struct {
 }
 
 const (
-	// recovery is how long a cluster may take to elect a leader and bring all followers up to date. It is long because
-	// hashicorp/raft waits up to ten seconds before it retries an unreachable server.
+	// recovery is how long a cluster may take to elect a leader and bring all followers up to date.
+	// It is long because hashicorp/raft waits up to ten seconds before it retries an unreachable
+	// server.
 	recovery = 60 * time.Second
 	// callTimeout bounds a call that changes the cluster.
 	callTimeout = 10 * time.Second
@@ -60,9 +61,9 @@ func (n *nemesis) leader(ctx context.Context, not *process) (*process, error) {
 	return lead, err
 }
 
-// whole waits until the cluster is healthy: all servers are running, agree on the leader, and have applied as many
-// commands as the leader had at the start of the wait. If a hashicorp/raft leader has stopped replicating, whole
-// restarts that leader and waits again.
+// whole waits until the cluster is healthy: all servers are running, agree on the leader, and have
+// applied as many commands as the leader had at the start of the wait. If a hashicorp/raft leader
+// has stopped replicating, whole restarts that leader and waits again.
 func (n *nemesis) whole(ctx context.Context) error {
 	var goal int
 	var stall stall
@@ -91,8 +92,8 @@ func (n *nemesis) whole(ctx context.Context) error {
 	return n.whole(ctx)
 }
 
-// converge waits until all servers have the same log and the same state, and neither has changed for a while. The
-// clients must be paused.
+// converge waits until all servers have the same log and the same state, and neither has changed
+// for a while. The clients must be paused.
 func (n *nemesis) converge(ctx context.Context) error {
 	if err := n.whole(ctx); err != nil {
 		return err
@@ -125,8 +126,8 @@ func (n *nemesis) converge(ctx context.Context) error {
 	})
 }
 
-// throughout makes p the leader, calls f, and reports whether p remained the leader the whole time. If p loses the
-// leadership, f sends its requests to the new leader.
+// throughout makes p the leader, calls f, and reports whether p remained the leader the whole time.
+// If p loses the leadership, f sends its requests to the new leader.
 func (n *nemesis) throughout(ctx context.Context, p *process, f func() error) (bool, error) {
 	if err := n.lead(ctx, p); err != nil {
 		return false, err

@@ -20,8 +20,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// process is one server of the cluster. Its ID, address and data directory stay the same, even when its operating
-// system process is restarted.
+// process is one server of the cluster. Its ID, address and data directory stay the same, even when
+// its operating system process is restarted.
 type process struct {
 	child.Server
 	id, addr, dir string
@@ -34,8 +34,8 @@ type process struct {
 	base  string   // URL of the control interface of the latest process
 }
 
-// startTimeout bounds the time until a started node answers. It is long because the node must open its store and
-// restore a snapshot, and the machine may be busy.
+// startTimeout bounds the time until a started node answers. It is long because the node must open
+// its store and restore a snapshot, and the machine may be busy.
 const startTimeout = 60 * time.Second
 
 // start runs the process and returns when it answers.
@@ -77,7 +77,8 @@ type forced struct {
 	Address string `json:"address"`
 }
 
-// recover writes a new configuration to the data directory of p, using RecoverCluster of the library lib. p must be down.
+// recover writes a new configuration to the data directory of p, using RecoverCluster of the
+// library lib. p must be down.
 func (p *process) recover(ctx context.Context, lib library, servers []forced) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -160,8 +161,8 @@ func (p *process) call(ctx context.Context, method, path string, params url.Valu
 	return json.NewDecoder(resp.Body).Decode(out)
 }
 
-// do sends a POST request and returns its result. If the process is down, the outcome is Refused. If the request gets
-// no answer for another reason, the outcome is Unknown.
+// do sends a POST request and returns its result. If the process is down, the outcome is Refused.
+// If the request gets no answer for another reason, the outcome is Unknown.
 func (p *process) do(ctx context.Context, timeout time.Duration, path string, params url.Values, body []byte) control.Result {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/internal/program"
 )
 
-// This file builds the current node program with an earlier release of this library, taken from the git history.
-// Any test cluster can include servers that run such a release.
+// This file builds the current node program with an earlier release of this library, taken from the
+// git history. Any test cluster can include servers that run such a release.
 
 // releasePrefix, followed by a commit hash, names an earlier release.
 const releasePrefix = "release-"
@@ -29,9 +29,9 @@ func checkRelease(ctx context.Context, peers, name string) error {
 	return program.CheckRelease(ctx, filepath.Join(peers, "..", ".."), strings.TrimPrefix(name, releasePrefix))
 }
 
-// releaseFlags returns the go build flags for building peers/ours with an earlier release. With these flags, the Raft
-// library and main.go come from that release, while package node comes from the current code. releaseFlags writes the
-// files that the flags refer to into dir.
+// releaseFlags returns the go build flags for building peers/ours with an earlier release. With
+// these flags, the Raft library and main.go come from that release, while package node comes from
+// the current code. releaseFlags writes the files that the flags refer to into dir.
 func releaseFlags(ctx context.Context, peers, commit, dir string) ([]string, error) {
 	suites := filepath.Join(peers, "..", "..")
 	source, err := program.ReleaseSource(ctx, suites, commit)
@@ -54,9 +54,9 @@ func releaseFlags(ctx context.Context, peers, commit, dir string) ([]string, err
 	return append(flags, overlay), err
 }
 
-// releaseMain returns the file peers/ours/main.go of the release whose files are in the directory source. In some
-// releases this suite was in testing/interop, so releaseMain rewrites the file's imports to the suite's present
-// path.
+// releaseMain returns the file peers/ours/main.go of the release whose files are in the directory
+// source. In some releases this suite was in testing/interop, so releaseMain rewrites the file's
+// imports to the suite's present path.
 func releaseMain(source string) ([]byte, error) {
 	const present, earlier = "testing/suites/interop", "testing/interop"
 	text, err := os.ReadFile(filepath.Join(source, present, "peers", ours, "main.go"))

@@ -11,20 +11,24 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// This file has the scenarios in which Restore succeeds, or in which the leader is lost during Restore. They run
-// in a cluster of five that mixes this library with another one. Each scenario must end with equal states on all
-// servers of this library.
+// This file has the scenarios in which Restore succeeds, or in which the leader is lost during
+// Restore. They run in a cluster of five that mixes this library with another one. Each scenario
+// must end with equal states on all servers of this library.
 //
-// A restored state is the leader's own state plus one new command, called the mark. Restoring it has the same
-// effect as writing the mark, so the checks treat a restore as a write. After an acknowledged restore, every
-// server must have the mark. After any other restore, either all servers have it or none.
+// A restored state is the leader's own state plus one new command, called the mark. Restoring it
+// has the same effect as writing the mark, so the checks treat a restore as a write. After an
+// acknowledged restore, every server must have the mark. After any other restore, either all
+// servers have it or none.
 
 // mishap describes how the leader is lost during a Restore.
 type mishap struct {
 	name     string
 	isKilled bool // the leader is killed; otherwise it is only cut off
 	isShared bool // one follower, which runs the other library, gets the restored state
-	prevails bool // the follower with the restored state is elected; if false, it is cut off with the leader and the restore is lost
+
+	// prevails is true if the follower with the restored state is elected; if false, it is cut off
+	// with the leader and the restore is lost.
+	prevails bool
 }
 
 const restoreSucceeds = "Restore of another state"
@@ -37,7 +41,8 @@ var mishaps = []mishap{
 	{name: "Restore on two of five, follower elected", isKilled: true, isShared: true, prevails: true},
 }
 
-// restoreJobs returns the clusters to run so that every coverage table entry from restoreCells is tested.
+// restoreJobs returns the clusters to run so that every coverage table entry from restoreCells is
+// tested.
 func restoreJobs(others []string) []job {
 	var all []job
 	for _, name := range others {
@@ -48,7 +53,8 @@ func restoreJobs(others []string) []job {
 	return all
 }
 
-// restoreCells returns the coverage table entries for Restore in clusters that include one of the given libraries.
+// restoreCells returns the coverage table entries for Restore in clusters that include one of the
+// given libraries.
 func restoreCells(others []string) []cell {
 	var cells []cell
 	for _, name := range others {
@@ -61,9 +67,9 @@ func restoreCells(others []string) []cell {
 	return cells
 }
 
-// restores returns the steps in which a leader of each library calls Restore. If the leader is lost during the call,
-// the next leader's library is chosen at random. If the option everyHeir is set, the scenario instead runs once with
-// each library as the next leader.
+// restores returns the steps in which a leader of each library calls Restore. If the leader is lost
+// during the call, the next leader's library is chosen at random. If the option everyHeir is set,
+// the scenario instead runs once with each library as the next leader.
 func restores(s *session) []step {
 	var steps []step
 	for _, pair := range s.pairs() {
@@ -102,12 +108,15 @@ func (n *nemesis) prepareRestore(ctx context.Context, p *process) error {
 	if err := n.lead(ctx, p); err != nil {
 		return err
 	}
-	n.writers.burst(p, 1, 1) // write a command, because hashicorp/raft cannot take a snapshot while its last entry is a configuration
+	// Write a command, because hashicorp/raft cannot take a snapshot while its last entry is a
+	// configuration.
+	n.writers.burst(p, 1, 1)
 	return n.converge(ctx)
 }
 
-// followedBy returns a scenario in which the leader is lost during a Restore, in the way that m describes. The other
-// servers continue under a new leader that runs the library given by next. The lost servers then rejoin the cluster.
+// followedBy returns a scenario in which the leader is lost during a Restore, in the way that m
+// describes. The other servers continue under a new leader that runs the library given by next. The
+// lost servers then rejoin the cluster.
 func (m mishap) followedBy(next library) play {
 	return func(n *nemesis, ctx context.Context, p, q *process) (bool, error) {
 		all, few := n.c.members(), []*process{p}
@@ -140,8 +149,8 @@ func (m mishap) followedBy(next library) play {
 	}
 }
 
-// restoreAmong disconnects the servers in the slice few from the rest of the cluster, and calls Restore on few[0]. It
-// reports whether all of the disconnected servers got the restored state.
+// restoreAmong disconnects the servers in the slice few from the rest of the cluster, and calls
+// Restore on few[0]. It reports whether all of the disconnected servers got the restored state.
 func (n *nemesis) restoreAmong(ctx context.Context, m mishap, mark mark, few []*process) (isMeant bool, err error) {
 	n.writers.pause()
 	defer n.writers.resume()
@@ -150,7 +159,8 @@ func (n *nemesis) restoreAmong(ctx context.Context, m mishap, mark mark, few []*
 		return false, err
 	}
 	apart := few
-	if m.prevails { // also disconnect the remaining servers from each other, so that they cannot elect a leader
+	// Also disconnect the remaining servers from each other, so that they cannot elect a leader.
+	if m.prevails {
 		apart = n.c.members()
 	}
 	if err := errors.Join(cut(ctx, rest, apart), cut(ctx, few[1:], rest)); err != nil {
@@ -187,8 +197,8 @@ func (n *nemesis) restoreAmong(ctx context.Context, m mishap, mark mark, few []*
 	return isMeant, err
 }
 
-// goOnWithout commits further commands without the servers that were killed or cut off during the Restore. The
-// parameter next is the library that the new leader must run.
+// goOnWithout commits further commands without the servers that were killed or cut off during the
+// Restore. The parameter next is the library that the new leader must run.
 func (n *nemesis) goOnWithout(ctx context.Context, m mishap, few []*process, next library) error {
 	rest := except(n.c.members(), few...)
 	heir := rest[slices.IndexFunc(rest, func(r *process) bool { return r.library() == next })]
@@ -206,12 +216,12 @@ func (n *nemesis) goOnWithout(ctx context.Context, m mishap, few []*process, nex
 	return n.follow(ctx, heir)
 }
 
-// settleRestore waits until all servers of this library have the leader's state. It reports whether the restore took
-// effect, that is, whether that state contains the given mark.
+// settleRestore waits until all servers of this library have the leader's state. It reports whether
+// the restore took effect, that is, whether that state contains the given mark.
 //
-// The other libraries treat a restore as committed at once, so their servers keep the restored state even if the
-// cluster loses the restore. In that case settleRestore replaces each server in few that runs such a library with
-// an empty server.
+// The other libraries treat a restore as committed at once, so their servers keep the restored
+// state even if the cluster loses the restore. In that case settleRestore replaces each server in
+// few that runs such a library with an empty server.
 func (n *nemesis) settleRestore(ctx context.Context, mark mark, few []*process) (isKept bool, err error) {
 	doubtful := slices.DeleteFunc(slices.Clone(few), func(p *process) bool { return p.library().name == ours })
 	sound := except(n.c.members(), doubtful...)

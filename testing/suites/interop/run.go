@@ -145,7 +145,8 @@ func (s *session) run(ctx context.Context) error {
 	return err
 }
 
-// tell runs the fixed steps in options.story and then random actions, with checks in between and at the end.
+// tell runs the fixed steps in options.story and then random actions, with checks in between and at
+// the end.
 func (s *session) tell(ctx context.Context) error {
 	if err := s.nemesis.whole(ctx); err != nil {
 		return err

@@ -7,10 +7,11 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// scenario is an interaction that must work between servers of two libraries. Its run function is called with two
-// servers: p is the leader or starts the interaction, and q is the other party. The function reports whether the
-// intended interaction took place. If the interaction did not happen, for example because another server won an
-// election, the scenario is retried. Either way, the function leaves the cluster healthy.
+// scenario is an interaction that must work between servers of two libraries. Its run function is
+// called with two servers: p is the leader or starts the interaction, and q is the other party. The
+// function reports whether the intended interaction took place. If the interaction did not happen,
+// for example because another server won an election, the scenario is retried. Either way, the
+// function leaves the cluster healthy.
 type scenario struct {
 	name string
 	run  play
@@ -37,8 +38,8 @@ func changed(changes ...change) play {
 	})
 }
 
-// joined returns a scenario in which the leader p replaces q with a new server of the same library, and adds the new
-// server by making the given membership changes.
+// joined returns a scenario in which the leader p replaces q with a new server of the same library,
+// and adds the new server by making the given membership changes.
 func joined(changes ...change) play {
 	return led(func(n *nemesis, ctx context.Context, _, q *process) error { return n.join(ctx, q, changes...) })
 }
@@ -55,8 +56,8 @@ func succeeded(f func(n *nemesis, ctx context.Context, p *process) (*process, er
 	}
 }
 
-// refusesToPass checks that a Propose call on q fails and has no effect. The call must fail because q cannot forward
-// commands to the leader p.
+// refusesToPass checks that a Propose call on q fails and has no effect. The call must fail because
+// q cannot forward commands to the leader p.
 func refusesToPass(n *nemesis, ctx context.Context, p, q *process) error {
 	res := q.do(ctx, callTimeout, control.Propose, nil, []byte("never applied"))
 	if res.Outcome != control.Refused {
@@ -120,9 +121,10 @@ var directed = []scenario{
 	{"election by the other's vote", elected},
 }
 
-// alone lists the scenarios in which p must be the only server that runs its library. This guarantees that the next
-// leader after p runs the other library. Some slow scenarios are listed here only to save time, because each scenario
-// in this list runs just once with each library as the leader.
+// alone lists the scenarios in which p must be the only server that runs its library. This
+// guarantees that the next leader after p runs the other library. Some slow scenarios are listed
+// here only to save time, because each scenario in this list runs just once with each library as
+// the leader.
 var alone = []scenario{
 	{"transfer to anyone", succeeded(func(n *nemesis, ctx context.Context, p *process) (*process, error) {
 		return n.handOver(ctx, p, nil)
@@ -172,8 +174,8 @@ var protocols = struct{ both2, lead2, lead3 scenario }{
 	scenario{"protocol 3 leads 2", caughtUp(protocol)},
 }
 
-// protocol exercises membership changes and snapshots, for the scenarios that mix protocol versions. It removes q,
-// adds q again, and lets q catch up by a snapshot.
+// protocol exercises membership changes and snapshots, for the scenarios that mix protocol
+// versions. It removes q, adds q again, and lets q catch up by a snapshot.
 func protocol(n *nemesis, ctx context.Context, _, q *process) (bool, error) {
 	if err := n.change(ctx, q, remove, addVoter); err != nil {
 		return false, err
@@ -181,12 +183,12 @@ func protocol(n *nemesis, ctx context.Context, _, q *process) (bool, error) {
 	return n.lag(ctx, q)
 }
 
-// attempts is the maximum number of tries of a scenario. The run fails if the intended interaction takes place in none
-// of them.
+// attempts is the maximum number of tries of a scenario. The run fails if the intended interaction
+// takes place in none of them.
 const attempts = 6
 
-// show returns a step that repeats a scenario between servers of two libraries until the intended interaction takes
-// place. The step then records the scenario in the coverage table.
+// show returns a step that repeats a scenario between servers of two libraries until the intended
+// interaction takes place. The step then records the scenario in the coverage table.
 func (n *nemesis) show(s scenario, from, to library) step {
 	return step{s.name, func(ctx context.Context) error {
 		for range attempts {

@@ -18,15 +18,19 @@ type stats struct {
 	installs  map[string]int // installed snapshots, keyed by "LEADER'S LIBRARY -> FOLLOWER'S LIBRARY"
 	transfers map[string]int // acknowledged leadership transfers, by the old leader's library
 	members   map[string]int // acknowledged membership changes, by kind
-	taken     map[string]int // how often a server started on data written by another library, keyed by "OLD -> NEW"
-	actions   map[string]action
-	kills     int
-	dead      int // stale entries that a server kept below its snapshot
-	verified  int // leaders confirmed by VerifyLeader
-	stale     int // how many of those confirmations hashicorp/raft gave in an outdated term
-	wedged    int // hashicorp/raft leaders that stopped replicating
-	fallen    int // how often a running hashicorp/raft server's term decreased
-	passed    int // acknowledged commands that a follower forwarded to the leader
+
+	// taken is how often a server started on data written by another library, keyed by "OLD ->
+	// NEW".
+	taken map[string]int
+
+	actions  map[string]action
+	kills    int
+	dead     int // stale entries that a server kept below its snapshot
+	verified int // leaders confirmed by VerifyLeader
+	stale    int // how many of those confirmations hashicorp/raft gave in an outdated term
+	wedged   int // hashicorp/raft leaders that stopped replicating
+	fallen   int // how often a running hashicorp/raft server's term decreased
+	passed   int // acknowledged commands that a follower forwarded to the leader
 }
 
 // action counts the runs of one kind of step, and records the slowest.
@@ -69,8 +73,9 @@ func addAll[K comparable](sum, m map[K]int) {
 	}
 }
 
-// print writes the summary. If withActions is true, print also writes one line for each kind of step, with its count
-// and its longest duration. The summary over all clusters omits those lines to stay short.
+// print writes the summary. If withActions is true, print also writes one line for each kind of
+// step, with its count and its longest duration. The summary over all clusters omits those lines to
+// stay short.
 func (s stats) print(out io.Writer, withActions bool) {
 	fmt.Fprintf(out, "writes: %d acknowledged, %d of them passed on by followers, %d unknown, %d refused; kills: %d\n",
 		s.writes[control.Acked], s.passed, s.writes[control.Unknown], s.writes[control.Refused], s.kills)

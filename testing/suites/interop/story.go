@@ -9,8 +9,8 @@ import (
 // and leaves the cluster healthy.
 type story func(*session) []step
 
-// tour returns steps that run every scenario for every ordered pair of libraries. The last step kills all servers at
-// once.
+// tour returns steps that run every scenario for every ordered pair of libraries. The last step
+// kills all servers at once.
 func tour(s *session) []step {
 	var steps []step
 	for _, pair := range s.pairs() {
@@ -79,15 +79,17 @@ func (s *session) random() step {
 	}}
 }
 
-// These names in the coverage table stand for a whole sequence of steps rather than for a single action.
+// These names in the coverage table stand for a whole sequence of steps rather than for a single
+// action.
 const (
 	rollingUpgrade   = "rolling upgrade"
 	rollingDowngrade = "rolling downgrade"
 )
 
-// upgrade returns the steps of a rolling upgrade to the named library and a rolling downgrade. For the upgrade each
-// server is killed, and for the downgrade each server is stopped cleanly. Each server becomes the leader once with its
-// new library. After each of the two phases, the steps check that no write is lost and that all servers agree.
+// upgrade returns the steps of a rolling upgrade to the named library and a rolling downgrade. For
+// the upgrade each server is killed, and for the downgrade each server is stopped cleanly. Each
+// server becomes the leader once with its new library. After each of the two phases, the steps
+// check that no write is lost and that all servers agree.
 func upgrade(name string) story {
 	return func(s *session) []step {
 		n, to, from := s.nemesis, s.libs[name], s.libs[s.o.mix[0]]
@@ -117,8 +119,8 @@ func upgrade(name string) story {
 	}
 }
 
-// mixProtocols returns the steps for a cluster that starts with protocol version 2. First the servers of one
-// library switch to version 3, and then the servers of the other library do.
+// mixProtocols returns the steps for a cluster that starts with protocol version 2. First the
+// servers of one library switch to version 3, and then the servers of the other library do.
 func mixProtocols(s *session) []step {
 	n, libs := s.nemesis, s.pairs()[0]
 	a, b := libs.from, libs.to

@@ -28,8 +28,9 @@ func TestWedged(t *testing.T) {
 	}
 }
 
-// The stall detector never reports a leader that runs this library. It reports a hashicorp/raft leader only if a
-// follower stays in contact with that leader but receives no entry for stallPatience.
+// The stall detector never reports a leader that runs this library. It reports a hashicorp/raft
+// leader only if a follower stays in contact with that leader but receives no entry for
+// stallPatience.
 func TestStall(t *testing.T) {
 	for _, tt := range []struct {
 		name    string

@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// attack is hostile traffic that a simulated attacker, the stranger, sends to a cluster. An attack is limited in
-// time and size, and is over when run returns.
+// attack is hostile traffic that a simulated attacker, the stranger, sends to a cluster. An attack
+// is limited in time and size, and is over when run returns.
 type attack struct {
 	name string
 	run  func(*stranger, context.Context) error
@@ -27,8 +27,8 @@ func attacks() []attack {
 		attack{"several at a time", (*stranger).mix})
 }
 
-// attacksInGroups returns all attacks that must have no lasting effect, combined into groups to save time. The
-// attacks of a group run concurrently.
+// attacksInGroups returns all attacks that must have no lasting effect, combined into groups to
+// save time. The attacks of a group run concurrently.
 func attacksInGroups() (groups []attack) {
 	const size = 5
 	for some := range slices.Chunk(mixable(), size) {
@@ -87,7 +87,8 @@ func (now scene) victim() *node { return now.followers[len(now.followers)-1] }
 // stepUp is the amount by which an attack raises a term that is already very high.
 const stepUp = 1 << 32
 
-// highTerm returns an attack that sends one message with a term higher than any cluster reaches by elections.
+// highTerm returns an attack that sends one message with a term higher than any cluster reaches by
+// elections.
 func highTerm(from role, message func(identity, uint64) []byte) func(*stranger, context.Context) error {
 	return func(s *stranger, ctx context.Context) error {
 		now, err := s.scene(ctx)
@@ -98,8 +99,8 @@ func highTerm(from role, message func(identity, uint64) []byte) func(*stranger, 
 	}
 }
 
-// raiseTermWhileNobodyLeads suspends all nodes but one, and waits until that node has no leader. It then sends the node
-// requests with very high terms.
+// raiseTermWhileNobodyLeads suspends all nodes but one, and waits until that node has no leader. It
+// then sends the node requests with very high terms.
 func (s *stranger) raiseTermWhileNobodyLeads(ctx context.Context) (err error) {
 	now, err := s.scene(ctx)
 	if err != nil {
@@ -137,7 +138,8 @@ func (s *stranger) sendHighestTerms(ctx context.Context) error {
 	return nil
 }
 
-// campaign repeatedly asks all nodes for their votes. Each round uses the term after the cluster's current term.
+// campaign repeatedly asks all nodes for their votes. Each round uses the term after the cluster's
+// current term.
 func (s *stranger) campaign(ctx context.Context) error {
 	const rounds, pause = 15, holdTime / 15
 	for range rounds {
@@ -153,8 +155,8 @@ func (s *stranger) campaign(ctx context.Context) error {
 	return nil
 }
 
-// timeoutNowFrom returns an attack that sends TimeoutNow to all nodes. The attack is repeated with each of the given
-// roles as the claimed sender.
+// timeoutNowFrom returns an attack that sends TimeoutNow to all nodes. The attack is repeated with
+// each of the given roles as the claimed sender.
 func timeoutNowFrom(roles ...role) func(*stranger, context.Context) error {
 	return func(s *stranger, ctx context.Context) error {
 		now, err := s.scene(ctx)
@@ -170,7 +172,8 @@ func timeoutNowFrom(roles ...role) func(*stranger, context.Context) error {
 	}
 }
 
-// contradictHistory poses as the leader, and sends the followers a wrong term for entries that they know to be committed.
+// contradictHistory poses as the leader, and sends the followers a wrong term for entries that they
+// know to be committed.
 func (s *stranger) contradictHistory(ctx context.Context) error {
 	now, err := s.scene(ctx)
 	if err != nil {
@@ -186,9 +189,9 @@ func (s *stranger) contradictHistory(ctx context.Context) error {
 	return nil
 }
 
-// replaceHistory poses as the leader of the next term, and asks the followers to replace an entry that they know to
-// be committed. It does not try to replace uncommitted entries, because a real leader may do that too, and the
-// followers would rightly obey.
+// replaceHistory poses as the leader of the next term, and asks the followers to replace an entry
+// that they know to be committed. It does not try to replace uncommitted entries, because a real
+// leader may do that too, and the followers would rightly obey.
 func (s *stranger) replaceHistory(ctx context.Context) error {
 	now, err := s.scene(ctx)
 	if err != nil {
@@ -202,8 +205,8 @@ func (s *stranger) replaceHistory(ctx context.Context) error {
 	return nil
 }
 
-// snapshotHeader returns an InstallSnapshot request that claims to come from the leader, for an index beyond every
-// node's log.
+// snapshotHeader returns an InstallSnapshot request that claims to come from the leader, for an
+// index beyond every node's log.
 func (now scene) snapshotHeader(size int64, more ...fields) []byte {
 	var servers []fields
 	for _, n := range append([]*node{now.lead}, now.followers...) {
@@ -213,9 +216,10 @@ func (now scene) snapshotHeader(size int64, more ...fields) []byte {
 		"LastLogIndex": now.Last + 1<<20, "Configuration": pack(fields{"Servers": servers}), "ConfigurationIndex": 1, "Size": size}}, more...)...)
 }
 
-// sendGarbageSnapshots waits until every node has a valid snapshot, and then sends several invalid snapshots to each
-// follower. When a node's FSM refuses an invalid snapshot, the node rebuilds its state from the valid snapshot. The
-// node must therefore not delete the valid snapshot to make room for invalid ones.
+// sendGarbageSnapshots waits until every node has a valid snapshot, and then sends several invalid
+// snapshots to each follower. When a node's FSM refuses an invalid snapshot, the node rebuilds its
+// state from the valid snapshot. The node must therefore not delete the valid snapshot to make room
+// for invalid ones.
 func (s *stranger) sendGarbageSnapshots(ctx context.Context) error {
 	err := s.c.await(ctx, "all have a snapshot", func() bool {
 		return !slices.ContainsFunc(s.c.nodes, func(n *node) bool {
@@ -271,8 +275,8 @@ func (s *stranger) sendEndlessSnapshots(ctx context.Context) error {
 	return nil
 }
 
-// sendHugeNames sends vote requests in which the candidate's ID or address is several megabytes long. A voter that
-// granted such a request would store that ID or address with its vote.
+// sendHugeNames sends vote requests in which the candidate's ID or address is several megabytes
+// long. A voter that granted such a request would store that ID or address with its vote.
 func (s *stranger) sendHugeNames(ctx context.Context) error {
 	now, err := s.scene(ctx)
 	if err != nil {
@@ -285,8 +289,8 @@ func (s *stranger) sendHugeNames(ctx context.Context) error {
 	return nil
 }
 
-// forgeLogLines sends server names that contain line breaks, and checks that the names do not create lines of
-// their own in the followers' log output.
+// forgeLogLines sends server names that contain line breaks, and checks that the names do not
+// create lines of their own in the followers' log output.
 func (s *stranger) forgeLogLines(ctx context.Context) error {
 	now, err := s.scene(ctx)
 	if err != nil {
@@ -305,8 +309,8 @@ func (s *stranger) forgeLogLines(ctx context.Context) error {
 	return nil
 }
 
-// together combines several attacks into one. The combined attack runs them concurrently, each with its own simulated
-// attacker.
+// together combines several attacks into one. The combined attack runs them concurrently, each with
+// its own simulated attacker.
 func together(all ...attack) attack {
 	return attack{fmt.Sprintf("%s, and %d others", all[0].name, len(all)-1), func(s *stranger, ctx context.Context) error {
 		errs := make(chan error)

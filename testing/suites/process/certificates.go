@@ -11,8 +11,8 @@ import (
 // authorityName is the name of the certificate authority that the nodes trust.
 const authorityName = "authority"
 
-// equip writes the TLS files for the named node into dir, and returns the command-line flags that make the node use
-// those files.
+// equip writes the TLS files for the named node into dir, and returns the command-line flags that
+// make the node use those files.
 func equip(dir, name string, authority *certs.Authority) (flags []string, err error) {
 	issued, err := authority.Issue(name)
 	if err != nil {

@@ -20,8 +20,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/internal/suite"
 )
 
-// clients is a set of clients and the history of their operations. Each client runs one operation at a time, and
-// keeps using the same node until an operation on that node fails.
+// clients is a set of clients and the history of their operations. Each client runs one operation
+// at a time, and keeps using the same node until an operation on that node fails.
 type clients struct {
 	nodes []*node
 	now   func() time.Duration // the driver's clock
@@ -37,8 +37,8 @@ type clients struct {
 }
 
 const (
-	// attemptTimeout is how long a client waits for an answer. It is longer than a node stays suspended, so that
-	// clients are still waiting for their answers when the node resumes.
+	// attemptTimeout is how long a client waits for an answer. It is longer than a node stays
+	// suspended, so that clients are still waiting for their answers when the node resumes.
 	attemptTimeout = 6 * time.Second
 	// pace is a client's average pause between two operations, and pauseAfterFailure is the
 	// pause after a failed one.
@@ -53,7 +53,8 @@ func newClients(nodes []*node, now func() time.Duration) *clients {
 		http: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 32}}}
 }
 
-// start starts n clients, which run until ctx ends. Call the method wait to wait until they have exited.
+// start starts n clients, which run until ctx ends. Call the method wait to wait until they have
+// exited.
 func (c *clients) start(ctx context.Context, n int, seed uint64) {
 	for i := range n {
 		rng := rand.New(rand.NewPCG(seed, uint64(i)+1))
@@ -89,7 +90,8 @@ func (c *clients) run(ctx context.Context, client int, rng *rand.Rand) {
 	}
 }
 
-// size returns a random size for a value. Most sizes are small; some are larger than a network buffer.
+// size returns a random size for a value. Most sizes are small; some are larger than a network
+// buffer.
 func size(rng *rand.Rand) int {
 	if rng.IntN(100) == 0 {
 		return rng.IntN(100 << 10)
@@ -97,8 +99,8 @@ func size(rng *rand.Rand) int {
 	return 20 + rng.IntN(200)
 }
 
-// value returns a unique value of the form "SERIAL/SIZE". SIZE is the number of padding bytes that the HTTP body will
-// have.
+// value returns a unique value of the form "SERIAL/SIZE". SIZE is the number of padding bytes that
+// the HTTP body will have.
 func (c *clients) value(size int) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -106,7 +108,8 @@ func (c *clients) value(size int) string {
 	return fmt.Sprintf("%d/%d", c.puts, size)
 }
 
-// body returns the HTTP body for a value of the form "SERIAL/SIZE": the value, a newline, and SIZE bytes of padding.
+// body returns the HTTP body for a value of the form "SERIAL/SIZE": the value, a newline, and SIZE
+// bytes of padding.
 func body(value string) string {
 	_, size, _ := strings.Cut(value, "/")
 	n, err := strconv.Atoi(size)
@@ -227,16 +230,18 @@ func (o *op) understand(status int, text []byte) error {
 	return nil
 }
 
-// snapshot returns the history so far, and an error that lists any invalid answers that the clients have received.
+// snapshot returns the history so far, and an error that lists any invalid answers that the clients
+// have received.
 func (c *clients) snapshot() (history []op, wrong error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.history[:len(c.history):len(c.history)], c.wrong.Err()
 }
 
-// keys holds the keys that the clients currently use. Overlapping operations on the same key slow down the
-// linearizability check. A key is therefore replaced by a new one after maxTaken operations, or after maxUnknown
-// deletions whose outcome is unknown. The zero value is ready to use.
+// keys holds the keys that the clients currently use. Overlapping operations on the same key slow
+// down the linearizability check. A key is therefore replaced by a new one after maxTaken
+// operations, or after maxUnknown deletions whose outcome is unknown. The zero value is ready to
+// use.
 type keys struct {
 	mu    sync.Mutex
 	inUse [slots]keyUse
@@ -250,7 +255,8 @@ const (
 	maxUnknown = 4
 )
 
-// take returns the key that is currently at the given position in the set, and counts one use of that key.
+// take returns the key that is currently at the given position in the set, and counts one use of
+// that key.
 func (k *keys) take(slot int) string {
 	k.mu.Lock()
 	defer k.mu.Unlock()

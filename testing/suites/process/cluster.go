@@ -15,8 +15,9 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// cluster holds the nodes, the network between them, and their last known statuses. For each node, one goroutine runs
-// the watch method and updates that node's status. All other goroutines only read the statuses.
+// cluster holds the nodes, the network between them, and their last known statuses. For each node,
+// one goroutine runs the watch method and updates that node's status. All other goroutines only
+// read the statuses.
 type cluster struct {
 	*child.Monitor
 	nodes []*node
@@ -42,8 +43,8 @@ type seen struct {
 const (
 	// fresh is the maximum age of a status that still counts as current.
 	fresh = time.Second
-	// recovery is how long a cluster may take to become healthy again. It is long because a stuck request between two
-	// nodes takes ten seconds to time out.
+	// recovery is how long a cluster may take to become healthy again. It is long because a stuck
+	// request between two nodes takes ten seconds to time out.
 	recovery = 60 * time.Second
 )
 
@@ -96,8 +97,8 @@ func (c *cluster) secure(dir string) (err error) {
 	return err
 }
 
-// close ends all processes and proxies. After a failed run it first saves the data of any node that uses a tmpfs,
-// because that data would otherwise vanish.
+// close ends all processes and proxies. After a failed run it first saves the data of any node that
+// uses a tmpfs, because that data would otherwise vanish.
 func (c *cluster) close(failed bool) (err error) {
 	for _, n := range c.nodes {
 		err = errors.Join(err, n.Kill())
@@ -150,8 +151,8 @@ func (c *cluster) last(n *node) (s seen, up bool) {
 	return s, s.IsCurrent(&n.Server)
 }
 
-// leader returns the node with the highest term among those that recently reported being the leader. It returns nil if
-// there is none.
+// leader returns the node with the highest term among those that recently reported being the
+// leader. It returns nil if there is none.
 func (c *cluster) leader() (best *node) {
 	var term uint64
 	for _, n := range c.nodes {
@@ -186,8 +187,8 @@ func (c *cluster) whole() bool {
 	return true
 }
 
-// awaitWhole waits until all nodes are running, are voters, and agree on the leader. It then waits until they have
-// applied all entries committed so far.
+// awaitWhole waits until all nodes are running, are voters, and agree on the leader. It then waits
+// until they have applied all entries committed so far.
 func (c *cluster) awaitWhole(ctx context.Context) error {
 	if err := c.await(ctx, "all follow one leader", c.whole); err != nil {
 		return err

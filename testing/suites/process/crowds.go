@@ -20,13 +20,16 @@ func crowd(size int, talk func(*line, *rand.Rand)) func(*stranger, context.Conte
 	}
 }
 
-// These are unfinished requests. Each has a valid beginning: a request type byte, a MessagePack map header, and a field
-// name.
+// These are unfinished requests. Each has a valid beginning: a request type byte, a MessagePack map
+// header, and a field name.
 var (
-	halfRequest   = "\x00\x81\xa6Leader\xda\x03\xe8x"                                           // announces 1,000 bytes and sends one
-	endlessString = "\x00\x81\xa6Leader\xdb\x7f\xff\xff\xff" + "x"                              // announces a string of 2 GiB
-	manyEntries   = "\x00\x81\xa7Entries\xdd\x00\x00\xff\xff" + strings.Repeat("\x80", 1<<16-2) // the last entry is missing
-	nested        = "\x00\x81\xa1x\x91"                                                         // repeating the last byte nests arrays without end
+	halfRequest   = "\x00\x81\xa6Leader\xda\x03\xe8x"              // announces 1,000 bytes and sends one
+	endlessString = "\x00\x81\xa6Leader\xdb\x7f\xff\xff\xff" + "x" // announces a string of 2 GiB
+
+	// manyEntries is the last entry is missing.
+	manyEntries = "\x00\x81\xa7Entries\xdd\x00\x00\xff\xff" + strings.Repeat("\x80", 1<<16-2)
+
+	nested = "\x00\x81\xa1x\x91" // repeating the last byte nests arrays without end
 )
 
 // dribble keeps a request going, one byte at a time.
@@ -40,8 +43,8 @@ func dribble(l *line, _ *rand.Rand) {
 // are full.
 func askAndNeverRead(l *line, _ *rand.Rand) { l.repeat(preVote(outsider, 1), 10_000, 0) }
 
-// goesOn returns a function that sends the beginning of a request, and then repeats the last byte until it has sent the
-// given number of megabytes.
+// goesOn returns a function that sends the beginning of a request, and then repeats the last byte
+// until it has sent the given number of megabytes.
 func goesOn(begun string, megabytes int) func(*line, *rand.Rand) {
 	more := bytes.Repeat([]byte(begun[len(begun)-1:]), 1<<20)
 	return func(l *line, _ *rand.Rand) {

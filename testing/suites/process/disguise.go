@@ -8,23 +8,25 @@ import (
 	"github.com/hashicorp/raft/internal/certs"
 )
 
-// disguise holds the TLS settings with which the simulated attacker connects: whether it uses TLS, and which
-// certificate it presents.
+// disguise holds the TLS settings with which the simulated attacker connects: whether it uses TLS,
+// and which certificate it presents.
 type disguise struct {
 	tls *tls.Config // nil for a plain connection
-	// proven is the name in the attacker's certificate, or empty if the attacker has no certificate that the nodes trust.
-	// The name is never that of a node.
+	// proven is the name in the attacker's certificate, or empty if the attacker has no certificate
+	// that the nodes trust. The name is never that of a node.
 	proven string
 }
 
 // noDisguise lists the only way to connect to a port without TLS: a plain connection.
 var noDisguise = []disguise{{}}
 
-// newDisguises returns the attacker's four ways to connect to nodes that use TLS: without TLS, without a
-// certificate, with a certificate for the nodes' names from an untrusted authority, and with a certificate for
-// another name from the authority that the nodes trust.
+// newDisguises returns the attacker's four ways to connect to nodes that use TLS: without TLS,
+// without a certificate, with a certificate for the nodes' names from an untrusted authority, and
+// with a certificate for another name from the authority that the nodes trust.
 func newDisguises(nodes []string, authority *certs.Authority) ([]disguise, error) {
-	other, err := certs.NewAuthority(authorityName) // this authority copies the trusted one's name; otherwise the TLS client would not send the forged certificate
+	// This authority copies the trusted one's name; otherwise the TLS client would not send the
+	// forged certificate.
+	other, err := certs.NewAuthority(authorityName)
 	if err != nil {
 		return nil, err
 	}
@@ -37,14 +39,15 @@ func newDisguises(nodes []string, authority *certs.Authority) ([]disguise, error
 		return nil, err
 	}
 	speak := func(own ...tls.Certificate) *tls.Config {
-		return &tls.Config{InsecureSkipVerify: true, Certificates: own} // the stranger does not verify the nodes
+		// The stranger does not verify the nodes.
+		return &tls.Config{InsecureSkipVerify: true, Certificates: own}
 	}
 	return []disguise{{}, {tls: speak()}, {tls: speak(forged)}, {tls: speak(good), proven: outsider.id}}, nil
 }
 
-// mayAsk reports whether a node with TLS may obey a request that arrives on a connection with these TLS settings.
-// The node may do so only if it trusts the certificate, and the request names either no sender or the
-// certificate's owner.
+// mayAsk reports whether a node with TLS may obey a request that arrives on a connection with these
+// TLS settings. The node may do so only if it trusts the certificate, and the request names either
+// no sender or the certificate's owner.
 func (d disguise) mayAsk(request []byte) bool {
 	if d.proven == "" {
 		return false

@@ -14,7 +14,10 @@ import (
 // disk is where a node keeps its data: a directory, or a small file system of its
 // own, which can be filled.
 type disk struct {
-	dir   string   // the data directory; with a tmpfs, the directory that gets a copy of the data after a failed run
+	// dir is the data directory; with a tmpfs, the directory that gets a copy of the data after a
+	// failed run.
+	dir string
+
 	tmpfs *os.File // nil for a directory
 }
 
@@ -25,9 +28,9 @@ const (
 	firstExtraFile = 3
 )
 
-// newTmpfs creates a file system without a mount point. Nodes reach the file system through an inherited descriptor,
-// and it vanishes when the last such descriptor is closed. newTmpfs fails if the process lacks permission to mount.
-// Use mayLack to recognize that error.
+// newTmpfs creates a file system without a mount point. Nodes reach the file system through an
+// inherited descriptor, and it vanishes when the last such descriptor is closed. newTmpfs fails if
+// the process lacks permission to mount. Use mayLack to recognize that error.
 func newTmpfs(dir string) (disk, error) {
 	config, err := unix.Fsopen("tmpfs", unix.FSOPEN_CLOEXEC)
 	if err != nil {

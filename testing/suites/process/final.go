@@ -38,9 +38,9 @@ func (c *clients) insist(ctx context.Context, n *node, k kind) error {
 	return fmt.Errorf("%s does not serve: %v", n.id, last)
 }
 
-// settle waits until all nodes have applied the whole log and are at the same index, and returns that index. settle
-// does not compare the nodes' states, because the polling goroutines already compare the state hashes at each index.
-// The clients must be paused.
+// settle waits until all nodes have applied the whole log and are at the same index, and returns
+// that index. settle does not compare the nodes' states, because the polling goroutines already
+// compare the state hashes at each index. The clients must be paused.
 func (c *cluster) settle(ctx context.Context) (index uint64, err error) {
 	if err := c.awaitWhole(ctx); err != nil {
 		return 0, err
@@ -63,9 +63,9 @@ func (c *cluster) settle(ctx context.Context) (index uint64, err error) {
 	return index, err
 }
 
-// lookEverywhere waits until all nodes are at the same index, reads the keys locally on every node, and adds the reads
-// to the history. An earlier write whose outcome is unknown may take effect during the reads. In that case
-// lookEverywhere starts again. The clients must be paused.
+// lookEverywhere waits until all nodes are at the same index, reads the keys locally on every node,
+// and adds the reads to the history. An earlier write whose outcome is unknown may take effect
+// during the reads. In that case lookEverywhere starts again. The clients must be paused.
 func (s *session) lookEverywhere(ctx context.Context, keys map[string][]op) error {
 	const attempts = 5
 	for range attempts {

@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/internal/suite"
 )
 
-// The checks in this file are pure functions of the clients' history, so that unit tests can verify that each
-// check detects a violation.
+// The checks in this file are pure functions of the clients' history, so that unit tests can verify
+// that each check detects a violation.
 
 type kind string
 
@@ -85,9 +85,10 @@ var register = porcupine.Model{
 	},
 }
 
-// operations converts the history of one key into porcupine's input. Failed reads are left out. Refused writes are
-// left out too, so porcupine reports a violation if a read returns the value of such a write. A put of unknown
-// outcome is left out if no read has returned its unique value, because keeping it would only slow the search.
+// operations converts the history of one key into porcupine's input. Failed reads are left out.
+// Refused writes are left out too, so porcupine reports a violation if a read returns the value of
+// such a write. A put of unknown outcome is left out if no read has returned its unique value,
+// because keeping it would only slow the search.
 func operations(history []op) []porcupine.Operation {
 	seen := map[string]bool{}
 	for _, o := range history {
@@ -129,8 +130,9 @@ func checkLinearizable(key string, history []op, dir string) error {
 	return errors.Join(err, porcupine.VisualizePath(register, info, page))
 }
 
-// checkFinal checks the value that the final local reads returned for a key. That value must not be older than any
-// acknowledged write. This check is weaker than checkLinearizable, but its error message names the lost write.
+// checkFinal checks the value that the final local reads returned for a key. That value must not be
+// older than any acknowledged write. This check is weaker than checkLinearizable, but its error
+// message names the lost write.
 func checkFinal(history []op) error {
 	var wrong suite.Findings
 	byValue := map[string]op{}
@@ -155,9 +157,9 @@ func checkFinal(history []op) error {
 	return wrong.Err()
 }
 
-// overwritten reports whether a later operation may have legitimately replaced the value of the acknowledged put w. If
-// known is true, source is the operation that set the key's final value, and no other operation is considered. If known
-// is false, every deletion in history is considered.
+// overwritten reports whether a later operation may have legitimately replaced the value of the
+// acknowledged put w. If known is true, source is the operation that set the key's final value, and
+// no other operation is considered. If known is false, every deletion in history is considered.
 func overwritten(w, source op, known bool, history []op) bool {
 	if known {
 		return source.Outcome == unknown || source.End >= w.Start
@@ -167,9 +169,9 @@ func overwritten(w, source op, known bool, history []op) bool {
 	})
 }
 
-// checkOrder checks the reported log indexes against real time, across all keys. If operation A was answered before
-// operation B began, then B's index must be at least A's index. If B is a write, its index must be strictly larger. No
-// two writes may share an index.
+// checkOrder checks the reported log indexes against real time, across all keys. If operation A was
+// answered before operation B began, then B's index must be at least A's index. If B is a write,
+// its index must be strictly larger. No two writes may share an index.
 func checkOrder(history []op) error {
 	var wrong suite.Findings
 	var told []op

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// did returns a successful operation on the key "k" that lasted from start to end, in milliseconds. index is the
-// log index of the write that the operation made or read.
+// did returns a successful operation on the key "k" that lasted from start to end, in milliseconds.
+// index is the log index of the write that the operation made or read.
 func did(k kind, value string, start, end int, index uint64) op {
 	return op{Client: start, Kind: k, Key: "k", Value: value, Node: "n1", Outcome: done, Index: index,
 		Start: time.Duration(start) * time.Millisecond, End: time.Duration(end) * time.Millisecond}
@@ -67,15 +67,16 @@ func TestCheckHistory(t *testing.T) {
 	}
 }
 
-// checkOrder finds a violation that checks of single keys miss: a read of one key returns an older log index than a
-// write to another key that was acknowledged before the read began.
+// checkOrder finds a violation that checks of single keys miss: a read of one key returns an older
+// log index than a write to another key that was acknowledged before the read began.
 func TestCheckOrderAcrossKeys(t *testing.T) {
 	write, read := did(put, "a", 0, 1, 4), did(get, "", 2, 3, 3)
 	read.Key = "other"
 	wantError(t, "order", checkOrder([]op{write, read}), "order")
 }
 
-// If a history is not linearizable, the check writes an HTML visualization of the history to a file.
+// If a history is not linearizable, the check writes an HTML visualization of the history to a
+// file.
 func TestPicture(t *testing.T) {
 	dir := t.TempDir()
 	if checkLinearizable("a/b", []op{did(get, "z", 0, 1, 3)}, dir) == nil {

@@ -52,7 +52,8 @@ func newKubernetes(t *testing.T, manifest map[string][]object) *kubernetes {
 	k.build(filepath.Join("..", "..", "..", "cmd", "raftctl"), "raftctl")
 	must(t, os.WriteFile(filepath.Join(k.volume("", "token"), "token"), []byte(rand.Text()), 0o600))
 	for _, port := range k.container().Ports {
-		l, err := net.Listen("tcp", "127.0.0.1:0") // keeps programs that listen on all addresses from taking this port
+		// Keeps programs that listen on all addresses from taking this port.
+		l, err := net.Listen("tcp", "127.0.0.1:0")
 		must(t, err)
 		t.Cleanup(func() { l.Close() })
 		_, k.ports[port.Name], _ = net.SplitHostPort(l.Addr().String())
@@ -77,7 +78,8 @@ func newKubernetes(t *testing.T, manifest map[string][]object) *kubernetes {
 
 func (k *kubernetes) container() container { return k.set.Spec.Template.Spec.Containers[0] }
 
-// build compiles one of the programs in the container image, and adds testdata/resolver.go to the program's source.
+// build compiles one of the programs in the container image, and adds testdata/resolver.go to the
+// program's source.
 func (k *kubernetes) build(source, name string) {
 	overlay, err := program.Overlay(k.dir, filepath.Join(source, "resolver.go"), filepath.Join("testdata", "resolver.go"))
 	must(k.t, err)
@@ -85,7 +87,8 @@ func (k *kubernetes) build(source, name string) {
 	must(k.t, err)
 }
 
-// volume returns the directory of a volume. Each pod of the StatefulSet has its own volume for data.
+// volume returns the directory of a volume. Each pod of the StatefulSet has its own volume for
+// data.
 func (k *kubernetes) volume(pod, name string) string {
 	if name == "data" {
 		name += "-" + pod
@@ -95,8 +98,8 @@ func (k *kubernetes) volume(pod, name string) string {
 	return dir
 }
 
-// command returns a container's command, adapted to the simulation. It expands the environment variables, and replaces
-// the manifest's volume paths and ports with local ones.
+// command returns a container's command, adapted to the simulation. It expands the environment
+// variables, and replaces the manifest's volume paths and ports with local ones.
 func (k *kubernetes) command(c container, p *pod) *exec.Cmd {
 	var pairs []string
 	for _, env := range c.Env {
@@ -114,7 +117,8 @@ func (k *kubernetes) command(c container, p *pod) *exec.Cmd {
 	for i := range args {
 		args[i] = strings.NewReplacer(pairs...).Replace(args[i])
 	}
-	cmd := exec.Command("env", args...) // env looks up the program in the PATH that the next line sets
+	// env looks up the program in the PATH that the next line sets.
+	cmd := exec.Command("env", args...)
 	cmd.Env = []string{"PATH=" + k.dir + ":" + os.Getenv("PATH"), "NAME_SERVER=" + k.names.LocalAddr().String()}
 	return cmd
 }
@@ -133,8 +137,8 @@ func (k *kubernetes) gone(p *pod) {
 	k.publish()
 }
 
-// publish updates the name server. A headless service gets a DNS name for each pod. The name of any other service
-// resolves to one ready pod.
+// publish updates the name server. A headless service gets a DNS name for each pod. The name of any
+// other service resolves to one ready pod.
 func (k *kubernetes) publish() {
 	names := map[string]netip.Addr{}
 	for _, s := range k.services {
@@ -182,8 +186,8 @@ func (k *kubernetes) await(what string, holds func() bool) {
 	}
 }
 
-// reconcile starts the missing pods in the order that the StatefulSet's policy allows, and probes them until all
-// are ready. It calls onReady for each pod before clients can reach that pod.
+// reconcile starts the missing pods in the order that the StatefulSet's policy allows, and probes
+// them until all are ready. It calls onReady for each pod before clients can reach that pod.
 func (k *kubernetes) reconcile(onReady func(*pod)) {
 	k.t.Helper()
 	k.await("all pods are ready", func() bool {

@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// The Kubernetes manifest of examples/kv bootstraps a cluster. That cluster must keep every write when its pods are
-// rolled out, drained or all killed, and when a volume is lost.
+// The Kubernetes manifest of examples/kv bootstraps a cluster. That cluster must keep every write
+// when its pods are rolled out, drained or all killed, and when a volume is lost.
 func TestKubernetes(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")

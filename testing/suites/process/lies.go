@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// lies returns the attacks that send well-formed messages while posing as the leader. Without TLS the nodes cannot
-// tell these messages from the leader's own, and obey them.
+// lies returns the attacks that send well-formed messages while posing as the leader. Without TLS
+// the nodes cannot tell these messages from the leader's own, and obey them.
 func lies() []attack {
 	return []attack{
 		{"lie: the leader's snapshot", (*stranger).sendOldStateAsNew},
@@ -76,7 +76,8 @@ func (s *stranger) sendEntry(ctx context.Context) error {
 	return s.whileLeaderIsSilent(ctx, func(now scene) {
 		victim := now.victim()
 		has, _ := s.c.last(victim)
-		const command = "\x01\x03lie" + "a value that nobody wrote" // the service's encoding of a put
+		// The service's encoding of a put.
+		const command = "\x01\x03lie" + "a value that nobody wrote"
 		s.tell(ctx, victim, encode(appendEntries, now.lead.identity(), fields{"Term": has.Term,
 			"PrevLogEntry": has.Last, "PrevLogTerm": has.Term, "LeaderCommitIndex": has.Last + 1,
 			"Entries": []fields{{"Index": has.Last + 1, "Term": has.Term, "Data": command}}}))

@@ -85,7 +85,8 @@ func (l *link) reset() {
 	}
 }
 
-// carry forwards the incoming connection to the server at addr. It returns when the connection has ended.
+// carry forwards the incoming connection to the server at addr. It returns when the connection has
+// ended.
 func (l *link) carry(in *net.TCPConn, addr string) {
 	if m, _ := l.state(); m == cut {
 		l.hits.Add(1)
@@ -126,8 +127,9 @@ func (l *link) remove(c *conn) {
 	delete(l.conns, c)
 }
 
-// pump copies the data that flows in one direction of a connection. When either end is closed, pump closes the whole
-// connection. Half-closed connections need no support, because neither Raft nor HTTP uses them.
+// pump copies the data that flows in one direction of a connection. When either end is closed, pump
+// closes the whole connection. Half-closed connections need no support, because neither Raft nor
+// HTTP uses them.
 func (l *link) pump(c *conn, from, to int) {
 	defer c.close()
 	buf := make([]byte, chunk)

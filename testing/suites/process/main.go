@@ -1,6 +1,6 @@
-// Process runs a cluster of examples/kv as real processes. It kills and suspends those processes, fills their disks,
-// and disturbs the network between them. It then checks that the clients' history is linearizable and that no write was
-// lost.
+// Process runs a cluster of examples/kv as real processes. It kills and suspends those processes,
+// fills their disks, and disturbs the network between them. It then checks that the clients'
+// history is linearizable and that no write was lost.
 //
 //	go run . -duration 10m -nodes 5 -race
 //

@@ -86,7 +86,8 @@ type probe struct {
 	Get struct{ Path, Port string } `yaml:"httpGet"`
 }
 
-// selects reports whether the selector of a service or a disruption budget matches the pods of a template.
+// selects reports whether the selector of a service or a disruption budget matches the pods of a
+// template.
 func (o *object) selects(t podTemplate) bool {
 	labels := o.Spec.Selector
 	if nested, ok := labels["matchLabels"].(map[string]any); ok {
@@ -120,7 +121,8 @@ func readManifest(t *testing.T) map[string][]object {
 	return all
 }
 
-// The API server must accept every object without a warning, even under the strictest Pod Security Standard.
+// The API server must accept every object without a warning, even under the strictest Pod Security
+// Standard.
 func TestManifestIsValid(t *testing.T) {
 	for _, name := range []string{"etcd", "kube-apiserver"} {
 		if _, err := exec.LookPath(name); err != nil {
@@ -155,7 +157,8 @@ func TestManifestIsValid(t *testing.T) {
 	}
 }
 
-// apiServer is a Kubernetes API server that runs on its own, without the rest of a Kubernetes cluster.
+// apiServer is a Kubernetes API server that runs on its own, without the rest of a Kubernetes
+// cluster.
 type apiServer struct {
 	url, token string
 	client     *http.Client
@@ -195,8 +198,8 @@ func startAPIServer(t *testing.T) *apiServer {
 	return &apiServer{"https://" + api, token, &http.Client{Transport: transport, Timeout: time.Minute}}
 }
 
-// create posts an object to the API server. It returns an error if the server rejects the object or answers with a
-// warning.
+// create posts an object to the API server. It returns an error if the server rejects the object or
+// answers with a warning.
 func (a *apiServer) create(path, text string) error {
 	req, err := http.NewRequest(http.MethodPost, a.url+path+"?fieldValidation=Strict", strings.NewReader(text))
 	if err != nil {

@@ -6,9 +6,9 @@ import (
 	"github.com/hashicorp/go-msgpack/v2/codec"
 )
 
-// This file builds requests of Raft's wire protocol directly, because the simulated attacker sends requests that
-// no server would send. A request is a type byte and a MessagePack map, followed by the data if it is a snapshot.
-// A field that the map lacks is decoded as zero.
+// This file builds requests of Raft's wire protocol directly, because the simulated attacker sends
+// requests that no server would send. A request is a type byte and a MessagePack map, followed by
+// the data if it is a snapshot. A field that the map lacks is decoded as zero.
 
 // requestType is the first byte of a request.
 type requestType byte
@@ -62,8 +62,8 @@ func heartbeat(from identity, term uint64) []byte {
 // vote returns a vote request from a candidate whose log is newer than any node's.
 func vote(from identity, term uint64) []byte { return encode(requestVote, from, candidacy(term)) }
 
-// transferVote returns a vote request that is marked as part of a leadership transfer. A voter considers such a
-// request even while it has a live leader.
+// transferVote returns a vote request that is marked as part of a leadership transfer. A voter
+// considers such a request even while it has a live leader.
 func transferVote(from identity, term uint64) []byte {
 	return encode(requestVote, from, candidacy(term), fields{"LeadershipTransfer": true})
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// nemesis injects faults into the cluster, one after the other. Each kind of fault has a function that injects the
-// fault, waits until it has had an effect, and then ends it. If the fault had no effect, the function returns an error.
-// After each fault the cluster must recover by itself.
+// nemesis injects faults into the cluster, one after the other. Each kind of fault has a function
+// that injects the fault, waits until it has had an effect, and then ends it. If the fault had no
+// effect, the function returns an error. After each fault the cluster must recover by itself.
 type nemesis struct {
 	c   *cluster
 	rng *rand.Rand
@@ -106,8 +106,9 @@ func (n *nemesis) killMost(ctx context.Context) error {
 	return each(victims, (*node).start)
 }
 
-// killAll kills all nodes and restarts them. The old leader stays down until the others have elected a new leader.
-// This tests that the followers have stored every entry that they acknowledged.
+// killAll kills all nodes and restarts them. The old leader stays down until the others have
+// elected a new leader. This tests that the followers have stored every entry that they
+// acknowledged.
 func (n *nemesis) killAll(ctx context.Context) error {
 	lead, err := n.c.awaitLeader(ctx)
 	if err != nil {
@@ -176,9 +177,9 @@ func (n *nemesis) stopped(ctx context.Context, p *node, wait func() error) error
 	return errors.Join(err, p.Signal(syscall.SIGCONT))
 }
 
-// limits are the file size limits to test. A node's writes beyond the limit fail. The first limit allows no write at
-// all. The second allows writes only to the first of bbolt's two meta pages, and the third allows writes only to those
-// two pages.
+// limits are the file size limits to test. A node's writes beyond the limit fail. The first limit
+// allows no write at all. The second allows writes only to the first of bbolt's two meta pages, and
+// the third allows writes only to those two pages.
 var limits = []uint64{0, 4 << 10, 8 << 10}
 
 // limitLeader limits the size of the leader's files, so that its writes fail and it must step
@@ -199,7 +200,8 @@ func (n *nemesis) limit(ctx context.Context, p *node) error {
 	}
 	limit := limits[n.rng.IntN(len(limits))]
 	limitTo := func(limit uint64) error {
-		if err := limitFileSize(live.Pid(), limit); !errors.Is(err, syscall.ESRCH) { // ESRCH means that the process has exited
+		// ESRCH means that the process has exited.
+		if err := limitFileSize(live.Pid(), limit); !errors.Is(err, syscall.ESRCH) {
 			return err
 		}
 		return nil
@@ -224,9 +226,9 @@ func (n *nemesis) fullDisk(ctx context.Context) error {
 	return n.sickDisk(ctx, p, syscall.ENOSPC, p.disk.fill, p.disk.empty)
 }
 
-// sickDisk makes p's disk fail until p has logged the error and another node is the leader. It then repairs the disk.
-// The node p is allowed to exit if it cannot save its vote, and sickDisk then restarts it. If p has not exited, it
-// must recover by itself.
+// sickDisk makes p's disk fail until p has logged the error and another node is the leader. It then
+// repairs the disk. The node p is allowed to exit if it cannot save its vote, and sickDisk then
+// restarts it. If p has not exited, it must recover by itself.
 func (n *nemesis) sickDisk(ctx context.Context, p *node, want error, fail, heal func() error) error {
 	p.AllowFailure(true)
 	defer p.AllowFailure(false)
@@ -269,7 +271,8 @@ func (n *nemesis) resetAll(ctx context.Context) error {
 type netFault struct {
 	mode  mode
 	where string
-	// deposes is true if the fault makes the nodes that are cut off from the leader elect a new leader.
+	// deposes is true if the fault makes the nodes that are cut off from the leader elect a new
+	// leader.
 	deposes bool
 	links   func(net *network, side, rest []int) links
 	side    func(n *nemesis, lead *node) []*node
@@ -307,8 +310,8 @@ func aMinority(n *nemesis, lead *node) []*node {
 	return append(n.shuffled(n.c.others(lead))[:(len(n.c.nodes)-1)/2-1], lead)
 }
 
-// disturb applies a network fault, and keeps it in force until it has affected some traffic. If the fault cuts off
-// the leader, disturb also waits until the other nodes have elected a new leader.
+// disturb applies a network fault, and keeps it in force until it has affected some traffic. If the
+// fault cuts off the leader, disturb also waits until the other nodes have elected a new leader.
 func (n *nemesis) disturb(ctx context.Context, p netFault) error {
 	lead, err := n.c.awaitLeader(ctx)
 	if err != nil {

@@ -7,8 +7,9 @@ import (
 	"sync"
 )
 
-// network connects the nodes. It has a proxy in front of each node's Raft port, and a link for each ordered pair of
-// nodes. Node i connects from sourceAddr(i), so a proxy can identify the sender by the connection's source address.
+// network connects the nodes. It has a proxy in front of each node's Raft port, and a link for each
+// ordered pair of nodes. Node i connects from sourceAddr(i), so a proxy can identify the sender by
+// the connection's source address.
 type network struct {
 	links     [][]*link // indexed by sender and then by receiver; links[i][i] is nil
 	tape      tape      // records the requests between the nodes

@@ -142,7 +142,8 @@ func TestReset(t *testing.T) {
 	w.echo("again")
 }
 
-// A connection on which the link has dropped data never delivers data again, but is not closed either.
+// A connection on which the link has dropped data never delivers data again, but is not closed
+// either.
 func TestSwallow(t *testing.T) {
 	w := newWire(t)
 	w.link.set(swallow)
@@ -191,8 +192,8 @@ func TestLate(t *testing.T) {
 	}
 }
 
-// A proxy accepts connections only from the other nodes. It routes each connection through the link from the sending
-// node.
+// A proxy accepts connections only from the other nodes. It routes each connection through the link
+// from the sending node.
 func TestStrangers(t *testing.T) {
 	w := newWire(t)
 	w.wantNoWay(1) // the receiver's own address

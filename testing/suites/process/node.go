@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// node is one server of the cluster. Its name, addresses and data directory stay the same, even when its process is
-// restarted.
+// node is one server of the cluster. Its name, addresses and data directory stay the same, even
+// when its process is restarted.
 type node struct {
 	child.Server
 	index  int
@@ -78,8 +78,9 @@ func (n *node) limitDescriptors() {
 // electionTimeout is how long nodes wait for a leader, and for votes.
 const electionTimeout = 500 * time.Millisecond
 
-// sharedArgs returns the flags that all nodes share. They make snapshots frequent, so that a node that was down for a
-// while must catch up from a snapshot. They also make timeouts short, so that a run has many elections.
+// sharedArgs returns the flags that all nodes share. They make snapshots frequent, so that a node
+// that was down for a while must catch up from a snapshot. They also make timeouts short, so that a
+// run has many elections.
 func sharedArgs() []string {
 	return []string{
 		"-stop-on-eof", "-log-level", "debug",

@@ -20,9 +20,11 @@ func (s *stranger) sendNoise(ctx context.Context) error {
 		case 0:
 			noise = append([]byte("GET / HTTP/1.1\r\nHost: x\r\n\r\n"), noise...)
 		case 1:
-			noise = append([]byte("\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"), noise...) // the start of a TLS handshake
+			// The start of a TLS handshake.
+			noise = append([]byte("\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"), noise...)
 		case 2:
-			noise = append([]byte{byte(rng.IntN(5)), 0x8f}, noise...) // the start of a request with 15 fields
+			// The start of a request with 15 fields.
+			noise = append([]byte{byte(rng.IntN(5)), 0x8f}, noise...)
 		}
 		_, _ = l.Write(noise)
 	})
@@ -34,9 +36,9 @@ func (s *stranger) replay(ctx context.Context) error {
 	return s.sendRecorded(ctx, func(b []byte, _ *rand.Rand) []byte { return b })
 }
 
-// replayChanged resends recorded requests with some bits flipped. It skips requests that carry entries or a snapshot.
-// Such a request could still be valid after the change, and the followers would then accept the corrupt data as the
-// leader's.
+// replayChanged resends recorded requests with some bits flipped. It skips requests that carry
+// entries or a snapshot. Such a request could still be valid after the change, and the followers
+// would then accept the corrupt data as the leader's.
 func (s *stranger) replayChanged(ctx context.Context) error {
 	return s.sendRecorded(ctx, func(b []byte, rng *rand.Rand) []byte {
 		if strings.Contains(string(b), "AppendedAt") || requestType(b[0]) == installSnapshot {
@@ -65,8 +67,9 @@ func (s *stranger) sendRecorded(ctx context.Context, change func([]byte, *rand.R
 	return nil
 }
 
-// sendRandomRequests sends well-formed requests with random values. Any entries in them are at indexes that all
-// nodes know to be committed. A node never replaces a committed entry, so it cannot be made to store a forged one.
+// sendRandomRequests sends well-formed requests with random values. Any entries in them are at
+// indexes that all nodes know to be committed. A node never replaces a committed entry, so it
+// cannot be made to store a forged one.
 func (s *stranger) sendRandomRequests(ctx context.Context) error {
 	now, err := s.scene(ctx)
 	if err != nil {

@@ -28,9 +28,12 @@ type options struct {
 	clients  int
 	race     bool     // build the service with the race detector
 	flags    []string // further flags of go build
-	dir      string   // the parent of the directory for data and logs; empty for the temporary directory
-	keep     bool     // keep data and logs after success
-	out      io.Writer
+
+	// dir is the parent of the directory for data and logs; empty for the temporary directory.
+	dir string
+
+	keep bool // keep data and logs after success
+	out  io.Writer
 }
 
 const progressInterval = 10 * time.Second
@@ -134,8 +137,8 @@ func (s *session) run(ctx context.Context) error {
 	return err
 }
 
-// story injects the faults in rounds. Each round has every fault once, in a random order that depends on the seed,
-// and ends with checks.
+// story injects the faults in rounds. Each round has every fault once, in a random order that
+// depends on the seed, and ends with checks.
 func (s *session) story(ctx context.Context) error {
 	rng := rand.New(rand.NewPCG(s.o.seed, 1<<32))
 	for round := 0; round == 0 || s.c.Now() < s.o.duration; round++ {
@@ -216,7 +219,8 @@ func (s *session) judge() error {
 	for key, ops := range keys {
 		errs = append(errs, checkFinal(ops))
 		if err := checkLinearizable(key, ops, s.dir); err != nil {
-			return errors.Join(append(errs, err)...) // one visualization of a failed history is enough
+			// One visualization of a failed history is enough.
+			return errors.Join(append(errs, err)...)
 		}
 	}
 	s.judged = len(keys)

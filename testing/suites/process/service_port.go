@@ -17,8 +17,8 @@ import (
 // This file has the attacks on the nodes' HTTP port. A weakness there is in the example
 // service rather than the library, but users copy that example.
 
-// joinNobody asks the leader to add fake servers. Each fake is an HTTP server that answers the example service's
-// check of a joining server, but does not speak Raft.
+// joinNobody asks the leader to add fake servers. Each fake is an HTTP server that answers the
+// example service's check of a joining server, but does not speak Raft.
 func (s *stranger) joinNobody(ctx context.Context) error {
 	now, err := s.scene(ctx)
 	if err != nil {

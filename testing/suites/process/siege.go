@@ -32,9 +32,9 @@ func fronts() []front {
 	}
 }
 
-// siege is one run through a list of attacks (a front). The cluster must be back to normal soon after each attack.
-// After a successful attack the cluster is discarded, and the remaining attacks continue on a new cluster, so that
-// the run reports on all attacks.
+// siege is one run through a list of attacks (a front). The cluster must be back to normal soon
+// after each attack. After a successful attack the cluster is discarded, and the remaining attacks
+// continue on a new cluster, so that the run reports on all attacks.
 type siege struct {
 	o        options
 	front    front
@@ -44,8 +44,8 @@ type siege struct {
 	attacks  []*besieger
 }
 
-// besieger holds an attack and the measurements of its effects. Unless noted, each field holds the worst value over all
-// runs.
+// besieger holds an attack and the measurements of its effects. Unless noted, each field holds the
+// worst value over all runs.
 type besieger struct {
 	attack
 	runs      int
@@ -58,15 +58,16 @@ type besieger struct {
 }
 
 const (
-	// oneElection is the time within which all nodes must serve requests again after an attack. A longer recovery is
-	// accepted only if an ordinary election is also slow on this machine.
+	// oneElection is the time within which all nodes must serve requests again after an attack. A
+	// longer recovery is accepted only if an ordinary election is also slow on this machine.
 	oneElection = 10 * electionTimeout
 	// maxMemory is the limit on a node's peak memory, in bytes.
 	maxMemory = 512 << 20
 )
 
-// standSieges runs the attacks that the options select, one list of attacks at a time. A list whose attacks are allowed
-// to succeed runs each attack only once. The run's duration is divided evenly among the other lists.
+// standSieges runs the attacks that the options select, one list of attacks at a time. A list whose
+// attacks are allowed to succeed runs each attack only once. The run's duration is divided evenly
+// among the other lists.
 func standSieges(ctx context.Context, o options, dir string) error {
 	var sieges []*siege
 	trials := 0
@@ -102,9 +103,9 @@ func standSieges(ctx context.Context, o options, dir string) error {
 	return wrong.Err()
 }
 
-// run tries every attack once, and repeats the attacks until the time is up. Normally a successful attack is an error.
-// If the attacks are allowed to succeed (front.believed), run fails only if a node crashes, or if a node's log shows a
-// panic or a data race.
+// run tries every attack once, and repeats the attacks until the time is up. Normally a successful
+// attack is an error. If the attacks are allowed to succeed (front.believed), run fails only if a
+// node crashes, or if a node's log shows a panic or a data race.
 func (g *siege) run(ctx context.Context) error {
 	if err := os.Mkdir(g.dir, 0o755); err != nil {
 		return err
@@ -127,8 +128,8 @@ func (g *siege) run(ctx context.Context) error {
 	return wrong.Err()
 }
 
-// next returns the attacks to run against a new cluster. If time remains, these are all attacks that have not
-// succeeded. Otherwise they are only the attacks not yet tried.
+// next returns the attacks to run against a new cluster. If time remains, these are all attacks
+// that have not succeeded. Otherwise they are only the attacks not yet tried.
 func (g *siege) next() []*besieger {
 	return slices.DeleteFunc(slices.Clone(g.attacks), func(b *besieger) bool {
 		return b.gaveWay != nil || b.runs > 0 && time.Now().After(g.end)
@@ -143,8 +144,9 @@ func (b *besieger) seed() uint64 {
 	return h.Sum64()
 }
 
-// besiege attacks a new cluster until an attack succeeds or the time is up. besiege records a success in the attack's
-// gaveWay field instead of returning an error. besiege returns only other failures, such as a crash.
+// besiege attacks a new cluster until an attack succeeds or the time is up. besiege records a
+// success in the attack's gaveWay field instead of returning an error. besiege returns only other
+// failures, such as a crash.
 func (g *siege) besiege(ctx context.Context, attacks []*besieger) error {
 	g.clusters++
 	dir := filepath.Join(g.dir, fmt.Sprint("cluster", g.clusters))
@@ -229,7 +231,8 @@ func (s *session) suffers(ctx context.Context, b *besieger) (time.Duration, erro
 	return effect, errors.Join(err, s.memoryBounded(b))
 }
 
-// servesAgain waits until all nodes follow one leader and serve client requests, and returns how long that took.
+// servesAgain waits until all nodes follow one leader and serve client requests, and returns how
+// long that took.
 func (s *session) servesAgain(ctx context.Context) (time.Duration, error) {
 	start := s.c.Now()
 	err := s.c.awaitWhole(ctx)
@@ -239,8 +242,8 @@ func (s *session) servesAgain(ctx context.Context) (time.Duration, error) {
 	return s.c.Now() - start, err
 }
 
-// tookAnElection checks that the recovery from an attack took at most twice as long as an election on this machine. To
-// measure how long an election takes, it kills the leader.
+// tookAnElection checks that the recovery from an attack took at most twice as long as an election
+// on this machine. To measure how long an election takes, it kills the leader.
 func (s *session) tookAnElection(ctx context.Context, effect time.Duration) error {
 	start := s.c.Now()
 	if err := s.nemesis.killLeader(ctx); err != nil {
@@ -264,8 +267,9 @@ func failures(history []op) (n int) {
 	return n
 }
 
-// nothingLost checks that all nodes have the same state, and that no acknowledged write is lost. It checks only the
-// keys that occur in history[since:], where history is the list of all client operations.
+// nothingLost checks that all nodes have the same state, and that no acknowledged write is lost. It
+// checks only the keys that occur in history[since:], where history is the list of all client
+// operations.
 func (s *session) nothingLost(ctx context.Context, since int) error {
 	s.clients.pause()
 	defer s.clients.resume()

@@ -69,9 +69,10 @@ type leaders struct {
 	runs map[any]uint64    // the newest term of each node process; a restart makes a new key
 }
 
-// see records the status of a node's process. It checks that each term has one leader, that a running node's term never
-// decreases, and that no node forgets a term that it has led. A node that is killed is allowed to forget a term that it
-// had merely seen in a message, because the node has promised nothing in that term.
+// see records the status of a node's process. It checks that each term has one leader, that a
+// running node's term never decreases, and that no node forgets a term that it has led. A node that
+// is killed is allowed to forget a term that it had merely seen in a message, because the node has
+// promised nothing in that term.
 func (l *leaders) see(s status, run any) error {
 	if l.of == nil {
 		l.of, l.led, l.runs = map[uint64]string{}, map[string]uint64{}, map[any]uint64{}

@@ -15,9 +15,9 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// stranger is a simulated attacker that can reach the nodes' ports. It knows only what a node reveals to anyone who
-// sends a request: server names, addresses and the term. It connects only to nodes that this process has started on
-// this host.
+// stranger is a simulated attacker that can reach the nodes' ports. It knows only what a node
+// reveals to anyone who sends a request: server names, addresses and the term. It connects only to
+// nodes that this process has started on this host.
 type stranger struct {
 	c   *cluster
 	rng *rand.Rand
@@ -35,7 +35,8 @@ type deeds struct {
 // answerTimeout is how long the attacker waits for a node to read a request or to answer it.
 const answerTimeout = time.Second
 
-// connect opens a connection to the port at which n listens for other nodes. The connection is closed when ctx ends.
+// connect opens a connection to the port at which n listens for other nodes. The connection is
+// closed when ctx ends.
 func (s *stranger) connect(ctx context.Context, n *node, d disguise) (*line, error) {
 	conn, err := s.dial(ctx, n, n.raft)
 	if err != nil {
@@ -75,8 +76,8 @@ func (s *stranger) dial(ctx context.Context, n *node, addr string) (net.Conn, er
 	return conn, nil
 }
 
-// checkTarget returns an error unless n currently listens on addr, on this host's loopback interface. A node is known
-// to be listening once it has reported a status, and until it exits.
+// checkTarget returns an error unless n currently listens on addr, on this host's loopback
+// interface. A node is known to be listening once it has reported a status, and until it exits.
 func (c *cluster) checkTarget(n *node, addr string) error {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -106,7 +107,8 @@ func (l *line) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// ask sends a request and waits for the beginning of an answer. It is not a test failure if the node does not answer.
+// ask sends a request and waits for the beginning of an answer. It is not a test failure if the
+// node does not answer.
 func (l *line) ask(request []byte) error {
 	if _, err := l.Write(request); err != nil {
 		return err
@@ -128,12 +130,12 @@ func (l *line) ask(request []byte) error {
 	return nil
 }
 
-// errTLSOnly means that a node that requires TLS has refused a plain connection. The node answers no further requests
-// on that connection.
+// errTLSOnly means that a node that requires TLS has refused a plain connection. The node answers
+// no further requests on that connection.
 var errTLSOnly = errors.New("the node wants TLS")
 
-// tell opens one connection to n with each of the attacker's TLS settings. On each connection it sends the
-// requests one after the other, until n closes the connection.
+// tell opens one connection to n with each of the attacker's TLS settings. On each connection it
+// sends the requests one after the other, until n closes the connection.
 func (s *stranger) tell(ctx context.Context, n *node, requests ...[]byte) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -148,12 +150,14 @@ func (s *stranger) tell(ctx context.Context, n *node, requests ...[]byte) {
 const (
 	// holdTime is how long the attacker keeps its connections open after sending everything.
 	holdTime = 500 * time.Millisecond
-	// crowdTimeout limits how long the concurrent connections of one attack may take to send their data.
+	// crowdTimeout limits how long the concurrent connections of one attack may take to send their
+	// data.
 	crowdTimeout = 10 * time.Second
 )
 
-// crowd opens size connections, spread over all nodes and all of the attacker's TLS settings, and runs talk on all
-// of them at once. It closes the connections holdTime after the last call of talk has returned.
+// crowd opens size connections, spread over all nodes and all of the attacker's TLS settings, and
+// runs talk on all of them at once. It closes the connections holdTime after the last call of talk
+// has returned.
 func (s *stranger) crowd(ctx context.Context, size int, talk func(*line, *rand.Rand)) {
 	ctx, cancel := context.WithTimeout(ctx, crowdTimeout)
 	defer cancel()

@@ -28,8 +28,8 @@ func tally(history []op) map[kind]map[outcome]int {
 	return counts
 }
 
-// exercised returns an error if the run has tested too little. That is the case if some kind of fault or operation
-// never occurred, or if nothing was checked.
+// exercised returns an error if the run has tested too little. That is the case if some kind of
+// fault or operation never occurred, or if nothing was checked.
 func (s *session) exercised() error {
 	var idle suite.Findings
 	if len(s.faults) == 0 {

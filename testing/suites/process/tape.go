@@ -10,9 +10,9 @@ type tape struct {
 	next     int
 }
 
-// record stores the bytes that a single Read call on a connection returned. That data is nearly always one or more
-// whole requests. record skips data larger than 4 KiB. It also skips HTTP traffic, which it recognizes by a printable
-// first byte.
+// record stores the bytes that a single Read call on a connection returned. That data is nearly
+// always one or more whole requests. record skips data larger than 4 KiB. It also skips HTTP
+// traffic, which it recognizes by a printable first byte.
 func (t *tape) record(b []byte) {
 	if len(b) == 0 || len(b) > 4<<10 || b[0] >= ' ' {
 		return

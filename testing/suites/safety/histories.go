@@ -14,8 +14,8 @@ import (
 // This file decides whether this library is worse than hashicorp/raft or its last release in an
 // ordinary history.
 
-// runs holds a library's verdicts in the rounds of one history. It is empty if the library lacks the
-// history's API.
+// runs holds a library's verdicts in the rounds of one history. It is empty if the library lacks
+// the history's API.
 type runs []verdict.Verdict
 
 // worst returns the first verdict that is not safe, or else the one with the longest wait.
@@ -30,8 +30,8 @@ func byWait(a, b verdict.Verdict) int { return cmp.Compare(a.Wait, b.Wait) }
 
 func (r runs) isSafe() bool { return len(r) > 0 && r.worst().Kind == verdict.Safe }
 
-// waitsLongerThan reports whether even the shortest wait is well above the longest of another library.
-// The margin covers the random timeouts of elections.
+// waitsLongerThan reports whether even the shortest wait is well above the longest of another
+// library. The margin covers the random timeouts of elections.
 func (r runs) waitsLongerThan(other runs) bool {
 	return other.isSafe() && slices.MinFunc(r, byWait).Wait > other.worst().Wait*3/2+2*time.Second
 }
@@ -53,8 +53,8 @@ type comparison struct {
 	theirs, release, ours runs
 }
 
-// check returns an error unless this library is safe and no slower than the others, or differs in the
-// way that listed gives.
+// check returns an error unless this library is safe and no slower than the others, or differs in
+// the way that listed gives.
 func (c comparison) check(listed map[string]difference) error {
 	got := c.ours.worst()
 	switch {

@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/safety/scenarios/verdict"
 )
 
-// play runs each scenario as often as rounds says, and returns those that have run, with their verdicts
-// by ID. The parameter parallel limits how many scenarios run at once.
+// play runs each scenario as often as rounds says, and returns those that have run, with their
+// verdicts by ID. The parameter parallel limits how many scenarios run at once.
 func play(ctx context.Context, p suite.Program, parallel int, rounds func(verdict.Scenario) int) (list []verdict.Scenario, verdicts map[string]runs, err error) {
 	if err := p.List(ctx, &list); err != nil {
 		return nil, nil, err
@@ -29,8 +29,8 @@ func play(ctx context.Context, p suite.Program, parallel int, rounds func(verdic
 	return list, verdicts, err
 }
 
-// judge returns the verdict that a scenario's process printed. If the process printed none, judge derives a
-// verdict from how the process ended.
+// judge returns the verdict that a scenario's process printed. If the process printed none, judge
+// derives a verdict from how the process ended.
 func judge(r suite.Result) (v verdict.Verdict) {
 	switch {
 	case r.TimedOut:

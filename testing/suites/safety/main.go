@@ -1,6 +1,6 @@
 // Safety compares this library with others in both directions, and prints a table for each. The
-// scenarios show where hashicorp/raft v1.8.0 is worse. The ordinary histories show where this checkout
-// is worse than hashicorp/raft or than its own last release.
+// scenarios show where hashicorp/raft v1.8.0 is worse. The ordinary histories show where this
+// checkout is worse than hashicorp/raft or than its own last release.
 //
 //	go run .                # everything; takes about five minutes
 //	go run . -run '^[OW]'   # those whose ID matches, here the histories

@@ -15,14 +15,16 @@ import (
 	"github.com/hashicorp/raft/testing/suites/safety/scenarios/verdict"
 )
 
-// This library must be safe in every scenario, and the table in README.md must list every scenario with that verdict.
-// With -race the scenarios are built with the race detector, and a data race fails the scenario.
+// This library must be safe in every scenario, and the table in README.md must list every scenario
+// with that verdict. With -race the scenarios are built with the race detector, and a data race
+// fails the scenario.
 func TestOursIsSafe(t *testing.T) {
 	p, err := suite.Build(t.Context(), t.TempDir(), "scenarios", suite.Ours, race.Enabled)
 	if err != nil {
 		t.Fatal(err)
 	}
-	list, verdicts, err := play(t.Context(), p, 8, once(false)) // many run in parallel, because they mostly wait
+	// Many run in parallel, because they mostly wait.
+	list, verdicts, err := play(t.Context(), p, 8, once(false))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,8 +38,9 @@ func TestOursIsSafe(t *testing.T) {
 	}
 }
 
-// This checkout must be safe in every history, or differ on purpose. The other libraries are left to
-// `go run .`, so the test needs no git history. It uses no race detector, which would take minutes.
+// This checkout must be safe in every history, or differ on purpose. The other libraries are left
+// to `go run .`, so the test needs no git history. It uses no race detector, which would take
+// minutes.
 func TestOrdinaryHistories(t *testing.T) {
 	p, err := suite.Build(t.Context(), t.TempDir(), "scenarios", suite.Ours, false)
 	if err != nil {
@@ -77,8 +80,8 @@ func once(ofHistories bool) func(verdict.Scenario) int {
 	}
 }
 
-// checkReadme checks the rows of README.md whose IDs begin with one of the letters. They must be those of
-// the list, and the last cell of each must begin as lastCell says.
+// checkReadme checks the rows of README.md whose IDs begin with one of the letters. They must be
+// those of the list, and the last cell of each must begin as lastCell says.
 func checkReadme(t *testing.T, list []verdict.Scenario, letters string, lastCell func(verdict.Scenario) string) {
 	readme, err := os.ReadFile("README.md")
 	if err != nil {

@@ -18,8 +18,9 @@ const (
 // last line is a comment that names the fact: <!-- seam: PART: FACT -->.
 var difference = regexp.MustCompile(`(?m)^- (.+(?:\n  .+)*?)\n  <!-- seam: (\w+): (.+) -->$`)
 
-// explanations returns the documented reason for each behaviour of hashicorp/raft that this library does not share.
-// Each map key has two strings: the affected component, such as "FSM", and the description of the behaviour.
+// explanations returns the documented reason for each behaviour of hashicorp/raft that this library
+// does not share. Each map key has two strings: the affected component, such as "FSM", and the
+// description of the behaviour.
 func explanations() (map[[2]string]string, error) {
 	text, err := os.ReadFile(document)
 	if err != nil {

@@ -1,6 +1,6 @@
-// Seams runs services with custom parts (stores, FSMs, transports, observers) through the same test scenarios, called
-// histories, with hashicorp/raft v1.8.0 and with this library. It prints a table of the behaviour that those parts can
-// rely on with each library.
+// Seams runs services with custom parts (stores, FSMs, transports, observers) through the same test
+// scenarios, called histories, with hashicorp/raft v1.8.0 and with this library. It prints a table
+// of the behaviour that those parts can rely on with each library.
 //
 //	go run .                   # all histories; takes a few seconds
 //	go run . -run 'snapshot'   # the histories whose name matches
@@ -43,8 +43,8 @@ func main() {
 	}
 }
 
-// compare runs the histories with both libraries, and returns a table row for each expected behaviour that was
-// checked at least once.
+// compare runs the histories with both libraries, and returns a table row for each expected
+// behaviour that was checked at least once.
 func compare(ctx context.Context, only string, race bool) ([]*row, error) {
 	pattern, err := regexp.Compile(only)
 	if err != nil {

@@ -8,22 +8,23 @@ import (
 	"github.com/hashicorp/raft/testing/suites/seams/histories/finding"
 )
 
-// row is one row of the results table. It holds an expected behaviour (a fact) and, for each of the two libraries,
-// the histories in which that library violated the fact.
+// row is one row of the results table. It holds an expected behaviour (a fact) and, for each of the
+// two libraries, the histories in which that library violated the fact.
 type row struct {
 	part, fact string
 	broken     [2][]breach
 	explained  string // the documented reason why this library differs
 }
 
-// breach is a history in which a library violated an expected behaviour, and the event that shows the violation.
+// breach is a history in which a library violated an expected behaviour, and the event that shows
+// the violation.
 type breach struct{ history, example string }
 
 func (r *row) same(other *row) bool { return r.part == other.part && r.fact == other.fact }
 
-// differences returns the histories in which hashicorp/raft shows the row's behaviour but this library does not. If
-// this library cannot complete a history, that history is always returned, even if hashicorp/raft cannot complete it
-// either.
+// differences returns the histories in which hashicorp/raft shows the row's behaviour but this
+// library does not. If this library cannot complete a history, that history is always returned,
+// even if hashicorp/raft cannot complete it either.
 func (r *row) differences() []breach {
 	return slices.DeleteFunc(slices.Clone(r.broken[1]), func(here breach) bool {
 		return r.fact != finding.Works(here.history) &&

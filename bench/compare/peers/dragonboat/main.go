@@ -1,8 +1,10 @@
-// Command dragonboat is the benchmark program for dragonboat v4. It runs the workloads of package hosts.
+// Command dragonboat is the benchmark program for dragonboat v4. It runs the workloads of package
+// hosts.
 //
-// With -store tan, each shard has its own log. With -store pebble, dragonboat's default, all shards share one store.
-// The timeouts match those of the other benchmark programs: a heartbeat every 100 ms, and an election after 1 to 2 s.
-// Snapshots, client sessions and the experimental Quiesce are off.
+// With -store tan, each shard has its own log. With -store pebble, dragonboat's default, all shards
+// share one store. The timeouts match those of the other benchmark programs: a heartbeat every 100
+// ms, and an election after 1 to 2 s. Snapshots, client sessions and the experimental Quiesce are
+// off.
 package main
 
 import (
@@ -35,7 +37,8 @@ type host struct {
 	sessions []*client.Session // Each group has one session.
 }
 
-// id converts the number of a group or host, counted from 0, to a dragonboat shard ID or replica ID, counted from 1.
+// id converts the number of a group or host, counted from 0, to a dragonboat shard ID or replica
+// ID, counted from 1.
 func id(n int) uint64 { return uint64(n) + 1 }
 
 func open(spec hosts.Spec) (hosts.Host, error) {
@@ -73,8 +76,8 @@ func (h *host) Leader(group int) int {
 
 func (h *host) Transfer(group, to int) { _ = h.nodes.RequestLeaderTransfer(id(group), id(to)) }
 
-// Propose does not use dragonboat's SyncPropose, because that method would need a new context and timer for each
-// command.
+// Propose does not use dragonboat's SyncPropose, because that method would need a new context and
+// timer for each command.
 func (h *host) Propose(group int, command []byte) error {
 	request, err := h.nodes.Propose(h.sessions[group], command, time.Minute)
 	if err != nil {
@@ -115,7 +118,8 @@ func (machine) RecoverFromSnapshot(io.Reader, []statemachine.SnapshotFile, <-cha
 
 func (machine) Close() error { return nil }
 
-// silent is a logger that discards dragonboat's messages. The other benchmark programs turn logging off too.
+// silent is a logger that discards dragonboat's messages. The other benchmark programs turn logging
+// off too.
 type silent struct{}
 
 func (silent) SetLevel(logger.LogLevel)          {}

@@ -27,7 +27,8 @@ func newCalls() *calls {
 	}
 }
 
-// begin registers a proposal. It returns the data for the entry, and the channel that will get the outcome.
+// begin registers a proposal. It returns the data for the entry, and the channel that will get the
+// outcome.
 func (c *calls) begin(command []byte) (data []byte, outcome chan error) {
 	data = make([]byte, idSize+len(command))
 	copy(data[idSize:], command)

@@ -87,8 +87,8 @@ func (c *cluster) start(addresses map[uint64]string) error {
 	}
 }
 
-// stop stops the cluster. It first makes the nodes in this process stop sending, so that those nodes report no error
-// when the child processes exit.
+// stop stops the cluster. It first makes the nodes in this process stop sending, so that those
+// nodes report no error when the child processes exit.
 func (c *cluster) stop() error {
 	var errs []error
 	for _, n := range c.nodes {

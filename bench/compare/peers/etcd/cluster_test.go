@@ -21,7 +21,8 @@ func TestWrite(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			// Each client has one write in flight, so one flush covers at most one write per client.
+			// Each client has one write in flight, so one flush covers at most one write per
+			// client.
 			if m["rate"] <= 0 || m["perflush"] <= 0 || m["flushes"] < float64(tt.nodes)/16 {
 				t.Errorf("the metrics are %v, want a positive rate and at least one flush on each node for 16 writes", m)
 			}
@@ -42,7 +43,8 @@ func TestUnsupported(t *testing.T) {
 	}
 }
 
-// The WAL of each node holds exactly the commands that the node has applied, while memory holds only the last entries.
+// The WAL of each node holds exactly the commands that the node has applied, while memory holds
+// only the last entries.
 func TestLog(t *testing.T) {
 	const entries, size = 2*trailing + 1000, 100
 	for _, members := range []int{1, 3} {
@@ -60,7 +62,8 @@ func TestLog(t *testing.T) {
 					t.Errorf("node %d: its WAL gives the state %v and its machine has %v, want equal states with %d commands", n.id, got, want, entries)
 				}
 			}
-			// The check uses the last node, because a leader may keep more entries for a lagging follower.
+			// The check uses the last node, because a leader may keep more entries for a lagging
+			// follower.
 			n := c.nodes[members-1]
 			if first, err := n.disk.memory.FirstIndex(); err != nil || first <= trailing {
 				t.Errorf("node %d: the log in memory still begins at index %d (error: %v)", n.id, first, err)

@@ -11,9 +11,9 @@ import (
 	"go.uber.org/zap"
 )
 
-// A disk runs the goroutine that etcd's raft library refers to as the "append thread". The goroutine saves entries and
-// the hard state, and then delivers the responses. All append requests that arrive during one save are written together
-// by the next save.
+// A disk runs the goroutine that etcd's raft library refers to as the "append thread". The
+// goroutine saves entries and the hard state, and then delivers the responses. All append requests
+// that arrive during one save are written together by the next save.
 type disk struct {
 	appends *mailbox[raftpb.Message]
 	deliver func(...raftpb.Message)
@@ -26,7 +26,8 @@ type disk struct {
 	entries []raftpb.Entry   // This buffer collects the entries of one save.
 }
 
-// createDisk creates a WAL in dir and an in-memory log. Both begin immediately after the given snapshot.
+// createDisk creates a WAL in dir and an in-memory log. Both begin immediately after the given
+// snapshot.
 func createDisk(dir string, start raftpb.Snapshot, deliver func(...raftpb.Message)) (*disk, error) {
 	log, err := wal.Create(zap.NewNop(), dir, nil)
 	if err != nil {
@@ -89,7 +90,8 @@ func (d *disk) save(appends []raftpb.Message) error {
 		if changed := (raftpb.HardState{Term: m.Term, Vote: m.Vote, Commit: m.Commit}); !raft.IsEmptyHardState(changed) {
 			state = changed
 		}
-		entries = append(entries, m.Entries...) // In the WAL a later entry replaces an earlier one with the same index.
+		// In the WAL a later entry replaces an earlier one with the same index.
+		entries = append(entries, m.Entries...)
 	}
 	if err := d.saveOnce(state, entries); err != nil {
 		return fmt.Errorf("save: %w", err)
@@ -104,7 +106,8 @@ func (d *disk) save(appends []raftpb.Message) error {
 	return nil
 }
 
-// saveOnce writes to the WAL and counts the flush. A change of only the commit index needs no flush.
+// saveOnce writes to the WAL and counts the flush. A change of only the commit index needs no
+// flush.
 func (d *disk) saveOnce(state raftpb.HardState, entries []raftpb.Entry) error {
 	if raft.IsEmptyHardState(state) && len(entries) == 0 {
 		return nil

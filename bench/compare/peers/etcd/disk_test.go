@@ -9,8 +9,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// Entries are in the WAL before their response is delivered. Appends that arrive together share a flush, and a change
-// of only the commit index needs no flush.
+// Entries are in the WAL before their response is delivered. Appends that arrive together share a
+// flush, and a change of only the commit index needs no flush.
 func TestDisk(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "node")
 	var saved []raftpb.Entry // The WAL had these entries when the last response was delivered.

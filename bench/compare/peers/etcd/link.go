@@ -15,7 +15,8 @@ import (
 // Each message on a connection is preceded by its length, which has lengthSize bytes.
 const lengthSize = 4
 
-// batchSize is the number of encoded bytes at which a link stops collecting messages and writes them to the connection.
+// batchSize is the number of encoded bytes at which a link stops collecting messages and writes
+// them to the connection.
 const batchSize = 256 << 10
 
 // A link sends messages to one other node, on a connection of its own.
@@ -33,7 +34,8 @@ func dial(address string) (*link, error) {
 	return &link{conn: conn, queue: newMailbox[raftpb.Message]()}, nil
 }
 
-// run sends messages until stopping is closed. Messages that are queued at the same time share a write.
+// run sends messages until stopping is closed. Messages that are queued at the same time share a
+// write.
 func (l *link) run(stopping <-chan struct{}) error {
 	var (
 		messages []raftpb.Message
@@ -90,7 +92,8 @@ func receive(conn net.Conn, inbox *mailbox[raftpb.Message]) error {
 			return fmt.Errorf("receive: %w", err)
 		}
 		var m raftpb.Message
-		if err := m.Unmarshal(frame); err != nil { // Unmarshal copies the data of entries, so buf can be reused.
+		// Unmarshal copies the data of entries, so buf can be reused.
+		if err := m.Unmarshal(frame); err != nil {
 			return fmt.Errorf("decode: %w", err)
 		}
 		inbox.put(m)

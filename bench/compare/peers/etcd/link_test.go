@@ -9,8 +9,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// Messages arrive unchanged and in order, even if they are larger than batchSize. Receiving a message does not overwrite
-// the data of an earlier message.
+// Messages arrive unchanged and in order, even if they are larger than batchSize. Receiving a
+// message does not overwrite the data of an earlier message.
 func TestLink(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -57,7 +57,8 @@ func TestLink(t *testing.T) {
 	}
 }
 
-// messages returns test messages. The sizes of their entries range from zero to several times batchSize.
+// messages returns test messages. The sizes of their entries range from zero to several times
+// batchSize.
 func messages() []raftpb.Message {
 	var all []raftpb.Message
 	for i, size := range []int{0, 1, 300, batchSize - 1, batchSize, 2*batchSize + 3, 5, 1 << 20, 17} {

@@ -2,7 +2,8 @@ package main
 
 import "sync"
 
-// A mailbox passes values from many goroutines to one receiver, which takes all waiting values at once.
+// A mailbox passes values from many goroutines to one receiver, which takes all waiting values at
+// once.
 type mailbox[T any] struct {
 	ready chan struct{} // The channel holds a token when values may be waiting.
 
@@ -28,8 +29,8 @@ func (m *mailbox[T]) put(value T) {
 	}
 }
 
-// take returns all waiting values in order. The parameter last is the slice that the previous call returned, and take
-// reuses its memory.
+// take returns all waiting values in order. The parameter last is the slice that the previous call
+// returned, and take reuses its memory.
 func (m *mailbox[T]) take(last []T) []T {
 	clear(last)
 	m.mu.Lock()

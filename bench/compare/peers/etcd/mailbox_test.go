@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// A receiver that waits on the mailbox's ready channel gets every value. Each sender's values arrive in the order sent.
+// A receiver that waits on the mailbox's ready channel gets every value. Each sender's values
+// arrive in the order sent.
 func TestMailbox(t *testing.T) {
 	const senders, each = 4, 5000
 	m := newMailbox[[2]int]()

@@ -1,7 +1,9 @@
-// Command etcd is the benchmark program for go.etcd.io/raft/v3 with etcd's WAL. It supports only the workload "write".
+// Command etcd is the benchmark program for go.etcd.io/raft/v3 with etcd's WAL. It supports only
+// the workload "write".
 //
-// The program uses the library's fastest API: a RawNode with asynchronous storage writes. All waiting proposals are
-// appended in one step, and all data that waits for a disk or a connection is written at once.
+// The program uses the library's fastest API: a RawNode with asynchronous storage writes. All
+// waiting proposals are appended in one step, and all data that waits for a disk or a connection is
+// written at once.
 package main
 
 import (

@@ -97,8 +97,8 @@ func (n *node) config(applied uint64) *raft.Config {
 		MaxInflightMsgs: 256,
 		CheckQuorum:     true,
 		PreVote:         true,
-		// With asynchronous writes, a flush does not block the leader. The leader keeps sending entries, counting
-		// acknowledgements and applying commands.
+		// With asynchronous writes, a flush does not block the leader. The leader keeps sending
+		// entries, counting acknowledgements and applying commands.
 		AsyncStorageWrites:        true,
 		DisableProposalForwarding: true,
 		Logger:                    &raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)},
@@ -139,8 +139,8 @@ func (n *node) start() error {
 	return nil
 }
 
-// spawn runs the given function in a new goroutine. If the function returns an error, all proposals on this node fail
-// with that error.
+// spawn runs the given function in a new goroutine. If the function returns an error, all proposals
+// on this node fail with that error.
 func (n *node) spawn(part func() error) {
 	n.running.Go(func() {
 		err := part()
@@ -162,7 +162,8 @@ func (n *node) stop() error {
 	return n.close()
 }
 
-// stopSending tells the node's goroutines to end, so that the other nodes can close their connections.
+// stopSending tells the node's goroutines to end, so that the other nodes can close their
+// connections.
 func (n *node) stopSending() { close(n.stopping) }
 
 // close closes the node's connections and its WAL. The caller must have called stopSending.
@@ -182,7 +183,8 @@ func (n *node) call(command []byte) error {
 	return n.calls.await(outcome)
 }
 
-// run is the node's main loop. It handles raft's output, waits for input, and passes all waiting input to raft at once.
+// run is the node's main loop. It handles raft's output, waits for input, and passes all waiting
+// input to raft at once.
 func (n *node) run() error {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
@@ -209,8 +211,8 @@ func (n *node) run() error {
 			return err
 		}
 		if n.saved < n.saving {
-			// While a flush is in progress, hold new proposals back, so that they are flushed and replicated as one
-			// batch. Replicating each proposal at once would only add messages.
+			// While a flush is in progress, hold new proposals back, so that they are flushed and
+			// replicated as one batch. Replicating each proposal at once would only add messages.
 			continue
 		}
 		proposals = n.proposals.take(proposals)
@@ -279,8 +281,8 @@ func (n *node) send(messages ...raftpb.Message) {
 	}
 }
 
-// become records the node's new role. It returns an error if the node has lost its leadership, because an election
-// would distort the measurement.
+// become records the node's new role. It returns an error if the node has lost its leadership,
+// because an election would distort the measurement.
 func (n *node) become(state raft.StateType) error {
 	was := n.state
 	n.state = state
@@ -297,7 +299,8 @@ func (n *node) become(state raft.StateType) error {
 // apply applies committed entries. Applying is so cheap that the main loop does it itself.
 func (n *node) apply(m raftpb.Message) error {
 	for i := range m.Entries {
-		if data := m.Entries[i].Data; len(data) > 0 { // The empty entry that starts a term is not a command.
+		// The empty entry that starts a term is not a command.
+		if data := m.Entries[i].Data; len(data) > 0 {
 			n.machine.Apply(data[idSize:])
 		}
 	}
@@ -311,7 +314,8 @@ func (n *node) apply(m raftpb.Message) error {
 // last returns the index of the last entry.
 func last(entries []raftpb.Entry) uint64 { return entries[len(entries)-1].Index }
 
-// compact drops applied entries from memory when there are many. It keeps every entry that a follower still needs.
+// compact drops applied entries from memory when there are many. It keeps every entry that a
+// follower still needs.
 func (n *node) compact(applied uint64) error {
 	if applied < n.compacted+2*trailing {
 		return nil

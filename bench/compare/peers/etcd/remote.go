@@ -10,15 +10,17 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// A remote is a node in a child process. The child first sends its address to the parent, and receives the addresses of
-// all nodes. After that, the child answers every message from the parent with a load.Report.
+// A remote is a node in a child process. The child first sends its address to the parent, and
+// receives the addresses of all nodes. After that, the child answers every message from the parent
+// with a load.Report.
 type remote struct {
 	id      uint64
 	address string
 	child   *load.Child
 }
 
-// startRemote starts a child process for the node id, in a cluster with the given number of members.
+// startRemote starts a child process for the node id, in a cluster with the given number of
+// members.
 func startRemote(dir string, id, members uint64) (*remote, error) {
 	child, err := load.StartChild(dir, strconv.FormatUint(id, 10), strconv.FormatUint(members, 10))
 	if err != nil {

@@ -33,8 +33,8 @@ func (c *cluster) start(f load.Flags) error {
 	startFollower := c.startChild
 	if f.Processes == 1 {
 		startFollower = c.startGoroutine
-		// A follower occupies one of the GOMAXPROCS slots even while it blocks in the kernel, so add a slot for each
-		// follower.
+		// A follower occupies one of the GOMAXPROCS slots even while it blocks in the kernel, so
+		// add a slot for each follower.
 		old := runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + 2)
 		c.stops = append(c.stops, func() error { runtime.GOMAXPROCS(old); return nil })
 	}
@@ -82,7 +82,8 @@ func (c *cluster) startGoroutine(s spec) error {
 	return nil
 }
 
-// startChild starts a follower in a child process, and returns when the follower has connected to the leader.
+// startChild starts a follower in a child process, and returns when the follower has connected to
+// the leader.
 func (c *cluster) startChild(s spec) error {
 	process, err := load.StartChild()
 	if err != nil {
@@ -114,10 +115,12 @@ func (c *cluster) stop() error {
 // Propose implements [load.System].
 func (c *cluster) Propose(command []byte) error { return c.leader.propose(command) }
 
-// Machines implements [load.System]. It returns nil, because every node reports its state through Remotes.
+// Machines implements [load.System]. It returns nil, because every node reports its state through
+// Remotes.
 func (c *cluster) Machines() []*load.Machine { return nil }
 
-// Flushes implements [load.System]. It returns 0, because every node reports its flushes through Remotes.
+// Flushes implements [load.System]. It returns 0, because every node reports its flushes through
+// Remotes.
 func (c *cluster) Flushes() uint64 { return 0 }
 
 // Remotes implements [load.Distributed].
@@ -137,8 +140,8 @@ func (c child) Report() (r load.Report, err error) {
 	return r, nil
 }
 
-// serveParent starts the follower whose spec comes on standard input. It then answers each request with a report,
-// until the parent closes standard input.
+// serveParent starts the follower whose spec comes on standard input. It then answers each request
+// with a report, until the parent closes standard input.
 func serveParent() error {
 	in, out := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
 	var s spec

@@ -13,7 +13,8 @@ import (
 // Direct writes need an address, an offset and a length that are multiples of the block size.
 const blockSize = 4096
 
-// A disk stores frames in a file of fixed size. At the end of the file it starts again at the beginning.
+// A disk stores frames in a file of fixed size. At the end of the file it starts again at the
+// beginning.
 type disk struct {
 	file         *os.File // The file is opened with O_DSYNC, so each write returns only when its data is durable.
 	size, offset int
@@ -21,8 +22,8 @@ type disk struct {
 	flushes      atomic.Uint64
 }
 
-// openDisk creates the file of a node. For a write benchmark, openDisk fills the file with zeros, so that later writes
-// change no file metadata.
+// openDisk creates the file of a node. For a write benchmark, openDisk fills the file with zeros,
+// so that later writes change no file metadata.
 func openDisk(s spec) (*disk, error) {
 	const flags = os.O_WRONLY | os.O_CREATE | syscall.O_DSYNC
 	name := filepath.Join(s.Dir, fmt.Sprintf("%d.log", s.Index))
@@ -31,7 +32,8 @@ func openDisk(s spec) (*disk, error) {
 	var err error
 	if d.direct {
 		file, err = os.OpenFile(name, flags|directFlag, 0o600)
-		d.direct = !errors.Is(err, syscall.EINVAL) // Some file systems do not support direct writes.
+		// Some file systems do not support direct writes.
+		d.direct = !errors.Is(err, syscall.EINVAL)
 	}
 	if !d.direct {
 		file, err = os.OpenFile(name, flags, 0o600)
@@ -49,7 +51,8 @@ func openDisk(s spec) (*disk, error) {
 	return d, nil
 }
 
-// flush stores data and returns when it is durable. The data must begin at the start of a buffer from newBuffer.
+// flush stores data and returns when it is durable. The data must begin at the start of a buffer
+// from newBuffer.
 func (d *disk) flush(data []byte) error {
 	if d.direct {
 		data = data[:wholeBlocks(len(data))]
@@ -65,7 +68,8 @@ func (d *disk) flush(data []byte) error {
 	return nil
 }
 
-// newBuffer returns n bytes that begin at a block boundary and have the capacity to be padded to whole blocks.
+// newBuffer returns n bytes that begin at a block boundary and have the capacity to be padded to
+// whole blocks.
 func newBuffer(n int) []byte {
 	b := make([]byte, wholeBlocks(n)+blockSize)
 	skip := -uintptr(unsafe.Pointer(&b[0])) % blockSize

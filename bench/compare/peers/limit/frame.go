@@ -8,8 +8,9 @@ import (
 	"github.com/hashicorp/raft/bench/compare/load"
 )
 
-// A frame carries one batch, on the network and on disk. Its header holds the length and the checksum of its body.
-// The body is a sequence of commands, each with a header that holds its group and its length.
+// A frame carries one batch, on the network and on disk. Its header holds the length and the
+// checksum of its body. The body is a sequence of commands, each with a header that holds its group
+// and its length.
 const (
 	frameHeader   = 8
 	commandHeader = 8
@@ -33,7 +34,8 @@ func fillHeader(frame []byte) {
 // frameLength returns the length of the frame with which data begins, including its header.
 func frameLength(data []byte) int { return frameHeader + int(binary.LittleEndian.Uint32(data)) }
 
-// verifyFrames verifies the complete frames at the beginning of data, and returns their number and total length.
+// verifyFrames verifies the complete frames at the beginning of data, and returns their number and
+// total length.
 func verifyFrames(data []byte) (frames, length int, err error) {
 	for len(data) >= frameHeader && len(data) >= frameLength(data) {
 		end := frameLength(data)

@@ -18,8 +18,9 @@ type batch struct {
 	err     error          // Read this error only after applied.Wait has returned.
 }
 
-// A leader collects client calls into batches and commits the batches. The client whose call fills a batch commits that
-// batch on its own goroutine, so a lone client never waits for another goroutine.
+// A leader collects client calls into batches and commits the batches. The client whose call fills
+// a batch commits that batch on its own goroutine, so a lone client never waits for another
+// goroutine.
 type leader struct {
 	*node
 	followers [2]socket
@@ -33,7 +34,8 @@ type leader struct {
 	nextGroup int
 	buffers   [][]byte // These buffers are free for new frames.
 
-	// These fields need no lock, because batches are committed in order and only one batch uses the fields at a time.
+	// These fields need no lock, because batches are committed in order and only one batch uses the
+	// fields at a time.
 	acked [2]int // Each follower has acknowledged this many frames.
 	acks  [256]byte
 }
@@ -63,8 +65,9 @@ func (l *leader) openBatch() {
 	l.open.applied.Add(1)
 }
 
-// propose returns when the leader and a follower have flushed the command and the leader has applied it. In a read
-// benchmark the command is ignored, and propose returns when a follower has answered.
+// propose returns when the leader and a follower have flushed the command and the leader has
+// applied it. In a read benchmark the command is ignored, and propose returns when a follower has
+// answered.
 func (l *leader) propose(command []byte) error {
 	l.mu.Lock()
 	b := l.open
@@ -80,8 +83,8 @@ func (l *leader) propose(command []byte) error {
 	return b.err
 }
 
-// commitStalledBatches commits the open batch if no call has joined it for a while. The clients stop one by one at
-// the end of a run, so their last batch may never become full.
+// commitStalledBatches commits the open batch if no call has joined it for a while. The clients
+// stop one by one at the end of a run, so their last batch may never become full.
 func (l *leader) commitStalledBatches() {
 	ticker := time.NewTicker(20 * time.Millisecond)
 	defer ticker.Stop()
@@ -101,8 +104,8 @@ func (l *leader) commitStalledBatches() {
 	}
 }
 
-// commitOpenBatch commits the open batch and wakes its clients. The caller holds l.mu. commitOpenBatch releases l.mu
-// during the commit, so that the next batch can fill.
+// commitOpenBatch commits the open batch and wakes its clients. The caller holds l.mu.
+// commitOpenBatch releases l.mu during the commit, so that the next batch can fill.
 func (l *leader) commitOpenBatch() {
 	b := l.open
 	l.openBatch()
@@ -132,8 +135,8 @@ func (l *leader) commitOpenBatch() {
 	l.buffers = append(l.buffers, b.frame)
 }
 
-// store sends a frame to the followers and flushes it to the leader's disk. In a read benchmark, store only sends the
-// frame to one follower, because that follower and the leader form a majority.
+// store sends a frame to the followers and flushes it to the leader's disk. In a read benchmark,
+// store only sends the frame to one follower, because that follower and the leader form a majority.
 func (l *leader) store(frame []byte) error {
 	if l.Reads {
 		return l.followers[0].write(frame)

@@ -23,8 +23,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// Writes and reads succeed in one process and in three, and reads cause no flush. The odd number of clients checks that
-// a run ends even if its last batch never fills.
+// Writes and reads succeed in one process and in three, and reads cause no flush. The odd number of
+// clients checks that a run ends even if its last batch never fills.
 func TestMeasure(t *testing.T) {
 	for _, f := range []load.Flags{
 		{Workload: "write", Processes: 1, Clients: 1, Size: 256},
@@ -52,18 +52,21 @@ func TestUnsupported(t *testing.T) {
 	}
 }
 
-// startCluster starts a cluster that is configured for one client. The cluster is stopped when the test ends.
+// startCluster starts a cluster that is configured for one client. The cluster is stopped when the
+// test ends.
 func startCluster(t *testing.T, processes int) *cluster {
 	t.Helper()
 	c := new(cluster)
-	t.Cleanup(func() { _ = c.stop() }) // The error is ignored, because stop fails if the test has broken a disk.
+	// The error is ignored, because stop fails if the test has broken a disk.
+	t.Cleanup(func() { _ = c.stop() })
 	if err := c.start(load.Flags{Clients: 1, Size: 16, Dir: t.TempDir(), Processes: processes}); err != nil {
 		t.Fatal(err)
 	}
 	return c
 }
 
-// When a write is acknowledged, a majority of the nodes have it in their files and have counted a flush for it.
+// When a write is acknowledged, a majority of the nodes have it in their files and have counted a
+// flush for it.
 func TestAcknowledgedWritesAreOnAMajority(t *testing.T) {
 	c := startCluster(t, 3)
 	flags, err := unix.FcntlInt(c.leader.disk.file.Fd(), unix.F_GETFL, 0)
@@ -88,7 +91,8 @@ func TestAcknowledgedWritesAreOnAMajority(t *testing.T) {
 	}
 }
 
-// A write is neither acknowledged nor applied if the leader's flush fails, or if both followers' flushes fail.
+// A write is neither acknowledged nor applied if the leader's flush fails, or if both followers'
+// flushes fail.
 func TestNoAcknowledgementWithoutFlushes(t *testing.T) {
 	for name, indexes := range map[string][]int{"leader": {0}, "followers": {1, 2}} {
 		t.Run(name, func(t *testing.T) {

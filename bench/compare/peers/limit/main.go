@@ -1,13 +1,15 @@
-// Command limit is the baseline benchmark program. It shows the highest speed at which this hardware can replicate a
-// log, by doing only the work that every replicated log must do.
+// Command limit is the baseline benchmark program. It shows the highest speed at which this
+// hardware can replicate a log, by doing only the work that every replicated log must do.
 //
-// For each batch of commands the leader computes a checksum, sends one frame to each of two followers over TCP, and
-// flushes the frame to its own disk. When a follower has flushed the frame too, the leader applies the commands and
-// wakes their clients. A batch of reads takes one round trip to one follower.
+// For each batch of commands the leader computes a checksum, sends one frame to each of two
+// followers over TCP, and flushes the frame to its own disk. When a follower has flushed the frame
+// too, the leader applies the commands and wakes their clients. A batch of reads takes one round
+// trip to one follower.
 //
-// The program is not Raft: it has no terms, no timeouts and no log in memory, and a follower applies commands without
-// waiting for a commit index. It also has two advantages over a library. First, it knows the number of clients, and so
-// can choose the best batch size. Second, it overwrites a file of fixed size, so no flush has to allocate space.
+// The program is not Raft: it has no terms, no timeouts and no log in memory, and a follower
+// applies commands without waiting for a commit index. It also has two advantages over a library.
+// First, it knows the number of clients, and so can choose the best batch size. Second, it
+// overwrites a file of fixed size, so no flush has to allocate space.
 package main
 
 import (
@@ -28,8 +30,8 @@ func main() {
 	load.Main(map[string]func(load.Flags) (load.Metrics, error){"write": measure, "read": measure})
 }
 
-// loneRate is the highest rate at which clients arrive, whatever -rate says. Each client then has a flush
-// to itself and waits for no other, which is the limit of latency.
+// loneRate is the highest rate at which clients arrive, whatever -rate says. Each client then has a
+// flush to itself and waits for no other, which is the limit of latency.
 const loneRate = 47
 
 // measure runs the workload "write" or "read". It ignores -store and -method.
@@ -69,8 +71,8 @@ type spec struct {
 	Direct    bool // Writes bypass the page cache.
 }
 
-// spins reports whether the node polls its socket without sleeping. The two nodes that serve a lone reader do, because
-// waking a thread takes longer than their round trip.
+// spins reports whether the node polls its socket without sleeping. The two nodes that serve a lone
+// reader do, because waking a thread takes longer than their round trip.
 func (s spec) spins() bool { return s.Reads && s.BatchSize == 1 && s.Index < 2 }
 
 // newSpec returns the leader's spec, with the settings that are fastest for the workload.
@@ -79,9 +81,9 @@ func newSpec(f load.Flags) spec {
 	if s.Reads {
 		return s
 	}
-	// If the clients write little data, the latency of the flush dominates, so all clients share one direct write. If
-	// they write a lot, CPU time matters too. The clients are then split into two halves: one half prepares a batch
-	// while the other half's batch is flushed.
+	// If the clients write little data, the latency of the flush dominates, so all clients share
+	// one direct write. If they write a lot, CPU time matters too. The clients are then split into
+	// two halves: one half prepares a batch while the other half's batch is flushed.
 	const muchData = 128 << 10
 	if s.Direct = f.Clients*f.Size < muchData; !s.Direct {
 		s.BatchSize = max(f.Clients/2, 1)

@@ -23,14 +23,14 @@ func newNode(s spec) (*node, error) {
 	return &node{s, d, make([]load.Machine, s.Groups)}, nil
 }
 
-// Report implements [load.Remote]. The report's usage holds only the flushes, because CPU time and memory are measured
-// per process, not per node.
+// Report implements [load.Remote]. The report's usage holds only the flushes, because CPU time and
+// memory are measured per process, not per node.
 func (n *node) Report() (load.Report, error) {
 	return load.Report{State: load.CombinedState(n.machines), Usage: load.Usage{Flushes: n.disk.flushes.Load()}}, nil
 }
 
-// follow runs the node as a follower until the leader closes the connection. The follower acknowledges each flushed
-// frame with one byte. Frames that arrive together share a flush.
+// follow runs the node as a follower until the leader closes the connection. The follower
+// acknowledges each flushed frame with one byte. Frames that arrive together share a flush.
 func (n *node) follow(leader socket) error {
 	const maxFrames = 16
 	buf := newBuffer(max(n.FrameSize, min(maxFrames*n.FrameSize, 4<<20)))

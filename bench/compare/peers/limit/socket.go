@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A socket is a TCP connection whose calls block in the kernel. Go's network poller would add a wake-up and
-// system calls to every message.
+// A socket is a TCP connection whose calls block in the kernel. Go's network poller would add a
+// wake-up and system calls to every message.
 type socket int
 
 // newSocket turns conn into a socket. It closes conn.
@@ -41,8 +41,8 @@ func (s socket) write(data []byte) error {
 	return nil
 }
 
-// read waits for at least one byte. It returns io.EOF when the other side has closed the connection. If spins is
-// set, read keeps the processor busy instead of sleeping.
+// read waits for at least one byte. It returns io.EOF when the other side has closed the
+// connection. If spins is set, read keeps the processor busy instead of sleeping.
 func (s socket) read(buf []byte, spins bool) (int, error) {
 	flags := 0
 	if spins {
@@ -60,8 +60,8 @@ func (s socket) read(buf []byte, spins bool) (int, error) {
 
 func (s socket) close() error { return os.NewSyscallError("close", unix.Close(int(s))) }
 
-// readable waits until one of the sockets has data or is closed, and reports which sockets can be read. It may also
-// return early and report that neither socket is readable.
+// readable waits until one of the sockets has data or is closed, and reports which sockets can be
+// read. It may also return early and report that neither socket is readable.
 func readable(sockets [2]socket) ([2]bool, error) {
 	fds := [2]unix.PollFd{{Fd: int32(sockets[0]), Events: unix.POLLIN}, {Fd: int32(sockets[1]), Events: unix.POLLIN}}
 	if _, err := unix.Poll(fds[:], -1); err != nil && err != syscall.EINTR {

@@ -77,7 +77,8 @@ func (h *host) Watch(group int, changed func(string)) {
 
 func (h *host) Flushes() uint64 { return h.groups.Status().Disk.Syncs }
 
-// Close stops the host without waiting for leadership transfers, because the other hosts are closing too.
+// Close stops the host without waiting for leadership transfers, because the other hosts are
+// closing too.
 func (h *host) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
 	defer cancel()

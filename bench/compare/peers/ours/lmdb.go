@@ -10,7 +10,8 @@ import (
 
 func init() { stores["lmdb"] = openLMDB }
 
-// An lmdbStore counts two flushes for each transaction, because LMDB commits in the same way as bbolt.
+// An lmdbStore counts two flushes for each transaction, because LMDB commits in the same way as
+// bbolt.
 type lmdbStore struct {
 	hashi.Counting
 	lmdbMethods
@@ -29,7 +30,8 @@ func openLMDB(dir string, flushes *hashi.Flushes) (hashi.Store, error) {
 	return &lmdbStore{hashi.NewCounting(s, flushes, hashi.BoltCosts), lmdbMethods{s}}, err
 }
 
-// ReadsLogsOf implements [raft.RangeLogStore], so that the library reads ranges through this wrapper.
+// ReadsLogsOf implements [raft.RangeLogStore], so that the library reads ranges through this
+// wrapper.
 func (s *lmdbStore) ReadsLogsOf() raft.LogStore { return s }
 
 // SetAll implements [raft.BatchStableStore].

@@ -45,8 +45,8 @@ func openGRPC(s raft.Server, logger hclog.Logger) (raft.Transport, func() error,
 	}, nil
 }
 
-// leaseRead makes a lease read and then yields the processor. Lease reads never block, so the clients would otherwise
-// starve the nodes of CPU time.
+// leaseRead makes a lease read and then yields the processor. Lease reads never block, so the
+// clients would otherwise starve the nodes of CPU time.
 func leaseRead(r *raft.Raft) error {
 	defer runtime.Gosched()
 	return readIndex(r)

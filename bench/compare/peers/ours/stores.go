@@ -28,7 +28,8 @@ func openBolt(dir string, flushes *hashi.Flushes) (hashi.Store, error) {
 	return &boltStore{hashi.NewCounting(s, flushes, hashi.BoltCosts), boltMethods{s}}, err
 }
 
-// ReadsLogsOf implements [raft.RangeLogStore], so that the library reads ranges through this wrapper.
+// ReadsLogsOf implements [raft.RangeLogStore], so that the library reads ranges through this
+// wrapper.
 func (s *boltStore) ReadsLogsOf() raft.LogStore { return s }
 
 // SetAll implements [raft.BatchStableStore].
@@ -37,8 +38,8 @@ func (s *boltStore) SetAll(values []raft.StableValue) error {
 	return s.BoltStore.SetAll(values)
 }
 
-// A walStore counts one flush for each call that writes. That count would be too high for deleting a prefix of the log,
-// which needs no flush, but no workload deletes a prefix.
+// A walStore counts one flush for each call that writes. That count would be too high for deleting
+// a prefix of the log, which needs no flush, but no workload deletes a prefix.
 type walStore struct {
 	hashi.Counting
 	walMethods
@@ -59,7 +60,8 @@ func openWAL(dir string, flushes *hashi.Flushes) (hashi.Store, error) {
 	return &walStore{hashi.NewCounting(s, flushes, costs), walMethods{s}}, err
 }
 
-// ReadsLogsOf implements [raft.RangeLogStore], so that the library reads ranges through this wrapper.
+// ReadsLogsOf implements [raft.RangeLogStore], so that the library reads ranges through this
+// wrapper.
 func (s *walStore) ReadsLogsOf() raft.LogStore { return s }
 
 // SetAll implements [raft.BatchStableStore].

@@ -13,8 +13,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file generates its own TLS certificates. The program must not import internal packages of the library, because
-// the flag -checkout also builds it against other versions of the library, which may lack those packages.
+// This file generates its own TLS certificates. The program must not import internal packages of
+// the library, because the flag -checkout also builds it against other versions of the library,
+// which may lack those packages.
 
 // authority returns the self-signed certificate that all servers in this process trust.
 var authority = sync.OnceValues(func() (tls.Certificate, error) {

@@ -1,4 +1,5 @@
-// Command upstream is the benchmark program for hashicorp/raft v1.8.0. It must be built with -modfile upstream.mod.
+// Command upstream is the benchmark program for hashicorp/raft v1.8.0. It must be built with
+// -modfile upstream.mod.
 package main
 
 import (

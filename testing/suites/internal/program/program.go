@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 )
 
-// Build compiles the command in the directory dir to a file, and returns the file's absolute path. If race is true the
-// program gets the race detector. The flags are passed to go build.
+// Build compiles the command in the directory dir to a file, and returns the file's absolute path.
+// If race is true the program gets the race detector. The flags are passed to go build.
 func Build(ctx context.Context, dir, file string, race bool, flags ...string) (path string, err error) {
 	path, err = filepath.Abs(file)
 	if err != nil {
@@ -30,15 +30,17 @@ func Build(ctx context.Context, dir, file string, race bool, flags ...string) (p
 	return path, nil
 }
 
-// ModFile returns the flag that makes [Build] use a release of hashicorp/raft, such as "upstream-1.8.0". The flag names
-// that release's module file in testing/suites. The working directory must be the directory of a suite.
+// ModFile returns the flag that makes [Build] use a release of hashicorp/raft, such as
+// "upstream-1.8.0". The flag names that release's module file in testing/suites. The working
+// directory must be the directory of a suite.
 func ModFile(library string) (flag string, err error) {
 	path, err := filepath.Abs(filepath.Join("..", library+".mod"))
 	return "-modfile=" + path, err
 }
 
-// Overlay returns a flag for [Build]. The flag makes the compiler read the file at the path source instead of the file
-// at the path target. The target need not exist. Overlay writes a file into dir, which must be an absolute path.
+// Overlay returns a flag for [Build]. The flag makes the compiler read the file at the path source
+// instead of the file at the path target. The target need not exist. Overlay writes a file into
+// dir, which must be an absolute path.
 func Overlay(dir, target, source string) (flag string, err error) {
 	if target, err = filepath.Abs(target); err != nil {
 		return "", err

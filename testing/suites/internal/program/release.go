@@ -13,8 +13,8 @@ import (
 	"strings"
 )
 
-// This file builds programs with an earlier release of this library, taken from the git history. The
-// parameter suites is always the path of testing/suites.
+// This file builds programs with an earlier release of this library, taken from the git history.
+// The parameter suites is always the path of testing/suites.
 
 // LastRelease is the commit of this library's newest release.
 const LastRelease = "e9e39b8c"
@@ -32,7 +32,8 @@ func git(ctx context.Context, suites string, args ...string) ([]byte, error) {
 	return out, nil
 }
 
-// CheckRelease returns an error if the git history lacks the release's commit, for example in a shallow clone.
+// CheckRelease returns an error if the git history lacks the release's commit, for example in a
+// shallow clone.
 func CheckRelease(ctx context.Context, suites, commit string) error {
 	if _, err := git(ctx, suites, "cat-file", "-e", commit+"^{commit}"); err != nil {
 		return fmt.Errorf("the release %s is built from its commit, which needs git and a clone with the whole history: %w", commit, err)
@@ -40,8 +41,9 @@ func CheckRelease(ctx context.Context, suites, commit string) error {
 	return nil
 }
 
-// ReleaseSource returns a directory with the files of a commit. The directory is in the user's cache directory,
-// because Go's build cache only helps if the sources keep the same path between builds.
+// ReleaseSource returns a directory with the files of a commit. The directory is in the user's
+// cache directory, because Go's build cache only helps if the sources keep the same path between
+// builds.
 func ReleaseSource(ctx context.Context, suites, commit string) (string, error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -70,14 +72,15 @@ func ReleaseSource(ctx context.Context, suites, commit string) (string, error) {
 	if err := os.CopyFS(partial, files); err != nil {
 		return "", err
 	}
-	if err := os.Rename(partial, dir); err != nil && !errors.Is(err, fs.ErrExist) { // a parallel build may have created dir
+	// A parallel build may have created dir.
+	if err := os.Rename(partial, dir); err != nil && !errors.Is(err, fs.ErrExist) {
 		return "", err
 	}
 	return dir, nil
 }
 
-// ReleaseFlags returns the flags that make [Build] use the library in the directory source. It writes
-// the files that they refer to into dir, which must be an absolute path.
+// ReleaseFlags returns the flags that make [Build] use the library in the directory source. It
+// writes the files that they refer to into dir, which must be an absolute path.
 func ReleaseFlags(ctx context.Context, suites, source, dir string) ([]string, error) {
 	modFile := filepath.Join(dir, "go.mod")
 	mod, modErr := os.ReadFile(filepath.Join(suites, "go.mod"))

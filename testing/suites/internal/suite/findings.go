@@ -5,8 +5,8 @@ import (
 	"fmt"
 )
 
-// Findings collects the errors that a check finds, up to maxFindings. The limit exists because a single bug often
-// causes thousands of errors.
+// Findings collects the errors that a check finds, up to maxFindings. The limit exists because a
+// single bug often causes thousands of errors.
 type Findings []error
 
 const maxFindings = 20

@@ -1,6 +1,7 @@
-// Package suite has code that several test suites share. A [Program] is the executable of the "safety" or the "seams"
-// suite, built with this library or with hashicorp/raft. It runs each test case in a separate process, so that a hang
-// or a panic affects no other case. [Findings] collects the errors of a check.
+// Package suite has code that several test suites share. A [Program] is the executable of the
+// "safety" or the "seams" suite, built with this library or with hashicorp/raft. It runs each test
+// case in a separate process, so that a hang or a panic affects no other case. [Findings] collects
+// the errors of a check.
 package suite
 
 import (
@@ -31,12 +32,13 @@ const (
 // Timeout bounds one case. It is far above the longest wait of any case.
 const Timeout = 90 * time.Second
 
-// A Program is a suite's executable, built with one Raft library. With -list it prints its cases, and with -run
-// NAME it prints the outcome of that case, both as JSON.
+// A Program is a suite's executable, built with one Raft library. With -list it prints its cases,
+// and with -run NAME it prints the outcome of that case, both as JSON.
 type Program struct{ path string }
 
-// Build compiles the main package in the directory source, and writes the executable to dir. The working directory must
-// be the suite's directory. A program for this library or its last release gets the build tag extensions.
+// Build compiles the main package in the directory source, and writes the executable to dir. The
+// working directory must be the suite's directory. A program for this library or its last release
+// gets the build tag extensions.
 func Build(ctx context.Context, dir, source, library string, race bool) (Program, error) {
 	flags, err := flagsFor(ctx, dir, library)
 	if err != nil {
@@ -105,8 +107,9 @@ func (r Result) Crash() string {
 	return ""
 }
 
-// Run runs the named cases, up to parallel at a time, and returns their results in the same order. An error means
-// that a case could not be run. If a case's process fails, its Result reports the failure instead.
+// Run runs the named cases, up to parallel at a time, and returns their results in the same order.
+// An error means that a case could not be run. If a case's process fails, its Result reports the
+// failure instead.
 func (p Program) Run(ctx context.Context, names []string, parallel int) ([]Result, error) {
 	results, errs := make([]Result, len(names)), make([]error, len(names))
 	slots := make(chan struct{}, max(parallel, 1))

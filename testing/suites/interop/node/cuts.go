@@ -11,8 +11,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// cuttable is a StreamLayer over TCP whose outgoing connections to chosen servers can be blocked by a test. The block
-// is one-way: those servers can still connect to this server, unless the test blocks their connections too.
+// cuttable is a StreamLayer over TCP whose outgoing connections to chosen servers can be blocked by
+// a test. The block is one-way: those servers can still connect to this server, unless the test
+// blocks their connections too.
 type cuttable struct {
 	net.Listener
 
@@ -34,7 +35,8 @@ func (c *cuttable) listen(addr string) (t Transport, err error) {
 // Dial implements raft.StreamLayer.
 func (c *cuttable) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	c.mu.Lock()
-	defer c.mu.Unlock() // dialing under the lock is fine, because a loopback connection succeeds or fails at once
+	// Dialing under the lock is fine, because a loopback connection succeeds or fails at once.
+	defer c.mu.Unlock()
 	addr := string(to)
 	if slices.Contains(c.cut, addr) {
 		return nil, errCut
@@ -46,7 +48,8 @@ func (c *cuttable) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn,
 	return conn, err
 }
 
-// cutOff ends the connections to the given addresses and refuses new ones. All other addresses can be reached again.
+// cutOff ends the connections to the given addresses and refuses new ones. All other addresses can
+// be reached again.
 func (c *cuttable) cutOff(addrs []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

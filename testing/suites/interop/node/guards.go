@@ -19,7 +19,8 @@ type Guards struct {
 	// Compare calls CompareStates, and returns a Result in which only Equal and Missing are set.
 	Compare func(*raft.Raft, context.Context) (control.Result, error)
 
-	// Describe returns the version that RequireVersion has set, and the log index of the last CompareStates.
+	// Describe returns the version that RequireVersion has set, and the log index of the last
+	// CompareStates.
 	Describe func(*raft.Raft) (required, compared uint64)
 }
 
@@ -48,8 +49,8 @@ func (n *node) compare(r *http.Request) control.Result {
 	return n.guarded(n.lib.Guards.Compare(n.raft, ctx))
 }
 
-// guarded builds the reply to a CompareStates or RequireVersion call. If err is nil, it returns res marked as
-// acknowledged. Otherwise it returns a Result that describes err.
+// guarded builds the reply to a CompareStates or RequireVersion call. If err is nil, it returns res
+// marked as acknowledged. Otherwise it returns a Result that describes err.
 func (n *node) guarded(res control.Result, err error) control.Result {
 	if err == nil {
 		res.Outcome = control.Acked

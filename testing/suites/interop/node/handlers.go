@@ -64,8 +64,8 @@ func (n *node) failed(err error) control.Result {
 	return control.Result{Outcome: n.outcome(err), Error: err.Error()}
 }
 
-// outcome returns Refused if the API documentation promises that a call with this error has had no effect. Otherwise it
-// returns Unknown.
+// outcome returns Refused if the API documentation promises that a call with this error has had no
+// effect. Otherwise it returns Unknown.
 func (n *node) outcome(err error) control.Outcome {
 	for _, refusal := range []error{raft.ErrNotLeader, raft.ErrLeadershipTransferInProgress, raft.ErrEnqueueTimeout, n.lib.NoEffect} {
 		if refusal != nil && errors.Is(err, refusal) {
@@ -134,8 +134,8 @@ func (n *node) member(r *http.Request) control.Result {
 	}
 }
 
-// addServer calls Raft.AddServer. If the library lacks that method, as hashicorp/raft does, addServer calls AddVoter
-// instead, which makes the server a voter at once.
+// addServer calls Raft.AddServer. If the library lacks that method, as hashicorp/raft does,
+// addServer calls AddVoter instead, which makes the server a voter at once.
 func (n *node) addServer(ctx context.Context, id raft.ServerID, addr raft.ServerAddress) control.Result {
 	r, ok := any(n.raft).(interface {
 		AddServer(context.Context, raft.ServerID, raft.ServerAddress) error
@@ -159,10 +159,11 @@ func (n *node) transfer(r *http.Request) control.Result {
 // restoreTimeout bounds how long a restore waits to be accepted by the leader and to be committed.
 const restoreTimeout = 8 * time.Second
 
-// restore takes a snapshot and passes it to Restore, as a user would with a backup. If the request's body has a
-// command, restore adds that command to the snapshot's state. If the request names servers to disconnect from, the
-// node disconnects from them immediately before it calls Restore. If the node disconnected earlier, it could notice
-// that it has lost its majority and step down before the call.
+// restore takes a snapshot and passes it to Restore, as a user would with a backup. If the
+// request's body has a command, restore adds that command to the snapshot's state. If the request
+// names servers to disconnect from, the node disconnects from them immediately before it calls
+// Restore. If the node disconnected earlier, it could notice that it has lost its majority and step
+// down before the call.
 func (n *node) restore(r *http.Request) control.Result {
 	cmd, err := io.ReadAll(r.Body)
 	if err != nil {
@@ -192,8 +193,8 @@ func (n *node) restore(r *http.Request) control.Result {
 	return res
 }
 
-// failedRestore classifies the error of a Restore. ErrNotLeader does not prove that the call had no effect,
-// because hashicorp/raft also returns that error after the restore has taken effect.
+// failedRestore classifies the error of a Restore. ErrNotLeader does not prove that the call had no
+// effect, because hashicorp/raft also returns that error after the restore has taken effect.
 func (n *node) failedRestore(err error) control.Result {
 	if n.lib.NoEffect != nil && errors.Is(err, n.lib.NoEffect) {
 		return control.Result{Outcome: control.Refused, Error: err.Error()}
@@ -208,8 +209,9 @@ func number(s string) uint64 {
 	return v
 }
 
-// status returns the node's status. The reported Raft state must belong to the reported term. status therefore reads
-// the term before and after it reads the state, and retries until the two terms are equal.
+// status returns the node's status. The reported Raft state must belong to the reported term.
+// status therefore reads the term before and after it reads the state, and retries until the two
+// terms are equal.
 func (n *node) status() control.Status {
 	var st control.Status
 	for term, same := n.term(), false; !same; {
@@ -242,9 +244,9 @@ func (n *node) status() control.Status {
 	return st
 }
 
-// log returns the entries in the log store, except those that are compacted during the call. It reads forwards
-// from the first index and backwards from the last, each time until an entry is missing. It cannot try every
-// index, because a restore may leave a huge gap in the log.
+// log returns the entries in the log store, except those that are compacted during the call. It
+// reads forwards from the first index and backwards from the last, each time until an entry is
+// missing. It cannot try every index, because a restore may leave a huge gap in the log.
 func (n *node) log() []control.Entry {
 	first, _ := n.store.FirstIndex()
 	last, _ := n.store.LastIndex()

@@ -22,8 +22,8 @@ type machine struct {
 	restores int
 }
 
-// parseCommand returns the client ID and sequence number at the start of a command. A command has the form "CLIENT SEQ
-// ANYTHING".
+// parseCommand returns the client ID and sequence number at the start of a command. A command has
+// the form "CLIENT SEQ ANYTHING".
 func parseCommand(data []byte) (client, seq uint32) {
 	if _, err := fmt.Sscanf(string(data[:min(len(data), 32)]), "%d %d ", &client, &seq); err != nil {
 		return 0, 0
@@ -31,7 +31,8 @@ func parseCommand(data []byte) (client, seq uint32) {
 	return client, seq
 }
 
-// sum returns one hash over the given byte slices and their lengths. The slices are fields of a command or a log entry.
+// sum returns one hash over the given byte slices and their lengths. The slices are fields of a
+// command or a log entry.
 func sum(parts ...[]byte) uint64 {
 	h := sha256.New()
 	for _, p := range parts {

@@ -45,7 +45,8 @@ type Library struct {
 	DisablePreVote func(*raft.Config)
 	// Configure sets any options that are specific to the library being built. It may be nil.
 	Configure func(*raft.Config)
-	// Propose submits a command on any server, even a follower. It is nil if the library cannot forward commands.
+	// Propose submits a command on any server, even a follower. It is nil if the library cannot
+	// forward commands.
 	Propose func(*raft.Raft, context.Context, []byte) (response any, index uint64, err error)
 	// NoEffect is the error that marks a call as having had no effect; nil if the library has
 	// none.

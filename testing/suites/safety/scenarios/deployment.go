@@ -128,7 +128,8 @@ func (d *deployment) others(id raft.ServerID) []raft.ServerID {
 	return slices.DeleteFunc(d.all(), func(other raft.ServerID) bool { return other == id })
 }
 
-// isolate cuts a server off from all others that have ever run, and returns the function that ends this.
+// isolate cuts a server off from all others that have ever run, and returns the function that ends
+// this.
 func (d *deployment) isolate(id raft.ServerID) (heal func()) {
 	others := slices.Collect(maps.Keys(d.disks))
 	set := func(isCut bool) {
@@ -140,8 +141,8 @@ func (d *deployment) isolate(id raft.ServerID) (heal func()) {
 	return func() { set(false) }
 }
 
-// heals waits until problem returns "", and notes the time that this took. If the problem lasts, the
-// history ends with it.
+// heals waits until problem returns "", and notes the time that this took. If the problem lasts,
+// the history ends with it.
 func (d *deployment) heals(problem func() string) {
 	defer d.timeWait()()
 	for end := time.Now().Add(selfHealing); ; time.Sleep(20 * time.Millisecond) {
@@ -172,8 +173,8 @@ func (d *deployment) leader(ids ...raft.ServerID) (leader *server) {
 	return leader
 }
 
-// settle waits until all running servers follow one leader and have its state, and returns the leader.
-// That state must be the acknowledged one.
+// settle waits until all running servers follow one leader and have its state, and returns the
+// leader. That state must be the acknowledged one.
 func (d *deployment) settle() *server {
 	leader := d.leader(d.all()...)
 	index := leader.AppliedIndex()
@@ -225,8 +226,8 @@ func (d *deployment) work(leader *server) {
 	}
 }
 
-// addVoter adds a server to the cluster of the members, and repeats the call after a failure, as services
-// do. It returns when the server has that cluster's configuration.
+// addVoter adds a server to the cluster of the members, and repeats the call after a failure, as
+// services do. It returns when the server has that cluster's configuration.
 func (d *deployment) addVoter(id raft.ServerID, members ...raft.ServerID) {
 	d.heals(func() string {
 		if err, ended := ends(prompt, d.leader(members...).AddVoter(id, d.address(id), 0, prompt).Error); !ended || err != nil {
@@ -242,7 +243,8 @@ func (d *deployment) addVoter(id raft.ServerID, members ...raft.ServerID) {
 	})
 }
 
-// keeps returns a function that ends the history if leader has not led all the time since this call.
+// keeps returns a function that ends the history if leader has not led all the time since this
+// call.
 func (d *deployment) keeps(leader *server) (check func()) {
 	term := leader.CurrentTerm()
 	return func() {

@@ -16,7 +16,8 @@ import (
 
 const hasExtensions = true
 
-// This file has the histories that need API which hashicorp/raft lacks. The last release must have it.
+// This file has the histories that need API which hashicorp/raft lacks. The last release must have
+// it.
 var extensions = []history{
 	{"O24", "a server that has missed a recovery is added again while ReadIndex waits on it", readAfterMissedRecovery},
 	{"O25", "a server that came through JoinCluster misses a recovery that lists it", joinedServerMissesRecovery},

@@ -59,8 +59,8 @@ func (b *busySnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	return b.SnapshotStore.Open(id)
 }
 
-// snapshotOpensLate matters to an FSM with incremental snapshots. Its next increment would be added to
-// a snapshot whose state it never had.
+// snapshotOpensLate matters to an FSM with incremental snapshots. Its next increment would be added
+// to a snapshot whose state it never had.
 func snapshotOpensLate(d *deployment) {
 	members := voters("n", "b", "c")
 	n := d.server("n").holds(logOf(members)...)
@@ -68,7 +68,8 @@ func snapshotOpensLate(d *deployment) {
 	n.start()
 	b, c := d.peer("b"), d.peer("c")
 	state := encodeState("from the snapshot")
-	_, _ = b.trySnapshot(n, b.snapshotRequest(2, 5, 2, members, len(state)), bytes.NewReader(state)) // the follower may report the failure
+	// The follower may report the failure.
+	_, _ = b.trySnapshot(n, b.snapshotRequest(2, 5, 2, members, len(state)), bytes.NewReader(state))
 	time.Sleep(200 * time.Millisecond)
 	c.append(n, 3, 1, 1, 6, append(commandsOf(2, 5, 2, "x"), command(6, 3, "last"))...)
 	d.heals(func() string {
@@ -109,7 +110,8 @@ func (c *stallingConn) Write(b []byte) (int, error) {
 	return n, os.ErrDeadlineExceeded
 }
 
-// writeFailsHalfway leaves the peer with part of a request. It would take further bytes for the rest.
+// writeFailsHalfway leaves the peer with part of a request. It would take further bytes for the
+// rest.
 func writeFailsHalfway(d *deployment) {
 	raft.NewNetworkTransport(d.net.listen("receiver"), 3, prompt, d.log)
 	stream := stallingPort{d.net.listen("sender"), new(atomic.Int64)}

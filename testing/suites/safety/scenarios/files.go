@@ -41,8 +41,8 @@ func (s *stage) files() (*raft.FileSnapshotStore, string) {
 	return store, filepath.Join(dir, "snapshots")
 }
 
-// snapshotOf writes a snapshot to the store. The snapshot holds the state of an FSM that has applied the given
-// commands.
+// snapshotOf writes a snapshot to the store. The snapshot holds the state of an FSM that has
+// applied the given commands.
 func (s *stage) snapshotOf(store raft.SnapshotStore, index, term uint64, conf raft.Configuration, commands ...string) (id string) {
 	sink, err := store.Create(1, index, term, conf, 1, s.net.join("writer", "writer"))
 	s.must(err)
@@ -90,8 +90,8 @@ type endless struct{}
 
 func (endless) Read(b []byte) (int, error) { return len(b), nil }
 
-// Hazard P5: The newer of the leader's two snapshots is damaged. The leader must send the older one, and then the log
-// entries after it, so that the follower gets the whole state.
+// Hazard P5: The newer of the leader's two snapshots is damaged. The leader must send the older
+// one, and then the log entries after it, so that the follower gets the whole state.
 func corruptIsSent(s *stage) {
 	conf := voters("n", "b", "c")
 	n := s.server("n")
@@ -119,8 +119,8 @@ func corruptIsSent(s *stage) {
 	}
 }
 
-// Hazard P5: The newest snapshot is damaged, so entries 11 to 50 are lost. The server must not apply
-// the later entries on top of the older snapshot.
+// Hazard P5: The newest snapshot is damaged, so entries 11 to 50 are lost. The server must not
+// apply the later entries on top of the older snapshot.
 func corruptIsSkipped(s *stage) {
 	conf := voters("n")
 	n := s.server("n").timeouts(100 * time.Millisecond)
@@ -138,8 +138,8 @@ func corruptIsSkipped(s *stage) {
 	}
 }
 
-// Hazard P6: The store must delete the directory of a snapshot that a crash left unfinished. Otherwise each crash leaks
-// another directory.
+// Hazard P6: The store must delete the directory of a snapshot that a crash left unfinished.
+// Otherwise each crash leaks another directory.
 func leftovers(s *stage) {
 	conf := voters("n")
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(conf)...)
@@ -161,8 +161,8 @@ func leftovers(s *stage) {
 	}
 }
 
-// Hazard H27: An operator has kept a copy of a snapshot in the same directory, under another name. The copy's meta.json
-// still has the original's ID. Deleting the copy must not delete the original.
+// Hazard H27: An operator has kept a copy of a snapshot in the same directory, under another name.
+// The copy's meta.json still has the original's ID. Deleting the copy must not delete the original.
 func foreignName(s *stage) {
 	conf := voters("n")
 	store, dir := s.files()

@@ -14,8 +14,8 @@ type history struct {
 	run      func(*deployment)
 }
 
-// histories returns the histories as scenarios. They run in virtual time, except those that need the
-// operating system's sockets or wait while the library holds a lock.
+// histories returns the histories as scenarios. They run in virtual time, except those that need
+// the operating system's sockets or wait while the library holds a lock.
 func histories() (list []scenario) {
 	for _, h := range slices.Concat(routines, mishaps, recoveries, loads, faultyParts, extensions, inRealTime) {
 		list = append(list, scenario{h.id, h.line, func(s *stage) { h.run(newDeployment(s)) }})
@@ -29,8 +29,8 @@ func isInVirtualTime(id string) bool {
 	return isHistory(id) && !slices.ContainsFunc(inRealTime, func(h history) bool { return h.id == id })
 }
 
-// onEveryCluster turns a routine into a history that performs it on three clusters of three servers,
-// because guards treat these differently. Afterwards each cluster must be well.
+// onEveryCluster turns a routine into a history that performs it on three clusters of three
+// servers, because guards treat these differently. Afterwards each cluster must be well.
 func onEveryCluster(routine func(d *deployment, leader *server)) func(*deployment) {
 	const idle, young, compacted = "without commands", "with commands", "with a compacted log"
 	return func(first *deployment) {

@@ -138,14 +138,16 @@ func largestTerm(s *stage) {
 	req := c.voteRequest(math.MaxUint64, 1, 1)
 	req.LeadershipTransfer = true
 	_ = c.RequestVote(n.id, n.addr, req, new(raft.RequestVoteResponse))
-	lead.tryAppend(n, math.MaxUint64, 0, 0, 0) // the peer claims the leadership, so that its TimeoutNow is obeyed
+	// The peer claims the leadership, so that its TimeoutNow is obeyed.
+	lead.tryAppend(n, math.MaxUint64, 0, 0, 0)
 	_ = lead.TimeoutNow(n.id, n.addr, &raft.TimeoutNowRequest{RPCHeader: lead.header()}, new(raft.TimeoutNowResponse))
 	if within(settle, func() bool { return n.CurrentTerm() < 2 }) {
 		s.violated("the server's term went back from 2^64-1 to %d", n.CurrentTerm())
 	}
 }
 
-// Hazard F6: The leader must reject a snapshot from an old term at once, even if the snapshot's data stream stalls.
+// Hazard F6: The leader must reject a snapshot from an old term at once, even if the snapshot's
+// data stream stalls.
 func stalledOldSnapshot(s *stage) {
 	conf := voters("n", "b", "c")
 	n := s.server("n").timeouts(2 * prompt).holds(logOf(conf)...).start()

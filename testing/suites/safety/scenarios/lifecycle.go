@@ -34,8 +34,8 @@ func pendingAtShutdown(s *stage) {
 	s.allEnd("Apply", futures)
 }
 
-// Hazard L14: Every call after Shutdown must complete. The scenario repeats each call, because a faulty library does
-// not hang every time.
+// Hazard L14: Every call after Shutdown must complete. The scenario repeats each call, because a
+// faulty library does not hang every time.
 func callsAfterShutdown(s *stage) {
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(voters("n"))...)
 	n.conf.BatchApplyCh = true

@@ -77,8 +77,8 @@ func (s *stage) writes(cluster []*server, not *server, limit time.Duration) bool
 	})
 }
 
-// Hazard L2: The server with the full disk has the shortest timeouts, so it campaigns first. It must not keep
-// winning elections against the two healthy servers.
+// Hazard L2: The server with the full disk has the shortest timeouts, so it campaigns first. It
+// must not keep winning elections against the two healthy servers.
 func failingLeader(s *stage) {
 	ids := []raft.ServerID{"a", "b", "c"}
 	var cluster []*server
@@ -118,8 +118,9 @@ func failingLeader(s *stage) {
 	}
 }
 
-// Hazard L4: Replication must continue after a follower rejects one pipelined request. Both ends use a real network
-// transport. The scripted follower answers slowly, so that the pipeline is full at the time of the rejection.
+// Hazard L4: Replication must continue after a follower rejects one pipelined request. Both ends
+// use a real network transport. The scripted follower answers slowly, so that the pipeline is full
+// at the time of the rejection.
 func wedgedPipeline(s *stage) {
 	n := s.server("n")
 	n.transport = s.tcp()
@@ -177,8 +178,8 @@ func headerOf(t raft.Transport, id raft.ServerID) raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(id), Addr: t.EncodePeer(id, t.LocalAddr())}
 }
 
-// serve answers a transport's requests like a follower that grants every vote and accepts every entry. The callback
-// edit can modify each AppendEntries response before it is sent.
+// serve answers a transport's requests like a follower that grants every vote and accepts every
+// entry. The callback edit can modify each AppendEntries response before it is sent.
 func serve(s *stage, t raft.Transport, id raft.ServerID, edit func(*raft.AppendEntriesRequest, *raft.AppendEntriesResponse)) {
 	p := &peer{endpoint: &endpoint{id: id, addr: t.LocalAddr()}, stage: s}
 	for rpc := range t.Consumer() {
@@ -190,8 +191,8 @@ func serve(s *stage, t raft.Transport, id raft.ServerID, edit func(*raft.AppendE
 	}
 }
 
-// Hazard L5: The leader is deposed while its TimeoutNow to b is unanswered. When the same server is elected again, it
-// must accept writes.
+// Hazard L5: The leader is deposed while its TimeoutNow to b is unanswered. When the same server is
+// elected again, it must accept writes.
 func interruptedTransfer(s *stage) {
 	n, _, c, transfer := s.transferUnderWay()
 	c.append(n, n.CurrentTerm()+1, 1, 1, 1)
@@ -207,7 +208,8 @@ func interruptedTransfer(s *stage) {
 	}
 }
 
-// Hazard L6: A leadership transfer targets b, but another server is elected. The transfer's future must not report success.
+// Hazard L6: A leadership transfer targets b, but another server is elected. The transfer's future
+// must not report success.
 func transferToAnother(s *stage) {
 	n, _, c, transfer := s.transferUnderWay()
 	c.append(n, n.CurrentTerm()+1, 1, 1, 1)
@@ -271,8 +273,8 @@ func lateNotify(s *stage) {
 	}
 }
 
-// Hazard A9: A single server must accept writes although the channel of a blocking observer is never
-// read.
+// Hazard A9: A single server must accept writes although the channel of a blocking observer is
+// never read.
 func unreadObserver(s *stage) {
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(voters("n"))...).start()
 	n.RegisterObserver(raft.NewObserver(make(chan raft.Observation), true, nil))
@@ -281,8 +283,8 @@ func unreadObserver(s *stage) {
 	}
 }
 
-// Hazard L15: Shutdown must not wait for a peer that never answers. The scenario uses a real network
-// transport with long timeouts.
+// Hazard L15: Shutdown must not wait for a peer that never answers. The scenario uses a real
+// network transport with long timeouts.
 func shutdownWithStalledPeer(s *stage) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	s.must(err)

@@ -32,8 +32,8 @@ var loads = []history{
 	{"W7c", "the same, after a follower has restarted at another address", readAfter(followerMoves)},
 }
 
-// overload calls Apply with a timeout, so that the leader can refuse commands. The wait afterwards is
-// the time that the cluster spends on commands whose clients have gone.
+// overload calls Apply with a timeout, so that the leader can refuse commands. The wait afterwards
+// is the time that the cluster spends on commands whose clients have gone.
 func overload(d *deployment) {
 	d.prepare = func(n *server) { n.machine.applyTime = 20 * time.Millisecond }
 	leader := d.found("a")
@@ -229,8 +229,9 @@ func slowRestore(d *deployment) {
 	}
 }
 
-// readAfter returns a history with the linearizable read that the API of hashicorp/raft allows, once a
-// command of the term is committed. The read ends only if the leader has appended nothing unasked.
+// readAfter returns a history with the linearizable read that the API of hashicorp/raft allows,
+// once a command of the term is committed. The read ends only if the leader has appended nothing
+// unasked.
 func readAfter(event func(d *deployment, leader *server)) func(*deployment) {
 	return func(d *deployment) {
 		leader := d.found(abc...)

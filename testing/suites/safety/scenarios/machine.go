@@ -57,8 +57,8 @@ func (m *machine) Restore(snapshot io.ReadCloser) error {
 	return nil
 }
 
-// breaks simulates a failed restore. If failRestore has set an error, breaks discards the state and returns that
-// error.
+// breaks simulates a failed restore. If failRestore has set an error, breaks discards the state and
+// returns that error.
 func (m *machine) breaks() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -17,9 +17,9 @@ import (
 	"github.com/hashicorp/raft/testing/suites/safety/scenarios/verdict"
 )
 
-// scenario is one hazard to test, with its ID and a one-line description. If the run function returns normally, the
-// library is safe. To report any other verdict, the function calls a method such as stage.violated or stage.hangs.
-// Those methods do not return.
+// scenario is one hazard to test, with its ID and a one-line description. If the run function
+// returns normally, the library is safe. To report any other verdict, the function calls a method
+// such as stage.violated or stage.hangs. Those methods do not return.
 type scenario struct {
 	id, line string
 	run      func(*stage)
@@ -87,8 +87,8 @@ func find(id string) (scenario, bool) {
 	return scenario{}, false
 }
 
-// all returns the scenarios in the order of the results table: by the letter of their ID, starting with S for safety,
-// and then by number.
+// all returns the scenarios in the order of the results table: by the letter of their ID, starting
+// with S for safety, and then by number.
 func all() []scenario {
 	list := slices.Concat(safety, votes, reads, snapshots, liveness, replication, membership,
 		lifecycle, storage, snapshotFiles, hostile, surface, histories())

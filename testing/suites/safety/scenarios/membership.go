@@ -15,8 +15,8 @@ var membership = []scenario{
 	{"A1", "GetConfiguration().Index()", configurationIndex},
 }
 
-// Hazard L8: A server that was unreachable during its removal must be told of it later. Otherwise it
-// campaigns for ever.
+// Hazard L8: A server that was unreachable during its removal must be told of it later. Otherwise
+// it campaigns for ever.
 func removedUnaware(s *stage) {
 	n := s.server("n").timeouts(2 * time.Second).holds(logOf(voters("n", "b", "c"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -85,8 +85,8 @@ func demotedLeader(s *stage) {
 	}
 }
 
-// Hazard A1: GetConfiguration must return the configuration's index, because callers pass that index as the prevIndex
-// argument of a membership change.
+// Hazard A1: GetConfiguration must return the configuration's index, because callers pass that
+// index as the prevIndex argument of a membership change.
 func configurationIndex(s *stage) {
 	n := s.server("n").timeouts(2 * time.Second).holds(logOf(voters("n", "b"))...).start()
 	n.leads(s.peer("b"))

@@ -58,7 +58,8 @@ func foundedAgainWithCommands(d *deployment) {
 	d.isWell()
 }
 
-// soleServerAddsLoneOne makes the new server part of every majority, so the two must agree by themselves.
+// soleServerAddsLoneOne makes the new server part of every majority, so the two must agree by
+// themselves.
 func soleServerAddsLoneOne(d *deployment) {
 	d.work(d.found("a"))
 	d.found("b")
@@ -116,8 +117,9 @@ func foreignServerIsAdded(d *deployment) {
 	d.isWell()
 }
 
-// startsFromImages may lose the writes after the second image, but the servers must agree. Their stores
-// keep no commit index, so the server with the newest image can't know that it has committed entries.
+// startsFromImages may lose the writes after the second image, but the servers must agree. Their
+// stores keep no commit index, so the server with the newest image can't know that it has committed
+// entries.
 func startsFromImages(d *deployment) {
 	leader, images := d.found(abc...), map[raft.ServerID]*disk{}
 	for _, id := range abc {

@@ -11,7 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// exchangeLimit is the timeout of a request. It is longer than any scenario deliberately blocks a request.
+// exchangeLimit is the timeout of a request. It is longer than any scenario deliberately blocks a
+// request.
 const exchangeLimit = time.Minute
 
 var errCut = errors.New("the link is cut")
@@ -81,7 +82,8 @@ type endpoint struct {
 	id   raft.ServerID
 	addr raft.ServerAddress
 
-	// script, if set, answers the requests in place of a real server. It runs on the sender's goroutine.
+	// script, if set, answers the requests in place of a real server. It runs on the sender's
+	// goroutine.
 	script func(req any, body io.Reader) (any, error)
 
 	// pipelining makes AppendEntriesPipeline work.

@@ -31,8 +31,9 @@ func nonvotersConfirm(s *stage) {
 	}
 }
 
-// Hazard S5: VerifyLeader must not succeed on answers to heartbeats that were sent before the call, because the followers
-// may have elected another leader since. Here the followers answer all later heartbeats with a newer term.
+// Hazard S5: VerifyLeader must not succeed on answers to heartbeats that were sent before the call,
+// because the followers may have elected another leader since. Here the followers answer all later
+// heartbeats with a newer term.
 func oldAnswersConfirm(s *stage) {
 	n := s.server("n").timeouts(time.Second).holds(logOf(voters("n", "b", "c"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -71,9 +72,9 @@ func oldAnswersConfirm(s *stage) {
 	}
 }
 
-// Hazard S6: The leader of term 1 acknowledged entry 2. The new leader has that entry, but cannot know that it is
-// committed until an entry of the new term is committed too. The followers delay that commit. VerifyLeader must
-// not succeed before entry 2 is applied.
+// Hazard S6: The leader of term 1 acknowledged entry 2. The new leader has that entry, but cannot
+// know that it is committed until an entry of the new term is committed too. The followers delay
+// that commit. VerifyLeader must not succeed before entry 2 is applied.
 func readBeforeOwnEntry(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"), command(2, 1, "acknowledged"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -100,8 +101,8 @@ func readBeforeOwnEntry(s *stage) {
 	}
 }
 
-// Hazard S12: A request is pending in a pipeline, and fails some time after the follower has become unreachable. The
-// leader must not count that failure as contact with the follower.
+// Hazard S12: A request is pending in a pipeline, and fails some time after the follower has become
+// unreachable. The leader must not count that failure as contact with the follower.
 func failureIsContact(s *stage) {
 	n := s.server("n").timeouts(2 * time.Second).holds(logOf(voters("n", "b"))...)
 	n.end.pipelining = true
@@ -154,8 +155,8 @@ func failureIsContact(s *stage) {
 	}
 }
 
-// Hazard S13: A leader must step down if the answers to its heartbeats name a newer term, even though
-// its appends get no answer.
+// Hazard S13: A leader must step down if the answers to its heartbeats name a newer term, even
+// though its appends get no answer.
 func heartbeatAnswers(s *stage) {
 	n := s.server("n").timeouts(time.Second).holds(logOf(voters("n", "b", "c"))...).start()
 	b, c := s.peer("b"), s.peer("c")

@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file has the histories that can't run in virtual time. A read without concurrent reads takes a
-// shortcut only over real TCP connections, and a library may call a metrics sink under a lock.
+// This file has the histories that can't run in virtual time. A read without concurrent reads takes
+// a shortcut only over real TCP connections, and a library may call a metrics sink under a lock.
 var inRealTime = []history{
 	{"W11a", "a leader with one reader is deposed between two heartbeats", deposedLoneReader},
 	{"W11b", "the answers to a lone read come 50 ms late", lateAnswers},
@@ -19,8 +19,8 @@ var inRealTime = []history{
 	{"W12", "a burst of calls, with a metrics sink that needs a millisecond for each counter", slowSink},
 }
 
-// loneReadRounds is how often a history of lone reads is repeated. A round misses the shortcut if the
-// machine is busy at that moment.
+// loneReadRounds is how often a history of lone reads is repeated. A round misses the shortcut if
+// the machine is busy at that moment.
 const loneReadRounds = 4
 
 // tcpCluster is a leader and two scripted followers, connected by TCP. The leader's heartbeats are

@@ -62,7 +62,8 @@ func formerMemberIsAdded(d *deployment) {
 	d.start("a")
 	leader := d.settle()
 	d.work(leader)
-	_, _ = ends(prompt, leader.AddVoter("b", d.address("b"), 0, 0).Error) // the leader may lose its majority by this
+	// The leader may lose its majority by this.
+	_, _ = ends(prompt, leader.AddVoter("b", d.address("b"), 0, 0).Error)
 	d.stop("a")
 	d.start("a", "b")
 	d.isWell()

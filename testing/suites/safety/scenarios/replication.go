@@ -16,8 +16,8 @@ var replication = []scenario{
 	{"F2", "a follower is to get 64 entries of 1 MiB", largeEntries},
 }
 
-// Hazard L10: Replication must resume soon after a follower returns. To measure the delay, the scenario counts how many
-// heartbeats the follower answers before it gets an entry.
+// Hazard L10: Replication must resume soon after a follower returns. To measure the delay, the
+// scenario counts how many heartbeats the follower answers before it gets an entry.
 func backoff(s *stage) {
 	n := s.server("n").timeouts(300 * time.Millisecond).holds(logOf(voters("n", "b", "c"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -151,8 +151,8 @@ func snapshotTurnover(s *stage) {
 	s.violated("each snapshot is followed by the next, the follower never gets to the log")
 }
 
-// Hazard F2: The leader must limit the size of a request. If the leader put all 64 MiB of this scenario's entries into
-// one request, that request would time out on every retry.
+// Hazard F2: The leader must limit the size of a request. If the leader put all 64 MiB of this
+// scenario's entries into one request, that request would time out on every retry.
 func largeEntries(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
 	b, c := s.peer("b"), s.peer("c")

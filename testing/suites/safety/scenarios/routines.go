@@ -163,8 +163,8 @@ func restoresBackup(d *deployment, leader *server) {
 	d.settle()
 }
 
-// loneServerJoins adds a server that has bootstrapped itself and has no commands. Each restart raises
-// its term above the cluster's, so the cluster may hold an election.
+// loneServerJoins adds a server that has bootstrapped itself and has no commands. Each restart
+// raises its term above the cluster's, so the cluster may hold an election.
 func loneServerJoins(restarts int) func(*deployment, *server) {
 	return func(d *deployment, _ *server) {
 		d.found("d")

@@ -20,9 +20,9 @@ var safety = []scenario{
 	{"S20b", "one of two servers has the entry, the leader's disk is busy with it: not committed", commitBeforeDurable},
 }
 
-// Hazard S1: The follower's entry 3 is from a deposed leader, and the leader of term 2 has committed a different entry 3.
-// The new leader's first request shows only that the logs match up to entry 2, so the follower must not apply its
-// own entry 3.
+// Hazard S1: The follower's entry 3 is from a deposed leader, and the leader of term 2 has
+// committed a different entry 3. The new leader's first request shows only that the logs match up
+// to entry 2, so the follower must not apply its own entry 3.
 func unverifiedSuffix(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "lead", "c"), command(2, 1, "good"), command(3, 1, "never committed"))...).start()
 	lead := s.peer("lead")
@@ -34,9 +34,9 @@ func unverifiedSuffix(s *stage) {
 	}
 }
 
-// Hazard S2: A newly elected leader that hears of a newer term must not append entries in that term. The scenario
-// does not read NotifyCh at first, which can block the server halfway through becoming the leader. The newer leader's
-// heartbeat arrives during that time.
+// Hazard S2: A newly elected leader that hears of a newer term must not append entries in that
+// term. The scenario does not read NotifyCh at first, which can block the server halfway through
+// becoming the leader. The newer leader's heartbeat arrives during that time.
 func staleLeaderStamps(s *stage) {
 	notify := make(chan bool)
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...)
@@ -52,8 +52,8 @@ func staleLeaderStamps(s *stage) {
 		}
 	}()
 
-	// The node must not create an entry in the newer term. A faulty node would have created the entry by the time it
-	// answers this request.
+	// The node must not create an entry in the newer term. A faulty node would have created the
+	// entry by the time it answers this request.
 	c.append(n, newer, 1, 1, 1)
 	ofNewerTerm := func(entry *raft.Log) bool { return entry.Term == newer }
 	for _, entry := range n.disk.logs.entries() {
@@ -145,7 +145,9 @@ func changeBeforeOwnEntry(s *stage) {
 		}
 		return nil, nil
 	}
-	b.append(n, 2, 1, 1, 1) // commit the current configuration, so that only the uncommitted first entry can delay the change
+	// Commit the current configuration, so that only the uncommitted first entry can delay the
+	// change.
+	b.append(n, 2, 1, 1, 1)
 	b.behave(stubborn)
 	c.behave(stubborn)
 	n.leads(b)
@@ -184,8 +186,8 @@ func ackBeforeDurable(s *stage) {
 	}
 }
 
-// Hazard S20: In a cluster of two, the leader must not commit an entry before its own disk has stored
-// it.
+// Hazard S20: In a cluster of two, the leader must not commit an entry before its own disk has
+// stored it.
 func commitBeforeDurable(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b"))...).start()
 	b := s.peer("b")

@@ -48,8 +48,8 @@ func (n *server) timeouts(d time.Duration) *server {
 	return n
 }
 
-// holds stores the given entries in the log of a node that has not started yet. It also sets the stored term to the
-// term of the last entry.
+// holds stores the given entries in the log of a node that has not started yet. It also sets the
+// stored term to the term of the last entry.
 func (n *server) holds(entries ...*raft.Log) *server {
 	n.stage.must(n.disk.logs.StoreLogs(entries))
 	return n.inTerm(entries[len(entries)-1].Term)
@@ -92,8 +92,8 @@ func (n *server) shown(commands ...string) {
 	})
 }
 
-// leads makes the node the leader of a new term. The given peer first claims the leadership, and then transfers it
-// to the node.
+// leads makes the node the leader of a new term. The given peer first claims the leadership, and
+// then transfers it to the node.
 func (n *server) leads(by *peer) {
 	by.heartbeat(n, n.CurrentTerm()+1)
 	by.timeoutNow(n)
@@ -164,8 +164,8 @@ func (p *peer) accept(req *raft.AppendEntriesRequest) *raft.AppendEntriesRespons
 	}
 }
 
-// refuse returns the rejection that a follower sends if its log does not match the request. The parameter last is the
-// follower's last log index.
+// refuse returns the rejection that a follower sends if its log does not match the request. The
+// parameter last is the follower's last log index.
 func (p *peer) refuse(req *raft.AppendEntriesRequest, last uint64) *raft.AppendEntriesResponse {
 	return &raft.AppendEntriesResponse{RPCHeader: p.header(), Term: req.Term, LastLog: last, NoRetryBackoff: true}
 }

@@ -49,8 +49,8 @@ func snapshotBelowStaleTail(s *stage) {
 	n.shown("good", "next")
 }
 
-// Hazard S8: A snapshot replaces a deposed leader's entries. When the server later leads, it must not
-// replicate those entries.
+// Hazard S8: A snapshot replaces a deposed leader's entries. When the server later leads, it must
+// not replicate those entries.
 func staleLogReplicated(s *stage) {
 	conf := voters("n", "lead", "behind")
 	good, old := commandsOf(2, 44, 1, "good"), commandsOf(45, 150, 3, "stale")
@@ -107,17 +107,17 @@ func voteDuringRestore(s *stage) {
 	s.must(s.mustEnd(func() error { return c.asksAsTarget(n, 3, 100, 2) }, "a vote request while the FSM restores"))
 }
 
-// asksAsTarget sends a vote request that is marked as part of a leadership transfer. Without that flag, a voter that
-// still has a leader would refuse the request.
+// asksAsTarget sends a vote request that is marked as part of a leadership transfer. Without that
+// flag, a voter that still has a leader would refuse the request.
 func (p *peer) asksAsTarget(to *server, term, last, lastTerm uint64) error {
 	req := p.voteRequest(term, last, lastTerm)
 	req.LeadershipTransfer = true
 	return p.RequestVote(to.id, to.addr, req, new(raft.RequestVoteResponse))
 }
 
-// Hazard H16: After a server installs a snapshot, its last log index is lower than the snapshot's index. The server
-// must not mistake that difference for a large number of new entries. Otherwise it would take one snapshot after
-// another.
+// Hazard H16: After a server installs a snapshot, its last log index is lower than the snapshot's
+// index. The server must not mistake that difference for a large number of new entries. Otherwise
+// it would take one snapshot after another.
 func snapshotLoop(s *stage) {
 	conf := voters("n", "lead", "c")
 	n := s.server("n")
@@ -133,7 +133,8 @@ func snapshotLoop(s *stage) {
 	}
 }
 
-// Hazard H38: The FSM has failed to restore a snapshot and has lost its state. The server must not apply any entry to that FSM.
+// Hazard H38: The FSM has failed to restore a snapshot and has lost its state. The server must not
+// apply any entry to that FSM.
 func appliedToBrokenState(s *stage) {
 	conf := voters("n", "lead", "c")
 	n := s.server("n").holds(logOf(conf, commandsOf(2, 5, 1, "x")...)...).start()

@@ -18,12 +18,12 @@ const (
 	// patience is the timeout for a step that even a faulty library completes.
 	patience = 20 * time.Second
 
-	// prompt is the timeout for a step that a faulty library may never complete. The timeout is far longer than a
-	// correct library needs, so a step that times out reveals a bug.
+	// prompt is the timeout for a step that a faulty library may never complete. The timeout is far
+	// longer than a correct library needs, so a step that times out reveals a bug.
 	prompt = 10 * time.Second
 
-	// settle is how long a scenario waits for internal events that it cannot observe. A correct library passes the
-	// scenario even if those events take longer.
+	// settle is how long a scenario waits for internal events that it cannot observe. A correct
+	// library passes the scenario even if those events take longer.
 	settle = 100 * time.Millisecond
 )
 
@@ -83,7 +83,8 @@ func (s *stage) must(err error) {
 	}
 }
 
-// await waits for a condition that the scenario needs. After a timeout it ends the scenario as undecided.
+// await waits for a condition that the scenario needs. After a timeout it ends the scenario as
+// undecided.
 func (s *stage) await(what string, condition func() bool) {
 	if !within(patience, condition) {
 		s.decide(verdict.Undecided, "timed out waiting for "+what)
@@ -100,8 +101,8 @@ func within(limit time.Duration, condition func() bool) bool {
 	return condition()
 }
 
-// ends runs the given function and waits up to limit for it. It returns the function's error, and whether the
-// function returned in time.
+// ends runs the given function and waits up to limit for it. It returns the function's error, and
+// whether the function returned in time.
 func ends(limit time.Duration, call func() error) (err error, ended bool) {
 	done := make(chan error, 1)
 	go func() { done <- call() }()

@@ -32,8 +32,8 @@ func (f shortFSM) ApplyBatch(entries []*raft.Log) []any {
 	return make([]any, len(entries)-1)
 }
 
-// Hazard D4: If an FSM returns too few results for a batch, the library must fail the command's future instead of
-// crashing the process.
+// Hazard D4: If an FSM returns too few results for a batch, the library must fail the command's
+// future instead of crashing the process.
 func shortBatch(s *stage) {
 	n := s.server("n").timeouts(100 * time.Millisecond).holds(logOf(voters("n"))...)
 	n.fsm = shortFSM{n.machine}
@@ -44,8 +44,8 @@ func shortBatch(s *stage) {
 	}
 }
 
-// Hazard D4: A follower's store briefly fails to read committed entries. The follower must apply them
-// once the store works again.
+// Hazard D4: A follower's store briefly fails to read committed entries. The follower must apply
+// them once the store works again.
 func unreadableEntry(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "lead", "c"), commandsOf(2, 20, 1, "x")...)...).start()
 	lead := s.peer("lead")
@@ -81,7 +81,8 @@ func failedUserRestore(s *stage) {
 	}
 }
 
-// forgetful is a log store that discards all entries, so that only the LogCache in front of it uses memory for them.
+// forgetful is a log store that discards all entries, so that only the LogCache in front of it uses
+// memory for them.
 type forgetful struct{ raft.LogStore }
 
 func (forgetful) StoreLogs([]*raft.Log) error { return nil }
@@ -111,8 +112,8 @@ func (s *stage) tracking() (*server, *raft.InmemCommitTrackingStore) {
 	return n, store
 }
 
-// Hazard D6: With RestoreCommittedLogs, NewRaft must apply all committed entries and return, even if there are
-// thousands.
+// Hazard D6: With RestoreCommittedLogs, NewRaft must apply all committed entries and return, even
+// if there are thousands.
 func manyCommitted(s *stage) {
 	const last = 9000
 	n, store := s.tracking()
@@ -142,7 +143,8 @@ func committedConfiguration(s *stage) {
 	}
 }
 
-// Hazard D8: A new node must start even if its StableStore reports a missing key with a wrapped error.
+// Hazard D8: A new node must start even if its StableStore reports a missing key with a wrapped
+// error.
 func wrappedNotFound(s *stage) {
 	n := s.server("n")
 	n.disk.stable.missing = fmt.Errorf("key: %w", raft.ErrLogNotFound)

@@ -32,8 +32,8 @@ func hostName(s *stage) {
 	}
 }
 
-// Hazard A6: A request to a restarted server must succeed, although the pooled connection belongs to
-// the old process.
+// Hazard A6: A request to a restarted server must succeed, although the pooled connection belongs
+// to the old process.
 func staleConnection(s *stage) {
 	t := s.tcp()
 	first := s.tcp()

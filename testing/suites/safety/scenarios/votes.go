@@ -18,9 +18,10 @@ var votes = []scenario{
 	{"L7", "a candidate with a newer log is not in the voter's own, stale configuration", unknownCandidate},
 }
 
-// Hazard S3: A slow disk write of term 5 must not overwrite the newer term 9. The scenario blocks that write and
-// sends a heartbeat of term 9. It unblocks the write when the heartbeat is answered. A library may delay its answer
-// until the write is done, so the scenario also unblocks the write after a short timeout.
+// Hazard S3: A slow disk write of term 5 must not overwrite the newer term 9. The scenario blocks
+// that write and sends a heartbeat of term 9. It unblocks the write when the heartbeat is answered.
+// A library may delay its answer until the write is done, so the scenario also unblocks the write
+// after a short timeout.
 func termGoesBack(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -55,8 +56,8 @@ func termGoesBack(s *stage) {
 	}
 }
 
-// Hazard S7b: When a candidate repeats its vote request, the voter must check again that the candidate's log is up to
-// date. The candidate may have lost entries since its first request.
+// Hazard S7b: When a candidate repeats its vote request, the voter must check again that the
+// candidate's log is up to date. The candidate may have lost entries since its first request.
 func repeatedVote(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"), commandsOf(2, 10, 1, "x")...)...).start()
 	b := s.peer("b")
@@ -68,8 +69,8 @@ func repeatedVote(s *stage) {
 	}
 }
 
-// Hazard S9: The server c has moved to the old address of the server b, and the configuration does not show the
-// move yet. A server that has voted for b must not also vote for c in the same term.
+// Hazard S9: The server c has moved to the old address of the server b, and the configuration does
+// not show the move yet. A server that has voted for b must not also vote for c in the same term.
 func recycledAddress(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
 	b := s.peer("b")
@@ -83,9 +84,9 @@ func recycledAddress(s *stage) {
 	}
 }
 
-// Hazard S10: The node has voted for b in term 4. Storing its next vote, for c in term 7, takes several writes. The
-// scenario is repeated with a power failure before each of those writes. After the restart the node must never vote
-// for b in term 7, because b's log is too short.
+// Hazard S10: The node has voted for b in term 4. Storing its next vote, for c in term 7, takes
+// several writes. The scenario is repeated with a power failure before each of those writes. After
+// the restart the node must never vote for b in term 7, because b's log is too short.
 func tornVote(s *stage) {
 	for writes := 0; ; writes++ {
 		n := s.server("n").holds(logOf(voters("n", "b", "c"), commandsOf(2, 10, 3, "x")...)...).start()
@@ -131,8 +132,8 @@ func nonvoterStands(s *stage) {
 	}
 }
 
-// Hazard S14: A delayed TimeoutNow from another server must not depose a leader. The request carries no term that
-// would show it to be outdated.
+// Hazard S14: A delayed TimeoutNow from another server must not depose a leader. The request
+// carries no term that would show it to be outdated.
 func leaderIsDisturbed(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
 	b, c := s.peer("b"), s.peer("c")
@@ -165,8 +166,8 @@ func transferToNonvoter(s *stage) {
 	}
 }
 
-// Hazard L7: The candidate d was added to the cluster by log entries that this voter lacks. The voter must still
-// vote for d, because d may be the only server that can win.
+// Hazard L7: The candidate d was added to the cluster by log entries that this voter lacks. The
+// voter must still vote for d, because d may be the only server that can win.
 func unknownCandidate(s *stage) {
 	n := s.server("n").holds(logOf(voters("n", "b", "c"))...).start()
 	d := s.peer("d")

@@ -2,15 +2,16 @@ package main
 
 import "slices"
 
-// fact is a behaviour of the Raft library that a service's components, such as its FSM or its LogStore, may rely on.
+// fact is a behaviour of the Raft library that a service's components, such as its FSM or its
+// LogStore, may rely on.
 type fact struct {
 	part string
 	name string
 	look func(*record, see)
 }
 
-// see is the callback through which a check reports each event that it has examined. The argument holds is true if the
-// event shows the expected behaviour.
+// see is the callback through which a check reports each event that it has examined. The argument
+// holds is true if the event shows the expected behaviour.
 type see func(holds bool, e *event)
 
 var facts = []fact{
@@ -75,8 +76,8 @@ var facts = []fact{
 	{"futures", "a server that is alone leads a HeartbeatTimeout after its start", leadsLate},
 }
 
-// calls returns the recorded calls to one kind of component, such as "FSM" or "LogStore". If names are given, it
-// returns only the calls of those methods.
+// calls returns the recorded calls to one kind of component, such as "FSM" or "LogStore". If names
+// are given, it returns only the calls of those methods.
 func (r *record) calls(kind string, names ...string) (list []*event) {
 	for _, e := range r.events {
 		if e.kind == kind && (len(names) == 0 || slices.Contains(names, e.call)) {
@@ -86,7 +87,8 @@ func (r *record) calls(kind string, names ...string) (list []*event) {
 	return list
 }
 
-// each returns the same events as record.calls, but groups them by the component instance that received the call.
+// each returns the same events as record.calls, but groups them by the component instance that
+// received the call.
 func (r *record) each(kind string, names ...string) (list [][]*event) {
 	places := map[part]int{}
 	for _, e := range r.calls(kind, names...) {
@@ -121,9 +123,9 @@ func oneAtATime(kind string, names ...string) func(*record, see) {
 	}
 }
 
-// nothingAfter returns a check that a component is not used after its final method, such as Close, has been called. The
-// parameter last is the name of the final method, and names lists the methods to check. Every call of those methods
-// must have returned before the final method was called.
+// nothingAfter returns a check that a component is not used after its final method, such as Close,
+// has been called. The parameter last is the name of the final method, and names lists the methods
+// to check. Every call of those methods must have returned before the final method was called.
 func nothingAfter(kind, last string, names ...string) func(*record, see) {
 	return func(r *record, see see) {
 		ends := r.calls(kind, last)
@@ -137,8 +139,8 @@ func nothingAfter(kind, last string, names ...string) func(*record, see) {
 	}
 }
 
-// succeeds returns a check that no error was recorded for any of the named calls. This includes errors that a
-// component only records, and does not return to the library.
+// succeeds returns a check that no error was recorded for any of the named calls. This includes
+// errors that a component only records, and does not return to the library.
 func succeeds(kind string, calls ...string) func(*record, see) {
 	return func(r *record, see see) {
 		for _, e := range r.calls(kind, calls...) {

@@ -16,9 +16,10 @@ type history struct {
 	tell func(*story)
 }
 
-// Many histories test a service with an unusual behaviour (see the habits type), and are named after that behaviour.
-// Most of these histories add a new server, which must receive every command. If the unusual behaviour has damaged the
-// log or a snapshot, the new server ends up with a wrong state.
+// Many histories test a service with an unusual behaviour (see the habits type), and are named
+// after that behaviour. Most of these histories add a new server, which must receive every command.
+// If the unusual behaviour has damaged the log or a snapshot, the new server ends up with a wrong
+// state.
 var histories = []history{
 	{"three servers write", habits{}, threeWrite},
 	{"a server is alone and restarts", habits{}, aloneAgain},
@@ -123,8 +124,8 @@ func joinsByLog(s *story) { join(s, func(*service) {}) }
 
 func joinsBySnapshot(s *story) { join(s, (*service).snapshot) }
 
-// join adds a second server to a cluster of one and makes the new server the leader. That leader then brings a
-// third server up to date.
+// join adds a second server to a cluster of one and makes the new server the leader. That leader
+// then brings a third server up to date.
 func join(s *story, before func(*service)) {
 	a := s.cluster("a")[0]
 	s.write(200, a)
@@ -146,7 +147,8 @@ func snapshotsByThemselves(s *story) {
 	a.start(raft.Server{ID: a.id, Address: a.addr})
 	s.write(100, a)
 	s.soon("snapshot", func() error {
-		if first, _ := a.disk.bounds(); first < 70 { // with a threshold of 20, up to 19 of the 100 writes may be newer than the last snapshot
+		// With a threshold of 20, up to 19 of the 100 writes may be newer than the last snapshot.
+		if first, _ := a.disk.bounds(); first < 70 {
 			return fmt.Errorf("the log begins at %d", first)
 		}
 		return nil

@@ -10,19 +10,21 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file implements incremental snapshots, in the FSM and in the SnapshotStore. The design is modelled on rqlite.
+// This file implements incremental snapshots, in the FSM and in the SnapshotStore. The design is
+// modelled on rqlite.
 //
-// FSM.Snapshot returns only the commands since the last Snapshot or Restore, and returns them only once. The store
-// appends those commands to the first snapshot that its List method returns. A snapshot is therefore wrong if an
-// earlier result of FSM.Snapshot has not reached the store, or if the snapshot listed first is not the one that the FSM
-// has restored.
+// FSM.Snapshot returns only the commands since the last Snapshot or Restore, and returns them only
+// once. The store appends those commands to the first snapshot that its List method returns. A
+// snapshot is therefore wrong if an earlier result of FSM.Snapshot has not reached the store, or if
+// the snapshot listed first is not the one that the FSM has restored.
 
 // incrementMark is the prefix of an incremental snapshot. A full snapshot is a plain JSON
 // list.
 const incrementMark = "+"
 
-// handOver returns the number of commands that earlier snapshots already hold. An incremental snapshot omits those
-// commands. handOver also marks all current commands as saved. The caller holds m.mu.
+// handOver returns the number of commands that earlier snapshots already hold. An incremental
+// snapshot omits those commands. handOver also marks all current commands as saved. The caller
+// holds m.mu.
 func (m *machine) handOver() (omitted int) {
 	if m.service.incremental {
 		omitted, m.saved = m.saved, len(m.state)
@@ -30,8 +32,8 @@ func (m *machine) handOver() (omitted int) {
 	return omitted
 }
 
-// encode returns the bytes that Persist writes. An incremental snapshot that omits no commands is encoded as a
-// full snapshot.
+// encode returns the bytes that Persist writes. An incremental snapshot that omits no commands is
+// encoded as a full snapshot.
 func (p *picture) encode() ([]byte, error) {
 	data, err := json.Marshal(p.state[p.omitted:])
 	if p.omitted > 0 {
@@ -40,8 +42,8 @@ func (p *picture) encode() ([]byte, error) {
 	return data, err
 }
 
-// complete turns an incremental snapshot in the sink into a full one, and records whether the result equals the
-// FSM's state. The caller holds the disk's lock.
+// complete turns an incremental snapshot in the sink into a full one, and records whether the
+// result equals the FSM's state. The caller holds the disk's lock.
 func (s *sink) complete() {
 	data, isIncrement := bytes.CutPrefix(s.file.state, []byte(incrementMark))
 	if !isIncrement {
@@ -70,7 +72,8 @@ func newestFirst(a, b *snapshotFile) int {
 	return cmp.Or(cmp.Compare(b.meta.Term, a.meta.Term), cmp.Compare(b.meta.Index, a.meta.Index))
 }
 
-// proveSnapshots makes each server take one more snapshot and restart from it. All servers must then have all commands.
+// proveSnapshots makes each server take one more snapshot and restart from it. All servers must
+// then have all commands.
 func (s *story) proveSnapshots(all ...*service) {
 	s.write(5, all...)
 	s.agree(all...)
@@ -87,8 +90,8 @@ func (s *story) proveSnapshots(all ...*service) {
 	s.agree(all...)
 }
 
-// proven returns a function that runs the given steps of a history and then calls proveSnapshots. This checks that each
-// running server can restart from a new snapshot.
+// proven returns a function that runs the given steps of a history and then calls proveSnapshots.
+// This checks that each running server can restart from a new snapshot.
 func proven(tell func(*story)) func(*story) {
 	return func(s *story) {
 		tell(s)

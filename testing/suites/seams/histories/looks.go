@@ -10,8 +10,8 @@ import (
 
 // This file has the checks of library behaviour that involve more than one kind of call.
 
-// tellsCommitIndex checks that the commit index in an AppendEntries request covers every entry that the leader had
-// acknowledged before it sent the request.
+// tellsCommitIndex checks that the commit index in an AppendEntries request covers every entry that
+// the leader had acknowledged before it sent the request.
 func tellsCommitIndex(r *record, see see) {
 	requests := append(r.calls("Transport", "AppendEntries"), r.calls("AppendPipeline", "AppendEntries")...)
 	for _, e := range requests {
@@ -35,8 +35,8 @@ func threeKeys(r *record, see see) {
 	}
 }
 
-// nothingStaged checks that StageCommitIndex is never called. The library may call it only if RestoreCommittedLogs
-// is set, and no history sets that option.
+// nothingStaged checks that StageCommitIndex is never called. The library may call it only if
+// RestoreCommittedLogs is set, and no history sets that option.
 func nothingStaged(r *record, see see) {
 	for _, e := range r.calls("LogStore", "StoreLogs", "StageCommitIndex") {
 		see(e.call == "StoreLogs", e)
@@ -59,9 +59,9 @@ func sinksEnd(r *record, see see) {
 	}
 }
 
-// opened returns a check that the library calls the named method on each snapshot that it opens. If the method is
-// Read, the check skips histories in which an InstallSnapshot call failed. Neither this library nor hashicorp/raft
-// reads a snapshot that it cannot send.
+// opened returns a check that the library calls the named method on each snapshot that it opens. If
+// the method is Read, the check skips histories in which an InstallSnapshot call failed. Neither
+// this library nor hashicorp/raft reads a snapshot that it cannot send.
 func opened(and string) func(*record, see) {
 	return func(r *record, see see) {
 		if and == "Read" && slices.ContainsFunc(r.calls("Transport", "InstallSnapshot"), func(e *event) bool { return e.err != nil }) {
@@ -172,7 +172,8 @@ func takeTurns(kind string) func(*record, see) {
 	}
 }
 
-// toldBeforeFirstEntry checks that NotifyCh delivers true before a new leader has finished storing its no-op entry.
+// toldBeforeFirstEntry checks that NotifyCh delivers true before a new leader has finished storing
+// its no-op entry.
 func toldBeforeFirstEntry(r *record, see see) {
 	for _, e := range r.calls("LogStore", "StoreLogs") {
 		if !r.alone() || !strings.Contains(e.text, "LogNoop") {
@@ -188,8 +189,8 @@ func toldBeforeFirstEntry(r *record, see see) {
 	}
 }
 
-// toldInTime returns a check that Raft.State agrees with each value that NotifyCh or LeaderCh delivers. The check
-// skips the values that are sent during Shutdown.
+// toldInTime returns a check that Raft.State agrees with each value that NotifyCh or LeaderCh
+// delivers. The check skips the values that are sent during Shutdown.
 func toldInTime(kind string) func(*record, see) {
 	return func(r *record, see see) {
 		stops := r.calls("service", "Shutdown")
@@ -222,8 +223,8 @@ func configurationStored(r *record, see see) {
 	}
 }
 
-// nothingAfterShutdown checks that the stores and the FSM get no call between the end of Shutdown and the next start,
-// because a service closes its stores and its FSM once Shutdown has returned.
+// nothingAfterShutdown checks that the stores and the FSM get no call between the end of Shutdown
+// and the next start, because a service closes its stores and its FSM once Shutdown has returned.
 func nothingAfterShutdown(r *record, see see) {
 	for _, stop := range r.calls("service", "Shutdown") {
 		for _, e := range r.events {

@@ -25,7 +25,10 @@ type machine struct {
 
 	mu    sync.Mutex
 	state []string
-	saved int // the number of commands that earlier snapshots hold; the next incremental snapshot omits them
+
+	// saved is the number of commands that earlier snapshots hold; the next incremental snapshot
+	// omits them.
+	saved int
 }
 
 func (m *machine) Apply(l *raft.Log) any {
@@ -54,8 +57,8 @@ func (m *machine) apply(l *raft.Log) {
 	}
 }
 
-// asksRaft is called from Apply, and calls those methods of Raft that do not wait for the FSM. It does nothing
-// unless the service has asksFromFSM set.
+// asksRaft is called from Apply, and calls those methods of Raft that do not wait for the FSM. It
+// does nothing unless the service has asksFromFSM set.
 func (m *machine) asksRaft(l *raft.Log) {
 	r := m.raft.Load()
 	if !m.service.asksFromFSM || r == nil {

@@ -10,15 +10,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file has the histories in which this library calls a service's FSM or stores in situations where
-// hashicorp/raft would not call them.
+// This file has the histories in which this library calls a service's FSM or stores in situations
+// where hashicorp/raft would not call them.
 
 // await waits until a condition holds.
 func (s *story) await(what string, holds func() bool) {
 	s.soon(what, func() error { return differs(true, holds()) })
 }
 
-// count returns how often the named method was called on one kind of the server's components, such as "SnapshotStore".
+// count returns how often the named method was called on one kind of the server's components, such
+// as "SnapshotStore".
 func (v *service) count(kind, call string) int {
 	r := v.story.record
 	r.mu.Lock()
@@ -40,8 +41,8 @@ func (s *story) warmCluster() []*service {
 	return append([]*service{l}, without(all, l)...)
 }
 
-// snapshotAll takes a snapshot on each server. It then writes more commands, so that the next incremental snapshot
-// is not empty.
+// snapshotAll takes a snapshot on each server. It then writes more commands, so that the next
+// incremental snapshot is not empty.
 func (s *story) snapshotAll(all []*service) {
 	for _, v := range all {
 		v.snapshot()
@@ -50,8 +51,8 @@ func (s *story) snapshotAll(all []*service) {
 	s.agree(all...)
 }
 
-// overtake disconnects a follower, and keeps it disconnected until it is so far behind that it needs a snapshot.
-// overtake then calls the given function and reconnects the follower.
+// overtake disconnects a follower, and keeps it disconnected until it is so far behind that it
+// needs a snapshot. overtake then calls the given function and reconnects the follower.
 func (s *story) overtake(all []*service, follower *service, meanwhile func(leader *service)) {
 	s.net.cut(follower.addr, true)
 	s.write(20, all...)
@@ -70,20 +71,23 @@ func overtaken(s *story) {
 	s.overtake(all, all[1], func(*service) {})
 }
 
-// refusedByFollower makes a follower's FSM discard its state and then fail to restore the leader's snapshot, once.
+// refusedByFollower makes a follower's FSM discard its state and then fail to restore the leader's
+// snapshot, once.
 func refusedByFollower(s *story) {
 	all := s.warmCluster()
 	s.snapshotAll(all)
 	s.overtake(all, all[1], func(*service) { all[1].machine.refusesOnce.Store(true) })
 }
 
-// takenForPeer makes all of the leader's snapshots fail to open, so the leader must take a new one for a lagging follower.
+// takenForPeer makes all of the leader's snapshots fail to open, so the leader must take a new one
+// for a lagging follower.
 func takenForPeer(s *story) {
 	all := s.warmCluster()
 	s.overtake(all, all[1], func(l *service) { l.disk.lockSnapshots() })
 }
 
-// logFull makes the LogStore fail as if it were full, until the server has tried to take a snapshot to make room.
+// logFull makes the LogStore fail as if it were full, until the server has tried to take a snapshot
+// to make room.
 func logFull(s *story) { fill(s, false) }
 
 // diskFull is like logFull, except that the SnapshotStore is full too.
@@ -120,9 +124,9 @@ func archiveRestored(s *story) {
 	s.written = s.written[:then]
 }
 
-// refusedByLeader calls Restore on the leader with invalid data, so that FSM.Restore fails. With a custom snapshot
-// store, as used here, the leader cannot return to its earlier state and shuts down. The history then restarts that
-// server.
+// refusedByLeader calls Restore on the leader with invalid data, so that FSM.Restore fails. With a
+// custom snapshot store, as used here, the leader cannot return to its earlier state and shuts
+// down. The history then restarts that server.
 func refusedByLeader(s *story) {
 	all := s.warmCluster()
 	s.snapshotAll(all)
@@ -133,15 +137,17 @@ func refusedByLeader(s *story) {
 	l.start()
 }
 
-// restoreAlone cuts the leader off and calls Restore on it, so that no other server gets the restored state.
+// restoreAlone cuts the leader off and calls Restore on it, so that no other server gets the
+// restored state.
 func (s *story) restoreAlone(l *service) {
 	s.net.cut(l.addr, true)
 	s.must("Restore fails", differs(true, l.restore([]byte(`["restored"]`)) != nil))
 	s.must("the FSM has the state", differs(true, slices.Equal(l.machine.commands(), []string{"restored"})))
 }
 
-// restoreLost cuts the leader off, calls Restore on it, and lets the other servers continue. The new leader has no
-// snapshot. It must take one and send it to the old leader, to overwrite the restored state.
+// restoreLost cuts the leader off, calls Restore on it, and lets the other servers continue. The
+// new leader has no snapshot. It must take one and send it to the old leader, to overwrite the
+// restored state.
 func restoreLost(s *story) {
 	all := s.warmCluster()
 	s.restoreAlone(all[0])
@@ -150,10 +156,11 @@ func restoreLost(s *story) {
 	s.agree(all...)
 }
 
-// stranded sets up a cluster of three in which only two servers are still running, and returns those two. The first
-// server (restorer) called Restore while it was disconnected. The second server (other) has since been elected leader.
-// This new leader has committed nothing in its term, and needs the first server for a majority. A snapshot store would
-// sort the restored snapshot as newer than any snapshot of the new leader.
+// stranded sets up a cluster of three in which only two servers are still running, and returns
+// those two. The first server (restorer) called Restore while it was disconnected. The second
+// server (other) has since been elected leader. This new leader has committed nothing in its term,
+// and needs the first server for a majority. A snapshot store would sort the restored snapshot as
+// newer than any snapshot of the new leader.
 func (s *story) stranded() (restorer, other *service) {
 	all := s.warmCluster()
 	s.snapshotAll(all)
@@ -167,16 +174,16 @@ func (s *story) stranded() (restorer, other *service) {
 	return all[0], other
 }
 
-// switchedOver reconnects a server that called Restore while it was cut off. The server receives the leader's
-// snapshot, and keeps the snapshot's sink open while it copies the leader's log.
+// switchedOver reconnects a server that called Restore while it was cut off. The server receives
+// the leader's snapshot, and keeps the snapshot's sink open while it copies the leader's log.
 func switchedOver(s *story) {
 	restorer, other := s.stranded()
 	s.net.cut(restorer.addr, false)
 	s.agree(restorer, other)
 }
 
-// switchoverCancelled reconnects a server that called Restore while it was cut off. It cuts the server off again
-// while the server's sink for the leader's snapshot is still open.
+// switchoverCancelled reconnects a server that called Restore while it was cut off. It cuts the
+// server off again while the server's sink for the leader's snapshot is still open.
 func switchoverCancelled(s *story) {
 	restorer, other := s.stranded()
 	created := restorer.count("SnapshotStore", "Create")

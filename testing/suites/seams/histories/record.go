@@ -9,8 +9,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// record is the timeline of a history. It has every call that the library makes to a service's stores, FSM or
-// transport, every raft.Observation, and every call that the service makes to the library.
+// record is the timeline of a history. It has every call that the library makes to a service's
+// stores, FSM or transport, every raft.Observation, and every call that the service makes to the
+// library.
 type record struct {
 	start     time.Time
 	scribbled bool // if true, memory is not checked for changes, because the service itself modifies memory that it shares with the library
@@ -25,8 +26,11 @@ type record struct {
 // event is one call from its beginning to its end.
 type event struct {
 	part
-	call  string
-	index uint64        // the index of the log entry that the call is about, or of the first of several
+	call string
+
+	// index is the index of the log entry that the call is about, or of the first of several.
+	index uint64
+
 	text  string        // the call's other relevant arguments
 	at    time.Duration // since the start of the history
 	until time.Duration
@@ -47,8 +51,8 @@ type part struct {
 	number int    // distinguishes the components of the same kind on this server
 }
 
-// A kept value tracks a piece of memory that the library passed to a store, FSM or transport. It holds a copy of what
-// the memory contained during that call.
+// A kept value tracks a piece of memory that the library passed to a store, FSM or transport. It
+// holds a copy of what the memory contained during that call.
 type kept struct {
 	event *event
 	now   func() string

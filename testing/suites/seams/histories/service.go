@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// habits selects unusual behaviours for a test service and its stores, FSM and transport. Real services have these
-// behaviours, although the Raft library's documentation does not cover them.
+// habits selects unusual behaviours for a test service and its stores, FSM and transport. Real
+// services have these behaviours, although the Raft library's documentation does not cover them.
 type habits struct {
 	reusesBuffer      bool // callers encode each command into the same buffer
 	changesCommands   bool // the FSM decodes commands in place
@@ -22,27 +22,35 @@ type habits struct {
 	configured        bool // the FSM is a ConfigurationStore
 	incremental       bool // snapshots are increments, see increments.go
 	wholeAfterRestore bool // the first snapshot after a Restore is a full one
-	tracksCommit      bool // the LogStore is a raft.CommitTrackingLogStore, though RestoreCommittedLogs is not set
-	readsRanges       bool // the LogStore tracks the commit index, and also implements this library's RangeLogStore
-	countsFirst       bool // like hashicorp/raft's InmemStore, FirstIndex returns the last deleted index plus 1, even if no such entry exists
-	smallWrites       bool // the LogStore refuses batches of more than 100 entries
-	noGaps            bool // the LogStore is a raft.MonotonicLogStore
-	cachesLogs        bool // the LogStore is behind a raft.LogCache
-	threeKeys         bool // the StableStore accepts only the three keys of hashicorp/raft
-	fullAtFirst       bool // for the first few seconds, the StableStore is too full to store a vote
-	namesLate         bool // the SnapshotStore gives a snapshot its ID only when the sink is closed
-	tapsAnew          bool // each call of the transport's Consumer method creates a new channel and a new goroutine
-	noPipelines       bool // the transport refuses pipelines with its own error
-	brokenPipelines   bool // every pipeline fails, as if a proxy ended long streams
-	hangsUpFirst      bool // the service closes the transport before Shutdown
-	bareTransport     bool // the transport has no optional interfaces
-	namesNobody       bool // the transport strips the sender's ID and address from each message
-	encodesPeers      bool // the transport has its own encoding of addresses
-	packsSnapshots    bool // the transport compresses snapshots
-	reusesRequests    bool // the transport reuses a request's memory once the request is answered
+
+	// tracksCommit is true if the LogStore is a raft.CommitTrackingLogStore, though
+	// RestoreCommittedLogs is not set.
+	tracksCommit bool
+
+	// readsRanges is true if the LogStore tracks the commit index, and also implements this
+	// library's RangeLogStore.
+	readsRanges bool
+
+	countsFirst     bool // like hashicorp/raft's InmemStore, FirstIndex returns the last deleted index plus 1, even if no such entry exists
+	smallWrites     bool // the LogStore refuses batches of more than 100 entries
+	noGaps          bool // the LogStore is a raft.MonotonicLogStore
+	cachesLogs      bool // the LogStore is behind a raft.LogCache
+	threeKeys       bool // the StableStore accepts only the three keys of hashicorp/raft
+	fullAtFirst     bool // for the first few seconds, the StableStore is too full to store a vote
+	namesLate       bool // the SnapshotStore gives a snapshot its ID only when the sink is closed
+	tapsAnew        bool // each call of the transport's Consumer method creates a new channel and a new goroutine
+	noPipelines     bool // the transport refuses pipelines with its own error
+	brokenPipelines bool // every pipeline fails, as if a proxy ended long streams
+	hangsUpFirst    bool // the service closes the transport before Shutdown
+	bareTransport   bool // the transport has no optional interfaces
+	namesNobody     bool // the transport strips the sender's ID and address from each message
+	encodesPeers    bool // the transport has its own encoding of addresses
+	packsSnapshots  bool // the transport compresses snapshots
+	reusesRequests  bool // the transport reuses a request's memory once the request is answered
 }
 
-// service is a server with its own implementations of the stores, the FSM and the transport, which all record their calls.
+// service is a server with its own implementations of the stores, the FSM and the transport, which
+// all record their calls.
 type service struct {
 	*raft.Raft // nil while it is down
 	habits
@@ -151,8 +159,8 @@ func listen(p part, r *raft.Raft, changes <-chan bool) {
 	}
 }
 
-// observer returns a filter that records each observation. The filter also records whether Raft's getter methods
-// agree with the observation at that moment.
+// observer returns a filter that records each observation. The filter also records whether Raft's
+// getter methods agree with the observation at that moment.
 func observer(p part, r *raft.Raft) raft.FilterFn {
 	return func(o *raft.Observation) bool {
 		switch d := o.Data.(type) {
@@ -183,8 +191,8 @@ func differs[T comparable](want, is T) error {
 
 var errSilent = errors.New("no answer in a minute")
 
-// ask calls the given function, which must call a method of Raft and return that method's future. ask waits for the
-// future, and records the call under the given name.
+// ask calls the given function, which must call a method of Raft and return that method's future.
+// ask waits for the future, and records the call under the given name.
 func (v *service) ask(call, text string, ask func() raft.Future) error {
 	e := v.client.called(call, 0, text)
 	future, done := ask(), make(chan error, 1)
@@ -223,8 +231,8 @@ func (v *service) apply() error {
 	return err
 }
 
-// extension is the value of Extensions in each command. Real services set that field when they split large
-// commands into pieces.
+// extension is the value of Extensions in each command. Real services set that field when they
+// split large commands into pieces.
 const extension = "piece 1 of 1"
 
 // snapshot takes a snapshot with TrailingLogs set to 3, and records whether the log was
@@ -241,8 +249,8 @@ func (v *service) snapshot() {
 	v.story.must("ReloadConfig", v.ReloadConfig(reloadable))
 }
 
-// member makes the server v call a membership method, such as AddVoter. The parameter "of" is the server whose
-// membership changes.
+// member makes the server v call a membership method, such as AddVoter. The parameter "of" is the
+// server whose membership changes.
 func (v *service) member(call string, of *service) {
 	v.story.must(call, v.ask(call, string(of.id), func() raft.Future {
 		switch call {
@@ -258,7 +266,8 @@ func (v *service) member(call string, of *service) {
 	}))
 }
 
-// stop shuts the server down, and then waits ten seconds so that any late call to its stores, FSM or transport is recorded.
+// stop shuts the server down, and then waits ten seconds so that any late call to its stores, FSM
+// or transport is recorded.
 func (v *service) stop() {
 	if v.hangsUpFirst {
 		v.trans.Close()
@@ -275,8 +284,8 @@ func (v *service) stop() {
 	v.Raft = nil
 }
 
-// look calls GetConfiguration and LeaderWithID. It records an error if the configuration's index exceeds the applied
-// index, or if the leader's address does not match its ID.
+// look calls GetConfiguration and LeaderWithID. It records an error if the configuration's index
+// exceeds the applied index, or if the leader's address does not match its ID.
 func (v *service) look() {
 	f, e := v.GetConfiguration(), v.client.called("GetConfiguration", 0, "")
 	v.story.must("GetConfiguration", f.Error())

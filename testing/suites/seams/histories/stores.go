@@ -54,8 +54,8 @@ func (d *disk) lockSnapshots() {
 	}
 }
 
-// write applies a change to the disk after a short delay. The delay makes the test fail if a caller does not wait for
-// the write to finish.
+// write applies a change to the disk after a short delay. The delay makes the test fail if a caller
+// does not wait for the write to finish.
 func (d *disk) write(change func()) error {
 	time.Sleep(time.Millisecond)
 	d.mu.Lock()
@@ -206,8 +206,8 @@ func isOfThree(key string) bool {
 
 var errNotFound = errors.New("not found")
 
-// knows returns an error for a key that the store does not accept. The store accepts every key unless the service's
-// threeKeys option is set.
+// knows returns an error for a key that the store does not accept. The store accepts every key
+// unless the service's threeKeys option is set.
 func (s *stableStore) knows(key []byte) error {
 	if s.service.threeKeys && !isOfThree(string(key)) {
 		return fmt.Errorf("this store has no field %q", key)
@@ -252,8 +252,8 @@ func get[T any](s *stableStore, from map[string]T, key []byte) (value T, err err
 	return value, err
 }
 
-// snapshotStore is a SnapshotStore that records its calls. Each sink and each opened snapshot is recorded as a
-// separate component.
+// snapshotStore is a SnapshotStore that records its calls. Each sink and each opened snapshot is
+// recorded as a separate component.
 type snapshotStore struct {
 	part
 	disk    *disk
@@ -310,13 +310,16 @@ func (r *reader) Read(p []byte) (int, error) {
 
 func (r *reader) Close() error { return r.called("Close", 0, "").returns(nil) }
 
-// sink is a SnapshotSink that records its calls. If the service has namesLate set, the sink has no ID until it is closed.
+// sink is a SnapshotSink that records its calls. If the service has namesLate set, the sink has no
+// ID until it is closed.
 type sink struct {
 	part
 	store *snapshotStore
 	file  *snapshotFile
 
-	pictured []string // the FSM's whole state; applying the incremental snapshot to its base must give this state
+	// pictured is the FSM's whole state; applying the incremental snapshot to its base must give
+	// this state.
+	pictured []string
 }
 
 func (s *sink) Write(p []byte) (int, error) {

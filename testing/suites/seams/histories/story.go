@@ -33,8 +33,8 @@ func (s *story) acknowledged(command string) {
 	s.written = append(s.written, command)
 }
 
-// through runs the history and checks the recorded calls against each expected behaviour (a fact). It returns one
-// finding per fact, and omits the facts for which the history made no relevant call.
+// through runs the history and checks the recorded calls against each expected behaviour (a fact).
+// It returns one finding per fact, and omits the facts for which the history made no relevant call.
 func (h history) through(log io.Writer) []finding.Finding {
 	s := &story{record: newRecord(), habits: h.habits, log: log,
 		net: &network{ports: map[raft.ServerAddress]*port{}, off: map[raft.ServerAddress]bool{}}}
@@ -57,7 +57,8 @@ func (h history) through(log io.Writer) []finding.Finding {
 	return found
 }
 
-// told runs the history and stops all servers cleanly. The returned finding says whether both succeeded.
+// told runs the history and stops all servers cleanly. The returned finding says whether both
+// succeeded.
 func (s *story) told(h history) (f finding.Finding) {
 	f = finding.Finding{Part: "service", Fact: finding.Works(h.name), Holds: true}
 	defer func() {
@@ -134,8 +135,8 @@ func (s *story) write(n int, among ...*service) {
 	}
 }
 
-// agree waits until all FSMs have the same commands. Every acknowledged command must be among them, and each of them
-// must have been sent by a client.
+// agree waits until all FSMs have the same commands. Every acknowledged command must be among them,
+// and each of them must have been sent by a client.
 func (s *story) agree(among ...*service) {
 	s.soon("commands", func() error {
 		first := among[0].machine.commands()

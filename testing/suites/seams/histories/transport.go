@@ -43,7 +43,8 @@ func (t *transport) Consumer() <-chan raft.RPC {
 	return t.requests
 }
 
-// tap returns a channel that delivers the incoming requests. Each request first passes through transport.receive.
+// tap returns a channel that delivers the incoming requests. Each request first passes through
+// transport.receive.
 func (t *transport) tap() <-chan raft.RPC {
 	from, to := t.NetworkTransport.Consumer(), make(chan raft.RPC)
 	go func() {
@@ -94,8 +95,8 @@ func (t *transport) receive(rpc *raft.RPC) {
 	}()
 }
 
-// loseNames removes the sender's ID and address from a message. It imitates transports that were written before
-// RPCHeader had these fields.
+// loseNames removes the sender's ID and address from a message. It imitates transports that were
+// written before RPCHeader had these fields.
 func loseNames(message any) {
 	if header := reflect.ValueOf(message).Elem().FieldByName("RPCHeader"); header.IsValid() {
 		header.Set(reflect.ValueOf(raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}))
@@ -234,7 +235,8 @@ type network struct {
 
 var errDropped = errors.New("the network has dropped the entries")
 
-// dropEntries makes requests with entries fail whenever a condition holds. Votes, heartbeats and snapshots get through.
+// dropEntries makes requests with entries fail whenever a condition holds. Votes, heartbeats and
+// snapshots get through.
 func (n *network) dropEntries(when func() bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -2,8 +2,9 @@
 // loopback address. It imports no Raft library, so the driver builds without one.
 package control
 
-// These are the paths of a node's control interface. The comment on each path gives its HTTP method, its query
-// parameters if any, and its reply type. Apply, Propose and Restore also take a command as the request body.
+// These are the paths of a node's control interface. The comment on each path gives its HTTP
+// method, its query parameters if any, and its reply type. Apply, Propose and Restore also take a
+// command as the request body.
 const (
 	Apply    = "/apply"    // POST, Result
 	Propose  = "/propose"  // POST, Result; calls Propose, which works on any server, or Apply if the library has no Propose
@@ -21,7 +22,8 @@ const (
 	Applied  = "/applied"  // GET, []Record
 )
 
-// Hello is the first and only line of a node's standard output. The node prints it once it has started.
+// Hello is the first and only line of a node's standard output. The node prints it once it has
+// started.
 type Hello struct {
 	Control string // host:port of the control interface
 }
@@ -46,9 +48,11 @@ type Result struct {
 	Error   string
 	Passed  bool // a follower has forwarded the command to the leader (Propose)
 
-	IsTooOld, IsUnsupported bool              // whether the error of Require or Compare matches ErrOldVersion or errors.ErrUnsupported
-	Equal                   [][]string        // the sets of servers with equal states (Compare)
-	Missing                 map[string]string // the servers that were not compared, and why (Compare)
+	IsTooOld, IsUnsupported bool       // whether the error of Require or Compare matches ErrOldVersion or errors.ErrUnsupported
+	Equal                   [][]string // the sets of servers with equal states (Compare)
+
+	// Missing is the servers that were not compared, and why (Compare).
+	Missing map[string]string
 }
 
 // Record is a command as the state machine saw it.

@@ -1,4 +1,5 @@
-// This program is the test node, built with this repository's library and the transport of package raftgrpc.
+// This program is the test node, built with this repository's library and the transport of package
+// raftgrpc.
 package main
 
 import (
@@ -18,10 +19,11 @@ func main() {
 		Open:           func(path string) (node.Store, error) { return raftboltdb.NewBoltStore(path) },
 		Listen:         listen,
 		DisablePreVote: func(c *raft.Config) { c.PreVoteDisabled = true },
-		Configure:      func(c *raft.Config) { c.LeaseReads = true }, // the other libraries must tolerate the lease fields
-		Propose:        (*raft.Raft).Propose,
-		NoEffect:       raft.ErrNoEffect,
-		ClusterID:      func(r *raft.Raft) uint64 { return uint64(r.Status().Cluster) },
+		// The other libraries must tolerate the lease fields.
+		Configure: func(c *raft.Config) { c.LeaseReads = true },
+		Propose:   (*raft.Raft).Propose,
+		NoEffect:  raft.ErrNoEffect,
+		ClusterID: func(r *raft.Raft) uint64 { return uint64(r.Status().Cluster) },
 	})
 }
 
@@ -31,7 +33,8 @@ func listen(addr string) (node.Transport, error) {
 		return nil, err
 	}
 	t := raftgrpc.New(raft.ServerAddress(addr), grpc.WithTransportCredentials(insecure.NewCredentials()), raftgrpc.WithCallTimeout(5*time.Second))
-	server := grpc.NewServer(grpc.MaxRecvMsgSize(64 << 20)) // a hashicorp/raft leader sends up to 64 entries per request, whatever their size
+	// A hashicorp/raft leader sends up to 64 entries per request, whatever their size.
+	server := grpc.NewServer(grpc.MaxRecvMsgSize(64 << 20))
 	t.Register(server)
 	go server.Serve(l)
 	return t, nil

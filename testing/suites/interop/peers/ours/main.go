@@ -14,10 +14,11 @@ func main() {
 	node.Main(node.Library{
 		Open:           func(path string) (node.Store, error) { return raftboltdb.NewBoltStore(path) },
 		DisablePreVote: func(c *raft.Config) { c.PreVoteDisabled = true },
-		Configure:      func(c *raft.Config) { c.LeaseReads = true }, // the other libraries must tolerate the lease fields
-		Propose:        (*raft.Raft).Propose,
-		NoEffect:       raft.ErrNoEffect,
-		ClusterID:      func(r *raft.Raft) uint64 { return uint64(r.Status().Cluster) },
+		// The other libraries must tolerate the lease fields.
+		Configure: func(c *raft.Config) { c.LeaseReads = true },
+		Propose:   (*raft.Raft).Propose,
+		NoEffect:  raft.ErrNoEffect,
+		ClusterID: func(r *raft.Raft) uint64 { return uint64(r.Status().Cluster) },
 		Guards: &node.Guards{
 			SetVersion:     func(c *raft.Config, v uint64) { c.Version = v },
 			RequireVersion: (*raft.Raft).RequireVersion,

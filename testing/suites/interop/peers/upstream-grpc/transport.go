@@ -18,8 +18,8 @@ import (
 
 const timeout = 5 * time.Second
 
-// transport is a simple raft.Transport. It keeps one gRPC connection to each server, and uses that connection for all
-// calls to the server.
+// transport is a simple raft.Transport. It keeps one gRPC connection to each server, and uses that
+// connection for all calls to the server.
 type transport struct {
 	addr     raft.ServerAddress
 	server   *grpc.Server

@@ -1,5 +1,5 @@
-// This program is the test node, built with a release of hashicorp/raft that supports pre-vote. The -modfile flag of go
-// build selects the release.
+// This program is the test node, built with a release of hashicorp/raft that supports pre-vote. The
+// -modfile flag of go build selects the release.
 package main
 
 import (

@@ -1,11 +1,15 @@
-// Package verdict defines the JSON output of the scenarios program, which the driver in the safety directory reads.
+// Package verdict defines the JSON output of the scenarios program, which the driver in the safety
+// directory reads.
 package verdict
 
 import "time"
 
 // A Scenario describes one sequence of events with which a Raft library is tested.
 type Scenario struct {
-	ID   string // the hazard's ID in README.md, such as S14, plus a letter if the hazard has several scenarios
+	// ID is the hazard's ID in README.md, such as S14, plus a letter if the hazard has several
+	// scenarios.
+	ID string
+
 	Line string // a one-line description, for the table
 
 	// IsHistory is true for an ordinary history, which is also run with the last release.

@@ -1,4 +1,5 @@
-// Package finding defines the JSON output of the histories program, which the driver in the seams directory reads.
+// Package finding defines the JSON output of the histories program, which the driver in the seams
+// directory reads.
 package finding
 
 // A Finding says whether a Raft library showed one expected behaviour (a fact) in one test history.
@@ -9,5 +10,6 @@ type Finding struct {
 	Example string `json:",omitempty"`
 }
 
-// Works returns the Fact text for the claim that the named history runs to its end without an error.
+// Works returns the Fact text for the claim that the named history runs to its end without an
+// error.
 func Works(history string) string { return "everything works: " + history }
