@@ -148,7 +148,7 @@ var leaderMechanisms = [...]mechanism[leadership]{
 		},
 	},
 	{
-		fields:   []string{"reads", "readLease", "release"},
+		fields:   []string{"reads", "readLease", "releaseRound"},
 		deadline: (*leadership).overlapDeadline,
 		isAtRest: func(l *leadership) bool { return !l.reads.underWay() && !l.asksPromises(l.conf()) },
 	},
@@ -172,7 +172,7 @@ var leaderMechanisms = [...]mechanism[leadership]{
 		isAtRest: func(l *leadership) bool { return l.transfer == nil },
 	},
 	{
-		fields: []string{"changes", "joins", "alone", "soleVoterWaitsUntil"},
+		fields: []string{"changes", "joins", "soleVoterChange", "soleVoterWaitsUntil"},
 		deadline: func(l *leadership) (at time.Time) {
 			if l.soleVoterChange > l.commit && l.now.Before(l.soleVoterWaitsUntil) {
 				at = l.soleVoterWaitsUntil

@@ -9,10 +9,11 @@ import (
 
 // These fields have no timed work, and never need a heartbeat to take a step.
 const (
-	passiveInNode = `environment api note window sharesEntries requests mu sleeper state cluster terms indexes log configs
-		space commitment campaign preVoteUsers leaderLost capabilitiesHeardIn settled receiving userRestoring storedSnapshots
-		leaving warned`
-	passiveInLeadership = `node leaderTerm start voters futures backlog overload`
+	passiveInNode = `environment api note window sharesEntries requests mu sleeper state cluster
+		termLimit indexLimit log configs space commitment campaign preVoteUsers leaderLost
+		capabilitiesHeardIn committedFutures receiving userRestoring storedSnapshots shutdownAtIndex
+		hasWarnedInRole`
+	passiveInLeadership = `node leaderTerm termStart voters futures backlog overload`
 )
 
 func TestEveryFieldHasItsMechanism(t *testing.T) {
