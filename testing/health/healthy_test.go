@@ -63,6 +63,8 @@ func runHealthy(t *testing.T, rng *rand.Rand, span time.Duration) {
 	behind.Wipe()
 	behind.Start()
 	for ; time.Now().Before(end) && !t.Failed(); time.Sleep(5 * time.Second) {
+		// The leader learns a heartbeat later than the report that the follower is well again.
+		excused := behind
 		if v := l.Ask(); v.Health == raftadmin.Well {
 			behind = nil
 		} else if behind == nil || v.Health == raftadmin.Stopped {
@@ -71,7 +73,7 @@ func runHealthy(t *testing.T, rng *rand.Rand, span time.Duration) {
 		const expected = health.Down | health.NoLeader | health.LostLog | health.Staging | health.CatchingUp | health.Replaying | health.FSMLags
 		for _, s := range l.Members {
 			for _, p := range s.Node().Status().Problems {
-				if c := health.Named(p.Condition); c != health.Uncompared && !(behind != nil && string(p.Server) == behind.ID && c.Has(expected)) {
+				if c := health.Named(p.Condition); c != health.Uncompared && !(excused != nil && string(p.Server) == excused.ID && c.Has(expected)) {
 					t.Errorf("%s reports %+v", s, p)
 				}
 			}
