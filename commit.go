@@ -2,6 +2,8 @@ package raft
 
 // This file owns the commit index. In the paper that index only grows, and only because entries are
 // committed. Each other reason to change it has a method here, and no other code assigns it.
+//
+// R5: A leader commits by counting replicas only for entries of its own term.
 
 // commitment holds the index of the last entry that this server knows to be committed.
 type commitment struct {
@@ -60,5 +62,56 @@ func (n *node) commitTo(index uint64) {
 	if change != nil {
 		n.publish() // the caller must see the new status once its future completes
 		change.respond(nil)
+	}
+}
+
+// advanceCommit is the leader's commit rule (Figure 2, §5.3, §5.4.2): it commits the highest index
+// that a majority of the voters has stored, if the entry there is of the leader's term. Those
+// entries begin at l.termStart. The leader counts itself only if it is a voter, and only for
+// durable entries (R4).
+func (l *leadership) advanceCommit() {
+	l.commitSoleChange() // the only exception (R24)
+	if !l.isOver() {
+		l.commitTo(commitIndex(l.voters, l.matchOf, l.termStart, l.commit))
+	}
+}
+
+// commitIndex computes the new commit index from the entries that the voters have stored. commit is
+// the current commit index, and start is the first index of the leader's term. An entry of an
+// earlier term is committed only together with an entry of the leader's own term (R5, §5.4.2).
+// Until then it can be overwritten, even if a majority has stored it (Figure 8).
+func commitIndex(voters []ServerID, match func(ServerID) uint64, start, commit uint64) uint64 {
+	if len(voters) == 0 {
+		return commit
+	}
+	quorum := quorumValue(voters, match)
+	if quorum < start {
+		return commit
+	}
+	return max(commit, quorum)
+}
+
+func (l *leadership) matchOf(id ServerID) uint64 {
+	if id == l.localID {
+		return l.log.durable
+	}
+	if p := l.peer(id); p != nil {
+		return p.progress.Match
+	}
+	return 0
+}
+
+// commitSoleChange commits a membership change that this leader made as the only voter, once its
+// own copy is durable (R24). A reachable new voter first gets time to respond, because the caller
+// of the change will assume that the new voter is active once the call returns.
+func (l *leadership) commitSoleChange() {
+	settled := l.soleVoterChange
+	if settled > l.commit && l.now.Before(l.soleVoterWaitsUntil) {
+		if p := l.silentSecondVoter(); p != nil && p.failures == 0 {
+			settled--
+		}
+	}
+	if l.log.durable >= settled {
+		l.commitTo(settled)
 	}
 }

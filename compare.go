@@ -279,7 +279,7 @@ type comparisons struct {
 	// Owned by the main loop.
 	keepsMark bool // the StableStore accepts the key that records a diverged state
 
-	// repeats is the pause between comparisons, which grows while servers keep asking for more.
+	// repeats holds the pause between comparisons, which grows while servers keep asking for more.
 	repeats again.Backoff
 
 	// isProven is true if the state has been compared since the start, and since the last restored

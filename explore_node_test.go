@@ -253,7 +253,7 @@ type exploredNode struct {
 	calls    []*logFuture  // the clients' calls that have not completed
 	known    entryID       // the last entry that the node ever knew to be committed
 
-	// replies is the moves that queued each write batch's replies; the replies are closures and
+	// replies holds the moves that queued each write batch's replies; the replies are closures and
 	// cannot be compared.
 	replies map[*batch][]move
 

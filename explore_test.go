@@ -23,7 +23,7 @@ type bounds struct {
 	writes  int    // number of client writes
 	crashes int    // number of crashes, each followed by a restart
 
-	// changes is the membership changes, in the order in which they are requested; see
+	// changes holds the membership changes, in the order in which they are requested; see
 	// parseChanges.
 	changes string
 
@@ -160,7 +160,7 @@ type explorer struct {
 	graph   []int32 // one record per state: the state's flags, encoded as a negative number, followed by its successors' numbers
 	depth   int
 
-	// judged is the combinations of node states whose safety has already been checked.
+	// judged holds the combinations of node states whose safety has already been checked.
 	judged map[[4]int32]bool
 
 	// late is the outdated responses that the last call of explorer.follow delivered.

@@ -160,7 +160,7 @@ func plainRequest(kind ForwardKind) *ForwardRequest { return &ForwardRequest{Kin
 // none.
 func requestAbout(kind ForwardKind, id ServerID, address ServerAddress) *ForwardRequest {
 	req := &ForwardRequest{Kind: kind, Server: []byte(id)}
-	if address != "" {
+	if kind != ForwardRemoveServer && kind != ForwardTransfer {
 		req.Address = []byte(address)
 	}
 	return req

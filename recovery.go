@@ -494,7 +494,8 @@ func (n *node) checkRecoveredApart(cmd any) error {
 	return errRecoveredApart
 }
 
-// nextTerm returns the term in which this server stands for election (rule 3).
+// nextTerm returns the term in which this server stands for election. That is the next term, or
+// after a recovery a random later one (item 3 at the head of this section).
 func (n *node) nextTerm() uint64 {
 	if areDrawnApart(n.log.last.term, n.hard.term) {
 		return n.hard.term + 1 + n.rng.Uint64N(electionSpread)

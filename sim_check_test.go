@@ -41,7 +41,7 @@ type book struct {
 	term  uint64               // the term on the server's disk
 	votes map[uint64]serverRef // the votes that the server has sent, by term
 
-	// decided is the terms and votes that the server has had in memory, stored or not.
+	// decided holds the terms and votes that the server has had in memory, stored or not.
 	decided map[hardState]bool
 
 	kept uint64 // The server's disk has held all committed entries up to this index.

@@ -22,7 +22,7 @@ import (
 type unrestored struct {
 	base string // the ID of the log's base snapshot, or empty
 
-	// snapshots is the IDs of snapshots that are not restored yet, or were refused, and each
+	// snapshots holds the IDs of snapshots that are not restored yet, or were refused, and each
 	// failedLine.
 	snapshots []string
 

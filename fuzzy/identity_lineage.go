@@ -30,7 +30,8 @@ type lineage struct {
 	forkedAt int      // the number of the last command before the recovery
 	kept     [][]byte // the commands that must never be lost; guarded by history.mu
 
-	// isIdle is the cluster gets no commands, like that of a service that only elects a leader.
+	// isIdle is true if the cluster gets no commands, like that of a service that only elects a
+	// leader.
 	isIdle atomic.Bool
 }
 

@@ -178,7 +178,8 @@ type journal struct {
 
 	handedOver string // the state at the last Snapshot or Restore
 
-	// needsFull is a write to the store has failed, so the next snapshot must be a full one.
+	// needsFull is true if a write to the store has failed, so the next snapshot must be a full
+	// one.
 	needsFull atomic.Bool
 }
 

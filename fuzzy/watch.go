@@ -71,7 +71,7 @@ type watch struct {
 	votes     map[ballot]raft.ServerAddress
 	lives     map[raft.ServerID]*life
 
-	// asked is the links on which the sender has asked for the receiver's capabilities.
+	// asked holds the links on which the sender has asked for the receiver's capabilities.
 	asked map[link]bool
 }
 

@@ -16,7 +16,7 @@ type history struct {
 	Curves     []curve
 	Since, Age string // when the charts' time axis starts: Since is the time of day, and Age is how long ago that was
 
-	// Changes is the latest changes of leader, newest first; empty if there were none.
+	// Changes holds the latest changes of leader, newest first; empty if there were none.
 	Changes []leaderChange
 }
 

@@ -46,7 +46,7 @@ type hostVerdict struct {
 
 	Draining bool `json:"draining,omitempty"`
 
-	// Failed is the groups whose node has stopped with an error.
+	// Failed holds the groups whose node has stopped with an error.
 	Failed []raftgroups.Fault `json:"failed,omitempty"`
 
 	Disk  *raftgroups.Disk `json:"disk,omitempty"`  // nil if the host has not answered
@@ -55,7 +55,7 @@ type hostVerdict struct {
 	// Certificate is nil without TLS, or if the host has not answered.
 	Certificate *raft.Certificate `json:"certificate,omitempty"`
 
-	// troubled is the number of groups in which this host's replica is not rated Good.
+	// troubled holds the number of groups in which this host's replica is not rated Good.
 	troubled int
 
 	worst      string // the worst of those groups, with the state of the replica

@@ -54,8 +54,8 @@ type stateFindings struct {
 	latest   *raft.Comparison
 	diverged []raft.ServerID // the members whose state differs from the majority's
 
-	// undecided is the sets of members that have the same state; only set if the states differ and
-	// no set is a majority.
+	// undecided holds the sets of members that have the same state; only set if the states differ
+	// and no set is a majority.
 	undecided [][]raft.ServerID
 }
 

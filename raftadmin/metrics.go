@@ -199,7 +199,7 @@ func metricsText(s *raft.Status) string {
 type foundConditions struct {
 	own health.Conditions
 
-	// members is the conditions that were observed on other servers.
+	// members holds the conditions that were observed on other servers.
 	members map[raft.ServerID]health.Conditions
 }
 

@@ -54,7 +54,7 @@ type tenant struct {
 	// eighth.
 	expected int64
 
-	// goal is the last compaction counts as successful once the log begins at this index.
+	// goal is the index at which the log must begin for the last compaction to count as successful.
 	goal uint64
 
 	retryAt time.Time

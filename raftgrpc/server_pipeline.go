@@ -26,8 +26,8 @@ type receivedPipeline struct {
 	end     context.CancelFunc
 	caller  *identity
 
-	// dispatched is the unanswered requests; sending to the channel never blocks, and it is closed
-	// when reading ends.
+	// dispatched holds the unanswered requests; sending to the channel never blocks, and it is
+	// closed when reading ends.
 	dispatched chan received
 
 	unanswered *writequeue.Unanswered

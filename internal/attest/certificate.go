@@ -26,7 +26,7 @@ type Certificate struct {
 	config *tls.Config
 	files  Files
 
-	// presented is the certificates that the server sends in a handshake, its own certificate
+	// presented holds the certificates that the server sends in a handshake, its own certificate
 	// first.
 	presented []*x509.Certificate
 

@@ -17,8 +17,8 @@ type groupPipeline struct {
 	changed sync.Cond // signaled when a call is done, or the pipeline has ended
 	sent    []*Call   // the calls that are not completed yet
 
-	// unanswered is the number of calls in sent that are not extra, plus the slots that Reserve has
-	// granted for further calls.
+	// unanswered holds the number of calls in sent that are not extra, plus the slots that Reserve
+	// has granted for further calls.
 	unanswered int
 
 	link         *groupLink // the connection of the latest request; nil before the first

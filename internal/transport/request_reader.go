@@ -32,8 +32,8 @@ type requestReader struct {
 	msgpack.Budget
 	isReceiving bool // a request is partly read; false between requests
 
-	// dueAt is the deadline is renewed once this many bytes of the request have arrived; 0 if no
-	// deadline is set.
+	// dueAt is how many bytes of the request must have arrived for the deadline to be renewed; 0 if
+	// no deadline is set.
 	dueAt int64
 
 	counted atomic.Int64 // bytes of this request counted toward the transport's memory limit

@@ -18,7 +18,8 @@ import (
 type digestSettings struct {
 	isWrong atomic.Bool // the digest is computed as if the state had one more command
 
-	// isOther is the digest is reported under another scheme name, so it cannot be compared.
+	// isOther is true if the digest is reported under another scheme name, so it cannot be
+	// compared.
 	isOther atomic.Bool
 
 	hangs    atomic.Bool // computing the digest blocks until its context ends

@@ -18,7 +18,7 @@ type logProbe struct {
 	operations []string
 	model      map[uint64]*raft.Log
 
-	// touched is the indexes to read when the store is checked, including those that must be
+	// touched holds the indexes to read when the store is checked, including those that must be
 	// absent.
 	touched map[uint64]bool
 

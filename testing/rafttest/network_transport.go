@@ -46,7 +46,7 @@ type endpoint struct {
 
 	lost func(raft.ServerID) // is called when a peer's connection closes; may be nil
 
-	// sources is the servers that have sent AppendEntries here, by address.
+	// sources holds the servers that have sent AppendEntries here, by address.
 	sources map[raft.ServerAddress]raft.ServerID
 }
 

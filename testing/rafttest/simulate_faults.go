@@ -18,12 +18,13 @@ type Fault string
 const (
 	FaultCut Fault = "cut" // two servers cannot reach each other
 
-	// FaultOneWayCut is a server cannot send to, or cannot receive from, one peer or all peers.
+	// FaultOneWayCut means that a server cannot send to, or cannot receive from, one peer or all
+	// peers.
 	FaultOneWayCut Fault = "one-way cut"
 
 	FaultIsolation Fault = "isolation" // one server is cut off from all others
 
-	// FaultDeposition is the leader is isolated and then gets many writes.
+	// FaultDeposition means that the leader is isolated and then gets many writes.
 	FaultDeposition Fault = "deposition"
 
 	FaultPartition   Fault = "partition"    // the cluster is split in two
@@ -31,10 +32,10 @@ const (
 	FaultDuplication Fault = "duplication"  // a share of all requests arrives again, late
 	FaultSlowNetwork Fault = "slow network" // all messages are delayed
 
-	// FaultLateSnapshot is a snapshot that was sent earlier arrives again.
+	// FaultLateSnapshot means that a snapshot that was sent earlier arrives again.
 	FaultLateSnapshot Fault = "late snapshot"
 
-	// FaultLostConnections is a server's connections close; it can reconnect at once.
+	// FaultLostConnections means that a server's connections close; it can reconnect at once.
 	FaultLostConnections Fault = "lost connections"
 
 	FaultSlowDisk    Fault = "slow disk"
@@ -44,7 +45,7 @@ const (
 	FaultBrokenDisk  Fault = "broken disk"  // writes fail with EIO: the server stops, and is restarted
 	FaultBrokenState Fault = "broken state" // writes to the stable store fail: the server stops, and is restarted
 
-	// FaultCrash is a server crashes and restarts; a write in progress may be torn or lost.
+	// FaultCrash means that a server crashes and restarts; a write in progress may be torn or lost.
 	FaultCrash Fault = "crash"
 
 	FaultWriteCrash   Fault = "write crash"   // a crash in the middle of a write
@@ -57,18 +58,19 @@ const (
 	FaultFailingSnapshot Fault = "failing snapshot"
 	FaultFailingRestore  Fault = "failing restore"
 
-	// FaultAddVoter is a new server, a removed server or a nonvoter becomes a voter.
+	// FaultAddVoter means that a new server, a removed server or a nonvoter becomes a voter.
 	FaultAddVoter Fault = "add voter"
 
 	FaultAddNonvoter Fault = "add nonvoter"
 
-	// FaultJoin is an operator calls AddServer, and may give up before the server is a voter.
+	// FaultJoin means that an operator calls AddServer, and may give up before the server is a
+	// voter.
 	FaultJoin Fault = "join"
 
 	FaultDemotion Fault = "demotion"
 	FaultRemoval  Fault = "removal"
 
-	// FaultWipe is a removed server's disk is erased before it is added again.
+	// FaultWipe means that a removed server's disk is erased before it is added again.
 	FaultWipe Fault = "wipe"
 
 	FaultReplacement Fault = "replacement" // a server loses its disk, and a new server replaces it

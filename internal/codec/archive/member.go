@@ -47,7 +47,7 @@ type block struct {
 }
 
 var (
-	// blocks is the spare byte shows a member that is too long.
+	// blocks holds buffers with one spare byte, which shows a member that is too long.
 	blocks = sync.Pool{New: func() any { return &block{plain: make([]byte, 0, blockSize+1)} }}
 
 	inflaters = sync.Pool{New: func() any { return flate.NewReader(nil) }}

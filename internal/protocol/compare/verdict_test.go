@@ -12,8 +12,8 @@ func TestJudge(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 
-		// answers is the answers of the members a, b, c, …; "1x" is digest x of scheme 1, and "-"
-		// is no digest.
+		// answers holds the answers of the members a, b, c, …; "1x" is digest x of scheme 1, and
+		// "-" is no digest.
 		answers string
 
 		voters string

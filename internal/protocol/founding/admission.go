@@ -17,7 +17,8 @@ type Admission struct {
 	Number  uint64   // a random number that identifies this server's disk
 	Servers []string // the sorted addresses passed to JoinCluster
 
-	// Founders is the random numbers that identify the disks of the cluster's founders, if known.
+	// Founders holds the random numbers that identify the disks of the cluster's founders, if
+	// known.
 	Founders []uint64
 
 	Since uint64 // the index of the configuration that admitted this server; 0 if none has

@@ -23,8 +23,7 @@ const (
 	// snapshots.
 	graceSegments = 2
 
-	// largeShare is a group whose entries fill more than 1/largeShare of a segment is asked to take
-	// a snapshot.
+	// A group whose entries fill more than 1/largeShare of a segment is asked to take a snapshot.
 	largeShare = 64
 
 	// readCost is how many bytes each disk read counts as. Live data is copied out of an old

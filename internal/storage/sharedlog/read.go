@@ -58,7 +58,7 @@ const (
 
 	pieceSize = 256 << 10 // bounds the bytes of a piece and of one read, unless an entry is larger
 
-	// pieceEntries is the most entries in a piece; bounds how long a read keeps the segment from
+	// pieceEntries holds the most entries in a piece; bounds how long a read keeps the segment from
 	// being closed.
 	pieceEntries = 1024
 )

@@ -93,7 +93,8 @@ func TestDiskFailedSync(t *testing.T) {
 		at     int64 // the offset of the write whose Sync fails
 		before func(d *Disk) error
 
-		// cached is the two bytes read at that offset, after a later write has set the second byte.
+		// cached holds the two bytes read at that offset, after a later write has set the second
+		// byte.
 		cached string
 
 		stored string // the same two bytes after a crash

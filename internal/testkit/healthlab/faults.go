@@ -26,7 +26,7 @@ import (
 type Faults struct {
 	ApplyTime, RestoreTime, WriteTime, LineDelay atomic.Int64
 
-	// SnapshotPadding is the bytes that a snapshot has beyond the state.
+	// SnapshotPadding holds the bytes that a snapshot has beyond the state.
 	SnapshotPadding atomic.Int64
 
 	failsSnapshots, failsRestores, failsDigests  atomic.Bool

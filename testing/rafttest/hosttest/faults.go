@@ -19,28 +19,29 @@ import (
 
 // These faults exist only in [Simulate].
 const (
-	// FaultLostDisk is a host starts on an empty disk, and joins its groups again.
+	// FaultLostDisk means that a host starts on an empty disk, and joins its groups again.
 	FaultLostDisk rafttest.Fault = "lost disk"
 
-	// FaultFlippedBit is a bit of the shared log flips while the host is down.
+	// FaultFlippedBit means that a bit of the shared log flips while the host is down.
 	FaultFlippedBit rafttest.Fault = "flipped bit"
 
 	FaultFlood  rafttest.Fault = "flood"  // all groups of a host get large commands at once
 	FaultReopen rafttest.Fault = "reopen" // one replica shuts down, and is opened again
 
-	// FaultDrain is a host hands over its leaderships, as with raftctl drain.
+	// FaultDrain means that a host hands over its leaderships, as with raftctl drain.
 	FaultDrain rafttest.Fault = "drain"
 
-	// FaultMove is a host joins a group, and another host leaves it.
+	// FaultMove means that a host joins a group, and another host leaves it.
 	FaultMove rafttest.Fault = "move"
 
-	// FaultDeletion is a group is deleted, and a new group is founded, often with the same name.
+	// FaultDeletion means that a group is deleted, and a new group is founded, often with the same
+	// name.
 	FaultDeletion rafttest.Fault = "deletion"
 
-	// FaultBackup is a backup is taken, and restored a little later.
+	// FaultBackup means that a backup is taken, and restored a little later.
 	FaultBackup rafttest.Fault = "restore"
 
-	// FaultRefusedBackup is the FSM refuses a backup, and loses its state in the attempt.
+	// FaultRefusedBackup means that the FSM refuses a backup, and loses its state in the attempt.
 	FaultRefusedBackup rafttest.Fault = "refused backup"
 )
 

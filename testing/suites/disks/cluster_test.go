@@ -81,7 +81,8 @@ type cluster struct {
 	proposed     uint64   // the number of the last command
 	acknowledged []uint64 // the commands that must never be lost
 
-	// applied is the applied commands at the last check; later checks must find them as a prefix.
+	// applied holds the applied commands at the last check; later checks must find them as a
+	// prefix.
 	applied []uint64
 }
 

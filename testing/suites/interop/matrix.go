@@ -127,7 +127,7 @@ type matrix struct {
 	earlier   []string // the libraries to upgrade from, in the cluster ID scenarios
 	restorers []string // the libraries to mix with this one, in the Restore scenarios
 
-	// unguarded is the libraries to mix with this one, in the CompareStates and RequireVersion
+	// unguarded holds the libraries to mix with this one, in the CompareStates and RequireVersion
 	// scenarios.
 	unguarded []string
 

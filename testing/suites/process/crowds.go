@@ -26,7 +26,7 @@ var (
 	halfRequest   = "\x00\x81\xa6Leader\xda\x03\xe8x"              // announces 1,000 bytes and sends one
 	endlessString = "\x00\x81\xa6Leader\xdb\x7f\xff\xff\xff" + "x" // announces a string of 2 GiB
 
-	// manyEntries is the last entry is missing.
+	// manyEntries is a request whose last entry is missing.
 	manyEntries = "\x00\x81\xa7Entries\xdd\x00\x00\xff\xff" + strings.Repeat("\x80", 1<<16-2)
 
 	nested = "\x00\x81\xa1x\x91" // repeating the last byte nests arrays without end

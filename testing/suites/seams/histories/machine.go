@@ -26,7 +26,7 @@ type machine struct {
 	mu    sync.Mutex
 	state []string
 
-	// saved is the number of commands that earlier snapshots hold; the next incremental snapshot
+	// saved holds the number of commands that earlier snapshots hold; the next incremental snapshot
 	// omits them.
 	saved int
 }

@@ -51,7 +51,7 @@ type Result struct {
 	IsTooOld, IsUnsupported bool       // whether the error of Require or Compare matches ErrOldVersion or errors.ErrUnsupported
 	Equal                   [][]string // the sets of servers with equal states (Compare)
 
-	// Missing is the servers that were not compared, and why (Compare).
+	// Missing holds the servers that were not compared, and why (Compare).
 	Missing map[string]string
 }
 

@@ -1,0 +1,250 @@
+package raft
+
+import "fmt"
+
+// This file is the voter's side of an election. election.go has the candidate's side, and R1.
+//
+// R9: A candidate that is not a voter in this node's latest configuration gets a vote or pre-vote
+// only if its log is strictly newer, since the candidate may then know a newer configuration. If
+// the logs are equal, the candidate has been removed and is rejected. A node without a
+// configuration decides by term and log alone. Leader stickiness can make a node ignore a request's
+// term, but the sender's membership cannot. Stickiness lasts HeartbeatTimeout from the last
+// contact. A leadership transfer overrides stickiness only for voters of the latest configuration,
+// as no leader transfers to any other server.
+
+// handleVote is the receiver's side of RequestVote (Figure 2, §5.2, §5.4.1).
+func (n *node) handleVote(rpc RPC, req *RequestVoteRequest) {
+	q := voteQuestionOf(req, n.sender(req.RPCHeader, req.Candidate))
+	n.preVoteUsers.noteVote(q, n.hard.term)
+	n.addressBook.hear(q.from, false)
+	b := n.voter().vote(q) // decides by rules 1 and 2, below
+	if b.adopt {
+		// A newer term makes this node a follower, whether or not it grants the vote.
+		n.become(Follower, req.Term, n.challengedBy(q))
+	}
+	b = n.unlessStoreUnhealthy(b)
+	if !b.granted {
+		n.note.voteRefused("vote", q, b.reason, n.leader, n.log.last)
+		rpc.Respond(n.voteResponse(false), nil)
+		return
+	}
+	if !n.hard.vote.is(q.from) {
+		n.setVote(q.from)
+		// Pick a new random timeout: if a long one were kept, a candidate that never receives
+		// responses could delay this node's campaign forever.
+		n.drawElectionTimeout()
+	}
+	n.election.hear(n.now)
+	n.replyVote(rpc, n.voteResponse(true)) // Respond once the vote is durable.
+}
+
+// vote decides whether to grant a vote, following §5.2, §5.4.1, R9 and leader stickiness (§4.2.3 of
+// the dissertation). A repeated request gets the same checks as the first. A candidate that already
+// has the vote is therefore refused if its log is now too short (R1).
+func (v voter) vote(q voteQuestion) ballot {
+	if reason := v.ignores(q); reason != "" {
+		return ballot{reason: reason} // the request's term is not adopted either (R7)
+	}
+	b := ballot{adopt: q.term > v.hard.term}
+	// Rule 2: the node has voted for nobody else in this term, and the log is up to date.
+	if !b.adopt && v.hard.vote != (serverRef{}) && !v.hard.vote.is(q.from) {
+		b.reason = "already voted"
+		return b
+	}
+	b.reason = v.objection(q)
+	b.granted = b.reason == ""
+	return b
+}
+
+// ignores returns the reason to reject a request regardless of the candidate's log, or "" if there
+// is none.
+func (v voter) ignores(q voteQuestion) string {
+	switch {
+	case q.term < v.hard.term: // rule 1
+		return "stale term"
+	case v.stranger != (serverRef{}) && q.from == v.stranger:
+		// The log comparison would not stop this candidate: the other cluster's log may be longer.
+		return "it is of another cluster"
+	case q.from.addr == "":
+		return "the candidate has no address" // the address is needed to store the vote
+	case v.promising:
+		return "a leader may read by our promise"
+	case v.sticksToLeader(q):
+		return "we have a leader"
+	default:
+		return ""
+	}
+}
+
+// objection returns the reason to reject a candidate because of its log or membership, or "" if
+// there is none.
+func (v voter) objection(q voteQuestion) string {
+	// Of two logs, the one with the later last term is more up to date, and else the longer one.
+	if !q.last.atLeast(v.last) {
+		if q.last.term < v.last.term {
+			return "our last term is greater"
+		}
+		return "our last index is greater"
+	}
+	// A candidate that is not a voter in the local configuration was removed, unless its log is
+	// newer than the local one. In that case it may know a newer configuration (R9).
+	if !v.isVoter(q.from) && q.last == v.last {
+		return "node is not a voter"
+	}
+	return ""
+}
+
+// sticksToLeader reports whether the vote must be rejected because another server is a live leader.
+// A leadership transfer overrides this, if the candidate is a voter.
+func (v voter) sticksToLeader(q voteQuestion) bool {
+	return v.leader != (serverRef{}) && !v.leader.is(q.from) && !(q.transfer && v.isVoter(q.from))
+}
+
+// isVoter reports whether a candidate is a voter in this node's configuration. Without a
+// configuration, every server counts as one.
+func (v voter) isVoter(c serverRef) bool {
+	if len(v.config.Servers) == 0 {
+		return true
+	}
+	var s Server
+	var ok bool
+	if c.id != "" {
+		s, ok = v.config.find(c.id)
+	} else {
+		s, ok = v.config.findAddr(c.addr)
+	}
+	return ok && s.Suffrage == Voter
+}
+
+// voter holds the local state that determines whether this node grants a vote.
+type voter struct {
+	hard      hardState
+	leader    serverRef // the leader, if it is alive; zero if none is
+	promising bool      // a lease promise forbids voting (R20)
+	last      entryID   // the last log entry, durable or not
+	config    Configuration
+
+	// stranger is a server of another cluster that uses a member's ID; zero if none is known.
+	stranger serverRef
+}
+
+func (n *node) voter() voter {
+	last := n.log.last
+	if base := n.work.comingBase(); base.atLeast(last) {
+		last = base
+	}
+	if from := n.forks.marks.from; n.forks.switchover != nil && from.atLeast(last) {
+		last = from
+	}
+	return voter{
+		hard: n.hard, leader: n.liveLeader(), promising: n.promising(),
+		last: last, config: n.configs.latest().config, stranger: n.addressBook.stranger,
+	}
+}
+
+// voteQuestion holds the fields of a vote or pre-vote request that decide the voter's answer.
+type voteQuestion struct {
+	term     uint64
+	from     serverRef
+	last     entryID
+	transfer bool // the candidate is the target of a leadership transfer
+}
+
+func voteQuestionOf(req *RequestVoteRequest, from serverRef) voteQuestion {
+	return voteQuestion{term: req.Term, from: from, last: entryID{req.LastLogIndex, req.LastLogTerm}, transfer: req.LeadershipTransfer}
+}
+
+// ballot is this node's decision on a vote or pre-vote request.
+type ballot struct {
+	granted bool
+	adopt   bool   // this node must adopt the request's newer term, even if it rejects the vote
+	reason  string // why the vote was refused
+}
+
+// challengedBy returns the text that tells operators how a candidate has ended the leadership.
+func (n *node) challengedBy(q voteQuestion) string {
+	if q.transfer {
+		return handedOver(n.leader, q.from)
+	}
+	return n.replacedAs(fmt.Sprintf("%s stands for election in term %d", q.from, q.term))
+}
+
+// unlessStoreUnhealthy turns a grant into a refusal if this node could not store its vote in time
+// (R16).
+func (n *node) unlessStoreUnhealthy(b ballot) ballot {
+	if b.granted && n.storeUnhealthy() {
+		b.granted, b.reason = false, "our stores do not keep up or fail"
+	}
+	return b
+}
+
+func (n *node) voteResponse(granted bool) *RequestVoteResponse {
+	resp := &RequestVoteResponse{RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: n.hard.term, Granted: granted}
+	if n.protocol < 2 {
+		resp.Peers, _ = encodePeers(n.configs.latest().config, n.trans)
+	}
+	return resp
+}
+
+// replyVote responds to a vote request once the vote is durable (R1). If the term has advanced in
+// the meantime, the vote may never have been written, so the response is a rejection with the newer
+// term.
+func (n *node) replyVote(rpc RPC, resp *RequestVoteResponse) {
+	n.writer.whenHardSynced(func(err error) {
+		if n.hard.term != resp.Term {
+			resp.Term, resp.Granted = n.hard.term, false
+		} else if n.state == Follower {
+			n.election.hear(n.now) // restart the timeout: the candidate gets the vote only now
+		}
+		rpc.Respond(resp, err)
+	})
+}
+
+// handlePreVote answers a pre-vote request without changing term or vote. If this node has found
+// its leader dead and grants the pre-vote, it refuses other candidates for a short time (R21).
+func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
+	q := voteQuestion{
+		term: req.Term,
+		from: n.sender(req.RPCHeader, nil),
+		last: entryID{req.LastLogIndex, req.LastLogTerm},
+	}
+	// Record only members, so that the map stays bounded.
+	if _, ok := n.configs.latest().config.find(q.from.id); ok {
+		n.preVoteUsers.add(q.from.id, q.term)
+	}
+	n.addressBook.hear(q.from, req.LeaderLost)
+	if n.leading != nil && n.leading.hasCalledBack(q.from.id) {
+		rpc.Respond(&RequestPreVoteResponse{RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: n.hard.term}, nil)
+		return
+	}
+	b := n.unlessStoreUnhealthy(n.voter().preVote(q))
+	if b.granted {
+		b.reason = n.election.failureDetector.objection(q, n.log.last)
+		b.granted = b.reason == ""
+	}
+	if !b.granted && !req.LeaderLost { // LeaderLost requests repeat often and would flood the log
+		n.note.voteRefused("pre-vote", q, b.reason, n.leader, n.log.last)
+	}
+	if req.LeaderLost {
+		n.campaignIfFormerLeader(q)
+		n.probeNow()
+	}
+	term := n.hard.term
+	if b.granted {
+		term = req.Term
+		n.election.allowVotes(n.conf(), n.now, n.hard.term+1)
+	}
+	rpc.Respond(&RequestPreVoteResponse{
+		RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: term, Granted: b.granted, NotLeading: req.LeaderLost && n.state != Leader,
+	}, nil)
+}
+
+// preVote decides whether to grant a pre-vote. It applies the rules for a real vote, but assumes
+// that this node has not voted in the proposed term yet. It never adopts that term.
+func (v voter) preVote(q voteQuestion) ballot {
+	reason := v.ignores(q)
+	if reason == "" {
+		reason = v.objection(q)
+	}
+	return ballot{granted: reason == "", reason: reason}
+}
