@@ -6,6 +6,7 @@ package frames
 import (
 	"bufio"
 	"bytes"
+	"math/bits"
 	"runtime"
 	"sync"
 )
@@ -19,7 +20,7 @@ type Frame struct {
 	// nil.
 	Owner Owner
 
-	data bytes.Buffer
+	data []byte
 	next *Frame
 }
 
@@ -35,31 +36,50 @@ type Owner interface {
 	Written()
 }
 
-var (
-	unused   = sync.Pool{New: func() any { return new(Frame) }}
-	encoders = sync.Pool{New: func() any { return bufio.NewWriter(nil) }}
-)
+// The buffers of frames are reused if they have from 1<<minClass to 1<<maxClass bytes.
+const minClass, maxClass = 8, 21
 
-// maxReused is the capacity in bytes of the largest message buffer that is returned to the pool for
-// reuse.
-const maxReused = 2 << 20
+// unused has a pool for each power of two. With a single pool, each of thousands of small frames
+// in the queue would come to hold a buffer that once carried a large message.
+var unused [maxClass + 1]sync.Pool
+
+func classOf(size int) int { return max(bits.Len(uint(max(size, 1)-1)), minClass) }
+
+// encoder collects a message until its size is known.
+type encoder struct {
+	w       *bufio.Writer
+	message bytes.Buffer
+}
+
+var encoders = sync.Pool{New: func() any {
+	e := new(encoder)
+	e.w = bufio.NewWriter(&e.message)
+	return e
+}}
 
 // Encode calls write and returns its output as a frame, ready to be queued.
 func Encode(write func(*bufio.Writer)) *Frame {
-	f, w := unused.Get().(*Frame), encoders.Get().(*bufio.Writer)
-	w.Reset(&f.data)
-	write(w)
-	_ = w.Flush() // a bytes.Buffer does not fail
-	w.Reset(nil)
-	encoders.Put(w)
+	e := encoders.Get().(*encoder)
+	write(e.w)
+	_ = e.w.Flush() // a bytes.Buffer does not fail
+	class := classOf(e.message.Len())
+	if class > maxClass {
+		return &Frame{data: e.message.Bytes()}
+	}
+	f, ok := unused[class].Get().(*Frame)
+	if !ok {
+		f = &Frame{data: make([]byte, 0, 1<<class)}
+	}
+	f.data = append(f.data, e.message.Bytes()...)
+	e.message.Reset()
+	encoders.Put(e)
 	return f
 }
 
 func (f *Frame) release() {
-	if f.data.Cap() <= maxReused {
-		f.data.Reset()
-		f.Urgent, f.Owner, f.next = false, nil, nil
-		unused.Put(f)
+	if class := classOf(cap(f.data)); class <= maxClass {
+		*f = Frame{data: f.data[:0]}
+		unused[class].Put(f)
 	}
 }
 
@@ -153,6 +173,6 @@ func (f *Frame) writeTo(w *bufio.Writer) error {
 		}
 		defer f.Owner.Written()
 	}
-	_, err := w.Write(f.data.Bytes())
+	_, err := w.Write(f.data)
 	return err
 }

@@ -2,6 +2,7 @@ package frames
 
 import (
 	"bufio"
+	"bytes"
 	"errors"
 	"testing"
 )
@@ -31,5 +32,18 @@ func TestQueue(t *testing.T) {
 	}
 	if err := q.Run(bufio.NewWriter(failingWriter{}), nil); err == nil || err.Error() != "ABabc" {
 		t.Errorf("the first write was %v", err)
+	}
+}
+
+// A frame holds at most twice its message, whatever was sent before. A host's memory budget counts
+// only the messages.
+func TestFrameIsNoLargerThanItsMessage(t *testing.T) {
+	for _, size := range []int{1 << 20, 200, 3 << 20, 64<<10 + 1, 1 << 21, 256, 257} {
+		message := bytes.Repeat([]byte{byte(size)}, size)
+		f := Encode(func(w *bufio.Writer) { _, _ = w.Write(message) })
+		if !bytes.Equal(f.data, message) || cap(f.data) > 2*size {
+			t.Errorf("a message of %d bytes has a frame of %d in a buffer of %d", size, len(f.data), cap(f.data))
+		}
+		f.release()
 	}
 }
