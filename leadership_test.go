@@ -36,6 +36,9 @@ func TestDeadPeerDoesNotPinTheLog(t *testing.T) {
 			t.Fatalf("snapshot %v, but the log is kept from %v on for a peer that is down", n1.raft.log.snap, n1.raft.log.floor)
 		}
 	}
+	if p := n1.raft.leading.peer("n3"); p.pinned {
+		t.Error("the failed transfers still pin the log")
+	}
 }
 
 // If a leader's process is paused until its lease has expired, the followers' answers may still be

@@ -271,6 +271,9 @@ func TestNeededVoterKeepsItsVote(t *testing.T) {
 		if isLongSilent {
 			other.contact = longAgo
 		}
+		if l.mayDemote(wiped) {
+			t.Error("n2 may lose its vote, although nothing commits without it")
+		}
 		l.noteLoss(wiped, 2, 0)
 		other.contact = longAgo // a suspension must last until the leader steps down
 		if got := l.isSuspended(wiped); got == isLongSilent {
