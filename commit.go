@@ -84,7 +84,7 @@ func commitIndex(voters []ServerID, match func(ServerID) uint64, start, commit u
 	if len(voters) == 0 {
 		return commit
 	}
-	quorum := quorumValue(voters, match)
+	quorum := quorumValue(voters, match) // the highest index that a majority has
 	if quorum < start {
 		return commit
 	}
