@@ -79,7 +79,7 @@ func (v voter) ignores(q voteQuestion) string {
 // objection returns the reason to reject a candidate because of its log or membership, or "" if
 // there is none.
 func (v voter) objection(q voteQuestion) string {
-	// Of two logs, the one with the later last term is more up to date, and else the longer one.
+	// The log with the later last term is more up to date. With equal terms, the longer log is.
 	if !q.last.atLeast(v.last) {
 		if q.last.term < v.last.term {
 			return "our last term is greater"
