@@ -25,7 +25,7 @@ var recoveryAdvice = withCommands("stop all servers, and run `raftctl recover DI
 // first.
 func (v *view) advise(servers []Server, q quorum) (advice []string) {
 	advice = adviseDisputes(servers)
-	if q.active+q.unknown < q.need {
+	if q.isLost() {
 		return append(advice, v.adviseWithoutMajority(servers, q)...)
 	}
 	if !v.hasLeader() {

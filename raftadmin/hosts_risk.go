@@ -9,7 +9,8 @@ import (
 // This file counts the groups that one more failure would stop.
 
 // spareVoters returns how many more voters of the group may fail while writes still work. The
-// result is that after the removal of a host, unless that ID is empty.
+// result is that after the removal of a host, unless that ID is empty. It is negative if writes
+// depend on a voter that lapses, such as one with a full disk.
 func (g *groupVerdict) spareVoters(removed raft.ServerID) int {
 	voters, working := 0, 0
 	for _, m := range g.Members {
@@ -27,7 +28,7 @@ func (g *groupVerdict) spareVoters(removed raft.ServerID) int {
 // result is that after the removal of a host, unless that ID is empty.
 func (r *hostsReport) groupsAtRisk(removed raft.ServerID) (names []string) {
 	for _, g := range r.Groups {
-		if g.Health != Stopped && g.spareVoters(removed) == 0 {
+		if g.Health != Stopped && g.spareVoters(removed) <= 0 {
 			names = append(names, g.Name)
 		}
 	}

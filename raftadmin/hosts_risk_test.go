@@ -2,9 +2,12 @@ package raftadmin
 
 import (
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft"
 )
 
 // awaitRoute waits until a public route of a host answers with a status code and all parts.
@@ -65,6 +68,21 @@ func TestHostIsReady(t *testing.T) {
 	s.awaitRoute("n3", "ready", http.StatusServiceUnavailable, "not ready in 1 group (b)", "no leader")
 	must(t, s.start("n2"))
 	s.awaitRoute("n2", "ready", http.StatusOK, "ready")
+}
+
+// A group is at risk whenever its writes work and no voter can be spared.
+func TestGroupWithoutSpareVoter(t *testing.T) {
+	r := hostsReport{Groups: []groupVerdict{
+		judgeGroup("well", healthy(3), now),
+		judgeGroup("one dead", healthy(3).dead(1), now),
+		judgeGroup("on reserve", onReserve(3), now),
+		judgeGroup("stopped", healthy(3).dead(1).dead(3), now),
+	}}
+	for removed, want := range map[raft.ServerID][]string{"": {"one dead", "on reserve"}, "n3": {"well", "one dead", "on reserve"}} {
+		if got := r.groupsAtRisk(removed); !slices.Equal(got, want) {
+			t.Errorf("without %q the groups at risk are %q, want %q", removed, got, want)
+		}
+	}
 }
 
 // A host whose own status is fine gets the reason from its worst replica.

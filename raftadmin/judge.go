@@ -77,6 +77,7 @@ func judge(answers []answer, now time.Time) (r Report) {
 		r.Servers = append(r.Servers, v.server(m, states))
 	}
 	q := quorumOf(r.Servers)
+	q.usesReserve = v.usesReserve(r.Servers, q)
 	r.Leader = v.describeLeader()
 	r.Health, r.Summary = v.summarize(r.Servers, q)
 	r.Summary += states.describe()
@@ -89,7 +90,7 @@ func judge(answers []answer, now time.Time) (r Report) {
 	}
 	r.Advice = slices.Concat(v.adviseStates(states), v.adviseNonmembers(), adviseSpace(r.Servers), adviseVersions(r.Servers),
 		v.advise(r.Servers, q), adviseCertificates(r.Servers), v.adviseNotices(r.Servers))
-	if q.active+q.unknown >= q.need && v.hasLeader() && r.Conflict == "" && r.Group == "" {
+	if !q.isLost() && v.hasLeader() && r.Conflict == "" && r.Group == "" {
 		r.Advice = append(r.Advice, v.adviseRestart(r.Servers))
 	}
 	r.addFindings(found)
@@ -244,7 +245,12 @@ type quorum struct {
 	need    int // size of a majority
 	active  int // voters that currently take part in writes
 	unknown int // voters whose state is not known
+
+	usesReserve bool // the majority includes voters with a full disk
 }
+
+// isLost reports whether too few voters store entries in time.
+func (q quorum) isLost() bool { return q.active+q.unknown < q.need && !q.usesReserve }
 
 func quorumOf(servers []Server) (q quorum) {
 	for i := range servers {
@@ -298,13 +304,11 @@ func (v *view) summarize(servers []Server, q quorum) (Health, string) {
 	}
 	isLeaderFull := slices.Contains(full, string(v.latest.Leader.ID))
 	switch {
-	case !isLeaderFull && v.hasLeader() && usesReserve(servers, q) && slices.ContainsFunc(servers, answersWrites):
-		return Degraded, "Writes work, but may stop at any moment: " + subject(full, "has", "have") + " no disk space left."
-	case isLeaderFull, q.active+q.unknown < q.need && q.active+q.unknown+len(full) >= q.need:
+	case isLeaderFull, q.isLost() && q.active+q.unknown+len(full) >= q.need:
 		return Stopped, "Nothing can be written: " + subject(full, "has", "have") + " no disk space left."
 	case q.voters-len(emptiedIn(servers)) < q.need:
 		return Stopped, "Nothing can be written, and no election can succeed: " + subject(emptiedIn(servers), "has lost its", "have lost their") + " data."
-	case q.active+q.unknown < q.need:
+	case q.isLost():
 		var missing []string
 		for i := range servers {
 			if s := &servers[i]; s.Voter && !s.counts() {
@@ -316,6 +320,8 @@ func (v *view) summarize(servers []Server, q quorum) (Health, string) {
 		return Stopped, "Nothing can be written: there is no leader at the moment."
 	case !slices.ContainsFunc(servers, answersWrites):
 		return Stopped, "No write is answered in time: no server's state machine keeps up."
+	case q.usesReserve:
+		return Degraded, "Writes work, but may stop at any moment: " + subject(full, "has", "have") + " no disk space left."
 	}
 	warning := ""
 	if q.active == q.need && q.active < q.voters && q.unknown == 0 {
@@ -338,9 +344,12 @@ func (v *view) summarize(servers []Server, q quorum) (Health, string) {
 // usesReserve reports whether writes succeed in time only because voters with a full disk store
 // them in their reserve. A leader accepts commands while the other voters that acknowledge entries
 // at all are a majority, and then commits with the fastest voters (R35).
-func usesReserve(servers []Server, q quorum) bool {
+func (v *view) usesReserve(servers []Server, q quorum) bool {
 	withSpace, inTime := q.unknown, q.unknown
 	for _, s := range servers {
+		if s.ID == v.latest.Leader.ID && s.isFull() {
+			return false
+		}
 		if !s.Voter || s.Level == Unknown {
 			continue
 		}
@@ -351,13 +360,14 @@ func usesReserve(servers []Server, q quorum) bool {
 			inTime++
 		}
 	}
-	return q.active+q.unknown < q.need && min(withSpace, inTime) >= q.need
+	return v.hasLeader() && q.active+q.unknown < q.need && min(withSpace, inTime) >= q.need
 }
 
 // answersWrites reports whether a write through a member may be answered. A diverged or slow state
-// machine still answers, and so does a server that has no vote yet.
+// machine still answers, and so does a server that has no vote yet. A server with a full disk
+// refuses all commands.
 func answersWrites(s Server) bool {
-	return (s.conditions &^ (health.Diverged | health.FSMLags | health.Staging)).Allow(health.Serve)
+	return !s.isFull() && (s.conditions &^ (health.Diverged | health.FSMLags | health.Staging)).Allow(health.Serve)
 }
 
 // emptiedIn returns the IDs of the voters that are running but have lost their data.

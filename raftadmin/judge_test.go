@@ -95,9 +95,15 @@ func (c cluster) leaderless() cluster {
 	return c
 }
 
+func fillDisk(s *raft.Status) { s.Space = &raft.Space{Needed: 4e7, Low: true, Full: true} }
+
+// onReserve returns the answers of a cluster in which n1's disk is full, and n3 is far behind.
+func onReserve(size int) cluster {
+	return healthy(size).change(1, fillDisk).replication(3, func(r *raft.Replication) { r.Phase, r.SnapshotSize = phaseInstalling, 5e8 })
+}
+
 func TestJudge(t *testing.T) {
 	low := func(s *raft.Status) { s.Space = &raft.Space{Free: 2e7, Needed: 4e7, Low: true} }
-	full := func(s *raft.Status) { s.Space = &raft.Space{Needed: 4e7, Low: true, Full: true} }
 	hang := func(s *raft.Status) { s.WriteAge.Duration = 4 * time.Second }
 	emptied := func(s *raft.Status) { *s = raft.Status{ID: s.ID, Address: s.Address, Role: raft.RoleFollower} }
 	for _, tt := range []struct {
@@ -147,13 +153,16 @@ func TestJudge(t *testing.T) {
 			"Writes work, as far as can be known.", "gggu*u*", []string{"Safe to restart, one at a time: n4, n5."}},
 		{"a leader that only its followers reach", healthy(3).silent(2, errRefused).askedAfter(time.Second), Degraded, "Writes work, as far as can be known.", "g*g*g*", nil},
 		{"a disk fills up", healthy(3).change(1, low), Degraded, "Writes work. n1 needs attention.", "w*g*g*", []string{"Give n1 more disk space: it has 20 MB free and needs 40 MB."}},
-		{"a follower's disk is full", healthy(3).change(1, full), Degraded, "Writes work without n1. One more failure stops them.", "b*gg", []string{"Give n1"}},
-		{"the leader's disk is full", healthy(3).change(2, full), Stopped, "Nothing can be written: n2 has no disk space left.", "gb*g", []string{"Give n2"}},
-		{"two disks are full", healthy(3).change(1, full).change(3, full), Stopped, "Nothing can be written: n1 and n3 have no disk space left.", "bgb", []string{"Give n1", "Give n3"}},
-		{"a disk is full, and another follower is far behind",
-			healthy(3).change(1, full).replication(3, func(r *raft.Replication) { r.Phase, r.SnapshotSize = "installing", 5e8 }), Degraded,
+		{"a follower's disk is full", healthy(3).change(1, fillDisk), Degraded, "Writes work without n1. One more failure stops them.", "b*gg", []string{"Give n1"}},
+		{"the leader's disk is full", healthy(3).change(2, fillDisk), Stopped, "Nothing can be written: n2 has no disk space left.", "gb*g", []string{"Give n2"}},
+		{"two disks are full", healthy(3).change(1, fillDisk).change(3, fillDisk), Stopped, "Nothing can be written: n1 and n3 have no disk space left.", "bgb", []string{"Give n1", "Give n3"}},
+		{"a disk is full, and another follower is far behind", onReserve(3), Degraded,
 			"Writes work, but may stop at any moment: n1 has no disk space left.", "bgw", []string{"Give n1"}},
-		{"a disk is full, and another follower is dead", healthy(3).change(1, full).dead(3), Stopped, "Nothing can be written: n1 has no disk space left.", "bgb", []string{"Give n1"}},
+		{"the same, and the leader's state machine hangs", onReserve(3).in(2, health.FSMHangs, time.Hour), Stopped,
+			"No write is answered in time: no server's state machine keeps up.", "bww", []string{"Give n1", "Take a goroutine dump of n2"}},
+		{"the same among five, of which one is dead", onReserve(5).dead(4), Degraded,
+			"Writes work, but may stop at any moment: n1 has no disk space left.", "bgwbg", []string{"Give n1", "Wait for n3", "Start n4 again"}},
+		{"a disk is full, and another follower is dead", healthy(3).change(1, fillDisk).dead(3), Stopped, "Nothing can be written: n1 has no disk space left.", "bgb", []string{"Give n1"}},
 		{"two disks hang", healthy(3).change(1, hang).change(3, hang), Stopped, "Nothing can be written: n1 and n3 are missing.", "bgb", []string{"Check n1: its disk hangs", "Check n3"}},
 		{"four of five are dead", healthy(5).dead(2).dead(3).dead(4).dead(5).leaderless(), Stopped, "Nothing can be written: n2, n3, n4 and n5 are missing.", "gbbbb",
 			[]string{"Start n2, n3, n4 and n5. Once 3 of the 5", "raftctl recover"}},
