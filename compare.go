@@ -21,7 +21,7 @@ import (
 
 // This file compares the state machines of a cluster.
 //
-// The leader appends a no-op with a random tag in its Extensions. Each server captures its state
+// The leader appends a no-op with a random nonce in its Extensions. Each server captures its state
 // just before its FSM reaches that no-op. All digests thus describe the same log index, even if a
 // server lags. The leader then collects the digests, and sends the verdict to every member. All of
 // this runs outside the main loop.
@@ -101,20 +101,20 @@ func (r *Raft) compareOnRequest(ctx context.Context) ([]byte, error) {
 		(*cancel)()
 	}
 	select {
-	case r.comparisons.turn <- struct{}{}:
+	case r.comparisons.running <- struct{}{}:
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	c, err := r.compareInTurn(ctx)
+	c, err := r.runComparison(ctx)
 	if err != nil {
 		return nil, err
 	}
 	return json.Marshal(c)
 }
 
-// compareInTurn runs one comparison on the leader, and then lets the next comparison start.
-func (r *Raft) compareInTurn(ctx context.Context) (*Comparison, error) {
-	defer r.comparisons.endTurn()
+// runComparison runs one comparison on the leader, and then lets the next comparison start.
+func (r *Raft) runComparison(ctx context.Context) (*Comparison, error) {
+	defer r.comparisons.endRun()
 	// Skip the no-op entry, which could keep this server from merging into another cluster (R24).
 	if len(r.status().latest.config.Servers) == 1 {
 		c := &Comparison{Index: r.applied(), Time: time.Now(), Equal: [][]ServerID{{r.localID}}}
@@ -123,13 +123,13 @@ func (r *Raft) compareInTurn(ctx context.Context) (*Comparison, error) {
 		}
 		return c, nil
 	}
-	tag := compare.NewTag()
-	index, err := r.appendNoop(ctx, tag)
+	nonce := compare.NewNonce()
+	index, err := r.appendNoop(ctx, nonce)
 	if err != nil {
 		return nil, err
 	}
 	members := r.status().latest
-	answers := r.collectDigests(ctx, members.config, index, tag)
+	answers := r.collectDigests(ctx, members.config, index, nonce)
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
@@ -137,12 +137,12 @@ func (r *Raft) compareInTurn(ctx context.Context) (*Comparison, error) {
 	if r.status().latest.index > index { // the voters may have changed, so the majority is in doubt
 		judged.Diverged, judged.HasMajority = nil, false
 	}
-	v := &judgement{Comparison{index, time.Now(), judged.Equal, judged.Missing, judged.Diverged}, tag, judged.HasMajority}
+	v := &judgement{Comparison{index, time.Now(), judged.Equal, judged.Missing, judged.Diverged}, nonce, judged.HasMajority}
 	r.announce(ctx, members.config, v)
 	return &v.Comparison, nil
 }
 
-func (r *Raft) collectDigests(ctx context.Context, members Configuration, index uint64, tag []byte) map[ServerID]compare.Answer {
+func (r *Raft) collectDigests(ctx context.Context, members Configuration, index uint64, nonce []byte) map[ServerID]compare.Answer {
 	ctx, cancel := compare.Early(ctx)
 	defer cancel()
 	var ids []ServerID
@@ -151,7 +151,7 @@ func (r *Raft) collectDigests(ctx context.Context, members Configuration, index 
 	}
 	return compare.Collect(ctx, ids, func(ctx context.Context, id ServerID) (a compare.Answer, err error) {
 		member, _ := members.find(id)
-		resp, err := r.askMember(ctx, member, digestRequest(index, tag))
+		resp, err := r.askMember(ctx, member, digestRequest(index, nonce))
 		if errors.Is(err, errors.ErrUnsupported) {
 			return a, fmt.Errorf("the server has restarted, or runs a library that cannot compare states: %w", err)
 		}
@@ -235,7 +235,7 @@ func (f *fsmRunner) untilComparison(entries []*Log) int {
 		switch {
 		case e.Type == LogCommand:
 			f.digests.HasChanged.Store(true)
-		case e.Type != LogNoop || !compare.IsTag(e.Extensions):
+		case e.Type != LogNoop || !compare.IsNonce(e.Extensions):
 		case i > 0:
 			return i
 		case f.isNews(idOf(e)):
@@ -269,7 +269,7 @@ type comparisons struct {
 	// mark is the verdict that found this server's state diverged; nil if it is not diverged.
 	mark atomic.Pointer[Comparison]
 
-	turn chan struct{} // capacity 1; filled while this server runs a comparison
+	running chan struct{} // capacity 1; filled while this server runs a comparison
 
 	// endedAt is the end of the last comparison, or the server's start.
 	endedAt atomic.Pointer[time.Time]
@@ -292,7 +292,7 @@ type comparisons struct {
 // judgement is the message by which the leader tells the members the result of a comparison.
 type judgement struct {
 	Comparison
-	Tag         []byte `json:"tag"`
+	Nonce       []byte `json:"tag"`
 	HasMajority bool   `json:"has_majority"`
 }
 
@@ -309,12 +309,12 @@ const defaultCompareInterval = time.Hour
 // also reads from the StableStore whether the node's state has diverged.
 func (n *node) loadComparisons() error {
 	c := &n.comparisons
-	c.turn = make(chan struct{}, 1)
+	c.running = make(chan struct{}, 1)
 	fsm, ok := n.fsm.fsm.(ComparableFSM)
 	if !ok {
 		return nil
 	}
-	n.fsm.digests = &compare.Digester{Capture: fsm.Digest, Turn: n.conf().Coordinator.digestTurn(), Go: func(compute func()) {
+	n.fsm.digests = &compare.Digester{Capture: fsm.Digest, Lock: n.conf().Coordinator.digestLock(), Go: func(compute func()) {
 		n.spawn(func() {
 			defer n.fsm.namePanic(digestTask{})
 			compute()
@@ -344,9 +344,9 @@ func (n *node) loadComparisons() error {
 
 func (c *comparisons) noteEnd(now time.Time) { c.endedAt.Store(&now) }
 
-func (c *comparisons) endTurn() {
+func (c *comparisons) endRun() {
 	c.noteEnd(time.Now())
-	<-c.turn
+	<-c.running
 }
 
 func (s *shared) isDiverged() bool { return s.comparisons.mark.Load() != nil }
@@ -418,7 +418,7 @@ func (s *shared) takeVerdict(ctx context.Context, text []byte) error {
 // state has diverged.
 func (c *comparisons) handleVerdict(env *environment, w *writer, e verdictEvent) {
 	c.noteEnd(env.now)
-	isOwn := env.fsm.digests.Judged(e.Tag)
+	isOwn := env.fsm.digests.Judged(e.Nonce)
 	// If the FSM is not a ComparableFSM, no comparison runs automatically, and an old result could
 	// stay in Status forever. Such a server therefore discards results until one of them shows that
 	// the states differ.
@@ -496,7 +496,7 @@ func (c *comparisons) hasStaleRequest(p *peer) bool {
 
 // isDue reports whether a leader should start a comparison.
 func (c *comparisons) isDue(l *leadership) bool {
-	return l.fsm.digests != nil && len(l.peers) > 0 && len(c.turn) == 0 && l.commit >= l.termStart && l.transfer == nil &&
+	return l.fsm.digests != nil && len(l.peers) > 0 && len(c.running) == 0 && l.commit >= l.termStart && l.transfer == nil &&
 		l.now.Sub(*c.endedAt.Load()) >= c.dueAfter(l)
 }
 
@@ -510,7 +510,7 @@ func (c *comparisons) advance(l *leadership) {
 		return
 	}
 	select {
-	case c.turn <- struct{}{}:
+	case c.running <- struct{}{}:
 	default:
 		return // a call of CompareStates has just started a comparison
 	}
@@ -524,7 +524,7 @@ func (c *comparisons) advance(l *leadership) {
 	c.cancelAutomatic.Store(&cancel)
 	l.spawn(func() {
 		defer cancel()
-		if _, err := r.compareInTurn(ctx); err != nil {
+		if _, err := r.runComparison(ctx); err != nil {
 			r.logger.Debug("an automatic comparison of states has failed", "error", err)
 		}
 	})

@@ -60,9 +60,9 @@ type failureDetector struct {
 	// the count.
 	unanswered int
 
-	isLeaderGone bool      // the leader is confirmed dead or deposed
-	hasDrawbacks bool      // this node would make a poor leader, and lets others campaign first
-	yieldsUntil  time.Time // until this time, this node supports any candidate with an equal log
+	isLeaderGone        bool      // the leader is confirmed dead or deposed
+	hasDrawbacks        bool      // this node would make a poor leader, and lets others campaign first
+	supportsOthersUntil time.Time // until this time, this node supports any candidate with an equal log
 
 	// loyal is the set of hashicorp/raft voters that still follow the old leader. They are not
 	// asked again, because until their own election timers fire they reject every request and log a
@@ -206,11 +206,11 @@ func (s *failureDetector) hear(e preVoteAnsweredEvent) {
 		case granted || e.err == nil && e.resp.NotLeading || refused:
 			s.logger.Info("the leader is gone", "leader", s.leader.id)
 			s.isLeaderGone, s.wait = true, firstQuestionWait
-			s.yieldsUntil = s.now
+			s.supportsOthersUntil = s.now
 			if s.hasDrawbacks {
-				s.yieldsUntil = s.now.Add(lastQuestionWait)
+				s.supportsOthersUntil = s.now.Add(lastQuestionWait)
 			}
-			s.askAt = s.yieldsUntil.Add(s.turn())
+			s.askAt = s.supportsOthersUntil.Add(s.preVoteDelay())
 			s.check()
 		case e.err == nil:
 			s.election.trustLeader(s.now.Add(s.conf().HeartbeatTimeout))
@@ -234,9 +234,9 @@ func (s *failureDetector) precedes(a, b ServerID) bool {
 	return compareServers(s.conf().Group, a, b) < 0
 }
 
-// turn returns how long this node waits, after its leader has died, before it requests pre-votes.
-// Voters go in a fixed order to avoid a split vote.
-func (s *failureDetector) turn() time.Duration {
+// preVoteDelay returns how long this node waits, after its leader has died, before it requests
+// pre-votes. Voters go in a fixed order to avoid a split vote.
+func (s *failureDetector) preVoteDelay() time.Duration {
 	var wait time.Duration
 	for _, o := range s.otherVoters() {
 		if s.precedes(o.ID, s.localID) && o.ID != s.leader.id {
@@ -267,7 +267,7 @@ func (s *failureDetector) objection(q voteQuestion, last entryID) string {
 		if !s.backed.from.is(q.from) && s.backed.last.atLeast(q.last) {
 			return "we back another candidate"
 		}
-	case q.last == last && !s.loyal[q.from.id] && (s.precedes(s.localID, q.from.id) || s.unanswered > 0) && !s.now.Before(s.yieldsUntil) && s.mayCampaign():
+	case q.last == last && !s.loyal[q.from.id] && (s.precedes(s.localID, q.from.id) || s.unanswered > 0) && !s.now.Before(s.supportsOthersUntil) && s.mayCampaign():
 		return "we stand ourselves"
 	}
 	s.backed, s.backedUntil = q, s.now.Add(backedFor)

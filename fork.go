@@ -247,9 +247,9 @@ func (f *forks) committed(isLeader bool) {
 	}
 }
 
-// areAtRest reports whether this server's history is neither tentative, disputed, unproven nor
+// isUnforked reports whether this server's history is neither tentative, disputed, unproven nor
 // being replaced.
-func (f *forks) areAtRest() bool {
+func (f *forks) isUnforked() bool {
 	return !f.isTentative && f.replaceStateInTerm == 0 && f.firstUnproven == 0 && f.dispute == nil && f.switchover == nil && f.work.lost == nil
 }
 
@@ -257,10 +257,10 @@ func (f *forks) areAtRest() bool {
 // plan is the paper's decision. If revise returns an error, that error is sent to the leader.
 func (f *forks) revise(plan appendPlan, req *AppendEntriesRequest, leader serverRef, mayHaveLeftovers bool) (appendPlan, error) {
 	commit := f.commitment.protected()
-	if lost := f.work.lost; lost != nil && plan.verdict == fits && lost.held.isDeniedBy(plan.entries) && !f.isRecoveredSince(lost.held) {
+	if lost := f.work.lost; lost != nil && plan.consistency == fits && lost.held.isDeniedBy(plan.entries) && !f.isRecoveredSince(lost.held) {
 		return plan, f.beginDispute(lost.held, leader)
 	}
-	if plan.verdict == fits {
+	if plan.consistency == fits {
 		f.noteProof(req, plan, mayHaveLeftovers)
 	} else if revised, isFinal := f.allowForLeftovers(req, plan, mayHaveLeftovers); isFinal {
 		return revised, nil
@@ -268,7 +268,7 @@ func (f *forks) revise(plan appendPlan, req *AppendEntriesRequest, leader server
 		plan = revised
 	}
 	switch {
-	case plan.verdict == contradiction:
+	case plan.consistency == contradiction:
 		if !f.awaitsReplacement() && f.dispute == nil {
 			f.note.contradicted(leader, req, f.log.snap, commit)
 		}
@@ -277,13 +277,13 @@ func (f *forks) revise(plan appendPlan, req *AppendEntriesRequest, leader server
 			return plan, f.beginDispute(last, leader)
 		}
 		f.giveUpState()
-	case plan.verdict == fits && f.isTentative && f.switchover == nil && f.work.comingBase() != (entryID{}):
+	case plan.consistency == fits && f.isTentative && f.switchover == nil && f.work.comingBase() != (entryID{}):
 		return plan, errTentative // a snapshot that is being installed may discard these entries
-	case plan.verdict == fits && plan.match >= min(commit, f.log.last.index) && (f.dispute == nil || plan.match >= f.dispute.entry.index):
+	case plan.consistency == fits && plan.match >= min(commit, f.log.last.index) && (f.dispute == nil || plan.match >= f.dispute.entry.index):
 		f.endDispute()
 	case f.awaitsReplacement():
 		// The leader then runs out of entries to try, and sends its snapshot.
-		plan.verdict = mismatch
+		plan.consistency = mismatch
 	}
 	return plan, nil
 }
@@ -706,22 +706,22 @@ func (f *forks) allowForLeftovers(req *AppendEntriesRequest, plan appendPlan, ma
 	}
 	commit := f.commitment.protected()
 	proven := f.proven(commit)
-	if plan.verdict == contradiction && proven < commit {
-		switch planAppend(f.log, proven, req).verdict {
+	if plan.consistency == contradiction && proven < commit {
+		switch planAppend(f.log, proven, req).consistency {
 		case fits:
 			f.giveUpState()
 			fallthrough
 		case mismatch:
-			return appendPlan{verdict: mismatch}, true
+			return appendPlan{consistency: mismatch}, true
 		}
 	}
-	isDenied := plan.verdict == contradiction || contradicts(f.log, proven, entryID{req.PrevLogEntry, req.PrevLogTerm})
+	isDenied := plan.consistency == contradiction || contradicts(f.log, proven, entryID{req.PrevLogEntry, req.PrevLogTerm})
 	switch {
 	case !isDenied || !mayHaveLeftovers:
 		return plan, false
 	case lastTerm(req) < f.log.last.term:
-		return appendPlan{verdict: fits}, true
+		return appendPlan{consistency: fits}, true
 	default:
-		return appendPlan{verdict: contradiction}, false
+		return appendPlan{consistency: contradiction}, false
 	}
 }

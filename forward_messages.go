@@ -68,8 +68,8 @@ const (
 	ForwardCompare
 
 	// ForwardDigest asks a member for the digest of its state at the log index in Number. Commands
-	// has one element, the random tag in the Extensions of the entry at that index. ForwardVerdict
-	// tells a member the result of the comparison.
+	// has one element, the random nonce in the Extensions of the entry at that index.
+	// ForwardVerdict tells a member the result of the comparison.
 	ForwardDigest
 	ForwardVerdict
 
@@ -317,8 +317,8 @@ func (r *ForwardResponse) failure() callFailure { return callFailure(r.Number) }
 
 // ForwardDigest and ForwardVerdict.
 
-func digestRequest(index uint64, tag []byte) *ForwardRequest {
-	return &ForwardRequest{Kind: ForwardDigest, Number: index, Commands: [][]byte{tag}}
+func digestRequest(index uint64, nonce []byte) *ForwardRequest {
+	return &ForwardRequest{Kind: ForwardDigest, Number: index, Commands: [][]byte{nonce}}
 }
 
 func verdictRequest(verdict []byte) *ForwardRequest {

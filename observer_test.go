@@ -78,7 +78,7 @@ func TestNotifierLeadership(t *testing.T) {
 	}
 }
 
-// If NotifyCh has room, a change is in the channel by the time that notifier.leadership returns.
+// If NotifyCh has room, a change is in the channel by the time that notifier.Leadership returns.
 func TestNotifierDeliversAtOnce(t *testing.T) {
 	notify := make(chan bool, 2)
 	n := newNotifier(notify)
@@ -304,7 +304,7 @@ func TestNotifierStop(t *testing.T) {
 	})
 }
 
-// A filter that never returns delays stop by at most notifierTimeout.
+// A filter that never returns delays stop by at most notify.StopTimeout.
 func TestNotifierStopWithStuckFilter(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		leave := make(chan struct{})

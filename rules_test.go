@@ -301,7 +301,7 @@ func TestPlanAppend(t *testing.T) {
 		{"1 1 1", 0, "1 / 1", 3, "match 2 commit 2"},
 		{"1 1 1", 0, "/", 3, "match 0 commit 0"},
 
-		// If a request conflicts with a committed entry, planAppend returns the verdict
+		// If a request conflicts with a committed entry, planAppend reports a
 		// "contradiction".
 		{"1 1 1", 3, "1 / 2", 3, "contradiction"},
 		{"1 1 1", 2, "1 / 1 2", 3, "truncate 3 append 3..3 match 3 commit 3"},
@@ -362,10 +362,10 @@ func TestPlanAppendProperty(t *testing.T) {
 		plan := planAppend(log, commit, req)
 		name := fmt.Sprintf("seed %d: log %v commit %d floor %d, leader %v sends %d..%d: %v", seed, ours, commit, floor, leader, from+1, to, plan)
 
-		if want := from <= len(common); (plan.verdict == fits) != want || plan.verdict == contradiction {
+		if want := from <= len(common); (plan.consistency == fits) != want || plan.consistency == contradiction {
 			t.Fatal(name)
 		}
-		if plan.verdict != fits {
+		if plan.consistency != fits {
 			continue
 		}
 		if plan.truncate > 0 && plan.truncate <= commit {
@@ -460,7 +460,7 @@ func TestPlanAppendAtTheLargestIndex(t *testing.T) {
 	const most = ^uint64(0)
 	for _, entries := range [][]*Log{nil, {{Index: 0, Term: 1}}} {
 		req := &AppendEntriesRequest{Term: most, PrevLogEntry: most, PrevLogTerm: 1, LeaderCommitIndex: most, Entries: entries}
-		if plan := planAppend(logWithTerms(t, "1 1"), 2, req); plan.verdict != mismatch {
+		if plan := planAppend(logWithTerms(t, "1 1"), 2, req); plan.consistency != mismatch {
 			t.Errorf("with %d entries the plan is %v, want a mismatch", len(entries), plan)
 		}
 	}
@@ -557,7 +557,7 @@ func TestPlanAppendIgnoresTermOfIndexZero(t *testing.T) {
 	if err := checkAppend(req); err != nil {
 		return // Rejecting the request is also correct.
 	}
-	if plan := planAppend(new(raftLog), 0, req); plan.verdict == contradiction {
+	if plan := planAppend(new(raftLog), 0, req); plan.consistency == contradiction {
 		t.Errorf("accepted by checkAppend, then %v on an empty log", plan)
 	}
 }
@@ -595,7 +595,7 @@ func TestIsAnswerOf(t *testing.T) {
 	}
 }
 
-// growthLimit rejects a large jump in term or index. Each rejection raises the limit by one step,
+// growthLimit rejects a large jump in term or index. Each rejection raises the limit by one jump,
 // so a value that is sent repeatedly is eventually accepted.
 func TestGrowthLimit(t *testing.T) {
 	const step = 100
@@ -705,7 +705,7 @@ func TestIndexOfASnapshot(t *testing.T) {
 }
 
 func (p appendPlan) String() string {
-	switch p.verdict {
+	switch p.consistency {
 	case mismatch:
 		return "mismatch"
 	case contradiction:

@@ -22,8 +22,8 @@ import (
 //
 //  1. Every member announces that it has the version, in a new round of heartbeats. A failure up to
 //     here has no effect.
-//  2. In another round, every member stores the version as its floor. A server refuses to start
-//     with a version below its floor.
+//  2. In another round, every member stores the version as its minimum. A server refuses to start
+//     with a version below its minimum.
 //  3. The leader stores the version as required. No member can be downgraded now, so every future
 //     leader can find a majority that runs the version.
 //  4. A no-op is committed. Every later leader has that entry, and therefore has also stored the
@@ -38,26 +38,26 @@ import (
 var ErrOldVersion = errors.New("a server is older than the required version")
 
 // versions holds a server's own version and the version that its cluster requires (R42). Only the
-// main loop changes floor, required and lacked.
+// main loop changes minimum, required and lacked.
 type versions struct {
-	floor    atomic.Uint64 // the lowest Config.Version with which this server may start
-	required atomic.Uint64 // the version that receivers of entries must have; never above floor
+	minimum  atomic.Uint64 // the lowest Config.Version with which this server may start
+	required atomic.Uint64 // the version that receivers of entries must have; never above minimum
 	lacked   atomic.Uint64 // the version that the leader requires, if this server is too old for it
 
 	// supported is the version to announce: Config.Version, or 0 if the StableStore cannot store
-	// the floor.
+	// the minimum.
 	supported uint64
 
 	satisfied atomic.Uint64 // the highest version for which RequireVersion has succeeded here
 }
 
-func encodeVersions(floor, required uint64) []byte {
-	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, floor), required)
+func encodeVersions(minimum, required uint64) []byte {
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, minimum), required)
 }
 
-// readVersions reads the stored floor and required version. It fails if conf.Version is below the
-// floor.
-func readVersions(s StableStore, conf *Config) (floor, required uint64, err error) {
+// readVersions reads the stored minimum and required version. It fails if conf.Version is below the
+// minimum.
+func readVersions(s StableStore, conf *Config) (minimum, required uint64, err error) {
 	value, _, err := keysOf(s).ReadAdded(stablekeys.RequiredVersion)
 	switch {
 	case err != nil:
@@ -67,20 +67,20 @@ func readVersions(s StableStore, conf *Config) (floor, required uint64, err erro
 	case len(value) != 16:
 		return 0, 0, fmt.Errorf("the required version in the StableStore is damaged: %x", value)
 	}
-	if floor = binary.BigEndian.Uint64(value); conf.Version < floor {
-		return 0, 0, fmt.Errorf("%w: the files of %s need version %d, and Config.Version is %d: start a newer binary", ErrOldVersion, conf.LocalID, floor, conf.Version)
+	if minimum = binary.BigEndian.Uint64(value); conf.Version < minimum {
+		return 0, 0, fmt.Errorf("%w: the files of %s need version %d, and Config.Version is %d: start a newer binary", ErrOldVersion, conf.LocalID, minimum, conf.Version)
 	}
-	return floor, binary.BigEndian.Uint64(value[8:]), nil
+	return minimum, binary.BigEndian.Uint64(value[8:]), nil
 }
 
 // load reads, at startup, the lowest version that this server may run and the version that its
 // cluster requires.
 func (v *versions) load(e *environment) error {
-	floor, required, err := readVersions(e.stable, e.conf())
+	minimum, required, err := readVersions(e.stable, e.conf())
 	if err != nil || e.conf().Version == 0 {
 		return err
 	}
-	v.floor.Store(floor)
+	v.minimum.Store(minimum)
 	v.required.Store(required)
 	_, refusal, err := keysOf(e.stable).OpenAdded(stablekeys.RequiredVersion, encodeVersions(0, 0))
 	if refusal != nil {
@@ -91,13 +91,13 @@ func (v *versions) load(e *environment) error {
 	return err
 }
 
-// raise raises the floor (the lowest version with which this server may start) and the required
+// raise raises the minimum (the lowest version with which this server may start) and the required
 // version, and queues a write of both. Neither argument may exceed this server's own version.
-func (v *versions) raise(w *writer, floor, required uint64) {
+func (v *versions) raise(w *writer, minimum, required uint64) {
 	required = max(required, v.required.Load())
-	floor = max(floor, required, v.floor.Load())
-	if floor > v.floor.Load() || required > v.required.Load() {
-		v.set(w, floor, required)
+	minimum = max(minimum, required, v.minimum.Load())
+	if minimum > v.minimum.Load() || required > v.required.Load() {
+		v.set(w, minimum, required)
 	}
 }
 
@@ -105,18 +105,18 @@ func (v *versions) raise(w *writer, floor, required uint64) {
 func (v *versions) drop(w *writer) {
 	v.satisfied.Store(0)
 	v.lacked.Store(0)
-	if v.floor.Load() > 0 {
+	if v.minimum.Load() > 0 {
 		v.set(w, 0, 0)
 	}
 }
 
-func (v *versions) set(w *writer, floor, required uint64) {
-	v.floor.Store(floor)
+func (v *versions) set(w *writer, minimum, required uint64) {
+	v.minimum.Store(minimum)
 	v.required.Store(required)
-	w.pending.version = &StableValue{Key: stablekeys.RequiredVersion, Bytes: encodeVersions(floor, required)}
+	w.pending.version = &StableValue{Key: stablekeys.RequiredVersion, Bytes: encodeVersions(minimum, required)}
 }
 
-// hear stores two versions from a leader's request: the proposed floor and the required version
+// hear stores two versions from a leader's request: the proposed minimum and the required version
 // (R42). It returns an error if this server is too old to receive entries.
 func (v *versions) hear(s *shared, w *writer, proposed, required uint64) error {
 	if required > v.supported {
@@ -170,7 +170,7 @@ func (r *Raft) RequireVersion(ctx context.Context, version uint64) error {
 		return withoutEffect(errTooOld(r.localID, r.versions.supported, version))
 	}
 	if _, err := r.callLeader(ctx, ForwardVersion, version); err != nil {
-		if version <= r.versions.floor.Load() {
+		if version <= r.versions.minimum.Load() {
 			return withEffect(err)
 		}
 		return err
@@ -235,8 +235,8 @@ func (c *versionCall) respond(err error) { c.result <- err }
 // versionGate holds a leader's calls of RequireVersion, which run one at a time.
 type versionGate struct{ calls []*versionCall }
 
-// proposed returns the version that the members must now store as their floor (step 2 of R42), or 0
-// if there is none.
+// proposed returns the version that the members must now store as their minimum (step 2 of R42), or
+// 0 if there is none.
 func (g *versionGate) proposed() uint64 {
 	if len(g.calls) == 0 || !g.calls[0].isStoring {
 		return 0
@@ -276,7 +276,7 @@ func (c *versionCall) advance(l *leadership) (isOver bool) {
 	}
 	isComplete, err := c.poll(l)
 	switch {
-	case err != nil && c.version > v.floor.Load():
+	case err != nil && c.version > v.minimum.Load():
 		c.respond(withoutEffect(err))
 		return true
 	case err != nil:
@@ -348,20 +348,20 @@ var unannounced announcedVersion
 // a server that is too old or does not answer. If the transport lacks WithForwarding, the leader
 // cannot ask. An old server is then added, but gets no entries.
 func (s *shared) checkJoinerVersion(ctx context.Context, id ServerID, address ServerAddress) (shown uint64, err error) {
-	floor, st := s.versions.floor.Load(), s.status()
+	minimum, st := s.versions.minimum.Load(), s.status()
 	if s.forwarder == nil {
 		return math.MaxUint64, nil
 	}
-	if _, isMember := st.latest.config.find(id); floor == 0 || isMember || st.state != Leader {
+	if _, isMember := st.latest.config.find(id); minimum == 0 || isMember || st.state != Leader {
 		return 0, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*s.config.Load().answerTime())
 	defer cancel()
 	switch joiner, err := askStatus(ctx, s.trans, s.localID, id, address); {
 	case err != nil:
-		return 0, notAdded(id, fmt.Errorf("%w (%d), or has not reported its version: %v", ErrOldVersion, floor, err))
-	case joiner.Version < floor:
-		return 0, notAdded(id, errTooOld(id, joiner.Version, floor))
+		return 0, notAdded(id, fmt.Errorf("%w (%d), or has not reported its version: %v", ErrOldVersion, minimum, err))
+	case joiner.Version < minimum:
+		return 0, notAdded(id, errTooOld(id, joiner.Version, minimum))
 	default:
 		return joiner.Version, nil
 	}
@@ -370,8 +370,8 @@ func (s *shared) checkJoinerVersion(ctx context.Context, id ServerID, address Se
 // checkStillJoins returns an error if the cluster began to require a higher version while a call to
 // add the server was waiting. The argument shown is the result of checkJoinerVersion.
 func (v *versions) checkStillJoins(id ServerID, shown uint64, latest Configuration) error {
-	if _, isMember := latest.find(id); isMember || shown >= v.floor.Load() {
+	if _, isMember := latest.find(id); isMember || shown >= v.minimum.Load() {
 		return nil
 	}
-	return notAdded(id, fmt.Errorf("%w (%d), or the required version was raised while this call was waiting: repeat the call", ErrOldVersion, v.floor.Load()))
+	return notAdded(id, fmt.Errorf("%w (%d), or the required version was raised while this call was waiting: repeat the call", ErrOldVersion, v.minimum.Load()))
 }

@@ -13,16 +13,16 @@ import (
 	"sync/atomic"
 )
 
-// tagPrefix begins the Extensions of the log entry at which the servers compare their states. A
+// noncePrefix begins the Extensions of the log entry at which the servers compare their states. A
 // random salt follows.
-const tagPrefix = "raft-compare/1:"
+const noncePrefix = "raft-compare/1:"
 
-// NewTag returns a random tag that identifies a new comparison of state machines. It goes into a
-// log entry's Extensions.
-func NewTag() []byte { return []byte(tagPrefix + rand.Text()) }
+// NewNonce returns a random nonce that identifies a new comparison of state machines. It goes into
+// a log entry's Extensions.
+func NewNonce() []byte { return []byte(noncePrefix + rand.Text()) }
 
-// IsTag reports whether the Extensions of a no-op entry ask for a comparison.
-func IsTag(extensions []byte) bool { return bytes.HasPrefix(extensions, []byte(tagPrefix)) }
+// IsNonce reports whether the Extensions of a no-op entry ask for a comparison.
+func IsNonce(extensions []byte) bool { return bytes.HasPrefix(extensions, []byte(noncePrefix)) }
 
 // Sum computes the digest of a captured state.
 type Sum = func(context.Context) ([]byte, error)
@@ -34,8 +34,8 @@ type Digester struct {
 	Capture func() (scheme string, sum Sum)
 	Go      func(func()) // starts a goroutine
 
-	// Turn is a lock (capacity 1) that lets one Digester of a host compute at a time; may be nil.
-	Turn chan struct{}
+	// Lock has the capacity 1, and lets one Digester of a host compute at a time; may be nil.
+	Lock chan struct{}
 
 	HasChanged atomic.Bool // a command has been applied since the last capture
 
@@ -57,7 +57,7 @@ type Digester struct {
 
 // job is the computation of one digest.
 type job struct {
-	tag    string
+	nonce  string
 	cancel context.CancelFunc
 	done   chan struct{} // closed when answer is set
 	answer Answer
@@ -66,7 +66,7 @@ type job struct {
 // Begin cancels the previous computation, captures the FSM's state, and starts to compute the
 // digest of that state. Begin captures nothing if two earlier computations are still running, which
 // happens when one ignores its context.
-func (d *Digester) Begin(tag []byte) {
+func (d *Digester) Begin(nonce []byte) {
 	d.Discard()
 	if d.running.Load() > 1 {
 		return
@@ -74,7 +74,7 @@ func (d *Digester) Begin(tag []byte) {
 	scheme, sum := d.Capture()
 	d.HasChanged.Store(false)
 	ctx, cancel := context.WithCancel(context.Background())
-	before, j := d.last, &job{tag: string(tag), cancel: cancel, done: make(chan struct{})}
+	before, j := d.last, &job{nonce: string(nonce), cancel: cancel, done: make(chan struct{})}
 	d.mu.Lock()
 	if d.last, d.latest = j, j; d.closed {
 		cancel()
@@ -87,20 +87,20 @@ func (d *Digester) Begin(tag []byte) {
 		if before != nil {
 			<-before.done
 		}
-		j.answer = d.compute(ctx, j.tag, scheme, sum)
+		j.answer = d.compute(ctx, j.nonce, scheme, sum)
 	})
 }
 
 // compute calls sum once no other Raft group on this host is computing a digest. If ctx is
 // cancelled, compute calls sum without waiting, so that sum can release the captured state.
-func (d *Digester) compute(ctx context.Context, tag, scheme string, sum Sum) Answer {
+func (d *Digester) compute(ctx context.Context, nonce, scheme string, sum Sum) Answer {
 	if sum == nil {
 		return Answer{Missing: "Digest has returned no function"}
 	}
-	if d.Turn != nil {
+	if d.Lock != nil {
 		select {
-		case d.Turn <- struct{}{}:
-			defer func() { <-d.Turn }()
+		case d.Lock <- struct{}{}:
+			defer func() { <-d.Lock }()
 		case <-ctx.Done():
 		}
 	}
@@ -112,7 +112,7 @@ func (d *Digester) compute(ctx context.Context, tag, scheme string, sum Sum) Ans
 		return Answer{Missing: fmt.Sprintf("computing the digest has failed: %v", err)}
 	}
 	// Hash the digest, because the FSM's digest may reveal the state and have any length.
-	salted := sha256.Sum256(append([]byte(tag), digest...))
+	salted := sha256.Sum256(append([]byte(nonce), digest...))
 	return Answer{Scheme: scheme, Sum: salted[:]}
 }
 
@@ -151,13 +151,13 @@ func (d *Digester) Close() {
 	d.Discard()
 }
 
-// Answer returns this server's digest for the comparison that tag identifies. The state machine
+// Answer returns this server's digest for the comparison that nonce identifies. The state machine
 // must have reached the comparison's log entry. Answer waits for the computation until ctx is done.
-func (d *Digester) Answer(ctx context.Context, tag []byte) Answer {
+func (d *Digester) Answer(ctx context.Context, nonce []byte) Answer {
 	d.mu.Lock()
 	j := d.latest
 	d.mu.Unlock()
-	if j == nil || j.tag != string(tag) {
+	if j == nil || j.nonce != string(nonce) {
 		return Answer{Missing: "the server has no digest for that entry: a restart, a snapshot or an election came between, or an earlier digest hangs"}
 	}
 	select {
@@ -168,15 +168,15 @@ func (d *Digester) Answer(ctx context.Context, tag []byte) Answer {
 	}
 }
 
-// Judged records that the comparison identified by tag has a verdict. It reports whether the latest
-// digest belongs to that comparison.
-func (d *Digester) Judged(tag []byte) bool {
+// Judged records that the comparison identified by nonce has a verdict. It reports whether the
+// latest digest belongs to that comparison.
+func (d *Digester) Judged(nonce []byte) bool {
 	if d == nil {
 		return false
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	isLatest := d.latest != nil && d.latest.tag == string(tag)
+	isLatest := d.latest != nil && d.latest.nonce == string(nonce)
 	if isLatest {
 		d.latest.cancel() // nobody will ask for a digest that is still being computed
 		d.isUnjudged.Store(false)

@@ -16,8 +16,8 @@ type blockingSums struct {
 	release                   chan struct{}
 }
 
-func (s *blockingSums) digester(turn chan struct{}) *Digester {
-	return &Digester{Turn: turn, Go: func(f func()) { go f() }, Capture: func() (string, Sum) {
+func (s *blockingSums) digester(lock chan struct{}) *Digester {
+	return &Digester{Lock: lock, Go: func(f func()) { go f() }, Capture: func() (string, Sum) {
 		s.captured.Add(1)
 		return "", func(context.Context) ([]byte, error) {
 			s.called.Add(1)
@@ -34,7 +34,7 @@ func TestDigestsDoNotPileUpBehindOneThatHangs(t *testing.T) {
 		sums := &blockingSums{release: make(chan struct{})}
 		d := sums.digester(nil)
 		for range 10 {
-			d.Begin(NewTag())
+			d.Begin(NewNonce())
 		}
 		if synctest.Wait(); sums.captured.Load() != 2 || sums.running.Load() != 1 {
 			t.Errorf("%d states are captured, and %d sums run", sums.captured.Load(), sums.running.Load())
@@ -48,19 +48,19 @@ func TestDigestsDoNotPileUpBehindOneThatHangs(t *testing.T) {
 
 func TestDigestersOfAHostTakeTurns(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
-		sums, turn, tag := &blockingSums{release: make(chan struct{})}, make(chan struct{}, 1), NewTag()
-		a, b := sums.digester(turn), sums.digester(turn)
-		a.Begin(tag)
-		b.Begin(tag)
+		sums, lock, nonce := &blockingSums{release: make(chan struct{})}, make(chan struct{}, 1), NewNonce()
+		a, b := sums.digester(lock), sums.digester(lock)
+		a.Begin(nonce)
+		b.Begin(nonce)
 		if synctest.Wait(); sums.running.Load() != 1 {
 			t.Errorf("%d sums run", sums.running.Load())
 		}
 		close(sums.release)
-		if x, y := a.Answer(t.Context(), tag), b.Answer(t.Context(), tag); len(x.Sum) == 0 || string(x.Sum) != string(y.Sum) {
+		if x, y := a.Answer(t.Context(), nonce), b.Answer(t.Context(), nonce); len(x.Sum) == 0 || string(x.Sum) != string(y.Sum) {
 			t.Errorf("equal states give %+v and %+v", x, y)
 		}
-		if a.Judged(NewTag()) || !a.IsUnjudged() || !a.Judged(tag) || a.IsUnjudged() {
-			t.Error("Judged must return true only for the tag of the latest digest")
+		if a.Judged(NewNonce()) || !a.IsUnjudged() || !a.Judged(nonce) || a.IsUnjudged() {
+			t.Error("Judged must return true only for the nonce of the latest digest")
 		}
 	})
 }

@@ -70,7 +70,7 @@ type spaceFreeingFile struct {
 }
 
 func (f spaceFreeingFile) Write(p []byte) (n int, err error) {
-	for !f.store.staysAboveFloor(len(p)) {
+	for !f.store.leavesHeadroom(len(p)) {
 		if !f.store.lockAndFreeSpace(len(p)) {
 			return 0, ErrTooLarge
 		}
@@ -86,15 +86,15 @@ func (f spaceFreeingFile) Write(p []byte) (n int, err error) {
 
 var ErrTooLarge = errors.New("the snapshot does not fit on the disk beside the log: free some space")
 
-// staysAboveFloor reports whether the disk would still have the free space that the log needs
-// (s.Floor) after a write of n bytes.
-func (s *Store) staysAboveFloor(n int) bool {
-	floor := s.Floor.Load()
-	if floor == 0 {
+// leavesHeadroom reports whether the disk would still have the free space that the log needs
+// (s.Headroom) after a write of n bytes.
+func (s *Store) leavesHeadroom(n int) bool {
+	headroom := s.Headroom.Load()
+	if headroom == 0 {
 		return true
 	}
 	space := s.Watch.Measure()
-	return space.Total == 0 || space.Free-int64(n) >= floor
+	return space.Total == 0 || space.Free-int64(n) >= headroom
 }
 
 // SizeOf returns the size of a snapshot's state, or 0 if its metadata cannot be read.

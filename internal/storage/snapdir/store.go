@@ -76,8 +76,8 @@ type Store struct {
 	Buffer int   // buffer size of each sink's stateWriter
 	Flush  int64 // bytes that a stateWriter writes between syncs
 
-	Watch vfs.SpaceWatch // zero unless the disk space is watched (R35)
-	Floor atomic.Int64   // free bytes that writes must leave on a watched disk
+	Watch    vfs.SpaceWatch // zero unless the disk space is watched (R35)
+	Headroom atomic.Int64   // free bytes that writes must leave on a watched disk
 
 	mu        sync.Mutex
 	leftovers []string        // paths of .tmp directories to be removed

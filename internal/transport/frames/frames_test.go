@@ -35,9 +35,9 @@ func TestQueue(t *testing.T) {
 	}
 }
 
-// A frame holds at most twice its message, whatever was sent before. A host's memory budget counts
-// only the messages.
-func TestFrameIsNoLargerThanItsMessage(t *testing.T) {
+// Above the smallest size class, a frame holds at most twice its message, whatever was sent before.
+// A host's memory budget counts only the messages.
+func TestFrameGrowsWithItsMessage(t *testing.T) {
 	for _, size := range []int{1 << 20, 200, 3 << 20, 64<<10 + 1, 1 << 21, 256, 257} {
 		message := bytes.Repeat([]byte{byte(size)}, size)
 		f := Encode(func(w *bufio.Writer) { _, _ = w.Write(message) })

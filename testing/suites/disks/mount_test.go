@@ -11,12 +11,13 @@ import (
 
 const loopControl = "/dev/loop-control"
 
+// maxFUSERequest is the size in bytes of the largest request that FUSE does not split.
+const maxFUSERequest = 1 << 20
+
 // maxRequest limits the size of disk requests so that FUSE never splits one, even if each sector is
 // in a different memory page. FUSE splits a request that touches more pages than fit into
 // maxFUSERequest. If only a later part of a split write failed, the loop device would report the
 // short write as a success, which no real disk does.
-const maxFUSERequest = 1 << 20
-
 var maxRequest = maxFUSERequest / os.Getpagesize() * sector
 
 // mount mounts, at dir, the file system that is stored in file. It uses a new loop device, which
