@@ -107,7 +107,8 @@ func (s tableSnapshot) Persist(sink raft.SnapshotSink) error {
 	}).Persist(sink)
 }
 
-func (s tableSnapshot) Release() { _ = s.Rollback() } // Rolling back a read-only transaction loses no data, so the error is ignored.
+// Rolling back a read-only transaction loses no data, so the error is ignored.
+func (s tableSnapshot) Release() { _ = s.Rollback() }
 
 // RestoreAt replaces the table in one transaction.
 func (t *table) RestoreAt(snapshot io.ReadCloser, index, term uint64) error {

@@ -54,25 +54,35 @@ func (m *message) isAnswer() bool { return m.resp != nil || m.err != nil }
 // nodeTable holds all states that one server has reached, and the steps from each state.
 type nodeTable struct {
 	states  []*nodeState
-	numbers map[string]int32        // the number of each state, keyed by the state's hash
-	live    map[int32]*exploredNode // nodes kept in memory, by state number, so that their histories need not be replayed
+	numbers map[string]int32 // the number of each state, keyed by the state's hash
+
+	// live holds the nodes kept in memory, by state number, so that their histories need not be
+	// replayed.
+	live map[int32]*exploredNode
 }
 
 // nodeState is one state of a node. It records the last move of a shortest history that reaches
 // this state.
 type nodeState struct {
-	parent              int32
-	via                 move
-	summary             int32
-	isWriting, isAsking bool // whether a disk write is in flight, and whether a pre-vote request is unanswered
-	steps               map[move]*nodeStep
+	parent  int32
+	via     move
+	summary int32
+
+	// isWriting and isAsking say whether a disk write is in flight, and whether a pre-vote request
+	// is unanswered.
+	isWriting, isAsking bool
+
+	steps map[move]*nodeStep
 }
 
 // nodeStep is the cached result of one move on one node.
 type nodeStep struct {
-	to, committed int32 // the number of the resulting state, and the value of exploredNode.committed
-	sent          []int32
-	breach        error
+	// to is the number of the resulting state, and committed is the value of
+	// exploredNode.committed.
+	to, committed int32
+
+	sent   []int32
+	breach error
 }
 
 // step returns the result of a move on a node in the given state, from the cache if possible.

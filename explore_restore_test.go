@@ -40,7 +40,9 @@ type restoreHistory struct {
 	step      int    // The fault strikes after this many steps of the restore.
 	fault     string // a key of restoreFaults
 	absent    int    // the server that is down afterwards
-	crashAt   int    // A server that undoes the restore crashes this many steps into the undoing; 0 means no crash.
+
+	// A server that undoes the restore crashes this many steps into the undoing; 0 means no crash.
+	crashAt int
 }
 
 var restoreFaults = map[string]func(s *sim){

@@ -17,8 +17,12 @@ import (
 
 // bounds limit the cluster and the histories that a search explores.
 type bounds struct {
-	nodes   int
-	spares  int    // number of servers, at the end of the list, that start empty and outside the configuration
+	nodes int
+
+	// spares is the number of servers, at the end of the list, that start empty and outside the
+	// configuration.
+	spares int
+
 	terms   uint64 // the highest term in which an election may happen; a cluster begins in term 1
 	writes  int    // number of client writes
 	crashes int    // number of crashes, each followed by a restart
@@ -154,11 +158,19 @@ type explorer struct {
 	audited    int
 
 	// These fields hold the graph of the cluster's states.
-	seed    maphash.Seed
-	numbers map[uint64]int32 // state numbers by hash; with 100 million states, the chance of a hash collision is 1 in 3000
+	seed maphash.Seed
+
+	// numbers holds the state numbers by hash; with 100 million states, the chance of a hash
+	// collision is 1 in 3000.
+	numbers map[uint64]int32
+
 	parents []int32
-	graph   []int32 // one record per state: the state's flags, encoded as a negative number, followed by its successors' numbers
-	depth   int
+
+	// graph has one record per state: the state's flags, encoded as a negative number, followed by
+	// its successors' numbers.
+	graph []int32
+
+	depth int
 
 	// judged holds the combinations of node states whose safety has already been checked.
 	judged map[[4]int32]bool
@@ -404,7 +416,9 @@ func (c *checker) learn(id entryID, term uint64) {
 const (
 	hasLeader   = 1 << iota
 	hasAnswered // All clients have their answers.
-	isLast      // A server has reached the highest term, so the bounds may allow no further election.
+
+	// A server has reached the highest term, so the bounds may allow no further election.
+	isLast
 )
 
 func (x *explorer) flags(s []int32) int32 {

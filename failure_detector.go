@@ -60,9 +60,13 @@ type failureDetector struct {
 	// the count.
 	unanswered int
 
-	isLeaderGone        bool      // the leader is confirmed dead or deposed
-	hasDrawbacks        bool      // this node would make a poor leader, and lets others campaign first
-	supportsOthersUntil time.Time // until this time, this node supports any candidate with an equal log
+	isLeaderGone bool // the leader is confirmed dead or deposed
+
+	// hasDrawbacks is true if this node would make a poor leader, and lets others campaign first.
+	hasDrawbacks bool
+
+	// Until supportsOthersUntil, this node supports any candidate with an equal log.
+	supportsOthersUntil time.Time
 
 	// loyal is the set of hashicorp/raft voters that still follow the old leader. They are not
 	// asked again, because until their own election timers fire they reject every request and log a

@@ -353,8 +353,12 @@ func TestTransferJoinsTheLeadersOwn(t *testing.T) {
 // continuously.
 type disks struct {
 	*world
-	still map[ServerID]func() time.Duration // for each server, a function that returns how long its disk's current stall will last
-	led   ServerID
+
+	// still has, for each server, a function that returns how long its disk's current stall will
+	// last.
+	still map[ServerID]func() time.Duration
+
+	led ServerID
 }
 
 func newDisks(t *testing.T, size int) *disks {

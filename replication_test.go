@@ -605,10 +605,13 @@ func (o silentReplicators) openReplicator(ln *replicator) {
 // because of a slow disk. If the new connections die too, the leader backs off.
 func TestEntriesLeaveADeadConnection(t *testing.T) {
 	for _, tt := range []struct {
-		name  string
-		size  int
-		disk  time.Duration // duration of a write on the followers' disks
-		dead  int           // number of new connections that also die; -1 means that no connection dies
+		name string
+		size int
+		disk time.Duration // duration of a write on the followers' disks
+
+		// dead is the number of new connections that also die; -1 means that no connection dies.
+		dead int
+
 		after time.Duration
 		most  time.Duration // the longest acceptable time until the entry is committed
 		opens int           // the maximum number of new connections to both followers together

@@ -120,10 +120,13 @@ type stage struct {
 	log     strings.Builder
 	options map[string]string
 	slow    map[link]time.Duration
-	kept    map[string][]func() // messages that are held until the script command "pass" delivers them
-	beats   bool
-	calls   []call
-	joins   map[string]*joinCall
+
+	// kept holds the messages that are held until the script command "pass" delivers them.
+	kept map[string][]func()
+
+	beats bool
+	calls []call
+	joins map[string]*joinCall
 }
 
 // call is a client's call whose result the script has not shown yet.

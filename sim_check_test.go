@@ -20,7 +20,9 @@ type checker struct {
 	books     map[ServerID]*book
 	commands  map[string]uint64 // the index at which each command was committed
 	voters    []ServerID        // the voters at the time of the latest commit
-	refused   map[string]bool   // commands whose callers got an error that says the command had no effect
+
+	// refused holds the commands whose callers got an error that says the command had no effect.
+	refused map[string]bool
 
 	// restoreNames is the name of each client's restore, keyed by the restored state.
 	restoreNames map[string]string
@@ -183,8 +185,12 @@ type view struct {
 	commit  uint64
 	applied uint64
 	sum     uint64 // the FSM's state, a hash of its commands
-	holds   uint64 // index of the FSM's last command; may exceed the field applied if the FSM's state has survived a crash
-	start   uint64 // first index of the leader's term; 0 if the server is not the leader
+
+	// holds is the index of the FSM's last command; may exceed the field applied if the FSM's state
+	// has survived a crash.
+	holds uint64
+
+	start uint64 // first index of the leader's term; 0 if the server is not the leader
 
 	// forgetful is set for a server that installs every snapshot it receives, even if it loses
 	// entries by doing so. Committed entries must still remain on a majority of disks.
@@ -196,8 +202,10 @@ type view struct {
 	// back to the snapshot that the log is based on.
 	refused bool
 
-	isTentative bool   // The server's snapshot may come from a Restore call that is not committed yet.
-	shown       uint64 // the highest index for which WaitApplied returns without waiting
+	// The server's snapshot may come from a Restore call that is not committed yet.
+	isTentative bool
+
+	shown uint64 // the highest index for which WaitApplied returns without waiting
 }
 
 // view returns the state of a node in the form that the checker examines.

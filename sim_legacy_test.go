@@ -48,8 +48,11 @@ type legacyPeer struct {
 	handled   entryID // the last entry that its FSM goroutine has seen
 	contact   time.Time
 	asked     bool // A TimeoutNow request has told the server to campaign.
-	round     int  // Every role change and campaign raises this number, which cancels earlier timers.
-	lead      *legacyLead
+
+	// Every role change and campaign raises this number, which cancels earlier timers.
+	round int
+
+	lead *legacyLead
 
 	looked  func(*legacyPeer) // called after each step
 	patient func() bool       // reports whether the server must not campaign yet
@@ -612,10 +615,13 @@ type legacyFollower struct {
 	match    uint64
 	contact  time.Time
 	failures int
-	session  int // Every new pipeline raises this number, so that answers to earlier ones are ignored.
-	piped    bool
-	busy     bool
-	dead     bool
+
+	// Every new pipeline raises this number, so that answers to earlier ones are ignored.
+	session int
+
+	piped bool
+	busy  bool
+	dead  bool
 }
 
 func (p *legacyPeer) beginLeading() {

@@ -193,10 +193,18 @@ type simServer struct {
 
 	yieldedIn  uint64
 	switchover *switchover
-	isAccosted bool // The server has received a forged request that claimed to come from the leader and contradicted the server's log.
+
+	// The server has received a forged request that claimed to come from the leader and
+	// contradicted the server's log.
+	isAccosted bool
+
 	leaderGone bool
-	left       int       // number of servers to which this leader has offered the leadership because its own disk stalls
-	yielded    time.Time // earliest time of the server's next transfer due to AvoidLeadership
+
+	// left is the number of servers to which this leader has offered the leadership because its own
+	// disk stalls.
+	left int
+
+	yielded time.Time // earliest time of the server's next transfer due to AvoidLeadership
 }
 
 // simCall is a client's call that has not completed yet.

@@ -26,7 +26,9 @@ type unrestored struct {
 	// failedLine.
 	snapshots []string
 
-	marks forkMarks // what the node knows about a forked history (R39); kept here so that it is written atomically with base
+	// marks holds the facts about a forked history (R39); kept here so that it is written
+	// atomically with base.
+	marks forkMarks
 }
 
 // storedSnapshots is the main loop's knowledge of the snapshots in the store.

@@ -45,7 +45,10 @@ type event string
 type historyKind struct {
 	play   func(t *testing.T, seed uint64, set historySettings) outcome
 	events []event
-	cost   int // run time relative to the cheapest kind; the number of histories to run is divided by cost
+
+	// cost is the run time relative to the cheapest kind. The number of histories to run is divided
+	// by it.
+	cost int
 }
 
 var historyKinds = map[string]historyKind{

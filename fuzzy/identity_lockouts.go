@@ -29,11 +29,13 @@ const leadersPatience = 10 * electionTimeout
 type lockOuts struct {
 	*history
 
-	mu        sync.Mutex
-	drives    map[raft.ServerID]*drive // each server's disk at its last request
-	heard     map[contact]time.Time    // when each follower last acknowledged each leader
-	seen      map[clusterid.ID]bool    // the cluster IDs that requests have carried
-	abandoned map[clusterid.ID]bool    // replaced cluster IDs; a server that still has such an ID may be refused
+	mu     sync.Mutex
+	drives map[raft.ServerID]*drive // each server's disk at its last request
+	heard  map[contact]time.Time    // when each follower last acknowledged each leader
+	seen   map[clusterid.ID]bool    // the cluster IDs that requests have carried
+
+	// abandoned holds the replaced cluster IDs; a server that still has such an ID may be refused.
+	abandoned map[clusterid.ID]bool
 
 	// wasMixed is true if a server has run an older version, or its transport has dropped the field
 	// Cluster.

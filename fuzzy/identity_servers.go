@@ -54,7 +54,9 @@ type place struct {
 
 // version is the software that a server runs.
 type version struct {
-	isOld bool // acts like a version without cluster IDs: the StableStore refuses the cluster ID's key
+	// If isOld is true, the server acts like a version without cluster IDs: the StableStore refuses
+	// the cluster ID's key.
+	isOld bool
 
 	// dropsRequests is true if the transport drops the field Cluster from the requests that the
 	// server sends or receives.
@@ -77,7 +79,10 @@ type server struct {
 
 // drive is a simulated disk of one server. The data on it belongs to one cluster (its lineage).
 type drive struct {
-	name    string // also an address on the rafttest.Network, which leads only to the server that uses this disk
+	// name is also an address on the rafttest.Network, which leads only to the server that uses
+	// this disk.
+	name string
+
 	lineage *lineage
 	disk    *rafttest.Disk
 	store   *raft.InmemStore // the durable content

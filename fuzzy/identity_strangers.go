@@ -33,8 +33,12 @@ var strangerEvents = append([]event{
 type strangers struct {
 	*site
 	lineages []*lineage
-	swapID   raft.ServerID // only servers with this ID swap disks; if any server could, a cluster might not find its members
-	swapped  []*server     // the two servers that are in each other's place, if any
+
+	// Only servers with the ID swapID swap disks. If any server could, a cluster might not find its
+	// members.
+	swapID raft.ServerID
+
+	swapped []*server // the two servers that are in each other's place, if any
 }
 
 func playStrangers(h *history) {

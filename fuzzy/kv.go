@@ -54,7 +54,8 @@ func (f *kv) Snapshot() (raft.FSMSnapshot, error) {
 	return kvSnapshot(maps.Clone(f.values)), nil
 }
 
-var digestSeed = maphash.MakeSeed() // one hash seed serves all servers, because they run in one process
+// One hash seed serves all servers, because they run in one process.
+var digestSeed = maphash.MakeSeed()
 
 // Digest implements [raft.ComparableFSM].
 func (f *kv) Digest() (string, func(context.Context) ([]byte, error)) {

@@ -44,9 +44,11 @@ type image struct {
 // followed by a comma. A command appends one word, and the response is the new state. Each start of
 // a server gets a new ledger.
 type ledger struct {
-	file    raft.StableStore // stores the state on the server's disk, and shares that disk's latency and crashes
-	reached func(event)      // called at each step of a restore
-	turn    chan struct{}    // a lock for changes; waiting for a sync.Mutex would stop virtual time
+	// file stores the state on the server's disk, and shares that disk's latency and crashes.
+	file raft.StableStore
+
+	reached func(event)   // called at each step of a restore
+	turn    chan struct{} // a lock for changes; waiting for a sync.Mutex would stop virtual time
 
 	now, saved  atomic.Pointer[image]
 	refusesNext atomic.Bool // the next restore fails, although its snapshot is good

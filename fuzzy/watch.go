@@ -41,9 +41,13 @@ type fact struct {
 	id
 	kind   raft.LogType
 	data   []byte
-	prev   *fact  // the previous entry; nil for the first entry or if unknown
-	config *fact  // the latest configuration entry at or before this entry; nil if unknown
-	held   uint64 // one bit for each server that has the entry on disk, or had it when its disk was wiped
+	prev   *fact // the previous entry; nil for the first entry or if unknown
+	config *fact // the latest configuration entry at or before this entry; nil if unknown
+
+	// held has one bit for each server that has the entry on disk, or had it when its disk was
+	// wiped.
+	held uint64
+
 	voters []raft.Server
 }
 

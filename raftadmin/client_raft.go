@@ -15,7 +15,11 @@ import (
 // raftClient reaches a cluster through the Raft ports of its servers.
 type raftClient struct {
 	network *raft.NetworkTransport // makes only outgoing connections
-	trans   raft.Transport         // carries the requests: the selected group's transport if -group is set, otherwise the same as network
+
+	// trans carries the requests: the selected group's transport if -group is set, otherwise the
+	// same as network.
+	trans raft.Transport
+
 	opts    *options
 	servers []raft.ServerAddress
 	latest  Report // the latest result of report

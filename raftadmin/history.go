@@ -13,8 +13,10 @@ import (
 // help the operator to see when a problem began. The history goes back to the server's start, but
 // at most one hour.
 type history struct {
-	Curves     []curve
-	Since, Age string // when the charts' time axis starts: Since is the time of day, and Age is how long ago that was
+	Curves []curve
+
+	// The charts' time axis starts at the time of day Since, and Age is how long ago that was.
+	Since, Age string
 
 	// Changes holds the latest changes of leader, newest first; empty if there were none.
 	Changes []leaderChange

@@ -20,11 +20,17 @@ import (
 // hostsRecovery is the plan for recovering all groups that are found in the surviving hosts'
 // directories.
 type hostsRecovery struct {
-	chosen   map[string]*recovery // for each group, the replica that will become the group's only member
-	skipped  int                  // the number of groups that need no recovery
-	failures map[string]error     // for each group that can't be recovered, the reason
-	outdated map[string][]string  // for each group, the directories whose replica will be obsolete after the recovery
-	notes    []string
+	// chosen has, for each group, the replica that will become the group's only member.
+	chosen map[string]*recovery
+
+	skipped  int              // the number of groups that need no recovery
+	failures map[string]error // for each group that can't be recovered, the reason
+
+	// outdated has, for each group, the directories whose replica will be obsolete after the
+	// recovery.
+	outdated map[string][]string
+
+	notes []string
 }
 
 // recoverHosts runs raftctl recover without -group on the directories of hosts.

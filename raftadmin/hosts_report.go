@@ -22,13 +22,16 @@ import (
 // hostsReport describes all hosts and their groups. raftctl status prints it, and a HostHandler
 // serves it at the route "hosts".
 type hostsReport struct {
-	Health  Health         `json:"health"`
-	Summary string         `json:"summary"`
-	Hosts   []hostVerdict  `json:"hosts"`
-	Groups  []groupVerdict `json:"groups"`  // sorted by compareNatural, because hostsReport.group uses binary search
-	AtRisk  int            `json:"at_risk"` // the number of groups that one more failure would stop
-	Advice  []string       `json:"advice"`
-	At      time.Time      `json:"at"`
+	Health  Health        `json:"health"`
+	Summary string        `json:"summary"`
+	Hosts   []hostVerdict `json:"hosts"`
+
+	// Groups is sorted by compareNatural, because hostsReport.group uses binary search.
+	Groups []groupVerdict `json:"groups"`
+
+	AtRisk int       `json:"at_risk"` // the number of groups that one more failure would stop
+	Advice []string  `json:"advice"`
+	At     time.Time `json:"at"`
 }
 
 // hostVerdict describes one host.

@@ -30,7 +30,9 @@ type hostSite struct {
 	authorize func(*http.Request) error
 	hasTLS    bool
 	tune      func(group string, conf *raft.Config)
-	wrap      func(id, group string, mock *rafttest.MockFSM) raft.FSM // wraps the state machine of each replica; may be nil
+
+	// wrap wraps the state machine of each replica; may be nil.
+	wrap func(id, group string, mock *rafttest.MockFSM) raft.FSM
 
 	hosts sync.Map // from an ID to its running *raftgroups.Host
 	fsms  sync.Map // from an ID and a group to the *rafttest.MockFSM

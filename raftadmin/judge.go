@@ -19,7 +19,9 @@ import (
 type answer struct {
 	address raft.ServerAddress // the address that was asked
 	status  *raft.Status       // nil if the request failed
-	err     error              // matches errors.ErrUnsupported if the server runs but can't report its status
+
+	// err matches errors.ErrUnsupported if the server runs but can't report its status.
+	err error
 
 	// isNamed is true if the operator gave this address, as opposed to raftctl finding it in a
 	// configuration.

@@ -29,11 +29,14 @@ func TestJudgeCertificates(t *testing.T) {
 		Reason: x509.Expired, Detail: "current time 2026-01-02T04:04:05+01:00 is after 2026-01-01T00:00:00Z",
 	})
 	for _, tt := range []struct {
-		name          string
-		cluster       cluster
-		health        Health
-		restart       string
-		want, refusal string // substrings expected in the report and in the output of raftctl status -restart n3
+		name    string
+		cluster cluster
+		health  Health
+		restart string
+
+		// want and refusal are the substrings expected in the report and in the output of raftctl
+		// status -restart n3.
+		want, refusal string
 	}{
 		{"soon", healthy(3).change(1, soon), Well, "n1 n2 n3", "Renew the certificate of n1: SOON.", ""},
 		{"own", healthy(3).change(3, expired), Degraded, "", "a restarted server could not reconnect.", "n3 could not reconnect: EXPIRED"},

@@ -238,9 +238,12 @@ const (
 // groupFaults summarizes the faults in a host's groups that are not included in raftgroups.Status.
 type groupFaults struct {
 	hasStoreError bool
-	disputedIndex uint64             // the highest DisputedIndex of any group
-	fsm           map[string]float64 // for each metric in fsmMetrics, the highest value among the groups
-	conditions    foundConditions
+	disputedIndex uint64 // the highest DisputedIndex of any group
+
+	// fsm has, for each metric in fsmMetrics, the highest value among the groups.
+	fsm map[string]float64
+
+	conditions foundConditions
 }
 
 func faultsOf(host *raftgroups.Host) (f groupFaults) {

@@ -21,8 +21,11 @@ func TestCheckOneHistory(t *testing.T) {
 	overwritten.ConfigurationIndex, compacted.SnapshotIndex = 30, 40
 	for _, tt := range []struct {
 		about string
-		a, b  raft.RecoveryPlan // two servers' directories, of which a has the more recent last entry
-		want  string
+
+		// a and b are two servers' directories, of which a has the more recent last entry.
+		a, b raft.RecoveryPlan
+
+		want string
 	}{
 		{"one cluster", plan(ours, 9, all...), plan(ours, 5, all...), ""},
 		{"one without the ID", plan(ours, 9, all...), plan(0, 5, all...), ""},

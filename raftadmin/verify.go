@@ -24,13 +24,16 @@ type inspection struct {
 	// parts, if any.
 	isOpen bool
 
-	id      raft.ServerID // the server's ID; empty if the files don't record it
-	term    uint64
-	vote    string // address of the candidate that the server voted for in term, if any
-	plan    raft.RecoveryPlan
-	first   uint64               // first index of the log
-	last    uint64               // last index of the log, 0 if the log is empty
-	checked uint64               // last index that was read; less than last if too many entries are missing
+	id    raft.ServerID // the server's ID; empty if the files don't record it
+	term  uint64
+	vote  string // address of the candidate that the server voted for in term, if any
+	plan  raft.RecoveryPlan
+	first uint64 // first index of the log
+	last  uint64 // last index of the log, 0 if the log is empty
+
+	// checked is the last index that was read; less than last if too many entries are missing.
+	checked uint64
+
 	terms   [2]uint64            // terms of the first and the last entry
 	written time.Time            // when the leader appended the last entry
 	whole   []*raft.SnapshotMeta // the intact snapshots, newest first

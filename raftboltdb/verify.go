@@ -53,8 +53,11 @@ const (
 	leafPage     = 2
 	freelistPage = 0x10
 
-	bucketHead  = 16 // size of a bucket value's header, which holds the root page's number, or 0 for an inline bucket
-	isBucket    = 1  // element flag: the value is a bucket
+	// bucketHead is the size of a bucket value's header, which holds the root page's number, or 0
+	// for an inline bucket.
+	bucketHead = 16
+
+	isBucket    = 1 // element flag: the value is a bucket
 	noFreelist  = math.MaxUint64
 	metaSize    = 64 // the last 8 bytes are the checksum
 	metaMagic   = 0xED0CDAED

@@ -22,10 +22,16 @@ type opening struct {
 type joinMode uint64
 
 const (
-	mayFound   joinMode = iota // the group was opened by Open with a list of hosts
-	onlyJoins                  // the group was opened by Join
-	asksToJoin                 // the group was opened by Join, and the leader has not added the host yet
-	asBefore                   // Open was called without hosts, so the stored mode applies; this value is never stored
+	mayFound  joinMode = iota // the group was opened by Open with a list of hosts
+	onlyJoins                 // the group was opened by Join
+
+	// asksToJoin means that the group was opened by Join, and the leader has not added the host
+	// yet.
+	asksToJoin
+
+	// asBefore means that Open was called without hosts, so the stored mode applies; this value is
+	// never stored.
+	asBefore
 )
 
 // These StableStore keys hold the stored arguments of Open or Join. The addresses are separated by

@@ -48,7 +48,10 @@ type tenant struct {
 	isBusy atomic.Bool // the node is still taking its snapshot or compacting its log
 
 	// Only the goroutine of spaceKeeper.run uses these fields.
-	sized, pruned *string // sized is the last base whose size was read; pruned is the last base whose older snapshots were deleted
+
+	// sized is the last base whose size was read; pruned is the last base whose older snapshots
+	// were deleted.
+	sized, pruned *string
 
 	// expected is the expected size of the next snapshot: the size of the base snapshot plus an
 	// eighth.

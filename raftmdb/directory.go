@@ -46,8 +46,14 @@ var osFiles = vfs.OS{FilePerm: fileMode, DirPerm: dirMode}
 type directory struct {
 	path string
 	dir  *os.File
-	lock *os.File // must be closed after the environment, because closing any descriptor of lock.mdb drops all of this process's locks on that file
-	file vfs.File // data.mdb, opened before the first write so that its Sync reports every writeback error
+
+	// lock must be closed after the environment, because closing any descriptor of lock.mdb drops
+	// all of this process's locks on that file.
+	lock *os.File
+
+	// file is data.mdb, opened before the first write so that its Sync reports every writeback
+	// error.
+	file vfs.File
 }
 
 // openDirectory locks the directory of an LMDB environment. It creates the directory and the

@@ -40,8 +40,10 @@ type Result struct {
 	// an empty result.
 	Value []byte
 
-	Repeated bool  // the command had been applied before
-	Refusal  error // ErrForgotten or ErrBadTicket if this entry was not applied and there is no Value
+	Repeated bool // the command had been applied before
+
+	// Refusal is ErrForgotten or ErrBadTicket if this entry was not applied and there is no Value.
+	Refusal error
 }
 
 // Do calls apply if the ticket is new, and records its result. For a used ticket Do returns the
@@ -103,9 +105,12 @@ func SetLimit(s Store, limit uint64) error {
 // head describes the queue of used tickets that a Store still remembers. They are numbered in the
 // order of their use.
 type head struct {
-	first, next uint64 // the sequence numbers of the oldest ticket kept and of the next ticket to be recorded
-	limit       uint64
-	horizon     uint64 // the highest log index in any ticket that has been forgotten
+	// first and next are the sequence numbers of the oldest ticket kept and of the next ticket to
+	// be recorded.
+	first, next uint64
+
+	limit   uint64
+	horizon uint64 // the highest log index in any ticket that has been forgotten
 }
 
 const (

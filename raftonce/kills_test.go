@@ -54,15 +54,21 @@ type world struct {
 	t         *testing.T
 	mayForget bool
 	kills     int
-	dirs      map[raft.ServerID]string // each server's database directory; empty for counters in memory
-	starting  []raft.ServerID          // the servers that are waiting for a new FSM, in start order
+
+	// dirs has each server's database directory; empty for counters in memory.
+	dirs map[raft.ServerID]string
+
+	starting []raft.ServerID // the servers that are waiting for a new FSM, in start order
 
 	killed                    sync.Map // the set of killed *raft.Raft
 	calls, unknown, snapshots atomic.Int64
 
-	mu                 sync.Mutex
-	effects            map[raftonce.Ticket]effect
-	repeats, forgotten int // how often an already applied ticket was answered as repeated or as forgotten
+	mu      sync.Mutex
+	effects map[raftonce.Ticket]effect
+
+	// repeats and forgotten count how often an already applied ticket was answered as repeated or
+	// as forgotten.
+	repeats, forgotten int
 }
 
 // effect records which log entry applied a ticket's command, and the command's result.

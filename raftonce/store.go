@@ -25,7 +25,9 @@ type Map map[string][]byte
 
 // Clone returns a copy for FSM.Snapshot, which may be encoded while Apply goes on with the
 // original.
-func (m Map) Clone() Map { return maps.Clone(m) } // a shallow copy is enough: values are never modified in place
+
+// Clone returns a shallow copy, which is enough because values are never modified in place.
+func (m Map) Clone() Map { return maps.Clone(m) }
 
 // Get returns a copy of the key's value, or nil.
 func (m Map) Get(key []byte) ([]byte, error) { return bytes.Clone(m[string(key)]), nil }

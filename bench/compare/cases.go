@@ -10,8 +10,11 @@ import (
 // A testCase is one workload together with the entrants that run it. An entrant is a library with a
 // choice of store and transport.
 type testCase struct {
-	table    string // Cases with the same table are printed together.
-	column   string // The column names the case within its table, and is empty if the table has one case.
+	table string // Cases with the same table are printed together.
+
+	// The column names the case within its table, and is empty if the table has one case.
+	column string
+
 	load     workload
 	entrants []entrant
 }

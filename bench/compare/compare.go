@@ -19,8 +19,11 @@ type comparison struct {
 	time    time.Duration // Each run measures for this long.
 	dir     string        // The clusters keep their files below this directory.
 	results *results
-	of      string    // The table of ratios compares the program or entrant of this name with all others.
-	log     io.Writer // The log gets a line after each run.
+
+	// The table of ratios compares the program or entrant of this name with all others.
+	of string
+
+	log io.Writer // The log gets a line after each run.
 }
 
 // report runs the comparison and prints the tables, even if the comparison is interrupted.

@@ -25,12 +25,14 @@ import (
 // options holds the parsed command line.
 type options struct {
 	selection
-	list         bool
-	tables, of   string
-	runs         int
-	time         time.Duration
-	dir, out     string
-	checkoutDirs map[string]string // This maps the name of a peer to the absolute directory of its checkout.
+	list       bool
+	tables, of string
+	runs       int
+	time       time.Duration
+	dir, out   string
+
+	// This maps the name of a peer to the absolute directory of its checkout.
+	checkoutDirs map[string]string
 }
 
 func main() {

@@ -11,8 +11,10 @@ import (
 
 // A table is printed as Markdown. Its first row holds the headings.
 type table struct {
-	labels int // This many columns at the left hold text. The others hold numbers, and are aligned right.
-	rows   [][]string
+	// This many columns at the left hold text. The others hold numbers, and are aligned right.
+	labels int
+
+	rows [][]string
 }
 
 func (t *table) add(cells ...string) { t.rows = append(t.rows, cells) }

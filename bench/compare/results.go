@@ -16,14 +16,16 @@ import (
 
 // A record is the outcome of one run of a peer. Each record is one line in the file of results.
 type record struct {
-	Round       int          `json:"round"`
-	Peer        string       `json:"peer"`
-	Args        string       `json:"args"`
-	Build       string       `json:"build,omitempty"` // This is a hash of the peer's executable.
-	At          time.Time    `json:"at"`
-	Metrics     load.Metrics `json:"metrics,omitempty"`
-	Failure     string       `json:"failure,omitempty"`
-	Unsupported bool         `json:"unsupported,omitempty"` // The peer does not support the arguments.
+	Round   int          `json:"round"`
+	Peer    string       `json:"peer"`
+	Args    string       `json:"args"`
+	Build   string       `json:"build,omitempty"` // This is a hash of the peer's executable.
+	At      time.Time    `json:"at"`
+	Metrics load.Metrics `json:"metrics,omitempty"`
+	Failure string       `json:"failure,omitempty"`
+
+	// The peer does not support the arguments.
+	Unsupported bool `json:"unsupported,omitempty"`
 }
 
 // A setting describes the conditions that all runs in a results file share. It is stored as the

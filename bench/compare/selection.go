@@ -11,7 +11,10 @@ import (
 // A selection holds the flags that choose cases and entrants.
 type selection struct {
 	run, skip string // These are the regular expressions given by -run and -skip.
-	peers     string // This is a comma-separated list of programs or entrants. An empty list selects all entrants.
+
+	// This is a comma-separated list of programs or entrants. An empty list selects all entrants.
+	peers string
+
 	short     bool
 	checkouts []string // These are the names of the peers that are built from other checkouts.
 }

@@ -14,8 +14,11 @@ import (
 // status is the response of GET /status. It reports only what this node knows; no other node is
 // asked.
 type status struct {
-	ID     raft.ServerID `json:"id"`
-	State  string        `json:"state"` // Leader, Follower, Candidate, Non-voter, Removed or Stopped
+	ID raft.ServerID `json:"id"`
+
+	// State is Leader, Follower, Candidate, Non-voter, Removed or Stopped.
+	State string `json:"state"`
+
 	Term   uint64        `json:"term"`
 	Leader raft.ServerID `json:"leader,omitempty"`
 	olderStatus

@@ -45,7 +45,9 @@ type command struct {
 const maxKey = 4096
 
 var (
-	errBadCommand = errors.New("undecodable command") // no version of this program can decode the command
+	// errBadCommand means that no version of this program can decode the command.
+	errBadCommand = errors.New("undecodable command")
+
 	errNewCommand = errors.New("a newer version of this program has written the command: upgrade this node")
 )
 

@@ -48,9 +48,11 @@ var olderLevels = map[string]slog.Level{"trace": slog.LevelDebug - 4, "off": slo
 
 // olderStatus holds the fields of GET /status that remain from the first version.
 type olderStatus struct {
-	RaftAddr   raft.ServerAddress `json:"raft_addr"`
-	HTTPAddr   string             `json:"http_addr"`
-	LeaderHTTP string             `json:"leader_http"` // empty until the leader has announced its HTTP address
+	RaftAddr raft.ServerAddress `json:"raft_addr"`
+	HTTPAddr string             `json:"http_addr"`
+
+	// LeaderHTTP is empty until the leader has announced its HTTP address.
+	LeaderHTTP string `json:"leader_http"`
 }
 
 // otherNodes returns the HTTP transport for requests to other nodes.

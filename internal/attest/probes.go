@@ -24,8 +24,10 @@ const (
 
 // Probes holds the latest handshake with each peer. A nil *Probes finds nothing.
 type Probes struct {
-	Shake  func(id, addr string) error // tries a new connection, and returns only errors about certificates
-	Spawn  func(func()) bool           // starts a goroutine, unless the transport is closed
+	// Shake tries a new connection, and returns only errors about certificates.
+	Shake func(id, addr string) error
+
+	Spawn  func(func()) bool // starts a goroutine, unless the transport is closed
 	Logger hclog.Logger
 
 	mu      sync.Mutex

@@ -47,9 +47,12 @@ type Checker[ID, C any] interface {
 // goroutine, because reading the files may hang. To use a Watch, set the exported fields and then
 // call Read.
 type Watch struct {
-	Config    func() (*tls.Config, error)
-	Files     Files
-	Skipped   func() []string                  // describes the certificates that Config has left out; may be nil
+	Config func() (*tls.Config, error)
+	Files  Files
+
+	// Skipped describes the certificates that Config has left out; may be nil.
+	Skipped func() []string
+
 	ServerIDs func(*x509.Certificate) []string // nil if certificates need not name their servers
 	Logger    hclog.Logger
 	Spawn     func(func()) bool // starts a goroutine, unless the transport is closed

@@ -11,7 +11,9 @@ import (
 type groupPipeline struct {
 	group    *Group
 	id, addr string
-	mayBlock atomic.Bool // true after sending a call whose Owner.Publish may block (see Call.IsPrompt)
+
+	// mayBlock is true after sending a call whose Owner.Publish may block (see Call.IsPrompt).
+	mayBlock atomic.Bool
 
 	mu      sync.Mutex
 	changed sync.Cond // signaled when a call is done, or the pipeline has ended

@@ -98,7 +98,9 @@ func (b *build) run(ctx context.Context, s stage, mutant string) (caughtBy strin
 
 var (
 	failedTest = regexp.MustCompile(`(?m)^\s*--- FAIL: (\S+)`)
-	testName   = regexp.MustCompile(`^(Test|Fuzz|Example)`) // matches a failure summary that is the name of a test
+
+	// testName matches a failure summary that is the name of a test.
+	testName = regexp.MustCompile(`^(Test|Fuzz|Example)`)
 )
 
 // verdict summarizes the output of failed tests: it returns the name of the innermost failed

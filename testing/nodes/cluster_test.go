@@ -43,19 +43,25 @@ type cluster struct {
 // node is a server. Its disk and snapshots outlive the Raft that runs on them.
 type node struct {
 	*raft.Raft
-	c      *cluster
-	id     raft.ServerID
-	addr   raft.ServerAddress
-	conf   *raft.Config
-	disk   *disk
-	logs   raft.LogStore // the disk, or a wrapper that options.prepare has put around the disk
-	snaps  raft.SnapshotStore
-	fsm    *journal
-	user   func(*journal) raft.FSM                 // wraps the journal as the FSM; nil for no wrapper
-	wire   func(raft.Transport) raft.Transport     // wraps the transport; nil for no wrapper
-	stable func(raft.StableStore) raft.StableStore // wraps the disk as a StableStore; nil for no wrapper
-	up     bool
-	isOld  bool // the server behaves like a version without cluster IDs
+	c     *cluster
+	id    raft.ServerID
+	addr  raft.ServerAddress
+	conf  *raft.Config
+	disk  *disk
+	logs  raft.LogStore // the disk, or a wrapper that options.prepare has put around the disk
+	snaps raft.SnapshotStore
+	fsm   *journal
+
+	// user wraps the journal as the FSM; nil for no wrapper.
+	user func(*journal) raft.FSM
+
+	wire func(raft.Transport) raft.Transport // wraps the transport; nil for no wrapper
+
+	// stable wraps the disk as a StableStore; nil for no wrapper.
+	stable func(raft.StableStore) raft.StableStore
+
+	up    bool
+	isOld bool // the server behaves like a version without cluster IDs
 }
 
 // bubble runs a test on a bootstrapped cluster in virtual time, and then shuts all nodes down.

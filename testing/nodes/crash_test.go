@@ -37,8 +37,10 @@ type watched struct {
 	bolt *raftboltdb.BoltStore
 	fs   *crashtest.Disk
 	fsm  *journal
-	disk *diskJournal               // the durable FSM; nil if the FSM is in memory
-	left func(op, path string) bool // injects a fault: if it returns true, the snapshot store's file operation is skipped
+	disk *diskJournal // the durable FSM; nil if the FSM is in memory
+
+	// left injects a fault: if it returns true, the snapshot store's file operation is skipped.
+	left func(op, path string) bool
 
 	mu      sync.Mutex
 	rng     *rand.Rand

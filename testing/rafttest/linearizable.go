@@ -202,7 +202,10 @@ func newest(ops []*Operation, index func(*Operation) uint64) func(call uint64) (
 type readPoint struct {
 	op     *Operation
 	lo, hi uint64
-	tried  bool // readAt has examined this read, and has raised lo to the state that earlier reads saw
+
+	// tried is true if readAt has examined this read, and has raised lo to the state that earlier
+	// reads saw.
+	tried bool
 }
 
 // readPoints returns a range of log indexes for each read. The read may have seen the state after

@@ -40,7 +40,10 @@ type Network struct {
 
 // fabric holds the servers, faults and counters of a Network. Merged Networks share one.
 type fabric struct {
-	mu          sync.Mutex // guards all fields of fabric, and the fields of endpoint that are marked as guarded by the network's lock
+	// mu guards all fields of fabric, and the fields of endpoint that are marked as guarded by the
+	// network's lock.
+	mu sync.Mutex
+
 	rng         *rand.Rand
 	latency     span
 	loss        float64

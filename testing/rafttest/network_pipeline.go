@@ -19,7 +19,9 @@ type pipeline struct {
 	endpoint *endpoint
 	to       raft.ServerAddress
 
-	there, home *stream // the streams for requests and for responses, respectively; guarded by the network's lock
+	// there and home are the streams for requests and for responses, respectively; guarded by the
+	// network's lock.
+	there, home *stream
 
 	// slots is a semaphore: each request holds a slot until its future is sent on p.finished.
 	slots chan struct{}

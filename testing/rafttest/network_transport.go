@@ -37,7 +37,11 @@ type endpoint struct {
 	closing  sync.Once
 
 	// Guarded by the lock of the network.
-	backlog   []raft.RPC     // incoming requests that wait for space in the Consumer channel; pump moves them there
+
+	// backlog holds the incoming requests that wait for space in the Consumer channel; pump moves
+	// them there.
+	backlog []raft.RPC
+
 	heartbeat func(raft.RPC) // handles heartbeats; may be nil
 	forwarded func(raft.RPC) // handles forwarded requests; may be nil
 
@@ -288,7 +292,9 @@ type roundTrip struct {
 
 	there, home *stream
 	answer      chan raft.RPCResponse // buffered; the receiving server puts its response here
-	back        chan raft.RPCResponse // buffered; gets the response once it has traveled back to the sender
+
+	// back is buffered, and gets the response once it has traveled back to the sender.
+	back chan raft.RPCResponse
 }
 
 func newRoundTrip(e *endpoint, to raft.ServerAddress, args any, there, home *stream) *roundTrip {

@@ -38,12 +38,16 @@ const (
 	// FaultLostConnections means that a server's connections close; it can reconnect at once.
 	FaultLostConnections Fault = "lost connections"
 
-	FaultSlowDisk    Fault = "slow disk"
-	FaultHungDisk    Fault = "hung disk"
-	FaultHungDisks   Fault = "hung disks"   // all disks hang, as with shared storage
-	FaultFullDisk    Fault = "full disk"    // writes fail with ENOSPC for a while
-	FaultBrokenDisk  Fault = "broken disk"  // writes fail with EIO: the server stops, and is restarted
-	FaultBrokenState Fault = "broken state" // writes to the stable store fail: the server stops, and is restarted
+	FaultSlowDisk  Fault = "slow disk"
+	FaultHungDisk  Fault = "hung disk"
+	FaultHungDisks Fault = "hung disks" // all disks hang, as with shared storage
+	FaultFullDisk  Fault = "full disk"  // writes fail with ENOSPC for a while
+
+	// FaultBrokenDisk makes writes fail with EIO: the server stops, and is restarted.
+	FaultBrokenDisk Fault = "broken disk"
+
+	// FaultBrokenState makes writes to the stable store fail: the server stops, and is restarted.
+	FaultBrokenState Fault = "broken state"
 
 	// FaultCrash means that a server crashes and restarts; a write in progress may be torn or lost.
 	FaultCrash Fault = "crash"

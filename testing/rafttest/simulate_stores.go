@@ -6,7 +6,10 @@ import "github.com/hashicorp/raft"
 type countingLogs struct {
 	raft.LogStore
 	truncated func()
-	ranges    raft.LogStore // what ReadsLogsOf returns: the outermost wrapper, or nil if the underlying store has no ReadLogs
+
+	// ranges is the result of ReadsLogsOf: the outermost wrapper, or nil if the underlying store
+	// has no ReadLogs.
+	ranges raft.LogStore
 }
 
 // countTruncations wraps a log store so that every deletion of a log suffix calls truncated. The

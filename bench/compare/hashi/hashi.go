@@ -59,8 +59,10 @@ func (n spec) openTCP(s raft.Server, logger hclog.Logger) (raft.Transport, func(
 
 // A ReadMethod is a way for the leader to confirm that it may answer a read.
 type ReadMethod struct {
-	Configure func(*raft.Config) // Configure changes the configuration of every node. It may be nil.
-	Read      func(*raft.Raft) error
+	// Configure changes the configuration of every node. It may be nil.
+	Configure func(*raft.Config)
+
+	Read func(*raft.Raft) error
 }
 
 // Main is the main function of the benchmark program for the given library. See [load.Main].

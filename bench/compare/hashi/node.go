@@ -24,8 +24,14 @@ type spec struct {
 	Transport string
 	Flush     time.Duration // Each flush is delayed by this long.
 	Memory    int
-	Listen    string        // The node listens here, which differs from Server.Address if it has a relay.
-	State     int           // A snapshot has this many bytes more than the machine's state. If State is 0, the node can take none.
+
+	// The node listens here, which differs from Server.Address if it has a relay.
+	Listen string
+
+	// A snapshot has this many bytes more than the machine's state. If State is 0, the node can
+	// take none.
+	State int
+
 	Snapshots time.Duration // The node takes a snapshot at this interval, unless it is 0.
 }
 

@@ -17,9 +17,13 @@ type histogram struct {
 }
 
 const (
-	precision = 7  // A duration's bucket depends on its highest set bit and on this many following bits.
-	longest   = 40 // Durations that need more than this many bits (over 18 minutes) share the last bucket.
-	buckets   = (longest - precision + 1) << precision
+	// A duration's bucket depends on its highest set bit and on this many following bits.
+	precision = 7
+
+	// Durations that need more than this many bits (over 18 minutes) share the last bucket.
+	longest = 40
+
+	buckets = (longest - precision + 1) << precision
 )
 
 func (h *histogram) record(d time.Duration) {

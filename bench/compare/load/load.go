@@ -56,8 +56,11 @@ func (r Report) WithProcess() (Report, error) {
 
 // Options describe the load and its duration.
 type Options struct {
-	Clients int           // This many clients call at the same time.
-	Rate    int           // If Rate is not 0, this many clients arrive each second instead, and each calls once.
+	Clients int // This many clients call at the same time.
+
+	// If Rate is not 0, this many clients arrive each second instead, and each calls once.
+	Rate int
+
 	Writers int           // In Read, this many additional goroutines write.
 	Size    int           // A command has this many bytes, at least 8.
 	Time    time.Duration // The measurement takes this long. A warm-up of Time/5 precedes it.

@@ -17,8 +17,11 @@ type fake struct {
 	machines []*Machine
 	flushes  uint64
 	fail     error
-	skip     func(node int, n uint64) bool // If skip returns true, the node does not apply command n.
-	n        uint64
+
+	// If skip returns true, the node does not apply command n.
+	skip func(node int, n uint64) bool
+
+	n uint64
 }
 
 func newFake(nodes int) *fake {

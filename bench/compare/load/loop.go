@@ -17,9 +17,11 @@ type loop struct {
 	op      func(client int) error // The clients call this function.
 	beside  func(client int) error // The writers call this function.
 
-	phase      atomic.Int32
-	failed     chan error // This channel gets the first error of any client.
-	ops, extra histogram  // These hold the measured latencies of the clients (ops) and of the writers (extra).
+	phase  atomic.Int32
+	failed chan error // This channel gets the first error of any client.
+
+	// These hold the measured latencies of the clients (ops) and of the writers (extra).
+	ops, extra histogram
 }
 
 // A loop goes through these phases in order.

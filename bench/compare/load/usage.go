@@ -18,8 +18,12 @@ type Usage struct {
 	Allocs  uint64        // This many objects were allocated.
 	Bytes   uint64        // This many bytes were allocated.
 	Flushes uint64        // The stores in the processes have flushed this often.
-	RSS     uint64        // This is the peak resident memory in bytes, or 0 on a system without /proc.
-	Data    uint64        // This is the current resident memory that is not backed by files, or 0 without /proc.
+
+	// This is the peak resident memory in bytes, or 0 on a system without /proc.
+	RSS uint64
+
+	// This is the current resident memory that is not backed by files, or 0 without /proc.
+	Data uint64
 }
 
 // Self returns the usage of this process, except for the flushes, which the stores count. It

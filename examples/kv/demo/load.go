@@ -14,9 +14,12 @@ const progressInterval = 2 * time.Second
 
 // load records the writes that the cluster has acknowledged so far.
 type load struct {
-	sums  [][sha256.Size]byte // the hash of each acknowledged item's content
-	acked []atomic.Bool       // whether each item is acknowledged; set after the item's entry in sums
-	keys  atomic.Int64        // the number of acknowledged keys
+	sums [][sha256.Size]byte // the hash of each acknowledged item's content
+
+	// acked says whether each item is acknowledged; set after the item's entry in sums.
+	acked []atomic.Bool
+
+	keys  atomic.Int64 // the number of acknowledged keys
 	bytes atomic.Int64
 
 	half    int64

@@ -21,7 +21,10 @@ const (
 	maxStored = 1<<16 - 1 // the maximum size of one uncompressed deflate block
 	blockSize = 4 * maxStored
 
-	memberHeader  = len(memberMark) + 8 + 2 // memberMark, 8 bytes of the gzip extra field, and the header's checksum
+	// memberHeader is the size of memberMark, 8 bytes of the gzip extra field, and the header's
+	// checksum.
+	memberHeader = len(memberMark) + 8 + 2
+
 	memberTrailer = 8
 	storedHeader  = 5
 	maxMember     = 2 * blockSize

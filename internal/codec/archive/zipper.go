@@ -29,7 +29,10 @@ type zipper struct {
 	packing  []*block // the blocks that are being compressed, in the order of the file
 	isStored bool     // further blocks stay uncompressed
 
-	held  *spool // buffers the output until its length is announced; nil after that, or if the writer is not an Announcer
+	// held buffers the output until its length is announced; nil after that, or if the writer is
+	// not an Announcer.
+	held *spool
+
 	began time.Time
 }
 

@@ -20,7 +20,9 @@ const Unusable = "the certificate can't be used"
 // File is the content of a PEM file.
 type File struct {
 	Certificates []*x509.Certificate
-	Skipped      []string // for each certificate that can't be used: the file, the line and the reason
+
+	// Skipped has the file, the line and the reason for each certificate that can't be used.
+	Skipped []string
 
 	path   string
 	text   []byte

@@ -35,11 +35,15 @@ type letter struct {
 type Outcome uint8
 
 const (
-	Queued  Outcome = iota // another goroutine will take the event
-	Yours                  // the event is queued in an idle box: the sender must call Take until it returns nil, or Leave
-	Taken                  // a goroutine has taken the event
-	Refused                // the box is closed, and the event will never be taken
-	Expired                // the sender has withdrawn the event
+	Queued Outcome = iota // another goroutine will take the event
+
+	// Yours means that the event is queued in an idle box: the sender must call Take until it
+	// returns nil, or Leave.
+	Yours
+
+	Taken   // a goroutine has taken the event
+	Refused // the box is closed, and the event will never be taken
+	Expired // the sender has withdrawn the event
 )
 
 // Put queues an event, and returns Queued, Yours or Refused. It never waits.

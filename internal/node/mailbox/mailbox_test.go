@@ -34,7 +34,10 @@ func TestNoEventIsLost(t *testing.T) {
 	var (
 		b       Box
 		running sync.WaitGroup
-		next    [senders]int // next has no lock, so the race detector reports any two goroutines that process events at once.
+
+		// next has no lock, so the race detector reports any two goroutines that process events at
+		// once.
+		next [senders]int
 	)
 	serve := func() {
 		for range 3 {

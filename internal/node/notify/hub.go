@@ -33,8 +33,12 @@ type Hub[T any] struct {
 
 // Listener describes how one observer receives observations.
 type Listener[T any] struct {
-	Channel       chan<- T        // if the channel is nil, only Filter sees the observations
-	Blocking      bool            // if the channel is full, observations wait in a queue instead of being dropped
+	Channel chan<- T // if the channel is nil, only Filter sees the observations
+
+	// If Blocking is true and the channel is full, observations wait in a queue instead of being
+	// dropped.
+	Blocking bool
+
 	Filter        func(o *T) bool // selects the observations to send; nil accepts all
 	Sent, Dropped *atomic.Uint64  // counters of the sent and the dropped observations
 }

@@ -8,10 +8,13 @@ import (
 // Watch broadcasts a changing value to any number of channels, each of which holds only the newest
 // value. The zero Watch is ready to use. No method blocks while it holds mu.
 type Watch[T any] struct {
-	mu        sync.Mutex
-	newest    T
-	receivers map[chan T]func() bool // channels of capacity 1, each with the stop function of its AfterFunc
-	ended     bool
+	mu     sync.Mutex
+	newest T
+
+	// receivers holds channels of capacity 1, each with the stop function of its AfterFunc.
+	receivers map[chan T]func() bool
+
+	ended bool
 }
 
 // Subscribe returns a channel that receives the current value and each change. The channel is

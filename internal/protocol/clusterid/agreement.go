@@ -80,8 +80,11 @@ type Census struct {
 	// still expects its report.
 	IsWaiting bool
 
-	voters, reported, holding, unable int // counts of all voters, of those that have reported, of those that hold the leader's ID, and of those that cannot store an ID
-	isIncomplete                      bool
+	// These fields count all voters, those that have reported, those that hold the leader's ID, and
+	// those that cannot store an ID.
+	voters, reported, holding, unable int
+
+	isIncomplete bool
 }
 
 // CountLeader adds the leader to the census, if it is a voter. isStored says that the leader's

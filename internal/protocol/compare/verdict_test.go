@@ -17,7 +17,10 @@ func TestJudge(t *testing.T) {
 		answers string
 
 		voters string
-		want   string // three lists: the sets of members with equal digests, the missing members, and the diverged members
+
+		// want has three lists: the sets of members with equal digests, the missing members, and
+		// the diverged members.
+		want string
 	}{
 		{"all equal", "1x 1x 1x", "abc", "[[a b c]] [] []"},
 		{"one differs", "1y 1x 1x", "abc", "[[b c] [a]] [] [a]"},

@@ -25,10 +25,17 @@ type Introduction struct {
 // Step is the next action of a server that is not in a cluster yet: found one, join one, or wait.
 // Exactly one field is set.
 type Step struct {
-	Found bool     // bootstrap a cluster in which all listed servers are voters
-	Enter []uint64 // take part as a founder of the existing cluster; the values are the disk numbers of its founders
-	Ask   string   // request admission through the member at this address
-	Wait  string   // keep waiting; the text says for what, and is logged after the words "waits for"
+	Found bool // bootstrap a cluster in which all listed servers are voters
+
+	// Enter tells the server to take part as a founder of the existing cluster. The values are the
+	// disk numbers of its founders.
+	Enter []uint64
+
+	Ask string // request admission through the member at this address
+
+	// Wait tells the server to keep waiting. The text says for what, and is logged after the words
+	// "waits for".
+	Wait string
 }
 
 // NextStep decides whether a server without a log founds a cluster, joins one or waits. The

@@ -38,9 +38,13 @@ type Pace struct {
 	flush time.Duration // how long the last batch took on this node's disk
 	span  time.Duration // how long the last batch took to be committed
 
-	hold   time.Time // until when the next batch waits for the previous one to commit
-	gather time.Time // until when the next batch waits for clients to propose again; zero if it does not
-	want   int       // the queue length that ends the wait for clients early
+	hold time.Time // until when the next batch waits for the previous one to commit
+
+	// Until gather, the next batch waits for clients to propose again. It is zero if the batch does
+	// not wait.
+	gather time.Time
+
+	want int // the queue length that ends the wait for clients early
 
 	skip    int // how many batches skip the wait for clients; doubles after each futile wait
 	skipped int // how many batches have skipped the wait for clients since the last such wait

@@ -53,11 +53,16 @@ var (
 type Tracker struct {
 	active atomic.Int32 // the number of waiting commands plus the number of unanswered batches
 
-	mu                  sync.Mutex
-	waiting             map[uint64][]Command // the waiting commands, by log index
-	sweepAt             int                  // abandoned commands are removed when len(waiting) reaches this value
-	lastIndex, lastTerm uint64               // the last applied entry that the FSM runner has reported
-	closed              error                // not nil once the node has shut down
+	mu      sync.Mutex
+	waiting map[uint64][]Command // the waiting commands, by log index
+
+	// Abandoned commands are removed when len(waiting) reaches sweepAt.
+	sweepAt int
+
+	// lastIndex and lastTerm name the last applied entry that the FSM runner has reported.
+	lastIndex, lastTerm uint64
+
+	closed error // not nil once the node has shut down
 
 	// unanswered counts the forwarded batches that the leader has not answered yet. The leader's
 	// response uses a separate connection, and may arrive after the command has been applied here.

@@ -37,7 +37,9 @@ const (
 	// OwnMarkName is an empty marker file beside OwnName; it survives if that directory is lost.
 	OwnMarkName = "log.default"
 
-	ReserveSuffix = ".reserve" // suffix of the file that reserves disk space for a Bolt file or a snapshot directory
+	// ReserveSuffix is the suffix of the file that reserves disk space for a Bolt file or a
+	// snapshot directory.
+	ReserveSuffix = ".reserve"
 
 	lmdbDirName = "mdb"
 	walMarkName = "closed"

@@ -221,8 +221,10 @@ type mover struct {
 	record []byte
 	budget int64 // bytes that may still be added
 
-	givesUp bool     // if set, an unreadable entry is replaced by zeros, which count as a damaged entry
-	lost    []string // the group of each entry that could not be read
+	// If givesUp is true, an unreadable entry is replaced by zeros, which count as a damaged entry.
+	givesUp bool
+
+	lost []string // the group of each entry that could not be read
 }
 
 // move copies a group's live entries and stable values from the old segment into the new record,

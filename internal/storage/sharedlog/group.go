@@ -28,8 +28,11 @@ type group struct {
 	name string
 	salt uint64 // seeds the checksums of the group's entries
 
-	bounds       // the index range that readers see; first is not durable while the group is in Log.trimmed
-	runs   []run // where the entries are, sorted by index; changed only by durable operations
+	// bounds is the index range that readers see; first is not durable while the group is in
+	// Log.trimmed.
+	bounds
+
+	runs []run // where the entries are, sorted by index; changed only by durable operations
 
 	held int64 // the size of the entries in runs
 

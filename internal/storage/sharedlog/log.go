@@ -89,14 +89,18 @@ type Log struct {
 	isTight, mustReclaim, isRefusing atomic.Bool
 
 	// mu guards the fields below and all groups. It is never held during I/O.
-	mu         sync.Mutex
-	segments   []*segment // the log's files, oldest first; only the flusher changes the list
-	groups     map[string]*group
-	queue      []*request
-	trimmed    map[*group]bool // groups that have deleted a prefix of their log in memory, but not yet on disk
-	flushing   bool            // a goroutine is writing queued requests
-	idle       sync.Cond       // signaled when flushing becomes false
-	busySince  time.Time       // when the flusher last made progress
+	mu       sync.Mutex
+	segments []*segment // the log's files, oldest first; only the flusher changes the list
+	groups   map[string]*group
+	queue    []*request
+
+	// trimmed holds the groups that have deleted a prefix of their log in memory, but not yet on
+	// disk.
+	trimmed map[*group]bool
+
+	flushing   bool      // a goroutine is writing queued requests
+	idle       sync.Cond // signaled when flushing becomes false
+	busySince  time.Time // when the flusher last made progress
 	flushes    uint64
 	usualFlush time.Duration
 	broken     error

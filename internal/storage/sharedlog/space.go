@@ -17,7 +17,10 @@ import (
 // any, so it has a separate file that elections cannot use up.
 type space struct {
 	votes, cleaning growingReserve
-	isFull          bool // set when a write finds the disk full; cleared when a batch succeeds with both reserves complete
+
+	// isFull is set when a write finds the disk full; cleared when a batch succeeds with both
+	// reserves complete.
+	isFull bool
 }
 
 // votesPerGroup is the disk space in bytes that is reserved for each group to hold an election on a

@@ -66,7 +66,8 @@ type stateWriter struct {
 	// it.
 	isPaced bool
 
-	stop stop // makes writes fail once the node shuts down, so that the snapshot cannot be completed
+	// stop makes writes fail once the node shuts down, so that the snapshot cannot be completed.
+	stop stop
 
 	buf    []byte // the buffer that is being filled
 	full   chan []byte

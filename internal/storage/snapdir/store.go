@@ -83,8 +83,12 @@ type Store struct {
 	leftovers []string        // paths of .tmp directories to be removed
 	suspects  map[string]bool // IDs of snapshots for which a read has failed
 	Reserve   *reserve.File   // nil if the store has no reserve
-	base      string          // ID of the snapshot that the log's entries follow; older snapshots may be deleted to free space
-	pruned    string          // the argument of the last call of RemoveOlderThan
+
+	// base is the ID of the snapshot that the log's entries follow; older snapshots may be deleted
+	// to free space.
+	base string
+
+	pruned string // the argument of the last call of RemoveOlderThan
 
 	// names guards the names in the snapshot directory. Listing the snapshots takes the read lock,
 	// and renaming a snapshot takes the write lock. Without the lock, a listing that overlaps with

@@ -25,7 +25,9 @@ var (
 	Admission       = []byte("Admission")          // the server's admission to its cluster (R31)
 	Cluster         = []byte("Cluster")            // the cluster ID (R38)
 	RequiredVersion = []byte("RequiredVersion")    // the version that the cluster requires (R42)
-	Diverged        = []byte("Diverged")           // records that the FSM's state differs from that of the other servers (R41)
+
+	// Diverged records that the FSM's state differs from that of the other servers (R41).
+	Diverged = []byte("Diverged")
 
 	added = [][]byte{LastVoteID, LeasePromise, Unrestored, Admission, Cluster, RequiredVersion, Diverged}
 )

@@ -20,8 +20,12 @@ const (
 
 // Parts of file names.
 const (
-	Suffix        = ".wal"    // ends the name of a segment
-	TmpSuffix     = ".tmp"    // marks a file that holds no log data; Open removes such a file unless its name begins with ReservePrefix
+	Suffix = ".wal" // ends the name of a segment
+
+	// TmpSuffix marks a file that holds no log data; Open removes such a file unless its name
+	// begins with ReservePrefix.
+	TmpSuffix = ".tmp"
+
 	ReservePrefix = "reserve" // begins the name of a file that reserves disk space
 )
 

@@ -19,7 +19,9 @@ const Lasting = 10 * time.Second
 // minute while it persists, and one on recovery. A flapping failure gets no more lines than that,
 // but is logged within seconds if it becomes persistent.
 type Log struct {
-	*history // nil until the first failure, to save memory: a host has hundreds of thousands of Logs, and most never see a failure
+	// history is nil until the first failure, to save memory: a host has hundreds of thousands of
+	// Logs, and most never see a failure.
+	*history
 }
 
 type history struct {

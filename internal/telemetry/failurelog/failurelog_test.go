@@ -12,9 +12,13 @@ import (
 func TestFailureLog(t *testing.T) {
 	const interval = 100 * time.Millisecond
 	for _, tt := range []struct {
-		name   string
-		failed func(at time.Duration) bool // whether the operation fails at a time; asked every 100 ms for four minutes
-		want   string
+		name string
+
+		// failed says whether the operation fails at a time. It is asked every 100 ms for four
+		// minutes.
+		failed func(at time.Duration) bool
+
+		want string
 	}{
 		{"never", func(time.Duration) bool { return false }, ""},
 		{"once", func(at time.Duration) bool { return at == 0 }, "0s failed []; 100ms over [lasted 100ms]"},

@@ -22,7 +22,10 @@ type Case struct {
 	NeedsStore bool // the cause lies in a service's own store, which a host does not have
 	NeedsHosts bool // the cause lies in a part that only a host has
 	IsBrief    bool // the server stops by itself if the condition lasts
-	IsAnytime  bool // Cause and Cure work in any state of the cluster, so random histories can use them
+
+	// IsAnytime is true if Cause and Cure work in any state of the cluster, so random histories can
+	// use them.
+	IsAnytime bool
 }
 
 // Lasting is how long a cause needs until the cluster knows of the condition.

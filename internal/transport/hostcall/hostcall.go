@@ -24,14 +24,20 @@ type Kind string
 
 const (
 	Describe Kind = "describe" // the state of the host and of its groups
-	Drain    Kind = "drain"    // transfer the leadership of all groups to other hosts, and avoid leading again
-	Undrain  Kind = "undrain"  // end a Drain
+
+	// Drain makes a host transfer the leadership of all groups to other hosts, and avoid leading
+	// again.
+	Drain Kind = "drain"
+
+	Undrain Kind = "undrain" // end a Drain
 )
 
 // Request is a request to a host.
 type Request struct {
-	Kind  Kind   `json:"kind"`
-	After []byte `json:"after,omitempty"` // describe only the groups whose names come after this one
+	Kind Kind `json:"kind"`
+
+	// After limits the description to the groups whose names come after it.
+	After []byte `json:"after,omitempty"`
 }
 
 // Page is a host's answer. Names of groups are bytes, because they need not be UTF-8.

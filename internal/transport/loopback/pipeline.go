@@ -26,8 +26,11 @@ type Pipeline[Req, Resp, F any] struct {
 	errClosed error
 	complete  func(F, Resp, error)
 
-	slots    chan struct{}         // semaphore that limits the number of unanswered requests
-	sent     chan pending[Resp, F] // requests that await their responses, in order; sending never blocks
+	slots chan struct{} // semaphore that limits the number of unanswered requests
+
+	// sent holds the requests that await their responses, in order; sending never blocks.
+	sent chan pending[Resp, F]
+
 	finished chan F
 
 	end transport.PipelineEnd

@@ -26,8 +26,10 @@ type Writer struct {
 	kept      []byte
 	err       error // the error of the first failed write
 
-	offered []byte           // the bytes that w.offer has yet to write
-	offer   func(fd uintptr) // writes w.offered to the socket; created once, to avoid allocating a closure per write
+	offered []byte // the bytes that w.offer has yet to write
+
+	// offer writes w.offered to the socket; created once, to avoid allocating a closure per write.
+	offer func(fd uintptr)
 }
 
 // NewWriter returns a Writer for conn. The argument blocking is the writer to use for writes that

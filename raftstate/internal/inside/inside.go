@@ -49,6 +49,8 @@ type FSM interface {
 
 // An Outcome is what the caller of a command can rely on.
 type Outcome struct {
-	Result     string   `json:",omitempty"` // The encoded result; empty unless a command has succeeded.
+	// Result is the encoded result. It is empty unless a command has succeeded.
+	Result string `json:",omitempty"`
+
 	Rejections []string `json:",omitempty"` // The names that the command's error matches.
 }

@@ -27,8 +27,11 @@ type simGroup struct {
 	isRestoring atomic.Bool
 
 	// Owned by the goroutine that injects faults.
-	members          []*machine
-	joining, leaving *machine // the hosts that a replica is moving to and from; each becomes nil once it has joined or left
+	members []*machine
+
+	// joining and leaving are the hosts that a replica is moving to and from; each becomes nil once
+	// it has joined or left.
+	joining, leaving *machine
 
 	// chosen is the hosts to which a caller has asked to transfer the leadership.
 	chosen map[*machine]bool

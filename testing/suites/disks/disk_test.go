@@ -32,7 +32,10 @@ type Disk struct {
 
 // A fault makes the reads or the writes in a range of the disk fail.
 type fault struct {
-	reads    bool // if true, reads fail; if false, writes fail, and so do flushes if the range is the whole disk
+	// If reads is true, reads fail. Otherwise writes fail, and so do flushes if the range is the
+	// whole disk.
+	reads bool
+
 	from, to int64
 	number   syscall.Errno
 	after    int // how many matching calls still succeed

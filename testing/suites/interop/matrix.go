@@ -131,9 +131,14 @@ type matrix struct {
 	// scenarios.
 	unguarded []string
 
-	short    bool // skips the scenarios that mix protocol versions, and the clusters that mix three libraries
-	parallel int  // how many clusters run at a time
-	options       // the options that all clusters share; every cluster writes its output to options.out
+	// short skips the scenarios that mix protocol versions, and the clusters that mix three
+	// libraries.
+	short bool
+
+	parallel int // how many clusters run at a time
+
+	// All clusters share the options, and write their output to options.out.
+	options
 }
 
 // run runs all clusters, even after one has failed, and prints the totals and the coverage

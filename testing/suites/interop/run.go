@@ -18,16 +18,23 @@ import (
 
 // options holds the settings of a run.
 type options struct {
-	peers     string        // the directory that has the main packages of the nodes
-	mix       []string      // the library of each server
-	others    []string      // further libraries that servers switch to during the run
-	story     story         // the fixed steps that run first
-	duration  time.Duration // after the fixed steps, random actions run until this much time has passed
-	byAddr    bool          // server IDs are addresses, and the protocol version is 2
-	cuttable  bool          // servers can be cut off from each other
-	everyHeir bool          // if a leader is lost during Restore, repeat the scenario with each library as the next leader
-	noPreVote []string      // libraries whose servers don't ask for pre-votes
-	ourFlags  []string      // further flags for the servers of this repository's library
+	peers  string   // the directory that has the main packages of the nodes
+	mix    []string // the library of each server
+	others []string // further libraries that servers switch to during the run
+	story  story    // the fixed steps that run first
+
+	// After the fixed steps, random actions run until duration has passed.
+	duration time.Duration
+
+	byAddr   bool // server IDs are addresses, and the protocol version is 2
+	cuttable bool // servers can be cut off from each other
+
+	// If everyHeir is true, a scenario that loses its leader during Restore is repeated with each
+	// library as the next leader.
+	everyHeir bool
+
+	noPreVote []string // libraries whose servers don't ask for pre-votes
+	ourFlags  []string // further flags for the servers of this repository's library
 	seed      uint64
 	clients   int
 	pace      time.Duration // the average pause between two commands of a client

@@ -13,9 +13,12 @@ import (
 
 // stats holds the counts for the summary, for one cluster or summed over several.
 type stats struct {
-	writes    map[control.Outcome]int
-	elected   map[string]int // leaders, by library
-	installs  map[string]int // installed snapshots, keyed by "LEADER'S LIBRARY -> FOLLOWER'S LIBRARY"
+	writes  map[control.Outcome]int
+	elected map[string]int // leaders, by library
+
+	// installs counts the installed snapshots, keyed by "LEADER'S LIBRARY -> FOLLOWER'S LIBRARY".
+	installs map[string]int
+
 	transfers map[string]int // acknowledged leadership transfers, by the old leader's library
 	members   map[string]int // acknowledged membership changes, by kind
 

@@ -23,7 +23,9 @@ func crowd(size int, talk func(*line, *rand.Rand)) func(*stranger, context.Conte
 // These are unfinished requests. Each has a valid beginning: a request type byte, a MessagePack map
 // header, and a field name.
 var (
-	halfRequest   = "\x00\x81\xa6Leader\xda\x03\xe8x"              // announces 1,000 bytes and sends one
+	// halfRequest announces 1,000 bytes and sends one.
+	halfRequest = "\x00\x81\xa6Leader\xda\x03\xe8x"
+
 	endlessString = "\x00\x81\xa6Leader\xdb\x7f\xff\xff\xff" + "x" // announces a string of 2 GiB
 
 	// manyEntries is a request whose last entry is missing.

@@ -23,9 +23,12 @@ func as(o op, what outcome) op {
 func TestCheckHistory(t *testing.T) {
 	const ok = ""
 	for _, tt := range []struct {
-		name                       string
-		history                    []op
-		linearizable, final, order string // text that each check's error must contain; empty for no error
+		name    string
+		history []op
+
+		// These fields hold the text that each check's error must contain, and are empty for no
+		// error.
+		linearizable, final, order string
 	}{
 		{"one after the other", []op{did(put, "a", 0, 1, 3), did(get, "a", 2, 3, 3), did(remove, "", 4, 5, 6), did(look, "", 7, 8, 6)}, ok, ok, ok},
 		{"absent at first", []op{did(get, "", 0, 1, 2), did(put, "a", 2, 3, 3)}, ok, ok, ok},

@@ -18,16 +18,19 @@ import (
 
 // options holds the settings of a run.
 type options struct {
-	kv       string         // directory of the service's source
-	binary   string         // the path of the service, if it is already built
-	nodes    int            // three or more
-	fronts   []front        // if set, these attacks run instead of faults
-	faults   *regexp.Regexp // selects faults or attacks by name
-	duration time.Duration  // every fault runs at least once; the faults then repeat until this much time has passed
-	seed     uint64
-	clients  int
-	race     bool     // build the service with the race detector
-	flags    []string // further flags of go build
+	kv     string         // directory of the service's source
+	binary string         // the path of the service, if it is already built
+	nodes  int            // three or more
+	fronts []front        // if set, these attacks run instead of faults
+	faults *regexp.Regexp // selects faults or attacks by name
+
+	// Every fault runs at least once. The faults then repeat until duration has passed.
+	duration time.Duration
+
+	seed    uint64
+	clients int
+	race    bool     // build the service with the race detector
+	flags   []string // further flags of go build
 
 	// dir is the parent of the directory for data and logs; empty for the temporary directory.
 	dir string
@@ -90,11 +93,14 @@ type session struct {
 	nemesis *nemesis
 	faults  []fault
 
-	mu     sync.Mutex
-	doing  string
-	felt   map[string]int           // how often each fault had an effect and the cluster recovered
-	worst  map[string]time.Duration // for each fault, the longest time until all nodes served requests again
-	judged int                      // keys found linearizable
+	mu    sync.Mutex
+	doing string
+	felt  map[string]int // how often each fault had an effect and the cluster recovered
+
+	// worst has, for each fault, the longest time until all nodes served requests again.
+	worst map[string]time.Duration
+
+	judged int // keys found linearizable
 }
 
 func newSession(c *cluster, o options, dir string) *session {

@@ -15,8 +15,10 @@ import (
 type cluster struct {
 	leader  *leader
 	nodes   []load.Remote
-	sockets []socket       // These are the leader's connections to the followers.
-	stops   []func() error // Each function waits until a node has ended, and releases its resources.
+	sockets []socket // These are the leader's connections to the followers.
+
+	// Each function waits until a node has ended, and releases its resources.
+	stops []func() error
 }
 
 // start starts the followers, in this process or in children, and then the leader.

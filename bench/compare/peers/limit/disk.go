@@ -16,7 +16,9 @@ const blockSize = 4096
 // A disk stores frames in a file of fixed size. At the end of the file it starts again at the
 // beginning.
 type disk struct {
-	file         *os.File // The file is opened with O_DSYNC, so each write returns only when its data is durable.
+	// The file is opened with O_DSYNC, so each write returns only when its data is durable.
+	file *os.File
+
 	size, offset int
 	direct       bool
 	flushes      atomic.Uint64

@@ -13,7 +13,9 @@ type batch struct {
 	calls    int
 	previous *batch
 
-	stored  sync.WaitGroup // The wait ends when the leader has sent and flushed the frame, or has failed.
+	// The wait ends when the leader has sent and flushed the frame, or has failed.
+	stored sync.WaitGroup
+
 	applied sync.WaitGroup // The wait ends when the leader has applied the commands, or has failed.
 	err     error          // Read this error only after applied.Wait has returned.
 }

@@ -26,11 +26,14 @@ const loneReadRounds = 4
 // tcpCluster is a leader and two scripted followers, connected by TCP. The leader's heartbeats are
 // seconds apart, so it learns of a change only by a read.
 type tcpCluster struct {
-	leader    *server
-	follower  *raft.NetworkTransport // of the server b
-	answers   gate                   // holds back the followers' answers
-	newerTerm atomic.Uint64          // if not 0, the followers have elected another leader in this term
-	hangUps   atomic.Int64           // how many connections to the followers the leader has closed
+	leader   *server
+	follower *raft.NetworkTransport // of the server b
+	answers  gate                   // holds back the followers' answers
+
+	// If newerTerm is not 0, the followers have elected another leader in that term.
+	newerTerm atomic.Uint64
+
+	hangUps atomic.Int64 // how many connections to the followers the leader has closed
 }
 
 func (s *stage) tcpCluster() *tcpCluster {

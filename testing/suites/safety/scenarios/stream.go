@@ -21,7 +21,9 @@ const resendAfter = 200 * time.Millisecond
 // line describes every link of a network.
 type line struct {
 	delay time.Duration // in each direction
-	rate  int           // bytes a second in each direction, shared by all connections; 0 for no limit
+
+	// rate is in bytes a second in each direction, shared by all connections; 0 for no limit.
+	rate int
 }
 
 // port is the [raft.StreamLayer] of one process.

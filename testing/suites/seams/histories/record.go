@@ -13,8 +13,11 @@ import (
 // stores, FSM or transport, every raft.Observation, and every call that the service makes to the
 // library.
 type record struct {
-	start     time.Time
-	scribbled bool // if true, memory is not checked for changes, because the service itself modifies memory that it shares with the library
+	start time.Time
+
+	// If scribbled is true, memory is not checked for changes, because the service itself modifies
+	// memory that it shares with the library.
+	scribbled bool
 
 	mu     sync.Mutex
 	places int // a counter that orders the starts and ends of events

@@ -13,10 +13,14 @@ import (
 // habits selects unusual behaviours for a test service and its stores, FSM and transport. Real
 // services have these behaviours, although the Raft library's documentation does not cover them.
 type habits struct {
-	reusesBuffer      bool // callers encode each command into the same buffer
-	changesCommands   bool // the FSM decodes commands in place
-	asksFromFSM       bool // the FSM calls methods of Raft from within Apply
-	locksState        bool // each FSM snapshot is a read transaction, and Restore waits until all of them are released
+	reusesBuffer    bool // callers encode each command into the same buffer
+	changesCommands bool // the FSM decodes commands in place
+	asksFromFSM     bool // the FSM calls methods of Raft from within Apply
+
+	// locksState is true if each FSM snapshot is a read transaction, and Restore waits until all of
+	// them are released.
+	locksState bool
+
 	leavesSinkOpen    bool // Persist closes the sink only when it fails
 	batches           bool // the FSM is a BatchingFSM and a ConfigurationStore
 	configured        bool // the FSM is a ConfigurationStore
@@ -31,14 +35,21 @@ type habits struct {
 	// library's RangeLogStore.
 	readsRanges bool
 
-	countsFirst     bool // like hashicorp/raft's InmemStore, FirstIndex returns the last deleted index plus 1, even if no such entry exists
-	smallWrites     bool // the LogStore refuses batches of more than 100 entries
-	noGaps          bool // the LogStore is a raft.MonotonicLogStore
-	cachesLogs      bool // the LogStore is behind a raft.LogCache
-	threeKeys       bool // the StableStore accepts only the three keys of hashicorp/raft
-	fullAtFirst     bool // for the first few seconds, the StableStore is too full to store a vote
-	namesLate       bool // the SnapshotStore gives a snapshot its ID only when the sink is closed
-	tapsAnew        bool // each call of the transport's Consumer method creates a new channel and a new goroutine
+	// If countsFirst is true, FirstIndex returns the last deleted index plus 1, even if no such
+	// entry exists, as hashicorp/raft's InmemStore does.
+	countsFirst bool
+
+	smallWrites bool // the LogStore refuses batches of more than 100 entries
+	noGaps      bool // the LogStore is a raft.MonotonicLogStore
+	cachesLogs  bool // the LogStore is behind a raft.LogCache
+	threeKeys   bool // the StableStore accepts only the three keys of hashicorp/raft
+	fullAtFirst bool // for the first few seconds, the StableStore is too full to store a vote
+	namesLate   bool // the SnapshotStore gives a snapshot its ID only when the sink is closed
+
+	// tapsAnew is true if each call of the transport's Consumer method creates a new channel and a
+	// new goroutine.
+	tapsAnew bool
+
 	noPipelines     bool // the transport refuses pipelines with its own error
 	brokenPipelines bool // every pipeline fails, as if a proxy ended long streams
 	hangsUpFirst    bool // the service closes the transport before Shutdown

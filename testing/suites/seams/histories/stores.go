@@ -18,13 +18,17 @@ import (
 // disk is the data that a server finds again after a restart. It stores copies, as a real disk
 // does.
 type disk struct {
-	mu             sync.Mutex
-	first, last    uint64 // the first and last index in logs
-	staged, commit uint64 // the commit index that the next StoreLogs will save, and the one that the last StoreLogs saved
-	logs           map[uint64]raft.Log
-	values         map[string][]byte
-	numbers        map[string]uint64
-	snapshots      []*snapshotFile // newest first
+	mu          sync.Mutex
+	first, last uint64 // the first and last index in logs
+
+	// staged is the commit index that the next StoreLogs will save, and commit the one that the
+	// last StoreLogs saved.
+	staged, commit uint64
+
+	logs      map[uint64]raft.Log
+	values    map[string][]byte
+	numbers   map[string]uint64
+	snapshots []*snapshotFile // newest first
 
 	noRoomForLogs, noRoomForSnapshots atomic.Bool
 }

@@ -6,20 +6,29 @@ package control
 // method, its query parameters if any, and its reply type. Apply, Propose and Restore also take a
 // command as the request body.
 const (
-	Apply    = "/apply"    // POST, Result
-	Propose  = "/propose"  // POST, Result; calls Propose, which works on any server, or Apply if the library has no Propose
+	Apply = "/apply" // POST, Result
+
+	// Propose: POST, Result; calls Propose, which works on any server, or Apply if the library has
+	// no Propose.
+	Propose = "/propose"
+
 	Barrier  = "/barrier"  // POST, Result
 	Verify   = "/verify"   // POST, Result
 	Member   = "/member"   // POST op, id, addr; Result
 	Transfer = "/transfer" // POST id, addr; Result
 	Snapshot = "/snapshot" // POST, Result
-	Restore  = "/restore"  // POST cut; Result; restores the node's own state plus the command in the body
-	Cut      = "/cut"      // POST cut; Result; sets the addresses that a node with -cuttable cannot reach
-	Require  = "/require"  // POST, Result; RequireVersion with the node's own version, if supported
-	Compare  = "/compare"  // POST, Result; CompareStates, if supported
-	GetState = "/status"   // GET, Status
-	GetLog   = "/log"      // GET, []Entry
-	Applied  = "/applied"  // GET, []Record
+
+	// Restore: POST cut; Result; restores the node's own state plus the command in the body.
+	Restore = "/restore"
+
+	// Cut: POST cut; Result; sets the addresses that a node with -cuttable cannot reach.
+	Cut = "/cut"
+
+	Require  = "/require" // POST, Result; RequireVersion with the node's own version, if supported
+	Compare  = "/compare" // POST, Result; CompareStates, if supported
+	GetState = "/status"  // GET, Status
+	GetLog   = "/log"     // GET, []Entry
+	Applied  = "/applied" // GET, []Record
 )
 
 // Hello is the first and only line of a node's standard output. The node prints it once it has
@@ -44,12 +53,19 @@ const (
 type Result struct {
 	Outcome Outcome
 	Index   uint64
-	Term    uint64 // for Apply and Propose, the term of the new entry; for other requests, the node's current term
-	Error   string
-	Passed  bool // a follower has forwarded the command to the leader (Propose)
 
-	IsTooOld, IsUnsupported bool       // whether the error of Require or Compare matches ErrOldVersion or errors.ErrUnsupported
-	Equal                   [][]string // the sets of servers with equal states (Compare)
+	// Term is, for Apply and Propose, the term of the new entry; for other requests, the node's
+	// current term.
+	Term uint64
+
+	Error  string
+	Passed bool // a follower has forwarded the command to the leader (Propose)
+
+	// IsTooOld and IsUnsupported say whether the error of Require or Compare matches ErrOldVersion
+	// or errors.ErrUnsupported.
+	IsTooOld, IsUnsupported bool
+
+	Equal [][]string // the sets of servers with equal states (Compare)
 
 	// Missing holds the servers that were not compared, and why (Compare).
 	Missing map[string]string
