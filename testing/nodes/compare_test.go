@@ -137,6 +137,23 @@ func TestDivergedFollowerIsMarkedUntilItAgrees(t *testing.T) {
 	})
 }
 
+// A server that a comparison has left out says so, until a later comparison uses its digest.
+func TestServerAwaitsAComparisonOfItsState(t *testing.T) {
+	comparing(t, options{}, func(t *testing.T, c *cluster, settings map[*node]*digestSettings) {
+		lead, followers := c.split()
+		x := followers[0]
+		isUncompared := func() bool {
+			return slices.ContainsFunc(x.Status().Problems, func(p raft.Problem) bool { return p.Condition == "not_compared" })
+		}
+		settings[x].hangs.Store(true)
+		lead.compare()
+		c.wait("the condition to begin", isUncompared)
+		settings[x].hangs.Store(false)
+		lead.compare()
+		c.wait("the condition to end", func() bool { return !isUncompared() })
+	})
+}
+
 func TestNobodyIsMarkedWithoutAMajorityOfAllVoters(t *testing.T) {
 	comparing(t, options{size: 5}, func(t *testing.T, c *cluster, settings map[*node]*digestSettings) {
 		lead, followers := c.split()

@@ -2,12 +2,14 @@ package nodes
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 // This file tests changes of the membership.
@@ -436,5 +438,29 @@ func TestNodeRecoveredFromATerm(t *testing.T) {
 		second.start()
 		c.must(n.AddVoter(second.id, second.addr, 0, 0))
 		c.expect("a")
+	})
+}
+
+// A voter that answers heartbeats but gets no entries does not count for a removal. The leader
+// refuses to remove the only voter that it can commit with, and removes the other.
+func TestVoterWithoutEntriesDoesNotCount(t *testing.T) {
+	bubble(t, options{}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		starved, working := followers[0], followers[1]
+		c.net.Intercept(func(m rafttest.Message) error {
+			if r, ok := m.Request.(*raft.AppendEntriesRequest); ok && r.PrevLogEntry > 0 && m.To == starved.addr {
+				return errors.New("the packet is too large")
+			}
+			return nil
+		})
+		lead.apply("a")
+		c.wait("the leader to report the voter", func() bool {
+			return slices.ContainsFunc(lead.Status().Problems, func(p raft.Problem) bool {
+				return p.Server == starved.id && p.Condition == "no_entries"
+			})
+		})
+		c.want(lead.RemoveServer(working.id, 0, 0), raft.ErrNoEffect)
+		c.must(lead.RemoveServer(starved.id, 0, 0))
+		lead.apply("b")
 	})
 }
