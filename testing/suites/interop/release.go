@@ -19,7 +19,13 @@ import (
 const releasePrefix = "release-"
 
 // ownReleases are the earlier releases of this library, the newest first.
-var ownReleases = []string{releasePrefix + program.LastRelease, unguardedRelease, releasePrefix + "55ead08", releasePrefix + "3b0332f"}
+var ownReleases = []string{
+	releasePrefix + program.LastRelease,
+	releasePrefix + "e9e39b8c",
+	unguardedRelease,
+	releasePrefix + "55ead08",
+	releasePrefix + "3b0332f",
+}
 
 // unguardedRelease is the newest release without CompareStates and RequireVersion.
 const unguardedRelease = releasePrefix + "bfce0d3"
