@@ -63,8 +63,8 @@ func TestPeers(t *testing.T) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	upstream, ours := mustBuild(t, "upstream", ""), mustBuild(t, "ours", "")
-	if raft := raftModule(t, upstream); raft.Replace != nil || raft.Version != "v1.8.0" {
-		t.Errorf("the peer upstream is built with %+v, want hashicorp/raft v1.8.0", raft)
+	if raft := raftModule(t, upstream).Replace; raft == nil || raft.Version != "v1.7.3" {
+		t.Errorf("the peer upstream is built with %+v, want hashicorp/raft v1.7.3", raft)
 	}
 	if _, err := upstream.run(t.Context(), t.TempDir(), "-workload read -method readindex", time.Second); !errors.Is(err, load.ErrUnsupported) {
 		t.Errorf("ReadIndex with hashicorp/raft gave the error %v, want ErrUnsupported", err)

@@ -7,7 +7,7 @@ go 1.25.0
 
 require (
 	github.com/hashicorp/go-hclog v1.6.3
-	github.com/hashicorp/raft v1.8.0
+	github.com/hashicorp/raft v1.7.3
 	github.com/hashicorp/raft-boltdb/v2 v2.3.1
 	github.com/hashicorp/raft-wal v0.4.0
 )
@@ -31,5 +31,7 @@ require (
 	golang.org/x/sys v0.47.0 // indirect
 )
 
-// raft v1.8.0 and raft-boltdb v2.3.1 do not build together with go-metrics v0.7.0.
+// raft-boltdb v2.3.1 does not build with go-metrics v0.7.0.
 replace github.com/hashicorp/go-metrics => github.com/hashicorp/go-metrics v0.6.1
+
+replace github.com/hashicorp/raft => github.com/hashicorp/raft v1.7.3

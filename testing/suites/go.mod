@@ -1,5 +1,5 @@
 // The suites are built with this library by default. Each upstream-*.mod file builds their test programs with a
-// release of hashicorp/raft instead: go build -modfile upstream-1.8.0.mod ./safety/scenarios
+// release of hashicorp/raft instead: go build -modfile upstream-1.7.3.mod ./safety/scenarios
 module github.com/hashicorp/raft/testing/suites
 
 go 1.26.0

@@ -3,7 +3,7 @@ module github.com/hashicorp/raft/testing/suites
 go 1.25.0
 
 require (
-	github.com/hashicorp/raft v1.8.0
+	github.com/hashicorp/raft v1.6.0
 	github.com/hashicorp/raft-boltdb/v2 v2.3.1
 )
 

@@ -3,7 +3,7 @@ module github.com/hashicorp/raft/testing/suites
 go 1.25.0
 
 require (
-	github.com/hashicorp/raft v1.8.0
+	github.com/hashicorp/raft v1.7.3
 	github.com/hashicorp/raft-boltdb/v2 v2.3.1
 	google.golang.org/grpc v1.83.2
 	google.golang.org/protobuf v1.36.11
@@ -27,5 +27,7 @@ require (
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20260526163538-3dc84a4a5aaa // indirect
 )
 
-// raft v1.8.0 and raft-boltdb v2.3.1 do not build together with v0.7.0.
+// raft-boltdb v2.3.1 does not build with v0.7.0.
 replace github.com/hashicorp/go-metrics => github.com/hashicorp/go-metrics v0.6.1
+
+replace github.com/hashicorp/raft => github.com/hashicorp/raft v1.7.3

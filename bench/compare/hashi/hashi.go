@@ -1,5 +1,5 @@
 // Package hashi measures a library that has the API of hashicorp/raft. The same source is built
-// against hashicorp/raft v1.8.0 and against this repository, and [Library] holds the differences.
+// against hashicorp/raft v1.7.3 and against this repository, and [Library] holds the differences.
 // Nodes use the default configuration, except that they take snapshots only with -snapshots
 // (snapshots.go).
 //

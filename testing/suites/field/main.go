@@ -1,5 +1,5 @@
 // Field runs the tests of public modules that use hashicorp/raft, as their authors wrote them,
-// once with hashicorp/raft v1.8.0 and once with this library. It prints a table, and fails if
+// once with hashicorp/raft v1.7.3 and once with this library. It prints a table, and fails if
 // a test has a different result with this library.
 //
 //	go run .                                # all modules: takes up to an hour

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-const tableHead = "| module | version | licence | with hashicorp/raft v1.8.0 | with this library | difference |\n" +
+const tableHead = "| module | version | licence | with hashicorp/raft v1.7.3 | with this library | difference |\n" +
 	"| --- | --- | --- | --- | --- | --- |\n"
 
 func row(m module, theirs, ours []result) string {

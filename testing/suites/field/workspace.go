@@ -22,7 +22,7 @@ type library struct {
 	helpers     string // the import path of the test helpers, such as MakeCluster
 }
 
-var hashicorpRaft = library{replacement: raftPath + " v1.8.0", helpers: raftPath}
+var hashicorpRaft = library{replacement: raftPath + " v1.7.3", helpers: raftPath}
 
 func thisLibrary(root string) library {
 	return library{replacement: root, helpers: raftPath + "/testing/rafttest"}
@@ -32,15 +32,14 @@ func thisLibrary(root string) library {
 // Raft library. The go command obeys only this file's replace lines, and ignores those of the
 // required modules.
 //
-// The file pins go-metrics to v0.6.1. hashicorp/raft v1.8.0 asks for go-metrics v0.7.0, but with
-// that version a program that also uses raft-boltdb v2.3.1 does not build.
+// The file pins go-metrics to v0.6.1, because raft-boltdb v2.3.1 does not build with v0.7.0.
 const workspace = `module field
 
 go 1.25.0
 
 require (
 	%[1]s %[2]s
-	github.com/hashicorp/raft v1.8.0
+	github.com/hashicorp/raft v1.7.3
 )
 
 replace (

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// TestMatrix runs every scenario in clusters that mix this library with the newest release of
+// TestMatrix runs every scenario in clusters that mix this library with version 1.7.3 of
 // hashicorp/raft. Each library takes a turn as the majority. The test also runs a rolling upgrade
 // and a rolling downgrade.
 func TestMatrix(t *testing.T) {
@@ -16,7 +16,7 @@ func TestMatrix(t *testing.T) {
 }
 
 // TestClusterID checks that all servers have the same cluster ID after an upgrade. It upgrades from
-// the newest release of hashicorp/raft, and from the newest release of this library.
+// hashicorp/raft v1.7.3, and from the newest release of this library.
 func TestClusterID(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
@@ -34,8 +34,8 @@ func TestClusterID(t *testing.T) {
 	})
 }
 
-// TestGuards calls CompareStates and RequireVersion while one server runs an older library: the
-// newest release of hashicorp/raft, or an earlier release of this library.
+// TestGuards calls CompareStates and RequireVersion while one server runs an older library:
+// hashicorp/raft v1.7.3, or an earlier release of this library.
 func TestGuards(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")

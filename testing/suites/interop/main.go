@@ -3,7 +3,7 @@
 // servers agree.
 //
 //	go run . -all
-//	go run . -duration 10m -mix ours,ours,upstream-1.8.0
+//	go run . -duration 10m -mix ours,ours,upstream-1.7.3
 //
 // A name in -mix is ours, ours-grpc, release-COMMIT, or that of a file ../upstream-*.mod. See
 // README.md.
@@ -31,7 +31,7 @@ func main() {
 		restoring = flag.Bool("restores", false, "run only the part of the matrix in which restores succeed or lose their leader")
 		guarding  = flag.Bool("guards", false, "run only the part of the matrix in which states are compared and a version is required")
 		parallel  = flag.Int("parallel", 2, "with -all: how many clusters run in parallel")
-		mix       = flag.String("mix", "ours,upstream-1.8.0,upstream-1.8.0", "library of each server")
+		mix       = flag.String("mix", "ours,upstream-1.7.3,upstream-1.7.3", "library of each server")
 		upgradeTo = flag.String("upgrade", "", "change all servers to this library and back, instead of the tour")
 		noPreVote = flag.String("no-prevote", "", "libraries whose servers don't ask for pre-votes")
 	)

@@ -17,7 +17,7 @@ import (
 // cell of that table stays empty.
 
 // releases are the versions of hashicorp/raft that the matrix mixes with this library.
-var releases = []string{peerPrefix + "1.8.0", peerPrefix + "1.7.3", peerPrefix + "1.6.0"}
+var releases = []string{peerPrefix + "1.7.3", peerPrefix + "1.6.0"}
 
 // noPreVotes is the release without pre-vote. It closes the connection when it gets a pre-vote
 // request.
@@ -68,7 +68,7 @@ func jobs(releases []string, short bool) []job {
 	for i := range len(releases) - 1 {
 		add("tour", whole, ours, releases[i], releases[i+1])
 	}
-	return append(all, job{"tour of all", slices.Concat([]string{ours, ours}, releases), whole})
+	return append(all, job{"tour of all", slices.Concat([]string{ours, ours, releases[0]}, releases), whole})
 }
 
 // cautious returns the libraries in mix that must run with pre-vote disabled. There are such

@@ -80,7 +80,7 @@ func printHistories(list []comparison) error {
 	if len(list) == 0 {
 		return nil
 	}
-	fmt.Printf("| | what happens | hashicorp/raft v1.8.0 | %s | this checkout |\n| --- | --- | --- | --- | --- |\n", program.LastRelease)
+	fmt.Printf("| | what happens | hashicorp/raft v1.7.3 | %s | this checkout |\n| --- | --- | --- | --- | --- |\n", program.LastRelease)
 	var errs []error
 	for _, c := range list {
 		ours := c.ours.String()

@@ -1,5 +1,5 @@
 // Safety compares this library with others in both directions, and prints a table for each. The
-// scenarios show where hashicorp/raft v1.8.0 is worse. The ordinary histories show where this
+// scenarios show where hashicorp/raft v1.7.3 is worse. The ordinary histories show where this
 // checkout is worse than hashicorp/raft or than its own last release.
 //
 //	go run .                # everything; takes about five minutes
@@ -92,7 +92,7 @@ func printScenarios(list []comparison) error {
 	if len(list) == 0 {
 		return nil
 	}
-	fmt.Println("| | what happens | hashicorp/raft v1.8.0 | this library |")
+	fmt.Println("| | what happens | hashicorp/raft v1.7.3 | this library |")
 	fmt.Println("| --- | --- | --- | --- |")
 	var bad []string
 	for _, c := range list {

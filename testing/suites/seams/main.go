@@ -1,5 +1,5 @@
 // Seams runs services with custom parts (stores, FSMs, transports, observers) through the same test
-// scenarios, called histories, with hashicorp/raft v1.8.0 and with this library. It prints a table
+// scenarios, called histories, with hashicorp/raft v1.7.3 and with this library. It prints a table
 // of the behaviour that those parts can rely on with each library.
 //
 //	go run .                   # all histories; takes a few seconds
@@ -32,7 +32,7 @@ func main() {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
-	fmt.Println("| part | fact | hashicorp/raft v1.8.0 | this library | |\n| --- | --- | --- | --- | --- |")
+	fmt.Println("| part | fact | hashicorp/raft v1.7.3 | this library | |\n| --- | --- | --- | --- | --- |")
 	bad := false
 	for _, r := range rows {
 		fmt.Println(r)

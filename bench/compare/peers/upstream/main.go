@@ -1,4 +1,4 @@
-// Command upstream is the benchmark program for hashicorp/raft v1.8.0. It must be built with
+// Command upstream is the benchmark program for hashicorp/raft v1.7.3. It must be built with
 // -modfile upstream.mod.
 package main
 

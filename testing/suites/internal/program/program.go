@@ -31,7 +31,7 @@ func Build(ctx context.Context, dir, file string, race bool, flags ...string) (p
 }
 
 // ModFile returns the flag that makes [Build] use a release of hashicorp/raft, such as
-// "upstream-1.8.0". The flag names that release's module file in testing/suites. The working
+// "upstream-1.7.3". The flag names that release's module file in testing/suites. The working
 // directory must be the directory of a suite.
 func ModFile(library string) (flag string, err error) {
 	path, err := filepath.Abs(filepath.Join("..", library+".mod"))

@@ -23,7 +23,7 @@ import (
 // These are the libraries with which a suite is built.
 const (
 	Ours   = "ours"
-	Theirs = "upstream-1.8.0" // hashicorp/raft; testing/suites has a module file of this name
+	Theirs = "upstream-1.7.3" // hashicorp/raft; testing/suites has a module file of this name
 
 	// LastRelease is taken from the git history, see [program.CheckRelease].
 	LastRelease = "release-" + program.LastRelease

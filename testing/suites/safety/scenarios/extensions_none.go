@@ -5,4 +5,7 @@ package main
 // hasExtensions is false in a build for hashicorp/raft, which has only the common API.
 const hasExtensions = false
 
-var extensions []history
+var (
+	extensions     []history
+	commitTracking []scenario
+)

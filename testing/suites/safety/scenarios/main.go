@@ -91,7 +91,7 @@ func find(id string) (scenario, bool) {
 // with S for safety, and then by number.
 func all() []scenario {
 	list := slices.Concat(safety, votes, reads, snapshots, liveness, replication, membership,
-		lifecycle, storage, snapshotFiles, hostile, surface, histories())
+		lifecycle, storage, commitTracking, snapshotFiles, hostile, surface, histories())
 	slices.SortStableFunc(list, func(a, b scenario) int {
 		ka, na, ra := order(a.id)
 		kb, nb, rb := order(b.id)

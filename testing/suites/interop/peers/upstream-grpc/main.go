@@ -1,4 +1,4 @@
-// This program is the test node, built with hashicorp/raft v1.8.0 and a gRPC transport of the kind
+// This program is the test node, built with hashicorp/raft v1.7.3 and a gRPC transport of the kind
 // that services write for themselves. The transport speaks the protocol of package raftgrpc, but
 // shares no code with that package.
 package main
