@@ -22,8 +22,8 @@ const (
 // discards freed blocks otherwise holds up the syncs of other files for as long as the whole file
 // takes. A file that is still open elsewhere, or has another hard link, keeps its contents.
 //
-// RemoveInSteps leaves a small file alone, and stops at an error. So the caller must still remove
-// the file, if that exists.
+// RemoveInSteps works only on ext4, xfs and btrfs, leaves a small file alone, and stops at an
+// error. So the caller must still remove the file, if that exists.
 func RemoveInSteps(fsys FS, name string) {
 	if _, isReal := fsys.(OS); !isReal {
 		return
@@ -34,7 +34,10 @@ func RemoveInSteps(fsys FS, name string) {
 	}
 	defer f.Close()
 	info, err := f.Stat()
-	if err != nil || info.Size() <= shrinkStep || os.Remove(name) != nil || !isLastReference(f) {
+	if err != nil || info.Size() <= shrinkStep || !leaseSeesAllUsers(f) {
+		return
+	}
+	if os.Remove(name) != nil || !isLastReference(f) {
 		return
 	}
 	end := time.Now().Add(shrinkTime)
@@ -45,6 +48,22 @@ func RemoveInSteps(fsys FS, name string) {
 		}
 		// The log gets the disk for as long as the step has taken.
 		time.Sleep(min(time.Since(began), time.Until(end)))
+	}
+}
+
+// leaseSeesAllUsers reports whether f is on a file system on which a lease is known to notice every
+// other user of a file. With overlayfs, FUSE or a network file system, someone may have opened the
+// same data in the layer below, or on another machine.
+func leaseSeesAllUsers(f *os.File) bool {
+	var s unix.Statfs_t
+	if unix.Fstatfs(int(f.Fd()), &s) != nil {
+		return false
+	}
+	switch uint32(s.Type) {
+	case unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC:
+		return true
+	default:
+		return false
 	}
 }
 
