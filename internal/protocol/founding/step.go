@@ -20,6 +20,19 @@ type Introduction struct {
 	Tag      clusterid.Tag
 	Former   clusterid.ID // the cluster ID that a recovery of the server has replaced; 0 if none
 	Err      error        // not nil if the server did not respond
+
+	// IsRemoved says that the server knows that it is no longer a member. Only the servers that
+	// [Holdouts] returns are asked for that.
+	IsRemoved bool
+}
+
+// hasLeft reports whether s is known to be a former member of the cluster of another server. A
+// common cluster ID or common founders prove that the cluster is the same, since both are random.
+func (s Introduction) hasLeft(other Introduction) bool {
+	if !s.IsRemoved || s.Tag.Refuses(other.Tag, false) {
+		return false
+	}
+	return s.Tag.ID() != 0 && s.Tag.ID() == other.Tag.ID() || len(s.Founders) > 0 && slices.Equal(s.Founders, other.Founders)
 }
 
 // Step is the next action of a server that is not in a cluster yet: found one, join one, or wait.
@@ -80,6 +93,10 @@ func (a *Admission) NextStep(self string, before, now []Introduction, round int)
 // log. It returns the positions, in the slice now, of that leader's followers. Requiring a majority
 // guards against a listed address that has come to belong to another cluster. A server is not
 // counted if another server's recovery has replaced its cluster ID.
+//
+// A former member counts neither for nor against a leader of its own cluster. It still counts
+// against any other leader, because it may be the only sign of the cluster that the list means. A
+// member that merely has no leader counts against all: a copy of its cluster has the same ID.
 func followersOfOneLeader(now []Introduction) (members []int) {
 	var counted []int
 	for i, s := range now {
@@ -88,17 +105,33 @@ func followersOfOneLeader(now []Introduction) (members []int) {
 		}
 	}
 	for _, i := range counted {
-		s, followers := now[i], 0
+		s, followers, others := now[i], 0, 0
 		for _, k := range counted {
 			if now[k].Leader == s.Leader && !s.Tag.Refuses(now[k].Tag, false) {
 				followers++
+			} else if !now[k].hasLeft(s) {
+				others++
 			}
 		}
-		if s.Leader != "" && 2*followers > len(counted) {
+		if s.Leader != "" && followers > others {
 			members = append(members, i)
 		}
 	}
 	return members
+}
+
+// Holdouts returns the positions, in the slice now, of the servers that have a log and no leader,
+// if some server has a leader but no leader has a majority. These servers may be former members.
+func Holdouts(now []Introduction) (positions []int) {
+	if !slices.ContainsFunc(now, func(s Introduction) bool { return s.Leader != "" }) || len(followersOfOneLeader(now)) > 0 {
+		return nil
+	}
+	for i, s := range now {
+		if s.HasLog && s.Leader == "" {
+			positions = append(positions, i)
+		}
+	}
+	return positions
 }
 
 // ClusterID returns the ID of the cluster that was founded with the given disk numbers, or 0 if no

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/hashicorp/raft/internal/protocol/clusterid"
 )
 
 // The next step of a server without a log follows from the listed servers' responses in two rounds.
@@ -93,6 +95,41 @@ func TestFoundingStep(t *testing.T) {
 		a.Founders = now[self].Founders
 		if got := a.NextStep(servers[self], introduce(tt.before), now, 0).String(); !strings.HasPrefix(got, tt.want) {
 			t.Errorf("server %d with the responses %q and then %q: step %q, want %q", tt.self, tt.before, tt.now, got, tt.want)
+		}
+	}
+}
+
+// A former member stands aside only for a leader that is proven to be of its own cluster (R31).
+func TestFormerMembers(t *testing.T) {
+	const own, other = clusterid.ID(10), clusterid.ID(20)
+	led := func(tag clusterid.Tag, founders ...uint64) Introduction {
+		return Introduction{HasLog: true, Leader: "n9", Tag: tag, Founders: founders}
+	}
+	removed := func(tag clusterid.Tag, founders ...uint64) Introduction {
+		return Introduction{HasLog: true, IsRemoved: true, Tag: tag, Founders: founders}
+	}
+	member, former, stranger := led(own.Binding()), removed(own.Binding()), led(other.Binding())
+	type list = []Introduction
+	for name, tt := range map[string]struct {
+		now  list
+		want string
+	}{
+		"a former member":                {list{former, member}, "ask a2"},
+		"mostly former members":          {list{former, former, member}, "ask a3"},
+		"only former members":            {list{former, former}, "wait"},
+		"removed before the ID is final": {list{removed(own.Offer()), member}, "ask a2"},
+		"the same founders and no ID":    {list{removed(clusterid.Absent, 1), led(own.Binding(), 1)}, "ask a2"},
+		"the same founders, another ID":  {list{removed(other.Binding(), 1), led(own.Binding(), 1)}, "wait"},
+		"other founders":                 {list{removed(clusterid.None, 1), led(clusterid.None, 2)}, "wait"},
+		"no proof of the same cluster":   {list{removed(clusterid.None), led(clusterid.None)}, "wait"},
+		"a member without a leader":      {list{{HasLog: true, Tag: own.Binding()}, member}, "wait"},
+		"a stranger":                     {list{former, stranger}, "wait"},
+		"a stranger and a member":        {list{former, stranger, member}, "wait"},
+		"a stranger and two members":     {list{former, stranger, member, member}, "ask a3"},
+	} {
+		a := &Admission{Number: 7, Servers: []string{"a1", "a2", "a3", "a4"}[:len(tt.now)]}
+		if got := a.NextStep("self", nil, tt.now, 0).String(); !strings.HasPrefix(got, tt.want) {
+			t.Errorf("%s: step %q, want %q", name, got, tt.want)
 		}
 	}
 }
