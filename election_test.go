@@ -5,7 +5,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"math"
 	"strings"
 	"syscall"
@@ -163,7 +162,7 @@ func TestServerForgetsPreVote(t *testing.T) {
 				s.run(nil)
 			}
 			r := s.node("n1").raft
-			if got := r.preVoteUsers.isPreVoteUnknown(preVoteAnsweredEvent{from: "n2", err: io.EOF}); got != tt.want {
+			if got := r.preVoteUsers.isPreVoteUnknown(preVoteAnsweredEvent{from: "n2", err: errHangsUpOnPreVote}); got != tt.want {
 				t.Errorf("a closed connection counts as a grant: %v, want %v", got, tt.want)
 			}
 		})
@@ -177,7 +176,7 @@ func TestAnswerShowsPreVote(t *testing.T) {
 	s.do([]string{"cluster", "3"})
 	s.timeout(s.node("n1"))
 	s.run(nil)
-	if r := s.node("n1").raft; r.preVoteUsers.isPreVoteUnknown(preVoteAnsweredEvent{from: "n2", err: io.EOF}) {
+	if r := s.node("n1").raft; r.preVoteUsers.isPreVoteUnknown(preVoteAnsweredEvent{from: "n2", err: errHangsUpOnPreVote}) {
 		t.Error("n2 has answered a pre-vote, but counts as a server without pre-vote")
 	}
 }

@@ -64,7 +64,7 @@ func (l *tlsLayer) clientHandshake(ctx context.Context, raw net.Conn, id string)
 	c.DynamicRecordSizingDisabled = true // small records don't help: only whole messages are useful
 	conn := tls.Client(raw, c)
 	if err = conn.HandshakeContext(ctx); errors.Is(err, io.EOF) {
-		// Don't return io.EOF: callers take it to mean that the peer does not support pre-vote.
+		// Don't return io.EOF: callers take it to mean that the peer may not support pre-vote.
 		err = errHungUp
 	}
 	return conn, peer, err
