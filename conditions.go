@@ -263,7 +263,7 @@ func (n *node) checkConditions() {
 		n.self.lasting.Failed(n.now, n.logger.Warn, "this server has a lasting problem", "conditions", lasting.String(),
 			"hint", "raftctl status says what to do")
 	}
-	if n.leading == nil && n.group == nil && n.forwarding.offer == takesCalls {
+	if n.mayTestLink() {
 		n.out.testLink(&n.self.leaderLink, n.leader, n.hard.term)
 	}
 }
@@ -309,6 +309,25 @@ func (n *node) letsOthersGoFirst() bool {
 type leaderLink struct {
 	isTesting atomic.Bool
 	broken    atomic.Pointer[brokenLink]
+	soughtIn  uint64 // the last term in which findLeader has done its work; owned by the main loop
+}
+
+func (n *node) mayTestLink() bool {
+	return n.leading == nil && n.group == nil && n.forwarding.offer == takesCalls
+}
+
+// findLeader tests the link to a new leader at once if that leader advertises another address than
+// the configured one, so that calls soon go to the address that works.
+func (n *node) findLeader() {
+	k := &n.self.leaderLink
+	if k.soughtIn == n.hard.term || !n.mayTestLink() || k.isTesting.Load() {
+		return
+	}
+	if s, ok := n.configs.latest().config.find(n.leader.id); ok {
+		if k.soughtIn = n.hard.term; s.Address != n.leader.addr {
+			n.out.testLink(k, n.leader, n.hard.term)
+		}
+	}
 }
 
 // brokenLink is the reason why the leader of a term cannot be reached.
@@ -340,14 +359,14 @@ func (d dialer) testLink(k *leaderLink, leader serverRef, term uint64) {
 		defer k.broken.Store(nil)
 		for attempt := 1; s.status().leader.Term == term; attempt++ {
 			pause := s.config.Load().answerTime()
-			ctx, cancel := s.whileRunning(context.Background(), 2*pause)
-			resp, err := ask(ctx, s.trans, s.localID, leader.id, leader.addr, plainRequest(ForwardIdentity))
-			cancel()
-			if err == nil {
-				err = s.checkSender(Server{ID: leader.id, Address: leader.addr}, resp)
-			}
-			if err == nil {
-				return
+			var err error
+			for _, address := range s.leaderAddresses(leader) {
+				failure := s.checkLink(Server{ID: leader.id, Address: address}, 2*pause)
+				if failure == nil {
+					s.leaderRoute.Store(&route{leader, address})
+					return
+				}
+				err = cmp.Or(err, failure)
 			}
 			if attempt >= linkAttempts {
 				k.broken.Store(&brokenLink{term, err})
@@ -359,6 +378,22 @@ func (d dialer) testLink(k *leaderLink, leader serverRef, term uint64) {
 			}
 		}
 	})
+}
+
+// checkLink returns an error unless another server answers at its address within the timeout.
+func (s *shared) checkLink(to Server, timeout time.Duration) error {
+	ctx, cancel := s.whileRunning(context.Background(), timeout)
+	defer cancel()
+	resp, err := ask(ctx, s.trans, s.localID, to.ID, to.Address, plainRequest(ForwardIdentity))
+	if err == nil && ServerID(resp.ID) == s.localID {
+		// Either this server has answered itself, or the transport echoes headers (R26). A request
+		// that no server takes from itself tells which.
+		resp, err = ask(ctx, s.trans, s.localID, to.ID, to.Address, s.signed(plainRequest(ForwardHistory)))
+	}
+	if err != nil {
+		return err
+	}
+	return s.checkSender(to, resp)
 }
 
 // --- A leader's peers

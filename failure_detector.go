@@ -115,15 +115,15 @@ func (n *node) suspectLeader(from ServerID) {
 	e.failureDetector.ask()
 }
 
-// addressesOf returns the addresses at which to probe a leader: the configured address, if the
-// leader is still a member, and the advertised address. The advertised address is skipped if it
-// equals this node's own, as happens when all servers bind to an address like ":7000".
+// addressesOf returns the addresses at which a leader may be: the configured address, if the leader
+// is a member, and then the advertised address. The advertised address is skipped if it names no
+// host, or equals this node's own.
 func addressesOf(leader serverRef, c Configuration, own ServerAddress) []ServerAddress {
 	s, ok := c.find(leader.id)
 	if !ok || s.Address == leader.addr {
 		return []ServerAddress{leader.addr}
 	}
-	if leader.addr == own {
+	if leader.addr == own || dial.IsOnlyBound(leader.addr, s.Address) {
 		return []ServerAddress{s.Address}
 	}
 	return []ServerAddress{s.Address, leader.addr}

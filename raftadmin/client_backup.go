@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/backupcall"
+	"github.com/hashicorp/raft/internal/transport/addressof"
 )
 
 // This file has the methods with which httpClient and raftClient download and upload backups.
@@ -146,7 +147,7 @@ func followLeader(trans raft.Transport, address raft.ServerAddress) (raft.Server
 		if s.Role == raft.RoleLeader {
 			return address, nil
 		}
-		address = cmp.Or(s.Leader.Address, address)
+		address = cmp.Or(addressof.Leader(s), address)
 		time.Sleep(refreshInterval)
 	}
 }

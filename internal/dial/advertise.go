@@ -28,3 +28,15 @@ func CheckAdvertised(addr net.Addr) error {
 	}
 	return nil
 }
+
+// IsOnlyBound reports whether a server advertises the address of a listener on every interface,
+// such as "[::]:7000", although its configured address names a host. Such an address leads to the
+// dialer's own machine, and says nothing about where the server is.
+func IsOnlyBound[A ~string](advertised, configured A) bool {
+	return advertised != configured && namesNoHost(string(advertised)) && !namesNoHost(string(configured))
+}
+
+func namesNoHost(addr string) bool {
+	host, _, err := net.SplitHostPort(addr)
+	return err == nil && (host == "" || net.ParseIP(host).IsUnspecified())
+}
