@@ -1,0 +1,49 @@
+package nodes
+
+import (
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// stall blocks the writes of the given servers for a time.
+func stall(d time.Duration, nodes ...*node) {
+	for _, n := range nodes {
+		n.disk.gate.Hold()
+		time.AfterFunc(d, n.disk.gate.Release)
+	}
+}
+
+// A leader stays through a long write if its followers take about as long.
+func TestLeaderStaysIfAllDisksAreSlow(t *testing.T) {
+	for _, took := range []struct{ leader, followers time.Duration }{{7, 7}, {7, 4}, {6, 9}, {14, 8}} {
+		bubble(t, smallDelays, func(t *testing.T, c *cluster) {
+			lead, followers := c.split()
+			lead.apply("a")
+			c.converge()
+			term := lead.CurrentTerm()
+			stall(took.leader*time.Second, lead)
+			stall(took.followers*time.Second, followers...)
+			err := outcome(lead.Apply([]byte("b"), 0))
+			if err != nil || lead.State() != raft.Leader || lead.CurrentTerm() != term {
+				t.Errorf("after writes of %d s, Apply returns %v on a %v", took, err, lead.State())
+			}
+		})
+	}
+}
+
+// A leader whose disk goes on hanging steps down when the followers' disks have recovered.
+func TestLeaderLeavesIfOnlyItsDiskStaysHung(t *testing.T) {
+	bubble(t, smallDelays, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		c.converge()
+		lead.disk.gate.Hold()
+		stall(6*time.Second, followers...)
+		lead.Apply([]byte("a"), 0)
+		if time.Sleep(14 * time.Second); lead.State() == raft.Leader {
+			t.Error("the leader has stayed")
+		}
+		c.leaderOf(followers...).apply("b")
+	})
+}
