@@ -216,7 +216,8 @@ func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps Snapsho
 	if err != nil {
 		return err
 	}
-	if !isCurrent && lacking.has(&SnapshotMeta{ID: plan.SnapshotID, Index: plan.LastIndex, Term: plan.LastTerm}) {
+	newest := &SnapshotMeta{ID: plan.SnapshotID, Index: plan.LastIndex, Term: plan.LastTerm}
+	if !isCurrent && (lacking.has(newest) || newest.ID != lacking.base && len(idsAt(lacking.snapshots, endOf(newest))) > 0) {
 		return fmt.Errorf("the FSM has not restored snapshot %s yet, and might reject it: start the server, wait until the snapshot is restored, and stop the server", plan.SnapshotID)
 	}
 	entry, err := configurationLog(alone, conf.ProtocolVersion, trans)
@@ -403,19 +404,24 @@ func writeRecovered(fsm FSM, stable StableStore, snaps SnapshotStore, trans Tran
 		return "", fmt.Errorf("failed to snapshot FSM: %w", err)
 	}
 	defer state.Release()
+	record, _ := loadUnrestored(stable) // a store that rejects this key has no such record
+	attempt := (&unfinishedSnapshots{store: snaps, failed: record.snapshots}).beginAttempt(last, nil)
 	sink, err := createSnapshot(snaps, last, configEntry{1, configuration}, trans)
 	if err != nil {
 		return "", err
 	}
-	disown := func(snapshot string) { recordPersist(stable, failedLine(last, snapshot), true) }
-	if err := persistTo(sink, state, snaps, last, disown); err != nil {
+	assess := func() {
+		editRecord(stable, func(lines []string) []string { return withLines(lines, attempt.assess(sink.ID()).lines) })
+	}
+	if err := persistTo(sink, state, assess); err != nil {
 		return "", err
 	}
 	if err := sink.Close(); err != nil {
 		return "", fmt.Errorf("failed to finalize snapshot: %w", err)
 	}
-	// The store may have used the ID of a failed attempt again.
-	recordPersist(stable, failedLine(last, sink.ID()), false)
+	editRecord(stable, func(lines []string) []string {
+		return withoutCopies(withoutFailure(lines, last, sink.ID()), last, sink.ID())
+	})
 	return sink.ID(), nil
 }
 

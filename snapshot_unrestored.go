@@ -19,11 +19,12 @@ import (
 // restored. It identifies snapshots by ID, not by index and term, because some stores also list the
 // FSM's live state as a snapshot, with the same index and term but another ID. A snapshot whose
 // sink is being closed has no final ID yet, and is recorded under its closingID.
+// snapshot_renamed.go follows a snapshot whose ID changes.
 type unrestored struct {
 	base string // the ID of the log's base snapshot, or empty
 
-	// snapshots holds the IDs of snapshots that are not restored yet, or were refused, and each
-	// failedLine.
+	// snapshots holds the IDs of snapshots that are not restored yet, or were refused, each
+	// listedLine, and the lines of unfinishedSnapshots.
 	snapshots []string
 
 	// marks holds the facts about a forked history (R39); kept here so that it is written
@@ -37,9 +38,9 @@ type storedSnapshots struct {
 	unrestored []string // IDs of stored snapshots that the FSM has not restored
 }
 
-// maxUnrestored limits how many snapshots are recorded as not restored. No store retains that many
-// snapshots.
-const maxUnrestored = 32
+// maxUnrestored limits the lines for snapshots that are not restored, of which each has up to
+// three. No store retains that many snapshots.
+const maxUnrestored = 64
 
 const (
 	closingPrefix = "closing "
@@ -61,17 +62,18 @@ func (u *unrestored) has(listed *SnapshotMeta) bool {
 // inForce filters the store's list of snapshots. The result usable holds the snapshots that may be
 // the log's base. Snapshots that the FSM has refused are left out, and their elements of
 // u.snapshots are returned in refused. If isVoid is true, the stored log is an unfinished copy and
-// must be discarded.
+// must be discarded. From then on u also knows the new IDs of renamed snapshots.
 //
 // After the FSM refuses a snapshot the node keeps appending to its old log. Restoring that snapshot
 // now would discard those acknowledged entries. So a refused snapshot is usable only if the store
 // has deleted the log's base snapshot and kept the refused one.
 func (u *unrestored) inForce(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, refused []string, isVoid bool) {
+	u.followRenames(listed)
 	listed, isVoid = u.marks.atStart(listed, term)
 	hasBase := u.base == "" || slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return !u.has(meta) })
 	for _, meta := range listed {
-		if mark := refusedPrefix + meta.ID; hasBase && slices.Contains(u.snapshots, mark) {
-			refused = append(refused, meta.ID, mark)
+		if hasBase && slices.Contains(u.snapshots, refusedPrefix+meta.ID) {
+			refused = append(refused, refusedLines(meta)...)
 		} else {
 			usable = append(usable, meta)
 		}
@@ -123,7 +125,11 @@ func (s snapshotsInForce) List() ([]*SnapshotMeta, error) {
 	unfinished := unfinishedSnapshots{store: s.SnapshotStore}
 	if s.stable != nil {
 		lacking, _ := loadUnrestored(s.stable) // a store that rejects this key has no such record
+		if s.logs != nil {
+			lacking.allowForRecovery(listed, s.logs)
+		}
 		unfinished.load(lacking, listed)
+		listed = unfinished.withBase(listed, lacking.base)
 		listed, _, _ = lacking.inForce(listed, 0)
 	}
 	if s.logs != nil {
@@ -199,6 +205,8 @@ type snapshotClosedEvent struct {
 	err      error
 	isBroken bool // the snapshot is listed, but the disk failed and a reboot may lose it
 	done     func(snapshot string, err error)
+
+	mayBeListed bool // a custom store lists the snapshot, or does not answer
 }
 
 // closeUnrestored durably records that a snapshot is not restored yet, and then closes the sink.
@@ -214,36 +222,47 @@ func (n *node) closeUnrestored(sink SnapshotSink, id entryID, done func(snapshot
 		done(snapshot, err)
 	}
 	n.writer.whenHardSynced(func(err error) {
+		known := append(slices.Clone(n.unrestored), n.base)
 		n.spawn(func() {
-			isBroken := false
+			e := snapshotClosedEvent{id: id, err: err, done: closed}
 			if err == nil {
-				if err = closeOnTrial(sink); err != nil && n.isListed(sink.ID()) {
-					// A third-party store may keep the new snapshot and still return an error,
-					// because it failed to remove an old one. The node must then use the new
-					// snapshot. Otherwise a restart would load it and discard the entries appended
-					// in the meantime.
-					if isBroken = vfs.IsBroken(err); !isBroken {
-						n.logger.Warn("the snapshot store reports an error and has the snapshot, which is used", "snapshot", sink.ID(), "error", err,
-							"hint", "closing the snapshot failed, but the store lists the snapshot, so this server uses it")
-						err = nil
-					}
-				}
+				n.closeSink(sink, known, &e)
 			} else {
 				_ = sink.Cancel() // the first error is the one to report
 			}
-			if err != nil {
-				err = fmt.Errorf("failed to close snapshot: %w", err)
+			if e.err != nil {
+				e.err = fmt.Errorf("failed to close snapshot: %w", e.err)
 			}
 			// The ID is final only now: a store may derive it from the content.
-			n.deliver(snapshotClosedEvent{sink.ID(), id, err, isBroken, closed})
+			e.snapshot = sink.ID()
+			n.deliver(e)
 		})
 	})
 }
 
-// isListed reports whether the snapshot store lists the snapshot with this ID.
-func (s *shared) isListed(id string) bool {
-	list, err := listSnapshots(s.snaps)
-	return err == nil && slices.ContainsFunc(list, func(meta *SnapshotMeta) bool { return meta.ID == id })
+// closeSink closes the sink of an unrestored snapshot, and notes in e what the store has made of
+// it. known has the IDs of earlier snapshots.
+func (s *shared) closeSink(sink SnapshotSink, known []string, e *snapshotClosedEvent) {
+	_, isOwn := trialOf(sink)
+	if e.err = closeOnTrial(sink); e.err == nil && isOwn {
+		return
+	}
+	listed, listErr := awaitList(s.snaps, s.stopping)
+	isListed := slices.ContainsFunc(endingAt(listed, e.id), func(meta *SnapshotMeta) bool {
+		return e.err == nil || meta.ID == sink.ID() || !isOwn && !slices.Contains(known, meta.ID)
+	})
+	e.mayBeListed = !isOwn && (isListed || listErr != nil)
+	if e.err == nil || !isListed {
+		return
+	}
+	// A third-party store may keep the new snapshot and still return an error, because it failed to
+	// remove an old one. The node must then use the new snapshot. Otherwise a restart would load it
+	// and discard the entries appended in the meantime.
+	if e.isBroken = vfs.IsBroken(e.err); !e.isBroken {
+		s.logger.Warn("the snapshot store reports an error and has the snapshot, which is used", "snapshot", sink.ID(), "error", e.err,
+			"hint", "closing the snapshot failed, but the store lists the snapshot, so this server uses it")
+		e.err = nil
+	}
 }
 
 // handleSnapshotClosed adds the final ID of a newly stored snapshot to the list of those that the
@@ -259,10 +278,22 @@ func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 		n.stopWith(e.err)
 		return
 	}
+	// If the FSM is at that entry, the list may show its live state.
+	if e.mayBeListed && e.id.index != n.applied() && e.id != n.log.snap {
+		n.noteUnrestored("", listedLine(e.id, e.snapshot))
+	}
 	if e.err != nil {
+		if e.mayBeListed && e.snapshot != n.base { // the node goes on without the snapshot
+			n.noteUnrestored("", e.snapshot)
+			n.noteUnrestored("", refusedPrefix+e.snapshot)
+		}
 		n.noteUnrestored(closingID(e.id), "")
 		e.done(e.snapshot, e.err)
 		return
+	}
+	n.fsm.unfinished.succeed(e.id, e.snapshot)
+	if n.taking.failsAtACost {
+		n.taking.replaces = false // there is a whole snapshot to lose again
 	}
 	n.noteUnrestored(closingID(e.id), e.snapshot)
 	n.writer.whenHardSynced(func(error) { e.done(e.snapshot, nil) })

@@ -1,0 +1,200 @@
+package raft
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+)
+
+// This file finds a snapshot again in a custom store. Such a store may merge its snapshots in the
+// background. List and Open may fail meanwhile, and the result may have a new ID.
+//
+// The last entry alone does not identify a snapshot, because other stores list the FSM's live
+// state. Their list shows a received snapshot's last entry only once the FSM has restored it. So
+// the node lists the store between closing the sink and the restore. If the entry shows already,
+// or the store does not answer, the unrestored record gets a listedLine. Only then does another ID
+// with that entry stand for the snapshot, once the store has ceased to list the recorded ID.
+
+const listedPrefix = "listed "
+
+// listedLine returns the line by which the unrestored record notes the last entry of a snapshot
+// that the store may rename.
+func listedLine(id entryID, snapshot string) string {
+	return listedPrefix + id.String() + " " + snapshot
+}
+
+// refusedLines returns the lines by which the unrestored record lists a refused snapshot.
+func refusedLines(meta *SnapshotMeta) []string {
+	return []string{meta.ID, refusedPrefix + meta.ID, listedLine(endOf(meta), meta.ID)}
+}
+
+// idsAt returns the ID of each listedLine for the given entry, oldest first.
+func idsAt(lines []string, id entryID) (snapshots []string) {
+	for _, line := range lines {
+		if snapshot, ok := strings.CutPrefix(line, listedLine(id, "")); ok {
+			snapshots = append(snapshots, snapshot)
+		}
+	}
+	return snapshots
+}
+
+func hasID(listed []*SnapshotMeta, snapshot string) bool {
+	return slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return meta.ID == snapshot })
+}
+
+// endingAt returns those of the listed snapshots whose last entry is id.
+func endingAt(listed []*SnapshotMeta, id entryID) []*SnapshotMeta {
+	return slices.DeleteFunc(slices.Clone(listed), func(meta *SnapshotMeta) bool { return endOf(meta) != id })
+}
+
+// followRenames adds the new IDs of the recorded snapshots that the store has renamed.
+func (u *unrestored) followRenames(listed []*SnapshotMeta) {
+	for _, meta := range listed {
+		gone := slices.DeleteFunc(idsAt(u.snapshots, endOf(meta)), func(old string) bool { return hasID(listed, old) })
+		if len(gone) == 0 || meta.ID == u.base || u.has(meta) {
+			continue
+		}
+		u.snapshots = append(u.snapshots, meta.ID)
+		if slices.Contains(u.snapshots, refusedPrefix+gone[len(gone)-1]) {
+			u.snapshots = append(u.snapshots, refusedPrefix+meta.ID)
+		}
+	}
+}
+
+// allowForRecovery keeps a refusal or a failure from passing to a new ID if the log is empty. A
+// recovery by other code writes a snapshot with the same last entry, empties the log, and leaves
+// this record as it is.
+func (u *unrestored) allowForRecovery(listed []*SnapshotMeta, logs LogStore) {
+	isInherited := func(line string) bool {
+		snapshot, isRefused := strings.CutPrefix(line, refusedPrefix)
+		return isRefused && !hasID(listed, snapshot) || strings.HasPrefix(line, partialPrefix)
+	}
+	if !slices.ContainsFunc(u.snapshots, isInherited) {
+		return
+	}
+	if last, err := logs.LastIndex(); err == nil && last == 0 {
+		u.snapshots = slices.DeleteFunc(u.snapshots, isInherited)
+	}
+}
+
+// withoutCopies returns the record's lines for an FSM that has the state of the given snapshot.
+// That FSM lacks no other snapshot with the same last entry. A refused one may be damaged, and
+// stays recorded by its ID.
+func withoutCopies(lines []string, id entryID, snapshot string) []string {
+	var void []string
+	for _, other := range idsAt(lines, id) {
+		void = append(void, listedLine(id, other))
+		if other == snapshot || !slices.Contains(lines, refusedPrefix+other) {
+			void = append(void, other, refusedPrefix+other)
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(lines), func(line string) bool { return slices.Contains(void, line) })
+}
+
+// whileBusy repeats a call of the snapshot store for as long as it reports that the store may be
+// busy, with the pauses of a restore whose snapshot fails to open. It blocks meanwhile.
+func whileBusy(stopping <-chan struct{}, call func() (isBusy bool)) {
+	for i := 0; call() && i < maxReopens; i++ {
+		if pause(firstReopen<<i, nil, stopping) != nil {
+			return
+		}
+	}
+}
+
+// awaitList lists the snapshots of a store that may be busy.
+func awaitList(snaps SnapshotStore, stopping <-chan struct{}) (listed []*SnapshotMeta, err error) {
+	whileBusy(stopping, func() bool {
+		listed, err = listSnapshots(snaps)
+		return err != nil
+	})
+	return listed, err
+}
+
+// openFunc is openSnapshot or openStream.
+type openFunc func(SnapshotStore, string) (*SnapshotMeta, io.ReadCloser, error)
+
+// openRenamed opens the snapshot that ends at id, under its new ID if the store has renamed it. It
+// takes no unfinished snapshot for that one. The error is an unopenedError if the store may still
+// have the snapshot.
+func (u *unfinishedSnapshots) openRenamed(open openFunc, snaps SnapshotStore, id entryID, snapshot string) (*SnapshotMeta, io.ReadCloser, error) {
+	meta, state, err := open(snaps, snapshot)
+	if err == nil {
+		return meta, state, nil
+	}
+	listed, listErr := listSnapshots(snaps)
+	if listErr != nil || hasID(listed, snapshot) {
+		return nil, nil, unopenedError{err}
+	}
+	renamed := u.whole(endingAt(listed, id))
+	if len(renamed) == 0 {
+		return nil, nil, err
+	}
+	if meta, state, err = open(snaps, renamed[0].ID); err != nil {
+		return nil, nil, unopenedError{err}
+	}
+	return meta, state, nil
+}
+
+// awaitOpen opens the snapshot that ends at id for a caller of the API. It waits for a custom store
+// that may be busy.
+func (s *shared) awaitOpen(id entryID, snapshot string) (meta *SnapshotMeta, state io.ReadCloser, err error) {
+	whileBusy(s.stopping, func() bool {
+		meta, state, err = s.fsm.unfinished.openRenamed(openSnapshot, s.snaps, id, snapshot)
+		var unopened unopenedError
+		if !errors.As(err, &unopened) {
+			return false
+		}
+		err = unopened.error
+		return !isOwnStore(s.snaps)
+	})
+	return meta, state, err
+}
+
+// isOwnStore reports whether a store is one of this package, without a wrapper.
+func isOwnStore(snaps SnapshotStore) bool {
+	switch snaps.(type) {
+	case *FileSnapshotStore, *InmemSnapshotStore:
+		return true
+	default:
+		return false
+	}
+}
+
+// checkEnd returns an error if a store has opened another snapshot than the one that ends at id.
+// Some stores give every snapshot the same ID.
+func checkEnd(opened *SnapshotMeta, id entryID) error {
+	if opened.Index != 0 && opened.Index != id.index {
+		return fmt.Errorf("the store has replaced the snapshot of entry %v with one of entry %v", id, endOf(opened))
+	}
+	return nil
+}
+
+// startingSnapshots is the store from which a node that starts opens one listed snapshot.
+type startingSnapshots struct {
+	SnapshotStore
+	unfinished *unfinishedSnapshots
+	lacking    unrestored
+	listed     *SnapshotMeta
+}
+
+// Open follows a rename. For an unrestored snapshot it tries as often as a running node does, and
+// also under the recorded IDs, since a store need not list all that it has.
+func (s startingSnapshots) Open(snapshot string) (meta *SnapshotMeta, state io.ReadCloser, err error) {
+	id := endOf(s.listed)
+	whileBusy(nil, func() bool {
+		meta, state, err = s.unfinished.openRenamed(openSnapshot, s.SnapshotStore, id, snapshot)
+		if err == nil || !s.lacking.has(s.listed) {
+			return false
+		}
+		for _, recorded := range slices.DeleteFunc(idsAt(s.lacking.snapshots, id), func(other string) bool { return other == snapshot }) {
+			if m, rc, openErr := openSnapshot(s.SnapshotStore, recorded); openErr == nil {
+				meta, state, err = m, rc, nil
+				return false
+			}
+		}
+		return true
+	})
+	return meta, state, err
+}

@@ -1,0 +1,508 @@
+package raft
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft/internal/storage/stablekeys"
+	"github.com/hashicorp/raft/internal/testkit/race"
+)
+
+// This file tests a node with snapshot stores that are busy, rename, hide or overwrite snapshots,
+// or list the FSM's live state.
+
+type storeHabits struct {
+	isBusy      bool // List and Open fail for a second after each Close
+	renames     bool // a snapshot gets a new ID with Close, or once the store is no longer busy
+	listsNewest bool
+	listsLive   bool // List shows only the FSM's state, which can't be restored
+	reusesIDs   bool // a snapshot is named by its last entry
+	hasOneID    bool
+	complains   bool // Close keeps the snapshot and fails
+	retains     int  // 0: all
+}
+
+type oddSnapshot struct {
+	meta SnapshotMeta
+	data string
+}
+
+// oddFiles is the part of an oddServer that survives a kill, apart from its InmemStore.
+type oddFiles struct {
+	storeHabits
+	snapshots []oddSnapshot // newest first
+	created   int
+	busyUntil time.Time
+	state     string       // the FSM's commands
+	live      SnapshotMeta // the FSM's position
+}
+
+// oddServer is the stores and the FSM of one server. The FSM keeps its state on disk.
+type oddServer struct {
+	*InmemStore
+	t       *testing.T
+	conf    *Config
+	raft    *Raft
+	leader  *InmemTransport
+	onStep  func() // called with mu held, before and after each call that is part of an install
+	persist func(sink SnapshotSink, state string) error
+
+	mu sync.Mutex
+	oddFiles
+	restores, refusals int
+}
+
+var oddMembers = Configuration{Servers: []Server{{ID: "a", Address: "a"}, {ID: "f", Address: "f"}}}
+
+func withOddServer(t *testing.T, name string, habits storeHabits, test func(t *testing.T, s *oddServer)) {
+	t.Run(name, func(t *testing.T) {
+		race.Synctest(t, func(t *testing.T) {
+			s := &oddServer{InmemStore: NewInmemStore(), t: t, conf: DefaultConfig(), oddFiles: oddFiles{storeHabits: habits}}
+			s.conf.LocalID, s.conf.LogOutput, s.conf.TrailingLogs = "f", io.Discard, 1
+			must(t, BootstrapCluster(s.conf, s, s, s, addrTransport{}, oddMembers))
+			test(t, s)
+		})
+	})
+}
+
+func (s *oddServer) start() {
+	s.t.Helper()
+	_, trans := NewInmemTransport("f")
+	_, s.leader = NewInmemTransportWithTimeout("a", time.Second)
+	s.leader.Connect("f", trans)
+	r, err := NewRaft(s.conf, s, s, s, s, trans)
+	must(s.t, err)
+	s.raft = r
+	s.t.Cleanup(func() { _ = r.Shutdown().Error() })
+}
+
+func (s *oddServer) stop() { must(s.t, s.raft.Shutdown().Error()) }
+
+// restart starts the server again, after the store has renamed its snapshots if it does that.
+func (s *oddServer) restart() {
+	s.t.Helper()
+	s.stop()
+	time.Sleep(2 * time.Second)
+	s.rename()
+	s.start()
+}
+
+// killed returns what a kill leaves of the server.
+func (s *oddServer) killed() *oddServer {
+	k := &oddServer{InmemStore: NewInmemStore(), t: s.t, conf: s.conf, oddFiles: s.oddFiles}
+	k.snapshots = slices.Clone(s.snapshots)
+	for index := range uint64(10) {
+		if e := new(Log); s.GetLog(index, e) == nil {
+			_ = k.StoreLog(e)
+		}
+	}
+	if record, err := s.Get(stablekeys.Unrestored); err == nil {
+		_ = k.Set(stablekeys.Unrestored, record)
+	}
+	_ = saveHardState(k, hardState{term: 2})
+	return k
+}
+
+func (s *oddServer) step() (end func()) {
+	s.mu.Lock()
+	if s.onStep == nil {
+		return s.mu.Unlock
+	}
+	s.onStep()
+	return func() { s.onStep(); s.mu.Unlock() }
+}
+
+var oddLeader = RPCHeader{ProtocolVersion: 3, ID: []byte("a"), Addr: []byte("a")}
+
+// send commits the entries from lo to hi. Each command is its own index.
+func (s *oddServer) send(lo, hi uint64) {
+	req := &AppendEntriesRequest{RPCHeader: oddLeader, Term: 2, PrevLogEntry: lo - 1, PrevLogTerm: min(lo-1, 2), LeaderCommitIndex: hi}
+	for index := lo; index <= hi; index++ {
+		req.Entries = append(req.Entries, &Log{Index: index, Term: 2})
+	}
+	must(s.t, s.leader.AppendEntries("f", "f", req, new(AppendEntriesResponse)))
+	time.Sleep(2 * time.Second)
+}
+
+func (s *oddServer) install() error {
+	return s.leader.InstallSnapshot("f", "f", &InstallSnapshotRequest{RPCHeader: oddLeader, SnapshotVersion: 1, Term: 2, LastLogIndex: 6, LastLogTerm: 2,
+		Configuration: EncodeConfiguration(oddMembers), ConfigurationIndex: 1, Size: 5}, new(InstallSnapshotResponse), strings.NewReader("23456"))
+}
+
+// expectAll lets a leader with the whole log bring the server to entry 7.
+func (s *oddServer) expectAll() {
+	s.t.Helper()
+	s.send(s.raft.LastIndex()+1, 7)
+	defer s.step()()
+	if s.state != "234567" {
+		s.t.Errorf("the FSM has %q, want 234567", s.state)
+	}
+}
+
+func (s *oddServer) Set(key, value []byte) error {
+	defer s.step()()
+	return s.InmemStore.Set(key, value)
+}
+
+func (s *oddServer) DeleteRange(lo, hi uint64) error {
+	defer s.step()()
+	return s.InmemStore.DeleteRange(lo, hi)
+}
+
+func (s *oddServer) setState(state string) {
+	s.state = state
+	s.live = SnapshotMeta{Version: 1, ID: "live", Index: uint64(len(state) + 1), Term: 2, Configuration: oddMembers, ConfigurationIndex: 1}
+}
+
+func (s *oddServer) Apply(e *Log) any {
+	defer s.step()()
+	if e.Index > s.live.Index {
+		s.setState(s.state + fmt.Sprint(e.Index))
+	}
+	return nil
+}
+
+func (s *oddServer) Restore(r io.ReadCloser) error {
+	defer s.step()()
+	if s.restores++; s.refusals > 0 {
+		s.refusals--
+		return errInjected
+	}
+	data, err := io.ReadAll(r)
+	s.setState(string(data))
+	return err
+}
+
+type oddState func(SnapshotSink) error
+
+func (f oddState) Persist(sink SnapshotSink) error { return f(sink) }
+func (oddState) Release()                          {}
+
+func (s *oddServer) Snapshot() (FSMSnapshot, error) {
+	defer s.step()()
+	state, persist := s.state, s.persist
+	if persist == nil {
+		return journalState{state}, nil
+	}
+	return oddState(func(sink SnapshotSink) error { return persist(sink, state) }), nil
+}
+
+func closesHalf(sink SnapshotSink, state string) error {
+	return errors.Join(journalState{state[:1]}.Persist(sink), errInjected)
+}
+
+func cancelsSink(sink SnapshotSink, _ string) error { return errors.Join(sink.Cancel(), errInjected) }
+
+func (s *oddServer) failSnapshot(persist func(SnapshotSink, string) error) {
+	s.t.Helper()
+	s.persist = persist
+	if err := s.raft.Snapshot().Error(); !errors.Is(err, errInjected) {
+		s.t.Fatalf("Snapshot returns %v", err)
+	}
+}
+
+func (s *oddServer) rename() {
+	for i := 0; s.renames && i < len(s.snapshots); i++ {
+		s.snapshots[i].meta.ID += "'"
+	}
+}
+
+func (s *oddServer) List() (listed []*SnapshotMeta, err error) {
+	defer s.step()()
+	if time.Now().Before(s.busyUntil) {
+		return nil, errors.New("busy")
+	}
+	if live := s.live; s.listsLive && live.Index > 0 {
+		return []*SnapshotMeta{&live}, nil
+	}
+	for i, snapshot := range s.snapshots {
+		if i == 0 || !s.listsNewest {
+			listed = append(listed, &snapshot.meta)
+		}
+	}
+	return listed, nil
+}
+
+func (s *oddServer) Open(id string) (*SnapshotMeta, io.ReadCloser, error) {
+	defer s.step()()
+	for _, snapshot := range s.snapshots {
+		if snapshot.meta.ID == id && !time.Now().Before(s.busyUntil) {
+			return &snapshot.meta, io.NopCloser(strings.NewReader(snapshot.data)), nil
+		}
+	}
+	return nil, nil, errors.New("busy, or no such snapshot")
+}
+
+func (s *oddServer) Create(v SnapshotVersion, index, term uint64, c Configuration, at uint64, _ Transport) (SnapshotSink, error) {
+	defer s.step()()
+	s.created++
+	id := fmt.Sprint("s", s.created)
+	switch {
+	case s.reusesIDs:
+		id = fmt.Sprint(term, "-", index)
+	case s.hasOneID:
+		id = "only"
+	}
+	return &oddSink{server: s, meta: SnapshotMeta{Version: v, ID: id, Index: index, Term: term, Configuration: c, ConfigurationIndex: at}}, nil
+}
+
+type oddSink struct {
+	bytes.Buffer
+	server *oddServer
+	meta   SnapshotMeta
+	end    sinkEnd
+}
+
+func (k *oddSink) ID() string    { return k.meta.ID }
+func (k *oddSink) Cancel() error { return k.end.cancel(func() error { return nil }) }
+
+func (k *oddSink) Close() error {
+	return k.end.close(func() error {
+		s := k.server
+		defer s.step()()
+		k.meta.Size = int64(k.Len())
+		s.snapshots = slices.DeleteFunc(s.snapshots, func(old oddSnapshot) bool { return old.meta.ID == k.ID() })
+		s.snapshots = slices.Insert(s.snapshots, 0, oddSnapshot{k.meta, k.String()})
+		if s.rename(); s.retains > 0 {
+			s.snapshots = s.snapshots[:min(len(s.snapshots), s.retains)]
+		}
+		if s.isBusy {
+			s.busyUntil = time.Now().Add(time.Second)
+		}
+		if s.complains {
+			return errInjected
+		}
+		return nil
+	})
+}
+
+// startWithBase starts the server, and gives it a snapshot of entry 3.
+func (s *oddServer) startWithBase() {
+	s.start()
+	s.send(2, 3)
+	must(s.t, s.raft.Snapshot().Error())
+	time.Sleep(2 * time.Second)
+}
+
+// A server is killed or shut down at each step of an install. It loses no command, never restores
+// a store's live state, and honours NoSnapshotRestoreOnStart once it has the snapshot's state.
+func TestInstallEndsAtEveryStep(t *testing.T) {
+	for name, habits := range map[string]storeHabits{
+		"busy":          {isBusy: true},
+		"renaming":      {renames: true},
+		"merging":       {isBusy: true, renames: true, retains: 1},
+		"complaining":   {isBusy: true, renames: true, complains: true},
+		"live":          {listsLive: true},
+		"live and busy": {listsLive: true, isBusy: true},
+	} {
+		for at, isLast := 1, false; !isLast; at++ {
+			isLast = true
+			withOddServer(t, fmt.Sprint(name, "/", at), habits, func(t *testing.T, s *oddServer) {
+				s.conf.NoSnapshotRestoreOnStart = true
+				s.start()
+				s.send(2, 3)
+				var killed *oddServer
+				steps, end := 0, s.step()
+				s.onStep = func() {
+					if steps++; steps == at {
+						killed = s.killed()
+						s.raft.Shutdown()
+					}
+				}
+				end()
+				err := s.install()
+				s.stop()
+				if s.onStep, isLast = nil, killed == nil; isLast {
+					must(t, err)
+					if s.restart(); s.restores != 1 {
+						t.Errorf("%d restores, want 1", s.restores)
+					}
+					return
+				}
+				for _, s := range []*oddServer{killed, s} {
+					s.restores = 0
+					s.rename()
+					if s.start(); s.listsLive && s.restores > 0 {
+						t.Error("the start has restored the FSM")
+					}
+					synctest.Wait() // the start updates the record in the background
+					s.restores = 0
+					if s.restart(); s.restores > 0 {
+						t.Error("the second start has restored the FSM")
+					}
+					s.expectAll()
+				}
+			})
+		}
+	}
+}
+
+func TestRenamedSnapshotStaysRefused(t *testing.T) {
+	for name, after := range map[string]func(s *oddServer) (applied uint64){
+		"and is not used": func(*oddServer) uint64 { return 3 },
+		"unlike a second copy": func(s *oddServer) uint64 {
+			must(s.t, s.install())
+			return 6
+		},
+		"unlike the server's own": func(s *oddServer) uint64 {
+			s.send(4, 6)
+			must(s.t, s.raft.Snapshot().Error())
+			time.Sleep(time.Second)
+			return 6
+		},
+		"unlike that of a service's own recovery": func(s *oddServer) uint64 {
+			s.stop()
+			sink, _ := s.Create(1, 6, 2, oddMembers, 1, nil)
+			must(s.t, errors.Join(journalState{"23456"}.Persist(sink), deleteLog(s)))
+			return 6
+		},
+	} {
+		withOddServer(t, name, storeHabits{renames: true}, func(t *testing.T, s *oddServer) {
+			s.refusals = 1
+			s.startWithBase()
+			if s.install() == nil {
+				t.Fatal("the snapshot was not refused")
+			}
+			time.Sleep(time.Second)
+			want := after(s)
+			for range 2 {
+				if s.restart(); s.raft.AppliedIndex() != want {
+					t.Errorf("the server starts at entry %d, want %d", s.raft.AppliedIndex(), want)
+				}
+			}
+			s.expectAll()
+		})
+	}
+}
+
+func TestOverwrittenSnapshotIsNotRestoredAsTheBase(t *testing.T) {
+	withOddServer(t, "one ID", storeHabits{hasOneID: true}, func(t *testing.T, s *oddServer) {
+		s.refusals = 1
+		s.startWithBase()
+		_ = s.install()
+		time.Sleep(time.Minute)
+		if s.stop(); s.raft.AppliedIndex() != s.live.Index {
+			t.Errorf("the node has applied %d, and its FSM %d", s.raft.AppliedIndex(), s.live.Index)
+		}
+	})
+}
+
+func TestCallersFindARenamedSnapshot(t *testing.T) {
+	withOddServer(t, "merging", storeHabits{isBusy: true, renames: true, retains: 1}, func(t *testing.T, s *oddServer) {
+		must(t, RecoverCluster(s.conf, nil, s, s, s, addrTransport{}, Configuration{Servers: oddMembers.Servers[1:]}))
+		s.start()
+		<-s.raft.LeaderCh()
+		must(t, s.raft.Restore(&SnapshotMeta{Version: 1, Size: 2}, strings.NewReader("23"), 0))
+		must(t, s.raft.Backup(t.Context(), io.Discard))
+	})
+}
+
+// After a failure that could cost a whole snapshot, only users and SnapshotThreshold cause another
+// attempt, also after a restart. The server starts from the whole snapshot.
+func TestFailedSnapshotCostsNoWholeOne(t *testing.T) {
+	for name, habits := range map[string]storeHabits{
+		"plain":             {retains: 2},
+		"lists its newest":  {retains: 2, listsNewest: true},
+		"busy":              {retains: 2, isBusy: true},
+		"renaming":          {retains: 2, renames: true},
+		"busy and renaming": {retains: 2, isBusy: true, renames: true},
+	} {
+		withOddServer(t, name, habits, func(t *testing.T, s *oddServer) {
+			s.startWithBase()
+			s.send(4, 6)
+			s.failSnapshot(closesHalf)
+			for range 2 {
+				time.Sleep(5 * time.Minute)
+				s.restart()
+				s.expectAll()
+			}
+			if s.stop(); s.created != 2 {
+				t.Errorf("%d snapshots were begun, want 2", s.created)
+			}
+		})
+	}
+}
+
+func TestCostlySnapshotIsNotRetriedForPeersOrSpace(t *testing.T) {
+	s := staged(t, "cluster 3")
+	n := s.node("n1").raft
+	n.taking.wanted = true
+	n.handleSnapshotTaken(snapshotTakenEvent{err: errInjected, isCostly: true})
+	p := new(peer)
+	_ = n.leading.checkInstalled(p, snapshotSentEvent{err: errNoneToSend})
+	_ = n.leading.checkInstalled(p, snapshotSentEvent{outgoing: new(outgoingSnapshot), meta: new(SnapshotMeta), resp: new(InstallSnapshotResponse)})
+	if n.taking.wanted || n.taking.isDueToFreeSpace(n.now) {
+		t.Error("the snapshot is tried again early")
+	}
+	if _ = n.leading.checkInstalled(p, snapshotSentEvent{err: errNoSnapshots}); !n.taking.wanted {
+		t.Error("a leader without a usable snapshot takes none for its peer")
+	}
+}
+
+func TestUnlistedBaseIsSent(t *testing.T) {
+	withOddServer(t, "lists its newest", storeHabits{listsNewest: true}, func(t *testing.T, s *oddServer) {
+		s.startWithBase()
+		s.send(4, 6)
+		s.failSnapshot(closesHalf)
+		log := &logTerms{leaderTerm: 2, unfinished: &s.raft.fsm.unfinished, base: "s1"}
+		if meta, _, err := openNewest(s, s.raft.committed, log, s.raft.logger); err != nil || meta.Index != 3 {
+			t.Errorf("a leader would send %+v, with the error %v", meta, err)
+		}
+	})
+}
+
+func TestEarlyRetriesEndWithAReceivedSnapshot(t *testing.T) {
+	withOddServer(t, "retains one", storeHabits{retains: 1}, func(t *testing.T, s *oddServer) {
+		s.startWithBase()
+		s.send(4, 4)
+		s.failSnapshot(closesHalf)
+		must(t, s.install())
+		time.Sleep(time.Minute)
+		s.restart()
+		s.expectAll()
+	})
+}
+
+func TestSnapshotsOfTheSameName(t *testing.T) {
+	for name, history := range map[string]func(s *oddServer){
+		"cancelled": func(s *oddServer) { s.failSnapshot(cancelsSink) },
+		"cancelled while the store is busy": func(s *oddServer) {
+			s.failSnapshot(func(SnapshotSink, string) error {
+				s.busyUntil = time.Now().Add(time.Second)
+				return errInjected
+			})
+		},
+		"cancelled in a recovery": func(s *oddServer) {
+			s.stop()
+			s.persist = cancelsSink
+			if err := RecoverCluster(s.conf, s, s, s, s, addrTransport{}, oddMembers); !errors.Is(err, errInjected) {
+				s.t.Fatalf("the recovery returns %v", err)
+			}
+		},
+		"overwritten, and replaced during the shutdown": func(s *oddServer) {
+			s.failSnapshot(closesHalf)
+			end := s.step()
+			s.persist = func(sink SnapshotSink, state string) error {
+				<-s.raft.Done()
+				return journalState{state}.Persist(sink)
+			}
+			end()
+			time.Sleep(5 * time.Second)
+		},
+	} {
+		withOddServer(t, name, storeHabits{reusesIDs: true}, func(t *testing.T, s *oddServer) {
+			s.startWithBase()
+			history(s)
+			s.restart()
+			s.expectAll()
+		})
+	}
+}
