@@ -465,6 +465,7 @@ func TestEarlyRetriesEndWithAReceivedSnapshot(t *testing.T) {
 		s.send(4, 4)
 		s.failSnapshot(closesHalf)
 		must(t, s.install())
+		s.send(7, 7)
 		time.Sleep(time.Minute)
 		s.restart()
 		s.expectAll()
