@@ -100,6 +100,7 @@ func (n *node) memberConditions() (c health.Conditions) {
 	return c | health.If(self.Suffrage == Staging, health.Staging) |
 		health.If(n.work.lost != nil || latest.index > 0 && self.Suffrage == Voter && !n.admission.Load().MayVote(latest.index), health.LostLog) |
 		health.If(n.note.lateAnswers.Recurring(n.now) != nil, health.SlowNetwork) |
+		health.If(n.isFalselyAlone(), health.VotersDiffer) |
 		health.If(n.stranger() != nil, health.Stranger)
 }
 
@@ -407,10 +408,11 @@ func (s *shared) checkLink(to Server, timeout time.Duration) error {
 
 // peerHealth is the leader's evidence of a peer's conditions.
 type peerHealth struct {
-	reported   Capabilities // the flags of the peer's last heartbeat response
-	reportedAt time.Time    // when that heartbeat was sent
-	observed   health.Conditions
-	lag        health.Lag
+	reported     Capabilities // the flags of the peer's last heartbeat response
+	reportedAt   time.Time    // when that heartbeat was sent
+	reportedLast uint64       // the last index in that response, durable or not
+	observed     health.Conditions
+	lag          health.Lag
 
 	// refusedSince is when the first request failed since the peer last took entries; zero if none
 	// has.
@@ -426,7 +428,8 @@ type peerHealth struct {
 
 // conditions returns the conditions that do not depend on the time since the last contact.
 func (p *peer) conditions() health.Conditions {
-	return p.observed | conditionsIn(p.reported) | health.If(p.lostLog, health.LostLog) | health.If(p.needsSnapshot, health.NoState)
+	return p.observed | conditionsIn(p.reported) | health.If(p.lostLog, health.LostLog) | health.If(p.needsSnapshot, health.NoState) |
+		health.If(p.list.differs, health.VotersDiffer)
 }
 
 // holdsUpFirstCommit reports whether this server has seen no commit for health.Late, even before it
@@ -483,13 +486,6 @@ func (l *leadership) votersWithout(id ServerID) []ServerID {
 	return slices.DeleteFunc(slices.Clone(l.voters), func(voter ServerID) bool { return voter == id })
 }
 
-// lacksMajority reports whether this leader cannot commit because voters that answer take no
-// entries.
-func (l *leadership) lacksMajority() bool {
-	takesNone := func(p *peer) bool { return !p.observed.Allow(health.Acknowledge) }
-	return slices.ContainsFunc(l.peers, takesNone) && !l.isMajority(l.voters, func(p *peer) bool { return !takesNone(p) && !l.isOverdue(p) })
-}
-
 // refusedBy records that a request with entries or a snapshot has failed.
 func (l *leadership) refusedBy(p *peer) {
 	if p.refusedSince.IsZero() {
@@ -511,7 +507,7 @@ func (p *peer) forgive() {
 // examinePeer updates a peer's conditions from its response to the heartbeat sent at the given
 // time.
 func (l *leadership) examinePeer(p *peer, resp *AppendEntriesResponse, sent time.Time) {
-	p.reported, p.reportedAt = resp.Capabilities, sent
+	p.reported, p.reportedAt, p.reportedLast = resp.Capabilities, sent, resp.LastLog
 	if p.lag.Observe(l.now, p.progress.Match, l.log.last.index); p.progress.Match == l.log.last.index {
 		p.forgive()
 	}

@@ -81,6 +81,9 @@ const (
 
 	// moveServer changes the address of a member.
 	moveServer
+
+	// repeatConfiguration changes nothing on the leader, and gives its list to all members (R44).
+	repeatConfiguration
 )
 
 // AddStaging is the membership change that adds a voter: the former name of AddVoter.
@@ -104,6 +107,8 @@ func (c ConfigurationChangeCommand) String() string {
 		return "StageServer"
 	case moveServer:
 		return "MoveServer"
+	case repeatConfiguration:
+		return "RepeatConfiguration"
 	default:
 		return "ConfigurationChangeCommand"
 	}
@@ -266,6 +271,7 @@ func nextConfiguration(current Configuration, index uint64, change membershipCha
 		if at >= 0 {
 			next.Servers = slices.Delete(next.Servers, at, at+1)
 		}
+	case repeatConfiguration:
 	default:
 		return Configuration{}, fmt.Errorf("unknown configuration change: %v", change.command)
 	}

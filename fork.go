@@ -95,6 +95,8 @@ type forkMarks struct {
 	// unfinished copy of the log of the leader of term voidIn.
 	from, to entryID
 	voidIn   uint64
+
+	followed followMark // this server has followed a leader while it was its own only voter (R43)
 }
 
 // settled returns the forkMarks to store after a recovery from the snapshot at index base. A
@@ -179,7 +181,7 @@ func (f *forks) checkReadIndex(e forwardAnsweredEvent) forwardAnsweredEvent {
 // snapshot.
 func (f *forks) startOver() {
 	f.replaceStateInTerm, f.firstUnproven, f.dispute, f.isTentative = 0, 0, nil, f.log.snap.index > 0
-	f.setMarks(forkMarks{})
+	f.setMarks(forkMarks{followed: f.marks.followed})
 }
 
 // awaitsReplacement reports whether this server is waiting to replace its state with a snapshot
@@ -204,6 +206,8 @@ func (f *forks) checkSnapshot(leader serverRef) (isBrief bool, err error) {
 	case f.isTentative, applied <= f.marks.from.term && f.marks.from.index > 0:
 		// A store would rank the new snapshot as older than the replaced base snapshot.
 		return leader != (serverRef{}) && f.replaceStateInTerm == 0, errTentative
+	case f.marks.followed.term > 0 && f.log.last == f.marks.followed.base:
+		return false, ErrNothingNewToSnapshot // a second such snapshot would pass for a recovery (R43)
 	default:
 		return false, nil
 	}

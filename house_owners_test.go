@@ -28,7 +28,7 @@ var owners = map[string][]string{
 // namesakes are the functions, with their targets, that assign fields of other types that have one
 // of those names.
 var namesakes = []string{
-	"node.noteLeaderCommit n.forwarding.commit", "node.startOver n.forwarding.commit", "writer.flush w.inFlightBatch.commit",
+	"node.noteLeaderCommit n.forwarding.commit", "node.rewindTo n.forwarding.commit", "writer.flush w.inFlightBatch.commit",
 	"node.publish s.leader", "writer.holdBack p.hard", "writer.setHard w.pending.hard", "loadedLog.joinAbove l.configs",
 }
 

@@ -207,7 +207,7 @@ var leaderMechanisms = [...]mechanism[leadership]{
 		isAtRest: func(l *leadership) bool { return !l.comparisons.isDue(l) },
 	},
 	{
-		fields: []string{"peers", "agreement"},
+		fields: []string{"peers", "agreement", "unlisted"},
 		deadline: func(l *leadership) (at time.Time) {
 			for _, p := range l.peers {
 				at = sooner(at, sooner(p.deadline(l.now), p.removal.until))

@@ -12,7 +12,7 @@ const (
 	passiveInNode = `environment api note window sharesEntries requests mu sleeper state cluster
 		termLimit indexLimit log configs space commitment campaign preVoteUsers leaderLost
 		capabilitiesHeardIn committedFutures receiving userRestoring storedSnapshots shutdownAtIndex
-		hasWarnedInRole`
+		hasWarnedInRole unmarked`
 	passiveInLeadership = `node leaderTerm termStart voters futures backlog overload`
 )
 

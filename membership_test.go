@@ -276,7 +276,7 @@ func TestNeededVoterKeepsItsVote(t *testing.T) {
 		}
 		l.noteLoss(wiped, 2, 0)
 		other.contact = longAgo // a suspension must last until the leader steps down
-		if got := l.isSuspended(wiped); got == isLongSilent {
+		if got := wiped.isSuspended(); got == isLongSilent {
 			t.Errorf("n3 has long been silent: %v; n2 is suspended: %v", isLongSilent, got)
 		}
 	}

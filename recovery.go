@@ -451,7 +451,7 @@ func deleteLog(logs LogStore) error {
 // never have the same index and term, or their logs would pass for equal. There are three rules:
 //
 //  1. Each recovery draws its term at random.
-//  2. A server that was recovered alone refuses the leader of another recovery, and keeps its term
+//  2. A server that was recovered alone refuses the servers of another recovery, and keeps its term
 //     to itself. Without commands it starts over instead (lone_leader.go).
 //  3. Other servers may take their term from the other history, in which the next term is in use
 //     too. A candidate whose term has leapt since its last entry therefore draws the next one.
@@ -489,12 +489,14 @@ var errRecoveredApart = errors.New("this server " + otherCluster + ": it and the
 // term is that of another recovery. The caller must know that the cluster has no other member.
 func (n *node) isRecoveredApart(term uint64) bool { return areDrawnApart(n.log.last.term, term) }
 
-// checkRecoveredApart returns an error for the request of a leader that rule 2 refuses.
+// checkRecoveredApart returns an error for a request that rule 2 refuses. The answer to a vote or
+// a pre-vote would reveal the term too.
 func (n *node) checkRecoveredApart(cmd any) error {
-	if !n.isRecoveredApart(requestedTerm(cmd)) {
-		return nil
+	term := requestedTerm(cmd)
+	if req, ok := cmd.(*RequestPreVoteRequest); ok {
+		term = req.Term
 	}
-	if _, isLeaders := tagOf(cmd); !isLeaders || !n.isAloneIn(n.loneLeader().configsBefore(n.senderOf(cmd))) {
+	if !n.isRecoveredApart(term) || n.isFalselyAlone() || !n.isAloneIn(n.loneLeader().configsBefore(n.senderOf(cmd))) {
 		return nil
 	}
 	return errRecoveredApart

@@ -145,6 +145,9 @@ func (u *unrestored) save(s StableStore) error {
 		lines = append(lines, fmt.Sprintf(marksFormat, m.confirmed.index, m.confirmed.term, m.disputed.index, m.disputed.term,
 			m.from.index, m.from.term, m.to.index, m.to.term, m.voidIn))
 	}
+	if u.marks.followed.term > 0 {
+		lines = append(lines, u.marks.followed.String())
+	}
 	rec := strings.Join(lines, "\n")
 	if rec == "" {
 		rec = "\n" // some stores reject empty values
@@ -168,6 +171,8 @@ func loadUnrestored(s StableStore) (unrestored, error) {
 		if _, err := fmt.Sscanf(line, marksFormat, &m.confirmed.index, &m.confirmed.term, &m.disputed.index, &m.disputed.term,
 			&m.from.index, &m.from.term, &m.to.index, &m.to.term, &m.voidIn); err == nil {
 			u.marks = m
+		} else if followed, ok := parseFollowMark(line); ok {
+			u.marks.followed = followed
 		} else if line != "" {
 			u.snapshots = append(u.snapshots, line)
 		}

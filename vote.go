@@ -136,9 +136,13 @@ func (n *node) voter() voter {
 	if from := n.forks.marks.from; n.forks.switchover != nil && from.atLeast(last) {
 		last = from
 	}
+	config := n.configs.latest().config
+	if n.isFalselyAlone() {
+		config = Configuration{} // R43
+	}
 	return voter{
 		hard: n.hard, leader: n.liveLeader(), promising: n.promising(),
-		last: last, config: n.configs.latest().config, stranger: n.addressBook.stranger,
+		last: last, config: config, stranger: n.addressBook.stranger,
 	}
 }
 

@@ -22,7 +22,8 @@ import (
 // [raft.WithClose].
 //
 // A transport may drop the Cluster field of messages, but must not change its value. If the field
-// is dropped, a [raft.ClusterID] does not protect the servers from other clusters.
+// is dropped, a [raft.ClusterID] does not protect the servers from other clusters. It may also drop
+// AppendEntriesResponse.Configuration; a leader then finds no follower that lists other voters.
 //
 // The checks use a transport as a server does. They receive requests from Consumer, or through the
 // heartbeat handler once one is set. Pipelines are optional: see

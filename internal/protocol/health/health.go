@@ -52,6 +52,7 @@ const (
 	CertificateRefused
 	Staging
 	CannotForward
+	VotersDiffer
 	FSMLags
 	Replaying
 	DiskFull
@@ -88,7 +89,7 @@ const (
 	OfFSM = FSMLags | Replaying | FSMHangs
 
 	// Observed are the conditions that a server may be unaware of, and that its leader can see.
-	Observed = OtherCluster | Down | TooOld | NoEntries | LostLog | CatchingUp | CannotForward | CertificateRefused
+	Observed = OtherCluster | Down | TooOld | NoEntries | LostLog | CatchingUp | CannotForward | CertificateRefused | VotersDiffer
 )
 
 // list has the name of each condition, and the abilities that the condition takes away. The names
@@ -115,6 +116,7 @@ var list = map[Conditions]struct {
 	CertificateRefused: {"certificate_refused", Return},
 	Staging:            {"staging", Vote | Serve},
 	CannotForward:      {"cannot_forward", Serve},
+	VotersDiffer:       {"voters_differ", Lead},
 	FSMLags:            {"fsm_lags", Serve | Lead},
 	Replaying:          {"replaying", Serve | Lead},
 	DiskFull:           {"disk_full", KeepUp | Lead},

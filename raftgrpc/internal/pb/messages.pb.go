@@ -1,11 +1,9 @@
-// The messages of the service RaftTransport, which many services with hashicorp/raft speak over
-// gRPC. Their names and numbers must stay as they are: a cluster moves to this transport server by
-// server.
+// The messages of the service RaftTransport, which many services with hashicorp/raft speak over gRPC.
+// Their names and numbers must stay as they are: a cluster moves to this transport server by server.
 //
-// On the wire the service has no package: its methods are called /RaftTransport/AppendEntries and
-// so on. Its messages have one here, because a Go program can't have two messages of the same name,
-// and may well have linked another implementation of the same protocol. Names of messages are not
-// sent.
+// On the wire the service has no package: its methods are called /RaftTransport/AppendEntries and so on.
+// Its messages have one here, because a Go program can't have two messages of the same name, and may
+// well have linked another implementation of the same protocol. Names of messages are not sent.
 //
 // Fields from 100 on only github.com/hashicorp/raft/raftgrpc sends.
 
@@ -386,6 +384,7 @@ type AppendEntriesResponse struct {
 	Capabilities   uint64                 `protobuf:"varint,101,opt,name=capabilities,proto3" json:"capabilities,omitempty"`
 	Cluster        uint64                 `protobuf:"varint,102,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	Version        uint64                 `protobuf:"varint,103,opt,name=version,proto3" json:"version,omitempty"`
+	Configuration  []byte                 `protobuf:"bytes,104,opt,name=configuration,proto3" json:"configuration,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -481,6 +480,13 @@ func (x *AppendEntriesResponse) GetVersion() uint64 {
 		return x.Version
 	}
 	return 0
+}
+
+func (x *AppendEntriesResponse) GetConfiguration() []byte {
+	if x != nil {
+		return x.Configuration
+	}
+	return nil
 }
 
 type RequestVoteRequest struct {
@@ -1447,7 +1453,7 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\acluster\x18f \x01(\x04R\acluster\x12)\n" +
 	"\x10required_version\x18g \x01(\x04R\x0frequiredVersion\x12)\n" +
 	"\x10proposed_version\x18h \x01(\x04R\x0fproposedVersion\x12\x16\n" +
-	"\x06recall\x18i \x01(\fR\x06recall\"\xac\x02\n" +
+	"\x06recall\x18i \x01(\fR\x06recall\"\xd2\x02\n" +
 	"\x15AppendEntriesResponse\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +
@@ -1458,7 +1464,8 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\x05lease\x18d \x01(\x03R\x05lease\x12\"\n" +
 	"\fcapabilities\x18e \x01(\x04R\fcapabilities\x12\x18\n" +
 	"\acluster\x18f \x01(\x04R\acluster\x12\x18\n" +
-	"\aversion\x18g \x01(\x04R\aversion\"\x8f\x02\n" +
+	"\aversion\x18g \x01(\x04R\aversion\x12$\n" +
+	"\rconfiguration\x18h \x01(\fR\rconfiguration\"\x8f\x02\n" +
 	"\x12RequestVoteRequest\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +
@@ -1612,37 +1619,24 @@ var file_raftgrpc_internal_pb_messages_proto_depIdxs = []int32{
 	1,  // 12: raftgrpc.RequestPreVoteResponse.rpc_header:type_name -> raftgrpc.RPCHeader
 	1,  // 13: raftgrpc.ForwardRequest.rpc_header:type_name -> raftgrpc.RPCHeader
 	1,  // 14: raftgrpc.ForwardResponse.rpc_header:type_name -> raftgrpc.RPCHeader
-	// 15: raftgrpc.RaftTransport.AppendEntriesPipeline:input_type -> raftgrpc.AppendEntriesRequest.
-	3,
+	3,  // 15: raftgrpc.RaftTransport.AppendEntriesPipeline:input_type -> raftgrpc.AppendEntriesRequest
 	3,  // 16: raftgrpc.RaftTransport.AppendEntries:input_type -> raftgrpc.AppendEntriesRequest
 	5,  // 17: raftgrpc.RaftTransport.RequestVote:input_type -> raftgrpc.RequestVoteRequest
 	7,  // 18: raftgrpc.RaftTransport.TimeoutNow:input_type -> raftgrpc.TimeoutNowRequest
 	9,  // 19: raftgrpc.RaftTransport.InstallSnapshot:input_type -> raftgrpc.InstallSnapshotRequest
 	11, // 20: raftgrpc.RaftTransport.RequestPreVote:input_type -> raftgrpc.RequestPreVoteRequest
-	// 21: raftgrpc.RaftTransport.AppendEntriesChunked:input_type ->
-	// raftgrpc.AppendEntriesChunkedRequest.
-	13,
-	// 22: raftgrpc.RaftTransport.AppendEntriesChunkedPipeline:input_type ->
-	// raftgrpc.AppendEntriesChunkedRequest.
-	13,
+	13, // 21: raftgrpc.RaftTransport.AppendEntriesChunked:input_type -> raftgrpc.AppendEntriesChunkedRequest
+	13, // 22: raftgrpc.RaftTransport.AppendEntriesChunkedPipeline:input_type -> raftgrpc.AppendEntriesChunkedRequest
 	14, // 23: raftgrpc.RaftTransport.Forward:input_type -> raftgrpc.ForwardRequest
-	// 24: raftgrpc.RaftTransport.ForwardChunked:input_type -> raftgrpc.AppendEntriesChunkedRequest.
-	13,
-	// 25: raftgrpc.RaftTransport.AppendEntriesPipeline:output_type ->
-	// raftgrpc.AppendEntriesResponse.
-	4,
-	4, // 26: raftgrpc.RaftTransport.AppendEntries:output_type -> raftgrpc.AppendEntriesResponse
-	6, // 27: raftgrpc.RaftTransport.RequestVote:output_type -> raftgrpc.RequestVoteResponse
-	8, // 28: raftgrpc.RaftTransport.TimeoutNow:output_type -> raftgrpc.TimeoutNowResponse
-	// 29: raftgrpc.RaftTransport.InstallSnapshot:output_type -> raftgrpc.InstallSnapshotResponse.
-	10,
+	13, // 24: raftgrpc.RaftTransport.ForwardChunked:input_type -> raftgrpc.AppendEntriesChunkedRequest
+	4,  // 25: raftgrpc.RaftTransport.AppendEntriesPipeline:output_type -> raftgrpc.AppendEntriesResponse
+	4,  // 26: raftgrpc.RaftTransport.AppendEntries:output_type -> raftgrpc.AppendEntriesResponse
+	6,  // 27: raftgrpc.RaftTransport.RequestVote:output_type -> raftgrpc.RequestVoteResponse
+	8,  // 28: raftgrpc.RaftTransport.TimeoutNow:output_type -> raftgrpc.TimeoutNowResponse
+	10, // 29: raftgrpc.RaftTransport.InstallSnapshot:output_type -> raftgrpc.InstallSnapshotResponse
 	12, // 30: raftgrpc.RaftTransport.RequestPreVote:output_type -> raftgrpc.RequestPreVoteResponse
-	// 31: raftgrpc.RaftTransport.AppendEntriesChunked:output_type ->
-	// raftgrpc.AppendEntriesResponse.
-	4,
-	// 32: raftgrpc.RaftTransport.AppendEntriesChunkedPipeline:output_type ->
-	// raftgrpc.AppendEntriesResponse.
-	4,
+	4,  // 31: raftgrpc.RaftTransport.AppendEntriesChunked:output_type -> raftgrpc.AppendEntriesResponse
+	4,  // 32: raftgrpc.RaftTransport.AppendEntriesChunkedPipeline:output_type -> raftgrpc.AppendEntriesResponse
 	15, // 33: raftgrpc.RaftTransport.Forward:output_type -> raftgrpc.ForwardResponse
 	15, // 34: raftgrpc.RaftTransport.ForwardChunked:output_type -> raftgrpc.ForwardResponse
 	25, // [25:35] is the sub-list for method output_type

@@ -1,0 +1,126 @@
+package raft
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/hashicorp/raft/internal/dial"
+	"github.com/hashicorp/raft/internal/protocol/clusterid"
+	"github.com/hashicorp/raft/internal/protocol/health"
+)
+
+// This file says what a leader does that cannot commit, although no quorum check deposes it: too
+// few voters take its entries, or it awaits its second voter (R24).
+//
+// R45: Such a leader leaves new proposals in the queue, so that retries do not pile up in its log.
+// Once the fault has lasted, it steps down if it is of no use, or if the others would do better.
+// Otherwise it stays, because only a leader can serve reads and remove the faulty voters. It then
+// fails the calls of Apply at each quorum check, as if it had stepped down. A barrier only ends by
+// its timeout, because services take ErrLeadershipLost from it for the end of the leadership.
+
+// holdsProposals reports whether a new entry could not be committed before some voter is mended.
+// If the voters do not answer at all, the quorum check is about to end the leadership instead.
+func (l *leadership) holdsProposals() bool {
+	if p := l.silentSecondVoter(); p != nil && (!p.answered || p.silent || l.isOverdue(p)) {
+		return true
+	}
+	return l.isHeldUpBy(func(p *peer) bool {
+		isRefusing := !p.refusedSince.IsZero() && p.reportedAt.After(p.refusedSince) && p.progress.Match < l.log.last.index
+		return isRefusing || p.takesNoEntries()
+	})
+}
+
+// lacksMajority reports whether this leader cannot commit because voters that answer have taken no
+// entries for long.
+func (l *leadership) lacksMajority() bool { return l.isHeldUpBy((*peer).takesNoEntries) }
+
+func (p *peer) takesNoEntries() bool { return !p.observed.Allow(health.Acknowledge) }
+
+// isHeldUpBy reports whether some peers are faulty, and the other voters that answer are no
+// majority.
+func (l *leadership) isHeldUpBy(isFaulty func(*peer) bool) bool {
+	return slices.ContainsFunc(l.peers, isFaulty) && !l.isMajority(l.voters, func(p *peer) bool { return !isFaulty(p) && !l.isOverdue(p) })
+}
+
+// leadWithoutMajority is called at each quorum check while the leader lacks a majority.
+func (l *leadership) leadWithoutMajority() {
+	isAtFault := l.wouldOthersCommit()
+	if !l.isUseless() && !isAtFault {
+		l.failWaiting(LogCommand)
+		return
+	}
+	l.logger.Warn("too few voters take this leader's entries, stepping down", "term", l.term)
+	l.become(Follower, l.hard.term, fmt.Sprintf("too few voters took the entries of %s", l.localID))
+	if isAtFault {
+		// The others' timeouts end first. This server has the longest log, and would win again.
+		l.election.restart(l.now.Add(2 * l.conf().HeartbeatTimeout))
+	}
+}
+
+// slowDiskPatience is how many times longer a new leader waits for followers that are writing.
+const slowDiskPatience = 6
+
+// isUseless reports whether this leader has long failed to commit an entry of its term. Without
+// that it can neither serve reads nor remove a voter.
+func (l *leadership) isUseless() bool {
+	waited := l.now.Sub(l.autoTransfer.electedAt)
+	isWriting := func(p *peer) bool { return p.reportedLast > p.progress.Match && p.reported&DiskStalls != 0 }
+	if l.isMajority(l.voters, func(p *peer) bool { return !l.isOverdue(p) && (isWriting(p) || !p.takesNoEntries()) }) {
+		waited /= slowDiskPatience
+	}
+	return l.commit < l.termStart && waited >= l.conf().lastingAfter()
+}
+
+// wouldOthersCommit reports whether the other voters include a majority with no other fault than
+// that this leader's entries do not reach them.
+func (l *leadership) wouldOthersCommit() bool {
+	sound := 0
+	for _, id := range l.votersWithout(l.localID) {
+		if p := l.peer(id); l.can(p, health.Acknowledge) || l.isUnreached(p) {
+			sound++
+		}
+	}
+	return sound >= quorumSize(len(l.voters))
+}
+
+// isUnreached reports whether a peer's entries get lost on the way. Entries that wait for a slow
+// disk time out too, but then the peer's heartbeats show them, or the stall. Those of hashicorp/raft
+// show neither, so a peer without added fields proves nothing.
+func (l *leadership) isUnreached(p *peer) bool {
+	err := p.failureLogs.last.err
+	isOurs := p.reported != 0 || p.callsBack || p.cluster.Last != clusterid.Absent
+	return isOurs && (dial.IsTimeout(err) || dial.IsHangUp(err)) && p.reportedLast <= p.progress.Match && p.reported&DiskStalls == 0 &&
+		(l.conditionsOf(p) &^ health.NoEntries).Allow(health.Acknowledge)
+}
+
+// failWaiting fails the calls that wait for entries of the given types, appended or not, and the
+// barriers whose timeout is over. Calls of Propose wait for their context.
+func (l *leadership) failWaiting(types ...LogType) {
+	failure := func(f *logFuture) error {
+		switch {
+		case f.deadline != nil && !l.now.Before(*f.deadline):
+			return ErrEnqueueTimeout
+		case f.forwardedIn != nil:
+			return ErrNotLeader // the follower keeps the command for as long as its caller waits
+		case !f.isProposed() && slices.Contains(types, f.log.Type):
+			return ErrLeadershipLost
+		default:
+			return nil
+		}
+	}
+	for _, f := range l.futures {
+		if err := failure(f); err != nil {
+			f.respond(err)
+		}
+	}
+	l.proposals.refuseSome(failure)
+}
+
+// lossOfBarrier returns the error for a queued barrier at the end of the leadership, or nil for any
+// other proposal. Services expect the same error as if the barrier had been appended.
+func lossOfBarrier(f *logFuture) error {
+	if f.log.Type != LogBarrier {
+		return nil
+	}
+	return ErrLeadershipLost
+}

@@ -1,0 +1,137 @@
+package raft
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/hashicorp/raft/internal/protocol/landmark"
+	"github.com/hashicorp/raft/internal/storage/stablekeys"
+	"github.com/hashicorp/raft/internal/transport"
+)
+
+// This file recognizes a sole voter that has followed a leader without setting the mark of R43,
+// because it ran hashicorp/raft or an earlier release. There are two kinds of evidence:
+//
+//   - A real sole voter has voted for itself in the term of each of its entries. The stored vote
+//     shows the opposite at the start, unless the server has elected itself meanwhile.
+//   - A leader with the same cluster ID has the server's last command. The server has then taken no
+//     write of its own, and gives up the no-ops of the terms in which it has led.
+
+// unmarkedStart is the state of a sole voter that has started without a mark, and has no
+// configuration but that of a bootstrap or a recovery.
+type unmarkedStart struct {
+	delay time.Duration // how much later the server first campaigns
+
+	// command and appendedAt identify the last command at the start. The index is 0 once the server
+	// has another command, or has compared this one.
+	command    landmark.Mark
+	appendedAt time.Time
+}
+
+// maxTrailingNoops limits the search for the last command.
+const maxTrailingNoops = 256
+
+// inferFollowing sets the mark at the start if another server has appended the last entry. A vote
+// may also be missing because the StableStore was replaced, unless the store has a cluster ID. In
+// doubt the server only gives a leader time to reach it.
+func (n *node) inferFollowing() error {
+	last, latest := n.log.last, n.configs.latest()
+	hasEntries := last.index > max(1, n.log.floor.index)
+	if !hasEntries || !latest.isForced() || !n.isSoleVoterIn(latest) || n.isFalselyAlone() || n.cluster.hasLostID || n.forks.isRecoveredSince(last) {
+		return nil
+	}
+	votedIn, err := keysOf(n.stable).Uint64(stablekeys.LastVoteTerm)
+	if err != nil {
+		return fmt.Errorf("failed to load last vote term: %w", err)
+	}
+	isVoteForOther := n.hard.vote.id != "" && n.hard.vote.id != n.localID
+	switch {
+	case votedIn == last.term && isVoteForOther, votedIn < last.term && n.tag().ID() != 0:
+		n.markFollowing()
+	case votedIn < last.term:
+		n.unmarked.delay = n.cluster.patience()
+	case n.tag().Bound() != 0:
+		n.findLastCommand()
+	}
+	return nil
+}
+
+// findLastCommand reads the end of the stored log. An entry that can't be read is no evidence.
+func (n *node) findLastCommand() {
+	for index := n.log.last.index; index > n.log.floor.index && n.log.last.index-index < maxTrailingNoops; index-- {
+		e, err := getLog(n.logs, index)
+		if err != nil || e.Term < n.log.snap.term {
+			return
+		}
+		if e.Type == LogCommand {
+			n.unmarked.command, n.unmarked.appendedAt = landmarkOf(e), e.AppendedAt
+			return
+		}
+	}
+}
+
+// isCommand reports whether a leader's entry is the server's last command. Some stores round or
+// drop the time.
+func (u *unmarkedStart) isCommand(e *Log) bool {
+	return landmarkOf(e) == u.command && (e.AppendedAt.IsZero() || u.appendedAt.IsZero() || e.AppendedAt.Sub(u.appendedAt).Abs() < time.Second)
+}
+
+var errLedAlone = errors.New("this server has taken writes as its own only voter, in a term that another server has led too. " +
+	"Keep its directory, which has the only copy of those writes, and start it on a new one")
+
+// asksForLastCommand makes a leader of this server's cluster send the entry at the index of the
+// server's last command, and rejoins that leader if the two are equal. Index and term prove nothing
+// here, because both servers may have led the same term. It reports whether it has answered the
+// request.
+func (n *node) asksForLastCommand(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
+	index := n.unmarked.command.Index
+	if index == 0 || req.Cluster != uint64(n.tag()) || !n.configs.latest().isForced() || n.hard.vote.is(from) || n.isFalselyAlone() ||
+		from == (serverRef{}) || isHeartbeat(req) || checkAppend(req) != nil {
+		return false
+	}
+	if req.Term > n.hard.term {
+		n.follow(req.Term, from)
+	}
+	if isBefore := req.PrevLogEntry+uint64(len(req.Entries)) < index; isBefore || req.PrevLogEntry >= index {
+		if isBefore && planAppend(&n.log, n.log.last.index, req).consistency != fits {
+			n.unmarked = unmarkedStart{} // a dispute follows (R39)
+			return false
+		}
+		resp := n.appendResponse(isBefore)
+		resp.LastLog, resp.NoRetryBackoff = index-1, true
+		rpc.Respond(resp, nil)
+		return true
+	}
+	switch theirs := req.Entries[index-req.PrevLogEntry-1]; {
+	case theirs.Term != n.unmarked.command.Term:
+		n.unmarked = unmarkedStart{}
+	case !n.unmarked.isCommand(theirs):
+		rpc.Respond(nil, errLedAlone)
+		return true
+	case n.isOccupied() || n.applied() < min(n.commit, index):
+		rpc.Respond(nil, errCantStartOver)
+		return true
+	default:
+		n.rejoin(from)
+	}
+	return false
+}
+
+// rejoin makes this server a marked follower whose log ends with the term of its last command.
+func (n *node) rejoin(leader serverRef) {
+	kept := entryID{n.unmarked.command.Index, n.unmarked.command.Term}
+	for n.log.contains(entryID{kept.index + 1, kept.term}) {
+		kept.index++
+	}
+	if n.unmarked = (unmarkedStart{}); kept.index < n.log.snap.index {
+		return
+	}
+	n.logger.Info("this server lists no other voter, but a leader of its cluster has all of its commands, and it follows that leader",
+		"server-id", leader.id, "address", leader.addr)
+	n.become(Follower, n.hard.term, string(n.localID)+" joins the cluster of "+leader.String())
+	n.forks.endDispute()
+	n.forks.markConfirmed() // replaces the commit index of the last shutdown
+	n.rewindTo(kept)
+	n.markFollowing()
+}

@@ -1,0 +1,292 @@
+package nodes
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/rafttest"
+)
+
+// This file tests that a member of a larger cluster never leads as its own only voter, and that a
+// real sole voter does (R43).
+
+// fieldless is a transport that drops the added fields of AppendEntries. Its leader looks like one
+// of hashicorp/raft, and corrects no list of voters.
+type fieldless struct{ raft.Transport }
+
+func dropAddedFields(n *node) {
+	n.wire = func(t raft.Transport) raft.Transport { return fieldless{t} }
+}
+
+func (fieldless) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
+	return nil, raft.ErrPipelineReplicationNotSupported
+}
+
+func (f fieldless) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	plain := *req
+	plain.Capabilities, plain.Cluster = 0, 0
+	err := f.Transport.AppendEntries(id, to, &plain, resp)
+	resp.Capabilities, resp.Cluster = 0, 0
+	return err
+}
+
+// renew starts a server on a new disk, bootstrapped with the given servers unless there are none.
+func (n *node) renew(list ...*node) {
+	n.stop()
+	if n.wipe(); len(list) > 0 {
+		n.bootstrap(members(list...))
+	}
+	n.start()
+}
+
+// reports reports whether a server's status lists a condition for the given server.
+func (n *node) reports(of *node, condition string) bool {
+	return slices.ContainsFunc(n.Status().Problems, func(p raft.Problem) bool { return p.Server == of.id && p.Condition == condition })
+}
+
+// expectNeverAlone isolates a sole voter. It must not campaign, before or after restarts.
+func (n *node) expectNeverAlone() {
+	n.c.t.Helper()
+	n.c.isolate(n)
+	term := n.CurrentTerm()
+	for restarts := range 3 {
+		if time.Sleep(15 * time.Second); n.CurrentTerm() != term || !n.reports(n, "voters_differ") {
+			n.c.t.Fatalf("after %d restarts %s is %v, with the problems %v", restarts, n.id, n.State(), n.Status().Problems)
+		}
+		n.restart()
+	}
+}
+
+// expectLeadsAtOnce checks that a server which has just started leads after its first timeout.
+func (n *node) expectLeadsAtOnce() {
+	n.c.t.Helper()
+	if time.Sleep(2*n.conf.HeartbeatTimeout + 10*time.Millisecond); n.State() != raft.Leader {
+		n.c.t.Fatalf("%s does not lead, and has the problems %v", n.id, n.Status().Problems)
+	}
+	n.c.history.forget()
+	n.apply("alone")
+}
+
+// recoverByOwnCode recovers a stopped server alone as rqlite does, without the StableStore.
+func (n *node) recoverByOwnCode() {
+	trans := n.c.net.Join(n.addr)
+	plan, err := raft.PlanRecovery(n.logs, n.disk, n.snaps, trans)
+	if err != nil {
+		n.c.t.Fatal(err)
+	}
+	sink, err := n.snaps.Create(1, plan.LastIndex, plan.LastTerm, members(n), 1, trans)
+	if err != nil {
+		n.c.t.Fatal(err)
+	}
+	_, err = sink.Write(encodeJournal("recovered"))
+	if err := errors.Join(err, sink.Close(), n.logs.DeleteRange(0, plan.LastIndex)); err != nil {
+		n.c.t.Fatal(err)
+	}
+}
+
+// refillFounder gives a sole voter two more voters and then a new disk. The server gets back some
+// entries that it had as the only voter, but no later ones.
+func (c *cluster) refillFounder() *node {
+	founder := c.leader()
+	last := founder.LastIndex()
+	for range 2 {
+		n := c.add()
+		n.start()
+		c.must(founder.AddVoter(n.id, n.addr, 0, 0))
+	}
+	c.converge()
+	c.net.Intercept(func(m rafttest.Message) error {
+		if r, ok := m.Request.(*raft.AppendEntriesRequest); ok && m.To == founder.addr && len(r.Entries) > 0 &&
+			r.PrevLogEntry <= last && r.Entries[len(r.Entries)-1].Index > last {
+			return errors.New("not now")
+		}
+		return nil
+	})
+	founder.renew()
+	c.wait("a part of the log", func() bool { return founder.LastIndex() > 0 })
+	return founder
+}
+
+func TestSoleVoterThatHasFollowedLeadsOnlyAfterARecovery(t *testing.T) {
+	noTrailing := func(c *raft.Config) { c.TrailingLogs = 0 }
+	bootstrapAlone := func(c *cluster) *node {
+		lead, followers := c.split()
+		lead.apply("a")
+		followers[0].renew(followers[0])
+		c.expect("a")
+		return followers[0]
+	}
+	histories := map[string]struct {
+		options
+		play func(*cluster) *node
+	}{
+		"bootstrapped alone": {options{prepare: dropAddedFields}, bootstrapAlone},
+		"bootstrapped alone, with its own snapshot": {options{prepare: dropAddedFields, config: noTrailing}, func(c *cluster) *node {
+			n := bootstrapAlone(c)
+			c.must(n.Snapshot())
+			return n
+		}},
+		"bootstrapped alone, with heartbeats only": {options{}, func(c *cluster) *node {
+			_, followers := c.split()
+			c.heartbeatsOnly()
+			followers[0].renew(followers[0])
+			c.split()
+			return followers[0]
+		}},
+		"recovered alone": {options{prepare: dropAddedFields}, func(c *cluster) *node {
+			_, followers := c.split()
+			c.converge()
+			followers[0].stop()
+			followers[0].recoverByOwnCode()
+			followers[0].start()
+			c.wait("a match", func() bool { return followers[0].reports(followers[0], "voters_differ") })
+			return followers[0]
+		}},
+		"a founder with its first entries": {options{size: 1}, func(c *cluster) *node {
+			c.leader().fill(100)
+			return c.refillFounder()
+		}},
+		"a founder with its first snapshot": {options{size: 1, config: noTrailing}, func(c *cluster) *node {
+			c.leader().fill(3)
+			c.must(c.leader().Snapshot())
+			return c.refillFounder()
+		}},
+		"a voter that replays the removal of the other": {options{size: 2}, func(c *cluster) *node {
+			lead, followers := c.split()
+			c.must(lead.RemoveServer(followers[0].id, 0, 0))
+			followers[0].stop()
+			lead.fill(100)
+			return c.refillFounder()
+		}},
+	}
+	recoveries := map[string]func(*node){
+		"with an FSM":    func(n *node) { n.recoverWith(true, members(n)) },
+		"without an FSM": func(n *node) { n.recoverWith(false, members(n)) },
+		"by own code":    (*node).recoverByOwnCode,
+	}
+	for name, h := range histories {
+		for how, recoverAlone := range recoveries {
+			t.Run(name+"/"+how, func(t *testing.T) {
+				h.latency = time.Millisecond
+				bubble(t, h.options, func(t *testing.T, c *cluster) {
+					n := h.play(c)
+					for _, o := range c.others(n) {
+						o.stop()
+					}
+					n.expectNeverAlone()
+					n.stop()
+					recoverAlone(n)
+					n.start()
+					n.expectLeadsAtOnce()
+					n.restart()
+					n.expectLeadsAtOnce()
+				})
+			})
+		}
+	}
+}
+
+func TestRefilledFounderLeadsOnceTheOthersAreRemoved(t *testing.T) {
+	bubble(t, options{size: 1}, func(t *testing.T, c *cluster) {
+		c.leader().fill(100)
+		founder := c.refillFounder()
+		c.net.Intercept(nil)
+		c.converge()
+		lead := c.leader()
+		c.must(lead.RemoveServer(c.others(lead, founder)[0].id, 0, 0))
+		c.must(lead.RemoveServer(lead.id, 0, 0))
+		founder.restart()
+		founder.expectLeadsAtOnce()
+	})
+}
+
+func TestSoleVoterThatHasFollowedVotesForAServerItDoesNotList(t *testing.T) {
+	bubble(t, options{prepare: dropAddedFields}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		followers[0].renew(followers[0])
+		c.converge()
+		lead.stop()
+		c.leaderOf(followers[1]).apply("a")
+	})
+}
+
+// leaveUnmarked stops all servers. It returns one whose stores are as an earlier release leaves
+// them after it was bootstrapped alone and has followed: with a false first entry and no mark.
+func (c *cluster) leaveUnmarked(hasElectedItself bool) *node {
+	lead, followers := c.split()
+	n := followers[0]
+	n.renew()
+	lead.apply("a")
+	c.awaitID()
+	c.stopAll()
+	last, err := n.logs.LastIndex()
+	entries := make([]*raft.Log, last)
+	for i := range entries {
+		entries[i] = new(raft.Log)
+		err = errors.Join(err, n.logs.GetLog(uint64(i+1), entries[i]))
+	}
+	entries[0].Data = raft.EncodeConfiguration(members(n))
+	if hasElectedItself {
+		err = errors.Join(err, n.disk.Set([]byte("LastVoteCand"), []byte(n.addr)), n.disk.SetUint64([]byte("LastVoteTerm"), lead.CurrentTerm()))
+	}
+	if err := errors.Join(err, n.logs.DeleteRange(1, last), n.logs.StoreLogs(entries)); err != nil {
+		c.t.Fatal(err)
+	}
+	return n
+}
+
+// startAllBut starts the other servers, and returns their leader.
+func (c *cluster) startAllBut(one *node) *node {
+	down := slices.DeleteFunc(slices.Clone(c.nodes), func(n *node) bool { return n == one })
+	for _, n := range down {
+		n.start()
+	}
+	return c.leaderOf(down...)
+}
+
+func TestUnmarkedSoleVoterIsHealedUnlessItHasTakenAWrite(t *testing.T) {
+	// The others lead an earlier term than the server's last, the same, or a later one.
+	for ownTerms := range 3 {
+		for _, isLater := range []bool{false, true} {
+			bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+				n := c.leaveUnmarked(ownTerms > 0)
+				if n.start(); ownTerms == 0 {
+					n.expectNeverAlone()
+				}
+				c.isolate(n)
+				for range ownTerms {
+					n.restart()
+					c.must(c.leaderOf(n).Barrier(0))
+				}
+				if lead := c.startAllBut(n); isLater {
+					lead.restart()
+				}
+				c.leaderOf(c.others(n)...).apply("b")
+				c.net.Heal()
+				c.expect("a", "b")
+				c.expectVoters(c.nodes...)
+			})
+		}
+	}
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		n := c.leaveUnmarked(true)
+		n.start()
+		n.expectLeadsAtOnce()
+		n.stop()
+		c.history.forget()
+		lead := c.startAllBut(n)
+		lead.apply("b", "c")
+		lead.restart()
+		c.leader().apply("d")
+		c.converge()
+		c.history.forget()
+		n.start()
+		time.Sleep(10 * time.Second)
+		if slices.Contains(n.fsm.list(), "d") {
+			t.Errorf("%s has joined with another write in the same term: %q", n.id, n.fsm.list())
+		}
+	})
+}
