@@ -28,6 +28,10 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 	if q.isLost() {
 		return append(advice, v.adviseWithoutMajority(servers, q)...)
 	}
+	if len(servers) == 1 && !v.hasLeader() && servers[0].conditions.Has(health.VotersDiffer) {
+		return append(advice, fmt.Sprintf("Start or reconnect the other servers of the cluster: %s lists only itself, but has followed another leader. "+
+			"Only if they are lost for good: ", servers[0].ID)+recoveryAdvice)
+	}
 	if !v.hasLeader() {
 		advice = append(advice, "Ask again in a few seconds: the servers are electing a leader.")
 		if since := v.latest.Leader.Since; v.latest.Leader.ID == "" && !since.IsZero() && v.now.Sub(since) > longElection {
@@ -98,6 +102,9 @@ func (v *view) adviseServer(s *Server) string {
 	case c == health.NoEntries && strings.HasPrefix(s.State, stateRejecting):
 		return fmt.Sprintf("%s at %s rejects the leader's entries, and its log messages say why. If they name no other cause, its history differs from the cluster's: "+
 			"%s, and keep its files, which may be the only copy of some writes.", s.ID, s.Address, stopAt(v.latest, "there"))
+	case c == health.VotersDiffer:
+		return fmt.Sprintf("Correct the voters of %s before any server restarts: %s. Let a server with the right list lead, and have the service "+
+			"call AddVoter there with that server's own ID and address. A server with a wrong list can also be started on a new directory, with the right one.", s.ID, s.State)
 	case remedies[c] != "":
 		return fmt.Sprintf(remedies[c], s.ID, s.State)
 	case s.Level == Bad && s.Status != nil && s.Restart:

@@ -31,6 +31,10 @@ type answer struct {
 	// produced this answer. If the field status shows a peer with a LastContact shorter than
 	// askedAfter, that peer was still alive after the first request was sent.
 	askedAfter time.Duration
+
+	// sameVotersAt is the last index in the server's first answer with the same voters; 0 if this
+	// is that answer.
+	sameVotersAt uint64
 }
 
 // view holds the statuses collected from a cluster's servers. It also records which status is the
@@ -129,6 +133,9 @@ func isNewer(a, b *raft.Status) bool {
 	if len(a.Members) == 0 || len(b.Members) == 0 {
 		return len(a.Members) > 0
 	}
+	if a.Leader.Term == b.Leader.Term && listsItsLeader(a) != listsItsLeader(b) {
+		return listsItsLeader(a)
+	}
 	return cmp.Or(cmp.Compare(a.Leader.Term, b.Leader.Term), cmp.Compare(a.LastIndex, b.LastIndex)) > 0
 }
 
@@ -152,11 +159,12 @@ func (v *view) hasLeader() bool {
 // isSettled reports whether the answers agree on a leader and on which servers are alive. The
 // answers disagree during an election. They also disagree just after a server has died, until the
 // other servers notice. isSettled is also false if there is a second leader, if the leader still
-// probes a follower, or if a server has just begun to replay its log. These are normal for a moment
-// after an election, so the caller asks the servers again before it reports a problem.
+// probes a follower, if a server has just begun to replay its log, or if the lists of voters
+// differ. These are normal for a moment, so the caller asks the servers again before it reports a
+// problem.
 func (v *view) isSettled() bool {
 	if slices.ContainsFunc(v.answers, func(a answer) bool {
-		return a.status != nil && (v.isRival(a.status) || v.hasDuplicateID(a) || beginsReplay(a.status))
+		return a.status != nil && (v.isRival(a.status) || v.hasDuplicateID(a) || beginsReplay(a.status) || v.mayListOtherVoters(a))
 	}) {
 		return false
 	}

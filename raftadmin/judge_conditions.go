@@ -45,6 +45,7 @@ var descriptions = map[health.Conditions]string{
 	health.CertificateRefused: "new connections would fail",
 	health.Staging:            "becomes a voter once it has kept up for a while",
 	health.CannotForward:      "can't reach the leader",
+	health.VotersDiffer:       "lists other voters than the leader that it has followed",
 	health.FSMLags:            "entries wait long for its state machine",
 	health.Replaying:          "its state machine is catching up with its log",
 	health.DiskFull:           "its disk is full",
@@ -255,6 +256,9 @@ func (v *view) diagnose(s *Server, r *raft.Replication, a answer) diagnosis {
 	}
 	if text := v.tooOldFor(r, own); text != "" {
 		d[health.TooOld] = text
+	}
+	if text := v.describeOtherVoters(a); text != "" {
+		d[health.VotersDiffer] = text
 	}
 	d.add(s.Staging, health.Staging, "")
 	d.add(s.certificate.Error != "", health.CertificateRefused, s.certificate.Error)

@@ -31,6 +31,10 @@ func (v *view) checkRestart(r *Report, s *Server) error {
 	if err := v.checkOthersServe(r, s); err != nil {
 		return err
 	}
+	// With other voters, a server may lead beside the leader, or block an election.
+	if i := slices.IndexFunc(r.Servers, func(o Server) bool { return o.worst() == health.VotersDiffer }); i >= 0 {
+		return fmt.Errorf("the members do not agree on the voters. %s", v.nextStep(&r.Servers[i]))
+	}
 	return v.checkStatesProven(r.Servers, s)
 }
 

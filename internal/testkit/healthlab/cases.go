@@ -327,6 +327,20 @@ func (l *Lab) stopStrangers() {
 	}
 }
 
+// bootstrapWrongly gives a server a new disk and a list of two voters. The other voter has a wrong
+// address there, so no leader corrects the list.
+func (l *Lab) bootstrapWrongly(s *Server) {
+	l.depose(s)
+	s.Wipe()
+	conf := raft.DefaultConfig()
+	conf.LocalID = raft.ServerID(s.ID)
+	address, trans := raft.NewInmemTransport(raft.ServerAddress(s.ID))
+	l.must(raft.BootstrapCluster(conf, s.store, s.store, raft.NewInmemSnapshotStore(), trans, raft.Configuration{Servers: []raft.Server{
+		{ID: conf.LocalID, Address: address}, {ID: raft.ServerID(l.Others(s)[0].ID), Address: "nowhere"},
+	}}))
+	s.Start()
+}
+
 func memberCases() []Case {
 	return append(historyCases(), []Case{
 		{Condition: health.Removed, Advice: "or add it again", Cause: (*Lab).remove, Cure: (*Lab).add},
@@ -340,6 +354,15 @@ func memberCases() []Case {
 				l.remove(s)
 				blockConnections(s)
 				l.add(s)
+			},
+		},
+		{
+			Condition: health.VotersDiffer, Advice: "Correct the voters of ID", NeedsStore: true, Cause: (*Lab).bootstrapWrongly,
+			Cure: func(l *Lab, _ *Server) {
+				l.must(l.onLeaders(func(n *raftnode.Node) error {
+					address, id := n.LeaderWithID()
+					return n.AddVoter(id, address, 0, 0).Error()
+				}))
 			},
 		},
 		{

@@ -1,0 +1,63 @@
+package raftadmin
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file finds members that follow the leader but list other voters. It compares the statuses
+// itself, because servers of earlier releases do not report such a difference.
+
+// votersIn returns the sorted IDs of the voters that a server lists.
+func votersIn(s *raft.Status) (ids []string) {
+	for _, m := range s.Members {
+		if m.Voter {
+			ids = append(ids, string(m.ID))
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// votersSince returns the lowest last index at which the server has reported its present voters.
+func (a answer) votersSince() uint64 { return cmp.Or(a.sameVotersAt, a.status.LastIndex) }
+
+// after returns the answer with what an earlier answer of the same server adds to it.
+func (a answer) after(earlier answer) answer {
+	if earlier.status != nil && slices.Equal(votersIn(earlier.status), votersIn(a.status)) {
+		a.sameVotersAt = min(earlier.votersSince(), a.status.LastIndex)
+	}
+	return a
+}
+
+// listsOtherVoters reports whether a member follows the cluster's leader, and lists other voters.
+// That is normal while the member lacks a membership change.
+func (v *view) listsOtherVoters(s *raft.Status) bool {
+	return s != nil && len(s.Members) > 0 && v.member(s.ID) != nil && s.Leader.ID != "" && hasSameLeader(s, v.latest) &&
+		!slices.Equal(votersIn(s), votersIn(v.latest))
+}
+
+// mayListOtherVoters reports whether a member's voters differ, and it is too early to say that this
+// lasts.
+func (v *view) mayListOtherVoters(a answer) bool {
+	return a.askedAfter < time.Second/2 && v.listsOtherVoters(a.status)
+}
+
+// describeOtherVoters describes a member that has listed other voters than the cluster at the same
+// index, and returns "" for any other.
+func (v *view) describeOtherVoters(a answer) string {
+	latest := v.asked(v.latest.ID, v.latest.Address)
+	if !v.listsOtherVoters(a.status) || latest.status == nil || a.status.LastIndex < latest.votersSince() || latest.status.LastIndex < a.votersSince() {
+		return ""
+	}
+	return fmt.Sprintf("its voters are %s, but those of %s are %s", and(votersIn(a.status)), v.latest.ID, and(votersIn(v.latest)))
+}
+
+// listsItsLeader reports whether a server's configuration has the leader that the server follows.
+func listsItsLeader(s *raft.Status) bool {
+	return slices.ContainsFunc(s.Members, func(m raft.Member) bool { return m.ID == s.Leader.ID })
+}
