@@ -44,8 +44,10 @@ func (l *leadership) isHeldUpBy(isFaulty func(*peer) bool) bool {
 
 // leadWithoutMajority is called at each quorum check while the leader lacks a majority.
 func (l *leadership) leadWithoutMajority() {
+	// Without a commit in its term, a leader can neither serve reads nor remove a voter.
+	isUseless := l.commit < l.termStart && l.now.Sub(l.autoTransfer.electedAt) >= l.conf().lastingAfter() && !l.awaitsSlowDisks()
 	isAtFault := l.wouldOthersCommit()
-	if !l.isUseless() && !isAtFault {
+	if !isUseless && !isAtFault {
 		l.failWaiting(LogCommand)
 		return
 	}
@@ -57,18 +59,17 @@ func (l *leadership) leadWithoutMajority() {
 	}
 }
 
-// slowDiskPatience is how many times longer a new leader waits for followers that are writing.
+// slowDiskPatience is how many times longer a leader waits for followers that are writing.
 const slowDiskPatience = 6
 
-// isUseless reports whether this leader has long failed to commit an entry of its term. Without
-// that it can neither serve reads nor remove a voter.
-func (l *leadership) isUseless() bool {
-	waited := l.now.Sub(l.autoTransfer.electedAt)
-	isWriting := func(p *peer) bool { return p.reportedLast > p.progress.Match && p.reported&DiskStalls != 0 }
-	if l.isMajority(l.voters, func(p *peer) bool { return !l.isOverdue(p) && (isWriting(p) || !p.takesNoEntries()) }) {
-		waited /= slowDiskPatience
-	}
-	return l.commit < l.termStart && waited >= l.conf().lastingAfter()
+// awaitsSlowDisks reports whether a majority may yet store the appended entries, because those have
+// arrived, and only their requests time out.
+func (l *leadership) awaitsSlowDisks() bool {
+	return l.isMajority(l.voters, func(p *peer) bool {
+		isWriting := p.reportedLast > p.progress.Match && p.reported&DiskStalls != 0 &&
+			l.now.Sub(p.refusedSince)/slowDiskPatience < l.conf().lastingAfter()
+		return !l.isOverdue(p) && (isWriting || !p.takesNoEntries())
+	})
 }
 
 // wouldOthersCommit reports whether the other voters include a majority with no other fault than
@@ -94,7 +95,8 @@ func (l *leadership) isUnreached(p *peer) bool {
 }
 
 // failWaiting fails the calls that wait for entries of the given types, appended or not, and the
-// barriers whose timeout is over. Calls of Propose wait for their context.
+// barriers whose timeout is over. Calls of Propose wait for their context, and appended commands
+// for slow disks.
 func (l *leadership) failWaiting(types ...LogType) {
 	failure := func(f *logFuture) error {
 		switch {
@@ -108,8 +110,9 @@ func (l *leadership) failWaiting(types ...LogType) {
 			return nil
 		}
 	}
+	mayCommit := l.lacksMajority() && l.awaitsSlowDisks()
 	for _, f := range l.futures {
-		if err := failure(f); err != nil {
+		if err := failure(f); err != nil && (!mayCommit || f.log.Type == LogBarrier) {
 			f.respond(err)
 		}
 	}

@@ -102,7 +102,7 @@ func TestNewLeaderWaitsForFollowersThatAreWriting(t *testing.T) {
 		slow := &c.others(lead)[0].disk.gate
 		slow.Hold()
 		time.AfterFunc(30*time.Second, slow.Release)
-		c.must(lead.Barrier(0))
+		lead.apply("a")
 	})
 }
 

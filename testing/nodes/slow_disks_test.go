@@ -17,7 +17,7 @@ func stall(d time.Duration, nodes ...*node) {
 
 // A leader stays through a long write if its followers take about as long.
 func TestLeaderStaysIfAllDisksAreSlow(t *testing.T) {
-	for _, took := range []struct{ leader, followers time.Duration }{{7, 7}, {7, 4}, {6, 9}, {14, 8}} {
+	for _, took := range []struct{ leader, followers time.Duration }{{7, 7}, {7, 4}, {6, 9}, {14, 8}, {12, 12}} {
 		bubble(t, smallDelays, func(t *testing.T, c *cluster) {
 			lead, followers := c.split()
 			lead.apply("a")
