@@ -13,7 +13,7 @@ import (
 )
 
 func main() {
-	if info, ok := debug.ReadBuildInfo(); ok && slices.ContainsFunc(info.Deps, isReplacedRaft) {
+	if info, ok := debug.ReadBuildInfo(); ok && slices.ContainsFunc(info.Deps, isLocalRaft) {
 		log.Fatal("this program was built with the library of this repository instead of hashicorp/raft; build it with -modfile upstream.mod")
 	}
 	hashi.Main(hashi.Library{
@@ -21,8 +21,8 @@ func main() {
 	})
 }
 
-func isReplacedRaft(m *debug.Module) bool {
-	return m.Path == "github.com/hashicorp/raft" && m.Replace != nil
+func isLocalRaft(m *debug.Module) bool {
+	return m.Path == "github.com/hashicorp/raft" && m.Replace != nil && m.Replace.Path != m.Path
 }
 
 // boltStore counts two flushes for each transaction.
