@@ -131,21 +131,12 @@ func (n *node) loadFollowMark(base *SnapshotMeta, listed []*SnapshotMeta, record
 		return err
 	}
 	m := n.forks.marks
-	isSame := m.followed.base == endOf(base) && (base.ID == record.base || mayHaveRenamed(n.snaps, listed, record.base))
+	mayBeRenamed := !isOwnStore(n.snaps) && !hasID(listed, record.base)
+	isSame := m.followed.base == endOf(base) && (base.ID == record.base || mayBeRenamed)
 	if !isSame && !record.has(base) {
 		m.followed = followMark{}
 		n.forks.setMarks(m)
 	}
 	n.noteEmptyLog()
 	return nil
-}
-
-// mayHaveRenamed reports whether a store may list the snapshot with the given ID under another one.
-func mayHaveRenamed(snaps SnapshotStore, listed []*SnapshotMeta, id string) bool {
-	switch snaps.(type) {
-	case *FileSnapshotStore, *InmemSnapshotStore:
-		return false
-	default:
-		return !slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return meta.ID == id })
-	}
 }
