@@ -28,7 +28,7 @@ func alerting(c health.Conditions) (cluster, string) {
 		reporter = all[1].status
 	case health.CatchingUp:
 		reporter, alert = all[1].status, "RaftConditionLasts"
-	case health.Replaying, health.FSMLags, health.Staging, health.LostLog, health.Uncompared, health.Misconfigured:
+	case health.Replaying, health.FSMLags, health.Staging, health.LostLog, health.Uncompared, health.Misconfigured, health.VotersDiffer:
 		alert = "RaftConditionLasts"
 	case health.Disputing:
 		own.DisputedIndex, alert = 7, "RaftLastCopy"
