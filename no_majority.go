@@ -44,8 +44,12 @@ func (l *leadership) isHeldUpBy(isFaulty func(*peer) bool) bool {
 
 // leadWithoutMajority is called at each quorum check while the leader lacks a majority.
 func (l *leadership) leadWithoutMajority() {
+	if l.awaitsSlowDisks() {
+		l.failWaiting()
+		return
+	}
 	// Without a commit in its term, a leader can neither serve reads nor remove a voter.
-	isUseless := l.commit < l.termStart && l.now.Sub(l.autoTransfer.electedAt) >= l.conf().lastingAfter() && !l.awaitsSlowDisks()
+	isUseless := l.commit < l.termStart && l.now.Sub(l.autoTransfer.electedAt) >= l.conf().lastingAfter()
 	isAtFault := l.wouldOthersCommit()
 	if !isUseless && !isAtFault {
 		l.failWaiting(LogCommand)
@@ -95,8 +99,7 @@ func (l *leadership) isUnreached(p *peer) bool {
 }
 
 // failWaiting fails the calls that wait for entries of the given types, appended or not, and the
-// barriers whose timeout is over. Calls of Propose wait for their context, and appended commands
-// for slow disks.
+// barriers whose timeout is over. Calls of Propose wait for their context.
 func (l *leadership) failWaiting(types ...LogType) {
 	failure := func(f *logFuture) error {
 		switch {
@@ -110,9 +113,8 @@ func (l *leadership) failWaiting(types ...LogType) {
 			return nil
 		}
 	}
-	mayCommit := l.lacksMajority() && l.awaitsSlowDisks()
 	for _, f := range l.futures {
-		if err := failure(f); err != nil && (!mayCommit || f.log.Type == LogBarrier) {
+		if err := failure(f); err != nil {
 			f.respond(err)
 		}
 	}

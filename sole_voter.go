@@ -26,20 +26,23 @@ import (
 type followMark struct {
 	term uint64 // the term of the last such leader; 0 for no mark
 
-	// base is the last snapshot with a forced configuration that this server has had as a sole
-	// voter with an empty log. It is stored only with a term.
+	// base is the last snapshot with a forced configuration that this sole voter may find with an
+	// empty log, although it was not recovered. It is stored only with a term.
 	base entryID
+
+	// isFresh is true if base was received since the last start, so its store may yet rename it.
+	isFresh bool
 }
 
 // followFormat is the line that holds a followMark in the record of unrestored snapshots.
-const followFormat = "followed %d %d@%d"
+const followFormat = "followed %d %d@%d %t"
 
 func (m followMark) String() string {
-	return fmt.Sprintf(followFormat, m.term, m.base.index, m.base.term)
+	return fmt.Sprintf(followFormat, m.term, m.base.index, m.base.term, m.isFresh)
 }
 
 func parseFollowMark(line string) (m followMark, ok bool) {
-	_, err := fmt.Sscanf(line, followFormat, &m.term, &m.base.index, &m.base.term)
+	_, err := fmt.Sscanf(line, followFormat, &m.term, &m.base.index, &m.base.term, &m.isFresh)
 	return m, err == nil
 }
 
@@ -111,14 +114,27 @@ func (n *node) markFollowing() {
 	n.forks.setMarks(m)
 }
 
-// noteEmptyLog keeps the next start from taking the log's base for the snapshot of a new recovery.
-func (n *node) noteEmptyLog() {
+// markBase keeps the next start from taking the log's base for the snapshot of a new recovery.
+func (n *node) markBase(isFresh bool) {
 	m, latest := &n.forks.marks.followed, n.configs.latest()
 	if latest.isForced() && n.isSoleVoterIn(latest) {
-		if m.base = n.log.snap; m.term > 0 {
+		if m.base, m.isFresh = n.log.snap, isFresh; m.term > 0 {
 			n.saveSnapshotRecord()
 		}
 	}
+}
+
+// keepMarkThroughCompaction returns how many entries a compaction must leave, because an empty log
+// would pass for a recovery. A log in memory is empty after a restart anyway, so the mark also names
+// the new snapshot, if a recovery is sure to get another ID.
+func (n *node) keepMarkThroughCompaction() (trailing uint64) {
+	if !n.isFalselyAlone() {
+		return 0
+	}
+	if isOwnStore(n.snaps) && n.forks.marks.followed.base != n.log.snap {
+		n.markBase(false)
+	}
+	return n.log.last.index - n.log.durable + 1
 }
 
 // loadFollowMark removes the mark at the start if the server has been recovered since. base is the
@@ -131,12 +147,12 @@ func (n *node) loadFollowMark(base *SnapshotMeta, listed []*SnapshotMeta, record
 		return err
 	}
 	m := n.forks.marks
-	mayBeRenamed := !isOwnStore(n.snaps) && !hasID(listed, record.base)
+	mayBeRenamed := m.followed.isFresh && !isOwnStore(n.snaps) && !hasID(listed, record.base)
 	isSame := m.followed.base == endOf(base) && (base.ID == record.base || mayBeRenamed)
 	if !isSame && !record.has(base) {
 		m.followed = followMark{}
 		n.forks.setMarks(m)
 	}
-	n.noteEmptyLog()
+	n.markBase(false)
 	return nil
 }

@@ -36,10 +36,14 @@ type peerList struct {
 	logged  failurelog.Log
 }
 
-// forget discards the peer's answer, because its configuration may have changed.
+// askAgain puts the peer's answer in doubt, because the peer may have restarted. The answer then
+// supports no correction, but can still prevent one.
+func (k *peerList) askAgain() { k.askAt, k.differs = time.Time{}, false }
+
+// forget discards the peer's answer, because the leader has appended a configuration.
 func (k *peerList) forget() { *k = peerList{logged: k.logged} }
 
-func (k *peerList) isReported() bool { return len(k.config.Servers) > 0 }
+func (k *peerList) isReported() bool { return !k.askAt.IsZero() && len(k.config.Servers) > 0 }
 
 // question returns the flag by which a request asks for the configuration, if that is due.
 func (k *peerList) question(now time.Time) Capabilities {
@@ -100,10 +104,11 @@ func (l *leadership) mustRepeatConfiguration() bool {
 }
 
 // mayNeedItsAddresses reports whether a peer lists a member at another address than this leader, or
-// is about to say whether it does. A peer does not dial its own address.
+// may soon say whether it does. A peer does not dial its own address.
 func (l *leadership) mayNeedItsAddresses(p *peer) bool {
-	if p.list.askAt.IsZero() {
-		return !p.removed() && l.can(p, health.KeepUp)
+	mayBeRestarting := l.conditionsOf(p).Has(health.Down) && l.now.Sub(p.contact) < l.conf().lastingAfter()
+	if !p.removed() && (mayBeRestarting || p.list.askAt.IsZero() && l.can(p, health.KeepUp)) {
+		return true
 	}
 	return slices.ContainsFunc(p.list.config.Servers, func(theirs Server) bool {
 		ours, ok := l.configs.latest().config.find(theirs.ID)

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/transport"
+	"github.com/hashicorp/raft/internal/transport/addressof"
 )
 
 // This file builds the sentences of advice in a Report.
@@ -95,7 +96,7 @@ func (v *view) adviseServer(s *Server) string {
 		return adviseHandshake(s.ID, explainDates(s.Error))
 	case c == health.Down && s.Status == nil && v.leader != nil:
 		// The leader can't reach the server either.
-		return fmt.Sprintf(withCommands("Start %s again. If it is gone for good: `raftctl remove %s %s`"), s.ID, operands(s.ID), quote(v.leader.Address))
+		return fmt.Sprintf(withCommands("Start %s again. If it is gone for good: `raftctl remove %s %s`"), s.ID, operands(s.ID), quote(addressof.Server(*v.leader)))
 	case c == health.NoEntries && strings.HasPrefix(s.State, stateLost):
 		return fmt.Sprintf("Check the network between %s and %s, where a wrong MTU or a firewall may drop large packets, and the disk of %[2]s: %s.",
 			v.latest.Leader.ID, s.ID, s.State)
@@ -157,7 +158,7 @@ func adviseDisputes(servers []Server) (advice []string) {
 // another cluster.
 func (v *view) adviseForeignMember(s *Server) string {
 	advice := fmt.Sprintf(withCommands("Start the real %s on its own files, or on a new directory. If it is gone for good: `raftctl remove %s %s`"),
-		s.ID, operands(s.ID), quote(v.latest.Leader.Address))
+		s.ID, operands(s.ID), quote(addressof.Leader(*v.latest)))
 	// adviseOtherCluster gives the advice on the other cluster's server.
 	if v.foreignAt(s.Address) != nil {
 		return advice

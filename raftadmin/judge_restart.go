@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/transport/addressof"
 )
 
 // This file decides whether a member may be restarted now.
@@ -138,7 +139,7 @@ func (v *view) adviseUncompared(s *Server) string {
 		reason = s.State
 	}
 	return fmt.Sprintf(withCommands("The comparison of %[1]s has not finished: %[2]s. Mend that, and run `raftctl compare -timeout 1h %[3]s`. "+
-		"To do without it, stop %[1]s, or start it with a negative CompareInterval."), s.ID, reason, quote(v.latest.Address))
+		"To do without it, stop %[1]s, or start it with a negative CompareInterval."), s.ID, reason, quote(addressof.Server(*v.latest)))
 }
 
 // nextStep returns the advice on one member as plain text.

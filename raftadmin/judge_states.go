@@ -6,6 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/transport/addressof"
 )
 
 // This file evaluates the results of comparing the servers' state machines. A server whose state
@@ -131,7 +132,7 @@ func texts(ids []raft.ServerID) (names []string) {
 
 // adviseStates says what to do about states that differ.
 func (v *view) adviseStates(f stateFindings) (advice []string) {
-	again := fmt.Sprintf(withCommands("`raftctl compare %s`"), quote(v.latest.Address))
+	again := fmt.Sprintf(withCommands("`raftctl compare %s`"), quote(addressof.Server(*v.latest)))
 	for _, id := range f.diverged {
 		advice = append(advice, fmt.Sprintf("Keep a copy of the files of %[1]s, and find out why its state differs. The majority may be the wrong side, "+
 			"for instance if Restore loses a field and two servers have restarted. If %[1]s is wrong, treat its disk as lost: "+

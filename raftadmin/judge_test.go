@@ -236,3 +236,10 @@ func TestAdviceNamesInodes(t *testing.T) {
 		}
 	}
 }
+
+func TestAdviceNamesNoBindAddress(t *testing.T) {
+	c := healthy(3).dead(3).change(2, func(s *raft.Status) { s.Address = "[::]:7000" })
+	if advice := strings.Join(judge(c, now).Advice, " "); !strings.Contains(advice, "raftctl remove n3 10.0.0.2:7000") {
+		t.Error(advice)
+	}
+}

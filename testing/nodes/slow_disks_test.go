@@ -47,3 +47,16 @@ func TestLeaderLeavesIfOnlyItsDiskStaysHung(t *testing.T) {
 		c.leaderOf(followers...).apply("b")
 	})
 }
+
+func TestHungLeaderDoesNotProlongALongOutageOfAllDisks(t *testing.T) {
+	bubble(t, smallDelays, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		c.converge()
+		lead.disk.gate.Hold()
+		stall(time.Minute, followers[0])
+		lead.Apply([]byte("a"), 0)
+		if time.Sleep(time.Minute + 12*time.Second); lead.State() == raft.Leader {
+			t.Error("the leader has stayed")
+		}
+	})
+}

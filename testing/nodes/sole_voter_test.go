@@ -33,10 +33,16 @@ func (f fieldless) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *r
 	return err
 }
 
+// customSnapshots hides the type of a store.
+type customSnapshots struct{ raft.SnapshotStore }
+
 // renew starts a server on a new disk, bootstrapped with the given servers unless there are none.
 func (n *node) renew(list ...*node) {
 	n.stop()
-	if n.wipe(); len(list) > 0 {
+	if n.wipe(); n.c.opts.prepare != nil {
+		n.c.opts.prepare(n)
+	}
+	if len(list) > 0 {
 		n.bootstrap(members(list...))
 	}
 	n.start()
@@ -112,6 +118,10 @@ func (c *cluster) refillFounder() *node {
 
 func TestSoleVoterThatHasFollowedLeadsOnlyAfterARecovery(t *testing.T) {
 	noTrailing := func(c *raft.Config) { c.TrailingLogs = 0 }
+	customParts := func(n *node) {
+		dropAddedFields(n)
+		n.snaps = customSnapshots{n.snaps}
+	}
 	bootstrapAlone := func(c *cluster) *node {
 		lead, followers := c.split()
 		lead.apply("a")
@@ -124,7 +134,13 @@ func TestSoleVoterThatHasFollowedLeadsOnlyAfterARecovery(t *testing.T) {
 		play func(*cluster) *node
 	}{
 		"bootstrapped alone": {options{prepare: dropAddedFields}, bootstrapAlone},
-		"bootstrapped alone, with its own snapshot": {options{prepare: dropAddedFields, config: noTrailing}, func(c *cluster) *node {
+		"bootstrapped alone, with its own snapshot and a log in memory": {options{prepare: dropAddedFields}, func(c *cluster) *node {
+			n := bootstrapAlone(c)
+			c.must(n.Snapshot())
+			n.logs = raft.NewInmemStore() // for the next start
+			return n
+		}},
+		"bootstrapped alone, with its own snapshot": {options{prepare: customParts, config: noTrailing}, func(c *cluster) *node {
 			n := bootstrapAlone(c)
 			c.must(n.Snapshot())
 			return n
@@ -136,7 +152,7 @@ func TestSoleVoterThatHasFollowedLeadsOnlyAfterARecovery(t *testing.T) {
 			c.split()
 			return followers[0]
 		}},
-		"recovered alone": {options{prepare: dropAddedFields}, func(c *cluster) *node {
+		"recovered alone": {options{prepare: customParts}, func(c *cluster) *node {
 			_, followers := c.split()
 			c.converge()
 			followers[0].stop()
@@ -149,7 +165,7 @@ func TestSoleVoterThatHasFollowedLeadsOnlyAfterARecovery(t *testing.T) {
 			c.leader().fill(100)
 			return c.refillFounder()
 		}},
-		"a founder with its first snapshot": {options{size: 1, config: noTrailing}, func(c *cluster) *node {
+		"a founder with its first snapshot": {options{size: 1, prepare: customParts, config: noTrailing}, func(c *cluster) *node {
 			c.leader().fill(3)
 			c.must(c.leader().Snapshot())
 			return c.refillFounder()

@@ -84,6 +84,27 @@ func TestLeaderCorrectsAListOnlyIfThatIsSafe(t *testing.T) {
 	}
 }
 
+func TestReportedAddressIsKeptWhileItsMemberIsDown(t *testing.T) {
+	bubble(t, options{size: 5, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		behindNAT, alone, list := followers[0], followers[1], c.configuration()
+		list.Servers[slices.Index(c.nodes, followers[2])].Address = "outside"
+		behindNAT.stop()
+		behindNAT.wipe()
+		behindNAT.bootstrap(list)
+		c.wait("a member that is down", func() bool { return lead.reports(behindNAT, "down") })
+		alone.renew(alone)
+		time.Sleep(3 * time.Second)
+		behindNAT.start()
+		time.Sleep(3 * time.Second)
+		behindNAT.stop()
+		lead.apply("a")
+		if time.Sleep(20 * time.Second); !lead.reports(alone, "voters_differ") {
+			t.Error("the leader has replaced all lists")
+		}
+	})
+}
+
 // The survivor's configuration has a higher index than that of the recovery.
 func TestSurvivorThatWasNotRecoveredGetsTheNewList(t *testing.T) {
 	bubble(t, options{size: 5}, func(t *testing.T, c *cluster) {

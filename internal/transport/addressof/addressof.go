@@ -8,11 +8,16 @@ import (
 
 // Leader returns the address of the leader that a status names, or "" if it names none. That is the
 // advertised address, unless only the configured one names a host.
-func Leader(s raft.Status) raft.ServerAddress {
+func Leader(s raft.Status) raft.ServerAddress { return member(s, s.Leader.ID, s.Leader.Address) }
+
+// Server returns the address of the server that has reported a status, by the same rule.
+func Server(s raft.Status) raft.ServerAddress { return member(s, s.ID, s.Address) }
+
+func member(s raft.Status, id raft.ServerID, advertised raft.ServerAddress) raft.ServerAddress {
 	for _, m := range s.Members {
-		if m.ID == s.Leader.ID && dial.IsOnlyBound(s.Leader.Address, m.Address) {
+		if m.ID == id && dial.IsOnlyBound(advertised, m.Address) {
 			return m.Address
 		}
 	}
-	return s.Leader.Address
+	return advertised
 }
