@@ -6,6 +6,8 @@ import (
 	"io"
 	"math"
 	"math/rand/v2"
+	"slices"
+	"sync"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/codec/serverlist"
@@ -399,19 +401,26 @@ func jumpTerm(stable StableStore, last uint64) error {
 // writeRecovered stores a snapshot of fsm that ends at last and carries the new configuration. It
 // returns the snapshot's ID.
 func writeRecovered(fsm FSM, stable StableStore, snaps SnapshotStore, trans Transport, last entryID, configuration Configuration) (snapshot string, err error) {
+	record, _ := loadUnrestored(stable) // a store that rejects this key has no such record
+	unfinished := &unfinishedSnapshots{store: snaps, failed: slices.DeleteFunc(record.snapshots, func(line string) bool { return !isAboutPersist(line) })}
+	var before storeSurvey
+	if !isOwnStore(snaps) {
+		before = unfinished.survey(record.base, last, nil)
+	}
 	state, err := fsm.Snapshot()
 	if err := checkReturned(state, err, "FSM.Snapshot"); err != nil {
 		return "", fmt.Errorf("failed to snapshot FSM: %w", err)
 	}
-	defer state.Release()
-	record, _ := loadUnrestored(stable) // a store that rejects this key has no such record
-	attempt := (&unfinishedSnapshots{store: snaps, failed: record.snapshots}).beginAttempt(last, nil)
+	release := sync.OnceFunc(state.Release)
+	defer release()
 	sink, err := createSnapshot(snaps, last, configEntry{1, configuration}, trans)
 	if err != nil {
 		return "", err
 	}
 	assess := func() {
-		editRecord(stable, func(lines []string) []string { return withLines(lines, attempt.assess(sink.ID()).lines) })
+		release()
+		failedAttempt{unfinished, before, last, sink.ID()}.assess(func() { unfinished.save(stable) }, nil)
+		unfinished.save(stable)
 	}
 	if err := persistTo(sink, state, assess); err != nil {
 		return "", err

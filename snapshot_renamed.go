@@ -14,8 +14,8 @@ import (
 // The last entry alone does not identify a snapshot, because other stores list the FSM's live
 // state. Their list shows a received snapshot's last entry only once the FSM has restored it. So
 // the node lists the store between closing the sink and the restore. If the entry shows already,
-// or the store does not answer, the unrestored record gets a listedLine. Only then does another ID
-// with that entry stand for the snapshot, once the store has ceased to list the recorded ID.
+// or the store does not answer, or it does not open the sink's ID, the unrestored record gets a
+// listedLine. Only then does another ID with that entry stand for the snapshot.
 
 const listedPrefix = "listed "
 
@@ -49,15 +49,18 @@ func endingAt(listed []*SnapshotMeta, id entryID) []*SnapshotMeta {
 	return slices.DeleteFunc(slices.Clone(listed), func(meta *SnapshotMeta) bool { return endOf(meta) != id })
 }
 
-// followRenames adds the new IDs of the recorded snapshots that the store has renamed.
+// followRenames adds the new IDs of the recorded snapshots that the store has renamed. A
+// refusal passes on only from an ID that is gone, since the other snapshot may be a good one.
 func (u *unrestored) followRenames(listed []*SnapshotMeta) {
 	for _, meta := range listed {
-		gone := slices.DeleteFunc(idsAt(u.snapshots, endOf(meta)), func(old string) bool { return hasID(listed, old) })
-		if len(gone) == 0 || meta.ID == u.base || u.has(meta) {
+		former := slices.DeleteFunc(idsAt(u.snapshots, endOf(meta)), func(old string) bool {
+			return hasID(listed, old) && slices.Contains(u.snapshots, refusedPrefix+old)
+		})
+		if len(former) == 0 || u.has(meta) {
 			continue
 		}
 		u.snapshots = append(u.snapshots, meta.ID)
-		if slices.Contains(u.snapshots, refusedPrefix+gone[len(gone)-1]) {
+		if slices.Contains(u.snapshots, refusedPrefix+former[len(former)-1]) {
 			u.snapshots = append(u.snapshots, refusedPrefix+meta.ID)
 		}
 	}

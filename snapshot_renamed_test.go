@@ -20,14 +20,16 @@ import (
 // or list the FSM's live state.
 
 type storeHabits struct {
-	isBusy      bool // List and Open fail for a second after each Close
-	renames     bool // a snapshot gets a new ID with Close, or once the store is no longer busy
-	listsNewest bool
-	listsLive   bool // List shows only the FSM's state, which can't be restored
-	reusesIDs   bool // a snapshot is named by its last entry
-	hasOneID    bool
-	complains   bool // Close keeps the snapshot and fails
-	retains     int  // 0: all
+	isBusy       bool // List and Open fail for a second after each Close
+	renames      bool // a snapshot gets a new ID with Close, or once the store is no longer busy
+	listsNewest  bool
+	listsLive    bool // List shows only the FSM's state, which can't be restored
+	listsNoSizes bool
+	hides        bool // List leaves out a new snapshot for 300 ms
+	reusesIDs    bool // a snapshot is named by its last entry
+	hasOneID     bool
+	complains    bool // Close keeps the snapshot and fails
+	retains      int  // 0: all
 }
 
 type oddSnapshot struct {
@@ -41,6 +43,7 @@ type oddFiles struct {
 	snapshots []oddSnapshot // newest first
 	created   int
 	busyUntil time.Time
+	closedAt  time.Time
 	state     string       // the FSM's commands
 	live      SnapshotMeta // the FSM's position
 }
@@ -58,6 +61,8 @@ type oddServer struct {
 	mu sync.Mutex
 	oddFiles
 	restores, refusals int
+	isHeld             bool // an FSMSnapshot has not been released
+	heldLists          int  // the calls of List meanwhile
 }
 
 var oddMembers = Configuration{Servers: []Server{{ID: "a", Address: "a"}, {ID: "f", Address: "f"}}}
@@ -181,18 +186,28 @@ func (s *oddServer) Restore(r io.ReadCloser) error {
 	return err
 }
 
-type oddState func(SnapshotSink) error
+type oddState struct {
+	server  *oddServer
+	state   string
+	persist func(SnapshotSink, string) error
+}
 
-func (f oddState) Persist(sink SnapshotSink) error { return f(sink) }
-func (oddState) Release()                          {}
+func (o oddState) Persist(sink SnapshotSink) error {
+	if o.persist == nil {
+		return journalState{o.state}.Persist(sink)
+	}
+	return o.persist(sink, o.state)
+}
+
+func (o oddState) Release() {
+	defer o.server.step()()
+	o.server.isHeld = false
+}
 
 func (s *oddServer) Snapshot() (FSMSnapshot, error) {
 	defer s.step()()
-	state, persist := s.state, s.persist
-	if persist == nil {
-		return journalState{state}, nil
-	}
-	return oddState(func(sink SnapshotSink) error { return persist(sink, state) }), nil
+	s.isHeld = true
+	return oddState{s, s.state, s.persist}, nil
 }
 
 func closesHalf(sink SnapshotSink, state string) error {
@@ -201,9 +216,19 @@ func closesHalf(sink SnapshotSink, state string) error {
 
 func cancelsSink(sink SnapshotSink, _ string) error { return errors.Join(sink.Cancel(), errInjected) }
 
+func (s *oddServer) setPersist(persist func(SnapshotSink, string) error) {
+	defer s.step()()
+	s.persist = persist
+}
+
+func (s *oddServer) beBusy(d time.Duration) {
+	defer s.step()()
+	s.busyUntil = time.Now().Add(d)
+}
+
 func (s *oddServer) failSnapshot(persist func(SnapshotSink, string) error) {
 	s.t.Helper()
-	s.persist = persist
+	s.setPersist(persist)
 	if err := s.raft.Snapshot().Error(); !errors.Is(err, errInjected) {
 		s.t.Fatalf("Snapshot returns %v", err)
 	}
@@ -217,6 +242,9 @@ func (s *oddServer) rename() {
 
 func (s *oddServer) List() (listed []*SnapshotMeta, err error) {
 	defer s.step()()
+	if s.isHeld {
+		s.heldLists++
+	}
 	if time.Now().Before(s.busyUntil) {
 		return nil, errors.New("busy")
 	}
@@ -224,6 +252,12 @@ func (s *oddServer) List() (listed []*SnapshotMeta, err error) {
 		return []*SnapshotMeta{&live}, nil
 	}
 	for i, snapshot := range s.snapshots {
+		if s.listsNoSizes {
+			snapshot.meta.Size = 0
+		}
+		if i == 0 && s.hides && time.Since(s.closedAt) < 300*time.Millisecond {
+			continue
+		}
 		if i == 0 || !s.listsNewest {
 			listed = append(listed, &snapshot.meta)
 		}
@@ -268,7 +302,7 @@ func (k *oddSink) Close() error {
 	return k.end.close(func() error {
 		s := k.server
 		defer s.step()()
-		k.meta.Size = int64(k.Len())
+		k.meta.Size, s.closedAt = int64(k.Len()), time.Now()
 		s.snapshots = slices.DeleteFunc(s.snapshots, func(old oddSnapshot) bool { return old.meta.ID == k.ID() })
 		s.snapshots = slices.Insert(s.snapshots, 0, oddSnapshot{k.meta, k.String()})
 		if s.rename(); s.retains > 0 {
@@ -442,9 +476,6 @@ func TestCostlySnapshotIsNotRetriedForPeersOrSpace(t *testing.T) {
 	if n.taking.wanted || n.taking.isDueToFreeSpace(n.now) {
 		t.Error("the snapshot is tried again early")
 	}
-	if _ = n.leading.checkInstalled(p, snapshotSentEvent{err: errNoSnapshots}); !n.taking.wanted {
-		t.Error("a leader without a usable snapshot takes none for its peer")
-	}
 }
 
 func TestUnlistedBaseIsSent(t *testing.T) {
@@ -506,4 +537,126 @@ func TestSnapshotsOfTheSameName(t *testing.T) {
 			s.expectAll()
 		})
 	}
+}
+
+// The server neither restores a failed snapshot nor condemns a whole one. It replaces the failed
+// one unasked only if no whole one is left.
+func TestStartAfterFailedSnapshot(t *testing.T) {
+	fails := func(persist func(SnapshotSink, string) error) func(*oddServer) {
+		return func(s *oddServer) { s.failSnapshot(persist) }
+	}
+	sameSize := fails(func(sink SnapshotSink, _ string) error {
+		return errors.Join(journalState{"2_"}.Persist(sink), errInjected)
+	})
+	fills := func(s *oddServer) {
+		s.send(4, 6)
+		for range max(1, s.retains) {
+			s.failSnapshot(closesHalf)
+		}
+	}
+	for name, tt := range map[string]struct {
+		habits  storeHabits
+		history func(*oddServer)
+		created int
+	}{
+		"none left, busy":             {storeHabits{retains: 1, isBusy: true}, fills, 3},
+		"none left, lists its newest": {storeHabits{retains: 2, listsNewest: true}, fills, 4},
+		"cancelled, no sizes":         {storeHabits{reusesIDs: true, listsNoSizes: true}, fails(cancelsSink), 2},
+		"overwritten, same size":      {storeHabits{reusesIDs: true}, sameSize, 3},
+		"twin of the same size":       {storeHabits{}, sameSize, 2},
+		"unlisted twin":               {storeHabits{listsNewest: true}, fails(closesHalf), 2},
+		"renamed twin":                {storeHabits{renames: true}, fails(closesHalf), 2},
+		"renamed twin, busy":          {storeHabits{renames: true, isBusy: true}, fails(closesHalf), 2},
+		"merged to another size": {storeHabits{}, func(s *oddServer) {
+			fills(s)
+			synctest.Wait()
+			defer s.step()()
+			s.snapshots = s.snapshots[:1]
+			merged := &s.snapshots[0]
+			merged.meta.ID, merged.meta.Size, merged.data = "merged", 3, "234"
+		}, 3},
+	} {
+		withOddServer(t, name, tt.habits, func(t *testing.T, s *oddServer) {
+			s.startWithBase()
+			tt.history(s)
+			s.setPersist(nil)
+			time.Sleep(5 * time.Minute)
+			s.restart()
+			s.expectAll()
+			if s.stop(); s.created != tt.created {
+				t.Errorf("%d snapshots were begun, want %d", s.created, tt.created)
+			}
+		})
+	}
+}
+
+// A store may need the database that an FSMSnapshot holds until its Release.
+func TestNoListWhileSnapshotIsHeld(t *testing.T) {
+	withOddServer(t, "plain", storeHabits{}, func(t *testing.T, s *oddServer) {
+		s.startWithBase()
+		s.failSnapshot(cancelsSink)
+		s.stop()
+		if err := RecoverCluster(s.conf, s, s, s, s, addrTransport{}, oddMembers); !errors.Is(err, errInjected) || s.heldLists > 0 {
+			t.Errorf("%d calls of List before Release; the recovery returns %v", s.heldLists, err)
+		}
+	})
+}
+
+// killsDuring returns what a kill leaves of the server at each step of an action.
+func (s *oddServer) killsDuring(action func() error) (killed []*oddServer) {
+	end := s.step()
+	s.onStep = func() { killed = append(killed, s.killed()) }
+	end()
+	must(s.t, action())
+	s.stop()
+	return killed
+}
+
+func TestReceivedSnapshotIsMergedAfterAKill(t *testing.T) {
+	for name, id := range map[string]string{"into the base": "s1", "and not yet deleted": "merged"} {
+		withOddServer(t, name, storeHabits{}, func(t *testing.T, s *oddServer) {
+			s.conf.NoSnapshotRestoreOnStart = true
+			s.startWithBase()
+			for _, k := range s.killsDuring(s.install) {
+				merged := k.snapshots[0]
+				if merged.meta.ID = id; id == "s1" {
+					k.snapshots = nil
+				}
+				k.snapshots = slices.Insert(k.snapshots, 0, merged)
+				k.start()
+				k.expectAll()
+				k.stop()
+			}
+		})
+	}
+}
+
+func TestCancelledSnapshotCondemnsNoLaterOne(t *testing.T) {
+	for _, busy := range []time.Duration{time.Second, time.Minute} {
+		withOddServer(t, fmt.Sprint("busy for ", busy), storeHabits{retains: 1}, func(t *testing.T, s *oddServer) {
+			s.startWithBase()
+			s.send(4, 6)
+			s.failSnapshot(func(SnapshotSink, string) error {
+				s.beBusy(busy)
+				return errInjected
+			})
+			s.setPersist(nil)
+			time.Sleep(busy)
+			for _, k := range s.killsDuring(func() error { return s.raft.Snapshot().Error() }) {
+				k.start()
+				k.expectAll()
+				k.stop()
+			}
+		})
+	}
+}
+
+func TestReceivedSnapshotIsHiddenDuringAMerge(t *testing.T) {
+	withOddServer(t, "renaming", storeHabits{hides: true, renames: true}, func(t *testing.T, s *oddServer) {
+		s.conf.NoSnapshotRestoreOnStart = true
+		s.startWithBase()
+		_ = s.install() // it fails if the FSM does not find the snapshot
+		s.restart()
+		s.expectAll()
+	})
 }

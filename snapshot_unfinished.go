@@ -3,6 +3,8 @@ package raft
 import (
 	"errors"
 	"fmt"
+	"hash/crc32"
+	"io"
 	"slices"
 	"strings"
 	"sync"
@@ -73,17 +75,22 @@ func endOf(meta *SnapshotMeta) entryID { return entryID{meta.Index, meta.Term} }
 const (
 	failedPrefix = "failed "
 
-	// partialPrefix begins a sizeLine that recognizes a failed snapshot under any ID.
 	partialPrefix = "partial "
-
-	// wholePrefix begins a sizeLine that exempts a whole snapshot from the failedLine with its ID.
-	wholePrefix = "whole "
+	wholePrefix   = "whole "
 )
 
-// sizeLine returns a line of the unrestored record that names a snapshot by last entry and size.
-func sizeLine(prefix string, meta *SnapshotMeta) string {
-	return fmt.Sprintf("%s%v %d", prefix, endOf(meta), meta.Size)
+// partialLine returns the line of the unrestored record by which every snapshot that ends at id has
+// failed. A store that merges snapshots may change both the ID and the size.
+func partialLine(id entryID) string { return partialPrefix + id.String() + " any" }
+
+// sizeLine returns the line that exempts the snapshots with this last entry and size from a
+// failure.
+func sizeLine(meta *SnapshotMeta) string {
+	return fmt.Sprintf("%s%v %d", wholePrefix, endOf(meta), meta.Size)
 }
+
+// wholeLine is a sizeLine that holds for one ID only.
+func wholeLine(meta *SnapshotMeta) string { return sizeLine(meta) + " " + meta.ID }
 
 // failedLine returns the line by which the unrestored record lists a snapshot whose Persist has
 // failed. The line has the last entry too, because some stores give every snapshot the same ID.
@@ -91,13 +98,15 @@ func failedLine(id entryID, snapshot string) string {
 	return failedPrefix + id.String() + " " + snapshot
 }
 
-// anyPartialLine stands for the sizeLine of a failed snapshot whose size is unknown.
-func anyPartialLine(id entryID) string { return partialPrefix + id.String() + " any" }
+// isAboutEntry reports whether a line is a partialLine, sizeLine or wholeLine for the given entry.
+func isAboutEntry(line string, id entryID) bool {
+	return line == partialLine(id) || strings.HasPrefix(line, wholePrefix+id.String()+" ")
+}
 
 // withoutFailure returns the record's lines without those that could condemn a new, whole snapshot.
 func withoutFailure(lines []string, id entryID, snapshot string) []string {
 	return slices.DeleteFunc(slices.Clone(lines), func(line string) bool {
-		return line == failedLine(id, snapshot) || strings.HasPrefix(line, partialPrefix+id.String()+" ")
+		return line == failedLine(id, snapshot) || isAboutEntry(line, id)
 	})
 }
 
@@ -145,7 +154,7 @@ type unfinishedSnapshots struct {
 	mu      sync.Mutex
 	running entryID  // the last entry of the snapshot that is being persisted, or zero
 	twin    string   // the ID of a whole snapshot that also ends at running, or empty
-	failed  []string // each failedLine and sizeLine; nil if there has never been one
+	failed  []string // the record's lines about Persist; nil if there has never been one
 }
 
 // load takes the failures of listed snapshots from the unrestored record.
@@ -165,9 +174,12 @@ func (u *unfinishedSnapshots) save(stable StableStore) {
 }
 
 func linesOfListed(lines []string, listed []*SnapshotMeta) (kept []string) {
-	for _, meta := range listed {
-		own := []string{failedLine(endOf(meta), meta.ID), sizeLine(partialPrefix, meta), anyPartialLine(endOf(meta)), sizeLine(wholePrefix, meta)}
-		kept = withLines(kept, slices.DeleteFunc(own, func(line string) bool { return !slices.Contains(lines, line) }))
+	for _, line := range lines {
+		if slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool {
+			return line == failedLine(endOf(meta), meta.ID) || isAboutEntry(line, endOf(meta))
+		}) {
+			kept = append(kept, line)
+		}
 	}
 	return kept
 }
@@ -211,8 +223,8 @@ func (u *unfinishedSnapshots) probe(snapshot string) *SnapshotMeta {
 
 func (u *unfinishedSnapshots) hasFailed(meta *SnapshotMeta) bool {
 	lines := u.lines()
-	return slices.Contains(lines, sizeLine(partialPrefix, meta)) || slices.Contains(lines, anyPartialLine(endOf(meta))) ||
-		slices.Contains(lines, failedLine(endOf(meta), meta.ID)) && !slices.Contains(lines, sizeLine(wholePrefix, meta))
+	isSuspect := slices.Contains(lines, partialLine(endOf(meta))) || slices.Contains(lines, failedLine(endOf(meta), meta.ID))
+	return isSuspect && !slices.Contains(lines, sizeLine(meta)) && !slices.Contains(lines, wholeLine(meta))
 }
 
 func (u *unfinishedSnapshots) isMarked(meta *SnapshotMeta) bool {
@@ -232,23 +244,21 @@ func (u *unfinishedSnapshots) setRunning(id entryID, twin string) {
 	u.running, u.twin = id, twin
 }
 
-// fail adds a snapshot whose Persist has failed, and forgets those that the store has removed.
-func (u *unfinishedSnapshots) fail(left remains) {
+// edit replaces the lines, and reports whether they have changed.
+func (u *unfinishedSnapshots) edit(change func(lines []string) []string) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if len(left.listed) > 0 {
-		u.failed = linesOfListed(u.failed, left.listed)
+	lines := change(u.failed)
+	if slices.Equal(lines, u.failed) {
+		return false
 	}
-	u.failed = withLines(u.failed, left.lines)
+	u.failed = append([]string{}, lines...)
+	return true
 }
 
 // succeed reports whether a whole snapshot has overwritten a failed one, which it forgets.
 func (u *unfinishedSnapshots) succeed(id entryID, snapshot string) bool {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	lines := len(u.failed)
-	u.failed = withoutFailure(u.failed, id, snapshot)
-	return len(u.failed) < lines
+	return u.edit(func(lines []string) []string { return withoutFailure(lines, id, snapshot) })
 }
 
 // withoutNeedless filters a store's list. It leaves out each unfinished snapshot whose entries the
@@ -292,83 +302,157 @@ func (u *unfinishedSnapshots) removeMarked(base string) {
 //
 // Persist gets the store's own sink, so the node can't see whether Persist has closed or cancelled
 // it. The ID does not tell either: a store may use it again, or change it. This section compares a
-// custom store's lists from before and after the attempt instead.
+// custom store's snapshots from before and after the attempt instead. A twin is a whole snapshot
+// with the same last entry as the attempt.
+//
+// None of this may run between FSM.Snapshot and Release. The FSMSnapshot may hold back writes, or
+// hold a database that the store needs.
 
-// persistAttempt is an attempt to store a snapshot that ends at id.
-type persistAttempt struct {
-	unfinished *unfinishedSnapshots
-	id         entryID
-	before     []*SnapshotMeta // the whole snapshots that the store listed before
-	isCompared bool            // before is known
+// storeSurvey is what a custom store has before an attempt.
+type storeSurvey struct {
+	whole      []*SnapshotMeta
+	sums       []uint32 // the checksums of the twins that could be read
+	knowsTwins bool     // whole lacks no twin
+	hasPruned  bool     // failures were forgotten, because the store does not have their snapshots
 }
 
-// remains is what a store has after a failed attempt.
-type remains struct {
-	listed []*SnapshotMeta // empty if the store does not answer
-	lines  []string        // for the unrestored record; empty if the store has kept nothing
-}
-
-// beginAttempt must be called before the sink is created, which may lock the store.
-func (u *unfinishedSnapshots) beginAttempt(id entryID, stopping <-chan struct{}) *persistAttempt {
-	a := &persistAttempt{unfinished: u, id: id}
-	if isOwnStore(u.store) {
-		return a
-	}
-	if listed, err := awaitList(u.store, stopping); err == nil {
-		a.isCompared = true
-		for _, meta := range u.whole(listed) {
-			own := *meta // the store may overwrite it
-			a.before = append(a.before, &own)
-		}
-	}
-	return a
-}
-
-// assess finds out what the store has kept of the failed snapshot with the given ID. It does not
-// wait for a busy store, because the failure must be recorded before a crash.
-func (a *persistAttempt) assess(snapshot string) remains {
-	twins := endingAt(a.before, a.id)
-	// A store that lists no sizes can't show that a snapshot is unchanged.
-	namesake := slices.IndexFunc(twins, func(twin *SnapshotMeta) bool { return twin.ID == snapshot && twin.Size > 0 })
-	listed, err := listSnapshots(a.unfinished.store)
+// survey lists the store, and reads the whole snapshots that end at twinsAt.
+func (u *unfinishedSnapshots) survey(base string, twinsAt entryID, stopping <-chan struct{}) (s storeSurvey) {
+	listed, err := awaitList(u.store, stopping)
 	if err != nil {
-		left := remains{lines: []string{failedLine(a.id, snapshot)}}
-		if namesake >= 0 {
-			left.lines = append(left.lines, sizeLine(wholePrefix, twins[namesake]))
-		}
-		if a.isCompared && len(twins) == 0 {
-			left.lines = append(left.lines, anyPartialLine(a.id))
-		}
-		return left
+		return s
 	}
-	left := remains{listed: listed}
-	for _, meta := range endingAt(listed, a.id) {
-		isWritten := meta.ID == snapshot && (namesake < 0 || twins[namesake].Size != meta.Size)
-		isRenamed := a.isCompared && len(twins) == 0 && !hasID(a.before, meta.ID)
-		if !isWritten && !isRenamed {
-			continue
-		}
-		left.lines = append(left.lines, failedLine(a.id, meta.ID))
-		if a.isCompared && !slices.ContainsFunc(twins, func(twin *SnapshotMeta) bool { return twin.Size == meta.Size }) {
-			left.lines = append(left.lines, sizeLine(partialPrefix, meta))
+	s.knowsTwins = true
+	for _, meta := range u.whole(u.withBase(listed, base)) {
+		own := *meta // the store may overwrite it
+		s.whole = append(s.whole, &own)
+	}
+	s.hasPruned = len(listed) > 0 && u.edit(func(lines []string) []string { return linesOfListed(lines, listed) })
+	for _, twin := range endingAt(s.whole, twinsAt) {
+		if sum, err := u.checksum(twin.ID, stopping); err == nil {
+			s.sums = append(s.sums, sum)
 		}
 	}
-	return left
+	return s
 }
 
-// hasLostAll reports whether the store is known to have no whole snapshot after the failure has
-// been noted. listed is its list, and base is the ID of the log's base.
-func (a *persistAttempt) hasLostAll(listed []*SnapshotMeta, base string) bool {
-	u := a.unfinished
-	switch {
-	case len(listed) == 0 || slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return !u.hasFailed(meta) }):
-		return false
-	case len(a.before) == 0:
-		return base == ""
-	case u.probe(listed[0].ID) == nil: // the store is busy, so a failure to open proves nothing
-		return false
+func (u *unfinishedSnapshots) checksum(snapshot string, stopping <-chan struct{}) (uint32, error) {
+	_, state, err := openSnapshot(u.store, snapshot)
+	if err != nil {
+		return 0, err
 	}
-	// A store may list only its newest snapshots.
-	previous := u.probe(a.before[0].ID)
-	return previous == nil || u.hasFailed(previous)
+	defer state.Close()
+	sum := crc32.NewIEEE()
+	for err == nil {
+		if _, err = io.CopyN(sum, state, 1<<20); err == nil {
+			err = pause(0, nil, stopping)
+		}
+	}
+	if err != io.EOF {
+		return 0, err
+	}
+	return sum.Sum32(), nil
+}
+
+// failedAttempt is a snapshot whose Persist has failed.
+type failedAttempt struct {
+	unfinished *unfinishedSnapshots
+	before     storeSurvey
+	id         entryID
+	snapshot   string // the sink's ID
+}
+
+// assess notes what the store has kept of the snapshot. isCostly is also true if the store has only
+// removed a whole one. Before assess waits for the store or reads from it, it presumes that the
+// snapshot was kept and calls record, because the process may be killed meanwhile.
+func (a failedAttempt) assess(record func(), stopping <-chan struct{}) (isKept, isCostly bool) {
+	u, twins := a.unfinished, endingAt(a.before.whole, a.id)
+	earlier := u.lines()
+	presume := sync.OnceFunc(func() {
+		a.note(earlier, []*SnapshotMeta{{ID: a.snapshot}}, nil)
+		record()
+	})
+	listed, err := listSnapshots(u.store)
+	if err != nil {
+		presume()
+		if listed, err = awaitList(u.store, stopping); err != nil {
+			return true, true
+		}
+	}
+	var failed, whole []*SnapshotMeta
+	for _, meta := range endingAt(listed, a.id) {
+		isWhole := !a.before.knowsTwins && meta.ID != a.snapshot || slices.ContainsFunc(twins, func(twin *SnapshotMeta) bool {
+			return twin.ID == meta.ID && twin.Size == meta.Size && (meta.ID != a.snapshot || meta.Size > 0)
+		})
+		if len(a.before.sums) > 0 && (!isWhole || meta.ID == a.snapshot) {
+			presume()
+			whileBusy(stopping, func() bool {
+				sum, err := u.checksum(meta.ID, nil) // a shutdown needs the result too
+				if err == nil {
+					isWhole = slices.Contains(a.before.sums, sum)
+				}
+				return err != nil
+			})
+		}
+		if isWhole {
+			whole = append(whole, meta)
+		} else {
+			failed = append(failed, meta)
+		}
+	}
+	a.note(earlier, failed, whole)
+	return len(failed) > 0, len(failed) > 0 || len(listed) > 0 && len(listed) < len(a.before.whole)
+}
+
+// note sets the lines about Persist to the earlier ones and those for the attempt's result.
+func (a failedAttempt) note(earlier []string, failed, whole []*SnapshotMeta) {
+	var lines []string
+	for _, meta := range failed {
+		lines = append(lines, failedLine(a.id, meta.ID))
+	}
+	if len(failed) > 0 {
+		earlier = slices.DeleteFunc(slices.Clone(earlier), func(line string) bool { return line != partialLine(a.id) && isAboutEntry(line, a.id) })
+	}
+	if len(failed) > 0 && a.before.knowsTwins {
+		lines = append(lines, partialLine(a.id))
+		for _, twin := range append(endingAt(a.before.whole, a.id), whole...) {
+			if twin.Size > 0 && !slices.ContainsFunc(failed, func(meta *SnapshotMeta) bool { return meta.Size == twin.Size }) {
+				lines = append(lines, sizeLine(twin))
+			} else if !hasID(failed, twin.ID) {
+				lines = append(lines, wholeLine(twin))
+			}
+		}
+	}
+	a.unfinished.edit(func([]string) []string { return withLines(earlier, lines) })
+}
+
+// hasLostAll reports whether the store is known to open no whole snapshot up to the log's base,
+// which ends at the given index. It waits for a store that may be busy.
+func (u *unfinishedSnapshots) hasLostAll(base string, index uint64, stopping <-chan struct{}) (isLost bool) {
+	whileBusy(stopping, func() bool {
+		isLost = false
+		listed, err := listSnapshots(u.store)
+		if err != nil {
+			return true
+		}
+		var candidates []string
+		if base != "" && !hasID(listed, base) { // a store may list only its newest snapshots
+			candidates = append(candidates, base)
+		}
+		for _, meta := range listed {
+			if meta.Index <= index && !u.hasFailed(meta) {
+				candidates = append(candidates, meta.ID)
+			}
+		}
+		// A failure to open proves nothing if the store opens no other snapshot either.
+		isProof := len(candidates) == 0 || len(listed) == 0 || u.probe(listed[0].ID) != nil
+		for _, snapshot := range candidates {
+			if meta := u.probe(snapshot); meta != nil && !u.hasFailed(meta) {
+				return false
+			}
+		}
+		isLost = isProof
+		return len(candidates) > 0
+	})
+	return isLost
 }

@@ -211,7 +211,7 @@ type snapshotClosedEvent struct {
 	isBroken bool // the snapshot is listed, but the disk failed and a reboot may lose it
 	done     func(snapshot string, err error)
 
-	mayBeListed bool // a custom store lists the snapshot, or does not answer
+	mayBeListed bool // a custom store lists the snapshot, hides it, or does not answer
 }
 
 // closeUnrestored durably records that a snapshot is not restored yet, and then closes the sink.
@@ -257,6 +257,9 @@ func (s *shared) closeSink(sink SnapshotSink, known []string, e *snapshotClosedE
 		return e.err == nil || meta.ID == sink.ID() || !isOwn && !slices.Contains(known, meta.ID)
 	})
 	e.mayBeListed = !isOwn && (isListed || listErr != nil)
+	if e.err == nil && !e.mayBeListed { // a store may hide a snapshot while it merges it
+		e.mayBeListed = s.fsm.unfinished.probe(sink.ID()) == nil
+	}
 	if e.err == nil || !isListed {
 		return
 	}
