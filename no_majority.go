@@ -24,10 +24,13 @@ func (l *leadership) holdsProposals() bool {
 	if p := l.silentSecondVoter(); p != nil && (!p.answered || p.silent || l.isOverdue(p)) {
 		return true
 	}
-	return l.isHeldUpBy(func(p *peer) bool {
-		isRefusing := !p.refusedSince.IsZero() && p.reportedAt.After(p.refusedSince) && p.progress.Match < l.log.last.index
-		return isRefusing || p.takesNoEntries()
-	})
+	return l.isHeldUpBy(func(p *peer) bool { return l.isRefusing(p) || p.takesNoEntries() })
+}
+
+// isRefusing reports whether a peer lacks entries, and has answered a heartbeat since their request
+// failed.
+func (l *leadership) isRefusing(p *peer) bool {
+	return !p.refusedSince.IsZero() && p.reportedAt.After(p.refusedSince) && p.progress.Match < l.log.last.index
 }
 
 // lacksMajority reports whether this leader cannot commit because voters that answer have taken no

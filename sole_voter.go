@@ -70,14 +70,6 @@ func (n *node) isFalselyAlone() bool {
 	return n.forks.marks.followed.refutes(latest, n.log.last) && n.isSoleVoterIn(latest)
 }
 
-// followLeader sets the mark at the first contact with a leader, if this server has only its
-// bootstrap entry. Every leader's log matches that.
-func (n *node) followLeader() {
-	if n.log.last.index == 1 && n.mayRestartAlone() {
-		n.markFollowing()
-	}
-}
-
 // followEntries sets the mark after this server has carried out a plan for a leader's request. A
 // request that matches only the start of the log proves nothing, because all logs start alike. A
 // leader whose removal is not committed may be elected again, so a configuration that a leader has

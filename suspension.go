@@ -23,8 +23,8 @@ import (
 // because no FSM sees a no-op, while services wait for their FSM to reach the commit index.
 //
 // If neither proof can come, to halt the cluster would be worse. If too few of the others store
-// entries, the heartbeats of their majority suffice: they rule out a later leader, though not a
-// candidate. If too few have answered lately, the voter is not suspended at all.
+// entries in time, the heartbeats of their majority suffice: they rule out a later leader, though
+// not a candidate. If too few have answered lately, the voter is not suspended at all.
 
 // suspension says what ends a voter's suspension. The zero value is that of a voter that counts.
 type suspension struct {
@@ -75,13 +75,29 @@ func (l *leadership) suspend(p *peer) {
 // majority of the others never answers, the leader lacks a quorum and steps down.
 func (l *leadership) advanceSuspensions() {
 	for _, p := range l.peers {
+		if !p.isSuspended() {
+			continue
+		}
+		l.vouchFor(p)
 		switch {
-		case !p.isSuspended():
 		case l.mayCountAgain(p):
 			p.suspension = suspension{}
 		case l.needsEntryFor(p):
 			l.appendLocal([]*logFuture{newLogFuture(Log{Type: LogNoop})})
 		}
+	}
+}
+
+// vouchFor keeps a suspended voter, which is sent nothing, in contact for as long as a majority of
+// the others is. Otherwise the wait for a proof could depose this leader, whose successor would not
+// know of the loss. Contact confirms no read, and commits nothing.
+func (l *leadership) vouchFor(p *peer) {
+	others := l.votersWithout(p.server.ID)
+	if len(others) == 0 {
+		return
+	}
+	if at := quorumContact(others, l.localID, l.now, func(id ServerID) time.Time { return l.peer(id).contact }); at.After(p.contact) {
+		p.contact = at
 	}
 }
 
@@ -92,7 +108,9 @@ func (l *leadership) mayCountAgain(p *peer) bool {
 		return true
 	}
 	confirms := func(o *peer) bool { return o.answeredRound >= p.suspension.round && !l.isOverdue(o) }
-	mayStore := func(o *peer) bool { return !o.isSuspended() && !l.isOverdue(o) && o.observed.Allow(health.Acknowledge) }
+	mayStore := func(o *peer) bool {
+		return !o.isSuspended() && !l.isOverdue(o) && !l.isRefusing(o) && o.observed.Allow(health.KeepUp)
+	}
 	return l.isMajority(others, confirms) && !l.isMajority(others, mayStore)
 }
 
@@ -101,8 +119,8 @@ func (l *leadership) unheardFor(p *peer) []*peer {
 	return l.votersWhere(func(o *peer) bool { return o != p && o.answeredRound < p.suspension.round })
 }
 
-// needsEntryFor reports whether only a new entry can end a voter's suspension. The leader waits no
-// longer than half its lease for an answer, because its quorum may depend on the suspended voter.
+// needsEntryFor reports whether only a new entry can end a voter's suspension. A voter whose
+// answer is half a lease late counts as missing.
 func (l *leadership) needsEntryFor(p *peer) bool {
 	s := p.suspension
 	if l.log.last.index > s.last || l.transfer != nil || l.restoreIsReady() {

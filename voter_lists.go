@@ -107,7 +107,7 @@ func (l *leadership) mustRepeatConfiguration() bool {
 // may soon say whether it does. A peer does not dial its own address.
 func (l *leadership) mayNeedItsAddresses(p *peer) bool {
 	mayBeRestarting := l.conditionsOf(p).Has(health.Down) && l.now.Sub(p.contact) < l.conf().lastingAfter()
-	if !p.removed() && (mayBeRestarting || p.list.askAt.IsZero() && l.can(p, health.KeepUp)) {
+	if !p.removed() && (mayBeRestarting || p.list.askAt.IsZero() && l.can(p, health.Acknowledge)) {
 		return true
 	}
 	return slices.ContainsFunc(p.list.config.Servers, func(theirs Server) bool {

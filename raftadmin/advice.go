@@ -45,6 +45,9 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 		if s := &servers[i]; s.needsOwnAdvice() {
 			advice = append(advice, v.adviseServer(s))
 		}
+		if s := &servers[i]; s.worst() != health.VotersDiffer && v.hasOtherVoters(s) {
+			advice = append(advice, v.adviseVoters(s))
+		}
 	}
 	return advice
 }
@@ -104,8 +107,7 @@ func (v *view) adviseServer(s *Server) string {
 		return fmt.Sprintf("%s at %s rejects the leader's entries, and its log messages say why. If they name no other cause, its history differs from the cluster's: "+
 			"%s, and keep its files, which may be the only copy of some writes.", s.ID, s.Address, stopAt(v.latest, "there"))
 	case c == health.VotersDiffer:
-		return fmt.Sprintf("Correct the voters of %s before any server restarts: %s. Let a server with the right list lead, and have the service "+
-			"call AddVoter there with that server's own ID and address. A server with a wrong list can also be started on a new directory, with the right one.", s.ID, s.State)
+		return v.adviseVoters(s)
 	case remedies[c] != "":
 		return fmt.Sprintf(remedies[c], s.ID, s.State)
 	case s.Level == Bad && s.Status != nil && s.Restart:

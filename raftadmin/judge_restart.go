@@ -33,8 +33,8 @@ func (v *view) checkRestart(r *Report, s *Server) error {
 		return err
 	}
 	// With other voters, a server may lead beside the leader, or block an election.
-	if i := slices.IndexFunc(r.Servers, func(o Server) bool { return o.worst() == health.VotersDiffer }); i >= 0 {
-		return fmt.Errorf("the members do not agree on the voters. %s", v.nextStep(&r.Servers[i]))
+	if i := slices.IndexFunc(r.Servers, func(o Server) bool { return v.hasOtherVoters(&o) }); i >= 0 {
+		return fmt.Errorf("the members do not agree on the voters. %s", asPlainText(v.adviseVoters(&r.Servers[i])))
 	}
 	return v.checkStatesProven(r.Servers, s)
 }

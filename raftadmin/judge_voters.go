@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/protocol/health"
 )
 
 // This file finds members that follow the leader but list other voters. It compares the statuses
@@ -60,4 +61,16 @@ func (v *view) describeOtherVoters(a answer) string {
 // listsItsLeader reports whether a server's configuration has the leader that the server follows.
 func listsItsLeader(s *raft.Status) bool {
 	return slices.ContainsFunc(s.Members, func(m raft.Member) bool { return m.ID == s.Leader.ID })
+}
+
+// hasOtherVoters reports whether a member's voters need a correction. Beside a worse condition the
+// statuses must show that, since a member that catches up may only be replaying an old list.
+func (v *view) hasOtherVoters(s *Server) bool {
+	return s.worst() == health.VotersDiffer || !s.conditions.Has(health.Disputing) && v.describeOtherVoters(v.asked(s.ID, s.Address)) != ""
+}
+
+func (v *view) adviseVoters(s *Server) string {
+	return fmt.Sprintf("Correct the voters of %s before any server restarts: %s. Let a server with the right list lead, and have the service "+
+		"call AddVoter there with that server's own ID and address. A server with a wrong list can also be started on a new directory, with the right one.",
+		s.ID, cmp.Or(v.describeOtherVoters(v.asked(s.ID, s.Address)), s.State))
 }

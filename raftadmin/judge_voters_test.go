@@ -24,6 +24,10 @@ func TestStatusReportsOtherVotersOnlyIfTheyLast(t *testing.T) {
 		"in another order and spelling": {func(s *raft.Status, _ time.Duration) {
 			s.Members[0], s.Members[2] = s.Members[2], raft.Member{ID: "n1", Address: "localhost:7000", Voter: true}
 		}, false, false},
+		"beside a worse condition": {func(s *raft.Status, _ time.Duration) {
+			alone(s)
+			s.Problems = []raft.Problem{{Server: "n1", Condition: "fsm_lags"}}
+		}, false, true},
 		"for a moment": {func(s *raft.Status, after time.Duration) {
 			if after == 0 {
 				alone(s)

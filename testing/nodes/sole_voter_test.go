@@ -145,13 +145,6 @@ func TestSoleVoterThatHasFollowedLeadsOnlyAfterARecovery(t *testing.T) {
 			c.must(n.Snapshot())
 			return n
 		}},
-		"bootstrapped alone, with heartbeats only": {options{}, func(c *cluster) *node {
-			_, followers := c.split()
-			c.heartbeatsOnly()
-			followers[0].renew(followers[0])
-			c.split()
-			return followers[0]
-		}},
 		"recovered alone": {options{prepare: customParts}, func(c *cluster) *node {
 			_, followers := c.split()
 			c.converge()
