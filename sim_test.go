@@ -1801,6 +1801,9 @@ func (s *sim) accost(sv *simServer) {
 				Configuration: EncodeConfiguration(r.configs.latest().config), Size: int64(len(payload))}
 		}
 	}
+	if _, isLeaders := tagOf(cmd); isLeaders && r.isAloneIn(r.configs.list) && r.log.snap.index == 0 && !r.log.hasCommands {
+		return // To a lone server without commands every leader is plausible (R24).
+	}
 	s.tracef("# %q accosts %s: %v\n", from, sv.id, describe(cmd))
 	x := &talk{w: s.world, from: from, to: sv.id, cmd: cmd, payload: payload, reply: func(any, error) {}}
 	s.in(s.plan.latency, x.arrive)
