@@ -419,7 +419,7 @@ func writeRecovered(fsm FSM, stable StableStore, snaps SnapshotStore, trans Tran
 	}
 	assess := func() {
 		release()
-		failedAttempt{unfinished, before, last, sink.ID()}.assess(func() { unfinished.save(stable) }, nil)
+		failedAttempt{unfinished, before, last, sink}.assess(func() { unfinished.save(stable) }, nil)
 		unfinished.save(stable)
 	}
 	if err := persistTo(sink, state, assess); err != nil {

@@ -359,7 +359,9 @@ type failedAttempt struct {
 	unfinished *unfinishedSnapshots
 	before     storeSurvey
 	id         entryID
-	snapshot   string // the sink's ID
+
+	// A sink may have no ID until it is closed, so it is asked only if the store may have kept it.
+	sink SnapshotSink
 }
 
 // assess notes what the store has kept of the snapshot. isCostly is also true if the store has only
@@ -369,7 +371,7 @@ func (a failedAttempt) assess(record func(), stopping <-chan struct{}) (isKept, 
 	u, twins := a.unfinished, endingAt(a.before.whole, a.id)
 	earlier := u.lines()
 	presume := sync.OnceFunc(func() {
-		a.note(earlier, []*SnapshotMeta{{ID: a.snapshot}}, nil)
+		a.note(earlier, []*SnapshotMeta{{ID: a.sink.ID()}}, nil)
 		record()
 	})
 	listed, err := listSnapshots(u.store)
@@ -381,10 +383,10 @@ func (a failedAttempt) assess(record func(), stopping <-chan struct{}) (isKept, 
 	}
 	var failed, whole []*SnapshotMeta
 	for _, meta := range endingAt(listed, a.id) {
-		isWhole := !a.before.knowsTwins && meta.ID != a.snapshot || slices.ContainsFunc(twins, func(twin *SnapshotMeta) bool {
-			return twin.ID == meta.ID && twin.Size == meta.Size && (meta.ID != a.snapshot || meta.Size > 0)
+		isWhole := !a.before.knowsTwins && meta.ID != a.sink.ID() || slices.ContainsFunc(twins, func(twin *SnapshotMeta) bool {
+			return twin.ID == meta.ID && twin.Size == meta.Size && (meta.ID != a.sink.ID() || meta.Size > 0)
 		})
-		if len(a.before.sums) > 0 && (!isWhole || meta.ID == a.snapshot) {
+		if len(a.before.sums) > 0 && (!isWhole || meta.ID == a.sink.ID()) {
 			presume()
 			whileBusy(stopping, func() bool {
 				sum, err := u.checksum(meta.ID, nil) // a shutdown needs the result too
