@@ -96,8 +96,8 @@ func (l *leadership) vouchFor(p *peer) {
 	if len(others) == 0 {
 		return
 	}
-	if at := quorumContact(others, l.localID, l.now, func(id ServerID) time.Time { return l.peer(id).contact }); at.After(p.contact) {
-		p.contact = at
+	if at := l.lastContactWith(others); at.After(p.contact) {
+		p.contact = sooner(at, l.now)
 	}
 }
 
@@ -109,7 +109,7 @@ func (l *leadership) mayCountAgain(p *peer) bool {
 	}
 	confirms := func(o *peer) bool { return o.answeredRound >= p.suspension.round && !l.isOverdue(o) }
 	mayStore := func(o *peer) bool {
-		return !o.isSuspended() && !l.isOverdue(o) && !l.isRefusing(o) && o.observed.Allow(health.KeepUp)
+		return !o.isSuspended() && !l.isOverdue(o) && !o.takesNoEntries() && l.now.Sub(p.suspension.since) < health.Late
 	}
 	return l.isMajority(others, confirms) && !l.isMajority(others, mayStore)
 }
