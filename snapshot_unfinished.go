@@ -409,11 +409,12 @@ func (a failedAttempt) assess(record func(), stopping <-chan struct{}) (isKept, 
 // note sets the lines about Persist to the earlier ones and those for the attempt's result.
 func (a failedAttempt) note(earlier []string, failed, whole []*SnapshotMeta) {
 	var lines []string
+	isSurveyed := len(endingAt(a.before.whole, a.id)) > 0 // otherwise only the earlier lines know a twin
 	for _, meta := range failed {
 		lines = append(lines, failedLine(a.id, meta.ID))
-	}
-	if len(failed) > 0 {
-		earlier = slices.DeleteFunc(slices.Clone(earlier), func(line string) bool { return line != partialLine(a.id) && isAboutEntry(line, a.id) })
+		earlier = slices.DeleteFunc(slices.Clone(earlier), func(line string) bool {
+			return line == sizeLine(meta) || line == wholeLine(meta) || isSurveyed && line != partialLine(a.id) && isAboutEntry(line, a.id)
+		})
 	}
 	if len(failed) > 0 && a.before.knowsTwins {
 		lines = append(lines, partialLine(a.id))
@@ -428,9 +429,10 @@ func (a failedAttempt) note(earlier []string, failed, whole []*SnapshotMeta) {
 	a.unfinished.edit(func([]string) []string { return withLines(earlier, lines) })
 }
 
-// hasLostAll reports whether the store is known to open no whole snapshot up to the log's base,
-// which ends at the given index. It waits for a store that may be busy.
-func (u *unfinishedSnapshots) hasLostAll(base string, index uint64, stopping <-chan struct{}) (isLost bool) {
+// hasLostAll reports whether the store has no whole snapshot left up to the log's base, which ends
+// at the given index. It waits for a store that may be busy. A failure to open is a proof only if
+// the store opens another snapshot.
+func (u *unfinishedSnapshots) hasLostAll(base string, index uint64, stopping <-chan struct{}) (isLost, isProven bool) {
 	whileBusy(stopping, func() bool {
 		isLost = false
 		listed, err := listSnapshots(u.store)
@@ -446,15 +448,14 @@ func (u *unfinishedSnapshots) hasLostAll(base string, index uint64, stopping <-c
 				candidates = append(candidates, meta.ID)
 			}
 		}
-		// A failure to open proves nothing if the store opens no other snapshot either.
-		isProof := len(candidates) == 0 || len(listed) == 0 || u.probe(listed[0].ID) != nil
+		isProven = len(candidates) == 0 || len(listed) == 0 || u.probe(listed[0].ID) != nil
 		for _, snapshot := range candidates {
 			if meta := u.probe(snapshot); meta != nil && !u.hasFailed(meta) {
 				return false
 			}
 		}
-		isLost = isProof
+		isLost = isProven || len(u.whole(listed)) == 0
 		return len(candidates) > 0
 	})
-	return isLost
+	return isLost, isProven
 }
