@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"io/fs"
 	"slices"
 	"strings"
 	"sync"
@@ -206,19 +207,24 @@ func (u *unfinishedSnapshots) withBase(listed []*SnapshotMeta, base string) []*S
 	if len(listed) == 0 || base == "" || hasID(listed, base) || len(u.whole(listed)) > 0 {
 		return listed
 	}
-	if meta := u.probe(base); meta != nil && !u.has(meta) {
+	if meta, err := u.probe(base); err == nil && !u.has(meta) {
 		return append(slices.Clip(listed), meta)
 	}
 	return listed
 }
 
-// probe returns the metadata of a snapshot, or nil if the store does not open it.
-func (u *unfinishedSnapshots) probe(snapshot string) *SnapshotMeta {
+// probe opens a snapshot, and returns its metadata.
+func (u *unfinishedSnapshots) probe(snapshot string) (*SnapshotMeta, error) {
 	meta, state, err := openSnapshot(u.store, snapshot)
 	if err == nil {
 		_ = state.Close() // nothing was read
 	}
-	return meta
+	return meta, err
+}
+
+func (u *unfinishedSnapshots) opens(snapshot string) bool {
+	_, err := u.probe(snapshot)
+	return err == nil
 }
 
 func (u *unfinishedSnapshots) hasFailed(meta *SnapshotMeta) bool {
@@ -360,7 +366,8 @@ type failedAttempt struct {
 	before     storeSurvey
 	id         entryID
 
-	// A sink may have no ID until it is closed, so it is asked only if the store may have kept it.
+	// A sink may have no ID until it is closed, so it is asked only if the store may list a
+	// snapshot with the same last entry.
 	sink SnapshotSink
 }
 
@@ -421,7 +428,8 @@ func (a failedAttempt) note(earlier []string, failed, whole []*SnapshotMeta) {
 		for _, twin := range append(endingAt(a.before.whole, a.id), whole...) {
 			if twin.Size > 0 && !slices.ContainsFunc(failed, func(meta *SnapshotMeta) bool { return meta.Size == twin.Size }) {
 				lines = append(lines, sizeLine(twin))
-			} else if !hasID(failed, twin.ID) {
+			}
+			if !hasID(failed, twin.ID) {
 				lines = append(lines, wholeLine(twin))
 			}
 		}
@@ -429,10 +437,9 @@ func (a failedAttempt) note(earlier []string, failed, whole []*SnapshotMeta) {
 	a.unfinished.edit(func([]string) []string { return withLines(earlier, lines) })
 }
 
-// hasLostAll reports whether the store has no whole snapshot left up to the log's base, which ends
-// at the given index. It waits for a store that may be busy. A failure to open is a proof only if
-// the store opens another snapshot.
-func (u *unfinishedSnapshots) hasLostAll(base string, index uint64, stopping <-chan struct{}) (isLost, isProven bool) {
+// hasLostAll reports whether the store is known to open no whole snapshot up to the log's base,
+// which ends at the given index. It waits for a store that may be busy.
+func (u *unfinishedSnapshots) hasLostAll(base string, index uint64, stopping <-chan struct{}) (isLost bool) {
 	whileBusy(stopping, func() bool {
 		isLost = false
 		listed, err := listSnapshots(u.store)
@@ -448,14 +455,17 @@ func (u *unfinishedSnapshots) hasLostAll(base string, index uint64, stopping <-c
 				candidates = append(candidates, meta.ID)
 			}
 		}
-		isProven = len(candidates) == 0 || len(listed) == 0 || u.probe(listed[0].ID) != nil
+		// Unless the snapshot is gone, a failure proves nothing if the store opens no other either.
+		isProof, areGone := len(candidates) == 0 || len(listed) == 0 || u.opens(listed[0].ID), true
 		for _, snapshot := range candidates {
-			if meta := u.probe(snapshot); meta != nil && !u.hasFailed(meta) {
+			meta, err := u.probe(snapshot)
+			if err == nil && !u.hasFailed(meta) {
 				return false
 			}
+			areGone = areGone && errors.Is(err, fs.ErrNotExist) && !hasID(listed, snapshot)
 		}
-		isLost = isProven || len(u.whole(listed)) == 0
+		isLost = isProof || areGone
 		return len(candidates) > 0
 	})
-	return isLost, isProven
+	return isLost
 }

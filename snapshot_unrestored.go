@@ -258,7 +258,7 @@ func (s *shared) closeSink(sink SnapshotSink, known []string, e *snapshotClosedE
 	})
 	e.mayBeListed = !isOwn && (isListed || listErr != nil)
 	if e.err == nil && !e.mayBeListed { // a store may hide a snapshot while it merges it
-		e.mayBeListed = s.fsm.unfinished.probe(sink.ID()) == nil
+		e.mayBeListed = !s.fsm.unfinished.opens(sink.ID())
 	}
 	if e.err == nil || !isListed {
 		return

@@ -88,11 +88,10 @@ func TestSnapshotForPeerAfterAFailure(t *testing.T) {
 	for name, tt := range map[string]struct {
 		stores          *costlyStores
 		refusals, taken int64
-		within          time.Duration
 	}{
-		"busy":                                   {&costlyStores{retain: 2}, 3, 2, 20 * time.Second},
-		"damaged":                                {&costlyStores{retain: 2}, 1 << 30, 3, 20 * time.Second},
-		"gone, and the failed one does not open": {&costlyStores{retain: 1, validates: true}, 0, 3, 150 * time.Second},
+		"busy":                                   {&costlyStores{retain: 2}, 3, 2},
+		"damaged":                                {&costlyStores{retain: 2}, 1 << 30, 3},
+		"gone, and the failed one does not open": {&costlyStores{retain: 1, validates: true}, 0, 3},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := tt.stores
@@ -108,7 +107,7 @@ func TestSnapshotForPeerAfterAFailure(t *testing.T) {
 				time.Sleep(time.Second)
 				s.refusals.Store(tt.refusals)
 				followers[0].start()
-				time.Sleep(tt.within)
+				time.Sleep(20 * time.Second)
 				if has := len(followers[0].fsm.list()); has != 25 || s.taken.Load() != tt.taken {
 					t.Errorf("the follower has %d commands after %d snapshots, want 25 after %d", has, s.taken.Load(), tt.taken)
 				}
@@ -143,6 +142,22 @@ func TestOnlySnapshotThatHasFailedIsReplacedAfterARestart(t *testing.T) {
 		_ = outcome(l.Snapshot())
 		l.restart()
 		if time.Sleep(5 * time.Minute); s.taken.Load() != 2 {
+			t.Errorf("the server has taken %d snapshots, want 2", s.taken.Load())
+		}
+	})
+}
+
+// A store that opens nothing for minutes may still have the whole snapshot.
+func TestOutageOfTheStoreCausesNoRetry(t *testing.T) {
+	s := &costlyStores{retain: 2, validates: true, failing: []int64{2, 3}}
+	bubble(t, s.options(t, 1), func(t *testing.T, c *cluster) {
+		l := c.leader()
+		l.fill(20)
+		c.must(l.Snapshot())
+		l.fill(5)
+		s.refusals.Store(1 << 30)
+		_ = outcome(l.Snapshot())
+		if time.Sleep(10 * time.Minute); s.taken.Load() != 2 {
 			t.Errorf("the server has taken %d snapshots, want 2", s.taken.Load())
 		}
 	})
