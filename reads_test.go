@@ -451,6 +451,7 @@ func TestLoneRead(t *testing.T) {
 		{"success", func(*node, *AppendEntriesResponse) bool { return true }, true},
 		{"refusal", func(_ *node, r *AppendEntriesResponse) bool { r.Success = false; return true }, false},
 		{"later term", func(_ *node, r *AppendEntriesResponse) bool { r.Term++; return true }, false},
+		{"a new disk", func(_ *node, r *AppendEntriesResponse) bool { r.LastLog = 0; return true }, false},
 		{"another member", func(_ *node, r *AppendEntriesResponse) bool { r.ID = []byte("n3"); return true }, false},
 		{"a restore begins", func(n *node, _ *AppendEntriesResponse) bool { n.fsm.waiters.hide(true); return true }, false},
 		{"silence", func(*node, *AppendEntriesResponse) bool { return false }, false},
@@ -463,9 +464,9 @@ func TestLoneRead(t *testing.T) {
 				n.wakeups.take()
 				n.leading.reads.fail(ErrLeadershipLost)
 			}
-			term := n.hard.term
+			term, last := n.hard.term, n.log.last.index
 			voter.SetHeartbeatHandler(func(rpc RPC) {
-				resp := &AppendEntriesResponse{RPCHeader: RPCHeader{ID: []byte("n2")}, Term: term, Success: true}
+				resp := &AppendEntriesResponse{RPCHeader: RPCHeader{ID: []byte("n2")}, Term: term, LastLog: last, Success: true}
 				if rpc.Command.(*AppendEntriesRequest).Term != term || tt.answer(n, resp) {
 					rpc.Respond(resp, nil)
 				}

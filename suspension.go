@@ -36,8 +36,8 @@ type suspension struct {
 func (p *peer) isSuspended() bool { return p.suspension.round > 0 }
 
 // noteLoss marks a peer as having lost entries if last < had, and reports whether the mark is new.
-// last is the last log index in the peer's rejection of a request. had is the index that the peer
-// had acknowledged before that request was sent.
+// last is the last log index in the peer's rejection of a request, or in its answer to a heartbeat.
+// had is the index that the peer had acknowledged before that request was sent.
 func (l *leadership) noteLoss(p *peer, had, last uint64) (lost bool) {
 	if last >= had || p.lostLog || l.protocol < 3 {
 		return false
@@ -48,6 +48,15 @@ func (l *leadership) noteLoss(p *peer, had, last uint64) (lost bool) {
 		l.suspend(p)
 	}
 	return true
+}
+
+// leastReport returns the lowest last index with which a peer can answer a heartbeat if it still
+// has the entries up to match. That is 0 if the transport omits the index.
+func (p *peer) leastReport(match uint64) uint64 {
+	if p.reportedLast == 0 {
+		return 0
+	}
+	return match
 }
 
 // noteMatch raises the highest index that the peer has ever acknowledged to its current match

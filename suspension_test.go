@@ -69,3 +69,20 @@ func TestSuspensionDoesNotComeBack(t *testing.T) {
 		t.Errorf("the first voter is suspended: %t, and the second: %t", first.isSuspended(), second.isSuspended())
 	}
 }
+
+func TestHeartbeatOfWipedVoterConfirmsNoRead(t *testing.T) {
+	for _, omitsIndex := range []bool{false, true} {
+		n := staged(t, "cluster 3").node("n1").raft
+		l, p := n.leading, n.leading.peers[0]
+		if omitsIndex {
+			p.reportedLast = 0
+		}
+		l.sendHeartbeats()
+		beat := p.heartbeats.take()
+		n.handleHeartbeatAnswered(heartbeatAnsweredEvent{p.heartbeats, beat, &AppendEntriesResponse{Term: l.term, Success: true}, nil})
+		l.confirmReads()
+		if isConfirmed := l.reads.confirmed >= beat.round; isConfirmed != omitsIndex {
+			t.Errorf("the transport omits the last index: %t; the read is confirmed: %t", omitsIndex, isConfirmed)
+		}
+	}
+}
