@@ -21,6 +21,9 @@ type checker struct {
 	commands  map[string]uint64 // the index at which each command was committed
 	voters    []ServerID        // the voters at the time of the latest commit
 
+	// hasSeveralLists is set after a separate bootstrap. First entries may then differ.
+	hasSeveralLists bool
+
 	// refused holds the commands whose callers got an error that says the command had no effect.
 	refused map[string]bool
 
@@ -45,6 +48,9 @@ type book struct {
 
 	// decided holds the terms and votes that the server has had in memory, stored or not.
 	decided map[hardState]bool
+
+	// lost is the disk that the server had before, or nil. Its acknowledgements may still arrive.
+	lost *simDisk
 
 	kept uint64 // The server's disk has held all committed entries up to this index.
 
@@ -147,6 +153,7 @@ func (c *checker) note(e *Log, prev uint64) {
 	case f == nil:
 		delete(c.restores, idOf(e)) // Any restore that had this index and term was rolled back.
 		c.entries[e.Index] = append(c.entries[e.Index], &fact{e, prev})
+	case e.Index == 1 && c.hasSeveralLists:
 	case f.entry != e && (f.entry.Type != e.Type || !bytes.Equal(f.entry.Data, e.Data)):
 		breakf("log matching: two entries %v: %v %q and %v %q", idOf(e), f.entry.Type, f.entry.Data, e.Type, e.Data)
 	case f.prev != prev:
@@ -414,7 +421,7 @@ func (c *checker) quorum(v *view) {
 	id := entryID{v.commit, v.term}
 	n := 0
 	for _, voter := range voters {
-		if b := c.books[voter]; b != nil && b.disk.covers(id) {
+		if b := c.books[voter]; b != nil && (b.disk.covers(id) || b.lost != nil && b.lost.covers(id)) {
 			n++
 		}
 	}

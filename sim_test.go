@@ -36,7 +36,8 @@ var (
 // TestSim runs simulated clusters under faults. Each seed determines the cluster's size and
 // settings, the clients' calls and the faults. After every step a checker verifies Raft's safety
 // properties (sim_check_test.go). At the end the faults stop, and the cluster must elect a leader,
-// commit and agree within a minute of simulated time.
+// commit and agree within a minute of simulated time. Many seeds then play an episode
+// (sim_episodes_test.go).
 //
 // A seed always gives the same history, so a failure can be replayed:
 //
@@ -68,6 +69,7 @@ func TestSim(t *testing.T) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			s := newSim(t, seed, *simSteps)
+			s.planEpisode()
 			if *simTrace {
 				s.traceTo(os.Stderr)
 			}
@@ -107,6 +109,7 @@ func TestSimReplays(t *testing.T) {
 		for i := range hashes {
 			h := fnv.New64a()
 			s := newSim(t, seed, 800)
+			s.planEpisode()
 			s.trace = func(format string, args ...any) {
 				fmt.Fprintf(h, "%d ", s.elapsed())
 				fmt.Fprintf(h, format, args...)
@@ -133,6 +136,7 @@ var simKinds = []string{
 	"lost connections", "fast failover", "move", "server found at another address", "state on disk",
 	"hung disks", "slow disk", "handover by a stalled disk", "handover by a server that avoids leadership",
 	"restore", "restore without effect", "restore with an open outcome", "tentative state given up", "switchover",
+	"lasting fault", "overlapping read", "new disk of a member", "new disk beside a deposed leader", "separate bootstrap", "recovery",
 }
 
 func countsString(counts map[string]int) string {
@@ -156,6 +160,7 @@ type sim struct {
 	servers []*simServer
 	calls   []*simCall
 	healed  bool
+	episode func() // played once the cluster has settled; may be nil
 	writes  int
 	moves   int
 	loss    float64 // share of messages that are lost
@@ -171,6 +176,7 @@ type simServer struct {
 	peer *legacyPeer // set if the server runs the model of hashicorp/raft
 
 	idle    bool     // The server has no state and has not been started yet.
+	isApart bool     // The server is a cluster of its own, which the checker does not see.
 	forgets struct { // the term and last entry that the server had when its disk was wiped
 		term uint64
 		last entryID
@@ -418,7 +424,11 @@ func (s *sim) play() (err error) {
 	for s.steps < s.limit && s.elapsed() < time.Minute && s.tick() {
 	}
 	s.heal()
-	return s.converge()
+	s.settle()
+	if s.episode != nil {
+		s.playEpisode()
+	}
+	return nil
 }
 
 // boot bootstraps and starts the first plan.size servers. The other servers get empty disks and
@@ -508,7 +518,9 @@ func (s *sim) start(sv *simServer) {
 		return
 	}
 	sv.led, sv.last = false, sv.node.raft.log.last.index
-	s.check.boot(sv.node.view())
+	if !sv.isApart {
+		s.check.boot(sv.node.view())
+	}
 }
 
 // crash stops a server abruptly.
@@ -559,6 +571,9 @@ func (s *sim) beforeStep(n *simNode) {
 // afterStep runs the checker on a node, and counts the events of the node's last step.
 func (s *sim) afterStep(n *simNode) {
 	sv, r := s.server(n.id), n.raft
+	if sv.isApart {
+		return
+	}
 	s.check.step(n.view())
 	leads := r.leading != nil
 	if leads && !sv.led {
@@ -654,7 +669,7 @@ func (s *sim) checkLeases(leads bool, term uint64) {
 		return
 	}
 	for _, sv := range s.servers {
-		if sv.peer != nil || sv.node.raft == nil {
+		if sv.peer != nil || sv.node.raft == nil || sv.isApart {
 			continue
 		}
 		index, ok := sv.node.raft.leasedIndex(sv.node.clock)
@@ -693,6 +708,9 @@ func (s *sim) seeRequest(from, to ServerID, cmd any) {
 }
 
 func (s *sim) seeAnswer(from, to ServerID, cmd, resp any) {
+	if sv := s.server(from); sv.isApart {
+		return
+	}
 	s.check.answers(from, to, cmd, resp)
 	if r, ok := resp.(*InstallSnapshotResponse); ok && r.Success {
 		s.count("snapshot install")
@@ -776,7 +794,7 @@ func (s *sim) converge() error {
 			probe = nil
 		}
 	}
-	if s.stuckByLegacy() {
+	if s.plan.mixed && s.stuckByLegacy() {
 		s.count("legacy deadlock")
 		return nil
 	}
@@ -831,6 +849,9 @@ func (s *sim) returnMoved() {
 	newest := map[ServerID]uint64{}
 	addresses := map[ServerID]ServerAddress{}
 	for _, sv := range s.servers {
+		if !s.up(sv) {
+			continue
+		}
 		c := s.viewOf(sv).config
 		if lead := s.leader(); lead != nil {
 			c = s.viewOf(lead).config
@@ -901,7 +922,7 @@ func (s *sim) viewOf(sv *simServer) *view {
 func (s *sim) leader() (best *simServer) {
 	term := uint64(0)
 	for _, sv := range s.servers {
-		if !s.up(sv) {
+		if !s.up(sv) || sv.isApart {
 			continue
 		}
 		if v := s.viewOf(sv); v.state == Leader && v.term > term {
@@ -911,7 +932,7 @@ func (s *sim) leader() (best *simServer) {
 	return best
 }
 
-// agreed reports whether all members have the leader's log, and have applied it.
+// agreed reports whether all members have the leader's configuration and log, and have applied it.
 func (s *sim) agreed() bool {
 	sv := s.leader()
 	if sv == nil {
@@ -927,7 +948,7 @@ func (s *sim) agreed() bool {
 		if member.Suffrage == Staging && sv.peer == nil {
 			return false // The server is yet to be promoted to voter.
 		}
-		if v.last != lead.last || v.durable != v.last || v.commit != v.last || v.applied != v.last || v.config.index != lead.config.index {
+		if v.last != lead.last || v.durable != v.last || v.commit != v.last || v.applied != v.last || !slices.Equal(v.config.config.Servers, lead.config.config.Servers) {
 			return false
 		}
 	}
@@ -1099,7 +1120,13 @@ func (s *sim) makeFSM(n *simNode) FSM {
 		s.count("failed restore")
 		return true
 	}}
-	f.shown = func() { s.check.shows(n.id, max(n.raft.fsm.last.index, f.last), f.sum) }
+	f.shown = func() {
+		index := s.check.last() // A recovery takes its snapshot while the server is down.
+		if n.raft != nil {
+			index = max(n.raft.fsm.last.index, f.last)
+		}
+		s.check.shows(n.id, index, f.sum)
+	}
 	sv.fsm = f
 	if sv.isVault {
 		sv.fsm = &simVault{simFSM: f, simDisk: n.disk}
@@ -1463,6 +1490,16 @@ func (s *sim) memberAgain(sv *simServer, since uint64) bool {
 // wipe crashes a server, replaces its disk with an empty one, and restarts it after a random delay.
 func (s *sim) wipe(sv *simServer) {
 	s.count("wipe")
+	s.loseDisk(sv)
+	s.in(s.while(), func() {
+		if !s.healed {
+			s.start(sv)
+		}
+	})
+}
+
+// loseDisk crashes a server, and replaces its disk with an empty one.
+func (s *sim) loseDisk(sv *simServer) {
 	s.tracef("# wipe %s\n", sv.id)
 	s.crash(sv)
 	had, disk := &sv.forgets, s.diskOf(sv)
@@ -1472,13 +1509,13 @@ func (s *sim) wipe(sv *simServer) {
 	}
 	promise := disk.numbers[string(keyLeasePromise)]
 	s.furnish(sv)
+	s.check.books[sv.id].lost = disk
 	// Keep the stored lease promise. This has the same effect as an operator who waits for the
 	// promise to expire.
 	if promise > 0 {
 		s.diskOf(sv).numbers[string(keyLeasePromise)] = promise
 	}
 	sv.idle = true
-	s.in(s.while(), func() { s.start(sv) })
 }
 
 // transfer asks a leader to transfer leadership.
