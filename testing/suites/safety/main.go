@@ -1,9 +1,10 @@
-// Safety compares this library with others in both directions, and prints a table for each. The
-// scenarios show where hashicorp/raft v1.7.3 is worse. The ordinary histories show where this
-// checkout is worse than hashicorp/raft or than its own last release.
+// Safety compares this checkout with hashicorp/raft v1.7.3 and with its own last release.
 //
-//	go run .                # everything; takes about five minutes
-//	go run . -run '^[OW]'   # those whose ID matches, here the histories
+//	go run .                                 # the tables of scenarios and written histories
+//	go run . search -for 10m                 # generated histories
+//	go run . play '3 old full:F:30 kill:L'   # one history
+//	go run . words                           # the words of histories
+//	go run . known                           # known.txt on the releases that had its faults
 //
 // See README.md.
 package main
@@ -13,121 +14,130 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"os/signal"
 	"regexp"
+	"runtime"
 	"strings"
 	"syscall"
 
-	"github.com/hashicorp/raft/testing/suites/internal/suite"
-	"github.com/hashicorp/raft/testing/suites/safety/scenarios/verdict"
+	"github.com/hashicorp/raft/testing/suites/internal/program"
+	"github.com/hashicorp/raft/testing/suites/safety/words"
 )
 
 func main() {
-	only := flag.String("run", "", "run the scenarios whose ID matches this regular expression")
-	rounds := flag.Int("rounds", 3, "how often each history runs with each library")
-	parallel := flag.Int("parallel", 6, "how many scenarios run at a time")
-	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := compare(ctx, *only, *rounds, *parallel); err != nil {
+	if err := run(ctx, os.Args[1:]); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
 }
 
-// compare prints the tables. It fails if this library is not safe in a scenario, or is worse in a
-// history.
-func compare(ctx context.Context, only string, rounds, parallel int) error {
-	pattern, err := regexp.Compile(only)
-	if err != nil {
-		return err
-	}
-	if rounds < 1 {
-		return fmt.Errorf("-rounds is %d, and must be at least 1", rounds)
+func run(ctx context.Context, args []string) error {
+	command := "tables"
+	if len(args) > 0 && !strings.HasPrefix(args[0], "-") {
+		command, args = args[0], args[1:]
 	}
 	dir, err := os.MkdirTemp("", "safety")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	var list []verdict.Scenario // in the end that of this checkout, which has every history
-	columns := map[string]map[string]runs{}
-	for _, library := range []string{suite.LastRelease, suite.Theirs, suite.Ours} {
-		p, err := suite.Build(ctx, dir, "scenarios", library, false)
-		if err != nil {
+	switch flags := flag.NewFlagSet(command, flag.ContinueOnError); command {
+	case "tables":
+		only := flags.String("run", "", "run the scenarios whose ID matches this regular expression")
+		rounds := flags.Int("rounds", 3, "how often each history runs with each library")
+		parallel := flags.Int("parallel", 6, "how many scenarios run at a time")
+		if err := flags.Parse(args); err != nil {
 			return err
 		}
-		list, columns[library], err = play(ctx, p, parallel, func(s verdict.Scenario) int {
-			switch {
-			case !pattern.MatchString(s.ID), !s.IsHistory && library == suite.LastRelease:
-				return 0
-			case s.IsHistory:
-				return rounds
-			default:
-				return 1
-			}
-		})
-		if err != nil {
-			return err
+		return compare(ctx, dir, *only, *rounds, *parallel)
+	case "search":
+		return searchCommand(ctx, dir, flags, args)
+	case "play":
+		return playCommand(ctx, dir, flags, args)
+	case "known":
+		return checkKnown(ctx, dir)
+	case "words":
+		for _, w := range words.Vocabulary {
+			fmt.Printf("%-28s %s\n", w.Form(), w.Meaning)
 		}
-	}
-	if len(list) == 0 {
-		return fmt.Errorf("no ID matches %q: README.md lists them", only)
-	}
-	var scenarios, histories []comparison
-	for _, s := range list {
-		c := comparison{s, columns[suite.Theirs][s.ID], columns[suite.LastRelease][s.ID], columns[suite.Ours][s.ID]}
-		if s.IsHistory {
-			histories = append(histories, c)
-		} else {
-			scenarios = append(scenarios, c)
-		}
-	}
-	return errors.Join(printScenarios(scenarios), printHistories(histories))
-}
-
-// printScenarios prints the table of the scenarios. It fails if this library is not safe in one.
-func printScenarios(list []comparison) error {
-	if len(list) == 0 {
 		return nil
+	default:
+		return fmt.Errorf("%q is no command: use tables, search, play, words or known", command)
 	}
-	fmt.Println("| | what happens | hashicorp/raft v1.7.3 | this library |")
-	fmt.Println("| --- | --- | --- | --- |")
-	var bad []string
-	for _, c := range list {
-		fmt.Printf("| %s | %s | %v | %v |\n", c.ID, c.Line, c.theirs, c.ours)
-		if !c.ours.isSafe() {
-			bad = append(bad, c.ID)
+}
+
+// libraryFlags defines the flags that select the libraries.
+func libraryFlags(flags *flag.FlagSet) (subject, release *string) {
+	return flags.String("commit", "", "judge this commit, and not the checkout"),
+		flags.String("release", program.LastRelease, "the commit to compare with")
+}
+
+func searchCommand(ctx context.Context, dir string, flags *flag.FlagSet, args []string) error {
+	subject, release := libraryFlags(flags)
+	steps := flags.Int("steps", 0, "the steps of each history; 0 mixes pairs with longer histories")
+	seed := flags.Uint64("seed", rand.Uint64N(1e9), "draws the order, the traits and the durations")
+	limit := flags.Duration("for", 0, "begin no history after this time; 0 for no limit")
+	match := flags.String("match", "", "play only the histories that match this regular expression")
+	parallel := flags.Int("parallel", runtime.NumCPU(), "how many histories run at a time")
+	if err := flags.Parse(args); err != nil {
+		return err
+	}
+	pattern, err := regexp.Compile(*match)
+	if err != nil {
+		return fmt.Errorf("-match: %w", err)
+	}
+	if *steps < 0 || *steps > 12 || *parallel < 1 || flags.NArg() > 0 {
+		return errors.New("search takes only flags, with -steps from 0 to 12 and -parallel at least 1")
+	}
+	r, err := newReferee(ctx, dir, *subject, *release)
+	if err != nil {
+		return err
+	}
+	fmt.Println("seed", *seed)
+	s := &search{referee: r, report: func(f finding) { fmt.Println(f) }}
+	err = s.run(selected(ctx, *steps, *seed, pattern, *limit), *parallel)
+	fmt.Println(s.summary())
+	return err
+}
+
+// playCommand fails if the referee finds something in one of the histories.
+func playCommand(ctx context.Context, dir string, flags *flag.FlagSet, args []string) error {
+	subject, release := libraryFlags(flags)
+	rounds := flags.Int("rounds", 3, "how often each history runs with each library")
+	logOf := flags.String("log", "", "print the logs of this library: ours, release or theirs")
+	if err := flags.Parse(args); err != nil {
+		return err
+	}
+	var histories []words.History
+	for _, line := range flags.Args() {
+		h, err := words.Parse(line)
+		if err != nil {
+			return err
 		}
+		histories = append(histories, h)
 	}
-	fmt.Println()
-	if len(bad) > 0 {
-		return fmt.Errorf("this library is not safe in %s", strings.Join(bad, ", "))
+	if len(histories) == 0 || *rounds < 1 {
+		return errors.New("play needs a history in quotes, such as '3 old kill:L', and at least one round")
 	}
-	return nil
-}
-
-// cell formats a verdict for the table. Any verdict but safe is printed in bold.
-func cell(v verdict.Verdict) string {
-	if v.Detail == "" {
-		return emphasised(v.Kind)
+	r, err := newReferee(ctx, dir, *subject, *release)
+	if err != nil {
+		return err
 	}
-	return emphasised(v.Kind) + ": " + strings.ReplaceAll(shortened(v.Detail), "|", `\|`)
-}
-
-func emphasised(kind verdict.Kind) string {
-	if kind == verdict.Safe {
-		return string(kind)
+	if err := r.showLog(*logOf); err != nil {
+		return err
 	}
-	return "**" + string(kind) + "**"
-}
-
-// shortened truncates a long text, such as a panic, so that it fits into the table.
-func shortened(text string) string {
-	const most = 120
-	if runes := []rune(text); len(runes) > most {
-		return string(runes[:most]) + "…"
+	var errs []error
+	for _, h := range histories {
+		t := r.newTrial(h)
+		t.print(*rounds)
+		if f, ok := t.judge(); ok {
+			errs = append(errs, errors.New(f.String()))
+		}
+		errs = append(errs, t.err)
 	}
-	return text
+	return errors.Join(errs...)
 }

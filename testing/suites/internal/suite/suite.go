@@ -25,8 +25,10 @@ const (
 	Ours   = "ours"
 	Theirs = "upstream-1.7.3" // hashicorp/raft; testing/suites has a module file of this name
 
-	// LastRelease is taken from the git history, see [program.CheckRelease].
-	LastRelease = "release-" + program.LastRelease
+	// Release and a commit name a library that is taken from the git history, see
+	// [program.CheckRelease].
+	Release     = "release-"
+	LastRelease = Release + program.LastRelease
 )
 
 // Timeout bounds one case. It is far above the longest wait of any case.
@@ -37,7 +39,7 @@ const Timeout = 90 * time.Second
 type Program struct{ path string }
 
 // Build compiles the main package in the directory source, and writes the executable to dir. The
-// working directory must be the suite's directory. A program for this library or its last release
+// working directory must be the suite's directory. A program for this library or one of its releases
 // gets the build tag extensions.
 func Build(ctx context.Context, dir, source, library string, race bool) (Program, error) {
 	flags, err := flagsFor(ctx, dir, library)
@@ -51,14 +53,14 @@ func Build(ctx context.Context, dir, source, library string, race bool) (Program
 // flagsFor returns the build flags that select a library. It may write files below dir.
 func flagsFor(ctx context.Context, dir, library string) ([]string, error) {
 	const extensions = "-tags=extensions"
-	switch library {
-	case Ours:
+	switch commit, isRelease := strings.CutPrefix(library, Release); {
+	case library == Ours:
 		return []string{extensions}, nil
-	case LastRelease:
-		if err := program.CheckRelease(ctx, "..", program.LastRelease); err != nil {
+	case isRelease:
+		if err := program.CheckRelease(ctx, "..", commit); err != nil {
 			return nil, err
 		}
-		source, err := program.ReleaseSource(ctx, "..", program.LastRelease)
+		source, err := program.ReleaseSource(ctx, "..", commit)
 		if err != nil {
 			return nil, err
 		}
@@ -118,7 +120,7 @@ func (p Program) Run(ctx context.Context, names []string, parallel int) ([]Resul
 		slots <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			results[i], errs[i] = p.run(ctx, name)
+			results[i], errs[i] = p.RunOne(ctx, name)
 		})
 	}
 	wg.Wait()
@@ -128,7 +130,8 @@ func (p Program) Run(ctx context.Context, names []string, parallel int) ([]Resul
 	return results, errors.Join(errs...)
 }
 
-func (p Program) run(ctx context.Context, name string) (Result, error) {
+// RunOne is like Run for one case. It passes the flags on to the program.
+func (p Program) RunOne(ctx context.Context, name string, flags ...string) (Result, error) {
 	tmp, err := os.MkdirTemp(filepath.Dir(p.path), "case")
 	if err != nil {
 		return Result{}, err
@@ -137,7 +140,7 @@ func (p Program) run(ctx context.Context, name string) (Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
 	var stdout, stderr bytes.Buffer
-	cmd := exec.CommandContext(ctx, p.path, "-run", name)
+	cmd := exec.CommandContext(ctx, p.path, append([]string{"-run", name}, flags...)...)
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	// By default the race detector delays every exit by a second.
 	cmd.Env = append(os.Environ(), "TMPDIR="+tmp, "GORACE=halt_on_error=1 atexit_sleep_ms=0")

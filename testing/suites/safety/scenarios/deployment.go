@@ -36,16 +36,26 @@ func newDeployment(s *stage) *deployment {
 
 var abc = []raft.ServerID{"a", "b", "c"}
 
-// process returns a server that has not been started, with the disk that it had before.
-func (d *deployment) process(id raft.ServerID) *server {
+// configure returns a server without a transport, with the disk that it had before.
+func (d *deployment) configure(id raft.ServerID) *server {
 	if d.disks[id] == nil {
 		d.disks[id] = newDisk()
 	}
 	conf := raft.DefaultConfig()
-	conf.LocalID, conf.LogOutput, conf.TrailingLogs = id, d.log, 2
+	conf.LocalID, conf.Logger, conf.TrailingLogs = id, d.logger(id), 2
 	n := &server{stage: d.stage, id: id, addr: d.address(id), conf: conf, machine: new(machine), disk: d.disks[id]}
 	n.fsm = n.machine
-	n.transport = raft.NewNetworkTransport(d.net.listen(n.addr), 3, 10*time.Second, d.log)
+	return n
+}
+
+func (n *server) transportOn(p *port) *raft.NetworkTransport {
+	return raft.NewNetworkTransportWithLogger(p, 3, 10*time.Second, n.conf.Logger)
+}
+
+// process returns a server that is ready to be started.
+func (d *deployment) process(id raft.ServerID) *server {
+	n := d.configure(id)
+	n.transport = n.transportOn(d.net.listen(n.addr))
 	if d.prepare != nil {
 		d.prepare(n)
 	}

@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/binary"
 	"errors"
+	"maps"
 	"sync"
 
 	"github.com/hashicorp/raft"
@@ -151,17 +152,19 @@ func (s *stableStore) term() uint64 {
 	return t
 }
 
-// copy returns a copy of the disk, as a power failure at this moment would leave it.
-func (d *disk) copy() *disk {
-	c := newDisk()
-	c.snaps = d.snaps
-	if entries := d.logs.entries(); len(entries) > 0 {
-		_ = c.logs.LogStore.StoreLogs(entries) // in memory: cannot fail
-	}
+// reopen returns the disk without its hooks, for the next process.
+func (d *disk) reopen() *disk {
 	d.stable.mu.Lock()
 	defer d.stable.mu.Unlock()
-	for k, v := range d.stable.values {
-		c.stable.values[k] = v
+	return &disk{&logStore{LogStore: d.logs.LogStore}, &stableStore{values: maps.Clone(d.stable.values)}, d.snaps}
+}
+
+// copy returns a copy of the disk, as a power failure at this moment would leave it.
+func (d *disk) copy() *disk {
+	c := d.reopen()
+	c.logs.LogStore = raft.NewInmemStore()
+	if entries := d.logs.entries(); len(entries) > 0 {
+		_ = c.logs.LogStore.StoreLogs(entries) // in memory: cannot fail
 	}
 	return c
 }

@@ -9,3 +9,7 @@ var (
 	extensions     []history
 	commitTracking []scenario
 )
+
+func (s *service) openWithAddedAPI() error { panic("hashicorp/raft has no added API") }
+
+func matchesNoEffect(error) bool { return false }

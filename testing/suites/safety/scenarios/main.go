@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"testing/synctest"
 
 	"github.com/hashicorp/raft/testing/suites/safety/scenarios/verdict"
+	"github.com/hashicorp/raft/testing/suites/safety/words"
 )
 
 // scenario is one hazard to test, with its ID and a one-line description. If the run function
@@ -28,7 +30,7 @@ type scenario struct {
 // main lists the scenarios, or runs one scenario and prints its verdict.
 func main() {
 	list := flag.Bool("list", false, "list the scenarios")
-	id := flag.String("run", "", "run the scenario with this ID")
+	id := flag.String("run", "", "run the scenario with this ID, or play this line of words")
 	noisy := flag.Bool("log", false, "write what the library logs to standard error")
 	flag.Parse()
 	log := io.Discard
@@ -37,6 +39,9 @@ func main() {
 	}
 	if *list {
 		finish(describe())
+	}
+	if h, err := words.Parse(*id); err == nil {
+		inVirtualTime(func() { panic(play(func(s *stage) { finish(playWords(s, h)) }, log).Detail) })
 	}
 	s, ok := find(*id)
 	switch {
@@ -65,6 +70,7 @@ func finish(result any) {
 // because the race detector can crash when two threads fire a bubble's timers.
 func inVirtualTime(run func()) {
 	runtime.GOMAXPROCS(1)
+	debug.SetGCPercent(400)
 	test := func(t *testing.T) { synctest.Test(t, func(*testing.T) { run() }) }
 	all := func(string, string) (bool, error) { return true, nil }
 	testing.Main(all, []testing.InternalTest{{Name: "history", F: test}}, nil, nil)

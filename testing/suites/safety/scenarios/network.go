@@ -28,6 +28,11 @@ type network struct {
 	ports     map[raft.ServerAddress]*port
 	line      line
 	busyUntil map[[2]raft.ServerAddress]time.Time // when each link has sent what it was given
+
+	// The fields below must be set before a port is opened.
+	filter                  func(dialer, target raft.ServerAddress, size int) fate // if set, replaces cuts
+	hasProxy                bool                                                   // connections that can't be made are accepted, and then closed
+	advertisesBindAddresses bool
 }
 
 func newNetwork() *network {

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/testing/suites/safety/scenarios/verdict"
 )
@@ -142,3 +143,11 @@ func (s *stage) dir() string {
 
 // same reports whether two lists of commands are equal.
 func same(got []string, want ...string) bool { return slices.Equal(got, want) }
+
+// logger returns the logger of a server. It formats nothing unless the log is wanted.
+func (s *stage) logger(id raft.ServerID) hclog.Logger {
+	if s.log == io.Discard {
+		return hclog.NewNullLogger()
+	}
+	return hclog.New(&hclog.LoggerOptions{Name: string(id), Output: s.log, TimeFormat: "04:05.000"})
+}

@@ -1,9 +1,9 @@
 package main
 
 import (
+	"fmt"
 	"net"
 	"os"
-	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -28,10 +28,11 @@ type line struct {
 
 // port is the [raft.StreamLayer] of one process.
 type port struct {
-	net      *network
-	addr     raft.ServerAddress
-	accepted chan net.Conn
-	closed   chan struct{}
+	net        *network
+	addr       raft.ServerAddress
+	advertised name
+	accepted   chan net.Conn
+	closed     chan struct{}
 
 	mu    sync.Mutex
 	conns []net.Conn
@@ -39,14 +40,17 @@ type port struct {
 
 // listen returns a new port for an address, and replaces any earlier one.
 func (n *network) listen(addr raft.ServerAddress) *port {
-	p := &port{net: n, addr: addr, accepted: make(chan net.Conn), closed: make(chan struct{})}
+	p := &port{net: n, addr: addr, advertised: name(addr), accepted: make(chan net.Conn), closed: make(chan struct{})}
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if n.advertisesBindAddresses { // the ports differ, since hashicorp/raft votes for addresses
+		p.advertised = name(fmt.Sprint("[::]:", 7000+int(addr[len(addr)-1])))
+	}
 	n.ports[addr] = p
 	return p
 }
 
-func (p *port) Addr() net.Addr { return name(p.addr) }
+func (p *port) Addr() net.Addr { return p.advertised }
 
 func (p *port) Accept() (net.Conn, error) {
 	select {
@@ -79,74 +83,70 @@ func (p *port) isClosed() bool {
 	}
 }
 
-// open returns a new connection of this port, and the end at which the network carries it on.
-func (p *port) open() (own, far net.Conn) {
-	own, far = net.Pipe()
+// adopt makes a connection end with this port.
+func (p *port) adopt(c net.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.conns = append(p.conns, own); p.isClosed() {
-		own.Close()
+	if p.conns = append(p.conns, c); p.isClosed() {
+		c.Close()
 	}
-	return own, far
 }
 
 func (p *port) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	if p.isClosed() {
-		return nil, net.ErrClosed
-	}
-	for end := time.Now().Add(timeout); p.net.isCut(p.addr, to); time.Sleep(min(resendAfter, time.Until(end))) {
-		if !time.Now().Before(end) {
+	n := p.net
+	for end := time.Now().Add(timeout); !p.isClosed() && !n.hasProxy && n.fateOf(p.addr, to, 0) == dropped; {
+		if time.Sleep(min(resendAfter, time.Until(end))); !time.Now().Before(end) {
 			return nil, &net.OpError{Op: "dial", Net: "tcp", Err: os.ErrDeadlineExceeded}
 		}
 	}
-	p.net.mu.Lock()
-	target, delay := p.net.ports[to], p.net.line.delay
-	p.net.mu.Unlock()
-	time.Sleep(2 * delay)
-	if target != nil {
-		theirs, far := target.open()
+	time.Sleep(2 * n.transmit(p.addr, to, 0))
+	if p.isClosed() {
+		return nil, net.ErrClosed
+	}
+	own, theirs := n.connect(p.addr, to)
+	target, fate := n.portAt(to), n.fateOf(p.addr, to, 0)
+	if target != nil && (fate == delivered || fate == dropped && !n.hasProxy) {
 		select {
 		case target.accepted <- theirs:
-			own, near := p.open()
-			go p.net.carry(p.addr, to, near, far)
-			go p.net.carry(to, p.addr, far, near)
+			target.adopt(theirs)
+			p.adopt(own)
 			return own, nil
 		case <-target.closed:
 		}
 	}
+	if n.hasProxy || fate == hungUp {
+		own.isHungUp = true
+		return own, nil
+	}
 	return nil, &net.OpError{Op: "dial", Net: "tcp", Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
 }
 
-// carry copies one direction of a connection, until either end is closed.
-func (n *network) carry(from, to raft.ServerAddress, source, sink net.Conn) {
-	type packet struct {
-		data []byte
-		due  time.Time
+func (n *network) portAt(addr raft.ServerAddress) *port {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.ports[addr]
+}
+
+// fate says how the network treats a packet.
+type fate int
+
+const (
+	delivered fate = iota
+	dropped        // the sender repeats the packet
+	hungUp         // a proxy closes the connection
+	rejected       // a new connection is refused, and an existing one works
+)
+
+// fateOf returns the fate of a packet in either direction of a connection.
+func (n *network) fateOf(dialer, target raft.ServerAddress, size int) fate {
+	switch {
+	case n.filter != nil:
+		return n.filter(dialer, target, size)
+	case n.isCut(dialer, target):
+		return dropped
+	default:
+		return delivered
 	}
-	window := make(chan packet, 256)
-	go func() {
-		defer close(window)
-		for buffer := make([]byte, 8<<10); ; {
-			size, err := source.Read(buffer)
-			if err != nil {
-				return
-			}
-			delay := n.transmit(from, to, size)
-			window <- packet{slices.Clone(buffer[:size]), time.Now().Add(delay)}
-		}
-	}()
-	awaitLink := func() {
-		for n.isCut(from, to) {
-			time.Sleep(resendAfter)
-		}
-	}
-	for p := range window {
-		time.Sleep(time.Until(p.due))
-		awaitLink()
-		_, _ = sink.Write(p.data) // the other direction reports a closed end
-	}
-	awaitLink()
-	sink.Close()
 }
 
 // transmit waits until a link has had time for size bytes, and returns the link's delay.
@@ -154,7 +154,7 @@ func (n *network) transmit(from, to raft.ServerAddress, size int) time.Duration 
 	n.mu.Lock()
 	line, link := n.line, [2]raft.ServerAddress{from, to}
 	var wait time.Duration
-	if line.rate > 0 {
+	if line.rate > 0 && size > 0 {
 		wait = max(time.Until(n.busyUntil[link]), 0) + time.Duration(size)*time.Second/time.Duration(line.rate)
 		n.busyUntil[link] = time.Now().Add(wait)
 	}

@@ -1,0 +1,226 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/raft/testing/suites/internal/suite"
+	"github.com/hashicorp/raft/testing/suites/safety/words"
+)
+
+// This file decides whether a line of words shows a fault, and shortens the line.
+
+// A referee judges one library by its promises, and by the costs of the others.
+type referee struct {
+	subject *library
+	others  []*library
+	excuses []excuse
+}
+
+// newReferee builds the libraries. The subject is a commit, or "" for the checkout. The earlier
+// commit may be "" to compare with hashicorp/raft alone.
+func newReferee(ctx context.Context, dir, subject, earlier string) (*referee, error) {
+	sources := map[string]string{ours: suite.Ours, theirs: suite.Theirs}
+	if subject != "" {
+		sources[ours] = suite.Release + subject
+	}
+	if earlier != "" {
+		sources[release] = suite.Release + earlier
+	}
+	var all []*library
+	for _, name := range []string{ours, release, theirs} {
+		if source, ok := sources[name]; ok {
+			l, err := buildLibrary(ctx, dir, name, source)
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, l)
+		}
+	}
+	return &referee{all[0], all[1:], excuses}, nil
+}
+
+func (r *referee) libraries() []*library { return append([]*library{r.subject}, r.others...) }
+
+func (r *referee) showLog(name string) error {
+	if i := slices.IndexFunc(r.libraries(), func(l *library) bool { return l.name == name }); i >= 0 {
+		r.libraries()[i].showsLog = true
+	} else if name != "" {
+		return fmt.Errorf("-log is %q, and must be %s, %s or %s", name, ours, release, theirs)
+	}
+	return nil
+}
+
+// A finding is a broken promise, or a cost that is higher than with another library.
+type finding struct {
+	history  words.History
+	symptom  words.Symptom
+	against  *library // nil for a promise
+	evidence string
+}
+
+func (f finding) String() string {
+	return fmt.Sprintf("%s: go run . play '%v'\n\t%s", f.symptom, f.history, f.evidence)
+}
+
+// margins says by how much a cost must exceed one and a half times another library's. The margins
+// cover an election or two with unlucky timeouts.
+var margins = map[words.Symptom]float64{
+	words.WriteOutage: 5, words.ReadOutage: 5, words.Mending: 15, words.Elections: 0.5, words.Duplicates: 5,
+	words.Elections + words.Later: 2,
+}
+
+func marginOf(cost words.Symptom) float64 {
+	return cmp.Or(margins[cost], margins[words.Symptom(strings.TrimSuffix(string(cost), words.Later))])
+}
+
+const (
+	// confirmations is the number of runs of each library that must all show a higher cost.
+	confirmations = 8
+
+	// attempts is the number of runs for a history that may be a shorter form of a finding.
+	attempts = 3
+)
+
+// A trial holds the runs of one history. After an error, its judgements mean nothing.
+type trial struct {
+	*referee
+	history words.History
+	scores  map[*library][]words.Score
+	err     error
+}
+
+func (r *referee) newTrial(h words.History) *trial {
+	return &trial{referee: r, history: h, scores: map[*library][]words.Score{}}
+}
+
+// score returns the result of a library's run with the given number, and plays it if need be.
+func (t *trial) score(l *library, round int) words.Score {
+	for len(t.scores[l]) <= round {
+		s, err := l.play(t.history)
+		if err != nil {
+			s, t.err = words.Score{}, err
+		}
+		t.scores[l] = append(t.scores[l], s)
+	}
+	return t.scores[l][round]
+}
+
+func (t *trial) canPlay(l *library) bool { return l.name != theirs || !t.history.UsesAddedAPI() }
+
+// judge returns the history's worst finding, if it has one.
+func (t *trial) judge() (worst finding, isFound bool) {
+	for _, cost := range slices.Sorted(maps.Keys(t.score(t.subject, 0).Costs)) {
+		for _, other := range t.others {
+			if !isFound {
+				worst, isFound = t.costsMore(cost, other, confirmations)
+			}
+		}
+	}
+	if f, ok := t.anyBroken(); ok {
+		return f, true
+	}
+	return worst, isFound
+}
+
+// anyBroken returns a promise that any run so far has broken, also one that was to confirm a cost.
+func (t *trial) anyBroken() (finding, bool) {
+	for round, s := range t.scores[t.subject] {
+		for _, promise := range slices.Sorted(maps.Keys(s.Broken)) {
+			if f, ok := t.breaks(promise, round+1); ok {
+				return f, true
+			}
+		}
+	}
+	return finding{}, false
+}
+
+// breaks reports whether one of some runs breaks a promise without an excuse.
+func (t *trial) breaks(promise words.Symptom, rounds int) (finding, bool) {
+	for round := range rounds {
+		s := t.score(t.subject, round)
+		if f := (finding{t.history, promise, nil, s.Broken[promise]}); f.evidence != "" && !t.isExcused(f, s) {
+			return f, true
+		}
+	}
+	return finding{}, false
+}
+
+// costsMore reports whether the subject's lowest cost in some runs is well above the highest of
+// another library.
+func (t *trial) costsMore(cost words.Symptom, other *library, rounds int) (finding, bool) {
+	f := finding{history: t.history, symptom: cost, against: other}
+	var own, others []float64
+	isHigher := func() bool { return slices.Min(own) > 1.5*slices.Max(append([]float64{0}, others...))+marginOf(cost) }
+	for round := range rounds {
+		s := t.score(t.subject, round)
+		if own = append(own, s.Costs[cost]); !t.canPlay(other) || !isStandard(s) || t.isExcused(f, s) || !isHigher() {
+			return f, false
+		}
+		s = t.score(other, round)
+		if others = append(others, s.Costs[cost]); !isStandard(s) || !isHigher() {
+			return f, false
+		}
+	}
+	f.evidence = fmt.Sprintf("%s %.4g, %s %.4g", t.subject.name, own, other.name, others)
+	return f, true
+}
+
+// isStandard reports whether a run's costs can be compared. A library that loses data or gives up
+// saves costs. Stale reads and calls that hang are habits of hashicorp/raft, and save none.
+func isStandard(s words.Score) bool {
+	for promise := range s.Broken {
+		if promise != words.StaleRead && promise != words.Hangs {
+			return false
+		}
+	}
+	return true
+}
+
+func (r *referee) isExcused(f finding, s words.Score) bool {
+	return slices.ContainsFunc(r.excuses, func(e excuse) bool { return e.covers(f, s) })
+}
+
+// shows reports whether the history has the same fault as a finding.
+func (t *trial) shows(f finding, rounds int) (finding, bool) {
+	if f.against == nil {
+		return t.breaks(f.symptom, rounds)
+	}
+	return t.costsMore(f.symptom, f.against, rounds)
+}
+
+// shorten removes words from a finding's history for as long as the fault shows.
+func (r *referee) shorten(original finding) finding {
+	short := original
+	if f, ok := r.newTrial(short.history.With("brief")).shows(short, attempts); ok {
+		short = f
+	}
+	for i := 0; i < len(short.history.Shorter()); {
+		if f, ok := r.newTrial(short.history.Shorter()[i]).shows(short, attempts); ok {
+			short = f
+		} else {
+			i++
+		}
+	}
+	if short.against == nil {
+		return short
+	}
+	if f, ok := r.newTrial(short.history).shows(short, confirmations); ok {
+		return f
+	}
+	return original
+}
+
+// print plays the history with each library, and prints the scores.
+func (t *trial) print(rounds int) {
+	fmt.Println(t.history)
+	for _, l := range t.libraries() {
+		for round := 0; round < rounds && t.canPlay(l); round++ {
+			fmt.Printf("  %-8s %v\n", l.name, t.score(l, round))
+		}
+	}
+}

@@ -1,0 +1,244 @@
+package main
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/suites/safety/words"
+)
+
+// This file has the acts and the mistakes of the operator.
+
+// act does something to servers. An act that stops servers stops them all before it starts any.
+func (p *player) act(word string, targets ...*computer) {
+	switch first := targets[0]; word {
+	case "restart":
+		p.stop(targets...)
+	case "kill":
+		p.kill(targets...)
+	case "wipe":
+		p.wipe(nil, targets...)
+	case "wipeboot":
+		p.wipe(p.listWith(first), targets...)
+	case "wipeshort":
+		list := p.listWith(first)
+		if i := slices.IndexFunc(list, func(s raft.Server) bool { return s.ID != first.id }); i >= 0 {
+			list = slices.Delete(list, i, i+1)
+		}
+		p.wipe(list, first)
+	case "wipealone":
+		p.wipe([]raft.Server{first.server()}, first)
+	case "recover":
+		p.recover(p.listWith(first), targets...)
+	case "recoveralone":
+		p.recover([]raft.Server{first.server()}, first)
+	case "survive", "survivekeep":
+		p.survive(first, word == "survivekeep")
+	default:
+		for _, c := range targets {
+			p.actOn(c, word)
+		}
+	}
+	p.start(targets...)
+}
+
+func (p *player) actOn(c *computer, word string) {
+	switch word {
+	case "remove":
+		p.remove(c)
+	case "demote":
+		p.ask("DemoteVoter", func(r *service) error { return r.DemoteVoter(c.id, 0, 0).Error() })
+	case "add":
+		p.add(c)
+	case "rejoin", "replace":
+		if p.remove(c) {
+			p.act(map[string]string{"rejoin": "restart", "replace": "wipe"}[word], c)
+			p.add(c)
+		}
+	case "swap":
+		if p.grow("grow") {
+			p.remove(c)
+		}
+	case "move", "drift":
+		p.stop(c)
+		p.d.addresses[c.id] = "new-" + p.d.address(c.id)
+		if p.start(c); word == "move" {
+			p.add(c)
+		}
+	case "grow", "grownonvoter", "growearly", "growlone":
+		p.grow(word)
+	case "transfer":
+		p.transfer(c)
+	case "snapshot":
+		_ = p.await(prompt, p.requestSnapshot(c))
+	case "restore":
+		p.restore()
+	default:
+		panic("no code for the act " + word)
+	}
+}
+
+// ask makes a call on the leader, repeats it for half a minute, and reports whether it succeeded.
+func (p *player) ask(name string, call func(leader *service) error) bool {
+	p.clients.isOperated = true
+	defer func() { p.clients.isOperated, p.clients.writtenTerm = false, 0 }()
+	for end := time.Now().Add(30 * time.Second); !hasPassed(end); p.pass(time.Second) {
+		if s := p.leader(); s != nil {
+			err := p.await(prompt, s.call(name, func() error { return call(s) }))
+			if p.ledger.log.Info(name, "on", s.id, "error", err); err == nil {
+				p.leader()
+				return true
+			}
+		}
+	}
+	p.ledger.charge(words.Refusals, 1)
+	return false
+}
+
+func (p *player) add(c *computer) bool {
+	s := c.server()
+	return p.ask("AddVoter", func(r *service) error { return r.AddVoter(s.ID, s.Address, 0, 0).Error() })
+}
+
+func (p *player) remove(c *computer) bool {
+	if !p.ask("RemoveServer", func(r *service) error { return r.RemoveServer(c.id, 0, 0).Error() }) {
+		return false
+	}
+	p.list = slices.DeleteFunc(slices.Clone(p.list), func(s raft.Server) bool { return s.ID == c.id })
+	return true
+}
+
+// listWith returns the members at their present addresses, with c as a voter among them.
+func (p *player) listWith(c *computer) []raft.Server {
+	list := slices.Clone(p.list)
+	for i, s := range list {
+		list[i].Address = p.d.address(s.ID)
+	}
+	if i := slices.IndexFunc(list, func(s raft.Server) bool { return s.ID == c.id }); i >= 0 {
+		list[i].Suffrage = raft.Voter
+		return list
+	}
+	return append(list, c.server())
+}
+
+// grow adds a new server, which becomes the target of the step.
+func (p *player) grow(word string) bool {
+	c := p.newComputer()
+	s := c.server()
+	p.previous = []*computer{c}
+	switch word {
+	case "grownonvoter":
+		p.start(c)
+		return p.ask("AddNonvoter", func(r *service) error { return r.AddNonvoter(s.ID, s.Address, 0, 0).Error() })
+	case "growearly":
+		defer p.start(c)
+	case "growlone":
+		p.wipe([]raft.Server{s}, c)
+		for range 2 {
+			p.act("restart", c)
+			p.pass(3 * time.Second)
+		}
+	default:
+		p.start(c)
+	}
+	return p.add(c)
+}
+
+// wipe stops servers, and gives them new disks and a list for their bootstrap.
+func (p *player) wipe(list []raft.Server, targets ...*computer) {
+	p.leader()
+	p.stop(targets...)
+	for _, c := range targets {
+		p.replaceDisk(c)
+		c.bootstrap = list
+		p.noteStray(c, list)
+	}
+	voters, lacking, isVoterWiped := votersOf(p.list), 0, false
+	for _, id := range voters {
+		c := p.computerOf(id)
+		if c.service == nil || c.service.storedIndex() < p.committed {
+			lacking++
+		}
+		isVoterWiped = isVoterWiped || slices.Contains(targets, c)
+	}
+	if isVoterWiped && 2*lacking > len(voters) {
+		p.ledger.observe(words.MajorityForgot)
+	}
+}
+
+// noteStray keeps clients from a server whose new list has no other voter, if the cluster has one.
+func (p *player) noteStray(c *computer, list []raft.Server) {
+	alone := []raft.ServerID{c.id}
+	c.strayedAt = p.ledger.lastNumber()
+	c.isStray.Store(slices.Equal(votersOf(list), alone) && !slices.Equal(votersOf(p.list), alone))
+}
+
+// recover stops servers, and gives them a list for their recovery.
+func (p *player) recover(list []raft.Server, targets ...*computer) {
+	if len(except(p.targets(words.All), targets...)) > 0 {
+		p.ledger.observe(words.PartlyRecovered)
+	}
+	p.stop(targets...)
+	p.supervise() // ends an earlier recovery
+	for _, c := range targets {
+		c.recovery = list
+		p.noteStray(c, list)
+	}
+}
+
+// survive follows the manual for a lost majority, if the others do not keep their disks.
+func (p *player) survive(c *computer, keepDisks bool) {
+	others := except(p.targets(words.All), c)
+	p.stop(p.computers...)
+	p.ledger.keepOnly(c.database.all())
+	p.head, p.list, p.committed = c, []raft.Server{c.server()}, 0
+	p.recover(p.list, c)
+	p.start(c)
+	for _, o := range others {
+		if !keepDisks {
+			p.wipe(nil, o)
+		}
+		p.ask("Barrier", func(r *service) error { return r.Barrier(0).Error() })
+		p.start(o)
+		if !p.add(o) { // with the next server, this one could form the old cluster again
+			return
+		}
+	}
+}
+
+func (p *player) transfer(c *computer) {
+	to, isAway := c.server(), c == p.head
+	p.ask("LeadershipTransfer", func(r *service) error {
+		switch {
+		case isAway != (r.id == to.ID):
+			return nil
+		case isAway:
+			return r.LeadershipTransfer().Error()
+		default:
+			return r.LeadershipTransferToServer(to.ID, to.Address).Error()
+		}
+	})
+}
+
+func (p *player) requestSnapshot(c *computer) <-chan error {
+	s := c.running()
+	if s == nil {
+		return nil
+	}
+	p.faults.expectSnapshot(c.id)
+	return s.call("Snapshot", func() error { return s.Snapshot().Error() })
+}
+
+// restore gives up all commands. An attempt without a clear outcome may take effect until the cluster
+// is well again, so only a prompt success begins a new record of writes.
+func (p *player) restore() {
+	backup, begin := p.ledger.beginRestore(), time.Now()
+	state := string(encodeDatabase(0, []int{backup}))
+	if p.ask("Restore", func(r *service) error {
+		return r.Restore(&raft.SnapshotMeta{Version: 1, Index: 3, Term: 2, Size: int64(len(state))}, strings.NewReader(state), 0)
+	}) && time.Since(begin) < prompt {
+		p.ledger.endRestore(backup)
+	}
+}

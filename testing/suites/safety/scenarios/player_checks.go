@@ -1,0 +1,111 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/suites/safety/words"
+)
+
+// This file checks the promises that hold once the faults have ended.
+
+// settle waits for the end of the faults, and reports whether the cluster gets well by itself.
+func (p *player) settle() bool {
+	p.pass(time.Until(p.faults.lastEnd()))
+	for begin := time.Now(); ; p.pass(tick) {
+		symptom, err := p.examine()
+		if err == nil {
+			p.ledger.charge(words.Mending, time.Since(begin).Seconds())
+			p.ledger.endRestore()
+			return p.checkCallsEnd()
+		}
+		if time.Since(begin) > selfHealing+10*time.Second { // the longest backoff is selfHealing
+			p.ledger.breaks(symptom, "%v", err)
+			return false
+		}
+	}
+}
+
+// examine returns an error unless a leader commits, and all members have its state and its voters.
+func (p *player) examine() (words.Symptom, error) {
+	leader, promised, err := p.leader(), p.ledger.promised(), errors.New("no leader serves")
+	if leader != nil && leader.serves() {
+		err = p.probe(leader)
+	}
+	var state []int
+	var index uint64
+	if err == nil {
+		state, index = leader.database.all(), leader.AppliedIndex()
+		p.ledger.audit(state, promised)
+	}
+	members := p.targets(words.All)
+	for _, c := range members {
+		if c.running() == nil {
+			return words.NoStart, fmt.Errorf("%s: %v", c, c.startError)
+		}
+	}
+	if err != nil {
+		return words.NoWrites, err
+	}
+	for end := time.Now().Add(3 * time.Second); ; p.pass(tick) {
+		symptom, err := p.compare(members, state, index)
+		if err == nil || hasPassed(end) {
+			return symptom, err
+		}
+	}
+}
+
+// probe makes a leader commit an entry.
+func (p *player) probe(leader *service) error {
+	if !p.clients.mayWrite {
+		return p.await(prompt, leader.call("Barrier", func() error { return leader.Barrier(0).Error() }))
+	}
+	return p.await(prompt, leader.call("a write", func() error { return leader.write(p.ledger.newCommand(), 0) }))
+}
+
+// compare returns an error unless the members have passed through the leader's state at an index.
+func (p *player) compare(members []*computer, state []int, index uint64) (words.Symptom, error) {
+	for _, c := range members {
+		s, own := c.running(), c.database.all()
+		if s == nil || s.AppliedIndex() < index || len(state) > 0 && !slices.Contains(own, state[len(state)-1]) {
+			return words.LeftBehind, fmt.Errorf("%s has %d of %d commands", c, len(own), len(state))
+		}
+		if len(own) < len(state) || !slices.Equal(own[:len(state)], state) {
+			return words.Diverged, fmt.Errorf("%s has another state than the leader", c)
+		}
+	}
+	for _, c := range members {
+		if own, leaders := votersOf(c.service.members()), votersOf(p.list); !slices.Equal(own, leaders) {
+			return words.VotersDiffer, fmt.Errorf("%s lists %v, and the leader %v", c, own, leaders)
+		}
+	}
+	return "", nil
+}
+
+// votersOf returns the sorted IDs of the voters in a list.
+func votersOf(list []raft.Server) (ids []raft.ServerID) {
+	for _, s := range list {
+		if s.Suffrage == raft.Voter {
+			ids = append(ids, s.ID)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// checkCallsEnd reports whether the calls end that have begun by now.
+func (p *player) checkCallsEnd() bool {
+	begin := time.Now().Add(-tick)
+	for _, c := range p.computers {
+		for s := c.service; s != nil && !s.isFrozen.Load() && s.callFrom(begin) != ""; p.pass(tick) {
+			if time.Since(begin) > time.Minute {
+				p.ledger.breaks(words.Hangs, "%s on %s", s.callFrom(begin), c)
+				return false
+			}
+		}
+	}
+	return true
+}

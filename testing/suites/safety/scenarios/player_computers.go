@@ -1,0 +1,130 @@
+package main
+
+import (
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/suites/safety/words"
+)
+
+// This file starts and stops the services of a history.
+
+// computer holds everything about a server that outlasts a process, besides the deployment's disk.
+type computer struct {
+	id       raft.ServerID
+	d        *deployment
+	dir      string
+	database *database
+
+	bootstrap []raft.Server // if set, each start bootstraps an empty disk with this list
+	recovery  []raft.Server // if set, the next start recovers the server with this list
+
+	service    *service // the last process, or nil
+	isEnabled  bool     // the supervisor starts the service
+	startAfter time.Time
+	startError error
+
+	// A stray was made a cluster of its own. Clients avoid it until it has got a command with a
+	// number above strayedAt, which only the true cluster can have sent.
+	isStray   atomic.Bool
+	strayedAt int
+}
+
+func (c *computer) String() string { return string(c.id) }
+
+func (c *computer) server() raft.Server { return raft.Server{ID: c.id, Address: c.d.address(c.id)} }
+
+// running returns the computer's service if that has started and not ended, and otherwise nil.
+func (c *computer) running() *service {
+	if s := c.service; s != nil && s.hasStarted.Load() && !s.port.isClosed() {
+		return s
+	}
+	return nil
+}
+
+func (p *player) newComputer() *computer {
+	c := &computer{id: raft.ServerID(rune('a' + len(p.computers))), d: p.d}
+	p.computers = append(p.computers, c)
+	p.replaceDisk(c)
+	return c
+}
+
+func (p *player) computerOf(id raft.ServerID) *computer { return p.computers[id[0]-'a'] }
+
+func (p *player) replaceDisk(c *computer) {
+	c.dir, c.database, c.bootstrap, c.recovery, c.service = p.d.dir(), new(database), nil, nil, nil
+	c.isStray.Store(false)
+	p.d.disks[c.id] = newDisk()
+	if p.Has("merging") {
+		p.d.disks[c.id].snaps = new(mergingStore)
+	} else if p.Has("live") {
+		p.d.disks[c.id].snaps = &liveStore{database: c.database}
+	}
+}
+
+// start starts services, except those that a fault keeps down. It does not wait for them.
+func (p *player) start(computers ...*computer) {
+	for _, c := range computers {
+		c.isEnabled, c.startAfter = true, time.Time{}
+	}
+	p.supervise()
+}
+
+// stop shuts services down, and keeps them down.
+func (p *player) stop(computers ...*computer) {
+	var shutdowns []<-chan error
+	for _, c := range computers {
+		if c.isEnabled = false; c.running() != nil {
+			shutdowns = append(shutdowns, c.service.call("Shutdown", c.service.shutdown))
+		}
+	}
+	end := time.Now().Add(3 * time.Second) // then the supervisor loses patience
+	for _, done := range shutdowns {
+		_ = p.await(time.Until(end), done)
+	}
+	p.kill(computers...)
+}
+
+// kill ends processes at once.
+func (p *player) kill(computers ...*computer) {
+	for _, c := range computers {
+		if c.service != nil {
+			c.service.die()
+		}
+	}
+}
+
+// restartDelay is how long the supervisor waits before it starts a service that has ended.
+const restartDelay = 2 * time.Second
+
+func (p *player) supervise() {
+	for _, c := range p.computers {
+		if s := c.running(); s != nil && c.isEnabled && s.State() == raft.Shutdown {
+			if slices.Contains(s.members(), c.server()) {
+				p.ledger.charge(words.Stops, 1)
+			}
+			s.die()
+		}
+		if c.isStray.Load() && c.database.hasAbove(c.strayedAt) {
+			c.isStray.Store(false)
+		}
+		s := c.service
+		if s != nil && s.hasRecovered.Swap(false) {
+			c.recovery = nil
+		}
+		switch {
+		case s != nil && !s.isGone():
+			if !s.isDead.Load() {
+				c.startAfter = time.Now().Add(restartDelay)
+			}
+		case c.isEnabled && !time.Now().Before(c.startAfter) && !p.faults.has(c.id, "down"):
+			if s != nil {
+				c.startError = s.startError()
+			}
+			c.service, c.startAfter = p.newService(c), time.Now().Add(restartDelay)
+			go c.service.run()
+		}
+	}
+}

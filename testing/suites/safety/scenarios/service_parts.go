@@ -1,0 +1,159 @@
+package main
+
+import (
+	"io"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file has the wrappers that a service puts around its stores and its transport.
+
+// assemble sets the service's log store, snapshot store and transport.
+func (s *service) assemble() (err error) {
+	undergo := func(op operation) error { return s.undergo(op.name) }
+	s.disk.logs.before(undergo)
+	s.disk.stable.before(undergo)
+	if s.logs = s.disk.logs; s.traits.Has("monotonic") {
+		s.logs = monotonicStore{s.logs}
+	}
+	if s.traits.Has("cache") {
+		if s.logs, err = raft.NewLogCache(16, s.logs); err != nil {
+			return err
+		}
+	}
+	if s.snaps = s.disk.snaps; !s.traits.Has("merging", "live") {
+		if s.snaps, err = raft.NewFileSnapshotStoreWithLogger(s.dir, retainedSnapshots, s.conf.Logger); err != nil {
+			return err
+		}
+	}
+	if s.traits.Has("wrapsink", "merging", "live") {
+		s.snaps = wrappedSnapshots{s.snaps, s}
+	}
+	inner := s.transportOn(s.port)
+	go func() {
+		<-s.port.closed
+		inner.Close()
+	}()
+	switch {
+	case s.traits.Has("wrapnet"):
+		s.transport = struct{ commonTransport }{inner}
+	case s.traits.Has("plainnet"):
+		s.transport = plainTransport{inner}
+	default:
+		s.transport = inner
+	}
+	return nil
+}
+
+type monotonicStore struct{ raft.LogStore }
+
+func (monotonicStore) IsMonotonic() bool { return true }
+
+// wrappedSnapshots hides the types of a store and its sinks, and exposes their calls to faults.
+type wrappedSnapshots struct {
+	inner   raft.SnapshotStore
+	service *service
+}
+
+func (w wrappedSnapshots) Create(v raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
+	w.service.mayCrash("create")
+	sink, err := w.inner.Create(v, index, term, c, at, t)
+	if err != nil {
+		return nil, err
+	}
+	return wrappedSink{sink, w.service}, nil
+}
+
+func (w wrappedSnapshots) List() ([]*raft.SnapshotMeta, error) {
+	if err := w.service.undergo("list"); err != nil {
+		return nil, err
+	}
+	return w.inner.List()
+}
+
+func (w wrappedSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	if err := w.service.undergo("open"); err != nil {
+		return nil, nil, err
+	}
+	return w.inner.Open(id)
+}
+
+type wrappedSink struct {
+	raft.SnapshotSink
+	service *service
+}
+
+func (w wrappedSink) Write(b []byte) (int, error) {
+	w.service.mayCrash("write")
+	return w.SnapshotSink.Write(b)
+}
+
+func (w wrappedSink) Close() error {
+	if err := w.service.undergo("close"); err != nil {
+		return err
+	}
+	return w.SnapshotSink.Close()
+}
+
+func (w wrappedSink) Cancel() error {
+	w.service.mayCrash("close")
+	return w.SnapshotSink.Cancel()
+}
+
+// commonTransport has the methods that hashicorp/raft knows.
+type commonTransport interface {
+	raft.Transport
+	raft.WithPreVote
+	raft.WithClose
+}
+
+// plainTransport carries only the fields that hashicorp/raft knows.
+type plainTransport struct{ commonTransport }
+
+var commonFields = strings.Fields(`RPCHeader Term Leader PrevLogEntry PrevLogTerm Entries LeaderCommitIndex LastLog Success
+	NoRetryBackoff Candidate LastLogIndex LastLogTerm LeadershipTransfer Peers Granted SnapshotVersion Size ConfigurationIndex`)
+
+// plain returns a copy of a message with only the common fields, and those that also names.
+func plain[T any](message *T, also ...string) *T {
+	stripped := *message
+	v := reflect.ValueOf(&stripped).Elem()
+	for i := range v.NumField() {
+		if name := v.Type().Field(i).Name; v.Field(i).CanSet() && !slices.Contains(commonFields, name) && !slices.Contains(also, name) {
+			v.Field(i).SetZero()
+		}
+	}
+	return &stripped
+}
+
+// plainResult strips the response of a call that has returned err.
+func plainResult[T any](resp *T, err error) error {
+	*resp = *plain(resp)
+	return err
+}
+
+func (plainTransport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
+	return nil, raft.ErrPipelineReplicationNotSupported
+}
+
+func (t plainTransport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	return plainResult(resp, t.commonTransport.AppendEntries(id, to, plain(req), resp))
+}
+
+func (t plainTransport) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+	return plainResult(resp, t.commonTransport.RequestVote(id, to, plain(req), resp))
+}
+
+func (t plainTransport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+	return plainResult(resp, t.commonTransport.RequestPreVote(id, to, plain(req), resp))
+}
+
+func (t plainTransport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	return plainResult(resp, t.commonTransport.InstallSnapshot(id, to, plain(req, "Configuration"), resp, data))
+}
+
+func (t plainTransport) TimeoutNow(id raft.ServerID, to raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
+	return plainResult(resp, t.commonTransport.TimeoutNow(id, to, plain(req), resp))
+}

@@ -1,0 +1,85 @@
+package words
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// A Score is the result of playing a history once.
+type Score struct {
+	Broken        map[Symptom]string // the broken promises, each with its first evidence
+	Costs         map[Symptom]float64
+	Circumstances map[Circumstance]bool
+}
+
+// A Symptom names a broken promise or a cost.
+type Symptom string
+
+// These promises hold at all times.
+const (
+	LostWrite      Symptom = "lost-write"             // the state lacks an acknowledged command
+	StaleRead      Symptom = "stale-read"             // a read misses an acknowledged command
+	TwoLeaders     Symptom = "two-leaders"            // two servers have led one term
+	Diverged       Symptom = "diverged"               // a command was applied to different states
+	AppliedRefused Symptom = "applied-though-refused" // an error has wrongly promised no effect
+	Hangs          Symptom = "hangs"                  // a call never ends
+	Dies           Symptom = "dies"                   // the process panics, spins or deadlocks
+	ChangesLeader  Symptom = "changes-leader"         // see the trait "steady"
+)
+
+// These promises hold two minutes after the faults have ended.
+const (
+	NoStart      Symptom = "no-start"
+	NoWrites     Symptom = "no-writes"
+	LeftBehind   Symptom = "left-behind"
+	VotersDiffer Symptom = "voters-differ"
+)
+
+// These are the costs of a history's steps.
+const (
+	WriteOutage Symptom = "write-outage" // seconds in which writes failed, or took over five seconds
+	ReadOutage  Symptom = "read-outage"  // the same for reads
+	Mending     Symptom = "mending"      // seconds from the end of the faults until all was well
+	Elections   Symptom = "elections"
+	Duplicates  Symptom = "duplicates" // commands that were applied although their call has failed
+	Refusals    Symptom = "refusals"   // calls of the operator that have failed for half a minute
+	Stops       Symptom = "stops"      // how often a member has stopped by itself
+)
+
+// Later ends the name of a cost that arises when the servers are restarted and cut off in turn. Such
+// a cost is divided by the number of members.
+const Later = "-later"
+
+// A Circumstance is a fact about one run that limits the promises of any library.
+type Circumstance string
+
+// These are the circumstances.
+const (
+	// MajorityForgot means that, after a new disk, a majority of the voters lacked a committed entry.
+	MajorityForgot Circumstance = "majority-forgot"
+
+	// PartlyRecovered means that some servers were recovered, while others went on without that.
+	PartlyRecovered Circumstance = "partly-recovered"
+
+	// PushedOut means that a custom store has replaced all whole snapshots by failed ones, for each of
+	// which the operator or SnapshotInterval had asked.
+	PushedOut Circumstance = "pushed-out"
+)
+
+func (s Score) String() string {
+	var parts []string
+	for _, promise := range slices.Sorted(maps.Keys(s.Broken)) {
+		parts = append(parts, fmt.Sprintf("BROKEN %s (%s)", promise, s.Broken[promise]))
+	}
+	for _, c := range slices.Sorted(maps.Keys(s.Circumstances)) {
+		parts = append(parts, string(c))
+	}
+	for _, cost := range slices.Sorted(maps.Keys(s.Costs)) {
+		if s.Costs[cost] >= 0.05 {
+			parts = append(parts, fmt.Sprintf("%s %.1f", cost, s.Costs[cost]))
+		}
+	}
+	return strings.Join(parts, ", ")
+}
