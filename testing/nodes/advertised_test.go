@@ -85,3 +85,18 @@ func TestOwnAnswerProvesNoLink(t *testing.T) {
 		c.wait("the broken link to show", followers[0].cannotForward)
 	})
 }
+
+// A founder that starts late, or on a new disk, knows the leader only by its configured address.
+func TestNewServerFollowsALeaderThatAdvertisesItsBindAddress(t *testing.T) {
+	prepare := func(n *node) {
+		n.wire = func(trans raft.Transport) raft.Transport {
+			return named{trans.(endpoint), raft.ServerAddress("[::]:700" + n.id[1:])}
+		}
+	}
+	bubble(t, options{size: 2, prepare: prepare}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		lead.apply("a")
+		followers[0].renew(c.nodes...)
+		lead.apply("b")
+	})
+}

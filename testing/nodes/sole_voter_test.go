@@ -145,6 +145,13 @@ func TestSoleVoterThatHasFollowedLeadsOnlyAfterARecovery(t *testing.T) {
 			c.must(n.Snapshot())
 			return n
 		}},
+		"replays the removal of the others": {options{size: 2}, func(c *cluster) *node {
+			lead, followers := c.split()
+			c.must(lead.RemoveServer(followers[0].id, 0, 0))
+			followers[0].stop()
+			lead.fill(100)
+			return c.refillFounder()
+		}},
 		"recovered alone": {options{prepare: customParts}, func(c *cluster) *node {
 			_, followers := c.split()
 			c.converge()
@@ -297,5 +304,20 @@ func TestUnmarkedSoleVoterIsHealedUnlessItHasTakenAWrite(t *testing.T) {
 		if slices.Contains(n.fsm.list(), "d") {
 			t.Errorf("%s has joined with another write in the same term: %q", n.id, n.fsm.list())
 		}
+	})
+}
+
+// The second voter takes no entries until it is admitted, so its admission must precede the
+// promotion that is due (R24).
+func TestSoleVoterAdmitsItsSecondVoterFirst(t *testing.T) {
+	bubble(t, options{size: 1, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, staging, second := c.leader(), c.add(), c.add()
+		lead.apply("a")
+		staging.joinCluster(lead, staging)
+		c.wait("the admission", func() bool { return len(staging.fsm.list()) > 0 })
+		c.must(lead.AddVoter(second.id, second.addr, 0, 0))
+		time.Sleep(5 * time.Second)
+		second.joinCluster(lead, staging, second)
+		c.expect("a")
 	})
 }
