@@ -26,8 +26,78 @@ var onPurpose = map[string]difference{
 // excuses lists the differences on purpose in lines of words, and the histories in which Raft promises
 // nothing. It must hide no fault that could be mended.
 var excuses = []excuse{
+	// Raft promises nothing.
 	{
-		symptoms: "lost-write stale-read two-leaders diverged no-writes left-behind voters-differ", circumstance: words.MajorityForgot,
-		reason: "Raft promises nothing once a majority has forgotten a committed entry",
+		symptoms: anyDamage, circumstance: words.MajorityForgot,
+		reason: "a majority has forgotten a committed entry",
+	},
+	{
+		symptoms: "two-leaders", circumstance: words.Refounded,
+		reason: "a majority has forgotten its votes",
+	},
+	{
+		symptoms: "no-start left-behind diverged lost-write stale-read", circumstance: words.PushedOut,
+		reason: "the service's store has deleted its whole snapshots, on the schedule of hashicorp/raft",
+	},
+
+	// A person must decide, and the log and raftctl say so.
+	{
+		symptoms: "no-writes", history: ` (node|host) .*wipe`, circumstance: words.HalfEmpty,
+		reason: "with a Join list, a server on a new disk does not vote until a leader has admitted it",
+	},
+	{
+		symptoms: "no-writes left-behind", history: `recoveralone`, circumstance: words.StrayLed,
+		reason: "a server that was recovered alone, and has elected itself, is another cluster",
+	},
+	{
+		symptoms: "no-writes left-behind", history: ` live .*(growlone|wipealone)|(growlone|wipealone):\S+ .*(snapshot|nopersist|recover)`, circumstance: words.StrayLed,
+		reason: "a server that has led alone, and has a snapshot, may have commands of its own",
+	},
+	{
+		symptoms: "no-writes voters-differ", history: wrongList, circumstance: words.ListInMinority,
+		reason: "without a majority for one list, nobody can tell which list is the wrong one",
+	},
+	{
+		symptoms: "voters-differ", history: `plainnet.*` + wrongList,
+		reason: "the transport drops the field by which a leader learns a follower's list",
+	},
+	{
+		symptoms: "no-writes left-behind", history: `(wipealone|wipeshort|growlone).* drift|drift.* wipe`,
+		reason: "a server at a new address must show the cluster's log, or be added by AddVoter",
+	},
+
+	// The differences on purpose stand in docs/compatibility.md.
+	{
+		symptoms: "read-outage", against: theirs, history: `(slow|block)fsm`,
+		reason: "VerifyLeader waits for the FSM, so that the read is linearizable",
+	},
+	{
+		symptoms: "duplicates", against: theirs, history: `(slow|block)fsm`,
+		reason: "calls that wait for the FSM fail at a shutdown or a handover, and do not hang",
+	},
+	{
+		symptoms: "elections", against: theirs, history: `(hungdisk|slowdisk|blockfsm):[LS]`, atMost: 3,
+		reason: "a leader whose disk or FSM hangs gives way",
+	},
+	{
+		symptoms: "elections", history: `mtu:[LS]`, atMost: 3,
+		reason: "a leader whose entries reach nobody gives way",
+	},
+	{
+		symptoms: "elections", circumstance: words.FutileTerm,
+		reason: "a leader that has committed nothing in ten seconds gives way",
+	},
+	{
+		symptoms: "duplicates", against: theirs, history: `(hungdisk|mtu):`, atMost: 25,
+		reason: "the commands of the first ten seconds fail if a leader can't commit for long, and do not hang",
+	},
+	{
+		symptoms: "elections", against: theirs, circumstance: words.PartlyRecovered, atMost: 4,
+		reason: "each recovery draws its own term, so that servers which were recovered apart never pass for one history",
 	},
 }
+
+const (
+	anyDamage = "lost-write stale-read two-leaders diverged no-writes left-behind voters-differ"
+	wrongList = `(wipealone|wipeshort|recoveralone)`
+)

@@ -28,7 +28,8 @@ type player struct {
 	head      *computer     // the last known leader
 	list      []raft.Server // its configuration
 	committed uint64        // its commit index
-	previous  []*computer   // the targets of the previous step
+	term      seenTerm
+	previous  []*computer // the targets of the previous step
 
 	ticks    int
 	nextTick time.Time
@@ -201,8 +202,24 @@ func (p *player) leader() (best *service) {
 	}
 	if best != nil {
 		p.head, p.list, p.committed = best.computer, best.members(), max(p.committed, best.CommitIndex())
+		p.watchTerm(best)
 	}
 	return best
+}
+
+// seenTerm describes the leadership that the player has last seen.
+type seenTerm struct {
+	number uint64
+	since  time.Time
+	last   uint64 // the leader's last index at that time
+}
+
+func (p *player) watchTerm(leader *service) {
+	if number := leader.CurrentTerm(); number != p.term.number {
+		p.term = seenTerm{number, time.Now(), leader.LastIndex()}
+	} else if time.Since(p.term.since) > 9*time.Second && leader.CommitIndex() < p.term.last && !hasPassed(p.faults.lastEnd()) {
+		p.ledger.observe(words.FutileTerm)
+	}
 }
 
 // pass lets time go by.

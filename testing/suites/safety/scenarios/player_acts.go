@@ -163,7 +163,11 @@ func (p *player) wipe(list []raft.Server, targets ...*computer) {
 		}
 		isVoterWiped = isVoterWiped || slices.Contains(targets, c)
 	}
-	if isVoterWiped && 2*lacking > len(voters) {
+	switch {
+	case !isVoterWiped || 2*lacking <= len(voters):
+	case p.ledger.lastNumber() == 0:
+		p.ledger.observe(words.Refounded)
+	default:
 		p.ledger.observe(words.MajorityForgot)
 	}
 }

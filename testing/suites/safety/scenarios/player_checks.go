@@ -24,6 +24,7 @@ func (p *player) settle() bool {
 		}
 		if time.Since(begin) > selfHealing+10*time.Second { // the longest backoff is selfHealing
 			p.ledger.breaks(symptom, "%v", err)
+			p.observeLastState()
 			return false
 		}
 	}
@@ -77,6 +78,11 @@ func (p *player) compare(members []*computer, state []int, index uint64) (words.
 			return words.Diverged, fmt.Errorf("%s has another state than the leader", c)
 		}
 	}
+	for _, s := range p.list {
+		if s.Suffrage != raft.Voter && s.Suffrage != raft.Nonvoter {
+			return words.LeftBehind, fmt.Errorf("%s is not promoted", s.ID)
+		}
+	}
 	for _, c := range members {
 		if own, leaders := votersOf(c.service.members()), votersOf(p.list); !slices.Equal(own, leaders) {
 			return words.VotersDiffer, fmt.Errorf("%s lists %v, and the leader %v", c, own, leaders)
@@ -108,4 +114,24 @@ func (p *player) checkCallsEnd() bool {
 		}
 	}
 	return true
+}
+
+// observeLastState notes the circumstances of a cluster that does not get well.
+func (p *player) observeLastState() {
+	voters, agreeing, waiting := votersOf(p.list), 0, 0
+	for _, c := range p.targets(words.All) {
+		switch s := c.running(); {
+		case s == nil, !slices.Contains(voters, c.id):
+		case s.LastIndex() == 0:
+			waiting++
+		case slices.Equal(votersOf(s.members()), voters):
+			agreeing++
+		}
+	}
+	if 2*(agreeing+waiting) <= len(voters) {
+		p.ledger.observe(words.ListInMinority)
+	}
+	if 2*waiting >= len(voters) {
+		p.ledger.observe(words.HalfEmpty)
+	}
 }

@@ -26,8 +26,8 @@ type computer struct {
 	startAfter time.Time
 	startError error
 
-	// A stray was made a cluster of its own. Clients avoid it until it has got a command with a
-	// number above strayedAt, which only the true cluster can have sent.
+	// A stray was made a cluster of its own. Clients avoid it until it lists other voters, or has
+	// got a command with a number above strayedAt, which only the true cluster can have sent.
 	isStray   atomic.Bool
 	strayedAt int
 }
@@ -107,7 +107,7 @@ func (p *player) supervise() {
 			}
 			s.die()
 		}
-		if c.isStray.Load() && c.database.hasAbove(c.strayedAt) {
+		if c.isStray.Load() && c.running() != nil && (len(votersOf(c.service.members())) > 1 || c.database.hasAbove(c.strayedAt)) {
 			c.isStray.Store(false)
 		}
 		s := c.service

@@ -182,7 +182,11 @@ func (s *service) serves() bool { return s.isReady.Load() && s.State() == raft.L
 // noteLeadership reports whether the server leads, and tells the ledger.
 func (s *service) noteLeadership() bool {
 	term := s.CurrentTerm()
-	if s.State() != raft.Leader || s.CurrentTerm() != term || s.isDead.Load() || s.computer.isStray.Load() {
+	if s.State() != raft.Leader || s.CurrentTerm() != term || s.isDead.Load() {
+		return false
+	}
+	if s.computer.isStray.Load() {
+		s.ledger.observe(words.StrayLed)
 		return false
 	}
 	s.ledger.leads(s.id, term)

@@ -60,12 +60,26 @@ const (
 	// MajorityForgot means that, after a new disk, a majority of the voters lacked a committed entry.
 	MajorityForgot Circumstance = "majority-forgot"
 
+	// Refounded is the same in a cluster that had no commands.
+	Refounded Circumstance = "refounded"
+
 	// PartlyRecovered means that some servers were recovered, while others went on without that.
 	PartlyRecovered Circumstance = "partly-recovered"
 
 	// PushedOut means that a custom store has replaced all whole snapshots by failed ones, for each of
 	// which the operator or SnapshotInterval had asked.
 	PushedOut Circumstance = "pushed-out"
+
+	// FutileTerm means that a fault has kept a leader from committing in the first nine seconds of its
+	// term.
+	FutileTerm Circumstance = "futile-term"
+
+	// StrayLed means that a server with a list of one has elected itself before a leader reached it.
+	StrayLed Circumstance = "stray-led"
+
+	// The circumstances below describe a cluster that has not got well.
+	ListInMinority Circumstance = "list-in-minority" // no majority has the last leader's voters
+	HalfEmpty      Circumstance = "half-empty"       // half of the voters, or more, have no log
 )
 
 func (s Score) String() string {
