@@ -161,6 +161,13 @@ func (f *forks) hasMissedRecovery() bool {
 	return f.isRecoveredSince(f.log.last) || f.work.lost != nil && f.isRecoveredSince(f.work.lost.held)
 }
 
+// mayHaveAppliedAbandoned reports whether the FSM may have applied, before the start, entries that a
+// recovery has given up. To delete them from the log is not enough then: the state must be replaced.
+func (f *forks) mayHaveAppliedAbandoned() bool {
+	hasUnknownState := f.conf().NoSnapshotRestoreOnStart && f.fsm.durable == nil && !f.hasRestored
+	return hasUnknownState && f.log.hasCommands && f.isRecoveredSince(f.log.last)
+}
+
 var errUnmatched = errors.New("this server's log has not matched the leader's yet")
 
 // checkReadIndex makes the leader's answer to a read a failure, so that the read is repeated, if
