@@ -41,7 +41,7 @@ func parseKnown(text string) (list []knownHistory, err error) {
 	return list, nil
 }
 
-// knownRounds is how often the tests play each known history.
+// knownRounds is how often the tests play each history that a release has failed.
 const knownRounds = 3
 
 // checkKnown returns an error unless each known history reliably shows its fault on its commit.

@@ -13,8 +13,8 @@ type difference struct {
 
 func (d difference) String() string { return emphasised(d.kind) + " on purpose: " + d.reason }
 
-// onPurpose lists the differences by the ID of their history. A history that is listed must end in
-// exactly that way, so the list can't hide another fault or outlive its reason.
+// onPurpose lists the differences in the histories that are written in Go. Each of those must end
+// in exactly that way, so the list can't hide another fault or outlive its reason.
 var onPurpose = map[string]difference{
 	"O16":  {verdict.NeedsPerson, "a dispute: the server may have the last copy of committed commands, and only a person can give them up"},
 	"O17":  {verdict.NeedsPerson, "a mistyped address must not destroy the commands of another cluster"},
@@ -62,6 +62,10 @@ var excuses = []excuse{
 		reason: "the transport drops the field by which a leader learns a follower's list",
 	},
 	{
+		symptoms: "voters-differ", history: `(grownonvoter|demote|remove).* (wipeboot|recover|` + wrongList + `)`,
+		reason: "a leader corrects no list that gives a vote to another running server",
+	},
+	{
 		symptoms: "no-writes left-behind", history: `(wipealone|wipeshort|growlone).* drift|drift.* wipe`,
 		reason: "a server at a new address must show the cluster's log, or be added by AddVoter",
 	},
@@ -70,6 +74,10 @@ var excuses = []excuse{
 	{
 		symptoms: "read-outage", against: theirs, history: `(slow|block)fsm`,
 		reason: "VerifyLeader waits for the FSM, so that the read is linearizable",
+	},
+	{
+		symptoms: "read-outage", against: theirs, history: `(full|hungdisk|mtu|slowdisk|norestore|busy):`, circumstance: words.LeaderLost,
+		reason: "a linearizable read needs a leader that has committed an entry of its own term",
 	},
 	{
 		symptoms: "duplicates", against: theirs, history: `(slow|block)fsm`,

@@ -11,5 +11,8 @@
 // use whole servers, mostly in virtual time. The build tag extensions adds the scenarios and
 // histories that need API which hashicorp/raft v1.7.3 lacks.
 //
+// The player (player.go) plays a line of package words on the same network, disks and deployment.
+// Its servers run a service (service.go) with the habits that the line names.
+//
 // A process runs one scenario and exits, so nothing here cleans up.
 package main

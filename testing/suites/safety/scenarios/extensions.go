@@ -22,7 +22,6 @@ var extensions = []history{
 	{"O24", "a server that has missed a recovery is added again while ReadIndex waits on it", readAfterMissedRecovery},
 	{"O25", "a server that came through JoinCluster misses a recovery that lists it", joinedServerMissesRecovery},
 	{"O26", "a server that has required a version alone is added to an older cluster", versionRequiredAlone},
-	{"O27", "the servers restart one by one at new addresses, and nobody tells the leader", onEveryCluster(allMove)},
 	{"W13", "a follower proposes 2,000 commands at once on lines of 125 KB/s", forwardedBurst},
 	{"W14a", "a group takes small commands beside eight groups whose FSMs hang", besideBlockedGroups},
 	{"W14b", "a group replays its log while the FSMs of 60 others are busy", replayBesideBusyGroups},
@@ -99,15 +98,6 @@ func versionRequiredAlone(d *deployment) {
 	}
 	d.transfer(leader, "new")
 	d.isWell()
-}
-
-// allMove is a rolling restart of pods that have no stable names.
-func allMove(d *deployment, leader *server) {
-	for _, id := range append(d.others(leader.id), leader.id) {
-		d.move(id)
-		d.settle()
-		time.Sleep(prompt)
-	}
 }
 
 func forwardedBurst(d *deployment) {

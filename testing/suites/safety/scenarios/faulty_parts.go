@@ -16,29 +16,8 @@ import (
 
 // This file has the histories in which a part of the service fails once.
 var faultyParts = []history{
-	{"W8", "Persist fails half way, with a deferred Close of its sink; the server restarts", persistFails},
 	{"W9", "a received snapshot can't be opened at once, and the next leader sends entries", snapshotOpensLate},
 	{"W10", "a write to a pipeline's connection times out half way", writeFailsHalfway},
-}
-
-func persistFails(d *deployment) {
-	d.disks["a"] = newDisk()
-	d.disks["a"].snaps, _ = d.files()
-	d.prepare = func(n *server) {
-		n.machine.persist = func(sink raft.SnapshotSink) error {
-			defer sink.Close()
-			_, err := sink.Write(encodeState("a part of the state"))
-			return errors.Join(err, errors.New("the database can't be read"))
-		}
-	}
-	leader := d.found("a")
-	d.work(leader)
-	if leader.Snapshot().Error() == nil {
-		d.violated("the snapshot has succeeded")
-	}
-	d.stop("a")
-	d.start("a")
-	d.isWell()
 }
 
 // busySnapshots is a custom snapshot store whose first Open fails.

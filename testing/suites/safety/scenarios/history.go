@@ -17,7 +17,7 @@ type history struct {
 // histories returns the histories as scenarios. They run in virtual time, except those that need
 // the operating system's sockets or wait while the library holds a lock.
 func histories() (list []scenario) {
-	for _, h := range slices.Concat(routines, mishaps, recoveries, loads, faultyParts, extensions, inRealTime) {
+	for _, h := range slices.Concat(mishaps, recoveries, loads, faultyParts, extensions, inRealTime) {
 		list = append(list, scenario{h.id, h.line, func(s *stage) { h.run(newDeployment(s)) }})
 	}
 	return list

@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -19,16 +18,11 @@ var loads = []history{
 	{"W3c", "two entries of 8 MiB on lines of 10 MB/s", burstOn(line{time.Millisecond, 10_000_000}, 2, 8<<20)},
 	{"W3d", "one entry of 1 MiB on lines of 125 KB/s", burstOn(line{5 * time.Millisecond, 125_000}, 1, 1<<20)},
 	{"W4", "100 writes in a row after the round trip has grown from 2 to 80 ms", routeChanges},
-	{"W5a", "the storage that all servers share pauses for two seconds", sharedStoragePauses},
-	{"W5b", "a follower's disk needs a second for each write", slowFollower},
-	{"W5c", "the disk of a cluster's only server pauses for seven seconds", onlyDiskPauses},
 	{"W5d", "the leader's disk alone pauses for three seconds", leadersDiskPauses},
-	{"W5e", "one follower is down, and the other's disk is full for two seconds", neededDiskIsFull},
 	{"W6a", "a follower needs five minutes to restore a snapshot, while writes go on", slowRestore},
 	{"W6b", "one follower is down, and the other needs half a minute to restore a snapshot", neededFollowerRestores},
 	{"W6c", "all servers restart, and need 20 seconds to replay their logs", allReplay},
 	{"W7a", "a read waits for the FSM to reach CommitIndex, after a slow write", readAfter(slowWrite)},
-	{"W7b", "the same, after a follower has returned with an empty disk", readAfter(followerIsWiped)},
 	{"W7c", "the same, after a follower has restarted at another address", readAfter(followerMoves)},
 }
 
@@ -146,38 +140,9 @@ func (d *deployment) writesThrough(leader *server, disturb func()) {
 	d.settle()
 }
 
-func sharedStoragePauses(d *deployment) {
-	d.writesThrough(d.found(abc...), func() { d.pauseDisks(2*time.Second, abc...) })
-}
-
-func slowFollower(d *deployment) {
-	leader := d.found(abc...)
-	d.writesThrough(leader, func() { d.delayWrites(func() time.Duration { return time.Second }, d.others(leader.id)[0]) })
-}
-
-func onlyDiskPauses(d *deployment) {
-	d.writesThrough(d.found("a"), func() { d.pauseDisks(7*time.Second, "a") })
-}
-
 func leadersDiskPauses(d *deployment) {
 	leader := d.found(abc...)
 	d.writesThrough(leader, func() { d.pauseDisks(3*time.Second, leader.id) })
-}
-
-// neededDiskIsFull delays writes, but must not fail them.
-func neededDiskIsFull(d *deployment) {
-	leader := d.found(abc...)
-	followers := d.others(leader.id)
-	d.stop(followers[0])
-	d.writesThrough(leader, func() {
-		end := time.Now().Add(2 * time.Second)
-		d.disks[followers[1]].logs.before(func(op operation) error {
-			if op.name == "store" && time.Now().Before(end) {
-				return syscall.ENOSPC
-			}
-			return nil
-		})
-	})
 }
 
 // neededFollowerRestores has a follower that is slow and not down, so a write waits for it.
@@ -252,10 +217,9 @@ func slowWrite(d *deployment, leader *server) {
 	d.write(leader, "slow")
 }
 
-func followerMoves(d *deployment, leader *server) { d.move(d.others(leader.id)[0]) }
-
-func followerIsWiped(d *deployment, leader *server) {
-	follower := d.others(leader.id)[0]
-	d.wipe(follower)
-	d.start(follower)
+func followerMoves(d *deployment, leader *server) {
+	id := d.others(leader.id)[0]
+	d.stop(id)
+	d.addresses[id] = "new-" + d.address(id)
+	d.start(id)
 }

@@ -13,11 +13,10 @@ import (
 
 // machine is an FSM whose state is the list of commands that it was given.
 type machine struct {
-	applying               gate                          // can block Apply
-	restoring              gate                          // can block Restore
-	persist                func(raft.SnapshotSink) error // if set, replaces the default Persist
-	applyTime, restoreTime time.Duration                 // how long each call takes
-	index                  atomic.Uint64                 // of the last command that was applied
+	applying               gate          // can block Apply
+	restoring              gate          // can block Restore
+	applyTime, restoreTime time.Duration // how long each call takes
+	index                  atomic.Uint64 // of the last command that was applied
 
 	mu    sync.Mutex
 	fail  error // if set, Restore discards the state and returns this error
@@ -37,7 +36,7 @@ func (m *machine) Apply(entry *raft.Log) any {
 }
 
 func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
-	return &picture{state: m.commands(), persist: m.persist}, nil
+	return &picture{state: m.commands()}, nil
 }
 
 func (m *machine) Restore(snapshot io.ReadCloser) error {
@@ -90,14 +89,10 @@ func (m *machine) everApplied() []string {
 }
 
 type picture struct {
-	state   []string
-	persist func(raft.SnapshotSink) error
+	state []string
 }
 
 func (p *picture) Persist(sink raft.SnapshotSink) error {
-	if p.persist != nil {
-		return p.persist(sink)
-	}
 	if _, err := sink.Write(encodeState(p.state...)); err != nil {
 		_ = sink.Cancel()
 		return err

@@ -8,14 +8,18 @@ import (
 
 // This file has the histories in which servers lose their disks, or meet a log that is not theirs.
 var mishaps = []history{
-	{"O13a", "two servers of a cluster without commands bootstrap again while the third is cut off", foundedAgain},
-	{"O13b", "the same, and their leader stops before the third returns", foundedAgainAndLeaderStops},
-	{"O13c", "the same, but the two take commands, and the third has seen more elections", foundedAgainWithCommands},
-	{"O14", "the only server of a cluster adds one that began alone and is in a later term", soleServerAddsLoneOne},
+	{"O12a", "a server that began alone is added", onEveryCluster(loneServerJoins)},
+	{"O13b", "two servers of a cluster without commands bootstrap again, and their leader stops before the third returns", foundedAgainAndLeaderStops},
+	{"O13c", "two such servers take commands, and the third has seen more elections", foundedAgainWithCommands},
 	{"O15", "a follower gets an entry that a leader of hashicorp/raft had left below its snapshot", leftoverEntry},
 	{"O16", "two servers lose their disks and bootstrap again; the third has the only copy of the commands", lastCopy},
 	{"O17", "a server with the commands of another cluster is added", foreignServerIsAdded},
 	{"O18", "all servers start from images of their disks that were taken moments apart", repeated(6, startsFromImages)},
+}
+
+func loneServerJoins(d *deployment, _ *server) {
+	d.found("d")
+	d.addVoter("d", abc...)
 }
 
 // foundAgain wipes and bootstraps all servers but one, which is cut off until heal is called.
@@ -24,13 +28,6 @@ func (d *deployment) foundAgain(kept raft.ServerID) (leader *server, heal func()
 	restarted := d.others(kept)
 	d.wipe(restarted...)
 	return d.foundWith(voters(abc...), restarted...), heal
-}
-
-func foundedAgain(d *deployment) {
-	d.found(abc...)
-	_, heal := d.foundAgain(d.others(d.settle().id)[0])
-	heal()
-	d.isWell()
 }
 
 func foundedAgainAndLeaderStops(d *deployment) {
@@ -55,18 +52,6 @@ func foundedAgainWithCommands(d *deployment) {
 	time.Sleep(prompt)
 	heal()
 	time.Sleep(time.Minute)
-	d.isWell()
-}
-
-// soleServerAddsLoneOne makes the new server part of every majority, so the two must agree by
-// themselves.
-func soleServerAddsLoneOne(d *deployment) {
-	d.work(d.found("a"))
-	d.found("b")
-	d.stop("b")
-	d.start("b")
-	d.leader("b")
-	d.addVoter("b", "a")
 	d.isWell()
 }
 

@@ -110,6 +110,8 @@ func (p *player) playSteps() bool {
 	isWell := p.settle()
 	if n := p.ledger.result().Costs[words.Elections]; n > 0 && p.Has("steady") {
 		p.ledger.breaks(words.ChangesLeader, "%v elections", n)
+	} else if n > 0 {
+		p.ledger.observe(words.LeaderLost)
 	}
 	return isWell
 }

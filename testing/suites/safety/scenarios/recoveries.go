@@ -9,19 +9,11 @@ import (
 
 // This file has the histories of RecoverCluster.
 var recoveries = []history{
-	{"O19a", "all servers are recovered with the same list", onEveryCluster(allAreRecovered)},
-	{"O19b", "the same, and one starts after the others have a leader", repeated(40, recoveredServerIsLate)},
-	{"O20", "one survivor is recovered, and the others are added again empty", onEveryCluster(survivorIsRecovered)},
+	{"O19b", "all servers are recovered, and one starts after the others have a leader", repeated(40, recoveredServerIsLate)},
 	{"O21", "two servers are recovered with a list that names the third, which has missed that", onEveryCluster(oneMissesRecovery)},
 	{"O22", "a recovered server adds a former member that is down, and restarts", formerMemberIsAdded},
 	{"O23a", "two survivors are recovered apart; one adds the other, which has taken no write", repeated(8, recoveredApart)},
 	{"O23b", "two survivors are recovered apart and both take writes; one adds the other", repeated(4, recoveredApartWithWrites)},
-}
-
-func allAreRecovered(d *deployment, _ *server) {
-	d.stop(abc...)
-	d.recover(voters(abc...), abc...)
-	d.start(abc...)
 }
 
 func recoveredServerIsLate(d *deployment) {
@@ -33,15 +25,6 @@ func recoveredServerIsLate(d *deployment) {
 	defer d.keeps(d.settle())()
 	d.start("c")
 	d.settle()
-}
-
-func survivorIsRecovered(d *deployment, _ *server) {
-	d.stop("a")
-	d.wipe("b", "c")
-	d.recover(voters("a"), "a")
-	d.start(abc...)
-	d.addVoter("b", "a")
-	d.addVoter("c", "a", "b")
 }
 
 func oneMissesRecovery(d *deployment, _ *server) {

@@ -70,6 +70,9 @@ const (
 	// which the operator or SnapshotInterval had asked.
 	PushedOut Circumstance = "pushed-out"
 
+	// LeaderLost means that a leadership has ended during the steps.
+	LeaderLost Circumstance = "leader-lost"
+
 	// FutileTerm means that a fault has kept a leader from committing in the first nine seconds of its
 	// term.
 	FutileTerm Circumstance = "futile-term"

@@ -1,0 +1,123 @@
+package main
+
+import (
+	"iter"
+	"regexp"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/hashicorp/raft/testing/suites/internal/program"
+	"github.com/hashicorp/raft/testing/suites/safety/words"
+)
+
+func TestSingleSteps(t *testing.T) { expectNoFinding(t, words.Generate(1, 1)) }
+
+func TestKnownHistories(t *testing.T) {
+	list, err := parseKnown(knownText)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var histories []words.History
+	for _, k := range list {
+		if histories = append(histories, k.History); k.commit != "" {
+			histories = append(histories, slices.Repeat([]words.History{k.History}, knownRounds-1)...)
+		}
+	}
+	expectNoFinding(t, slices.Values(histories))
+}
+
+func expectNoFinding(t *testing.T, histories iter.Seq[words.History]) {
+	earlier := program.LastRelease
+	if err := program.CheckRelease(t.Context(), "..", earlier); err != nil {
+		t.Log("comparing with hashicorp/raft alone:", err)
+		earlier = ""
+	}
+	r, err := newReferee(t.Context(), t.TempDir(), "", earlier)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &search{referee: r, report: func(f finding) { t.Error(f) }}
+	if err := s.run(histories, 2*runtime.NumCPU()); err != nil { // players also wait for fsync
+		t.Error(err)
+	}
+	t.Log(s.summary())
+}
+
+// scripted returns a library that has the given scores in turn.
+func scripted(name string, scores ...words.Score) *library {
+	runs := 0
+	return &library{name: name, play: func(words.History) (words.Score, error) {
+		runs++
+		return scores[(runs-1)%len(scores)], nil
+	}}
+}
+
+func mustParse(t *testing.T, line string) words.History {
+	h, err := words.Parse(line)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return h
+}
+
+func TestReferee(t *testing.T) {
+	type scores = []words.Score
+	outage := func(seconds float64) words.Score {
+		return words.Score{Costs: map[words.Symptom]float64{words.WriteOutage: seconds}}
+	}
+	lost := words.Score{Broken: map[words.Symptom]string{words.LostWrite: "one"}}
+	forgotten := words.Score{Broken: lost.Broken, Circumstances: map[words.Circumstance]bool{words.MajorityForgot: true}}
+	listed := []excuse{
+		{symptoms: "lost-write", circumstance: words.MajorityForgot},
+		{symptoms: "write-outage", against: theirs, history: "cut:", atMost: 30},
+	}
+	for _, tt := range []struct {
+		name, line   string
+		ours, theirs scores
+		want         words.Symptom
+	}{
+		{"a similar cost", "3", scores{outage(20)}, scores{outage(10)}, ""},
+		{"a higher cost", "3", scores{outage(21)}, scores{outage(10)}, words.WriteOutage},
+		{"bad luck", "3", scores{outage(21), outage(21), outage(1)}, scores{outage(1)}, ""},
+		{"good luck of the other", "3", scores{outage(21)}, scores{outage(1), outage(21)}, ""},
+		{"the other loses data", "3", scores{outage(21)}, scores{lost}, ""},
+		{"the other lacks the API", "3 node", scores{outage(21)}, scores{outage(1)}, ""},
+		{"both break a promise", "3", scores{lost}, scores{lost}, words.LostWrite},
+		{"a repetition breaks a promise", "3", scores{outage(21), lost, outage(21)}, scores{outage(1)}, words.LostWrite},
+		{"an excused promise", "3", scores{forgotten}, scores{outage(1)}, ""},
+		{"an excused cost", "3 cut:L:1", scores{outage(30)}, scores{outage(1)}, ""},
+		{"more than the excused cost", "3 cut:L:1", scores{outage(31)}, scores{outage(1)}, words.WriteOutage},
+	} {
+		r := &referee{scripted(ours, tt.ours...), []*library{scripted(theirs, tt.theirs...)}, listed}
+		if f, ok := r.newTrial(mustParse(t, tt.line)).judge(); ok != (tt.want != "") || ok && f.symptom != tt.want {
+			t.Errorf("%s: got %v, %v; want %q", tt.name, f, ok, tt.want)
+		}
+	}
+}
+
+func TestSearchShortensAFaultAndReportsItOnce(t *testing.T) {
+	faulty := &library{name: ours, play: func(h words.History) (s words.Score, _ error) {
+		if h.Has("proxy") && strings.Contains(h.String(), "kill:") {
+			s.Broken = map[words.Symptom]string{words.Dies: "boom"}
+		}
+		return s, nil
+	}}
+	var reported []string
+	s := &search{referee: &referee{subject: faulty}, report: func(f finding) { reported = append(reported, f.history.String()) }}
+	err := s.run(slices.Values([]words.History{
+		mustParse(t, "3 old proxy far cut:F:3 kill:S wipe:L"), mustParse(t, "5 proxy kill:L"), mustParse(t, "5 kill:L"),
+	}), 1)
+	if want := []string{"3 proxy brief kill:F"}; err == nil || !slices.Equal(reported, want) || s.repeats != 1 {
+		t.Errorf("got %q, %d repeats and the error %v; want %q, one repeat and an error", reported, s.repeats, err, want)
+	}
+}
+
+func TestExcusesHaveAConditionAndAReason(t *testing.T) {
+	for _, e := range excuses {
+		if e.reason == "" || e.circumstance == "" && regexp.MustCompile(e.history).MatchString("3 old restart:L") {
+			t.Errorf("%+v", e)
+		}
+	}
+}
