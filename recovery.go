@@ -514,10 +514,17 @@ func (n *node) checkRecoveredApart(cmd any) error {
 // nextTerm returns the term in which this server stands for election. That is the next term, or
 // after a recovery a random later one (item 3 at the head of this section).
 func (n *node) nextTerm() uint64 {
-	if areDrawnApart(n.log.last.term, n.hard.term) {
+	if areDrawnApart(n.log.last.term, n.hard.term) || n.hasTermOfOthersRecovery() {
 		return n.hard.term + 1 + n.rng.Uint64N(electionSpread)
 	}
 	return n.hard.term + 1
+}
+
+// hasTermOfOthersRecovery reports whether this server was not recovered, and has taken its term from
+// one that was. The upper limit is that of areDrawnApart.
+func (n *node) hasTermOfOthersRecovery() bool {
+	isRecovered := n.log.last == n.log.snap && n.configs.latest().isForced()
+	return !isRecovered && n.forks.isRecoveredSince(n.log.last) && n.hard.term-n.log.last.term < recoveryJump+recoverySpread*3/2
 }
 
 // --- Configuration files
