@@ -30,7 +30,7 @@ func parseKnown(text string) (list []knownHistory, err error) {
 		}
 		history, fault, hasFault := strings.Cut(line, "|")
 		var k knownHistory
-		if k.History, err = words.Parse(history); err != nil {
+		if k.History, err = words.Parse(strings.TrimSpace(history)); err != nil {
 			return nil, fmt.Errorf("known.txt: %w", err)
 		}
 		if _, err := fmt.Sscan(fault, &k.commit, &k.symptom); hasFault && err != nil {

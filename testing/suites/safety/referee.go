@@ -161,8 +161,8 @@ func (t *trial) costsMore(cost words.Symptom, other *library, rounds int) (findi
 		if own = append(own, s.Costs[cost]); !t.canPlay(other) || !isStandard(s) || t.isExcused(f, s) || !isHigher() {
 			return f, false
 		}
-		s = t.score(other, round)
-		if others = append(others, s.Costs[cost]); !isStandard(s) || !isHigher() {
+		o := t.score(other, round)
+		if others = append(others, o.Costs[cost]); !isStandard(o) || !haveEqualCrashes(s, o) || !isHigher() {
 			return f, false
 		}
 	}
@@ -179,6 +179,10 @@ func isStandard(s words.Score) bool {
 		}
 	}
 	return true
+}
+
+func haveEqualCrashes(a, b words.Score) bool {
+	return a.Costs[words.Crashes] == b.Costs[words.Crashes] && a.Costs[words.Crashes+words.Later] == b.Costs[words.Crashes+words.Later]
 }
 
 func (r *referee) isExcused(f finding, s words.Score) bool {

@@ -127,7 +127,9 @@ func (p *player) disturbInTurn() {
 func (p *player) step(s words.Step) bool {
 	if s.Role == words.Each {
 		return !slices.ContainsFunc(p.targets(words.All), func(c *computer) bool {
-			p.begin(s, c)
+			if p.begin(s, c); s.Word == "drift" { // the leader needs a moment to record the address
+				defer p.pass(prompt / 2)
+			}
 			return !p.settle()
 		})
 	}

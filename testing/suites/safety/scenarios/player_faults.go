@@ -173,12 +173,20 @@ func (s *service) undergo(call string) error {
 
 // mayCrash returns only if the call takes effect, so a dead process changes nothing.
 func (s *service) mayCrash(call string) {
-	if s.isDead.Load() || s.faults.crashesAt(s.id, call) {
+	if s.isDead.Load() || s.crashesAt(call) {
 		s.die()
 		s.isFrozen.Store(true)
 		select {}
 	}
-	if s.faults.crashesAt(s.id, call) {
+	if s.crashesAt(call) {
 		s.die()
 	}
+}
+
+func (s *service) crashesAt(call string) bool {
+	crashes := s.faults.crashesAt(s.id, call)
+	if crashes {
+		s.ledger.charge(words.Crashes, 1)
+	}
+	return crashes
 }

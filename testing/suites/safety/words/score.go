@@ -46,6 +46,9 @@ const (
 	Duplicates  Symptom = "duplicates" // commands that were applied although their call has failed
 	Refusals    Symptom = "refusals"   // calls of the operator that have failed for half a minute
 	Stops       Symptom = "stops"      // how often a member has stopped by itself
+
+	// Crashes counts the crashes that have met their call. Only runs with as many are compared.
+	Crashes Symptom = "crashes"
 )
 
 // Later ends the name of a cost that arises when the servers are restarted and cut off in turn. Such
