@@ -92,6 +92,10 @@ var excuses = []excuse{
 		reason: "a leader whose entries reach nobody gives way",
 	},
 	{
+		symptoms: "elections", against: theirs, history: `wipeshort`, atMost: 3,
+		reason: "a new server waits for the members that it lists before it follows a leader that it does not list",
+	},
+	{
 		symptoms: "elections", circumstance: words.FutileTerm,
 		reason: "a leader that has committed nothing in ten seconds gives way",
 	},

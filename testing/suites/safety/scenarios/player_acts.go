@@ -88,7 +88,7 @@ func (p *player) ask(name string, call func(leader *service) error) bool {
 		if s := p.leader(); s != nil {
 			err := p.await(prompt, s.call(name, func() error { return call(s) }))
 			if p.ledger.log.Info(name, "on", s.id, "error", err); err == nil {
-				p.leader()
+				p.list = s.members() // the call may have ended the leadership
 				return true
 			}
 		}
@@ -103,11 +103,7 @@ func (p *player) add(c *computer) bool {
 }
 
 func (p *player) remove(c *computer) bool {
-	if !p.ask("RemoveServer", func(r *service) error { return r.RemoveServer(c.id, 0, 0).Error() }) {
-		return false
-	}
-	p.list = slices.DeleteFunc(slices.Clone(p.list), func(s raft.Server) bool { return s.ID == c.id })
-	return true
+	return p.ask("RemoveServer", func(r *service) error { return r.RemoveServer(c.id, 0, 0).Error() })
 }
 
 // listWith returns the members at their present addresses, with c as a voter among them.
