@@ -92,12 +92,12 @@ func (l *leadership) wouldOthersCommit() bool {
 }
 
 // isUnreached reports whether a peer's entries get lost on the way. Entries that wait for a slow
-// disk time out too, but then the peer's heartbeats show them, or the stall. Those of hashicorp/raft
-// show neither, so a peer without added fields proves nothing.
+// disk time out too, but then the peer's heartbeats show them. Those of hashicorp/raft do not,
+// so a peer without added fields proves nothing.
 func (l *leadership) isUnreached(p *peer) bool {
 	err := p.failureLogs.last.err
 	isOurs := p.reported != 0 || p.callsBack || p.cluster.Last != clusterid.Absent
-	return isOurs && (dial.IsTimeout(err) || dial.IsHangUp(err)) && p.reportedLast <= p.progress.Match && p.reported&DiskStalls == 0 &&
+	return isOurs && (dial.IsTimeout(err) || dial.IsHangUp(err)) && p.reportedLast <= p.progress.Match &&
 		(l.conditionsOf(p) &^ health.NoEntries).Allow(health.Acknowledge)
 }
 

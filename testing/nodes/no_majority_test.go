@@ -127,6 +127,12 @@ func TestLeaderGivesWayOnlyIfItsEntriesGetLost(t *testing.T) {
 		givesWay bool
 	}{
 		"entries get lost": {lose, true},
+		"entries get lost after the followers' disks have stalled": {func(c *cluster, lead *node) {
+			stall(2*time.Second, c.others(lead)...)
+			lead.apply("slow")
+			c.converge()
+			lose(c, lead)
+		}, true},
 		"entries get lost, and a follower is down": {func(c *cluster, lead *node) {
 			lose(c, lead)
 			c.others(lead)[0].stop()
