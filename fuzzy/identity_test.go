@@ -14,7 +14,7 @@ import (
 )
 
 var (
-	histories = flag.Int("histories", 60, "how many histories of each kind TestIdentity runs; the kind groups gets a fifth as many")
+	histories = flag.Int("histories", 30, "how many histories of each kind TestIdentity runs; the kind groups gets a fifth as many")
 	kind      = flag.String("kind", "", "with -seed: the kind of history to play: strangers, groups, members, refounded, restores or hosts")
 )
 

@@ -84,8 +84,8 @@ var excuses = []excuse{
 		reason: "calls that wait for the FSM fail at a shutdown or a handover, and do not hang",
 	},
 	{
-		symptoms: "elections", against: theirs, history: `(hungdisk|slowdisk|blockfsm):[LS]`, atMost: 3,
-		reason: "a leader whose disk or FSM hangs gives way",
+		symptoms: "elections", against: theirs, history: `(hungdisk|slowdisk|blockfsm):[LS]|(plain|wrap)net.*hungdisk:A`, atMost: 3,
+		reason: "a leader whose disk or FSM hangs gives way, unless the transport shows that the others' disks hang too",
 	},
 	{
 		symptoms: "elections", history: `mtu:[LS]`, atMost: 3,
@@ -102,6 +102,10 @@ var excuses = []excuse{
 	{
 		symptoms: "duplicates", against: theirs, history: `(hungdisk|mtu):`, atMost: 25,
 		reason: "the commands of the first ten seconds fail if a leader can't commit for long, and do not hang",
+	},
+	{
+		symptoms: "duplicates", against: theirs, history: `rush:.*(hungdisk|mtu):|(hungdisk|mtu):.*rush:`, atMost: 2100,
+		reason: "a rush brings that many commands in those ten seconds",
 	},
 	{
 		symptoms: "elections", against: theirs, circumstance: words.PartlyRecovered, atMost: 4,
