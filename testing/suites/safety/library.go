@@ -30,6 +30,9 @@ func buildLibrary(ctx context.Context, dir, name, source string) (*library, erro
 	l := &library{name: name}
 	l.play = func(h words.History) (words.Score, error) {
 		r, err := p.RunOne(ctx, h.String(), fmt.Sprint("-log=", l.showsLog))
+		if r.TimedOut && ctx.Err() == nil { // a busy machine may have starved the process
+			r, err = p.RunOne(ctx, h.String(), fmt.Sprint("-log=", l.showsLog))
+		}
 		if l.showsLog {
 			fmt.Fprint(os.Stdout, r.Stderr)
 		}

@@ -36,8 +36,12 @@ var excuses = []excuse{
 		reason: "a majority has forgotten its votes",
 	},
 	{
-		symptoms: "no-start left-behind diverged lost-write stale-read", circumstance: words.PushedOut,
+		symptoms: "no-start left-behind", circumstance: words.PushedOut,
 		reason: "the service's store has deleted its whole snapshots, on the schedule of hashicorp/raft",
+	},
+	{
+		symptoms: "diverged lost-write stale-read", history: `crash-(close|list|set|persist)|hungdisk`, circumstance: words.KeptFailed,
+		reason: "the process may end after Persist has closed a failed snapshot, and before the node can record that",
 	},
 
 	// A person must decide, and the log and raftctl say so.
@@ -62,11 +66,11 @@ var excuses = []excuse{
 		reason: "the transport drops the field by which a leader learns a follower's list",
 	},
 	{
-		symptoms: "voters-differ", history: `(grownonvoter|demote|remove).* (wipeboot|recover|` + wrongList + `)`,
+		symptoms: "voters-differ", history: `(grownonvoter|demote):\S+ (\S+ )?(wipeboot|recover|` + wrongList + `):[SFR]`,
 		reason: "a leader corrects no list that gives a vote to another running server",
 	},
 	{
-		symptoms: "no-writes left-behind", history: `(wipealone|wipeshort|growlone).* drift|drift.* wipe`,
+		symptoms: "no-writes left-behind", history: `(wipealone|wipeshort|growlone).* drift|hasty .*drift:\S+ wipe`,
 		reason: "a server at a new address must show the cluster's log, or be added by AddVoter",
 	},
 
@@ -96,8 +100,8 @@ var excuses = []excuse{
 		reason: "a new server waits for the members that it lists before it follows a leader that it does not list",
 	},
 	{
-		symptoms: "elections", circumstance: words.FutileTerm,
-		reason: "a leader that has committed nothing in ten seconds gives way",
+		symptoms: "elections", history: `(full|hungdisk|mtu|blockfsm|slowfsm|norestore|busy):`, circumstance: words.FutileTerm, atMost: 60,
+		reason: "a leader that has committed nothing in ten seconds gives way, and a fault lasts up to eleven minutes",
 	},
 	{
 		symptoms: "duplicates", against: theirs, history: `(hungdisk|mtu):`, atMost: 25,

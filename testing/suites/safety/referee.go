@@ -68,7 +68,7 @@ func (f finding) String() string {
 }
 
 // margins says by how much a cost must exceed one and a half times another library's. The margins
-// cover an election or two with unlucky timeouts.
+// of times cover unlucky timeouts. One needless election counts.
 var margins = map[words.Symptom]float64{
 	words.WriteOutage: 5, words.ReadOutage: 5, words.Mending: 15, words.Elections: 0.5, words.Duplicates: 5,
 	words.Elections + words.Later: 2,

@@ -19,13 +19,14 @@ type search struct {
 	*referee
 	report func(finding)
 
-	mu       sync.Mutex
-	played   int
-	pairs    int // the played histories with two steps
-	excused  int // the played histories that have broken a promise with an excuse
-	repeats  int // the findings that resemble a reported one
-	findings []finding
-	err      error
+	mu        sync.Mutex
+	played    int
+	pairs     int // the played histories with two steps
+	excused   int // the played histories that have broken a promise with an excuse
+	unmatched int // the played histories in which another library was asked, and was no standard
+	repeats   int // the findings that resemble a reported one
+	findings  []finding
+	err       error
 }
 
 // run returns an error if it has found something, or has played nothing.
@@ -76,6 +77,9 @@ func (s *search) count(t *trial, f finding, isFound bool) bool {
 	if !isFound && len(t.score(t.subject, 0).Broken) > 0 {
 		s.excused++
 	}
+	if slices.ContainsFunc(s.others, func(l *library) bool { return len(t.scores[l]) > 0 && !isStandard(t.scores[l][0]) }) {
+		s.unmatched++
+	}
 	if isFound && slices.ContainsFunc(s.findings, f.resembles) {
 		s.repeats++
 		return false
@@ -94,8 +98,8 @@ func (f finding) resembles(short finding) bool {
 
 func (s *search) summary() string {
 	allPairs := len(slices.Collect(words.Generate(2, 0)))
-	return fmt.Sprintf("%d histories, with %d of the %d pairs: %d findings, %d more like them, %d excused by purpose.go",
-		s.played, s.pairs, allPairs, len(s.findings), s.repeats, s.excused)
+	return fmt.Sprintf("%d histories, with %d of the %d pairs: %d findings, %d more like them, %d excused by purpose.go, %d that another library fails",
+		s.played, s.pairs, allPairs, len(s.findings), s.repeats, s.excused, s.unmatched)
 }
 
 // selected returns the generated histories that match a pattern, until the time is over. With 0

@@ -12,7 +12,11 @@ import (
 	"github.com/hashicorp/raft/testing/suites/safety/words"
 )
 
-func TestSingleSteps(t *testing.T) { expectNoFinding(t, words.Generate(1, 1)) }
+func TestSingleSteps(t *testing.T) {
+	if s := expectNoFinding(t, words.Generate(1, 1)); s.excused > s.played/20 || s.unmatched > s.played/5 {
+		t.Error("too few histories were judged")
+	}
+}
 
 func TestKnownHistories(t *testing.T) {
 	list, err := parseKnown(knownText)
@@ -28,7 +32,7 @@ func TestKnownHistories(t *testing.T) {
 	expectNoFinding(t, slices.Values(histories))
 }
 
-func expectNoFinding(t *testing.T, histories iter.Seq[words.History]) {
+func expectNoFinding(t *testing.T, histories iter.Seq[words.History]) *search {
 	earlier := program.LastRelease
 	if err := program.CheckRelease(t.Context(), "..", earlier); err != nil {
 		t.Log("comparing with hashicorp/raft alone:", err)
@@ -43,6 +47,7 @@ func expectNoFinding(t *testing.T, histories iter.Seq[words.History]) {
 		t.Error(err)
 	}
 	t.Log(s.summary())
+	return s
 }
 
 // scripted returns a library that has the given scores in turn.

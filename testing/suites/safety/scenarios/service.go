@@ -195,13 +195,17 @@ func (s *service) noteLeadership() bool {
 
 func (s *service) members() []raft.Server { return s.GetConfiguration().Configuration().Servers }
 
-// storedIndex returns the index of the last entry in the server's log.
+// storedIndex returns the index of the last entry in the server's log or snapshot.
 func (s *service) storedIndex() uint64 {
-	if s.traits.Has("host") && s.hasStarted.Load() {
-		return s.LastIndex()
-	}
 	last, _ := s.disk.logs.LastIndex() // in memory: cannot fail
-	return last
+	switch {
+	case !s.hasStarted.Load():
+		return last
+	case s.traits.Has("host"):
+		return s.LastIndex()
+	default:
+		return max(last, s.AppliedIndex())
+	}
 }
 
 // call runs a function on a goroutine of its own, and keeps track of it.

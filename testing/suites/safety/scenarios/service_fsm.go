@@ -139,6 +139,9 @@ func (d dump) Persist(sink raft.SnapshotSink) error {
 	case s.traits.Has("merging") || s.traits.Has("wrapsink") && failures >= retainedSnapshots:
 		s.ledger.observe(words.PushedOut)
 	}
+	if s.traits.Has("merging", "wrapsink") {
+		s.ledger.observe(words.KeptFailed)
+	}
 	_ = sink.Close()
 	return err
 }

@@ -69,6 +69,9 @@ const (
 	// PartlyRecovered means that some servers were recovered, while others went on without that.
 	PartlyRecovered Circumstance = "partly-recovered"
 
+	// KeptFailed means that Persist has failed, and has closed the sink of a custom store.
+	KeptFailed Circumstance = "kept-failed"
+
 	// PushedOut means that a custom store has replaced all whole snapshots by failed ones, for each of
 	// which the operator or SnapshotInterval had asked.
 	PushedOut Circumstance = "pushed-out"
