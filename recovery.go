@@ -520,8 +520,8 @@ func (n *node) nextTerm() uint64 {
 	return n.hard.term + 1
 }
 
-// hasTermOfOthersRecovery reports whether this server was not recovered, and has taken its term from
-// one that was. The upper limit is that of areDrawnApart.
+// hasTermOfOthersRecovery reports whether this server was not recovered, and has taken its term
+// from one that was. The upper limit is that of areDrawnApart.
 func (n *node) hasTermOfOthersRecovery() bool {
 	isRecovered := n.log.last == n.log.snap && n.configs.latest().isForced()
 	return !isRecovered && n.forks.isRecoveredSince(n.log.last) && n.hard.term-n.log.last.term < recoveryJump+recoverySpread*3/2

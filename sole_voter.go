@@ -13,7 +13,8 @@ import (
 //
 // R43: A sole voter that follows another leader marks that leader's term, before it stores the
 // leader's entries or snapshot. It then does not campaign, and votes like a server without a
-// configuration. That needs no help from the leader or the transport, and ends in one of three ways:
+// configuration. That needs no help from the leader or the transport, and ends in one of three
+// ways:
 //
 //   - The server gets a configuration with another voter.
 //   - A leader has made its configuration, and its log has reached the marked term. The leader of
@@ -117,8 +118,8 @@ func (n *node) markBase(isFresh bool) {
 }
 
 // keepMarkThroughCompaction returns how many entries a compaction must leave, because an empty log
-// would pass for a recovery. A log in memory is empty after a restart anyway, so the mark also names
-// the new snapshot, if a recovery is sure to get another ID.
+// would pass for a recovery. A log in memory is empty after a restart anyway, so the mark also
+// names the new snapshot, if a recovery is sure to get another ID.
 func (n *node) keepMarkThroughCompaction() (trailing uint64) {
 	if !n.isFalselyAlone() {
 		return 0

@@ -11,9 +11,9 @@ import (
 // This file keeps a voter with a new disk from counting before that is safe (R30).
 //
 // A voter that has lost entries which it acknowledged to this leader may also have forgotten a
-// vote, for a later leader or for a candidate that has yet to win. With its answers a deposed leader
-// could commit. So the leader suspends that voter, and sends it nothing, until it has one of two
-// proofs that no such vote matters:
+// vote, for a later leader or for a candidate that has yet to win. With its answers a deposed
+// leader could commit. So the leader suspends that voter, and sends it nothing, until it has one of
+// two proofs that no such vote matters:
 //
 //   - All other voters answer a new heartbeat. A candidate stores its term before it asks for
 //     votes, so none of them had stood in a later term.

@@ -7,9 +7,9 @@ import (
 )
 
 func TestSuspensionEndsWithAProof(t *testing.T) {
-	// Each letter is one voter besides the leader and the wiped one. That voter has (a)nswered a new
-	// heartbeat, has also (s)tored a new entry, answers with a (f)ull log, has answered and is now
-	// (c)ut off, is (l)ate, or is (d)own.
+	// Each letter is one voter besides the leader and the wiped one. That voter has (a)nswered a
+	// new heartbeat, has also (s)tored a new entry, answers with a (f)ull log, has answered and is
+	// now (c)ut off, is (l)ate, or is (d)own.
 	for _, tt := range []struct {
 		others            string
 		counts, getsEntry bool

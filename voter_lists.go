@@ -54,7 +54,8 @@ func (k *peerList) question(now time.Time) Capabilities {
 }
 
 // configurationFor returns a follower's answer to that question, or nil. A recovery's snapshot
-// hides the configurations before it, so only those at an entry of the leader's term are comparable.
+// hides the configurations before it, so only those at an entry of the leader's term are
+// comparable.
 func (n *node) configurationFor(req *AppendEntriesRequest) []byte {
 	if req.Capabilities&AsksConfiguration == 0 || lastTerm(req) != req.Term {
 		return nil
@@ -174,7 +175,8 @@ func (e *environment) handleUnlistedAsked(a unlistedAskedEvent) {
 	}
 }
 
-// isRunning reports whether a server of any cluster answers, if only to say that it has no vote yet.
+// isRunning reports whether a server of any cluster answers, if only to say that it has no vote
+// yet.
 func (s *shared) isRunning(to Server) bool {
 	err := s.ping(to, 0)
 	return err == nil || isOtherCluster(err) || strings.Contains(err.Error(), errNoVote.Error())

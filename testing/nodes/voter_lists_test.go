@@ -25,7 +25,8 @@ func TestLeaderCorrectsAListOnlyIfThatIsSafe(t *testing.T) {
 	const corrected, reported, ignored = "corrected", "reported", "ignored"
 	for name, tt := range map[string]struct {
 		size int
-		// list returns the follower's list. In all, that follower comes first and the leader second.
+		// list returns the follower's list. In all, that follower comes first and the leader
+		// second.
 		list func(c *cluster, all servers) servers
 		want string
 	}{

@@ -23,8 +23,8 @@ var onPurpose = map[string]difference{
 	"W7c":  {verdict.Stalls, "the leader records the new address in an entry that the FSM does not see; hashicorp/raft loses the member instead"},
 }
 
-// excuses lists the differences on purpose in lines of words, and the histories in which Raft promises
-// nothing. It must hide no fault that could be mended.
+// excuses lists the differences on purpose in lines of words, and the histories in which Raft
+// promises nothing. It must hide no fault that could be mended.
 var excuses = []excuse{
 	// Raft promises nothing.
 	{

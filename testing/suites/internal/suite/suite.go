@@ -39,8 +39,8 @@ const Timeout = 90 * time.Second
 type Program struct{ path string }
 
 // Build compiles the main package in the directory source, and writes the executable to dir. The
-// working directory must be the suite's directory. A program for this library or one of its releases
-// gets the build tag extensions.
+// working directory must be the suite's directory. A program for this library or one of its
+// releases gets the build tag extensions.
 func Build(ctx context.Context, dir, source, library string, race bool) (Program, error) {
 	flags, err := flagsFor(ctx, dir, library)
 	if err != nil {

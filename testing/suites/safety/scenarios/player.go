@@ -16,8 +16,8 @@ import (
 // tick is how often the player looks after the servers, and lets a client write or read.
 const tick = 250 * time.Millisecond
 
-// player is the operator, the supervisor and the clients of one history. One goroutine owns it. Each
-// call that may block runs on a goroutine of its own, and reports to the ledger.
+// player is the operator, the supervisor and the clients of one history. One goroutine owns it.
+// Each call that may block runs on a goroutine of its own, and reports to the ledger.
 type player struct {
 	words.History
 	d      *deployment

@@ -231,8 +231,8 @@ func (p *player) requestSnapshot(c *computer) <-chan error {
 	return s.call("Snapshot", func() error { return s.Snapshot().Error() })
 }
 
-// restore gives up all commands. An attempt without a clear outcome may take effect until the cluster
-// is well again, so only a prompt success begins a new record of writes.
+// restore gives up all commands. An attempt without a clear outcome may take effect until the
+// cluster is well again, so only a prompt success begins a new record of writes.
 func (p *player) restore() {
 	backup, begin := p.ledger.beginRestore(), time.Now()
 	state := string(encodeDatabase(0, []int{backup}))

@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/safety/words"
 )
 
-// ledger records the events of a history, and keeps its score. A command is a number, counted from 1.
-// A ledger is safe for concurrent use.
+// ledger records the events of a history, and keeps its score. A command is a number, counted from
+// 1. A ledger is safe for concurrent use.
 type ledger struct {
 	log hclog.Logger
 

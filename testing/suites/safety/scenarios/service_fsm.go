@@ -46,7 +46,8 @@ func encodeCommand(command, padding int) []byte {
 	return append(binary.BigEndian.AppendUint64(nil, uint64(command)), make([]byte, padding)...)
 }
 
-// encodeDatabase returns the data of a snapshot. As in many services, a part of it passes for whole.
+// encodeDatabase returns the data of a snapshot. As in many services, a part of it passes for
+// whole.
 func encodeDatabase(index uint64, commands []int) []byte {
 	data := binary.BigEndian.AppendUint64(nil, index)
 	for _, c := range commands {

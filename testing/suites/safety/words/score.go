@@ -51,8 +51,8 @@ const (
 	Crashes Symptom = "crashes"
 )
 
-// Later ends the name of a cost that arises when the servers are restarted and cut off in turn. Such
-// a cost is divided by the number of members.
+// Later ends the name of a cost that arises when the servers are restarted and cut off in turn.
+// Such a cost is divided by the number of members.
 const Later = "-later"
 
 // A Circumstance is a fact about one run that limits the promises of any library.
@@ -60,7 +60,8 @@ type Circumstance string
 
 // These are the circumstances.
 const (
-	// MajorityForgot means that, after a new disk, a majority of the voters lacked a committed entry.
+	// MajorityForgot means that, after a new disk, a majority of the voters lacked a committed
+	// entry.
 	MajorityForgot Circumstance = "majority-forgot"
 
 	// Refounded is the same in a cluster that had no commands.
@@ -72,18 +73,19 @@ const (
 	// KeptFailed means that Persist has failed, and has closed the sink of a custom store.
 	KeptFailed Circumstance = "kept-failed"
 
-	// PushedOut means that a custom store has replaced all whole snapshots by failed ones, for each of
-	// which the operator or SnapshotInterval had asked.
+	// PushedOut means that a custom store has replaced all whole snapshots by failed ones, for each
+	// of which the operator or SnapshotInterval had asked.
 	PushedOut Circumstance = "pushed-out"
 
 	// LeaderLost means that a leadership has ended during the steps.
 	LeaderLost Circumstance = "leader-lost"
 
-	// FutileTerm means that a fault has kept a leader from committing in the first nine seconds of its
-	// term.
+	// FutileTerm means that a fault has kept a leader from committing in the first nine seconds of
+	// its term.
 	FutileTerm Circumstance = "futile-term"
 
-	// StrayLed means that a server with a list of one has elected itself before a leader reached it.
+	// StrayLed means that a server with a list of one has elected itself before a leader reached
+	// it.
 	StrayLed Circumstance = "stray-led"
 
 	// The circumstances below describe a cluster that has not got well.
