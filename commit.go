@@ -31,7 +31,7 @@ func (c *commitment) raise(index uint64) bool {
 // start, or that of the bootstrap entry.
 func (c *commitment) load(index uint64) { c.commit = max(c.commit, index) }
 
-// protect takes in the index up to which entries may have been applied before the start.
+// protect takes in the LogStore's commit index at the start.
 func (c *commitment) protect(index uint64) { c.stored = index }
 
 // adoptSnapshot takes in the index of a snapshot that becomes the log's base, and may be tentative.

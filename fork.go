@@ -54,8 +54,7 @@ type forks struct {
 	// then the base's index.
 	isTentative bool
 
-	hasRestored bool   // the FSM has restored a snapshot since the start
-	lastAtStart uint64 // the log's last index at the start
+	hasRestored bool // the FSM has restored a snapshot since the start
 
 	// replaceStateInTerm is the term in which this server agreed to give up its state for the
 	// leader's snapshot; 0 once a leader's log matches.
@@ -121,7 +120,6 @@ func (f *forks) setMarks(m forkMarks) {
 // entry. stored is the LogStore's commit index.
 func (f *forks) load(isJoined bool, stored uint64) {
 	base := f.log.snap
-	f.lastAtStart = f.log.last.index
 	if f.log.contains(f.marks.confirmed) {
 		stored = max(stored, f.marks.confirmed.index)
 	}
@@ -161,13 +159,6 @@ func (f *forks) mayBeAbandoned() bool {
 // continued or replaced it yet (rule 7).
 func (f *forks) hasMissedRecovery() bool {
 	return f.isRecoveredSince(f.log.last) || f.work.lost != nil && f.isRecoveredSince(f.work.lost.held)
-}
-
-// mayHaveAppliedAbandoned reports whether a conflicting entry may have been applied before the
-// start, and given up by a recovery. To delete the entry is not enough then.
-func (f *forks) mayHaveAppliedAbandoned(index uint64) bool {
-	hasUnknownState := f.conf().NoSnapshotRestoreOnStart && f.fsm.durable == nil && !f.hasRestored
-	return hasUnknownState && index <= f.lastAtStart && f.log.hasCommands && f.isRecoveredSince(f.log.last)
 }
 
 var errUnmatched = errors.New("this server's log has not matched the leader's yet")

@@ -142,3 +142,23 @@ func TestServerThatWasRecoveredAloneJoinsTheOthersRecovery(t *testing.T) {
 		})
 	}
 }
+
+// With one term on both sides, the two logs would later pass for equal.
+func TestClusterAvoidsTheTermOfAFollowerThatWasRecoveredAlone(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		stray := followers[0]
+		lead.apply("a")
+		stray.stop()
+		stray.recoverWith(true, members(stray))
+		stray.start()
+		c.wait("the recovery's term", func() bool { return lead.CurrentTerm() == stray.CurrentTerm() })
+		c.isolate(stray)
+		c.wait("two leaders", func() bool {
+			return stray.State() == raft.Leader && (lead.State() == raft.Leader || followers[1].State() == raft.Leader)
+		})
+		if term := stray.CurrentTerm(); term == lead.CurrentTerm() {
+			t.Errorf("both sides lead term %d", term)
+		}
+	})
+}
