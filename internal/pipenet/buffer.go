@@ -52,6 +52,11 @@ func (c *bufferedConn) Read(b []byte) (int, error) {
 }
 
 func (c *bufferedConn) Write(b []byte) (int, error) {
+	select { // the next select would choose at random if the queue of a closed connection has room
+	case <-c.closed:
+		return 0, net.ErrClosed
+	default:
+	}
 	select {
 	case <-c.closed:
 		return 0, net.ErrClosed
