@@ -34,6 +34,8 @@ import (
 //     leftovers of a hashicorp/raft leader are no contradiction; see the last section.
 //  7. A server that has missed a recovery, or whose committed entries reach a read index before its
 //     log has matched the leader's, may have an abandoned state. No read completes on that state.
+//  8. An FSM that keeps its state may have applied the whole log before the start. If a recovery
+//     has given up some of those entries, the FSM restores a snapshot before they are deleted.
 //
 // A server votes with its base's index and term. As in ordinary Raft, every leader elected after an
 // entry above the base is committed therefore has the base. Conversely, a leader without the base
@@ -54,7 +56,8 @@ type forks struct {
 	// then the base's index.
 	isTentative bool
 
-	hasRestored bool // the FSM has restored a snapshot since the start
+	hasRestored bool   // the FSM has restored a snapshot since the start
+	lastAtStart uint64 // the log's last index at the start
 
 	// replaceStateInTerm is the term in which this server agreed to give up its state for the
 	// leader's snapshot; 0 once a leader's log matches.
@@ -120,6 +123,7 @@ func (f *forks) setMarks(m forkMarks) {
 // entry. stored is the LogStore's commit index.
 func (f *forks) load(isJoined bool, stored uint64) {
 	base := f.log.snap
+	f.lastAtStart = f.log.last.index
 	if f.log.contains(f.marks.confirmed) {
 		stored = max(stored, f.marks.confirmed.index)
 	}
@@ -159,6 +163,27 @@ func (f *forks) mayBeAbandoned() bool {
 // continued or replaced it yet (rule 7).
 func (f *forks) hasMissedRecovery() bool {
 	return f.isRecoveredSince(f.log.last) || f.work.lost != nil && f.isRecoveredSince(f.work.lost.held)
+}
+
+var errAbandonedState = errors.New("this server's FSM may have applied entries that a recovery has given up, and needs a snapshot: " +
+	"if the leader sends none, keep this server's directory, and start the server on a new one")
+
+// checkTruncation asks for a snapshot, and returns an error, if the FSM may have applied the entry
+// that a leader's entry is to replace (rule 8). The log stays as it is, so that a restart comes to
+// the same conclusion.
+func (f *forks) checkTruncation(by *Log) error {
+	last := f.log.last
+	mayHaveApplied := f.conf().NoSnapshotRestoreOnStart && f.fsm.durable == nil && !f.hasRestored && f.log.hasCommands && by.Index <= f.lastAtStart
+	// A later leader from before the recovery had all committed entries.
+	wasUncommitted := last.term < by.Term && by.Term < last.term+recoveryJump
+	if !mayHaveApplied || wasUncommitted || !f.isRecoveredSince(last) {
+		return nil
+	}
+	if !f.work.broken {
+		f.work.broken, f.work.cause = true, errAbandonedState
+		f.logger.Warn("asking the leader for a snapshot", "from", by.Index, "error", errAbandonedState)
+	}
+	return errAbandonedState
 }
 
 var errUnmatched = errors.New("this server's log has not matched the leader's yet")

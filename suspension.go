@@ -53,7 +53,7 @@ func (l *leadership) noteLoss(p *peer, had, last uint64) (lost bool) {
 // leastReport returns the lowest last index with which a peer can answer a heartbeat if it still
 // has the entries up to match. That is 0 if the transport omits the index.
 func (p *peer) leastReport(match uint64) uint64 {
-	if p.reportedLast == 0 {
+	if !p.reportsLast {
 		return 0
 	}
 	return match

@@ -84,6 +84,10 @@ var excuses = []excuse{
 		reason: "a linearizable read needs a leader that has committed an entry of its own term",
 	},
 	{
+		symptoms: "read-outage", history: ` reader `, circumstance: words.NotWipedAlone,
+		reason: "if another voter is missing, only a new entry proves that a forgotten vote does not matter",
+	},
+	{
 		symptoms: "duplicates", against: theirs, history: `(slow|block)fsm`,
 		reason: "calls that wait for the FSM fail at a shutdown or a handover, and do not hang",
 	},

@@ -159,6 +159,9 @@ func (p *player) wipe(list []raft.Server, targets ...*computer) {
 		}
 		isVoterWiped = isVoterWiped || slices.Contains(targets, c)
 	}
+	if isVoterWiped && (len(targets) > 1 || !hasPassed(p.faults.lastEnd())) {
+		p.ledger.observe(words.NotWipedAlone)
+	}
 	switch {
 	case !isVoterWiped || 2*lacking <= len(voters):
 	case p.ledger.lastNumber() == 0:

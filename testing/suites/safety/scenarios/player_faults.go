@@ -165,7 +165,12 @@ func (s *service) undergo(call string) error {
 		time.Sleep(e.delay)
 	}
 	time.Sleep(s.faults.remaining(s.id, e.hungBy))
-	if s.mayCrash(call); s.faults.has(s.id, e.failBy) {
+	if call != "restore" || !s.traits.Has("host") || s.hasStarted.Load() {
+		s.mayCrash(call)
+	} else if !s.takesEffect(call) {
+		return raft.ErrRaftShutdown // a host releases its files only after Open has returned
+	}
+	if s.faults.has(s.id, e.failBy) {
 		return e.err
 	}
 	return nil
@@ -173,14 +178,19 @@ func (s *service) undergo(call string) error {
 
 // mayCrash returns only if the call takes effect, so a dead process changes nothing.
 func (s *service) mayCrash(call string) {
-	if s.isDead.Load() || s.crashesAt(call) {
-		s.die()
+	if !s.takesEffect(call) {
 		s.isFrozen.Store(true)
 		select {}
 	}
-	if s.crashesAt(call) {
+}
+
+// takesEffect passes both moments of a call, and reports whether the process outlives the first.
+func (s *service) takesEffect(call string) bool {
+	isAlive := !s.isDead.Load() && !s.crashesAt(call)
+	if !isAlive || s.crashesAt(call) {
 		s.die()
 	}
+	return isAlive
 }
 
 func (s *service) crashesAt(call string) bool {

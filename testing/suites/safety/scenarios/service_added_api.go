@@ -109,7 +109,7 @@ func (s *service) openHost() (*raftnode.Node, error) {
 		}
 		_ = withTimeout(time.Second, h.Close) // a dead process has an FSM that hangs
 	}()
-	if s.bootstrap == nil && len(h.Groups()) == 0 {
+	if s.bootstrap == nil && len(h.Groups()) == 0 && len(s.peers) > 1 {
 		return h.Join("group", s.fsm, s.joinList()...)
 	}
 	return h.Open("group", s.fsm, s.joinList()...)

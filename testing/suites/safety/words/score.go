@@ -67,6 +67,9 @@ const (
 	// Refounded is the same in a cluster that had no commands.
 	Refounded Circumstance = "refounded"
 
+	// NotWipedAlone means that a voter got a new disk together with another, or during a fault.
+	NotWipedAlone Circumstance = "not-wiped-alone"
+
 	// PartlyRecovered means that some servers were recovered, while others went on without that.
 	PartlyRecovered Circumstance = "partly-recovered"
 
