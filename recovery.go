@@ -64,7 +64,7 @@ func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans 
 		return RecoveryPlan{}, fmt.Errorf("failed to read current term: %w", err)
 	}
 	watched := &watchedSnapshots{SnapshotStore: snaps}
-	meta, err := newestSnapshot(snapshotsInForce{watched, stable, logs}, logger, false)
+	meta, err := newestSnapshot(snapshotsInForce{watched, stable, logs, nil}, logger, false)
 	if err != nil {
 		return RecoveryPlan{}, err
 	}
@@ -149,8 +149,8 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 		return err
 	}
 	own := *conf // copied, because Config.logger may set LogOutput
-	watched := &watchedSnapshots{SnapshotStore: snaps}
-	last, err := replay(fsm, logs, snapshotsInForce{watched, stable, logs}, own.logger())
+	watched, logger := &watchedSnapshots{SnapshotStore: snaps}, own.logger()
+	last, err := replay(fsm, logs, snapshotsInForce{watched, stable, logs, logger}, logger)
 	if err != nil {
 		return watched.explain(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/storage/stablekeys"
 	"github.com/hashicorp/raft/internal/vfs"
 )
@@ -115,6 +116,8 @@ type snapshotsInForce struct {
 
 	// logs is nil for an FSM that keeps its state, which also starts from an unfinished snapshot.
 	logs LogStore
+
+	recovery hclog.Logger // set if the FSM is to restore the first listed snapshot
 }
 
 func (s snapshotsInForce) List() ([]*SnapshotMeta, error) {
@@ -134,6 +137,10 @@ func (s snapshotsInForce) List() ([]*SnapshotMeta, error) {
 	}
 	if s.logs != nil {
 		listed = unfinished.withoutNeedless(listed, s.logs)
+	}
+	if s.recovery != nil && len(listed) > 0 && unfinished.hasFailed(listed[0]) {
+		s.recovery.Error("recovering from a snapshot that may lack data, because the store has no whole one", "id", listed[0].ID, "error", errFailedPersist,
+			"hint", "if another server has the data, recover that one, and start this server on a new directory")
 	}
 	return listed, nil
 }

@@ -220,8 +220,11 @@ func TestFailedSnapshotOfACustomStoreIsReplaced(t *testing.T) {
 			if err := n.tryStart(); err == nil || !strings.Contains(err.Error(), "RecoverCluster") {
 				t.Fatalf("the start returns %v, want a refusal with a way out", err)
 			}
-			if err := raft.RecoverCluster(n.conf, &journal{history: c.history}, n.logs, n.disk, n.snaps, c.net.Join(n.addr), c.configuration()); err != nil {
-				t.Fatal(err)
+			conf, said := *n.conf, new(strings.Builder)
+			conf.Logger, conf.LogOutput = nil, said
+			err := raft.RecoverCluster(&conf, &journal{history: c.history}, n.logs, n.disk, n.snaps, c.net.Join(n.addr), c.configuration())
+			if err != nil || !strings.Contains(said.String(), "may lack data") {
+				t.Fatalf("the recovery returns %v, and logs %q", err, said)
 			}
 			n.start()
 			c.expectCount(n, 10)

@@ -36,8 +36,16 @@ var excuses = []excuse{
 		reason: "a majority has forgotten its votes",
 	},
 	{
+		symptoms: "no-writes left-behind voters-differ", history: `(remove|demote|swap|grow\w*):.* wipe`, circumstance: words.Refounded,
+		reason: "a majority has forgotten a change of the members",
+	},
+	{
 		symptoms: "no-start left-behind", circumstance: words.PushedOut,
 		reason: "the service's store has deleted its whole snapshots, on the schedule of hashicorp/raft",
+	},
+	{
+		symptoms: "diverged lost-write stale-read", history: `nopersist:.* (recover|survive)`, circumstance: words.PushedOut,
+		reason: "RecoverCluster accepts a failed snapshot if the store has no other, and logs an error",
 	},
 	{
 		symptoms: "diverged lost-write stale-read", history: `crash-(close|list|set|persist)|hungdisk`, circumstance: words.KeptFailed,

@@ -85,7 +85,7 @@ func (f *faults) lastEnd() time.Time {
 
 // fateOf is the filter of the network. A server's address ends with its ID.
 func (f *faults) fateOf(dialer, target raft.ServerAddress, size int) fate {
-	if target == "" || hasPassed(f.lastEnd()) {
+	if dialer == "" || target == "" || hasPassed(f.lastEnd()) {
 		return delivered
 	}
 	from, to := raft.ServerID(dialer[len(dialer)-1:]), raft.ServerID(target[len(target)-1:])
@@ -97,6 +97,8 @@ func (f *faults) fateOf(dialer, target raft.ServerAddress, size int) fate {
 		return hungUp
 	case f.has(to, "reject"):
 		return rejected
+	case either("distant"):
+		return delayed
 	default:
 		return delivered
 	}

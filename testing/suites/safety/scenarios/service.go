@@ -56,9 +56,11 @@ type pendingCall struct {
 	since time.Time
 }
 
+// keepsState reports whether the state of a history's FSM outlasts a process.
+func keepsState(h words.History) bool { return h.Has("ondisk", "live", "durable") }
+
 func (p *player) newService(c *computer) *service {
-	isOnDisk := p.Has("ondisk", "live")
-	if !isOnDisk {
+	if !keepsState(p.History) {
 		c.database = new(database)
 	}
 	p.d.disks[c.id] = p.d.disks[c.id].reopen()
@@ -131,7 +133,7 @@ func (s *service) prepare() error {
 		return err
 	}
 	fsm := s.fsm
-	if !s.conf.NoSnapshotRestoreOnStart {
+	if !keepsState(s.traits) {
 		fsm = s.fsmOn(new(database))
 	}
 	s.faults.expectSnapshot(s.id)

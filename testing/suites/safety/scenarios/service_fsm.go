@@ -18,7 +18,7 @@ type database struct {
 	mu       sync.Mutex
 	commands []int             // never modified in place
 	index    uint64            // of the last command
-	meta     raft.SnapshotMeta // describes the state for a liveStore
+	meta     raft.SnapshotMeta // describes the state for a liveStore or a durableFSM
 }
 
 func (d *database) lock() (unlock func()) {
@@ -63,10 +63,14 @@ type databaseFSM struct {
 }
 
 func (s *service) fsmOn(d *database) raft.FSM {
-	if s.traits.Has("live") {
-		return liveFSM{databaseFSM{d, s}}
+	switch f := (databaseFSM{d, s}); {
+	case s.traits.Has("live"):
+		return liveFSM{f}
+	case s.traits.Has("durable"):
+		return durableFSM{f}
+	default:
+		return f
 	}
-	return databaseFSM{d, s}
 }
 
 // Apply skips the entries that a state on disk has already.
@@ -86,8 +90,10 @@ func (f databaseFSM) Apply(entry *raft.Log) any {
 	return nil
 }
 
-// Restore replaces a state on disk atomically. A failure leaves a state in memory empty.
-func (f databaseFSM) Restore(source io.ReadCloser) error {
+func (f databaseFSM) Restore(source io.ReadCloser) error { return f.restore(source, metaOf(source)) }
+
+// restore replaces a state on disk atomically. A failure leaves a state in memory empty.
+func (f databaseFSM) restore(source io.Reader, meta raft.SnapshotMeta) error {
 	data, err := io.ReadAll(source)
 	if time.Sleep(100 * time.Millisecond); err == nil {
 		err = f.service.undergo("restore")
@@ -96,13 +102,13 @@ func (f databaseFSM) Restore(source io.ReadCloser) error {
 		err = io.ErrUnexpectedEOF
 	}
 	defer f.lock()()
-	if err == nil || !f.service.conf.NoSnapshotRestoreOnStart {
+	if err == nil || !keepsState(f.service.traits) {
 		f.commands, f.index = nil, 0
 	}
 	if err != nil {
 		return err
 	}
-	f.index, f.meta = binary.BigEndian.Uint64(data), metaOf(source)
+	f.index, f.meta = binary.BigEndian.Uint64(data), meta
 	for c := range slices.Chunk(data[8:], 8) {
 		f.commands = append(f.commands, int(binary.BigEndian.Uint64(c)))
 	}
@@ -113,6 +119,19 @@ func (f databaseFSM) Snapshot() (raft.FSMSnapshot, error) {
 	f.service.mayCrash("snapshot")
 	defer f.lock()()
 	return dump{encodeDatabase(f.index, f.commands), f.service}, nil
+}
+
+// durableFSM tells the library which entries its state has, and skips none by itself.
+type durableFSM struct{ databaseFSM }
+
+func (f durableFSM) LastDurable() (index, term uint64, err error) {
+	defer f.lock()()
+	return f.meta.Index, f.meta.Term, nil
+}
+
+func (f durableFSM) RestoreAt(source io.ReadCloser, index, term uint64) error {
+	defer source.Close()
+	return f.restore(source, raft.SnapshotMeta{Index: index, Term: term})
 }
 
 type dump struct {

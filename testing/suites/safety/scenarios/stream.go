@@ -18,6 +18,9 @@ import (
 // resendAfter is how long a connection waits before it sends a lost packet again.
 const resendAfter = 200 * time.Millisecond
 
+// detour is how much longer a delayed packet takes.
+const detour = 100 * time.Millisecond
+
 // line describes every link of a network.
 type line struct {
 	delay time.Duration // in each direction
@@ -105,7 +108,7 @@ func (p *port) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, err
 	}
 	own, theirs := n.connect(p.addr, to)
 	target, fate := n.portAt(to), n.fateOf(p.addr, to, 0)
-	if target != nil && (fate == delivered || fate == dropped && !n.hasProxy) {
+	if target != nil && (fate == delivered || fate == delayed || fate == dropped && !n.hasProxy) {
 		select {
 		case target.accepted <- theirs:
 			target.adopt(theirs)
@@ -135,6 +138,7 @@ const (
 	dropped        // the sender repeats the packet
 	hungUp         // a proxy closes the connection
 	rejected       // a new connection is refused, and an existing one works
+	delayed        // the packet takes a detour
 )
 
 // fateOf returns the fate of a packet in either direction of a connection.
@@ -159,7 +163,9 @@ func (n *network) transmit(from, to raft.ServerAddress, size int) time.Duration 
 		n.busyUntil[link] = time.Now().Add(wait)
 	}
 	n.mu.Unlock()
-	time.Sleep(wait)
+	if time.Sleep(wait); n.fateOf(from, to, 0) == delayed {
+		return line.delay + detour
+	}
 	return line.delay
 }
 

@@ -95,6 +95,7 @@ var Vocabulary = []Word{
 	trait("far", .3, "a round trip takes 60 ms, and not 4 ms"),
 	trait("narrow", .25, "a link carries 64 KB/s"),
 	trait("hasty", .3, "a step begins a second after the previous one"),
+	trait("durable", .5, "the state is a DurableFSM").with(addedAPI...).without("ondisk", "live"),
 	trait("brief", 0, "the servers are not restarted and cut off at the end"),
 	trait("steady", 0, "an election during the steps breaks a promise"),
 
@@ -129,6 +130,7 @@ var Vocabulary = []Word{
 	fault("mute", "LFS", "the connections that the server opens carry nothing").amongPeers(),
 	fault("deaf", "LFS", "the connections that the server accepts carry nothing").amongPeers(),
 	fault("link", "F", "all packets between the server and the leader are lost").amongPeers(),
+	fault("distant", "LFS", "a round trip to the server takes 200 ms more").amongPeers(),
 	fault("mtu", "LFS", "large packets from and to the server are lost").amongPeers(),
 	fault("hangup", "LFS", "a proxy closes all connections from and to the server").amongPeers(),
 	fault("reject", "LFS", "new connections to the server are refused").amongPeers(),
