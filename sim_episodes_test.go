@@ -76,8 +76,17 @@ func (s *sim) runUntil(d time.Duration, isMet func() bool) bool {
 
 func (s *sim) runFor(d time.Duration) { s.runUntil(d, func() bool { return false }) }
 
-// settle fails unless the cluster converges.
+// crashBriefly crashes one of the given servers if it runs, and restarts it after a while.
+func (s *sim) crashBriefly(among []*simServer) {
+	if sv := among[s.rng.IntN(len(among))]; s.up(sv) {
+		s.crash(sv)
+		s.restartIn(sv, s.while())
+	}
+}
+
+// settle ends the random faults of messages, and fails unless the cluster converges.
 func (s *sim) settle() {
+	s.isNoisy = false
 	if err := s.converge(); err != nil {
 		breakf("%v", err)
 	}
@@ -190,14 +199,20 @@ func (s *sim) lastingFaults() {
 	}
 	length := []time.Duration{13, 13, 13, 25, 75}[s.rng.IntN(5)] * time.Second
 	s.count("lasting fault")
+	s.isNoisy = true
+	healthy := slices.DeleteFunc(slices.Clone(voters), func(sv *simServer) bool { return slices.Contains(faulty, sv) })
 	for range 12 {
+		if s.rng.IntN(16) == 0 {
+			s.crashBriefly(healthy)
+		}
 		if sv := s.anyLeader(); s.up(sv) {
 			s.read(sv)
 			s.write(sv, func(error) {})
 		}
 		s.runFor(length / 12)
 	}
-	if len(voters)-len(faulty) >= quorumSize(len(voters)) && !s.writeWithin(30*time.Second) {
+	s.isNoisy = false
+	if len(healthy) >= quorumSize(len(voters)) && !s.writeWithin(30*time.Second) {
 		breakf("a healthy majority commits nothing")
 	}
 	s.separate()

@@ -40,6 +40,7 @@ func (s *sim) bootstrapWith(sv *simServer, c Configuration) {
 // it from that.
 func (s *sim) replaceDisk() {
 	s.count("new disk of a member")
+	s.isNoisy = true
 	voters := s.voters()
 	sv, list := voters[1], s.viewOf(voters[0]).config.config.Clone()
 	s.write(voters[0], func(error) {})
@@ -85,6 +86,7 @@ func (s *sim) mergeLoneServer() {
 	s.start(sv)
 	s.runUntil(time.Second, func() bool { return sv.node.raft.commit >= bootstrapEntries })
 	s.settle()
+	s.isNoisy = true
 	s.changeAndSettle(AddNonvoter, sv)
 	b := s.check.open(sv.id, d)
 	sv.isApart, b.term = false, d.numbers[string(keyCurrentTerm)]
@@ -114,6 +116,10 @@ func (s *sim) recoverSurvivors() {
 		sv.idle = false
 		s.restartIn(sv, s.around(100*time.Millisecond))
 	}
+	s.isNoisy = true
+	s.runFor(s.around(300 * time.Millisecond))
+	s.crashBriefly(voters[:n])
+	s.runFor(300 * time.Millisecond)
 	s.settle()
 	if n < len(voters) {
 		s.loseDisk(voters[n])

@@ -160,6 +160,7 @@ type sim struct {
 	servers []*simServer
 	calls   []*simCall
 	healed  bool
+	isNoisy bool   // An episode has brought the random faults of messages back.
 	episode func() // played once the cluster has settled; may be nil
 	writes  int
 	moves   int
@@ -245,7 +246,7 @@ func newSim(t testing.TB, seed uint64, steps int) *sim {
 	s.delay = s.drawDelay
 	s.linger = s.drawLinger
 	s.duplicate = func(to ServerID, cmd any) bool {
-		if _, once := cmd.(*ForwardRequest); once || s.rng.Float64() >= s.plan.duplicate || s.healed {
+		if _, once := cmd.(*ForwardRequest); once || s.rng.Float64() >= s.plan.duplicate || s.isCalm() {
 			return false
 		}
 		s.count("duplicate")
@@ -365,9 +366,12 @@ func (s *sim) around(d time.Duration) time.Duration {
 	return d/2 + time.Duration(s.rng.Int64N(int64(d)))
 }
 
+// isCalm reports whether messages are spared the random faults.
+func (s *sim) isCalm() bool { return s.healed && !s.isNoisy }
+
 func (s *sim) drawDelay(from, to ServerID) time.Duration {
 	switch draw := s.rng.Float64(); {
-	case s.healed:
+	case s.isCalm():
 	case draw < s.loss:
 		s.count("loss")
 		return -1
@@ -381,7 +385,7 @@ func (s *sim) drawDelay(from, to ServerID) time.Duration {
 // hardly ever arrive after its election, because a message takes much less time than an election
 // timeout.
 func (s *sim) drawLinger(resp any) time.Duration {
-	if _, ok := resp.(*RequestVoteResponse); !ok || s.healed || s.rng.Float64() >= s.late {
+	if _, ok := resp.(*RequestVoteResponse); !ok || s.isCalm() || s.rng.Float64() >= s.late {
 		return 0
 	}
 	s.count("late vote")
@@ -389,7 +393,7 @@ func (s *sim) drawLinger(resp any) time.Duration {
 }
 
 func (s *sim) drawTear(payload []byte) []byte {
-	if s.healed || s.rng.IntN(8) > 0 {
+	if s.isCalm() || s.rng.IntN(8) > 0 {
 		return payload
 	}
 	s.count("torn snapshot")
@@ -741,7 +745,6 @@ func (s *sim) forgotten(to ServerID, cmd any) bool {
 func (s *sim) heal() {
 	s.tracef("# heal\n")
 	s.healed = true
-	s.loss, s.slow = 0, 0
 	s.rpcTimeout = time.Second
 	clear(s.cut)
 	for _, sv := range s.servers {
@@ -948,7 +951,10 @@ func (s *sim) agreed() bool {
 		if member.Suffrage == Staging && sv.peer == nil {
 			return false // The server is yet to be promoted to voter.
 		}
-		if v.last != lead.last || v.durable != v.last || v.commit != v.last || v.applied != v.last || !slices.Equal(v.config.config.Servers, lead.config.config.Servers) {
+		if v.last != lead.last || v.durable != v.last || v.commit != v.last || v.applied != v.last {
+			return false
+		}
+		if v.config.index != lead.config.index || !slices.Equal(v.config.config.Servers, lead.config.config.Servers) {
 			return false
 		}
 	}
@@ -1491,11 +1497,8 @@ func (s *sim) memberAgain(sv *simServer, since uint64) bool {
 func (s *sim) wipe(sv *simServer) {
 	s.count("wipe")
 	s.loseDisk(sv)
-	s.in(s.while(), func() {
-		if !s.healed {
-			s.start(sv)
-		}
-	})
+	s.check.books[sv.id].lost = nil // No acknowledgement from before a removal may count (R6).
+	s.mendIn(s.while(), func() { s.start(sv) })
 }
 
 // loseDisk crashes a server, and replaces its disk with an empty one.
@@ -1688,6 +1691,16 @@ func (s *sim) while() time.Duration {
 	return d
 }
 
+// mendIn ends a random fault after the delay d. It does nothing after heal, because it might
+// otherwise end the fault of an episode.
+func (s *sim) mendIn(d time.Duration, mend func()) {
+	s.in(d, func() {
+		if !s.healed {
+			mend()
+		}
+	})
+}
+
 // sever cuts links, and repairs them after a while.
 func (s *sim) sever(cut func(from, to ServerID) bool) {
 	var links []link
@@ -1700,7 +1713,7 @@ func (s *sim) sever(cut func(from, to ServerID) bool) {
 		}
 	}
 	s.tracef("# cut %v\n", links)
-	s.in(s.while(), func() {
+	s.mendIn(s.while(), func() {
 		for _, l := range links {
 			delete(s.cut, l)
 		}
@@ -1766,7 +1779,7 @@ func (s *sim) hang(sv *simServer, d time.Duration) {
 	s.count("hung disk")
 	s.tracef("# hang the disk of %s\n", sv.id)
 	sv.node.holdDisk = true
-	s.in(d, sv.node.release)
+	s.mendIn(d, sv.node.release)
 }
 
 // hangAll hangs the disks of all servers at once, as a fault of shared storage would.
@@ -1787,7 +1800,7 @@ func (s *sim) holdFSM(sv *simServer) {
 	}
 	s.count("hung FSM")
 	sv.node.holdFSM = true
-	s.in(s.while(), sv.node.release)
+	s.mendIn(s.while(), sv.node.release)
 }
 
 // accost sends a server a forged request, as anyone who can reach its port could. The sender's ID
@@ -1851,7 +1864,7 @@ func (s *sim) fill(sv *simServer) {
 	op := []string{"store", "store", "delete", "create", "close"}[s.rng.IntN(5)]
 	s.tracef("# fill the disk of %s for %s\n", sv.id, op)
 	sv.full[op] = true
-	s.in(s.while(), func() { delete(sv.full, op) })
+	s.mendIn(s.while(), func() { delete(sv.full, op) })
 }
 
 // diskFault is called before each disk write, and injects a pending crash or error.
