@@ -571,3 +571,17 @@ func TestVoteDrawsANewTimeout(t *testing.T) {
 		t.Errorf("n2 has voted for %q, and its timeout is %v", r.hard.vote.id, r.election.timeout)
 	}
 }
+
+func TestVoterCampaignsOnlyOnceAdmitted(t *testing.T) {
+	s := staged(t, "cluster 3").perform("cut n2")
+	s.node("n2").raft.admission.Store(&admission{Number: 1, Since: 7})
+	s.expect("n2 Follower  term=2", "timeout n2", "status n2")
+	s.node("n2").raft.admission.Store(nil)
+	s.expect("n2 Candidate term=3", "timeout n2", "status n2")
+}
+
+func TestCandidateWithHungDiskGivesUp(t *testing.T) {
+	s := newStage(t).perform("cluster 3", "hold n1")
+	s.expect("n1 Candidate term=2", "timeout n1", "wait 3s n1", "status n1")
+	s.expect("n1 Follower  term=2", "wait 10s n1", "status n1")
+}

@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"context"
 	"errors"
 	"io"
 	"slices"
@@ -279,5 +280,51 @@ func TestNeededVoterKeepsItsVote(t *testing.T) {
 		if got := wiped.isSuspended(); got == isLongSilent {
 			t.Errorf("n3 has long been silent: %v; n2 is suspended: %v", isLongSilent, got)
 		}
+	}
+}
+
+func TestFailedJoinSaysWhy(t *testing.T) {
+	for want, lines := range map[string][]string{
+		"not added: no server has answered at addr-n4 yet":             {"slow n1 n4 1s", "join n1 n4"},
+		"not added: the configuration at index 3 is not committed yet": {"hold n2 n3", "change n1 add-nonvoter n5", "join n1 n4"},
+		"another membership change is in progress":                     {"join n1 n4", "hold n2 n3", "change n1 add-nonvoter n5", "wait 1500ms n1", "tick n4", "wait 1s n1", "tick n4"},
+	} {
+		staged(t, "cluster 3").perform("add n4", "add n5").perform(lines...).expect(want, "give-up n1 n4", "results")
+	}
+}
+
+func TestJoinFailsIfItsAddressIsTakenMeanwhile(t *testing.T) {
+	s := staged(t, "cluster 3").perform("add n4", "slow n1 n4 100ms", "join n1 n4")
+	s.node("n1").step(&membershipCall{change: membershipChange{AddNonvoter, "n5", addrOf("n4"), 0}, future: newLogFuture(Log{})})
+	s.expect("not added: addr-n4 is the address of n5", "wait 200ms n1", "results")
+}
+
+func TestBlockedChangeSaysWhy(t *testing.T) {
+	s := staged(t, "cluster 1").perform("change n1 add n2", "change n1 add n3")
+	s.expect("the second voter, n2 at addr-n2, has never answered", "wait 11s n1", "results")
+
+	s = staged(t, "cluster 3")
+	l := s.node("n1").raft.leading
+	l.welcomeBack(l.peer("n2"))
+	l.changes = []*membershipCall{{change: membershipChange{command: RemoveServer, server: "n3"}}}
+	if got := l.changesWaitFor(); !strings.Contains(got, "has not yet shown that it takes entries") {
+		t.Errorf("a removal that depends on a doubtful voter waits because %q", got)
+	}
+}
+
+func TestJoinIsRefusedAtOnce(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := (&shared{protocol: 2}).join(ctx, newJoinCall("a", "a")); !errors.Is(err, ErrUnsupportedProtocol) {
+		t.Errorf("with protocol 2: %v", err)
+	}
+	if err := (&shared{protocol: 3}).join(ctx, newJoinCall("a", "a")); !errors.Is(err, ErrNoEffect) || !errors.Is(err, context.Canceled) {
+		t.Errorf("with a cancelled context: %v", err)
+	}
+}
+
+func TestServerWithoutPreVoteMayJoin(t *testing.T) {
+	for _, err := range []error{errHangsUpOnPreVote, errors.New("unexpected command")} {
+		must(t, checkJoiner(askedEvent{err: err}, 2))
 	}
 }

@@ -556,3 +556,41 @@ func TestLoneReadKeepsTheConnectionOfALateAnswer(t *testing.T) {
 		}
 	}
 }
+
+func TestLoneReadsWaitForNoStepAndDoNotPileUp(t *testing.T) {
+	n := staged(t, "cluster 3").perform("beat n1").node("n1").raft
+	n.mu.Lock()
+	if n.beginLoneRead(nil) != nil {
+		t.Error("a lone read begins during a step")
+	}
+	n.mu.Unlock()
+	for _, isConfirmed := range []bool{false, true, true, false} {
+		f := new(verifyFuture)
+		f.init()
+		n.readers.lone.isBarred.Store(false)
+		if n.beginLoneRead(f); isConfirmed {
+			f.respond(nil)
+		}
+	}
+	if got := len(n.leading.reads.waiting); got != 2 {
+		t.Errorf("%d reads wait, want the two unconfirmed ones", got)
+	}
+}
+
+func TestVotersWithoutPeersCountForNothing(t *testing.T) {
+	l := newStage(t).perform("option leases=on", "cluster 3", "lead n1", "beat n1").node("n1").raft.leading
+	l.voters = []ServerID{"n1", "x", "y"}
+	if got := l.matchOf("x"); got != 0 {
+		t.Errorf("they have stored entry %d", got)
+	}
+	if l.updateReadLease(); !l.readLease.IsZero() {
+		t.Error("they grant a lease")
+	}
+	if l.releaseRound = l.reads.round; l.hasReleased(l.peers[0]) {
+		t.Error("they count as released")
+	}
+	l.reads.round++
+	if l.confirmReads(); !l.reads.underWay() {
+		t.Error("they confirm a read")
+	}
+}

@@ -9,7 +9,9 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"unicode/utf16"
 )
@@ -194,6 +196,101 @@ func TestLargestConfiguration(t *testing.T) {
 	for size, want := range map[int]string{1 << 20: "a server's JSON object has", 16 << 20: "more than 16 MiB"} {
 		if _, err := read([]string{strings.Repeat("h", size)}); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("an address of %d bytes: %.200v", size, err)
+		}
+	}
+}
+
+// stumblingDisk fails a single call, the failIn-th from now.
+type stumblingDisk struct {
+	*simDisk
+	failIn int
+}
+
+func (d *stumblingDisk) stumble() error {
+	if d.failIn--; d.failIn == 0 {
+		return syscall.EIO
+	}
+	return nil
+}
+
+func (d *stumblingDisk) GetLog(i uint64, l *Log) error {
+	if err := d.stumble(); err != nil {
+		return err
+	}
+	return d.simDisk.GetLog(i, l)
+}
+
+func (d *stumblingDisk) FirstIndex() (uint64, error) {
+	if err := d.stumble(); err != nil {
+		return 0, err
+	}
+	return d.simDisk.FirstIndex()
+}
+
+func (d *stumblingDisk) LastIndex() (uint64, error) {
+	if err := d.stumble(); err != nil {
+		return 0, err
+	}
+	return d.simDisk.LastIndex()
+}
+
+func (d *stumblingDisk) Get(k []byte) ([]byte, error) {
+	if err := d.stumble(); err != nil {
+		return nil, err
+	}
+	return d.simDisk.Get(k)
+}
+
+func (d *stumblingDisk) GetUint64(k []byte) (uint64, error) {
+	if err := d.stumble(); err != nil {
+		return 0, err
+	}
+	return d.simDisk.GetUint64(k)
+}
+
+func (d *stumblingDisk) List() ([]*SnapshotMeta, error) {
+	if err := d.stumble(); err != nil {
+		return nil, err
+	}
+	return d.simDisk.List()
+}
+
+// Each read and write of a recovery fails in turn. The recovery either works all the same, or
+// reports the cause and works when it is repeated.
+func TestRecoverySurvivesEachFailedCall(t *testing.T) {
+	alone := []Server{{Voter, "n1", addrOf("n1")}}
+	for _, tt := range []struct {
+		name    string
+		newFSM  func() FSM
+		servers []Server
+		last    string
+	}{
+		{"with an FSM", func() FSM { return new(journal) }, append(alone, Server{Nonvoter, "n4", addrOf("n4")}), "run"},
+		{"in the log", func() FSM { return nil }, alone, "run"},
+		{"in an empty log", func() FSM { return nil }, alone, "snapshot n1"},
+		{"in a disputed log", func() FSM { return nil }, alone, "deliver n3 n1 append term=5 prev=3@2 4@5"},
+	} {
+		for call, hasFailed := 1, true; hasFailed; call++ {
+			s := newStage(t).perform("option clusterid=on", "cluster 3", "lead n1", "apply n1 a", "snapshot n1", "apply n1 b", tt.last, "crash n1", "cut n1")
+			n := s.node("n1")
+			d := &stumblingDisk{n.disk, call}
+			d.fail = func(string) error { return d.stumble() }
+			attempt := func() error {
+				return RecoverCluster(s.conf(n.id), tt.newFSM(), d, d, d, simTransport{n}, Configuration{tt.servers})
+			}
+			err := attempt()
+			hasFailed, d.failIn = d.failIn <= 0, 0
+			if err != nil {
+				if !errors.Is(err, syscall.EIO) {
+					t.Errorf("%s, call %d: the error hides its cause: %v", tt.name, call, err)
+				}
+				must(t, attempt())
+			}
+			must(t, n.start())
+			s.perform("lead n1", "apply n1 c")
+			if !slices.Equal(n.fsm.cmds, []string{"a", "b", "c"}) || n.raft.hard.term < recoveryJump {
+				t.Errorf("%s, call %d (%v): the server has applied %v in term %d", tt.name, call, err, n.fsm.cmds, n.raft.hard.term)
+			}
 		}
 	}
 }

@@ -602,3 +602,38 @@ func (s *stage) disk(n *simNode) {
 	}
 	fmt.Fprintf(&s.log, " log=%s\n", entriesString(slices.DeleteFunc(slices.Clone(n.disk.entries), func(e *Log) bool { return e == nil })))
 }
+
+// perform carries out script commands, and after each one runs the events that are due.
+func (s *stage) perform(lines ...string) *stage {
+	for _, line := range lines {
+		s.do(strings.Fields(line))
+		s.run(nil)
+	}
+	return s
+}
+
+// expect fails unless the output of the script commands contains the text.
+func (s *stage) expect(text string, lines ...string) {
+	s.t.Helper()
+	s.log.Reset()
+	if got := s.perform(lines...).log.String(); !strings.Contains(got, text) {
+		s.t.Errorf("the output of %q lacks %q:\n%s", lines, text, got)
+	}
+}
+
+// answerOf hands a server a request, and returns its answer as a script would show it.
+func (s *stage) answerOf(name string, cmd any) string {
+	answers := make(chan RPCResponse, 1)
+	s.node(name).step(RPC{Command: cmd, RespChan: answers})
+	return s.awaitAnswer(cmd, answers)
+}
+
+func (s *stage) awaitAnswer(cmd any, answers chan RPCResponse) string {
+	if s.run(nil); len(answers) == 0 {
+		return "no answer"
+	}
+	a := <-answers
+	return answerText(cmd, a.Response, a.Error)
+}
+
+func headerFrom(id ServerID) RPCHeader { return RPCHeader{3, []byte(id), []byte(addrOf(id))} }

@@ -90,3 +90,12 @@ func TestHeartbeatOfWipedVoterConfirmsNoRead(t *testing.T) {
 		}
 	}
 }
+
+func TestLeaderWithoutVoteDoesNotKeepTheLastVoterSuspended(t *testing.T) {
+	l := staged(t, "cluster 2").perform("hold n2", "change n1 remove n1").node("n1").raft.leading
+	p := l.peers[0]
+	p.suspension = suspension{round: l.reads.round + 1, last: l.log.last.index, since: l.now}
+	if l.advanceSuspensions(); p.isSuspended() {
+		t.Error("the last voter stays suspended")
+	}
+}
