@@ -97,7 +97,9 @@ func (l *leadership) wouldOthersCommit() bool {
 func (l *leadership) isUnreached(p *peer) bool {
 	err := p.failureLogs.last.err
 	isOurs := p.reported != 0 || p.callsBack || p.cluster.Last != clusterid.Absent
-	return isOurs && (dial.IsTimeout(err) || dial.IsHangUp(err)) && p.reportedLast <= p.progress.Match &&
+	// Until the first acknowledgement, only an entry of this term shows that any has arrived.
+	hasNoNews := p.reportedLast <= p.progress.Match || p.progress.Match == 0 && p.reportedLast < l.termStart
+	return isOurs && (dial.IsTimeout(err) || dial.IsHangUp(err)) && hasNoNews &&
 		(l.conditionsOf(p) &^ health.NoEntries).Allow(health.Acknowledge)
 }
 
