@@ -288,7 +288,7 @@ func (s *failureDetector) objection(q voteQuestion, last entryID) string {
 func (n *node) campaignIfFormerLeader(q voteQuestion) {
 	hasLed := n.state == Follower && n.leader == (serverRef{}) && n.hard.vote.is(serverRef{n.localID, n.localAddr})
 	soon := n.now.Add(firstQuestionWait)
-	if hasLed && !q.last.atLeast(n.log.last) && soon.Before(n.election.at) {
+	if hasLed && n.election.gaveWayInTerm != n.hard.term && !q.last.atLeast(n.log.last) && soon.Before(n.election.at) {
 		n.election.expire(soon)
 	}
 }

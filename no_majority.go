@@ -62,6 +62,7 @@ func (l *leadership) leadWithoutMajority() {
 	l.become(Follower, l.hard.term, fmt.Sprintf("too few voters took the entries of %s", l.localID))
 	if isAtFault {
 		// The others' timeouts end first. This server has the longest log, and would win again.
+		l.election.gaveWayInTerm = l.term
 		l.election.restart(l.now.Add(2 * l.conf().HeartbeatTimeout))
 	}
 }

@@ -17,6 +17,7 @@ func TestLeaderWhoseEntriesNeverArrivedLetsOthersGoFirst(t *testing.T) {
 	for i := 0; n.state == Leader && i < 1000; i++ {
 		s.perform("wait 50ms n1")
 	}
+	s.answerOf("n1", &RequestPreVoteRequest{RPCHeader: headerFrom("n2"), Term: 3, LastLogIndex: 1, LastLogTerm: 1, LeaderLost: true})
 	if wait := n.election.at.Sub(s.now); n.state != Follower || wait <= 2*n.conf().HeartbeatTimeout {
 		t.Errorf("the server is a %v, and campaigns in %v", n.state, wait)
 	}
