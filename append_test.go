@@ -59,3 +59,13 @@ func TestRequestWaitsUntilLoneLeaderHasStartedOver(t *testing.T) {
 		}
 	}
 }
+
+func TestUndecodableConfigurationIsRefused(t *testing.T) {
+	s := staged(t, "cluster 3")
+	got := s.answerOf("n2", &AppendEntriesRequest{RPCHeader: headerFrom("n1"), Term: 2, PrevLogEntry: 2, PrevLogTerm: 2,
+		Entries: []*Log{{Index: 3, Term: 2, Type: LogConfiguration, Data: []byte("garbage")}}})
+	if !strings.HasPrefix(got, "error: ") {
+		t.Errorf("the answer is %q", got)
+	}
+	s.expect("n2 Follower  term=2 last=2@2", "status n2")
+}

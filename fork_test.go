@@ -63,3 +63,15 @@ func TestMarkedSoleVoterDoesNotRepeatItsSnapshot(t *testing.T) {
 	s.expect(ErrNothingNewToSnapshot.Error(), "snapshot n1", "results")
 	s.expect("n1 Follower  term=3", "crash n1", "start n1", "timeout n1", "status n1")
 }
+
+func TestOnlyAnotherSnapshotEndsASwitchover(t *testing.T) {
+	s := newStage(t).beginSwitchover()
+	s.expect("last=5@2", "deliver n3 n2 snapshot term=4 last=5@2 older", "status n2")
+	s.expect("last=9@3 durable=9 commit=9 applied=[own]", "deliver n3 n2 snapshot term=4 last=7@4 newer", "status n2")
+	s.expect("applied=[newer]", "deliver n3 n2 snapshot term=4 last=7@4 newer", "status n2")
+}
+
+func TestUnprovenEntriesGiveWayToASnapshot(t *testing.T) {
+	s := newStage(t).perform("cluster 3", "deliver n1 n2 append term=5 prev=1@1 2@2,3@2 commit=3")
+	s.expect("applied=[x]", "deliver n1 n2 snapshot term=5 last=3@4 x", "status n2")
+}

@@ -328,3 +328,10 @@ func TestServerWithoutPreVoteMayJoin(t *testing.T) {
 		must(t, checkJoiner(askedEvent{err: err}, 2))
 	}
 }
+
+func TestJoinKeepsItsFirstResult(t *testing.T) {
+	j := newJoinCall("a", "a")
+	j.respond(nil)
+	j.respond(ErrNotLeader)
+	must(t, <-j.result)
+}

@@ -255,20 +255,36 @@ func (d *stumblingDisk) List() ([]*SnapshotMeta, error) {
 	return d.simDisk.List()
 }
 
+// stumblingJournal is an FSM whose Snapshot counts as a call of the disk. It leaves the sink open.
+type stumblingJournal struct {
+	*journal
+	disk *stumblingDisk
+}
+
+func (j stumblingJournal) Snapshot() (FSMSnapshot, error) { return j, j.disk.stumble() }
+
+func (j stumblingJournal) Persist(sink SnapshotSink) error {
+	_, err := fmt.Fprint(sink, strings.Join(j.cmds, "\n"))
+	return err
+}
+
+func (stumblingJournal) Release() {}
+
 // Each read and write of a recovery fails in turn. The recovery either works all the same, or
 // reports the cause and works when it is repeated.
 func TestRecoverySurvivesEachFailedCall(t *testing.T) {
+	noFSM := func(*stumblingDisk) FSM { return nil }
 	alone := []Server{{Voter, "n1", addrOf("n1")}}
 	for _, tt := range []struct {
 		name    string
-		newFSM  func() FSM
+		newFSM  func(*stumblingDisk) FSM
 		servers []Server
 		last    string
 	}{
-		{"with an FSM", func() FSM { return new(journal) }, append(alone, Server{Nonvoter, "n4", addrOf("n4")}), "run"},
-		{"in the log", func() FSM { return nil }, alone, "run"},
-		{"in an empty log", func() FSM { return nil }, alone, "snapshot n1"},
-		{"in a disputed log", func() FSM { return nil }, alone, "deliver n3 n1 append term=5 prev=3@2 4@5"},
+		{"with an FSM", func(d *stumblingDisk) FSM { return stumblingJournal{new(journal), d} }, append(alone, Server{Nonvoter, "n4", addrOf("n4")}), "run"},
+		{"in the log", noFSM, alone, "run"},
+		{"in an empty log", noFSM, alone, "snapshot n1"},
+		{"in a disputed log", noFSM, alone, "deliver n3 n1 append term=5 prev=3@2 4@5"},
 	} {
 		for call, hasFailed := 1, true; hasFailed; call++ {
 			s := newStage(t).perform("option clusterid=on", "cluster 3", "lead n1", "apply n1 a", "snapshot n1", "apply n1 b", tt.last, "crash n1", "cut n1")
@@ -276,7 +292,7 @@ func TestRecoverySurvivesEachFailedCall(t *testing.T) {
 			d := &stumblingDisk{n.disk, call}
 			d.fail = func(string) error { return d.stumble() }
 			attempt := func() error {
-				return RecoverCluster(s.conf(n.id), tt.newFSM(), d, d, d, simTransport{n}, Configuration{tt.servers})
+				return RecoverCluster(s.conf(n.id), tt.newFSM(d), d, d, d, simTransport{n}, Configuration{tt.servers})
 			}
 			err := attempt()
 			hasFailed, d.failIn = d.failIn <= 0, 0

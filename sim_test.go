@@ -579,6 +579,9 @@ func (s *sim) afterStep(n *simNode) {
 		return
 	}
 	s.check.step(n.view())
+	if r.work.broken && r.work.cause == errAbandonedState {
+		s.check.books[n.id].applied = 0 // The FSM may go back to an older snapshot (R39, rule 8).
+	}
 	leads := r.leading != nil
 	if leads && !sv.led {
 		s.count("election")

@@ -53,3 +53,13 @@ func TestUnreadableStoreIsNoEvidenceOfFollowing(t *testing.T) {
 		t.Error("an unreadable entry counts as the last command")
 	}
 }
+
+// The server may have acknowledged those entries to the leader of that term.
+func TestRejoinKeepsTheWholeTermOfTheLastCommand(t *testing.T) {
+	s := newStage(t).perform("option clusterid=on", "cluster 1", "lead n1", "apply n1 a", "crash n1")
+	must(t, s.node("n1").disk.StoreLog(&Log{Index: 4, Term: 2, Type: LogBarrier}))
+	n := s.perform("start n1", "lead n1").node("n1").raft
+	if n.rejoin(serverRef{"n2", addrOf("n2")}); n.log.last != (entryID{4, 2}) {
+		t.Errorf("the log ends at %v, want 4@2", n.log.last)
+	}
+}

@@ -20,13 +20,9 @@ func TestOverlongConfigurationIsNotReported(t *testing.T) {
 // A follower may list the non-voter as a voter, at an address where nobody answers (R44).
 func TestNonvoterInContactIsNotGone(t *testing.T) {
 	s := staged(t, "cluster 3").perform("add n4", "change n1 add-nonvoter n4")
-	isGone := func() (is bool) {
-		for range goneAfter + 2 {
-			is = s.perform("wait 1100ms n1").node("n1").raft.leading.isGone(Server{Voter, "n4", "elsewhere"})
-		}
-		return is
-	}
-	if isGone() {
+	l, listed := s.node("n1").raft.leading, Server{Voter, "n4", "elsewhere"}
+	l.unlisted = map[Server]*unlistedVoter{listed: {failures: goneAfter}}
+	if l.isGone(listed) {
 		t.Error("a non-voter that answers counts as gone")
 	}
 }
