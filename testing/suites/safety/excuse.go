@@ -13,6 +13,7 @@ type excuse struct {
 	symptoms     string             // separated by spaces
 	against      string             // if set, the library that has the lower cost
 	history      string             // a regular expression for the line
+	unless       string             // if set, a trait that the line must lack
 	evidence     string             // a regular expression for the evidence of a broken promise
 	circumstance words.Circumstance // if set, the run must have had it
 	atMost       float64            // if set, the highest cost
@@ -23,6 +24,7 @@ func (e excuse) covers(f finding, s words.Score) bool {
 	return slices.Contains(strings.Fields(e.symptoms), string(f.symptom)) &&
 		(e.against == "" || f.against != nil && f.against.name == e.against) &&
 		(e.circumstance == "" || s.Circumstances[e.circumstance]) &&
+		!f.history.Has(e.unless) &&
 		(e.atMost == 0 || s.Costs[f.symptom] <= e.atMost) &&
 		regexp.MustCompile(e.history).MatchString(f.history.String()) &&
 		regexp.MustCompile(e.evidence).MatchString(f.evidence)

@@ -40,11 +40,23 @@ var excuses = []excuse{
 		reason: "a majority has forgotten a change of the members",
 	},
 	{
+		symptoms: "diverged left-behind", history: `plainnet`, circumstance: words.Refounded,
+		reason: "a majority has forgotten its term, and the transport drops the cluster ID that would show it",
+	},
+	{
+		symptoms: "no-writes", history: `:A\S* (\S+:S\S* )*drift:S`,
+		reason: "all addresses have changed at once",
+	},
+	{
+		symptoms: "no-writes left-behind", history: `(wrapnet|plainnet|bindaddr)`, circumstance: words.MoveRefused,
+		reason: "neither the operator nor the transport has told a server's new address",
+	},
+	{
 		symptoms: "no-start left-behind", circumstance: words.PushedOut,
 		reason: "the service's store has deleted its whole snapshots, on the schedule of hashicorp/raft",
 	},
 	{
-		symptoms: "diverged lost-write stale-read", history: `nopersist:.* (recover|survive)`, circumstance: words.PushedOut,
+		symptoms: "diverged lost-write stale-read", history: `nopersist:.* (recover|survive)`, unless: "ondisk", circumstance: words.PushedOut,
 		reason: "RecoverCluster accepts a failed snapshot if the store has no other, and logs an error",
 	},
 	{
@@ -54,7 +66,7 @@ var excuses = []excuse{
 
 	// A person must decide, and the log and raftctl say so.
 	{
-		symptoms: "no-writes", history: ` (node|host) .*wipe`, circumstance: words.HalfEmpty,
+		symptoms: "no-writes", history: ` (node|host) .*(wipe|swap:S)`, circumstance: words.HalfEmpty,
 		reason: "with a Join list, a server on a new disk does not vote until a leader has admitted it",
 	},
 	{
@@ -116,7 +128,7 @@ var excuses = []excuse{
 		reason: "a leader that has committed nothing in ten seconds gives way, and a fault lasts up to eleven minutes",
 	},
 	{
-		symptoms: "duplicates", against: theirs, history: `(hungdisk|mtu):`, atMost: 25,
+		symptoms: "duplicates", against: theirs, history: `(hungdisk|mtu):|retries.* full:`, atMost: 25,
 		reason: "the commands of the first ten seconds fail if a leader can't commit for long, and do not hang",
 	},
 	{

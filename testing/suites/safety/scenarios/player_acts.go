@@ -64,8 +64,8 @@ func (p *player) actOn(c *computer, word string) {
 	case "move", "drift":
 		p.stop(c)
 		p.d.addresses[c.id] = "new-" + p.d.address(c.id)
-		if p.start(c); word == "move" {
-			p.add(c)
+		if p.start(c); word == "move" && !p.add(c) {
+			p.ledger.observe(words.MoveRefused)
 		}
 	case "grow", "grownonvoter", "growearly", "growlone":
 		p.grow(word)
@@ -159,7 +159,7 @@ func (p *player) wipe(list []raft.Server, targets ...*computer) {
 		}
 		isVoterWiped = isVoterWiped || slices.Contains(targets, c)
 	}
-	if isVoterWiped && (len(targets) > 1 || !hasPassed(p.faults.lastEnd())) {
+	if isVoterWiped && len(voters) > 3 && (len(targets) > 1 || !hasPassed(p.faults.lastEnd())) {
 		p.ledger.observe(words.NotWipedAlone)
 	}
 	switch {
@@ -203,9 +203,11 @@ func (p *player) survive(c *computer, keepDisks bool) {
 		if !keepDisks {
 			p.wipe(nil, o)
 		}
-		p.ask("Barrier", func(r *service) error { return r.Barrier(0).Error() })
-		p.start(o)
-		if !p.add(o) { // with the next server, this one could form the old cluster again
+		// Two servers that have not joined could form the old cluster again.
+		if !p.ask("Barrier", func(r *service) error { return r.Barrier(0).Error() }) {
+			return
+		}
+		if p.start(o); !p.add(o) {
 			return
 		}
 	}

@@ -133,7 +133,9 @@ func (s *service) prepare() error {
 		return err
 	}
 	fsm := s.fsm
-	if !keepsState(s.traits) {
+	if s.traits.Has("node") && len(s.recovery) == 1 {
+		fsm = nil // as raftctl recover does
+	} else if !keepsState(s.traits) {
 		fsm = s.fsmOn(new(database))
 	}
 	s.faults.expectSnapshot(s.id)

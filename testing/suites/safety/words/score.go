@@ -67,7 +67,11 @@ const (
 	// Refounded is the same in a cluster that had no commands.
 	Refounded Circumstance = "refounded"
 
-	// NotWipedAlone means that a voter got a new disk together with another, or during a fault.
+	// MoveRefused means that no leader has taken the AddVoter with a server's new address.
+	MoveRefused Circumstance = "move-refused"
+
+	// NotWipedAlone means that one of four or more voters got a new disk together with another, or
+	// during a fault.
 	NotWipedAlone Circumstance = "not-wiped-alone"
 
 	// PartlyRecovered means that some servers were recovered, while others went on without that.
