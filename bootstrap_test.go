@@ -543,7 +543,7 @@ func (d *offline) checkRecovered(t *testing.T, name, plan, lines string) {
 		t.Errorf("%s: the log ends at %d, %v", name, last, err)
 	}
 	fsm := &linesFSM{}
-	if _, err := replay(fsm, d, d.snaps(t), hclog.NewNullLogger()); err != nil || strings.Join(fsm.lines, " ") != lines {
+	if _, err := replay(fsm, d, d.snaps(t), hclog.NewNullLogger(), func(_ *SnapshotMeta, rc io.ReadCloser) error { return fsm.Restore(rc) }); err != nil || strings.Join(fsm.lines, " ") != lines {
 		t.Errorf("%s: the FSM restores %v, %v, want %s", name, fsm.lines, err, lines)
 	}
 }
@@ -758,7 +758,7 @@ func TestRecoverClusterWithoutFSM(t *testing.T) {
 func (d *offline) checkHistory(t *testing.T, name, lines string) {
 	t.Helper()
 	fsm := &linesFSM{}
-	if _, err := replay(fsm, d, d.snaps(t), hclog.NewNullLogger()); err != nil || strings.Join(fsm.lines, " ") != lines {
+	if _, err := replay(fsm, d, d.snaps(t), hclog.NewNullLogger(), func(_ *SnapshotMeta, rc io.ReadCloser) error { return fsm.Restore(rc) }); err != nil || strings.Join(fsm.lines, " ") != lines {
 		t.Errorf("%s: the FSM has %v, %v, want %s", name, fsm.lines, err, lines)
 	}
 }

@@ -35,7 +35,8 @@ import (
 //  7. A server that has missed a recovery, or whose committed entries reach a read index before its
 //     log has matched the leader's, may have an abandoned state. No read completes on that state.
 //  8. An FSM that keeps its state may have applied the whole log before the start. If a recovery
-//     has given up some of those entries, the FSM restores a snapshot before they are deleted.
+//     has given up some of those entries, the FSM restores a snapshot before they are deleted. A
+//     leader that has yet to commit may have no snapshot, so the restore then follows the commit.
 //
 // A server votes with its base's index and term. As in ordinary Raft, every leader elected after an
 // entry above the base is committed therefore has the base. Conversely, a leader without the base
@@ -58,6 +59,9 @@ type forks struct {
 
 	hasRestored bool   // the FSM has restored a snapshot since the start
 	lastAtStart uint64 // the log's last index at the start
+
+	// abandonedFrom is the first deleted entry that the FSM may have applied, or 0 (rule 8).
+	abandonedFrom uint64
 
 	// replaceStateInTerm is the term in which this server agreed to give up its state for the
 	// leader's snapshot; 0 once a leader's log matches.
@@ -156,7 +160,7 @@ func (f *forks) mayBeAbandoned() bool {
 	if f.hasMissedRecovery() {
 		return true
 	}
-	return f.isTentative || f.replaceStateInTerm != 0 || f.dispute != nil
+	return f.isTentative || f.replaceStateInTerm != 0 || f.dispute != nil || f.abandonedFrom > 0
 }
 
 // hasMissedRecovery reports whether the FSM's state is from before a recovery, and no leader has
@@ -168,22 +172,33 @@ func (f *forks) hasMissedRecovery() bool {
 var errAbandonedState = errors.New("this server's FSM may have applied entries that a recovery has given up, and needs a snapshot: " +
 	"if the leader sends none, keep this server's directory, and start the server on a new one")
 
-// checkTruncation asks for a snapshot, and returns an error, if the FSM may have applied the entry
-// that a leader's entry is to replace (rule 8). The log stays as it is, so that a restart comes to
-// the same conclusion.
-func (f *forks) checkTruncation(by *Log) error {
-	last := f.log.last
+// checkTruncation returns an error if the FSM must restore a snapshot before a plan deletes entries
+// (rule 8). The log then stays as it is, so that a restart comes to the same conclusion.
+func (f *forks) checkTruncation(plan appendPlan) error {
+	last, by := f.log.last, plan.entries[0]
 	mayHaveApplied := f.conf().NoSnapshotRestoreOnStart && f.fsm.durable == nil && !f.hasRestored && f.log.hasCommands && by.Index <= f.lastAtStart
 	// A later leader from before the recovery had all committed entries.
 	wasUncommitted := last.term < by.Term && by.Term < last.term+recoveryJump
-	if !mayHaveApplied || wasUncommitted || !f.isRecoveredSince(last) {
+	switch {
+	case !mayHaveApplied || wasUncommitted || !f.isRecoveredSince(last):
 		return nil
+	case plan.commit < by.Index:
+		f.abandonedFrom = by.Index
+		f.logger.Warn("deleting entries that a recovery has given up, and that the FSM may have applied", "from", by.Index,
+			"hint", "if this server stops before it has installed a snapshot, keep its directory, and start it on a new one")
+		return nil
+	default:
+		f.abandonState()
+		return errAbandonedState
 	}
+}
+
+// abandonState keeps the FSM from applying entries, and asks the leader for a snapshot.
+func (f *forks) abandonState() {
 	if !f.work.broken {
 		f.work.broken, f.work.cause = true, errAbandonedState
-		f.logger.Warn("asking the leader for a snapshot", "from", by.Index, "error", errAbandonedState)
+		f.logger.Warn("asking the leader for a snapshot", "error", errAbandonedState)
 	}
-	return errAbandonedState
 }
 
 var errUnmatched = errors.New("this server's log has not matched the leader's yet")
@@ -265,10 +280,13 @@ func (f *forks) endDispute() {
 }
 
 // committed confirms a tentative base snapshot when the commit index rises: a committed later entry
-// commits the snapshot too.
+// commits the snapshot too. A restore that has waited for this commit is now due (rule 8).
 func (f *forks) committed(isLeader bool) {
 	if f.isTentative {
 		f.confirm()
+	}
+	if f.abandonedFrom > 0 && f.commitment.commit >= f.abandonedFrom {
+		f.abandonState()
 	}
 	if isLeader {
 		f.firstUnproven = 0
@@ -423,7 +441,7 @@ func (f *forks) rebase(id entryID) {
 		f.firstUnproven = 0
 	}
 	f.commitment.adoptSnapshot(id.index)
-	f.hasRestored = true
+	f.hasRestored, f.abandonedFrom = true, 0
 	f.endDispute()
 }
 

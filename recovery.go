@@ -150,7 +150,8 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	}
 	own := *conf // copied, because Config.logger may set LogOutput
 	watched, logger := &watchedSnapshots{SnapshotStore: snaps}, own.logger()
-	last, err := replay(fsm, logs, snapshotsInForce{watched, stable, logs, logger}, logger)
+	unfinished := &unfinishedSnapshots{store: snaps}
+	last, err := replay(fsm, logs, snapshotsInForce{watched, stable, logs, unfinished}, logger, recoveryRestorer(conf, fsm, unfinished, logger))
 	if err != nil {
 		return watched.explain(err)
 	}
@@ -291,15 +292,31 @@ func endsWith(logs LogStore, id entryID) (bool, error) {
 	return err == nil && e.Term == id.term, err
 }
 
+// A restorer gives an FSM the state of a snapshot.
+type restorer func(*SnapshotMeta, io.ReadCloser) error
+
+// recoveryRestorer accepts a snapshot whose Persist has failed, since the operator may have nothing
+// else. As at a start, such a snapshot does not replace the state of an FSM that keeps its own.
+func recoveryRestorer(conf *Config, fsm FSM, unfinished *unfinishedSnapshots, logger hclog.Logger) restorer {
+	return func(meta *SnapshotMeta, rc io.ReadCloser) error {
+		if unfinished.hasFailed(meta) {
+			if _, isDurable := fsm.(DurableFSM); conf.NoSnapshotRestoreOnStart && !isDurable {
+				return nil
+			}
+			logger.Error("recovering from a snapshot that may lack data, because the store has no whole one", "id", meta.ID, "error", errFailedPersist,
+				"hint", "if another server has the data, recover that one, and start this server on a new directory")
+		}
+		return restoreFSM(fsm, meta, rc, logger)
+	}
+}
+
 // replay restores the newest snapshot into fsm and applies all later commands in the log. It
 // returns the index and term of the last entry.
-func replay(fsm FSM, logs LogStore, snaps SnapshotStore, logger hclog.Logger) (entryID, error) {
+func replay(fsm FSM, logs LogStore, snaps SnapshotStore, logger hclog.Logger, restore restorer) (entryID, error) {
 	if d, ok := fsm.(DurableFSM); ok {
-		return replayDurable(d, logs, snaps, logger)
+		return replayDurable(d, logs, snaps, logger, restore)
 	}
-	meta, err := usableSnapshot(snaps, logger, func(meta *SnapshotMeta, rc io.ReadCloser) error {
-		return restoreFSM(fsm, meta, rc, logger)
-	})
+	meta, err := usableSnapshot(snaps, logger, restore)
 	if errors.Is(err, errNoUsableSnapshot) {
 		return entryID{}, fmt.Errorf("failed to restore any of the available snapshots: %w", err)
 	}
@@ -463,7 +480,7 @@ func deleteLog(logs LogStore) error {
 //  2. A server that was recovered alone refuses the servers of another recovery, and keeps its term
 //     to itself. Without commands it starts over instead (lone_leader.go).
 //  3. Other servers may take their term from the other history, in which the next term is in use
-//     too. A candidate whose term has leapt since its last entry therefore draws the next one.
+//     too. A candidate whose term has leapt since its last entry therefore skips some terms.
 
 const (
 	// recoverySpread is the range from which a recovery with an FSM draws its term. It is well
@@ -512,12 +529,17 @@ func (n *node) checkRecoveredApart(cmd any) error {
 }
 
 // nextTerm returns the term in which this server stands for election. That is the next term, or
-// after a recovery a random later one (item 3 at the head of this section).
+// after a recovery a later one (item 3 at the head of this section).
 func (n *node) nextTerm() uint64 {
-	if areDrawnApart(n.log.last.term, n.hard.term) || n.hasTermOfOthersRecovery() {
+	switch {
+	case areDrawnApart(n.log.last.term, n.hard.term):
 		return n.hard.term + 1 + n.rng.Uint64N(electionSpread)
+	case n.hasTermOfOthersRecovery():
+		// A drawn term would pass for a second recovery, to which the first may yield its state.
+		return n.hard.term + minLeap/4
+	default:
+		return n.hard.term + 1
 	}
-	return n.hard.term + 1
 }
 
 // hasTermOfOthersRecovery reports whether this server was not recovered, and has taken its term

@@ -1,12 +1,12 @@
 package raft
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
-	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/storage/stablekeys"
 	"github.com/hashicorp/raft/internal/vfs"
 )
@@ -117,7 +117,7 @@ type snapshotsInForce struct {
 	// logs is nil for an FSM that keeps its state, which also starts from an unfinished snapshot.
 	logs LogStore
 
-	recovery hclog.Logger // set if the FSM is to restore the first listed snapshot
+	unfinished *unfinishedSnapshots // if set, List loads the recorded failures into it
 }
 
 func (s snapshotsInForce) List() ([]*SnapshotMeta, error) {
@@ -125,7 +125,7 @@ func (s snapshotsInForce) List() ([]*SnapshotMeta, error) {
 	if err != nil {
 		return nil, err
 	}
-	unfinished := unfinishedSnapshots{store: s.SnapshotStore}
+	unfinished := cmp.Or(s.unfinished, &unfinishedSnapshots{store: s.SnapshotStore})
 	if s.stable != nil {
 		lacking, _ := loadUnrestored(s.stable) // a store that rejects this key has no such record
 		if s.logs != nil {
@@ -137,10 +137,6 @@ func (s snapshotsInForce) List() ([]*SnapshotMeta, error) {
 	}
 	if s.logs != nil {
 		listed = unfinished.withoutNeedless(listed, s.logs)
-	}
-	if s.recovery != nil && len(listed) > 0 && unfinished.hasFailed(listed[0]) {
-		s.recovery.Error("recovering from a snapshot that may lack data, because the store has no whole one", "id", listed[0].ID, "error", errFailedPersist,
-			"hint", "if another server has the data, recover that one, and start this server on a new directory")
 	}
 	return listed, nil
 }

@@ -32,10 +32,11 @@ func (n *node) keepState() {
 }
 
 func TestKeptStateLosesTheCommandsThatARecoveryHasGivenUp(t *testing.T) {
-	for name, tt := range map[string]struct{ hasFSM, failsAtFirst bool }{
-		"a recovery in the log":          {},
-		"a recovery with an FSM":         {hasFSM: true},
-		"a failed restore and a restart": {hasFSM: true, failsAtFirst: true},
+	for name, tt := range map[string]struct{ hasFSM, failsAtFirst, isNeeded bool }{
+		"a recovery in the log":           {},
+		"a recovery with an FSM":          {hasFSM: true},
+		"a leader that has yet to commit": {isNeeded: true},
+		"a failed restore and a restart":  {hasFSM: true, failsAtFirst: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
@@ -53,8 +54,11 @@ func TestKeptStateLosesTheCommandsThatARecoveryHasGivenUp(t *testing.T) {
 
 				former.keepState()
 				former.fsm.failing.Store(tt.failsAtFirst)
-				former.start()
 				c.must(survivor.AddVoter(former.id, former.addr, 0, 0))
+				if tt.isNeeded {
+					survivor.restart()
+				}
+				former.start()
 				if tt.failsAtFirst {
 					time.Sleep(time.Minute)
 					former.stop()

@@ -211,6 +211,19 @@ func TestFailedSnapshotOfACustomStoreIsReplaced(t *testing.T) {
 			c.expectCount(n, 20)
 		})
 	})
+	t.Run("too late, with a state on disk", func(t *testing.T) {
+		withHalving(t, retainsOne, func(c *cluster, n *node, h *halving) {
+			h.endWith(failPersist)
+			outcome(n.Snapshot())
+			n.stop()
+			n.keepState()
+			if err := raft.RecoverCluster(n.conf, keptJournal{n.fsm}, n.logs, n.disk, n.snaps, c.net.Join(n.addr), c.configuration()); err != nil {
+				t.Fatal(err)
+			}
+			n.start()
+			c.expectCount(n, 20)
+		})
+	})
 	t.Run("too late", func(t *testing.T) {
 		withHalving(t, retainsOne, func(c *cluster, n *node, h *halving) {
 			h.endWith(failPersist)
