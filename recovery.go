@@ -292,12 +292,12 @@ func endsWith(logs LogStore, id entryID) (bool, error) {
 	return err == nil && e.Term == id.term, err
 }
 
-// A restorer gives an FSM the state of a snapshot.
-type restorer func(*SnapshotMeta, io.ReadCloser) error
+// A restoreFunc gives an FSM the state of a snapshot.
+type restoreFunc func(*SnapshotMeta, io.ReadCloser) error
 
 // recoveryRestorer accepts a snapshot whose Persist has failed, since the operator may have nothing
 // else. As at a start, such a snapshot does not replace the state of an FSM that keeps its own.
-func recoveryRestorer(conf *Config, fsm FSM, unfinished *unfinishedSnapshots, logger hclog.Logger) restorer {
+func recoveryRestorer(conf *Config, fsm FSM, unfinished *unfinishedSnapshots, logger hclog.Logger) restoreFunc {
 	return func(meta *SnapshotMeta, rc io.ReadCloser) error {
 		if unfinished.hasFailed(meta) {
 			if _, isDurable := fsm.(DurableFSM); conf.NoSnapshotRestoreOnStart && !isDurable {
@@ -312,7 +312,7 @@ func recoveryRestorer(conf *Config, fsm FSM, unfinished *unfinishedSnapshots, lo
 
 // replay restores the newest snapshot into fsm and applies all later commands in the log. It
 // returns the index and term of the last entry.
-func replay(fsm FSM, logs LogStore, snaps SnapshotStore, logger hclog.Logger, restore restorer) (entryID, error) {
+func replay(fsm FSM, logs LogStore, snaps SnapshotStore, logger hclog.Logger, restore restoreFunc) (entryID, error) {
 	if d, ok := fsm.(DurableFSM); ok {
 		return replayDurable(d, logs, snaps, logger, restore)
 	}
