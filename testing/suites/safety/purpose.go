@@ -120,6 +120,10 @@ var excuses = []excuse{
 		reason: "a leader whose entries reach nobody gives way",
 	},
 	{
+		symptoms: "elections", against: theirs, history: `(restart|wipe|wipeboot|swap|drift):E`, atMost: 5,
+		reason: "the voters replace a stopped leader at once, in the order of their list, which is the operator's order too",
+	},
+	{
 		symptoms: "elections", against: theirs, history: `wipeshort`, atMost: 3,
 		reason: "a new server waits for the members that it lists before it follows a leader that it does not list",
 	},
