@@ -201,6 +201,13 @@ func (f *forks) abandonState() {
 	}
 }
 
+// abandonStateIfDue asks for a snapshot once an entry in place of the abandoned ones is committed.
+func (f *forks) abandonStateIfDue() {
+	if f.abandonedFrom > 0 && f.commitment.commit >= f.abandonedFrom {
+		f.abandonState()
+	}
+}
+
 var errUnmatched = errors.New("this server's log has not matched the leader's yet")
 
 // checkReadIndex makes the leader's answer to a read a failure, so that the read is repeated, if
@@ -285,9 +292,7 @@ func (f *forks) committed(isLeader bool) {
 	if f.isTentative {
 		f.confirm()
 	}
-	if f.abandonedFrom > 0 && f.commitment.commit >= f.abandonedFrom {
-		f.abandonState()
-	}
+	f.abandonStateIfDue()
 	if isLeader {
 		f.firstUnproven = 0
 		f.endDispute()

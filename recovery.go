@@ -301,6 +301,8 @@ func recoveryRestorer(conf *Config, fsm FSM, unfinished *unfinishedSnapshots, lo
 	return func(meta *SnapshotMeta, rc io.ReadCloser) error {
 		if unfinished.hasFailed(meta) {
 			if _, isDurable := fsm.(DurableFSM); conf.NoSnapshotRestoreOnStart && !isDurable {
+				logger.Warn("recovering from the FSM's own state, because the store has no whole snapshot", "id", meta.ID, "error", errFailedPersist,
+					"hint", "the result lacks data unless RecoverCluster was given this server's real FSM")
 				return nil
 			}
 			logger.Error("recovering from a snapshot that may lack data, because the store has no whole one", "id", meta.ID, "error", errFailedPersist,
@@ -543,10 +545,11 @@ func (n *node) nextTerm() uint64 {
 }
 
 // hasTermOfOthersRecovery reports whether this server was not recovered, and has taken its term
-// from one that was. The upper limit is that of areDrawnApart.
+// from one that was, and not from an election. The upper limit is that of areDrawnApart.
 func (n *node) hasTermOfOthersRecovery() bool {
 	isRecovered := n.log.last == n.log.snap && n.configs.latest().isForced()
-	return !isRecovered && n.forks.isRecoveredSince(n.log.last) && n.hard.term-n.log.last.term < recoveryJump+recoverySpread*3/2
+	return !isRecovered && n.hard.vote == serverRef{} && n.forks.isRecoveredSince(n.log.last) &&
+		n.hard.term-n.log.last.term < recoveryJump+recoverySpread*3/2
 }
 
 // --- Configuration files

@@ -32,11 +32,12 @@ func (n *node) keepState() {
 }
 
 func TestKeptStateLosesTheCommandsThatARecoveryHasGivenUp(t *testing.T) {
-	for name, tt := range map[string]struct{ hasFSM, failsAtFirst, isNeeded bool }{
-		"a recovery in the log":           {},
-		"a recovery with an FSM":          {hasFSM: true},
-		"a leader that has yet to commit": {isNeeded: true},
-		"a failed restore and a restart":  {hasFSM: true, failsAtFirst: true},
+	for name, tt := range map[string]struct{ hasFSM, failsAtFirst, isNeeded, leads bool }{
+		"a recovery in the log":              {},
+		"a recovery with an FSM":             {hasFSM: true},
+		"a leader that has yet to commit":    {isNeeded: true},
+		"the server leads before the commit": {isNeeded: true, leads: true},
+		"a failed restore and a restart":     {hasFSM: true, failsAtFirst: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
@@ -59,6 +60,15 @@ func TestKeptStateLosesTheCommandsThatARecoveryHasGivenUp(t *testing.T) {
 					survivor.restart()
 				}
 				former.start()
+				if tt.leads {
+					for former.LastIndex() > survivor.LastIndex() {
+						time.Sleep(100 * time.Microsecond) // less than a message takes
+					}
+					survivor.stop()
+					survivor.conf.HeartbeatTimeout *= 10
+					survivor.conf.ElectionTimeout *= 10
+					survivor.start()
+				}
 				if tt.failsAtFirst {
 					time.Sleep(time.Minute)
 					former.stop()
