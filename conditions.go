@@ -411,7 +411,6 @@ type peerHealth struct {
 	reported     Capabilities // the flags of the peer's last heartbeat response
 	reportedAt   time.Time    // when that heartbeat was sent
 	reportedLast uint64       // the last index in that response, durable or not
-	reportsLast  bool         // a response has had a last index, which some transports omit
 	observed     health.Conditions
 	lag          health.Lag
 
@@ -509,7 +508,6 @@ func (p *peer) forgive() {
 // time.
 func (l *leadership) examinePeer(p *peer, resp *AppendEntriesResponse, sent time.Time) {
 	p.reported, p.reportedAt, p.reportedLast = resp.Capabilities, sent, resp.LastLog
-	p.reportsLast = p.reportsLast || resp.LastLog > 0
 	if p.lag.Observe(l.now, p.progress.Match, l.log.last.index); p.progress.Match == l.log.last.index {
 		p.forgive()
 	}

@@ -51,9 +51,10 @@ func (l *leadership) noteLoss(p *peer, had, last uint64) (lost bool) {
 }
 
 // leastReport returns the lowest last index with which a peer can answer a heartbeat if it still
-// has the entries up to match. That is 0 if the transport omits the index.
+// has the entries up to match. That is 0 until a heartbeat's answer has had an index: a transport
+// may omit it there, even if acknowledgements have it.
 func (p *peer) leastReport(match uint64) uint64 {
-	if !p.reportsLast {
+	if p.reportedLast == 0 {
 		return 0
 	}
 	return match

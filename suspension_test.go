@@ -72,14 +72,10 @@ func TestSuspensionDoesNotComeBack(t *testing.T) {
 
 func TestHeartbeatOfWipedVoterConfirmsNoRead(t *testing.T) {
 	for _, omitsIndex := range []bool{false, true} {
-		s := staged(t, "cluster 3")
-		n := s.node("n1").raft
+		n := staged(t, "cluster 3").node("n1").raft
 		l, p := n.leading, n.leading.peers[0]
-		// The voter has acknowledged entries, and has answered no heartbeat yet.
-		p.peerHealth = peerHealth{}
-		if !omitsIndex {
-			s.node("n1").apply("x")
-			s.run(nil)
+		if omitsIndex {
+			p.reportedLast = 0
 		}
 		l.sendHeartbeats()
 		beat := p.heartbeats.take()
