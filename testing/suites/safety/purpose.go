@@ -40,15 +40,23 @@ var excuses = []excuse{
 		reason: "a majority has forgotten a change of the members",
 	},
 	{
+		symptoms: "no-writes", history: allThen + `wipe:S`, circumstance: words.Refounded,
+		reason: "no server has a list of the members",
+	},
+	{
+		symptoms: "lost-write stale-read", history: ` node .*recoveralone:.* (grow|swap|replace|wipe)`, circumstance: words.StrayLed,
+		reason: "an empty server joins the recovered cluster on its list, and the player's clients follow it there",
+	},
+	{
 		symptoms: "diverged left-behind", history: `plainnet`, circumstance: words.Refounded,
 		reason: "a majority has forgotten its term, and the transport drops the cluster ID that would show it",
 	},
 	{
-		symptoms: "no-writes", history: `:A\S* (\S+:S\S* )*drift:S`,
+		symptoms: "no-writes", history: allThen + `drift:S`,
 		reason: "all addresses have changed at once",
 	},
 	{
-		symptoms: "no-writes left-behind", history: `(wrapnet|plainnet|bindaddr)`, circumstance: words.MoveRefused,
+		symptoms: "no-writes left-behind", history: `wrapnet|plainnet|bindaddr|` + allThen + `move:S`, circumstance: words.MoveRefused,
 		reason: "neither the operator nor the transport has told a server's new address",
 	},
 	{
@@ -124,6 +132,14 @@ var excuses = []excuse{
 		reason: "the voters replace a stopped leader at once, in the order of their list, which is the operator's order too",
 	},
 	{
+		symptoms: "elections", against: theirs, history: `mute:.* transfer:`, atMost: 16,
+		reason: "a transfer succeeds only if its target leads, so the operator repeats it for half a minute",
+	},
+	{
+		symptoms: "refusals", against: theirs, history: `(demote|grownonvoter):.* transfer:`, atMost: 1,
+		reason: "only a voter can be the target of a transfer",
+	},
+	{
 		symptoms: "elections", against: theirs, history: `wipeshort`, atMost: 3,
 		reason: "a new server waits for the members that it lists before it follows a leader that it does not list",
 	},
@@ -147,5 +163,6 @@ var excuses = []excuse{
 
 const (
 	anyDamage = "lost-write stale-read two-leaders diverged no-writes left-behind voters-differ"
+	allThen   = `:A\S* (\S+:S\S* )*` // the next step with the role S concerns all servers
 	wrongList = `(wipealone|wipeshort|recoveralone)`
 )
