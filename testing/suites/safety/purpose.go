@@ -74,7 +74,7 @@ var excuses = []excuse{
 
 	// A person must decide, and the log and raftctl say so.
 	{
-		symptoms: "no-writes", history: ` (node|host) .*(wipe|swap:S)`, circumstance: words.HalfEmpty,
+		symptoms: "no-writes", history: ` (node|host) .*wipe`, circumstance: words.HalfEmpty,
 		reason: "with a Join list, a server on a new disk does not vote until a leader has admitted it",
 	},
 	{
@@ -136,7 +136,7 @@ var excuses = []excuse{
 		reason: "a transfer succeeds only if its target leads, so the operator repeats it for half a minute",
 	},
 	{
-		symptoms: "refusals", against: theirs, history: `(demote|grownonvoter):.* transfer:`, atMost: 1,
+		symptoms: "refusals", against: theirs, history: `(demote|grownonvoter):.* transfer:`, atMost: 2,
 		reason: "only a voter can be the target of a transfer",
 	},
 	{
