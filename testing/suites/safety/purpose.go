@@ -156,6 +156,10 @@ var excuses = []excuse{
 		reason: "a rush brings that many commands in those ten seconds",
 	},
 	{
+		symptoms: "duplicates", against: theirs, history: `rush:.*slowdisk:[LS]|slowdisk:[LS].*rush:`, circumstance: words.LeaderLost, atMost: 200,
+		reason: "a leader with a slow disk gives way, and the calls of its last second fail",
+	},
+	{
 		symptoms: "elections", against: theirs, circumstance: words.PartlyRecovered, atMost: 4,
 		reason: "each recovery draws its own term, so that servers which were recovered apart never pass for one history",
 	},
