@@ -94,7 +94,7 @@ var excuses = []excuse{
 		reason: "the transport drops the field by which a leader learns a follower's list",
 	},
 	{
-		symptoms: "voters-differ", history: `(grownonvoter|demote):\S+ (\S+ )?(wipeboot|recover|` + wrongList + `):[SFR]`,
+		symptoms: "voters-differ", history: `(grownonvoter|demote):\S+ (\S+ )*(wipeboot|recover|` + wrongList + `):[SFR]`,
 		reason: "a leader corrects no list that gives a vote to another running server",
 	},
 	{

@@ -36,6 +36,7 @@ func (p *player) act(word string, targets ...*computer) {
 		p.recover([]raft.Server{first.server()}, first)
 	case "survive", "survivekeep":
 		p.survive(first, word == "survivekeep")
+		return // a server that was not added stays down
 	default:
 		for _, c := range targets {
 			p.actOn(c, word)
