@@ -60,9 +60,6 @@ type forks struct {
 	hasRestored bool   // the FSM has restored a snapshot since the start
 	lastAtStart uint64 // the log's last index at the start
 
-	// abandonedFrom is the first deleted entry that the FSM may have applied, or 0 (rule 8).
-	abandonedFrom uint64
-
 	// replaceStateInTerm is the term in which this server agreed to give up its state for the
 	// leader's snapshot; 0 once a leader's log matches.
 	replaceStateInTerm uint64
@@ -103,13 +100,18 @@ type forkMarks struct {
 	from, to entryID
 	voidIn   uint64
 
+	// replacement is the first entry that has taken the place of one which the FSM may have applied
+	// (rule 8). The next restore clears it.
+	replacement entryID
+
 	followed followMark // this server has followed a leader while it was its own only voter (R43)
 }
 
 // settled returns the forkMarks to store after a recovery from the snapshot at index base. A
-// recovery ends any dispute with a leader, and any unfinished switch to a leader's snapshot.
+// recovery ends any dispute with a leader, and any wait for a leader's snapshot or switch to it.
 func (m forkMarks) settled(base uint64) forkMarks {
-	if m.disputed = (entryID{}); m.voidIn != 0 || m.to.index != base {
+	m.disputed, m.replacement = entryID{}, entryID{}
+	if m.voidIn != 0 || m.to.index != base {
 		m.from, m.to, m.voidIn = entryID{}, entryID{}, 0
 	}
 	return m
@@ -137,6 +139,10 @@ func (f *forks) load(isJoined bool, stored uint64) {
 		f.commitment.holdInDispute(d.index)
 		f.isTentative, f.dispute = false, &disputeError{d}
 	}
+	if !f.keepsUnknownState() || base.term >= f.marks.replacement.term { // the start has restored the FSM
+		f.markReplacement(entryID{})
+	}
+	f.abandonStateIfDue()
 }
 
 // storedCommit returns the commit index to tell the LogStore.
@@ -160,7 +166,7 @@ func (f *forks) mayBeAbandoned() bool {
 	if f.hasMissedRecovery() {
 		return true
 	}
-	return f.isTentative || f.replaceStateInTerm != 0 || f.dispute != nil || f.abandonedFrom > 0
+	return f.isTentative || f.replaceStateInTerm != 0 || f.dispute != nil || f.marks.replacement.index > 0
 }
 
 // hasMissedRecovery reports whether the FSM's state is from before a recovery, and no leader has
@@ -176,21 +182,33 @@ var errAbandonedState = errors.New("this server's FSM may have applied entries t
 // (rule 8). The log then stays as it is, so that a restart comes to the same conclusion.
 func (f *forks) checkTruncation(plan appendPlan) error {
 	last, by := f.log.last, plan.entries[0]
-	mayHaveApplied := f.conf().NoSnapshotRestoreOnStart && f.fsm.durable == nil && !f.hasRestored && f.log.hasCommands && by.Index <= f.lastAtStart
+	mayHaveApplied := f.keepsUnknownState() && !f.hasRestored && f.log.hasCommands && by.Index <= f.lastAtStart
 	// A later leader from before the recovery had all committed entries.
 	wasUncommitted := last.term < by.Term && by.Term < last.term+recoveryJump
 	switch {
 	case !mayHaveApplied || wasUncommitted || !f.isRecoveredSince(last):
 		return nil
 	case plan.commit < by.Index:
-		f.abandonedFrom = by.Index
+		f.markReplacement(idOf(by))
 		f.logger.Warn("deleting entries that a recovery has given up, and that the FSM may have applied", "from", by.Index,
-			"hint", "if this server stops before it has installed a snapshot, keep its directory, and start it on a new one")
+			"hint", "this server will ask for a snapshot once the leader has committed")
 		return nil
 	default:
 		f.abandonState()
 		return errAbandonedState
 	}
+}
+
+// keepsUnknownState reports whether the FSM starts with a state of its own, and does not say which
+// entries that state has.
+func (f *forks) keepsUnknownState() bool {
+	return f.conf().NoSnapshotRestoreOnStart && f.fsm.durable == nil
+}
+
+func (f *forks) markReplacement(id entryID) {
+	m := f.marks
+	m.replacement = id
+	f.setMarks(m)
 }
 
 // abandonState keeps the FSM from applying entries, and asks the leader for a snapshot.
@@ -203,7 +221,7 @@ func (f *forks) abandonState() {
 
 // abandonStateIfDue asks for a snapshot once an entry in place of the abandoned ones is committed.
 func (f *forks) abandonStateIfDue() {
-	if f.abandonedFrom > 0 && f.commitment.commit >= f.abandonedFrom {
+	if index := f.marks.replacement.index; index > 0 && f.commitment.commit >= index {
 		f.abandonState()
 	}
 }
@@ -228,7 +246,7 @@ func (f *forks) checkReadIndex(e forwardAnsweredEvent) forwardAnsweredEvent {
 // snapshot.
 func (f *forks) startOver() {
 	f.replaceStateInTerm, f.firstUnproven, f.dispute, f.isTentative = 0, 0, nil, f.log.snap.index > 0
-	f.setMarks(forkMarks{followed: f.marks.followed})
+	f.setMarks(forkMarks{replacement: f.marks.replacement, followed: f.marks.followed})
 }
 
 // awaitsReplacement reports whether this server is waiting to replace its state with a snapshot
@@ -446,7 +464,8 @@ func (f *forks) rebase(id entryID) {
 		f.firstUnproven = 0
 	}
 	f.commitment.adoptSnapshot(id.index)
-	f.hasRestored, f.abandonedFrom = true, 0
+	f.hasRestored = true
+	f.markReplacement(entryID{})
 	f.endDispute()
 }
 

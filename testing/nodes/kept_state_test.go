@@ -38,6 +38,7 @@ func TestKeptStateLosesTheCommandsThatARecoveryHasGivenUp(t *testing.T) {
 		"a leader that has yet to commit":    {isNeeded: true},
 		"the server leads before the commit": {isNeeded: true, leads: true},
 		"a failed restore and a restart":     {hasFSM: true, failsAtFirst: true},
+		"such a leader, and a restart":       {isNeeded: true, failsAtFirst: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
