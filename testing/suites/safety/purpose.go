@@ -78,6 +78,10 @@ var excuses = []excuse{
 		reason: "with a Join list, a server on a new disk does not vote until a leader has admitted it",
 	},
 	{
+		symptoms: "no-writes left-behind", history: `bindaddr`, circumstance: words.Refounded,
+		reason: "a server gives up its cluster ID only for a leader that advertises its listed address",
+	},
+	{
 		symptoms: "no-writes left-behind", history: `recoveralone`, circumstance: words.StrayLed,
 		reason: "a server that was recovered alone, and has elected itself, is another cluster",
 	},
@@ -116,11 +120,16 @@ var excuses = []excuse{
 		reason: "if another voter is missing, only a new entry proves that a forgotten vote does not matter",
 	},
 	{
+		symptoms: "elections", against: theirs, circumstance: words.NotWipedAlone, atMost: 2,
+		reason: "a leader gives way if it reaches a majority only with voters that may have forgotten a vote",
+	},
+	{
 		symptoms: "duplicates", against: theirs, history: `(slow|block)fsm`,
 		reason: "calls that wait for the FSM fail at a shutdown or a handover, and do not hang",
 	},
 	{
-		symptoms: "elections", against: theirs, history: `(hungdisk|slowdisk|blockfsm):[LS]|(plain|wrap)net.*hungdisk:A`, atMost: 3,
+		symptoms: "elections", against: theirs, history: `(disk|fsm):[LFSO]|(plain|wrap)net.*hungdisk:A|(disk|fsm):A.* (grow|swap)`,
+		circumstance: words.AilingLeaderLeft, atMost: 3,
 		reason: "a leader whose disk or FSM hangs gives way, unless the transport shows that the others' disks hang too",
 	},
 	{
@@ -148,15 +157,15 @@ var excuses = []excuse{
 		reason: "a leader that has committed nothing in ten seconds gives way, and a fault lasts up to eleven minutes",
 	},
 	{
-		symptoms: "duplicates", against: theirs, history: `(hungdisk|mtu):|retries.* full:`, atMost: 25,
+		symptoms: "duplicates", against: theirs, circumstance: words.CommitStalled, atMost: 25,
 		reason: "the commands of the first ten seconds fail if a leader can't commit for long, and do not hang",
 	},
 	{
-		symptoms: "duplicates", against: theirs, history: `rush:.*(hungdisk|mtu):|(hungdisk|mtu):.*rush:`, atMost: 2100,
+		symptoms: "duplicates", against: theirs, history: `rush:`, circumstance: words.CommitStalled, atMost: 2100,
 		reason: "a rush brings that many commands in those ten seconds",
 	},
 	{
-		symptoms: "duplicates", against: theirs, history: `rush:.*slowdisk:[LS]|slowdisk:[LS].*rush:`, circumstance: words.LeaderLost, atMost: 200,
+		symptoms: "duplicates", against: theirs, history: `rush:`, circumstance: words.AilingLeaderLeft, atMost: 200,
 		reason: "a leader with a slow disk gives way, and the calls of its last second fail",
 	},
 	{

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 
@@ -162,7 +163,7 @@ func (t *trial) costsMore(cost words.Symptom, other *library, rounds int) (findi
 			return f, false
 		}
 		o := t.score(other, round)
-		if others = append(others, o.Costs[cost]); !isStandard(o) || !haveEqualCrashes(s, o) || !isHigher() {
+		if others = append(others, o.Costs[cost]); !isStandard(o) || !hadSameEvents(s, o) || !isHigher() {
 			return f, false
 		}
 	}
@@ -181,8 +182,12 @@ func isStandard(s words.Score) bool {
 	return true
 }
 
-func haveEqualCrashes(a, b words.Score) bool {
-	return a.Costs[words.Crashes] == b.Costs[words.Crashes] && a.Costs[words.Crashes+words.Later] == b.Costs[words.Crashes+words.Later]
+// hadSameEvents reports whether another library's run has had the crashes and the acts of the
+// subject's run. A library that refuses an act is spared its costs.
+func hadSameEvents(own, other words.Score) bool {
+	isEqual := func(cost words.Symptom) bool { return own.Costs[cost] == other.Costs[cost] }
+	return isEqual(words.Crashes) && isEqual(words.Crashes+words.Later) && other.Costs[words.Refusals] <= own.Costs[words.Refusals] &&
+		slices.EqualFunc(own.CrashedAt, other.CrashedAt, func(a, b float64) bool { return math.Abs(a-b) < margins[words.WriteOutage] })
 }
 
 func (r *referee) isExcused(f finding, s words.Score) bool {

@@ -75,6 +75,8 @@ func TestReferee(t *testing.T) {
 	outage := func(seconds float64) words.Score {
 		return words.Score{Costs: map[words.Symptom]float64{words.WriteOutage: seconds}}
 	}
+	crashed := func(s words.Score, at float64) words.Score { s.CrashedAt = []float64{at}; return s }
+	refused := words.Score{Costs: map[words.Symptom]float64{words.Refusals: 1}}
 	lost := words.Score{Broken: map[words.Symptom]string{words.LostWrite: "one"}}
 	forgotten := words.Score{Broken: lost.Broken, Circumstances: map[words.Circumstance]bool{words.MajorityForgot: true}}
 	listed := []excuse{
@@ -91,6 +93,10 @@ func TestReferee(t *testing.T) {
 		{"bad luck", "3", scores{outage(21), outage(21), outage(1)}, scores{outage(1)}, ""},
 		{"good luck of the other", "3", scores{outage(21)}, scores{outage(1), outage(21)}, ""},
 		{"the other loses data", "3", scores{outage(21)}, scores{lost}, ""},
+		{"crashes at one time", "3", scores{crashed(outage(21), 3)}, scores{crashed(outage(1), 1)}, words.WriteOutage},
+		{"crashes at different times", "3", scores{crashed(outage(21), 20)}, scores{crashed(outage(1), 1)}, ""},
+		{"the other refuses an act", "3", scores{outage(21)}, scores{refused}, ""},
+		{"the subject refuses an act", "3", scores{refused}, scores{outage(1)}, words.Refusals},
 		{"the other lacks the API", "3 node", scores{outage(21)}, scores{outage(1)}, ""},
 		{"both break a promise", "3", scores{lost}, scores{lost}, words.LostWrite},
 		{"a repetition breaks a promise", "3", scores{outage(21), lost, outage(21)}, scores{outage(1)}, words.LostWrite},

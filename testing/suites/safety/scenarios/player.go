@@ -103,6 +103,7 @@ func (p *player) playSteps() bool {
 			return false
 		}
 	}
+	p.ledger.endStepsAt(p.faults.lastEnd())
 	if p.Has("reader", "idle") { // the write that tests the cluster could hide a stall
 		p.pass(max(time.Until(p.faults.lastEnd()), 0) + 15*time.Second)
 	}
@@ -213,17 +214,30 @@ func (p *player) leader() (best *service) {
 
 // seenTerm describes the leadership that the player has last seen.
 type seenTerm struct {
-	number uint64
-	since  time.Time
-	last   uint64 // the leader's last index at that time
+	number   uint64
+	isAiling bool // the leader's disk or FSM was slow or hung
+
+	// The player waits for the commit of one entry at a time.
+	awaited      uint64
+	since        time.Time
+	hasCommitted bool
 }
 
 func (p *player) watchTerm(leader *service) {
-	if number := leader.CurrentTerm(); number != p.term.number {
-		p.term = seenTerm{number, time.Now(), leader.LastIndex()}
-	} else if time.Since(p.term.since) > 9*time.Second && leader.CommitIndex() < p.term.last && !hasPassed(p.faults.lastEnd()) {
-		p.ledger.observe(words.FutileTerm)
+	switch t, number := &p.term, leader.CurrentTerm(); {
+	case number != t.number:
+		if t.isAiling {
+			p.ledger.observe(words.AilingLeaderLeft)
+		}
+		*t = seenTerm{number: number, awaited: leader.LastIndex(), since: time.Now()}
+	case leader.CommitIndex() >= t.awaited:
+		t.awaited, t.since, t.hasCommitted = leader.LastIndex(), time.Now(), true
+	case time.Since(t.since) > 9*time.Second && !hasPassed(p.faults.lastEnd()):
+		if p.ledger.observe(words.CommitStalled); !t.hasCommitted {
+			p.ledger.observe(words.FutileTerm)
+		}
 	}
+	p.term.isAiling = slices.ContainsFunc([]string{"slowdisk", "hungdisk", "slowfsm", "blockfsm"}, func(word string) bool { return p.faults.has(leader.id, word) })
 }
 
 // pass lets time go by.

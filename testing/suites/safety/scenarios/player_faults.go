@@ -198,7 +198,7 @@ func (s *service) takesEffect(call string) bool {
 func (s *service) crashesAt(call string) bool {
 	crashes := s.faults.crashesAt(s.id, call)
 	if crashes {
-		s.ledger.charge(words.Crashes, 1)
+		s.ledger.crashed()
 	}
 	return crashes
 }

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
@@ -21,6 +22,8 @@ type ledger struct {
 	score  words.Score
 	suffix words.Symptom // of the costs that arise now
 	weight float64
+
+	stepsBegin, stepsEnd time.Time // zero until known
 
 	commands     int
 	settled      int   // the last command from before the steps
@@ -49,13 +52,29 @@ func (l *ledger) lock() (unlock func()) {
 
 func (l *ledger) result() words.Score {
 	defer l.lock()()
-	return words.Score{Broken: maps.Clone(l.score.Broken), Costs: maps.Clone(l.score.Costs), Circumstances: maps.Clone(l.score.Circumstances)}
+	s := l.score
+	s.Broken, s.Costs, s.Circumstances = maps.Clone(s.Broken), maps.Clone(s.Costs), maps.Clone(s.Circumstances)
+	return s
 }
 
 // beginSteps begins to count costs.
 func (l *ledger) beginSteps() {
 	defer l.lock()()
-	l.weight, l.settled = 1, l.commands
+	l.weight, l.settled, l.stepsBegin = 1, l.commands, time.Now()
+}
+
+// endStepsAt records that no step follows, and when the last fault ends.
+func (l *ledger) endStepsAt(end time.Time) {
+	defer l.lock()()
+	l.stepsEnd = end
+}
+
+func (l *ledger) crashed() {
+	l.charge(words.Crashes, 1)
+	defer l.lock()()
+	if l.stepsEnd.IsZero() || !hasPassed(l.stepsEnd) {
+		l.score.CrashedAt = append(l.score.CrashedAt, time.Since(l.stepsBegin).Seconds())
+	}
 }
 
 // beginLater counts further costs as [words.Later].

@@ -4,6 +4,7 @@ import (
 	"hash/fnv"
 	"iter"
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -31,7 +32,7 @@ func Generate(length int, seed uint64) iter.Seq[History] {
 			for {
 				drawn := make([]Step, length)
 				for i := range drawn {
-					drawn[i] = pick(random, steps)
+					drawn[i] = drawStep(random, steps, drawn[:i])
 				}
 				if h, ok := inAnySetting(random, drawn...); ok && !yield(h) {
 					return
@@ -48,6 +49,19 @@ func allSteps() (steps []Step) {
 		}
 	}
 	return steps
+}
+
+// drawStep draws the next step of a long history. Half of the steps after the first concern the same
+// servers again, or repeat a word, since independent steps seldom meet.
+func drawStep(random *rand.Rand, all, earlier []Step) Step {
+	if len(earlier) == 0 || random.IntN(2) == 0 {
+		return pick(random, all)
+	}
+	isUnrelated := func(s Step) bool { return s.Role != Same }
+	if word := pick(random, earlier).Word; random.IntN(3) == 0 {
+		isUnrelated = func(s Step) bool { return s.Word != word }
+	}
+	return pick(random, slices.DeleteFunc(slices.Clone(all), isUnrelated))
 }
 
 // A setting is a size of cluster, or withAddedAPI.
@@ -89,13 +103,49 @@ func (s setting) dress(seed uint64, steps ...Step) (History, bool) {
 	if h.check() != nil || h.isPointless() {
 		return h, false
 	}
-	density := pick(random, []float64{0.5, 1.7}) // few traits, or so many that they meet
+	return h.withDrawnTraits(random), true
+}
+
+// withDrawnTraits adds few traits, or so many that they meet. If several steps get few, they also
+// get most of those that matter to one of the steps.
+func (h History) withDrawnTraits(random *rand.Rand) History {
+	const few, many, favouredShare = 0.5, 1.7, 0.8
+	density := pick(random, []float64{few, many})
+	if density == few && len(h.Steps) > 1 {
+		for _, choices := range traitsFor(pick(random, h.Steps).Word) {
+			if more := h.With(pick(random, strings.Split(choices, "|"))); random.Float64() < favouredShare && more.check() == nil {
+				h = more
+			}
+		}
+	}
 	for _, w := range Vocabulary {
 		if w.Kind == Trait && random.Float64() < w.share*density && h.With(w.Name).check() == nil {
 			h = h.With(w.Name)
 		}
 	}
-	return h, true
+	return h
+}
+
+// themes says which traits matter to the words that match a pattern. A | separates alternatives.
+var themes = []struct {
+	words  *regexp.Regexp
+	traits string
+}{
+	// A server is still catching up when the next step begins.
+	{regexp.MustCompile(`^(wipe|replace|swap|grow)`), "grown large longlog narrow hasty"},
+	// The service has its own ways with snapshots.
+	{regexp.MustCompile(`snapshot|persist|restore|recover|survive|busy|crash-(create|write|close|list|open)`), "old deferclose ondisk wrapsink|merging|live"},
+	// The service has its own ways with a leader that can't commit.
+	{regexp.MustCompile(`^(full|mtu|hungdisk|slowdisk)`), "barrier retries"},
+}
+
+func traitsFor(word string) []string {
+	for _, theme := range themes {
+		if theme.words.MatchString(word) {
+			return strings.Fields(theme.traits)
+		}
+	}
+	return nil
 }
 
 // isPointless reports whether a step needs more servers than the cluster has.

@@ -12,6 +12,10 @@ type Score struct {
 	Broken        map[Symptom]string // the broken promises, each with its first evidence
 	Costs         map[Symptom]float64
 	Circumstances map[Circumstance]bool
+
+	// CrashedAt has the time of each crash that fell among the steps and their faults, in seconds
+	// since the first step. Libraries make their calls at different times.
+	CrashedAt []float64
 }
 
 // A Symptom names a broken promise or a cost.
@@ -90,6 +94,13 @@ const (
 	// FutileTerm means that a fault has kept a leader from committing in the first nine seconds of
 	// its term.
 	FutileTerm Circumstance = "futile-term"
+
+	// CommitStalled means that a fault has kept a leader from committing an entry for nine seconds.
+	CommitStalled Circumstance = "commit-stalled"
+
+	// AilingLeaderLeft means that a leadership has ended while the leader's disk or FSM was slow or
+	// hung.
+	AilingLeaderLeft Circumstance = "ailing-leader-left"
 
 	// StrayLed means that a server with a list of one has elected itself before a leader reached
 	// it.
