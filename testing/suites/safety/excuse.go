@@ -16,7 +16,7 @@ type excuse struct {
 	unless       string             // if set, a trait that the line must lack
 	evidence     string             // a regular expression for the evidence of a broken promise
 	circumstance words.Circumstance // if set, the run must have had it
-	atMost       float64            // if set, the highest cost
+	atMost       float64            // if set, the highest cost for each step
 	reason       string
 }
 
@@ -25,7 +25,7 @@ func (e excuse) covers(f finding, s words.Score) bool {
 		(e.against == "" || f.against != nil && f.against.name == e.against) &&
 		(e.circumstance == "" || s.Circumstances[e.circumstance]) &&
 		!f.history.Has(e.unless) &&
-		(e.atMost == 0 || s.Costs[f.symptom] <= e.atMost) &&
+		(e.atMost == 0 || s.Costs[f.symptom] <= e.atMost*float64(len(f.history.Steps))) &&
 		regexp.MustCompile(e.history).MatchString(f.history.String()) &&
 		regexp.MustCompile(e.evidence).MatchString(f.evidence)
 }

@@ -52,15 +52,15 @@ var excuses = []excuse{
 		reason: "a majority has forgotten its term, and the transport drops the cluster ID that would show it",
 	},
 	{
-		symptoms: "no-writes", history: allThen + `drift:S`,
+		symptoms: "no-writes", history: `drift|move`, circumstance: words.AllMoved,
 		reason: "all addresses have changed at once",
 	},
 	{
-		symptoms: "no-writes left-behind", history: `wrapnet|plainnet|bindaddr|` + allThen + `move:S`, circumstance: words.MoveRefused,
+		symptoms: "no-writes left-behind", history: `wrapnet|plainnet|bindaddr`, circumstance: words.MoveRefused,
 		reason: "neither the operator nor the transport has told a server's new address",
 	},
 	{
-		symptoms: "no-start left-behind", circumstance: words.PushedOut,
+		symptoms: "no-start no-writes left-behind", circumstance: words.PushedOut,
 		reason: "the service's store has deleted its whole snapshots, on the schedule of hashicorp/raft",
 	},
 	{
@@ -74,11 +74,11 @@ var excuses = []excuse{
 
 	// A person must decide, and the log and raftctl say so.
 	{
-		symptoms: "no-writes", history: ` (node|host) .*wipe`, circumstance: words.HalfEmpty,
+		symptoms: "no-writes", history: ` (node|host) .*(wipe|growearly)`, circumstance: words.HalfEmpty,
 		reason: "with a Join list, a server on a new disk does not vote until a leader has admitted it",
 	},
 	{
-		symptoms: "no-writes left-behind", history: `bindaddr`, circumstance: words.Refounded,
+		symptoms: "no-writes left-behind", history: `bindaddr.* wipe(boot|short)`, circumstance: words.Refounded,
 		reason: "a server gives up its cluster ID only for a leader that advertises its listed address",
 	},
 	{
@@ -116,11 +116,11 @@ var excuses = []excuse{
 		reason: "a linearizable read needs a leader that has committed an entry of its own term",
 	},
 	{
-		symptoms: "read-outage", history: ` reader `, circumstance: words.NotWipedAlone,
+		symptoms: "read-outage", history: `^5.* reader | reader .*grow`, circumstance: words.NotWipedAlone,
 		reason: "if another voter is missing, only a new entry proves that a forgotten vote does not matter",
 	},
 	{
-		symptoms: "elections", against: theirs, circumstance: words.NotWipedAlone, atMost: 2,
+		symptoms: "elections", against: theirs, circumstance: words.NotWipedAlone, atMost: 1,
 		reason: "a leader gives way if it reaches a majority only with voters that may have forgotten a vote",
 	},
 	{
@@ -128,7 +128,7 @@ var excuses = []excuse{
 		reason: "calls that wait for the FSM fail at a shutdown or a handover, and do not hang",
 	},
 	{
-		symptoms: "elections", against: theirs, history: `(disk|fsm):[LFSO]|(plain|wrap)net.*hungdisk:A|(disk|fsm):A.* (grow|swap)`,
+		symptoms: "elections", against: theirs, history: `(disk|blockfsm):[LFSO]|(plain|wrap)net.*hungdisk:A|(disk|blockfsm):A.* (grow|swap)`,
 		circumstance: words.AilingLeaderLeft, atMost: 3,
 		reason: "a leader whose disk or FSM hangs gives way, unless the transport shows that the others' disks hang too",
 	},
@@ -141,11 +141,11 @@ var excuses = []excuse{
 		reason: "the voters replace a stopped leader at once, in the order of their list, which is the operator's order too",
 	},
 	{
-		symptoms: "elections", against: theirs, history: `mute:.* transfer:`, atMost: 16,
+		symptoms: "elections", against: theirs, history: `mute:.* transfer:`, atMost: 8,
 		reason: "a transfer succeeds only if its target leads, so the operator repeats it for half a minute",
 	},
 	{
-		symptoms: "refusals", against: theirs, history: `(demote|grownonvoter):.* transfer:`, atMost: 2,
+		symptoms: "refusals", against: theirs, history: `(demote|grownonvoter):.* transfer:`, atMost: 1,
 		reason: "only a voter can be the target of a transfer",
 	},
 	{
@@ -157,16 +157,8 @@ var excuses = []excuse{
 		reason: "a leader that has committed nothing in ten seconds gives way, and a fault lasts up to eleven minutes",
 	},
 	{
-		symptoms: "duplicates", against: theirs, circumstance: words.CommitStalled, atMost: 25,
+		symptoms: "duplicates", against: theirs, history: `(hungdisk|mtu|full):`, circumstance: words.CommitStalled, atMost: 25,
 		reason: "the commands of the first ten seconds fail if a leader can't commit for long, and do not hang",
-	},
-	{
-		symptoms: "duplicates", against: theirs, history: `rush:`, circumstance: words.CommitStalled, atMost: 2100,
-		reason: "a rush brings that many commands in those ten seconds",
-	},
-	{
-		symptoms: "duplicates", against: theirs, history: `rush:`, circumstance: words.AilingLeaderLeft, atMost: 200,
-		reason: "a leader with a slow disk gives way, and the calls of its last second fail",
 	},
 	{
 		symptoms: "elections", against: theirs, circumstance: words.PartlyRecovered, atMost: 4,

@@ -93,6 +93,8 @@ type trial struct {
 	history words.History
 	scores  map[*library][]words.Score
 	err     error
+
+	isUnmatched bool // another library was asked, and its runs could not be compared
 }
 
 func (r *referee) newTrial(h words.History) *trial {
@@ -157,13 +159,20 @@ func (t *trial) costsMore(cost words.Symptom, other *library, rounds int) (findi
 	f := finding{history: t.history, symptom: cost, against: other}
 	var own, others []float64
 	isHigher := func() bool { return slices.Min(own) > 1.5*slices.Max(append([]float64{0}, others...))+marginOf(cost) }
-	for round := range rounds {
+	for round := 0; len(others) < rounds; round++ {
 		s := t.score(t.subject, round)
 		if own = append(own, s.Costs[cost]); !t.canPlay(other) || !isStandard(s) || t.isExcused(f, s) || !isHigher() {
 			return f, false
 		}
 		o := t.score(other, round)
-		if others = append(others, o.Costs[cost]); !isStandard(o) || !hadSameEvents(s, o) || !isHigher() {
+		if hadSameEvents(s, o, cost) {
+			others = append(others, o.Costs[cost])
+		}
+		if mostlyDiffers := round > 2*len(others); mostlyDiffers || !isStandard(o) {
+			t.isUnmatched = true
+			return f, false
+		}
+		if !isHigher() {
 			return f, false
 		}
 	}
@@ -184,10 +193,14 @@ func isStandard(s words.Score) bool {
 
 // hadSameEvents reports whether another library's run has had the crashes and the acts of the
 // subject's run. A library that refuses an act is spared its costs.
-func hadSameEvents(own, other words.Score) bool {
-	isEqual := func(cost words.Symptom) bool { return own.Costs[cost] == other.Costs[cost] }
-	return isEqual(words.Crashes) && isEqual(words.Crashes+words.Later) && other.Costs[words.Refusals] <= own.Costs[words.Refusals] &&
-		slices.EqualFunc(own.CrashedAt, other.CrashedAt, func(a, b float64) bool { return math.Abs(a-b) < margins[words.WriteOutage] })
+func hadSameEvents(own, other words.Score, cost words.Symptom) bool {
+	isEqual := func(count words.Symptom) bool { return own.Costs[count] == other.Costs[count] }
+	isNear := func(a, b float64) bool { return math.Abs(a-b) < margins[words.WriteOutage] }
+	if !isEqual(words.Crashes) || !isEqual(words.Crashes+words.Later) || other.Costs[words.Refusals] > own.Costs[words.Refusals] {
+		return false
+	}
+	return slices.Equal(own.Overlaps, other.Overlaps) &&
+		(strings.HasSuffix(string(cost), words.Later) || slices.EqualFunc(own.CrashedAt, other.CrashedAt, isNear))
 }
 
 func (r *referee) isExcused(f finding, s words.Score) bool {

@@ -77,7 +77,7 @@ func (s *search) count(t *trial, f finding, isFound bool) bool {
 	if !isFound && len(t.score(t.subject, 0).Broken) > 0 {
 		s.excused++
 	}
-	if slices.ContainsFunc(s.others, func(l *library) bool { return len(t.scores[l]) > 0 && !isStandard(t.scores[l][0]) }) {
+	if t.isUnmatched {
 		s.unmatched++
 	}
 	if isFound && slices.ContainsFunc(s.findings, f.resembles) {
@@ -98,7 +98,7 @@ func (f finding) resembles(short finding) bool {
 
 func (s *search) summary() string {
 	allPairs := len(slices.Collect(words.Generate(2, 0)))
-	return fmt.Sprintf("%d histories, with %d of the %d pairs: %d findings, %d more like them, %d excused by purpose.go, %d that another library fails",
+	return fmt.Sprintf("%d histories, with %d of the %d pairs: %d findings, %d more like them, %d excused by purpose.go, %d without a comparable run of another library",
 		s.played, s.pairs, allPairs, len(s.findings), s.repeats, s.excused, s.unmatched)
 }
 

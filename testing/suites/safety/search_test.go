@@ -95,6 +95,8 @@ func TestReferee(t *testing.T) {
 		{"the other loses data", "3", scores{outage(21)}, scores{lost}, ""},
 		{"crashes at one time", "3", scores{crashed(outage(21), 3)}, scores{crashed(outage(1), 1)}, words.WriteOutage},
 		{"crashes at different times", "3", scores{crashed(outage(21), 20)}, scores{crashed(outage(1), 1)}, ""},
+		{"one such run", "3", scores{outage(21)}, scores{crashed(outage(30), 1), outage(1), outage(1)}, words.WriteOutage},
+		{"other servers", "3", scores{outage(21)}, scores{{Overlaps: []int{1}}}, ""},
 		{"the other refuses an act", "3", scores{outage(21)}, scores{refused}, ""},
 		{"the subject refuses an act", "3", scores{refused}, scores{outage(1)}, words.Refusals},
 		{"the other lacks the API", "3 node", scores{outage(21)}, scores{outage(1)}, ""},

@@ -29,7 +29,8 @@ type player struct {
 	list      []raft.Server // its configuration
 	committed uint64        // its commit index
 	term      seenTerm
-	previous  []*computer // the targets of the previous step
+	previous  []*computer   // the targets of the previous step
+	affected  [][]*computer // the targets of all steps so far
 
 	ticks    int
 	nextTick time.Time
@@ -134,7 +135,12 @@ func (p *player) step(s words.Step) bool {
 			return !p.settle()
 		})
 	}
-	p.begin(s, p.targets(s.Role)...)
+	targets := p.targets(s.Role)
+	for _, others := range append(slices.Clip(p.affected), []*computer{p.head}) {
+		p.ledger.overlaps(len(targets) - len(except(targets, others...)))
+	}
+	p.affected = append(p.affected, targets)
+	p.begin(s, targets...)
 	switch {
 	case s.Kind() == words.Crash:
 	case p.Has("hasty"):
@@ -215,7 +221,7 @@ func (p *player) leader() (best *service) {
 // seenTerm describes the leadership that the player has last seen.
 type seenTerm struct {
 	number   uint64
-	isAiling bool // the leader's disk or FSM was slow or hung
+	isAiling bool // see words.AilingLeaderLeft
 
 	// The player waits for the commit of one entry at a time.
 	awaited      uint64
@@ -237,7 +243,7 @@ func (p *player) watchTerm(leader *service) {
 			p.ledger.observe(words.FutileTerm)
 		}
 	}
-	p.term.isAiling = slices.ContainsFunc([]string{"slowdisk", "hungdisk", "slowfsm", "blockfsm"}, func(word string) bool { return p.faults.has(leader.id, word) })
+	p.term.isAiling = slices.ContainsFunc([]string{"slowdisk", "hungdisk", "blockfsm"}, func(word string) bool { return p.faults.has(leader.id, word) })
 }
 
 // pass lets time go by.

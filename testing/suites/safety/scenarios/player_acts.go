@@ -160,7 +160,7 @@ func (p *player) wipe(list []raft.Server, targets ...*computer) {
 		}
 		isVoterWiped = isVoterWiped || slices.Contains(targets, c)
 	}
-	if isVoterWiped && len(voters) > 3 && (len(targets) > 1 || !hasPassed(p.faults.lastEnd())) {
+	if isVoterWiped && (len(targets) > 1 || !hasPassed(p.faults.lastEnd())) {
 		p.ledger.observe(words.NotWipedAlone)
 	}
 	switch {

@@ -134,4 +134,15 @@ func (p *player) observeLastState() {
 	if 2*waiting >= len(voters) {
 		p.ledger.observe(words.HalfEmpty)
 	}
+	if len(p.list) > 1 && !slices.ContainsFunc(p.targets(words.All), p.isFoundByAnother) {
+		p.ledger.observe(words.AllMoved)
+	}
+}
+
+// isFoundByAnother reports whether a member has a log, and another lists its present address.
+func (p *player) isFoundByAnother(c *computer) bool {
+	isAtAddress := func(s raft.Server) bool { return s.Address == c.server().Address }
+	return c.running() != nil && c.service.LastIndex() > 0 && slices.ContainsFunc(except(p.targets(words.All), c), func(o *computer) bool {
+		return o.running() != nil && slices.ContainsFunc(o.service.members(), isAtAddress)
+	})
 }

@@ -74,7 +74,7 @@ func (p *player) runClients() {
 	}
 	for _, s := range p.services() {
 		for i := 0; i < 50 && p.faults.has(s.id, "rush"); i++ {
-			s.call("a write", func() error { return s.write(p.ledger.newCommand(), 0) })
+			s.call("a write", func() error { return s.write(p.ledger.newRushedCommand(), 0) })
 		}
 	}
 }

@@ -30,6 +30,7 @@ type ledger struct {
 	givenUp      int   // an operator's act may have removed the commands up to this one
 	isRestoring  bool  // such an act may yet remove any command
 	acknowledged []int // in the order of the answers
+	rushed       map[int]bool
 	failed       map[int]error
 	places       map[int]place
 	leaders      map[uint64]raft.ServerID
@@ -40,7 +41,7 @@ type place struct{ commands, last int }
 
 func newLedger(log hclog.Logger) *ledger {
 	return &ledger{
-		log: log, failed: map[int]error{}, places: map[int]place{}, leaders: map[uint64]raft.ServerID{},
+		log: log, rushed: map[int]bool{}, failed: map[int]error{}, places: map[int]place{}, leaders: map[uint64]raft.ServerID{},
 		score: words.Score{Broken: map[words.Symptom]string{}, Costs: map[words.Symptom]float64{}, Circumstances: map[words.Circumstance]bool{}},
 	}
 }
@@ -67,6 +68,11 @@ func (l *ledger) beginSteps() {
 func (l *ledger) endStepsAt(end time.Time) {
 	defer l.lock()()
 	l.stepsEnd = end
+}
+
+func (l *ledger) overlaps(servers int) {
+	defer l.lock()()
+	l.score.Overlaps = append(l.score.Overlaps, servers)
 }
 
 func (l *ledger) crashed() {
@@ -113,6 +119,15 @@ func (l *ledger) newCommand() int {
 	return l.commands
 }
 
+// newRushedCommand returns a command that counts as no duplicate, so that the cost does not depend
+// on the load.
+func (l *ledger) newRushedCommand() int {
+	command := l.newCommand()
+	defer l.lock()()
+	l.rushed[command] = true
+	return command
+}
+
 func (l *ledger) lastNumber() int {
 	defer l.lock()()
 	return l.commands
@@ -121,7 +136,9 @@ func (l *ledger) lastNumber() int {
 func (l *ledger) answered(command int, err error) {
 	defer l.lock()()
 	if err != nil {
-		l.failed[command] = err
+		if !l.rushed[command] || promisesNoEffect(err) {
+			l.failed[command] = err
+		}
 	} else if command > l.givenUp && !l.isRestoring {
 		l.acknowledged = append(l.acknowledged, command)
 	}

@@ -16,6 +16,10 @@ type Score struct {
 	// CrashedAt has the time of each crash that fell among the steps and their faults, in seconds
 	// since the first step. Libraries make their calls at different times.
 	CrashedAt []float64
+
+	// Overlaps says, for each step, how many of its servers were the leader, and how many each earlier
+	// step had affected. A role may mean another server if a library elects faster.
+	Overlaps []int
 }
 
 // A Symptom names a broken promise or a cost.
@@ -47,7 +51,7 @@ const (
 	ReadOutage  Symptom = "read-outage"  // the same for reads
 	Mending     Symptom = "mending"      // seconds from the end of the faults until all was well
 	Elections   Symptom = "elections"
-	Duplicates  Symptom = "duplicates" // commands that were applied although their call has failed
+	Duplicates  Symptom = "duplicates" // commands, apart from a rush, that were applied although their call has failed
 	Refusals    Symptom = "refusals"   // calls of the operator that have failed for half a minute
 	Stops       Symptom = "stops"      // how often a member has stopped by itself
 
@@ -74,8 +78,7 @@ const (
 	// MoveRefused means that no leader has taken the AddVoter with a server's new address.
 	MoveRefused Circumstance = "move-refused"
 
-	// NotWipedAlone means that one of four or more voters got a new disk together with another, or
-	// during a fault.
+	// NotWipedAlone means that a voter got a new disk together with another, or during a fault.
 	NotWipedAlone Circumstance = "not-wiped-alone"
 
 	// PartlyRecovered means that some servers were recovered, while others went on without that.
@@ -98,8 +101,8 @@ const (
 	// CommitStalled means that a fault has kept a leader from committing an entry for nine seconds.
 	CommitStalled Circumstance = "commit-stalled"
 
-	// AilingLeaderLeft means that a leadership has ended while the leader's disk or FSM was slow or
-	// hung.
+	// AilingLeaderLeft means that a leadership has ended while the leader's disk was slow or hung, or
+	// its FSM hung.
 	AilingLeaderLeft Circumstance = "ailing-leader-left"
 
 	// StrayLed means that a server with a list of one has elected itself before a leader reached
@@ -109,6 +112,7 @@ const (
 	// The circumstances below describe a cluster that has not got well.
 	ListInMinority Circumstance = "list-in-minority" // no majority has the last leader's voters
 	HalfEmpty      Circumstance = "half-empty"       // half of the voters, or more, have no log
+	AllMoved       Circumstance = "all-moved"        // no member with a log is at the address that another lists
 )
 
 func (s Score) String() string {
