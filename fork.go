@@ -35,8 +35,9 @@ import (
 //  7. A server that has missed a recovery, or whose committed entries reach a read index before its
 //     log has matched the leader's, may have an abandoned state. No read completes on that state.
 //  8. An FSM that keeps its state may have applied the whole log before the start. If a recovery
-//     has given up some of those entries, the FSM restores a snapshot before they are deleted. A
-//     leader that has yet to commit may have no snapshot, so the restore then follows the commit.
+//     has given up some of those entries, the server stores that fact before it deletes them. It
+//     goes on taking entries, since the leader may need them committed to take a snapshot. The FSM
+//     applies none of the new ones, and waits for that snapshot.
 //
 // A server votes with its base's index and term. As in ordinary Raft, every leader elected after an
 // entry above the base is committed therefore has the base. Conversely, a leader without the base
@@ -100,18 +101,17 @@ type forkMarks struct {
 	from, to entryID
 	voidIn   uint64
 
-	// replacement is the first entry that has taken the place of one which the FSM may have applied
-	// (rule 8). The next restore clears it.
-	replacement entryID
+	// abandonedFrom is the first deleted entry that the FSM may have applied, or 0 (rule 8). The
+	// next restore clears it.
+	abandonedFrom uint64
 
 	followed followMark // this server has followed a leader while it was its own only voter (R43)
 }
 
 // settled returns the forkMarks to store after a recovery from the snapshot at index base. A
-// recovery ends any dispute with a leader, and any wait for a leader's snapshot or switch to it.
+// recovery ends any dispute with a leader, and any unfinished switch to a leader's snapshot.
 func (m forkMarks) settled(base uint64) forkMarks {
-	m.disputed, m.replacement = entryID{}, entryID{}
-	if m.voidIn != 0 || m.to.index != base {
+	if m.disputed = (entryID{}); m.voidIn != 0 || m.to.index != base {
 		m.from, m.to, m.voidIn = entryID{}, entryID{}, 0
 	}
 	return m
@@ -139,8 +139,8 @@ func (f *forks) load(isJoined bool, stored uint64) {
 		f.commitment.holdInDispute(d.index)
 		f.isTentative, f.dispute = false, &disputeError{d}
 	}
-	if !f.keepsUnknownState() || base.term >= f.marks.replacement.term { // the start has restored the FSM
-		f.markReplacement(entryID{})
+	if !f.keepsUnknownState() {
+		f.markAbandoned(0)
 	}
 	f.abandonStateIfDue()
 }
@@ -166,7 +166,7 @@ func (f *forks) mayBeAbandoned() bool {
 	if f.hasMissedRecovery() {
 		return true
 	}
-	return f.isTentative || f.replaceStateInTerm != 0 || f.dispute != nil || f.marks.replacement.index > 0
+	return f.isTentative || f.replaceStateInTerm != 0 || f.dispute != nil || f.marks.abandonedFrom > 0
 }
 
 // hasMissedRecovery reports whether the FSM's state is from before a recovery, and no leader has
@@ -176,26 +176,16 @@ func (f *forks) hasMissedRecovery() bool {
 }
 
 var errAbandonedState = errors.New("this server's FSM may have applied entries that a recovery has given up, and needs a snapshot: " +
-	"if the leader sends none, keep this server's directory, and start the server on a new one")
+	"if no leader sends one, keep a copy of this server's files, empty the FSM's state, and start once without NoSnapshotRestoreOnStart")
 
-// checkTruncation returns an error if the FSM must restore a snapshot before a plan deletes entries
-// (rule 8). The log then stays as it is, so that a restart comes to the same conclusion.
-func (f *forks) checkTruncation(plan appendPlan) error {
-	last, by := f.log.last, plan.entries[0]
-	mayHaveApplied := f.keepsUnknownState() && !f.hasRestored && f.log.hasCommands && by.Index <= f.lastAtStart
+// noteTruncation must be called before the given entry replaces the end of the log (rule 8).
+func (f *forks) noteTruncation(by entryID) {
+	last := f.log.last
+	mayHaveApplied := f.keepsUnknownState() && !f.hasRestored && f.log.hasCommands && by.index <= f.lastAtStart
 	// A later leader from before the recovery had all committed entries.
-	wasUncommitted := last.term < by.Term && by.Term < last.term+recoveryJump
-	switch {
-	case !mayHaveApplied || wasUncommitted || !f.isRecoveredSince(last):
-		return nil
-	case plan.commit < by.Index:
-		f.markReplacement(idOf(by))
-		f.logger.Warn("deleting entries that a recovery has given up, and that the FSM may have applied", "from", by.Index,
-			"hint", "this server will ask for a snapshot once the leader has committed")
-		return nil
-	default:
-		f.abandonState()
-		return errAbandonedState
+	wasUncommitted := last.term < by.term && by.term < last.term+recoveryJump
+	if mayHaveApplied && !wasUncommitted && f.isRecoveredSince(last) {
+		f.markAbandoned(by.index)
 	}
 }
 
@@ -205,24 +195,18 @@ func (f *forks) keepsUnknownState() bool {
 	return f.conf().NoSnapshotRestoreOnStart && f.fsm.durable == nil
 }
 
-func (f *forks) markReplacement(id entryID) {
+func (f *forks) markAbandoned(from uint64) {
 	m := f.marks
-	m.replacement = id
+	m.abandonedFrom = from
 	f.setMarks(m)
 }
 
-// abandonState keeps the FSM from applying entries, and asks the leader for a snapshot.
-func (f *forks) abandonState() {
-	if !f.work.broken {
+// abandonStateIfDue keeps the FSM from applying entries, and asks the leader for a snapshot, once
+// an entry in place of the abandoned ones is committed.
+func (f *forks) abandonStateIfDue() {
+	if from := f.marks.abandonedFrom; from > 0 && f.commitment.commit >= from && !f.work.broken {
 		f.work.broken, f.work.cause = true, errAbandonedState
 		f.logger.Warn("asking the leader for a snapshot", "error", errAbandonedState)
-	}
-}
-
-// abandonStateIfDue asks for a snapshot once an entry in place of the abandoned ones is committed.
-func (f *forks) abandonStateIfDue() {
-	if index := f.marks.replacement.index; index > 0 && f.commitment.commit >= index {
-		f.abandonState()
 	}
 }
 
@@ -246,7 +230,7 @@ func (f *forks) checkReadIndex(e forwardAnsweredEvent) forwardAnsweredEvent {
 // snapshot.
 func (f *forks) startOver() {
 	f.replaceStateInTerm, f.firstUnproven, f.dispute, f.isTentative = 0, 0, nil, f.log.snap.index > 0
-	f.setMarks(forkMarks{replacement: f.marks.replacement, followed: f.marks.followed})
+	f.setMarks(forkMarks{abandonedFrom: f.marks.abandonedFrom, followed: f.marks.followed})
 }
 
 // awaitsReplacement reports whether this server is waiting to replace its state with a snapshot
@@ -271,6 +255,8 @@ func (f *forks) checkSnapshot(leader serverRef) (isBrief bool, err error) {
 	case f.isTentative, applied <= f.marks.from.term && f.marks.from.index > 0:
 		// A store would rank the new snapshot as older than the replaced base snapshot.
 		return leader != (serverRef{}) && f.replaceStateInTerm == 0, errTentative
+	case f.marks.abandonedFrom > 0:
+		return false, errAbandonedState
 	case f.marks.followed.term > 0 && f.log.last == f.marks.followed.base:
 		return false, ErrNothingNewToSnapshot // a second such snapshot would pass for a recovery (R43)
 	default:
@@ -465,7 +451,7 @@ func (f *forks) rebase(id entryID) {
 	}
 	f.commitment.adoptSnapshot(id.index)
 	f.hasRestored = true
-	f.markReplacement(entryID{})
+	f.markAbandoned(0)
 	f.endDispute()
 }
 

@@ -148,6 +148,10 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	if _, _, err := readVersions(stable, conf); err != nil {
 		return err
 	}
+	// A store that rejects the key has no such record.
+	if record, _ := loadUnrestored(stable); record.marks.abandonedFrom > 0 && conf.NoSnapshotRestoreOnStart {
+		return errAbandonedState
+	}
 	own := *conf // copied, because Config.logger may set LogOutput
 	watched, logger := &watchedSnapshots{SnapshotStore: snaps}, own.logger()
 	unfinished := &unfinishedSnapshots{store: snaps}
@@ -301,7 +305,7 @@ func recoveryRestorer(conf *Config, fsm FSM, unfinished *unfinishedSnapshots, lo
 	return func(meta *SnapshotMeta, rc io.ReadCloser) error {
 		if unfinished.hasFailed(meta) {
 			if _, isDurable := fsm.(DurableFSM); conf.NoSnapshotRestoreOnStart && !isDurable {
-				logger.Warn("recovering from the FSM's own state, because the store has no whole snapshot", "id", meta.ID, "error", errFailedPersist,
+				logger.Error("recovering from the FSM's own state, because the store has no whole snapshot", "id", meta.ID, "error", errFailedPersist,
 					"hint", "the result lacks data unless RecoverCluster was given this server's real FSM")
 				return nil
 			}
@@ -538,6 +542,7 @@ func (n *node) nextTerm() uint64 {
 		return n.hard.term + 1 + n.rng.Uint64N(electionSpread)
 	case n.hasTermOfOthersRecovery():
 		// A drawn term would pass for a second recovery, to which the first may yield its state.
+		// The skip covers only three more elections of the recovered server.
 		return n.hard.term + minLeap/4
 	default:
 		return n.hard.term + 1

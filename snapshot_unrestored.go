@@ -50,8 +50,8 @@ const (
 	// with this prefix and without it.
 	refusedPrefix = "refused "
 
-	marksFormat       = "marks %d@%d %d@%d %d@%d %d@%d %d"
-	replacementFormat = "replacement %d@%d"
+	marksFormat     = "marks %d@%d %d@%d %d@%d %d@%d %d"
+	abandonedFormat = "abandoned %d"
 )
 
 func closingID(id entryID) string { return closingPrefix + id.String() }
@@ -149,8 +149,8 @@ func (u *unrestored) save(s StableStore) error {
 		lines = append(lines, fmt.Sprintf(marksFormat, m.confirmed.index, m.confirmed.term, m.disputed.index, m.disputed.term,
 			m.from.index, m.from.term, m.to.index, m.to.term, m.voidIn))
 	}
-	if r := u.marks.replacement; r.index > 0 {
-		lines = append(lines, fmt.Sprintf(replacementFormat, r.index, r.term))
+	if u.marks.abandonedFrom > 0 {
+		lines = append(lines, fmt.Sprintf(abandonedFormat, u.marks.abandonedFrom))
 	}
 	if u.marks.followed.term > 0 {
 		lines = append(lines, u.marks.followed.String())
@@ -178,8 +178,8 @@ func loadUnrestored(s StableStore) (unrestored, error) {
 		if _, err := fmt.Sscanf(line, marksFormat, &m.confirmed.index, &m.confirmed.term, &m.disputed.index, &m.disputed.term,
 			&m.from.index, &m.from.term, &m.to.index, &m.to.term, &m.voidIn); err == nil {
 			u.marks = m
-		} else if _, err := fmt.Sscanf(line, replacementFormat, &m.replacement.index, &m.replacement.term); err == nil {
-			u.marks.replacement = m.replacement
+		} else if _, err := fmt.Sscanf(line, abandonedFormat, &m.abandonedFrom); err == nil {
+			u.marks.abandonedFrom = m.abandonedFrom
 		} else if followed, ok := parseFollowMark(line); ok {
 			u.marks.followed = followed
 		} else if line != "" {

@@ -1,8 +1,6 @@
 package nodes
 
 import (
-	"errors"
-	"strings"
 	"testing"
 	"time"
 
@@ -11,29 +9,42 @@ import (
 
 // This file tests AddVoter for servers that wait for their admission (R31).
 
-func TestNewVotersAreAdmittedInTurn(t *testing.T) {
-	bubble(t, options{size: 2, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
-		lead, third, fourth := c.leader(), c.add(), c.add()
-		lead.apply("a")
-		third.joinCluster(lead, third)
-		fourth.joinCluster(lead, fourth)
-		first, second := lead.AddVoter(third.id, third.addr, 0, 0), lead.AddVoter(fourth.id, fourth.addr, 0, 0)
-		c.must(first)
-		c.must(second)
-		c.expect("a")
-	})
+func TestAddVoterRefusesANeededServerThatIsNotAdmitted(t *testing.T) {
+	for name, missVoter := range map[string]func(c *cluster, lead, third *node){
+		"another voter is dead": func(c *cluster, lead, third *node) {
+			third.start()
+			c.must(lead.AddVoter(third.id, third.addr, 0, 0))
+			third.stop()
+			time.Sleep(time.Minute)
+		},
+		"another voter is not admitted": func(c *cluster, lead, third *node) {
+			third.joinCluster(third, c.add())
+			c.must(lead.AddVoter(third.id, third.addr, 0, 0))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, options{size: 2, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+				lead, third, fourth := c.leader(), c.add(), c.add()
+				missVoter(c, lead, third)
+				fourth.joinCluster(lead, fourth)
+				c.want(lead.AddVoter(fourth.id, fourth.addr, 0, 0), raft.ErrNoEffect)
+				lead.apply("a")
+				c.wait("the admission", func() bool { return len(fourth.fsm.list()) > 0 })
+				c.must(lead.AddVoter(fourth.id, fourth.addr, 0, 0))
+			})
+		})
+	}
 }
 
-func TestAddVoterNamesTheVoterThatIsNeverAdmitted(t *testing.T) {
+func TestMajorityOfUnadmittedVotersReturnsWithoutJoinCluster(t *testing.T) {
 	bubble(t, options{size: 2, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
-		lead, misled, fourth := c.leader(), c.add(), c.add()
-		misled.joinCluster(misled, c.add())
-		c.must(lead.AddVoter(misled.id, misled.addr, 0, 0))
-		err := lead.AddVoter(fourth.id, fourth.addr, 0, 0).Error()
-		if !errors.Is(err, raft.ErrEnqueueTimeout) || !strings.Contains(err.Error(), string(misled.id)+" has not been admitted") {
-			t.Fatalf("AddVoter returns %v", err)
-		}
-		c.must(lead.RemoveServer(misled.id, 0, 0))
+		lead, third, fourth := c.leader(), c.add(), c.add()
+		c.must(lead.AddVoter(third.id, third.addr, 0, 0))
+		c.want(lead.AddVoter(fourth.id, fourth.addr, 0, 0), raft.ErrLeadershipLost)
+		third.joinCluster(lead, third)
+		fourth.start()
+		c.leader().apply("a")
+		c.expect("a")
 	})
 }
 
@@ -44,4 +55,32 @@ func TestAddVoterDoesNotWaitForAVoterThatIsDown(t *testing.T) {
 		c.must(lead.AddVoter(absent.id, absent.addr, 0, 0))
 		c.must(lead.AddVoter(fourth.id, fourth.addr, 0, 0))
 	})
+}
+
+func TestVoterThatIsNeverAdmittedBlocksNoChange(t *testing.T) {
+	bubble(t, options{size: 2, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, misled, fourth := c.leader(), c.add(), c.add()
+		misled.joinCluster(misled, c.add())
+		fourth.start()
+		c.must(lead.AddVoter(misled.id, misled.addr, 0, 0))
+		added := lead.AddVoter(fourth.id, fourth.addr, 0, 30*time.Second)
+		c.want(lead.RemoveServer(misled.id, 0, 0), nil)
+		c.want(added, nil)
+	})
+}
+
+func TestAddVoterWithAShortTimeoutAfterAnotherVoter(t *testing.T) {
+	for _, name := range []string{"silent", "running"} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, options{size: 2, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+				lead, third, fourth := c.leader(), c.add(), c.add()
+				third.start()
+				if fourth.start(); name == "silent" {
+					c.isolate(third)
+				}
+				c.must(lead.AddVoter(third.id, third.addr, 0, 0))
+				c.must(lead.AddVoter(fourth.id, fourth.addr, 0, 200*time.Millisecond))
+			})
+		})
+	}
 }

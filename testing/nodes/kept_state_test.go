@@ -1,7 +1,9 @@
 package nodes
 
 import (
+	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -109,4 +111,138 @@ func TestKeptStateNeedsNoSnapshotForEntriesThatWereNeverCommitted(t *testing.T) 
 			t.Errorf("the FSM has restored %d snapshots", n)
 		}
 	})
+}
+
+// The survivor is a deposed leader, so the first replacing entry has the term of the other's snapshot.
+func TestKeptStateIsReplacedAfterARestartWithAnOldSnapshot(t *testing.T) {
+	for name, tt := range map[string]struct{ hasSnapshot, restarts bool }{
+		"both": {true, true}, "no snapshot": {false, true}, "no restart": {true, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+				survivor, followers := c.split()
+				former := followers[0]
+				survivor.apply("common")
+				if c.converge(); tt.hasSnapshot {
+					c.must(former.Snapshot())
+				}
+				c.isolate(survivor)
+				_ = survivor.Apply([]byte("tail"), 0).Error()
+				survivor.stop()
+				c.net.Heal()
+				c.leader().fill(10)
+				c.converge()
+				c.stopAll()
+				c.history.forget()
+				survivor.recoverWith(false, members(survivor))
+				survivor.start()
+				c.leader().apply("new")
+				former.keepState()
+				c.must(survivor.AddVoter(former.id, former.addr, 0, 0))
+				survivor.restart()
+				former.start()
+				c.wait("the truncation", func() bool { return former.LastIndex() <= survivor.LastIndex() })
+				if tt.restarts {
+					former.restart()
+				}
+				time.Sleep(5 * time.Minute)
+				if got, want := former.fsm.list(), survivor.fsm.list(); !slices.Equal(got, want) {
+					t.Errorf("the state is %q, want %q; problems: %v", got, want, former.Status().Problems)
+				}
+			})
+		})
+	}
+}
+
+// recoverWithoutTail recovers a follower, and adds the stopped leader, whose last ten commands it lacks.
+func (c *cluster) recoverWithoutTail(isCommitted bool, prepare func(survivor *node)) (survivor, former *node) {
+	former, followers := c.split()
+	survivor = followers[0]
+	former.apply("common")
+	c.converge()
+	if survivor.stop(); !isCommitted {
+		followers[1].stop()
+	}
+	for range 10 {
+		former.Apply([]byte("tail"), 0)
+	}
+	time.Sleep(5 * time.Second)
+	c.stopAll()
+	c.history.forget()
+	survivor.recoverWith(false, members(survivor))
+	prepare(survivor)
+	survivor.start()
+	c.leader().apply("new")
+	former.keepState()
+	c.must(survivor.AddVoter(former.id, former.addr, 0, 0))
+	return survivor, former
+}
+
+func TestLastServerWithAStateIsNotRemoved(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		survivor, former := c.recoverWithoutTail(false, func(*node) {})
+		survivor.restart()
+		survivor.fsm.persist.Hold() // the snapshot takes half a minute
+		former.start()
+		c.leader()
+		time.Sleep(15 * time.Second)
+		c.want(survivor.RemoveServer(survivor.id, 0, 0), raft.ErrNoEffect)
+		survivor.fsm.persist.Release()
+		c.expect("common", "new")
+		time.Sleep(time.Second) // for a heartbeat
+		c.must(survivor.RemoveServer(survivor.id, 0, 0))
+	})
+}
+
+type withoutSnapshots struct{ *journal }
+
+func (withoutSnapshots) Snapshot() (raft.FSMSnapshot, error) { return nil, errors.New("no space") }
+
+func TestReturningVoterHelpsALeaderWhoseSnapshotsFail(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		_, former := c.recoverWithoutTail(false, func(n *node) {
+			n.user = func(j *journal) raft.FSM { return withoutSnapshots{j} }
+		})
+		former.start()
+		time.Sleep(5 * time.Minute)
+		c.leader().apply("later")
+	})
+}
+
+func TestRecoveryDoesNotAcceptAnAbandonedStateSilently(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		survivor, former := c.recoverWithoutTail(true, func(*node) {})
+		survivor.restart()
+		former.fsm.failing.Store(true)
+		former.start()
+		c.leader().apply("acknowledged")
+		c.stopAll()
+		const remedy = "start once without NoSnapshotRestoreOnStart"
+		err := raft.RecoverCluster(former.conf, keptJournal{former.fsm}, former.logs, former.disk, former.snaps, nil, members(former))
+		if err == nil || !strings.Contains(err.Error(), remedy) {
+			t.Fatalf("a recovery with the FSM returns %v", err)
+		}
+		former.recoverWith(false, members(former))
+		former.start()
+		c.wait("the advice", func() bool {
+			return slices.ContainsFunc(former.Status().Problems, func(p raft.Problem) bool { return strings.Contains(p.Error, remedy) })
+		})
+		former.stop()
+		former.user, former.conf.NoSnapshotRestoreOnStart = nil, false
+		former.start()
+		if c.must(c.leader().Barrier(0)); !slices.Contains(former.fsm.list(), "acknowledged") {
+			t.Errorf("the state is %q", former.fsm.list())
+		}
+	})
+}
+
+func TestKeptStateIsReplacedWithRestoreCommittedLogs(t *testing.T) {
+	for _, isCommitted := range []bool{false, true} {
+		bubble(t, options{latency: time.Millisecond, config: restoring}, func(t *testing.T, c *cluster) {
+			survivor, former := c.recoverWithoutTail(isCommitted, func(*node) {})
+			survivor.restart()
+			former.start()
+			c.expect("common", "new")
+		})
+	}
 }
