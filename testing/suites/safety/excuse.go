@@ -17,6 +17,7 @@ type excuse struct {
 	evidence     string             // a regular expression for the evidence of a broken promise
 	circumstance words.Circumstance // if set, the run must have had it
 	atMost       float64            // if set, the highest cost for each step
+	margin       float64            // if set, the excuse only widens the margin of a cost by this much
 	reason       string
 }
 

@@ -102,7 +102,7 @@ var excuses = []excuse{
 		reason: "a leader corrects no list that gives a vote to another running server",
 	},
 	{
-		symptoms: "no-writes left-behind", history: `(wipealone|wipeshort|growlone).* drift|hasty .*drift:\S+ wipe`,
+		symptoms: "no-writes left-behind", history: `drift`, circumstance: words.MovedEmpty,
 		reason: "a server at a new address must show the cluster's log, or be added by AddVoter",
 	},
 
@@ -114,6 +114,15 @@ var excuses = []excuse{
 	{
 		symptoms: "read-outage", against: theirs, history: `(full|hungdisk|mtu|slowdisk|norestore|busy):`, circumstance: words.LeaderLost,
 		reason: "a linearizable read needs a leader that has committed an entry of its own term",
+	},
+	{
+		symptoms: "write-outage read-outage mending", against: theirs, history: `norestore:`, margin: 15,
+		reason: "a snapshot that the follower has refused is sent again after a pause of up to 15 seconds",
+	},
+	{
+		symptoms: "write-outage read-outage", against: theirs, history: `^2 .*(` + oneWay + `.* ` + unwritten + `|` + unwritten + `.* ` + oneWay + `)`,
+		circumstance: words.LeaderLost,
+		reason:       "a leader sends entries while it writes them, so the longer log may be on the server that can't ask for votes",
 	},
 	{
 		symptoms: "read-outage", history: `^5.* reader | reader .*grow`, circumstance: words.NotWipedAlone,
@@ -169,5 +178,7 @@ var excuses = []excuse{
 const (
 	anyDamage = "lost-write stale-read two-leaders diverged no-writes left-behind voters-differ"
 	allThen   = `:A\S* (\S+:S\S* )*` // the next step with the role S concerns all servers
+	oneWay    = `(deaf|mute|reject):`
+	unwritten = `(full|hungdisk|slowdisk|crash-store):`
 	wrongList = `(wipealone|wipeshort|recoveralone)`
 )

@@ -161,7 +161,7 @@ func (t *trial) costsMore(cost words.Symptom, other *library, rounds int) (findi
 	isHigher := func() bool { return slices.Min(own) > 1.5*slices.Max(append([]float64{0}, others...))+marginOf(cost) }
 	for round := 0; len(others) < rounds; round++ {
 		s := t.score(t.subject, round)
-		if own = append(own, s.Costs[cost]); !t.canPlay(other) || !isStandard(s) || t.isExcused(f, s) || !isHigher() {
+		if own = append(own, s.Costs[cost]-t.excusedMargin(f, s)); !t.canPlay(other) || !isStandard(s) || t.isExcused(f, s) || !isHigher() {
 			return f, false
 		}
 		o := t.score(other, round)
@@ -204,7 +204,17 @@ func hadSameEvents(own, other words.Score, cost words.Symptom) bool {
 }
 
 func (r *referee) isExcused(f finding, s words.Score) bool {
-	return slices.ContainsFunc(r.excuses, func(e excuse) bool { return e.covers(f, s) })
+	return slices.ContainsFunc(r.excuses, func(e excuse) bool { return e.margin == 0 && e.covers(f, s) })
+}
+
+// excusedMargin returns the part of a cost that the subject pays on purpose.
+func (r *referee) excusedMargin(f finding, s words.Score) (margin float64) {
+	for _, e := range r.excuses {
+		if e.margin > 0 && e.covers(f, s) {
+			margin += e.margin
+		}
+	}
+	return margin
 }
 
 // shows reports whether the history has the same fault as a finding.

@@ -82,6 +82,7 @@ func TestReferee(t *testing.T) {
 	listed := []excuse{
 		{symptoms: "lost-write", circumstance: words.MajorityForgot},
 		{symptoms: "write-outage", against: theirs, history: "cut:", atMost: 30},
+		{symptoms: "write-outage", history: "mute:", margin: 10},
 	}
 	for _, tt := range []struct {
 		name, line   string
@@ -103,6 +104,8 @@ func TestReferee(t *testing.T) {
 		{"both break a promise", "3", scores{lost}, scores{lost}, words.LostWrite},
 		{"a repetition breaks a promise", "3", scores{outage(21), lost, outage(21)}, scores{outage(1)}, words.LostWrite},
 		{"an excused promise", "3", scores{forgotten}, scores{outage(1)}, ""},
+		{"a wider margin", "3 mute:L:1", scores{outage(30)}, scores{outage(10)}, ""},
+		{"more than the wider margin", "3 mute:L:1", scores{outage(31)}, scores{outage(10)}, words.WriteOutage},
 		{"an excused cost", "3 cut:L:1", scores{outage(30)}, scores{outage(1)}, ""},
 		{"more than the excused cost", "3 cut:L:1", scores{outage(31)}, scores{outage(1)}, words.WriteOutage},
 	} {

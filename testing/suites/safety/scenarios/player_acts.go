@@ -194,6 +194,9 @@ func (p *player) recover(list []raft.Server, targets ...*computer) {
 
 // survive follows the manual for a lost majority, if the others do not keep their disks.
 func (p *player) survive(c *computer, keepDisks bool) {
+	if c.service == nil || c.service.storedIndex() == 0 {
+		return // RecoverCluster refuses an empty server
+	}
 	others := except(p.targets(words.All), c)
 	p.stop(p.computers...)
 	p.ledger.keepOnly(c.database.all())

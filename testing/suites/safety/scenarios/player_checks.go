@@ -134,6 +134,11 @@ func (p *player) observeLastState() {
 	if 2*waiting >= len(voters) {
 		p.ledger.observe(words.HalfEmpty)
 	}
+	for _, s := range p.list {
+		if c := p.computerOf(s.ID); s.Address != c.server().Address && c.running() != nil && (c.service.LastIndex() <= 1 || c.isStray.Load()) {
+			p.ledger.observe(words.MovedEmpty)
+		}
+	}
 	if len(p.list) > 1 && !slices.ContainsFunc(p.targets(words.All), p.isFoundByAnother) {
 		p.ledger.observe(words.AllMoved)
 	}

@@ -60,7 +60,10 @@ func (f *faults) add(id raft.ServerID, s words.Step) {
 		return
 	}
 	end := time.Now().Add(time.Duration(s.Number) * time.Second)
-	if f.ends[ailment{id, s.Word}] = end; end.After(f.latest) {
+	if a := (ailment{id, s.Word}); end.After(f.ends[a]) {
+		f.ends[a] = end
+	}
+	if end.After(f.latest) {
 		f.latest = end
 	}
 }

@@ -131,8 +131,8 @@ var themes = []struct {
 	words  *regexp.Regexp
 	traits string
 }{
-	// A server is still catching up when the next step begins.
-	{regexp.MustCompile(`^(wipe|replace|swap|grow)`), "grown large longlog narrow hasty"},
+	// A server is still catching up when the next step begins. A plain transport gets small requests.
+	{regexp.MustCompile(`^(wipe|replace|swap|grow)`), "grown large longlog narrow hasty|plainnet"},
 	// The service has its own ways with snapshots.
 	{regexp.MustCompile(`snapshot|persist|restore|recover|survive|busy|crash-(create|write|close|list|open)`), "old deferclose ondisk wrapsink|merging|live"},
 	// The service has its own ways with a leader that can't commit.

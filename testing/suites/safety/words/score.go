@@ -112,6 +112,7 @@ const (
 	// The circumstances below describe a cluster that has not got well.
 	ListInMinority Circumstance = "list-in-minority" // no majority has the last leader's voters
 	HalfEmpty      Circumstance = "half-empty"       // half of the voters, or more, have no log
+	MovedEmpty     Circumstance = "moved-empty"      // a member at an unlisted address has no entry of a leader, or is a stray
 	AllMoved       Circumstance = "all-moved"        // no member with a log is at the address that another lists
 )
 
