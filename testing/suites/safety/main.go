@@ -82,7 +82,7 @@ func searchCommand(ctx context.Context, dir string, flags *flag.FlagSet, args []
 	seed := flags.Uint64("seed", rand.Uint64N(1e9), "draws the order, the traits and the durations")
 	limit := flags.Duration("for", 0, "begin no history after this time; 0 for no limit")
 	match := flags.String("match", "", "play only the histories that match this regular expression")
-	parallel := flags.Int("parallel", runtime.NumCPU(), "how many histories run at a time")
+	parallel := flags.Int("parallel", 2*runtime.NumCPU(), "how many histories run at a time")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}

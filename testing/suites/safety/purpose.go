@@ -146,6 +146,14 @@ var excuses = []excuse{
 		reason: "a leader whose entries reach nobody gives way",
 	},
 	{
+		symptoms: "elections", history: allThen + `mtu:S`, circumstance: words.CommitStalled, atMost: 30,
+		reason: "each leader gives way after ten seconds if nobody's entries arrive",
+	},
+	{
+		symptoms: "duplicates", against: theirs, history: `large.* narrow|narrow.* large`, circumstance: words.LeaderLost, atMost: 40,
+		reason: "in both libraries, calls fail that wait for a voter on a slow link when a leadership ends; the size of a request decides which",
+	},
+	{
 		symptoms: "elections", against: theirs, history: `(restart|wipe|wipeboot|swap|drift):E`, atMost: 5,
 		reason: "the voters replace a stopped leader at once, in the order of their list, which is the operator's order too",
 	},
