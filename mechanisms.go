@@ -178,7 +178,9 @@ var leaderMechanisms = [...]mechanism[leadership]{
 				at = l.soleVoterWaitsUntil
 			}
 			for _, c := range l.changes {
-				at = sooner(at, c.deadline)
+				if at = sooner(at, c.deadline); l.now.Before(c.heldUntil) {
+					at = sooner(at, c.heldUntil)
+				}
 			}
 			return at
 		},

@@ -68,6 +68,19 @@ func TestLeaderThatCannotCommitAppendsNoRetries(t *testing.T) {
 	}
 }
 
+func TestLeaderWithAHungDiskQueuesNoRetries(t *testing.T) {
+	bubble(t, options{size: 2, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead := c.leader()
+		lead.disk.gate.Hold()
+		lead.Apply([]byte("first"), 0)
+		time.Sleep(10 * time.Second)
+		go lead.Apply([]byte("patient"), 0)
+		c.want(lead.Apply([]byte("retry"), time.Second), raft.ErrEnqueueTimeout)
+		lead.disk.gate.Release()
+		c.expect("first", "patient")
+	})
+}
+
 func TestCommandsOutlastAShortRefusalOfEntries(t *testing.T) {
 	bubble(t, options{size: 2}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()

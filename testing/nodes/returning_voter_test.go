@@ -17,7 +17,7 @@ func TestSurvivorThatLeavesAtOnceLeavesAUsableState(t *testing.T) {
 	for _, pause := range []time.Duration{0, 20 * time.Millisecond, time.Second} {
 		t.Run(pause.String(), func(t *testing.T) {
 			bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
-				survivor, former := c.recoverWithoutTail(false, func(*node) {})
+				survivor, former := c.recoverWithoutTail(true, (*node).keepState)
 				former.start()
 				c.leader().apply("later")
 				time.Sleep(pause)
@@ -145,6 +145,11 @@ func TestNeededVoterWithAPastIsAdded(t *testing.T) {
 				}
 				followers[0].stop()
 				time.Sleep(time.Minute)
+				if name == "admitted and removed" { // as the refusal of AddVoter advises
+					if err := lead.AddServer(t.Context(), added.id, added.addr); err != nil {
+						t.Fatal(err)
+					}
+				}
 				c.want(lead.AddVoter(added.id, added.addr, 0, 0), nil)
 				c.expect("a")
 			})
@@ -185,22 +190,4 @@ func TestKeptStateIsReplacedWhicheverWriteFails(t *testing.T) {
 			})
 		})
 	}
-}
-
-func TestSurvivorThatLeavesAtOnceReplacesAnAppliedTail(t *testing.T) {
-	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
-		survivor, former := c.recoverWithoutTail(true, func(*node) {})
-		former.start()
-		c.leader().apply("later")
-		err := outcome(survivor.RemoveServer(survivor.id, 0, 0))
-		time.Sleep(5 * time.Minute)
-		if got := former.fsm.list(); !slices.Equal(got, []string{"common", "new", "later"}) {
-			t.Errorf("the removal returned %v, and the state is %q", err, got)
-		}
-		former.stop()
-		former.user, former.conf.NoSnapshotRestoreOnStart = nil, false
-		former.start()
-		c.must(c.leader().Barrier(0))
-		t.Logf("after the advised start the state is %q", former.fsm.list())
-	})
 }

@@ -178,6 +178,10 @@ var excuses = []excuse{
 		reason: "the commands of the first ten seconds fail if a leader can't commit for long, and do not hang",
 	},
 	{
+		symptoms: "duplicates", history: `hungdisk:A|hungdisk:.* (hung|slow)disk:|slowdisk:.* hungdisk:`, circumstance: words.CommitStalled, atMost: 15,
+		reason: "a leader stays while the other disks are no better, and its waiting calls fail if it gives way later",
+	},
+	{
 		symptoms: "elections", against: theirs, circumstance: words.PartlyRecovered, atMost: 4,
 		reason: "each recovery draws its own term, so that servers which were recovered apart never pass for one history",
 	},
