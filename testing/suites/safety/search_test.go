@@ -13,7 +13,7 @@ import (
 )
 
 func TestSingleSteps(t *testing.T) {
-	if s := expectNoFinding(t, words.Generate(1, 1), excuses); s.excused > s.played/20 || s.unmatched > s.played/5 {
+	if s := expectNoFinding(t, words.Generate(1, 1)); s.excused > s.played/20 || s.unmatched > s.played/5 {
 		t.Error("too few histories were judged")
 	}
 }
@@ -29,12 +29,10 @@ func TestKnownHistories(t *testing.T) {
 			histories = append(histories, slices.Repeat([]words.History{k.History}, knownRounds-1)...)
 		}
 	}
-	// Where a majority forgets in these lines, the leader has all entries and stays.
-	isLenient := func(e excuse) bool { return e.circumstance == words.MajorityForgot }
-	expectNoFinding(t, slices.Values(histories), slices.DeleteFunc(slices.Clone(excuses), isLenient))
+	expectNoFinding(t, slices.Values(histories))
 }
 
-func expectNoFinding(t *testing.T, histories iter.Seq[words.History], allowed []excuse) *search {
+func expectNoFinding(t *testing.T, histories iter.Seq[words.History]) *search {
 	earlier := program.LastRelease
 	if err := program.CheckRelease(t.Context(), "..", earlier); err != nil {
 		t.Log("comparing with hashicorp/raft alone:", err)
@@ -44,7 +42,6 @@ func expectNoFinding(t *testing.T, histories iter.Seq[words.History], allowed []
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.excuses = allowed
 	s := &search{referee: r, report: func(f finding) { t.Error(f) }}
 	if err := s.run(histories, 2*runtime.NumCPU()); err != nil { // players also wait for fsync
 		t.Error(err)

@@ -206,10 +206,17 @@ func (p *player) services() (list []*service) {
 
 // leader returns the service that leads the highest term, or nil, and notes its view.
 func (p *player) leader() (best *service) {
+	claims := 0
 	for _, s := range p.services() {
-		if s.noteLeadership() && (best == nil || s.CurrentTerm() > best.CurrentTerm()) {
+		if !s.noteLeadership() {
+			continue
+		}
+		if claims++; best == nil || s.CurrentTerm() > best.CurrentTerm() {
 			best = s
 		}
+	}
+	if p.term.isForgotten && (best == nil || best.CurrentTerm() != p.term.number || claims > 1) {
+		p.ledger.observe(words.MajorityForgot)
 	}
 	if best != nil {
 		p.head, p.list, p.committed = best.computer, best.members(), max(p.committed, best.CommitIndex())
@@ -220,8 +227,9 @@ func (p *player) leader() (best *service) {
 
 // seenTerm describes the leadership that the player has last seen.
 type seenTerm struct {
-	number   uint64
-	isAiling bool // see words.AilingLeaderLeft
+	number      uint64
+	isAiling    bool // see words.AilingLeaderLeft
+	isForgotten bool // a majority has lost a committed entry, and the cluster is not well yet
 
 	// The player waits for the commit of one entry at a time.
 	awaited      uint64

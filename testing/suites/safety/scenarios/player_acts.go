@@ -168,7 +168,8 @@ func (p *player) wipe(list []raft.Server, targets ...*computer) {
 	case p.ledger.lastNumber() == 0:
 		p.ledger.observe(words.Refounded)
 	default:
-		p.ledger.observe(words.MajorityForgot)
+		p.term.isForgotten = true
+		p.leader()
 	}
 }
 

@@ -20,6 +20,7 @@ func (p *player) settle() bool {
 		if err == nil {
 			p.ledger.charge(words.Mending, time.Since(begin).Seconds())
 			p.ledger.endRestore()
+			p.term.isForgotten = false
 			return p.checkCallsEnd()
 		}
 		if time.Since(begin) > selfHealing+10*time.Second { // the longest backoff is selfHealing

@@ -69,7 +69,7 @@ type Circumstance string
 // These are the circumstances.
 const (
 	// MajorityForgot means that, after a new disk, a majority of the voters lacked a committed
-	// entry.
+	// entry, and that the leadership did not last until the cluster was well.
 	MajorityForgot Circumstance = "majority-forgot"
 
 	// Refounded is the same in a cluster that had no commands.
