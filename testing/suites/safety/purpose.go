@@ -52,7 +52,7 @@ var excuses = []excuse{
 		reason: "a majority has forgotten its term, and the transport drops the cluster ID that would show it",
 	},
 	{
-		symptoms: "no-writes", history: `drift|move`, circumstance: words.AllMoved,
+		symptoms: "no-writes left-behind", history: `drift|move`, circumstance: words.OutOfTouch,
 		reason: "all addresses have changed at once",
 	},
 	{
@@ -90,6 +90,10 @@ var excuses = []excuse{
 		reason: "a server that has led alone, and has a snapshot, may have commands of its own",
 	},
 	{
+		symptoms: "no-start no-writes left-behind", history: `survivekeep:.* survivekeep:`, circumstance: words.ListInMinority,
+		reason: "a server that has missed a recovery, and is recovered too, is another cluster",
+	},
+	{
 		symptoms: "no-writes voters-differ", history: wrongList, circumstance: words.ListInMinority,
 		reason: "without a majority for one list, nobody can tell which list is the wrong one",
 	},
@@ -125,6 +129,14 @@ var excuses = []excuse{
 		reason:       "a leader sends entries while it writes them, so the longer log may be on the server that can't ask for votes",
 	},
 	{
+		symptoms: "refusals", against: theirs, history: `:\d|(grow|wipe|recover)a?lone|drift`, circumstance: words.ChangeChecked,
+		reason: "a removal that leaves no live majority is refused",
+	},
+	{
+		symptoms: "read-outage", history: ` reader .*(drift|` + wrongList + `)`,
+		reason: "the entry that corrects a list or records an address is one that the FSM does not see",
+	},
+	{
 		symptoms: "read-outage", history: `^5.* reader | reader .*grow`, circumstance: words.NotWipedAlone,
 		reason: "if another voter is missing, only a new entry proves that a forgotten vote does not matter",
 	},
@@ -158,7 +170,7 @@ var excuses = []excuse{
 		reason: "the voters replace a stopped leader at once, in the order of their list, which is the operator's order too",
 	},
 	{
-		symptoms: "elections", against: theirs, history: `mute:.* transfer:`, atMost: 8,
+		symptoms: "elections refusals write-outage read-outage", against: theirs, history: oneWay + `.* transfer:`, atMost: 15,
 		reason: "a transfer succeeds only if its target leads, so the operator repeats it for half a minute",
 	},
 	{
@@ -180,6 +192,10 @@ var excuses = []excuse{
 	{
 		symptoms: "duplicates", history: `hungdisk:A|hungdisk:.* (hung|slow)disk:|slowdisk:.* hungdisk:`, circumstance: words.CommitStalled, atMost: 15,
 		reason: "a leader stays while the other disks are no better, and its waiting calls fail if it gives way later",
+	},
+	{
+		symptoms: "write-outage read-outage", against: theirs, history: `^2.* reader .*` + unwritten, circumstance: words.PartlyRecovered,
+		reason: "a recovery costs an election, and the new term's entry needs both disks",
 	},
 	{
 		symptoms: "elections", against: theirs, circumstance: words.PartlyRecovered, atMost: 4,

@@ -91,6 +91,8 @@ func (p *player) ask(name string, call func(leader *service) error) bool {
 			if p.ledger.log.Info(name, "on", s.id, "error", err); err == nil {
 				p.list = s.members() // the call may have ended the leadership
 				return true
+			} else if strings.Contains(err.Error(), "unable to commit") {
+				p.ledger.observe(words.ChangeChecked)
 			}
 		}
 	}

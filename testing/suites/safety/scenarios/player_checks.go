@@ -140,15 +140,15 @@ func (p *player) observeLastState() {
 			p.ledger.observe(words.MovedEmpty)
 		}
 	}
-	if len(p.list) > 1 && !slices.ContainsFunc(p.targets(words.All), p.isFoundByAnother) {
-		p.ledger.observe(words.AllMoved)
+	if len(p.list) > 1 && slices.ContainsFunc(p.targets(words.All), p.isOutOfTouch) {
+		p.ledger.observe(words.OutOfTouch)
 	}
 }
 
-// isFoundByAnother reports whether a member has a log, and another lists its present address.
-func (p *player) isFoundByAnother(c *computer) bool {
-	isAtAddress := func(s raft.Server) bool { return s.Address == c.server().Address }
-	return c.running() != nil && c.service.LastIndex() > 0 && slices.ContainsFunc(except(p.targets(words.All), c), func(o *computer) bool {
-		return o.running() != nil && slices.ContainsFunc(o.service.members(), isAtAddress)
-	})
+// isOutOfTouch reports whether a member lists no other at its present address, and none lists it so.
+func (p *player) isOutOfTouch(c *computer) bool {
+	finds := func(from, to *computer) bool {
+		return from.running() != nil && slices.ContainsFunc(from.service.members(), func(s raft.Server) bool { return s.Address == to.server().Address })
+	}
+	return !slices.ContainsFunc(except(p.targets(words.All), c), func(o *computer) bool { return finds(c, o) || finds(o, c) })
 }

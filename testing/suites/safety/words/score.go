@@ -78,6 +78,9 @@ const (
 	// MoveRefused means that no leader has taken the AddVoter with a server's new address.
 	MoveRefused Circumstance = "move-refused"
 
+	// ChangeChecked means that a leader has refused a change that would have cost its majority.
+	ChangeChecked Circumstance = "change-checked"
+
 	// NotWipedAlone means that a voter got a new disk together with another, or during a fault.
 	NotWipedAlone Circumstance = "not-wiped-alone"
 
@@ -113,7 +116,7 @@ const (
 	ListInMinority Circumstance = "list-in-minority" // no majority has the last leader's voters
 	HalfEmpty      Circumstance = "half-empty"       // half of the voters, or more, have no log
 	MovedEmpty     Circumstance = "moved-empty"      // a member at an unlisted address has no entry of a leader, or is a stray
-	AllMoved       Circumstance = "all-moved"        // no member with a log is at the address that another lists
+	OutOfTouch     Circumstance = "out-of-touch"     // a member and all others list only each other's old addresses
 )
 
 func (s Score) String() string {
