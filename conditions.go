@@ -418,6 +418,7 @@ type peerHealth struct {
 	// has.
 	refusedSince time.Time
 
+	followsSince time.Time // the first heartbeat after the peer had an entry of this term
 	doubtedUntil time.Time // until then, only an acknowledgement shows that the peer takes entries
 
 	// sent is how many bytes of the running snapshot transfer were sent at the last heartbeat.
@@ -510,6 +511,9 @@ func (l *leadership) examinePeer(p *peer, resp *AppendEntriesResponse, sent time
 	p.reported, p.reportedAt, p.reportedLast = resp.Capabilities, sent, resp.LastLog
 	if p.lag.Observe(l.now, p.progress.Match, l.log.last.index); p.progress.Match == l.log.last.index {
 		p.forgive()
+	}
+	if p.followsSince.IsZero() && p.progress.Match >= l.termStart {
+		p.followsSince = sent
 	}
 	isRefusing := !p.refusedSince.IsZero() && l.now.Sub(p.refusedSince) >= l.conf().lastingAfter()
 	p.observed = health.If(!l.takesSnapshot(p) && isRefusing, health.NoEntries) |

@@ -169,3 +169,48 @@ func TestLeaderGivesWayOnlyIfItsEntriesGetLost(t *testing.T) {
 		})
 	}
 }
+
+func TestCallersOfAHungLeaderAreReleased(t *testing.T) {
+	for _, name := range []string{"mended", "alone", "step-down", "shutdown", "transfer", "forwarded"} {
+		t.Run(name, func(t *testing.T) {
+			size := 2
+			if name == "alone" {
+				size = 1
+			}
+			bubble(t, options{size: size, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+				lead, followers := c.split()
+				lead.disk.gate.Hold()
+				lead.Apply([]byte("first"), 0)
+				time.Sleep(15 * time.Second)
+				done := make(chan error, 2)
+				go func() { done <- lead.Barrier(0).Error() }()
+				go func() {
+					if name != "forwarded" {
+						done <- lead.Apply([]byte("patient"), 0).Error()
+						return
+					}
+					ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+					defer cancel()
+					_, _, err := followers[0].Propose(ctx, []byte("patient"))
+					done <- err
+				}()
+				time.Sleep(time.Second)
+				switch name {
+				case "step-down":
+					c.isolate(lead)
+				case "shutdown":
+					lead.Shutdown()
+				case "transfer":
+					lead.LeadershipTransfer()
+				}
+				time.Sleep(40 * time.Second)
+				early := len(done)
+				lead.disk.gate.Release()
+				if time.Sleep(10 * time.Second); len(done) < 2 {
+					t.Fatal("a caller still waits")
+				}
+				t.Log(early, <-done, <-done, lead.fsm.list())
+			})
+		})
+	}
+}

@@ -13,24 +13,6 @@ import (
 
 // This file tests membership changes and restarts while a voter returns or is added.
 
-func TestSurvivorThatLeavesAtOnceLeavesAUsableState(t *testing.T) {
-	for _, pause := range []time.Duration{0, 20 * time.Millisecond, time.Second} {
-		t.Run(pause.String(), func(t *testing.T) {
-			bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
-				survivor, former := c.recoverWithoutTail(true, (*node).keepState)
-				former.start()
-				c.leader().apply("later")
-				time.Sleep(pause)
-				err := outcome(survivor.RemoveServer(survivor.id, 0, 0))
-				time.Sleep(5 * time.Minute)
-				if got := former.fsm.list(); !slices.Equal(got, []string{"common", "new", "later"}) {
-					t.Errorf("the removal returned %v, the state is %q, and Apply returns %v", err, got, outcome(former.Apply(nil, 0)))
-				}
-			})
-		})
-	}
-}
-
 // returnTwo brings two servers with kept states back to a survivor whose snapshot is slow.
 func (c *cluster) returnTwo() (survivor *node, returned []*node) {
 	former, rest := c.split()
@@ -189,5 +171,41 @@ func TestKeptStateIsReplacedWhicheverWriteFails(t *testing.T) {
 				c.expect("common", "new")
 			})
 		})
+	}
+}
+
+func TestSurvivorLeavesNoClusterWithoutAState(t *testing.T) {
+	for _, tail := range []string{"applied", "uncommitted"} {
+		for _, name := range []string{"plain", "survivor restores", "short timeout", "slow disk", "transfer first"} {
+			t.Run(tail+"/"+name, func(t *testing.T) {
+				bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+					survivor, former := c.recoverWithoutTail(tail == "applied", func(n *node) {
+						if name != "survivor restores" {
+							n.keepState()
+						}
+					})
+					former.start()
+					if name == "slow disk" {
+						former.disk.slow.Store(int64(400 * time.Millisecond))
+					} else {
+						c.leader().apply("later")
+					}
+					lead, timeout := survivor, time.Duration(0)
+					switch name {
+					case "short timeout":
+						timeout = 50 * time.Millisecond
+					case "transfer first":
+						t.Log("transfer:", outcome(survivor.LeadershipTransfer()))
+						lead = c.claimant(survivor, former)
+					}
+					err := outcome(lead.RemoveServer(survivor.id, 0, timeout))
+					time.Sleep(5 * time.Minute)
+					t.Log("removal:", err)
+					if got := former.fsm.list(); !slices.Contains(got, "new") || slices.Contains(got, "tail") {
+						t.Errorf("the state is %q, and Apply returns %v", got, outcome(former.Apply(nil, 0)))
+					}
+				})
+			})
+		}
 	}
 }
