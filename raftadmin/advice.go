@@ -48,6 +48,9 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 		if s := &servers[i]; s.worst() != health.VotersDiffer && v.hasOtherVoters(s) {
 			advice = append(advice, v.adviseVoters(s))
 		}
+		if s := &servers[i]; s.conditions.Has(damage) && !s.worst().Has(damage) {
+			advice = append(advice, v.adviseDamage(s))
+		}
 	}
 	return advice
 }
@@ -75,10 +78,11 @@ var remedies = map[health.Conditions]string{
 	health.CannotForward:    "Let %s connect to the leader's address, and check the firewalls between them: %s.",
 	health.FSMLags:          "Reduce the load, or speed up the state machine of %s: %s.",
 	health.Replaying:        "Wait for %s to apply its log: %s.",
+	health.SnapshotLoop:     "Raise TrailingLogs on all servers, or reduce the load until %s has caught up: %s.",
+	health.SnapshotTooLarge: "Give %s more disk space: %s. Delete none of its files; it needs no restart.",
 	health.Diverged:         "Find out why the state of %s differs, and start it on a new directory: %s.",
 	health.FSMHangs:         "Take a goroutine dump of %s to find the cause, then restart it: %s.",
 	health.NoMajority:       "Mend or remove the voters that take no entries from %s: %s.",
-	health.LogUnreadable:    "Check the disk of %s: %s. If the log is damaged, stop the server and start it on a new directory.",
 	health.NoState:          "Mend the cause of the failed restore on %s: %s.",
 }
 
@@ -91,6 +95,8 @@ func (v *view) adviseServer(s *Server) string {
 		return v.adviseForeignMember(s)
 	case c == health.Disputing:
 		return adviseDisputes([]Server{*s})[0]
+	case c.Has(damage):
+		return v.adviseDamage(s)
 	case c == health.TooOld:
 		return adviseUpgrade(s.ID, v.latest.RequiredVersion)
 	case s.lacksSpace() && (s.isFull() || c == health.DiskLow):

@@ -54,6 +54,8 @@ type view struct {
 	// last is the leader's last log index; if the leader's status is missing, the highest last
 	// index of any server.
 	last uint64
+
+	servers []Server // the report's members, once judge has diagnosed them
 }
 
 // judge builds a report from the servers' answers. While there is a leader, a server counts as dead
@@ -82,6 +84,7 @@ func judge(answers []answer, now time.Time) (r Report) {
 	for _, m := range v.latest.Members {
 		r.Servers = append(r.Servers, v.server(m, states))
 	}
+	v.servers = r.Servers
 	q := quorumOf(r.Servers)
 	q.usesReserve = v.usesReserve(r.Servers, q)
 	r.Leader = v.describeLeader()

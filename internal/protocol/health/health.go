@@ -48,6 +48,7 @@ const (
 	DiskLow
 	StatesDiffer
 	SnapshotsFail
+	FileDamaged
 	NoLeader
 	CertificateRefused
 	Staging
@@ -57,6 +58,7 @@ const (
 	Replaying
 	DiskFull
 	CatchingUp
+	SnapshotLoop
 	Diverged
 	FSMHangs
 	NoMajority
@@ -64,6 +66,7 @@ const (
 	LogUnreadable
 	NoState
 	NoEntries
+	SnapshotTooLarge
 	TooOld
 	DiskHangs
 	DiskFails
@@ -89,7 +92,7 @@ const (
 	OfFSM = FSMLags | Replaying | FSMHangs
 
 	// Observed are the conditions that a server may be unaware of, and that its leader can see.
-	Observed = OtherCluster | Down | TooOld | NoEntries | LostLog | CatchingUp | CannotForward | CertificateRefused | VotersDiffer
+	Observed = OtherCluster | Down | TooOld | NoEntries | LostLog | CatchingUp | SnapshotLoop | CannotForward | CertificateRefused | VotersDiffer
 )
 
 // list has the name of each condition, and the abilities that the condition takes away. The names
@@ -112,6 +115,7 @@ var list = map[Conditions]struct {
 	DiskLow:            {"disk_low", Lead},
 	StatesDiffer:       {"states_differ", 0},
 	SnapshotsFail:      {"snapshots_fail", 0},
+	FileDamaged:        {"file_damaged", Return},
 	NoLeader:           {"no_leader", Serve},
 	CertificateRefused: {"certificate_refused", Return},
 	Staging:            {"staging", Vote | Serve},
@@ -121,6 +125,7 @@ var list = map[Conditions]struct {
 	Replaying:          {"replaying", Serve | Lead},
 	DiskFull:           {"disk_full", KeepUp | Lead},
 	CatchingUp:         {"catching_up", KeepUp | Serve | Lead},
+	SnapshotLoop:       {"snapshot_loop", KeepUp | Serve | Lead},
 	Diverged:           {"diverged", Serve | Lead},
 	FSMHangs:           {"fsm_hangs", Serve | Lead},
 	NoMajority:         {"no_majority", Serve},
@@ -128,6 +133,7 @@ var list = map[Conditions]struct {
 	LogUnreadable:      {"log_unreadable", Serve | Lead | Return},
 	NoState:            {"no_state", Serve | Lead},
 	NoEntries:          {"no_entries", takePart},
+	SnapshotTooLarge:   {"snapshot_too_large", takePart},
 	TooOld:             {"too_old", takePart},
 	DiskHangs:          {"disk_hangs", takePart | Vote},
 	DiskFails:          {"disk_fails", takePart | Vote},
