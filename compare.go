@@ -87,11 +87,11 @@ func (r *Raft) CompareStates(ctx context.Context) (c Comparison, err error) {
 // AskToCompare asks the member at target to call [Raft.CompareStates]. It is meant for operators'
 // tools, like [AskToAdd].
 func AskToCompare(ctx context.Context, trans Transport, target ServerAddress) (c Comparison, err error) {
-	resp, err := ask(ctx, trans, "", "", target, leaderCallRequest(ForwardCompare, 0).until(ctx))
+	resp, err := askAnyVersion(ctx, trans, "", "", target, leaderCallRequest(ForwardCompare, 0).until(ctx))
 	if err == nil {
 		err = json.Unmarshal(resp.result(), &c)
 	}
-	return c, unsupportedIfUnknown(err)
+	return c, err
 }
 
 // compareOnRequest runs a caller's comparison on the leader. It cancels a running automatic
@@ -119,7 +119,7 @@ func (r *Raft) runComparison(ctx context.Context) (*Comparison, error) {
 	if len(r.status().latest.config.Servers) == 1 {
 		c := &Comparison{Index: r.applied(), Time: time.Now(), Equal: [][]ServerID{{r.localID}}}
 		if r.fsm.digests == nil {
-			c.Equal, c.Missing = nil, map[ServerID]string{r.localID: notComparable}
+			c.Equal, c.Missing = nil, map[ServerID]string{r.localID: compare.NotComparable}
 		}
 		return c, nil
 	}
@@ -153,7 +153,7 @@ func (r *Raft) collectDigests(ctx context.Context, members Configuration, index 
 		member, _ := members.find(id)
 		resp, err := r.askMember(ctx, member, digestRequest(index, nonce))
 		if errors.Is(err, errors.ErrUnsupported) {
-			return a, fmt.Errorf("the server has restarted, or runs a library that cannot compare states: %w", err)
+			return a, fmt.Errorf("%s: %w", compare.OldLibrary, err)
 		}
 		if err == nil {
 			err = json.Unmarshal(resp.result(), &a)
@@ -183,11 +183,11 @@ func (r *Raft) askMember(ctx context.Context, s Server, req *ForwardRequest) (*F
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*r.config.Load().answerTime())
 	defer cancel()
-	resp, err := ask(ctx, r.trans, r.localID, s.ID, s.Address, req)
+	resp, err := askAnyVersion(ctx, r.trans, r.localID, s.ID, s.Address, req)
 	if err == nil {
 		err = r.checkSender(s, resp)
 	}
-	return resp, unsupportedIfUnknown(err)
+	return resp, err
 }
 
 // answerTime returns how long the leader waits for a member's response when it queries the member
@@ -195,8 +195,6 @@ func (r *Raft) askMember(ctx context.Context, s Server, req *ForwardRequest) (*F
 func (c *Config) answerTime() time.Duration {
 	return min(max(c.ElectionTimeout, time.Second), time.Minute)
 }
-
-const notComparable = "the server's FSM does not implement ComparableFSM"
 
 // serveComparison answers the leader's request for a digest, or takes its verdict.
 func (r *Raft) serveComparison(ctx context.Context, req *ForwardRequest) (resp *ForwardResponse, err error) {
@@ -210,7 +208,7 @@ func (r *Raft) serveComparison(ctx context.Context, req *ForwardRequest) (resp *
 	if req.Kind == ForwardVerdict {
 		return resp, r.takeVerdict(ctx, data)
 	}
-	a := compare.Answer{Missing: notComparable}
+	a := compare.Answer{Missing: compare.NotComparable}
 	switch {
 	case r.fsm.digests == nil:
 	case r.WaitApplied(ctx, index) != nil:
@@ -259,7 +257,7 @@ func (f *fsmRunner) untilComparison(entries []*Log) int {
 //
 // After a server restores its state or computes a digest, its heartbeat responses ask for a
 // comparison until it gets a verdict. So a comparison follows each restart and restored snapshot,
-// and is repeated if the leader dies before sending the verdict.
+// and is repeated if the leader dies before sending the verdict, or if too few members took part.
 
 // comparisons holds the results and the schedule of a server's state comparisons (R41). Any
 // goroutine may use it, except where a field says otherwise.
@@ -279,11 +277,12 @@ type comparisons struct {
 	// Owned by the main loop.
 	keepsMark bool // the StableStore accepts the key that records a diverged state
 
-	// repeats holds the pause between comparisons, which grows while servers keep asking for more.
+	// repeats holds the pause between comparisons, which grows while the same servers ask for more.
 	repeats again.Backoff
+	askers  []ServerID // the servers that had asked for the last automatic comparison
 
 	// isProven is true if the state has been compared since the start, and since the last restored
-	// snapshot.
+	// snapshot. The state of a server that has started empty needs no proof.
 	isProven bool
 
 	missed error // why the last comparison left this server out; nil if it did not
@@ -322,7 +321,7 @@ func (n *node) loadComparisons() error {
 	}}
 	atStart := n.log.last
 	n.fsm.isNews = func(id entryID) bool { return id.term == n.status().term && !atStart.atLeast(id) }
-	if atStart.index > 1 {
+	if c.isProven = atStart.index <= 1; !c.isProven {
 		n.fsm.digests.Discard()
 	}
 	value, refusal, err := keysOf(n.stable).OpenAdded(stablekeys.Diverged, []byte("null"))
@@ -429,7 +428,7 @@ func (c *comparisons) handleVerdict(env *environment, w *writer, e verdictEvent)
 		env.logger.Error("the states of the servers differ", "index", e.Index, "equal", fmt.Sprint(e.Equal), "diverged", fmt.Sprint(e.Diverged))
 	}
 	if isOwn {
-		c.noteOwn(env.logger, e.Missing[env.localID])
+		c.noteOwn(env, e.judgement)
 	}
 	switch {
 	case !isOwn || !e.HasMajority || len(e.Equal) == 0:
@@ -441,15 +440,24 @@ func (c *comparisons) handleVerdict(env *environment, w *writer, e verdictEvent)
 	w.whenHardSynced(func(err error) { e.stored <- err })
 }
 
-// noteOwn records whether a comparison has used this server's digest. missing is the reason why it
-// has not, or "". A digest of another scheme can never be compared, so nothing waits for that.
-func (c *comparisons) noteOwn(logger hclog.Logger, missing string) {
-	if missing == "" || compare.IsOtherScheme(missing) {
+// noteOwn records what a comparison has shown about this server's digest, and asks for another
+// comparison if that may show more. A digest of another scheme can never be compared, so nothing
+// waits for that.
+func (c *comparisons) noteOwn(env *environment, j judgement) {
+	verdict, missing := compare.Verdict[ServerID]{Equal: j.Equal, Missing: j.Missing, HasMajority: j.HasMajority}, j.Missing[env.localID]
+	switch {
+	case missing == "" && verdict.IsConclusive(), compare.IsOtherScheme(missing):
 		c.isProven, c.missed = true, nil
 		return
+	case compare.IsAboutDigest(missing):
+		c.missed = errors.New(missing)
+	case !c.isProven || len(j.Equal) > 1:
+		c.missed = nil
+		env.fsm.digests.AskAgain()
 	}
-	c.missed = errors.New(missing)
-	logger.Warn("a comparison of states has left this server out", "error", c.missed)
+	if missing != "" {
+		env.logger.Warn("a comparison of states has left this server out", "error", errors.New(missing))
+	}
 }
 
 // setMark records the comparison that has found this server's state diverged, or clears the record
@@ -473,19 +481,36 @@ func (c *comparisons) setMark(logger hclog.Logger, w *writer, by *Comparison) {
 // possible duration if none is needed.
 func (c *comparisons) dueAfter(l *leadership) time.Duration {
 	interval := l.compareInterval(l.conf())
-	asks := func(p *peer) bool {
-		return p.reported&StateUnjudged != 0 && !c.hasStaleRequest(p) && !l.conditionsOf(p).Has(health.Down|health.Replaying) && p.progress.Match >= l.termStart
-	}
+	askers, least := c.askersOf(l), min(2*l.conf().answerTime(), interval)
 	switch {
 	case interval < 0:
 		return longestInterval
-	case l.fsm.digests.IsUnjudged() || slices.ContainsFunc(l.peers, asks):
-		return c.repeats.Delay(min(2*l.conf().answerTime(), interval), interval)
+	case c.hasNewAsker(askers):
+		return least
+	case len(askers) > 0:
+		return c.repeats.Delay(least, interval)
 	case l.fsm.digests.HasChanged.Load():
 		return interval
 	default:
 		return longestInterval
 	}
+}
+
+// askersOf returns the servers that ask a leader for a comparison, and could take part in it.
+func (c *comparisons) askersOf(l *leadership) (askers []ServerID) {
+	if l.fsm.digests.IsUnjudged() {
+		askers = append(askers, l.localID)
+	}
+	for _, p := range l.peers {
+		if p.reported&StateUnjudged != 0 && !c.hasStaleRequest(p) && !l.conditionsOf(p).Has(health.Down|health.Replaying) && p.progress.Match >= l.termStart {
+			askers = append(askers, p.server.ID)
+		}
+	}
+	return askers
+}
+
+func (c *comparisons) hasNewAsker(askers []ServerID) bool {
+	return slices.ContainsFunc(askers, func(id ServerID) bool { return !slices.Contains(c.askers, id) })
 }
 
 // hasStaleRequest reports whether a peer asked for a comparison before the last comparison ended,
@@ -514,11 +539,13 @@ func (c *comparisons) advance(l *leadership) {
 	default:
 		return // a call of CompareStates has just started a comparison
 	}
-	if l.now.Sub(*c.endedAt.Load())/2 >= c.repeats.Delay(2*l.conf().answerTime(), defaultCompareInterval) {
+	askers := c.askersOf(l)
+	if c.hasNewAsker(askers) || l.now.Sub(*c.endedAt.Load())/2 >= c.repeats.Delay(2*l.conf().answerTime(), defaultCompareInterval) {
 		c.repeats.Reset()
 	} else {
 		c.repeats.Fail()
 	}
+	c.askers = askers
 	r := l.api
 	ctx, cancel := r.whileRunning(context.Background(), maxLeaderCall)
 	c.cancelAutomatic.Store(&cancel)

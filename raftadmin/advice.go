@@ -101,11 +101,8 @@ func (v *view) adviseServer(s *Server) string {
 		return adviseUpgrade(s.ID, v.latest.RequiredVersion)
 	case s.lacksSpace() && (s.isFull() || c == health.DiskLow):
 		return spaceAdvice(s.ID, s.Status.Space)
-	case c == health.Down && s.Status == nil && isAboutDates(s.Error):
-		return adviseHandshake(s.ID, explainDates(s.Error))
-	case c == health.Down && s.Status == nil && v.leader != nil:
-		// The leader can't reach the server either.
-		return fmt.Sprintf(withCommands("Start %s again. If it is gone for good: `raftctl remove %s %s`"), s.ID, operands(s.ID), quote(addressof.Server(*v.leader)))
+	case c == health.Down:
+		return v.adviseDown(s)
 	case c == health.NoEntries && strings.HasPrefix(s.State, stateLost):
 		return fmt.Sprintf("Check the network between %s and %s, where a wrong MTU or a firewall may drop large packets, and the disk of %[2]s: %s.",
 			v.latest.Leader.ID, s.ID, s.State)
@@ -123,6 +120,25 @@ func (v *view) adviseServer(s *Server) string {
 	default:
 		return fmt.Sprintf("Check %s: %s.", s.ID, s.State)
 	}
+}
+
+// adviseDown says what to do about a member that the leader does not reach.
+func (v *view) adviseDown(s *Server) string {
+	switch alone := problemOf(s.Status, health.NoLeader); {
+	case s.isStarting:
+		return fmt.Sprintf("Wait for %s, which %s. A restart would begin that anew.", s.ID, s.State)
+	case alone.Condition != "" && alone.Lasted.Duration < usualContact:
+		return fmt.Sprintf("Wait for %s to hear from the leader.", s.ID)
+	case s.Status == nil && isAboutDates(s.Error):
+		return adviseHandshake(s.ID, explainDates(s.Error))
+	case s.Status != nil || v.leader == nil:
+		return fmt.Sprintf("Check %s: %s.", s.ID, s.State)
+	}
+	advice := fmt.Sprintf(withCommands("Start %s again. If it is gone for good: `raftctl remove %s %s`"), s.ID, operands(s.ID), quote(addressof.Server(*v.leader)))
+	if r := v.member(s.ID).Replication; r != nil && r.LastContact.Duration < usualStart {
+		return fmt.Sprintf("Wait if %s is restarting. Otherwise: %s", s.ID, advice)
+	}
+	return advice
 }
 
 // adviseNotices returns advice on the conditions that do not lower the cluster's health.
@@ -220,7 +236,7 @@ func (v *view) adviseWithoutMajority(servers []Server, q quorum) (advice []strin
 			advice = append(advice, fmt.Sprintf("%s runs without its data, and only a leader can add it again. If its old directory still exists, start the server on that directory.", s.ID))
 		case s.conditions.Has(health.OtherCluster):
 			down, hasStranger = append(down, "the real "+string(s.ID)), true
-		case !s.conditions.Has(health.Down):
+		case !s.conditions.Has(health.Down) || s.isStarting:
 			advice = append(advice, v.adviseServer(&s))
 		case s.Status == nil && !isAboutDates(s.Error):
 			down = append(down, string(s.ID))
@@ -261,6 +277,8 @@ func (v *view) adviseRestart(servers []Server) string {
 	switch {
 	case len(may) == 0 && last == "" && hasCertificateError(servers):
 		return "Restart no server now: because of a certificate error, a restarted server could not reconnect."
+	case len(may) == 0 && last == "" && v.isOnlyProofMissing():
+		return "Restart no server now: the states must be shown to be equal first."
 	case len(may) == 0 && last == "" && len(idsAt(servers, Unknown)) > 0:
 		return "Restart no server now: writes might stop."
 	case len(may) == 0 && last == "" && len(idsAt(servers, Bad)) > 0:
@@ -285,6 +303,9 @@ func adviseWithoutStatus(answers []answer) (advice []string) {
 			why = "runs, but has no group of the name that -group gives"
 		}
 		advice = append(advice, fmt.Sprintf("%s: %s", a.address, why))
+	}
+	if slices.ContainsFunc(answers, func(a answer) bool { _, is := health.IsStarting(a.err); return is }) {
+		return append(advice, "Wait until the state is loaded, or ask another member.")
 	}
 	if slices.ContainsFunc(answers, func(a answer) bool { return isAboutDates(a.err.Error()) }) {
 		return append(advice, datesAdvice)

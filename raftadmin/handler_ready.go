@@ -78,6 +78,8 @@ func checkServes(own *raft.Status, ignored health.Conditions) error {
 		return fmt.Errorf("this server has no leader: %s", own.Certificate.Error)
 	case c == health.Staging:
 		return errors.New("this server is up to date, but is not a voter yet")
+	case c.Has(health.OfFSM | health.DiskHangs | health.DiskFails | health.NoState): // these descriptions have a subject
+		return fmt.Errorf("this server is not ready: %s", d[c])
 	default:
 		return fmt.Errorf("this server %s", d[c])
 	}

@@ -151,7 +151,7 @@ func (v *view) hasLeader() bool {
 		return v.leader != nil
 	}
 	a := v.asked(l.ID, l.Address)
-	if s := a.status; s != nil && s.Term >= l.Term {
+	if _, isStarting := health.IsStarting(a.err); isStarting || a.status != nil && a.status.Term >= l.Term {
 		return false // the leader has stepped down, and its followers have not noticed yet
 	}
 	return a.isAlive() || attest.IsRefusal(a.err.Error()) || slices.ContainsFunc(v.answers, func(a answer) bool {
@@ -233,6 +233,7 @@ func (a answer) isAlive() bool { return a.status != nil || errors.Is(a.err, erro
 // These constants are values of raft.Replication.Phase.
 const (
 	phaseProbing     = "probing"
+	phaseStreaming   = "streaming"
 	phaseInstalling  = "installing"
 	phaseUnreachable = "unreachable"
 )
@@ -328,6 +329,9 @@ func (v *view) summarize(servers []Server, q quorum) (Health, string) {
 				missing = append(missing, string(s.ID))
 			}
 		}
+		if !slices.ContainsFunc(servers, func(s Server) bool { return s.Voter && !s.counts() && !v.onlyLags(&s) }) {
+			return Stopped, "No write is answered in time: entries wait more than five seconds for " + and(missing) + "."
+		}
 		return Stopped, "Nothing can be written: " + subject(missing, "is", "are") + " missing."
 	case !v.hasLeader():
 		return Stopped, "Nothing can be written: there is no leader at the moment."
@@ -352,6 +356,12 @@ func (v *view) summarize(servers []Server, q quorum) (Health, string) {
 	default:
 		return Well, "All is well."
 	}
+}
+
+// onlyLags reports whether a member takes entries steadily, but fewer than the leader appends.
+func (v *view) onlyLags(s *Server) bool {
+	r := v.member(s.ID).Replication
+	return listsProblems(v.leader) && s.conditions.Against(health.KeepUp) == health.CatchingUp && r != nil && r.Phase == phaseStreaming
 }
 
 // usesReserve reports whether writes succeed in time only because voters with a full disk store

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -157,11 +158,17 @@ func diagnoseOwn(s *raft.Status) diagnosis {
 	return d
 }
 
-// addWaiting adds to the conditions of a state machine how many entries wait for it.
+// addWaiting adds to the conditions of a state machine how many entries wait for it, and since when.
 func (d diagnosis) addWaiting(s *raft.Status) {
 	waiting := s.CommitIndex - min(s.CommitIndex, s.AppliedIndex)
 	text := fmt.Sprintf("its state machine has %d entries to apply", waiting)
 	d.add(waiting > farBehind && !listsProblems(s) || waiting > 1 && d[health.Replaying] != "", health.Replaying, text)
+	for c := range (health.Replaying | health.FSMLags).Each() {
+		// Release 5 reports the longest duration for a condition that began with the process.
+		if lasted := problemOf(s, c).Lasted.Duration; lasted >= time.Second && lasted < math.MaxInt64 {
+			d[c] += " (for " + span(lasted) + " now)"
+		}
+	}
 	if p := problemOf(s, health.FSMHangs); p.Condition != "" {
 		d[health.FSMHangs] = fmt.Sprintf("its state machine hangs after entry %d", s.AppliedIndex)
 	}
@@ -178,6 +185,7 @@ func (v *view) server(m raft.Member, states stateFindings) Server {
 	s := Server{ID: m.ID, Address: m.Address, Voter: m.Voter, Staging: m.Staging, Status: a.status, certificate: v.certificateAt(m, a)}
 	if a.status == nil {
 		s.Error = a.err.Error()
+		_, s.isStarting = health.IsStarting(a.err)
 	}
 	switch {
 	case isReached(r) && (r.Match > 0 || r.Behind > 0):
@@ -202,7 +210,7 @@ func (v *view) server(m raft.Member, states stateFindings) Server {
 	case !v.hasLeader():
 		s.State = fmt.Sprintf("has %d entries, waits for a majority", a.status.LastIndex)
 	case s.conditions.Has(health.Uncompared):
-		s.State = "up to date; " + descriptions[health.Uncompared]
+		s.State = "up to date; " + s.describeUncompared()
 	default:
 		s.State = "up to date"
 	}
@@ -265,7 +273,7 @@ func (v *view) diagnose(s *Server, r *raft.Replication, a answer) diagnosis {
 	}
 	d.add(s.Staging, health.Staging, "")
 	d.add(s.certificate.Error != "", health.CertificateRefused, s.certificate.Error)
-	d.add(own != nil && r == nil && s.Behind != nil && *s.Behind > farBehind, health.CatchingUp, behindBy(s))
+	d.add(own != nil && r == nil && !listsProblems(v.leader) && s.Behind != nil && *s.Behind > farBehind, health.CatchingUp, behindBy(s))
 	// If v.last is at most 1, the cluster is still being bootstrapped, and an empty log is normal.
 	d.add(s.Voter && own != nil && own.LastIndex == 0 && v.last > 1 && !v.hasLeader(), health.LostLog, stateEmptied)
 	if text := v.describeDown(s, r, a); text != "" {
@@ -287,6 +295,8 @@ const stateEmptied = "has lost its data, and with it its vote"
 // describeDown describes a member that is down or cut off, and returns "" for any other.
 func (v *view) describeDown(s *Server, r *raft.Replication, a answer) string {
 	switch own := a.status; {
+	case s.isStarting:
+		return describeStart(a.err)
 	case own == nil && (isReached(r) || a.isAlive() || v.leader == nil && v.hasLeader()):
 		return ""
 	case own == nil:
@@ -302,6 +312,12 @@ func (v *view) describeDown(s *Server, r *raft.Replication, a answer) string {
 	}
 }
 
+// describeStart describes a server from the error with which it answers while it starts.
+func describeStart(err error) string {
+	lasted, _ := health.IsStarting(err)
+	return "has been loading its state for " + span(lasted)
+}
+
 // addProgress records whether the leader is still bringing a member's log up to date.
 func (v *view) addProgress(d diagnosis, s *Server, r *raft.Replication) {
 	switch {
@@ -312,7 +328,7 @@ func (v *view) addProgress(d diagnosis, s *Server, r *raft.Replication) {
 		d[health.CatchingUp] = "is catching up: restoring a snapshot of " + byteCount(r.SnapshotSize)
 	case r.Phase == phaseInstalling:
 		d[health.CatchingUp] = "waits for a snapshot"
-	case d[health.CatchingUp] != "", r.Behind > farBehind, isProbing(r):
+	case d[health.CatchingUp] != "", r.Behind > farBehind && !listsProblems(v.leader), isProbing(r):
 		d[health.CatchingUp] = behindBy(s)
 	}
 }

@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/protocol/health"
-	"github.com/hashicorp/raft/internal/transport/addressof"
 )
 
 // This file decides whether a member may be restarted now.
@@ -39,7 +37,7 @@ func (v *view) checkRestart(r *Report, s *Server) error {
 	if i := slices.IndexFunc(r.Servers, func(o Server) bool { return v.hasOtherVoters(&o) }); i >= 0 {
 		return fmt.Errorf("the members do not agree on the voters. %s", asPlainText(v.adviseVoters(&r.Servers[i])))
 	}
-	return v.checkStatesProven(r.Servers, s)
+	return v.checkStatesProven(s)
 }
 
 // serves reports whether a member acknowledges entries in time, and would serve clients after a
@@ -72,7 +70,7 @@ func (v *view) checkOthersServe(r *Report, s *Server) error {
 	if o != nil {
 		return fmt.Errorf("writes would stop without %s, because of %s: %s. %s", s.ID, o.ID, o.State, v.nextStep(o))
 	}
-	if leader != nil && leader.serves() && !(s.Voter && s.serves()) {
+	if leader != nil && leader.serves() && !(s.Voter && s.serves()) || s != leader && s.conditions.Has(health.FSMHangs) {
 		return nil // the clients lose nothing with s
 	}
 	if o := lacking(need, (*Server).serves); o != nil {
@@ -85,68 +83,11 @@ func (v *view) checkOthersServe(r *Report, s *Server) error {
 	return nil
 }
 
-// checkStatesProven returns an error if s has a state that is known to be good, while the state of
-// another running member is diverged or awaits its comparison. A restart may be what damages a
-// state, and each further one would replace a good copy.
-func (v *view) checkStatesProven(servers []Server, s *Server) error {
-	const unproven = health.Diverged | health.Uncompared
-	i := slices.IndexFunc(servers, func(o Server) bool { return o.conditions.Has(unproven) && o.runs() })
-	if i < 0 || s.conditions.Has(unproven) {
-		return nil
-	}
-	o := &servers[i]
-	if o.conditions.Has(health.Diverged) {
-		return fmt.Errorf("the state of %s differs from the majority's, and a restart of %s may spread the fault. "+
-			"Find the cause, then stop %[1]s and start it on a new directory; raftctl status says more", o.ID, s.ID)
-	}
-	return fmt.Errorf("the state of %s has not been compared since it started. %s", o.ID, asPlainText(v.adviseUncompared(o)))
-}
-
-func (s *Server) runs() bool {
-	if s.Status != nil {
-		return s.Status.Role != raft.RoleStopped
-	}
-	return !s.conditions.Has(health.Down | health.OtherCluster)
-}
-
-// usualComparison is how long a server that has started normally waits at most for its comparison.
-const usualComparison = time.Minute
-
-// willCompare reports whether the leader is going to compare the state of the member with the given
-// status, which may be nil. A leader of an earlier release does not say so. If it has compared
-// states before, it gets the usual time.
-func (v *view) willCompare(own *raft.Status) bool {
-	switch {
-	case v.leader == nil:
-		return false
-	case listsProblems(v.leader):
-		return v.leader.CompareInterval.Duration > 0
-	default:
-		return v.leader.Comparison != nil && problemOf(own, health.Uncompared).Lasted.Duration < usualComparison
-	}
-}
-
-// isComparisonOverdue reports whether a member's comparison has failed, or takes unusually long.
-func (s *Server) isComparisonOverdue() bool {
-	p := problemOf(s.Status, health.Uncompared)
-	return s.conditions.Has(health.Uncompared) && (p.Error != "" || p.Lasted.Duration >= usualComparison && !s.conditions.Has(health.Replaying))
-}
-
-// adviseUncompared says what to do about a member that awaits its comparison.
-func (v *view) adviseUncompared(s *Server) string {
-	if !s.isComparisonOverdue() {
-		return "Wait for the comparison, which follows by itself."
-	}
-	reason := problemOf(s.Status, health.Uncompared).Error
-	if reason == "" {
-		reason = s.State
-	}
-	return fmt.Sprintf(withCommands("The comparison of %[1]s has not finished: %[2]s. Mend that, and run `raftctl compare -timeout 1h %[3]s`. "+
-		"To do without it, stop %[1]s, or start it with a negative CompareInterval."), s.ID, reason, quote(addressof.Server(*v.latest)))
-}
-
 // nextStep returns the advice on one member as plain text.
 func (v *view) nextStep(s *Server) string {
+	if s.Level == Unknown {
+		return fmt.Sprintf("Ask again in a moment. If %s can't report its status, check it in another way, and restart without this check.", s.ID)
+	}
 	return asPlainText(cmp.Or(v.adviseServer(s), "raftctl status says what to do."))
 }
 

@@ -22,6 +22,18 @@ func (c cluster) comparing(interval time.Duration) cluster {
 	return c.change(2, func(s *raft.Status) { s.CompareInterval.Duration = interval })
 }
 
+func (c cluster) deadFor(i int, d time.Duration) cluster {
+	return c.dead(i).replication(i, func(r *raft.Replication) { r.LastContact.Duration = d })
+}
+
+func (c cluster) digesting(i int) cluster {
+	return c.change(i, func(s *raft.Status) { s.ComparisonAge.Duration = 10 * time.Minute })
+}
+
+func (c cluster) failingDigest(i int) cluster {
+	return c.in(i, health.Uncompared, time.Second).change(i, func(s *raft.Status) { s.Problems[0].Error = "the digest has failed" })
+}
+
 func TestRestartGate(t *testing.T) {
 	const second, hour = time.Second, time.Hour
 	for _, tt := range []struct {
@@ -34,19 +46,30 @@ func TestRestartGate(t *testing.T) {
 		{"a replay", healthy(3).in(1, health.Replaying, hour), Degraded, "n1", "Wait for n1 to apply its log"},
 		{"a replay among five", healthy(5).in(1, health.Replaying, hour), Degraded, "n1 n2 n3 n4 n5", ""},
 		{"two hung followers", healthy(3).in(1, health.FSMHangs, hour).in(3, health.FSMHangs, hour), Degraded, "n1 n3", "then restart it"},
-		{"all hang", healthy(3).in(1, health.FSMHangs, hour).in(2, health.FSMHangs, hour).in(3, health.FSMHangs, hour), Stopped, "", "then restart it"},
+		{"all hang", healthy(3).in(1, health.FSMHangs, hour).in(2, health.FSMHangs, hour).in(3, health.FSMHangs, hour), Stopped, "n1 n3", "then restart it"},
 		{"all lag", healthy(3).in(1, health.FSMLags, hour).in(2, health.FSMLags, hour).in(3, health.FSMLags, hour), Degraded, "n1 n2 n3", ""},
 		{"only the leader is prompt", healthy(3).in(1, health.FSMLags, hour).in(3, health.FSMLags, hour), Degraded, "n1 n3", "Reduce the load"},
 		{"no follower can forward", healthy(3).in(1, health.CannotForward, hour).in(3, health.CannotForward, hour), Degraded, "n1 n2 n3", ""},
 		{"an unreadable log", healthy(5).in(2, health.LogUnreadable, hour), Degraded, "n1 n3 n4 n5", "might not start again"},
 		{"a diverged state", healthy(5).compared("n1", "n2 n3 n4 n5", "n1"), Degraded, "n1", "start it on a new directory"},
-		{"a diverged server is down", healthy(5).compared("n1", "n2 n3 n4 n5", "n1").dead(1), Degraded, "n1 n2 n3 n4 n5", ""},
+		{"a diverged server is down", healthy(5).compared("n1", "n2 n3 n4 n5", "n1").deadFor(1, hour), Degraded, "n1 n2 n3 n4 n5", ""},
 		{"the majority comes first", healthy(3).compared("n1", "n2 n3", "n1").dead(3), Degraded, "", "writes would stop"},
 		{"a comparison is awaited", healthy(3).comparing(hour).in(1, health.Uncompared, second), Well, "n1", "Wait for the comparison"},
 		{"a comparison is overdue", healthy(3).comparing(hour).in(1, health.Uncompared, hour), Well, "n1", "run raftctl compare -timeout 1h 10.0.0.2:7000. To do without it"},
-		{"two await it", healthy(3).comparing(hour).in(1, health.Uncompared, second).in(3, health.Uncompared, second), Well, "n1 n3", "n1 has not been compared"},
+		{"two await it", healthy(3).comparing(hour).in(1, health.Uncompared, second).in(3, health.Uncompared, second), Well, "", "n1 has not been compared"},
+		{"two digests fail", healthy(3).comparing(hour).failingDigest(1).failingDigest(3), Well, "n1 n3", "negative CompareInterval"},
+		{"a long digest", healthy(3).comparing(hour).in(1, health.Uncompared, hour).digesting(1), Well, "n1", "has been running for 10 min"},
+		{"a long digest under an earlier release", healthy(3).in(1, health.Uncompared, hour).digesting(1), Well, "n1", "has been running"},
+		{"a tie", healthy(3).compared("", "n1", "n2").comparing(hour).in(1, health.Uncompared, second), Degraded, "n1", "may have the right one"},
+		{"a member has just fallen silent", healthy(5).comparing(hour).deadFor(1, second), Degraded, "n1", "may be restarting"},
+		{"nobody would compare it", healthy(5).comparing(-1).deadFor(1, second), Degraded, "n1 n2 n3 n4 n5", ""},
+		{"a member is long dead", healthy(5).comparing(hour).deadFor(1, hour), Degraded, "n1 n2 n3 n4 n5", ""},
+		{"a member starts", healthy(5).comparing(hour).deadFor(1, hour).silent(1, health.Starting(hour)), Degraded, "n1", "loading its state"},
+		{"a new leader vouches", healthy(3).comparing(hour).silent(1, errRefused).askedAfter(second), Well, "n1", "has not reported"},
+		{"a member can't report", healthy(3).comparing(hour).silent(1, errStatusUnsupported), Well, "n1 n2 n3", ""},
 		{"the leader never compares", healthy(3).comparing(-1).in(1, health.Uncompared, second), Well, "n1 n2 n3", ""},
-		{"an earlier release leads", healthy(3).in(1, health.Uncompared, second), Well, "n1 n2 n3", ""},
+		{"an earlier release leads", healthy(3).in(1, health.Uncompared, second), Well, "n1", "Wait for the comparison"},
+		{"it begins no comparison", healthy(3).in(1, health.Uncompared, usualContact), Well, "n1 n2 n3", ""},
 		{"it has compared before", healthy(3).compared("", "n1 n2 n3").in(1, health.Uncompared, second), Well, "n1", "Wait for the comparison"},
 		{"it does not compare again", healthy(3).compared("", "n1 n2 n3").in(1, health.Uncompared, hour), Well, "n1 n2 n3", ""},
 	} {

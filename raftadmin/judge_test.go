@@ -216,7 +216,7 @@ n1      10.0.0.1:7000  -         -       -       does not answer: connection ref
 n2      10.0.0.2:7000  leader    0       2.5 ms  up to date
 n3      10.0.0.3:7000  follower  0       2.5 ms  up to date
 
-Start n1 again. If it is gone for good: raftctl remove n1 10.0.0.2:7000
+Wait if n1 is restarting. Otherwise: Start n1 again. If it is gone for good: raftctl remove n1 10.0.0.2:7000
 Restart no other server now: writes would stop.
 `
 	if b.String() != want {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -45,7 +46,7 @@ func (c *command) status(name string, args []string) (exit int, err error) {
 	}
 	switch {
 	case restart != nil:
-		return c.answerRestart(client, r, raft.ServerID(*restart)), nil
+		return c.answerRestart(client, opts, r, raft.ServerID(*restart)), nil
 	case *asJSON:
 		e := json.NewEncoder(c.out)
 		e.SetIndent("", "  ")
@@ -57,7 +58,7 @@ func (c *command) status(name string, args []string) (exit int, err error) {
 
 // answerRestart prints whether a server may be restarted now, and returns the exit status. A
 // restart stops all groups of a host, so the verdict on one group gives way to that on the hosts.
-func (c *command) answerRestart(client client, r verdict, id raft.ServerID) (exit int) {
+func (c *command) answerRestart(client client, opts *options, r verdict, id raft.ServerID) (exit int) {
 	err, scope := r.mayRestart(id), ""
 	if one, ok := r.(*Report); ok && one.Group != "" && err == nil {
 		if all, failure := client.hosts(); failure == nil && all.host(id) != nil && all.host(id).Disk != nil {
@@ -67,12 +68,15 @@ func (c *command) answerRestart(client client, r verdict, id raft.ServerID) (exi
 		}
 	}
 	if err != nil {
-		printLine(c.out, "%v", err)
+		printLine(c.out, "%s", commandInRefusal.ReplaceAllStringFunc(err.Error(), func(command string) string { return command + opts.raftFlags() }))
 		return 1
 	}
 	printLine(c.out, "%s may be restarted now.%s", id, scope)
 	return 0
 }
+
+// commandInRefusal matches the commands that a refusal of a restart suggests with an address.
+var commandInRefusal = regexp.MustCompile(`raftctl (compare|remove|backup)\b`)
 
 // verdict is the result of raftctl status: a Report for a cluster, or a hostsReport for hosts.
 type verdict interface {

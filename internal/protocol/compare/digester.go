@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // noncePrefix begins the Extensions of the log entry at which the servers compare their states. A
@@ -58,6 +59,7 @@ type Digester struct {
 // job is the computation of one digest.
 type job struct {
 	nonce  string
+	began  time.Time // zero once there is a verdict; guarded by Digester.mu
 	cancel context.CancelFunc
 	done   chan struct{} // closed when answer is set
 	answer Answer
@@ -74,7 +76,7 @@ func (d *Digester) Begin(nonce []byte) {
 	scheme, sum := d.Capture()
 	d.HasChanged.Store(false)
 	ctx, cancel := context.WithCancel(context.Background())
-	before, j := d.last, &job{nonce: string(nonce), cancel: cancel, done: make(chan struct{})}
+	before, j := d.last, &job{nonce: string(nonce), began: time.Now(), cancel: cancel, done: make(chan struct{})}
 	d.mu.Lock()
 	if d.last, d.latest = j, j; d.closed {
 		cancel()
@@ -95,7 +97,7 @@ func (d *Digester) Begin(nonce []byte) {
 // cancelled, compute calls sum without waiting, so that sum can release the captured state.
 func (d *Digester) compute(ctx context.Context, nonce, scheme string, sum Sum) Answer {
 	if sum == nil {
-		return Answer{Missing: "Digest has returned no function"}
+		return Answer{Missing: noFunction}
 	}
 	if d.Lock != nil {
 		select {
@@ -109,7 +111,7 @@ func (d *Digester) compute(ctx context.Context, nonce, scheme string, sum Sum) A
 		err = ctx.Err() // a canceled sum may have returned an incomplete digest
 	}
 	if err != nil {
-		return Answer{Missing: fmt.Sprintf("computing the digest has failed: %v", err)}
+		return Answer{Missing: fmt.Sprintf("%s: %v", digestFailed, err)}
 	}
 	// Hash the digest, because the FSM's digest may reveal the state and have any length.
 	salted := sha256.Sum256(append([]byte(nonce), digest...))
@@ -164,7 +166,7 @@ func (d *Digester) Answer(ctx context.Context, nonce []byte) Answer {
 	case <-j.done:
 		return j.answer
 	case <-ctx.Done():
-		return Answer{Missing: "the digest is still being computed", Wait: ForDigest}
+		return Answer{Missing: digestRuns, Wait: ForDigest}
 	}
 }
 
@@ -179,6 +181,7 @@ func (d *Digester) Judged(nonce []byte) bool {
 	isLatest := d.latest != nil && d.latest.nonce == string(nonce)
 	if isLatest {
 		d.latest.cancel() // nobody will ask for a digest that is still being computed
+		d.latest.began = time.Time{}
 		d.isUnjudged.Store(false)
 	}
 	return isLatest
@@ -187,3 +190,20 @@ func (d *Digester) Judged(nonce []byte) bool {
 // IsUnjudged reports whether the FSM's state still awaits the verdict of a comparison with the
 // other servers. It is false for a nil Digester.
 func (d *Digester) IsUnjudged() bool { return d != nil && d.isUnjudged.Load() }
+
+// AskAgain makes the state await another verdict.
+func (d *Digester) AskAgain() { d.isUnjudged.Store(true) }
+
+// Age returns how long the comparison of the latest digest has been running. It is 0 if that has a
+// verdict, and for a nil Digester.
+func (d *Digester) Age() time.Duration {
+	if d == nil {
+		return 0
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.latest == nil || d.latest.began.IsZero() {
+		return 0
+	}
+	return max(time.Since(d.latest.began), 1)
+}

@@ -87,7 +87,38 @@ type Verdict[ID cmp.Ordered] struct {
 	HasMajority bool
 }
 
-const otherScheme = "the server's digest has the scheme"
+// The reasons in Verdict.Missing begin with these texts. Other servers match them, so they must not
+// change.
+const (
+	NotComparable = "the server's FSM does not implement ComparableFSM"
+	OldLibrary    = "the server has restarted, or runs a library that cannot compare states"
+	otherScheme   = "the server's digest has the scheme"
+
+	noFunction   = "Digest has returned no function"
+	digestFailed = "computing the digest has failed"
+	digestRuns   = "the digest is still being computed"
+)
+
+func beginsWith(text string, prefixes ...string) bool {
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(text, prefix) })
+}
+
+// IsAboutDigest reports whether a member is missing because its digest has failed or taken too
+// long.
+func IsAboutDigest(missing string) bool {
+	return beginsWith(missing, noFunction, digestFailed, digestRuns)
+}
+
+// IsConclusive reports whether the missing members could not have changed the verdict: a majority
+// agrees, or all that can be compared do.
+func (v Verdict[ID]) IsConclusive() bool {
+	for _, missing := range v.Missing {
+		if !beginsWith(missing, NotComparable, OldLibrary, otherScheme) {
+			return v.HasMajority
+		}
+	}
+	return v.HasMajority || len(v.Equal) == 1 || len(v.Missing) == 0
+}
 
 // IsOtherScheme reports whether a reason in Verdict.Missing is that the member has another scheme.
 func IsOtherScheme(missing string) bool { return strings.HasPrefix(missing, otherScheme) }

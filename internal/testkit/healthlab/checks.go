@@ -44,12 +44,9 @@ func (l *Lab) Ask() Verdict {
 }
 
 func (l *Lab) askCluster(v *Verdict) {
-	var ops *tls.Config
-	if l.TLS {
-		ops = l.certify("ops", l.ours, 100, l.ours, l.other)
-	}
+	ops := l.operator
 	trans := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: l.Network.Listen("ops"), Timeout: inTime, Logger: raft.SlogLogger(l.Logger), TLS: l.tlsOf(func() *tls.Config { return ops }),
+		Stream: proxied{l.Network.Listen("ops"), l.Proxy}, Timeout: inTime, Logger: raft.SlogLogger(l.Logger), TLS: l.tlsOf(func() *tls.Config { return ops }),
 	})
 	defer trans.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), 1500*time.Millisecond)

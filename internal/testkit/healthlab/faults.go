@@ -24,7 +24,7 @@ import (
 
 // Faults are the switches of one server. The times are time.Durations.
 type Faults struct {
-	ApplyTime, RestoreTime, WriteTime, LineDelay atomic.Int64
+	ApplyTime, RestoreTime, WriteTime, LineDelay, digestTime atomic.Int64
 
 	// SnapshotPadding holds the bytes that a snapshot has beyond the state.
 	SnapshotPadding atomic.Int64
@@ -33,6 +33,7 @@ type Faults struct {
 	hangsWrites, failsWrites, failsReads         atomic.Bool
 	refusesVersionKey, lacksInodes, lacksSpace   atomic.Bool
 	dropsLargePackets, blocksOutgoingConnections atomic.Bool
+	losesRows                                    atomic.Bool
 }
 
 var errInjected = errors.New("an injected fault")
@@ -110,6 +111,9 @@ func (t *tally) Restore(r io.ReadCloser) error {
 		if !hasEnded(t.ended) {
 			pause(time.Duration(t.faults.RestoreTime.Load()), t.ended)
 		}
+		if t.faults.losesRows.Load() {
+			sum /= 2
+		}
 		t.sum.Store(sum)
 	}
 	return err
@@ -117,7 +121,10 @@ func (t *tally) Restore(r io.ReadCloser) error {
 
 func (t *tally) Digest() (string, func(context.Context) ([]byte, error)) {
 	digest := binary.BigEndian.AppendUint64(nil, t.sum.Load())
-	return "sum", func(context.Context) ([]byte, error) { return digest, failIf(&t.faults.failsDigests) }
+	return "sum", func(ctx context.Context) ([]byte, error) {
+		pause(time.Duration(t.faults.digestTime.Load()), ctx.Done())
+		return digest, failIf(&t.faults.failsDigests)
+	}
 }
 
 // store is the log store and stable store of a single server. It hides the optional interfaces of
@@ -229,9 +236,24 @@ func (l line) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, erro
 	if l.from.blocksOutgoingConnections.Load() {
 		return nil, errors.New("connect: operation not permitted")
 	}
-	conn, err := l.Port.Dial(to, timeout)
+	conn, err := proxied{l.Port, l.from.lab.Proxy}.Dial(to, timeout)
 	if far, isKnown := l.from.lab.all.Load(string(to)); err == nil && isKnown {
 		return &faultyConn{Conn: conn, near: &l.from.Faults, far: &far.(*Server).Faults}, nil
+	}
+	return conn, err
+}
+
+// proxied is a port whose connections may pass a proxy, which hangs up if the server is dead.
+type proxied struct {
+	*simnet.Port
+	hasProxy bool
+}
+
+func (p proxied) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	conn, err := p.Port.Dial(to, timeout)
+	if p.hasProxy && errors.Is(err, syscall.ECONNREFUSED) {
+		near, far := net.Pipe()
+		return near, far.Close()
 	}
 	return conn, err
 }

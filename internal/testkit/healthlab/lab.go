@@ -26,6 +26,7 @@ type Layout struct {
 	Servers int
 	Hosts   bool // the servers are hosts of two groups each
 	TLS     bool
+	Proxy   bool // a proxy stands in front of each server
 
 	Tune   func(*raft.Config) // may be nil
 	Logger *slog.Logger       // nil discards the servers' logs
@@ -46,6 +47,7 @@ type Lab struct {
 	groups      []string // the group "" stands for a cluster of single servers
 	dir         string
 	ours, other *certs.Authority
+	operator    *tls.Config
 	failures    []error
 }
 
@@ -69,6 +71,7 @@ func New(layout Layout) *Lab {
 		l.must(err)
 		l.other, err = certs.NewAuthority("other")
 		l.must(err)
+		l.operator = l.certify("ops", l.ours, 100, l.ours, l.other)
 	}
 	for i := range l.Servers {
 		l.Members = append(l.Members, l.newServer(fmt.Sprint("n", i+1)))

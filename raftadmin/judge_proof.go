@@ -1,0 +1,184 @@
+package raftadmin
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/transport/addressof"
+)
+
+// This file decides whether the members' states are proven well enough for another restart. A
+// restart may be what damages a state, and each further one would replace a good copy.
+
+const (
+	// usualStart is how long a silent member may be restarting. Afterwards it counts as dead.
+	usualStart = 3 * time.Minute
+
+	// usualContact is how long a leader and a server that has started need at most to learn about
+	// each other.
+	usualContact = 10 * time.Second
+
+	// usualComparison is how long a server normally waits at most until its comparison begins.
+	usualComparison = time.Minute
+
+	// longestComparison is the time after which a leader gives a comparison up.
+	longestComparison = time.Hour
+)
+
+// checkStatesProven returns an error if the state of s may be good, while that of another member is
+// wrong or in doubt.
+func (v *view) checkStatesProven(s *Server) error {
+	if s.conditions.Has(health.Diverged | health.FSMHangs | health.NoState) {
+		return nil
+	}
+	for _, check := range []func(s, other *Server) error{v.checkNotDiverged, v.checkNoTie, v.checkCompared, v.checkReported} {
+		for i := range v.servers {
+			if o := &v.servers[i]; o.ID != s.ID {
+				if err := check(s, o); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// isOnlyProofMissing reports whether a working member could be restarted if the states were proven.
+func (v *view) isOnlyProofMissing() bool {
+	return slices.ContainsFunc(v.servers, func(s Server) bool {
+		err := v.checkStatesProven(&s)
+		return s.counts() && err != nil && err.Error() == s.RestartRefusal
+	})
+}
+
+func (v *view) checkNotDiverged(s, o *Server) error {
+	if !o.conditions.Has(health.Diverged) || !o.runs() {
+		return nil
+	}
+	return fmt.Errorf("the state of %s differs from the majority's, and a restart of %s may spread the fault. "+
+		"Find the cause, then stop %[1]s and start it on a new directory; raftctl status says more", o.ID, s.ID)
+}
+
+// checkNoTie lets only that party of a tie restart whose state was never proven.
+func (v *view) checkNoTie(s, o *Server) error {
+	if !o.conditions.Has(health.StatesDiffer) || s.conditions.Has(health.StatesDiffer) && s.conditions.Has(health.Uncompared) {
+		return nil
+	}
+	return fmt.Errorf("the states differ, and %s may have the right one. Start any voter that is down, and run %s. "+
+		"If no state has a majority even then, find out which are wrong, and restart those servers without this check", s.ID, asPlainText(v.compareCommand()))
+}
+
+// checkCompared lets a server whose digest fails restart beside others with that fault, since no
+// wait would help.
+func (v *view) checkCompared(s, o *Server) error {
+	if !o.conditions.Has(health.Uncompared) || !o.runs() || s.digestError() != "" && o.digestError() != "" {
+		return nil
+	}
+	return fmt.Errorf("the state of %s has not been compared since it started. %s", o.ID, asPlainText(v.adviseUncompared(o)))
+}
+
+// checkReported returns an error if a member without a status may be about to ask for a comparison.
+func (v *view) checkReported(_, o *Server) error {
+	a, r := v.asked(o.ID, o.Address), v.member(o.ID).Replication
+	switch {
+	case !v.mayCompare() || o.Status != nil && o.runs() || o.Status == nil && a.isAlive() || o.conditions.Has(health.OtherCluster):
+		return nil
+	case o.isStarting:
+		return fmt.Errorf("%s %s, and that state must be compared first. Wait for %[1]s", o.ID, o.State)
+	case r != nil && !isReached(r) && r.LastContact.Duration >= usualStart, v.vouchesFor(r, a):
+		return nil
+	case r != nil && !isReached(r):
+		return fmt.Errorf("%s may be restarting, and its state must be compared first. Wait for %[1]s, or start it; in %s it counts as dead",
+			o.ID, span(usualStart-r.LastContact.Duration))
+	default:
+		return fmt.Errorf("%s has not reported whether its state is compared. Ask again in a moment; "+
+			"if raftctl can't reach %[1]s from here, give it the URL of a member's handler", o.ID)
+	}
+}
+
+// vouchesFor reports whether the leader would know by now if a member awaited a comparison.
+func (v *view) vouchesFor(r *raft.Replication, a answer) bool {
+	return listsProblems(v.leader) && isReached(r) && !v.isInDoubt(r, a) &&
+		min(v.now.Sub(r.LastErrorAt), v.now.Sub(v.leader.Leader.Since)) >= usualContact
+}
+
+func (s *Server) runs() bool {
+	if s.Status != nil {
+		return s.Status.Role != raft.RoleStopped
+	}
+	return !s.conditions.Has(health.Down | health.OtherCluster)
+}
+
+// mayCompare reports whether the leader compares states, or may do so without saying it.
+func (v *view) mayCompare() bool {
+	switch l := v.latest.Leader; {
+	case listsProblems(v.leader):
+		return v.leader.CompareInterval.Duration > 0
+	case v.leader == nil && (!v.hasLeader() || v.asked(l.ID, l.Address).isAlive()):
+		return false
+	default:
+		return slices.ContainsFunc(v.answers, func(a answer) bool {
+			return a.status != nil && (a.status.Comparison != nil || a.status.CompareInterval.Duration > 0)
+		})
+	}
+}
+
+// willCompare reports whether the leader is going to compare the state of the member with the given
+// status, which may be nil. A leader of an earlier release does not say so, and gets some time to
+// begin.
+func (v *view) willCompare(own *raft.Status) bool {
+	if !v.mayCompare() || listsProblems(v.leader) || own == nil {
+		return v.mayCompare()
+	}
+	patience := usualContact
+	if v.latest.Comparison != nil {
+		patience = usualComparison
+	}
+	return isComparing(own) || problemOf(own, health.Replaying).Condition != "" || problemOf(own, health.Uncompared).Lasted.Duration < patience
+}
+
+func isComparing(s *raft.Status) bool {
+	return s != nil && s.ComparisonAge.Duration > 0 && s.ComparisonAge.Duration < longestComparison
+}
+
+// digestError returns the fault of a member's digest that has kept its state from being compared,
+// or "".
+func (s *Server) digestError() string { return problemOf(s.Status, health.Uncompared).Error }
+
+// isComparisonOverdue reports whether a member's comparison has failed, or has not begun for
+// unusually long.
+func (s *Server) isComparisonOverdue() bool {
+	isLate := problemOf(s.Status, health.Uncompared).Lasted.Duration >= usualComparison && !s.conditions.Has(health.Replaying)
+	return s.conditions.Has(health.Uncompared) && !isComparing(s.Status) && (isLate || s.digestError() != "")
+}
+
+// describeUncompared describes a member that awaits its comparison.
+func (s *Server) describeUncompared() string {
+	if isComparing(s.Status) {
+		return "the comparison of its state has been running for " + span(s.Status.ComparisonAge.Duration)
+	}
+	return descriptions[health.Uncompared]
+}
+
+// adviseUncompared says what to do about a member that awaits its comparison.
+func (v *view) adviseUncompared(s *Server) string {
+	switch {
+	case isComparing(s.Status):
+		return fmt.Sprintf("Wait for the comparison, which has been running for %s, and ends within an hour.", span(s.Status.ComparisonAge.Duration))
+	case !s.isComparisonOverdue():
+		return "Wait for the comparison, which follows by itself."
+	case s.digestError() == "":
+		return fmt.Sprintf("The comparison of %s has not finished. Start any voter that is down, and run %s. "+
+			"To do without it, restart without this check.", s.ID, v.compareCommand())
+	default:
+		return fmt.Sprintf("The comparison of %[1]s has not finished: %[2]s. Mend that, and run %[3]s. "+
+			"To do without it, start %[1]s with a negative CompareInterval.", s.ID, s.digestError(), v.compareCommand())
+	}
+}
+
+func (v *view) compareCommand() string {
+	return fmt.Sprintf(withCommands("`raftctl compare -timeout 1h %s`"), quote(addressof.Server(*v.latest)))
+}

@@ -1,0 +1,33 @@
+package health_test
+
+import (
+	"flag"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/hashicorp/raft/internal/testkit/healthlab"
+	"github.com/hashicorp/raft/internal/testkit/race"
+)
+
+var variations = flag.Int("variations", 15, "how many variations TestProcedures plays")
+
+// The manual's procedures are safe at every moment, end, and get no advice that would do harm.
+func TestProcedures(t *testing.T) {
+	for seed := range *variations {
+		p := healthlab.Procedures[seed%len(healthlab.Procedures)]
+		t.Run(fmt.Sprint(p.Name, " ", seed), func(t *testing.T) {
+			t.Parallel()
+			race.Synctest(t, func(t *testing.T) {
+				var logger *slog.Logger
+				if *showLogs {
+					logger = slog.New(slog.NewTextHandler(t.Output(), nil))
+				}
+				if err := p.Rehearse(rand.New(rand.NewPCG(uint64(seed), 2)), logger); err != nil {
+					t.Error(err)
+				}
+			})
+		})
+	}
+}
