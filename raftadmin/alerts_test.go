@@ -30,6 +30,12 @@ func alerting(c health.Conditions) (cluster, string) {
 		reporter, alert = all[1].status, "RaftConditionLasts"
 	case health.Replaying, health.FSMLags, health.Staging, health.LostLog, health.Uncompared, health.Misconfigured, health.VotersDiffer:
 		alert = "RaftConditionLasts"
+	case health.FileDamaged:
+		alert = "RaftFileDamaged"
+	case health.SnapshotTooLarge:
+		alert = "RaftSnapshotTooLarge"
+	case health.SnapshotLoop:
+		reporter, alert = all[1].status, "RaftSnapshotLoop"
 	case health.Disputing:
 		own.DisputedIndex, alert = 7, "RaftLastCopy"
 	case health.DiskFails, health.NoState:

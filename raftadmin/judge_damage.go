@@ -1,7 +1,9 @@
 package raftadmin
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/hashicorp/raft/internal/protocol/health"
 )
@@ -10,6 +12,56 @@ import (
 
 const damage = health.FileDamaged | health.LogUnreadable
 
+// adviseDamage advises a new directory only if the other members are known to have all that s has.
+// Otherwise the memory of s may be the last good copy, so a backup comes first.
 func (v *view) adviseDamage(s *Server) string {
-	return fmt.Sprintf("Check the disk of %s: %s. If the log is damaged, stop the server and start it on a new directory.", s.ID, s.State)
+	c := (s.conditions & damage).Worst()
+	check := fmt.Sprintf("Check the disk of %s: %s. ", s.ID, cmp.Or(problemOf(s.Status, c).Error, descriptions[c]))
+	risk, next := v.riskOfReplacing(s)
+	switch {
+	case risk != "" && s.runs():
+		return check + fmt.Sprintf(withCommands("Keep %s running, because %s, and take a backup now: `raftctl backup FILE URL`. Then %s."), s.ID, risk, next)
+	case risk != "":
+		return check + fmt.Sprintf("Keep the files of %s, because %s, and take a backup on a server that still runs, if any. Then %s.", s.ID, risk, next)
+	}
+	step := fmt.Sprintf("stop %s, keep its old directory, and start it on a new directory.", s.ID)
+	if v.latest.Group != "" { // nothing is known here about the host's other groups
+		step = fmt.Sprintf("keep a copy of the files of %s, and replace its replica with Host.Remove and Host.Join.", s.ID)
+	}
+	if !s.conditions.Has(health.FileDamaged) {
+		return check + "If the log is damaged, " + step
+	}
+	return check + "A majority without it has its data, so " + step
+}
+
+// riskOfReplacing returns why s must keep its directory for now, and the step that follows the
+// backup. Both are empty if the cluster loses nothing with that directory.
+func (v *view) riskOfReplacing(s *Server) (risk, next string) {
+	var sound int
+	var awaited []string
+	for _, o := range v.servers {
+		switch {
+		case !o.Voter || o.ID == s.ID || o.conditions.Has(damage):
+		case o.Status != nil && o.counts() && !o.conditions.Has(health.NoState|health.Uncompared|health.VotersDiffer):
+			sound++
+		default:
+			awaited = append(awaited, string(o.ID))
+		}
+	}
+	differs := func(o Server) bool { return o.conditions.Has(health.Diverged | health.StatesDiffer) }
+	switch need := quorumOf(v.servers).need; {
+	case s.conditions.Has(health.Disputing):
+		return "it may have the last copy of acknowledged writes", "copy its directory, and choose which writes to keep, as raftctl status describes"
+	case slices.ContainsFunc(v.servers, differs):
+		return "the servers' states differ", "find out which state is right, replace the wrong ones as raftctl status describes, and ask again"
+	case sound+len(awaited) < need:
+		return "the undamaged voters are no majority", withCommands("add voters until they are, and ask again; " +
+			"or stop the clients, repeat the backup, and load it into a new cluster with `raftctl restore`")
+	case sound < need:
+		return "no majority without it is known to be up to date", "ask again when " + subject(awaited, "is", "are") + " known to be well"
+	case v.leader == nil:
+		return "no leader confirms that the others are up to date", "ask again when a leader reports its status"
+	default:
+		return "", ""
+	}
 }

@@ -18,7 +18,10 @@ func (s *Store) GetLog(index uint64, log *raft.Log) error {
 	if err != nil {
 		return err
 	}
-	return p.entry(0, log)
+	if err := p.entry(0, log); err != nil {
+		return s.noteFailedRead(err)
+	}
+	return nil
 }
 
 // ReadLogs calls visit with the entries from index first to index last, in order, until visit
@@ -33,7 +36,7 @@ func (s *Store) ReadLogs(first, last uint64, visit func(*raft.Log) bool) error {
 		}
 		for i := range p.frames {
 			if err := p.entry(i, &e); err != nil {
-				return err
+				return s.noteFailedRead(err)
 			}
 			if !visit(&e) {
 				return nil
@@ -87,7 +90,7 @@ func (s *Store) readPiece(index, last uint64, old piece) (piece, error) {
 		return err
 	})
 	if err != nil {
-		return piece{}, g.UnlessRecycled(fmt.Errorf("raftwal: reading entry %d: %w", index, err))
+		return piece{}, s.noteFailedRead(g.UnlessRecycled(fmt.Errorf("raftwal: reading entry %d: %w", index, err)))
 	}
 	return p, nil
 }

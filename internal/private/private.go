@@ -32,8 +32,8 @@ var (
 
 	// WatchCondition makes a *raft.Raft report a condition in its Status whenever cause returns an
 	// error. The hook is for problems that only the packages around a node can see. The condition
-	// must take no ability away, because the node's own decisions do not see it, and cause must not
-	// block.
+	// must take no ability away but health.Return, because the node's own decisions do not see it,
+	// and cause must not block.
 	WatchCondition func(node any, c health.Conditions, cause func() error)
 
 	// BudgetOfCoordinator returns the memory budget of a *raft.Coordinator.
@@ -43,6 +43,24 @@ var (
 // OpenLog opens a *raftwal.Store on the given file system, for the same callers as OpenSnapshots.
 // Package raftwal sets the hook.
 var OpenLog func(fsys vfs.FS, dir string) (any, error)
+
+// LogFilesOf returns the files of a *raftwal.Store on the operating system's file system, and nil
+// for any other store. Package raftwal sets the hook.
+var LogFilesOf func(log any) LogFiles
+
+// LogFiles are the files of a log that is in use.
+type LogFiles interface {
+	// Verify reads from source all that the next start would read. It returns the first damage that
+	// two reads have shown, or else the reason why it could not read a file; see [vfs.ShowsDamage].
+	Verify(source vfs.Source) error
+
+	// SyncRemovals ensures that a power cut brings no removed file back.
+	SyncRemovals() error
+
+	// WatchReads makes the log call failed, which must not block, whenever it can't read an entry
+	// that it has.
+	WatchReads(failed func(error))
+}
 
 // Package raftgroups sets these hooks.
 var (

@@ -73,6 +73,9 @@ type Store struct {
 	// unread has the snapshots that the last call of List could not read, each with its error.
 	unread atomic.Pointer[map[string]error]
 
+	onFailedRead atomic.Pointer[func()] // see WatchReads
+	unlisted     sync.Map               // the names that were passed to noteUnlisted
+
 	Buffer int   // buffer size of each sink's stateWriter
 	Flush  int64 // bytes that a stateWriter writes between syncs
 
@@ -287,6 +290,7 @@ func (s *Store) List() ([]*Meta, error) {
 		default:
 			s.logger.Warn("ignoring what is no usable snapshot", "name", e.Name(), "error", err,
 				"hint", "the directory's meta.json is missing or damaged, so the directory is not listed as a snapshot")
+			s.noteUnlisted(e.Name())
 		}
 	}
 	s.unread.Store(&unread)
@@ -359,6 +363,7 @@ func (s *Store) Open(id string) (*Meta, io.ReadCloser, error) {
 	}
 	if err := verifyState(f, meta); err != nil {
 		s.logger.Error("failed to verify state of snapshot", "id", id, "error", err)
+		s.noteFailedRead()
 		_ = f.Close() // nothing was written, so the error does not matter
 		return nil, nil, err
 	}
@@ -374,11 +379,13 @@ func (s *Store) openState(id string) (*metaFile, vfs.File, error) {
 	meta, err := s.readMeta(id)
 	if err != nil {
 		s.logger.Error("failed to get metadata of snapshot", "id", id, "error", err)
+		s.noteFailedRead()
 		return nil, nil, err
 	}
 	f, err := s.fs.Open(filepath.Join(s.Dir, id, stateName))
 	if err != nil {
 		s.logger.Error("failed to open state of snapshot", "id", id, "error", err)
+		s.noteFailedRead()
 		return nil, nil, err
 	}
 	return meta, f, nil

@@ -1,0 +1,42 @@
+package raftadmin
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/protocol/health"
+)
+
+// The damaged server, n2, is sent to a new directory only if the others are known to have its data.
+func TestAdviceOnDamage(t *testing.T) {
+	const replace, hour = "keep its old directory, and start it on a new directory", time.Hour
+	alone := func(s *raft.Status) { s.Members = s.Members[1:2] }
+	for c := range damage.Each() {
+		for _, tt := range []struct {
+			about   string
+			cluster cluster
+			step    string
+		}{
+			{"the others are well", healthy(3), replace},
+			{"one of five is down", healthy(5).dead(1), replace},
+			{"the only voter", healthy(2).change(2, alone)[1:], "raftctl restore"},
+			{"two voters", healthy(2), "add voters"},
+			{"two are damaged", healthy(3).in(1, health.FileDamaged, hour), "add voters"},
+			{"one of three is down", healthy(3).dead(1), "when n1 is known to be well"},
+			{"one has no state", healthy(3).in(1, health.NoState, hour), "when n1 is known to be well"},
+			{"one is not compared", healthy(3).in(1, health.Uncompared, hour), "when n1 is known to be well"},
+			{"one has diverged", healthy(5).compared("n1", "n2 n3 n4 n5", "n1"), "which state is right"},
+			{"all states differ", healthy(3).compared("", "n1", "n2", "n3"), "which state is right"},
+			{"it disputes", healthy(3).in(2, health.Disputing, hour), "which writes to keep"},
+			{"no leader", healthy(3).leaderless(), "when a leader reports"},
+		} {
+			r := judge(tt.cluster.in(min(2, len(tt.cluster)), c, hour), now)
+			got, isSafe := r.Find("n2").RestartRefusal, tt.step == replace
+			if !strings.Contains(got, tt.step) || strings.Contains(got, "new directory") != isSafe || strings.Contains(got, "raftctl backup") == isSafe {
+				t.Errorf("%v, %s: the refusal is %q, want the step %q", c, tt.about, got, tt.step)
+			}
+		}
+	}
+}

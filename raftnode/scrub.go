@@ -1,0 +1,232 @@
+package raftnode
+
+import (
+	"cmp"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/storage/snapdir"
+	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/raftwal"
+)
+
+// This file verifies the files that a server's next start needs. It repairs nothing, because the
+// state in memory may be wrong too, and the files may be the last copy of some writes.
+
+const (
+	defaultScrubInterval = 24 * time.Hour
+
+	// piecePause is the least pause after reading vfs.UncachedPiece bytes, which makes 31 MiB/s.
+	piecePause = 8 * time.Millisecond
+
+	// restFactor is how many times longer than a read, or a failed pass, the pause after it is. A
+	// slow or busy disk thus gets fewer reads.
+	restFactor = 10
+
+	// retryPause is the least pause before a pass is repeated because it has failed.
+	retryPause = time.Minute
+
+	// settlePause is the time that the node gets to begin using a snapshot that has replaced another.
+	settlePause = 100 * time.Millisecond
+)
+
+var errReplaced = errors.New("the snapshot was replaced while it was read")
+
+// scrubber verifies a node's log and snapshot in passes.
+type scrubber struct {
+	node      *raft.Raft
+	log       private.LogFiles
+	snapshots *snapdir.Store
+	logger    hclog.Logger
+
+	damage atomic.Pointer[error] // nil unless damage is known
+	asked  chan struct{}         // has a value if a read has failed since the last pass began
+
+	stopping, stopped chan struct{}
+}
+
+// newScrubber returns nil unless the stores are of the default kinds.
+func newScrubber(node *raft.Raft, stores Store, logger hclog.Logger) *scrubber {
+	log := private.LogFilesOf(stores.Log)
+	snapshots, ok := stores.Snapshots.(*raft.FileSnapshotStore)
+	if log == nil || !ok || !private.SnapshotFilesOf(snapshots).IsOnDisk() {
+		return nil
+	}
+	return &scrubber{
+		node: node, log: log, snapshots: private.SnapshotFilesOf(snapshots), logger: logger,
+		asked: make(chan struct{}, 1), stopping: make(chan struct{}), stopped: make(chan struct{}),
+	}
+}
+
+func (n *Node) startScrubber(config *Config, logger hclog.Logger) {
+	s := newScrubber(n.Raft, config.Store, logger)
+	if s == nil || config.ScrubInterval < 0 {
+		return
+	}
+	private.WatchCondition(n.Raft, health.FileDamaged, s.knownDamage)
+	s.snapshots.WatchReads(s.ask)
+	s.log.WatchReads(func(err error) {
+		// A wrong checksum counts at once, because a restart must not be allowed during the pass.
+		if errors.Is(err, raftwal.ErrCorrupt) {
+			s.damage.Store(&err)
+		}
+		s.ask()
+	})
+	n.own(s)
+	go s.run(cmp.Or(config.ScrubInterval, defaultScrubInterval))
+}
+
+// Close interrupts a pass, and waits until no file is read any more.
+func (s *scrubber) Close() error {
+	close(s.stopping)
+	<-s.stopped
+	return nil
+}
+
+func (s *scrubber) knownDamage() error {
+	if err := s.damage.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// ask requests a pass.
+func (s *scrubber) ask() {
+	select {
+	case s.asked <- struct{}{}:
+	default:
+	}
+}
+
+// run makes a pass at the same random offset in each interval, and after a failed read or pass.
+func (s *scrubber) run(interval time.Duration) {
+	defer close(s.stopped)
+	due, haste := time.Now().Add(rand.N(interval)), 0
+	for s.wait(time.Until(due), s.asked) {
+		began := time.Now()
+		err := s.pass(s.slowSource(haste))
+		if late := time.Since(due); late >= 0 {
+			due = due.Add(late.Truncate(interval)).Add(interval)
+		}
+		rest := max(time.Second, time.Since(began))
+		switch {
+		case err == nil, err == errReplaced && s.knownDamage() == nil:
+			haste = 0
+		case err == errReplaced:
+			haste++ // the damage ends only if a pass is faster than the snapshots
+			fallthrough
+		default:
+			rest = max(retryPause, restFactor*rest)
+			s.ask()
+		}
+		s.wait(min(rest, time.Until(due)), nil)
+	}
+}
+
+// wait returns true after the given time or a value from wake, and false once the node has stopped.
+func (s *scrubber) wait(d time.Duration, wake <-chan struct{}) bool {
+	select {
+	case <-time.After(d):
+	case <-wake:
+	case <-s.stopping:
+	case <-s.node.Done():
+	}
+	return !s.isStopping()
+}
+
+func (s *scrubber) isStopping() bool {
+	select {
+	case <-s.stopping:
+		return true
+	case <-s.node.Done():
+		return true
+	default:
+		return false
+	}
+}
+
+// pass verifies the files once, and returns nil if all are intact. A pass that can't read a file
+// neither begins nor ends the damage.
+func (s *scrubber) pass(source vfs.Source) error {
+	before := s.damage.Load()
+	isDamage := func(err error) bool { return err != errReplaced && vfs.ShowsDamage(err) }
+	err := s.verifySnapshot(source)
+	if !isDamage(err) {
+		err = cmp.Or(s.log.Verify(source), err)
+	}
+	if err == nil && before != nil {
+		err = s.log.SyncRemovals()
+	}
+	switch {
+	case s.isStopping(), err == errReplaced:
+	case isDamage(err):
+		s.damage.Store(&err)
+		s.logger.Error("a file that the next start needs is damaged", "error", err, "hint", "keep this server running; raftctl status says what to do")
+	case err != nil:
+		s.logger.Warn("failed to verify the files that the next start needs", "error", err, "hint", vfs.UnreadableAdvice(err))
+	case before != nil && s.damage.CompareAndSwap(before, nil): // unless a read has found more
+		s.logger.Info("the files that the next start needs are intact again")
+	}
+	return err
+}
+
+// verifySnapshot verifies the snapshot that the log follows. A failure counts only if it recurs.
+func (s *scrubber) verifySnapshot(source vfs.Source) error {
+	if s.verifySnapshotOnce(source) == nil {
+		return nil
+	}
+	s.wait(settlePause, nil)
+	return s.verifySnapshotOnce(source)
+}
+
+func (s *scrubber) verifySnapshotOnce(source vfs.Source) error {
+	index := s.node.Status().SnapshotIndex
+	if index == 0 {
+		return nil
+	}
+	id, err := s.snapshots.Covering(index)
+	if err == nil {
+		err = s.snapshots.VerifyFrom(source, id)
+	}
+	if err == nil {
+		return nil
+	}
+	if now, _ := s.snapshots.Covering(index); now != id || s.node.Status().SnapshotIndex != index {
+		return errReplaced
+	}
+	return err
+}
+
+// slowSource reads files past the page cache, with a pause after each piece. Each step of haste
+// halves the pauses.
+func (s *scrubber) slowSource(haste int) vfs.Source {
+	var disk vfs.Uncached
+	return func(name string) io.ReaderAt {
+		return readerAt(func(b []byte, at int64) (done int, _ error) {
+			for done < len(b) {
+				began := time.Now()
+				n, err := disk.ReadPiece(name, b[done:], at+int64(done))
+				if done += n; err != nil {
+					return done, err
+				}
+				pause := max(piecePause*time.Duration(n)/vfs.UncachedPiece, restFactor*time.Since(began))
+				if !s.wait(pause>>haste, nil) {
+					return 0, raft.ErrRaftShutdown
+				}
+			}
+			return done, nil
+		})
+	}
+}
+
+// readerAt makes an io.ReaderAt of a function.
+type readerAt func(b []byte, at int64) (int, error)
+
+func (r readerAt) ReadAt(b []byte, at int64) (int, error) { return r(b, at) }

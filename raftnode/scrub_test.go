@@ -1,0 +1,359 @@
+package raftnode
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/race"
+	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/raftwal"
+)
+
+var (
+	scrubPasses = flag.Int("scrub.passes", 20, "how many passes run beside changes of the files")
+	scrubMiB    = flag.Int64("scrub.mib", 1024, "the size of the files in BenchmarkWritesBesideScrub")
+)
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// noise is a state machine whose snapshots have that many random bytes.
+type noise int64
+
+func (n noise) Apply(*raft.Log) any                 { return nil }
+func (n noise) Snapshot() (raft.FSMSnapshot, error) { return n, nil }
+func (n noise) Restore(r io.ReadCloser) error       { return r.Close() }
+func (n noise) Release()                            {}
+
+func (n noise) Persist(sink raft.SnapshotSink) error {
+	if _, err := io.CopyN(sink, rand.NewChaCha8([32]byte{}), int64(n)); err != nil {
+		return err
+	}
+	return sink.Close()
+}
+
+// scrubbed is the only server of a cluster, with its files in dir.
+type scrubbed struct {
+	*Node
+	t           testing.TB
+	dir         string
+	interval    time.Duration
+	segmentSize int64
+	state       noise
+	stores      Store
+}
+
+func (s *scrubbed) open() error {
+	log, err := raftwal.New(raftwal.Options{Dir: filepath.Join(s.dir, "log"), SegmentSize: s.segmentSize})
+	if err != nil {
+		return err
+	}
+	snapshots, err := raft.NewFileSnapshotStore(s.dir, retainedSnapshots, io.Discard)
+	check(s.t, err)
+	conf := raft.DefaultConfig()
+	conf.TrailingLogs, conf.SnapshotThreshold = 1, 1<<30
+	_, trans := raft.NewInmemTransport("a")
+	s.stores = Store{Log: log, Snapshots: snapshots}
+	node, err := Open(Config{ID: "a", Store: s.stores, Transport: trans, Raft: conf, ScrubInterval: s.interval, Logger: slog.New(slog.DiscardHandler)}, s.state)
+	if s.Node = node; err == nil {
+		s.t.Cleanup(func() { check(s.t, node.Shutdown(context.Background())) })
+	}
+	return err
+}
+
+// newScrubbed starts a server that has two snapshots and several files of log.
+func newScrubbed(t testing.TB, interval time.Duration) *scrubbed {
+	s := &scrubbed{t: t, dir: t.TempDir(), interval: interval, segmentSize: 32 << 10, state: vfs.UncachedPiece + 777}
+	check(t, s.open())
+	for _, command := range []string{"<first>", "<compacted>"} {
+		s.write([]byte(command), 3)
+		check(t, s.Snapshot().Error())
+	}
+	s.write([]byte("<live>"), 1)
+	s.write(make([]byte, 10_000), 5)
+	s.write([]byte("<last>"), 1)
+	return s
+}
+
+func (s *scrubbed) write(command []byte, times int) {
+	for range times {
+		_, _, err := s.Propose(s.t.Context(), command)
+		check(s.t, err)
+	}
+}
+
+func (s *scrubbed) scrubber() *scrubber { return newScrubber(s.Raft, s.stores, hclog.NewNullLogger()) }
+
+// file returns the i-th file that matches a pattern.
+func (s *scrubbed) file(pattern string, i int) string {
+	names, err := filepath.Glob(filepath.Join(s.dir, pattern))
+	check(s.t, err)
+	return names[i]
+}
+
+// expectDamage fails the test unless the server reports the named file, or nothing if that is "".
+func (s *scrubbed) expectDamage(name string) {
+	s.t.Helper()
+	got := ""
+	for _, p := range s.Status().Problems {
+		if p.Condition == "file_damaged" {
+			got = p.Error
+		}
+	}
+	if !strings.Contains(got, name) || name == "" && got != "" {
+		s.t.Errorf("the server reports the damage %q, want %q", got, name)
+	}
+}
+
+// flip returns a function that flips a bit where a text first occurs in a file.
+func flip(text string) func(name string) error {
+	return func(name string) error {
+		f, err := os.OpenFile(name, os.O_RDWR, 0)
+		if err != nil {
+			return err
+		}
+		data, reading := io.ReadAll(f)
+		at := bytes.Index(data, []byte(text))
+		_, err = f.WriteAt([]byte{data[at] ^ 1}, int64(at))
+		return errors.Join(reading, err, f.Close())
+	}
+}
+
+const segments, states, metas = "log/*.wal", "snapshots/*/state.bin", "snapshots/*/meta.json"
+
+// Damage is reported within one interval exactly if the next start fails, and both name the file.
+func TestScrubFindsWhatAStartWould(t *testing.T) {
+	cut := func(name string) error { return os.Truncate(name, 100) }
+	for _, tt := range []struct {
+		about, files string
+		which        int
+		harm         func(string) error
+		isFatal      bool
+	}{
+		{"header", segments, 0, flip("raftwal1"), true},
+		{"old term", segments, 0, flip("CurrentTerm"), true},
+		{"compacted entry", segments, 0, flip("<compacted>"), true},
+		{"live entry", segments, 0, flip("<live>"), true},
+		{"last entry", segments, 1, flip("<last>"), true},
+		{"short segment", segments, 0, cut, true},
+		{"state", states, 1, flip("x"), true},
+		{"short state", states, 1, cut, true},
+		{"missing state", states, 1, os.Remove, true},
+		{"metadata", metas, 1, flip("Suffrage"), true},
+		{"older state", states, 0, flip("x"), false},
+		{"older metadata", metas, 0, flip("Suffrage"), false},
+		{"mark", "log/closed", 0, flip("raftwal1"), false},
+	} {
+		t.Run(tt.about, func(t *testing.T) {
+			race.Synctest(t, func(t *testing.T) {
+				s := newScrubbed(t, time.Minute)
+				time.Sleep(time.Minute)
+				s.expectDamage("")
+				name := s.file(tt.files, tt.which)
+				if check(t, tt.harm(name)); !tt.isFatal {
+					name = ""
+				}
+				time.Sleep(time.Minute + time.Second)
+				s.expectDamage(name)
+				check(t, s.Shutdown(t.Context()))
+				if err := s.open(); (err != nil) != tt.isFatal || !strings.Contains(fmt.Sprint(err), name) {
+					t.Errorf("the start returns %v, and the damaged file is %q", err, name)
+				}
+			})
+		})
+	}
+}
+
+func TestScrubFindsAMissingSnapshotUnlessOff(t *testing.T) {
+	for interval, want := range map[time.Duration]string{0: "is missing", -1: ""} {
+		race.Synctest(t, func(t *testing.T) {
+			s := newScrubbed(t, interval)
+			check(t, os.RemoveAll(s.file("snapshots/*", 1)))
+			time.Sleep(24*time.Hour + time.Second)
+			s.expectDamage(want)
+		})
+	}
+}
+
+// Damage that a read has found is reported at once, and for as long as a start needs the file.
+func TestScrubFollowsAFailedRead(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		s := newScrubbed(t, 1e6*time.Hour)
+		compactAndExpect := func(name string) {
+			t.Helper()
+			s.write([]byte("x"), 3)
+			check(t, s.Snapshot().Error())
+			time.Sleep(2 * retryPause)
+			s.expectDamage(name)
+		}
+		name := s.file(segments, 1)
+		check(t, flip("<last>")(name))
+		_ = s.stores.Log.GetLog(s.LastIndex(), new(raft.Log))
+		s.expectDamage(name)
+		compactAndExpect(name)
+		s.write(make([]byte, 10_000), 5)
+		compactAndExpect("")
+
+		list, err := s.stores.Snapshots.List()
+		check(t, err)
+		name = filepath.Join(s.dir, "snapshots", list[0].ID, "state.bin")
+		check(t, flip("x")(name))
+		_, _, _ = s.stores.Snapshots.Open(list[0].ID)
+		time.Sleep(2 * time.Second)
+		s.expectDamage(name)
+		compactAndExpect("")
+	})
+}
+
+func TestScrubJudgesErrorsOfReads(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		s := newScrubbed(t, -1).scrubber()
+		for _, suffix := range []string{".wal", ".json", ".bin"} {
+			for i, step := range []struct {
+				err       error
+				times     int
+				isDamaged bool
+			}{{syscall.EMFILE, 9, false}, {syscall.EIO, 1, false}, {syscall.EIO, 9, true}, {syscall.EMFILE, 9, true}, {nil, 0, false}} {
+				err := s.pass(func(name string) io.ReaderAt {
+					if !strings.HasSuffix(name, suffix) || step.times == 0 {
+						return s.slowSource(0)(name)
+					}
+					step.times--
+					return readerAt(func([]byte, int64) (int, error) { return 0, step.err })
+				})
+				if (s.knownDamage() != nil) != step.isDamaged {
+					t.Errorf("%s, step %d: the pass returns %v, and the damage is %v", suffix, i, err, s.knownDamage())
+				}
+			}
+		}
+	})
+}
+
+// passesBeside calls change again and again while the passes run.
+func passesBeside(t *testing.T, s *scrubber, change func(i int)) {
+	var passes atomic.Int64
+	var running sync.WaitGroup
+	defer running.Wait()
+	isOver := func() bool { return passes.Load() >= int64(*scrubPasses) || t.Failed() }
+	running.Go(func() {
+		for ; !isOver(); passes.Add(1) {
+			if err := s.pass(s.slowSource(rand.N(8))); err != nil && err != errReplaced {
+				t.Errorf("a false alarm: %v", err)
+			}
+		}
+	})
+	changes := 0
+	for ; !isOver(); changes++ {
+		change(changes)
+	}
+	t.Logf("%d passes beside %d changes", passes.Load(), changes)
+}
+
+func TestScrubRaisesNoFalseAlarm(t *testing.T) {
+	t.Run("writes, snapshots and restores", func(t *testing.T) {
+		s := newScrubbed(t, -1)
+		passesBeside(t, s.scrubber(), func(i int) {
+			if s.write(make([]byte, 1+rand.N(20_000)), rand.N(12)); i%4 > 0 {
+				if err := s.Snapshot().Error(); !errors.Is(err, raft.ErrNothingNewToSnapshot) {
+					check(t, err)
+				}
+				return
+			}
+			check(t, s.Restore(&raft.SnapshotMeta{Version: 1, Size: 5000}, bytes.NewReader(make([]byte, 5000)), 0))
+		})
+	})
+	// The only server of a cluster never replaces the end of its log, so this log has no node.
+	t.Run("truncations", func(t *testing.T) {
+		log, err := raftwal.New(raftwal.Options{Dir: t.TempDir(), SegmentSize: 32 << 10})
+		check(t, err)
+		defer log.Close()
+		s, next := newScrubbed(t, -1), uint64(100)
+		s.stores.Log = log
+		passesBeside(t, s.scrubber(), func(i int) {
+			check(t, log.StoreLog(&raft.Log{Index: next, Term: 1, Data: make([]byte, rand.N(16_000))}))
+			check(t, log.DeleteRange(1, next-10))
+			if next++; i%7 == 6 {
+				next -= 3
+				check(t, log.DeleteRange(next, next+3))
+			}
+		})
+	})
+}
+
+// BenchmarkWritesBesideScrub times writes in short rounds, and holds a pass still in every other
+// round. Half of the files are a snapshot, and half are log. It ends with the pass, or 80 s after
+// its start; MiB-read says how far the pass got.
+func BenchmarkWritesBesideScrub(b *testing.B) {
+	const round = 250 * time.Millisecond
+	deadline := time.Now().Add(80 * time.Second)
+	s := &scrubbed{t: b, dir: b.TempDir(), interval: -1, state: noise(*scrubMiB << 19)}
+	check(b, s.open())
+	command := make([]byte, 128)
+	s.write(command, 1)
+	check(b, s.Snapshot().Error())
+	s.write(bytes.Repeat([]byte{1}, 128<<10), int(*scrubMiB*4))
+
+	var held sync.Mutex
+	var read atomic.Int64
+	scrub, ended := s.scrubber(), make(chan error, 1)
+	source := scrub.slowSource(0)
+	go func() {
+		ended <- scrub.pass(func(name string) io.ReaderAt {
+			return readerAt(func(p []byte, at int64) (int, error) {
+				held.Lock()
+				defer held.Unlock()
+				read.Add(int64(len(p)))
+				return source(name).ReadAt(p, at)
+			})
+		})
+	}()
+	measure := func(times []time.Duration) []time.Duration {
+		for end := time.Now().Add(round); time.Now().Before(end); {
+			began := time.Now()
+			s.write(command, 1)
+			times = append(times, time.Since(began))
+		}
+		return times
+	}
+	var with, without []time.Duration
+	for len(with) == 0 || len(ended) == 0 && time.Now().Before(deadline) {
+		held.Lock()
+		without = measure(without)
+		held.Unlock()
+		with = measure(with)
+	}
+	close(scrub.stopping)
+	if err := <-ended; !errors.Is(err, raft.ErrRaftShutdown) {
+		check(b, err)
+	}
+	p99 := func(times []time.Duration) float64 {
+		slices.Sort(times)
+		return times[len(times)*99/100].Seconds() * 1e6
+	}
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(p99(without), "p99-µs-without")
+	b.ReportMetric(p99(with), "p99-µs-with")
+	b.ReportMetric(p99(with)/p99(without), "p99-ratio")
+	b.ReportMetric(float64(read.Load()>>20), "MiB-read")
+}
