@@ -61,6 +61,7 @@ type scrubbed struct {
 	interval    time.Duration
 	segmentSize int64
 	state       noise
+	isSleepy    bool
 	stores      Store
 }
 
@@ -73,6 +74,9 @@ func (s *scrubbed) open() error {
 	check(s.t, err)
 	conf := raft.DefaultConfig()
 	conf.TrailingLogs, conf.SnapshotThreshold = 1, 1<<30
+	if s.isSleepy { // fewer timers make a day of virtual time cheap
+		conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout, conf.CommitTimeout = time.Hour, time.Hour, time.Hour, time.Hour
+	}
 	_, trans := raft.NewInmemTransport("a")
 	s.stores = Store{Log: log, Snapshots: snapshots}
 	node, err := Open(Config{ID: "a", Store: s.stores, Transport: trans, Raft: conf, ScrubInterval: s.interval, Logger: slog.New(slog.DiscardHandler)}, s.state)
@@ -188,8 +192,11 @@ func TestScrubFindsWhatAStartWould(t *testing.T) {
 func TestScrubFindsAMissingSnapshotUnlessOff(t *testing.T) {
 	for interval, want := range map[time.Duration]string{0: "is missing", -1: ""} {
 		race.Synctest(t, func(t *testing.T) {
-			s := newScrubbed(t, interval)
-			check(t, os.RemoveAll(s.file("snapshots/*", 1)))
+			s := &scrubbed{t: t, dir: t.TempDir(), interval: interval, isSleepy: true}
+			check(t, s.open())
+			s.write([]byte("x"), 1)
+			check(t, s.Snapshot().Error())
+			check(t, os.RemoveAll(s.file("snapshots/*", 0)))
 			time.Sleep(24*time.Hour + time.Second)
 			s.expectDamage(want)
 		})
