@@ -33,7 +33,7 @@ const (
 	// retryPause is the least pause before a pass is repeated because it has failed.
 	retryPause = time.Minute
 
-	// settlePause is the time that the node gets to begin using a snapshot that has replaced another.
+	// settlePause is the time that the node gets to begin using a new snapshot.
 	settlePause = 100 * time.Millisecond
 )
 
