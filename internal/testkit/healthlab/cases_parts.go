@@ -5,15 +5,18 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
 	"path/filepath"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/storage/layout"
+	"github.com/hashicorp/raft/internal/storage/wal"
+	"github.com/hashicorp/raft/raftwal"
 )
 
-// partCases are the conditions that a transport or a host finds, and not the node.
+// partCases are the conditions that a transport, a host or raftnode finds, and not the node.
 func partCases() []Case {
 	setSilence := func(d time.Duration) func(*Lab, *Server) {
 		return func(_ *Lab, s *Server) {
@@ -25,7 +28,30 @@ func partCases() []Case {
 		{Condition: health.Misconfigured, Advice: "Correct the set-up of ID", NeedsHosts: true, Cause: setSilence(time.Second / 2), Cure: setSilence(0)},
 		{Condition: health.DiskDamaged, Advice: "Check the disk of ID", NeedsHosts: true, Cause: damageOldEntry, Cure: replaceDisk},
 		{Condition: health.ShedsConnections, Advice: "opens so many connections to ID", Cause: crowd, Cure: wait},
+		{Condition: health.FileDamaged, Advice: "stop ID, keep its old directory", NeedsStore: true, Cause: damageLogFile, Cure: replaceDisk},
 	}
+}
+
+// damageLogFile moves a server's log into files, and flips a bit there while the server runs.
+func damageLogFile(l *Lab, s *Server) {
+	hasLed, dir := l.Leader() == s, filepath.Join(s.dir, layout.OwnName)
+	s.Stop()
+	log, err := raftwal.Move(dir, s.store)
+	if l.must(err); err == nil {
+		l.must(log.Close())
+	}
+	s.hasDefaultLog = true
+	s.Start()
+	l.Run(10 * time.Second)
+	if leader := l.Leader(); hasLed && leader != nil && leader != s {
+		l.must(leader.Node().LeadershipTransferToServer(raft.ServerID(s.ID), raft.ServerAddress(s.ID)).Error())
+	}
+	f, err := os.OpenFile(wal.SegmentName(dir, 1), os.O_WRONLY, 0)
+	if err == nil {
+		_, err = f.Write([]byte{'r' ^ 1}) // the header begins with "raftwal"
+		err = errors.Join(err, f.Close())
+	}
+	l.must(err)
 }
 
 // damageOldEntry flips a bit of a command that a snapshot has replaced.

@@ -32,6 +32,9 @@ type Server struct {
 	// isDistrusted is true if the certificate comes from an authority that the others do not trust.
 	isDistrusted bool
 
+	// hasDefaultLog makes a single server keep its log in files, which know none of the Faults.
+	hasDefaultLog bool
+
 	isOutdated   bool          // the service's version is below the usual one
 	extraSilence time.Duration // how much longer this host's Silence is than usual
 	mends        []func()      // end the cuts of the server's lines
@@ -131,10 +134,14 @@ func (s *Server) openSingle(p *process) error {
 	trans := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: line{p.port, s}, MaxPool: 3, Timeout: 10 * time.Second, Logger: raft.SlogLogger(logger), TLS: s.lab.tlsOf(s.certificate.Load),
 	})
-	node, err := raftnode.Open(raftnode.Config{
+	config := raftnode.Config{
 		ID: s.ID, Join: s.join, Transport: trans, Raft: conf, Logger: logger,
 		Store: raftnode.Store{Log: &store{s.store, &s.Faults, p.ended}, Snapshots: snapshots},
-	}, p.fsms[""])
+	}
+	if s.hasDefaultLog {
+		config.Dir, config.Store.Log, config.ScrubInterval = s.dir, nil, Lasting/2
+	}
+	node, err := raftnode.Open(config, p.fsms[""])
 	if err != nil {
 		return errors.Join(err, trans.Close())
 	}
