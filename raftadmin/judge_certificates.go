@@ -43,9 +43,14 @@ func (v *view) certificateAt(m raft.Member, a answer) raft.Certificate {
 	if c.Error != "" {
 		return c
 	}
-	if a.status == nil && isReached(m.Replication) && attest.IsRefusal(a.err.Error()) {
-		c.Error, c.Refused = "its TLS handshake with raftctl fails: "+cause(a.err), true
+	if own := problemOf(a.status, health.CertificateRefused); own.Error != "" {
+		c.Error, c.Refused = own.Error, true
+		return c
 	}
+	if a.status == nil && isReached(m.Replication) && attest.IsRefusal(a.err.Error()) {
+		c.Error, c.Refused = describeOperatorFailure(a.err.Error()), true
+	}
+	lacking := map[raft.ServerID]bool{}
 	for _, other := range v.answers {
 		if other.status == nil || v.member(other.status.ID) == nil {
 			continue
@@ -53,8 +58,14 @@ func (v *view) certificateAt(m raft.Member, a answer) raft.Certificate {
 		for _, p := range other.status.Problems {
 			if p.Server == m.ID && p.Condition == health.CertificateRefused.String() {
 				c.Error, c.Refused = p.Error, true
+				if strings.Contains(p.Error, unknownAuthority) {
+					lacking[other.status.ID] = true
+				}
 			}
 		}
+	}
+	if len(lacking) > len(v.latest.Members)/2 {
+		c.Error += mostLack
 	}
 	return c
 }
@@ -99,6 +110,8 @@ func hasCertificateError(servers []Server) bool {
 // adviseCertificate returns the advice on one server's certificate, if it needs any.
 func adviseCertificate(id raft.ServerID, c raft.Certificate) []string {
 	switch {
+	case isAboutAuthority(c.Error):
+		return []string{adviseAuthority(id, c.Error)}
 	case c.Error != "":
 		return []string{fmt.Sprintf("Replace the certificate of %s before it restarts or loses a connection: %s.", id, c.Error)}
 	case strings.Contains(c.Warning, pemfile.Unusable):
@@ -112,7 +125,22 @@ func adviseCertificate(id raft.ServerID, c raft.Certificate) []string {
 
 func adviseCertificates(servers []Server) (advice []string) {
 	for _, s := range servers {
-		advice = append(advice, adviseCertificate(s.ID, s.certificate)...)
+		c := s.certificate
+		if c.Error == "" && isAboutAuthority(s.Error) {
+			c.Error = describeOperatorFailure(s.Error)
+		}
+		advice = appendNew(advice, adviseCertificate(s.ID, c))
+	}
+	return advice
+}
+
+// appendNew appends the sentences that the advice does not have yet. Both ends of a failed
+// handshake lead to the same one.
+func appendNew(advice, sentences []string) []string {
+	for _, sentence := range sentences {
+		if !slices.Contains(advice, sentence) {
+			advice = append(advice, sentence)
+		}
 	}
 	return advice
 }

@@ -1,0 +1,75 @@
+package raftadmin
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file finds out which end of a failed handshake lacks the other's authority. Only the
+// operator knows whether that authority is coming or going, so the advice covers both.
+
+// operator is the name of the end that asks for the report.
+const operator = "raftctl"
+
+// operatorFails begins the description of a member that fails its handshake with the operator.
+const operatorFails = "its TLS handshake with " + operator + " fails: "
+
+// mostLack ends the description of a member whose authority most members lack.
+const mostLack = "; most members do not trust its authority"
+
+var (
+	unknownAuthority = x509.UnknownAuthorityError{}.Error()
+	unknownAlert     = tls.AlertError(48).Error() // unknown_ca in RFC 8446
+
+	// requiredAlert is certificate_required. A caller withholds its certificate if the other end
+	// does not list its authority.
+	requiredAlert = tls.AlertError(116).Error()
+
+	// failedProbe matches the Problem of a server that has tried a new connection to a peer.
+	failedProbe = regexp.MustCompile(`^(.+?) and (.+?) do not accept each other's certificates: `)
+)
+
+// isAboutAuthority reports whether the text of an error says that either end lacks an authority.
+func isAboutAuthority(text string) bool {
+	return strings.Contains(text, unknownAuthority) || strings.Contains(text, unknownAlert) || strings.Contains(text, requiredAlert)
+}
+
+// describeOperatorFailure describes a member whose handshake with the operator has failed.
+func describeOperatorFailure(text string) string {
+	for _, reason := range []string{unknownAuthority, unknownAlert, requiredAlert} {
+		if strings.Contains(text, reason) {
+			return operatorFails + reason
+		}
+	}
+	return operatorFails + lastPart(text)
+}
+
+// adviseAuthority returns the advice on a member's certificate error for which isAboutAuthority
+// holds.
+func adviseAuthority(id raft.ServerID, text string) string {
+	caller, called := operator, string(id)
+	if m := failedProbe.FindStringSubmatch(text); m != nil {
+		caller, called = m[1], m[2]
+	} else if !strings.HasPrefix(text, operatorFails) {
+		return fmt.Sprintf("Add the authority of its own certificate to those that %s trusts, or replace the certificate if that authority is retired or foreign: %s.", id, text)
+	}
+	lacking, holder := called, caller
+	if strings.Contains(text, unknownAuthority) {
+		lacking, holder = caller, called
+	}
+	// A server reports a failed probe as its own problem only if it reaches no majority.
+	if holder == string(id) && (caller == holder || strings.HasSuffix(text, mostLack)) {
+		return fmt.Sprintf("Replace the certificate of %s, whose authority %s does not trust. If that is the cluster's new authority, make all servers trust it instead.", id, lacking)
+	}
+	where := "those that " + lacking + " trusts"
+	if lacking == operator {
+		where = "your own file of authorities, which -tls names"
+	}
+	return fmt.Sprintf("%s does not trust the authority of the certificate of %s: add that authority to %s. If it is retired or foreign, give %[2]s another certificate instead.",
+		lacking, holder, where)
+}
