@@ -51,7 +51,8 @@ func (n *node) conditions() health.Conditions {
 
 func (n *node) diskConditions() health.Conditions {
 	return conditionsIn(n.writer.drawbacks(n.conf(), n.now)|n.space.capabilities()) |
-		health.If(n.writer.times.usual > health.SlowWrite, health.DiskSlow) |
+		health.If(n.writer.times.usual > health.SlowWrite && !n.writer.times.isOutdated(n.now), health.DiskSlow) |
+		health.If(n.space.unfit.err != nil, health.SnapshotTooLarge) |
 		health.If(n.writer.hangs(&n.environment), health.DiskHangs) |
 		health.If(n.storeOutage != nil, health.DiskFails) |
 		health.If(n.log.damage != nil || !n.work.unreadable.IsZero(), health.LogUnreadable) |
@@ -139,6 +140,8 @@ func (n *node) cause(c health.Conditions) error {
 		return n.storeOutage.err
 	case c == health.TooOld:
 		return errTooOld(n.localID, n.versions.supported, n.versions.lacked.Load())
+	case c == health.SnapshotTooLarge:
+		return n.space.unfit.err
 	case c == health.NoState:
 		return n.work.cause
 	case c == health.LogUnreadable && n.log.damage != nil:
@@ -184,7 +187,7 @@ func (f *findings) with(conditions health.Conditions, now time.Time, cause func(
 	next := &findings{conditions, map[health.Conditions]failure{}}
 	for c := range conditions.Each() {
 		since := now
-		if f.set().Has(c) {
+		if f.set().Has(c) && !f.each[c].at.IsZero() {
 			since = f.each[c].at
 		}
 		next.each[c] = failure{cause(c), since}
@@ -195,7 +198,10 @@ func (f *findings) with(conditions health.Conditions, now time.Time, cause func(
 // problems returns the findings in the form that Status reports.
 func (f *findings) problems(of ServerID, now time.Time) (all []Problem) {
 	for c := range f.set().Each() {
-		p := Problem{Server: of, Condition: c.String(), Lasted: Duration{now.Sub(f.each[c].at)}}
+		p := Problem{Server: of, Condition: c.String()}
+		if since := f.each[c].at; !since.IsZero() {
+			p.Lasted.Duration = now.Sub(since)
+		}
 		if err := f.each[c].err; err != nil {
 			p.Error = err.Error()
 		}
@@ -215,6 +221,13 @@ func (n *node) examine(isDue bool) {
 	} else {
 		s.hearCommit(n.now, n.forwarding.commit, n.applied())
 	}
+	if n.now.IsZero() {
+		// The node has no clock before its first step, which will date these conditions.
+		s.findings = s.findings.with(n.conditions()&^health.Preferences, n.now, n.cause)
+		return
+	}
+	isDue = isDue || s.examinedAt.IsZero()
+	n.space.reviewUnfit(n.commit)
 	s.fsmLag.Observe(n.now, n.applied(), min(n.commit, n.log.durable))
 	if !isDue && n.mayExamineLater() {
 		return
@@ -413,6 +426,7 @@ type peerHealth struct {
 	reportedLast uint64       // the last index in that response, durable or not
 	observed     health.Conditions
 	lag          health.Lag
+	loop         snapshotLoop
 
 	// refusedSince is when the first request failed since the peer last took entries; zero if none
 	// has.
@@ -497,12 +511,15 @@ func (l *leadership) refusedBy(p *peer) {
 // welcomeBack records that a silent peer answers again. Its failures while it was away say nothing
 // about what it will do now.
 func (l *leadership) welcomeBack(p *peer) {
+	if l.now.Sub(p.reportedAt) >= health.Late {
+		p.loop.floor = 0 // the absence explains why the peer needs another snapshot
+	}
 	p.refusedSince, p.doubtedUntil = time.Time{}, l.now.Add(l.conf().lastingAfter())
 }
 
 // forgive ends all doubt about a peer, because the peer has taken entries or needs none.
 func (p *peer) forgive() {
-	p.refusedSince, p.doubtedUntil, p.observed = time.Time{}, time.Time{}, p.observed&^health.NoEntries
+	p.refusedSince, p.doubtedUntil, p.observed = time.Time{}, time.Time{}, p.observed&^(health.NoEntries|health.SnapshotTooLarge)
 }
 
 // examinePeer updates a peer's conditions from its response to the heartbeat sent at the given
@@ -515,8 +532,10 @@ func (l *leadership) examinePeer(p *peer, resp *AppendEntriesResponse, sent time
 	if p.followsSince.IsZero() && p.progress.Match >= l.termStart {
 		p.followsSince = sent
 	}
+	loop := l.examineLoop(p)
 	isRefusing := !p.refusedSince.IsZero() && l.now.Sub(p.refusedSince) >= l.conf().lastingAfter()
 	p.observed = health.If(!l.takesSnapshot(p) && isRefusing, health.NoEntries) |
+		health.If(p.awaitsSpace() && isRefusing, health.SnapshotTooLarge) | loop |
 		health.If(resp.Version < l.versions.required.Load(), health.TooOld) |
 		health.If(p.lag.IsLate(), health.CatchingUp) |
 		health.If(p.server.Suffrage == Staging && p.failureLogs.callBack.Lasts(), health.CannotForward)

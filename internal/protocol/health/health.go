@@ -92,7 +92,8 @@ const (
 	OfFSM = FSMLags | Replaying | FSMHangs
 
 	// Observed are the conditions that a server may be unaware of, and that its leader can see.
-	Observed = OtherCluster | Down | TooOld | NoEntries | LostLog | CatchingUp | SnapshotLoop | CannotForward | CertificateRefused | VotersDiffer
+	Observed = OtherCluster | Down | TooOld | SnapshotTooLarge | NoEntries | LostLog | CatchingUp | SnapshotLoop |
+		CannotForward | CertificateRefused | VotersDiffer
 )
 
 // list has the name of each condition, and the abilities that the condition takes away. The names
@@ -158,6 +159,12 @@ var takers = func() (takers [2 * Return]Conditions) {
 // SlowWrite is the usual duration of a write above which a disk is slow. Tests on real disks raise
 // it.
 var SlowWrite = 100 * time.Millisecond
+
+// IsSlownessOutdated reports whether a disk's usual time for a write is slow, but was measured too
+// long ago to be reported. idle is the time since the last write ended.
+func IsSlownessOutdated(usual, idle time.Duration) bool {
+	return usual > SlowWrite && idle >= 5*time.Minute
+}
 
 // If returns c if holds is true, and otherwise no condition.
 func If(holds bool, c Conditions) Conditions {

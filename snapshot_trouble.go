@@ -1,0 +1,118 @@
+package raft
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/protocol/progress"
+	"github.com/hashicorp/raft/internal/storage/snapdir"
+	"github.com/hashicorp/raft/internal/vfs"
+)
+
+// This file recognizes two ways in which snapshots fail to bring a follower up to date, however
+// long the operator waits.
+
+// --- A snapshot that does not fit
+//
+// The evidence is always a failed write. A follower refuses no snapshot for its announced size,
+// because the store may free space as it writes, and the file system may compress. After a failure
+// the follower reports DiskLow until it has room, which ends the leader's pause.
+
+// unfitSnapshot is a leader's snapshot for which this server had no space. The zero value stands
+// for none.
+type unfitSnapshot struct {
+	index uint64
+	err   error
+
+	// needed is the free space in which the snapshot would fit. It is 0 if the measured space does
+	// not explain the failure, as under a quota.
+	needed int64
+}
+
+// noteUnfit records why a leader's snapshot was not stored, if the reason is a lack of space.
+func (w *spaceWatch) noteUnfit(req *InstallSnapshotRequest, err error) {
+	if !errors.Is(err, snapdir.ErrTooLarge) && !vfs.IsFull(err) {
+		return
+	}
+	w.unfit = unfitSnapshot{index: req.LastLogIndex, err: fmt.Errorf("failed to store %d bytes: %w", req.Size, err)}
+	if needed := req.Size + w.last.margin(); w.last.Total > 0 && w.last.Free < needed {
+		w.unfit.needed = needed
+	}
+}
+
+// reviewUnfit forgets a snapshot that did not fit once there is room for it, or this server has got
+// its entries in another way.
+func (w *spaceWatch) reviewUnfit(commit uint64) {
+	if u := &w.unfit; u.err != nil && (commit >= u.index || u.needed > 0 && w.last.Free >= u.needed) {
+		w.forgetUnfit()
+	}
+}
+
+func (w *spaceWatch) forgetUnfit() { w.unfit = unfitSnapshot{} }
+
+// saysNoSpace reports whether a transfer has failed for lack of space on the follower. Only the
+// text of a follower's error reaches the leader.
+func saysNoSpace(err error) bool {
+	text := err.Error()
+	if strings.Contains(text, "raft: store: ") {
+		return false // the log or the stable store is full, which has conditions of its own
+	}
+	return strings.Contains(text, snapdir.ErrTooLarge.Error()) ||
+		slices.ContainsFunc(vfs.FullErrors(), func(full syscall.Errno) bool { return strings.Contains(text, full.Error()) })
+}
+
+const (
+	// maxUnfitPause caps the pause after a snapshot that did not fit, which otherwise lasts at
+	// least as long as the transfer took.
+	maxUnfitPause = 10 * time.Minute
+
+	// unfitCleanup is how long a follower may take to delete the part of a snapshot that did fit,
+	// and to measure its disk again.
+	unfitCleanup = 5 * spaceInterval
+)
+
+// hasGainedSpace reports whether the flags of a peer's heartbeat response show new disk space. The
+// space that a failed transfer gives back is not new.
+func (l *leadership) hasGainedSpace(p *peer, flags Capabilities) bool {
+	ended := p.reported &^ flags
+	if p.unfitAt.IsZero() {
+		return ended&(DiskLow|DiskFull) != 0
+	}
+	return ended&DiskLow != 0 && p.sending == nil && l.now.Sub(p.unfitAt) >= unfitCleanup
+}
+
+// awaitsSpace reports whether a peer can take no entries until it has space for a snapshot.
+func (p *peer) awaitsSpace() bool {
+	return !p.unfitAt.IsZero() && p.progress.State == progress.Installing && !p.needsSnapshot && !p.restores
+}
+
+// --- One snapshot after another
+
+// snapshotLoop finds out whether the leader compacts its log faster than a peer installs snapshots.
+// It relies on the peer's last index alone, which every version reports, because the response to a
+// snapshot is lost if the restore outlasts the transport's timeout.
+type snapshotLoop struct {
+	floor   uint64 // the floor of the leader's log when the peer was first found below it, or 0
+	repeats bool   // the peer has reached that floor, and is below a later one
+}
+
+// examineLoop returns SnapshotLoop from the time when a peer needs its second snapshot in a row
+// until it has caught up.
+func (l *leadership) examineLoop(p *peer) health.Conditions {
+	switch floor := l.log.floor.index; {
+	case !p.lag.IsLate():
+		p.loop = snapshotLoop{}
+	case p.progress.State != progress.Installing || p.reportedLast >= floor:
+	case p.loop.floor == 0:
+		p.loop.floor = floor
+	case p.reportedLast >= p.loop.floor:
+		p.loop = snapshotLoop{floor: floor, repeats: true}
+		p.forgive() // the peer has taken the last snapshot, even if the request has timed out
+	}
+	return health.If(p.loop.repeats, health.SnapshotLoop)
+}
