@@ -187,7 +187,8 @@ func (f *findings) with(conditions health.Conditions, now time.Time, cause func(
 	next := &findings{conditions, map[health.Conditions]failure{}}
 	for c := range conditions.Each() {
 		since := now
-		if f.set().Has(c) && !f.each[c].at.IsZero() {
+		// No comparison begins during a replay, so the wait for one counts from its end.
+		if f.set().Has(c) && !f.each[c].at.IsZero() && !(c == health.Uncompared && f.set().Has(health.Replaying)) {
 			since = f.each[c].at
 		}
 		next.each[c] = failure{cause(c), since}

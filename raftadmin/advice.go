@@ -26,6 +26,11 @@ var recoveryAdvice = withCommands("stop all servers, and run `raftctl recover DI
 // first.
 func (v *view) advise(servers []Server, q quorum) (advice []string) {
 	advice = adviseDisputes(servers)
+	for _, s := range servers {
+		if s.conditions.Has(damage) {
+			advice = append(advice, v.adviseDamage(&s))
+		}
+	}
 	if q.isLost() {
 		return append(advice, v.adviseWithoutMajority(servers, q)...)
 	}
@@ -48,9 +53,6 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 		if s := &servers[i]; s.worst() != health.VotersDiffer && v.hasOtherVoters(s) {
 			advice = append(advice, v.adviseVoters(s))
 		}
-		if s := &servers[i]; s.conditions.Has(damage) && !s.worst().Has(damage) {
-			advice = append(advice, v.adviseDamage(s))
-		}
 	}
 	return advice
 }
@@ -59,9 +61,9 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 func (s *Server) worst() health.Conditions { return (s.conditions &^ health.Notices).Worst() }
 
 // needsOwnAdvice reports whether a member needs attention for a reason that the advice on disputes,
-// space, versions, states and certificates does not cover.
+// damage, space, versions, states and certificates does not cover.
 func (s *Server) needsOwnAdvice() bool {
-	const covered = health.Disputing | health.TooOld | health.Diverged | health.StatesDiffer
+	const covered = damage | health.Disputing | health.TooOld | health.Diverged | health.StatesDiffer
 	return s.worst()&^covered != 0 && s.Level != Unknown && s.State != s.certificate.Error &&
 		!(s.lacksSpace() && (s.isFull() || s.worst() == health.DiskLow))
 }
@@ -309,6 +311,9 @@ func adviseWithoutStatus(answers []answer) (advice []string) {
 	}
 	if slices.ContainsFunc(answers, func(a answer) bool { return isAboutDates(a.err.Error()) }) {
 		return append(advice, datesAdvice)
+	}
+	if i := slices.IndexFunc(answers, func(a answer) bool { return isAboutAuthority(a.err.Error()) }); i >= 0 {
+		return append(advice, adviseAuthority(raft.ServerID(answers[i].address), describeOperatorFailure(answers[i].err.Error())))
 	}
 	return append(advice, "Check that this is a member's Raft address, not its address for clients. If it is, ask another member.",
 		withCommands("Servers with TLS need `-tls`. With `-group NAME`, a host answers only for a group that it runs."))

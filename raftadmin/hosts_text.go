@@ -79,7 +79,7 @@ func (r *hostsReport) advise() (advice []string) {
 		case h.Disk == nil && h.hasBadDates:
 			advice = append(advice, adviseHandshake(h.ID, h.Error))
 		case h.distrust != "" && orNone(h.Certificate).Error == "":
-			advice = append(advice, adviseCertificate(h.ID, raft.Certificate{Error: h.distrust})...)
+			advice = appendNew(advice, adviseCertificate(h.ID, raft.Certificate{Error: h.distrust}))
 		case h.Disk == nil:
 			advice = append(advice, fmt.Sprintf(withCommands("Start %s again. If it is gone for good, replace it, or remove it: `raftctl remove %s %s`"), h.ID, operands(h.ID), address))
 		case h.Disk.Space != nil && (h.Disk.Space.Low || h.Disk.Space.Full):

@@ -22,7 +22,7 @@ func (v *view) checkRestart(r *Report, s *Server) error {
 		return fmt.Errorf("%w. Correct the certificates or their authorities first", err)
 	}
 	if s.conditions.Has(damage) {
-		return fmt.Errorf("%s might not start again: %s. %s", s.ID, s.State, asPlainText(v.adviseDamage(s)))
+		return fmt.Errorf("%s might not start again. %s", s.ID, asPlainText(v.adviseDamage(s)))
 	}
 	if !s.conditions.Allow(health.Return) {
 		return fmt.Errorf("%s might not start again: %s. %s", s.ID, s.State, v.nextStep(s))

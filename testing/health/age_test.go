@@ -33,7 +33,7 @@ func TestNoConditionIsOlderThanItsProcess(t *testing.T) {
 
 // An idle disk stops counting as slow, and its next write decides whether it still is.
 func TestSlowDiskIsForgotten(t *testing.T) {
-	for _, layout := range []healthlab.Layout{{Servers: 3}} {
+	for _, layout := range []healthlab.Layout{{Servers: 3}, {Servers: 3, Hosts: true}} {
 		race.Synctest(t, func(t *testing.T) {
 			l := healthlab.New(layout)
 			s := l.Others(l.Leader())[0]

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/storage/wal"
 	"github.com/hashicorp/raft/internal/vfs"
 )
@@ -281,6 +282,10 @@ func (l *Log) writeRecord(record []byte) error {
 	l.mu.Lock()
 	l.busySince = time.Now()
 	took := l.busySince.Sub(start)
+	if health.IsSlownessOutdated(l.usualFlush, start.Sub(l.flushedAt)) {
+		l.usualFlush = min(l.usualFlush, took)
+	}
+	l.flushedAt = l.busySince
 	l.usualFlush = (7*cmp.Or(l.usualFlush, took) + took) / 8
 	l.flushes++
 	err = l.apply(h, record[wal.HeadSize:])

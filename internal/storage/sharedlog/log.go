@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/storage/wal"
 	"github.com/hashicorp/raft/internal/vfs"
 )
@@ -103,6 +104,7 @@ type Log struct {
 	busySince  time.Time // when the flusher last made progress
 	flushes    uint64
 	usualFlush time.Duration
+	flushedAt  time.Time // when the last flush ended
 	broken     error
 	closed     bool
 
@@ -239,6 +241,9 @@ func (l *Log) Stats() Stats {
 	stats.IsFull = l.isRefusing.Load()
 	if l.flushing {
 		stats.FlushAge = time.Since(l.busySince)
+	}
+	if health.IsSlownessOutdated(l.usualFlush, time.Since(l.flushedAt)) && stats.FlushAge <= health.SlowWrite {
+		stats.UsualFlush = 0
 	}
 	return stats
 }

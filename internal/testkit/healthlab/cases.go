@@ -33,7 +33,7 @@ const Lasting = 30 * time.Second
 
 // Cases returns one Case for each condition that a server reports.
 func Cases() []Case {
-	return slices.Concat(diskCases(), fsmCases(), networkCases(), memberCases(), partCases())
+	return slices.Concat(diskCases(), fsmCases(), networkCases(), memberCases(), partCases(), snapshotCases())
 }
 
 // toggle returns a Case that turns one switch on, and off again.
@@ -199,6 +199,50 @@ func fsmCases() []Case {
 			Cure: func(_ *Lab, s *Server) { s.failsRestores.Store(false) },
 		},
 	}...)
+}
+
+// snapshotCases are the conditions in which snapshots do not bring a server up to date.
+func snapshotCases() []Case {
+	return []Case{
+		{
+			Condition: health.SnapshotTooLarge, Advice: "Give ID more disk space: has no space for the leader's snapshot",
+			Cause: func(l *Lab, s *Server) {
+				for _, o := range l.Others(s) {
+					o.SnapshotPadding.Store(snapshotSpace)
+				}
+				l.leaveBehind(s)
+				s.lacksSnapshotSpace.Store(true)
+				s.Start()
+			},
+			Cure: func(_ *Lab, s *Server) { s.lacksSnapshotSpace.Store(false) },
+		},
+		{Condition: health.SnapshotLoop, Advice: "Raise TrailingLogs", Cause: outrun, Cure: wait},
+	}
+}
+
+// outrun compacts the others' logs while a server restores a snapshot, and waits until that server
+// restores the next. A passing shortage on their disks stands in for a million entries.
+func outrun(l *Lab, s *Server) {
+	const restoreTime = 90 * time.Second
+	l.leaveBehind(s)
+	s.RestoreTime.Store(int64(restoreTime))
+	s.Start()
+	time.Sleep(restoreTime / 3)
+	l.burst(50)
+	// The leader's shortage begins last and ends first, or it would hand over.
+	leader := l.Leader()
+	others := append(l.Others(s, leader), leader)
+	for _, o := range others {
+		o.lacksInodes.Store(true)
+		time.Sleep(6 * time.Second)
+	}
+	l.burst(1)
+	for _, o := range slices.Backward(others) {
+		l.must(o.snapshot())
+		o.lacksInodes.Store(false)
+		time.Sleep(6 * time.Second)
+	}
+	time.Sleep(restoreTime / 3)
 }
 
 func stateCases() []Case {

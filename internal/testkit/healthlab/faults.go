@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
 	"path/filepath"
 	"sync/atomic"
 	"syscall"
@@ -34,6 +35,7 @@ type Faults struct {
 	refusesVersionKey, lacksInodes, lacksSpace   atomic.Bool
 	dropsLargePackets, blocksOutgoingConnections atomic.Bool
 	losesRows                                    atomic.Bool
+	lacksSnapshotSpace                           atomic.Bool
 }
 
 var errInjected = errors.New("an injected fault")
@@ -77,6 +79,24 @@ func (f *Faults) space() vfs.Space {
 		s.Free = 1 << 20
 	}
 	return s
+}
+
+// snapshotSpace is the space for the snapshots of a single server with lacksSnapshotSpace.
+const snapshotSpace = 3 << 20
+
+// measure returns the disk space of a single server.
+func (s *Server) measure() vfs.Space {
+	if !s.lacksSnapshotSpace.Load() {
+		return s.space()
+	}
+	space := vfs.Space{Total: 32 << 20, Free: snapshotSpace}
+	states, _ := filepath.Glob(filepath.Join(s.dir, "snapshots", "*", "state.bin"))
+	for _, name := range states {
+		if info, err := os.Stat(name); err == nil {
+			space.Free -= info.Size()
+		}
+	}
+	return space
 }
 
 // tally is a ComparableFSM that counts its commands.
@@ -184,12 +204,14 @@ type hostDisk struct {
 }
 
 func newHostDisk(files *crashtest.Disk, faults *Faults, ended <-chan struct{}) hostDisk {
-	files.Before = func(op, _ string) error {
+	files.Before = func(op, name string) error {
 		switch {
 		case hasEnded(ended):
 			return crashtest.ErrCrashed
 		case op == "sync" && faults.failsWrites.Load(), op == "read" && faults.failsReads.Load():
 			return syscall.EIO
+		case op == "write" && faults.lacksSnapshotSpace.Load() && filepath.Base(name) == "state.bin":
+			return vfs.FullErrors()[0]
 		}
 		return nil
 	}

@@ -128,7 +128,7 @@ func (s *Server) openSingle(p *process) error {
 	if err != nil {
 		return err
 	}
-	private.WatchSpace(snapshots, vfs.SpaceWatch{Measure: s.space, LimitsLog: true})
+	private.WatchSpace(snapshots, vfs.SpaceWatch{Measure: s.measure, LimitsLog: true})
 	conf := raft.DefaultConfig()
 	s.tune(conf)
 	trans := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
