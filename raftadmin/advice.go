@@ -99,6 +99,8 @@ func (v *view) adviseServer(s *Server) string {
 		return adviseDisputes([]Server{*s})[0]
 	case c.Has(damage):
 		return v.adviseDamage(s)
+	case c.Has(health.FSMHangs|health.Diverged) && s.conditions.Has(damage): // their remedies end the process
+		return fmt.Sprintf("Check %s, but keep it running: %s.", s.ID, s.State)
 	case c == health.TooOld:
 		return adviseUpgrade(s.ID, v.latest.RequiredVersion)
 	case s.lacksSpace() && (s.isFull() || c == health.DiskLow):

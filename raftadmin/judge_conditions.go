@@ -249,7 +249,8 @@ func (v *view) describeUnasked(s *Server, r *raft.Replication, a answer) (Level,
 func (v *view) diagnose(s *Server, r *raft.Replication, a answer) diagnosis {
 	d, own, fromLeader := diagnosis{}, a.status, health.All
 	if own != nil {
-		d, fromLeader = diagnoseOwn(own), health.Observed
+		// A server that starts no comparisons does not report that it awaits one.
+		d, fromLeader = diagnoseOwn(own), health.Observed|health.If(own.CompareInterval.Duration < 0, health.Uncompared)
 		delete(d, health.Removed) // the most up-to-date configuration lists the server
 		delete(d, health.NoLeader)
 		delete(d, health.StatesDiffer) // stateFindings says which servers differ

@@ -2,10 +2,12 @@ package raftadmin
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/protocol/compare"
 	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/transport/addressof"
 )
@@ -24,6 +26,9 @@ const (
 	// usualComparison is how long a server normally waits at most until its comparison begins.
 	usualComparison = time.Minute
 
+	// longestCommand is the time after which a state machine that hangs is not just slow.
+	longestCommand = 3 * time.Minute
+
 	// longestComparison is the time after which a leader gives a comparison up.
 	longestComparison = time.Hour
 )
@@ -31,10 +36,14 @@ const (
 // checkStatesProven returns an error if the state of s may be good, while that of another member is
 // wrong or in doubt.
 func (v *view) checkStatesProven(s *Server) error {
-	if s.conditions.Has(health.Diverged | health.FSMHangs | health.NoState) {
+	if s.conditions.Has(health.Diverged) {
 		return nil
 	}
-	for _, check := range []func(s, other *Server) error{v.checkNotDiverged, v.checkNoTie, v.checkCompared, v.checkReported} {
+	checks := []func(s, other *Server) error{v.checkNotDiverged, v.checkNoTie}
+	if !s.isBeyondComparison() {
+		checks = append(checks, v.checkCompared, v.checkReported)
+	}
+	for _, check := range checks {
 		for i := range v.servers {
 			if o := &v.servers[i]; o.ID != s.ID {
 				if err := check(s, o); err != nil {
@@ -46,6 +55,12 @@ func (v *view) checkStatesProven(s *Server) error {
 	return nil
 }
 
+// isBeyondComparison reports whether a member will send no digest before it is restarted. The other
+// members' comparison may need that digest.
+func (s *Server) isBeyondComparison() bool {
+	return s.conditions.Has(health.NoState) || problemOf(s.Status, health.FSMHangs).Lasted.Duration >= longestCommand
+}
+
 // isOnlyProofMissing reports whether a working member could be restarted if the states were proven.
 func (v *view) isOnlyProofMissing() bool {
 	return slices.ContainsFunc(v.servers, func(s Server) bool {
@@ -55,11 +70,11 @@ func (v *view) isOnlyProofMissing() bool {
 }
 
 func (v *view) checkNotDiverged(s, o *Server) error {
-	if !o.conditions.Has(health.Diverged) || !o.runs() {
+	if !o.conditions.Has(health.Diverged) {
 		return nil
 	}
 	return fmt.Errorf("the state of %s differs from the majority's, and a restart of %s may spread the fault. "+
-		"Find the cause, then stop %[1]s and start it on a new directory; raftctl status says more", o.ID, s.ID)
+		"End any rollout and find the cause, then stop %[1]s and start it on a new directory, or remove it; raftctl status says more", o.ID, s.ID)
 }
 
 // checkNoTie lets only that party of a tie restart whose state was never proven.
@@ -71,13 +86,22 @@ func (v *view) checkNoTie(s, o *Server) error {
 		"If no state has a majority even then, find out which are wrong, and restart those servers without this check", s.ID, asPlainText(v.compareCommand()))
 }
 
-// checkCompared lets a server whose digest fails restart beside others with that fault, since no
-// wait would help.
+// checkCompared lets a server whose digest fails restart once the other's comparison is overdue,
+// since no wait would help.
 func (v *view) checkCompared(s, o *Server) error {
-	if !o.conditions.Has(health.Uncompared) || !o.runs() || s.digestError() != "" && o.digestError() != "" {
+	fails := s.digestError() != "" || compare.IsAboutDigest(v.leftOut()[s.ID])
+	if !o.conditions.Has(health.Uncompared) || !o.runs() || fails && o.isComparisonOverdue() {
 		return nil
 	}
 	return fmt.Errorf("the state of %s has not been compared since it started. %s", o.ID, asPlainText(v.adviseUncompared(o)))
+}
+
+// leftOut returns the members that the latest comparison has missed, each with the reason.
+func (v *view) leftOut() map[raft.ServerID]string {
+	if c := latestComparison(v.servers); c != nil {
+		return c.Missing
+	}
+	return nil
 }
 
 // checkReported returns an error if a member without a status may be about to ask for a comparison.
@@ -171,8 +195,12 @@ func (v *view) adviseUncompared(s *Server) string {
 	case !s.isComparisonOverdue():
 		return "Wait for the comparison, which follows by itself."
 	case s.digestError() == "":
-		return fmt.Sprintf("The comparison of %s has not finished. Start any voter that is down, and run %s. "+
-			"To do without it, restart without this check.", s.ID, v.compareCommand())
+		missing := ""
+		for _, id := range slices.Sorted(maps.Keys(v.leftOut())) {
+			missing += fmt.Sprintf(" The last one left %s out: %s.", id, v.leftOut()[id])
+		}
+		return fmt.Sprintf("The comparison of %s has not finished.%s Let a majority take part, and run %s. "+
+			"To do without it, restart without this check.", s.ID, missing, v.compareCommand())
 	default:
 		return fmt.Sprintf("The comparison of %[1]s has not finished: %[2]s. Mend that, and run %[3]s. "+
 			"To do without it, start %[1]s with a negative CompareInterval.", s.ID, s.digestError(), v.compareCommand())

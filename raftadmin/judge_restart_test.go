@@ -52,7 +52,16 @@ func TestRestartGate(t *testing.T) {
 		{"no follower can forward", healthy(3).in(1, health.CannotForward, hour).in(3, health.CannotForward, hour), Degraded, "n1 n2 n3", ""},
 		{"an unreadable log", healthy(5).in(2, health.LogUnreadable, hour), Degraded, "n1 n3 n4 n5", "might not start again"},
 		{"a diverged state", healthy(5).compared("n1", "n2 n3 n4 n5", "n1"), Degraded, "n1", "start it on a new directory"},
-		{"a diverged server is down", healthy(5).compared("n1", "n2 n3 n4 n5", "n1").deadFor(1, hour), Degraded, "n1 n2 n3 n4 n5", ""},
+		{"a diverged server is down", healthy(5).compared("n1", "n2 n3 n4 n5", "n1").deadFor(1, hour), Degraded, "n1", "or remove it"},
+		{"a hang beside it", healthy(5).compared("n1", "n2 n3 n4 n5", "n1").in(3, health.FSMHangs, hour), Degraded, "n1", "End any rollout"},
+		{"a slow command", healthy(5).comparing(hour).in(1, health.Uncompared, second).in(3, health.FSMHangs, second), Degraded, "n1", "Wait for the comparison"},
+		{"a lasting hang", healthy(5).comparing(hour).in(1, health.Uncompared, second).in(3, health.FSMHangs, hour), Degraded, "n1 n3", "Wait for the comparison"},
+		{"an old digest fails", healthy(3).compared("", "n1").comparing(hour).in(1, health.Uncompared, hour).change(1, func(s *raft.Status) {
+			s.Comparison.Missing = map[raft.ServerID]string{"n3": "computing the digest has failed"}
+		}), Well, "n1 n3", "left n3 out"},
+		{"only the leader knows of the wait", healthy(3).comparing(hour).change(1, func(s *raft.Status) { s.CompareInterval.Duration = -1 }).change(2, func(s *raft.Status) {
+			s.Problems = []raft.Problem{{Server: "n1", Condition: health.Uncompared.String()}}
+		}), Well, "n1", "Wait for the comparison"},
 		{"the majority comes first", healthy(3).compared("n1", "n2 n3", "n1").dead(3), Degraded, "", "writes would stop"},
 		{"a comparison is awaited", healthy(3).comparing(hour).in(1, health.Uncompared, second), Well, "n1", "Wait for the comparison"},
 		{"a comparison is overdue", healthy(3).comparing(hour).in(1, health.Uncompared, hour), Well, "n1", "run raftctl compare -timeout 1h 10.0.0.2:7000. To do without it"},
@@ -84,5 +93,12 @@ func TestRestartGate(t *testing.T) {
 		if r.Health != tt.health || strings.Join(may, " ") != tt.may || (err == nil) != (tt.refusal == "") || err != nil && !strings.Contains(err.Error(), tt.refusal) {
 			t.Errorf("%s: %s, %q may restart, and n2 gets %v; want %s, %q and %q", tt.about, r.Health, may, err, tt.health, tt.may, tt.refusal)
 		}
+	}
+}
+
+func TestDamagedServerIsNotToldToRestart(t *testing.T) {
+	r := judge(healthy(1).in(1, health.FileDamaged, time.Hour).in(1, health.FSMHangs, time.Hour), now)
+	if advice := strings.Join(r.Advice, " "); strings.Contains(advice, "restart it") || !strings.Contains(advice, "Keep n1 running") {
+		t.Error(advice)
 	}
 }

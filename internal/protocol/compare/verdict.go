@@ -110,8 +110,11 @@ func IsAboutDigest(missing string) bool {
 }
 
 // IsConclusive reports whether the missing members could not have changed the verdict: a majority
-// agrees, or all that can be compared do.
+// agrees, or all that can be compared do. While the scheme changes, no majority can be awaited.
 func (v Verdict[ID]) IsConclusive() bool {
+	if len(v.Equal) == 1 && slices.ContainsFunc(slices.Collect(maps.Values(v.Missing)), IsOtherScheme) {
+		return true
+	}
 	for _, missing := range v.Missing {
 		if !beginsWith(missing, NotComparable, OldLibrary, otherScheme) {
 			return v.HasMajority
