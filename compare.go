@@ -282,8 +282,12 @@ type comparisons struct {
 	askers  []ServerID // the servers that had asked for the last automatic comparison
 
 	// isProven is true if the state has been compared since the start, and since the last restored
-	// snapshot. The state of a server that has started empty needs no proof.
+	// snapshot.
 	isProven bool
+
+	// isFromLog is true if the server has started empty, and has restored nothing. Such a state is in
+	// doubt only if its digest fails.
+	isFromLog bool
 
 	missed error // why the last comparison left this server out; nil if it did not
 }
@@ -321,7 +325,7 @@ func (n *node) loadComparisons() error {
 	}}
 	atStart := n.log.last
 	n.fsm.isNews = func(id entryID) bool { return id.term == n.status().term && !atStart.atLeast(id) }
-	if c.isProven = atStart.index <= 1; !c.isProven {
+	if c.isFromLog = atStart.index <= 1; !c.isFromLog {
 		n.fsm.digests.Discard()
 	}
 	value, refusal, err := keysOf(n.stable).OpenAdded(stablekeys.Diverged, []byte("null"))
@@ -352,7 +356,7 @@ func (s *shared) isDiverged() bool { return s.comparisons.mark.Load() != nil }
 
 // conditions returns the conditions that comparisons have found a server to be in.
 func (c *comparisons) conditions(e *environment, members Configuration) health.Conditions {
-	awaits := !c.isProven && (c.missed != nil || e.fsm.digests.IsUnjudged()) && len(members.Servers) > 1 && e.compareInterval(e.conf()) > 0
+	awaits := !c.isProven && (c.missed != nil || !c.isFromLog && e.fsm.digests.IsUnjudged()) && len(members.Servers) > 1 && e.compareInterval(e.conf()) > 0
 	return health.If(awaits, health.Uncompared) | health.If(e.isDiverged(), health.Diverged) |
 		health.If(c.last.Load().differ(members), health.StatesDiffer)
 }
@@ -451,7 +455,7 @@ func (c *comparisons) noteOwn(env *environment, j judgement) {
 		return
 	case compare.IsAboutDigest(missing):
 		c.missed = errors.New(missing)
-	case !c.isProven || len(j.Equal) > 1:
+	case !c.isProven && !c.isFromLog || len(j.Equal) > 1:
 		c.missed = nil
 		env.fsm.digests.AskAgain()
 	}

@@ -216,7 +216,7 @@ func (f *findings) problems(of ServerID, now time.Time) (all []Problem) {
 func (n *node) examine(isDue bool) {
 	s := &n.self
 	if n.work.restore != nil {
-		s.replayTo, n.comparisons.isProven = 0, false
+		s.replayTo, n.comparisons.isProven, n.comparisons.isFromLog = 0, false, false
 	} else if l := n.leading; l != nil && l.commit >= l.termStart {
 		s.hearCommit(n.now, l.commit, n.applied())
 	} else {
