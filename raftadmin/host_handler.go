@@ -26,7 +26,7 @@ import (
 //	GET  hosts        the verdict on all hosts as JSON, as raftctl status -json prints it
 //	GET  status       this host's [raftgroups.Status] as JSON
 //	GET  metrics      this host's metrics for Prometheus
-//	GET  ready        200 if every group of this host runs, is up to date and has a leader, otherwise 503
+//	GET  ready        200 if this host has its groups and they serve, otherwise 503
 //	POST drain        drains any host: a form with id=ID, or with undo=ID to end the drain
 //	groups/NAME/…     the routes of a Handler for one group; NAME is escaped as by [url.PathEscape]
 //	groups-hex/HEX/…  the same with the name in hexadecimal, for names such as ".." or "a/b" that proxies rewrite

@@ -6,6 +6,8 @@ import (
 	"net/http"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/raftgroups"
 )
 
@@ -17,17 +19,22 @@ func (h *HostHandler) ready(w http.ResponseWriter) {
 	fmt.Fprintln(w, "ready")
 }
 
-// checkHostReady returns nil if every group that a host stores runs and can serve clients. Unlike
-// checkReady it makes no read, because each probe would wake all idle groups on all hosts.
+// checkHostReady returns nil if a host lacks no group, and each one that is not new, busy or moved
+// can serve clients. Unlike checkReady it makes no read, because each probe would wake all idle
+// groups on all hosts.
 func checkHostReady(host *raftgroups.Host) error {
 	select {
 	case <-host.Done():
 		return errors.Join(errors.New("this host has stopped"), host.Err())
 	default:
 	}
+	groups, err := private.AwaitedGroups(host)
+	if err != nil {
+		return err
+	}
 	var unready []string
 	var first error
-	for _, group := range host.Groups() {
+	for _, group := range groups {
 		if err := checkReplicaReady(host, group); err != nil {
 			if unready = append(unready, group); first == nil {
 				first = err
@@ -46,13 +53,12 @@ func checkReplicaReady(host *raftgroups.Host, group string) error {
 		return errors.New("no server runs on this host")
 	}
 	own := node.Status()
-	if own.Role == raft.RoleRemoved && own.Leader.ID == "" {
-		return nil // the group has no clients here
-	}
-	if err := checkServes(&own, 0); err != nil {
+	// A busy group lags on all of its hosts at once.
+	isBusy := problemOf(&own, health.FSMLags).Condition != ""
+	if err := checkServes(&own, health.FSMLags); err != nil {
 		return err
 	}
-	if own.Role != raft.RoleLeader && (own.LeaderCommitIndex == 0 || own.LeaderCommitIndex > own.LastIndex) {
+	if own.Role != raft.RoleLeader && !isBusy && (own.LeaderCommitIndex == 0 || own.LeaderCommitIndex > own.LastIndex) {
 		return fmt.Errorf("this server has yet to receive the committed entries of its leader, %s", own.Leader.ID)
 	}
 	return nil

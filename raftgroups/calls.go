@@ -54,7 +54,7 @@ func (d *hostCalls) call(ctx context.Context, target raft.ServerAddress, req hos
 func (d *hostCalls) answer(req hostcall.Request) (hostcall.Page, error) {
 	switch req.Kind {
 	case hostcall.Describe:
-		return d.describe(string(req.After))
+		return d.describe(string(req.After), req.Only)
 	case hostcall.Drain, hostcall.Undrain:
 		d.setDraining(req.Kind == hostcall.Drain)
 		return d.emptyPage(), nil
@@ -89,9 +89,16 @@ func (d *hostCalls) emptyPage() hostcall.Page {
 const pageGroups = 500
 
 // describe returns one page of the host's list of groups, beginning with the first name that sorts
-// after the given one.
-func (d *hostCalls) describe(after string) (page hostcall.Page, err error) {
+// after the given one. If only has names, the list is limited to those.
+func (d *hostCalls) describe(after string, only [][]byte) (page hostcall.Page, err error) {
 	page, groups := d.emptyPage(), d.host.Groups()
+	if len(only) > 0 {
+		wanted := map[string]bool{}
+		for _, name := range only {
+			wanted[string(name)] = true
+		}
+		groups = slices.DeleteFunc(groups, func(group string) bool { return !wanted[group] })
+	}
 	// Refreshes the certificate state that the statuses below report.
 	d.host.network.CheckCertificate(page.ID, attest.Patience)
 	first, isFound := slices.BinarySearch(groups, after)

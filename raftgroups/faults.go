@@ -19,10 +19,16 @@ type Fault struct {
 
 // faults holds the reasons why Status lists a replica as Failed or Diverged. An empty string means
 // that the replica has not failed, or has not diverged.
-type faults struct{ failure, divergence string }
+type faults struct {
+	failure, divergence string
+
+	isDamaged  bool // the replica did not start, because its data is damaged
+	wasRemoved bool // the node has stopped because its group removed it
+}
 
 func faultsOf(node raft.Status) (f faults) {
-	if node.Role == raft.RoleStopped && node.StoreError != raft.ErrRemoved.Error() {
+	f.wasRemoved = node.StoreError == raft.ErrRemoved.Error()
+	if node.Role == raft.RoleStopped && !f.wasRemoved {
 		f.failure = node.StoreError
 	}
 	if node.Diverged {
@@ -43,6 +49,15 @@ func (h *Host) keepFaults(group string, stopped *raftnode.Node) {
 	if f := faultsOf(stopped.Status()); f != (faults{}) {
 		h.faults[group] = f
 	}
+}
+
+// keepDamage remembers that damage has kept a replica from starting.
+func (h *Host) keepDamage(group string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	f := h.faults[group]
+	f.isDamaged = true
+	h.faults[group] = f
 }
 
 // forgetFaults discards the recorded failure and divergence of a group that is being removed.

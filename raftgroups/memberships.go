@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/transport/hostcall"
@@ -21,6 +22,10 @@ import (
 // the result may be incomplete, because a host did not answer or a group was not running on any
 // host that answered. The result then has the groups that were found: join those, and ask again
 // later.
+//
+// Memberships then asks, in the same way, the other leaders that call this host for a group that it
+// lacks. An empty host listens for such calls until it has run for half of Config.Silence. A group
+// can be missed without an error only if none of the asked hosts has it, and no leader has called.
 func (h *Host) Memberships(ctx context.Context, hosts ...string) (map[string][]string, error) {
 	answers, err := h.survey(ctx, hosts)
 	if err != nil {
@@ -68,9 +73,42 @@ func (h *Host) survey(ctx context.Context, hosts []string) ([]hostcall.Answer, e
 	case h.isClosing():
 		return nil, ErrClosed
 	}
+	answers := h.surveyInTime(ctx, addresses)
+	left := time.Until(h.openedAt.Add(h.config.Silence / 2))
+	if left > 0 && len(h.Groups()) == 0 && !slices.ContainsFunc(answers, func(a hostcall.Answer) bool { return a.Err != nil }) {
+		select {
+		case <-time.After(left):
+		case <-ctx.Done():
+			return append(answers, hostcall.Answer{Asked: h.network.LocalAddr(), Err: fmt.Errorf("listening for leaders: %w", ctx.Err())}), nil
+		}
+	}
+	return h.addCallers(ctx, answers), nil
+}
+
+func (h *Host) surveyInTime(ctx context.Context, addresses []raft.ServerAddress) []hostcall.Answer {
 	ctx, cancel := context.WithTimeout(ctx, h.config.Silence)
 	defer cancel()
-	return hostcall.Survey(ctx, h.hostCalls.call, addresses), nil
+	return hostcall.Survey(ctx, h.hostCalls.call, addresses)
+}
+
+// addCallers extends a survey to the leaders of the groups that this host lacks.
+func (h *Host) addCallers(ctx context.Context, answers []hostcall.Answer) []hostcall.Answer {
+	var addresses []raft.ServerAddress
+	callers := map[peerKey]string{}
+	for group, a := range h.lacked() {
+		callers[a.leader] = group
+	}
+	for leader, group := range callers {
+		switch {
+		case slices.ContainsFunc(answers, func(a hostcall.Answer) bool { return a.ID == leader.id || a.Asked == leader.address }):
+		case leader.address != "":
+			addresses = append(addresses, leader.address)
+		default:
+			answers = append(answers, hostcall.Answer{Asked: raft.ServerAddress(leader.id),
+				Err: fmt.Errorf("that host calls this one for the group %q: pass its address", group)})
+		}
+	}
+	return append(answers, h.surveyInTime(ctx, addresses)...)
 }
 
 // membershipsOf returns the groups that have self as a member, according to the other hosts'

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"math"
+	"path/filepath"
 	"strings"
 
 	"github.com/hashicorp/raft"
@@ -40,9 +41,9 @@ func (e *HalfRemovedError) Error() string {
 }
 
 // DamagedReplicaError says that a replica can't be started, because its entries, its term or its
-// vote are damaged in the shared log. If the replica ran, it could contradict votes and
-// acknowledgements that it has forgotten. The host refuses to start the replica until [Host.Remove]
-// deletes it.
+// vote are damaged in the shared log, or a snapshot that it needs is damaged. If the replica ran,
+// it could contradict votes and acknowledgements that it has forgotten. The host refuses to start
+// the replica until [Host.Remove] deletes it.
 type DamagedReplicaError struct {
 	Err error // the damage that was found
 }
@@ -169,4 +170,24 @@ func (r replica) hasLostBase(newest position, hasDir bool, conf *raft.Config) (b
 	// replica's own snapshots can't have emptied the log.
 	isSuspect := term > 1 && newest == position{} && (!hasDir || base == "" && conf.TrailingLogs == 0)
 	return isSuspect || newest.isBefore(positionOf(base)) || newest.isBefore(positionOf(received)), errors.Join(baseErr, receivedErr, termErr)
+}
+
+var errDamagedSnapshot = errors.New("a snapshot is damaged")
+
+// blameSnapshot adds errDamagedSnapshot to the error of a failed start if the newest snapshot is
+// damaged. An error of the system, such as a lack of descriptors, is no damage.
+func (r replica) blameSnapshot(snapshots raft.SnapshotStore, failure error) error {
+	id, err := r.newestSnapshot(math.MaxUint64)
+	if err != nil || id == noBase {
+		return failure
+	}
+	_, state, err := snapshots.Open(id)
+	if err == nil {
+		_ = state.Close() // nothing was written
+		return failure
+	}
+	if errors.As(err, new(*fs.PathError)) && !errors.Is(err, fs.ErrNotExist) {
+		return failure
+	}
+	return fmt.Errorf("%w in %s: %w", errDamagedSnapshot, filepath.Join(layout.GroupSnapshots(r.dir), id), failure)
 }

@@ -39,10 +39,13 @@ func (h *Host) watch() {
 	calls := time.Tick(h.config.Silence)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
+	h.goroutines.Go(func() { h.searchMoved(ctx) })
 	for seen := (activity{}); ; {
 		select {
 		case <-calls:
 			h.callPeers(ctx)
+			h.askCallers(ctx)
+			h.endArrivals()
 		case <-looks:
 			if stats := h.log.Stats(); stats.Err != nil {
 				h.abandon(stats.Err)

@@ -16,6 +16,12 @@
 // If a process loses its disk, restart it with an empty directory. It then gets its shards back
 // from the other processes. The shards are created only once all of HOSTS have answered that they
 // have none.
+//
+// A process serves its other shards if one is damaged. Once raftctl status shows that the shard
+// works on the other hosts, these commands delete the damaged copy and fetch a new one:
+//
+//	curl -X DELETE 127.0.0.1:8001/damaged/17
+//	curl -X PUT 127.0.0.1:8001/shards/17
 package main
 
 import (
@@ -55,7 +61,11 @@ func (s *service) start() (http.Handler, error) {
 	for _, name := range s.host.Groups() {
 		stored[name] = nil // opening a stored shard needs no list of hosts
 	}
-	err := s.openAll(s.host.Open, stored)
+	if err := s.openAll(s.host.Open, stored); errors.Is(err, raftgroups.ErrClosed) {
+		return nil, err
+	} else if err != nil {
+		log.Printf("going on without some shards; to replace a damaged one, DELETE /damaged/SHARD and PUT /shards/SHARD: %v", err)
+	}
 	s.started = make(chan struct{})
 	go s.keepRefilling(s.refill())
 	mux := http.NewServeMux()
@@ -63,8 +73,9 @@ func (s *service) start() (http.Handler, error) {
 	mux.Handle("GET /keys/{key}", handler(s.get))
 	mux.Handle("PUT /shards/{shard}", handler(s.join))
 	mux.Handle("DELETE /shards/{shard}", handler(s.leave))
+	mux.Handle("DELETE /damaged/{shard}", handler(s.discard))
 	mux.Handle("/raft/", &raftadmin.HostHandler{Host: s.host}) // status page and metrics
-	return mux, err
+	return mux, nil
 }
 
 // refill joins the shards that list this host as a member but are not stored here, as after the
@@ -203,6 +214,16 @@ func (s *service) leave(r *http.Request) ([]byte, error) {
 	}
 	s.tables.Delete(shard)
 	return nil, errors.Join(node.Shutdown(r.Context()), s.host.Remove(shard))
+}
+
+// discard deletes the damaged copy of a shard. That is left to an operator, because the copy may be
+// the last one.
+func (s *service) discard(r *http.Request) ([]byte, error) {
+	shard := r.PathValue("shard")
+	if !slices.Contains(s.host.Status().Damaged, shard) {
+		return nil, fmt.Errorf("shard %s is not damaged on this host", shard)
+	}
+	return nil, s.host.Remove(shard)
 }
 
 // handler is an HTTP handler that responds with the bytes or the error that the function returns.

@@ -31,7 +31,9 @@ const (
 
 var (
 	errNoPeer = errors.New("the connection begins neither with TLS nor with a request")
-	errHungUp = errors.New("the server has hung up: it may not be configured for TLS")
+
+	// ErrHungUp reports that a server has closed the connection during the TLS handshake.
+	ErrHungUp = errors.New("the server has hung up: it may not be configured for TLS")
 )
 
 // clientHandshake performs the client handshake and checks that the certificate names the server
@@ -65,7 +67,7 @@ func (l *tlsLayer) clientHandshake(ctx context.Context, raw net.Conn, id string)
 	conn := tls.Client(raw, c)
 	if err = conn.HandshakeContext(ctx); errors.Is(err, io.EOF) {
 		// Don't return io.EOF: callers take it to mean that the peer may not support pre-vote.
-		err = errHungUp
+		err = ErrHungUp
 	}
 	return conn, peer, err
 }

@@ -38,6 +38,9 @@ type Request struct {
 
 	// After limits the description to the groups whose names come after it.
 	After []byte `json:"after,omitempty"`
+
+	// Only limits the description to these groups, if there are any. Earlier releases ignore it.
+	Only [][]byte `json:"only,omitempty"`
 }
 
 // Page is a host's answer. Names of groups are bytes, because they need not be UTF-8.
@@ -65,6 +68,16 @@ type Replica struct {
 
 // Caller sends a request to the host at an address.
 type Caller func(context.Context, raft.ServerAddress, Request) (Page, error)
+
+// About returns a Caller that asks for the descriptions of the given groups only.
+func About(groups []string, call Caller) Caller {
+	return func(ctx context.Context, target raft.ServerAddress, req Request) (Page, error) {
+		for _, group := range groups {
+			req.Only = append(req.Only, []byte(group))
+		}
+		return call(ctx, target, req)
+	}
+}
 
 // CallerOf returns the Caller of a *raftgroups.Host.
 func CallerOf(host any) Caller { return private.CallerOf(host).(Caller) }

@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/dial"
 )
 
 // Heartbeats is the reserved group name to which batched heartbeats are addressed. It is the same
@@ -19,7 +18,8 @@ const badBatch = "the request is no batch of heartbeats"
 // AreHosts reports whether the servers are multi-group hosts rather than single Raft servers. It
 // works whichever release the servers run. The first response that reveals the kind of server
 // decides the result. trans must be the transport of the group [Heartbeats]. The probe is addressed
-// to that group because a host never answers a request that names no group.
+// to that group because a host never answers a request that names no group. A hang-up reveals
+// nothing, because a proxy hangs up for a dead server of either kind.
 func AreHosts(ctx context.Context, trans *raft.GroupTransport, servers []raft.ServerAddress) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -32,7 +32,7 @@ func AreHosts(ctx context.Context, trans *raft.GroupTransport, servers []raft.Se
 	}
 	for range servers {
 		switch err := <-answers; {
-		case err == nil, isAbsent(err), dial.IsHangUp(err):
+		case err == nil, isAbsent(err):
 			return false
 		case strings.Contains(err.Error(), badBatch):
 			return true

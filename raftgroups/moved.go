@@ -1,0 +1,84 @@
+package raftgroups
+
+import (
+	"context"
+	"encoding/json"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/internal/transport/hostcall"
+)
+
+// This file finds the groups that have moved away while this host was down. A node asks only the
+// members that it knows whether it was removed, and those may all have left the group too.
+
+// searchSilences is the time between two searches, in units of Config.Silence.
+const searchSilences = 5
+
+// searchMoved keeps looking for the leaders of the groups that have none here, until ctx is done.
+func (h *Host) searchMoved(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(searchSilences * h.config.Silence):
+		}
+		if groups := h.orphans(); len(groups) > 0 {
+			h.searchLeaders(ctx, groups)
+		}
+	}
+}
+
+// orphans returns the groups that have had no leader here for longer than an election takes. It
+// omits those without a cluster ID, which can't be told from another group of the same name.
+func (h *Host) orphans() (groups []string) {
+	for group, node := range h.allNodes() {
+		if _, leader := node.LeaderWithID(); leader != "" || !isRunning(node) {
+			continue
+		}
+		if s := node.Status(); s.Cluster != 0 && s.Role != raft.RoleRemoved && time.Since(s.Leader.Since) > h.absences.pause {
+			groups = append(groups, group)
+		}
+	}
+	return groups
+}
+
+// searchLeaders asks this host's peers about the groups, then their peers, and so on.
+func (h *Host) searchLeaders(ctx context.Context, groups []string) {
+	call := hostcall.About(groups, h.hostCalls.call)
+	next, asked := []raft.ServerAddress{h.network.LocalAddr()}, map[raft.ServerAddress]bool{}
+	for len(next) > 0 && ctx.Err() == nil {
+		round, cancel := context.WithTimeout(ctx, h.config.Silence)
+		answers := hostcall.Survey(round, call, next)
+		cancel()
+		var peers []Peer
+		for _, a := range answers {
+			var status Status
+			if !asked[a.Asked] && json.Unmarshal(a.Status, &status) == nil {
+				peers = append(peers, status.Peers...)
+				h.askLeader(ctx, &a, groups)
+			}
+			asked[a.Asked] = true
+		}
+		next = nil
+		for _, p := range peers {
+			if !asked[p.Address] {
+				next = append(next, p.Address)
+			}
+		}
+	}
+}
+
+// askLeader has the node of each group that another host leads ask there whether it was removed.
+// The node believes only a committed configuration that is newer than its own.
+func (h *Host) askLeader(ctx context.Context, other *hostcall.Answer, groups []string) {
+	ctx, cancel := context.WithTimeout(ctx, h.config.Silence)
+	defer cancel()
+	for _, group := range groups {
+		r, node := other.Find(group), h.Node(group)
+		if r != nil && r.Status != nil && r.Status.Role == raft.RoleLeader && node != nil && !h.isVoterIn(r.Status) && r.Status.Cluster == node.Status().Cluster {
+			private.AskWhetherRemoved(ctx, node.Raft, string(other.ID), string(other.Asked))
+		}
+	}
+}

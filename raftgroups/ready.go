@@ -1,0 +1,94 @@
+package raftgroups
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file chooses the groups on which a host's readiness depends. Hosts share their groups, so
+// waiting for one that is being founded or moved would take them all out of service at once.
+
+// awaitedGroups implements private.AwaitedGroups.
+func (h *Host) awaitedGroups() ([]string, error) {
+	stored := h.Groups()
+	var missed []string
+	for group, a := range h.lacked() {
+		// A few calls are normal just after a group was moved or deleted.
+		if !a.isExcused && (len(stored) == 0 || h.isStartingAt(a.first) || a.last.Sub(a.first) >= h.absences.pause) {
+			missed = append(missed, group)
+		}
+	}
+	switch {
+	case len(missed) > 0:
+		return nil, fmt.Errorf("this host lacks %d of the groups whose leaders call it as a voter, such as %q: "+
+			"have the service call Host.Join, or take this host out of those groups", len(missed), slices.Min(missed))
+	case len(stored) == 0 && h.isStartingAt(time.Now()):
+		return nil, errors.New("this host is empty and has just started: it waits to see whether a leader calls it")
+	}
+	h.endArrivals()
+	return slices.DeleteFunc(stored, func(group string) bool { return h.isArriving(group) || h.hasLeft(group) }), nil
+}
+
+// isStartingAt reports whether some leaders may not have called this host yet at the given time.
+func (h *Host) isStartingAt(t time.Time) bool { return t.Sub(h.openedAt) < h.absences.pause }
+
+// beginArrival notes that a group is being founded on this host or moved to it, unless the host
+// may be getting back a replica that it has lost.
+func (h *Host) beginArrival(group string) {
+	if h.isStartingAt(time.Now()) || h.absences.isMissed(group) {
+		return
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.arriving[group] = true
+}
+
+// isArriving reports whether a new replica is being opened, or runs and has not served yet.
+func (h *Host) isArriving(group string) bool {
+	h.mu.RLock()
+	defer h.mu.RUnlock()
+	return h.arriving[group] && (h.reserved[group] != nil || isRunning(h.nodes[group]))
+}
+
+// endArrivals ends the arrival of each replica that has applied a leader's entries, and has since
+// become a voter or lost its leader.
+func (h *Host) endArrivals() {
+	h.mu.RLock()
+	groups := slices.Collect(maps.Keys(h.arriving))
+	h.mu.RUnlock()
+	for _, group := range groups {
+		node := h.Node(group)
+		if node == nil {
+			continue
+		}
+		s := node.Status()
+		hasFollowed := s.AppliedIndex > max(1, s.SnapshotIndex)
+		if hasFollowed && s.Leader.ID == "" || s.Leader.ID != "" && s.AppliedIndex > 1 && h.isVoterIn(&s) && !h.isJoining(group) {
+			h.mu.Lock()
+			if h.nodes[group] == node {
+				delete(h.arriving, group)
+			}
+			h.mu.Unlock()
+		}
+	}
+}
+
+func (h *Host) isJoining(group string) bool {
+	j := h.joinOf(group)
+	return j != nil && !j.Load().hasEnded
+}
+
+// hasLeft reports whether a group has removed this host, and so has no clients here.
+func (h *Host) hasLeft(group string) bool {
+	node := h.Node(group)
+	if node == nil {
+		return h.lastFaults(group).wasRemoved
+	}
+	s := node.Status()
+	return s.Role == raft.RoleRemoved && (s.Leader.ID == "" || !h.isJoining(group))
+}
