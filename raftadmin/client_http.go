@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -13,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/dial"
 )
 
@@ -31,6 +33,11 @@ type httpClient struct {
 
 func newHTTPClient(opts *options, handlers []string) (*httpClient, error) {
 	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, ExpectContinueTimeout: urlTimeout}
+	if opts.dial != nil {
+		transport.Proxy, transport.DialContext = nil, func(_ context.Context, _, address string) (net.Conn, error) {
+			return opts.dial(raft.ServerAddress(address), urlTimeout)
+		}
+	}
 	tls, err := opts.tls()
 	if err == nil && tls != nil {
 		transport.TLSClientConfig, err = tls.Config()

@@ -44,7 +44,7 @@ func dialRaft(opts *options, timeout time.Duration) (*raftClient, error) {
 		return nil, err
 	}
 	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: &dialer{closed: make(chan struct{})}, TLS: tls, MaxPool: 1, Timeout: timeout, Logger: hclog.NewNullLogger(),
+		Stream: &dialer{dial: opts.dial, closed: make(chan struct{})}, TLS: tls, MaxPool: 1, Timeout: timeout, Logger: hclog.NewNullLogger(),
 	})
 	c := &raftClient{network: network, trans: network, opts: opts}
 	if opts.group != "" {
@@ -90,13 +90,19 @@ func (c *raftClient) apply(ctx context.Context, r *Report, op operation) error {
 
 func (c *raftClient) close() { _ = c.network.Close() }
 
+type dialFunc func(raft.ServerAddress, time.Duration) (net.Conn, error)
+
 // dialer is a [raft.StreamLayer] that dials TCP connections and never accepts any.
 type dialer struct {
+	dial   dialFunc // nil for TCP
 	once   sync.Once
 	closed chan struct{}
 }
 
 func (c *dialer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	if c.dial != nil {
+		return c.dial(address, timeout)
+	}
 	return net.DialTimeout("tcp", string(address), timeout)
 }
 

@@ -46,6 +46,7 @@ func (c *raftClient) asHostCaller(use func(hostcall.Caller) error) error {
 func (c *raftClient) hosts() (r *hostsReport, err error) {
 	err = c.asHostCaller(func(call hostcall.Caller) error {
 		r = collectHosts(context.Background(), call, c.servers)
+		r.noteGaps()
 		insertFlags(r.Advice, c.opts.raftFlags())
 		return nil
 	})
@@ -76,7 +77,9 @@ func askToDrain(ctx context.Context, call hostcall.Caller, address raft.ServerAd
 
 // hostURL is the URL of a host's handler.
 type hostURL struct {
-	id raft.ServerID
+	id      raft.ServerID
+	address raft.ServerAddress
+	groups  int // the number of groups that the host stores
 	*url.URL
 }
 
@@ -93,7 +96,7 @@ func (c *httpClient) findHosts() (found []hostURL, err error) {
 	requests.Wait()
 	for i, s := range statuses {
 		if s.ID != "" {
-			found = append(found, hostURL{s.ID, c.mounts[i]})
+			found = append(found, hostURL{s.ID, s.Address, s.Running + len(s.Stopped), c.mounts[i]})
 		}
 	}
 	if len(found) == 0 {
@@ -110,29 +113,49 @@ func (c *httpClient) fetch(ctx context.Context, target *url.URL, value any) erro
 	return json.Unmarshal(body, value)
 }
 
-// hosts returns the report of the first host that runs at least one group. A host without groups,
-// such as one on a new disk, knows no other hosts, so its report would be incomplete.
+// hosts returns a report that covers all named hosts that answer.
 func (c *httpClient) hosts() (r *hostsReport, err error) {
 	if c.hostURLs == nil {
 		if c.hostURLs, err = c.findHosts(); err != nil {
 			return nil, err
 		}
 	}
-	var failures []error
-	for _, host := range c.hostURLs {
-		next, err := c.fetchHosts(host.URL)
-		if err != nil {
-			failures = append(failures, err)
-			continue
-		}
-		if r, c.chosen = next, host.URL; len(r.Groups) > 0 {
-			break
-		}
-	}
-	if r == nil {
+	reports, failures := c.fetchCovering()
+	if len(reports) == 0 {
 		return nil, errors.Join(failures...)
 	}
+	r = mergeReports(reports)
+	for i, host := range c.hostURLs {
+		if h := r.host(host.id); failures[i] != nil && host.groups > 0 && (h == nil || h.Disk == nil && h.Groups < host.groups) {
+			r.uncovered = fmt.Errorf("groups of %s were left out: %w", host.id, failures[i])
+		}
+	}
+	for _, mount := range c.mounts {
+		if !slices.ContainsFunc(c.hostURLs, func(h hostURL) bool { return h.URL == mount }) && !slices.Contains(r.unanswered, mount.Redacted()) {
+			r.unanswered = append(r.unanswered, mount.Redacted())
+		}
+	}
+	if r.uncovered != nil && r.Health == Well {
+		r.Health, r.Summary = Degraded, "Writes work in all known groups."
+	}
+	r.noteGaps()
 	return r, nil
+}
+
+// fetchCovering fetches the report of each host that no earlier report covers. That is usually just
+// one, which matters because a handler asks all hosts. failures is indexed like c.hostURLs.
+func (c *httpClient) fetchCovering() (reports []*hostsReport, failures []error) {
+	failures = make([]error, len(c.hostURLs))
+	for i, host := range c.hostURLs {
+		if slices.ContainsFunc(reports, func(r *hostsReport) bool { return r.covers(host) }) {
+			continue
+		}
+		r, err := c.fetchHosts(host.URL)
+		if failures[i] = err; err == nil {
+			reports = append(reports, r)
+		}
+	}
+	return reports, failures
 }
 
 func (c *httpClient) fetchHosts(handler *url.URL) (*hostsReport, error) {
@@ -143,6 +166,9 @@ func (c *httpClient) fetchHosts(handler *url.URL) (*hostsReport, error) {
 		return nil, lineErrorf("the host at %s is too old for commands on whole hosts: upgrade it, or use -group NAME", handler.Redacted())
 	} else if err != nil {
 		return nil, err
+	}
+	for i := range r.Hosts {
+		r.Hosts[i].source = handler
 	}
 	for i := range r.Groups {
 		r.Groups[i].Name, _ = groupIn(r.Groups[i].Path)
@@ -179,6 +205,6 @@ func (c *httpClient) drain(ctx context.Context, h *hostVerdict, undo bool) error
 	if undo {
 		field = "undo"
 	}
-	_, err := c.send(ctx, http.MethodPost, c.chosen.JoinPath("drain"), url.Values{field: {string(h.ID)}})
+	_, err := c.send(ctx, http.MethodPost, h.source.JoinPath("drain"), url.Values{field: {string(h.ID)}})
 	return err
 }

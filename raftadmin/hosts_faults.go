@@ -41,3 +41,50 @@ func explainAbsence(host *raftgroups.Host, group string) string {
 	}
 	return text
 }
+
+// adviseDamaged says what to do about a host's damaged replicas. They may be deleted only if their
+// groups work without them.
+func (r *hostsReport) adviseDamaged(h *hostVerdict) string {
+	for _, name := range h.damaged {
+		if g := r.group(name); g != nil && g.Health == Stopped {
+			return fmt.Sprintf("Keep the files of %s: its damaged copy of %s may be the last. Start that group's other hosts. "+
+				"If no host has its data, copy the files, call Host.Remove, found the group again, and restore a backup.", h.ID, quote(name))
+		}
+	}
+	return fmt.Sprintf("Have the service on %s call Host.Remove and then Host.Join for each damaged group, such as %s, or replace the disk.", h.ID, quote(h.damaged[0]))
+}
+
+func (h *hostVerdict) hasFailedIn(g *groupVerdict) bool {
+	inJSON := string([]rune(g.Name))
+	return slices.ContainsFunc(h.Failed, func(f raftgroups.Fault) bool { return f.Group == inJSON })
+}
+
+// canMendByRestart reports whether a group must let a host with failed replicas restart, however
+// unwell the group is: the restart is the remedy, and takes nothing from that group.
+func (h *hostVerdict) canMendByRestart(g *groupVerdict) bool {
+	m := g.member(h.ID)
+	return len(h.Failed) > 0 && (m == nil || !m.Runs)
+}
+
+// stepFor returns what to do about a group that forbids a restart because it does not run on hosts
+// that answer. It returns "" for any other group.
+func (r *hostsReport) stepFor(g *groupVerdict) string {
+	var failed, idle []string
+	for _, h := range r.Hosts {
+		if m := g.member(h.ID); h.hasFailedIn(g) {
+			failed = append(failed, string(h.ID))
+		} else if m != nil && !m.Runs && h.Disk != nil {
+			idle = append(idle, string(h.ID))
+		}
+	}
+	switch name := quote(g.Name); {
+	case len(failed) > 0:
+		return fmt.Sprintf("The group %s has stopped on %s: fix the cause, and restart there first, or have the service call Host.Open", name, and(failed))
+	case len(idle) > 0:
+		return fmt.Sprintf("The group %s does not run on %s: wait if the service is starting, or else have it call Host.Open, or Host.Join if the data is lost", name, and(idle))
+	case len(g.Members) == 0:
+		return fmt.Sprintf("No host that answers runs %s as a member: have the service call Host.Open on all of its hosts, or delete the group if it is a leftover", name)
+	default:
+		return ""
+	}
+}

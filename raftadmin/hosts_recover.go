@@ -31,15 +31,17 @@ type hostsRecovery struct {
 	outdated map[string][]string
 
 	notes []string
+
+	ignoresHangUps bool // the flag -ignore-hangups
 }
 
 // recoverHosts runs raftctl recover without -group on the directories of hosts.
-func (c *command) recoverHosts(opts *options, dirs []string, fromNewest, isConfirmed bool) error {
+func (c *command) recoverHosts(opts *options, dirs []string, fromNewest, ignoresHangUps, isConfirmed bool) error {
 	copies, err := readCopies(dirs)
 	if err != nil {
 		return err
 	}
-	p := &hostsRecovery{chosen: map[string]*recovery{}, failures: map[string]error{}, outdated: map[string][]string{}}
+	p := &hostsRecovery{chosen: map[string]*recovery{}, failures: map[string]error{}, outdated: map[string][]string{}, ignoresHangUps: ignoresHangUps}
 	for _, group := range sortedKeys(copies) {
 		if err := p.plan(group, copies[group], fromNewest); err != nil {
 			p.failures[group] = err

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/url"
 	"slices"
 	"time"
 
@@ -32,6 +33,12 @@ type hostsReport struct {
 	AtRisk int       `json:"at_risk"` // the number of groups that one more failure would stop
 	Advice []string  `json:"advice"`
 	At     time.Time `json:"at"`
+
+	// unanswered has the addresses or URLs that the operator has named, and that have not answered.
+	unanswered []string
+
+	// uncovered is why the groups of a named host are missing although that host has answered.
+	uncovered error
 }
 
 // hostVerdict describes one host.
@@ -57,6 +64,11 @@ type hostVerdict struct {
 
 	// Certificate is nil without TLS, or if the host has not answered.
 	Certificate *raft.Certificate `json:"certificate,omitempty"`
+
+	source *url.URL // the handler that has reported on the host, if raftctl has asked by URL
+
+	// silence is the longest time for which a leader has not heard from the host.
+	silence time.Duration
 
 	// troubled holds the number of groups in which this host's replica is not rated Good.
 	troubled int
@@ -91,6 +103,8 @@ type groupVerdict struct {
 	Conflict string          `json:"conflict,omitempty"`
 	Leader   raft.ServerID   `json:"leader,omitempty"`
 	Members  []memberVerdict `json:"members"`
+
+	Cluster raft.ClusterID `json:"cluster,omitempty"`
 
 	report Report
 }
@@ -164,8 +178,18 @@ func collectHosts(ctx context.Context, call hostcall.Caller, named []raft.Server
 			groups[name] = answersOn(name, hosts, named)
 		}
 	}
+	for _, name := range hostcall.Groups(hosts) {
+		if groups[name] == nil { // a refresh has found the group
+			groups[name] = answersOn(name, hosts, named)
+		}
+	}
 	r := &hostsReport{At: time.Now()}
-	for _, name := range names {
+	for _, a := range hosts {
+		if a.Err != nil && slices.Contains(named, a.Asked) {
+			r.unanswered = append(r.unanswered, string(a.Asked))
+		}
+	}
+	for _, name := range sortedKeys(groups) {
 		r.Groups = append(r.Groups, judgeGroup(name, groups[name], r.At))
 	}
 	r.addHosts(hosts)
@@ -236,7 +260,7 @@ func answersOn(group string, hosts []hostcall.Answer, named []raft.ServerAddress
 
 func judgeGroup(name string, answers []answer, now time.Time) groupVerdict {
 	r := judge(answers, now)
-	g := groupVerdict{Name: name, Path: groupPath(name), Health: r.Health, Summary: r.Summary, Conflict: r.Conflict, report: r}
+	g := groupVerdict{Name: name, Path: groupPath(name), Health: r.Health, Summary: r.Summary, Conflict: r.Conflict, Cluster: r.Cluster, report: r}
 	if !slices.ContainsFunc(answers, func(a answer) bool { return a.status != nil }) {
 		g.Summary = "The group is stored, but does not run on any host that answers."
 	}
@@ -283,6 +307,7 @@ func (h *hostVerdict) count(s *Server, g *groupVerdict) {
 	if s.Behind != nil {
 		h.Behind += *s.Behind
 	}
+	h.silence = max(h.silence, g.silenceOf(s.ID))
 	if s.certificate.Refused {
 		h.distrust = s.certificate.Error
 	}
@@ -299,6 +324,18 @@ func (h *hostVerdict) count(s *Server, g *groupVerdict) {
 			h.worst, h.isWorstBad = quote(g.Name)+": "+s.State, s.Level == Bad
 		}
 	}
+}
+
+// silenceOf returns for how long the group's leader has not heard from a member; 0 if unknown.
+func (g *groupVerdict) silenceOf(id raft.ServerID) time.Duration {
+	if leader := g.report.Find(g.Leader); leader != nil && leader.Status != nil {
+		for _, m := range leader.Status.Members {
+			if m.ID == id && m.Replication != nil {
+				return m.Replication.LastContact.Duration
+			}
+		}
+	}
+	return 0
 }
 
 func answeringHost(a *hostcall.Answer, all []hostcall.Answer) hostVerdict {
@@ -368,6 +405,15 @@ func judgeHost(s *raftgroups.Status) (Level, string) {
 
 // summarize sets the report's overall health, its summary and its advice.
 func (r *hostsReport) summarize(answers []hostcall.Answer) {
+	r.rate()
+	if r.Advice = append(r.adviseFailures(), r.advise()...); len(r.Hosts) == 0 {
+		r.Advice = adviseWithoutHosts(answers)
+	}
+	finishAdvice(r.Advice)
+}
+
+// rate sets the report's overall health and its summary.
+func (r *hostsReport) rate() {
 	var unwell []string
 	for _, h := range r.Hosts {
 		if h.Level != Good {
@@ -379,11 +425,10 @@ func (r *hostsReport) summarize(answers []hostcall.Answer) {
 		groups[g.Health]++
 	}
 	r.AtRisk = len(r.groupsAtRisk(""))
-	r.Health, r.Advice = Degraded, append(r.adviseFailures(), r.advise()...)
+	r.Health = Degraded
 	switch {
 	case len(r.Hosts) == 0:
 		r.Health, r.Summary = Stopped, "It is not known whether writes work: no host reports its status."
-		r.Advice = adviseWithoutHosts(answers)
 	case groups[Stopped] > 0:
 		r.Health, r.Summary = Stopped, fmt.Sprintf("Nothing can be written in %d of %s.", groups[Stopped], countGroups(len(r.Groups)))
 	case len(r.Groups) == 0:
@@ -401,7 +446,6 @@ func (r *hostsReport) summarize(answers []hostcall.Answer) {
 	if r.AtRisk > 0 {
 		r.Summary += " One more failure would stop " + countGroups(r.AtRisk) + "."
 	}
-	finishAdvice(r.Advice)
 }
 
 // group returns the group with the given name, or nil.

@@ -63,6 +63,9 @@ func (r *hostsReport) troubles() (all []trouble) {
 	return all
 }
 
+// usualHostRestart is how long a host must have been silent before the advice names its removal.
+const usualHostRestart = 5 * time.Minute
+
 // advise returns sentences that tell the operator what to do about the hosts, the most urgent
 // first.
 func (r *hostsReport) advise() (advice []string) {
@@ -80,12 +83,14 @@ func (r *hostsReport) advise() (advice []string) {
 			advice = append(advice, adviseHandshake(h.ID, h.Error))
 		case h.distrust != "" && orNone(h.Certificate).Error == "":
 			advice = append(advice, adviseCertificate(h.ID, raft.Certificate{Error: h.distrust})...)
+		case h.Disk == nil && h.silence < usualHostRestart:
+			advice = append(advice, fmt.Sprintf("Start %s again, or wait for it if it is restarting.", h.ID))
 		case h.Disk == nil:
 			advice = append(advice, fmt.Sprintf(withCommands("Start %s again. If it is gone for good, replace it, or remove it: `raftctl remove %s %s`"), h.ID, operands(h.ID), address))
 		case h.Disk.Space != nil && (h.Disk.Space.Low || h.Disk.Space.Full):
 			advice = append(advice, spaceAdvice(h.ID, h.Disk.Space))
 		case len(h.damaged) > 0:
-			advice = append(advice, fmt.Sprintf("Have the service on %s call Host.Remove and then Host.Join for each damaged group, such as %s, or replace the disk.", h.ID, quote(h.damaged[0])))
+			advice = append(advice, r.adviseDamaged(&h))
 		case h.Disk.Error != "" || h.Disk.Stalled || h.Disk.WriteTime.Duration > health.SlowWrite:
 			advice = append(advice, fmt.Sprintf("Check the disk of %s: %s.", h.ID, cmp.Or(h.Disk.Error, "it is slow, or has hung")))
 		case len(h.unheard) > 0:

@@ -20,6 +20,9 @@ type options struct {
 	hasGroup  bool // -group was given, though perhaps empty
 	tlsFiles  string
 	tokenFile string
+
+	// dial replaces the operating system's network if it is not nil, for tests in virtual time.
+	dial dialFunc
 }
 
 // clientFlags adds -group, -tls and -token-file to f.

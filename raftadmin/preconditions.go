@@ -1,6 +1,7 @@
 package raftadmin
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -76,15 +77,30 @@ func (r *hostsReport) mayRestart(id raft.ServerID) error {
 		return err
 	}
 	if h.Disk == nil {
-		return lineErrorf("it is not known which groups need %s: %s", id, h.Error)
+		step := "Start it if it is down, and ask again when it answers"
+		if h.Level == Unknown {
+			step = "Ask about each of its groups, with -group NAME"
+		}
+		return lineErrorf("it is not known which groups need %s: %s. %s", id, h.Error, step)
 	}
 	if c := orNone(h.Certificate); c.Error != "" {
 		return cannotReconnect(id, c)
 	}
 	var dependent []string
-	why := ""
+	why, step := "", ""
 	for _, g := range r.Groups {
+		if h.canMendByRestart(&g) {
+			continue
+		}
+		// The members of the other cluster are not listed.
+		if g.Conflict != "" {
+			return lineErrorf("do not restart any server now: in the group %s, %s. Name only the hosts of one cluster, or shut the stray replica down; "+
+				"raftctl status -group says more", quote(g.Name), g.Conflict)
+		}
 		if m := g.member(id); m != nil && !m.Restart || g.Health == Stopped {
+			if step == "" {
+				step = r.stepFor(&g)
+			}
 			if dependent = append(dependent, g.Name); why == "" && m != nil {
 				why = m.RestartRefusal
 			}
@@ -96,9 +112,12 @@ func (r *hostsReport) mayRestart(id raft.ServerID) error {
 		}
 		groups := countGroups(len(dependent)) + ": " + listFirstFew(dependent)
 		if why != "" && !strings.HasPrefix(why, "writes would stop") {
-			return lineErrorf("%s is needed in %s. For example, %s", id, groups, why)
+			return lineErrorf("%s is needed in %s. For example, %s", id, groups, strings.TrimSpace(why+" "+step))
 		}
-		return lineErrorf("without %s, writes would not work in %s. Mend the other hosts first; raftctl status says how", id, groups)
+		if step == "" && why != "" {
+			step = "For example, " + why
+		}
+		return lineErrorf("without %s, writes would not work in %s. %s", id, groups, cmp.Or(step, "Mend the other hosts first; raftctl status says how"))
 	}
 	return nil
 }
@@ -108,14 +127,30 @@ func (r *hostsReport) mayRestart(id raft.ServerID) error {
 // considers that possible if the number of silent hosts is at least the size of the smallest known
 // group.
 func (r *hostsReport) checkComplete() error {
-	var silent []string
-	for _, h := range r.Hosts {
-		if h.Disk == nil {
-			silent = append(silent, string(h.ID))
-		}
+	// A silent address or URL may be that of a silent member, so the two lists can't be added up.
+	silent := r.silentHosts()
+	if len(r.unanswered) > len(silent) {
+		silent = r.unanswered
 	}
 	if slices.ContainsFunc(r.Groups, func(g groupVerdict) bool { return len(g.Members) > 0 && len(g.Members) <= len(silent) }) {
 		return lineErrorf("%s not answer, so any group that exists on no other host was left out", subject(silent, "does", "do"))
 	}
-	return nil
+	return r.uncovered
+}
+
+// silentHosts returns the IDs of the members that have not answered.
+func (r *hostsReport) silentHosts() (ids []string) {
+	for _, h := range r.Hosts {
+		if h.Disk == nil {
+			ids = append(ids, string(h.ID))
+		}
+	}
+	return ids
+}
+
+// noteGaps adds to the summary that groups may be missing from the report.
+func (r *hostsReport) noteGaps() {
+	if err := r.checkComplete(); err != nil {
+		r.Summary += " The report may be incomplete: " + err.Error() + "."
+	}
 }

@@ -28,6 +28,7 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 	opts.addRaftFlags(f)
 	yes := f.Bool("yes", false, "carry out the recovery: the server with the most complete log becomes the only member")
 	fromNewest := f.Bool("newest", false, "recover although a majority has its data: the directories are copies from different moments, such as images of volumes")
+	ignoresHangUps := f.Bool("ignore-hangups", false, "take a member for gone if its address only closes connections, as a proxy does for a dead server")
 	f.StringVar(&id, "id", "", "the `ID` of the server with the most complete log, if its files do not record the ID")
 	if err := parse(f, args); err != nil {
 		return 2, err
@@ -45,7 +46,7 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 		if err := opts.checkAllGroups(); err != nil {
 			return 2, err
 		}
-		return 0, c.recoverHosts(&opts, f.Args(), *fromNewest, *yes)
+		return 0, c.recoverHosts(&opts, f.Args(), *fromNewest, *ignoresHangUps, *yes)
 	}
 	r, err := c.planRecovery(&opts, f.Args(), raft.ServerID(id), *fromNewest)
 	if err != nil {
@@ -64,7 +65,7 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 		return 2, err
 	}
 	defer client.close()
-	if alive := findAlive(client.trans, &r.plan); len(alive) > 0 {
+	if alive := findAlive(client.trans, &r.plan, *ignoresHangUps); len(alive) > 0 {
 		return 2, refuseForAlive(alive)
 	}
 	if r.isDamaged() {
@@ -176,15 +177,40 @@ func (c *command) planRecovery(opts *options, paths []string, id raft.ServerID, 
 func chooseAmong(all []recovery, id raft.ServerID) (*recovery, error) {
 	best := slices.MaxFunc(all, func(a, b recovery) int {
 		return cmp.Or(cmp.Compare(a.plan.LastTerm, b.plan.LastTerm), cmp.Compare(a.plan.LastIndex, b.plan.LastIndex),
-			cmp.Compare(a.trust(), b.trust()), cmp.Compare(len(b.problems), len(a.problems)))
+			cmp.Compare(a.standing(), b.standing()), cmp.Compare(a.trust(), b.trust()), cmp.Compare(len(b.problems), len(a.problems)))
 	})
 	if err := checkOneHistory(all, &best); err != nil {
 		return nil, err
 	}
 	if err := best.identify(id); err != nil {
-		return nil, err
+		return nil, best.explainFormer(all, err)
 	}
 	return &best, nil
+}
+
+// standing is a tie-breaker between directories with equal logs. It returns 0 for the directory of
+// a server that its own log does not list as a member, and 1 for any other.
+func (r *recovery) standing() int {
+	if r.id != "" && !slices.ContainsFunc(r.plan.Configuration.Servers, func(s raft.Server) bool { return s.ID == r.id }) {
+		return 0
+	}
+	return 1
+}
+
+// explainFormer adds the way on to the refusal of r, if r is a former member whose log is longer
+// than those of the members. Only the operator may give up its further entries.
+func (r *recovery) explainFormer(all []recovery, refusal error) error {
+	var paths []string
+	for _, other := range all {
+		if other.standing() > 0 {
+			paths = append(paths, other.path)
+		}
+	}
+	if r.standing() > 0 || len(paths) == 0 {
+		return refusal
+	}
+	return lineErrorf("%v. Yet it has the most complete log, up to entry %d, which may have acknowledged writes that the members lack. "+
+		"Keep that directory. To go on without those entries: raftctl recover%s %s", refusal, r.plan.LastIndex, flagText("group", r.group), operands(paths...))
 }
 
 // identify sets r.self to the member that owns the directory. id is the value of the -id flag.

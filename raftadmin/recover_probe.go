@@ -4,30 +4,41 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/dial"
+	"github.com/hashicorp/raft/internal/transport"
 	"github.com/hashicorp/raft/internal/transport/hostcall"
 )
 
 // This file probes the members of a cluster, so that raftctl recover can refuse to proceed while
 // any member is still running.
 
+// hangsUp ends the description of an address that closes connections without an answer.
+const hangsUp = "hangs up"
+
 func refuseForAlive(alive []string) error {
+	if !slices.ContainsFunc(alive, func(life string) bool { return !strings.HasSuffix(life, hangsUp) }) {
+		return lineErrorf("nothing was changed: %s. That may be a running server that needs -tls, or a proxy in front of a dead one. "+
+			"A recovery beside a running server would create two clusters from the same data. "+
+			"Check on each such machine that the server's process has ended, and then add -ignore-hangups", strings.Join(alive, "; "))
+	}
 	return lineErrorf("nothing was changed: %s. A recovery now would create two clusters from the same data. "+
 		"If a majority of the servers can run again, start them; otherwise stop the servers that still run", strings.Join(alive, "; "))
 }
 
 // findAlive describes the members that are still running. A server that accepts connections counts
 // as running even if it does not answer, because it may only be paused.
-func findAlive(trans raft.Transport, plan *raft.RecoveryPlan) (alive []string) {
+func findAlive(trans raft.Transport, plan *raft.RecoveryPlan, ignoresHangUps bool) (alive []string) {
 	members := plan.Configuration.Servers
 	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
 	defer cancel()
 	answers := make(chan string)
 	for _, s := range members {
-		go func() { answers <- probeMember(ctx, trans, s, plan) }()
+		go func() { answers <- probeMember(ctx, trans, s, plan, ignoresHangUps) }()
 	}
 	for range members {
 		if a := <-answers; a != "" {
@@ -40,18 +51,57 @@ func findAlive(trans raft.Transport, plan *raft.RecoveryPlan) (alive []string) {
 // probeMember probes a member's address and returns a phrase saying that a process still runs
 // there. It returns "" if the member is down or has no data, or if an unrelated cluster has taken
 // its address.
-func probeMember(ctx context.Context, trans raft.Transport, s raft.Server, plan *raft.RecoveryPlan) string {
+func probeMember(ctx context.Context, trans raft.Transport, s raft.Server, plan *raft.RecoveryPlan, ignoresHangUps bool) string {
 	status, err := raft.AskStatus(ctx, trans, s.Address)
-	switch {
-	case err == nil:
+	if err == nil {
 		return describeRunning(&status, s, plan)
-	case errors.Is(err, errors.ErrUnsupported):
-		return fmt.Sprintf("%s runs at %s", s.ID, s.Address)
-	case isListening(s.Address):
-		return describeListener(s)
-	default:
-		return ""
 	}
+	if isHangUp(err) || errors.Is(err, errors.ErrUnsupported) {
+		if err = requestNoVote(trans, s.Address); err == nil {
+			return fmt.Sprintf("%s runs at %s", s.ID, s.Address)
+		}
+	}
+	if conduct := probeListener(s.Address, err, ignoresHangUps); conduct != "" {
+		return describeListener(s, conduct)
+	}
+	return ""
+}
+
+// requestNoVote sends a RequestVote of term 0, which every version answers and which elects nobody.
+func requestNoVote(trans raft.Transport, address raft.ServerAddress) error {
+	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, Addr: trans.EncodePeer("", trans.LocalAddr())}
+	return trans.RequestVote("", address, &raft.RequestVoteRequest{RPCHeader: header, Candidate: header.Addr}, new(raft.RequestVoteResponse))
+}
+
+func isHangUp(err error) bool {
+	return dial.IsHangUp(err) || errors.Is(err, transport.ErrNoGroups) || errors.Is(err, transport.ErrHungUp)
+}
+
+// probeListener says what the process at an address does, after a request to it has failed. It
+// returns "" if there is no process, or if it merely hangs up and that is to be ignored.
+func probeListener(address raft.ServerAddress, failure error, ignoresHangUps bool) (conduct string) {
+	switch {
+	case !isListening(address):
+		return ""
+	case !isHangUp(failure):
+		return "does not answer (" + cause(failure) + ")"
+	case !hangsUpWithoutTLS(address):
+		return "does not answer (check -tls and -group)"
+	case ignoresHangUps:
+		return ""
+	default:
+		return hangsUp
+	}
+}
+
+// hangsUpWithoutTLS tells a dead server from a running one that hangs up because it has no TLS.
+func hangsUpWithoutTLS(address raft.ServerAddress) bool {
+	plain, err := dialRaft(new(options), statusTimeout)
+	if err != nil {
+		return false
+	}
+	defer plain.close()
+	return isHangUp(requestNoVote(plain.trans, address))
 }
 
 // describeRunning does the work of probeMember when the server at the member's address has reported
@@ -77,14 +127,14 @@ func isListening(address raft.ServerAddress) bool {
 	return err == nil
 }
 
-func describeListener(s raft.Server) string {
-	return fmt.Sprintf("a process accepts connections at %s, the address of %s, but does not answer", s.Address, s.ID)
+func describeListener(s raft.Server, conduct string) string {
+	return fmt.Sprintf("a process accepts connections at %s, the address of %s, but %s", s.Address, s.ID, conduct)
 }
 
 // addressProbe is the result of probing the address of a member.
 type addressProbe struct {
 	hostcall.Answer
-	isListening bool // something accepts connections there without answering
+	conduct string // the result of probeListener, if the host has not answered
 }
 
 type addressProbes map[raft.ServerAddress]*addressProbe
@@ -109,7 +159,9 @@ func askMembers(p *hostsRecovery, opts *options) (addressProbes, error) {
 		for address, w := range all {
 			requests.Go(func() {
 				w.Answer = hostcall.Ask(ctx, call, address)
-				w.isListening = w.Err != nil && isListening(address)
+				if w.Err != nil {
+					w.conduct = probeListener(address, w.Err, p.ignoresHangUps)
+				}
 			})
 		}
 		requests.Wait()
@@ -125,8 +177,8 @@ func (all addressProbes) aliveIn(r *recovery) (alive []string) {
 		switch replica := w.Find(r.group); {
 		case errors.Is(w.Err, hostcall.ErrTooOld):
 			life = fmt.Sprintf("%s runs at %s", s.ID, s.Address)
-		case w.isListening:
-			life = describeListener(s)
+		case w.conduct != "":
+			life = describeListener(s, w.conduct)
 		case replica == nil:
 		case replica.Status == nil:
 			life = fmt.Sprintf("%s runs at %s, and stores the group", w.ID, s.Address)

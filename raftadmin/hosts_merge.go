@@ -1,0 +1,99 @@
+package raftadmin
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// This file combines the reports of several hosts' handlers. A handler reports only on the hosts
+// that it can find through shared groups.
+
+// covers reports whether the report has all that a host's own report would add. A handler reports
+// a replica of another cluster as a conflict only if the replica is its own.
+func (r *hostsReport) covers(host hostURL) bool {
+	h := r.host(host.id)
+	return h != nil && h.Disk != nil && h.Address == host.address && !slices.ContainsFunc(r.Groups, func(g groupVerdict) bool {
+		return strings.Contains(g.Summary, otherCluster) || strings.Contains(g.Summary, "not part of this cluster")
+	})
+}
+
+// mergeReports returns one report with the hosts and groups of all. It changes its arguments.
+func mergeReports(all []*hostsReport) *hostsReport {
+	// The advice of a host that is cut off blames the others, so the widest view comes first.
+	reached := func(r *hostsReport) int { return len(r.Hosts) - len(r.silentHosts()) }
+	slices.SortStableFunc(all, func(a, b *hostsReport) int { return cmp.Compare(reached(b), reached(a)) })
+	r := all[0]
+	for _, other := range all[1:] {
+		known := len(r.Hosts) + len(r.Groups)
+		r.mergeHosts(other.Hosts)
+		r.mergeGroups(other.Groups)
+		for _, line := range other.Advice {
+			if len(r.Hosts)+len(r.Groups) > known && !slices.Contains(r.Advice, line) {
+				r.Advice = append(r.Advice, line)
+			}
+		}
+		r.rate()
+	}
+	return r
+}
+
+func (r *hostsReport) mergeHosts(hosts []hostVerdict) {
+	for _, h := range hosts {
+		switch known := r.host(h.ID); {
+		case known == nil:
+			r.Hosts = append(r.Hosts, h)
+		case h.Disk == nil:
+		case known.Disk == nil:
+			if h.Groups = max(h.Groups, known.Groups); h.Level == Good {
+				h.Level, h.State = Warning, "does not answer other hosts: "+known.Error
+			}
+			*known = h
+		case h.Groups > known.Groups:
+			*known = h
+		}
+	}
+	slices.SortFunc(r.Hosts, func(a, b hostVerdict) int { return compareNatural(a.ID, b.ID) })
+}
+
+func (r *hostsReport) mergeGroups(groups []groupVerdict) {
+	var added []groupVerdict
+	for _, g := range groups {
+		switch known := r.group(g.Name); {
+		case known == nil:
+			added = append(added, g)
+		case known.Conflict != "":
+		case g.isApartFrom(known):
+			known.Conflict = fmt.Sprintf("the group of this name on %s %s than that on %s", g.memberNames(), otherCluster, known.memberNames())
+			known.Summary = "Name the hosts of one cluster at a time: " + known.Conflict + "."
+			if g.Health == Stopped {
+				known.Health = Stopped
+			} else if known.Health == Well {
+				known.Health = Degraded
+			}
+		case g.Conflict != "" || len(known.Members) == 0 || known.Health == Stopped && g.Health != Stopped:
+			*known = g
+		}
+	}
+	r.Groups = append(r.Groups, added...)
+	slices.SortFunc(r.Groups, func(a, b groupVerdict) int { return compareNatural(a.Name, b.Name) })
+}
+
+// isApartFrom reports whether two groups of one name are different clusters. Without cluster IDs,
+// which the handlers of earlier releases omit, they are if they have no member in common.
+func (g *groupVerdict) isApartFrom(other *groupVerdict) bool {
+	if g.Cluster != 0 && other.Cluster != 0 {
+		return g.Cluster != other.Cluster
+	}
+	return len(g.Members) > 0 && len(other.Members) > 0 &&
+		!slices.ContainsFunc(g.Members, func(m memberVerdict) bool { return other.member(m.ID) != nil })
+}
+
+func (g *groupVerdict) memberNames() string {
+	var names []string
+	for _, m := range g.Members {
+		names = append(names, string(m.ID))
+	}
+	return and(names)
+}
