@@ -78,6 +78,10 @@ func (f *virtualFleet) backUpAroundFault(rng *rand.Rand) {
 			f.Log("during the fault:", f.backUp(ids, answering))
 		})
 	}
+	over := before + lasts + loads
+	if isCut { // the connections stay dead until the hosts notice, which takes up to two Silence
+		over += 6 * time.Second
+	}
 	client := f.client(ids)
 	for begin := time.Now(); ; time.Sleep(100 * time.Millisecond) {
 		r, err := client.hosts()
@@ -85,7 +89,7 @@ func (f *virtualFleet) backUpAroundFault(rng *rand.Rand) {
 		if slices.ContainsFunc(r.Advice, func(line string) bool { return strings.Contains(strings.ToLower(line), "remove") }) {
 			f.Fatalf("%s has a passing fault, and the advice is %q", victim, r.Advice)
 		}
-		if waited := time.Since(begin); waited > before+lasts+loads && r.Health == Well && f.report(ids).Health == Well {
+		if waited := time.Since(begin); waited > over && r.Health == Well && f.report(ids).Health == Well {
 			break
 		} else if waited > 2*time.Minute {
 			f.Fatal("the hosts do not get well: ", r.Summary)
