@@ -51,6 +51,11 @@ func TestDamagedReplicaReturnsByJoin(t *testing.T) {
 		if c.write("c", time.Minute, hit); fsm.Load() != 3 || m.Status().Damaged != nil {
 			c.Errorf("%d commands; %+v", fsm.Load(), m.Status())
 		}
+		must(c, m.log.Damage())
+		c.kill("c")
+		c.start("c")
+		c.write("c", time.Minute, groups...)
+		must(c, c.hosts["c"].log.Damage())
 	})
 }
 

@@ -73,6 +73,9 @@ func (l *Log) removeOld() {
 
 // needsCleaning reports whether the oldest segment should be emptied or removed now.
 func (l *Log) needsCleaning() bool {
+	if l.mustPurge() {
+		return true
+	}
 	if len(l.segments) < 2 {
 		return false
 	}
@@ -87,6 +90,12 @@ func (l *Log) needsCleaning() bool {
 	return size > limit || l.segments[0].live == 0
 }
 
+// mustPurge reports whether segments are to be emptied until no damaged one is left. That begins
+// when a damaged group is removed, so that the report of the damage ends with its repair.
+func (l *Log) mustPurge() bool {
+	return l.purges.Load() && !l.isTight.Load() && slices.ContainsFunc(l.segments, func(s *segment) bool { return s.IsMended })
+}
+
 // clean copies some live data from the oldest segment to the end of the log, if that segment is due
 // to be removed. written is the number of bytes that the groups have just stored. clean copies more
 // when written is larger, so that cleaning keeps up with the growth of the log.
@@ -94,6 +103,9 @@ func (l *Log) clean(written int64) error {
 	if !l.needsCleaning() {
 		l.cleaningErr.Store(nil)
 		return nil
+	}
+	if len(l.segments) == 1 { // the segment to purge is the active one
+		return l.roll()
 	}
 	if l.planCleaning(); !l.needsCleaning() {
 		return nil

@@ -81,6 +81,7 @@ type Log struct {
 	buf      []byte      // a buffer that is reused for each record
 	frames   []wal.Place // scratch space for the entry positions of one operation
 	needed   uint64      // the oldest segment that the last record says is needed
+	purges   atomic.Bool // a damaged group was removed; see mustPurge
 	hit      []hitEntry  // the damaged entries that Open has found so far
 	cleaning cleaning
 	space    space
@@ -216,6 +217,9 @@ func (l *Log) Remove(name string) error {
 		return err
 	}
 	defer s.Close()
+	if l.IsDamaged(name) {
+		l.purges.Store(true)
+	}
 	return s.write(operation{kind: opValues})
 }
 
