@@ -23,8 +23,9 @@ import (
 const (
 	defaultScrubInterval = 24 * time.Hour
 
-	// piecePause is the least pause after reading vfs.UncachedPiece bytes, which makes 31 MiB/s.
-	piecePause = 8 * time.Millisecond
+	// piecePause is the least pause after reading vfs.UncachedPiece bytes, which makes 4 MiB/s.
+	// Each read may delay a write, so more frequent ones show in the 99th percentile of writes.
+	piecePause = 64 * time.Millisecond
 
 	// restFactor is how many times longer than a read, or a failed pass, the pause after it is. A
 	// slow or busy disk thus gets fewer reads.
