@@ -68,7 +68,7 @@ func (h *hostVerdict) canMendByRestart(g *groupVerdict) bool {
 
 // stepFor returns what to do about a group that forbids a restart because it does not run on hosts
 // that answer. It returns "" for any other group.
-func (r *hostsReport) stepFor(g *groupVerdict) string {
+func (r *hostsReport) stepFor(g *groupVerdict, restarted *hostVerdict) string {
 	var failed, idle []string
 	for _, h := range r.Hosts {
 		if m := g.member(h.ID); h.hasFailedIn(g) {
@@ -78,6 +78,9 @@ func (r *hostsReport) stepFor(g *groupVerdict) string {
 		}
 	}
 	switch name := quote(g.Name); {
+	case len(failed) > 0 && len(restarted.Failed) > 0:
+		return fmt.Sprintf("The group %s has stopped on %s: fix the cause, and have the service call Host.Open. "+
+			"If each of these hosts needs a restart, restart one without this check, and accept the pause", name, and(failed))
 	case len(failed) > 0:
 		return fmt.Sprintf("The group %s has stopped on %s: fix the cause, and restart there first, or have the service call Host.Open", name, and(failed))
 	case len(idle) > 0:

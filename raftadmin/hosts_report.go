@@ -106,6 +106,10 @@ type groupVerdict struct {
 
 	Cluster raft.ClusterID `json:"cluster,omitempty"`
 
+	// Doubt says why the members' states are not proven. A faulty binary would damage other groups
+	// too, so that also keeps the hosts outside this group from restarting.
+	Doubt string `json:"doubt,omitempty"`
+
 	report Report
 }
 
@@ -124,6 +128,8 @@ type memberVerdict struct {
 	Restart bool `json:"restart"`
 
 	RestartRefusal string `json:"restart_refusal,omitempty"` // why not, and the next step
+
+	Diverged bool `json:"diverged,omitempty"`
 }
 
 func (g *groupVerdict) member(id raft.ServerID) *memberVerdict {
@@ -250,6 +256,10 @@ func answersOn(group string, hosts []hostcall.Answer, named []raft.ServerAddress
 		a := answer{address: h.Asked, err: cmp.Or(h.Err, errNotRunning), isNamed: slices.Contains(named, h.Asked)}
 		if r := h.Find(group); r != nil && r.Status != nil {
 			a.status, a.err = r.Status, nil
+		} else if r != nil && r.Opening != nil {
+			a.err = health.Starting(r.Opening.Duration)
+		} else if r != nil {
+			a.isStored = true
 		} else if errors.Is(h.Err, hostcall.ErrTooOld) {
 			a.err = errors.ErrUnsupported
 		}
@@ -260,7 +270,7 @@ func answersOn(group string, hosts []hostcall.Answer, named []raft.ServerAddress
 
 func judgeGroup(name string, answers []answer, now time.Time) groupVerdict {
 	r := judge(answers, now)
-	g := groupVerdict{Name: name, Path: groupPath(name), Health: r.Health, Summary: r.Summary, Conflict: r.Conflict, Cluster: r.Cluster, report: r}
+	g := groupVerdict{Name: name, Path: groupPath(name), Health: r.Health, Summary: r.Summary, Conflict: r.Conflict, Cluster: r.Cluster, Doubt: r.doubt, report: r}
 	if !slices.ContainsFunc(answers, func(a answer) bool { return a.status != nil }) {
 		g.Summary = "The group is stored, but does not run on any host that answers."
 	}
@@ -269,7 +279,7 @@ func judgeGroup(name string, answers []answer, now time.Time) groupVerdict {
 	}
 	for _, s := range r.Servers {
 		g.Members = append(g.Members, memberVerdict{ID: s.ID, Voter: s.Voter, Runs: s.Status != nil, Lapses: !s.counts(),
-			Restart: s.Restart, RestartRefusal: s.RestartRefusal})
+			Restart: s.Restart, RestartRefusal: s.RestartRefusal, Diverged: s.conditions.Has(health.Diverged)})
 	}
 	return g
 }

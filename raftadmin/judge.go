@@ -27,6 +27,8 @@ type answer struct {
 	// configuration.
 	isNamed bool
 
+	isStored bool // the server is a replica that its host stores, and does not run
+
 	// askedAfter is the time from the first status request for this report to the request that
 	// produced this answer. If the field status shows a peer with a LastContact shorter than
 	// askedAfter, that peer was still alive after the first request was sent.
@@ -96,6 +98,9 @@ func judge(answers []answer, now time.Time) (r Report) {
 			s.RestartRefusal = err.Error()
 		}
 		s.Restart = s.RestartRefusal == ""
+	}
+	if err := v.checkStatesProven(&Server{ID: "another host"}); err != nil {
+		r.doubt = err.Error()
 	}
 	r.Advice = slices.Concat(v.adviseStates(states), v.adviseNonmembers(), adviseSpace(r.Servers), adviseVersions(r.Servers),
 		v.advise(r.Servers, q), adviseCertificates(r.Servers), v.adviseNotices(r.Servers))

@@ -105,13 +105,18 @@ func (v *view) leftOut() map[raft.ServerID]string {
 }
 
 // checkReported returns an error if a member without a status may be about to ask for a comparison.
-func (v *view) checkReported(_, o *Server) error {
+func (v *view) checkReported(s, o *Server) error {
 	a, r := v.asked(o.ID, o.Address), v.member(o.ID).Replication
 	switch {
 	case !v.mayCompare() || o.Status != nil && o.runs() || o.Status == nil && a.isAlive() || o.conditions.Has(health.OtherCluster):
 		return nil
 	case o.isStarting:
 		return fmt.Errorf("%s %s, and that state must be compared first. Wait for %[1]s", o.ID, o.State)
+	case v.isStopped(o) && v.isStopped(s):
+		return nil
+	case v.isStopped(o):
+		return fmt.Errorf("%s has its data, but does not run, so its state can't be compared. "+
+			"Wait if it is starting; otherwise end any rollout, and mend and start %[1]s, or remove it", o.ID)
 	case r != nil && !isReached(r) && r.LastContact.Duration >= usualStart, v.vouchesFor(r, a):
 		return nil
 	case r != nil && !isReached(r):
@@ -121,6 +126,11 @@ func (v *view) checkReported(_, o *Server) error {
 		return fmt.Errorf("%s has not reported whether its state is compared. Ask again in a moment; "+
 			"if raftctl can't reach %[1]s from here, give it the URL of a member's handler", o.ID)
 	}
+}
+
+// isStopped reports whether a member's process answers, while its node does not run.
+func (v *view) isStopped(s *Server) bool {
+	return s.Status != nil && !s.runs() || v.asked(s.ID, s.Address).isStored
 }
 
 // vouchesFor reports whether the leader would know by now if a member awaited a comparison.

@@ -99,7 +99,7 @@ func (r *hostsReport) mayRestart(id raft.ServerID) error {
 		}
 		if m := g.member(id); m != nil && !m.Restart || g.Health == Stopped {
 			if step == "" {
-				step = r.stepFor(&g)
+				step = r.stepFor(&g, h)
 			}
 			if dependent = append(dependent, g.Name); why == "" && m != nil {
 				why = m.RestartRefusal
@@ -119,6 +119,19 @@ func (r *hostsReport) mayRestart(id raft.ServerID) error {
 		}
 		return lineErrorf("without %s, writes would not work in %s. %s", id, groups, cmp.Or(step, "Mend the other hosts first; raftctl status says how"))
 	}
+	return r.checkOtherGroups(h)
+}
+
+// checkOtherGroups returns an error if states are in doubt in a group without the given host, unless
+// that host is suspect itself.
+func (r *hostsReport) checkOtherGroups(h *hostVerdict) error {
+	isSuspect := len(h.Failed) > 0 || slices.ContainsFunc(r.Groups, func(g groupVerdict) bool {
+		m := g.member(h.ID)
+		return m != nil && m.Diverged
+	})
+	if i := slices.IndexFunc(r.Groups, func(g groupVerdict) bool { return g.Doubt != "" && g.member(h.ID) == nil }); i >= 0 && !isSuspect {
+		return lineErrorf("in the group %s, %s", quote(r.Groups[i].Name), r.Groups[i].Doubt)
+	}
 	return nil
 }
 
@@ -127,8 +140,13 @@ func (r *hostsReport) mayRestart(id raft.ServerID) error {
 // considers that possible if the number of silent hosts is at least the size of the smallest known
 // group.
 func (r *hostsReport) checkComplete() error {
-	// A silent address or URL may be that of a silent member, so the two lists can't be added up.
+	// A silent URL may be that of a silent member, so only addresses add to those.
 	silent := r.silentHosts()
+	for _, named := range r.unanswered {
+		if !strings.Contains(named, "://") && !slices.ContainsFunc(r.Hosts, func(h hostVerdict) bool { return string(h.Address) == named }) {
+			silent = append(silent, named)
+		}
+	}
 	if len(r.unanswered) > len(silent) {
 		silent = r.unanswered
 	}

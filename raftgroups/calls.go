@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/attest"
@@ -114,6 +115,8 @@ func (d *hostCalls) describe(after string, only [][]byte) (page hostcall.Page, e
 			if join := d.host.joinOf(group); join != nil && len(status.Members) == 0 {
 				r.Joins = join.hosts
 			}
+		} else if since, ok := d.host.openingSince.Load(group); ok {
+			r.Opening = &raft.Duration{Duration: time.Since(since.(time.Time))}
 		}
 		page.Replicas = append(page.Replicas, r)
 	}

@@ -24,7 +24,7 @@ import (
 // later.
 //
 // Memberships then asks, in the same way, the other leaders that call this host for a group that it
-// lacks. An empty host listens for such calls until it has run for half of Config.Silence. A group
+// lacks. The host listens for such calls until it has run for half of Config.Silence. A group
 // can be missed without an error only if none of the asked hosts has it, and no leader has called.
 func (h *Host) Memberships(ctx context.Context, hosts ...string) (map[string][]string, error) {
 	answers, err := h.survey(ctx, hosts)
@@ -75,7 +75,7 @@ func (h *Host) survey(ctx context.Context, hosts []string) ([]hostcall.Answer, e
 	}
 	answers := h.surveyInTime(ctx, addresses)
 	left := time.Until(h.openedAt.Add(h.config.Silence / 2))
-	if left > 0 && len(h.Groups()) == 0 && !slices.ContainsFunc(answers, func(a hostcall.Answer) bool { return a.Err != nil }) {
+	if left > 0 && !slices.ContainsFunc(answers, func(a hostcall.Answer) bool { return a.Err != nil }) {
 		select {
 		case <-time.After(left):
 		case <-ctx.Done():

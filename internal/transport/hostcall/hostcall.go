@@ -64,6 +64,9 @@ type Replica struct {
 	// Joins has the addresses of the hosts through which a replica joins its group, while it knows
 	// no members.
 	Joins []string `json:"joins,omitempty"`
+
+	// Opening is how long the replica has been loading its state; nil unless it is being opened.
+	Opening *raft.Duration `json:"opening,omitempty"`
 }
 
 // Caller sends a request to the host at an address.
