@@ -3,6 +3,7 @@ package raftadmin
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/hashicorp/raft/internal/codec/printable"
 	"github.com/hashicorp/raft/raftgroups"
@@ -60,10 +61,10 @@ func (h *hostVerdict) hasFailedIn(g *groupVerdict) bool {
 }
 
 // canMendByRestart reports whether a group must let a host with failed replicas restart, however
-// unwell the group is: the restart is the remedy, and takes nothing from that group.
+// unwell the group is: the restart is the remedy, and the group can spare the host.
 func (h *hostVerdict) canMendByRestart(g *groupVerdict) bool {
 	m := g.member(h.ID)
-	return len(h.Failed) > 0 && (m == nil || !m.Runs)
+	return len(h.Failed) > 0 && (m == nil || !m.Runs || strings.Contains(m.RestartRefusal, stoppedWithData))
 }
 
 // stepFor returns what to do about a group that forbids a restart because it does not run on hosts

@@ -129,7 +129,8 @@ type memberVerdict struct {
 
 	RestartRefusal string `json:"restart_refusal,omitempty"` // why not, and the next step
 
-	Diverged bool `json:"diverged,omitempty"`
+	// Suspect is true if the member's own state or digest needs mending.
+	Suspect bool `json:"suspect,omitempty"`
 }
 
 func (g *groupVerdict) member(id raft.ServerID) *memberVerdict {
@@ -279,7 +280,7 @@ func judgeGroup(name string, answers []answer, now time.Time) groupVerdict {
 	}
 	for _, s := range r.Servers {
 		g.Members = append(g.Members, memberVerdict{ID: s.ID, Voter: s.Voter, Runs: s.Status != nil, Lapses: !s.counts(),
-			Restart: s.Restart, RestartRefusal: s.RestartRefusal, Diverged: s.conditions.Has(health.Diverged)})
+			Restart: s.Restart, RestartRefusal: s.RestartRefusal, Suspect: s.isSuspect()})
 	}
 	return g
 }

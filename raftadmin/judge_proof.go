@@ -55,6 +55,15 @@ func (v *view) checkStatesProven(s *Server) error {
 	return nil
 }
 
+// isSuspect reports whether a member's own state or digest needs mending.
+func (s *Server) isSuspect() bool {
+	return s.conditions.Has(health.Diverged) || s.isUnprovenInTie() || s.digestError() != "" || s.isBeyondComparison()
+}
+
+func (s *Server) isUnprovenInTie() bool {
+	return s.conditions.Has(health.StatesDiffer) && s.conditions.Has(health.Uncompared)
+}
+
 // isBeyondComparison reports whether a member will send no digest before it is restarted. The other
 // members' comparison may need that digest.
 func (s *Server) isBeyondComparison() bool {
@@ -79,7 +88,7 @@ func (v *view) checkNotDiverged(s, o *Server) error {
 
 // checkNoTie lets only that party of a tie restart whose state was never proven.
 func (v *view) checkNoTie(s, o *Server) error {
-	if !o.conditions.Has(health.StatesDiffer) || s.conditions.Has(health.StatesDiffer) && s.conditions.Has(health.Uncompared) {
+	if !o.conditions.Has(health.StatesDiffer) || s.isUnprovenInTie() {
 		return nil
 	}
 	return fmt.Errorf("the states differ, and %s may have the right one. Start any voter that is down, and run %s. "+
@@ -115,8 +124,7 @@ func (v *view) checkReported(s, o *Server) error {
 	case v.isStopped(o) && v.isStopped(s):
 		return nil
 	case v.isStopped(o):
-		return fmt.Errorf("%s has its data, but does not run, so its state can't be compared. "+
-			"Wait if it is starting; otherwise end any rollout, and mend and start %[1]s, or remove it", o.ID)
+		return fmt.Errorf("%s %s. Wait if it is starting; otherwise find the cause, and start it", o.ID, stoppedWithData)
 	case r != nil && !isReached(r) && r.LastContact.Duration >= usualStart, v.vouchesFor(r, a):
 		return nil
 	case r != nil && !isReached(r):
@@ -127,6 +135,8 @@ func (v *view) checkReported(s, o *Server) error {
 			"if raftctl can't reach %[1]s from here, give it the URL of a member's handler", o.ID)
 	}
 }
+
+const stoppedWithData = "has its data, but does not run, so its state can't be compared"
 
 // isStopped reports whether a member's process answers, while its node does not run.
 func (v *view) isStopped(s *Server) bool {

@@ -112,7 +112,7 @@ func (r *hostsReport) mayRestart(id raft.ServerID) error {
 		}
 		groups := countGroups(len(dependent)) + ": " + listFirstFew(dependent)
 		if why != "" && !strings.HasPrefix(why, "writes would stop") {
-			return lineErrorf("%s is needed in %s. For example, %s", id, groups, strings.TrimSpace(why+" "+step))
+			return lineErrorf("%s is needed in %s. For example, %s", id, groups, strings.TrimSpace(strings.TrimSuffix(why, ".")+". "+step))
 		}
 		if step == "" && why != "" {
 			step = "For example, " + why
@@ -127,7 +127,7 @@ func (r *hostsReport) mayRestart(id raft.ServerID) error {
 func (r *hostsReport) checkOtherGroups(h *hostVerdict) error {
 	isSuspect := len(h.Failed) > 0 || slices.ContainsFunc(r.Groups, func(g groupVerdict) bool {
 		m := g.member(h.ID)
-		return m != nil && m.Diverged
+		return m != nil && m.Suspect
 	})
 	if i := slices.IndexFunc(r.Groups, func(g groupVerdict) bool { return g.Doubt != "" && g.member(h.ID) == nil }); i >= 0 && !isSuspect {
 		return lineErrorf("in the group %s, %s", quote(r.Groups[i].Name), r.Groups[i].Doubt)
