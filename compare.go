@@ -485,10 +485,11 @@ func (c *comparisons) setMark(logger hclog.Logger, w *writer, by *Comparison) {
 // possible duration if none is needed.
 func (c *comparisons) dueAfter(l *leadership) time.Duration {
 	interval := l.compareInterval(l.conf())
+	if interval < 0 {
+		return longestInterval
+	}
 	askers, least := c.askersOf(l), min(2*l.conf().answerTime(), interval)
 	switch {
-	case interval < 0:
-		return longestInterval
 	case c.hasNewAsker(askers):
 		return least
 	case len(askers) > 0:
