@@ -20,8 +20,15 @@ type Tx struct {
 	// transport must preserve [raft.Log.AppendedAt] exactly, or else the servers differ.
 	Time time.Time
 
+	// Version is the version of the service that the replicated state has reached, or that of the
+	// running command if that is newer. It is the same on all servers and in every replay, so a
+	// released command may change its behaviour from a version on. Only a successful command of a
+	// version raises it: neither a new binary nor [raft.Raft.RequireVersion] does. The restore of a
+	// backup brings back the backup's version.
+	Version uint64
+
 	catalog *catalog
-	version uint64 // The version that all servers are known to have.
+	version uint64 // A copy of Version, which the command cannot change.
 	timers  []timerChange
 	err     error // If err is set, a call of After has failed, and the command is rejected.
 }
@@ -99,8 +106,9 @@ func (m *Machine[S]) run(img *image[S], command *commandType, input reflect.Valu
 			t, failure = nil, &panicError{command.name, value, debug.Stack()}
 		}
 	}()
+	version := max(img.Version, command.version)
 	t = &transaction[S]{
-		tx:    Tx{Index: index, Time: now.UTC(), catalog: &m.catalog, version: max(img.Version, command.version)},
+		tx:    Tx{Index: index, Time: now.UTC(), Version: version, catalog: &m.catalog, version: version},
 		state: copyOf(m.state, img.State),
 	}
 	returned := command.apply.Call([]reflect.Value{input, reflect.ValueOf(&t.state), reflect.ValueOf(&t.tx)})
