@@ -1,142 +1,183 @@
 package raftstate
 
 import (
-	"cmp"
 	"container/heap"
-	"math"
 	"sync"
 	"time"
 	"weak"
 )
 
-// alarms is one server's schedule of the replicated timers, on its own monotonic clock. Every
-// server keeps the schedule, so that a change of the leader delays no timer. The schedule has a
-// goroutine only while a timer is due.
+// alarms is one server's schedule of the replicated timers. Every server keeps the schedule, so
+// that a change of the leader delays no timer. The schedule has a goroutine only while a timer is
+// due.
 type alarms struct {
-	epoch   time.Time
-	changed chan struct{} // The channel gets a token when the schedule changes.
+	epoch    time.Time                     // The local time 0.
+	wall     func(now time.Time) time.Time // The wall clock, without a monotonic reading.
+	changed  chan struct{}                 // The channel gets a token when the schedule changes.
+	arrivals arrivals
 
 	mu        sync.Mutex
-	queue     alarmQueue
+	lanes     [laneCount]alarmQueue
 	byName    map[string]*alarm
+	zero      time.Time // All alarms are planned for this reading.zero.
 	clock     *time.Timer
 	ring      func() // The handler of due timers; nil before the node runs and after it stops.
 	isRinging bool
 }
 
-// An alarm is the local deadline of a timer.
-type alarm struct {
-	name  string
-	timer *timer
-	due   time.Duration // The time since the epoch.
-	place int           // The position in the queue.
-}
+const (
+	// maxDrift is how far the wall clock may move against the local time before all alarms are
+	// planned anew.
+	maxDrift = 100 * time.Millisecond
 
-// distrustedDelay is the part of a timer's delay for which a server does not trust wall clocks.
-const distrustedDelay = time.Minute
-
-// wait returns how long a server waits for a timer of which it learns at the time now. Waiting for
-// the whole delay would let restarts postpone a long timer for ever. Waiting until At plus Delay
-// would let a wrong clock end a lease early.
-func (t *timer) wait(now time.Time) time.Duration {
-	return min(t.Delay, max(t.At.Add(t.Delay).Sub(now), distrustedDelay))
-}
+	// clockCheck is how soon a schedule notices that the wall clock was set forward.
+	clockCheck = 5 * time.Second
+)
 
 func newAlarms() *alarms {
-	return &alarms{epoch: time.Now(), changed: make(chan struct{}, 1), byName: map[string]*alarm{}}
+	return &alarms{epoch: time.Now(), wall: time.Time.UTC, changed: make(chan struct{}, 1), byName: map[string]*alarm{}}
 }
 
-// setRing sets the function that is called when a timer is due, or stops the clock if ring is nil.
-// Calls of ring do not overlap, and each should last until no timer is due.
+// setRing sets the function that is called when a timer may be due, or stops the clock if ring is
+// nil. Calls of ring do not overlap, and each should last until no timer is due.
 func (a *alarms) setRing(ring func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.ring = ring
-	a.arm()
+	a.arm(a.read())
 }
 
-// change follows the changes that one entry has made to the timers.
-func (a *alarms) change(changes []timerChange) {
+// change follows the changes that the entry at index has made to the timers.
+func (a *alarms) change(index uint64, changes []timerChange) {
 	if len(changes) == 0 {
 		return
 	}
+	entry := a.arrivals.of(index)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	now := time.Now()
+	r := a.read()
 	for _, c := range changes {
 		if old := a.byName[c.name]; old != nil {
-			heap.Remove(&a.queue, old.place)
-			delete(a.byName, c.name)
+			a.remove(old)
 		}
 		if c.timer != nil {
-			a.add(c.name, c.timer, now)
+			a.add(newAlarm(c.name, c.timer, r.now, entry))
 		}
 	}
-	a.arm()
+	a.arm(r)
 }
 
 // reset replaces the schedule with the timers of a snapshot.
 func (a *alarms) reset(timers Map[string, timer]) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.queue, a.byName = nil, make(map[string]*alarm, timers.Len())
-	now := time.Now()
+	a.lanes, a.byName = [laneCount]alarmQueue{}, make(map[string]*alarm, timers.Len())
+	now := a.read().now
 	for name, t := range timers.tree.All {
-		a.add(name, t, now)
+		a.add(newAlarm(name, t, now, arrival{}))
 	}
-	a.arm()
+	a.arm(a.read())
 }
 
-func (a *alarms) add(name string, t *timer, now time.Time) {
-	elapsed := now.Sub(a.epoch)
-	added := &alarm{name: name, timer: t, due: elapsed + min(t.wait(now), math.MaxInt64-elapsed)}
-	a.byName[name] = added
-	heap.Push(&a.queue, added)
+func (a *alarms) add(added *alarm) {
+	added.plan(a.zero)
+	a.byName[added.name] = added
+	heap.Push(&a.lanes[added.lane], added)
 }
 
-// due returns the first timers that are due, in order, but no more than limit. They stay in the
-// schedule until their entries are applied.
-func (a *alarms) due(limit int) (due []*alarm) {
+func (a *alarms) remove(old *alarm) {
+	delete(a.byName, old.name)
+	if old.place != taken {
+		heap.Remove(&a.lanes[old.lane], int(old.place))
+	}
+}
+
+// read reads the clocks, and plans all alarms anew if the wall clock has been set. The caller holds
+// the lock.
+func (a *alarms) read() reading {
+	t := time.Now()
+	now := t.Sub(a.epoch)
+	zero := a.wall(t).Add(-now)
+	if zero.Sub(a.zero).Abs() > maxDrift {
+		a.zero = zero
+		for l := range a.lanes {
+			for _, planned := range a.lanes[l] {
+				planned.plan(zero)
+			}
+			heap.Init(&a.lanes[l])
+		}
+	}
+	return reading{now, zero, max(a.zero.Sub(zero), 0)}
+}
+
+func anyLane(lane) bool { return true }
+
+// first returns the alarm of the open lanes that goes off first, and when, or else nil. The caller
+// holds the lock.
+func (a *alarms) first(r reading, isOpen func(lane) bool) (first *alarm, at time.Duration) {
+	for l, queue := range a.lanes {
+		if len(queue) == 0 || !isOpen(lane(l)) {
+			continue
+		}
+		if t := queue[0].goesOffAt(r); first == nil || t < at || t == at && queue[0].precedes(first) {
+			first, at = queue[0], t
+		}
+	}
+	return first, at
+}
+
+// look reads the clocks, and reports whether a timer is due.
+func (a *alarms) look() (r reading, isDue bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	now := time.Since(a.epoch)
-	for len(due) < limit && len(a.queue) > 0 && a.queue[0].due <= now {
-		due = append(due, heap.Pop(&a.queue).(*alarm))
-	}
-	for _, popped := range due {
-		heap.Push(&a.queue, popped)
-	}
-	return due
+	r = a.read()
+	first, at := a.first(r, anyLane)
+	return r, first != nil && at <= r.now
 }
 
-// postpone makes a due alarm due again after the delay d, unless its timer is over.
-func (a *alarms) postpone(due *alarm, d time.Duration) {
+// take takes the first alarm out of the open lanes, or returns nil if none was due at the reading.
+// The caller may change the alarm, and must put it back.
+func (a *alarms) take(r reading, isOpen func(lane) bool) *alarm {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.byName[due.name] == due {
-		due.due = time.Since(a.epoch) + d
-		heap.Fix(&a.queue, due.place)
+	if first, at := a.first(r, isOpen); first != nil && at <= r.now {
+		return heap.Pop(&a.lanes[first.lane]).(*alarm)
+	}
+	return nil
+}
+
+// putBack returns taken alarms to their lanes, unless their timers are over.
+func (a *alarms) putBack(returned []*alarm) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, r := range returned {
+		if a.byName[r.name] == r {
+			a.add(r)
+		}
 	}
 }
 
 // arm sets the clock to the first alarm, or tells a running call of ring to look again. The caller
 // holds the lock.
-func (a *alarms) arm() {
-	switch {
-	case a.isRinging:
+func (a *alarms) arm(r reading) {
+	if a.isRinging {
 		select {
 		case a.changed <- struct{}{}:
 		default:
 		}
-	case a.ring == nil || len(a.queue) == 0:
+		return
+	}
+	first, at := a.first(r, anyLane)
+	switch wait := min(at-r.now, clockCheck); {
+	case a.ring == nil || first == nil:
 		if a.clock != nil {
 			a.clock.Stop()
 		}
 	case a.clock != nil:
-		a.clock.Reset(a.queue[0].due - time.Since(a.epoch))
+		a.clock.Reset(wait)
 	default:
-		self := weak.Make(a) // A distant timer must not keep the state of a stopped node in memory.
-		a.clock = time.AfterFunc(a.queue[0].due-time.Since(a.epoch), func() {
+		self := weak.Make(a) // The clock must not keep the state of a stopped node in memory.
+		a.clock = time.AfterFunc(wait, func() {
 			if a := self.Value(); a != nil {
 				a.goOff()
 			}
@@ -160,39 +201,5 @@ func (a *alarms) goOff() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.isRinging = false
-	a.arm()
-}
-
-// An alarmQueue is a heap with the earliest alarm on top. Alarms with the same local deadline, such
-// as the overdue ones of a snapshot, are in the order of their replicated deadlines.
-type alarmQueue []*alarm
-
-func (q alarmQueue) Len() int { return len(q) }
-
-func (q alarmQueue) Less(i, j int) bool {
-	if q[i].due != q[j].due {
-		return q[i].due < q[j].due
-	}
-	a, b := q[i].timer, q[j].timer
-	if a.Set == b.Set && a.Delay == b.Delay {
-		return q[i].name < q[j].name
-	}
-	return cmp.Or(a.At.Add(a.Delay).Compare(b.At.Add(b.Delay)), cmp.Compare(a.Set, b.Set)) < 0
-}
-
-func (q alarmQueue) Swap(i, j int) {
-	q[i], q[j] = q[j], q[i]
-	q[i].place, q[j].place = i, j
-}
-
-func (q *alarmQueue) Push(x any) {
-	x.(*alarm).place = len(*q)
-	*q = append(*q, x.(*alarm))
-}
-
-func (q *alarmQueue) Pop() any {
-	last := len(*q) - 1
-	popped := (*q)[last]
-	(*q)[last], *q = nil, (*q)[:last]
-	return popped
+	a.arm(a.read())
 }

@@ -56,7 +56,7 @@ func (f *fsm[S]) Apply(l *raft.Log) any {
 			"command", e.command.name, "error", result.Reason.Text)
 	}
 	f.current.Store(&next)
-	f.alarms.change(s.timers)
+	f.alarms.change(l.Index, s.timers)
 	f.watchers.notify()
 	return response
 }

@@ -76,7 +76,7 @@ func TestRestoreLeavesNothing(t *testing.T) {
 	must(t, f.restore(goldenSnapshot))
 	must(t, f.restore(empty))
 	same(t, f.snapshot(), empty)
-	same(t, len(f.alarms.queue), 0)
+	same(t, f.alarms.lanes, [laneCount]alarmQueue{})
 }
 
 func TestRejectedCommandChangesNothing(t *testing.T) {

@@ -51,6 +51,8 @@ func newTimer(index uint64, now time.Time, delay time.Duration, body []byte) *ti
 	return &timer{Set: index, At: now.UTC(), Delay: max(delay, 0), Body: string(body)}
 }
 
+func (t *timer) deadline() time.Time { return t.At.Add(t.Delay) }
+
 // A timerChange sets a timer, or cancels it if timer is nil.
 type timerChange struct {
 	name  string

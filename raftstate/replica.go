@@ -74,6 +74,6 @@ func (m *Machine[S]) start(logger hclog.Logger, open func(raft.FSM) (*raftnode.N
 		return nil, errors.Join(err, node.Shutdown(context.Background()))
 	}
 	r := &Replica[S]{Node: node, fsm: f, caller: newCaller()}
-	f.alarms.setRing(r.fireTimers)
+	r.startTimers()
 	return r, nil
 }

@@ -1,9 +1,11 @@
 package raftstate
 
 import (
+	"context"
 	"fmt"
 	"math"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 )
@@ -100,14 +102,93 @@ func TestOverdueTimersFireInOrder(t *testing.T) {
 	})
 }
 
-// A leader's wrong clock does not move a short timer, and cannot postpone a long one.
-func TestWrongClock(t *testing.T) {
-	now := time.Now()
-	for _, years := range []int{-10, 10} {
-		same(t, newTimer(1, now.AddDate(years, 0, 0), 3*time.Second, nil).wait(now), 3*time.Second)
+// checkLease sets a timer for a second, and checks that it fires within a few round trips.
+func checkLease(c *cluster[bank], leader int) {
+	c.t.Helper()
+	mustCall(c, leader, plan{Name: "lease", Delay: time.Second, Add: add{1}})
+	time.Sleep(time.Second + 300*time.Millisecond)
+	if c.at(leader).fsm.current.Load().Timers.tree.Get(afterPrefix+"lease") != nil {
+		c.t.Error("a timer for a second is still pending after 1.3s")
 	}
-	same(t, newTimer(1, now.AddDate(-10, 0, 0), time.Hour, nil).wait(now), time.Minute)
-	same(t, newTimer(1, now.AddDate(10, 0, 0), time.Hour, nil).wait(now), time.Hour)
+}
+
+// A short timer that was pending waits for a long one with an earlier deadline. A new one does not.
+func TestFirstMinuteDelaysNoNewTimer(t *testing.T) {
+	runCluster(t, bankMachine, 1, func(t *testing.T, c *cluster[bank]) {
+		mustCall(c, 0, plan{Name: "long", Delay: 2 * time.Minute, Note: note{"long"}})
+		time.Sleep(119 * time.Second)
+		mustCall(c, 0, plan{Name: "short", Delay: 2 * time.Second, Note: note{"short"}})
+		c.restart(0)
+		time.Sleep(10 * time.Second)
+		checkLease(c, 0)
+		time.Sleep(time.Minute)
+		same(t, c.read(0).Notes, []string{"long", "short"})
+	})
+}
+
+// callMany makes n calls at once.
+func callMany(c *cluster[bank], n int, call func(name string) error) {
+	var calls sync.WaitGroup
+	for i := range n {
+		calls.Go(func() { same(c.t, call(fmt.Sprint(i)), nil) })
+	}
+	calls.Wait()
+}
+
+func TestBacklogsHoldUpNoTimer(t *testing.T) {
+	const delay = 990 * time.Millisecond
+	for name, set := range map[string]func(*Replica[bank], string) error{
+		"keys": func(r *Replica[bank], name string) error {
+			_, err := CallOnce(context.Background(), r, name, delay, add{})
+			return err
+		},
+		"panics": func(r *Replica[bank], name string) error {
+			command := plan{Name: name, Delay: delay, Divide: true}
+			if strings.HasSuffix(name, "00") {
+				command.Divide, command.Note = false, note{"sound"}
+			}
+			_, err := Call(context.Background(), r, command)
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
+				leader := c.leader(0)
+				callMany(c, 7000, func(name string) error { return set(c.at(leader), name) })
+				c.network.SetLatency(30*time.Millisecond, 30*time.Millisecond)
+				checkLease(c, leader)
+			})
+		})
+	}
+}
+
+func TestKeysExpireAsFastAsClientsCreateThem(t *testing.T) {
+	runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
+		r := c.at(c.leader(0))
+		c.network.SetLatency(30*time.Millisecond, 30*time.Millisecond)
+		callMany(c, 512, func(client string) (err error) {
+			for i := 0; i < 20 && err == nil; i++ {
+				_, err = CallOnce(t.Context(), r, fmt.Sprint(client, "/", i), time.Millisecond, add{1})
+			}
+			return err
+		})
+		if left := r.fsm.current.Load().Keys.Len(); left > 3*512 {
+			t.Errorf("%d expired keys are left", left)
+		}
+	})
+}
+
+// The second timer would panic on the state before the first.
+func TestTimerThatNeedsAnEarlierOneKeepsItsPlace(t *testing.T) {
+	runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
+		leader := c.leader(0)
+		mustCall(c, leader, plan{Name: "a", Delay: time.Second, Add: add{5}})
+		mustCall(c, leader, plan{Name: "b", Delay: time.Second, Divide: true})
+		mustCall(c, leader, plan{Name: "c", Delay: time.Second, Add: add{5}})
+		c.network.SetLatency(time.Millisecond, time.Millisecond)
+		time.Sleep(2 * time.Second)
+		same(t, c.read(0).N, int64(25))
+	})
 }
 
 func TestRejectedTimerIsLogged(t *testing.T) {
@@ -148,6 +229,9 @@ func TestTimerOfNewVersion(t *testing.T) {
 		time.Sleep(time.Minute)
 		same(t, c.read(leader), bank{N: 1, Notes: []string{"old"}})
 		mentions(t, &c.log, "timers are due, but cannot fire")
+		for range 10 {
+			checkLease(c, leader)
+		}
 		c.start((leader + 1) % 3)
 		time.Sleep(time.Minute)
 		same(t, c.read(leader).Notes, []string{"old", "timer"})

@@ -40,9 +40,11 @@ const maxTimerSize = 64 << 10
 // replaces any pending timer of that name. Timers are part of the replicated state: they outlast
 // restarts and changes of the leader, and fire late while there is no leader.
 //
-// A timer never fires before d or a minute has really passed, whichever is shorter. For the rest of
-// a longer delay, servers trust their wall clocks. A server that starts or restores a snapshot
-// counts that first minute anew.
+// A leader that has seen the command's entry arrive waits until d has really passed, whatever any
+// wall clock shows. After a restart, a snapshot or catching up, a leader counts only the first
+// minute of d, anew, and trusts the wall clocks for the rest. Timers that it has learned of in that
+// way fire in the order of their deadlines, so a short one may wait for that minute too. While the
+// clocks differ by at most five seconds, the timer's command sees no Time before tx.Time plus d.
 //
 // If the timer's command is rejected, the servers log that, and the timer is over. The rejection
 // also drops the timers that the command has set. So a recurring job takes two commands: one that

@@ -1,0 +1,39 @@
+package raft
+
+import (
+	"sync/atomic"
+
+	"github.com/hashicorp/raft/internal/private"
+)
+
+// This file tells the timers of package raftstate when entries enter the log. An FSM cannot see
+// that: a replayed entry looks like a new one.
+
+func init() {
+	private.WatchAppends = func(node, note any) {
+		f := note.(func([]*Log, uint64))
+		node.(*Raft).appendWatch.note.Store(&f)
+	}
+	// Any event would do that a node may get at any time.
+	private.AwaitStep = func(node any) { node.(*Raft).report(callsEvent{}) }
+}
+
+// appendWatch holds the function that was passed to private.WatchAppends.
+type appendWatch struct {
+	note atomic.Pointer[func(entries []*Log, firstNew uint64)]
+}
+
+// appended reports entries that come from the leader of term, which has the given commit index.
+func (w *appendWatch) appended(entries []*Log, term, commit uint64) {
+	note := w.note.Load()
+	if note == nil {
+		return
+	}
+	firstNew := commit + 1
+	for _, e := range entries {
+		if e.Term < term { // A new leader may not know yet that this entry is committed.
+			firstNew = max(firstNew, e.Index+1)
+		}
+	}
+	(*note)(entries, firstNew)
+}

@@ -1,0 +1,141 @@
+package raftstate
+
+import (
+	"cmp"
+	"strings"
+	"time"
+)
+
+// This file decides when a server considers a timer due. Local times are durations on the server's
+// monotonic clock.
+//
+// A server that has seen the timer's entry arrive counts the whole delay itself. Any other server
+// has inherited the timer, and needs wall clocks: counting anew would let restarts postpone the
+// timer for ever.
+
+const (
+	// distrustedDelay is the part of a delay that a server counts itself in any case.
+	distrustedDelay = time.Minute
+
+	// maxSkew is how long a timer waits beyond its delay for the wall clock to reach its deadline.
+	// Without that wait, a job for 01:00 could see 00:59:59, and plan itself for 01:00 again.
+	maxSkew = 5 * time.Second
+
+	// maxJitter is how long a long timer waits for one that has an earlier deadline, but whose entry
+	// was slower to arrive.
+	maxJitter = time.Second
+
+	// never is a delay of 146 years. Sums with it do not overflow.
+	never = time.Duration(1 << 62)
+)
+
+// A lane is a queue of alarms. An alarm holds up only the later alarms of its own lane.
+type lane uint8
+
+const (
+	shortLane     lane = iota // Timers of up to distrustedDelay, whose entries were seen to arrive.
+	longLane                  // Longer timers, whose entries were seen to arrive.
+	inheritedLane             // Timers from a snapshot, a replay or catching up.
+	versionLane               // Due timers whose version the cluster cannot require yet.
+	panicLane                 // Due timers whose commands have panicked in a trial.
+	keyLane                   // The timers that forget the keys of CallOnce.
+	laneCount
+)
+
+// An alarm is the local deadline of a timer.
+type alarm struct {
+	name  string
+	timer *timer
+
+	earliest time.Duration // No wall clock makes the alarm go off before this time.
+	elapsed  time.Duration // By this time the whole delay has certainly passed.
+	due      time.Duration // The rank in the lane, and a second lower bound.
+
+	lane  lane
+	place int32 // The position in the lane, or taken.
+}
+
+// taken is the place of an alarm that is in no lane, because the leader is firing it.
+const taken = -1
+
+// newAlarm returns the alarm for a timer of which the server learns at the time now.
+func newAlarm(name string, t *timer, now time.Duration, entry arrival) *alarm {
+	delay := min(t.Delay, never)
+	a := &alarm{name: name, timer: t, earliest: now + min(delay, distrustedDelay), elapsed: now + delay}
+	if entry.isSeen {
+		a.earliest = max(a.earliest, min(now, entry.by)+delay)
+		a.elapsed = a.earliest
+	}
+	switch {
+	case strings.HasPrefix(name, oncePrefix):
+		a.lane = keyLane
+	case !entry.isSeen:
+		a.lane = inheritedLane
+	case delay > distrustedDelay:
+		a.lane = longLane
+	default:
+		a.lane = shortLane
+	}
+	return a
+}
+
+// plan sets due, for a wall clock that showed the time zero at the local time 0. If due is before
+// earliest, the alarm holds up those with later deadlines, which keeps them in order.
+func (a *alarm) plan(zero time.Time) {
+	switch deadline := a.timer.deadline().Sub(zero); {
+	case a.lane == versionLane || a.lane == panicLane: // The alarm has gone off already.
+	case deadline > a.elapsed+maxSkew:
+		a.due = a.elapsed
+	case a.lane == inheritedLane || a.lane == longLane && deadline >= a.earliest-maxJitter:
+		a.due = deadline
+	default:
+		a.due = max(deadline, a.earliest)
+	}
+}
+
+// A reading is one look at both clocks of a server.
+type reading struct {
+	now  time.Duration
+	zero time.Time     // The wall clock, less now.
+	lag  time.Duration // How much the wall clock has fallen behind since the alarms were planned.
+}
+
+// goesOffAt returns the local time from which the timer may fire, once it is the first of its lane.
+func (a *alarm) goesOffAt(r reading) time.Duration {
+	return max(a.earliest, a.due, min(a.timer.deadline().Sub(r.zero), a.due+r.lag))
+}
+
+// precedes orders alarms by their local deadlines, and then by their replicated ones.
+func (a *alarm) precedes(b *alarm) bool {
+	if a.due != b.due {
+		return a.due < b.due
+	}
+	if a.timer.Set == b.timer.Set && a.timer.Delay == b.timer.Delay {
+		return a.name < b.name
+	}
+	return cmp.Or(a.timer.deadline().Compare(b.timer.deadline()), cmp.Compare(a.timer.Set, b.timer.Set)) < 0
+}
+
+// An alarmQueue is a heap with the first alarm on top.
+type alarmQueue []*alarm
+
+func (q alarmQueue) Len() int { return len(q) }
+
+func (q alarmQueue) Less(i, j int) bool { return q[i].precedes(q[j]) }
+
+func (q alarmQueue) Swap(i, j int) {
+	q[i], q[j] = q[j], q[i]
+	q[i].place, q[j].place = int32(i), int32(j)
+}
+
+func (q *alarmQueue) Push(x any) {
+	x.(*alarm).place = int32(len(*q))
+	*q = append(*q, x.(*alarm))
+}
+
+func (q *alarmQueue) Pop() any {
+	last := len(*q) - 1
+	popped := (*q)[last]
+	(*q)[last], *q, popped.place = nil, (*q)[:last], taken
+	return popped
+}

@@ -1,0 +1,90 @@
+package raftstate
+
+import (
+	"math"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/rafttest"
+)
+
+func TestWrongClock(t *testing.T) {
+	const decade = 10 * 365 * 24 * time.Hour
+	seen := arrival{isSeen: true}
+	for name, c := range map[string]struct {
+		entry            arrival
+		age, delay, want time.Duration // The age of the entry is by the wall clocks.
+	}{
+		"a short timer from a slow clock":     {arrival{}, decade, 3 * time.Second, 3 * time.Second},
+		"a short timer from a fast clock":     {arrival{}, -decade, 3 * time.Second, 3 * time.Second},
+		"an inherited timer that is overdue":  {arrival{}, decade, time.Hour, time.Minute},
+		"an inherited timer from the future":  {arrival{}, -decade, time.Hour, time.Hour},
+		"an inherited timer, half over":       {arrival{}, time.Hour, 2 * time.Hour, time.Hour},
+		"a seen timer from a slow clock":      {seen, decade, time.Hour, time.Hour},
+		"a seen timer from a fast clock":      {seen, -decade, time.Hour, time.Hour},
+		"a clock that is a little ahead":      {seen, -2 * time.Second, time.Hour, time.Hour + 2*time.Second},
+		"a clock that is a little behind":     {seen, time.Second / 2, time.Hour, time.Hour},
+		"a seen timer that is applied late":   {arrival{true, -time.Hour}, decade, 2 * time.Hour, time.Hour},
+		"the longest delay does not overflow": {seen, 0, math.MaxInt64, never},
+	} {
+		for _, prefix := range []string{afterPrefix, oncePrefix} {
+			r := reading{zero: time.Unix(1e9, 0)}
+			a := newAlarm(prefix, newTimer(1, r.zero.Add(-c.age), c.delay, nil), 0, c.entry)
+			if a.plan(r.zero); a.goesOffAt(r) != c.want {
+				t.Errorf("%s %s: the wait is %v, want %v", prefix, name, a.goesOffAt(r), c.want)
+			}
+		}
+	}
+}
+
+// A server starts with a wrong clock, which is then corrected.
+func TestInheritedTimerFollowsTheClock(t *testing.T) {
+	for _, wrongBy := range []time.Duration{-2 * time.Hour, maxDrift / 2, 2 * time.Hour} {
+		rafttest.Synctest(t, func(t *testing.T) {
+			var skew atomic.Int64
+			skew.Store(int64(wrongBy))
+			a, began, fired := newAlarms(), time.Now(), make(chan time.Time)
+			a.wall = func(now time.Time) time.Time { return now.Add(time.Duration(skew.Load())) }
+			a.change(1, []timerChange{{afterPrefix, newTimer(1, began.Add(-time.Hour), 2*time.Hour, nil)}})
+			a.setRing(func() {
+				if _, isDue := a.look(); isDue {
+					a.setRing(nil)
+					fired <- time.Now()
+				}
+			})
+			time.Sleep(30 * time.Second)
+			skew.Store(0)
+			same(t, (<-fired).Sub(began), time.Hour)
+		})
+	}
+}
+
+// The entry of the earlier timer has taken 300 ms to arrive, and that of the later one no time.
+func TestJitterDoesNotReorderLongTimers(t *testing.T) {
+	a := newAlarms()
+	a.zero = time.Unix(1e9, 0)
+	a.add(newAlarm("end", newTimer(1, a.zero, time.Hour+time.Millisecond, nil), 0, arrival{true, time.Second}))
+	a.add(newAlarm("start", newTimer(2, a.zero, time.Hour, nil), 300*time.Millisecond, arrival{true, time.Second}))
+	first, at := a.first(reading{zero: a.zero}, anyLane)
+	same(t, []any{first.name, at}, []any{"start", time.Hour + 300*time.Millisecond})
+}
+
+func TestArrivalsTellNewEntriesFromOldOnes(t *testing.T) {
+	var r arrivals
+	// receive notes an entry with the given seconds on the leader's clock and on the local one.
+	receive := func(index, firstNew uint64, appendedAt, now int64) arrival {
+		r.note([]*raft.Log{{Index: index, AppendedAt: time.Unix(appendedAt, 0)}}, firstNew, 0, time.Duration(now)*time.Second)
+		return r.of(index)
+	}
+	same(t, receive(1, 2, 1000, 0), arrival{})                        // The server catches up after its start.
+	same(t, receive(2, 2, 1010, 10), arrival{true, 11 * time.Second}) // The entry is not committed yet.
+	same(t, receive(3, 4, 1020, 22), arrival{true, 23 * time.Second}) // The majority was quicker.
+	same(t, receive(4, 5, 1030, 90), arrival{})                       // The server was cut off.
+	same(t, receive(5, 5, 7, 100), arrival{true, 101 * time.Second})  // The leader's clock was set back.
+	same(t, receive(5, 6, 1040, 200), arrival{})                      // Another leader has replaced the entry.
+	same(t, r.of(2), arrival{true, 11 * time.Second})
+	r.note([]*raft.Log{{Index: 6}}, 6, 5, time.Hour)
+	same(t, len(r.spans), 1)
+}

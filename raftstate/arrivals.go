@@ -1,0 +1,91 @@
+package raftstate
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file tells the entries that a server has seen arrive from those that it replays or catches
+// up on. It compares no two wall clocks.
+//
+// An entry is new if its leader has not committed it yet. A follower that is a little slower than
+// the majority gets some entries only later, so the last new entry also serves to read the leader's
+// clock: by that clock, a committed entry may be up to maxAge old.
+
+const (
+	maxAge = 5 * time.Second
+
+	// spanTime is how long consecutive entries are added to one span.
+	spanTime = time.Second
+)
+
+// An arrival says whether a server has seen an entry arrive, and if so, by which local time.
+type arrival struct {
+	isSeen bool
+	by     time.Duration
+}
+
+// A span is a range of entries that were seen to arrive by the same local time.
+type span struct {
+	first, last uint64
+	by          time.Duration
+}
+
+// arrivals records the arrivals of the entries that have yet to be applied.
+type arrivals struct {
+	mu    sync.Mutex
+	spans []span // The spans ascend.
+
+	// leaderZero is the time of the last new entry, less the local time of its arrival.
+	leaderZero time.Time
+}
+
+// note records entries that the node appends at the local time now. Those from the index firstNew
+// on are new. Records up to the index applied are no longer needed.
+func (r *arrivals) note(entries []*raft.Log, firstNew, applied uint64, now time.Duration) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.keep(applied, entries[0].Index-1)
+	if last := entries[len(entries)-1]; last.Index >= firstNew {
+		r.leaderZero = last.AppendedAt.Round(0).Add(-now)
+	}
+	for _, e := range entries {
+		if e.Index >= firstNew || r.leaderZero.Add(now).Sub(e.AppendedAt).Abs() <= maxAge {
+			r.add(e.Index, now)
+		}
+	}
+}
+
+// keep drops the spans that end before the index first, and all entries after the index last.
+func (r *arrivals) keep(first, last uint64) {
+	for len(r.spans) > 0 && r.spans[0].last < first {
+		r.spans = r.spans[1:]
+	}
+	for n := len(r.spans); n > 0 && r.spans[n-1].last > last; n-- {
+		if r.spans[n-1].last = last; r.spans[n-1].first > last {
+			r.spans = r.spans[:n-1]
+		}
+	}
+}
+
+func (r *arrivals) add(index uint64, now time.Duration) {
+	if n := len(r.spans); n > 0 && r.spans[n-1].last+1 == index && now <= r.spans[n-1].by {
+		r.spans[n-1].last = index
+	} else {
+		r.spans = append(r.spans, span{index, index, now + spanTime})
+	}
+}
+
+// of returns the arrival of the entry that is being applied.
+func (r *arrivals) of(index uint64) arrival {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	i := slices.IndexFunc(r.spans, func(s span) bool { return index <= s.last })
+	if i < 0 || index < r.spans[i].first {
+		return arrival{}
+	}
+	return arrival{true, r.spans[i].by}
+}
