@@ -198,6 +198,7 @@ var leaderMechanisms = [...]mechanism[leadership]{
 	},
 	{
 		fields:   []string{"gate"},
+		deadline: func(l *leadership) time.Time { return l.gate.checkAt },
 		isAtRest: func(l *leadership) bool { return len(l.gate.calls) == 0 },
 	},
 	{

@@ -6,9 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"strings"
 	"sync/atomic"
-	"time"
 
 	"github.com/hashicorp/raft/internal/storage/stablekeys"
 )
@@ -49,6 +47,7 @@ type versions struct {
 	supported uint64
 
 	satisfied atomic.Uint64 // the highest version for which RequireVersion has succeeded here
+	requests  versionRequests
 }
 
 func encodeVersions(minimum, required uint64) []byte {
@@ -162,21 +161,28 @@ func errTooOld(id ServerID, has, needs uint64) error {
 // [ErrNoEffect] if no server can have stored the version yet. A server that has stored the version
 // can no longer be downgraded. hashicorp/raft and earlier releases of this library count as version
 // 0, and ignore a stored version when they start.
+//
+// A refusal is prompt however many callers ask, so a caller can fall back to an older command. A
+// silent member has one ElectionTimeout to answer, and at least a second. While the calls continue,
+// each further attempt waits only 100 ms and a few round trips.
 func (r *Raft) RequireVersion(ctx context.Context, version uint64) error {
 	if version == 0 || r.shared != nil && version <= r.versions.satisfied.Load() {
 		return nil
 	}
-	if r.shared != nil && version > r.versions.supported {
+	if r.shared == nil {
+		return errNotStarted
+	}
+	if version > r.versions.supported {
 		return withoutEffect(errTooOld(r.localID, r.versions.supported, version))
 	}
-	if _, err := r.callLeader(ctx, ForwardVersion, version); err != nil {
-		if version <= r.versions.minimum.Load() {
-			return withEffect(err)
-		}
+	switch err := r.shareVersionRequest(ctx, version); {
+	case err == nil || version <= r.versions.satisfied.Load():
+		return nil
+	case version <= r.versions.minimum.Load():
+		return withEffect(err)
+	default:
 		return err
 	}
-	r.versions.satisfy(version)
-	return nil
 }
 
 func (v *versions) satisfy(version uint64) {
@@ -215,124 +221,6 @@ func (r *Raft) requireAsLeader(ctx context.Context, version uint64) error {
 // errNotCommitted reports that this server has stored the required version, but no leader has
 // committed it yet (step 4 of R42).
 var errNotCommitted = errors.New("the required version is stored, but not committed")
-
-// versionCall is a call of RequireVersion on the leader, while the members announce and store the
-// version.
-type versionCall struct {
-	ctx     context.Context
-	version uint64
-	result  chan error // capacity 1
-
-	// round is the first heartbeat round of the current step of R42; 0 until a round has begun.
-	round uint64
-
-	deadline  time.Time // when a member that has not answered that round counts as silent
-	isStoring bool      // all members have announced the version, and are now storing it
-}
-
-func (c *versionCall) respond(err error) { c.result <- err }
-
-// versionGate holds a leader's calls of RequireVersion, which run one at a time.
-type versionGate struct{ calls []*versionCall }
-
-// proposed returns the version that the members must now store as their minimum (step 2 of R42), or
-// 0 if there is none.
-func (g *versionGate) proposed() uint64 {
-	if len(g.calls) == 0 || !g.calls[0].isStoring {
-		return 0
-	}
-	return g.calls[0].version
-}
-
-func (g *versionGate) advance(l *leadership) {
-	for len(g.calls) > 0 && g.calls[0].advance(l) {
-		g.calls = g.calls[1:]
-	}
-}
-
-// end fails the pending RequireVersion calls when the leader steps down.
-func (g *versionGate) end() {
-	for _, c := range g.calls {
-		if c.isStoring {
-			c.respond(ErrLeadershipLost)
-		} else {
-			c.respond(ErrNotLeader)
-		}
-	}
-}
-
-// advance takes the next step of RequireVersion (R42) if the members' answers allow it, and reports
-// whether the call is over.
-func (c *versionCall) advance(l *leadership) (isOver bool) {
-	v := &l.versions
-	switch {
-	case c.ctx.Err() != nil:
-		return true
-	case c.version <= v.required.Load():
-		l.writer.whenHardSynced(c.respond)
-		return true
-	case c.round == 0:
-		c.beginRound(l)
-	}
-	isComplete, err := c.poll(l)
-	switch {
-	case err != nil && c.version > v.minimum.Load():
-		c.respond(withoutEffect(err))
-		return true
-	case err != nil:
-		c.respond(err)
-		return true
-	case !isComplete || l.commit < l.termStart || l.configs.latest().index > l.commit:
-		// An uncommitted removal of an old server could still be undone.
-		return false
-	case c.isStoring:
-		l.logger.Info("requiring a version of all servers", "version", c.version)
-		v.raise(&l.writer, 0, c.version)
-	default:
-		c.isStoring = true
-		v.raise(&l.writer, c.version, 0)
-		c.beginRound(l)
-	}
-	return c.advance(l)
-}
-
-func (c *versionCall) beginRound(l *leadership) {
-	c.round, c.deadline = l.reads.round+1, l.now.Add(l.conf().answerTime())
-	if c.isStoring {
-		// Each member must write to its disk before it answers.
-		c.deadline = c.deadline.Add(l.conf().hungAfter())
-	}
-	if end, ok := c.ctx.Deadline(); ok { // leave time to tell the caller which member is silent
-		c.deadline = sooner(c.deadline, l.now.Add(end.Sub(l.now)/4*3))
-	}
-	l.sendHeartbeats()
-}
-
-// poll reports whether all members have announced the version in the current step of R42. The error
-// names the members that are too old or silent.
-func (c *versionCall) poll(l *leadership) (isComplete bool, err error) {
-	var objections []string
-	if own := l.versions.supported; own < c.version {
-		objections = append(objections, fmt.Sprintf("%s has version %d", l.localID, own))
-	}
-	isComplete = true
-	for _, p := range l.peers {
-		switch hasAnswered := p.heartbeatRound >= c.round && p.version != unannounced; {
-		case p.removed():
-		case hasAnswered && p.version.number < c.version:
-			objections = append(objections, fmt.Sprintf("%s has version %d", p.server.ID, p.version.number))
-		case !hasAnswered && !l.now.Before(c.deadline):
-			objections = append(objections, fmt.Sprintf("%s does not answer", p.server.ID))
-		case !hasAnswered:
-			isComplete = false
-		}
-	}
-	if isComplete && len(objections) > 0 {
-		text := fmt.Sprintf("version %d cannot be required yet: %s; upgrade, start or remove these servers", c.version, strings.Join(objections, ", "))
-		err = &matchingError{text, []error{ErrOldVersion}}
-	}
-	return isComplete, err
-}
 
 // announcedVersion is the version in a peer's last heartbeat response. A failed request to the peer
 // invalidates the version, because the peer may restart with a different binary.

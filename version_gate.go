@@ -1,0 +1,198 @@
+package raft
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// This file has the leader's part of RequireVersion: steps 1 to 3 of R42 (version.go).
+
+// versionCall is a call of RequireVersion on the leader, while the members announce and store the
+// version.
+type versionCall struct {
+	ctx     context.Context
+	version uint64
+	result  chan error // capacity 1
+
+	// round is the first heartbeat round of the current step of R42; 0 until a round has begun.
+	round uint64
+
+	began     time.Time // when that round began
+	isStoring bool      // all members have announced the version, and are now storing it
+
+	// awaitsDisks is true if the members may have to store a version, of this call or of another,
+	// before they answer.
+	awaitsDisks bool
+}
+
+func (c *versionCall) respond(err error) { c.result <- err }
+
+// versionGate holds a leader's calls of RequireVersion. All take step 1 of R42 side by side. They
+// take step 2 one at a time, because a heartbeat proposes only one version.
+type versionGate struct {
+	calls   []*versionCall
+	checkAt time.Time // when the next awaited member counts as silent; zero if none is awaited
+}
+
+// proposed returns the version that the members must now store as their minimum (step 2 of R42), or
+// 0 if there is none.
+func (g *versionGate) proposed() uint64 {
+	if i := slices.IndexFunc(g.calls, func(c *versionCall) bool { return c.isStoring }); i >= 0 {
+		return g.calls[i].version
+	}
+	return 0
+}
+
+func (g *versionGate) advance(l *leadership) {
+	g.checkAt = time.Time{}
+	for i := 0; i < len(g.calls); {
+		if g.calls[i].advance(l) {
+			g.calls = slices.Delete(g.calls, i, i+1)
+		} else {
+			i++
+		}
+	}
+}
+
+// end fails the pending RequireVersion calls when the leader steps down.
+func (g *versionGate) end() {
+	for _, c := range g.calls {
+		if c.isStoring {
+			c.respond(ErrLeadershipLost)
+		} else {
+			c.respond(ErrNotLeader)
+		}
+	}
+}
+
+// advance takes the next step of RequireVersion (R42) if the members' answers allow it, and reports
+// whether the call is over.
+func (c *versionCall) advance(l *leadership) (isOver bool) {
+	v := &l.versions
+	c.awaitsDisks = c.awaitsDisks || l.gate.proposed() != 0
+	switch {
+	case c.ctx.Err() != nil:
+		return true
+	case c.version <= v.required.Load():
+		l.writer.whenHardSynced(c.respond)
+		return true
+	case c.round == 0:
+		c.beginRound(l)
+	}
+	awaitedUntil, err := c.poll(l)
+	switch {
+	case !awaitedUntil.IsZero():
+		l.gate.checkAt = sooner(l.gate.checkAt, awaitedUntil)
+		return false
+	case err != nil && c.version > v.minimum.Load():
+		c.respond(withoutEffect(err))
+		return true
+	case err != nil:
+		c.respond(err)
+		return true
+	case l.commit < l.termStart || l.configs.latest().index > l.commit:
+		// An uncommitted removal of an old server could still be undone.
+		return false
+	case c.isStoring:
+		l.logger.Info("requiring a version of all servers", "version", c.version)
+		v.raise(&l.writer, 0, c.version)
+	case l.gate.proposed() != 0:
+		return false
+	default:
+		c.isStoring = true
+		v.raise(&l.writer, c.version, 0)
+		c.beginRound(l)
+	}
+	return c.advance(l)
+}
+
+func (c *versionCall) beginRound(l *leadership) {
+	c.round, c.began = l.reads.round+1, l.now
+	for _, p := range l.peers {
+		p.heartbeatAfter = time.Time{} // a silent member may just have returned
+		p.versionWait.extend(l.now, l.conf())
+	}
+	l.sendHeartbeats()
+}
+
+// poll checks whether all members have announced the version in the current step of R42. While a
+// member may still answer, poll returns when to check again. After that, the error names the
+// members that are too old or silent.
+func (c *versionCall) poll(l *leadership) (awaitedUntil time.Time, err error) {
+	var objections []string
+	if own := l.versions.supported; own < c.version {
+		objections = append(objections, hasVersion(l.localID, own))
+	}
+	var awaited []*peer
+	for _, p := range l.peers {
+		switch {
+		case p.removed():
+		case p.heartbeatRound < c.round || p.version == unannounced:
+			awaited = append(awaited, p)
+		case p.version.number < c.version:
+			objections = append(objections, hasVersion(p.server.ID, p.version.number))
+		}
+	}
+	isRefused := len(objections) > 0
+	for _, p := range awaited {
+		if at := c.began.Add(c.patience(l, p, isRefused)); l.now.Before(at) {
+			return at, nil
+		}
+		objections = append(objections, fmt.Sprintf("%s does not answer", p.server.ID))
+	}
+	if len(objections) > 0 {
+		err = errNotYet(c.version, objections...)
+	}
+	return time.Time{}, err
+}
+
+// patience returns how long a member may take to answer the call's round. The time for which
+// earlier calls have waited in vain is deducted, but the member always has time to accept a new
+// connection and answer. It gets no more than that if the call is refused anyway.
+func (c *versionCall) patience(l *leadership, p *peer, isRefused bool) time.Duration {
+	const tripsToConnect = 5 // TCP, TLS, the transport's greeting and the heartbeat
+	full := l.conf().answerTime()
+	patience := min(full, briefAnswerTime+tripsToConnect*max(p.roundTrip, l.pace.Network))
+	switch {
+	case isRefused:
+	case c.awaitsDisks:
+		patience = full + l.conf().hungAfter()
+	default:
+		patience = max(patience, full-p.versionWait.before(c.began))
+	}
+	if end, ok := c.ctx.Deadline(); ok { // leave time to tell the caller which member is silent
+		patience = min(patience, end.Sub(c.began)/4*3)
+	}
+	return patience
+}
+
+// briefAnswerTime is how long a nearby member may take to answer a call that is likely to fail.
+const briefAnswerTime = 100 * time.Millisecond
+
+// versionWait holds the times of the first and the last round of a series that calls of
+// RequireVersion have begun since a peer's last answer. It is zero if there was no such round.
+type versionWait struct{ first, last time.Time }
+
+// extend adds a round. A long pause begins a new series, so that an occasional call gives a
+// starting server the full time.
+func (w *versionWait) extend(now time.Time, conf *Config) {
+	if now.Sub(w.last) > 5*conf.answerTime() {
+		w.first = now
+	}
+	w.last = now
+}
+
+// before returns how long the series had lasted at the time t.
+func (w *versionWait) before(t time.Time) time.Duration { return t.Sub(sooner(w.first, t)) }
+
+func hasVersion(id ServerID, version uint64) string {
+	return fmt.Sprintf("%s has version %d", id, version)
+}
+
+func errNotYet(version uint64, objections ...string) error {
+	text := fmt.Sprintf("version %d cannot be required yet: %s; upgrade, start or remove these servers", version, strings.Join(objections, ", "))
+	return &matchingError{text, []error{ErrOldVersion}}
+}

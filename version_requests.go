@@ -1,0 +1,143 @@
+package raft
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// This file lets a server's concurrent calls of RequireVersion share requests to the leader. During
+// an upgrade a service may make such a call for each of its clients' requests. Each call would
+// otherwise take a connection and a round of heartbeats.
+//
+// One call makes a request, with its own context, and the others wait. A refusal counts only for
+// calls that began before the request, so it never outlasts its cause. After any other failure, one
+// of the waiting calls makes the next request.
+
+// versionRequests holds a server's running requests for a version. It is safe for concurrent use.
+type versionRequests struct {
+	begun atomic.Uint64 // the number of the latest request
+
+	mu      sync.Mutex
+	running []*versionRequest
+
+	slowLeader atomic.Pointer[Status] // the last leader that was slow to refuse; nil if none
+}
+
+// versionRequest is one request to the leader, with its retries.
+type versionRequest struct {
+	number          uint64
+	version         uint64
+	began, deadline time.Time
+
+	done chan struct{}
+	err  error // set before done is closed
+}
+
+// versionCaller is a call of RequireVersion that looks for a request to share.
+type versionCaller struct {
+	after    uint64 // the number of the latest request when the call began
+	version  uint64
+	deadline time.Time
+	isUrgent bool // half of the call's time has passed
+}
+
+// mayAwait reports whether the call may wait for a request, instead of making its own.
+func (c *versionCaller) mayAwait(req *versionRequest) bool {
+	if req.version != c.version || c.isUrgent && (req.number <= c.after || req.deadline.After(c.deadline)) {
+		return false
+	}
+	// With much less time, the leader may give up on a member that this call can wait for.
+	return req.deadline.Sub(req.began) >= time.Until(c.deadline)/8*7
+}
+
+// join returns a running request that the call may wait for, or else a new one, which the call must
+// make and finish.
+func (q *versionRequests) join(c *versionCaller) (req *versionRequest, isNew bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if i := slices.IndexFunc(q.running, c.mayAwait); i >= 0 {
+		return q.running[i], false
+	}
+	req = &versionRequest{number: q.begun.Add(1), version: c.version, began: time.Now(), deadline: c.deadline, done: make(chan struct{})}
+	q.running = append(q.running, req)
+	return req, true
+}
+
+func (q *versionRequests) finish(req *versionRequest, err error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.running = slices.DeleteFunc(q.running, func(other *versionRequest) bool { return other == req })
+	req.err = err
+	close(req.done)
+}
+
+// shareVersionRequest returns the outcome of a request for the version: of another call's request
+// if possible, and otherwise of its own.
+func (r *Raft) shareVersionRequest(ctx context.Context, version uint64) error {
+	q := &r.versions.requests
+	deadline, _ := ctx.Deadline()
+	c := &versionCaller{after: q.begun.Load(), version: version, deadline: sooner(deadline, time.Now().Add(maxLeaderCall))}
+	halfTime := time.After(time.Until(c.deadline) / 2)
+	for version > r.versions.satisfied.Load() {
+		req, isNew := q.join(c)
+		if isNew {
+			q.finish(req, r.requestVersion(ctx, version))
+			return req.err
+		}
+		select {
+		case <-req.done:
+			if req.number > c.after && errors.Is(req.err, ErrOldVersion) {
+				return req.err
+			}
+		case <-halfTime:
+			c.isUrgent = true
+		case <-ctx.Done():
+			if r.status().leader.ID == "" {
+				return withoutEffect(r.explainTimeout(ctx.Err(), nil))
+			}
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// requestVersion asks the leader to require a version.
+//
+// While a member is silent, a leader of release 5 or earlier refuses only one request a second,
+// even if that leader is too old itself. A leader keeps its version for its whole term. So this
+// server asks a slow leader for its version, and from then on refuses in that leader's place.
+func (r *Raft) requestVersion(ctx context.Context, version uint64) error {
+	slow := r.versions.requests.slowLeader.Load()
+	if r.isLedBy(slow) && slow.Version < version {
+		// The read shows that the term has not ended.
+		if _, err := r.ReadIndex(ctx); err == nil && r.isLedBy(slow) {
+			return withoutEffect(errNotYet(version, hasVersion(slow.ID, slow.Version)))
+		}
+	}
+	began := time.Now()
+	_, err := r.callLeader(ctx, ForwardVersion, version)
+	if err == nil {
+		r.versions.satisfy(version)
+	} else if errors.Is(err, ErrOldVersion) && time.Since(began) > 2*briefAnswerTime && !r.isLedBy(slow) {
+		go r.noteSlowLeader()
+	}
+	return err
+}
+
+// isLedBy reports whether a status, which may be nil, is that of the leader in the current term.
+func (r *Raft) isLedBy(leader *Status) bool {
+	st := r.status()
+	return leader != nil && leader.ID == st.leader.ID && leader.Term == st.term
+}
+
+func (r *Raft) noteSlowLeader() {
+	ctx, cancel := r.whileRunning(context.Background(), r.config.Load().answerTime())
+	defer cancel()
+	if status, err := r.MemberStatus(ctx, r.status().leader.ID); err == nil && status.Role == RoleLeader {
+		r.versions.requests.slowLeader.Store(&status)
+	}
+}
