@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -81,17 +82,38 @@ func call[S, R any](ctx context.Context, r *Replica[S], command Command[S, R], e
 
 // prepare checks that all servers can apply a command.
 func (r *Replica[S]) prepare(ctx context.Context, t *commandType, input reflect.Value, key string) error {
+	// RequireVersion ends the way back to the previous binary. A command that is about to do that
+	// must first pass a trial on the current state.
+	isNew := t.version > r.fsm.current.Load().Version && t.version > r.Node.Status().RequiredVersion
 	// A call that begins on an outdated state can be refused. If the refusal is lost as well, the
 	// caller never learns the outcome. So a server that may lag catches up first.
-	if r.caller.mayLag() {
+	if r.caller.mayLag() || isNew {
 		if _, err := r.Node.ReadIndex(ctx); err != nil {
 			return err
+		}
+	}
+	if isNew {
+		if err := r.try(ctx, t, input, key); err != nil {
+			return r.withOldServer(ctx, t.version, err)
 		}
 	}
 	if err := r.Node.RequireVersion(ctx, t.version); err != nil {
 		return err
 	}
 	return r.try(ctx, t, input, key)
+}
+
+// withOldServer makes the error of a failed trial match raft.ErrOldVersion too, if the leader knows
+// of a server that is silent or lacks the version. A caller that falls back to an older command
+// then keeps working during the upgrade.
+func (r *Replica[S]) withOldServer(ctx context.Context, version uint64, failure error) error {
+	_, id := r.Node.LeaderWithID()
+	leader, err := r.Node.MemberStatus(ctx, id)
+	isOld := func(m raft.Member) bool { return m.Replication != nil && m.Replication.Version < version }
+	if err == nil && (leader.Version < version || slices.ContainsFunc(leader.Members, isOld)) {
+		return fmt.Errorf("%w; also, %w", failure, raft.ErrOldVersion)
+	}
+	return failure
 }
 
 // try runs a command on a copy of the local state, and fails if the command panics. That keeps most
