@@ -417,7 +417,7 @@ func judgeHost(s *raftgroups.Status) (Level, string) {
 // summarize sets the report's overall health, its summary and its advice.
 func (r *hostsReport) summarize(answers []hostcall.Answer) {
 	r.rate()
-	if r.Advice = append(r.adviseFailures(), r.advise()...); len(r.Hosts) == 0 {
+	if r.Advice = slices.Concat(r.adviseFailures(), r.advise(), adviseClocks(clocksOfHosts(answers))); len(r.Hosts) == 0 {
 		r.Advice = adviseWithoutHosts(answers)
 	}
 	finishAdvice(r.Advice)

@@ -37,6 +37,8 @@ type answer struct {
 	// sameVotersAt is the last index in the server's first answer with the same voters; 0 if this
 	// is that answer.
 	sameVotersAt uint64
+
+	clock clockReading // zero in a report on hosts, which compares the clocks once for all groups
 }
 
 // view holds the statuses collected from a cluster's servers. It also records which status is the
@@ -103,7 +105,7 @@ func judge(answers []answer, now time.Time) (r Report) {
 		r.doubt = err.Error()
 	}
 	r.Advice = slices.Concat(v.adviseStates(states), v.adviseNonmembers(), adviseSpace(r.Servers), adviseVersions(r.Servers),
-		v.advise(r.Servers, q), adviseCertificates(r.Servers), v.adviseNotices(r.Servers))
+		v.advise(r.Servers, q), adviseCertificates(r.Servers), v.adviseNotices(r.Servers), adviseClocks(v.clocks()))
 	if !q.isLost() && v.hasLeader() && r.Conflict == "" && r.Group == "" {
 		r.Advice = append(r.Advice, v.adviseRestart(r.Servers))
 	}

@@ -121,6 +121,7 @@ func (d *hostCalls) describe(after string, only [][]byte) (page hostcall.Page, e
 		page.Replicas = append(page.Replicas, r)
 	}
 	page.HasMore = end < len(groups)
+	page.Clock = time.Now().UTC()
 	if after == "" {
 		page.Status, err = json.Marshal(d.host.Status())
 	}

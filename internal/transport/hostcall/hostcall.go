@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/private"
@@ -48,6 +49,9 @@ type Page struct {
 	ID         raft.ServerID      `json:"id"`
 	Address    raft.ServerAddress `json:"address"`
 	IsDraining bool               `json:"draining,omitempty"`
+
+	// Clock is the time on the host's wall clock. Release 5 and earlier omit it.
+	Clock time.Time `json:"clock,omitzero"`
 
 	// Status is a raftgroups.Status, on the first page.
 	Status json.RawMessage `json:"status,omitempty"`

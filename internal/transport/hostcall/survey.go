@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -16,6 +17,8 @@ type Answer struct {
 	Asked raft.ServerAddress
 	Page  // the first page of the host's response, extended by the replicas from all later pages
 	Err   error
+
+	Sent, Received time.Time // when the first page was requested, and when it arrived
 }
 
 // Survey asks the hosts at the given addresses to describe themselves. It then asks every other
@@ -49,7 +52,9 @@ func Survey(ctx context.Context, call Caller, addresses []raft.ServerAddress) (a
 
 // Ask asks one host to describe itself and all its groups.
 func Ask(ctx context.Context, call Caller, address raft.ServerAddress) Answer {
+	sent := time.Now()
 	first, err := call(ctx, address, Request{Kind: Describe})
+	received := time.Now()
 	for page := first; err == nil && page.HasMore; {
 		if len(page.Replicas) == 0 {
 			return Answer{Asked: address, Err: errors.New("the host announced more groups, but sent an empty page")}
@@ -60,7 +65,7 @@ func Ask(ctx context.Context, call Caller, address raft.ServerAddress) Answer {
 	if err != nil {
 		return Answer{Asked: address, Err: err}
 	}
-	return Answer{Asked: address, Page: first}
+	return Answer{Asked: address, Page: first, Sent: sent, Received: received}
 }
 
 // Find returns the host's replica of a group, or nil if it stores none.

@@ -1,0 +1,89 @@
+package raftadmin
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/transport/hostcall"
+)
+
+// This file compares the servers' wall clocks. A service's timers depend on them, but Raft does
+// not. So a wrong clock leads only to advice: it changes no health rating and forbids no restart.
+
+// maxClockSkew is the largest difference between two clocks that gets no advice.
+const maxClockSkew = 3 * time.Second
+
+// clockReading is what a server's clock has shown at some moment between a request and its answer.
+type clockReading struct {
+	server raft.ServerID
+	shown  time.Time // zero if the server has reported no time
+
+	// Only the differences of these local times count, so the local wall clock may be wrong.
+	asked, answered time.Time
+}
+
+// lead returns by how much the clock is certainly ahead of another, however slow the answers were.
+func (c clockReading) lead(other clockReading) time.Duration {
+	return c.shown.Sub(other.shown.Add(c.answered.Sub(other.asked)))
+}
+
+// skew returns by how much the clock certainly differs from another, in either direction.
+func (c clockReading) skew(other clockReading) time.Duration {
+	return max(c.lead(other), other.lead(c))
+}
+
+// clocks returns one reading for each member.
+func (v *view) clocks() (clocks []clockReading) {
+	for _, m := range v.latest.Members {
+		clocks = append(clocks, v.asked(m.ID, m.Address).clock)
+	}
+	return clocks
+}
+
+// clocksOfHosts returns one reading for each host, even if a host has answered at two addresses.
+func clocksOfHosts(answers []hostcall.Answer) (clocks []clockReading) {
+	for _, a := range answers {
+		if !slices.ContainsFunc(clocks, func(c clockReading) bool { return c.server == a.ID }) {
+			clocks = append(clocks, clockReading{a.ID, a.Clock, a.Sent, a.Received})
+		}
+	}
+	return clocks
+}
+
+// adviseClocks names each clock that differs from a majority of the clocks. If no majority agrees,
+// it names the two clocks that differ most.
+func adviseClocks(clocks []clockReading) (advice []string) {
+	clocks = slices.DeleteFunc(clocks, func(c clockReading) bool { return c.shown.IsZero() })
+	for _, c := range clocks {
+		others := slices.DeleteFunc(slices.Clone(clocks), func(other clockReading) bool { return c.skew(other) <= maxClockSkew })
+		if 2*len(others) <= len(clocks) {
+			continue
+		}
+		slices.SortFunc(others, func(a, b clockReading) int { return a.shown.Compare(b.shown) })
+		median, direction := others[len(others)/2], "behind"
+		if c.lead(median) > 0 {
+			direction = "ahead of"
+		}
+		advice = append(advice, fmt.Sprintf("The clock of %s is %s %s the others. Check its time synchronization: timers and certificates depend on it.",
+			c.server, span(c.skew(median).Round(time.Second)), direction))
+	}
+	if len(advice) > 0 && 2*len(advice) < len(clocks) {
+		return advice
+	}
+	return adviseFarthestClocks(clocks)
+}
+
+func adviseFarthestClocks(clocks []clockReading) (advice []string) {
+	most := maxClockSkew
+	for _, a := range clocks {
+		for _, b := range clocks {
+			if lead := a.lead(b); lead > most {
+				most, advice = lead, []string{fmt.Sprintf("The clocks of %s and %s differ by %s, and it is not known which is right. Check the time synchronization of all servers.",
+					a.server, b.server, span(lead.Round(time.Second)))}
+			}
+		}
+	}
+	return advice
+}
