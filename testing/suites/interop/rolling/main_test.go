@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strconv"
 	"sync"
 	"syscall"
@@ -39,26 +38,6 @@ func await(within time.Duration, try func() error) error {
 	}
 }
 
-type programs struct{ released, current, raftctl string }
-
-func build(t *testing.T) (p programs) {
-	ctx, dir := t.Context(), t.TempDir()
-	if err := program.CheckRelease(ctx, suites, program.LastRelease); err != nil {
-		t.Skip(err)
-	}
-	source, err := program.ReleaseSource(ctx, suites, program.LastRelease)
-	must(t, err)
-	flags, err := program.ReleaseFlags(ctx, suites, source, dir)
-	must(t, err)
-	p.released, err = program.Build(ctx, ".", filepath.Join(dir, "released"), false, flags...)
-	must(t, err)
-	p.current, err = program.Build(ctx, ".", filepath.Join(dir, "current"), false)
-	must(t, err)
-	p.raftctl, err = program.Build(ctx, filepath.Join(suites, "../../cmd/raftctl"), filepath.Join(dir, "raftctl"), false)
-	must(t, err)
-	return p
-}
-
 type server struct {
 	id, dir, web, address string
 	process               *exec.Cmd
@@ -80,14 +59,14 @@ func (s *server) call(path string) (int, error) {
 }
 
 type cluster struct {
-	programs
-	t       *testing.T
-	servers []*server
-	join    []string
+	programs program.Upgrade
+	t        *testing.T
+	servers  []*server
+	join     []string
 }
 
 // found starts three servers of the last release, each with a snapshot. The third one leads.
-func found(t *testing.T, p programs) *cluster {
+func found(t *testing.T, p program.Upgrade) *cluster {
 	c := &cluster{programs: p, t: t}
 	for _, id := range []string{"n1", "n2", "n3"} {
 		web, webErr := child.FreeAddr()
@@ -96,7 +75,7 @@ func found(t *testing.T, p programs) *cluster {
 		c.servers, c.join = append(c.servers, &server{id: id, dir: t.TempDir(), web: web, address: address}), append(c.join, address)
 	}
 	for _, s := range c.servers {
-		c.start(s, c.released)
+		c.start(s, c.programs.Released)
 	}
 	for _, path := range []string{"/write", "/snapshot"} {
 		for _, s := range c.servers {
@@ -117,7 +96,7 @@ func (c *cluster) start(s *server, binary string, env ...string) {
 // until repeats a command of raftctl until it exits with 0.
 func (c *cluster) until(within time.Duration, args ...string) error {
 	return await(within, func() error {
-		if out, err := exec.CommandContext(c.t.Context(), c.raftctl, append(args, c.join...)...).CombinedOutput(); err != nil {
+		if out, err := exec.CommandContext(c.t.Context(), c.programs.Raftctl, append(args, c.join...)...).CombinedOutput(); err != nil {
 			return fmt.Errorf("raftctl %v: %w: %s", args, err, out)
 		}
 		return nil
@@ -131,7 +110,7 @@ func (c *cluster) upgrade(s *server, within time.Duration, env ...string) error 
 	}
 	must(c.t, s.process.Process.Signal(syscall.SIGTERM))
 	must(c.t, s.process.Wait())
-	c.start(s, c.current, env...)
+	c.start(s, c.programs.Current, env...)
 	return nil
 }
 
@@ -170,7 +149,11 @@ func TestUpgradeLoop(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
 	}
-	p := build(t)
+	if err := program.CheckRelease(t.Context(), suites, program.LastRelease); err != nil {
+		t.Skip(err)
+	}
+	p, err := program.BuildUpgrade(t.Context(), suites, t.TempDir())
+	must(t, err)
 	t.Run("healthy", func(t *testing.T) {
 		c := found(t, p)
 		stop := c.keepWriting()
