@@ -28,12 +28,8 @@
 //
 // # Upgrades
 //
-// Old and new binaries apply the same log. So a released command keeps its name, its fields and its
-// behaviour for ever. To change a service, add commands in a further argument of New. Call refuses
-// these until every server has been upgraded.
-//
-// The state and the results may gain fields, which only new commands may set. No field may be
-// removed or change its type. To rename a field, give it the tag `raftstate:"OldName"`.
-//
-// Package statetest checks these rules. A server that meets an unknown command or field halts.
+// Old and new binaries apply the same log. So a released command is frozen, with the types inside
+// it, and even a new validation or the fix of a panic needs a new version: see [New] and
+// [Tx.Version]. The file docs/raftstate.md in this module has the rules, and a tested recipe for
+// each usual change.
 package raftstate

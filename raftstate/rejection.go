@@ -12,7 +12,9 @@ var (
 	// command has changed nothing, so the error also matches [raft.ErrNoEffect].
 	ErrRejected error = &rejection{text: "raftstate: the command was rejected"}
 
-	// ErrKeyReused rejects a [CallOnce] whose key was first used for another command.
+	// ErrKeyReused rejects a [CallOnce] whose key was first used for another command. That
+	// command may have taken effect. If it stood for the same request, as when an upgrade replaces
+	// a command, repeat it with the same key: a new key would apply the request twice.
 	ErrKeyReused = NewRejection("raftstate.key-reused", "raftstate: the key belongs to another command")
 )
 

@@ -1,0 +1,193 @@
+package recipes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftnode"
+	"github.com/hashicorp/raft/raftstate"
+	"github.com/hashicorp/raft/testing/rafttest"
+)
+
+// A board is the state of some version.
+type board interface{ score(name string) uint64 }
+
+// A handler answers a client's request with a receipt.
+type handler[S any] func(ctx context.Context, r *raftstate.Replica[S], key string, request Add) (uint64, error)
+
+// A binary starts a server of one version of the service.
+type binary func(raftnode.Config) (*server, error)
+
+// A server hides the type of its state, which differs between binaries.
+type server struct {
+	node    *raftnode.Node
+	replica any
+	add     func(ctx context.Context, key string, request Add) (uint64, error)
+	read    func(context.Context) (board, error)
+}
+
+func build[S board](handle handler[S], versions ...raftstate.Commands) binary {
+	machine := raftstate.New[S]("board", versions...)
+	return func(config raftnode.Config) (*server, error) {
+		r, err := machine.Open(config)
+		if err != nil {
+			return nil, err
+		}
+		return &server{
+			node:    r.Node,
+			replica: r,
+			add: func(ctx context.Context, key string, request Add) (uint64, error) {
+				return handle(ctx, r, key, request)
+			},
+			read: func(ctx context.Context) (board, error) { return r.Read(ctx) },
+		}, nil
+	}
+}
+
+// A cluster is three servers and their clients, in virtual time.
+type cluster struct {
+	ctx        context.Context // The first failure ends the context, and is its cause.
+	fail       context.CancelCauseFunc
+	goroutines sync.WaitGroup
+	network    *rafttest.Network
+	stores     [3]raftnode.Store
+	servers    [3]atomic.Pointer[server]
+	latest     binary // The binary that was started last.
+	load
+}
+
+// run runs a story, and returns the first failure. No server may halt, no write may be lost or
+// applied twice, and the digests must be equal, also after a replay and after a snapshot.
+func run(ctx context.Context, story func(*cluster)) error {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
+	defer cancel()
+	c := &cluster{network: rafttest.NewNetwork(1), load: load{scores: map[string]uint64{}}}
+	c.ctx, c.fail = context.WithCancelCause(ctx)
+	c.network.SetLatency(time.Millisecond, 5*time.Millisecond)
+	c.goroutines.Go(func() {
+		story(c)
+		c.compare()
+		c.stopClients()
+		c.snapshot()
+		c.stores[0].Snapshots = raft.NewInmemSnapshotStore() // This server replays the whole log.
+		c.rollOut(c.latest)
+		c.checkWrites()
+		c.fail(errPassed)
+	})
+	c.goroutines.Wait()
+	c.clients.Wait()
+	time.Sleep(time.Minute) // The requests that the network holds run out.
+	if err := context.Cause(c.ctx); err != errPassed {
+		return err
+	}
+	return nil
+}
+
+var errPassed = errors.New("the story has passed")
+
+// must fails the story and ends the calling goroutine, unless err is nil.
+func (c *cluster) must(err error) {
+	if err != nil {
+		c.fail(err)
+		runtime.Goexit()
+	}
+}
+
+func (c *cluster) failf(format string, args ...any) { c.must(fmt.Errorf(format, args...)) }
+
+func (c *cluster) expect(err, want error) {
+	if !errors.Is(err, want) {
+		c.failf("got the error %v, want %v", err, want)
+	}
+}
+
+// found starts the servers and the clients.
+func (c *cluster) found(b binary) {
+	for i := range c.servers {
+		c.stores[i] = raftnode.Store{Log: raft.NewInmemStore(), Snapshots: raft.NewInmemSnapshotStore()}
+		c.start(i, b)
+	}
+	c.startClients()
+	c.compare()
+}
+
+// start starts server i, which runs until it is restarted or the story ends.
+func (c *cluster) start(i int, b binary) {
+	names := []string{"a", "b", "c"}
+	s, err := b(raftnode.Config{
+		ID: names[i], Join: names, Transport: c.network.Join(raft.ServerAddress(names[i])),
+		Store: c.stores[i], Logger: slog.New(slog.DiscardHandler),
+	})
+	c.must(err)
+	c.servers[i].Store(s)
+	c.latest = b
+	c.goroutines.Go(func() {
+		select {
+		case <-c.ctx.Done():
+		case <-s.node.Done():
+		}
+		if err := s.node.Err(); err != nil {
+			c.fail(fmt.Errorf("the server %s has halted: %w", names[i], err))
+		}
+		_ = s.node.Shutdown(context.Background()) // The story has no more use for the server.
+	})
+}
+
+func (c *cluster) restart(i int, b binary) {
+	c.must(c.servers[i].Load().node.Shutdown(c.ctx))
+	time.Sleep(time.Second)
+	c.start(i, b)
+	c.compare()
+}
+
+func (c *cluster) rollOut(b binary) {
+	for i := range c.servers {
+		c.restart(i, b)
+	}
+}
+
+func (c *cluster) snapshot() {
+	for i := range c.servers {
+		c.must(c.servers[i].Load().node.Snapshot().Error())
+	}
+}
+
+// compare lets all servers work for a while, and then compares their digests.
+func (c *cluster) compare() {
+	for i := range c.servers {
+		_, err := c.servers[i].Load().read(c.ctx)
+		c.must(err)
+	}
+	time.Sleep(2 * time.Second)
+	result, err := c.servers[0].Load().node.CompareStates(c.ctx)
+	c.must(err)
+	if len(result.Missing) > 0 {
+		c.failf("servers were not compared: %v", result.Missing)
+	}
+	if len(result.Equal) != 1 {
+		c.failf("the states differ: %v", result.Equal)
+	}
+}
+
+func replica[S any](c *cluster, i int) *raftstate.Replica[S] {
+	return c.servers[i].Load().replica.(*raftstate.Replica[S])
+}
+
+// call calls a command on the server that is upgraded first.
+func call[S, R any](c *cluster, command raftstate.Command[S, R]) error {
+	_, err := raftstate.Call(c.ctx, replica[S](c, 0), command)
+	return err
+}
+
+func read[S any](c *cluster) S {
+	s, err := replica[S](c, 0).Read(c.ctx)
+	c.must(err)
+	return s
+}

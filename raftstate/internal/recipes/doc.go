@@ -1,0 +1,7 @@
+// Package recipes tests the section "Changing a released service" of docs/raftstate.md.
+//
+// released_test.go has version 0 of a small service. Each recipe has a file with a version 1 of
+// that service, with any naive form of the change, and with the story that both go through. A real
+// service would edit its types in place. Here each version has its own, because old and new
+// binaries run in one process.
+package recipes

@@ -1,0 +1,74 @@
+package recipes
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/rafttest"
+)
+
+// Each story runs on three servers under load. A recipe must pass all checks of run, and its naive
+// form must fail in the way that the page describes.
+func TestRecipes(t *testing.T) {
+	for _, test := range []struct {
+		name    string
+		story   func(*cluster)
+		failure string
+	}{
+		{"add a field", addField[StampedAdd], ""},
+		{"add a field at once", addField[naiveStampedAdd], "the states differ"},
+		{"add an index", addIndex[RankedAdd], ""},
+		{"maintain an index too late", addIndex[naiveRankedAdd], "the index does not match"},
+		{"change a type", changeType, ""},
+		{"change a type in place", changeTypeInPlace, "the states differ"},
+		{"replace a command", replaceCommand, ""},
+		{"replace a command with a new key", replaceWithNewKey, "applied twice"},
+		{"add a validation", addValidation[CheckedAdd], ""},
+		{"add a validation at once", addValidation[naiveCheckedAdd], "the states differ"},
+		{"fix a panic", fixPanic[FixedDivide], ""},
+		{"fix a panic at once", fixPanic[naiveDivide], "has halted"},
+		{"go back", goBack, ""},
+		{"go back too late", goBackTooLate, raft.ErrOldVersion.Error()},
+		{"import rows", importService, ""},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			rafttest.Synctest(t, func(t *testing.T) {
+				switch err := run(t.Context(), test.story); {
+				case test.failure == "" && err != nil:
+					t.Error(err)
+				case !strings.Contains(fmt.Sprint(err), test.failure):
+					t.Errorf("got the error %v, want one with %q", err, test.failure)
+				}
+			})
+		})
+	}
+}
+
+// Each paragraph of Go code on the page is in one of this package's files.
+func TestPageShowsTheTestedCode(t *testing.T) {
+	textOf := func(file string) string {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
+	}
+	files, _ := filepath.Glob("*_test.go") // The pattern is valid.
+	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(textOf("../../../docs/raftstate.md"), -1)
+	if len(blocks) == 0 {
+		t.Fatal("the page has no code")
+	}
+	for _, block := range blocks {
+		for code := range strings.SplitSeq(block[1], "\n\n") {
+			if !slices.ContainsFunc(files, func(file string) bool { return strings.Contains(textOf(file), code) }) {
+				t.Errorf("no file has this code of the page:\n%s", code)
+			}
+		}
+	}
+}
