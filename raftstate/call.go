@@ -22,7 +22,8 @@ import (
 // will. Every rejection matches it, and so do these errors:
 //
 //   - the command is of a new version, and a server is still old or silent ([raft.ErrOldVersion]);
-//   - the command has panicked in the trial that Call runs on a copy of the local state;
+//   - the command has panicked in the trial that Call runs on a copy of the local state; that
+//     leaves the required version as it is, and also matches ErrOldVersion if a server is old;
 //   - the command's type was not passed to [New];
 //   - the errors that [raft.Raft.Propose] lists as having no effect.
 //
@@ -42,8 +43,11 @@ const maxKeySize = 1024
 // CallOnce is like [Call], for a request that the service's own client may repeat, on any server.
 // The client chooses a unique key of 1 to 1,024 bytes. For the time keep after the first call with
 // that key, an equal command gets the first call's result or rejection, and is not applied again. A
-// different command is rejected with [ErrKeyReused]. After a rejection, a client therefore needs a
-// new key to try again. A key of another length is rejected too.
+// different command is rejected with [ErrKeyReused]. A key of another length is rejected too.
+//
+// If the command itself was rejected, a client needs a new key to try again. After ErrKeyReused the
+// first command may have taken effect, so a new key can apply a request twice. To replace a command
+// while its keys are in use, follow "Replace a command" in docs/raftstate.md.
 //
 // The key and the outcome take memory until a timer removes them; see [Tx.After] for its precision.
 // The restore of a backup forgets later keys, along with the effects of their commands. An error
