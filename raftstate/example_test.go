@@ -131,6 +131,25 @@ func ExampleMap() {
 	// map[ann:{7} bob:{5}]
 }
 
+func ExampleMap_BackwardFrom() {
+	var prices raftstate.Map[string, int64]
+	prices.Set("2030-01", 5)
+	prices.Set("2030-04", 6)
+	prices.Set("2030-09", 8)
+	for since, price := range prices.BackwardFrom("2030-07") {
+		fmt.Println("in July:", price, "since", since)
+		break
+	}
+	for since := range prices.Backward() {
+		fmt.Println(since)
+	}
+	// Output:
+	// in July: 6 since 2030-04
+	// 2030-09
+	// 2030-04
+	// 2030-01
+}
+
 // openInMemory starts a server that needs no files and no port.
 func openInMemory[S any](m *raftstate.Machine[S]) *raftstate.Replica[S] {
 	_, transport := raft.NewInmemTransport("")

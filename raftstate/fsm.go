@@ -21,21 +21,24 @@ type fsm[S any] struct {
 	current  atomic.Pointer[view[S]]
 	alarms   *alarms
 	watchers watchers
+
+	afterRestore atomic.Pointer[func()] // The function is nil before the node runs.
 }
 
 // A view is a published image.
 type view[S any] struct {
 	image[S]
-	restores uint64 // The number of snapshots that the fsm had restored by then.
+	restoration *restoration[S] // The last restore before the view, or a stand-in for the empty state.
 }
 
 func newFSM[S any](m *Machine[S], logger hclog.Logger) *fsm[S] {
 	f := &fsm[S]{machine: m, logger: logger, alarms: newAlarms()}
-	f.current.Store(new(view[S]))
+	f.current.Store(&view[S]{restoration: new(restoration[S])})
 	return f
 }
 
 func (f *fsm[S]) Apply(l *raft.Log) any {
+	f.current.Load().restoration.before.Store(nil) // A committed entry commits its snapshot too.
 	if !bytes.HasPrefix(l.Data, f.machine.prefix) {
 		return f.applyForeign(l)
 	}
@@ -96,7 +99,12 @@ func (f *fsm[S]) Restore(r io.ReadCloser) error {
 	if err != nil {
 		return fmt.Errorf("raftstate: %w", err)
 	}
-	f.current.Store(&view[S]{img, f.current.Load().restores + 1})
+	restored, before := new(restoration[S]), *f.current.Load().committed()
+	restored.before.Store(&before)
+	f.current.Store(&view[S]{img, restored})
+	if after := f.afterRestore.Load(); after != nil {
+		(*after)()
+	}
 	f.alarms.reset(img.Timers)
 	f.watchers.notify()
 	return nil

@@ -56,6 +56,16 @@ func (m Map[K, V]) From(key K) iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) { m.tree.From(key, copying(yield)) }
 }
 
+// Backward is like [Map.All], in descending order.
+func (m Map[K, V]) Backward() iter.Seq2[K, V] {
+	return func(yield func(K, V) bool) { m.tree.Backward(nil, copying(yield)) }
+}
+
+// BackwardFrom is like [Map.Backward], and starts at the last key that is not above the given key.
+func (m Map[K, V]) BackwardFrom(key K) iter.Seq2[K, V] {
+	return func(yield func(K, V) bool) { m.tree.Backward(&key, copying(yield)) }
+}
+
 // String formats m as package fmt formats a Go map.
 func (m Map[K, V]) String() string { return fmt.Sprint(maps.Collect(m.All())) }
 

@@ -57,14 +57,14 @@ func (r *Replica[S]) Wait(ctx context.Context, done func(S) bool) (none S, err e
 // stateAfter returns a copy of a committed state that includes the entry at index.
 //
 // The restore of a backup is tentative until it is committed. WaitApplied blocks during that time,
-// but a restore can begin just after WaitApplied has returned. The count of restores reveals that.
+// but a restore can begin just after WaitApplied has returned. A new restoration reveals that.
 func (r *Replica[S]) stateAfter(ctx context.Context, index uint64) (none S, err error) {
 	for {
-		restores := r.fsm.current.Load().restores
+		restored := r.fsm.current.Load().restoration
 		if err := r.Node.WaitApplied(ctx, index); err != nil {
 			return none, err
 		}
-		if v := r.fsm.current.Load(); v.restores == restores {
+		if v := r.fsm.current.Load(); v.restoration == restored {
 			return copyOf(r.fsm.machine.state, v.State), nil
 		}
 	}

@@ -74,6 +74,7 @@ func (m *Machine[S]) start(logger hclog.Logger, open func(raft.FSM) (*raftnode.N
 		return nil, errors.Join(err, node.Shutdown(context.Background()))
 	}
 	r := &Replica[S]{Node: node, fsm: f, caller: newCaller()}
+	r.confirmRestores()
 	r.startTimers()
 	return r, nil
 }

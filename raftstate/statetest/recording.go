@@ -56,11 +56,23 @@ func (s *service) checkRecordings(dir string) error {
 			return errors.Join(fmt.Errorf("%s is not a recording: get it back from version control", path), err)
 		}
 		if err := s.checkRecording(old); err != nil {
-			return fmt.Errorf("%w\nIf version %d is released, undo the change, and add a command in a new version instead. "+
-				"If it is not, delete %s", err, old.Version, path)
+			return fmt.Errorf("%w\nIf version %d is released, %s. If it is not, delete %s", err, old.Version, remedyFor(err), path)
 		}
 	}
 	return nil
+}
+
+var errNewField = errors.New("was added without a new version")
+
+// remedyFor says how to correct a mistake that checkRecording has found in a released version. A
+// binary cannot read a snapshot with a field that it lacks, so no remedy takes a field away.
+func remedyFor(err error) string {
+	if errors.Is(err, errNewField) {
+		return "keep the field, and pass a further list of Commands to raftstate.New. Set the field only in those commands, " +
+			"or once tx.Version has reached their version; but if a released binary sets it already, leave that code as it is"
+	}
+	return "its commands and fields must stay as they were released, so keep every field that any release has. " +
+		"Make the change in a new version: with a new command, or once tx.Version has reached that version"
 }
 
 // checkRecording checks that the service can run beside the version of a recording, and after it.
@@ -84,6 +96,11 @@ func (s *service) checkRecording(old *recording) error {
 	for _, field := range old.Fields {
 		if !slices.Contains(fields, field) {
 			return fmt.Errorf("the field %q was removed, renamed without a tag, or given another type", field)
+		}
+	}
+	for _, field := range fields {
+		if old.Version >= s.version && !slices.Contains(old.Fields, field) {
+			return fmt.Errorf("the field %q %w", field, errNewField)
 		}
 	}
 	if err := s.repeat(old); err != nil {

@@ -28,12 +28,16 @@ import (
 //   - a command panics, is not deterministic, or never succeeds;
 //   - a command returns a shared error that is not declared with [raftstate.NewRejection];
 //   - the servers differ, or a snapshot does not restore the state;
-//   - the service breaks the rules for upgrades in the documentation of package raftstate.
+//   - the service breaks the rules for upgrades in docs/raftstate.md, for instance with a new
+//     command or field that has no new version.
 //
 // For the last check, Check keeps a recording of each version in dir, usually "testdata": the
 // fields, and some hundred commands with their effects. The first successful run of a version
 // writes v0.json, v1.json and so on, and all later runs must repeat them. Commit these files. Until
 // a version is released, delete its file whenever you change its commands on purpose.
+//
+// Check cannot find a change for inputs or states that a recording lacks, such as a new validation
+// that all recorded commands pass, or the fix of a panic.
 func Check[S any](t *testing.T, m *raftstate.Machine[S], dir string, next func(rng *rand.Rand, state S) any) {
 	t.Helper()
 	s := newService(m, next)

@@ -103,6 +103,14 @@ func (t Tree[K, V]) From(low K, yield func(K, *V) bool) {
 	}
 }
 
+// Backward yields the pairs in descending order, from the last key that is not above *high, or all
+// pairs if high is nil.
+func (t Tree[K, V]) Backward(high *K, yield func(K, *V) bool) {
+	if t.root != nil {
+		t.root.walkBack(high, yield)
+	}
+}
+
 func (n *node[K, V]) isLeaf() bool { return n.children == nil }
 
 // childFor returns the position of the only child that can hold the key.
@@ -136,6 +144,29 @@ func (n *node[K, V]) walk(low *K, yield func(K, *V) bool) bool {
 			return false
 		}
 		low = nil
+	}
+	return true
+}
+
+// walkBack is like walk, and goes down from *high.
+func (n *node[K, V]) walkBack(high *K, yield func(K, *V) bool) bool {
+	if n.isLeaf() {
+		for i, key := range slices.Backward(n.keys) {
+			if (high == nil || key <= *high) && !yield(key, n.values[i]) {
+				return false
+			}
+		}
+		return true
+	}
+	children := n.children
+	if high != nil {
+		children = children[:n.childFor(*high)+1]
+	}
+	for _, child := range slices.Backward(children) {
+		if !child.walkBack(high, yield) {
+			return false
+		}
+		high = nil
 	}
 	return true
 }

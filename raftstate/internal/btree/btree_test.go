@@ -69,6 +69,14 @@ func check(t *testing.T, tree Tree[int, int], model map[int]*int, low int) {
 	if !slices.Equal(got, want) {
 		t.Fatalf("From(%d) yields %v, want %v", low, got, want)
 	}
+	for _, high := range []*int{nil, &low} {
+		got, want = nil, slices.DeleteFunc(slices.Sorted(maps.Keys(model)), func(key int) bool { return high != nil && key > *high })
+		slices.Reverse(want)
+		tree.Backward(high, func(key int, _ *int) bool { got = append(got, key); return len(got) < 100 })
+		if !slices.Equal(got, want[:min(len(want), 100)]) {
+			t.Fatalf("Backward yields %v, want the start of %v", got, want)
+		}
+	}
 	if tree.root != nil {
 		depth(t, tree.root)
 	}

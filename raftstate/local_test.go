@@ -1,0 +1,88 @@
+package raftstate
+
+import (
+	"bytes"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestLocalWorksWithoutAMajority(t *testing.T) {
+	runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
+		same(t, c.at(0).Local(), bank{})
+		mustCall(c, 0, note{"a"})
+		must(t, c.at(0).Node.Snapshot().Error())
+		c.at(0).Local().Notes[0] = "private"
+		for i := range 3 {
+			c.kill(i)
+		}
+		same(t, c.at(0).Local().Notes, []string{"a"})
+		c.start(0)
+		same(t, c.at(0).Local().Notes, []string{"a"})
+	})
+}
+
+func TestLocalWorksAfterAHalt(t *testing.T) {
+	runCluster(t, bankMachine, 1, func(t *testing.T, c *cluster[bank]) {
+		mustCall(c, 0, add{7})
+		c.at(0).Node.Apply([]byte(`["bank","unknown",{},{}]`), 0)
+		<-c.at(0).Node.Done()
+		same(t, c.at(0).Local().N, int64(7))
+	})
+}
+
+func TestLocalHidesAnUncommittedRestore(t *testing.T) {
+	backupOf := func(n int64) string {
+		f := emptyFSM(bankMachine)
+		f.call(add{n})
+		return f.snapshot()
+	}
+	runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
+		leader := c.leader(0)
+		mustCall(c, leader, add{1})
+		must(t, c.restore(leader, backupOf(2)))
+		time.Sleep(time.Second)
+		same(t, c.at(leader+1).Local().N, int64(2))
+		if c.at(leader).fsm.current.Load().restoration.before.Load() != nil {
+			t.Error("the state from before a committed restore is still in memory")
+		}
+		must(t, c.at(leader).Node.Snapshot().Error())
+
+		c.network.Isolate(c.address(leader))
+		go c.restore(leader, backupOf(666))
+		time.Sleep(300 * time.Millisecond)
+		same(t, c.at(leader).Local().N, int64(2))
+		c.kill(leader)
+		same(t, c.at(leader).Local().N, int64(2))
+		c.start(leader)
+		time.Sleep(10 * time.Second)
+		same(t, c.at(leader).fsm.current.Load().State.N, int64(666))
+		same(t, c.at(leader).Local().N, int64(0))
+
+		mustCall(c, leader+1, add{1})
+		c.network.Heal()
+		c.read(leader)
+		same(t, c.at(leader).Local().N, int64(3))
+	})
+}
+
+func TestReadStateTakesBackupsAndSnapshots(t *testing.T) {
+	runCluster(t, bankVersion1, 1, func(t *testing.T, c *cluster[bank]) {
+		mustCall(c, 0, note{"a"})
+		var backup bytes.Buffer
+		must(t, c.at(0).Node.Backup(t.Context(), &backup))
+		for _, input := range []string{backup.String(), c.at(0).fsm.snapshot()} {
+			state, err := bankVersion1.ReadState(strings.NewReader(input))
+			same(t, []any{state.Notes, err}, []any{[]string{"a"}, nil})
+			_, err = bankVersion0.ReadState(strings.NewReader(input))
+			mentions(t, err, "run a newer binary")
+			_, err = New[bank]("shop").ReadState(strings.NewReader(input))
+			mentions(t, err, `not of the service "shop"`)
+			for _, size := range []int{0, 1, len(input) / 2, len(input) - 1} {
+				if state, err := bankVersion1.ReadState(strings.NewReader(input[:size])); err == nil || state.Notes != nil {
+					t.Errorf("%d of %d bytes gave %v, %v", size, len(input), state, err)
+				}
+			}
+		}
+	})
+}
