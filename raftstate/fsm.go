@@ -28,17 +28,17 @@ type fsm[S any] struct {
 // A view is a published image.
 type view[S any] struct {
 	image[S]
-	restoration *restoration[S] // The last restore before the view, or a stand-in for the empty state.
+	restoration *restoration[S] // The last restore before the view; nil if there was none.
 }
 
 func newFSM[S any](m *Machine[S], logger hclog.Logger) *fsm[S] {
 	f := &fsm[S]{machine: m, logger: logger, alarms: newAlarms()}
-	f.current.Store(&view[S]{restoration: new(restoration[S])})
+	f.current.Store(new(view[S]))
 	return f
 }
 
 func (f *fsm[S]) Apply(l *raft.Log) any {
-	f.current.Load().restoration.before.Store(nil) // A committed entry commits its snapshot too.
+	f.current.Load().restoration.commit() // A committed entry commits its snapshot too.
 	if !bytes.HasPrefix(l.Data, f.machine.prefix) {
 		return f.applyForeign(l)
 	}

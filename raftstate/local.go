@@ -1,6 +1,7 @@
 package raftstate
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 )
@@ -12,7 +13,7 @@ import (
 // that of a restore which is not committed: Local then returns the state from before the restore.
 func (r *Replica[S]) Local() S {
 	v := r.fsm.current.Load()
-	if v.restoration.before.Load() != nil {
+	if v.restoration.fallback() != nil {
 		ended, cancel := context.WithCancel(context.Background())
 		cancel()
 		r.confirm(ended, v.restoration)
@@ -26,26 +27,35 @@ type restoration[S any] struct {
 	before atomic.Pointer[S]
 }
 
-// committed returns the view's state if that is known to be committed, and else an earlier one.
-func (v *view[S]) committed() *S {
-	if before := v.restoration.before.Load(); before != nil {
-		return before
+// fallback returns the state to show in place of the restored one, or nil if there is no need.
+func (r *restoration[S]) fallback() *S {
+	if r == nil {
+		return nil
 	}
-	return &v.State
+	return r.before.Load()
 }
+
+func (r *restoration[S]) commit() {
+	if r.fallback() != nil {
+		r.before.Store(nil)
+	}
+}
+
+// committed returns the view's state if that is known to be committed, and else an earlier one.
+func (v *view[S]) committed() *S { return cmp.Or(v.restoration.fallback(), &v.State) }
 
 // confirm waits until the node shows a committed state, and notes that in the restoration, unless
 // another restore has followed.
 func (r *Replica[S]) confirm(ctx context.Context, restored *restoration[S]) {
 	if r.Node.WaitApplied(ctx, 1) == nil && r.fsm.current.Load().restoration == restored {
-		restored.before.Store(nil)
+		restored.commit()
 	}
 }
 
 // confirmRestores has each restore confirmed as soon as possible, which frees the earlier state.
 func (r *Replica[S]) confirmRestores() {
 	confirmLast := func() {
-		if restored := r.fsm.current.Load().restoration; restored.before.Load() != nil {
+		if restored := r.fsm.current.Load().restoration; restored.fallback() != nil {
 			go r.confirm(context.Background(), restored)
 		}
 	}
