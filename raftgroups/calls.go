@@ -56,6 +56,8 @@ func (d *hostCalls) answer(req hostcall.Request) (hostcall.Page, error) {
 	switch req.Kind {
 	case hostcall.Describe:
 		return d.describe(string(req.After), req.Only)
+	case hostcall.Find:
+		return d.find(req.Only)
 	case hostcall.Drain, hostcall.Undrain:
 		d.setDraining(req.Kind == hostcall.Drain)
 		return d.emptyPage(), nil
@@ -108,17 +110,7 @@ func (d *hostCalls) describe(after string, only [][]byte) (page hostcall.Page, e
 	}
 	end := min(first+pageGroups, len(groups))
 	for _, group := range groups[first:end] {
-		r := hostcall.Replica{Group: []byte(group)}
-		if node := d.host.Node(group); node != nil {
-			status := node.Status()
-			r.Status = &status
-			if join := d.host.joinOf(group); join != nil && len(status.Members) == 0 {
-				r.Joins = join.hosts
-			}
-		} else if since, ok := d.host.openingSince.Load(group); ok {
-			r.Opening = &raft.Duration{Duration: time.Since(since.(time.Time))}
-		}
-		page.Replicas = append(page.Replicas, r)
+		page.Replicas = append(page.Replicas, d.describeReplica(group))
 	}
 	page.HasMore = end < len(groups)
 	page.Clock = time.Now().UTC()
@@ -126,4 +118,18 @@ func (d *hostCalls) describe(after string, only [][]byte) (page hostcall.Page, e
 		page.Status, err = json.Marshal(d.host.Status())
 	}
 	return page, err
+}
+
+func (d *hostCalls) describeReplica(group string) hostcall.Replica {
+	r := hostcall.Replica{Group: []byte(group)}
+	if node := d.host.Node(group); node != nil {
+		status := node.Status()
+		r.Status = &status
+		if join := d.host.joinOf(group); join != nil && len(status.Members) == 0 {
+			r.Joins = join.hosts
+		}
+	} else if since, ok := d.host.openingSince.Load(group); ok {
+		r.Opening = &raft.Duration{Duration: time.Since(since.(time.Time))}
+	}
+	return r
 }

@@ -26,6 +26,10 @@ type Kind string
 const (
 	Describe Kind = "describe" // the state of the host and of its groups
 
+	// Find asks for the replicas of the groups in Only, and for nothing else. Release 5 and earlier
+	// answer with an error.
+	Find Kind = "find"
+
 	// Drain makes a host transfer the leadership of all groups to other hosts, and avoid leading
 	// again.
 	Drain Kind = "drain"

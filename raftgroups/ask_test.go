@@ -1,0 +1,39 @@
+package raftgroups
+
+import (
+	"testing"
+
+	"github.com/hashicorp/raft/internal/transport/hostcall"
+)
+
+func TestAskReplicaTellsFourAnswersApart(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		group := c.found(1, "a", "b", "c")[0]
+		c.start("d", "e")
+		must(c, c.hosts["b"].Node(group).Shutdown(c.Context()))
+		c.kill("c")
+		for host, want := range map[string]string{"a": "running", "b": "stored", "c": "no answer", "d": "none", "e": "none"} {
+			got := "none"
+			switch r, err := c.hosts["d"].AskReplica(c.Context(), group, host); {
+			case err != nil:
+				got = "no answer"
+			case string(r.Host) != host:
+				got = "the ID " + string(r.Host)
+			case r.Stored && r.Status != nil && r.Status.Group == group:
+				got = "running"
+			case r.Stored:
+				got = "stored"
+			}
+			if got != want {
+				c.Errorf("%s: got %s, want %s", host, got, want)
+			}
+		}
+		if _, err := c.hosts["d"].AskReplica(c.Context(), "", "a"); err == nil {
+			c.Error("the empty name has got an answer")
+		}
+		// To a host of an earlier release, hostcall.Find is such a request.
+		if _, err := c.hosts["d"].hostCalls.call(c.Context(), "e", hostcall.Request{Kind: "unknown"}); err == nil {
+			c.Error("an unknown request has got an empty answer")
+		}
+	})
+}
