@@ -1,0 +1,87 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	accounts = 1000
+	patience = 10 * time.Second // How long a client repeats a request.
+)
+
+// clients pay into random accounts, and keep their own books.
+type clients struct {
+	site      *site
+	running   sync.WaitGroup
+	isStopped atomic.Bool
+
+	mu       sync.Mutex
+	balances [accounts]int
+	payments int
+	slowest  time.Duration
+	failure  error
+}
+
+func startClients(ctx context.Context, s *site) *clients {
+	c := &clients{site: s}
+	for range 8 {
+		c.running.Go(func() {
+			for !c.isStopped.Load() && pause(ctx, 40*time.Millisecond) {
+				c.pay(ctx, rand.N(accounts), 1+rand.N(100))
+			}
+		})
+	}
+	return c
+}
+
+// pay sends every tenth payment twice, as a client does that has lost the answer.
+func (c *clients) pay(ctx context.Context, account, amount int) {
+	path, began := fmt.Sprintf("/accounts/%d?amount=%d&key=%x", account, amount, rand.Uint64()), time.Now()
+	_, err := c.retry(ctx, "POST", path)
+	took := time.Since(began)
+	if err == nil && rand.N(10) == 0 {
+		_, err = c.retry(ctx, "POST", path)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.balances[account] += amount
+	c.payments, c.slowest = c.payments+1, max(c.slowest, took)
+	if err != nil {
+		c.failure = err
+	}
+}
+
+// retry sends a request to random hosts, also to dead ones, until one succeeds.
+func (c *clients) retry(ctx context.Context, method, path string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	for {
+		body, err := request(ctx, method, c.site.hosts[rand.N(len(c.site.hosts))].url()+path, "")
+		if err == nil || !pause(ctx, 20*time.Millisecond) {
+			return body, err
+		}
+	}
+}
+
+func (c *clients) stopAndCheck(ctx context.Context) error {
+	c.isStopped.Store(true)
+	if c.running.Wait(); c.failure != nil {
+		return fmt.Errorf("a payment has failed for %v: %w", patience, c.failure)
+	}
+	for account, want := range c.balances {
+		if got, err := c.retry(ctx, "GET", fmt.Sprint("/accounts/", account)); err != nil {
+			return err
+		} else if got != fmt.Sprint(want) {
+			return fmt.Errorf("the account %d has %s, and should have %d", account, got, want)
+		}
+	}
+	log.Printf("All %d balances are right. None of %d payments has failed, and the slowest took %v.",
+		accounts, c.payments, c.slowest.Round(time.Millisecond))
+	return nil
+}

@@ -1,0 +1,144 @@
+// Demo runs examples/ledger as real processes while clients write: it starts five hosts, adds a
+// sixth, kills one, and checks all balances. With these flags it is the benchmark:
+//
+//	go run ./examples/ledger/demo -shards 256 -silence 3s -idle 30s
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log"
+	"os"
+	"os/signal"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/raft/examples/ledger/internal/fleet"
+)
+
+var (
+	shards  = flag.Int("shards", 16, "the number of shards")
+	silence = flag.Duration("silence", time.Second, "the hosts' flag -silence; a host is dead after five times as long")
+	idle    = flag.Duration("idle", 0, "how long to leave the fleet idle at the end; on Linux its CPU time is measured")
+)
+
+func main() {
+	flag.Parse()
+	log.SetFlags(log.Ltime)
+	log.SetOutput(os.Stdout)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	s, err := newSite()
+	if err != nil {
+		log.Fatal(err)
+	}
+	err = play(ctx, s)
+	for _, h := range s.hosts {
+		h.kill()
+	}
+	if err != nil && ctx.Err() == nil {
+		log.Fatalf("%v\nThe hosts' logs are in %s.", err, s.dir)
+	}
+	if err := errors.Join(ctx.Err(), os.RemoveAll(s.dir)); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func play(ctx context.Context, s *site) error {
+	log.Printf("Starting five hosts in three zones, and founding %d shards. Watch %s/fleet/", *shards, s.hosts[0].url())
+	if err := errors.Join(s.start(s.hosts[:5]...), s.init(ctx)); err != nil {
+		return err
+	}
+	five, err := watch(ctx, s, 5)
+	if err != nil {
+		return err
+	}
+	log.Print("Clients now write through random hosts. Starting a sixth host.")
+	c := startClients(ctx, s)
+	if err := s.start(s.hosts[5]); err != nil {
+		return err
+	}
+	six, err := watch(ctx, s, 6)
+	if err != nil {
+		return err
+	}
+	log.Printf("%d of %d replicas have moved. Killing h2 with SIGKILL.", arrivals(five, six), 3*six.Shards)
+	s.hosts[1].kill()
+	healed, err := watch(ctx, s, 5)
+	if err != nil {
+		return err
+	}
+	log.Printf("%d replicas were rebuilt.", arrivals(six, healed))
+	if err := c.stopAndCheck(ctx); err != nil {
+		return err
+	}
+	if *idle > 0 {
+		measureIdle(ctx, s)
+	}
+	return nil
+}
+
+// watch prints the changes of the fleet until it is at rest on so many hosts.
+func watch(ctx context.Context, s *site, hosts int) (*fleet.Report, error) {
+	ctx, cancel := context.WithTimeout(ctx, 100**silence)
+	defer cancel()
+	for shown := ""; pause(ctx, *silence/2); {
+		r, err := s.report(ctx)
+		if err != nil {
+			return nil, err
+		}
+		line, living := "", 0
+		for _, h := range r.Hosts {
+			line += fmt.Sprintf("%s/%s %3d %-7s", h.Zone, h.ID, len(h.Replicas), h.State)
+			if h.State != "dead" && h.Zone != "" {
+				living++
+			}
+		}
+		if line += fmt.Sprintf("| %d shards pending", len(r.Moves)+len(r.NoMajority)); line != shown {
+			log.Print("    ", line)
+			shown = line
+		}
+		if r.IsAtRest() && living == hosts {
+			return r, nil
+		}
+	}
+	return nil, fmt.Errorf("the fleet has not come to rest: %w", ctx.Err())
+}
+
+// arrivals counts the replicas that are on a host that did not have them before.
+func arrivals(before, after *fleet.Report) (n int) {
+	for _, h := range after.Hosts {
+		i := slices.IndexFunc(before.Hosts, func(old fleet.HostReport) bool { return old.ID == h.ID })
+		for _, shard := range h.Replicas {
+			if i < 0 || !slices.Contains(before.Hosts[i].Replicas, shard) {
+				n++
+			}
+		}
+	}
+	return n
+}
+
+func measureIdle(ctx context.Context, s *site) {
+	before := map[*host]time.Duration{}
+	for _, h := range s.hosts {
+		before[h] = h.cpuTime()
+	}
+	pause(ctx, *idle)
+	for _, h := range s.hosts {
+		if used := h.cpuTime() - before[h]; used > 0 {
+			log.Printf("The idle host %s uses %.3f cores.", h.id, used.Seconds()/idle.Seconds())
+		}
+	}
+}
+
+// pause returns false if ctx has ended.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}

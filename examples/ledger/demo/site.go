@@ -1,0 +1,144 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"runtime/debug"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/raft/examples/ledger/internal/fleet"
+)
+
+// A site has the binary, the token and the directories of six hosts.
+type site struct {
+	dir, token string
+	hosts      []*host
+}
+
+type host struct {
+	id, zone, raft, http string
+	process              *exec.Cmd
+}
+
+func newSite() (*site, error) {
+	dir, err := os.MkdirTemp("", "ledger-demo-")
+	if err != nil {
+		return nil, err
+	}
+	s := &site{dir: dir, token: rand.Text()}
+	self, _ := debug.ReadBuildInfo()
+	if output, err := exec.Command("go", "build", "-o", s.binary(), path.Dir(self.Path)).CombinedOutput(); err != nil {
+		return nil, fmt.Errorf("building the service: %w\n%s", err, output)
+	}
+	// The ports are below the ephemeral range, so that no outgoing connection takes one.
+	var free []string
+	for port := 20000 + os.Getpid()%500*20; len(free) < 12; port++ {
+		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
+			free = append(free, l.Addr().String())
+			l.Close()
+		} else if port > 32000 {
+			return nil, err
+		}
+	}
+	for i := range 6 {
+		s.hosts = append(s.hosts, &host{id: fmt.Sprint("h", i+1), zone: string("abc"[i%3]), raft: free[2*i], http: free[2*i+1]})
+	}
+	return s, os.WriteFile(filepath.Join(dir, "token"), []byte(s.token), 0o600)
+}
+
+func (s *site) binary() string { return filepath.Join(s.dir, "ledger.exe") } // Windows needs the suffix.
+
+func (s *site) start(hosts ...*host) error {
+	for _, h := range hosts {
+		output, err := os.Create(filepath.Join(s.dir, h.id+".log"))
+		if err != nil {
+			return err
+		}
+		p := exec.Command(s.binary(), "-id", h.id, "-zone", h.zone, "-dir", h.id, "-raft", h.raft, "-http", h.http,
+			"-shards", fmt.Sprint(*shards), "-silence", silence.String(), "-dead-after", (5 * *silence).String(),
+			s.hosts[0].raft, s.hosts[1].raft, s.hosts[2].raft)
+		p.Dir, p.Stderr = s.dir, output
+		if err := errors.Join(p.Start(), output.Close()); err != nil {
+			return err
+		}
+		h.process = p
+	}
+	return nil
+}
+
+// init repeats the operator's call while the hosts start.
+func (s *site) init(ctx context.Context) error {
+	for began := time.Now(); ; {
+		_, err := request(ctx, "POST", s.hosts[0].url()+"/fleet/init", s.token)
+		if err == nil || time.Since(began) > 30*time.Second || !pause(ctx, 200*time.Millisecond) {
+			return err
+		}
+	}
+}
+
+func (s *site) report(ctx context.Context) (*fleet.Report, error) {
+	text, err := request(ctx, "GET", s.hosts[0].url()+"/fleet/report", "")
+	if err != nil {
+		return nil, err
+	}
+	r := new(fleet.Report)
+	return r, json.Unmarshal([]byte(text), r)
+}
+
+func (h *host) url() string { return "http://" + h.http }
+
+func (h *host) kill() {
+	if h.process != nil {
+		_ = h.process.Process.Kill() // The process may have ended.
+		_ = h.process.Wait()
+		h.process = nil
+	}
+}
+
+// cpuTime returns 0 unless the host runs, on Linux.
+func (h *host) cpuTime() (sum time.Duration) {
+	if h.process == nil {
+		return 0
+	}
+	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", h.process.Process.Pid))
+	if fields := strings.Fields(string(stat)); len(fields) > 14 {
+		for _, field := range fields[13:15] { // These are utime and stime, in hundredths of a second.
+			ticks, _ := strconv.Atoi(field)
+			sum += time.Duration(ticks) * 10 * time.Millisecond
+		}
+	}
+	return sum
+}
+
+// request follows redirects, and returns the body of a successful response.
+func request(ctx context.Context, method, url, token string) (string, error) {
+	req, err := http.NewRequestWithContext(ctx, method, url, nil)
+	if err != nil {
+		return "", err
+	}
+	if token != "" {
+		req.Header.Set("Authorization", "Bearer "+token)
+	}
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return "", err
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	if err == nil && resp.StatusCode != http.StatusOK {
+		err = fmt.Errorf("%s %s: %s: %s", method, url, resp.Status, body)
+	}
+	return strings.TrimSpace(string(body)), err
+}

@@ -1,0 +1,117 @@
+package fleet
+
+import (
+	"cmp"
+	"context"
+	"crypto/subtle"
+	_ "embed"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"html/template"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftadmin"
+)
+
+//go:embed page.html
+var pageSource string
+
+var page = template.Must(template.New("page").Funcs(template.FuncMap{
+	"number": func(shard string) string { number, _, _ := strings.Cut(shard, "-"); return number },
+}).Parse(pageSource))
+
+// callTimeout ends an operator's call that waits in vain.
+const callTimeout = 5 * time.Minute
+
+// Mount adds the operator's routes to mux. All that change something or reveal data need the header
+// "Authorization: Bearer TOKEN". An empty token allows none of these.
+//
+//	GET    /fleet/                the page
+//	GET    /fleet/report          the Report, as JSON
+//	POST   /fleet/init            Init
+//	POST   /fleet/retire/HOST     SetRetired; DELETE undoes that
+//	POST   /fleet/discard/GROUP   Discard; the query may have force=true
+//	POST   /fleet/refound/SHARD   Refound
+//	       /raft/                 the routes for raftctl
+func (f *Fleet[S]) Mount(mux *http.ServeMux, token string) {
+	authorize := func(r *http.Request) error {
+		if token == "" || subtle.ConstantTimeCompare([]byte(r.Header.Get("Authorization")), []byte("Bearer "+token)) == 0 {
+			return errors.New(`send the operator's token in the header "Authorization: Bearer TOKEN"`)
+		}
+		return nil
+	}
+	mux.Handle("/raft/", &raftadmin.HostHandler{Host: f.Host, Authorize: authorize})
+
+	setRetired := func(ctx context.Context, r *http.Request) error {
+		return f.SetRetired(ctx, raft.ServerID(r.PathValue("host")), r.Method == http.MethodPost)
+	}
+	for pattern, call := range map[string]operatorCall{
+		"POST /fleet/init":            func(ctx context.Context, _ *http.Request) error { return f.Init(ctx) },
+		"POST /fleet/retire/{host}":   setRetired,
+		"DELETE /fleet/retire/{host}": setRetired,
+		"POST /fleet/refound/{shard}": func(ctx context.Context, r *http.Request) error { return f.Refound(ctx, r.PathValue("shard")) },
+		"POST /fleet/discard/{group}": func(ctx context.Context, r *http.Request) error {
+			force, err := strconv.ParseBool(cmp.Or(r.FormValue("force"), "false"))
+			if err != nil {
+				return invalid("force must be true or false")
+			}
+			return f.Discard(ctx, r.PathValue("group"), force)
+		},
+	} {
+		mux.Handle(pattern, call.guardedBy(authorize))
+	}
+
+	report := f.sharedReports()
+	mux.HandleFunc("GET /fleet/{$}", func(w http.ResponseWriter, _ *http.Request) {
+		_ = page.Execute(w, report()) // An error means that the client is gone.
+	})
+	mux.HandleFunc("GET /fleet/report", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(report())
+	})
+}
+
+// sharedReports returns a function that makes one report at a time. Callers share a report that
+// began after their calls.
+func (f *Fleet[S]) sharedReports() func() *Report {
+	var last *Report
+	var began time.Time
+	lock := make(chan none, 1)
+	return func() *Report {
+		called := time.Now()
+		lock <- none{}
+		defer func() { <-lock }()
+		if !began.After(called) {
+			began, last = time.Now(), f.Report(context.Background())
+		}
+		return last
+	}
+}
+
+type operatorCall func(context.Context, *http.Request) error
+
+func (call operatorCall) guardedBy(authorize func(*http.Request) error) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if err := authorize(r); err != nil {
+			w.Header().Set("WWW-Authenticate", "Bearer")
+			http.Error(w, err.Error(), http.StatusUnauthorized)
+			return
+		}
+		ctx, cancel := context.WithTimeout(r.Context(), callTimeout)
+		defer cancel()
+		var refusal *callError
+		switch err := call(ctx, r); {
+		case errors.As(err, &refusal):
+			http.Error(w, err.Error(), refusal.status)
+		case err != nil:
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		default:
+			fmt.Fprintln(w, "ok")
+		}
+	}
+}

@@ -1,0 +1,142 @@
+package fleet
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"log/slog"
+	"net"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftgroups"
+	"github.com/hashicorp/raft/raftstate"
+)
+
+// copies is the number of replicas of a shard.
+const copies = 3
+
+// Config configures one host of a fleet. Shards, Seeds and DeadAfter are the same on all hosts.
+type Config struct {
+	Host      raftgroups.Config
+	Zone      string        // A shard's replicas are spread over zones.
+	Endpoint  string        // The URL at which clients reach this host, without a path.
+	Shards    int           // The number of shards, which never changes.
+	Seeds     []string      // The Raft addresses of some hosts. Only the first founds groups.
+	DeadAfter time.Duration // The silence after which a host is replaced.
+}
+
+func (c *Config) check() error {
+	switch u, err := url.Parse(c.Endpoint); {
+	case len(c.Seeds) < 2:
+		return errors.New("fleet: name the Raft addresses of at least two hosts as seeds")
+	case slices.ContainsFunc(c.Seeds, func(seed string) bool { return strings.HasPrefix(seed, "-") || strings.ContainsAny(seed, ", /") }):
+		return fmt.Errorf("fleet: the seeds %q are not Raft addresses: pass each as host:port, after all flags", c.Seeds)
+	case err != nil || u.Hostname() == "" || u.Path != "" || net.ParseIP(u.Hostname()).IsUnspecified():
+		return fmt.Errorf("fleet: clients cannot be redirected to %q: set a URL such as http://10.0.0.1:8001", c.Endpoint)
+	case c.Shards < 1 || c.Shards > 4096:
+		return fmt.Errorf("fleet: there can be 1 to 4096 shards, not %d", c.Shards)
+	case c.DeadAfter < 2*c.Host.Silence:
+		return fmt.Errorf("fleet: a host that is silent for %v is not dead: allow at least %v", c.DeadAfter, 2*c.Host.Silence)
+	}
+	return nil
+}
+
+// A Fleet is one host of a service whose shards have states of the type S. It is safe for
+// concurrent use.
+type Fleet[S any] struct {
+	Host *raftgroups.Host // Host.Close also stops the Fleet.
+
+	config    Config
+	machine   *raftstate.Machine[S]
+	id        raft.ServerID
+	openedAt  time.Time
+	tick      time.Duration // The time between two rounds at rest.
+	directory string        // The name of the directory's group.
+	shards    []string      // The names of the shards' groups, in order.
+
+	replicas  table[string, replica[S]]
+	routes    table[string, route]
+	endpoints table[raft.ServerID, string]
+	last      atomic.Pointer[outcome] // The outcome of the last round.
+
+	// turn is a lock that a round or an operator's call holds to start and erase replicas
+	// (invariant 4). It also guards the fields below.
+	turn       chan struct{}
+	placement  placement
+	savedHosts string // The hosts in the directory's last snapshot.
+}
+
+// Open starts a host and its stored replicas. It waits for no other host.
+func Open[S any](c Config, m *raftstate.Machine[S]) (*Fleet[S], error) {
+	return open(c, m, raftgroups.Open)
+}
+
+func open[S any](c Config, m *raftstate.Machine[S], openHost func(raftgroups.Config) (*raftgroups.Host, error)) (f *Fleet[S], err error) {
+	c.Host.Logger, c.Host.Silence = cmp.Or(c.Host.Logger, slog.Default()), cmp.Or(c.Host.Silence, 3*time.Second)
+	if err := c.check(); err != nil {
+		return nil, err
+	}
+	// The names include the number of shards, so a host with another number joins nothing.
+	f = &Fleet[S]{
+		config: c, machine: m, id: raft.ServerID(c.Host.ID), openedAt: time.Now(), tick: c.Host.Silence,
+		directory: fmt.Sprint("directory-of-", c.Shards), turn: make(chan struct{}, 1),
+	}
+	for i := range c.Shards {
+		f.shards = append(f.shards, fmt.Sprint(i, "-of-", c.Shards))
+	}
+	c.Host.Tune = f.tune
+	if f.Host, err = openHost(c.Host); err != nil {
+		return nil, err
+	}
+	if err := f.checkNames(f.Host.Groups()); err != nil {
+		return nil, errors.Join(fmt.Errorf("fleet: %s: %w", c.Host.Dir, err), f.Host.Close(context.Background()))
+	}
+	failed := each(f.Host.Groups(), func(group string) error { return f.start(group, f.Host.Open) })
+	f.last.Store(new(outcome))
+	f.publish(failed, false)
+	go f.run()
+	return f, nil
+}
+
+func (f *Fleet[S]) tune(group string, conf *raft.Config) {
+	if group != f.directory {
+		if conf.Version = f.machine.Version(); f.config.Host.Tune != nil {
+			f.config.Host.Tune(group, conf)
+		}
+	}
+	conf.ShutdownOnRemove = false // Other hosts can then tell a removed replica from a failed one.
+}
+
+// checkNames returns an error if one of the groups is not of a fleet with this number of shards.
+func (f *Fleet[S]) checkNames(groups []string) error {
+	for _, group := range groups {
+		if group != f.directory && !slices.Contains(f.shards, group) {
+			return fmt.Errorf("the group %q exists, so the fleet does not have %d shards: use its first number of shards", group, len(f.shards))
+		}
+	}
+	return nil
+}
+
+// shardOf returns the shard of a key. The function must never change.
+func (f *Fleet[S]) shardOf(key string) string {
+	return f.shards[crc32.ChecksumIEEE([]byte(key))%uint32(len(f.shards))]
+}
+
+// A table is a map for concurrent use. A missing key has the zero value.
+type table[K comparable, V any] struct{ m sync.Map }
+
+func (t *table[K, V]) set(key K, value V) { t.m.Store(key, value) }
+
+func (t *table[K, V]) get(key K) V {
+	stored, _ := t.m.Load(key)
+	value, _ := stored.(V)
+	return value
+}

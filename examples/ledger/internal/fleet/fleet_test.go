@@ -1,0 +1,359 @@
+package fleet
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftnode"
+)
+
+func (w *world) report() *Report { return w.running()[0].fleet().Report(w.Context()) }
+
+func (w *world) mayStop(m *machine) bool {
+	return slices.ContainsFunc(w.report().Hosts, func(h HostReport) bool { return h.ID == m.id && h.MayStop })
+}
+
+func (w *world) retire(machines ...*machine) {
+	for _, m := range machines {
+		w.await(func() error { return w.running()[0].fleet().SetRetired(w.within(time.Minute), m.id, true) })
+	}
+}
+
+// checkKept checks that a host stores a replica, does not serve it, and reports it.
+func (w *world) checkKept(m *machine, shard string) {
+	w.Helper()
+	f, report := m.fleet(), w.report()
+	if !slices.Contains(f.Host.Groups(), shard) || f.local(shard) != nil || !errors.Is(f.last.Load().pending[shard], errKept) ||
+		!slices.ContainsFunc(report.Troubles, func(t Trouble) bool { return t.Host == m.id && t.Group == shard }) || w.mayStop(m) {
+		w.Fatalf("%s has erased its copy, serves it or does not report it: %+v", m.id, report)
+	}
+}
+
+func TestFleetGrowsShrinksAndHeals(t *testing.T) {
+	inWorld(t, 5, 8, func(w *world) {
+		stop := w.load()
+		defer stop()
+		hosts, added := w.machines(), w.add("")
+		if w.settle(); len(added.fleet().Host.Groups()) < 2 {
+			w.Error("the new host has got no shard")
+		}
+		if w.retire(hosts[3]); w.mayStop(hosts[3]) {
+			w.Error("a host may stop although it has replicas")
+		}
+		if w.settle(); !w.mayStop(hosts[3]) {
+			w.Error("a retired host without replicas may not stop")
+		}
+		w.wipe(hosts[0])
+		w.start(hosts[0])
+		w.settle()
+		w.kill(hosts[1], hosts[4]) // These are a whole zone.
+		w.settle()
+		w.start(hosts...)
+		w.settle()
+		stop()
+		w.verify()
+	})
+}
+
+// The smallest fleet cannot spare a member, but a new host needs the dead one's address.
+func TestNewHostTakesTheAddressOfADeadOne(t *testing.T) {
+	inWorld(t, 3, 2, func(w *world) {
+		dead := w.machines()[2]
+		w.scrap(dead)
+		w.add(dead.address)
+		w.verify()
+	})
+}
+
+func TestPlacementSpreadsAndMovesLittle(t *testing.T) {
+	var hosts []candidate
+	for i := range 6 {
+		hosts = append(hosts, candidate{raft.ServerID(fmt.Sprint("h", i)), fmt.Sprint(i % 3)})
+	}
+	load := map[raft.ServerID]int{}
+	for i := range 256 {
+		before := place(fmt.Sprint(i), hosts[:5])
+		for _, id := range place(fmt.Sprint(i), hosts) {
+			if load[id]++; id != "h5" && !slices.Contains(before, id) {
+				t.Errorf("a new host has moved the shard %d to the old host %s", i, id)
+			}
+		}
+	}
+	for i, h := range hosts[:3] {
+		if n := load[h.id]; n+load[hosts[i+3].id] != 256 || n < 100 || n > 156 {
+			t.Errorf("the hosts have %v replicas", load)
+		}
+	}
+}
+
+// Invariant 1.
+func TestEmptyDisksFoundNothing(t *testing.T) {
+	inEmptyWorld(t, 3, 1, func(w *world) {
+		time.Sleep(2 * deadAfter)
+		w.mustFail(w.machines()[1].fleet().Init(w.Context()), "only the first seed")
+		w.kill(w.machines()[2])
+		w.mustFail(w.seed().Init(w.within(time.Minute)), "may have a fleet")
+		if w.count("found") > 0 {
+			w.Error("a group was founded")
+		}
+	})
+}
+
+// Invariant 1: a lost shard stays away until the operator founds and restores it.
+func TestLostShardAwaitsTheOperator(t *testing.T) {
+	inWorld(t, 7, 1, func(w *world) {
+		shard := w.shards[0]
+		archive, err := w.backUp(shard)
+		w.must(err)
+		w.mustFail(w.seed().Refound(w.Context(), shard), "have a copy")
+		with, _ := w.holders(shard)
+		w.wipe(with...)
+		w.start(with...)
+		time.Sleep(2 * deadAfter)
+		w.must(w.seed().Init(w.within(time.Minute)))
+		if report := w.report(); !slices.Equal(report.NoCopy, w.shards) {
+			w.Fatalf("the shard was founded again, or its loss is not reported: %+v", report)
+		}
+		w.must(w.seed().Refound(w.within(time.Minute), shard))
+		w.await(func() error { return w.restore(shard, archive) })
+		w.verify()
+	})
+}
+
+// withEarlyBackup founds a fleet, and passes on a backup of its directory without any shard.
+func withEarlyBackup(t *testing.T, hosts int, test func(w *world, archive []byte)) {
+	inEmptyWorld(t, hosts, 1, func(w *world) {
+		w.must(w.seed().foundDirectory(w.Context()))
+		time.Sleep(20 * time.Second)
+		w.retire(w.machines()[0]) // The first seed keeps no shard.
+		archive, err := w.backUp(w.directory)
+		w.must(err)
+		w.must(w.seed().Init(w.within(5 * time.Minute)))
+		w.settle()
+		w.writeEverywhere()
+		test(w, archive)
+	})
+}
+
+// Invariant 1.
+func TestForgottenShardIsKept(t *testing.T) {
+	withEarlyBackup(t, 4, func(w *world, archive []byte) {
+		erased := w.count("erase")
+		w.await(func() error { return w.restore(w.directory, archive) })
+		if w.verify(); w.count("erase") > erased {
+			w.Error("a replica was erased")
+		}
+	})
+}
+
+// Invariant 2.
+func TestForgottenShardIsNotFoundedAgain(t *testing.T) {
+	withEarlyBackup(t, 8, func(w *world, archive []byte) {
+		with, _ := w.holders(w.shards[0])
+		w.kill(with...)
+		w.await(func() error { return w.restore(w.directory, archive) })
+		for range 2 { // The hosts are silent, and then dead.
+			w.mustFail(w.seed().Init(w.within(time.Minute)), "does not answer")
+			time.Sleep(2 * deadAfter)
+		}
+		w.start(with...)
+		w.must(w.seed().Init(w.within(5 * time.Minute)))
+		w.verify()
+	})
+}
+
+// Invariant 2: only the calls of the leaders tell the seeds that the fleet exists.
+func TestWipedSeedsFindTheirFleet(t *testing.T) {
+	inWorld(t, 7, 1, func(w *world) {
+		seeds := w.machines()[:3]
+		w.retire(seeds...)
+		w.settle()
+		w.wipe(seeds...)
+		w.start(seeds...)
+		w.must(w.seed().Init(w.within(5 * time.Minute)))
+		w.verify()
+	})
+}
+
+// Invariant 3: too few hosts are left, and an operator takes one out of the shard by hand.
+func TestCopiesStayUntilThreeOthersAreSound(t *testing.T) {
+	inWorld(t, 3, 1, func(w *world) {
+		retired := w.machines()[2]
+		w.retire(retired)
+		time.Sleep(deadAfter)
+		if s := w.seed().Host.Node(w.shards[0]).Status(); voters(s) != 3 {
+			w.Fatalf("the members are %v", s.Members)
+		}
+		w.must(w.onLeader(w.shards[0], func(n *raftnode.Node) error { return n.HaveServerRemoved(w.Context(), retired.id) }))
+		if time.Sleep(deadAfter); w.count("erase") > 0 || w.mayStop(retired) {
+			w.Fatal("the third copy was erased, or its host may stop")
+		}
+		w.add("")
+		w.verify()
+	})
+}
+
+// Invariant 3.
+func TestOnlyAnOperatorDiscardsADamagedReplica(t *testing.T) {
+	inWorld(t, 5, 1, func(w *world) {
+		shard := w.shards[0]
+		with, _ := w.holders(shard)
+		victim := with[0]
+		w.mustFail(victim.fleet().Discard(w.Context(), shard, true), "not reported")
+		w.writeEverywhere()
+		w.must(victim.fleet().Host.Node(shard).Snapshot().Error())
+		w.kill(victim)
+		states, err := filepath.Glob(filepath.Join(victim.dir, "groups", "0*", "snapshots", "*", "state.bin"))
+		w.must(err)
+		for _, state := range states {
+			w.must(os.WriteFile(state, []byte("damaged"), 0o600))
+		}
+		w.start(victim)
+		time.Sleep(deadAfter)
+		w.checkKept(victim, shard)
+		w.retire(victim)
+		time.Sleep(deadAfter)
+		w.checkKept(victim, shard)
+
+		w.kill(with[1:]...)
+		time.Sleep(10 * time.Second)
+		w.mustFail(victim.fleet().Discard(w.Context(), shard, false), "last copy")
+		w.start(with...)
+		w.await(func() error { return victim.fleet().Discard(w.Context(), shard, false) })
+		w.verify()
+	})
+}
+
+// Invariant 3: two hosts return from old images of their disks, so the third has the last copy of
+// some writes. That host returns at once, or only after it has been replaced.
+func TestDisputingReplicaOutlastsItsRetirement(t *testing.T) {
+	for _, absence := range []time.Duration{20 * time.Second, 3 * deadAfter} {
+		t.Run(absence.String(), func(t *testing.T) {
+			inWorld(t, 7, 1, func(w *world) {
+				with, _ := w.holders(w.shards[0])
+				images := []string{w.TempDir(), w.TempDir()}
+				w.kill(with[:2]...)
+				for i, image := range images {
+					w.must(os.CopyFS(image, os.DirFS(with[i].dir)))
+				}
+				w.start(with...)
+				for range 3 {
+					w.writeEverywhere()
+				}
+				w.kill(with...)
+				with[0].dir, with[1].dir = images[0], images[1]
+				w.start(with[:2]...)
+				time.Sleep(absence)
+				w.start(with[2])
+				w.retire(with[2])
+				time.Sleep(2 * deadAfter)
+				w.checkKept(with[2], w.shards[0])
+			})
+		})
+	}
+}
+
+// Invariant 3: a shard is recovered from a stale copy, and its majority returns with later writes.
+func TestMistakenRecoveryErasesNothing(t *testing.T) {
+	inWorld(t, 5, 1, func(w *world) {
+		shard := w.shards[0]
+		with, _ := w.holders(shard)
+		acks := w.acks.get(shard)
+		time.Sleep(time.Second)
+		w.kill(with[0])
+		w.writeEverywhere()
+		w.kill(with...)
+		w.must(w.recoverFrom("-group", shard, with[0].dir))
+		w.start(with...)
+		time.Sleep(deadAfter)
+		for _, m := range with[1:] {
+			w.checkKept(m, shard)
+			w.must(m.fleet().Discard(w.Context(), shard, false))
+		}
+		w.acks.set(shard, acks)
+		w.verify()
+	})
+}
+
+// Invariant 4: a host whose round has decided to erase finds that its replica is in use again.
+func TestReplicaThatWasAddedAgainIsNotErased(t *testing.T) {
+	inWorld(t, 3, 1, func(w *world) {
+		f, shard := w.seed(), w.shards[0]
+		w.must(f.takeTurn(w.Context()))
+		seen := f.replicas.get(shard).status()
+		w.writeEverywhere()
+		w.mustFail(f.Discard(w.within(time.Second), shard, true), "deadline")
+		w.mustFail(f.eraseUnchanged(shard, seen, "it has moved"), "is not erased")
+		f.endTurn()
+		w.verify()
+	})
+}
+
+// Invariant 5: a move is due, when all hosts stop, and too few return for the directory.
+func TestShardsServeAndStayWithoutTheDirectory(t *testing.T) {
+	inWorld(t, 9, 1, func(w *world) {
+		shard := w.shards[0]
+		with, without := w.holders(shard)
+		w.retire(with[0])
+		time.Sleep(10 * time.Second)
+		wanted := place(shard, w.seed().localView().candidates())
+		next := without[slices.IndexFunc(without, func(m *machine) bool { return slices.Contains(wanted, m.id) })]
+		w.kill(w.machines()...)
+		changes := w.count("change")
+		w.start(append(with, next)...)
+		time.Sleep(2 * deadAfter)
+		w.kill(with[0])
+		w.writeEverywhere()
+		if report := w.report(); report.Standstill == "" || len(report.Hosts) != 9 || w.count("change") > changes {
+			w.Errorf("a replica has moved, or the report is wrong: %+v", report)
+		}
+		w.kill(with[1])
+		time.Sleep(10 * time.Second)
+		if report := w.report(); !slices.Equal(report.NoMajority, w.shards) {
+			w.Errorf("the lost majority is not reported: %+v", report)
+		}
+		w.start(w.machines()...)
+		w.verify()
+	})
+}
+
+// Half of the hosts are lost, and raftctl recover is all that the operator runs.
+func TestRecoveredGroupsRegrow(t *testing.T) {
+	inWorld(t, 6, 6, func(w *world) {
+		hosts := w.machines()
+		time.Sleep(time.Second)
+		w.kill(hosts...)
+		for _, i := range []int{0, 1, 3} {
+			w.scrap(hosts[i])
+		}
+		w.must(w.recoverFrom(hosts[2].dir, hosts[4].dir, hosts[5].dir))
+		w.start(w.machines()...)
+		w.verify()
+	})
+}
+
+func TestAnotherNumberOfShardsIsRefused(t *testing.T) {
+	inWorld(t, 3, 1, func(w *world) {
+		seed := w.machines()[0]
+		reopen := func() (*Fleet[tally], error) {
+			w.Reconnect(seed.address)
+			c := w.config(seed)
+			c.Shards = 2
+			return Open(c, tallies)
+		}
+		w.kill(seed)
+		_, err := reopen()
+		w.mustFail(err, "does not have 2 shards")
+		w.wipe(seed)
+		f, err := reopen()
+		w.must(err)
+		defer f.Host.Close(w.Context())
+		w.mustFail(f.Init(w.within(time.Minute)), "does not have 2 shards")
+	})
+}

@@ -1,0 +1,153 @@
+package fleet
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file founds groups (invariant 2). Only the first seed does so, during an operator's call,
+// so no two foundings race, and no order is stored that could be carried out again. The seed founds
+// a group alone, and the rounds then move it to its place like any other.
+
+// Init founds the fleet and those of its shards that have never existed, and waits until each has
+// three replicas. It may be repeated. Never call it at every start: empty disks do not prove that a
+// fleet is new.
+func (f *Fleet[S]) Init(ctx context.Context) error {
+	if err := f.foundDirectory(ctx); err != nil {
+		return err
+	}
+	return f.found(ctx, func(v *view) []string {
+		return slices.DeleteFunc(slices.Clone(f.shards), func(shard string) bool { return v.cluster(shard) != 0 })
+	})
+}
+
+// Refound founds a shard anew, empty, after all its copies were lost. Restore its backup next.
+func (f *Fleet[S]) Refound(ctx context.Context, shard string) error {
+	if !slices.Contains(f.shards, shard) {
+		return f.errNoShard(shard)
+	}
+	if holders := f.survey(shard, f.addresses(f.localView()), 0).holders(); len(holders) > 0 {
+		return refused("the hosts %q have a copy of %s: if it has no majority, use raftctl recover", holders, shard)
+	}
+	return f.found(ctx, func(*view) []string { return []string{shard} })
+}
+
+func (f *Fleet[S]) checkFounder() error {
+	if f.Host.Address() != f.config.Seeds[0] {
+		return refused("only the first seed founds groups: call the host with the Raft address %s", f.config.Seeds[0])
+	}
+	return nil
+}
+
+func (f *Fleet[S]) foundDirectory(ctx context.Context) error {
+	if err := f.checkFounder(); err != nil {
+		return err
+	}
+	// The leaders of an existing fleet need time to call a seed that has lost its disk.
+	if !sleep(ctx, 3*f.tick-time.Since(f.openedAt)) {
+		return ctx.Err()
+	}
+	if err := f.takeTurn(ctx); err != nil {
+		return err
+	}
+	defer f.endTurn()
+	s := f.surveyDirectory(ctx)
+	switch {
+	case len(s.holders()) > 0:
+		return nil
+	case len(s.silent) > 0:
+		return refused("the hosts %q do not answer, and may have a fleet: start them", s.silent)
+	}
+	groups, err := f.Host.FoundedGroups(ctx, f.config.Seeds...)
+	if err := cmp.Or(f.checkNames(groups), err); err != nil {
+		return refused("%v", err)
+	}
+	if slices.Contains(groups, f.directory) {
+		return refused("other hosts have the fleet already: name one of them as a seed")
+	}
+	return f.foundAlone(f.directory)
+}
+
+// found founds those of the chosen shards that no host has, and waits until all are recorded.
+func (f *Fleet[S]) found(ctx context.Context, choose func(*view) []string) error {
+	if err := f.checkFounder(); err != nil {
+		return err
+	}
+	for !f.last.Load().isSettled {
+		if !sleep(ctx, f.tick/hurry) {
+			return errors.Join(ctx.Err(), f.last.Load().pending[f.directory])
+		}
+	}
+	v, err := f.currentView(ctx)
+	if err != nil {
+		return err
+	}
+	shards := choose(v)
+	if err := f.foundMissing(ctx, v, shards); err != nil {
+		return err
+	}
+	for _, shard := range shards {
+		for f.localView().cluster(shard) == v.cluster(shard) {
+			if !sleep(ctx, f.tick/hurry) {
+				return fmt.Errorf("%s does not have three replicas yet: %w", shard, ctx.Err())
+			}
+		}
+	}
+	return nil
+}
+
+func (f *Fleet[S]) foundMissing(ctx context.Context, v *view, shards []string) error {
+	if n := len(v.candidates()); n < copies {
+		return refused("the fleet needs %d hosts, and has %d: start more, and repeat the call", copies, n)
+	}
+	if err := f.takeTurn(ctx); err != nil {
+		return err
+	}
+	defer f.endTurn()
+	known := f.knownHosts(v)
+	for _, err := range each(shards, func(shard string) error {
+		s := f.survey(shard, f.addresses(v), 0)
+		if len(s.holders()) > 0 {
+			return nil
+		}
+		for _, id := range known {
+			if _, hasAnswered := s.answers[id]; !hasAnswered && (v.isMember(id) || !v.host(id).Retired) {
+				return refused("%s does not answer, and may have %s: start that host, or retire it and wait until it counts as dead", id, shard)
+			}
+		}
+		return f.foundAlone(shard)
+	}) {
+		return err
+	}
+	return nil
+}
+
+// knownHosts returns all hosts that the directory or this host's groups name, in order.
+func (f *Fleet[S]) knownHosts(v *view) []raft.ServerID {
+	ids := append(slices.Collect(maps.Keys(v.members)), f.id)
+	for id := range v.Hosts.All() {
+		ids = append(ids, id)
+	}
+	for _, p := range f.last.Load().peers {
+		ids = append(ids, p.ID)
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+func (f *Fleet[S]) foundAlone(group string) error {
+	if r := f.replicas.get(group); r.isStored { // The replica has waited in vain to join.
+		if err := f.eraseUnchanged(group, raft.Status{Term: r.status().Term}, "it is empty"); err != nil {
+			return err
+		}
+	}
+	f.config.Host.Logger.Info("founding a group", "group", group)
+	return f.start(group, f.Host.Open, f.Host.Address())
+}

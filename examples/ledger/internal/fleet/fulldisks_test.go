@@ -1,0 +1,70 @@
+//go:build fulldisks
+
+package fleet
+
+import (
+	"sync/atomic"
+	"syscall"
+
+	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/internal/vfs"
+	"github.com/hashicorp/raft/raftgroups"
+)
+
+// This file lets the disks of the tests fill up. It needs the library's internals, so delete it from
+// a copy of the example.
+
+func init() {
+	openHost = func(c raftgroups.Config, isFull *atomic.Bool) (*raftgroups.Host, error) {
+		host, err := private.OpenHost(c, disk{vfs.OS{FilePerm: 0o600, DirPerm: 0o700}, isFull})
+		return host.(*raftgroups.Host), err
+	}
+}
+
+// A disk lets no file grow while it is full. It never syncs, because no power is cut.
+type disk struct {
+	vfs.OS
+	isFull *atomic.Bool
+}
+
+func (d disk) SegmentSize() int64                          { return 32 << 10 }
+func (d disk) SyncDir(string) error                        { return nil }
+func (d disk) Create(name string) (vfs.File, error)        { return d.wrap(d.OS.Create(name)) }
+func (d disk) OpenReadWrite(name string) (vfs.File, error) { return d.wrap(d.OS.OpenReadWrite(name)) }
+
+func (d disk) Space() vfs.Space {
+	if d.isFull.Load() {
+		return vfs.Space{Total: 16 << 20}
+	}
+	return vfs.Space{Total: 16 << 20, Free: 12 << 20}
+}
+
+func (d disk) wrap(f vfs.File, err error) (vfs.File, error) {
+	if err != nil {
+		return nil, err
+	}
+	return file{f, d.isFull}, nil
+}
+
+type file struct {
+	vfs.File
+	isFull *atomic.Bool
+}
+
+func (f file) Sync() error { return nil }
+
+func (f file) Write(p []byte) (int, error) {
+	if f.isFull.Load() {
+		return 0, syscall.ENOSPC
+	}
+	return f.File.Write(p)
+}
+
+func (f file) WriteAt(p []byte, offset int64) (int, error) {
+	if f.isFull.Load() {
+		if info, err := f.Stat(); err != nil || offset+int64(len(p)) > info.Size() {
+			return 0, syscall.ENOSPC
+		}
+	}
+	return f.File.WriteAt(p, offset)
+}

@@ -1,0 +1,101 @@
+package fleet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file keeps the directory's members equal to the living hosts.
+
+// tendDirectory keeps this host in the directory, and sets r.view if that can be read.
+func (r *round[S]) tendDirectory(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 3*r.tick)
+	defer cancel()
+	local := r.replicas.get(r.directory)
+	own := local.status()
+	if err := r.checkReplica(r.directory, own); err != nil {
+		return err
+	}
+	// A leader looks around too: the directory may have been recovered while its majority was away.
+	if !isLed(own) || own.Role == raft.RoleLeader {
+		switch s := r.surveyDirectory(ctx); {
+		case !local.isStored && len(s.holders()) == 0:
+			return fmt.Errorf("no answering host has a fleet of %d shards: start its hosts, or call init if the fleet is new", len(r.shards))
+		case !isLed(own) || isForeign(own, s.leader):
+			return r.follow(r.directory, own, s.leader, []raft.ServerID{r.id})
+		}
+	}
+	v, err := r.currentView(ctx)
+	if err != nil {
+		return err
+	}
+	if h := v.host(r.id); h.Zone != r.config.Zone || h.Endpoint != r.config.Endpoint {
+		return r.step(r.changeDirectory(ctx, register{r.id, r.config.Zone, r.config.Endpoint}), errJoining)
+	}
+	r.view = v
+	return errors.Join(r.saveHosts(local), r.tendMembers(ctx, local))
+}
+
+// surveyDirectory asks for the directory. If all seeds have lost their disks, only the calls of the
+// leaders reveal the other hosts.
+func (f *Fleet[S]) surveyDirectory(ctx context.Context) *survey {
+	hosts := f.addresses(f.localView())
+	if !f.replicas.get(f.directory).isStored {
+		groups, _ := f.Host.Memberships(ctx, hosts...) // The survey finds the same hosts silent.
+		for _, members := range groups {
+			hosts = append(hosts, members...)
+		}
+	}
+	return f.survey(f.directory, hosts, 0)
+}
+
+// saveHosts takes a snapshot whenever the hosts have changed. After a restart, localView then has
+// them even if no leader says which entries are committed.
+func (r *round[S]) saveHosts(local replica[S]) error {
+	if hosts := r.view.Hosts.String(); hosts != r.savedHosts {
+		if err := local.node.Snapshot().Error(); err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) {
+			return err
+		}
+		r.savedHosts = hosts
+	}
+	return nil
+}
+
+// tendMembers has the leader remove one dead host, or change one vote. A retired host has no vote,
+// so that stopping it does not cost the majority.
+func (r *round[S]) tendMembers(ctx context.Context, local replica[S]) error {
+	index, own := local.node.GetConfiguration().Index(), local.status()
+	if own.Role != raft.RoleLeader {
+		return nil
+	}
+	hasEnough := len(r.view.candidates()) >= copies
+	mayVote := func(id raft.ServerID) bool { return !r.view.host(id).Retired || !hasEnough }
+	for _, m := range own.Members {
+		if m.Replication == nil {
+			continue
+		}
+		switch silence := m.Replication.LastContact.Duration; {
+		case silence > r.config.DeadAfter && (!m.Voter || voters(own) > copies || r.hasLostAddress(m)):
+			r.config.Host.Logger.Warn("a host counts as dead, and its replicas will be rebuilt", "host", m.ID, "silence", silence)
+			return r.step(local.node.RemoveServer(m.ID, index, r.tick).Error(), errSettling)
+		case m.Voter && !mayVote(m.ID):
+			return r.step(local.node.DemoteVoter(m.ID, index, r.tick).Error(), errSettling)
+		case !m.Voter && !m.Staging && mayVote(m.ID) && silence < r.tick:
+			return r.step(local.node.AddServer(ctx, m.ID, m.Address), errSettling)
+		}
+	}
+	if !mayVote(r.id) {
+		return r.step(local.node.YieldLeadership().Error(), errLeaving)
+	}
+	return nil
+}
+
+// hasLostAddress reports whether another host answers at a member's address. That host cannot join
+// a group while the member is in it.
+func (f *Fleet[S]) hasLostAddress(m raft.Member) bool {
+	answer, err := f.ask(f.directory, string(m.Address))
+	return err == nil && answer.Host != m.ID
+}

@@ -1,0 +1,167 @@
+package fleet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file moves replicas. A wanted host joins, the leader removes an unwanted one once all wanted
+// ones are sound, and the removed host erases its copy. Growth, repair and retirement are all that.
+
+var (
+	errNoLeader   = errors.New("no leader of the group answers")
+	errJoining    = errors.New("joining")
+	errLeaving    = errors.New("leaving")
+	errIncomplete = errors.New("waiting until three hosts that should have the shard have a sound replica")
+)
+
+// tendShards returns what is pending. At rest it sends nothing.
+func (r *round[S]) tendShards(ctx context.Context, mayMove bool) map[string]error {
+	var restless []string
+	pending := map[string]error{}
+	for _, shard := range r.shards {
+		own := r.replicas.get(shard).status()
+		if err := r.checkReplica(shard, own); err != nil {
+			pending[shard] = err
+		} else if mayMove && !r.isAtRest(shard, own) {
+			restless = append(restless, shard)
+			if isLed(own) && !member(own, r.id).Voter {
+				r.joins.Add(1)
+			}
+		}
+	}
+	maps.Copy(pending, each(restless, func(shard string) error { return r.tend(ctx, shard) }))
+	return pending
+}
+
+// checkReplica returns an error if a stored replica can take no step. It repeats a failed start.
+func (r *round[S]) checkReplica(group string, own raft.Status) error {
+	local := r.replicas.get(group)
+	if err := local.trouble(own); err != nil {
+		return err
+	}
+	if local.err != nil || own.Role == raft.RoleStopped {
+		return r.step(r.start(group, r.Host.Open), errJoining)
+	}
+	return nil
+}
+
+func (r *round[S]) isAtRest(shard string, own raft.Status) bool {
+	switch wanted := r.placement.wanted[shard]; {
+	case !slices.Contains(wanted, r.id):
+		return !r.replicas.get(shard).isStored
+	case !isLed(own) || own.Cluster != r.view.cluster(shard):
+		return false
+	case own.Role == raft.RoleLeader:
+		return isComplete(own, wanted) && len(own.Members) == copies
+	default:
+		return member(own, r.id).Voter
+	}
+}
+
+// tend takes this host's next step in one shard.
+func (r *round[S]) tend(ctx context.Context, shard string) error {
+	own, recorded, wanted := r.replicas.get(shard).status(), r.view.cluster(shard), r.placement.wanted[shard]
+	enough := recorded
+	if own.Cluster != 0 && own.Cluster != recorded {
+		enough = 0 // Two clusters may have the name, and the higher term decides.
+	}
+	if own.Role != raft.RoleLeader || own.Cluster != recorded {
+		if leader := r.survey(shard, r.addresses(r.view), enough).leader; leader.ID != r.id {
+			return r.follow(shard, own, leader, wanted)
+		}
+	}
+	// A new shard counts as founded once it can survive the loss of a disk.
+	if own.Cluster != 0 && own.Cluster != recorded && (voters(own) >= copies || wasRecovered(own)) {
+		ctx, cancel := context.WithTimeout(ctx, r.tick)
+		defer cancel()
+		return r.step(r.changeDirectory(ctx, record{shard, own.Cluster}), errJoining)
+	}
+	return r.trim(r.replicas.get(shard), wanted)
+}
+
+// trim has a leader remove one unwanted member. A voter goes only once the shard is complete without
+// it, or if a wanted host has its address and cannot join otherwise.
+func (r *round[S]) trim(local replica[S], wanted []raft.ServerID) error {
+	index, own := local.node.GetConfiguration().Index(), local.status()
+	for _, m := range own.Members {
+		if m.ID == r.id || slices.Contains(wanted, m.ID) || suspicion(own, m.ID) != "" {
+			continue // A suspect member stays, so that raftctl status keeps reporting it.
+		}
+		isInTheWay := slices.ContainsFunc(wanted, func(id raft.ServerID) bool { return r.view.members[id].Address == m.Address })
+		if isComplete(own, wanted) || !m.Voter || isInTheWay {
+			return r.step(local.node.RemoveServer(m.ID, index, r.tick).Error(), errLeaving)
+		}
+	}
+	switch {
+	case !isComplete(own, wanted):
+		return errIncomplete
+	case !slices.Contains(wanted, r.id):
+		return r.step(local.node.YieldLeadership().Error(), errLeaving)
+	}
+	return nil
+}
+
+// follow joins or leaves a group whose leader is on another host. The status own is older than that
+// of the leader.
+func (r *round[S]) follow(group string, own, leader raft.Status, wanted []raft.ServerID) error {
+	switch {
+	case leader.Cluster == 0 || leader.ID == r.id:
+		return errNoLeader
+	case isForeign(own, leader):
+		return r.giveWay(group, own, leader)
+	case !slices.Contains(wanted, r.id):
+		return r.leave(group, own, leader, wanted)
+	case isLed(own), lists(leader, r.id) && own.LastIndex > 0:
+		return errJoining // The leader does the rest.
+	case time.Since(r.replicas.get(group).joinedAt) < rejoinTicks*r.tick, r.joins.Add(1) > maxJoins:
+		return errJoining
+	}
+	var members []string
+	for _, m := range leader.Members {
+		members = append(members, string(m.Address))
+	}
+	return r.step(r.start(group, r.Host.Join, members...), errJoining)
+}
+
+// giveWay handles a replica of another cluster than the leader's.
+func (r *round[S]) giveWay(group string, own, leader raft.Status) error {
+	switch {
+	case own.LastIndex == 0:
+		return r.step(r.eraseUnchanged(group, own, "it is empty"), errJoining)
+	case leader.Term < own.Term+recoveryLeap:
+		return kept(fmt.Sprintf("%s leads another group of this name", leader.ID))
+	case group == r.directory: // Hosts and shards record themselves again.
+		r.savedHosts = ""
+		return r.step(r.erase(group, "the directory was recovered elsewhere"), errJoining)
+	default:
+		return r.setAside(group, "the shard was recovered elsewhere, and this copy may have later writes")
+	}
+}
+
+// leave erases an unwanted replica once the shard no longer needs it (invariant 3).
+func (r *round[S]) leave(shard string, own, leader raft.Status, wanted []raft.ServerID) error {
+	if lists(leader, r.id) || !isComplete(leader, wanted) {
+		return errLeaving
+	}
+	// The leader's list of members is committed once all of its present log is.
+	time.Sleep(r.tick / hurry)
+	later, err := r.ask(shard, string(leader.Address))
+	switch now := later.Status; {
+	case err != nil:
+		return err
+	case now == nil || now.Term != leader.Term || now.CommitIndex < leader.LastIndex || lists(*now, r.id) || !isComplete(*now, wanted):
+		return errLeaving
+	case now.CommitIndex < own.LastIndex && now.Term < own.Term:
+		return errLeaving // The leader may be deposed.
+	case now.CommitIndex < own.LastIndex: // The others may have returned from old images.
+		return r.setAside(shard, "this copy has a longer log than the leader")
+	}
+	return r.step(r.eraseUnchanged(shard, own, "it has moved"), nil)
+}

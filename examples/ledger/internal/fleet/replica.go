@@ -1,0 +1,123 @@
+package fleet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftgroups"
+	"github.com/hashicorp/raft/raftnode"
+	"github.com/hashicorp/raft/raftstate"
+)
+
+// This file starts and erases this host's replicas. The caller has the turn.
+
+// A replica is the last start of a group on this host. It is zero if the host lacks the group.
+type replica[S any] struct {
+	isStored bool
+	joinedAt time.Time // The time of the start, if that was with a list of hosts.
+	err      error     // The reason why the replica has not started, or was stopped.
+
+	node      *raftnode.Node
+	shard     *raftstate.Replica[S]
+	directory *raftstate.Replica[directory]
+}
+
+// errKept marks the errors about a copy that only an operator's call erases.
+var errKept = errors.New("the copy is kept until an operator discards it")
+
+func kept(reason any) error { return fmt.Errorf("%v; %w", reason, errKept) }
+
+// trouble returns an error if the replica needs an operator.
+func (r replica[S]) trouble(own raft.Status) error {
+	switch {
+	case errors.Is(r.err, errKept):
+		return r.err
+	case r.node != nil && r.node.Err() != nil:
+		return kept(r.node.Err())
+	case suspicion(own, own.ID) != "":
+		return kept("the replica has the condition " + suspicion(own, own.ID))
+	}
+	return nil
+}
+
+func (r replica[S]) status() raft.Status {
+	if r.node == nil {
+		return raft.Status{}
+	}
+	return r.node.Status()
+}
+
+func (r replica[S]) stop() error {
+	if r.node == nil {
+		return nil
+	}
+	return r.node.Shutdown(context.Background())
+}
+
+// start starts or restarts a replica. how is Host.Open or Host.Join.
+func (f *Fleet[S]) start(group string, how func(string, raft.FSM, ...string) (*raftnode.Node, error), hosts ...string) error {
+	if err := f.replicas.get(group).stop(); err != nil {
+		return err
+	}
+	var r replica[S]
+	open := func(fsm raft.FSM) (_ *raftnode.Node, err error) {
+		r.node, err = how(group, fsm, hosts...)
+		return r.node, err
+	}
+	if logger := f.config.Host.Logger.With("group", group); group == f.directory {
+		r.directory, r.err = directories.Start(logger, open)
+	} else {
+		r.shard, r.err = f.machine.Start(logger, open)
+	}
+	if errors.As(r.err, new(*raftgroups.DamagedReplicaError)) || errors.As(r.err, new(*raftgroups.HalfRemovedError)) {
+		r.err = kept(r.err)
+	}
+	if len(hosts) > 0 {
+		r.joinedAt = time.Now()
+	}
+	if r.isStored = r.err == nil || slices.Contains(f.Host.Groups(), group); r.isStored {
+		f.replicas.set(group, r)
+	} else {
+		f.replicas.set(group, replica[S]{})
+	}
+	return r.err
+}
+
+// setAside stops a replica, and keeps it for an operator.
+func (f *Fleet[S]) setAside(group, reason string) error {
+	r := f.replicas.get(group)
+	r.err = kept(reason)
+	f.replicas.set(group, r)
+	return errors.Join(r.err, r.stop())
+}
+
+// eraseUnchanged erases a replica, unless it has voted or taken entries since the status on which
+// the decision rests.
+func (f *Fleet[S]) eraseUnchanged(group string, seen raft.Status, reason string) error {
+	r := f.replicas.get(group)
+	if err := r.stop(); err != nil {
+		return err
+	}
+	if now := r.status(); now.LastIndex != seen.LastIndex || now.Term != seen.Term || now.DisputedIndex > 0 {
+		return errors.Join(errors.New("the replica has changed, and is not erased"), f.start(group, f.Host.Open))
+	}
+	return f.erase(group, reason)
+}
+
+// erase is the only function that deletes data.
+func (f *Fleet[S]) erase(group, reason string) error {
+	r := f.replicas.get(group)
+	if err := r.stop(); err != nil {
+		return err
+	}
+	f.config.Host.Logger.Info("erasing a replica", "group", group, "reason", reason)
+	if r.err = f.Host.Remove(group); r.err == nil {
+		r = replica[S]{}
+	}
+	f.replicas.set(group, r)
+	return r.err
+}

@@ -1,0 +1,145 @@
+package fleet
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftgroups"
+)
+
+// A Report describes the fleet, as one host finds it by asking all.
+type Report struct {
+	By     raft.ServerID
+	Shards int
+
+	// Standstill is the reason why the directory cannot be read. Nothing moves meanwhile.
+	Standstill string
+
+	Hosts      []HostReport // The hosts are sorted by zone.
+	Moves      []Move
+	NoMajority []string // These shards have a copy, but no leader.
+	NoCopy     []string // No answering host has a copy of these shards.
+	Troubles   []Trouble
+
+	Pending map[string]string // What the reporting host is still doing or cannot do, by group.
+}
+
+// A HostReport describes one host.
+type HostReport struct {
+	ID             raft.ServerID
+	Zone, Endpoint string
+	State          string // The state is "up", "silent" or "dead".
+	Retired        bool
+	MayStop        bool     // The host is retired, and no group needs it.
+	Replicas       []string // The shards that the host stores, or whose leaders list a silent host.
+	Leads          int
+}
+
+// A Move names the hosts that have yet to get a sound replica of a shard, or to give theirs up.
+type Move struct {
+	Shard    string
+	From, To []raft.ServerID
+}
+
+// A Trouble is a replica that needs an operator, unless it is only starting.
+type Trouble struct {
+	Host          raft.ServerID
+	Group, Reason string
+}
+
+// IsAtRest reports whether every shard has its sound replicas in their places, and no others.
+func (r *Report) IsAtRest() bool {
+	return r.Standstill == "" && len(r.Moves)+len(r.NoMajority)+len(r.NoCopy)+len(r.Troubles) == 0
+}
+
+// Report asks all hosts about all groups. It also works without the directory.
+func (f *Fleet[S]) Report(ctx context.Context) *Report {
+	report := &Report{By: f.id, Shards: len(f.shards), Pending: map[string]string{}}
+	for group, err := range f.last.Load().pending {
+		report.Pending[group] = err.Error()
+	}
+	v, err := f.currentView(ctx)
+	if err != nil {
+		v, report.Standstill = f.localView(), err.Error()
+	}
+	roll := f.survey(f.directory, f.addresses(v), 0)
+	for _, id := range f.knownHosts(v) {
+		report.addHost(id, v, roll)
+		report.addTrouble(f.directory, roll.answers[id], roll.leader)
+	}
+	slices.SortStableFunc(report.Hosts, func(a, b HostReport) int { return cmp.Compare(a.Zone, b.Zone) })
+
+	answering := slices.DeleteFunc(f.addresses(v), func(address string) bool { return slices.Contains(roll.silent, address) })
+	var surveys table[string, *survey]
+	each(f.shards, func(shard string) error {
+		surveys.set(shard, f.survey(shard, answering, 0))
+		return nil
+	})
+	candidates := v.candidates()
+	for _, shard := range f.shards {
+		report.addShard(shard, surveys.get(shard), place(shard, candidates))
+	}
+	return report
+}
+
+func (r *Report) addHost(id raft.ServerID, v *view, roll *survey) {
+	record := v.host(id)
+	h := HostReport{ID: id, Zone: record.Zone, Endpoint: record.Endpoint, State: "dead", Retired: record.Retired}
+	if _, hasAnswered := roll.answers[id]; hasAnswered {
+		h.State = "up"
+	} else if v.isMember(id) || r.Standstill != "" {
+		h.State = "silent"
+	}
+	h.MayStop = h.Retired && r.Standstill == "" && !v.members[id].Voter
+	r.Hosts = append(r.Hosts, h)
+}
+
+func (r *Report) addShard(shard string, s *survey, wanted []raft.ServerID) {
+	move := Move{Shard: shard}
+	for i := range r.Hosts {
+		h := &r.Hosts[i]
+		answer, hasAnswered := s.answers[h.ID]
+		r.addTrouble(shard, answer, s.leader)
+		isInvolved := answer.Stored || lists(s.leader, h.ID)
+		if answer.Stored || !hasAnswered && isInvolved {
+			h.Replicas = append(h.Replicas, shard)
+		}
+		if isInvolved || !hasAnswered && (s.leader.ID == "" || h.State == "up") {
+			h.MayStop = false
+		}
+		if h.ID == s.leader.ID {
+			h.Leads++
+		}
+		if isWanted := slices.Contains(wanted, h.ID); isWanted && !(answer.Stored && isSound(s.leader, h.ID)) {
+			move.To = append(move.To, h.ID)
+		} else if !isWanted && isInvolved {
+			move.From = append(move.From, h.ID)
+		}
+	}
+	switch {
+	case len(s.holders()) == 0:
+		r.NoCopy = append(r.NoCopy, shard)
+	case s.leader.ID == "":
+		r.NoMajority = append(r.NoMajority, shard)
+	case r.Standstill == "" && (len(move.From)+len(move.To) > 0 || len(wanted) < copies):
+		r.Moves = append(r.Moves, move)
+	}
+}
+
+func (r *Report) addTrouble(group string, answer raftgroups.ReplicaStatus, leader raft.Status) {
+	reason := ""
+	switch {
+	case !hasCopy(answer):
+	case answer.Status == nil:
+		reason = "stored, but not running"
+	case isForeign(*answer.Status, leader):
+		reason = "of another cluster than the leader"
+	default:
+		reason = suspicion(*answer.Status, answer.Host)
+	}
+	if reason != "" {
+		r.Troubles = append(r.Troubles, Trouble{answer.Host, group, reason})
+	}
+}

@@ -1,0 +1,131 @@
+package fleet
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft/raftgroups"
+)
+
+const (
+	maxJoins    = 16 // The number of shards in which a host catches up at a time.
+	settleTicks = 5  // How long the hosts must be the same before anything moves.
+	rejoinTicks = 10 // How long a join may go without a leader before it begins anew.
+	hurry       = 6  // How many times as often rounds follow each other after a step.
+)
+
+var errSettling = errors.New("the set of hosts has just changed")
+
+// A round takes this host's next step in each group. No plan outlasts a round, so a crash at any
+// point leaves nothing to clean up.
+type round[S any] struct {
+	*Fleet[S]
+	view       *view
+	joins      atomic.Int32 // The number of shards that this host is joining.
+	hasStepped atomic.Bool
+}
+
+// step notes the result of an action. Unless that has failed, step returns the state that follows.
+func (r *round[S]) step(err, next error) error {
+	if err != nil {
+		return err
+	}
+	r.hasStepped.Store(true)
+	return next
+}
+
+// An outcome is what a round leaves for other goroutines. It never changes.
+type outcome struct {
+	pending   map[string]error // What this host is still doing or cannot do, by group.
+	isSettled bool             // The directory works, and has had the same hosts for a while.
+	peers     []raftgroups.Peer
+}
+
+func (f *Fleet[S]) run() {
+	ctx, cancel := context.WithCancel(context.Background())
+	go func() { <-f.Host.Done(); cancel() }()
+	for steppedAt := time.Now(); f.takeTurn(ctx) == nil; {
+		r := &round[S]{Fleet: f}
+		f.publish(r.run(ctx))
+		f.endTurn()
+		pause := f.tick
+		if r.hasStepped.Load() {
+			steppedAt = time.Now()
+		}
+		if time.Since(steppedAt) < f.tick {
+			pause /= hurry
+		}
+		if !sleep(ctx, pause) {
+			return
+		}
+	}
+}
+
+func (r *round[S]) run(ctx context.Context) (pending map[string]error, isSettled bool) {
+	err := r.tendDirectory(ctx)
+	if r.view != nil {
+		r.placement.update(r.shards, r.view.candidates())
+		if isSettled = time.Since(r.placement.since) >= settleTicks*r.tick; !isSettled {
+			err = errSettling
+		}
+	}
+	pending = r.tendShards(ctx, isSettled)
+	if err != nil {
+		pending[r.directory] = err
+	}
+	return pending, isSettled
+}
+
+// publish stores the outcome of a round, and logs the replicas that newly need an operator.
+func (f *Fleet[S]) publish(pending map[string]error, isSettled bool) {
+	for id, h := range f.localView().Hosts.All() {
+		f.endpoints.set(id, h.Endpoint) // Routing goes on if the directory forgets a host.
+	}
+	before := f.last.Swap(&outcome{pending, isSettled, f.Host.Status().Peers})
+	for group, err := range pending {
+		if errors.Is(err, errKept) && !errors.Is(before.pending[group], errKept) {
+			f.config.Host.Logger.Error("a replica needs an operator", "group", group, "error", err)
+		}
+	}
+}
+
+func (f *Fleet[S]) takeTurn(ctx context.Context) error {
+	select {
+	case f.turn <- none{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (f *Fleet[S]) endTurn() { <-f.turn }
+
+// each calls do for many groups at a time, and returns the errors.
+func each(groups []string, do func(group string) error) map[string]error {
+	var calls sync.WaitGroup
+	errs, slots := make([]error, len(groups)), make(chan none, 128)
+	for i, group := range groups {
+		slots <- none{}
+		calls.Go(func() { errs[i] = do(group); <-slots })
+	}
+	calls.Wait()
+	failed := map[string]error{}
+	for i, err := range errs {
+		if err != nil {
+			failed[groups[i]] = err
+		}
+	}
+	return failed
+}
+
+// sleep returns false if ctx has ended.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}

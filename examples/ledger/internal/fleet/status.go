@@ -1,0 +1,81 @@
+package fleet
+
+import (
+	"slices"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file judges a replica by its raft.Status.
+
+var (
+	// harmless lists the conditions in which a replica keeps up and serves.
+	harmless = []string{
+		"not_compared", "disk_slow", "slow_network", "disk_damaged", "sheds_connections", "stranger", "limited_store",
+		"misconfigured", "certificate_expires",
+	}
+
+	// suspect lists the conditions in which a replica is damaged, or may have the only true state.
+	suspect = []string{"disputing", "diverged", "states_differ", "log_unreadable", "file_damaged", "no_state"}
+)
+
+// recoveryLeap is less than what a recovery adds to the term, and more than elections ever do.
+const recoveryLeap = 1 << 22
+
+func wasRecovered(s raft.Status) bool { return s.Term > recoveryLeap }
+
+func isLed(s raft.Status) bool { return s.Leader.ID != "" && s.Role != raft.RoleStopped }
+
+// isForeign reports whether a replica is of another cluster than the leader of its group's name.
+func isForeign(s, leader raft.Status) bool {
+	return s.Cluster != 0 && leader.Cluster != 0 && s.Cluster != leader.Cluster
+}
+
+// member returns the zero Member if s does not list the host.
+func member(s raft.Status, id raft.ServerID) raft.Member {
+	if i := slices.IndexFunc(s.Members, func(m raft.Member) bool { return m.ID == id }); i >= 0 {
+		return s.Members[i]
+	}
+	return raft.Member{}
+}
+
+func lists(s raft.Status, id raft.ServerID) bool { return member(s, id).ID != "" }
+
+func voters(s raft.Status) (n int) {
+	for _, m := range s.Members {
+		if m.Voter {
+			n++
+		}
+	}
+	return n
+}
+
+// suspicion returns the suspect condition in which s sees a host's replica, if any.
+func suspicion(s raft.Status, id raft.ServerID) string {
+	switch {
+	case id == s.ID && s.DisputedIndex > 0:
+		return "disputing"
+	case id == s.ID && s.Diverged:
+		return "diverged"
+	}
+	for _, p := range s.Problems {
+		if p.Server == id && slices.Contains(suspect, p.Condition) {
+			return p.Condition
+		}
+	}
+	return ""
+}
+
+// isSound reports whether s sees that a host's replica votes, has the log and is in no trouble.
+func isSound(s raft.Status, id raft.ServerID) bool {
+	m := member(s, id)
+	isTrouble := func(p raft.Problem) bool { return p.Server == id && !slices.Contains(harmless, p.Condition) }
+	return m.Voter && (m.Replication == nil || m.Replication.Phase == "streaming" && m.Replication.Match > 0) &&
+		!slices.ContainsFunc(s.Problems, isTrouble)
+}
+
+// isComplete reports whether a leader has all its replicas on the wanted hosts, and sound.
+func isComplete(leader raft.Status, wanted []raft.ServerID) bool {
+	return leader.Role == raft.RoleLeader && len(wanted) == copies &&
+		!slices.ContainsFunc(wanted, func(id raft.ServerID) bool { return !isSound(leader, id) })
+}

@@ -1,0 +1,96 @@
+package fleet
+
+import (
+	"context"
+	"slices"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftgroups"
+)
+
+// A survey is what the hosts say about one group.
+type survey struct {
+	answers map[raft.ServerID]raftgroups.ReplicaStatus
+	silent  []string    // The addresses without an answer.
+	leader  raft.Status // The leader with the highest term; zero if none has answered.
+}
+
+// hasCopy reports whether a host may have data. A replica that does not run cannot deny that.
+func hasCopy(r raftgroups.ReplicaStatus) bool {
+	return r.Stored && (r.Status == nil || r.Status.LastIndex > 0)
+}
+
+// holders returns the answering hosts that have a copy, in order.
+func (s *survey) holders() (ids []raft.ServerID) {
+	for id, r := range s.answers {
+		if hasCopy(r) {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// addresses returns the Raft addresses of all hosts that this one knows of.
+func (f *Fleet[S]) addresses(v *view) []string {
+	all := append(slices.Clone(f.config.Seeds), f.Host.Address())
+	for _, m := range v.members {
+		all = append(all, string(m.Address))
+	}
+	for _, p := range f.last.Load().peers {
+		all = append(all, string(p.Address))
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// ask gives a host half a tick to answer.
+func (f *Fleet[S]) ask(group, address string) (raftgroups.ReplicaStatus, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), f.tick/2)
+	defer cancel()
+	return f.Host.AskReplica(ctx, group, address)
+}
+
+// survey asks the hosts, and the leaders that they follow. Unless enough is 0, the survey ends as
+// soon as a leader of that cluster answers.
+func (f *Fleet[S]) survey(group string, hosts []string, enough raft.ClusterID) *survey {
+	type answer struct {
+		raftgroups.ReplicaStatus
+		address string
+		err     error
+	}
+	answers, done, asked := make(chan answer), make(chan none), map[string]bool{}
+	defer close(done)
+	ask := func(address string) {
+		if address == "" || asked[address] {
+			return
+		}
+		asked[address] = true
+		go func() {
+			r, err := f.ask(group, address)
+			select {
+			case answers <- answer{r, address, err}:
+			case <-done:
+			}
+		}()
+	}
+	for _, address := range hosts {
+		ask(address)
+	}
+	s := &survey{answers: map[raft.ServerID]raftgroups.ReplicaStatus{}}
+	for n := 0; n < len(asked) && (enough == 0 || s.leader.Cluster != enough); n++ {
+		a := <-answers
+		if a.err != nil {
+			s.silent = append(s.silent, a.address)
+			continue
+		}
+		if s.answers[a.Host] = a.ReplicaStatus; a.Status == nil {
+			continue
+		}
+		ask(string(a.Status.Leader.Address))
+		if a.Status.Role == raft.RoleLeader && a.Status.Term > s.leader.Term {
+			s.leader = *a.Status
+		}
+	}
+	return s
+}

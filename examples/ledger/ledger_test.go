@@ -1,0 +1,134 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"math"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft/examples/ledger/internal/fleet"
+	"github.com/hashicorp/raft/raftadmin"
+	"github.com/hashicorp/raft/raftgroups"
+	"github.com/hashicorp/raft/raftstate/statetest"
+	"github.com/hashicorp/raft/testing/rafttest"
+)
+
+func TestCommandsAreDeterministicAndUnchanged(t *testing.T) {
+	statetest.Check(t, ledger, "testdata", func(rng *rand.Rand, l Ledger) any {
+		account := fmt.Sprint(rng.IntN(3))
+		if balance, _ := l.Balances.Get(account); balance < 0 {
+			t.Errorf("%s has %d", account, balance)
+		}
+		return Post{account, []int64{-7, -1, 2, 5, math.MaxInt64, -math.MaxInt64}[rng.IntN(6)]}
+	})
+}
+
+// startHosts returns the URLs of four hosts, so that each shard is missing on one.
+func startHosts(t *testing.T) (urls []string) {
+	network := new(rafttest.StreamNetwork)
+	for _, id := range []string{"a", "b", "c", "d"} {
+		server := httptest.NewUnstartedServer(nil)
+		f, err := fleet.Open(fleet.Config{
+			Endpoint: "http://" + server.Listener.Addr().String(), Zone: "<" + id + ">", Shards: 2, Seeds: []string{"a", "b"}, DeadAfter: time.Hour,
+			Host: raftgroups.Config{ID: id, Dir: t.TempDir(), Stream: network.Listen(id), Silence: time.Second / 2, Logger: slog.New(slog.DiscardHandler)},
+		}, ledger)
+		if err != nil {
+			t.Fatal(err)
+		}
+		server.Config.Handler = routes(f, "secret")
+		server.Start()
+		t.Cleanup(func() { f.Host.Close(context.Background()); server.Close() })
+		urls = append(urls, server.URL)
+	}
+	return urls
+}
+
+// await repeats try until its result contains the text.
+func await(t *testing.T, text string, try func() string) {
+	t.Helper()
+	for began := time.Now(); ; time.Sleep(50 * time.Millisecond) {
+		if got := try(); strings.Contains(got, text) {
+			return
+		} else if time.Since(began) > time.Minute {
+			t.Fatalf("got %q, want %q", got, text)
+		}
+	}
+}
+
+// send returns the status code and the body, after any redirect.
+func send(method, url, token string) string {
+	req, _ := http.NewRequest(method, url, nil)
+	req.Header.Set("Authorization", "Bearer "+token)
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return err.Error()
+	}
+	defer resp.Body.Close()
+	body, _ := io.ReadAll(resp.Body)
+	return fmt.Sprint(resp.StatusCode, " ", string(body))
+}
+
+func TestAnyHostServesClientsAndOperators(t *testing.T) {
+	urls := startHosts(t)
+	everywhere := func(method, path, token, want string) {
+		t.Helper()
+		for _, url := range urls {
+			await(t, want, func() string { return send(method, url+path, token) })
+		}
+	}
+	everywhere("GET", "/accounts/ann", "", "503 ")
+	everywhere("GET", "/fleet/", "", "A new fleet needs")
+	await(t, "200 ok", func() string { return send("POST", urls[0]+"/fleet/init", "secret") })
+	everywhere("GET", "/fleet/", "", "nothing has to move")
+	for _, c := range [][4]string{
+		{"POST", "/accounts/ann?amount=5&key=k1", "", "200 5\n"},
+		{"POST", "/accounts/bob?amount=7&key=k1", "", "200 7\n"},
+		{"POST", "/accounts/ann?amount=6&key=k1", "", "409 raftstate: the key belongs to another command"},
+		{"POST", "/accounts/ann?amount=-6&key=k2", "", "409 the balance is too low"},
+		{"POST", "/accounts/ann?amount=9223372036854775807&key=k3", "", "409 the balance would not fit"},
+		{"POST", "/accounts/ann?amount=1.5&key=k4", "", "400 pass amount"},
+		{"POST", "/accounts/ann?amount=1", "", "400 pass key"},
+		{"GET", "/accounts/a/b", "", "400 the name of an account"},
+		{"GET", "/accounts/ann", "", "200 5\n"},
+		{"GET", "/fleet/", "", "&lt;d&gt;"},
+		{"POST", "/fleet/init", "", "401 "},
+		{"POST", "/fleet/retire/d", "wrong", "401 "},
+		{"GET", "/raft/groups/directory-of-2/backup", "wrong", "403 "},
+		{"POST", "/fleet/retire/e", "secret", `400 there is no host "e"`},
+		{"POST", "/fleet/discard/7", "secret", `400 there is no shard "7"`},
+		{"POST", "/fleet/discard/0-of-2?force=true", "secret", "409 "},
+		{"POST", "/fleet/refound/0-of-2", "secret", "409 "},
+	} {
+		everywhere(c[0], c[1], c[2], c[3])
+	}
+
+	token, backup := filepath.Join(t.TempDir(), "token"), filepath.Join(t.TempDir(), "backup")
+	if err := os.WriteFile(token, []byte("secret\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	raftctl := func(args ...string) {
+		t.Helper()
+		for _, url := range urls {
+			args = append(args, url+"/raft/")
+		}
+		await(t, "exit 0", func() string { return fmt.Sprint("exit ", raftadmin.Main(args)) })
+	}
+	raftctl("status")
+	raftctl("backup", "-token-file", token, backup)
+	everywhere("POST", "/accounts/ann?amount=1&key=k5", "", "200 6\n")
+	raftctl("restore", "-yes", "-token-file", token, backup)
+	everywhere("GET", "/accounts/ann", "", "200 5\n")
+
+	everywhere("POST", "/fleet/retire/d", "secret", "200 ok")
+	everywhere("GET", "/fleet/", "", "retired: may be stopped")
+	everywhere("GET", "/accounts/bob", "", "200 7\n")
+}
