@@ -2,7 +2,9 @@ package raftstate
 
 import (
 	"errors"
+	"fmt"
 	"math/big"
+	"reflect"
 	"strings"
 	"sync"
 	"testing"
@@ -11,10 +13,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// defineState returns a function that defines a service whose state has a field of the type T.
+// defineState returns a function that checks, as New does, a state with a field of the type T. It
+// avoids New and Map, because each instance of these takes the compiler most of a second.
 func defineState[T any]() func() {
-	type row struct{ Field T }
-	return func() { New[struct{ Rows Map[string, []row] }]("test") }
+	return func() {
+		if _, err := compile(reflect.TypeFor[struct{ Rows [][]struct{ Field T } }](), "the state", nil); err != nil {
+			panic(fmt.Errorf("raftstate: %w", err))
+		}
+	}
 }
 
 type (
@@ -43,6 +49,8 @@ func TestMistakesInNew(t *testing.T) {
 	type skipped struct {
 		A int64 `raftstate:"-"`
 	}
+	type row struct{ Field int }
+	type rows = struct{ Rows Map[string, []row] }
 	type instant time.Time
 	type table Map[string, bool]
 	commands := func(versions ...Commands) func() { return func() { New[bank]("test", versions...) } }
@@ -51,7 +59,7 @@ func TestMistakesInNew(t *testing.T) {
 		define        func()
 		place, advice string
 	}{
-		{defineState[int](), path + " has the type int", "use int64"},
+		{func() { New[rows]("test") }, path + " has the type int", "use int64"},
 		{defineState[[2]uint](), path + "[] has the type uint", "use int64"},
 		{defineState[uintptr](), path, "use int64"},
 		{defineState[time.Month](), path, "use int64"},
