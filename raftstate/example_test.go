@@ -1,6 +1,7 @@
 package raftstate_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -131,23 +132,58 @@ func ExampleMap() {
 	// map[ann:{7} bob:{5}]
 }
 
-func ExampleMap_BackwardFrom() {
-	var prices raftstate.Map[string, int64]
-	prices.Set("2030-01", 5)
-	prices.Set("2030-04", 6)
-	prices.Set("2030-09", 8)
-	for since, price := range prices.BackwardFrom("2030-07") {
-		fmt.Println("in July:", price, "since", since)
-		break
-	}
-	for since := range prices.Backward() {
-		fmt.Println(since)
+func ExampleMap_Backward() {
+	var events raftstate.Map[int64, string]
+	events.Set(10, "ordered")
+	events.Set(20, "paid")
+	for at, event := range events.Backward() {
+		fmt.Println(at, event)
 	}
 	// Output:
-	// in July: 6 since 2030-04
-	// 2030-09
-	// 2030-04
-	// 2030-01
+	// 20 paid
+	// 10 ordered
+}
+
+// The loop lists the events up to a time, the newest first.
+func ExampleMap_BackwardFrom() {
+	var events raftstate.Map[int64, string]
+	events.Set(10, "ordered")
+	events.Set(20, "paid")
+	events.Set(30, "shipped")
+	for at, event := range events.BackwardFrom(25) {
+		fmt.Println(at, event)
+	}
+	// Output:
+	// 20 paid
+	// 10 ordered
+}
+
+// A status page prefers a stale state to none.
+func ExampleReplica_Local() {
+	ctx := context.Background()
+	replica := openInMemory(counter)
+	_, err := raftstate.Call(ctx, replica, Add{N: 2})
+	check(err)
+	check(replica.Node.Shutdown(ctx))
+
+	if _, err := replica.Read(ctx); err != nil {
+		fmt.Println("last known:", replica.Local().N)
+	}
+	// Output: last known: 2
+}
+
+// A tool looks into a backup. It would usually open a file that raftctl backup has written.
+func ExampleMachine_ReadState() {
+	ctx := context.Background()
+	replica := openInMemory(counter)
+	_, err := raftstate.Call(ctx, replica, Add{N: 2})
+	check(err)
+	var backup bytes.Buffer
+	check(replica.Node.Backup(ctx, &backup))
+	check(replica.Node.Shutdown(ctx))
+
+	fmt.Println(counter.ReadState(&backup))
+	// Output: {2} <nil>
 }
 
 // openInMemory starts a server that needs no files and no port.

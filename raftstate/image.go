@@ -3,6 +3,7 @@ package raftstate
 import (
 	"bufio"
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -80,16 +81,23 @@ func (m *Machine[S]) readImage(r io.Reader) (img image[S], err error) {
 	if err != nil && err != io.EOF {
 		return img, err
 	}
+	if len(start) > 0 && bytes.HasPrefix(prefix, start) {
+		return img, errCutOff
+	}
 	if !bytes.HasPrefix(start, prefix) {
 		return img, fmt.Errorf("the snapshot is not of the service %q in the format %s, but begins with %#q: "+
 			"use a directory or backup of this service", m.service, format, start)
 	}
 	_, _ = src.Discard(len(prefix)) // The prefix is buffered, so Discard cannot fail.
-	d := decoder{scanner{src: src, buf: make([]byte, 16<<10)}}
+	d := decoder{scanner{src: unfinishedReader{src}, buf: make([]byte, 16<<10)}}
 	d.value(codecFor[image[S]](), valueAt(&img))
 	d.expect(']')
+	if errors.Is(d.err, errCutOff) {
+		return img, d.err
+	}
+	d.src = src // The input may end here.
 	if err := d.end(); err != nil {
-		return img, err
+		return img, fmt.Errorf("the snapshot is unreadable, damaged or of another version: %w", err)
 	}
 	if img.Version > m.version {
 		return img, fmt.Errorf("the snapshot needs version %d of the service, and this binary has version %d: run a newer binary", img.Version, m.version)
@@ -103,6 +111,23 @@ func (m *Machine[S]) readImage(r io.Reader) (img image[S], err error) {
 		}
 	}
 	return img, nil
+}
+
+var errCutOff = fmt.Errorf("the snapshot is cut off: %w", io.ErrUnexpectedEOF)
+
+// An unfinishedReader reads a snapshot that must not end yet. Half a value would otherwise pass for
+// a wrong value.
+type unfinishedReader struct{ src *bufio.Reader }
+
+func (r unfinishedReader) Read(p []byte) (int, error) {
+	n, err := r.src.Read(p)
+	switch {
+	case err != io.EOF:
+		return n, err
+	case n == 0:
+		return 0, errCutOff
+	}
+	return n, nil
 }
 
 // timerEntry returns the entry that fires a timer.

@@ -1,7 +1,7 @@
 package raftstate
 
 import (
-	"fmt"
+	"errors"
 	"maps"
 	"reflect"
 	"slices"
@@ -37,33 +37,11 @@ func (m insideMachine[S]) Commands() map[string]inside.Command {
 }
 
 func (m insideMachine[S]) Fields() []string {
-	fields := m.state.paths("state")
+	fields := m.state.paths(statePath)
 	for _, name := range slices.Sorted(maps.Keys(m.byName)) {
-		fields = append(fields, m.byName[name].result.paths("result of "+name)...)
+		fields = append(fields, m.byName[name].result.paths(resultPath+name)...)
 	}
 	return fields
-}
-
-// paths lists the stored path and the kind of each part of a type, whose own path is given.
-func (c *codec) paths(path string) []string {
-	switch c.kind {
-	case structKind:
-		paths := []string{path + " struct"}
-		for _, f := range c.fields {
-			paths = append(paths, f.paths(path+"."+f.name)...)
-		}
-		return paths
-	case mapKind:
-		return c.elem.paths(fmt.Sprintf("%s[%s]", path, c.key.typ.Kind()))
-	case arrayKind:
-		return c.elem.paths(fmt.Sprintf("%s[%d]", path, c.typ.Len()))
-	case sliceKind:
-		return c.elem.paths(path + "[]")
-	case timeKind:
-		return []string{path + " time"}
-	default:
-		return []string{path + " " + c.typ.Kind().String()}
-	}
 }
 
 type insideFSM[S any] struct{ *fsm[S] }
@@ -103,6 +81,31 @@ func (f insideFSM[S]) Try(data []byte) error {
 		return nil
 	}
 	return t.err
+}
+
+func (f insideFSM[S]) PanicsUntilUpgrade(data []byte) bool {
+	img := f.current.Load().image
+	panicsAt := func(version uint64) bool {
+		e, err := f.machine.parse(data)
+		if err != nil {
+			return false
+		}
+		img.Version = version
+		_, failure := f.machine.run(&img, e.command, e.input, img.Index+1, time.Now())
+		return failure != nil
+	}
+	return img.Version < f.machine.version && panicsAt(img.Version) && !panicsAt(f.machine.version)
+}
+
+func (f insideFSM[S]) FieldsInUse(command, result string) (map[string]bool, error) {
+	var state encoder
+	state.value(f.machine.state, valueAt(&f.current.Load().State))
+	used := pathSet{}
+	err := used.addEncoded(f.machine.state, statePath, state.buf)
+	if result != "" {
+		err = errors.Join(err, used.addEncoded(f.machine.byName[command].result, resultPath+command, []byte(result)))
+	}
+	return used, err
 }
 
 func (insideFSM[S]) Outcome(response any) inside.Outcome {

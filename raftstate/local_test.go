@@ -1,8 +1,6 @@
 package raftstate
 
 import (
-	"bytes"
-	"strings"
 	"testing"
 	"time"
 )
@@ -63,26 +61,5 @@ func TestLocalHidesAnUncommittedRestore(t *testing.T) {
 		c.network.Heal()
 		c.read(leader)
 		same(t, c.at(leader).Local().N, int64(3))
-	})
-}
-
-func TestReadStateTakesBackupsAndSnapshots(t *testing.T) {
-	runCluster(t, bankVersion1, 1, func(t *testing.T, c *cluster[bank]) {
-		mustCall(c, 0, note{"a"})
-		var backup bytes.Buffer
-		must(t, c.at(0).Node.Backup(t.Context(), &backup))
-		for _, input := range []string{backup.String(), c.at(0).fsm.snapshot()} {
-			state, err := bankVersion1.ReadState(strings.NewReader(input))
-			same(t, []any{state.Notes, err}, []any{[]string{"a"}, nil})
-			_, err = bankVersion0.ReadState(strings.NewReader(input))
-			mentions(t, err, "run a newer binary")
-			_, err = New[bank]("shop").ReadState(strings.NewReader(input))
-			mentions(t, err, `not of the service "shop"`)
-			for _, size := range []int{0, 1, len(input) / 2, len(input) - 1} {
-				if state, err := bankVersion1.ReadState(strings.NewReader(input[:size])); err == nil || state.Notes != nil {
-					t.Errorf("%d of %d bytes gave %v, %v", size, len(input), state, err)
-				}
-			}
-		}
 	})
 }

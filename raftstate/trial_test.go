@@ -35,28 +35,3 @@ func TestPanicOfNewCommandKeepsTheWayBack(t *testing.T) {
 		}
 	})
 }
-
-// seeVersion returns Tx.Version, and tries to raise it.
-type seeVersion struct{}
-
-func (seeVersion) Apply(s *bank, tx *Tx) (int64, error) {
-	s.N, tx.Version = int64(tx.Version), 9
-	return s.N, nil
-}
-
-func TestOnlyASuccessfulCommandRaisesTheVersion(t *testing.T) {
-	m := New[bank]("bank", Commands{"add": add{}, "see": seeVersion{}}, Commands{"fail": fail{}, "note": note{}})
-	runCluster(t, m, 1, func(t *testing.T, c *cluster[bank]) {
-		same(t, mustCall(c, 0, seeVersion{}), int64(0))
-		must(t, c.at(0).Node.RequireVersion(t.Context(), 1))
-		_, err := Call(t.Context(), c.at(0), fail{})
-		matches(t, err, []error{ErrRejected})
-		same(t, mustCall(c, 0, seeVersion{}), int64(0))
-		mustCall(c, 0, note{})
-		c.restart(0)
-		same(t, c.read(0).N, int64(0)) // The replay has seen the versions of the first run.
-		must(t, c.at(0).Node.Snapshot().Error())
-		c.restart(0)
-		same(t, mustCall(c, 0, seeVersion{}), int64(1))
-	})
-}

@@ -22,6 +22,9 @@ import (
 // recordedSteps is the number of entries in a recording.
 const recordedSteps = 500
 
+// firstTime is the time at which a run of random commands begins.
+var firstTime = time.Date(2020, time.January, 1, 0, 0, 0, 0, time.UTC)
+
 // checkAlone makes a recording of the service, and checks the service against that recording and
 // against those in dir.
 func (s *service) checkAlone(t *testing.T, dir string) (*recording, error) {
@@ -41,7 +44,7 @@ func (s *service) record() (*recording, error) {
 	r := &recording{Version: s.version, Commands: s.Commands(), Fields: s.Fields()}
 	f, rng := s.NewFSM(), rand.New(rand.NewPCG(1, 2))
 	untried, causes := maps.Clone(r.Commands), map[error]bool{}
-	now := time.Date(2020, time.January, 1, 0, 0, 0, 0, time.UTC)
+	now := firstTime
 	for i := range uint64(recordedSteps) {
 		name, entry, err := s.draw(rng, f, i)
 		if err != nil {

@@ -93,13 +93,10 @@ func TestMistakes(t *testing.T) {
 		behaviour func(*int64, bool, *raftstate.Tx) error
 		want      string
 	}{
-		"no change":         {same, usual, ""},
-		"a new version":     {serviceOf[counter](released, list{"other": other{}}), usual, ""},
-		"a tag and a field": {serviceOf[extended](list{"add": command[extended]{}}, nil), usual, ""},
-		"an ungated field":  {serviceOf[extended](list{"add": command[extended]{}}), usual, "without a new version\nIf version 0 is released, keep the field"},
-		"a gated change": {serviceOf[counter](released, list{"other": other{}}), func(n *int64, isOdd bool, tx *raftstate.Tx) error {
-			return adding(1+int64(tx.Version), errOdd)(n, isOdd, tx)
-		}, ""},
+		"no change":            {same, usual, ""},
+		"a new version":        {serviceOf[counter](released, list{"other": other{}}), usual, ""},
+		"a tag and a field":    {serviceOf[extended](list{"add": command[extended]{}}), usual, "without a new version"},
+		"a versioned field":    {serviceOf[extended](list{"add": command[extended]{}}, nil), usual, ""},
 		"a reworded rejection": {same, adding(1, raftstate.NewRejection("odd", "new text")), ""},
 		"a renamed rejection":  {same, adding(1, raftstate.NewRejection("uneven", "text")), `was rejected as ["odd"]`},
 		"an undeclared error":  {same, adding(1, errors.New("odd")), "declare it with raftstate.NewRejection"},

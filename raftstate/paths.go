@@ -1,0 +1,84 @@
+package raftstate
+
+import (
+	"encoding/json"
+	"fmt"
+)
+
+// This file names the parts of states, commands and results. The recordings of package statetest
+// store these names, so they must never change.
+
+const (
+	statePath  = "state"
+	resultPath = "result of " // The name of a command follows.
+)
+
+// paths lists the stored path and the kind of each part of a type, whose own path is given.
+func (c *codec) paths(path string) []string {
+	if c.elem != nil {
+		return c.elem.paths(c.elemPath(path))
+	}
+	paths := []string{c.withKind(path)}
+	for _, f := range c.fields {
+		paths = append(paths, f.paths(path+"."+f.name)...)
+	}
+	return paths
+}
+
+// elemPath returns the path of the elements of a Map, an array or a slice.
+func (c *codec) elemPath(path string) string {
+	switch c.kind {
+	case mapKind:
+		return fmt.Sprintf("%s[%s]", path, c.key.typ.Kind())
+	case arrayKind:
+		return fmt.Sprintf("%s[%d]", path, c.typ.Len())
+	default:
+		return path + "[]"
+	}
+}
+
+// withKind returns the first of the type's paths.
+func (c *codec) withKind(path string) string {
+	switch {
+	case c.elem != nil:
+		return c.elem.withKind(c.elemPath(path))
+	case c.kind == timeKind:
+		return path + " time"
+	default:
+		return path + " " + c.typ.Kind().String()
+	}
+}
+
+// A pathSet collects the paths, with their kinds, of the fields that are not zero.
+type pathSet map[string]bool
+
+// addEncoded adds the fields of an encoded value, which omits those that are zero.
+func (s pathSet) addEncoded(c *codec, path string, data []byte) error {
+	var value any
+	if err := json.Unmarshal(data, &value); err != nil {
+		return err
+	}
+	s.add(c, path, value)
+	return nil
+}
+
+func (s pathSet) add(c *codec, path string, value any) {
+	object, _ := value.(map[string]any)
+	for _, f := range c.fields {
+		if part, ok := object[f.name]; ok {
+			s[f.withKind(path+"."+f.name)] = true
+			s.add(f.codec, path+"."+f.name, part)
+		}
+	}
+	if c.elem == nil {
+		return
+	}
+	path = c.elemPath(path)
+	for _, elem := range object {
+		s.add(c.elem, path, elem)
+	}
+	list, _ := value.([]any)
+	for _, elem := range list {
+		s.add(c.elem, path, elem)
+	}
+}
