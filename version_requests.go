@@ -43,6 +43,9 @@ type versionCaller struct {
 	version  uint64
 	deadline time.Time
 	isUrgent bool // half of the call's time has passed
+
+	// isInDoubt is true if the call has waited for a request that may have had an effect.
+	isInDoubt bool
 }
 
 // mayAwait reports whether the call may wait for a request, instead of making its own.
@@ -78,9 +81,23 @@ func (q *versionRequests) finish(req *versionRequest, err error) {
 // shareVersionRequest returns the outcome of a request for the version: of another call's request
 // if possible, and otherwise of its own.
 func (r *Raft) shareVersionRequest(ctx context.Context, version uint64) error {
-	q := &r.versions.requests
 	deadline, _ := ctx.Deadline()
-	c := &versionCaller{after: q.begun.Load(), version: version, deadline: sooner(deadline, time.Now().Add(maxLeaderCall))}
+	began, before := time.Now(), r.status()
+	c := &versionCaller{after: r.versions.requests.begun.Load(), version: version, deadline: sooner(deadline, began.Add(maxLeaderCall))}
+	err := r.awaitVersionRequests(ctx, c)
+	if !c.isInDoubt || !errors.Is(err, ErrNoEffect) {
+		return err
+	}
+	// A leader's refusal covers the earlier requests of its term. Without a leader none was sent.
+	hadNoLeader := before.leader.ID == "" && !r.LastContact().After(began)
+	if r.status().term == before.term && (errors.Is(err, ErrOldVersion) || hadNoLeader) {
+		return err
+	}
+	return withEffect(err)
+}
+
+func (r *Raft) awaitVersionRequests(ctx context.Context, c *versionCaller) error {
+	q, version := &r.versions.requests, c.version
 	halfTime := time.After(time.Until(c.deadline) / 2)
 	for version > r.versions.satisfied.Load() {
 		req, isNew := q.join(c)
@@ -90,13 +107,14 @@ func (r *Raft) shareVersionRequest(ctx context.Context, version uint64) error {
 		}
 		select {
 		case <-req.done:
+			c.isInDoubt = c.isInDoubt || !errors.Is(req.err, ErrNoEffect)
 			if req.number > c.after && errors.Is(req.err, ErrOldVersion) {
 				return req.err
 			}
 		case <-halfTime:
-			c.isUrgent = true
+			c.isUrgent, c.isInDoubt = true, true
 		case <-ctx.Done():
-			if r.status().leader.ID == "" {
+			if c.isInDoubt = true; r.status().leader.ID == "" {
 				return withoutEffect(r.explainTimeout(ctx.Err(), nil))
 			}
 			return ctx.Err()

@@ -33,9 +33,9 @@ const (
 type lane uint8
 
 const (
-	shortLane     lane = iota // Timers of up to distrustedDelay, whose entries were seen to arrive.
+	shortLane     lane = iota // Timers of up to distrustedDelay that are newer than the start.
 	longLane                  // Longer timers, whose entries were seen to arrive.
-	inheritedLane             // Timers from a snapshot, a replay or catching up.
+	inheritedLane             // Other timers, as from a snapshot or a replay.
 	versionLane               // Due timers whose version the cluster cannot require yet.
 	panicLane                 // Due timers whose commands have panicked in a trial.
 	keyLane                   // The timers that forget the keys of CallOnce.
@@ -51,8 +51,9 @@ type alarm struct {
 	elapsed  time.Duration // By this time the whole delay has certainly passed.
 	due      time.Duration // The rank in the lane, and a second lower bound.
 
-	lane  lane
-	place int32 // The position in the lane, or taken.
+	trustsClock bool // The wall clock decides between earliest and elapsed.
+	lane        lane
+	place       int32 // The position in the lane, or taken.
 }
 
 // taken is the place of an alarm that is in no lane, because the leader is firing it.
@@ -66,10 +67,11 @@ func newAlarm(name string, t *timer, now time.Duration, entry arrival) *alarm {
 		a.earliest = max(a.earliest, min(now, entry.by)+delay)
 		a.elapsed = a.earliest
 	}
+	a.trustsClock = a.earliest < a.elapsed
 	switch {
 	case strings.HasPrefix(name, oncePrefix):
 		a.lane = keyLane
-	case !entry.isSeen:
+	case a.trustsClock || !entry.isSeen && !entry.isMissed:
 		a.lane = inheritedLane
 	case delay > distrustedDelay:
 		a.lane = longLane

@@ -20,6 +20,7 @@ type alarms struct {
 	lanes     [laneCount]alarmQueue
 	byName    map[string]*alarm
 	zero      time.Time // All alarms are planned for this reading.zero.
+	trusting  int       // The number of alarms that trust the wall clock.
 	clock     *time.Timer
 	ring      func() // The handler of due timers; nil before the node runs and after it stops.
 	isRinging bool
@@ -71,7 +72,7 @@ func (a *alarms) change(index uint64, changes []timerChange) {
 func (a *alarms) reset(timers Map[string, timer]) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.lanes, a.byName = [laneCount]alarmQueue{}, make(map[string]*alarm, timers.Len())
+	a.lanes, a.byName, a.trusting = [laneCount]alarmQueue{}, make(map[string]*alarm, timers.Len()), 0
 	now := a.read().now
 	for name, t := range timers.tree.All {
 		a.add(newAlarm(name, t, now, arrival{}))
@@ -80,13 +81,21 @@ func (a *alarms) reset(timers Map[string, timer]) {
 }
 
 func (a *alarms) add(added *alarm) {
+	if a.byName[added.name] = added; added.trustsClock {
+		a.trusting++
+	}
+	a.enqueue(added)
+}
+
+func (a *alarms) enqueue(added *alarm) {
 	added.plan(a.zero)
-	a.byName[added.name] = added
 	heap.Push(&a.lanes[added.lane], added)
 }
 
 func (a *alarms) remove(old *alarm) {
-	delete(a.byName, old.name)
+	if delete(a.byName, old.name); old.trustsClock {
+		a.trusting--
+	}
 	if old.place != taken {
 		heap.Remove(&a.lanes[old.lane], int(old.place))
 	}
@@ -152,7 +161,7 @@ func (a *alarms) putBack(returned []*alarm) {
 	defer a.mu.Unlock()
 	for _, r := range returned {
 		if a.byName[r.name] == r {
-			a.add(r)
+			a.enqueue(r)
 		}
 	}
 }
@@ -168,7 +177,11 @@ func (a *alarms) arm(r reading) {
 		return
 	}
 	first, at := a.first(r, anyLane)
-	switch wait := min(at-r.now, clockCheck); {
+	wait := at - r.now
+	if a.trusting > 0 {
+		wait = min(wait, clockCheck)
+	}
+	switch {
 	case a.ring == nil || first == nil:
 		if a.clock != nil {
 			a.clock.Stop()

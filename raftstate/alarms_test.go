@@ -26,7 +26,7 @@ func TestWrongClock(t *testing.T) {
 		"a seen timer from a fast clock":      {seen, -decade, time.Hour, time.Hour},
 		"a clock that is a little ahead":      {seen, -2 * time.Second, time.Hour, time.Hour + 2*time.Second},
 		"a clock that is a little behind":     {seen, time.Second / 2, time.Hour, time.Hour},
-		"a seen timer that is applied late":   {arrival{true, -time.Hour}, decade, 2 * time.Hour, time.Hour},
+		"a seen timer that is applied late":   {arrival{isSeen: true, by: -time.Hour}, decade, 2 * time.Hour, time.Hour},
 		"the longest delay does not overflow": {seen, 0, math.MaxInt64, never},
 	} {
 		for _, prefix := range []string{afterPrefix, oncePrefix} {
@@ -65,8 +65,8 @@ func TestInheritedTimerFollowsTheClock(t *testing.T) {
 func TestJitterDoesNotReorderLongTimers(t *testing.T) {
 	a := newAlarms()
 	a.zero = time.Unix(1e9, 0)
-	a.add(newAlarm("end", newTimer(1, a.zero, time.Hour+time.Millisecond, nil), 0, arrival{true, time.Second}))
-	a.add(newAlarm("start", newTimer(2, a.zero, time.Hour, nil), 300*time.Millisecond, arrival{true, time.Second}))
+	a.add(newAlarm("end", newTimer(1, a.zero, time.Hour+time.Millisecond, nil), 0, arrival{isSeen: true, by: time.Second}))
+	a.add(newAlarm("start", newTimer(2, a.zero, time.Hour, nil), 300*time.Millisecond, arrival{isSeen: true, by: time.Second}))
 	first, at := a.first(reading{zero: a.zero}, anyLane)
 	same(t, []any{first.name, at}, []any{"start", time.Hour + 300*time.Millisecond})
 }
@@ -78,13 +78,13 @@ func TestArrivalsTellNewEntriesFromOldOnes(t *testing.T) {
 		r.note([]*raft.Log{{Index: index, AppendedAt: time.Unix(appendedAt, 0)}}, firstNew, 0, time.Duration(now)*time.Second)
 		return r.of(index)
 	}
-	same(t, receive(1, 2, 1000, 0), arrival{})                        // The server catches up after its start.
-	same(t, receive(2, 2, 1010, 10), arrival{true, 11 * time.Second}) // The entry is not committed yet.
-	same(t, receive(3, 4, 1020, 22), arrival{true, 23 * time.Second}) // The majority was quicker.
-	same(t, receive(4, 5, 1030, 90), arrival{})                       // The server was cut off.
-	same(t, receive(5, 5, 7, 100), arrival{true, 101 * time.Second})  // The leader's clock was set back.
-	same(t, receive(5, 6, 1040, 200), arrival{})                      // Another leader has replaced the entry.
-	same(t, r.of(2), arrival{true, 11 * time.Second})
+	same(t, receive(1, 2, 1000, 0), arrival{})                                    // The server catches up after its start.
+	same(t, receive(2, 2, 1010, 10), arrival{isSeen: true, by: 11 * time.Second}) // The entry is not committed yet.
+	same(t, receive(3, 4, 1020, 22), arrival{isSeen: true, by: 23 * time.Second}) // The majority was quicker.
+	same(t, receive(4, 5, 1030, 90), arrival{isMissed: true})                     // The server was cut off.
+	same(t, receive(5, 5, 7, 100), arrival{isSeen: true, by: 101 * time.Second})  // The leader's clock was set back.
+	same(t, receive(5, 6, 1040, 200), arrival{isMissed: true})                    // Another leader has replaced the entry.
+	same(t, r.of(2), arrival{isSeen: true, by: 11 * time.Second})
 	r.note([]*raft.Log{{Index: 6}}, 6, 5, time.Hour)
 	same(t, len(r.spans), 1)
 }

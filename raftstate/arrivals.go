@@ -1,6 +1,7 @@
 package raftstate
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"time"
@@ -26,6 +27,9 @@ const (
 type arrival struct {
 	isSeen bool
 	by     time.Duration
+
+	// isMissed is true if the server has seen an earlier entry arrive, but not this one.
+	isMissed bool
 }
 
 // A span is a range of entries that were seen to arrive by the same local time.
@@ -36,8 +40,9 @@ type span struct {
 
 // arrivals records the arrivals of the entries that have yet to be applied.
 type arrivals struct {
-	mu    sync.Mutex
-	spans []span // The spans ascend.
+	mu        sync.Mutex
+	spans     []span // The spans ascend.
+	firstSeen uint64 // The first entry that was seen to arrive, or 0.
 
 	// leaderZero is the time of the last new entry, less the local time of its arrival.
 	leaderZero time.Time
@@ -72,6 +77,7 @@ func (r *arrivals) keep(first, last uint64) {
 }
 
 func (r *arrivals) add(index uint64, now time.Duration) {
+	r.firstSeen = cmp.Or(r.firstSeen, index)
 	if n := len(r.spans); n > 0 && r.spans[n-1].last+1 == index && now <= r.spans[n-1].by {
 		r.spans[n-1].last = index
 	} else {
@@ -85,7 +91,7 @@ func (r *arrivals) of(index uint64) arrival {
 	defer r.mu.Unlock()
 	i := slices.IndexFunc(r.spans, func(s span) bool { return index <= s.last })
 	if i < 0 || index < r.spans[i].first {
-		return arrival{}
+		return arrival{isMissed: r.firstSeen > 0 && index > r.firstSeen}
 	}
-	return arrival{true, r.spans[i].by}
+	return arrival{isSeen: true, by: r.spans[i].by}
 }

@@ -26,6 +26,9 @@ const (
 
 	// panicPause is the time between the trials of a timer whose command panics.
 	panicPause = time.Minute
+
+	// versionPause is the time between the checks of a timer that waits for its version.
+	versionPause = 250 * time.Millisecond
 )
 
 // A firer fires the timers of a Replica.
@@ -33,8 +36,7 @@ type firer[S any] struct {
 	*Replica[S]
 	caughtUpIn uint64 // The last term in which the schedule had the timers of all earlier terms.
 
-	refusal  error       // The reason why the cluster could not require the state's version.
-	isAsking atomic.Bool // A goroutine is asking for that version again.
+	isAsking atomic.Bool // A goroutine is asking the cluster to require the state's version.
 }
 
 // startTimers connects the schedule to the running node.
@@ -102,14 +104,14 @@ func (f *firer[S]) fireRound(ctx context.Context) (err error) {
 		}
 		f.caughtUpIn = term
 	}
-	r := round[S]{
-		firer:      f,
-		panicked:   map[*commandType]bool{},
-		errVersion: sync.OnceValue(func() error { return f.requireVersion(ctx) }),
-		catchUp:    sync.OnceValue(func() error { return f.Node.WaitApplied(ctx, f.Node.CommitIndex()) }),
-	}
+	r := round[S]{firer: f, panicked: map[*commandType]bool{}, errVersion: sync.OnceValue(func() error { return f.requireVersion(ctx) })}
 	r.reading, _ = f.fsm.alarms.look()
 	private.AwaitStep(f.Node.Raft) // No entry of the round gets a time before the reading.
+	if err := f.Node.WaitApplied(ctx, f.Node.CommitIndex()); err != nil {
+		return err // A trial on an outdated state could hold a sound timer back.
+	}
+	r.before = f.fsm.current.Load().image
+	r.after = r.before
 	if err = r.proposeTimers(); err == nil {
 		r.proposeKeys()
 	}
@@ -120,34 +122,48 @@ func (f *firer[S]) fireRound(ctx context.Context) (err error) {
 	return err
 }
 
-// requireVersion has the cluster require the state's version, which it may not do yet after the
-// restore of a backup. A silent server delays the answer, so after one refusal the question is
-// repeated in the background.
+// requireVersion has the cluster require the state's version. After the restore of a snapshot the
+// servers may not have stored that version. A silent server would then delay the answer, so the
+// question goes to the background.
 func (f *firer[S]) requireVersion(ctx context.Context) error {
 	version := f.fsm.current.Load().Version
-	if f.refusal == nil || f.Node.Status().RequiredVersion >= version {
-		err := f.Node.RequireVersion(ctx, version)
-		if f.refusal = nil; !errors.Is(err, raft.ErrOldVersion) {
+	if f.Node.Status().RequiredVersion >= version && !f.isAsking.Load() {
+		if err := f.Node.RequireVersion(ctx, version); !errors.Is(err, raft.ErrOldVersion) {
 			return err
 		}
-		f.refusal = err
-		f.fsm.logger.Warn("timers are due, but cannot fire", "error", err)
-	} else if f.isAsking.CompareAndSwap(false, true) {
-		go func() {
-			defer f.isAsking.Store(false)
-			if err := f.Node.RequireVersion(context.Background(), version); errors.Is(err, raft.ErrOldVersion) {
-				f.fsm.logger.Warn("timers are due, but cannot fire", "error", err)
-			}
-		}()
 	}
-	return f.refusal
+	if f.isAsking.CompareAndSwap(false, true) {
+		go f.keepAsking()
+	}
+	return raft.ErrOldVersion
+}
+
+// keepAsking returns once the state's version is required, or this server no longer leads.
+func (f *firer[S]) keepAsking() {
+	defer f.isAsking.Store(false)
+	for warnedAt := (time.Time{}); f.Node.State() == raft.Leader; {
+		err := f.Node.RequireVersion(context.Background(), f.fsm.current.Load().Version)
+		if err == nil {
+			return
+		}
+		if time.Since(warnedAt) >= lastFirePause {
+			f.fsm.logger.Warn("timers are due, but cannot fire", "error", err)
+			warnedAt = time.Now()
+		}
+		select {
+		case <-time.After(versionPause):
+		case <-f.Node.Done():
+		}
+	}
 }
 
 // A round is the set of timers whose entries are in flight together.
 type round[S any] struct {
 	*firer[S]
 	reading
-	errVersion, catchUp func() error // Each runs at most once in a round.
+	errVersion func() error // The function asks at most once in a round.
+
+	before, after image[S] // The image without and with the proposed timers of the round.
 
 	used     [laneCount]int // The used part of each share.
 	alarms   []*alarm       // All alarms that were taken.
@@ -194,47 +210,46 @@ func (r *round[S]) proposeTimers() error {
 			if !errors.Is(r.errVersion(), raft.ErrOldVersion) {
 				return r.errVersion()
 			}
-			a.lane, a.earliest = versionLane, r.now+lastFirePause
+			a.lane, a.earliest = versionLane, r.now+versionPause
 			*r.share(versionLane) = fireBatch
 			continue
 		}
-		if failure := r.tryTimer(e); failure != nil {
-			r.holdBack(a, e.command, failure)
-			continue
+		if r.passesTrial(a, e) {
+			r.propose(a, data)
 		}
-		r.propose(a, data)
 	}
 	return nil
 }
 
-// tryTimer runs a timer's command on a copy of the state.
-func (r *round[S]) tryTimer(e *entry) *panicError {
-	if e.command == forgetKey {
-		return nil
+// passesTrial runs a timer's entry after those of the round, and holds the timer back if it panics.
+func (r *round[S]) passesTrial(a *alarm, e *entry) bool {
+	if r.before.Timers.tree.Get(a.name) != a.timer {
+		return false // The timer is newer than the round.
 	}
-	failure := r.tryOnce(e.command, e.input, "")
-	if failure != nil && len(r.panicked) == 0 && r.catchUp() == nil {
-		return r.tryOnce(e.command, e.input, "") // The panic may be due to an outdated state.
+	m, next := r.fsm.machine, r.after
+	s := step[S]{machine: m, image: &next, entry: e, index: next.Index + 1, time: time.Now()}
+	input := copyAny(e.command.input, e.input) // The command may change its input.
+	if _, failure := s.apply(); failure != nil {
+		r.holdBack(a, e.command, failure)
+		return false
 	}
-	return failure
+	// An earlier timer may yet be cancelled, or fail to be appended. So a timer that would panic
+	// without the earlier ones waits for the next round, and its lane stays in order behind it.
+	if len(r.futures) > 0 && e.command != forgetKey {
+		if _, failure := m.run(&r.before, e.command, input, s.index, s.time); failure != nil {
+			*r.share(a.lane) = fireBatch
+			return false
+		}
+	}
+	r.after = next
+	return true
 }
 
-// holdBack decides when a timer is tried again whose command has panicked in its trial.
-//
-// The earlier timers of the round may avert the panic, so the timer gets another trial after them.
-// Its lane waits for that, and so stays in order. But once a panic has proved real, more are likely,
-// and a round trip for each would hold the lane up.
+// holdBack postpones a timer whose command has panicked. Only repeated trials use up a share, so that
+// no number of panics costs the sound timers behind them a round trip.
 func (r *round[S]) holdBack(a *alarm, command *commandType, failure *panicError) {
-	switch {
-	case a.lane == panicLane:
+	if a.lane == panicLane {
 		*r.share(panicLane)++
-	case len(r.futures) == 0:
-	case len(r.panicked) == 0:
-		*r.share(a.lane) = fireBatch
-		return
-	default:
-		a.lane = panicLane
-		return
 	}
 	a.lane, a.due = panicLane, r.now+panicPause
 	if !r.panicked[command] {

@@ -29,16 +29,18 @@ func TestLocalWorksAfterAHalt(t *testing.T) {
 	})
 }
 
+// snapshotWith returns a snapshot of a bank with the balance n.
+func snapshotWith(n int64) string {
+	f := emptyFSM(bankMachine)
+	f.call(add{n})
+	return f.snapshot()
+}
+
 func TestLocalHidesAnUncommittedRestore(t *testing.T) {
-	backupOf := func(n int64) string {
-		f := emptyFSM(bankMachine)
-		f.call(add{n})
-		return f.snapshot()
-	}
 	runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
 		leader := c.leader(0)
 		mustCall(c, leader, add{1})
-		must(t, c.restore(leader, backupOf(2)))
+		must(t, c.restore(leader, snapshotWith(2)))
 		time.Sleep(time.Second)
 		same(t, c.at(leader+1).Local().N, int64(2))
 		if c.at(leader).fsm.current.Load().restoration.fallback() != nil {
@@ -47,7 +49,7 @@ func TestLocalHidesAnUncommittedRestore(t *testing.T) {
 		must(t, c.at(leader).Node.Snapshot().Error())
 
 		c.network.Isolate(c.address(leader))
-		go c.restore(leader, backupOf(666))
+		go c.restore(leader, snapshotWith(666))
 		time.Sleep(300 * time.Millisecond)
 		same(t, c.at(leader).Local().N, int64(2))
 		c.kill(leader)

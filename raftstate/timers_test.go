@@ -126,6 +126,26 @@ func TestFirstMinuteDelaysNoNewTimer(t *testing.T) {
 	})
 }
 
+// The leader has caught up on both timers after a partition. Only a restart orders timers.
+func TestCatchingUpHoldsUpNoLease(t *testing.T) {
+	runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
+		old := c.leader(0)
+		time.Sleep(10 * time.Second)
+		mustCall(c, old+1, add{})
+		c.network.Isolate(c.address(old + 1))
+		time.Sleep(10 * time.Second)
+		mustCall(c, old, plan{Name: "long", Delay: 2 * time.Minute, Note: note{"long"}})
+		time.Sleep(110 * time.Second)
+		mustCall(c, old, plan{Name: "lease", Delay: 15 * time.Second, Note: note{"lease"}})
+		time.Sleep(6 * time.Second)
+		c.network.Heal()
+		c.read(old + 1)
+		must(t, c.at(old).Node.HaveLeadershipTransferred(t.Context(), c.at(old+1).Node.Status().ID))
+		time.Sleep(16 * time.Second)
+		same(t, c.read(old).Notes, []string{"lease"})
+	})
+}
+
 // callMany makes n calls at once.
 func callMany(c *cluster[bank], n int, call func(name string) error) {
 	var calls sync.WaitGroup
@@ -178,10 +198,11 @@ func TestKeysExpireAsFastAsClientsCreateThem(t *testing.T) {
 	})
 }
 
-// The second timer would panic on the state before the first.
+// The second timer would panic on the state before the first. An unrelated panic comes before both.
 func TestTimerThatNeedsAnEarlierOneKeepsItsPlace(t *testing.T) {
 	runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
 		leader := c.leader(0)
+		mustCall(c, leader, plan{Name: "unrelated", Delay: time.Second, Divide: true})
 		mustCall(c, leader, plan{Name: "a", Delay: time.Second, Add: add{5}})
 		mustCall(c, leader, plan{Name: "b", Delay: time.Second, Divide: true})
 		mustCall(c, leader, plan{Name: "c", Delay: time.Second, Add: add{5}})
@@ -226,8 +247,9 @@ func TestTimerOfNewVersion(t *testing.T) {
 		leader := c.leader(0)
 		c.kill(leader + 1)
 		must(t, c.restore(leader, backup.snapshot()))
+		checkLease(c, leader)
 		time.Sleep(time.Minute)
-		same(t, c.read(leader), bank{N: 1, Notes: []string{"old"}})
+		same(t, c.read(leader), bank{N: 2, Notes: []string{"old"}})
 		mentions(t, &c.log, "timers are due, but cannot fire")
 		for range 10 {
 			checkLease(c, leader)

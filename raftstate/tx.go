@@ -42,8 +42,8 @@ const maxTimerSize = 64 << 10
 //
 // A leader that has seen the command's entry arrive waits until d has really passed, whatever any
 // wall clock shows. After a restart, a snapshot or catching up, a leader counts only the first
-// minute of d, anew, and trusts the wall clocks for the rest. Timers that it has learned of in that
-// way fire in the order of their deadlines, so a short one may wait for that minute too. While the
+// minute of d, anew, and trusts the wall clocks for the rest. Timers that were pending at its start
+// fire in the order of their deadlines, so a short one may wait for that minute too. While the
 // clocks differ by at most five seconds, the timer's command sees no Time before tx.Time plus d.
 //
 // If the timer's command is rejected, the servers log that, and the timer is over. The rejection

@@ -150,6 +150,26 @@ func TestSharedVersionRefusalAdmitsItsEffect(t *testing.T) {
 	})
 }
 
+// The leader stores the version and is cut off, so the callers' own server never learns of it.
+func TestCallersOfALostVersionRequestAdmitItsEffect(t *testing.T) {
+	bubble(t, options{config: version(2), latency: 5 * time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		var calls sync.WaitGroup
+		for range 10 {
+			calls.Go(func() {
+				if err := followers[0].requireWithin(900*time.Millisecond, 2); errors.Is(err, raft.ErrNoEffect) {
+					t.Errorf("the leader has stored the version, and a call returns %v", err)
+				}
+			})
+		}
+		for lead.Status().RequiredVersion < 2 {
+			time.Sleep(time.Millisecond)
+		}
+		c.net.Isolate(followers[0].addr)
+		calls.Wait()
+	})
+}
+
 // The leader is too old, and takes a second for each refusal, as release 5 does.
 func TestFollowerRefusesVersionForASlowLeader(t *testing.T) {
 	bubble(t, options{config: version(1), latency: time.Millisecond}, func(t *testing.T, c *cluster) {
