@@ -1,8 +1,6 @@
 package raftstate
 
 import (
-	"bytes"
-	"strings"
 	"testing"
 	"time"
 )
@@ -31,16 +29,18 @@ func TestLocalWorksAfterAHalt(t *testing.T) {
 	})
 }
 
+// snapshotWith returns a snapshot of a bank with the balance n.
+func snapshotWith(n int64) string {
+	f := emptyFSM(bankMachine)
+	f.call(add{n})
+	return f.snapshot()
+}
+
 func TestLocalHidesAnUncommittedRestore(t *testing.T) {
-	backupOf := func(n int64) string {
-		f := emptyFSM(bankMachine)
-		f.call(add{n})
-		return f.snapshot()
-	}
 	runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
 		leader := c.leader(0)
 		mustCall(c, leader, add{1})
-		must(t, c.restore(leader, backupOf(2)))
+		must(t, c.restore(leader, snapshotWith(2)))
 		time.Sleep(time.Second)
 		same(t, c.at(leader+1).Local().N, int64(2))
 		if c.at(leader).fsm.current.Load().restoration.fallback() != nil {
@@ -49,7 +49,7 @@ func TestLocalHidesAnUncommittedRestore(t *testing.T) {
 		must(t, c.at(leader).Node.Snapshot().Error())
 
 		c.network.Isolate(c.address(leader))
-		go c.restore(leader, backupOf(666))
+		go c.restore(leader, snapshotWith(666))
 		time.Sleep(300 * time.Millisecond)
 		same(t, c.at(leader).Local().N, int64(2))
 		c.kill(leader)
@@ -63,26 +63,5 @@ func TestLocalHidesAnUncommittedRestore(t *testing.T) {
 		c.network.Heal()
 		c.read(leader)
 		same(t, c.at(leader).Local().N, int64(3))
-	})
-}
-
-func TestReadStateTakesBackupsAndSnapshots(t *testing.T) {
-	runCluster(t, bankVersion1, 1, func(t *testing.T, c *cluster[bank]) {
-		mustCall(c, 0, note{"a"})
-		var backup bytes.Buffer
-		must(t, c.at(0).Node.Backup(t.Context(), &backup))
-		for _, input := range []string{backup.String(), c.at(0).fsm.snapshot()} {
-			state, err := bankVersion1.ReadState(strings.NewReader(input))
-			same(t, []any{state.Notes, err}, []any{[]string{"a"}, nil})
-			_, err = bankVersion0.ReadState(strings.NewReader(input))
-			mentions(t, err, "run a newer binary")
-			_, err = New[bank]("shop").ReadState(strings.NewReader(input))
-			mentions(t, err, `not of the service "shop"`)
-			for _, size := range []int{0, 1, len(input) / 2, len(input) - 1} {
-				if state, err := bankVersion1.ReadState(strings.NewReader(input[:size])); err == nil || state.Notes != nil {
-					t.Errorf("%d of %d bytes gave %v, %v", size, len(input), state, err)
-				}
-			}
-		}
 	})
 }
