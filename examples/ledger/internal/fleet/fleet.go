@@ -72,6 +72,7 @@ type Fleet[S any] struct {
 	turn       chan struct{}
 	placement  placement
 	savedHosts string // The hosts in the directory's last snapshot.
+	successor  string // The address at which a recovered directory was found.
 }
 
 // Open starts a host and its stored replicas. It waits for no other host.

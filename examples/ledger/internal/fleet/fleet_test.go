@@ -338,6 +338,23 @@ func TestRecoveredGroupsRegrow(t *testing.T) {
 	})
 }
 
+// No seed and no shard leads to the host from which the directory is recovered.
+func TestHostsFindARecoveredDirectory(t *testing.T) {
+	inEmptyWorld(t, 4, 1, func(w *world) {
+		w.must(w.seed().foundDirectory(w.Context()))
+		time.Sleep(20 * time.Second)
+		hosts := w.machines()
+		w.kill(hosts...)
+		w.must(w.recoverFrom("-group", w.directory, hosts[3].dir))
+		w.start(hosts[3])
+		time.Sleep(10 * time.Second)
+		w.start(hosts...)
+		time.Sleep(time.Minute)
+		w.must(w.seed().Init(w.within(5 * time.Minute)))
+		w.verify()
+	})
+}
+
 func TestAnotherNumberOfShardsIsRefused(t *testing.T) {
 	inWorld(t, 3, 1, func(w *world) {
 		seed := w.machines()[0]

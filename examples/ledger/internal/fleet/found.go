@@ -59,10 +59,12 @@ func (f *Fleet[S]) foundDirectory(ctx context.Context) error {
 	}
 	defer f.endTurn()
 	s := f.surveyDirectory(ctx)
-	switch {
-	case len(s.holders()) > 0:
-		return nil
-	case len(s.silent) > 0:
+	for _, r := range s.answers {
+		if r.Stored { // Even an empty replica shows that its host has seen a fleet.
+			return nil
+		}
+	}
+	if len(s.silent) > 0 {
 		return refused("the hosts %q do not answer, and may have a fleet: start them", s.silent)
 	}
 	groups, err := f.Host.FoundedGroups(ctx, f.config.Seeds...)

@@ -43,7 +43,10 @@ func (r *round[S]) tendDirectory(ctx context.Context) error {
 // leaders reveal the other hosts.
 func (f *Fleet[S]) surveyDirectory(ctx context.Context) *survey {
 	hosts := f.addresses(f.localView())
-	if !f.replicas.get(f.directory).isStored {
+	if f.replicas.get(f.directory).status().LastIndex == 0 {
+		if f.successor != "" {
+			hosts = append(hosts, f.successor)
+		}
 		groups, _ := f.Host.Memberships(ctx, hosts...) // The survey finds the same hosts silent.
 		for _, members := range groups {
 			hosts = append(hosts, members...)

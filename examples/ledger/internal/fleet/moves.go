@@ -40,9 +40,13 @@ func (r *round[S]) tendShards(ctx context.Context, mayMove bool) map[string]erro
 	return pending
 }
 
-// checkReplica returns an error if a stored replica can take no step. It repeats a failed start.
+// checkReplica returns an error if a stored replica can take no step. It repeats a failed start or
+// erasure.
 func (r *round[S]) checkReplica(group string, own raft.Status) error {
 	local := r.replicas.get(group)
+	if local.isCondemned {
+		return r.step(r.erase(group, "its erasure has failed"), errLeaving)
+	}
 	if err := local.trouble(own); err != nil {
 		return err
 	}
@@ -123,6 +127,10 @@ func (r *round[S]) follow(group string, own, leader raft.Status, wanted []raft.S
 	case time.Since(r.replicas.get(group).joinedAt) < rejoinTicks*r.tick, r.joins.Add(1) > maxJoins:
 		return errJoining
 	}
+	return r.join(group, leader)
+}
+
+func (r *round[S]) join(group string, leader raft.Status) error {
 	var members []string
 	for _, m := range leader.Members {
 		members = append(members, string(m.Address))
@@ -136,10 +144,13 @@ func (r *round[S]) giveWay(group string, own, leader raft.Status) error {
 	case own.LastIndex == 0:
 		return r.step(r.eraseUnchanged(group, own, "it is empty"), errJoining)
 	case leader.Term < own.Term+recoveryLeap:
-		return kept(fmt.Sprintf("%s leads another group of this name", leader.ID))
+		return kept(fmt.Errorf("%s leads another group of this name", leader.ID))
 	case group == r.directory: // Hosts and shards record themselves again.
-		r.savedHosts = ""
-		return r.step(r.erase(group, "the directory was recovered elsewhere"), errJoining)
+		r.savedHosts, r.successor = "", string(leader.Address)
+		if err := r.erase(group, "the directory was recovered elsewhere"); err != nil {
+			return err
+		}
+		return r.join(group, leader) // Only the erased replica may have had the leader's address.
 	default:
 		return r.setAside(group, "the shard was recovered elsewhere, and this copy may have later writes")
 	}

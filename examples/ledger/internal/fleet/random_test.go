@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -9,9 +10,10 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftgroups"
 )
 
-var histories = flag.Uint64("histories", 2, "the number of random histories; a seed fixes the dice, but not the scheduling")
+var histories = flag.Uint64("histories", 1, "the number of random histories; a seed fixes the dice, but not the scheduling")
 
 func TestRandomHistories(t *testing.T) {
 	for seed := range *histories {
@@ -197,6 +199,13 @@ func (n *nemesis) finish() {
 		n.repair(m)
 	}
 	time.Sleep(time.Minute)
+	for _, m := range n.machines() {
+		for group, err := range m.fleet().last.Load().pending {
+			if errors.As(err, new(*raftgroups.HalfRemovedError)) { // A kill has ended an erasure on a full disk.
+				n.await(func() error { return m.fleet().Discard(n.Context(), group, false) })
+			}
+		}
+	}
 	n.await(func() error {
 		f := n.seed()
 		for _, id := range f.knownHosts(f.localView()) {

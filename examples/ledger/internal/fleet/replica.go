@@ -17,9 +17,10 @@ import (
 
 // A replica is the last start of a group on this host. It is zero if the host lacks the group.
 type replica[S any] struct {
-	isStored bool
-	joinedAt time.Time // The time of the start, if that was with a list of hosts.
-	err      error     // The reason why the replica has not started, or was stopped.
+	isStored    bool
+	isCondemned bool      // The erasure has begun and failed, for instance on a full disk.
+	joinedAt    time.Time // The time of the start, if that was with a list of hosts.
+	err         error     // The reason why the replica has not started, or was stopped.
 
 	node      *raftnode.Node
 	shard     *raftstate.Replica[S]
@@ -29,7 +30,7 @@ type replica[S any] struct {
 // errKept marks the errors about a copy that only an operator's call erases.
 var errKept = errors.New("the copy is kept until an operator discards it")
 
-func kept(reason any) error { return fmt.Errorf("%v; %w", reason, errKept) }
+func kept(reason error) error { return fmt.Errorf("%w; %w", reason, errKept) }
 
 // trouble returns an error if the replica needs an operator.
 func (r replica[S]) trouble(own raft.Status) error {
@@ -39,7 +40,7 @@ func (r replica[S]) trouble(own raft.Status) error {
 	case r.node != nil && r.node.Err() != nil:
 		return kept(r.node.Err())
 	case suspicion(own, own.ID) != "":
-		return kept("the replica has the condition " + suspicion(own, own.ID))
+		return kept(errors.New("the replica has the condition " + suspicion(own, own.ID)))
 	}
 	return nil
 }
@@ -90,7 +91,7 @@ func (f *Fleet[S]) start(group string, how func(string, raft.FSM, ...string) (*r
 // setAside stops a replica, and keeps it for an operator.
 func (f *Fleet[S]) setAside(group, reason string) error {
 	r := f.replicas.get(group)
-	r.err = kept(reason)
+	r.err = kept(errors.New(reason))
 	f.replicas.set(group, r)
 	return errors.Join(r.err, r.stop())
 }
@@ -115,6 +116,7 @@ func (f *Fleet[S]) erase(group, reason string) error {
 		return err
 	}
 	f.config.Host.Logger.Info("erasing a replica", "group", group, "reason", reason)
+	r.isCondemned = true
 	if r.err = f.Host.Remove(group); r.err == nil {
 		r = replica[S]{}
 	}
