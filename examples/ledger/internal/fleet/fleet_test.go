@@ -315,7 +315,8 @@ func TestShardsServeAndStayWithoutTheDirectory(t *testing.T) {
 		}
 		w.kill(with[1])
 		time.Sleep(10 * time.Second)
-		if report := w.report(); !slices.Equal(report.NoMajority, w.shards) {
+		isMissed := func(h HostReport) bool { return h.ID == with[1].id && slices.Equal(h.Replicas, w.shards) }
+		if report := w.report(); !slices.Equal(report.NoMajority, w.shards) || !slices.ContainsFunc(report.Hosts, isMissed) {
 			w.Errorf("the lost majority is not reported: %+v", report)
 		}
 		w.start(w.machines()...)

@@ -33,7 +33,7 @@ type HostReport struct {
 	State          string // The state is "up", "silent" or "dead".
 	Retired        bool
 	MayStop        bool     // The host is retired, and no group needs it.
-	Replicas       []string // The shards that the host stores, or whose leaders list a silent host.
+	Replicas       []string // The shards that the host stores, or that list a silent host.
 	Leads          int
 }
 
@@ -97,12 +97,12 @@ func (r *Report) addHost(id raft.ServerID, v *view, roll *survey) {
 }
 
 func (r *Report) addShard(shard string, s *survey, wanted []raft.ServerID) {
-	move := Move{Shard: shard}
+	move, newest := Move{Shard: shard}, s.newest()
 	for i := range r.Hosts {
 		h := &r.Hosts[i]
 		answer, hasAnswered := s.answers[h.ID]
 		r.addTrouble(shard, answer, s.leader)
-		isInvolved := answer.Stored || lists(s.leader, h.ID)
+		isInvolved := answer.Stored || lists(newest, h.ID)
 		if answer.Stored || !hasAnswered && isInvolved {
 			h.Replicas = append(h.Replicas, shard)
 		}

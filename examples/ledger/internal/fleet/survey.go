@@ -31,6 +31,17 @@ func (s *survey) holders() (ids []raft.ServerID) {
 	return ids
 }
 
+// newest returns the leader's status, or else that of the running replica with the longest log.
+func (s *survey) newest() raft.Status {
+	newest := s.leader
+	for _, r := range s.answers {
+		if s.leader.ID == "" && r.Status != nil && r.Status.LastIndex > newest.LastIndex {
+			newest = *r.Status
+		}
+	}
+	return newest
+}
+
 // addresses returns the Raft addresses of all hosts that this one knows of.
 func (f *Fleet[S]) addresses(v *view) []string {
 	all := append(slices.Clone(f.config.Seeds), f.Host.Address())
