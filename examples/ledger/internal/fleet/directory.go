@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/raftstate"
@@ -21,8 +22,11 @@ type directory struct {
 
 type hostRecord struct {
 	Zone, Endpoint string
+	AddressHash    uint32 // The hash tells a record from that of the same ID in another fleet's backup.
 	Retired        bool
 }
+
+func hashOf(address raft.ServerAddress) uint32 { return crc32.ChecksumIEEE([]byte(address)) }
 
 func (d *directory) host(id raft.ServerID) hostRecord {
 	h, _ := d.Hosts.Get(id)
@@ -40,10 +44,11 @@ type none = struct{}
 type register struct {
 	ID             raft.ServerID
 	Zone, Endpoint string
+	AddressHash    uint32
 }
 
 func (c register) Apply(d *directory, _ *raftstate.Tx) (none, error) {
-	d.Hosts.Set(c.ID, hostRecord{c.Zone, c.Endpoint, d.host(c.ID).Retired})
+	d.Hosts.Set(c.ID, hostRecord{c.Zone, c.Endpoint, c.AddressHash, d.host(c.ID).Retired})
 	return none{}, nil
 }
 

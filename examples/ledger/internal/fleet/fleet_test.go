@@ -71,6 +71,50 @@ func TestNewHostTakesTheAddressOfADeadOne(t *testing.T) {
 	})
 }
 
+func TestHostReturnsWithANewDiskAndAddress(t *testing.T) {
+	inWorld(t, 4, 1, func(w *world) {
+		moved := w.machines()[2]
+		w.wipe(moved)
+		moved.address = "elsewhere"
+		w.start(moved)
+		time.Sleep(30 * time.Second)
+		w.mustFail(moved.fleet().last.Load().pending[w.directory], "its old address, or a new ID")
+		w.verify()
+	})
+}
+
+// Two voters have died too recently for the leader to know.
+func TestRetirementNeverCostsTheDirectoryItsMajority(t *testing.T) {
+	inWorld(t, 5, 1, func(w *world) {
+		leader := w.seed().Host.Node(w.directory).Status().Leader.ID
+		others := slices.DeleteFunc(w.machines(), func(m *machine) bool { return m.id == leader })
+		f := w.machines()[slices.IndexFunc(w.machines(), func(m *machine) bool { return m.id == leader })].fleet()
+		w.must(f.takeTurn(w.Context()))
+		defer f.endTurn()
+		w.retire(others[0])
+		w.kill(others[1:3]...)
+		v, err := f.currentView(w.Context())
+		w.must(err)
+		w.must((&round[tally]{Fleet: f, view: v}).tendMembers(w.Context(), f.replicas.get(w.directory)))
+		_, err = f.currentView(w.Context())
+		w.must(err)
+	})
+}
+
+// The backup of another fleet has hosts of the same IDs.
+func TestClientsAreNeverSentToAnotherFleet(t *testing.T) {
+	inWorld(t, 4, 1, func(w *world) {
+		with, without := w.holders(w.shards[0])
+		for _, m := range with {
+			w.must(m.fleet().takeTurn(w.Context())) // The host cannot correct its record.
+			defer m.fleet().endTurn()
+			w.must(m.fleet().changeDirectory(w.Context(), register{m.id, m.zone, "http://production", hashOf("production")}))
+		}
+		time.Sleep(10 * time.Second)
+		w.must(w.write(without[0], w.shards[0]))
+	})
+}
+
 func TestPlacementSpreadsAndMovesLittle(t *testing.T) {
 	var hosts []candidate
 	for i := range 6 {
@@ -162,6 +206,8 @@ func TestForgottenShardIsNotFoundedAgain(t *testing.T) {
 			w.mustFail(w.seed().Init(w.within(time.Minute)), "does not answer")
 			time.Sleep(2 * deadAfter)
 		}
+		w.retire(with...)
+		w.mustFail(w.seed().Init(w.within(time.Minute)), "call refound")
 		w.start(with...)
 		w.must(w.seed().Init(w.within(5 * time.Minute)))
 		w.verify()
@@ -253,6 +299,13 @@ func TestDisputingReplicaOutlastsItsRetirement(t *testing.T) {
 				w.start(with[2])
 				w.retire(with[2])
 				time.Sleep(2 * deadAfter)
+				w.checkKept(with[2], w.shards[0])
+				for range 4 { // The leader's log becomes the longer one.
+					w.writeEverywhere()
+				}
+				w.kill(with[2])
+				w.start(with[2])
+				time.Sleep(deadAfter)
 				w.checkKept(with[2], w.shards[0])
 			})
 		})

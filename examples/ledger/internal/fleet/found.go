@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -23,7 +24,7 @@ func (f *Fleet[S]) Init(ctx context.Context) error {
 	if err := f.foundDirectory(ctx); err != nil {
 		return err
 	}
-	return f.found(ctx, func(v *view) []string {
+	return f.found(ctx, copies/2, func(v *view) []string {
 		return slices.DeleteFunc(slices.Clone(f.shards), func(shard string) bool { return v.cluster(shard) != 0 })
 	})
 }
@@ -36,7 +37,7 @@ func (f *Fleet[S]) Refound(ctx context.Context, shard string) error {
 	if holders := f.survey(shard, f.addresses(f.localView()), 0).holders(); len(holders) > 0 {
 		return refused("the hosts %q have a copy of %s: if it has no majority, use raftctl recover", holders, shard)
 	}
-	return f.found(ctx, func(*view) []string { return []string{shard} })
+	return f.found(ctx, math.MaxInt, func(*view) []string { return []string{shard} })
 }
 
 func (f *Fleet[S]) checkFounder() error {
@@ -77,8 +78,9 @@ func (f *Fleet[S]) foundDirectory(ctx context.Context) error {
 	return f.foundAlone(f.directory)
 }
 
-// found founds those of the chosen shards that no host has, and waits until all are recorded.
-func (f *Fleet[S]) found(ctx context.Context, choose func(*view) []string) error {
+// found founds those of the chosen shards that no host has, and waits until all are recorded. Up to
+// maxGone hosts need not answer, if they are retired and dead.
+func (f *Fleet[S]) found(ctx context.Context, maxGone int, choose func(*view) []string) error {
 	if err := f.checkFounder(); err != nil {
 		return err
 	}
@@ -92,7 +94,7 @@ func (f *Fleet[S]) found(ctx context.Context, choose func(*view) []string) error
 		return err
 	}
 	shards := choose(v)
-	if err := f.foundMissing(ctx, v, shards); err != nil {
+	if err := f.foundMissing(ctx, v, shards, maxGone); err != nil {
 		return err
 	}
 	for _, shard := range shards {
@@ -105,7 +107,7 @@ func (f *Fleet[S]) found(ctx context.Context, choose func(*view) []string) error
 	return nil
 }
 
-func (f *Fleet[S]) foundMissing(ctx context.Context, v *view, shards []string) error {
+func (f *Fleet[S]) foundMissing(ctx context.Context, v *view, shards []string, maxGone int) error {
 	if n := len(v.candidates()); n < copies {
 		return refused("the fleet needs %d hosts, and has %d: start more, and repeat the call", copies, n)
 	}
@@ -119,10 +121,14 @@ func (f *Fleet[S]) foundMissing(ctx context.Context, v *view, shards []string) e
 		if len(s.holders()) > 0 {
 			return nil
 		}
-		for _, id := range known {
-			if _, hasAnswered := s.answers[id]; !hasAnswered && (v.isMember(id) || !v.host(id).Retired) {
-				return refused("%s does not answer, and may have %s: start that host, or retire it and wait until it counts as dead", id, shard)
+		silent := slices.DeleteFunc(slices.Clone(known), func(id raft.ServerID) bool { return s.answers[id].Host == id })
+		for _, id := range silent {
+			if v.isMember(id) || !v.host(id).Retired {
+				return refused("%s does not answer, and may have %s: start that host; if its disk is lost for good, retire it and wait until it counts as dead", id, shard)
 			}
+		}
+		if len(silent) > maxGone {
+			return refused("the retired hosts %q may have %s: start them; if their disks are lost for good, call refound for the shard", silent, shard)
 		}
 		return f.foundAlone(shard)
 	}) {

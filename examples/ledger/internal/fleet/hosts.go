@@ -32,8 +32,9 @@ func (r *round[S]) tendDirectory(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if h := v.host(r.id); h.Zone != r.config.Zone || h.Endpoint != r.config.Endpoint {
-		return r.step(r.changeDirectory(ctx, register{r.id, r.config.Zone, r.config.Endpoint}), errJoining)
+	self := register{r.id, r.config.Zone, r.config.Endpoint, hashOf(raft.ServerAddress(r.Host.Address()))}
+	if h := v.host(r.id); self != (register{r.id, h.Zone, h.Endpoint, h.AddressHash}) {
+		return r.step(r.changeDirectory(ctx, self), errJoining)
 	}
 	r.view = v
 	return errors.Join(r.saveHosts(local), r.tendMembers(ctx, local))
@@ -84,7 +85,7 @@ func (r *round[S]) tendMembers(ctx context.Context, local replica[S]) error {
 		case silence > r.config.DeadAfter && (!m.Voter || voters(own) > copies || r.hasLostAddress(m)):
 			r.config.Host.Logger.Warn("a host counts as dead, and its replicas will be rebuilt", "host", m.ID, "silence", silence)
 			return r.step(local.node.RemoveServer(m.ID, index, r.tick).Error(), errSettling)
-		case m.Voter && !mayVote(m.ID):
+		case m.Voter && !mayVote(m.ID) && r.hasMajorityWithout(own, m.ID):
 			return r.step(local.node.DemoteVoter(m.ID, index, r.tick).Error(), errSettling)
 		case !m.Voter && !m.Staging && mayVote(m.ID) && silence < r.tick:
 			return r.step(local.node.AddServer(ctx, m.ID, m.Address), errSettling)
@@ -94,6 +95,17 @@ func (r *round[S]) tendMembers(ctx context.Context, local replica[S]) error {
 		return r.step(local.node.YieldLeadership().Error(), errLeaving)
 	}
 	return nil
+}
+
+// hasMajorityWithout reports whether most of the directory's other voters answer now.
+func (r *round[S]) hasMajorityWithout(leader raft.Status, id raft.ServerID) bool {
+	left := 0
+	for host, answer := range r.survey(r.directory, r.addresses(r.view), 0).answers {
+		if host != id && answer.Status != nil && hasCopy(answer) && isSound(leader, host) {
+			left++
+		}
+	}
+	return 2*left > voters(leader)-1
 }
 
 // hasLostAddress reports whether another host answers at a member's address. That host cannot join

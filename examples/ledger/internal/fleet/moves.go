@@ -40,12 +40,15 @@ func (r *round[S]) tendShards(ctx context.Context, mayMove bool) map[string]erro
 	return pending
 }
 
-// checkReplica returns an error if a stored replica can take no step. It repeats a failed start or
-// erasure.
+// checkReplica returns an error if a stored replica can take no step. It repeats a start, an
+// erasure or a marker that has failed.
 func (r *round[S]) checkReplica(group string, own raft.Status) error {
 	local := r.replicas.get(group)
 	if local.isCondemned {
 		return r.step(r.erase(group, "its erasure has failed"), errLeaving)
+	}
+	if local.unmarked != "" {
+		return r.setAside(group, local.unmarked)
 	}
 	if err := local.trouble(own); err != nil {
 		return err
@@ -91,15 +94,18 @@ func (r *round[S]) tend(ctx context.Context, shard string) error {
 }
 
 // trim has a leader remove one unwanted member. A voter goes only once the shard is complete without
-// it, or if a wanted host has its address and cannot join otherwise.
+// it, or if it keeps a wanted host from joining: that host has its address, or has its ID with a new
+// address and a new disk.
 func (r *round[S]) trim(local replica[S], wanted []raft.ServerID) error {
 	index, own := local.node.GetConfiguration().Index(), local.status()
 	for _, m := range own.Members {
-		if m.ID == r.id || slices.Contains(wanted, m.ID) || suspicion(own, m.ID) != "" {
+		isStranded := r.view.isMember(m.ID) && r.view.members[m.ID].Address != m.Address &&
+			m.Replication != nil && m.Replication.LastContact.Duration > r.config.DeadAfter
+		if m.ID == r.id || slices.Contains(wanted, m.ID) && !isStranded || suspicion(own, m.ID) != "" {
 			continue // A suspect member stays, so that raftctl status keeps reporting it.
 		}
 		isInTheWay := slices.ContainsFunc(wanted, func(id raft.ServerID) bool { return r.view.members[id].Address == m.Address })
-		if isComplete(own, wanted) || !m.Voter || isInTheWay {
+		if isComplete(own, wanted) || !m.Voter || isInTheWay || isStranded {
 			return r.step(local.node.RemoveServer(m.ID, index, r.tick).Error(), errLeaving)
 		}
 	}
@@ -124,6 +130,8 @@ func (r *round[S]) follow(group string, own, leader raft.Status, wanted []raft.S
 		return r.leave(group, own, leader, wanted)
 	case isLed(own), lists(leader, r.id) && own.LastIndex > 0:
 		return errJoining // The leader does the rest.
+	case lists(leader, r.id) && string(member(leader, r.id).Address) != r.Host.Address():
+		return fmt.Errorf("the group has %s at %s: give a host with a new disk its old address, or a new ID", r.id, member(leader, r.id).Address)
 	case time.Since(r.replicas.get(group).joinedAt) < rejoinTicks*r.tick, r.joins.Add(1) > maxJoins:
 		return errJoining
 	}

@@ -214,8 +214,14 @@ func (n *nemesis) finish() {
 				return err
 			}
 		}
-		if report := f.Report(n.Context()); slices.ContainsFunc(report.Hosts, func(h HostReport) bool { return h.State == "silent" }) {
+		report := f.Report(n.Context())
+		if slices.ContainsFunc(report.Hosts, func(h HostReport) bool { return h.State == "silent" }) {
 			return fmt.Errorf("a host is neither up nor dead: %+v", report)
+		}
+		for _, shard := range report.NoCopy { // The faults have kept Init from founding the shard.
+			if err := f.Refound(n.within(time.Minute), shard); err != nil {
+				return err
+			}
 		}
 		return f.Init(n.within(time.Minute))
 	})

@@ -21,6 +21,7 @@ type replica[S any] struct {
 	isCondemned bool      // The erasure has begun and failed, for instance on a full disk.
 	joinedAt    time.Time // The time of the start, if that was with a list of hosts.
 	err         error     // The reason why the replica has not started, or was stopped.
+	unmarked    string    // The reason for setting the replica aside, until its marker is written.
 
 	node      *raftnode.Node
 	shard     *raftstate.Replica[S]
@@ -66,7 +67,9 @@ func (f *Fleet[S]) start(group string, how func(string, raft.FSM, ...string) (*r
 	}
 	var r replica[S]
 	open := func(fsm raft.FSM) (_ *raftnode.Node, err error) {
-		r.node, err = how(group, fsm, hosts...)
+		if err = f.checkMarker(group); err == nil {
+			r.node, err = how(group, fsm, hosts...)
+		}
 		return r.node, err
 	}
 	if logger := f.config.Host.Logger.With("group", group); group == f.directory {
@@ -86,14 +89,6 @@ func (f *Fleet[S]) start(group string, how func(string, raft.FSM, ...string) (*r
 		f.replicas.set(group, replica[S]{})
 	}
 	return r.err
-}
-
-// setAside stops a replica, and keeps it for an operator.
-func (f *Fleet[S]) setAside(group, reason string) error {
-	r := f.replicas.get(group)
-	r.err = kept(errors.New(reason))
-	f.replicas.set(group, r)
-	return errors.Join(r.err, r.stop())
 }
 
 // eraseUnchanged erases a replica, unless it has voted or taken entries since the status on which

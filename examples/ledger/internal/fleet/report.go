@@ -31,6 +31,7 @@ type HostReport struct {
 	ID             raft.ServerID
 	Zone, Endpoint string
 	State          string // The state is "up", "silent" or "dead".
+	Seed           bool   // New hosts find the fleet through this one.
 	Retired        bool
 	MayStop        bool     // The host is retired, and no group needs it.
 	Replicas       []string // The shards that the host stores, or that list a silent host.
@@ -40,6 +41,7 @@ type HostReport struct {
 // A Move names the hosts that have yet to get a sound replica of a shard, or to give theirs up.
 type Move struct {
 	Shard    string
+	Sound    int // The number of sound replicas, wherever they are.
 	From, To []raft.ServerID
 }
 
@@ -66,7 +68,7 @@ func (f *Fleet[S]) Report(ctx context.Context) *Report {
 	}
 	roll := f.survey(f.directory, f.addresses(v), 0)
 	for _, id := range f.knownHosts(v) {
-		report.addHost(id, v, roll)
+		report.addHost(id, v, roll, f.config.Seeds)
 		report.addTrouble(f.directory, roll.answers[id], roll.leader)
 	}
 	slices.SortStableFunc(report.Hosts, func(a, b HostReport) int { return cmp.Compare(a.Zone, b.Zone) })
@@ -84,7 +86,7 @@ func (f *Fleet[S]) Report(ctx context.Context) *Report {
 	return report
 }
 
-func (r *Report) addHost(id raft.ServerID, v *view, roll *survey) {
+func (r *Report) addHost(id raft.ServerID, v *view, roll *survey, seeds []string) {
 	record := v.host(id)
 	h := HostReport{ID: id, Zone: record.Zone, Endpoint: record.Endpoint, State: "dead", Retired: record.Retired}
 	if _, hasAnswered := roll.answers[id]; hasAnswered {
@@ -92,6 +94,7 @@ func (r *Report) addHost(id raft.ServerID, v *view, roll *survey) {
 	} else if v.isMember(id) || r.Standstill != "" {
 		h.State = "silent"
 	}
+	h.Seed = slices.Contains(seeds, string(v.members[id].Address))
 	h.MayStop = h.Retired && r.Standstill == "" && !v.members[id].Voter
 	r.Hosts = append(r.Hosts, h)
 }
@@ -112,7 +115,11 @@ func (r *Report) addShard(shard string, s *survey, wanted []raft.ServerID) {
 		if h.ID == s.leader.ID {
 			h.Leads++
 		}
-		if isWanted := slices.Contains(wanted, h.ID); isWanted && !(answer.Stored && isSound(s.leader, h.ID)) {
+		hasSound := answer.Stored && isSound(s.leader, h.ID)
+		if hasSound {
+			move.Sound++
+		}
+		if isWanted := slices.Contains(wanted, h.ID); isWanted && !hasSound {
 			move.To = append(move.To, h.ID)
 		} else if !isWanted && isInvolved {
 			move.From = append(move.From, h.ID)

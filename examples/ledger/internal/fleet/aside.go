@@ -1,0 +1,63 @@
+package fleet
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+)
+
+// This file sets a copy aside that may have writes which its group lacks. A marker file keeps the
+// copy stopped across restarts, because the evidence fades as the group's log grows.
+
+func (f *Fleet[S]) markerOf(group string) string {
+	return filepath.Join(f.config.Host.Dir, group+".aside")
+}
+
+func (f *Fleet[S]) errAside(group, reason string) error {
+	return kept(fmt.Errorf("%s (to run it again, delete %s and restart the host)", reason, f.markerOf(group)))
+}
+
+// setAside stops a replica, and keeps it for an operator.
+func (f *Fleet[S]) setAside(group, reason string) error {
+	r := f.replicas.get(group)
+	r.err, r.unmarked = f.errAside(group, reason), ""
+	err := writeDurably(f.markerOf(group), reason)
+	if err != nil {
+		r.unmarked = reason
+	}
+	f.replicas.set(group, r)
+	return errors.Join(r.err, err, r.stop())
+}
+
+// checkMarker returns an error if a stored replica was set aside.
+func (f *Fleet[S]) checkMarker(group string) error {
+	switch reason, err := os.ReadFile(f.markerOf(group)); {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil:
+		return err
+	case slices.Contains(f.Host.Groups(), group):
+		return f.errAside(group, string(reason))
+	}
+	return os.Remove(f.markerOf(group)) // An operator has discarded the copy.
+}
+
+func writeDurably(path, content string) error {
+	file, err := os.Create(path)
+	if err != nil {
+		return err
+	}
+	_, err = file.WriteString(content)
+	if err := errors.Join(err, file.Sync(), file.Close()); err != nil {
+		return err
+	}
+	dir, err := os.Open(filepath.Dir(path))
+	if err != nil {
+		return err
+	}
+	_ = dir.Sync() // Some systems cannot sync a directory.
+	return dir.Close()
+}
