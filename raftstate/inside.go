@@ -83,20 +83,6 @@ func (f insideFSM[S]) Try(data []byte) error {
 	return t.err
 }
 
-func (f insideFSM[S]) PanicsUntilUpgrade(data []byte) bool {
-	img := f.current.Load().image
-	panicsAt := func(version uint64) bool {
-		e, err := f.machine.parse(data)
-		if err != nil {
-			return false
-		}
-		img.Version = version
-		_, failure := f.machine.run(&img, e.command, e.input, img.Index+1, time.Now())
-		return failure != nil
-	}
-	return img.Version < f.machine.version && panicsAt(img.Version) && !panicsAt(f.machine.version)
-}
-
 func (f insideFSM[S]) FieldsInUse(command, result string) (map[string]bool, error) {
 	var state encoder
 	state.value(f.machine.state, valueAt(&f.current.Load().State))

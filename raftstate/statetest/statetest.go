@@ -37,14 +37,16 @@ import (
 //
 // A new field in the state or in a result needs a new version, and must stay zero until
 // [raftstate.Tx.Version] has reached that version. A released command may change its behaviour from
-// a new version on, and may keep a panic below that version. If a field is already released but is
-// missing from its version's recording, Check's message says how to add it there.
+// a new version on. If a field is already released but is missing from its version's recording,
+// Check's message says how to add it there. Check cannot tell a panic that is kept below a version
+// from a new one, so next must avoid that case.
 //
 // Check cannot find
 //
 //   - a change of a released command that no recorded entry reaches, such as a new validation that
 //     all recorded arguments pass, even if next now returns arguments that fail it;
-//   - a panic, or a new field that is set too early, in a case that next does not produce;
+//   - a panic, or a new field that is set too early, in a case that next does not produce
+//     before its first command of the new version;
 //   - a change since a version whose recording is missing, or was written anew;
 //   - a dependence on the machine, such as on its type of CPU, time zone or environment;
 //   - mistakes of callers, such as a key of CallOnce that is retried with another command.
@@ -74,23 +76,9 @@ func newService[S any](m *raftstate.Machine[S], next func(*rand.Rand, S) any) *s
 	return &service{inside.Of(m), m.Version(), func(rng *rand.Rand, f inside.FSM) any { return next(rng, f.State().(S)) }}
 }
 
-// maxRedraws limits the entries that one call of draw skips.
-const maxRedraws = 100
-
-// draw is like drawAny, but skips a command that keeps a released panic below a new version, as the
-// command's trial would.
-func (s *service) draw(rng *rand.Rand, f inside.FSM, seq uint64) (name string, entry []byte, err error) {
-	for range maxRedraws {
-		if name, entry, err = s.drawAny(rng, f, seq); err != nil || !f.PanicsUntilUpgrade(entry) {
-			break
-		}
-	}
-	return name, entry, err
-}
-
-// drawAny returns an entry for the state of f, and the name of its command. The entry fires a
+// draw returns an entry for the state of f, and the name of its command. The entry fires a
 // timer, or is the call with the number seq.
-func (s *service) drawAny(rng *rand.Rand, f inside.FSM, seq uint64) (name string, entry []byte, err error) {
+func (s *service) draw(rng *rand.Rand, f inside.FSM, seq uint64) (name string, entry []byte, err error) {
 	if rng.IntN(5) == 0 {
 		if name, entry := f.Timer(int(rng.Int32())); entry != nil {
 			return name, entry, nil

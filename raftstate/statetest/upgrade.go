@@ -78,7 +78,7 @@ func (s *service) checkUnset(added []string, version uint64) error {
 	f, rng, commands := s.NewFSM(), rand.New(rand.NewPCG(3, version)), s.Commands()
 	now, index := firstTime, uint64(0)
 	for draws := 0; index < recordedSteps && draws < 10*recordedSteps; draws++ {
-		name, entry, err := s.drawAny(rng, f, index)
+		name, entry, err := s.draw(rng, f, index)
 		if err != nil {
 			return err
 		}

@@ -96,19 +96,18 @@ func TestNewFields(t *testing.T) {
 	}
 }
 
-// From version 1 on, a released command adds more, sets new fields, and no longer panics.
+// From version 1 on, a released command adds more, and sets new fields.
 func TestChangeByVersion(t *testing.T) {
 	refund = func(s *till, result *row, tx *raftstate.Tx) {
-		if tx.Version < 1 {
-			panic("the released bug")
+		if tx.Version >= 1 {
+			s.New, result.New = 1, []byte{1}
 		}
-		s.New, result.New = 1, []byte{1}
 	}
 	dir := recordTill(t)
 	Check(t, till1, dir, nextOf1)
 
-	refund = func(*till, *row, *raftstate.Tx) { panic("a bug") }
-	if _, err := newService(till1, nextOf1).checkAlone(t, dir); !strings.Contains(fmt.Sprint(err), "has panicked: a bug") {
-		t.Errorf("a panic in all versions gave %v", err)
+	refund = func(_ *till, _ *row, tx *raftstate.Tx) { tx.After("t", 0, upgrade{}) }
+	if _, err := newService(till1, nextOf1).checkAlone(t, dir); !strings.Contains(fmt.Sprint(err), "needs version 1") {
+		t.Errorf("a timer for a new command, set below its version, gave %v", err)
 	}
 }

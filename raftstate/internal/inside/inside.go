@@ -43,10 +43,6 @@ type FSM interface {
 	// if that wraps no declared rejection, and nil otherwise.
 	Try(entry []byte) (undeclared error)
 
-	// PanicsUntilUpgrade reports whether the command of an entry panics on the state, and would not
-	// if the state had reached the service's newest version.
-	PanicsUntilUpgrade(entry []byte) bool
-
 	// FieldsInUse returns those of the Machine's Fields that are not zero somewhere in the state,
 	// or in an Outcome's Result of the named command.
 	FieldsInUse(command, result string) (map[string]bool, error)
