@@ -6,11 +6,13 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
+	"strconv"
+	"strings"
 )
 
 // This file sets a copy aside that may have writes which its group lacks. A marker file keeps the
-// copy stopped across restarts, because the evidence fades as the group's log grows.
+// copy stopped across restarts, because the evidence fades as the group's log grows. The marker has
+// the copy's term and the reason.
 
 func (f *Fleet[S]) markerOf(group string) string {
 	return filepath.Join(f.config.Host.Dir, group+".aside")
@@ -24,7 +26,7 @@ func (f *Fleet[S]) errAside(group, reason string) error {
 func (f *Fleet[S]) setAside(group, reason string) error {
 	r := f.replicas.get(group)
 	r.err, r.unmarked = f.errAside(group, reason), ""
-	err := writeDurably(f.markerOf(group), reason)
+	err := writeDurably(f.markerOf(group), fmt.Sprint(r.status().Term, " ", reason))
 	if err != nil {
 		r.unmarked = reason
 	}
@@ -32,17 +34,20 @@ func (f *Fleet[S]) setAside(group, reason string) error {
 	return errors.Join(r.err, err, r.stop())
 }
 
-// checkMarker returns an error if a stored replica was set aside.
-func (f *Fleet[S]) checkMarker(group string) error {
-	switch reason, err := os.ReadFile(f.markerOf(group)); {
-	case errors.Is(err, fs.ErrNotExist):
+// checkMarker returns an error if a replica that has just started was set aside. A marker is void
+// once an operator has discarded the copy, or has recovered the group from it.
+func (f *Fleet[S]) checkMarker(group string, isNew bool, term uint64) error {
+	content, err := os.ReadFile(f.markerOf(group))
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil
-	case err != nil:
+	} else if err != nil {
 		return err
-	case slices.Contains(f.Host.Groups(), group):
-		return f.errAside(group, string(reason))
 	}
-	return os.Remove(f.markerOf(group)) // An operator has discarded the copy.
+	number, reason, _ := strings.Cut(string(content), " ")
+	if then, err := strconv.ParseUint(number, 10, 64); isNew || err == nil && term > then+recoveryLeap {
+		return os.Remove(f.markerOf(group))
+	}
+	return f.errAside(group, reason)
 }
 
 func writeDurably(path, content string) error {

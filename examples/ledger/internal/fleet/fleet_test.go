@@ -276,25 +276,51 @@ func TestOnlyAnOperatorDiscardsADamagedReplica(t *testing.T) {
 	})
 }
 
-// Invariant 3: two hosts return from old images of their disks, so the third has the last copy of
-// some writes. That host returns at once, or only after it has been replaced.
+// loseWrites lets two hosts of the shard return from old images of their disks. The third is down,
+// and has the last copy of some writes.
+func (w *world) loseWrites() (with []*machine) {
+	with, _ = w.holders(w.shards[0])
+	images := []string{w.TempDir(), w.TempDir()}
+	w.kill(with[:2]...)
+	for i, image := range images {
+		w.must(os.CopyFS(image, os.DirFS(with[i].dir)))
+	}
+	w.start(with...)
+	for range 3 {
+		w.writeEverywhere()
+	}
+	time.Sleep(time.Second)
+	w.kill(with...)
+	with[0].dir, with[1].dir = images[0], images[1]
+	w.start(with[:2]...)
+	return with
+}
+
+// Invariant 3.
+func TestShardIsRecoveredFromItsKeptCopy(t *testing.T) {
+	inWorld(t, 7, 1, func(w *world) {
+		shard, last := w.shards[0], w.loseWrites()[2]
+		time.Sleep(3 * deadAfter)
+		others, _ := w.holders(shard)
+		w.start(last)
+		time.Sleep(2 * deadAfter)
+		w.checkKept(last, shard)
+		w.kill(w.machines()...)
+		w.must(w.recoverFrom("-group", shard, last.dir))
+		w.start(w.machines()...)
+		for _, m := range others {
+			w.await(func() error { return m.fleet().Discard(w.Context(), shard, false) })
+		}
+		w.verify()
+	})
+}
+
+// Invariant 3: the host with the last copy returns at once, or only after it has been replaced.
 func TestDisputingReplicaOutlastsItsRetirement(t *testing.T) {
 	for _, absence := range []time.Duration{20 * time.Second, 3 * deadAfter} {
 		t.Run(absence.String(), func(t *testing.T) {
 			inWorld(t, 7, 1, func(w *world) {
-				with, _ := w.holders(w.shards[0])
-				images := []string{w.TempDir(), w.TempDir()}
-				w.kill(with[:2]...)
-				for i, image := range images {
-					w.must(os.CopyFS(image, os.DirFS(with[i].dir)))
-				}
-				w.start(with...)
-				for range 3 {
-					w.writeEverywhere()
-				}
-				w.kill(with...)
-				with[0].dir, with[1].dir = images[0], images[1]
-				w.start(with[:2]...)
+				with := w.loseWrites()
 				time.Sleep(absence)
 				w.start(with[2])
 				w.retire(with[2])
@@ -303,7 +329,9 @@ func TestDisputingReplicaOutlastsItsRetirement(t *testing.T) {
 				for range 4 { // The leader's log becomes the longer one.
 					w.writeEverywhere()
 				}
-				w.kill(with[2])
+				if w.kill(with[2]); w.mayStop(with[2]) {
+					w.Error("a silent host passes for one without a copy")
+				}
 				w.start(with[2])
 				time.Sleep(deadAfter)
 				w.checkKept(with[2], w.shards[0])

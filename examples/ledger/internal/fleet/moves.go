@@ -121,7 +121,7 @@ func (r *round[S]) trim(local replica[S], wanted []raft.ServerID) error {
 // follow joins or leaves a group whose leader is on another host. The status own is older than that
 // of the leader.
 func (r *round[S]) follow(group string, own, leader raft.Status, wanted []raft.ServerID) error {
-	switch {
+	switch joinedAt := r.replicas.get(group).joinedAt; {
 	case leader.Cluster == 0 || leader.ID == r.id:
 		return errNoLeader
 	case isForeign(own, leader):
@@ -132,7 +132,11 @@ func (r *round[S]) follow(group string, own, leader raft.Status, wanted []raft.S
 		return errJoining // The leader does the rest.
 	case lists(leader, r.id) && string(member(leader, r.id).Address) != r.Host.Address():
 		return fmt.Errorf("the group has %s at %s: give a host with a new disk its old address, or a new ID", r.id, member(leader, r.id).Address)
-	case time.Since(r.replicas.get(group).joinedAt) < rejoinTicks*r.tick, r.joins.Add(1) > maxJoins:
+	case time.Since(joinedAt) < rejoinTicks*r.tick:
+		return errJoining
+	case !joinedAt.IsZero() && own.LastIndex > leader.LastIndex && own.Term <= leader.Term && group != r.directory:
+		return r.setAside(group, longerLog(own, leader)) // The leader does not take this copy back.
+	case r.joins.Add(1) > maxJoins:
 		return errJoining
 	}
 	return r.join(group, leader)
@@ -180,7 +184,12 @@ func (r *round[S]) leave(shard string, own, leader raft.Status, wanted []raft.Se
 	case now.CommitIndex < own.LastIndex && now.Term < own.Term:
 		return errLeaving // The leader may be deposed.
 	case now.CommitIndex < own.LastIndex: // The others may have returned from old images.
-		return r.setAside(shard, "this copy has a longer log than the leader")
+		return r.setAside(shard, longerLog(own, *now))
 	}
 	return r.step(r.eraseUnchanged(shard, own, "it has moved"), nil)
+}
+
+func longerLog(own, leader raft.Status) string {
+	return fmt.Sprintf("this copy's log ends at %d, and the leader's at %d: either other hosts have returned from old images, "+
+		"or this host led when it was lost, and the rest was never acknowledged", own.LastIndex, leader.LastIndex)
 }

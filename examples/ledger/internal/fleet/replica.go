@@ -67,10 +67,13 @@ func (f *Fleet[S]) start(group string, how func(string, raft.FSM, ...string) (*r
 	}
 	var r replica[S]
 	open := func(fsm raft.FSM) (_ *raftnode.Node, err error) {
-		if err = f.checkMarker(group); err == nil {
-			r.node, err = how(group, fsm, hosts...)
+		if r.node, err = how(group, fsm, hosts...); err != nil {
+			return nil, err
 		}
-		return r.node, err
+		if err := f.checkMarker(group, !f.replicas.get(group).isStored && len(hosts) > 0, r.node.CurrentTerm()); err != nil {
+			return nil, errors.Join(err, r.stop())
+		}
+		return r.node, nil
 	}
 	if logger := f.config.Host.Logger.With("group", group); group == f.directory {
 		r.directory, r.err = directories.Start(logger, open)

@@ -33,7 +33,7 @@ type HostReport struct {
 	State          string // The state is "up", "silent" or "dead".
 	Seed           bool   // New hosts find the fleet through this one.
 	Retired        bool
-	MayStop        bool     // The host is retired, and no group needs it.
+	MayStop        bool     // The host is retired, has said that it has no copy, and no group needs it.
 	Replicas       []string // The shards that the host stores, or that list a silent host.
 	Leads          int
 }
@@ -94,7 +94,7 @@ func (r *Report) addHost(id raft.ServerID, v *view, roll *survey, seeds []string
 	} else if v.isMember(id) || r.Standstill != "" {
 		h.State = "silent"
 	}
-	h.Seed = slices.Contains(seeds, string(v.members[id].Address))
+	h.Seed = slices.ContainsFunc(seeds, func(seed string) bool { return hashOf(raft.ServerAddress(seed)) == record.AddressHash })
 	h.MayStop = h.Retired && r.Standstill == "" && !v.members[id].Voter
 	r.Hosts = append(r.Hosts, h)
 }
@@ -109,7 +109,7 @@ func (r *Report) addShard(shard string, s *survey, wanted []raft.ServerID) {
 		if answer.Stored || !hasAnswered && isInvolved {
 			h.Replicas = append(h.Replicas, shard)
 		}
-		if isInvolved || !hasAnswered && (s.leader.ID == "" || h.State == "up") {
+		if isInvolved || !hasAnswered {
 			h.MayStop = false
 		}
 		if h.ID == s.leader.ID {

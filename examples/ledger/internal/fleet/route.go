@@ -40,12 +40,6 @@ func (f *Fleet[S]) local(shard string) *raftstate.Replica[S] {
 	return nil
 }
 
-// A hostKey names a host of this fleet.
-type hostKey struct {
-	id          raft.ServerID
-	addressHash uint32
-}
-
 // A route is the result of a search for a shard's leader.
 type route struct {
 	endpoint string
@@ -59,7 +53,7 @@ func (f *Fleet[S]) locate(shard string) string {
 	}
 	v, endpoint := f.localView(), ""
 	if leader := f.survey(shard, f.addresses(v), v.cluster(shard)).leader; leader.ID != f.id {
-		endpoint = f.endpoints.get(hostKey{leader.ID, hashOf(leader.Address)})
+		endpoint = f.endpoints.get(leader.ID)
 	}
 	f.routes.set(shard, route{endpoint, time.Now()})
 	return endpoint
