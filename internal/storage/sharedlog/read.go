@@ -58,8 +58,8 @@ const (
 
 	pieceSize = 256 << 10 // bounds the bytes of a piece and of one read, unless an entry is larger
 
-	// pieceEntries holds the most entries in a piece; bounds how long a read keeps the segment from
-	// being closed.
+	// pieceEntries is the maximum number of entries in a piece. It limits how long a read keeps the
+	// segment from being closed.
 	pieceEntries = 1024
 )
 

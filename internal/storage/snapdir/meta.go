@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"maps"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -104,13 +105,12 @@ func decodeMeta(b []byte, name string, members Members) (*metaFile, error) {
 	if err := json.NewDecoder(bytes.NewReader(b)).Decode(&m); err != nil {
 		return nil, fmt.Errorf("%w: %w", errMetaDamaged, err)
 	}
-	switch {
-	case m.MetaCRC != nil:
+	if m.MetaCRC != nil {
 		if end := bytes.LastIndex(b, []byte(metaSum)); end < 0 || crc32.Checksum(b[:end], metaTable) != *m.MetaCRC {
 			return nil, fmt.Errorf("%w: its checksum is wrong", errMetaDamaged)
 		}
-	case !hasAllFields(b, &m.metaFile):
-		return nil, fmt.Errorf("%w: a field is missing", errMetaDamaged)
+	} else if field := missingField(b, &m.metaFile); field != "" {
+		return nil, fmt.Errorf("%w: a field is missing: %s", errMetaDamaged, field)
 	}
 	if m.Version < 0 || m.Version > maxVersion {
 		return nil, fmt.Errorf("unsupported snapshot version %d", m.Version)
@@ -131,37 +131,49 @@ func decodeMeta(b []byte, name string, members Members) (*metaFile, error) {
 	return &m.metaFile, nil
 }
 
-// hasAllFields reports whether the JSON in b has every field that the encoding of m has. It is used
-// for metadata without a checksum, where a damaged field name would otherwise go unnoticed. Version
-// 0, written by early releases of hashicorp/raft, has fewer fields.
-func hasAllFields(b []byte, m *metaFile) bool {
+// missingField names a field that the encoding of m has and the JSON in b lacks, or returns "". It
+// is used for metadata without a checksum, where a damaged field name would otherwise go unnoticed.
+// Version 0, written by early releases of hashicorp/raft, has fewer fields, and no configuration.
+func missingField(b []byte, m *metaFile) string {
 	if m.Version == 0 {
-		return len(m.Configuration.Servers) == 0
+		if len(m.Configuration.Servers) > 0 {
+			return "Version"
+		}
+		return ""
 	}
-	written, err := json.Marshal(m)
+	// These calls cannot fail: the caller has decoded m from b.
 	var got, want any
-	// Cannot fail: the caller has decoded b already.
+	written, _ := json.Marshal(m)
+	_ = json.Unmarshal(written, &want)
 	_ = json.NewDecoder(bytes.NewReader(b)).Decode(&got)
-	return err == nil && json.Unmarshal(written, &want) == nil && covers(got, want)
+	return strings.TrimPrefix(missingPath(got, want), ".")
 }
 
-// covers reports whether the decoded JSON value got has every key that want has, recursively.
-func covers(got, want any) bool {
+// missingPath returns the first path, such as ".Servers[1].ID", that the decoded JSON value want
+// has and got lacks. It returns "" if there is none.
+func missingPath(got, want any) string {
 	switch want := want.(type) {
 	case map[string]any:
 		fields, _ := got.(map[string]any)
-		for name, value := range want {
-			if field, ok := fields[name]; !ok || !covers(field, value) {
-				return false
+		for _, name := range slices.Sorted(maps.Keys(want)) {
+			field, ok := fields[name]
+			if !ok {
+				return "." + name
+			}
+			if path := missingPath(field, want[name]); path != "" {
+				return "." + name + path
 			}
 		}
 	case []any:
 		items, _ := got.([]any)
 		for i := range want {
-			if i >= len(items) || !covers(items[i], want[i]) {
-				return false
+			if i >= len(items) {
+				return fmt.Sprintf("[%d]", i)
+			}
+			if path := missingPath(items[i], want[i]); path != "" {
+				return fmt.Sprintf("[%d]%s", i, path)
 			}
 		}
 	}
-	return true
+	return ""
 }

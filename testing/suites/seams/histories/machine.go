@@ -26,8 +26,8 @@ type machine struct {
 	mu    sync.Mutex
 	state []string
 
-	// saved holds the number of commands that earlier snapshots hold; the next incremental snapshot
-	// omits them.
+	// saved counts the commands at the start of state that are already in a snapshot. The next
+	// incremental snapshot begins after them.
 	saved int
 }
 
