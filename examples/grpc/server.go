@@ -50,10 +50,12 @@ func runServer(ctx context.Context, id raft.ServerID, servers []raft.Server, dir
 
 	conf := raft.DefaultConfig()
 	conf.LocalID = id
-	// Every server bootstraps with the same members. On a restart, BootstrapCluster changes nothing
-	// and returns ErrCantBootstrap.
-	err = raft.BootstrapCluster(conf, store, store, snapshots, transport, raft.Configuration{Servers: servers})
-	if err != nil && err != raft.ErrCantBootstrap {
+	var addresses []raft.ServerAddress
+	for _, s := range servers {
+		addresses = append(addresses, s.Address)
+	}
+	// Unlike BootstrapCluster, JoinCluster is safe at every start, even after the loss of a disk.
+	if err := raft.JoinCluster(conf, store, store, snapshots, transport, addresses); err != nil {
 		return err
 	}
 	state := newTickets()
