@@ -15,8 +15,15 @@ import (
 	"github.com/hashicorp/raft/raftgroups"
 )
 
-// This file tests the alert rules of docs/monitoring.md with promtool, on the metrics that the
+// This file tests the alert rules of deploy/raft-rules.yml with promtool, on the metrics that the
 // handler serves.
+
+func readAlertRules(t *testing.T) string {
+	t.Helper()
+	rules, err := os.ReadFile("../deploy/raft-rules.yml")
+	must(t, err)
+	return string(rules)
+}
 
 // alerting returns the answers of a cluster in which n1 is in a condition, and the alert that must
 // fire.
@@ -96,8 +103,7 @@ func alertTest(name string, scraped []string, alert string) string {
 // healthy cluster.
 func TestAlertRules(t *testing.T) {
 	needTools(t, "promtool")
-	_, rules, _ := strings.Cut(readManual(t), "# raft-rules.yml\n")
-	rules, _, _ = strings.Cut(rules, "```")
+	rules := readAlertRules(t)
 	tests, quiet := "rule_files: [rules.yml]\nevaluation_interval: 20m\ntests:\n", captures(`alert: (\w+)`, rules)
 	addScraped := func(name string, scraped []string, alert string) {
 		tests, quiet = tests+alertTest(name, scraped, alert), slices.DeleteFunc(quiet, func(a string) bool { return a == alert })

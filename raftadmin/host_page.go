@@ -5,9 +5,10 @@ import "github.com/hashicorp/raft"
 // hostPage is the data of a host's status page.
 type hostPage struct {
 	*hostsReport
-	ID     raft.ServerID
-	Advice [][]phrase
-	Lists  []groupList
+	ID       raft.ServerID
+	Advice   [][]phrase
+	Lists    []groupList
+	Releases string
 }
 
 // groupList is a titled list of links to groups.
@@ -26,7 +27,7 @@ type link struct{ Name, Path string }
 const maxLinks = 200
 
 func (h *HostHandler) newPage(r *hostsReport) hostPage {
-	p := hostPage{hostsReport: r, ID: h.Host.Status().ID, Advice: phrasesOf(r.Advice)}
+	p := hostPage{hostsReport: r, ID: h.Host.Status().ID, Advice: phrasesOf(r.Advice), Releases: r.releases().String()}
 	troubles := r.troubles()
 	for _, t := range troubles[:min(maxTroubles, len(troubles))] {
 		p.Lists = append(p.Lists, h.newList(t.summary, t.groups))

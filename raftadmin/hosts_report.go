@@ -65,6 +65,9 @@ type hostVerdict struct {
 	// Certificate is nil without TLS, or if the host has not answered.
 	Certificate *raft.Certificate `json:"certificate,omitempty"`
 
+	// Release is the host's raft.Release, or 0 if that is unknown.
+	Release int `json:"release,omitempty"`
+
 	source *url.URL // the handler that has reported on the host, if raftctl has asked by URL
 
 	// silence is the longest time for which a leader has not heard from the host.
@@ -365,7 +368,7 @@ func answeringHost(a *hostcall.Answer, all []hostcall.Answer) hostVerdict {
 	if h.Level, h.State = judgeHost(&status); h.Level == Good && h.Draining {
 		h.State = "is drained"
 	}
-	h.Failed, h.unheard = status.Failed, status.Silent
+	h.Failed, h.unheard, h.Release = status.Failed, status.Silent, status.Release
 	slices.SortFunc(h.Failed, func(a, b raftgroups.Fault) int { return compareNatural(a.Group, b.Group) })
 	return h
 }

@@ -32,6 +32,8 @@ type subcommand struct {
 	run   func(c *command, name string, args []string) (exit int, err error)
 }
 
+func (s *subcommand) synopsis() string { return strings.TrimSpace("raftctl " + s.name + " " + s.usage) }
+
 func subcommands() []subcommand {
 	return []subcommand{
 		{"status", "[-json] [-restart ID] ADDR...", "report the health of the cluster and what to do", (*command).status},
@@ -44,6 +46,7 @@ func subcommands() []subcommand {
 		{"restore", "[-yes] FILE ADDR...", "replace the state of the cluster, or of the hosts' groups, with a backup that raftctl backup has written", (*command).restore},
 		{"inspect", "[-log] PATH...", "describe and verify a server's directory, a copy of it, or a backup", (*command).inspect},
 		{"recover", "[-yes] [-newest] [-ignore-hangups] [-id ID] DIR...", "after losing the majority for good, continue with the most complete directory", (*command).recover},
+		{"version", "", "print the library release of this raftctl; raftctl status shows those of the servers", (*command).version},
 	}
 }
 
@@ -85,7 +88,7 @@ func (c *command) run(args []string) int {
 	var help *helpRequest
 	switch {
 	case errors.As(err, &help):
-		fmt.Fprintf(c.errors, "usage: raftctl %s %s\n        %s\nflags:\n", s.name, s.usage, s.about)
+		fmt.Fprintf(c.errors, "usage: %s\n        %s\nflags:\n", s.synopsis(), s.about)
 		help.flags.SetOutput(c.errors)
 		help.flags.PrintDefaults()
 		return 0
@@ -100,7 +103,7 @@ func (c *command) run(args []string) int {
 func (c *command) printUsage() {
 	fmt.Fprintln(c.errors, "usage:")
 	for _, s := range subcommands() {
-		fmt.Fprintf(c.errors, "  raftctl %s %s\n        %s\n", s.name, s.usage, s.about)
+		fmt.Fprintf(c.errors, "  %s\n        %s\n", s.synopsis(), s.about)
 	}
 	fmt.Fprintln(c.errors, "ADDR is the Raft address of any member, or the URL of its raftadmin.Handler.")
 	fmt.Fprintln(c.errors, "On hosts of many groups, a command applies to all groups unless -group NAME selects one. raftctl COMMAND -h lists all flags.")

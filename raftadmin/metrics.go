@@ -64,6 +64,7 @@ func metrics() []metric {
 		{"raft_disputed_index", helpDisputed, func(s *raft.Status) (float64, bool) {
 			return float64(s.DisputedIndex), true
 		}},
+		{"raft_release", helpRelease, func(s *raft.Status) (float64, bool) { return float64(s.Release), true }},
 		{"raft_version", "The service's version on this server, Config.Version.", func(s *raft.Status) (float64, bool) {
 			return float64(s.Version), s.Version+s.RequiredVersion > 0
 		}},
@@ -232,6 +233,7 @@ const (
 	helpWriteTime   = "The typical duration of recent disk writes."
 	helpStoreFailed = "1 if a store or the state machine of this server has failed."
 	helpDisputed    = "The last of the committed entries that the leader contradicts; 0 if there is none."
+	helpRelease     = "The release of the library that this server runs."
 	helpReachable   = "1 if the server answers this leader."
 )
 
@@ -297,6 +299,7 @@ func hostMetricsText(s *raftgroups.Status, faults groupFaults) string {
 		g.write("raft_write_time_seconds", helpWriteTime, "", s.Disk.WriteTime.Seconds())
 	}
 	g.write("raft_store_failed", helpStoreFailed, "", number(s.Disk.Error != "" || faults.hasStoreError || len(s.Failed) > 0))
+	g.write("raft_release", helpRelease, "", float64(s.Release))
 	faults.conditions.write(&g)
 	return g.text.String()
 }

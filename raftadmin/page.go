@@ -48,10 +48,11 @@ func splitAtAddresses(text string) (fragments []fragment) {
 // fetches the page again and replaces the parts that have changed.
 type page struct {
 	Report
-	Rows   []row
-	Advice [][]phrase
-	Past   history
-	Facts  []string
+	Rows     []row
+	Advice   [][]phrase
+	Past     history
+	Facts    []string
+	Releases string
 }
 
 // row is one line in the table of servers.
@@ -65,7 +66,7 @@ type row struct {
 }
 
 func newPage(r Report) page {
-	p := page{Report: r, Facts: r.facts()}
+	p := page{Report: r, Facts: r.facts(), Releases: r.releases().String()}
 	leader, usesVersions := r.leader(), r.usesVersions()
 	for _, s := range r.Servers {
 		next := row{Server: s}

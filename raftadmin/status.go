@@ -52,8 +52,21 @@ func (c *command) status(name string, args []string) (exit int, err error) {
 		e.SetIndent("", "  ")
 		return r.ExitStatus(), e.Encode(r)
 	default:
-		return r.ExitStatus(), r.Write(c.out)
+		return r.ExitStatus(), c.printVerdict(r)
 	}
+}
+
+// printVerdict prints a report and then the releases. Those get no column, because scripts find the
+// table's columns by position.
+func (c *command) printVerdict(r verdict) error {
+	if err := r.Write(c.out); err != nil {
+		return err
+	}
+	if all := r.releases(); len(all) > 0 {
+		fmt.Fprintln(c.out)
+		printLine(c.out, "%s", all.String())
+	}
+	return nil
 }
 
 // answerRestart prints whether a server may be restarted now, and returns the exit status. A
@@ -83,6 +96,7 @@ type verdict interface {
 	ExitStatus() int
 	Write(io.Writer) error
 	mayRestart(raft.ServerID) error
+	releases() releases
 }
 
 func statusOf(client client, opts *options, patience time.Duration) (verdict, error) {

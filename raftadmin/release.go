@@ -1,0 +1,83 @@
+package raftadmin
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file shows which release of the library raftctl and the servers run.
+
+func (c *command) version(name string, args []string) (exit int, err error) {
+	f := c.flagsOf(name)
+	f.String("group", "", "has no effect; a script may pass a group's `NAME` to every command")
+	if err := parse(f, args); err != nil {
+		return 2, err
+	}
+	if f.NArg() > 0 {
+		return 2, errors.New("this command takes no arguments. For the releases of servers, run raftctl status ADDR")
+	}
+	printLine(c.out, "release %d", raft.Release)
+	return 0, nil
+}
+
+// releases lists the IDs of servers or hosts by the release that they report.
+type releases map[int][]string
+
+// Neither of these keys of releases proves that a server is old: the handler of an older release
+// drops the release from each status that it passes on.
+const (
+	noRelease = 0  // the server's status has no release
+	noStatus  = -1 // the server has reported no status
+)
+
+func (r *Report) releases() releases {
+	all := releases{}
+	for _, s := range r.Servers {
+		release := noStatus
+		if s.Status != nil {
+			release = s.Status.Release
+		}
+		all[release] = append(all[release], string(s.ID))
+	}
+	return all
+}
+
+func (r *hostsReport) releases() releases {
+	all := releases{}
+	for _, h := range r.Hosts {
+		release := noStatus
+		if h.Disk != nil {
+			release = h.Release
+		}
+		all[release] = append(all[release], string(h.ID))
+	}
+	return all
+}
+
+// String returns one line with the newest release first, or "" if there are no servers.
+func (r releases) String() string {
+	if len(r) == 0 {
+		return ""
+	}
+	var parts []string
+	for _, release := range slices.Backward(slices.Sorted(maps.Keys(r))) {
+		where := "everywhere"
+		if len(r) > 1 {
+			where = "on " + and(r[release])
+		}
+		switch release {
+		case noStatus:
+			parts = append(parts, "unknown "+where+" (no status)")
+		case noRelease:
+			parts = append(parts, "unknown "+where)
+		default:
+			parts = append(parts, fmt.Sprintf("%d %s", release, where))
+		}
+	}
+	return "Library release: " + strings.Join(parts, "; ") + "."
+}
