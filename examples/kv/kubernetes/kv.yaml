@@ -1,4 +1,4 @@
-# This manifest runs three nodes of kv and a nightly backup. "How do I run it on Kubernetes?" in docs/operations.md has the commands.
+# This manifest runs three nodes of kv and a nightly backup. docs/deployment.md has the commands.
 
 # This headless service gives each pod a DNS name that survives a change of its IP address, such as kv-0.kv-peers.
 apiVersion: v1
@@ -37,7 +37,7 @@ spec:
     metadata:
       labels: {app: kv}
     spec:
-      terminationGracePeriodSeconds: 45 # covers preStop, 10 s for open requests, a leadership transfer, and 12 s for a hung disk
+      terminationGracePeriodSeconds: 75 # covers preStop, 10 s for open requests, a leadership transfer, and 12 s for a hung disk
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
@@ -86,8 +86,10 @@ spec:
             periodSeconds: 2
             failureThreshold: 3
           lifecycle:
-            preStop: # requests keep arriving until every machine has removed the pod from the service
-              sleep: {seconds: 5}
+            # This wait puts 35 s between pods: DNS caches may keep the old address of the previous pod for 30 s. It also lets every
+            # machine remove this pod from the service. Some versions of Kubernetes ignore minReadySeconds with the policy Parallel.
+            preStop:
+              sleep: {seconds: 35}
           resources:
             requests: {cpu: 250m, memory: 1Gi} # the whole state is in memory
           securityContext:
