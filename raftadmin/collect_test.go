@@ -75,6 +75,7 @@ func TestCollectAwaitsAgreement(t *testing.T) {
 // If a server reads the status request and closes the connection, as hashicorp/raft does, the
 // advice mentions hashicorp/raft.
 func TestStatusOfServerThatHangsUp(t *testing.T) {
+	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	defer l.Close()

@@ -29,6 +29,7 @@ func (w breakingWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 // The download of a backup succeeds if and only if the backup is complete, with HTTP/1.0 and with
 // HTTP/1.1.
 func TestBackupDownload(t *testing.T) {
+	t.Parallel()
 	store := &breakableSnapshots{SnapshotStore: raft.NewInmemSnapshotStore()}
 	node := openNode(t, raftnode.Config{ID: "n1", Raft: quickAlone(), Store: raftnode.Store{Snapshots: store}})
 	_, _, err := node.Propose(t.Context(), []byte(largeCommand()))
@@ -81,6 +82,7 @@ func TestBackupDownload(t *testing.T) {
 // not browsers are exempt from this check. Without TLS, a browser's GET has neither Sec-Fetch-Site
 // nor Origin, so the handler checks the Referer.
 func TestBackupForBrowsers(t *testing.T) {
+	t.Parallel()
 	node := openNode(t, raftnode.Config{ID: "n1", Raft: quickAlone()})
 	_, _, err := node.Propose(t.Context(), []byte("x"))
 	must(t, err)

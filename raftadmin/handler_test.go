@@ -35,6 +35,7 @@ func requireToken(r *http.Request) error {
 
 // Each route of Handler answers as documented, wherever the handler is mounted.
 func TestHandler(t *testing.T) {
+	t.Parallel()
 	node := openNode(t, raftnode.Config{ID: "n1", Advertise: freeAddresses(t, 1)[0]})
 	leaderOf(t, map[string]*raftnode.Node{"n1": node})
 	open := &Handler{Raft: node.Raft, Authorize: requireToken}
@@ -98,6 +99,7 @@ func TestHandler(t *testing.T) {
 // A follower's HTTP handler accepts leadership transfers and membership changes too. raftctl status
 // works through the URL of any server.
 func TestHandlerOfFollower(t *testing.T) {
+	t.Parallel()
 	join := freeAddresses(t, 3)
 	nodes := map[string]*raftnode.Node{}
 	for i, address := range join {

@@ -49,6 +49,7 @@ func TestCheckOneHistory(t *testing.T) {
 }
 
 func TestRecoverTellsBeforeFromAfter(t *testing.T) {
+	t.Parallel()
 	recovered, old := disk{store: "wal", entries: 20}.make(t), disk{store: "bolt", entries: 30}.make(t)
 	if exit, text := raftctl("recover", "-yes", recovered); exit != 0 {
 		t.Fatal(text)

@@ -22,6 +22,7 @@ import (
 // three with all its entries. The command refuses while another server runs, or while a majority
 // has its data.
 func TestRecover(t *testing.T) {
+	t.Parallel()
 	for _, kind := range []string{"wal", "bolt"} {
 		t.Run(kind, func(t *testing.T) {
 			join, dirs := freeAddresses(t, 3), []string{t.TempDir(), t.TempDir(), t.TempDir()}
@@ -109,6 +110,7 @@ func TestRecover(t *testing.T) {
 // Images of all volumes look like the directories of a healthy cluster. With -newest, raftctl
 // recover continues with the newest image, and the other servers rejoin empty.
 func TestRecoverFromImages(t *testing.T) {
+	t.Parallel()
 	join, dirs := freeAddresses(t, 3), []string{t.TempDir(), t.TempDir(), t.TempDir()}
 	fsms, nodes := make([]*rafttest.MockFSM, 3), make([]*raftnode.Node, 3)
 	open := func() {
@@ -156,6 +158,7 @@ func TestRecoverFromImages(t *testing.T) {
 // Among several directories, raftctl recover chooses the most complete log. It rejects a wrong -id
 // and missing directories, and changes nothing without -yes.
 func TestRecoverChooses(t *testing.T) {
+	t.Parallel()
 	short, long := disk{store: "wal", entries: 50}.make(t), disk{store: "bolt", entries: 60, snapshot: 40, deleted: 20}.make(t)
 	for _, tt := range []struct {
 		args []string

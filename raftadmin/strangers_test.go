@@ -191,6 +191,7 @@ func TestURLsOfTwoClusters(t *testing.T) {
 // A command that names servers of two real clusters changes neither cluster. The page and the JSON
 // status show the cluster's ID.
 func TestTwoRealClusters(t *testing.T) {
+	t.Parallel()
 	addresses := freeAddresses(t, 2)
 	var nodes []*raftnode.Node
 	for i, address := range addresses {

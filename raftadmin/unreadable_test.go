@@ -15,6 +15,7 @@ var lossWords = regexp.MustCompile(`(?i)damaged|\blost\b|\bempty\b|salvage`)
 // raftctl inspect and recover call no file damaged or lost because they can't read it. A symbolic
 // link to itself takes the place of a missing permission, which would not apply to root.
 func TestUnreadableFiles(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct{ store, pattern string }{
 		{"wal", "log"}, {"wal", "log/*.wal"}, {"wal", "log/closed"}, {"bolt", layout.BoltName},
 		{"wal", "snapshots"}, {"wal", "snapshots/*"}, {"wal", "snapshots/*/meta.json"}, {"bolt", "snapshots/*/state.bin"},

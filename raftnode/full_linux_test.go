@@ -16,6 +16,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/reserve"
+	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/raftnode"
@@ -110,7 +111,7 @@ func TestReserveOnFullBtrfs(t *testing.T) {
 // status and in errors.
 func TestOutOfInodes(t *testing.T) {
 	dir, _ := smallDisk(t, 50)
-	config := raftnode.Config{Dir: dir, Advertise: freeAddrs(t, 1)[0]}
+	config := raftnode.Config{Dir: dir, Advertise: child.FreeAddrs(t, 1)[0]}
 	node := open(t, config)
 	propose(t, node, "x")
 	stop(t, node)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,24 +15,11 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/certs"
+	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
-
-// freeAddrs returns n loopback addresses whose ports are free.
-func freeAddrs(t *testing.T, n int) (addrs []string) {
-	t.Helper()
-	for range n {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer l.Close()
-		addrs = append(addrs, l.Addr().String())
-	}
-	return addrs
-}
 
 func must(t *testing.T, errs ...error) {
 	t.Helper()
@@ -91,7 +77,7 @@ func propose(t *testing.T, node *raftnode.Node, command string) {
 // belong. If the list includes a server of another cluster by mistake, the server does not join
 // that cluster.
 func TestStrayOnTheList(t *testing.T) {
-	addrs, dir := freeAddrs(t, 4), t.TempDir()
+	addrs, dir := child.FreeAddrs(t, 4), t.TempDir()
 	slices.Sort(addrs)
 	start := func(i int, join []string) *raftnode.Node {
 		return open(t, raftnode.Config{Dir: filepath.Join(dir, fmt.Sprint(i)), ID: fmt.Sprint("n", i), Advertise: addrs[i], Join: join})
@@ -117,7 +103,7 @@ func TestServers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	addrs, dir := freeAddrs(t, 4), t.TempDir()
+	addrs, dir := child.FreeAddrs(t, 4), t.TempDir()
 	start := func(i int, join []string) *raftnode.Node {
 		id := fmt.Sprintf("n%d", i)
 		return open(t, raftnode.Config{
@@ -160,7 +146,7 @@ func TestAlone(t *testing.T) {
 	propose(t, node, "a")
 	id := node.Status().ID
 	stop(t, node)
-	addrs := freeAddrs(t, 2)
+	addrs := child.FreeAddrs(t, 2)
 	node = open(t, raftnode.Config{Dir: dir, Listen: addrs[0]})
 	if got := node.Status().ID; got != id {
 		t.Errorf("the server's ID has changed from %s to %s", id, got)
@@ -175,7 +161,7 @@ func TestAlone(t *testing.T) {
 // A service may call AddVoter itself, as with hashicorp/raft, for a server that is started with a
 // Join list.
 func TestAddVoterThatJoins(t *testing.T) {
-	addrs := freeAddrs(t, 2)
+	addrs := child.FreeAddrs(t, 2)
 	first := open(t, raftnode.Config{Dir: t.TempDir(), ID: "a", Advertise: addrs[0]})
 	propose(t, first, "a")
 	if err := first.AddVoter("b", raft.ServerAddress(addrs[1]), 0, 0).Error(); err != nil {
@@ -187,7 +173,7 @@ func TestAddVoterThatJoins(t *testing.T) {
 // Open refuses a directory that has snapshots but has lost its log, because the server has
 // forgotten its votes and its entries.
 func TestLostLogBesideSnapshots(t *testing.T) {
-	dir, addrs := t.TempDir(), freeAddrs(t, 1)
+	dir, addrs := t.TempDir(), child.FreeAddrs(t, 1)
 	config := raftnode.Config{Dir: dir, ID: "a", Advertise: addrs[0], Join: addrs}
 	node := open(t, config)
 	propose(t, node, "a")
@@ -212,7 +198,7 @@ func TestNewDirectoryWithOwnSnapshots(t *testing.T) {
 // Without a Logger, the warning about a changed address goes to raft.Config.LogOutput, as with
 // hashicorp/raft.
 func TestLogOutput(t *testing.T) {
-	dir, addrs := t.TempDir(), freeAddrs(t, 2)
+	dir, addrs := t.TempDir(), child.FreeAddrs(t, 2)
 	for _, addr := range addrs {
 		conf, log := quick(), new(lockedBuffer)
 		conf.LogOutput = log
@@ -230,7 +216,7 @@ func TestLogOutput(t *testing.T) {
 // If a server was still waiting for the other servers on its Join list, it can be restarted without
 // the list. It then forms a single-server cluster.
 func TestAloneAfterAll(t *testing.T) {
-	dir, addrs := t.TempDir(), freeAddrs(t, 2)
+	dir, addrs := t.TempDir(), child.FreeAddrs(t, 2)
 	stop(t, open(t, raftnode.Config{Dir: dir, Advertise: addrs[0], Join: addrs}))
 	propose(t, open(t, raftnode.Config{Dir: dir, Advertise: addrs[0]}), "a")
 }
@@ -238,7 +224,7 @@ func TestAloneAfterAll(t *testing.T) {
 // After two of three servers are lost with their disks, Recover lets the third continue with its
 // data, and new servers join it.
 func TestRecover(t *testing.T) {
-	addrs, dir := freeAddrs(t, 3), t.TempDir()
+	addrs, dir := child.FreeAddrs(t, 3), t.TempDir()
 	configOf := func(i int) raftnode.Config {
 		return raftnode.Config{Dir: filepath.Join(dir, fmt.Sprint(i)), Advertise: addrs[i], Join: addrs, Raft: quick()}
 	}
@@ -283,7 +269,7 @@ func TestRecover(t *testing.T) {
 // Open rejects each invalid configuration at once with an error that says what to do, and leaves
 // the directory usable.
 func TestOpenRefuses(t *testing.T) {
-	addrs := freeAddrs(t, 3)
+	addrs := child.FreeAddrs(t, 3)
 	used, kept := t.TempDir(), t.TempDir()
 	running := open(t, raftnode.Config{Dir: used, ID: "a"})
 	stop(t, open(t, raftnode.Config{Dir: kept, ID: "a"}))
@@ -330,7 +316,7 @@ func TestOpenRefuses(t *testing.T) {
 // A server that has a cluster of its own although Join lists others says so, until another has
 // joined.
 func TestLoneServerWithJoinIsMisconfigured(t *testing.T) {
-	addrs, dir := freeAddrs(t, 2), t.TempDir()
+	addrs, dir := child.FreeAddrs(t, 2), t.TempDir()
 	stop(t, open(t, raftnode.Config{Dir: dir, Listen: addrs[0]}))
 	first := open(t, raftnode.Config{Dir: dir, Listen: addrs[0], Join: addrs})
 	isReported := func() bool { return strings.Contains(fmt.Sprint(first.Status().Problems), "has a cluster of its own") }

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft/internal/leaks"
+	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -120,7 +121,7 @@ func (p *process) ask(line string) string {
 func TestProcesses(t *testing.T) {
 	for run := range *processRuns {
 		t.Run(fmt.Sprint(run), func(t *testing.T) {
-			addrs, dir := freeAddrs(t, 3), t.TempDir()
+			addrs, dir := child.FreeAddrs(t, 3), t.TempDir()
 			log, err := os.Create(filepath.Join(dir, "log"))
 			if err != nil {
 				t.Fatal(err)

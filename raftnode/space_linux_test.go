@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/raftnode"
 )
 
@@ -179,7 +180,7 @@ func TestSmallDisks(t *testing.T) {
 	}()
 	var all []*process
 	var resizers []func(int)
-	addrs := freeAddrs(t, 3)
+	addrs := child.FreeAddrs(t, 3)
 	for _, addr := range addrs {
 		dir, resize := smallDisk(t, 0)
 		p := &process{addr: addr, dir: dir}

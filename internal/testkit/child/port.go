@@ -1,5 +1,3 @@
-//go:build unix
-
 package child
 
 import (
@@ -7,6 +5,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"sync"
+	"testing"
 )
 
 // reserved holds the UDP sockets that reserve ports for this process. Without a reference, the
@@ -31,6 +30,19 @@ func FreeAddr() (string, error) {
 		}
 	}
 	return "", fmt.Errorf("no free port: %w", err)
+}
+
+// FreeAddrs returns n addresses from [FreeAddr], or fails the test.
+func FreeAddrs(t testing.TB, n int) (addrs []string) {
+	t.Helper()
+	for range n {
+		addr, err := FreeAddr()
+		if err != nil {
+			t.Fatal(err)
+		}
+		addrs = append(addrs, addr)
+	}
+	return addrs
 }
 
 // reserve opens the UDP port of addr for as long as this process lives. It fails if the UDP port or
