@@ -618,6 +618,8 @@ func TestRecoverClusterFSMFails(t *testing.T) {
 
 // An error or a crash may interrupt a recovery at any operation. The stores then hold either the
 // complete old state or the complete recovered state, and repeating the recovery succeeds.
+//
+//test:slow
 func TestRecoverClusterCrash(t *testing.T) {
 	const lines = "x y"
 	old := "term 3, last 9@3, snapshot 7, 2 entries, (a c) of 9"

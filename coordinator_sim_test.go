@@ -111,6 +111,8 @@ func (c *coordinated) sendBatch(n *simNode, sender *Coordinator, b *heartbeatBat
 
 // TestSimGroups is TestSim with batched heartbeats, a limit on concurrent elections, and clients
 // that leave the group idle at times.
+//
+//test:slow
 func TestSimGroups(t *testing.T) {
 	var played time.Duration
 	confirmed, seeds := 0, uint64(cmp.Or(*simSeeds, defaultSeeds()/3))

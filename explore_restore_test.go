@@ -17,6 +17,8 @@ import (
 // installing the leader's older snapshot (see fork.go). In that case the test also injects a crash
 // at each step of the installation. The simulator's safety checks run throughout, and all three
 // servers must end with the same state.
+//
+//test:slow
 func TestExploreRestore(t *testing.T) {
 	for _, kind := range []string{"memory", "own state", "durable", "vault"} {
 		for _, isRefused := range []bool{false, true} {

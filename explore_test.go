@@ -88,6 +88,8 @@ func parseChanges(t testing.TB, list string) (plan []plannedChange) {
 // Two nodes are in the same state if their memory and disks have the same contents (see walker). An
 // audit verifies this by reaching states through other histories and checking that the nodes then
 // behave alike.
+//
+//test:slow
 func TestExplore(t *testing.T) {
 	searches := []bounds{explored}
 	if explored.terms == 0 {
@@ -567,6 +569,8 @@ func (x *explorer) command(i int, m move) string {
 // The search computes the states of each node in isolation, and can print a history as a script.
 // When a whole simulated cluster runs that script, its nodes must reach the states that the search
 // computed.
+//
+//test:slow
 func TestExploreScripts(t *testing.T) {
 	for _, b := range []bounds{{nodes: 3, terms: 2}, {nodes: 2, terms: 3, changes: "any remove n2", preVote: true}} {
 		x := newExplorer(t, b, "")

@@ -35,6 +35,7 @@ func rangeStores(t *testing.T, entries []*Log) map[string]LogStore {
 	return stores
 }
 
+//test:slow
 func TestReadEntries(t *testing.T) {
 	entries := entriesOf([]uint64{1, 1, 2, 2, 2, 3, 3, 3, 3})
 	for i, e := range entries {

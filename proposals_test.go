@@ -351,6 +351,8 @@ func TestSaturatedLeaderDeposed(t *testing.T) {
 
 // A leader limits the bytes of unapplied entries that it holds, whether its disk or its FSM is
 // slow.
+//
+//test:slow
 func TestLeaderBoundsWhatItHolds(t *testing.T) {
 	for _, hold := range []string{"hold", "holdfsm"} {
 		t.Run(hold, func(t *testing.T) {

@@ -11,6 +11,8 @@ import (
 
 // Raft.Samples covers exactly the last hour, and shows when writes were committed and which server
 // was the leader.
+//
+//test:slow
 func TestSamples(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		c := rafttest.MakeClusterCustom(t, &rafttest.MakeClusterOpts{

@@ -42,6 +42,8 @@ var (
 // A seed always gives the same history, so a failure can be replayed:
 //
 //	go test -run TestSim/seed=17 -sim.trace .
+//
+//test:norace
 func TestSim(t *testing.T) {
 	first, seeds := *simFirst, *simSeeds
 	if seeds == 0 {
@@ -103,6 +105,8 @@ func defaultSeeds() int {
 }
 
 // Two runs with the same seed produce exactly the same trace.
+//
+//test:slow
 func TestSimReplays(t *testing.T) {
 	for seed := uint64(1); seed <= 12; seed++ {
 		var hashes [2]uint64

@@ -131,6 +131,7 @@ func hardStateCrashes(t *testing.T, seed uint64, tally crashtest.Tally, wrap fun
 	return nil
 }
 
+//test:slow
 func TestHardStateCrash(t *testing.T) {
 	for name, wrap := range map[string]func(*tapedBolt) raft.StableStore{
 		"in one step":         func(s *tapedBolt) raft.StableStore { return s },

@@ -32,6 +32,7 @@ func (f *virtualFleet) expectOneMayRestart(ids string) {
 	f.Errorf("no host may restart:\n%v", errors.Join(refusals...))
 }
 
+//test:slow
 func TestHostGateLetsAFailingDigestBeMended(t *testing.T) {
 	for name, groups := range map[string][]string{"dense": {"abcd"}, "sparse": {"abc", "bcd", "acd", "abd"}} {
 		t.Run(name, func(t *testing.T) {
@@ -56,6 +57,7 @@ func TestHostGateLetsAFailingDigestBeMended(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestHostGateLetsOneOfTwoHaltedHostsRestart(t *testing.T) {
 	onFleet(t, func(f *virtualFleet) {
 		f.start("abcde")
@@ -71,6 +73,7 @@ func TestHostGateLetsOneOfTwoHaltedHostsRestart(t *testing.T) {
 	})
 }
 
+//test:slow
 func TestHostGateEndsAHealthyRolloutQuietly(t *testing.T) {
 	onFleet(t, func(f *virtualFleet) {
 		f.start("abcde")

@@ -15,6 +15,8 @@ var backupVariations = flag.Int("backup-variations", 8, "the number of random va
 
 // A backup of healthy hosts succeeds, and one that exits with 0 has every group of the named hosts
 // that answer. No report advises removing a host because of a passing fault.
+//
+//test:slow
 func TestProcedureBackupOfHosts(t *testing.T) {
 	for seed := range *backupVariations {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

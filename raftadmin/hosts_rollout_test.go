@@ -93,6 +93,7 @@ func TestFaultyRestoreDamagesOneHostOfASparseFleet(t *testing.T) {
 	})
 }
 
+//test:slow
 func TestFleetAwaitsAHostThatStillOpensItsGroups(t *testing.T) {
 	onFleet(t, func(f *virtualFleet) {
 		f.start("abcde")
@@ -227,6 +228,7 @@ func (s *strictCounter) Apply(l *raft.Log) any {
 	return s.rowCounter.Apply(l)
 }
 
+//test:slow
 func TestGateStaysShutAfterAFaultyRestoreHasHaltedAReplica(t *testing.T) {
 	onFleet(t, func(f *virtualFleet) {
 		f.start("abcde")

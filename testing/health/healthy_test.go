@@ -19,6 +19,8 @@ var healthyTime = flag.Duration("healthy", 3*time.Minute, "the virtual time of T
 
 // Clusters under load, with slow FSMs, slow lines and large snapshots, keep their leader and report
 // no problem.
+//
+//test:slow
 func TestHealthyClusters(t *testing.T) {
 	for seed, left := uint64(0), *healthyTime; left > 0; seed++ {
 		span := min(left, 10*time.Minute)

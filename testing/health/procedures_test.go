@@ -14,6 +14,8 @@ import (
 var variations = flag.Int("variations", 15, "how many variations TestProcedures plays")
 
 // The manual's procedures are safe at every moment, end, and get no advice that would do harm.
+//
+//test:slow
 func TestProcedures(t *testing.T) {
 	for seed := range *variations {
 		p := healthlab.Procedures[seed%len(healthlab.Procedures)]

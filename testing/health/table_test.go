@@ -122,6 +122,8 @@ func (c cell) try(l *healthlab.Lab, v healthlab.Verdict, victim *healthlab.Serve
 
 // TestTable puts a leader and a follower into each condition, in clusters of three and five and on
 // hosts, and tries what the report then claims.
+//
+//test:slow
 func TestTable(t *testing.T) {
 	for i, c := range healthlab.Cases() {
 		row := cellsOf(c)
@@ -158,6 +160,8 @@ func caseOf(condition health.Conditions) healthlab.Case {
 }
 
 // Each of the five checks notices a verdict that is made wrong on purpose.
+//
+//test:slow
 func TestChecksFindPlantedFaults(t *testing.T) {
 	useless := caseOf(health.Down)
 	useless.Cure = func(*healthlab.Lab, *healthlab.Server) {}

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 )
@@ -17,6 +18,7 @@ type lab struct {
 	together  *build          // the build with all mutants that can be switched at run time
 	alone     map[string]bool // the names of the mutants that need a build of their own
 	tests     string          // a pattern for the root package's tests to run; empty for all tests
+	slow      string          // a pattern for the root package's slow tests
 	hints     *hints
 
 	mu        sync.Mutex
@@ -49,6 +51,9 @@ func newLab(root, dir, tests string, all []mutant) (*lab, error) {
 		}
 	}
 	var err error
+	if l.slow, err = slowTests(root); err != nil {
+		return nil, err
+	}
 	if l.hints, err = readHints(filepath.Join(root, filepath.FromSlash(hintsFile))); err != nil {
 		return nil, err
 	}
@@ -68,8 +73,29 @@ type stage struct {
 	args []string
 }
 
-// slowTests matches the slowest tests of the root package, apart from the simulator.
-const slowTests = "^(FuzzNode|TestLeaderBoundsWhatItHolds|TestLogValuesAreReadable|TestDocumentedLogLines|Test.*Crash.*)$"
+// markedTest matches a test that is marked as slow, with or without the race detector.
+var markedTest = regexp.MustCompile(`(?m)^//test:(?:slow|norace)\r?\nfunc (\w+)`)
+
+// slowTests returns a pattern for the marked tests in a directory, apart from the simulator.
+func slowTests(dir string) (string, error) {
+	files, err := filepath.Glob(filepath.Join(dir, "*_test.go"))
+	if err != nil {
+		return "", err
+	}
+	var names []string
+	for _, file := range files {
+		source, err := os.ReadFile(file)
+		if err != nil {
+			return "", err
+		}
+		for _, match := range markedTest.FindAllSubmatch(source, -1) {
+			if name := string(match[1]); name != "TestSim" {
+				names = append(names, name)
+			}
+		}
+	}
+	return "^(" + strings.Join(names, "|") + ")$", nil
+}
 
 // stages returns the test runs that may catch a mutant, the quickest first: the test that caught
 // the mutant last time, the tests of the mutated package, the tests of the root package, and the
@@ -91,8 +117,8 @@ func (l *lab) stages(m mutant) (all []stage) {
 		all = append(all, stage{own, nil})
 	}
 	return append(all,
-		stage{".", []string{"-test.skip", slowTests + "|^TestSim$"}},
-		stage{".", []string{"-test.run", slowTests}},
+		stage{".", []string{"-test.skip", l.slow + "|^TestSim$"}},
+		stage{".", []string{"-test.run", l.slow}},
 		stage{".", []string{"-test.run", "^TestSim$", "-sim.seeds", "500"}},
 		stage{"raftgroups", nil},
 		stage{"testing/nodes", nil})

@@ -1,0 +1,96 @@
+# The long runs of the random tests. The Makefile includes this file, so its targets run in the root of the repository.
+
+# These variables set the size of `make soak`:
+#
+#   SOAKTIME       the duration of each random part
+#   SOAKSEEDS      the number of seeds of the simulator that steps nodes by hand
+#   SOAKHOURS      the virtual hours for which whole nodes run under faults
+#   SOAKSTATES     the number of crash states that are opened for each write
+#   SOAKDAMAGES    the number of randomly damaged files
+#   SOAKFOUNDINGS  the number of clusters that are founded under faults
+#   SOAKPROCESSES  the number of clusters of real processes that are founded under kills
+SOAKTIME := 10m
+SOAKSEEDS := 100000
+SOAKHOURS := 100
+SOAKSTATES := 64
+SOAKDAMAGES := 10000
+SOAKFOUNDINGS := 3000
+SOAKPROCESSES := 200
+
+# SOAKHISTORIES is the number of random histories for each test of the cluster ID, of restores and of hosts.
+SOAKHISTORIES := 5000
+
+# SOAKKILLS is the number of leaders that are killed for each counter in the tests of raftonce and raftstate.
+SOAKKILLS := 1000
+
+# These are the numbers of histories with failing disks on each file system: for each store, and for a cluster.
+SOAKDISKS := 100
+SOAKDISKCLUSTERS := 10
+
+# Failing disks under xfs can crash the kernel: set this to true only on a machine that you can reboot.
+SOAKXFS := false
+
+# SOAKSNAPSHOT is the size in MiB of the large snapshot that soak sends. TMPDIR needs room for it.
+SOAKSNAPSHOT := 10240
+
+.PHONY: soak soak-fuzzy soak-identity soak-restores soak-hosts soak-health
+
+help::
+	@echo 'make soak             long runs of all random tests: hours'
+	@echo 'make soak-fuzzy       whole nodes through $(SOAKHOURS) virtual hours of faults'
+	@echo 'make soak-identity    $(SOAKHISTORIES) histories for each kind of test of the cluster ID'
+	@echo 'make soak-restores    $(SOAKHISTORIES) histories in which restores succeed, fail or lose their leader'
+	@echo 'make soak-hosts       $(SOAKHISTORIES) histories of whole hosts with several groups'
+	@echo 'make soak-health      the verdicts of raftctl in every condition, in 1000 histories and in 20 healthy hours'
+
+soak: soak-fuzzy soak-identity soak-restores soak-hosts soak-health
+	go test -count=1 -timeout 10h -run 'TestSim$$' . -sim.seeds $(SOAKSEEDS)
+	go test -count=1 -timeout 10h -v -run TestSimGroups . -sim.seeds $(SOAKSEEDS)
+	go test -count=1 -timeout 10h -v -run 'TestSimulateUpgrades$$' ./testing/rafttest -upgrades 1000
+	$(MAKE) explore
+	go test -count=1 -timeout 10h -run TestLivingLeaderStays . -leader.hours $(SOAKHOURS)
+	CRASH_STATES=$(SOAKSTATES) go test -count=1 -timeout 10h -run 'Crash|Creation' . ./raftboltdb ./testing/nodes
+	go test -count=1 -timeout 10h -v -run LargeSnapshot ./testing/nodes -snapshot.mib $(SOAKSNAPSHOT)
+	[ "$$(go env GOOS GOARCH | xargs)" != 'linux amd64' ] || go test -count=1 -timeout 10h -v ./testing/wordsize -snapshot.mib 2200
+	go test -count=10 -timeout 10h ./testing/load -load.calls 400000 -load.mib 64
+	go test -count=1 -timeout 10h -run TestDistantLatency ./testing/nodes ./raftgroups -distance.full
+	go test -C raftgrpc -count=1 -timeout 10h -run TestDistantLatency . -distance.full
+	go test -count=1 -timeout 10h -run TestNodeSlowDisks ./testing/nodes -slow 50
+	go test -count=1 -timeout 10h -run Crashes ./raftwal ./internal/storage/sharedlog -crash.seeds $(SOAKSTATES)
+	go test -count=1 -timeout 10h -run Damage ./raftboltdb ./testing/nodes -damages $(SOAKDAMAGES)
+	[ -z "$(LMDB)" ] || (cd raftmdb && CRASH_STATES=$(SOAKSTATES) go test -count=1 -timeout 10h -run 'Crash|Damage' . -damages $(SOAKDAMAGES))
+	go test -count=1 -timeout 10h -run 'TestFounding$$|TestProcesses' ./raftnode -founding.runs $(SOAKFOUNDINGS) -founding.processes $(SOAKPROCESSES)
+	go test -count=1 -timeout 10h -v -run TestLeaderKills ./raftonce -kills $(SOAKKILLS)
+	go test -count=1 -timeout 10h -v -run 'TestLeaderKills|AgainstModel|SnapshotPause|ManyTimers|RandomClocks' ./raftstate -clocks 1000 -kills $(SOAKKILLS) -seeds 100 -rows 10000000 -timers 1000000
+	go test -count=1 -timeout 10h -v -run TestProcesses ./examples/locks -duration $(SOAKTIME)
+	go test -count=1 -timeout 10h -v -run TestSmallDisks ./raftnode -space.duration 10m -space.pause 60ms
+	cd testing/suites/disks && go test -count=1 -timeout 10h -v . -runs $(SOAKDISKS) -clusters $(SOAKDISKCLUSTERS) -xfs=$(SOAKXFS)
+	$(MAKE) fuzz FUZZTIME=$(SOAKTIME)
+	go run ./testing/groups -groups 1000 -time $(SOAKTIME) faults
+	go run ./testing/groups -groups 1000 starve
+	go run ./testing/groups -groups 100 heap
+	go run ./testing/groups -groups 1000 heap rolling
+	go test -count=1 -run RollingRestart ./raftgroups -rolling.groups 1000 -rolling.rest 1h
+	cd testing/suites/process && go run . $(RACE) -nodes 5 -duration $(SOAKTIME)
+	cd testing/suites/process && go run . $(RACE) -grpc -duration $(SOAKTIME)
+	cd testing/suites/process && go run . -attack -duration $(SOAKTIME)
+	cd testing/suites/interop && go run . -all $(RACE) -duration $(SOAKTIME)
+
+soak-fuzzy:
+	cd fuzzy && go test -count=1 -timeout 100h -v -run 'TestFuzz$$' . -hours $(SOAKHOURS) -nodes 5
+
+soak-identity:
+	cd fuzzy && go test -count=1 -timeout 10h -v -run 'TestIdentity$$' . -histories $(SOAKHISTORIES)
+
+soak-restores:
+	cd fuzzy && go test -count=1 -timeout 10h -v -run 'TestRestores$$' . -restores $(SOAKHISTORIES)
+
+soak-hosts:
+	cd fuzzy && go test -count=1 -timeout 10h -v -run 'TestHosts$$' . -hosts $(SOAKHISTORIES)
+	go test -count=1 -timeout 10h -tags fulldisks -run TestRandomHistories $(FLEET) -histories 200
+
+soak-health:
+	go test -count=1 -timeout 10h ./testing/health -table -healthy 20h -variations 500
+	go test -count=1 -timeout 10h ./raftadmin -run ProcedureBackup -backup-variations 500
+	go test -count=1 ./raftnode -run TestScrubRaisesNoFalseAlarm -scrub.passes 1000
+	cd fuzzy && go test -count=1 -timeout 10h -v -run 'TestHealth$$' . -health 1000
