@@ -7,12 +7,36 @@ permissions:
   contents: read
 jobs:
   test:
-    runs-on: ubuntu-latest
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [test, test-timed, test-computing]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    env:
+      RAFT_TEST_REQUIRE: history lmdb chromium # The runner's image has Chromium.
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          fetch-depth: 0 # Earlier releases are built from their commits.
+      - uses: actions/setup-go@v7
+        with:
+          go-version: "1.26"
+          check-latest: true
+          cache-dependency-path: "**/go.sum"
+      - run: .ci/run ${{ matrix.target }}
+
+  # The README promises this version of Go. The suites and the tools need a newer one.
+  oldest-go:
+    runs-on: ubuntu-24.04
     timeout-minutes: 30
+    env:
+      GOTOOLCHAIN: local
     steps:
       - uses: actions/checkout@v7
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26"
+          go-version: "1.25"
           cache-dependency-path: "**/go.sum"
-      - run: .ci/run
+      - run: .ci/run test
+      - run: for module in raftgrpc raftmdb examples/kv examples/grpc; do go test -C "$module" ./...; done

@@ -15,14 +15,13 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // TestGettingStarted follows docs/getting-started.md in an empty folder outside the
 // repository. It compares each command's output with the command's "# prints" comment.
 func TestGettingStarted(t *testing.T) {
-	if _, err := exec.LookPath("curl"); err != nil {
-		t.Skipf("the guide asks its reader for curl: %v", err)
-	}
+	need.Tools(t, "curl")
 	guide, err := os.ReadFile("../../../docs/getting-started.md")
 	if err != nil {
 		t.Fatal(err)

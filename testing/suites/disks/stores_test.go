@@ -3,8 +3,9 @@ package disks
 import (
 	"fmt"
 	"math/rand/v2"
-	"os/exec"
 	"testing"
+
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // A store on a failing disk either has everything that it has acknowledged, or refuses to open.
@@ -21,9 +22,7 @@ func runHistories(t *testing.T, count int, run func(t *testing.T, kind, system s
 		}
 		for kind := range stores {
 			t.Run(kind+"/"+system, func(t *testing.T) {
-				if _, err := exec.LookPath(tool[0]); err != nil {
-					t.Skip(err)
-				}
+				need.Tools(t, tool[0])
 				var sum tally
 				for i := range count {
 					seed := *seed + uint64(i)

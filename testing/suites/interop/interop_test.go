@@ -3,6 +3,8 @@ package main
 import (
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // TestMatrix runs every scenario in clusters that mix this library with version 1.7.3 of
@@ -28,7 +30,7 @@ func TestClusterID(t *testing.T) {
 	t.Run(ownReleases[0], func(t *testing.T) {
 		t.Parallel()
 		if err := checkRelease(t.Context(), defaultPeers(), ownReleases[0]); err != nil {
-			t.Skip(err)
+			need.Missing(t, need.History, err)
 		}
 		runShort(t, matrix{earlier: ownReleases[:1]})
 	})

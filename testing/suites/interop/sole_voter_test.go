@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
@@ -92,7 +93,7 @@ func TestMemberThatWasBootstrappedAlone(t *testing.T) {
 		t.Skip("starts processes")
 	}
 	if err := checkRelease(t.Context(), defaultPeers(), unmarkedRelease); err != nil {
-		t.Skip(err)
+		need.Missing(t, need.History, err)
 	}
 	libs, err := build(t.Context(), defaultPeers(), t.TempDir(), []string{ours, releases[0], unmarkedRelease}, false)
 	if err != nil {

@@ -21,6 +21,7 @@ import (
 
 	"github.com/hashicorp/raft/internal/certs"
 	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // This file reads the manifest of examples/kv, and validates it against a Kubernetes API server.
@@ -124,11 +125,7 @@ func readManifest(t *testing.T) map[string][]object {
 // The API server must accept every object without a warning, even under the strictest Pod Security
 // Standard.
 func TestManifestIsValid(t *testing.T) {
-	for _, name := range []string{"etcd", "kube-apiserver"} {
-		if _, err := exec.LookPath(name); err != nil {
-			t.Skipf("there is no %s", name)
-		}
-	}
+	need.Tools(t, "etcd", "kube-apiserver")
 	api := startAPIServer(t)
 	const namespace = "{apiVersion: v1, kind: Namespace, metadata: {name: kv, labels: {pod-security.kubernetes.io/warn: restricted}}}"
 	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(100 * time.Millisecond) {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/testing/suites/internal/program"
 	"github.com/hashicorp/raft/testing/suites/safety/words"
 )
@@ -35,6 +36,7 @@ func TestKnownHistories(t *testing.T) {
 func expectNoFinding(t *testing.T, histories iter.Seq[words.History]) *search {
 	earlier := program.LastRelease
 	if err := program.CheckRelease(t.Context(), "..", earlier); err != nil {
+		need.FailIfRequired(t, need.History, err)
 		t.Log("comparing with hashicorp/raft alone:", err)
 		earlier = ""
 	}

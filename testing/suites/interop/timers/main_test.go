@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/testing/suites/internal/program"
 )
 
@@ -28,7 +29,7 @@ func TestTimersAndKeysAcrossReleases(t *testing.T) {
 		t.Skip("starts processes")
 	}
 	if err := program.CheckRelease(t.Context(), suites, program.LastRelease); err != nil {
-		t.Skip(err)
+		need.Missing(t, need.History, err)
 	}
 	p, err := program.BuildUpgrade(t.Context(), suites, t.TempDir())
 	must(t, err)

@@ -1,0 +1,42 @@
+// Package need decides what happens to a test on a machine that lacks a tool or an earlier release.
+// The test is skipped, unless the environment variable RAFT_TEST_REQUIRE names what is missing. CI
+// lists there all that it provides, separated by spaces, so that such a test fails.
+package need
+
+import (
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const variable = "RAFT_TEST_REQUIRE"
+
+// History is the name of the git history, from which tests build earlier releases.
+const History = "history"
+
+// Tools ends the test unless all of the programs are installed.
+func Tools(t testing.TB, names ...string) {
+	t.Helper()
+	for _, name := range names {
+		if _, err := exec.LookPath(name); err != nil {
+			Missing(t, name, err)
+		}
+	}
+}
+
+// Missing ends a test that cannot run without the named thing.
+func Missing(t testing.TB, name string, reason error) {
+	t.Helper()
+	FailIfRequired(t, name, reason)
+	t.Skip(reason)
+}
+
+// FailIfRequired is like [Missing] for a test that can do part of its work without the named thing.
+func FailIfRequired(t testing.TB, name string, reason error) {
+	t.Helper()
+	if slices.Contains(strings.Fields(os.Getenv(variable)), name) {
+		t.Fatalf("%s names %s, which is missing: %v", variable, name, reason)
+	}
+}
