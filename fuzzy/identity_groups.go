@@ -2,11 +2,11 @@ package fuzzy
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/crashtest"
 )
 
 // This file simulates a Raft group that is deleted and created again under the same name, while
@@ -32,15 +32,10 @@ type namesakes struct {
 }
 
 func playGroups(h *history) {
-	dir, err := scratchDir()
-	if !h.succeeds(err, "MkdirTemp", "the hosts") {
-		return
-	}
-	defer os.RemoveAll(dir)
-	n := &namesakes{fleet: &fleet{history: h, dir: dir}}
+	n := &namesakes{fleet: &fleet{history: h}}
 	n.network.Buffered = true
 	for i := range 5 {
-		n.hosts = append(n.hosts, &host{name: fmt.Sprint("h", i+1)})
+		n.hosts = append(n.hosts, &host{name: fmt.Sprint("h", i+1), files: crashtest.NewDisk()})
 	}
 	defer func() {
 		for _, host := range n.hosts {

@@ -3,19 +3,20 @@ package fuzzy
 import (
 	"context"
 	"log/slog"
-	"os"
-	"path/filepath"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/pipenet"
-	"github.com/hashicorp/raft/internal/testkit/blackhole"
+	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/simdisk"
+	"github.com/hashicorp/raft/internal/testkit/simhost"
+	"github.com/hashicorp/raft/internal/testkit/simnet"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 // This file starts, kills and disconnects the hosts of a history. They are real hosts of
-// raftgroups, with real files.
+// raftgroups, on simulated disks.
 
 // groupName is the name of every group in a history.
 const groupName = "tenant"
@@ -23,7 +24,6 @@ const groupName = "tenant"
 // fleet holds the hosts of a history, and the network between them.
 type fleet struct {
 	*history
-	dir     string
 	network pipenet.Network[raft.ServerAddress]
 	hosts   []*host
 }
@@ -31,22 +31,14 @@ type fleet struct {
 // host is a machine. Its name is its server ID and its address.
 type host struct {
 	name    string
-	process *raftgroups.Host // nil while the host is down
-	stream  *blackhole.Stream
+	files   *crashtest.Disk
+	process *simhost.Process // nil while the host is down
+	stream  *simnet.Blackhole
 	stored  *lineage // the group of which the host has a replica; nil if none
 	run     *replica // nil unless that replica runs
 }
 
 func (h *host) String() string { return h.name }
-
-// scratchDir makes a directory for the hosts' files. It prefers memory, where an fsync costs
-// nothing.
-func scratchDir() (string, error) {
-	if dir, err := os.MkdirTemp("/dev/shm", "raft-fuzzy-"); err == nil {
-		return dir, nil
-	}
-	return os.MkdirTemp("", "raft-fuzzy-")
-}
 
 // start starts a host that is down. If the host has a replica on its disk, start also opens that
 // replica.
@@ -54,14 +46,14 @@ func (f *fleet) start(h *host) {
 	if h.process != nil {
 		return
 	}
-	h.stream = blackhole.Wrap(f.network.Listen(raft.ServerAddress(h.name)))
-	process, err := raftgroups.Open(raftgroups.Config{
-		ID: h.name, Dir: filepath.Join(f.dir, h.name), Stream: h.stream, Silence: electionTimeout, Logger: slog.New(slog.DiscardHandler),
+	h.stream = simnet.NewBlackhole(f.network.Listen(raft.ServerAddress(h.name)))
+	process, err := simhost.Start(raftgroups.Config{
+		ID: h.name, Stream: h.stream, Silence: electionTimeout, Logger: slog.New(slog.DiscardHandler),
 		Tune: func(_ string, conf *raft.Config) {
 			f.configure(conf)
 			conf.Logger = f.logger.Named(h.name)
 		},
-	})
+	}, simdisk.New(h.files, simdisk.Options{}))
 	if !f.succeeds(err, "raftgroups.Open", h) {
 		return
 	}
@@ -117,7 +109,7 @@ func (f *fleet) kill(h *host) {
 	h.stream.SetCut(true)
 	f.closeReplica(h)
 	f.succeeds(h.process.Close(noTime()), "Close", h)
-	h.process = nil
+	h.process, h.files = nil, h.files.Restart()
 }
 
 func (f *fleet) hostsOf(l *lineage) []*host {

@@ -19,10 +19,11 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/certs"
 	"github.com/hashicorp/raft/internal/pipenet"
-	"github.com/hashicorp/raft/internal/private"
-	"github.com/hashicorp/raft/internal/testkit/blackhole"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/testkit/race"
+	"github.com/hashicorp/raft/internal/testkit/simdisk"
+	"github.com/hashicorp/raft/internal/testkit/simhost"
+	"github.com/hashicorp/raft/internal/testkit/simnet"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -43,7 +44,7 @@ type virtualFleet struct {
 type virtualHost struct {
 	*raftgroups.Host
 	disk   *crashtest.Disk
-	stream *blackhole.Stream
+	stream *simnet.Blackhole
 	web    *http.Server
 }
 
@@ -98,17 +99,17 @@ func (f *virtualFleet) machine(id string) *virtualHost {
 
 // boot starts a host, and none of its groups.
 func (f *virtualFleet) boot(id string) {
-	m := &virtualHost{disk: crashtest.NewDisk(), stream: blackhole.Wrap(proxiedLayer{f.network.Listen(raft.ServerAddress(id + ":7000")), f})}
+	m := &virtualHost{disk: crashtest.NewDisk(), stream: simnet.NewBlackhole(proxiedLayer{f.network.Listen(raft.ServerAddress(id + ":7000")), f})}
 	if old := f.machine(id); old != nil {
 		m.disk = old.disk.Restart()
 	}
-	config := raftgroups.Config{ID: id, Dir: "/data", Stream: m.stream, Logger: slog.New(slog.DiscardHandler)}
+	config := raftgroups.Config{ID: id, Stream: m.stream, Logger: slog.New(slog.DiscardHandler)}
 	if !f.byURL {
 		config.TLS = &raft.TransportTLS{Config: sync.OnceValues(func() (*tls.Config, error) { return f.authority.Config(id) })}
 	}
-	host, err := private.OpenHost(config, m.disk)
+	host, err := simhost.Start(config, simdisk.New(m.disk, simdisk.Options{}))
 	must(f.T, err)
-	m.Host = host.(*raftgroups.Host)
+	m.Host = host.Host
 	m.web = &http.Server{Handler: &HostHandler{Host: m.Host, Authorize: func(*http.Request) error { return nil }}}
 	go m.web.Serve(f.network.Listen(raft.ServerAddress(id + ":80")))
 	f.machines.Store(id, m)

@@ -16,9 +16,10 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/leaks"
 	"github.com/hashicorp/raft/internal/pipenet"
-	"github.com/hashicorp/raft/internal/testkit/blackhole"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/testkit/race"
+	"github.com/hashicorp/raft/internal/testkit/simdisk"
+	"github.com/hashicorp/raft/internal/testkit/simnet"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftnode"
 )
@@ -41,7 +42,7 @@ type cluster struct {
 // machine is a Host together with the state that survives a restart of the Host, such as its disk.
 type machine struct {
 	*Host
-	stream *blackhole.Stream
+	stream *simnet.Blackhole
 	drive  *crashtest.Disk
 	onSync atomic.Pointer[func() error]
 	fsms   map[string]*counter
@@ -88,15 +89,11 @@ func (c *cluster) start(ids ...string) {
 
 // boot starts a host on a disk, and opens no group.
 func (c *cluster) boot(id string, drive *crashtest.Disk) *machine {
-	m := &machine{drive: drive, fsms: map[string]*counter{}, stream: blackhole.Wrap(c.network.Listen(raft.ServerAddress(id)))}
+	m := &machine{drive: drive, fsms: map[string]*counter{}, stream: simnet.NewBlackhole(c.network.Listen(raft.ServerAddress(id)))}
 	config := c.config
 	config.ID, config.Stream = id, countedStream{slowStream{m.stream, c.lookUp}, &c.sent}
 	var err error
-	var files vfs.FS = hookedDisk{m.drive, m}
-	if drive.Room == smallDisk {
-		files = sizedDisk{hookedDisk{m.drive, m}}
-	}
-	m.Host, err = open(config, files)
+	m.Host, err = open(config, m.fileSystem())
 	must(c, err)
 	c.hosts[id] = m
 	return m
@@ -220,34 +217,18 @@ func (c countedConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// hookedDisk calls a machine's onSync, if it has one, before each sync of a file.
-type hookedDisk struct {
-	vfs.FS
-	machine *machine
-}
-
-type hookedFile struct {
-	vfs.File
-	machine *machine
-}
-
-func (d hookedDisk) Create(name string) (vfs.File, error) {
-	f, err := d.FS.Create(name)
-	return hookedFile{f, d.machine}, err
-}
-
-func (d hookedDisk) OpenReadWrite(name string) (vfs.File, error) {
-	f, err := d.FS.OpenReadWrite(name)
-	return hookedFile{f, d.machine}, err
-}
-
-func (f hookedFile) Sync() error {
-	if hook := f.machine.onSync.Load(); hook != nil {
-		if err := (*hook)(); err != nil {
-			return err
+// fileSystem returns the machine's drive as its host sees it. Only a small disk can be measured.
+func (m *machine) fileSystem() vfs.FS {
+	opts := simdisk.Options{Before: m.drive.Before, BeforeSync: func(string) error {
+		if hook := m.onSync.Load(); hook != nil {
+			return (*hook)()
 		}
+		return nil
+	}}
+	if m.drive.Room == smallDisk {
+		opts.Space = func() vfs.Space { return vfs.Space{Total: smallDisk, Free: int64(m.drive.Free())} }
 	}
-	return f.File.Sync()
+	return simdisk.New(m.drive, opts).FS()
 }
 
 func (m *machine) beforeSync(hook func() error) { m.onSync.Store(&hook) }

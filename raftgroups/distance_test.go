@@ -19,7 +19,7 @@ func distantCluster(t *testing.T, network *simnet.Network, flush time.Duration) 
 		m, config := &machine{drive: crashtest.NewDisk(), fsms: map[string]*counter{}}, c.config
 		config.ID, config.Stream, config.BalanceDisabled = id, network.Listen(id), true
 		var err error
-		m.Host, err = open(config, hookedDisk{m.drive, m})
+		m.Host, err = open(config, m.fileSystem())
 		must(t, err)
 		m.beforeSync(func() error { time.Sleep(flush); return nil })
 		c.hosts[id] = m

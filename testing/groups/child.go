@@ -23,8 +23,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/private"
-	"github.com/hashicorp/raft/internal/testkit/blackhole"
 	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/internal/testkit/simnet"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftadmin"
 	"github.com/hashicorp/raft/raftgroups"
@@ -48,7 +48,7 @@ type childConfig struct {
 type Child struct {
 	childConfig
 	host     *raftgroups.Host // nil if options.Separate is set
-	network  *blackhole.Stream
+	network  *simnet.Blackhole
 	line     line
 	isFull   atomic.Bool
 	nodes    []*raftnode.Node
@@ -96,7 +96,7 @@ func (c *Child) start() error {
 	if err != nil {
 		return err
 	}
-	c.network = blackhole.Wrap(tcp{listener, &c.line})
+	c.network = simnet.NewBlackhole(tcp{listener, &c.line})
 	newOpener := c.sharedLog
 	if c.Separate {
 		newOpener = c.separateLogs

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/storage/layout"
 	"github.com/hashicorp/raft/internal/storage/wal"
+	"github.com/hashicorp/raft/internal/testkit/simdisk"
 	"github.com/hashicorp/raft/raftwal"
 )
 
@@ -66,7 +67,7 @@ func damageOldEntry(l *Lab, s *Server) {
 }
 
 func (s *Server) flipLargeCommand() error {
-	dir := layout.SharedLog(hostDir)
+	dir := layout.SharedLog(simdisk.Dir)
 	entries, err := s.files.ReadDir(dir)
 	if err != nil {
 		return err

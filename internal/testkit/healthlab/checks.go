@@ -80,7 +80,7 @@ func (l *Lab) askHosts(v *Verdict) {
 		return
 	}
 	w := httptest.NewRecorder()
-	(&raftadmin.HostHandler{Host: l.Members[i].process.Load().host}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/raft/hosts", nil))
+	(&raftadmin.HostHandler{Host: l.Members[i].process.Load().host.Host}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/raft/hosts", nil))
 	var r struct {
 		Health  raftadmin.Health
 		Summary string

@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/storage/layout"
 	"github.com/hashicorp/raft/internal/storage/stablekeys"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/simdisk"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
 	"github.com/hashicorp/raft/internal/vfs"
 )
@@ -194,58 +194,22 @@ func (s *store) Get(key []byte) ([]byte, error) {
 	return s.plainStore.Get(key)
 }
 
-var hostDir = filepath.FromSlash("/data")
-
-// hostDisk is the file system of a host, as one process sees it.
-type hostDisk struct {
-	*crashtest.Disk
-	faults *Faults
-	ended  <-chan struct{}
-}
-
-func newHostDisk(files *crashtest.Disk, faults *Faults, ended <-chan struct{}) hostDisk {
-	files.Before = func(op, name string) error {
+// hostDisk returns the file system for one process of a host.
+func (f *Faults) hostDisk(files *crashtest.Disk, ended <-chan struct{}) *simdisk.Disk {
+	before := func(op, name string) error {
 		switch {
 		case hasEnded(ended):
 			return crashtest.ErrCrashed
-		case op == "sync" && faults.failsWrites.Load(), op == "read" && faults.failsReads.Load():
+		case op == "sync" && f.failsWrites.Load(), op == "read" && f.failsReads.Load():
 			return syscall.EIO
-		case op == "write" && faults.lacksSnapshotSpace.Load() && filepath.Base(name) == "state.bin":
+		case op == "write" && f.lacksSnapshotSpace.Load() && filepath.Base(name) == "state.bin":
 			return vfs.FullErrors()[0]
 		}
 		return nil
 	}
-	return hostDisk{files, faults, ended}
-}
-
-// A host calls Space and SegmentSize if its file system has these methods.
-func (d hostDisk) Space() vfs.Space   { return d.faults.space() }
-func (d hostDisk) SegmentSize() int64 { return 256 << 10 }
-
-func (d hostDisk) Create(name string) (vfs.File, error) { return d.timed(name, d.Disk.Create) }
-
-func (d hostDisk) OpenReadWrite(name string) (vfs.File, error) {
-	return d.timed(name, d.Disk.OpenReadWrite)
-}
-
-// timed opens a file, whose syncs take time if it belongs to the shared log. The snapshot store
-// syncs under a lock, and virtual time stands still while a goroutine waits for a lock.
-func (d hostDisk) timed(name string, open func(string) (vfs.File, error)) (vfs.File, error) {
-	f, err := open(name)
-	if err != nil || filepath.Dir(name) != layout.SharedLog(hostDir) {
-		return f, err
-	}
-	return timedFile{f, d}, nil
-}
-
-type timedFile struct {
-	vfs.File
-	disk hostDisk
-}
-
-func (f timedFile) Sync() error {
-	f.disk.faults.delayWrite(f.disk.ended)
-	return f.File.Sync()
+	return simdisk.New(files, simdisk.Options{
+		Before: before, BeforeSync: simdisk.DelayLog(func() { f.delayWrite(ended) }), Space: f.space, SegmentSize: 256 << 10,
+	})
 }
 
 // line is a server's port, with the faults of the connections that the server opens.

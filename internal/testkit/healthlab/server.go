@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/simhost"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftgroups"
@@ -50,7 +51,7 @@ type Server struct {
 type process struct {
 	ended chan struct{}
 	port  *simnet.Port
-	host  *raftgroups.Host
+	host  *simhost.Process
 	nodes map[string]*raftnode.Node
 	fsms  map[string]*tally
 }
@@ -153,14 +154,14 @@ func (s *Server) openHost(p *process) error {
 	if s.hangsWrites.Load() {
 		return errors.New("the start would hang in the first sync of the shared log")
 	}
-	host, err := private.OpenHost(raftgroups.Config{
-		ID: s.ID, Dir: hostDir, Stream: line{p.port, s}, TLS: s.lab.tlsOf(s.certificate.Load), Logger: s.lab.Logger.With("server", s.ID),
+	host, err := simhost.Start(raftgroups.Config{
+		ID: s.ID, Stream: line{p.port, s}, TLS: s.lab.tlsOf(s.certificate.Load), Logger: s.lab.Logger.With("server", s.ID),
 		Silence: time.Second + s.extraSilence, BalanceDisabled: true, Tune: func(_ string, c *raft.Config) { s.tune(c) },
-	}, newHostDisk(s.files, &s.Faults, p.ended))
+	}, s.hostDisk(s.files, p.ended))
 	if err != nil {
 		return err
 	}
-	p.host = host.(*raftgroups.Host)
+	p.host = host
 	for _, group := range s.lab.groups {
 		var node *raftnode.Node
 		switch {
@@ -187,13 +188,13 @@ func (s *Server) Stop() {
 	}
 	p.port.Close()
 	close(p.ended)
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
 	if p.host != nil {
-		_ = p.host.Close(ctx) // fails, because the disk is gone
+		p.host.Kill()
 		s.files = s.files.Restart()
 		return
 	}
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
 	for _, n := range p.nodes {
 		_ = n.Shutdown(ctx) // reports a write that was hanging
 	}

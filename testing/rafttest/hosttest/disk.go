@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft/internal/storage/layout"
 	"github.com/hashicorp/raft/internal/storage/wal"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/simdisk"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
@@ -19,7 +20,6 @@ import (
 // This file is the disk of a simulated host, as one process sees it.
 
 const (
-	hostDir     = "/data"
 	minHostDisk = 8 << 20
 
 	// hostSegment is the size of a file of the shared log. It is small, so that even a short run
@@ -31,7 +31,7 @@ const (
 
 // hostDisk is a file system that can hang, fill up, break and lose power.
 type hostDisk struct {
-	*crashtest.Disk
+	*simdisk.Disk
 	size     int
 	survives crashtest.Choose // selects the unsynced writes that survive a power cut
 	onCut    func()           // called when the power is cut
@@ -39,13 +39,14 @@ type hostDisk struct {
 	opsToPowerCut atomic.Int64 // if positive, the number of operations until the power is cut
 	hangsUntil    atomic.Int64 // the time until which syncs hang, in nanoseconds since 1970
 	isBroken      atomic.Bool  // syncs fail
-	isDetached    atomic.Bool  // the process has ended, so nothing reaches the disk
 	image         atomic.Pointer[crashtest.Disk]
 }
 
 func newHostDisk(files *crashtest.Disk, size int, rng *rand.Rand, onCut func()) *hostDisk {
-	d := &hostDisk{Disk: files, size: size, survives: crashtest.Some(rng.Uint64(), rng.Uint64()), onCut: onCut}
-	files.Before = d.before
+	d := &hostDisk{size: size, survives: crashtest.Some(rng.Uint64(), rng.Uint64()), onCut: onCut}
+	d.Disk = simdisk.New(files, simdisk.Options{
+		Before: d.before, BeforeSync: simdisk.DelayLog(d.awaitSync), Space: d.space, SegmentSize: hostSegment,
+	})
 	return d
 }
 
@@ -53,17 +54,14 @@ func (d *hostDisk) before(op, _ string) error {
 	if d.opsToPowerCut.Load() > 0 && d.opsToPowerCut.Add(-1) == 0 {
 		d.cutPower()
 	}
-	switch {
-	case d.isDetached.Load():
-		return crashtest.ErrCrashed
-	case op == "sync" && d.isBroken.Load():
+	if op == "sync" && d.isBroken.Load() {
 		return syscall.EIO
 	}
 	return nil
 }
 
 func (d *hostDisk) cutPower() {
-	if !d.isDetached.Swap(true) {
+	if d.Detach() {
 		d.onCut()
 		d.image.Store(d.Crash(d.survives))
 	}
@@ -82,50 +80,25 @@ func (d *hostDisk) remains() *crashtest.Disk {
 func (d *hostDisk) setTaken(bytes int) { d.SetRoom(max(d.size-d.Used()-bytes, 1)) }
 
 func (d *hostDisk) hangs() bool {
-	return !d.isDetached.Load() && time.Now().UnixNano() < d.hangsUntil.Load()
+	return !d.IsDetached() && time.Now().UnixNano() < d.hangsUntil.Load()
 }
 
-// A host calls Space and SegmentSize if its file system has these methods.
-func (d *hostDisk) Space() vfs.Space   { return vfs.Space{Total: int64(d.size), Free: int64(d.Free())} }
-func (d *hostDisk) SegmentSize() int64 { return hostSegment }
+func (d *hostDisk) space() vfs.Space { return vfs.Space{Total: int64(d.size), Free: int64(d.Free())} }
 
-func (d *hostDisk) Create(name string) (vfs.File, error) { return d.timed(name, d.Disk.Create) }
-
-func (d *hostDisk) OpenReadWrite(name string) (vfs.File, error) {
-	return d.timed(name, d.Disk.OpenReadWrite)
-}
-
-// timed opens a file whose syncs may take virtual time. Only the syncs of the shared log are
-// delayed. Delaying a sync of the snapshot store could deadlock: that store holds a lock while it
-// syncs, and virtual time stands still while another goroutine waits for the lock.
-func (d *hostDisk) timed(name string, open func(string) (vfs.File, error)) (vfs.File, error) {
-	f, err := open(name)
-	if err != nil || filepath.Dir(name) != layout.SharedLog(hostDir) {
-		return f, err
-	}
-	return timedFile{f, d}, nil
-}
-
-type timedFile struct {
-	vfs.File
-	disk *hostDisk
-}
-
-func (f timedFile) Sync() error {
-	for time.Sleep(syncTime); f.disk.hangs(); {
+func (d *hostDisk) awaitSync() {
+	for time.Sleep(syncTime); d.hangs(); {
 		time.Sleep(100 * time.Millisecond)
 	}
-	return f.File.Sync()
 }
 
 // flipBit changes a random bit in a random file of the shared log, which must not be open.
 func flipBit(files *crashtest.Disk, rng *rand.Rand) error {
-	entries, err := files.ReadDir(layout.SharedLog(hostDir))
+	entries, err := files.ReadDir(layout.SharedLog(simdisk.Dir))
 	if err != nil {
 		return err
 	}
 	entries = slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return filepath.Ext(e.Name()) != wal.Suffix })
-	f, err := files.OpenReadWrite(filepath.Join(layout.SharedLog(hostDir), sim.Pick(rng, entries...).Name()))
+	f, err := files.OpenReadWrite(filepath.Join(layout.SharedLog(simdisk.Dir), sim.Pick(rng, entries...).Name()))
 	if err != nil {
 		return err
 	}

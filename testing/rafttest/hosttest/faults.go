@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/codec/archive"
+	"github.com/hashicorp/raft/internal/testkit/simdisk"
 	"github.com/hashicorp/raft/internal/transport/hostcall"
 	"github.com/hashicorp/raft/testing/internal/sim"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -235,7 +236,7 @@ func (f *fleet) failPower(in injection) {
 		if p := m.running(); p != nil {
 			p.disk.opsToPowerCut.Store(1)
 			// Triggers the power cut now, without waiting for the host's next disk operation.
-			_, _ = p.disk.ReadDir(hostDir)
+			_, _ = p.disk.ReadDir(simdisk.Dir)
 		}
 	}
 }

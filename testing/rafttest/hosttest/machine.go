@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -12,8 +11,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/simdisk"
+	"github.com/hashicorp/raft/internal/testkit/simhost"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftnode"
@@ -41,7 +41,7 @@ type machine struct {
 
 // process is the state of a host from one start until it stops or crashes.
 type process struct {
-	*raftgroups.Host
+	*simhost.Process
 	port     *simnet.Port
 	disk     *hostDisk
 	replicas sync.Map // from *simGroup to *simReplica
@@ -66,7 +66,7 @@ func newMachine(f *fleet, id string) *machine {
 
 func (m *machine) String() string { return m.id }
 
-func (p *process) hasEnded() bool { return p.disk.isDetached.Load() }
+func (p *process) hasEnded() bool { return p.disk.IsDetached() }
 
 // running returns the machine's process, or nil if the process has ended.
 func (m *machine) running() *process {
@@ -93,10 +93,10 @@ func (m *machine) start() {
 	p := &process{port: port, wasFull: m.taken > 0}
 	p.disk = newHostDisk(m.files, f.opts.DiskSize, f.rng, func() { port.Close() })
 	p.disk.setTaken(m.taken)
-	host, err := private.OpenHost(m.config(p), p.disk)
+	host, err := simhost.Start(m.config(p), p.disk.Disk)
 	switch {
 	case err == nil:
-		p.Host, m.files, m.isFlipped = host.(*raftgroups.Host), nil, false
+		p.Process, m.files, m.isFlipped = host, nil, false
 		m.process.Store(p)
 		m.tendReplicas(p)
 	case m.taken > 0:
@@ -113,7 +113,7 @@ func (m *machine) start() {
 func (m *machine) config(p *process) raftgroups.Config {
 	f, plan := m.fleet, m.fleet.plan
 	config := raftgroups.Config{
-		ID: m.id, Dir: filepath.FromSlash(hostDir), Stream: p.port, Logger: f.opts.Logger.With("host", m.id), MemoryBudget: plan.budget,
+		ID: m.id, Dir: simdisk.Dir, Stream: p.port, Logger: f.opts.Logger.With("host", m.id), MemoryBudget: plan.budget,
 		Tune: func(group string, c *raft.Config) {
 			c.TrailingLogs, c.SnapshotThreshold, c.SnapshotInterval = plan.trailing, plan.threshold, 10*time.Second
 			c.LeaseReads, c.RestoreCommittedLogs = group == plan.leaseReads, group == plan.restoresCommitted
@@ -139,9 +139,7 @@ func (m *machine) replaceDisk() {
 // kill ends the process at once, and schedules the next start after a random time.
 func (m *machine) kill() {
 	p, f := m.process.Swap(nil), m.fleet
-	p.disk.isDetached.Store(true)
-	p.port.Close()
-	_ = within(0, p.Close) // Close fails, because the disk is detached
+	p.Kill()
 	for _, r := range p.replicas.Range {
 		r.(*simReplica).close()
 	}

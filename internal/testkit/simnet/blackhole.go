@@ -1,5 +1,4 @@
-// Package blackhole lets a test cut a server off from its network, without an error on either side.
-package blackhole
+package simnet
 
 import (
 	"net"
@@ -10,28 +9,27 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Stream is a raft.StreamLayer on which a test can simulate a network outage. During the outage,
-// dials time out. A connection that is used during the outage dies silently and permanently: it
-// drops all data, and the other end does not see it close.
-type Stream struct {
+// Blackhole adds outages to any raft.StreamLayer, also to a real one. During an outage, dials time
+// out. Unlike with [Network.Cut], a connection that is used during the outage dies silently and
+// permanently: it drops all data, and the other end does not see it close.
+type Blackhole struct {
 	raft.StreamLayer
 	isCut atomic.Bool
 }
 
-// Wrap wraps a stream layer so that a test can simulate a network outage. The network works at
-// first.
-func Wrap(s raft.StreamLayer) *Stream { return &Stream{StreamLayer: s} }
+// NewBlackhole wraps a stream layer, which works until SetCut is called.
+func NewBlackhole(s raft.StreamLayer) *Blackhole { return &Blackhole{StreamLayer: s} }
 
 // SetCut starts or ends a simulated network outage, in which all traffic is silently dropped.
-func (s *Stream) SetCut(isCut bool) { s.isCut.Store(isCut) }
+func (s *Blackhole) SetCut(isCut bool) { s.isCut.Store(isCut) }
 
 // Accept waits for the next incoming connection, and wraps it so that a simulated outage affects
 // it.
-func (s *Stream) Accept() (net.Conn, error) { return s.wrap(s.StreamLayer.Accept()) }
+func (s *Blackhole) Accept() (net.Conn, error) { return s.wrap(s.StreamLayer.Accept()) }
 
 // Dial connects to an address. During a simulated outage it waits for the whole timeout and then
 // fails.
-func (s *Stream) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+func (s *Blackhole) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	if s.isCut.Load() {
 		time.Sleep(timeout)
 		return nil, os.ErrDeadlineExceeded
@@ -39,27 +37,27 @@ func (s *Stream) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, e
 	return s.wrap(s.StreamLayer.Dial(to, timeout))
 }
 
-func (s *Stream) wrap(c net.Conn, err error) (net.Conn, error) {
+func (s *Blackhole) wrap(c net.Conn, err error) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &conn{Conn: c, stream: s}, nil
+	return &blackholeConn{Conn: c, stream: s}, nil
 }
 
-type conn struct {
+type blackholeConn struct {
 	net.Conn
-	stream *Stream
+	stream *Blackhole
 	died   atomic.Bool
 }
 
-func (c *conn) isDead() bool {
+func (c *blackholeConn) isDead() bool {
 	if c.stream.isCut.Load() {
 		c.died.Store(true)
 	}
 	return c.died.Load()
 }
 
-func (c *conn) Read(p []byte) (int, error) {
+func (c *blackholeConn) Read(p []byte) (int, error) {
 	for {
 		n, err := c.Conn.Read(p)
 		if !c.isDead() {
@@ -71,7 +69,7 @@ func (c *conn) Read(p []byte) (int, error) {
 	}
 }
 
-func (c *conn) Write(p []byte) (int, error) {
+func (c *blackholeConn) Write(p []byte) (int, error) {
 	if c.isDead() {
 		return len(p), nil
 	}
@@ -82,7 +80,7 @@ func (c *conn) Write(p []byte) (int, error) {
 // only after this delay.
 const keepAlive = time.Minute
 
-func (c *conn) Close() error {
+func (c *blackholeConn) Close() error {
 	if !c.isDead() {
 		return c.Conn.Close()
 	}
