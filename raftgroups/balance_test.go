@@ -17,6 +17,7 @@ func (c *cluster) leaders(witness string, groups []string) map[string]string {
 	return of
 }
 
+//test:slow
 func TestLeadersReturnToARestartedHost(t *testing.T) {
 	for _, isDisabled := range []bool{false, true} {
 		virtual(t, func(c *cluster) {
@@ -107,6 +108,7 @@ var (
 	rollingWatch  = flag.Duration("rolling.rest", 5*time.Minute, "the virtual time for which that test watches the leaders")
 )
 
+//test:slow
 func TestLeadersStayAfterARollingRestart(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		groups := c.found(*rollingGroups, abc...)

@@ -84,6 +84,8 @@ func (c *cluster) relay(addr raft.ServerAddress, to *cluster) {
 
 // Groups become idle and keep their leaders even if one host, leader or follower, has cluster IDs
 // disabled.
+//
+//test:slow
 func TestGroupsWithAHostWithoutIDsStayIdle(t *testing.T) {
 	for _, hadIDs := range []bool{false, true} {
 		virtual(t, func(c *cluster) {

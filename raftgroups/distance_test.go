@@ -34,6 +34,7 @@ func startDistantGroup(t *testing.T, network *simnet.Network, flush time.Duratio
 	return c.hosts[id].Node(group).Raft, c.hosts[followers[0]].Node(group).Raft
 }
 
+//test:slow
 func TestDistantLatency(t *testing.T) { distant.CheckLatency(t, startDistantGroup) }
 
 func TestDistantBurstOnAThinLine(t *testing.T) { distant.CheckBurst(t, startDistantGroup) }

@@ -248,6 +248,7 @@ func (c *clockLab) fault() {
 	}
 }
 
+//test:slow
 func TestRandomClocks(t *testing.T) {
 	for seed := range uint64(*clockHistories) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -155,6 +155,7 @@ func callMany(c *cluster[bank], n int, call func(name string) error) {
 	calls.Wait()
 }
 
+//test:slow
 func TestBacklogsHoldUpNoTimer(t *testing.T) {
 	const delay = 990 * time.Millisecond
 	for name, set := range map[string]func(*Replica[bank], string) error{
@@ -182,6 +183,7 @@ func TestBacklogsHoldUpNoTimer(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestKeysExpireAsFastAsClientsCreateThem(t *testing.T) {
 	runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
 		r := c.at(c.leader(0))

@@ -82,6 +82,7 @@ func serviceOf[S any](versions ...raftstate.Commands) *service {
 	})
 }
 
+//test:slow
 func TestMistakes(t *testing.T) {
 	type list = raftstate.Commands
 	dir, released, usual := t.TempDir(), list{"add": command[counter]{}}, adding(1, errOdd)

@@ -97,6 +97,8 @@ func TestNewFields(t *testing.T) {
 }
 
 // From version 1 on, a released command adds more, and sets new fields.
+//
+//test:slow
 func TestChangeByVersion(t *testing.T) {
 	refund = func(s *till, result *row, tx *raftstate.Tx) {
 		if tx.Version >= 1 {

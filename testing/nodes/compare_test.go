@@ -217,6 +217,7 @@ func TestDivergedLeaderSendsNoSnapshot(t *testing.T) {
 	})
 }
 
+//test:slow
 func TestComparisonsAreScheduled(t *testing.T) {
 	comparing(t, options{}, func(t *testing.T, c *cluster, settings map[*node]*digestSettings) {
 		lead, followers := c.split()

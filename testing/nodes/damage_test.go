@@ -253,6 +253,8 @@ func withoutSums(t *testing.T, path string) {
 
 // A damaged file may keep its server from running, but must never cause the loss of an acknowledged
 // write.
+//
+//test:slow
 func TestDamagedFiles(t *testing.T) {
 	for _, tt := range []struct {
 		name    string

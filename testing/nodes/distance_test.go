@@ -25,6 +25,7 @@ func tcpAt(port *simnet.Port, maxRPCsInFlight int) *raft.NetworkTransport {
 
 var plainTCP distant.Connect = func(_ *testing.T, port *simnet.Port) raft.Transport { return tcpAt(port, 0) }
 
+//test:slow
 func TestDistantLatency(t *testing.T) { distant.CheckLatency(t, plainTCP.Start) }
 
 func TestDistantBurstOnAThinLine(t *testing.T) { distant.CheckBurst(t, plainTCP.Start) }

@@ -94,6 +94,8 @@ type bank struct {
 // For each planted fault, every server reports the divergence after the first automatic comparison
 // of the FSM states. Some faults model a bug in the binary. All servers have such a bug, but only
 // one server triggers it.
+//
+//test:slow
 func TestPlantedFaultsAreFound(t *testing.T) {
 	const interval = 5 * time.Minute
 	for _, tt := range []struct {

@@ -80,6 +80,8 @@ func (s *fullStore) Create(v raft.SnapshotVersion, index, term uint64, c raft.Co
 
 // A server logs a lasting problem when the problem begins, once a minute while it lasts, and when
 // it ends. The other servers log only a few lines, at the beginning and at the end.
+//
+//test:slow
 func TestNodeLogsLastingProblems(t *testing.T) {
 	refuseSnapshots := func(m rafttest.Message) error {
 		if _, ok := m.Request.(*raft.InstallSnapshotRequest); ok {

@@ -57,6 +57,7 @@ func TestPriorityYieldsToAvoidLeadership(t *testing.T) {
 	bubble(t, options{config: config}, func(t *testing.T, c *cluster) { c.expectLasting(c.nodes[1]) })
 }
 
+//test:slow
 func TestServerThatKeepsDyingLeadsLessAndLess(t *testing.T) {
 	bubble(t, priorities(map[raft.ServerID]int{"n3": 1}), func(t *testing.T, c *cluster) {
 		flaky, led := c.nodes[2], [2]int{}

@@ -151,6 +151,7 @@ func (s limitedSets) Set(k, v []byte) error {
 	return s.StableStore.Set(k, v)
 }
 
+//test:slow
 func TestKeptStateIsReplacedWhicheverWriteFails(t *testing.T) {
 	for i := range 24 {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
@@ -174,6 +175,7 @@ func TestKeptStateIsReplacedWhicheverWriteFails(t *testing.T) {
 	}
 }
 
+//test:slow
 func TestSurvivorLeavesNoClusterWithoutAState(t *testing.T) {
 	for _, tail := range []string{"applied", "uncommitted"} {
 		for _, name := range []string{"plain", "survivor restores", "short timeout", "slow disk", "transfer first"} {

@@ -11,6 +11,8 @@ import (
 
 // Heartbeats to a dead server back off, even while reads are served, because each heartbeat may
 // cost a connection handshake and a FailedHeartbeatObservation.
+//
+//test:slow
 func TestNodeSilentPeerIsRarelyAsked(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -33,6 +35,8 @@ func TestNodeSilentPeerIsRarelyAsked(t *testing.T) {
 // The leader sends heartbeats to a silent server less and less often. Even so, a server that comes
 // back gets a heartbeat before its election timeout expires. If the leader needs that server for a
 // majority, the answer also arrives before the leader's lease expires.
+//
+//test:slow
 func TestNodeSilentPeerIsBackInTime(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()

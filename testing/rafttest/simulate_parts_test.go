@@ -145,6 +145,8 @@ func (f batchingText) ApplyBatch(logs []*raft.Log) []any {
 }
 
 // A service whose FSM takes batches is simulated like any other.
+//
+//test:slow
 func TestSimulateBatches(t *testing.T) {
 	opts := sumOptions(4)
 	opts.NewFSM = func() raft.FSM { return batchingText{new(textFSM)} }
@@ -188,6 +190,8 @@ func (f *membersFSM) StoreConfiguration(index uint64, c raft.Configuration) {
 
 // Simulate accepts an FSM that keeps the configurations in its state, because all servers are
 // given the same ones.
+//
+//test:slow
 func TestSimulateKeepsConfigurations(t *testing.T) {
 	opts := sumOptions(1)
 	opts.Duration, opts.Query, opts.Read = 30*time.Second, nil, nil

@@ -15,6 +15,8 @@ import (
 
 // Each story runs on three servers under load. A recipe must pass all checks of run, and its naive
 // form must fail in the way that the page describes.
+//
+//test:slow
 func TestRecipes(t *testing.T) {
 	for _, test := range []struct {
 		name    string
