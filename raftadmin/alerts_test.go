@@ -101,6 +101,8 @@ func alertTest(name string, scraped []string, alert string) string {
 
 // Every condition makes an alert fire, every alert fires for something, and all are quiet in a
 // healthy cluster.
+//
+//test:slow
 func TestAlertRules(t *testing.T) {
 	needTools(t, "promtool")
 	rules := readAlertRules(t)

@@ -21,6 +21,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/backupcall"
+	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -39,7 +40,7 @@ func newClusterSite(t *testing.T, size int, change func(*raftnode.Config)) *clus
 	mux := http.NewServeMux()
 	web := httptest.NewServer(mux)
 	t.Cleanup(web.Close)
-	s := &clusterSite{&hostSite{site: site{t: t, dir: t.TempDir(), addresses: freeAddresses(t, size), web: web.URL}},
+	s := &clusterSite{&hostSite{site: site{t: t, dir: t.TempDir(), addresses: child.FreeAddrs(t, size), web: web.URL}},
 		map[string]*raftnode.Node{}, map[string]*rafttest.MockFSM{}}
 	withTLS(s.hostSite)
 	s.write("token", []byte("me\n"))

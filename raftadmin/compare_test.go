@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/raftwal"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -118,7 +119,7 @@ func TestGuardsOnHosts(t *testing.T) {
 // ready.
 func TestGuardsOnOneCluster(t *testing.T) {
 	t.Parallel()
-	s := &hostSite{site: site{t: t, addresses: freeAddresses(t, 3)}}
+	s := &hostSite{site: site{t: t, addresses: child.FreeAddrs(t, 3)}}
 	start := func(id string, version uint64) *raftnode.Node {
 		conf := raft.DefaultConfig()
 		conf.Version = version

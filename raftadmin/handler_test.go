@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/raftnode"
 )
 
@@ -36,7 +37,7 @@ func requireToken(r *http.Request) error {
 // Each route of Handler answers as documented, wherever the handler is mounted.
 func TestHandler(t *testing.T) {
 	t.Parallel()
-	node := openNode(t, raftnode.Config{ID: "n1", Advertise: freeAddresses(t, 1)[0]})
+	node := openNode(t, raftnode.Config{ID: "n1", Advertise: child.FreeAddrs(t, 1)[0]})
 	leaderOf(t, map[string]*raftnode.Node{"n1": node})
 	open := &Handler{Raft: node.Raft, Authorize: requireToken}
 	me := []string{"Authorization", "Bearer me"}
@@ -100,7 +101,7 @@ func TestHandler(t *testing.T) {
 // works through the URL of any server.
 func TestHandlerOfFollower(t *testing.T) {
 	t.Parallel()
-	join := freeAddresses(t, 3)
+	join := child.FreeAddrs(t, 3)
 	nodes := map[string]*raftnode.Node{}
 	for i, address := range join {
 		id := fmt.Sprintf("n%d", i+1)
@@ -144,7 +145,7 @@ func TestHandlerOfFollower(t *testing.T) {
 	if got := leaderOf(t, nodes); got != others[1] {
 		t.Errorf("the leader is %s, want %s", got, others[1])
 	}
-	address := freeAddresses(t, 1)[0]
+	address := child.FreeAddrs(t, 1)[0]
 	nodes["n4"] = openNode(t, raftnode.Config{ID: "n4", Advertise: address, Join: append(join, address)})
 	post("/raft/members", url.Values{"add": {"n4"}, "address": {address}})
 	get("/raft/status", address)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/internal/transport/hostcall"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -24,7 +25,7 @@ import (
 func TestGroups(t *testing.T) {
 	t.Parallel()
 	const group = "a/b c"
-	addresses, dir := freeAddresses(t, 2), t.TempDir()
+	addresses, dir := child.FreeAddrs(t, 2), t.TempDir()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	open := func(id, dir, address string) *raftgroups.Host {

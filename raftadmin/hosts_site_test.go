@@ -19,6 +19,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/certs"
+	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -43,7 +44,7 @@ type hostSite struct {
 func newHostSite(t *testing.T, groups map[string][]string, options ...func(*hostSite)) *hostSite {
 	mux := http.NewServeMux()
 	web := httptest.NewServer(mux)
-	s := &hostSite{site: site{t: t, dir: t.TempDir(), addresses: freeAddresses(t, 4), web: web.URL}, groups: groups, authorize: requireToken}
+	s := &hostSite{site: site{t: t, dir: t.TempDir(), addresses: child.FreeAddrs(t, 4), web: web.URL}, groups: groups, authorize: requireToken}
 	for _, option := range options {
 		option(s)
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/internal/transport/hostcall"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftnode"
@@ -192,7 +193,7 @@ func TestHostsOfEarlierReleases(t *testing.T) {
 		s.expect("remove -yes old "+at, 2, "too old")
 	}
 
-	single := openNode(t, raftnode.Config{ID: "n1", Advertise: freeAddresses(t, 1)[0]})
+	single := openNode(t, raftnode.Config{ID: "n1", Advertise: child.FreeAddrs(t, 1)[0]})
 	leaderOf(t, map[string]*raftnode.Node{"n1": single})
 	s.expect("drain n1 "+string(single.Status().Address), 2, "form a single cluster")
 }

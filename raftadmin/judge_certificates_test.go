@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/attest"
 	"github.com/hashicorp/raft/internal/certs"
+	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -141,7 +142,7 @@ func (f *certificateFiles) expire(address, url string, metrics func() string) {
 
 func TestCertificateOfServerExpires(t *testing.T) {
 	t.Parallel()
-	f, join := newCertificateFiles(t), freeAddresses(t, 3)
+	f, join := newCertificateFiles(t), child.FreeAddrs(t, 3)
 	var config raftnode.Config
 	var handler *Handler
 	for i, address := range join {
@@ -164,7 +165,7 @@ func TestCertificateOfServerExpires(t *testing.T) {
 
 func TestCertificateOfHostExpires(t *testing.T) {
 	t.Parallel()
-	f, join := newCertificateFiles(t), freeAddresses(t, 3)
+	f, join := newCertificateFiles(t), child.FreeAddrs(t, 3)
 	var handler *HostHandler
 	for i, address := range join {
 		id := fmt.Sprint("n", i+1)

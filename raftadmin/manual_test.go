@@ -22,6 +22,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/certs"
+	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/raftwal"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -103,9 +105,7 @@ func needTools(t *testing.T, names ...string) {
 		if name == "bash" && runtime.GOOS == "windows" {
 			t.Skip("the shell commands use the paths of Unix")
 		}
-		if _, err := exec.LookPath(name); err != nil {
-			t.Skipf("%s is not installed", name)
-		}
+		need.Tools(t, name)
 	}
 }
 
@@ -132,7 +132,7 @@ func newSite(t *testing.T) *site {
 	web := httptest.NewServer(mux)
 	authority, err := certs.NewAuthority("cluster")
 	must(t, err)
-	s := &site{t: t, dir: t.TempDir(), addresses: freeAddresses(t, 4), web: web.URL, authority: authority, services: map[string]service{}}
+	s := &site{t: t, dir: t.TempDir(), addresses: child.FreeAddrs(t, 4), web: web.URL, authority: authority, services: map[string]service{}}
 	t.Cleanup(func() {
 		for _, service := range s.running() {
 			stop(t, service.Node)

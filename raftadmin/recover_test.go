@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -25,7 +26,7 @@ func TestRecover(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{"wal", "bolt"} {
 		t.Run(kind, func(t *testing.T) {
-			join, dirs := freeAddresses(t, 3), []string{t.TempDir(), t.TempDir(), t.TempDir()}
+			join, dirs := child.FreeAddrs(t, 3), []string{t.TempDir(), t.TempDir(), t.TempDir()}
 			fsms := []*rafttest.MockFSM{{}, {}, {}}
 			open := func(i int) *raftnode.Node {
 				config := raftnode.Config{ID: fmt.Sprintf("n%d", i+1), Dir: dirs[i], Advertise: join[i], Join: join,
@@ -111,7 +112,7 @@ func TestRecover(t *testing.T) {
 // recover continues with the newest image, and the other servers rejoin empty.
 func TestRecoverFromImages(t *testing.T) {
 	t.Parallel()
-	join, dirs := freeAddresses(t, 3), []string{t.TempDir(), t.TempDir(), t.TempDir()}
+	join, dirs := child.FreeAddrs(t, 3), []string{t.TempDir(), t.TempDir(), t.TempDir()}
 	fsms, nodes := make([]*rafttest.MockFSM, 3), make([]*raftnode.Node, 3)
 	open := func() {
 		for i := range nodes {

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/raftnode"
 )
 
@@ -192,7 +193,7 @@ func TestURLsOfTwoClusters(t *testing.T) {
 // status show the cluster's ID.
 func TestTwoRealClusters(t *testing.T) {
 	t.Parallel()
-	addresses := freeAddresses(t, 2)
+	addresses := child.FreeAddrs(t, 2)
 	var nodes []*raftnode.Node
 	for i, address := range addresses {
 		node := openNode(t, raftnode.Config{ID: fmt.Sprintf("n%d", i+1), Advertise: address, Join: []string{address}})
@@ -200,7 +201,7 @@ func TestTwoRealClusters(t *testing.T) {
 		must(t, err)
 		nodes = append(nodes, node)
 	}
-	for _, args := range [][]string{{"remove", "n1"}, {"transfer", "n1"}, {"add", "n3", freeAddresses(t, 1)[0]}} {
+	for _, args := range [][]string{{"remove", "n1"}, {"transfer", "n1"}, {"add", "n3", child.FreeAddrs(t, 1)[0]}} {
 		if exit, text := raftctl(append(args, addresses...)...); exit != 2 || !strings.Contains(text, "nothing was changed") {
 			t.Errorf("%q: exit status %d: %s", args, exit, text)
 		}

@@ -14,7 +14,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     env:
-      RAFT_TEST_REQUIRE: history lmdb chromium # The runner's image has Chromium.
+      RAFT_TEST_REQUIRE: history lmdb chromium systemd-analyze # The runner's image has both programs.
     steps:
       - uses: actions/checkout@v7
         with:

@@ -11,16 +11,11 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // This file tests the unit and the dashboard in the repository's directory deploy.
-
-func needTool(t *testing.T, name string) {
-	t.Helper()
-	if _, err := exec.LookPath(name); err != nil {
-		t.Skipf("%s is not installed", name)
-	}
-}
 
 func readDeployed(t *testing.T, name string) string {
 	t.Helper()
@@ -41,7 +36,7 @@ func writeTemp(t *testing.T, name, text string) (path string) {
 }
 
 func TestSystemdAcceptsTheUnit(t *testing.T) {
-	needTool(t, "systemd-analyze")
+	need.Tools(t, "systemd-analyze")
 	// The program must exist, although it is not run.
 	unit := strings.Replace(readDeployed(t, "kv.service"), "/usr/local/bin/kv", "/bin/true", 1)
 	out, err := exec.Command("systemd-analyze", "verify", writeTemp(t, "kv.service", unit)).CombinedOutput()
@@ -61,7 +56,7 @@ func TestUnitHasValidFlags(t *testing.T) {
 }
 
 func TestEveryDashboardQueryReturnsData(t *testing.T) {
-	needTool(t, "prometheus")
+	need.Tools(t, "prometheus")
 	t.Parallel()
 	nodes := startCluster(t, func(c *config) { c.store = "wal" })
 	nodes[0].must(http.StatusNoContent, "PUT", "/kv/a", "1")
