@@ -119,8 +119,10 @@ func (n *nemesis) strike(m *machine) {
 	case dice < 87:
 		n.saveDirectory()
 	case dice < 94:
-		if len(n.backups) > 0 && n.restore(n.directory, n.backups[n.rng.IntN(len(n.backups))]) == nil {
-			n.note("restore")
+		if len(n.backups) > 0 { // A restore lasts for as long as the disks of a majority are full.
+			archive := n.backups[n.rng.IntN(len(n.backups))]
+			go func() { n.note("restore", n.restore(n.directory, archive)) }()
+			time.Sleep(time.Second)
 		}
 		n.callInit()
 	case dice < 96:
