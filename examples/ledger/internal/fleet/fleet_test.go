@@ -362,6 +362,38 @@ func TestMistakenRecoveryErasesNothing(t *testing.T) {
 	})
 }
 
+// Invariant 3: the terms of two recoveries do not say which is right.
+func TestRivalGroupsAreDiscardedOnlyByForce(t *testing.T) {
+	inWorld(t, 3, 1, func(w *world) {
+		shard, hosts := w.shards[0], w.machines()
+		w.kill(hosts...)
+		for _, m := range hosts[:2] {
+			w.must(w.recoverFrom("-group", shard, m.dir))
+		}
+		w.start(hosts...)
+		time.Sleep(deadAfter)
+		for _, m := range hosts[:2] {
+			w.mustFail(m.fleet().Discard(w.Context(), shard, false), shard)
+		}
+		w.must(hosts[0].fleet().Discard(w.Context(), shard, true))
+	})
+}
+
+// The cut leader's log is longer than the next leader's, but only by unacknowledged writes.
+func TestCutLeaderRejoinsByItself(t *testing.T) {
+	inWorld(t, 5, 1, func(w *world) {
+		with, _ := w.holders(w.shards[0])
+		cut := with[slices.IndexFunc(with, func(m *machine) bool { return m.fleet().Host.Node(w.shards[0]).State() == raft.Leader })]
+		w.Isolate(cut.address)
+		for range 20 {
+			go w.write(cut, w.shards[0])
+		}
+		time.Sleep(3 * deadAfter)
+		w.Reconnect(cut.address)
+		w.verify()
+	})
+}
+
 // Invariant 4: a host whose round has decided to erase finds that its replica is in use again.
 func TestReplicaThatWasAddedAgainIsNotErased(t *testing.T) {
 	inWorld(t, 3, 1, func(w *world) {

@@ -56,6 +56,10 @@ func (r *round[S]) checkReplica(group string, own raft.Status) error {
 	if local.err != nil || own.Role == raft.RoleStopped {
 		return r.step(r.start(group, r.Host.Open), errJoining)
 	}
+	if isLed(own) && !local.joinedAt.IsZero() {
+		local.joinedAt = time.Time{}
+		r.replicas.set(group, local)
+	}
 	return nil
 }
 
@@ -156,7 +160,7 @@ func (r *round[S]) giveWay(group string, own, leader raft.Status) error {
 	case own.LastIndex == 0:
 		return r.step(r.eraseUnchanged(group, own, "it is empty"), errJoining)
 	case leader.Term < own.Term+recoveryLeap:
-		return kept(fmt.Errorf("%s leads another group of this name", leader.ID))
+		return kept(fmt.Errorf("%s leads another group of this name, and either may be the right one", leader.ID))
 	case group == r.directory: // Hosts and shards record themselves again.
 		r.savedHosts, r.successor = "", string(leader.Address)
 		if err := r.erase(group, "the directory was recovered elsewhere"); err != nil {

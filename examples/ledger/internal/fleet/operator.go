@@ -45,7 +45,9 @@ func (f *Fleet[S]) SetRetired(ctx context.Context, id raft.ServerID, isRetired b
 
 // Discard erases this host's replica of a group, if that replica is reported as needing an operator
 // and another host leads the group. With force, Discard erases any replica that does not serve,
-// even the last copy. If the host should have the group, it then gets a new replica.
+// even the last copy, and either of two groups with one name.
+//
+// If the host should have the group, it then gets a new replica.
 func (f *Fleet[S]) Discard(ctx context.Context, group string, force bool) error {
 	if f.checkNames([]string{group}) != nil {
 		return f.errNoShard(group)
@@ -55,14 +57,17 @@ func (f *Fleet[S]) Discard(ctx context.Context, group string, force bool) error 
 	}
 	defer f.endTurn()
 	r := f.replicas.get(group)
+	own, s := r.status(), f.survey(group, f.addresses(f.localView()), 0)
 	isKept := errors.Is(f.last.Load().pending[group], errKept)
-	switch leader := f.survey(group, f.addresses(f.localView()), 0).leader; {
+	switch leader := s.leader; {
 	case !r.isStored:
 		return refused("%s has no replica of %s: call the host that has it", f.id, group)
-	case !isKept && (!force || isLed(r.status())):
+	case !isKept && (!force || isLed(own) && !s.hasRival(own)):
 		return refused("the replica of %s on %s is not reported as damaged or disputing", group, f.id)
 	case !force && (leader.ID == "" || leader.ID == f.id):
 		return refused("no other host leads %s, so this may be the last copy: start the other hosts, or save the files and pass force=true", group)
+	case !force && isForeign(own, leader) && (wasRecovered(own) || !wasRecovered(leader)):
+		return refused("%s leads another group named %s, and either may be the right one: back both up, and pass force=true for the wrong one", leader.ID, group)
 	}
 	f.savedHosts = ""
 	return f.erase(group, "an operator has discarded it")

@@ -19,7 +19,7 @@ import (
 type replica[S any] struct {
 	isStored    bool
 	isCondemned bool      // The erasure has begun and failed, for instance on a full disk.
-	joinedAt    time.Time // The time of the start, if that was with a list of hosts.
+	joinedAt    time.Time // The time of a start with a list of hosts, until the replica has a leader.
 	err         error     // The reason why the replica has not started, or was stopped.
 	unmarked    string    // The reason for setting the replica aside, until its marker is written.
 

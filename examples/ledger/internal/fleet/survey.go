@@ -31,6 +31,16 @@ func (s *survey) holders() (ids []raft.ServerID) {
 	return ids
 }
 
+// hasRival reports whether a host runs another group with the name of the given replica's.
+func (s *survey) hasRival(own raft.Status) bool {
+	for _, r := range s.answers {
+		if r.Status != nil && isForeign(*r.Status, own) {
+			return true
+		}
+	}
+	return false
+}
+
 // newest returns the leader's status, or else that of the running replica with the longest log.
 func (s *survey) newest() raft.Status {
 	newest := s.leader
