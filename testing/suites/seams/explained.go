@@ -11,7 +11,7 @@ import (
 // documentation.
 const (
 	document = "../../../docs/compatibility.md"
-	section  = "\n## At the seams\n"
+	section  = "\n## Custom stores and transports\n"
 )
 
 // difference matches an item of that list. The item's text is the reason, written for users. Its
