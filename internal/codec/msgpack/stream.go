@@ -155,8 +155,15 @@ func (d *Stream) ShortBytes(expected int) []byte {
 	if n == 0 || n > shortString {
 		return d.take(n, MaxBytes)
 	}
-	if n > uint64(len(d.room)) {
-		size := min(roomSize, int(n)*max(expected, 1))
+	b := d.share(int(n), expected)
+	d.full(b)
+	return b
+}
+
+// share returns n bytes of the allocation that short strings share, or nil if the stream fails.
+func (d *Stream) share(n, expected int) []byte {
+	if n > len(d.room) {
+		size := min(roomSize, n*max(expected, 1))
 		if !d.Allocate(size) {
 			return nil
 		}
@@ -164,8 +171,28 @@ func (d *Stream) ShortBytes(expected int) []byte {
 	}
 	b := d.room[:n:n]
 	d.room = d.room[n:]
-	d.full(b)
 	return b
+}
+
+// Buffered returns the bytes that have arrived and are not read yet. They are valid until the next
+// read.
+func (d *Stream) Buffered() []byte {
+	b, _ := d.r.Peek(d.r.Buffered()) // cannot fail: the bytes are buffered
+	return b
+}
+
+// Clone copies a part of the Buffered bytes into memory that is allocated as by ShortBytes.
+func (d *Stream) Clone(b []byte, expected int) (own []byte) {
+	switch {
+	case b == nil:
+	case len(b) > 0 && len(b) <= shortString:
+		own = d.share(len(b), expected)
+		copy(own, b)
+	case d.Allocate(len(b)):
+		own = make([]byte, len(b))
+		copy(own, b)
+	}
+	return own
 }
 
 // bytes reads the rest of a byte string whose first byte is c.
@@ -197,7 +224,7 @@ func (d *Stream) Text(limit int) string {
 	n := d.length(c)
 	kept := min(n, uint64(limit))
 	text := string(d.take(kept, MaxBytes))
-	d.discard(n - kept)
+	d.Discard(n - kept)
 	return text
 }
 
@@ -221,10 +248,15 @@ func (d *Stream) Time() time.Time {
 		d.Fail(err)
 		return time.Time{}
 	}
+	d.CountZone(t)
+	return t
+}
+
+// CountZone counts the memory that decoding has allocated for the zone of t.
+func (d *Stream) CountZone(t time.Time) {
 	if zone := t.Location(); zone != time.UTC && zone != time.Local {
 		d.Allocate(zoneMemory)
 	}
-	return t
 }
 
 // Array reads the header of an array, or of a map (see Bytes). The caller reads the n values next.
@@ -265,11 +297,11 @@ func (d *Stream) skipOne() (contained uint64) {
 	case KindInt:
 		d.integerFrom(c)
 	case KindFloat:
-		d.discard(4 << (c - float32Byte))
+		d.Discard(4 << (c - float32Byte))
 	case KindRaw:
-		d.discard(d.length(c))
+		d.Discard(d.length(c))
 	case KindExt:
-		d.discard(d.length(c) + 1)
+		d.Discard(d.length(c) + 1)
 	case KindArray:
 		return d.length(c)
 	case KindMap:
@@ -324,7 +356,7 @@ func (d *Stream) timeExt(c byte) (time.Time, error) {
 // skips them and returns nil.
 func (d *Stream) short(n uint64) []byte {
 	if n > maxShort {
-		d.discard(n)
+		d.Discard(n)
 		return nil
 	}
 	if d.err != nil {
@@ -414,8 +446,8 @@ func (d *Stream) full(b []byte) {
 	}
 }
 
-// discard skips n bytes.
-func (d *Stream) discard(n uint64) {
+// Discard skips n bytes.
+func (d *Stream) Discard(n uint64) {
 	for n > 0 && d.err == nil {
 		step := min(n, MaxBytes)
 		if _, err := d.r.Discard(int(step)); err != nil {
