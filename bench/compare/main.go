@@ -27,6 +27,7 @@ type options struct {
 	selection
 	list       bool
 	tables, of string
+	chart      string
 	runs       int
 	time       time.Duration
 	dir, out   string
@@ -55,6 +56,7 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	set.SetOutput(stderr)
 	set.BoolVar(&o.list, "list", false, "print the selected cases with their entrants, and run nothing")
 	set.StringVar(&o.tables, "tables", "", "print the results that -out wrote to `file`, and run nothing")
+	set.StringVar(&o.chart, "chart", "", "with -tables, draw the selected cases into the SVG `file` instead of printing them")
 	set.StringVar(&o.run, "run", "", "select the cases whose names match `regexp`")
 	set.StringVar(&o.peers, "peers", "", "select the peers or entrants in this comma-separated `list`, such as ours+wal,etcd,limit")
 	set.StringVar(&o.skip, "skip", "", "leave an entrant out of a case if CASE/ENTRANT matches `regexp`")
@@ -100,6 +102,9 @@ func (o *options) complete(set *flag.FlagSet) error {
 	if o.runs < 1 || o.time <= 0 {
 		return fmt.Errorf("-runs is %d and -time is %v, but both must be positive", o.runs, o.time)
 	}
+	if o.chart != "" && o.tables == "" {
+		return errors.New("-chart draws saved results: pass their file to -tables")
+	}
 	given := map[string]bool{}
 	set.Visit(func(f *flag.Flag) { given[f.Name] = true })
 	if o.short && !given["runs"] {
@@ -130,6 +135,8 @@ func (o options) do(ctx context.Context, stdout, stderr io.Writer) error {
 		return err
 	case o.list:
 		return writeList(stdout, cases)
+	case o.chart != "":
+		return saveChart(o.chart, cases, saved)
 	case saved != nil:
 		return writeTables(stdout, cases, saved, o.of)
 	}

@@ -138,11 +138,8 @@ func resultTable(cases []testCase, res *results, m metric) table {
 	for _, e := range entrantsOf(cases) {
 		row := make([]string, len(cases))
 		for i, c := range cases {
-			ref := reference(c, res, m)
-			ratios := res.series(c.measurement(e), m.key).over(ref)
-			if len(ratios) > 0 && slices.Contains(c.entrants, e) {
-				ratio := ratios.median()
-				row[i] = fmt.Sprintf("%s (%s)", figure(ref.median()*ratio, 3), figure(ratio, 2))
+			if value, ratio, ok := scaledResult(c, e, res, m); ok {
+				row[i] = fmt.Sprintf("%s (%s)", figure(value, 3), figure(ratio, 2))
 			}
 		}
 		if strings.Join(row, "") != "" {
@@ -150,6 +147,16 @@ func resultTable(cases []testCase, res *results, m metric) table {
 		}
 	}
 	return t.withoutEmptyColumns()
+}
+
+// scaledResult returns the two numbers of a cell of resultTable, or false if the cell is empty.
+func scaledResult(c testCase, e entrant, res *results, m metric) (value, ratio float64, ok bool) {
+	ref := reference(c, res, m)
+	ratios := res.series(c.measurement(e), m.key).over(ref)
+	if len(ratios) == 0 || !slices.Contains(c.entrants, e) {
+		return 0, 0, false
+	}
+	return ref.median() * ratios.median(), ratios.median(), true
 }
 
 // heading returns the column heading for a case, for example "1,024 clients" if c.column is
