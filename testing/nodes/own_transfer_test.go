@@ -110,6 +110,36 @@ func TestNodeLeaderWithHungDisk(t *testing.T) {
 	}
 }
 
+// An entry waits for the leader's previous write, and then takes about as long on each disk. The
+// followers are first only because they have begun earlier.
+func TestHeadStartOfFollowersMovesNoLeadership(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, others := c.split()
+		time.Sleep(time.Second)
+		term := lead.CurrentTerm()
+		lead.disk.gate.Hold()
+		lead.Apply([]byte("first"), 0)
+		time.Sleep(10 * time.Millisecond)
+		for _, n := range others {
+			n.disk.gate.Hold()
+		}
+		lead.Apply([]byte("second"), 0)
+		time.Sleep(240 * time.Millisecond)
+		lead.disk.gate.Release()
+		time.Sleep(time.Microsecond)
+		lead.disk.gate.Hold()
+		time.Sleep(100 * time.Millisecond)
+		for _, n := range others {
+			n.disk.gate.Release()
+		}
+		time.Sleep(250 * time.Millisecond)
+		lead.disk.gate.Release()
+		if time.Sleep(time.Second); c.leader().CurrentTerm() != term {
+			t.Error("the leadership has moved")
+		}
+	})
+}
+
 var slowRuns = flag.Int("slow", 0, "how many ten-minute runs with slow disks to make; 0 means one run of one minute")
 
 // Disks that take about 300 ms per flush cause no leadership transfer. If only the leader's
