@@ -48,7 +48,7 @@ func chart(cases []testCase, res *results, m metric) string {
 	fmt.Fprintf(&b, "<svg xmlns='http://www.w3.org/2000/svg' width='%d' height='%d' font-family='sans-serif' font-size='13' fill='#24292f'>\n",
 		labelWidth+len(cases)*panelWidth, chartHead+len(entrants)*rowHeight+chartMargin)
 	b.WriteString("<rect width='100%' height='100%' fill='white'/>\n")
-	text(chartMargin, 24, "normal", fmt.Sprintf("%s: %s on %d cores; each column has its own scale", cases[0].table, m.heading, res.setting.Cores))
+	text(chartMargin, 24, "normal", fmt.Sprintf("Workload %q, in %s on %d cores. Each column has its own scale.", cases[0].load.name, m.heading, res.setting.Cores))
 	for row, e := range entrants {
 		name, ok := chartNames[e]
 		if !ok {
