@@ -21,8 +21,8 @@ const (
 	// Without that wait, a job for 01:00 could see 00:59:59, and plan itself for 01:00 again.
 	maxSkew = 5 * time.Second
 
-	// maxJitter is how long a long timer waits for one that has an earlier deadline, but whose entry
-	// was slower to arrive.
+	// maxJitter is how long a long timer waits for one that has an earlier deadline, but whose
+	// entry was slower to arrive.
 	maxJitter = time.Second
 
 	// never is a delay of 146 years. Sums with it do not overflow.

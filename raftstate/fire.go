@@ -245,8 +245,8 @@ func (r *round[S]) passesTrial(a *alarm, e *entry) bool {
 	return true
 }
 
-// holdBack postpones a timer whose command has panicked. Only repeated trials use up a share, so that
-// no number of panics costs the sound timers behind them a round trip.
+// holdBack postpones a timer whose command has panicked. Only repeated trials use up a share, so
+// that no number of panics costs the sound timers behind them a round trip.
 func (r *round[S]) holdBack(a *alarm, command *commandType, failure *panicError) {
 	if a.lane == panicLane {
 		*r.share(panicLane)++

@@ -14,6 +14,7 @@ jobs:
       matrix:
         include:
           - { target: search SEARCHTIME=1h, minutes: 90 }
+          - { target: slow-race, minutes: 180 }
           - { target: mutants, minutes: 180 }
           - { target: interop, minutes: 45 }
           - { target: field, minutes: 180 }

@@ -109,8 +109,8 @@ func (f *Fleet[S]) currentView(ctx context.Context) (*view, error) {
 	return newView(d, r.status()), nil
 }
 
-// localView needs no majority, and may be stale or empty. Nothing is founded, moved or erased on its
-// word (invariant 5).
+// localView needs no majority, and may be stale or empty. Nothing is founded, moved or erased on
+// its word (invariant 5).
 func (f *Fleet[S]) localView() *view {
 	if r := f.replicas.get(f.directory); r.directory != nil {
 		return newView(r.directory.Local(), r.status())

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft/raftgroups"
 )
 
-// This file lets the disks of the tests fill up. It needs the library's internals, so delete it from
-// a copy of the example.
+// This file lets the disks of the tests fill up. It needs the library's internals, so delete it
+// from a copy of the example.
 
 func init() {
 	openHost = func(c raftgroups.Config, isFull *atomic.Bool) (*raftgroups.Host, error) {

@@ -97,9 +97,9 @@ func (r *round[S]) tend(ctx context.Context, shard string) error {
 	return r.trim(r.replicas.get(shard), wanted)
 }
 
-// trim has a leader remove one unwanted member. A voter goes only once the shard is complete without
-// it, or if it keeps a wanted host from joining: that host has its address, or has its ID with a new
-// address and a new disk.
+// trim has a leader remove one unwanted member. A voter goes only once the shard is complete
+// without it, or if it keeps a wanted host from joining: that host has its address, or has its ID
+// with a new address and a new disk.
 func (r *round[S]) trim(local replica[S], wanted []raft.ServerID) error {
 	index, own := local.node.GetConfiguration().Index(), local.status()
 	for _, m := range own.Members {

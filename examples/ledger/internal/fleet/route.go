@@ -11,7 +11,8 @@ import (
 
 // Route returns this host's replica of the key's shard, for use in one request. If that replica
 // cannot serve, Route answers the request and returns nil: it redirects the client to the shard's
-// leader, or else tells it to retry. No other group matters, so a host routes while it is not ready.
+// leader, or else tells it to retry. No other group matters, so a host routes while it is not
+// ready.
 func (f *Fleet[S]) Route(w http.ResponseWriter, req *http.Request, key string) *raftstate.Replica[S] {
 	shard := f.shardOf(key)
 	if local := f.local(shard); local != nil {
