@@ -25,6 +25,16 @@ func readAlertRules(t *testing.T) string {
 	return string(rules)
 }
 
+// Scripts take the rules from the manual too, so its listing must equal the file.
+func TestManualListsTheAlertRules(t *testing.T) {
+	manual, err := os.ReadFile("../docs/monitoring.md")
+	must(t, err)
+	_, rules, _ := strings.Cut(readAlertRules(t), "\n")
+	if !strings.Contains(string(manual), "# raft-rules.yml\n"+rules+"```") {
+		t.Error("copy deploy/raft-rules.yml, without its first line, into docs/monitoring.md")
+	}
+}
+
 // alerting returns the answers of a cluster in which n1 is in a condition, and the alert that must
 // fire.
 func alerting(c health.Conditions) (cluster, string) {

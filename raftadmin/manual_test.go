@@ -66,7 +66,6 @@ func TestManual(t *testing.T) {
 		name, content, _ := strings.Cut(file, "\n")
 		s.write(name, []byte(content))
 	}
-	s.write("raft-rules.yml", []byte(readAlertRules(t)))
 	blocks, _ := manualBlocks(t)
 	if len(blocks) < 10 {
 		t.Fatalf("found only %d blocks of commands", len(blocks))
