@@ -26,7 +26,7 @@ const suites = "../.."
 // is killed as the leader, with timers and keys pending, and then leads with the other build.
 func TestTimersAndKeysAcrossReleases(t *testing.T) {
 	if testing.Short() {
-		t.Skip("starts processes")
+		t.Skip("this test builds two releases and starts processes, so -short skips it")
 	}
 	if err := program.CheckRelease(t.Context(), suites, program.LastRelease); err != nil {
 		need.Missing(t, need.History, err)
