@@ -53,6 +53,7 @@ func (r *rows) Digest() (string, func(context.Context) ([]byte, error)) {
 }
 
 func main() {
+	go func() { _, _ = io.Copy(io.Discard, os.Stdin); os.Exit(1) }() // The test has died.
 	stopping, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	fsm := new(rows)

@@ -4,114 +4,47 @@ package main
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"io"
-	"net/http"
-	"os"
-	"os/exec"
-	"strconv"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft/internal/testkit/child"
-	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/testing/suites/internal/program"
+	"github.com/hashicorp/raft/testing/suites/internal/upgrade"
 )
 
-const suites = "../.."
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-// await repeats a call until it succeeds, and returns its last error if the time is over before.
-func await(within time.Duration, try func() error) error {
-	for end := time.Now().Add(within); ; time.Sleep(200 * time.Millisecond) {
-		if err := try(); err == nil || time.Now().After(end) {
-			return err
-		}
-	}
-}
-
-type server struct {
-	id, dir, web, address string
-	process               *exec.Cmd
-}
-
-// call makes a request, and returns the server's number of rows.
-func (s *server) call(path string) (int, error) {
-	client := http.Client{Timeout: 3 * time.Second}
-	resp, err := client.Post("http://"+s.web+path, "", nil)
-	if err != nil {
-		return 0, err
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	if err != nil || resp.StatusCode != http.StatusOK {
-		return 0, errors.Join(err, fmt.Errorf("%s on %s: %s", path, s.id, body))
-	}
-	return strconv.Atoi(string(body))
-}
-
 type cluster struct {
-	programs program.Upgrade
-	t        *testing.T
-	servers  []*server
-	join     []string
+	*upgrade.Cluster
+	t *testing.T
 }
 
 // found starts three servers of the last release, each with a snapshot. The third one leads.
-func found(t *testing.T, p program.Upgrade) *cluster {
-	c := &cluster{programs: p, t: t}
-	for _, id := range []string{"n1", "n2", "n3"} {
-		web, webErr := child.FreeAddr()
-		address, err := child.FreeAddr()
-		must(t, errors.Join(webErr, err))
-		c.servers, c.join = append(c.servers, &server{id: id, dir: t.TempDir(), web: web, address: address}), append(c.join, address)
-	}
-	for _, s := range c.servers {
-		c.start(s, c.programs.Released)
-	}
+func found(t *testing.T, p upgrade.Programs) *cluster {
+	c := &cluster{upgrade.Found(t, p), t}
 	for _, path := range []string{"/write", "/snapshot"} {
-		for _, s := range c.servers {
-			must(t, await(time.Minute, func() error { _, err := s.call(path); return err }))
+		for _, s := range c.Servers {
+			upgrade.Must(t, upgrade.Await(time.Minute, func() error { return s.Call(path, new(int)) }))
 		}
 	}
-	must(t, c.until(time.Minute, "transfer", "n3"))
+	upgrade.Must(t, c.until(time.Minute, "transfer", "n3"))
 	return c
-}
-
-func (c *cluster) start(s *server, binary string, env ...string) {
-	cmd := exec.CommandContext(c.t.Context(), binary, append([]string{s.id, s.dir, s.web, s.address}, c.join...)...)
-	cmd.Env, cmd.Stderr, s.process = append(os.Environ(), env...), c.t.Output(), cmd
-	must(c.t, cmd.Start())
-	c.t.Cleanup(func() { _ = cmd.Wait() }) // the end of the context has killed the process
 }
 
 // until repeats a command of raftctl until it exits with 0.
 func (c *cluster) until(within time.Duration, args ...string) error {
-	return await(within, func() error {
-		if out, err := exec.CommandContext(c.t.Context(), c.programs.Raftctl, append(args, c.join...)...).CombinedOutput(); err != nil {
-			return fmt.Errorf("raftctl %v: %w: %s", args, err, out)
-		}
-		return nil
-	})
+	return upgrade.Await(within, func() error { return c.Raftctl(args...) })
 }
 
 // upgrade is one round of the manual's loop.
-func (c *cluster) upgrade(s *server, within time.Duration, env ...string) error {
-	if err := c.until(within, "status", "-restart", s.id); err != nil {
+func (c *cluster) upgrade(s *upgrade.Server, within time.Duration, env ...string) error {
+	if err := c.until(within, "status", "-restart", s.ID); err != nil {
 		return err
 	}
-	must(c.t, s.process.Process.Signal(syscall.SIGTERM))
-	must(c.t, s.process.Wait())
-	c.start(s, c.programs.Current, env...)
+	upgrade.Must(c.t, s.Process.Signal(syscall.SIGTERM))
+	<-s.Process.Exited()
+	if end := s.Process.Crashed(); !end.Success() {
+		c.t.Fatalf("%s has not shut down cleanly: %v", s.ID, end)
+	}
+	c.Start(s, c.Current, env...)
 	return nil
 }
 
@@ -123,7 +56,7 @@ func (c *cluster) keepWriting() (stop func() int) {
 	acknowledged, last := 0, time.Now()
 	writer.Go(func() {
 		for i := 0; ctx.Err() == nil; i++ {
-			if _, err := c.servers[i%len(c.servers)].call("/write"); err == nil {
+			if err := c.Servers[i%len(c.Servers)].Call("/write", new(int)); err == nil {
 				acknowledged, last = acknowledged+1, time.Now()
 			} else if time.Since(last) > longestPause {
 				c.t.Errorf("writes have failed for %v: %v", longestPause, err)
@@ -136,10 +69,11 @@ func (c *cluster) keepWriting() (stop func() int) {
 	return func() int { cancel(); writer.Wait(); return acknowledged }
 }
 
-func (c *cluster) expectRows(least int, servers []*server) {
+func (c *cluster) expectRows(least int, servers []*upgrade.Server) {
 	for _, s := range servers {
-		if n, err := s.call("/read"); err != nil || n < least {
-			c.t.Errorf("%s has %d rows (%v), want at least %d", s.id, n, err, least)
+		var n int
+		if err := s.Call("/read", &n); err != nil || n < least {
+			c.t.Errorf("%s has %d rows (%v), want at least %d", s.ID, n, err, least)
 		}
 	}
 }
@@ -147,32 +81,25 @@ func (c *cluster) expectRows(least int, servers []*server) {
 // The loop of docs/operations.md upgrades processes from the last release while writes go on. It
 // stops after one server if the new binary loses rows.
 func TestUpgradeLoop(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts processes")
-	}
-	if err := program.CheckRelease(t.Context(), suites, program.LastRelease); err != nil {
-		need.Missing(t, need.History, err)
-	}
-	p, err := program.BuildUpgrade(t.Context(), suites, t.TempDir())
-	must(t, err)
+	p := upgrade.Build(t)
 	t.Run("healthy", func(t *testing.T) {
 		c := found(t, p)
 		stop := c.keepWriting()
-		for _, s := range c.servers {
-			must(t, c.upgrade(s, 2*time.Minute))
+		for _, s := range c.Servers {
+			upgrade.Must(t, c.upgrade(s, 2*time.Minute))
 		}
-		must(t, c.until(2*time.Minute, "status", "-restart", "n1"))
-		must(t, c.until(time.Minute, "compare"))
-		must(t, c.until(time.Minute, "status"))
-		c.expectRows(len(c.servers)+stop(), c.servers)
+		upgrade.Must(t, c.until(2*time.Minute, "status", "-restart", "n1"))
+		upgrade.Must(t, c.until(time.Minute, "compare"))
+		upgrade.Must(t, c.until(time.Minute, "status"))
+		c.expectRows(len(c.Servers)+stop(), c.Servers)
 	})
 	t.Run("faulty", func(t *testing.T) {
 		c := found(t, p)
 		stop := c.keepWriting()
-		must(t, c.upgrade(c.servers[0], 2*time.Minute, "LOSE_ROWS=1"))
-		if c.upgrade(c.servers[1], 15*time.Second, "LOSE_ROWS=1") == nil {
+		upgrade.Must(t, c.upgrade(c.Servers[0], 2*time.Minute, "LOSE_ROWS=1"))
+		if c.upgrade(c.Servers[1], 15*time.Second, "LOSE_ROWS=1") == nil {
 			t.Fatal("the loop has gone on to a second server")
 		}
-		c.expectRows(len(c.servers)+stop(), c.servers[1:])
+		c.expectRows(len(c.Servers)+stop(), c.Servers[1:])
 	})
 }

@@ -3,182 +3,104 @@
 package main
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
-	"net/http"
-	"os/exec"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft/internal/testkit/child"
-	"github.com/hashicorp/raft/internal/testkit/need"
-	"github.com/hashicorp/raft/testing/suites/internal/program"
+	"github.com/hashicorp/raft/testing/suites/internal/upgrade"
 )
-
-const suites = "../.."
 
 // Servers of the last release are upgraded and rolled back, one at a time, while writes go on. Each
 // is killed as the leader, with timers and keys pending, and then leads with the other build.
 func TestTimersAndKeysAcrossReleases(t *testing.T) {
-	if testing.Short() {
-		t.Skip("this test builds two releases and starts processes, so -short skips it")
-	}
-	if err := program.CheckRelease(t.Context(), suites, program.LastRelease); err != nil {
-		need.Missing(t, need.History, err)
-	}
-	p, err := program.BuildUpgrade(t.Context(), suites, t.TempDir())
-	must(t, err)
-	c := found(t, p)
+	c := &cluster{Cluster: upgrade.Found(t, upgrade.Build(t)), t: t}
 	stop := c.keepWriting()
-	for _, binary := range []string{p.Current, p.Released} {
-		for i, s := range c.servers {
-			c.raftctl("transfer", s.id)
+	for _, binary := range []string{c.Current, c.Released} {
+		for i, s := range c.Servers {
+			c.raftctl("transfer", s.ID)
 			inherited := c.setShortKey(s)
 			if i > 0 { // The first server replays the whole log instead.
-				c.await(func() error { return s.call("/snapshot", new(any)) })
+				c.await(func() error { return s.Call("/snapshot", new(any)) })
 			}
-			s.process.Kill()
-			c.start(s, binary)
-			c.raftctl("transfer", s.id)
+			s.Process.Kill()
+			c.Start(s, binary)
+			c.raftctl("transfer", s.ID)
 			c.awaitExpiry(s, inherited, c.setShortKey(s))
 			c.raftctl("compare")
 		}
 	}
 	keys := stop()
-	for _, s := range c.servers {
-		c.await(func() error { return s.checkJobs(keys) })
+	for _, s := range c.Servers {
+		c.await(func() error { return checkJobs(s, keys) })
 	}
 	c.raftctl("compare")
 	t.Logf("%d writes were acknowledged", len(keys))
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-type server struct {
-	id, dir, web, address string
-	process               *child.Child
-}
-
-func (s *server) call(path string, result any) error {
-	client := http.Client{Timeout: 3 * time.Second}
-	resp, err := client.Post("http://"+s.web+path, "", nil)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	if err != nil || resp.StatusCode != http.StatusOK {
-		return errors.Join(err, fmt.Errorf("%s on %s: %s", path, s.id, body))
-	}
-	return json.Unmarshal(body, result)
-}
-
-func (s *server) schedule(key string, keep time.Duration) (count int64, err error) {
-	err = s.call(fmt.Sprintf("/schedule/%s/%v", key, keep), &count)
+func scheduleOn(s *upgrade.Server, key string, keep time.Duration) (count int64, err error) {
+	err = s.Call(fmt.Sprintf("/schedule/%s/%v", key, keep), &count)
 	return count, err
 }
 
 // checkJobs checks that each key's write was applied once, and that every timer has fired once.
-func (s *server) checkJobs(keys []string) error {
+func checkJobs(s *upgrade.Server, keys []string) error {
 	var got state
-	if err := s.call("/read", &got); err != nil {
+	if err := s.Call("/read", &got); err != nil {
 		return err
 	}
 	for _, key := range keys {
 		if j, _ := got.Jobs.Get(key); j.Scheduled != 1 {
-			return fmt.Errorf("%s has applied %s %d times", s.id, key, j.Scheduled)
+			return fmt.Errorf("%s has applied %s %d times", s.ID, key, j.Scheduled)
 		}
 	}
 	for key, j := range got.Jobs.All() {
 		if j.Fired != j.Scheduled {
-			return fmt.Errorf("on %s, the %d timers of %s have fired %d times", s.id, j.Scheduled, key, j.Fired)
+			return fmt.Errorf("on %s, the %d timers of %s have fired %d times", s.ID, j.Scheduled, key, j.Fired)
 		}
 	}
 	return nil
 }
 
 type cluster struct {
+	*upgrade.Cluster
 	t         *testing.T
-	programs  program.Upgrade
-	servers   []*server
-	join      []string
 	shortKeys int
-}
-
-// found starts three servers of the last release.
-func found(t *testing.T, p program.Upgrade) *cluster {
-	c := &cluster{t: t, programs: p}
-	for _, id := range []string{"n1", "n2", "n3"} {
-		web, webErr := child.FreeAddr()
-		address, err := child.FreeAddr()
-		must(t, errors.Join(webErr, err))
-		c.servers, c.join = append(c.servers, &server{id: id, dir: t.TempDir(), web: web, address: address}), append(c.join, address)
-	}
-	for _, s := range c.servers {
-		c.start(s, p.Released)
-	}
-	return c
-}
-
-func (c *cluster) start(s *server, binary string) {
-	cmd := exec.Command(binary, append([]string{s.id, s.dir, s.web, s.address}, c.join...)...)
-	cmd.Stderr = c.t.Output()
-	process, err := child.Start(cmd)
-	must(c.t, err)
-	s.process = process
-	c.t.Cleanup(func() { process.Kill() })
 }
 
 // await repeats a call until it succeeds.
 func (c *cluster) await(try func() error) {
 	c.t.Helper()
-	end := time.Now().Add(time.Minute)
-	for err := try(); err != nil; err = try() {
-		if time.Now().After(end) {
-			c.t.Fatal(err)
-		}
-		time.Sleep(100 * time.Millisecond)
-	}
+	upgrade.Must(c.t, upgrade.Await(time.Minute, try))
 }
 
 // raftctl repeats a command until it exits with 0. States that differ get no second chance.
 func (c *cluster) raftctl(args ...string) {
 	c.t.Helper()
 	c.await(func() error {
-		out, err := exec.CommandContext(c.t.Context(), c.programs.Raftctl, append(args, c.join...)...).CombinedOutput()
-		if args[0] == "compare" && bytes.Contains(out, []byte("Do not delete")) {
-			c.t.Fatalf("the states differ: %s", out)
+		err := c.Raftctl(args...)
+		if args[0] == "compare" && err != nil && strings.Contains(err.Error(), "Do not delete") {
+			c.t.Fatalf("the states differ: %v", err)
 		}
-		if err != nil {
-			return fmt.Errorf("raftctl %v: %w: %s", args, err, out)
-		}
-		return nil
+		return err
 	})
 }
 
 // setShortKey makes a call with a new key that soon expires, and returns the key.
-func (c *cluster) setShortKey(s *server) string {
+func (c *cluster) setShortKey(s *upgrade.Server) string {
 	c.shortKeys++
 	key := fmt.Sprint("short", c.shortKeys)
-	c.await(func() error { _, err := s.schedule(key, delay); return err })
+	c.await(func() error { _, err := scheduleOn(s, key, delay); return err })
 	return key
 }
 
 // awaitExpiry repeats the call of each key until it is applied again.
-func (c *cluster) awaitExpiry(s *server, keys ...string) {
+func (c *cluster) awaitExpiry(s *upgrade.Server, keys ...string) {
 	for _, key := range keys {
 		c.await(func() error {
-			count, err := s.schedule(key, delay)
+			count, err := scheduleOn(s, key, delay)
 			if err == nil && count < 2 {
 				return fmt.Errorf("the key %s has not expired", key)
 			}
@@ -196,8 +118,8 @@ func (c *cluster) keepWriting() (stop func() []string) {
 	writer.Go(func() {
 		for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
 			key, isAcknowledged := fmt.Sprint("long", len(keys)), false
-			for _, s := range c.servers {
-				if _, err := s.schedule(key, time.Hour); err == nil {
+			for _, s := range c.Servers {
+				if _, err := scheduleOn(s, key, time.Hour); err == nil {
 					isAcknowledged = true
 				}
 			}
