@@ -159,7 +159,6 @@ func (s *breakableSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser,
 // A failed backup leaves the older backup file unchanged, and leaves no temporary file. The test is
 // not parallel, because it replaces spaceOf.
 func TestFailedBackupKeepsOlderFile(t *testing.T) {
-	// The test is not parallel, because it replaces spaceOf.
 	store := &breakableSnapshots{SnapshotStore: raft.NewInmemSnapshotStore()}
 	s := newClusterSite(t, 1, func(c *raftnode.Config) { c.Store.Snapshots = store })
 	s.put(largeCommand())

@@ -81,7 +81,7 @@ func (c *command) answerRestart(client client, opts *options, r verdict, id raft
 		}
 	}
 	if err != nil {
-		printLine(c.out, "%s", commandInRefusal.ReplaceAllStringFunc(err.Error(), func(command string) string { return command + opts.raftFlags() }))
+		fmt.Fprintln(c.out, commandInRefusal.ReplaceAllStringFunc(indented(err), func(command string) string { return command + opts.raftFlags() }))
 		return 1
 	}
 	printLine(c.out, "%s may be restarted now.%s", id, scope)

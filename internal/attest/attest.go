@@ -48,7 +48,7 @@ func (p *Peer[ID]) Check(sender []byte) error {
 // ErrUnnamedSender is returned for a request without a sender ID if the certificate does not name
 // exactly one server.
 var ErrUnnamedSender = errors.New("a request without a ServerID came with a certificate that does not name exactly one: " +
-	"see raft.TransportTLS and raftgrpc.WithTLSServerIDs")
+	"see raft.TransportTLS and raftgrpc.WithTLSServerIDs; a tool such as raftctl needs its own certificate, with one name")
 
 // Attest returns the authenticated sender ID of a request. If the request has no ID, Attest returns
 // the ID in the certificate. Without an ID, the node would identify the sender by its address,
