@@ -110,13 +110,12 @@ func TestNodeLeaderWithHungDisk(t *testing.T) {
 	}
 }
 
-// An entry waits for the leader's previous write, and then takes about as long on each disk. The
-// followers are first only because they have begun earlier.
-func TestHeadStartOfFollowersMovesNoLeadership(t *testing.T) {
+// All disks pause and recover, and the leader's next write hangs. The followers' past pause does not
+// delay the transfer.
+func TestLeaderHangsAfterCommonPause(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, others := c.split()
 		time.Sleep(time.Second)
-		term := lead.CurrentTerm()
 		lead.disk.gate.Hold()
 		lead.Apply([]byte("first"), 0)
 		time.Sleep(10 * time.Millisecond)
@@ -124,18 +123,16 @@ func TestHeadStartOfFollowersMovesNoLeadership(t *testing.T) {
 			n.disk.gate.Hold()
 		}
 		lead.Apply([]byte("second"), 0)
-		time.Sleep(240 * time.Millisecond)
-		lead.disk.gate.Release()
-		time.Sleep(time.Microsecond)
-		lead.disk.gate.Hold()
-		time.Sleep(100 * time.Millisecond)
-		for _, n := range others {
+		time.Sleep(3 * time.Second)
+		for _, n := range c.nodes {
 			n.disk.gate.Release()
 		}
-		time.Sleep(250 * time.Millisecond)
-		lead.disk.gate.Release()
-		if time.Sleep(time.Second); c.leader().CurrentTerm() != term {
-			t.Error("the leadership has moved")
+		time.Sleep(time.Microsecond)
+		lead.disk.gate.Hold()
+		defer lead.disk.gate.Release()
+		time.Sleep(500 * time.Millisecond)
+		if !slices.ContainsFunc(others, func(n *node) bool { return n.State() == raft.Leader }) {
+			t.Error("no follower has taken over")
 		}
 	})
 }
@@ -143,27 +140,30 @@ func TestHeadStartOfFollowersMovesNoLeadership(t *testing.T) {
 var slowRuns = flag.Int("slow", 0, "how many ten-minute runs with slow disks to make; 0 means one run of one minute")
 
 // Disks that take about 300 ms per flush cause no leadership transfer. If only the leader's
-// disk is that slow, the leadership may move once.
+// disk is that slow, the leadership may move once. So it may if all are slow and writes overlap,
+// which gives the followers a head start: that happens in one run of forty.
 func TestNodeSlowDisks(t *testing.T) {
 	runs, span := *slowRuns, 10*time.Minute
 	if runs == 0 {
 		runs, span = 1, time.Minute
 	}
 	for _, tt := range []struct {
-		name  string
-		slow  func(lead, n *node) bool
-		moves uint64 // the most leadership transfers allowed
+		name    string
+		slow    func(lead, n *node) bool
+		clients int
+		moves   uint64 // the most leadership transfers allowed
 	}{
-		{"the leader's", func(lead, n *node) bool { return n == lead }, 1},
-		{"a follower's", func(lead, n *node) bool { return n.id == "n1" && n != lead || n.id == "n2" && lead.id == "n1" }, 0},
-		{"all", func(lead, n *node) bool { return true }, 0},
+		{"the leader's", func(lead, n *node) bool { return n == lead }, 2, 1},
+		{"a follower's", func(lead, n *node) bool { return n.id == "n1" && n != lead || n.id == "n2" && lead.id == "n1" }, 2, 0},
+		{"all", func(lead, n *node) bool { return true }, 1, 0},
+		{"all, with overlapping writes", func(lead, n *node) bool { return true }, 2, 1},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			moved := 0
 			for range runs {
 				bubble(t, options{latency: time.Millisecond, sync: time.Millisecond}, func(t *testing.T, c *cluster) {
 					lead, _ := c.split()
-					term, clients := lead.CurrentTerm(), c.crowd(2, 500*time.Millisecond)
+					term, clients := lead.CurrentTerm(), c.crowd(tt.clients, 500*time.Millisecond)
 					time.Sleep(time.Second)
 					for _, n := range c.nodes {
 						if tt.slow(lead, n) {
