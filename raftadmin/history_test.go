@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-func TestHistory(t *testing.T) {
+func TestHistoryShowsRatesAndLeaders(t *testing.T) {
 	led := func(id raft.ServerID, term uint64, ago time.Duration) raft.LeaderInfo {
 		return raft.LeaderInfo{ID: id, Term: term, Since: now.Add(-ago), Reason: "a reason"}
 	}

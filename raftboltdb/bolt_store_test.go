@@ -150,7 +150,7 @@ func TestReadOnly(t *testing.T) {
 	}
 }
 
-func TestLocked(t *testing.T) {
+func TestLockTimeoutIsNotWrapped(t *testing.T) {
 	s := openNew(t)
 	_, err := New(Options{Path: s.db.Path(), BoltOptions: &bbolt.Options{Timeout: time.Millisecond}})
 	if err != bolterrors.ErrTimeout {

@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/reserve"
 	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/raftnode"
@@ -32,7 +33,7 @@ func btrfsDisk(t *testing.T) string {
 	must(t, os.WriteFile(image, nil, 0o600), os.Truncate(image, 128<<20))
 	for _, command := range [][]string{{"mkfs.btrfs", "-q", image}, {"mount", "-o", "loop", image, dir}} {
 		if out, err := exec.Command(command[0], command[1:]...).CombinedOutput(); err != nil {
-			t.Skipf("needs btrfs-progs and the right to mount: %v: %s", err, out)
+			need.Missing(t, "btrfs", fmt.Errorf("needs btrfs-progs and the right to mount: %w: %s", err, out))
 		}
 	}
 	root, err := os.Open(dir)

@@ -69,7 +69,7 @@ func TestEntries(t *testing.T) {
 }
 
 // The store refuses entries that do not follow the last one, and deletions that would leave a gap.
-func TestRefusals(t *testing.T) {
+func TestInvalidCallsAreRefused(t *testing.T) {
 	s := open1(t, Options{Dir: t.TempDir()})
 	must(t, s.StoreLogs([]*raft.Log{{Index: 5, Term: 1}, {Index: 6, Term: 1}, {Index: 7, Term: 1}}))
 	for _, logs := range [][]*raft.Log{{{Index: 9}}, {{Index: 7}}, {{Index: 8}, {Index: 10}}, {{Index: 0}}} {
@@ -89,7 +89,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-func TestLocked(t *testing.T) {
+func TestDirectoryIsLockedUntilClose(t *testing.T) {
 	dir := t.TempDir()
 	s := open1(t, Options{Dir: dir})
 	if _, err := New(Options{Dir: dir}); !errors.Is(err, ErrLocked) {

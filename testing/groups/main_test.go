@@ -20,7 +20,7 @@ func TestProcesses(t *testing.T) {
 	}
 }
 
-func TestHistory(t *testing.T) {
+func TestOnlyLinearizableHistoriesPass(t *testing.T) {
 	for _, tt := range []struct {
 		name      string
 		overlaps  bool // the operation begins before the first increment has returned 1

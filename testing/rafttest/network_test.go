@@ -526,7 +526,7 @@ func snapshotReceiver(t *testing.T, n *Network, read func(io.Reader) error) {
 	}()
 }
 
-func TestNetworkSnapshot(t *testing.T) {
+func TestNetworkFaultsReachBothEndsOfSnapshot(t *testing.T) {
 	const size = 1000
 	state := bytes.Repeat([]byte("0123456789"), size/10)
 	half := func(r io.Reader) error {

@@ -98,7 +98,7 @@ func TestReadOnlyWhileWriting(t *testing.T) {
 	}
 }
 
-func TestRefusals(t *testing.T) {
+func TestInvalidCallsAreRefused(t *testing.T) {
 	dir := t.TempDir()
 	l := open(t, dir, Options{})
 	s := storeOf(t, l, "a")
