@@ -18,9 +18,9 @@ import (
 // must depend only on its receiver and its arguments, and must affect nothing but the arguments.
 //
 // If Apply panics for a committed command, the server stops as described at [raft.Halt]. Usually
-// all servers do. A binary that mends the panic continues with that command.
+// all servers do. A binary that fixes the panic continues with that command.
 //
-// A panic in the trial only fails the call. Mend that panic only from a new [Tx.Version] on.
+// A panic in the trial only fails the call. Fix that panic only from a new [Tx.Version] on.
 // Otherwise the command passes the trial on the first upgraded server, and halts all old servers.
 type Command[S, R any] interface {
 	Apply(state *S, tx *Tx) (R, error)
