@@ -153,6 +153,26 @@ func TestRollback(t *testing.T) {
 	}
 }
 
+// An earlier write is committed at any step of a restore that the FSM refuses. The rollback never
+// takes that write back once it is applied.
+func TestRollbackKeepsLateCommit(t *testing.T) {
+	for steps, more := 0, true; more; steps++ {
+		s := newRollbackStage(t, 3, "memory")
+		s.play("hold n2", "hold n3", "apply n1 b", "run")
+		u, r := s.restore("foreign"), s.n1.raft
+		s.play(fmt.Sprint("run ", steps))
+		more = len(s.queue) > 0
+		s.play("release n2", "release n3")
+		for applied := r.applied(); s.tick(); applied = r.applied() {
+			if r.applied() < applied {
+				t.Fatalf("with a commit after %d steps, the applied index went from %d to %d", steps, applied, r.applied())
+			}
+		}
+		s.expectRefused(u, true)
+		s.expect("a", "b")
+	}
+}
+
 // During a rollback the FSM may be empty. Reads, lease reads and snapshots must not see that empty
 // state.
 func TestRollbackHidesTheEmptyFSM(t *testing.T) {

@@ -27,7 +27,7 @@ var recoveryAdvice = withCommands("stop all servers, and run `raftctl recover DI
 func (v *view) advise(servers []Server, q quorum) (advice []string) {
 	advice = adviseDisputes(servers)
 	for _, s := range servers {
-		if s.conditions.Has(damage) {
+		if s.conditions.Has(anyDamage) {
 			advice = append(advice, v.adviseDamage(&s))
 		}
 	}
@@ -63,7 +63,7 @@ func (s *Server) worst() health.Conditions { return (s.conditions &^ health.Noti
 // needsOwnAdvice reports whether a member needs attention for a reason that the advice on disputes,
 // damage, space, versions, states and certificates does not cover.
 func (s *Server) needsOwnAdvice() bool {
-	const covered = damage | health.Disputing | health.TooOld | health.Diverged | health.StatesDiffer
+	const covered = anyDamage | health.Disputing | health.TooOld | health.Diverged | health.StatesDiffer
 	return s.worst()&^covered != 0 && s.Level != Unknown && s.State != s.certificate.Error &&
 		!(s.lacksSpace() && (s.isFull() || s.worst() == health.DiskLow))
 }
@@ -97,9 +97,9 @@ func (v *view) adviseServer(s *Server) string {
 		return v.adviseForeignMember(s)
 	case c == health.Disputing:
 		return adviseDisputes([]Server{*s})[0]
-	case c.Has(damage):
+	case c.Has(anyDamage):
 		return v.adviseDamage(s)
-	case c.Has(health.FSMHangs|health.Diverged) && s.conditions.Has(damage): // their remedies end the process
+	case c.Has(health.FSMHangs|health.Diverged) && s.conditions.Has(anyDamage): // their remedies end the process
 		return fmt.Sprintf("Check %s, but keep it running: %s.", s.ID, s.State)
 	case c == health.TooOld:
 		return adviseUpgrade(s.ID, v.latest.RequiredVersion)

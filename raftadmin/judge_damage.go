@@ -10,12 +10,12 @@ import (
 
 // This file says what to do about a member with a damaged file.
 
-const damage = health.FileDamaged | health.LogUnreadable
+const anyDamage = health.FileDamaged | health.LogUnreadable
 
 // adviseDamage advises a new directory only if the other members are known to have all that s has.
 // Otherwise the memory of s may be the last good copy, so a backup comes first.
 func (v *view) adviseDamage(s *Server) string {
-	c := (s.conditions & damage).Worst()
+	c := (s.conditions & anyDamage).Worst()
 	check := fmt.Sprintf("Check the disk of %s: %s. ", s.ID, cmp.Or(problemOf(s.Status, c).Error, descriptions[c]))
 	risk, next := v.riskOfReplacing(s)
 	switch {
@@ -41,7 +41,7 @@ func (v *view) riskOfReplacing(s *Server) (risk, next string) {
 	var awaited []string
 	for _, o := range v.servers {
 		switch {
-		case !o.Voter || o.ID == s.ID || o.conditions.Has(damage):
+		case !o.Voter || o.ID == s.ID || o.conditions.Has(anyDamage):
 		case o.Status != nil && o.counts() && !o.conditions.Has(health.NoState|health.Uncompared|health.VotersDiffer):
 			sound++
 		default:

@@ -21,7 +21,7 @@ func (v *view) checkRestart(r *Report, s *Server) error {
 	if err := checkReconnect(r.Servers, s); err != nil {
 		return fmt.Errorf("%w. Correct the certificates or their authorities first", err)
 	}
-	if s.conditions.Has(damage) {
+	if s.conditions.Has(anyDamage) {
 		return fmt.Errorf("%s might not start again. %s", s.ID, asPlainText(v.adviseDamage(s)))
 	}
 	if !s.conditions.Allow(health.Return) {
