@@ -8,6 +8,7 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 )
@@ -105,7 +106,7 @@ func (l *lab) stages(m mutant) (all []stage) {
 		return []stage{{".", []string{"-test.short=false", "-test.run", l.tests}}}
 	}
 	if h, ok := l.hints.get(m); ok {
-		all = append(all, h.stage())
+		all = slices.Repeat([]stage{h.stage()}, 3) // a test with random timeouts may miss its fault once
 	}
 	if own := path.Dir(m.file); own != "." {
 		switch own { // these internal packages are covered by the tests of a package that uses them
