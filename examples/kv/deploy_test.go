@@ -46,12 +46,19 @@ func TestSystemdAcceptsTheUnit(t *testing.T) {
 	}
 }
 
+// The unit does not listen at localhost, so only a token allows a backup.
 func TestUnitHasValidFlags(t *testing.T) {
 	_, flags, _ := strings.Cut(readDeployed(t, "kv.service"), "ExecStart=/usr/local/bin/kv")
 	flags, _, _ = strings.Cut(strings.ReplaceAll(flags, "\\\n", ""), "\n")
 	flags = strings.NewReplacer("${ID}", "n1", "${HOST}", "127.0.0.1", "${JOIN}", "127.0.0.1:7000").Replace(flags)
-	if _, err := parseConfig(strings.Fields(flags), t.Output()); err != nil {
-		t.Error(err)
+	const token = "0123456789abcdef"
+	flags = strings.Replace(flags, "/etc/kv.token", writeTemp(t, "token", token), 1)
+	conf, err := parseConfig(strings.Fields(flags), t.Output())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if conf.adminToken != token {
+		t.Error("the unit sets no token")
 	}
 }
 
