@@ -74,7 +74,7 @@ var excuses = []excuse{
 
 	// A person must decide, and the log and raftctl say so.
 	{
-		symptoms: "no-writes", history: ` (node|host) .*(wipe|growearly)`, circumstance: words.HalfEmpty,
+		symptoms: "no-writes", history: ` (node|host) .*(wipe|growearly|reject:.* survive:)`, circumstance: words.HalfEmpty,
 		reason: "with a Join list, a server on a new disk does not vote until a leader has admitted it",
 	},
 	{
@@ -88,6 +88,10 @@ var excuses = []excuse{
 	{
 		symptoms: "no-writes left-behind", history: ` live .*(growlone|wipealone)|(growlone|wipealone):\S+ .*(snapshot|nopersist|recover)`, circumstance: words.StrayLed,
 		reason: "a server that has led alone, and has a snapshot, may have commands of its own",
+	},
+	{
+		symptoms: "write-outage read-outage refusals", against: theirs, history: ` live .*growlone:.* survive`, circumstance: words.StrayLed,
+		reason: "the refusal of such a server lasts until the recovery",
 	},
 	{
 		symptoms: "no-start no-writes left-behind", history: `survivekeep:.* survivekeep:`, circumstance: words.ListInMinority,
@@ -145,6 +149,10 @@ var excuses = []excuse{
 		reason: "a leader gives way if it reaches a majority only with voters that may have forgotten a vote",
 	},
 	{
+		symptoms: "elections read-outage", history: `^5.* idle .*full:[AL].* wipe`, circumstance: words.NotWipedAlone,
+		reason: "the entry that guards against forgotten votes is an idle leader's first write to its full disk",
+	},
+	{
 		symptoms: "duplicates", against: theirs, history: `(slow|block)fsm`,
 		reason: "calls that wait for the FSM fail at a shutdown or a handover, and do not hang",
 	},
@@ -156,6 +164,10 @@ var excuses = []excuse{
 	{
 		symptoms: "elections", history: `mtu:[LS]`, atMost: 3,
 		reason: "a leader whose entries reach nobody gives way",
+	},
+	{
+		symptoms: "read-outage", history: `mtu:L.* blockfsm:A`, circumstance: words.LeaderLost,
+		reason: "the successor of such a leader commits again, and reads then wait for its FSM",
 	},
 	{
 		symptoms: "elections", history: allThen + `mtu:S`, circumstance: words.CommitStalled, atMost: 30,
