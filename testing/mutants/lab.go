@@ -106,7 +106,7 @@ func (l *lab) stages(m mutant) (all []stage) {
 		return []stage{{".", []string{"-test.short=false", "-test.run", l.tests}}}
 	}
 	if h, ok := l.hints.get(m); ok {
-		all = slices.Repeat([]stage{h.stage()}, 3) // a test with random timeouts may miss its fault once
+		all = append(all, h.stage())
 	}
 	if own := path.Dir(m.file); own != "." {
 		switch own { // these internal packages are covered by the tests of a package that uses them
@@ -134,7 +134,12 @@ func (l *lab) test(ctx context.Context, m mutant) (caughtBy string, err error) {
 		}
 		defer os.RemoveAll(b.dir)
 	}
-	for _, s := range l.stages(m) {
+	stages := l.stages(m)
+	if h, ok := l.hints.get(m); ok && l.tests == "" {
+		// A test with random timeouts can miss its fault, so the hinted test gets two more tries.
+		stages = slices.Insert(stages, 0, h.stage(), h.stage())
+	}
+	for _, s := range stages {
 		by, err := b.run(ctx, s, m.name)
 		if err != nil {
 			return "", err
