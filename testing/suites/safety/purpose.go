@@ -91,7 +91,7 @@ var excuses = []excuse{
 	},
 	{
 		symptoms: "write-outage read-outage refusals", against: theirs, history: ` live .*growlone:.* survive`, circumstance: words.StrayLed,
-		reason: "the refusal of such a server lasts until the recovery",
+		reason: "a server that has led alone, and has a snapshot, refuses the cluster until the recovery",
 	},
 	{
 		symptoms: "no-start no-writes left-behind", history: `survivekeep:.* survivekeep:`, circumstance: words.ListInMinority,
@@ -149,10 +149,6 @@ var excuses = []excuse{
 		reason: "a leader gives way if it reaches a majority only with voters that may have forgotten a vote",
 	},
 	{
-		symptoms: "elections read-outage", history: `^5.* idle .*full:[AL].* wipe`, circumstance: words.NotWipedAlone,
-		reason: "the entry that guards against forgotten votes is an idle leader's first write to its full disk",
-	},
-	{
 		symptoms: "duplicates", against: theirs, history: `(slow|block)fsm`,
 		reason: "calls that wait for the FSM fail at a shutdown or a handover, and do not hang",
 	},
@@ -164,10 +160,6 @@ var excuses = []excuse{
 	{
 		symptoms: "elections", history: `mtu:[LS]`, atMost: 3,
 		reason: "a leader whose entries reach nobody gives way",
-	},
-	{
-		symptoms: "read-outage", history: `mtu:L.* blockfsm:A`, circumstance: words.LeaderLost,
-		reason: "the successor of such a leader commits again, and reads then wait for its FSM",
 	},
 	{
 		symptoms: "elections", history: allThen + `mtu:S`, circumstance: words.CommitStalled, atMost: 30,
