@@ -57,7 +57,7 @@ func releaseFlags(ctx context.Context, peers, commit, dir string) ([]string, err
 	if err = errors.Join(err, os.WriteFile(mainFile, mainText, 0o644)); err != nil {
 		return nil, err
 	}
-	overlay, err := program.Overlay(dir, filepath.Join(peers, ours, "main.go"), mainFile)
+	overlay, err := program.Overlay(dir, map[string]string{filepath.Join(peers, ours, "main.go"): mainFile})
 	return append(flags, overlay), err
 }
 

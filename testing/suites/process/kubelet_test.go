@@ -81,7 +81,7 @@ func (k *kubernetes) container() container { return k.set.Spec.Template.Spec.Con
 // build compiles one of the programs in the container image, and adds testdata/resolver.go to the
 // program's source.
 func (k *kubernetes) build(source, name string) {
-	overlay, err := program.Overlay(k.dir, filepath.Join(source, "resolver.go"), filepath.Join("testdata", "resolver.go"))
+	overlay, err := program.Overlay(k.dir, map[string]string{filepath.Join(source, "resolver.go"): filepath.Join("testdata", "resolver.go")})
 	must(k.t, err)
 	_, err = program.Build(k.t.Context(), source, filepath.Join(k.dir, name), false, overlay)
 	must(k.t, err)

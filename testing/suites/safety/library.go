@@ -24,9 +24,19 @@ type library struct {
 	showsLog bool
 }
 
-// buildLibrary compiles the player with one of the libraries of package suite.
-func buildLibrary(ctx context.Context, dir, name, source string) (*library, error) {
-	p, err := suite.Build(ctx, dir, "scenarios", source, false)
+// olderParts maps the traits of upgrades to the parts of the libraries that they name.
+var olderParts = map[string]string{words.Hashicorp: theirs, words.Release: release}
+
+// buildLibrary compiles the player for one part. The sources are libraries of package suite, by
+// their parts. The player also gets the libraries from which its own may be an upgrade.
+func buildLibrary(ctx context.Context, dir, name string, sources map[string]string) (*library, error) {
+	older := map[string]string{}
+	for trait, part := range olderParts {
+		if source, ok := sources[part]; ok && name != theirs && source != sources[name] {
+			older[trait] = source
+		}
+	}
+	p, err := suite.BuildWithOlder(ctx, dir, sources[name], older)
 	l := &library{name: name}
 	l.play = func(h words.History) (words.Score, error) {
 		r, err := p.RunOne(ctx, h.String(), fmt.Sprint("-log=", l.showsLog))

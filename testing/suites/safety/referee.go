@@ -34,8 +34,8 @@ func newReferee(ctx context.Context, dir, subject, earlier string) (*referee, er
 	}
 	var all []*library
 	for _, name := range []string{ours, release, theirs} {
-		if source, ok := sources[name]; ok {
-			l, err := buildLibrary(ctx, dir, name, source)
+		if _, ok := sources[name]; ok {
+			l, err := buildLibrary(ctx, dir, name, sources)
 			if err != nil {
 				return nil, err
 			}
@@ -98,6 +98,9 @@ const (
 
 	// attempts is the number of runs for a history that may be a shorter form of a finding.
 	attempts = 3
+
+	// inheritanceRounds is the number of runs in which an older library may show a fault as its own.
+	inheritanceRounds = 40
 )
 
 // A trial holds the runs of one history. After an error, its judgements mean nothing.
@@ -174,10 +177,23 @@ func (t *trial) breaks(promise words.Symptom, rounds int) (finding, bool) {
 	for round := range rounds {
 		s := t.score(t.subject, round)
 		if f := (finding{history: t.history, symptom: promise, evidence: s.Broken[promise]}); f.evidence != "" && !t.isExcused(f, s) {
-			return f, true
+			return f, !t.isInherited(promise)
 		}
 	}
 	return finding{}, false
+}
+
+// isInherited reports whether the older library of an upgrade breaks a promise by itself, when it
+// runs on all servers. The subject can't undo that damage. Only the subject's servers are blamed
+// for words.LeadsAlone.
+func (t *trial) isInherited(promise words.Symptom) bool {
+	older := t.named(olderParts[t.history.Older()])
+	for round := 0; older != nil && promise != words.LeadsAlone && round < inheritanceRounds; round++ {
+		if t.score(older, round).Broken[promise] != "" {
+			return true
+		}
+	}
+	return false
 }
 
 // costsMore reports whether the subject's lowest cost in some runs is well above the highest of

@@ -38,17 +38,20 @@ func ModFile(library string) (flag string, err error) {
 	return "-modfile=" + path, err
 }
 
-// Overlay returns a flag for [Build]. The flag makes the compiler read the file at the path source
-// instead of the file at the path target. The target need not exist. Overlay writes a file into
-// dir, which must be an absolute path.
-func Overlay(dir, target, source string) (flag string, err error) {
-	if target, err = filepath.Abs(target); err != nil {
-		return "", err
+// Overlay returns a flag for [Build]. The flag makes the compiler read, for each path that is a key
+// of sources, the file at the path that is its value. The former need not exist. Overlay writes a
+// file into dir, which must be an absolute path.
+func Overlay(dir string, sources map[string]string) (flag string, err error) {
+	absolute := map[string]string{}
+	for target, source := range sources {
+		if target, err = filepath.Abs(target); err != nil {
+			return "", err
+		}
+		if absolute[target], err = filepath.Abs(source); err != nil {
+			return "", err
+		}
 	}
-	if source, err = filepath.Abs(source); err != nil {
-		return "", err
-	}
-	overlay, err := json.Marshal(map[string]any{"Replace": map[string]string{target: source}})
+	overlay, err := json.Marshal(map[string]any{"Replace": absolute})
 	if err != nil {
 		return "", err
 	}

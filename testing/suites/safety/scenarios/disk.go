@@ -3,7 +3,9 @@ package main
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"maps"
+	"slices"
 	"sync"
 
 	"github.com/hashicorp/raft"
@@ -108,9 +110,21 @@ type stableStore struct {
 	mu      sync.Mutex
 	values  map[string][]byte
 	missing error // Get's error for a missing key; "not found" if nil
+
+	onlyKeys []string // if set, the store refuses all other keys
+}
+
+func (s *stableStore) checkKey(key []byte) error {
+	if s.onlyKeys != nil && !slices.Contains(s.onlyKeys, string(key)) {
+		return fmt.Errorf("unknown key %q", key)
+	}
+	return nil
 }
 
 func (s *stableStore) Set(key, value []byte) error {
+	if err := s.checkKey(key); err != nil {
+		return err
+	}
 	if err := s.ask(operation{name: "set", key: string(key), value: value}); err != nil {
 		return err
 	}
@@ -121,6 +135,9 @@ func (s *stableStore) Set(key, value []byte) error {
 }
 
 func (s *stableStore) Get(key []byte) ([]byte, error) {
+	if err := s.checkKey(key); err != nil {
+		return nil, err
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	v, ok := s.values[string(key)]

@@ -12,4 +12,6 @@ var (
 
 func (s *service) openWithAddedAPI() error { panic("hashicorp/raft has no added API") }
 
+func (s *service) checkReady() error { return nil }
+
 func matchesNoEffect(error) bool { return false }

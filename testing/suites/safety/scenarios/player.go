@@ -32,6 +32,8 @@ type player struct {
 	previous  []*computer   // the targets of the previous step
 	affected  [][]*computer // the targets of all steps so far
 
+	hasRemoved bool // the operator has called RemoveServer
+
 	ticks    int
 	nextTick time.Time
 	clients  clients
@@ -41,7 +43,7 @@ func playWords(s *stage, h words.History) words.Score {
 	p := &player{History: h, d: newDeployment(s), ledger: newLedger(s.logger("=====")), faults: newFaults(), nextTick: time.Now()}
 	p.shapeNetwork()
 	if p.found() && p.playSteps() && !p.Has("brief") {
-		p.disturbInTurn()
+		p.checkLast()
 	}
 	p.clients.areActive = false
 	p.stop(p.computers...)
@@ -116,12 +118,6 @@ func (p *player) playSteps() bool {
 		p.ledger.observe(words.LeaderLost)
 	}
 	return isWell
-}
-
-// disturbInTurn brings out damage that a running cluster hides.
-func (p *player) disturbInTurn() {
-	p.ledger.beginLater(len(p.list))
-	_ = p.step(words.Step{Word: "restart", Role: words.Each}) && p.step(words.Step{Word: "cut", Role: words.Each, Number: 3})
 }
 
 // step plays a step, and waits until the next may begin. A fault goes on beside the next steps. The
@@ -219,7 +215,8 @@ func (p *player) leader() (best *service) {
 		p.ledger.observe(words.MajorityForgot)
 	}
 	if best != nil {
-		p.head, p.list, p.committed = best.computer, best.members(), max(p.committed, best.CommitIndex())
+		p.checkList(best)
+		p.head, p.list, p.committed = best.computer, best.Members(), max(p.committed, best.CommitIndex())
 		p.watchTerm(best)
 	}
 	return best

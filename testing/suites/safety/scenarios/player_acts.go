@@ -16,6 +16,11 @@ func (p *player) act(word string, targets ...*computer) {
 	switch first := targets[0]; word {
 	case "restart":
 		p.stop(targets...)
+	case "upgrade", "downgrade":
+		p.stop(targets...)
+		for _, c := range targets {
+			c.isOlder = word == "downgrade"
+		}
 	case "kill":
 		p.kill(targets...)
 	case "wipe":
@@ -50,7 +55,7 @@ func (p *player) actOn(c *computer, word string) {
 	case "remove":
 		p.remove(c)
 	case "demote":
-		p.ask("DemoteVoter", func(r *service) error { return r.DemoteVoter(c.id, 0, 0).Error() })
+		p.ask("DemoteVoter", func(r *service) error { return r.DemoteVoter(c.id) })
 	case "add":
 		p.add(c)
 	case "rejoin", "replace":
@@ -89,7 +94,7 @@ func (p *player) ask(name string, call func(leader *service) error) bool {
 		if s := p.leader(); s != nil {
 			err := p.await(prompt, s.call(name, func() error { return call(s) }))
 			if p.ledger.log.Info(name, "on", s.id, "error", err); err == nil {
-				p.list = s.members() // the call may have ended the leadership
+				p.list = s.Members() // the call may have ended the leadership
 				return true
 			} else if strings.Contains(err.Error(), "unable to commit") {
 				p.ledger.observe(words.ChangeChecked)
@@ -102,11 +107,12 @@ func (p *player) ask(name string, call func(leader *service) error) bool {
 
 func (p *player) add(c *computer) bool {
 	s := c.server()
-	return p.ask("AddVoter", func(r *service) error { return r.AddVoter(s.ID, s.Address, 0, 0).Error() })
+	return p.ask("AddVoter", func(r *service) error { return r.AddVoter(s) })
 }
 
 func (p *player) remove(c *computer) bool {
-	return p.ask("RemoveServer", func(r *service) error { return r.RemoveServer(c.id, 0, 0).Error() })
+	p.hasRemoved = true
+	return p.ask("RemoveServer", func(r *service) error { return r.RemoveServer(c.id) })
 }
 
 // listWith returns the members at their present addresses, with c as a voter among them.
@@ -130,7 +136,7 @@ func (p *player) grow(word string) bool {
 	switch word {
 	case "grownonvoter":
 		p.start(c)
-		return p.ask("AddNonvoter", func(r *service) error { return r.AddNonvoter(s.ID, s.Address, 0, 0).Error() })
+		return p.ask("AddNonvoter", func(r *service) error { return r.AddNonvoter(s) })
 	case "growearly":
 		defer p.start(c)
 	case "growlone":
@@ -180,6 +186,7 @@ func (p *player) noteStray(c *computer, list []raft.Server) {
 	alone := []raft.ServerID{c.id}
 	c.strayedAt = p.ledger.lastNumber()
 	c.isStray.Store(slices.Equal(votersOf(list), alone) && !slices.Equal(votersOf(p.list), alone))
+	c.hasFalseList = c.isStray.Load()
 }
 
 // recover stops servers, and gives them a list for their recovery.
@@ -211,7 +218,7 @@ func (p *player) survive(c *computer, keepDisks bool) {
 			p.wipe(nil, o)
 		}
 		// Two servers that have not joined could form the old cluster again.
-		if !p.ask("Barrier", func(r *service) error { return r.Barrier(0).Error() }) {
+		if !p.ask("Barrier", (*service).Barrier) {
 			return
 		}
 		if p.start(o); !p.add(o) {
@@ -227,9 +234,9 @@ func (p *player) transfer(c *computer) {
 		case isAway != (r.id == to.ID):
 			return nil
 		case isAway:
-			return r.LeadershipTransfer().Error()
+			return r.LeadershipTransfer()
 		default:
-			return r.LeadershipTransferToServer(to.ID, to.Address).Error()
+			return r.LeadershipTransferToServer(to)
 		}
 	})
 }
@@ -240,7 +247,7 @@ func (p *player) requestSnapshot(c *computer) <-chan error {
 		return nil
 	}
 	p.faults.expectSnapshot(c.id)
-	return s.call("Snapshot", func() error { return s.Snapshot().Error() })
+	return s.call("Snapshot", s.Snapshot)
 }
 
 // restore gives up all commands. An attempt without a clear outcome may take effect until the
@@ -249,7 +256,7 @@ func (p *player) restore() {
 	backup, begin := p.ledger.beginRestore(), time.Now()
 	state := string(encodeDatabase(0, []int{backup}))
 	if p.ask("Restore", func(r *service) error {
-		return r.Restore(&raft.SnapshotMeta{Version: 1, Index: 3, Term: 2, Size: int64(len(state))}, strings.NewReader(state), 0)
+		return r.Restore(&raft.SnapshotMeta{Version: 1, Index: 3, Term: 2, Size: int64(len(state))}, strings.NewReader(state))
 	}) && time.Since(begin) < prompt {
 		p.ledger.endRestore(backup)
 	}

@@ -10,7 +10,56 @@ import (
 	"github.com/hashicorp/raft/testing/suites/safety/words"
 )
 
-// This file checks the promises that hold once the faults have ended.
+// This file checks the promises about a cluster's members and their states.
+
+// checkLast brings out damage that a running cluster hides. The restarts complete an upgrade. The
+// new server comes last, as it would change the majority.
+func (p *player) checkLast() {
+	p.ledger.beginLater(len(p.list))
+	if !p.areReady() || !p.step(words.Step{Word: "upgrade", Role: words.Each}) || !p.step(words.Step{Word: "cut", Role: words.Each, Number: 3}) {
+		return
+	}
+	p.begin(words.Step{Word: "grow", Role: words.Leader}, p.head)
+	_ = p.settle() && p.areReady()
+}
+
+// areReady reports whether each member passes the readiness check in time.
+func (p *player) areReady() bool {
+	end := time.Now().Add(selfHealing)
+	for _, c := range p.targets(words.All) {
+		for err := p.askReady(c); err != nil; err = p.askReady(c) {
+			if hasPassed(end) {
+				p.ledger.breaks(words.Unready, "%s: %v", c, err)
+				return false
+			}
+			p.pass(time.Second)
+		}
+	}
+	return true
+}
+
+func (p *player) askReady(c *computer) error {
+	switch s := c.running(); {
+	case s == nil:
+		return errors.New("the server is down")
+	case s.isOlder():
+		return nil
+	default:
+		return p.await(prompt, s.call("ready", s.checkReady))
+	}
+}
+
+// checkList notes a leader that has followed the cluster, and now leads by its own list of one.
+func (p *player) checkList(leader *service) {
+	c := leader.computer
+	if c.hasFalseList && len(leader.Members()) == 1 && len(p.list) > 1 && !p.hasRemoved && !leader.isOlder() {
+		p.ledger.breaks(words.LeadsAlone, "%s leads term %d", c, leader.CurrentTerm())
+		if p.faults.hadOneWithin(prompt) {
+			p.ledger.observe(words.AloneInFault)
+		}
+	}
+	c.hasFalseList = false
+}
 
 // settle waits for the end of the faults, and reports whether the cluster gets well by itself.
 func (p *player) settle() bool {
@@ -63,7 +112,7 @@ func (p *player) examine() (words.Symptom, error) {
 // probe makes a leader commit an entry.
 func (p *player) probe(leader *service) error {
 	if !p.clients.mayWrite {
-		return p.await(prompt, leader.call("Barrier", func() error { return leader.Barrier(0).Error() }))
+		return p.await(prompt, leader.call("Barrier", leader.Barrier))
 	}
 	return p.await(prompt, leader.call("a write", func() error { return leader.write(p.ledger.newCommand(), 0) }))
 }
@@ -85,7 +134,7 @@ func (p *player) compare(members []*computer, state []int, index uint64) (words.
 		}
 	}
 	for _, c := range members {
-		if own, leaders := votersOf(c.service.members()), votersOf(p.list); !slices.Equal(own, leaders) {
+		if own, leaders := votersOf(c.service.Members()), votersOf(p.list); !slices.Equal(own, leaders) {
 			return words.VotersDiffer, fmt.Errorf("%s lists %v, and the leader %v", c, own, leaders)
 		}
 	}
@@ -107,7 +156,7 @@ func votersOf(list []raft.Server) (ids []raft.ServerID) {
 func (p *player) checkCallsEnd() bool {
 	begin := time.Now().Add(-tick)
 	for _, c := range p.computers {
-		for s := c.service; s != nil && !s.isFrozen.Load() && s.callFrom(begin) != ""; p.pass(tick) {
+		for s := c.service; s != nil && !s.isOlder() && !s.isFrozen.Load() && s.callFrom(begin) != ""; p.pass(tick) {
 			if time.Since(begin) > time.Minute {
 				p.ledger.breaks(words.Hangs, "%s on %s", s.callFrom(begin), c)
 				return false
@@ -125,7 +174,7 @@ func (p *player) observeLastState() {
 		case s == nil, !slices.Contains(voters, c.id):
 		case s.LastIndex() == 0:
 			waiting++
-		case slices.Equal(votersOf(s.members()), voters):
+		case slices.Equal(votersOf(s.Members()), voters):
 			agreeing++
 		}
 	}
@@ -148,7 +197,7 @@ func (p *player) observeLastState() {
 // isOutOfTouch reports whether a member lists no other at its present address, and none lists it so.
 func (p *player) isOutOfTouch(c *computer) bool {
 	finds := func(from, to *computer) bool {
-		return from.running() != nil && slices.ContainsFunc(from.service.members(), func(s raft.Server) bool { return s.Address == to.server().Address })
+		return from.running() != nil && slices.ContainsFunc(from.service.Members(), func(s raft.Server) bool { return s.Address == to.server().Address })
 	}
 	return !slices.ContainsFunc(except(p.targets(words.All), c), func(o *computer) bool { return finds(c, o) || finds(o, c) })
 }

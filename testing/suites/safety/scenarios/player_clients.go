@@ -137,7 +137,7 @@ func (s *service) read(awaitsCommitIndex bool) error {
 		return err
 	}
 	isSeen := func() bool { return s.database.has(command) || !s.ledger.isPromised(command) }
-	if !isSeen() {
+	if !isSeen() && !s.isOlder() {
 		s.ledger.breaks(words.StaleRead, "%s lacks command %d", s.id, command)
 	}
 	// A service of hashicorp/raft waits for its FSM.

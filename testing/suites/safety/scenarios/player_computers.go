@@ -17,6 +17,7 @@ type computer struct {
 	d        *deployment
 	dir      string
 	database *database
+	isOlder  bool // the next process runs the older library of the history
 
 	bootstrap []raft.Server // if set, each start bootstraps an empty disk with this list
 	recovery  []raft.Server // if set, the next start recovers the server with this list
@@ -29,6 +30,8 @@ type computer struct {
 	// A stray was made a cluster of its own. Clients avoid it until it has returned.
 	isStray   atomic.Bool
 	strayedAt int // the last command by then
+
+	hasFalseList bool // the server was a stray, and may still list only itself
 }
 
 func (c *computer) String() string { return string(c.id) }
@@ -44,7 +47,10 @@ func (c *computer) running() *service {
 }
 
 func (p *player) newComputer() *computer {
-	c := &computer{id: raft.ServerID(rune('a' + len(p.computers))), d: p.d}
+	c := &computer{id: raft.ServerID(rune('a' + len(p.computers))), d: p.d, isOlder: p.BeginsOlder()}
+	if p.head != nil {
+		c.isOlder = p.head.isOlder
+	}
 	p.computers = append(p.computers, c)
 	p.replaceDisk(c)
 	return c
@@ -55,6 +61,7 @@ func (p *player) computerOf(id raft.ServerID) *computer { return p.computers[id[
 func (p *player) replaceDisk(c *computer) {
 	c.dir, c.database, c.bootstrap, c.recovery, c.service = p.d.dir(), new(database), nil, nil, nil
 	c.isStray.Store(false)
+	c.hasFalseList = false
 	p.d.disks[c.id] = newDisk()
 	if p.Has("merging") {
 		p.d.disks[c.id].snaps = new(mergingStore)
@@ -98,7 +105,7 @@ func (p *player) kill(computers ...*computer) {
 // hasReturned reports whether a stray lists other voters, has a command that only the true cluster
 // can have sent, or has become that cluster's only voter.
 func (p *player) hasReturned(stray *computer) bool {
-	return len(votersOf(stray.service.members())) > 1 || stray.database.hasAbove(stray.strayedAt) ||
+	return len(votersOf(stray.service.Members())) > 1 || stray.database.hasAbove(stray.strayedAt) ||
 		slices.Equal(votersOf(p.list), []raft.ServerID{stray.id})
 }
 
@@ -108,7 +115,7 @@ const restartDelay = 2 * time.Second
 func (p *player) supervise() {
 	for _, c := range p.computers {
 		if s := c.running(); s != nil && c.isEnabled && s.State() == raft.Shutdown {
-			if slices.Contains(s.members(), c.server()) {
+			if slices.Contains(s.Members(), c.server()) {
 				p.ledger.charge(words.Stops, 1)
 			}
 			s.die()

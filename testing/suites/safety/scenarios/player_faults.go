@@ -46,7 +46,7 @@ func (p *player) inflict(s words.Step, targets []*computer) {
 			p.faults.add(p.head.id, s)
 		case "down":
 			p.kill(c)
-		case "nopersist":
+		case "nopersist", "badsink", "fullsink":
 			p.requestSnapshot(c)
 		}
 	}
@@ -84,6 +84,13 @@ func (f *faults) lastEnd() time.Time {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.latest
+}
+
+// hadOneWithin reports whether a fault lasts, or has ended within the given time.
+func (f *faults) hadOneWithin(d time.Duration) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return len(f.ends) > 0 && time.Since(f.latest) < d
 }
 
 // fateOf is the filter of the network. A server's address ends with its ID.
@@ -145,22 +152,32 @@ type effect struct {
 	slowBy string
 	delay  time.Duration
 	hungBy string
-	failBy string
-	err    error
+	failBy []string
 }
 
 var errBusy = errors.New("the store is busy")
 
 var effects = map[string]effect{
-	"store":   {"slowdisk", 700 * time.Millisecond, "hungdisk", "full", syscall.ENOSPC},
+	"store":   {"slowdisk", 700 * time.Millisecond, "hungdisk", []string{"full"}},
 	"delete":  {hungBy: "hungdisk"},
 	"set":     {hungBy: "hungdisk"},
+	"write":   {failBy: []string{"badsink", "fullsink"}},
 	"close":   {hungBy: "hungdisk"},
-	"list":    {failBy: "busy", err: errBusy},
-	"open":    {failBy: "busy", err: errBusy},
+	"list":    {failBy: []string{"busy"}},
+	"open":    {failBy: []string{"busy"}},
 	"apply":   {slowBy: "slowfsm", delay: 700 * time.Millisecond, hungBy: "blockfsm"},
-	"persist": {"slowdisk", 5 * time.Second, "hungdisk", "nopersist", errors.New("the database can't be read")},
-	"restore": {"slowfsm", 15 * time.Second, "blockfsm", "norestore", errors.New("the database can't be written")},
+	"persist": {"slowdisk", 5 * time.Second, "hungdisk", []string{"nopersist"}},
+	"restore": {"slowfsm", 15 * time.Second, "blockfsm", []string{"norestore"}},
+}
+
+// failures has the error of each fault that fails a call.
+var failures = map[string]error{
+	"full":      syscall.ENOSPC,
+	"fullsink":  syscall.ENOSPC,
+	"badsink":   syscall.EIO,
+	"busy":      errBusy,
+	"nopersist": errors.New("the database can't be read"),
+	"norestore": errors.New("the database can't be written"),
 }
 
 // undergo must precede each call of a service's stores and FSM. It delays or fails the call.
@@ -175,8 +192,10 @@ func (s *service) undergo(call string) error {
 	} else if !s.takesEffect(call) {
 		return raft.ErrRaftShutdown // a host releases its files only after Open has returned
 	}
-	if s.faults.has(s.id, e.failBy) {
-		return e.err
+	for _, word := range e.failBy {
+		if s.faults.has(s.id, word) {
+			return failures[word]
+		}
 	}
 	return nil
 }

@@ -2,11 +2,13 @@ package main
 
 import (
 	"errors"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/suites/safety/scenarios/library"
 	"github.com/hashicorp/raft/testing/suites/safety/words"
 )
 
@@ -20,6 +22,9 @@ const (
 // service is one process of a server.
 type service struct {
 	*server
+	library.Node // set before hasStarted
+
+	older    func(library.Parts) (library.Server, error) // nil for the program's own library
 	traits   words.History
 	computer *computer
 	ledger   *ledger
@@ -35,7 +40,7 @@ type service struct {
 	bootstrap, recovery []raft.Server // see computer
 	peers               []raft.Server // the members when the process began
 
-	// These functions, and server.Raft, are set before hasStarted.
+	// These functions are set before hasStarted.
 	propose  func(command []byte) error
 	verify   func() error
 	shutdown func() error
@@ -69,6 +74,9 @@ func (p *player) newService(c *computer) *service {
 		port: p.d.net.listen(p.d.address(c.id)), dir: c.dir, database: c.database, notify: make(chan bool, 1),
 		bootstrap: c.bootstrap, recovery: c.recovery, peers: p.listWith(c), pending: map[*pendingCall]bool{},
 	}
+	if c.isOlder {
+		s.older = library.Older[p.Older()]
+	}
 	s.fsm = s.fsmOn(s.database)
 	s.tune(s.conf)
 	return s
@@ -77,7 +85,12 @@ func (p *player) newService(c *computer) *service {
 func (s *service) tune(conf *raft.Config) {
 	conf.NotifyCh, conf.CommitTimeout = s.notify, 2*tick // the default would triple the CPU time
 	conf.PreVoteDisabled, conf.NoSnapshotRestoreOnStart = s.traits.Has("noprevote"), s.traits.Has("ondisk", "live")
-	if conf.TrailingLogs = raft.DefaultConfig().TrailingLogs; !s.traits.Has("longlog") {
+	switch {
+	case s.traits.Has("longlog"):
+		conf.TrailingLogs = raft.DefaultConfig().TrailingLogs
+	case s.traits.Has("ondemand"):
+		conf.SnapshotThreshold, conf.TrailingLogs = math.MaxUint32, 2
+	default:
 		conf.SnapshotInterval, conf.SnapshotThreshold, conf.TrailingLogs = snapshotInterval, 30, 20
 	}
 }
@@ -99,7 +112,7 @@ func (s *service) run() {
 	s.hasStarted.Store(true)
 	go s.leaderLoop()
 	<-s.port.closed
-	s.Shutdown() // ends the timers of a dead process
+	_ = s.Shutdown() // ends the timers of a dead process
 }
 
 func (s *service) startError() error {
@@ -109,29 +122,45 @@ func (s *service) startError() error {
 }
 
 // open starts the node with the API of hashicorp/raft.
-func (s *service) open() (err error) {
-	if err := s.prepare(); err != nil {
+func (s *service) open() error {
+	server, err := s.prepare()
+	if err != nil {
 		return err
 	}
 	if s.bootstrap != nil {
-		err := raft.BootstrapCluster(s.conf, s.logs, s.disk.stable, s.snaps, s.transport, raft.Configuration{Servers: s.bootstrap})
-		if err != nil && !errors.Is(err, raft.ErrCantBootstrap) {
+		if err := server.Bootstrap(s.bootstrap); err != nil && !errors.Is(err, raft.ErrCantBootstrap) {
 			return err
 		}
 	}
-	s.propose = func(command []byte) error { return s.Apply(command, clientTimeout).Error() }
-	s.verify = func() error { return s.VerifyLeader().Error() }
-	s.shutdown = func() error { return s.Shutdown().Error() }
-	s.Raft, err = raft.NewRaft(s.conf, s.fsm, s.logs, s.disk.stable, s.snaps, s.transport)
-	return err
-}
-
-// prepare assembles the service's parts, and carries out a recovery. The next start repeats a
-// recovery that has failed during a fault.
-func (s *service) prepare() error {
-	if err := s.assemble(); err != nil || s.recovery == nil {
+	if s.Node, err = server.Start(s.fsm); err != nil {
 		return err
 	}
+	s.propose = func(command []byte) error { return s.Apply(command, clientTimeout) }
+	s.verify, s.shutdown = s.VerifyLeader, s.Shutdown
+	return nil
+}
+
+// prepare assembles the service's parts, and carries out a recovery.
+func (s *service) prepare() (library.Server, error) {
+	if err := s.assemble(); err != nil {
+		return nil, err
+	}
+	server, err := s.newServer()
+	if err != nil {
+		return nil, err
+	}
+	go func() {
+		<-s.port.closed
+		server.Close()
+	}()
+	if s.recovery != nil {
+		err = s.recover(server)
+	}
+	return server, err
+}
+
+// recover calls RecoverCluster. The next start repeats a recovery that has failed during a fault.
+func (s *service) recover(server library.Server) error {
 	fsm := s.fsm
 	if s.traits.Has("node") && len(s.recovery) == 1 {
 		fsm = nil // as raftctl recover does
@@ -140,7 +169,7 @@ func (s *service) prepare() error {
 	}
 	s.faults.expectSnapshot(s.id)
 	isFaulty := !hasPassed(s.faults.lastEnd())
-	err := raft.RecoverCluster(s.conf, fsm, s.logs, s.disk.stable, s.snaps, s.transport, raft.Configuration{Servers: s.recovery})
+	err := server.Recover(fsm, s.recovery)
 	if err != nil && (isFaulty || !hasPassed(s.faults.lastEnd()) || errors.Is(err, errBusy)) {
 		return err
 	} else if err != nil {
@@ -172,7 +201,7 @@ func (s *service) leaderLoop() {
 		}
 		var err error
 		if s.isReady.Store(false); leads && s.traits.Has("barrier") {
-			err = <-s.call("Barrier", func() error { return s.Barrier(0).Error() })
+			err = <-s.call("Barrier", s.Barrier)
 		}
 		s.isReady.Store(leads && err == nil)
 		if again = nil; err != nil && err != raft.ErrLeadershipLost && !s.isDead.Load() {
@@ -196,8 +225,6 @@ func (s *service) noteLeadership() bool {
 	s.ledger.leads(s.id, term)
 	return true
 }
-
-func (s *service) members() []raft.Server { return s.GetConfiguration().Configuration().Servers }
 
 // storedIndex returns the index of the last entry in the server's log or snapshot.
 func (s *service) storedIndex() uint64 {

@@ -7,12 +7,17 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"net/http"
+	"net/http/httptest"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftadmin"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftnode"
+	"github.com/hashicorp/raft/testing/suites/safety/scenarios/adapter"
 )
 
 // This file starts a service with API that hashicorp/raft lacks.
@@ -26,7 +31,7 @@ func (s *service) openWithAddedAPI() error {
 	if err != nil {
 		return err
 	}
-	s.Raft = node.Raft
+	s.Raft, s.Node = node.Raft, adapter.Node{Raft: node.Raft}
 	s.propose = func(command []byte) error {
 		return withTimeout(clientTimeout, func(ctx context.Context) error {
 			_, _, err := s.Propose(ctx, command)
@@ -61,7 +66,7 @@ func (s *service) joinList() (addresses []string) {
 }
 
 func (s *service) openNode() (*raftnode.Node, error) {
-	if err := s.prepare(); err != nil {
+	if _, err := s.prepare(); err != nil {
 		return nil, err
 	}
 	s.conf.LeaseReads = s.traits.Has("leases")
@@ -113,6 +118,16 @@ func (s *service) openHost() (*raftnode.Node, error) {
 		return h.Join("group", s.fsm, s.joinList()...)
 	}
 	return h.Open("group", s.fsm, s.joinList()...)
+}
+
+// checkReady asks the server what an orchestrator asks.
+func (s *service) checkReady() error {
+	answer := httptest.NewRecorder()
+	(&raftadmin.Handler{Raft: s.Raft}).ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "/ready", nil))
+	if answer.Code != http.StatusOK {
+		return errors.New(strings.TrimSpace(answer.Body.String()))
+	}
+	return nil
 }
 
 func matchesNoEffect(err error) bool { return errors.Is(err, raft.ErrNoEffect) }

@@ -150,13 +150,13 @@ func (d dump) Persist(sink raft.SnapshotSink) error {
 	if err == nil {
 		_, err = sink.Write(d.data[half:])
 	}
-	switch failures := s.faults.countPersist(s.id, err); {
+	switch inARow := s.faults.countPersist(s.id, err); {
 	case err == nil:
 		return sink.Close()
 	case !s.traits.Has("deferclose"):
 		_ = sink.Cancel()
 		return err
-	case s.traits.Has("merging") || s.traits.Has("wrapsink") && failures >= retainedSnapshots:
+	case s.traits.Has("merging") || s.traits.Has("wrapsink") && inARow >= retainedSnapshots:
 		s.ledger.observe(words.PushedOut)
 	}
 	if s.traits.Has("merging", "wrapsink") {

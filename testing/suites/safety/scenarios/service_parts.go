@@ -11,41 +11,24 @@ import (
 
 // This file has the wrappers that a service puts around its stores and its transport.
 
-// assemble sets the service's log store, snapshot store and transport.
+// assemble sets the service's stores. It leaves a FileSnapshotStore to the library.
 func (s *service) assemble() (err error) {
 	undergo := func(op operation) error { return s.undergo(op.name) }
 	s.disk.logs.before(undergo)
 	s.disk.stable.before(undergo)
+	if s.traits.Has("fewkeys") {
+		s.disk.stable.onlyKeys = []string{"CurrentTerm", "LastVoteTerm", "LastVoteCand"}
+	}
+	if s.traits.Has("merging", "live") {
+		s.snaps = wrappedSnapshots{s.disk.snaps, s}
+	}
 	if s.logs = s.disk.logs; s.traits.Has("monotonic") {
 		s.logs = monotonicStore{s.logs}
 	}
 	if s.traits.Has("cache") {
-		if s.logs, err = raft.NewLogCache(16, s.logs); err != nil {
-			return err
-		}
+		s.logs, err = raft.NewLogCache(16, s.logs)
 	}
-	if s.snaps = s.disk.snaps; !s.traits.Has("merging", "live") {
-		if s.snaps, err = raft.NewFileSnapshotStoreWithLogger(s.dir, retainedSnapshots, s.conf.Logger); err != nil {
-			return err
-		}
-	}
-	if s.traits.Has("wrapsink", "merging", "live") {
-		s.snaps = wrappedSnapshots{s.snaps, s}
-	}
-	inner := s.transportOn(s.port)
-	go func() {
-		<-s.port.closed
-		inner.Close()
-	}()
-	switch {
-	case s.traits.Has("wrapnet"):
-		s.transport = struct{ commonTransport }{inner}
-	case s.traits.Has("plainnet"):
-		s.transport = plainTransport{inner}
-	default:
-		s.transport = inner
-	}
-	return nil
+	return err
 }
 
 type monotonicStore struct{ raft.LogStore }
@@ -87,7 +70,9 @@ type wrappedSink struct {
 }
 
 func (w wrappedSink) Write(b []byte) (int, error) {
-	w.service.mayCrash("write")
+	if err := w.service.undergo("write"); err != nil {
+		return 0, err
+	}
 	return w.SnapshotSink.Write(b)
 }
 

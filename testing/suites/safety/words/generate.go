@@ -71,9 +71,10 @@ const withAddedAPI setting = 0
 
 var settings = []setting{1, 2, 3, 5, withAddedAPI}
 
-// inAnySetting prefers three voters, as services do.
+// inAnySetting prefers three voters, as services do. Four voters differ from three only if two
+// fail, so single steps do without them.
 func inAnySetting(random *rand.Rand, steps ...Step) (History, bool) {
-	if h, ok := pick(random, append([]setting{3}, settings...)).dress(random.Uint64(), steps...); ok {
+	if h, ok := pick(random, append([]setting{3, 4}, settings...)).dress(random.Uint64(), steps...); ok {
 		return h, true
 	}
 	return setting(3).dress(random.Uint64(), steps...)
@@ -134,7 +135,9 @@ var themes = []struct {
 	// A server is still catching up when the next step begins. A plain transport gets small requests.
 	{regexp.MustCompile(`^(wipe|replace|swap|grow)`), "grown large longlog narrow hasty|plainnet"},
 	// The service has its own ways with snapshots.
-	{regexp.MustCompile(`snapshot|persist|restore|recover|survive|busy|crash-(create|write|close|list|open)`), "old deferclose ondisk wrapsink|merging|live"},
+	{regexp.MustCompile(`snapshot|persist|sink|restore|recover|survive|busy|crash-(create|write|close|list|open)`), "old deferclose ondisk ondemand wrapsink|merging|live"},
+	// The log still has the entries that the other library has written.
+	{regexp.MustCompile(`grade$`), "longlog"},
 	// The service has its own ways with a leader that can't commit.
 	{regexp.MustCompile(`^(full|mtu|hungdisk|slowdisk)`), "barrier retries"},
 }

@@ -30,6 +30,7 @@ const (
 	LostWrite      Symptom = "lost-write"             // the state lacks an acknowledged command
 	StaleRead      Symptom = "stale-read"             // a read misses an acknowledged command
 	TwoLeaders     Symptom = "two-leaders"            // two servers have led one term
+	LeadsAlone     Symptom = "leads-alone"            // a member that has followed the cluster leads by its list of one
 	Diverged       Symptom = "diverged"               // a command was applied to different states
 	AppliedRefused Symptom = "applied-though-refused" // an error has wrongly promised no effect
 	Hangs          Symptom = "hangs"                  // a call never ends
@@ -43,6 +44,7 @@ const (
 	NoWrites     Symptom = "no-writes"
 	LeftBehind   Symptom = "left-behind"
 	VotersDiffer Symptom = "voters-differ"
+	Unready      Symptom = "unready" // a member fails the readiness check of raftadmin
 )
 
 // These are the costs of a history's steps.
@@ -59,8 +61,8 @@ const (
 	Crashes Symptom = "crashes"
 )
 
-// Later ends the name of a cost that arises when the servers are restarted and cut off in turn.
-// Such a cost is divided by the number of members.
+// Later ends the name of a cost that arises during the last check. Such a cost is divided by the
+// number of members.
 const Later = "-later"
 
 // A Circumstance is a fact about one run that limits the promises of any library.
@@ -111,6 +113,9 @@ const (
 	// StrayLed means that a server with a list of one has elected itself before a leader reached
 	// it.
 	StrayLed Circumstance = "stray-led"
+
+	// AloneInFault means that a member has broken LeadsAlone during a fault, or just after one.
+	AloneInFault Circumstance = "alone-in-fault"
 
 	// The circumstances below describe a cluster that has not got well.
 	ListInMinority Circumstance = "list-in-minority" // no majority has the last leader's voters

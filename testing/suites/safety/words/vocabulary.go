@@ -62,9 +62,23 @@ func (w Word) without(traits ...string) Word {
 // onOwnParts marks a word that needs the service's own stores or transport, which a host lacks.
 func (w Word) onOwnParts() Word { return w.without("host") }
 
+// older returns the trait for an older library. The adapter for such a library has only the API of
+// hashicorp/raft, and wraps neither its transport nor its FileSnapshotStore.
+func older(name, library string) Word {
+	return trait(name, 0, "upgrade and downgrade concern "+library).without(olderLibraries...).
+		without(addedAPI...).without("wrapsink", "wrapnet", "plainnet")
+}
+
+// These traits name the older library of an upgrade.
+const (
+	Hashicorp = "hashicorp"
+	Release   = "release"
+)
+
 var (
-	addedAPI     = []string{"node", "host"}
-	customStores = []string{"wrapsink", "merging", "live"}
+	olderLibraries = []string{Hashicorp, Release}
+	addedAPI       = []string{"node", "host"}
+	customStores   = []string{"wrapsink", "merging", "live"}
 )
 
 // Vocabulary lists all words.
@@ -77,6 +91,7 @@ var Vocabulary = []Word{
 	trait("grown", .35, "the first server has worked alone, and then added the others"),
 	trait("large", .25, "the log begins with 600 KB of commands"),
 	trait("longlog", .3, "snapshots and compaction have their defaults, and do not come every 30 entries"),
+	trait("ondemand", .25, "only the operator asks for snapshots, and they leave two entries in the log").without("longlog"),
 	trait("noprevote", .2, "PreVoteDisabled is set"),
 	trait("barrier", .4, "a leader serves after a Barrier; after ErrLeadershipLost it waits for NotifyCh").without(addedAPI...),
 	trait("retries", .3, "clients repeat a failed write for five seconds"),
@@ -88,6 +103,7 @@ var Vocabulary = []Word{
 	trait("live", .25, "like Vault's, the snapshot store lists the state on disk").without(customStores...).onOwnParts(),
 	trait("cache", .3, "the log store is behind a LogCache").onOwnParts(),
 	trait("monotonic", .3, "the log store is a MonotonicLogStore").onOwnParts(),
+	trait("fewkeys", .15, "the stable store refuses all keys but those of hashicorp/raft").without(addedAPI...),
 	trait("wrapnet", .25, "the transport is wrapped, which hides its added methods").without(addedAPI...),
 	trait("plainnet", .15, "the transport drops all added fields, and has no pipeline").without(addedAPI...).without("wrapnet"),
 	trait("bindaddr", .2, "servers advertise addresses such as [::]:7000").without(addedAPI...),
@@ -96,11 +112,15 @@ var Vocabulary = []Word{
 	trait("narrow", .25, "a link carries 64 KB/s"),
 	trait("hasty", .3, "a step begins a second after the previous one"),
 	trait("durable", .5, "the state is a DurableFSM").with(addedAPI...).without("ondisk", "live"),
-	trait("brief", 0, "the servers are not restarted and cut off at the end"),
+	older(Hashicorp, "hashicorp/raft v1.7.3"),
+	older(Release, "the last release"),
+	trait("brief", 0, "the last check is left out"),
 	trait("steady", 0, "an election during the steps breaks a promise"),
 
 	act("restart", "LFSAE", "the servers shut down, and start"),
 	act("kill", "LFSA", "the processes die, and start"),
+	act("upgrade", "LFSAE", "the servers restart with this library; if no downgrade came before, all have begun with the older one").with(olderLibraries...),
+	act("downgrade", "LFSAE", "the servers restart with the older library").with(olderLibraries...),
 	act("wipe", "LFSOE", "the servers start on new disks, without a bootstrap").amongPeers(),
 	act("wipeboot", "LFSRE", "the servers are bootstrapped on new disks with the right list").amongPeers().without(addedAPI...),
 	act("wipeshort", "LFS", "the server gets a new disk, and a list that lacks one member").amongPeers(),
@@ -138,6 +158,8 @@ var Vocabulary = []Word{
 	fault("slowdisk", "LFSA", "a write to the log takes 0.7 s, and Persist 5 s").onOwnParts(),
 	fault("hungdisk", "LFSOA", "writes to the stores hang").onOwnParts(),
 	fault("busy", "LFS", "List and Open of the snapshot store fail").with(customStores...),
+	fault("badsink", "LFSA", "a snapshot is requested, and writes to the snapshot store fail").with(customStores...),
+	fault("fullsink", "LFSA", "a snapshot is requested, and the snapshot store has no space").with(customStores...),
 	fault("nopersist", "LFSA", "a snapshot is requested, and each Persist fails half way"),
 	fault("norestore", "LFS", "each Restore of the FSM fails"),
 	fault("slowfsm", "LFSA", "Apply of the FSM takes 0.7 s, and Restore 15 s"),
