@@ -99,6 +99,34 @@ func (s *Server) measure() vfs.Space {
 	return space
 }
 
+// smallDisk refuses the bytes of a snapshot for which measure shows no space. The measurement alone
+// does not stop every snapshot: a node that has found its disk full, if only in the middle of the
+// previous transfer, lets the next snapshot write until the disk refuses (R35).
+type smallDisk struct {
+	vfs.FS
+	server *Server
+}
+
+func (d smallDisk) Create(name string) (vfs.File, error) {
+	f, err := d.FS.Create(name)
+	if err != nil || filepath.Base(name) != "state.bin" {
+		return f, err
+	}
+	return smallDiskFile{f, d.server}, nil
+}
+
+type smallDiskFile struct {
+	vfs.File
+	server *Server
+}
+
+func (f smallDiskFile) Write(b []byte) (int, error) {
+	if int64(len(b)) > f.server.measure().Free {
+		return 0, vfs.FullErrors()[0]
+	}
+	return f.File.Write(b)
+}
+
 // tally is a ComparableFSM that counts its commands.
 type tally struct {
 	faults  *Faults

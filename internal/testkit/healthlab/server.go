@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"slices"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/internal/storage/snapdir"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/testkit/simhost"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
@@ -125,7 +127,7 @@ func (s *Server) tune(c *raft.Config) {
 
 func (s *Server) openSingle(p *process) error {
 	logger := s.lab.Logger.With("server", s.ID)
-	snapshots, err := raft.NewFileSnapshotStoreWithLogger(s.dir, 2, raft.SlogLogger(logger))
+	snapshots, err := s.openSnapshots(logger)
 	if err != nil {
 		return err
 	}
@@ -148,6 +150,21 @@ func (s *Server) openSingle(p *process) error {
 	}
 	p.nodes[""] = node
 	return nil
+}
+
+// openSnapshots opens the snapshot store of a single server. A store on a smallDisk logs nothing,
+// so only a server that starts with lacksSnapshotSpace gets one.
+func (s *Server) openSnapshots(logger *slog.Logger) (*raft.FileSnapshotStore, error) {
+	const retain = 2
+	if !s.lacksSnapshotSpace.Load() {
+		return raft.NewFileSnapshotStoreWithLogger(s.dir, retain, raft.SlogLogger(logger))
+	}
+	snapshots, err := private.OpenSnapshots(smallDisk{snapdir.Files(s.dir), s}, s.dir, retain)
+	if err != nil {
+		return nil, err
+	}
+	private.SnapshotFilesOf(snapshots).KeepReserve()
+	return snapshots.(*raft.FileSnapshotStore), nil
 }
 
 func (s *Server) openHost(p *process) error {
