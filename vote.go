@@ -268,6 +268,7 @@ func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 	}
 	rpc.Respond(&RequestPreVoteResponse{
 		RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: term, Granted: b.granted, NotLeading: req.LeaderLost && n.state != Leader,
+		KeepsCluster: q.cluster == clusterid.Absent && n.keepsClusterFrom(q.from),
 	}, nil)
 }
 

@@ -1059,6 +1059,7 @@ type RequestPreVoteResponse struct {
 	Term          uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
 	Granted       bool                   `protobuf:"varint,3,opt,name=granted,proto3" json:"granted,omitempty"`
 	NotLeading    bool                   `protobuf:"varint,100,opt,name=not_leading,json=notLeading,proto3" json:"not_leading,omitempty"`
+	KeepsCluster  bool                   `protobuf:"varint,101,opt,name=keeps_cluster,json=keepsCluster,proto3" json:"keeps_cluster,omitempty"`
 	Cluster       uint64                 `protobuf:"varint,102,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1118,6 +1119,13 @@ func (x *RequestPreVoteResponse) GetGranted() bool {
 func (x *RequestPreVoteResponse) GetNotLeading() bool {
 	if x != nil {
 		return x.NotLeading
+	}
+	return false
+}
+
+func (x *RequestPreVoteResponse) GetKeepsCluster() bool {
+	if x != nil {
+		return x.KeepsCluster
 	}
 	return false
 }
@@ -1520,14 +1528,15 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\rlast_log_term\x18\x04 \x01(\x04R\vlastLogTerm\x12\x1f\n" +
 	"\vleader_lost\x18d \x01(\bR\n" +
 	"leaderLost\x12\x18\n" +
-	"\acluster\x18f \x01(\x04R\acluster\"\xb5\x01\n" +
+	"\acluster\x18f \x01(\x04R\acluster\"\xda\x01\n" +
 	"\x16RequestPreVoteResponse\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
 	"\agranted\x18\x03 \x01(\bR\agranted\x12\x1f\n" +
 	"\vnot_leading\x18d \x01(\bR\n" +
-	"notLeading\x12\x18\n" +
+	"notLeading\x12#\n" +
+	"\rkeeps_cluster\x18e \x01(\bR\fkeepsCluster\x12\x18\n" +
 	"\acluster\x18f \x01(\x04R\acluster\"\\\n" +
 	"\x1bAppendEntriesChunkedRequest\x12'\n" +
 	"\x0fremaining_bytes\x18\x01 \x01(\x03R\x0eremainingBytes\x12\x14\n" +

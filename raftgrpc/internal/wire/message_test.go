@@ -62,8 +62,8 @@ func examples() []example {
 			&raft.RequestPreVoteRequest{RPCHeader: h, Term: 1, LastLogIndex: 2, LastLogTerm: 3, LeaderLost: true},
 			&pb.RequestPreVoteRequest{RpcHeader: ph, Term: 1, LastLogIndex: 2, LastLogTerm: 3, LeaderLost: true}),
 		newExample(RequestPreVoteResponse,
-			&raft.RequestPreVoteResponse{RPCHeader: h, Term: 1, Granted: true, NotLeading: true},
-			&pb.RequestPreVoteResponse{RpcHeader: ph, Term: 1, Granted: true, NotLeading: true}),
+			&raft.RequestPreVoteResponse{RPCHeader: h, Term: 1, Granted: true, NotLeading: true, KeepsCluster: true},
+			&pb.RequestPreVoteResponse{RpcHeader: ph, Term: 1, Granted: true, NotLeading: true, KeepsCluster: true}),
 		newExample(TimeoutNowRequest, &raft.TimeoutNowRequest{RPCHeader: h}, &pb.TimeoutNowRequest{RpcHeader: ph}),
 		newExample(TimeoutNowResponse, &raft.TimeoutNowResponse{RPCHeader: h}, &pb.TimeoutNowResponse{RpcHeader: ph}),
 		newExample(InstallSnapshotRequest, &raft.InstallSnapshotRequest{
