@@ -31,6 +31,16 @@ var knownFaults = []excuse{
 		reason: "the process may end after Persist has closed a failed snapshot, and before the node can record that",
 		way:    "A failed snapshot passes for whole",
 	},
+	{
+		symptoms: "diverged lost-write stale-read no-start no-writes left-behind", history: ` fewkeys `, circumstance: words.KeptFailed,
+		reason: "a stable store that refuses added keys keeps no record of a failed snapshot",
+		way:    "A failed snapshot passes for whole",
+	},
+	{
+		symptoms: "leads-alone " + anyDamage, history: ` (fewkeys|hashicorp) `, circumstance: words.AloneInFault,
+		reason: "a member with a list of one, and without the mark that it has followed, waits only ten seconds for a leader",
+		way:    "A server leads by a wrong list",
+	},
 }
 
 const notGrowing = `(grown |[^g]\S* )*` // words that add no server

@@ -116,7 +116,7 @@ var excuses = []excuse{
 		reason: "VerifyLeader waits for the FSM, so that the read is linearizable",
 	},
 	{
-		symptoms: "read-outage", against: theirs, history: `(full|hungdisk|mtu|slowdisk|norestore|busy):|^2 .*narrow.* wipe`,
+		symptoms: "read-outage", against: theirs, history: `(full|hungdisk|mtu|slowdisk|norestore|sink|busy):|^2 .*narrow.* wipe`,
 		circumstance: words.LeaderLost, atMost: 15, plusFaults: true,
 		reason: "a linearizable read needs a leader that has committed an entry of its own term",
 	},
@@ -138,7 +138,7 @@ var excuses = []excuse{
 		reason: "a connection that has gone silent is given up, so the server with the longer log can't ask for the other's vote",
 	},
 	{
-		symptoms: "write-outage read-outage mending", against: theirs, history: `norestore:`, margin: 15,
+		symptoms: "write-outage read-outage mending", against: theirs, history: `(norestore|sink):`, margin: 15,
 		reason: "a snapshot that the follower has refused is sent again after a pause of up to 15 seconds",
 	},
 	{
@@ -200,7 +200,7 @@ var excuses = []excuse{
 		reason: "a new server waits for the members that it lists before it follows a leader that it does not list",
 	},
 	{
-		symptoms: "elections", history: `(full|hungdisk|mtu|blockfsm|slowfsm|norestore|busy):`, circumstance: words.FutileTerm, atMost: 60,
+		symptoms: "elections", history: `(full|hungdisk|mtu|blockfsm|slowfsm|norestore|sink|busy):`, circumstance: words.FutileTerm, atMost: 60,
 		reason: "a leader that has committed nothing in ten seconds gives way, and a fault lasts up to eleven minutes",
 	},
 	{

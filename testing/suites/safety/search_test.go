@@ -119,6 +119,29 @@ func TestReferee(t *testing.T) {
 	}
 }
 
+func TestUpgradeIsNotBlamedForTheOlderLibrarysFault(t *testing.T) {
+	broken := func(promise words.Symptom) words.Score {
+		return words.Score{Broken: map[words.Symptom]string{promise: "evidence"}}
+	}
+	for _, tt := range []struct {
+		line         string
+		ours, theirs words.Symptom
+		isFound      bool
+	}{
+		{"3 hashicorp upgrade:A", words.LostWrite, words.LostWrite, false},
+		{"3 hashicorp upgrade:A", words.LostWrite, words.StaleRead, true},
+		{"3 hashicorp upgrade:A", words.LeadsAlone, words.LeadsAlone, true},
+		{"3 release upgrade:A", words.LostWrite, words.LostWrite, true},
+		{"3 hashicorp restart:A", words.LostWrite, words.LostWrite, true},
+	} {
+		others := []*library{scripted(release, words.Score{}), scripted(theirs, words.Score{}, broken(tt.theirs))}
+		r := &referee{subject: scripted(ours, broken(tt.ours)), others: others}
+		if _, ok := r.newTrial(mustParse(t, tt.line)).judge(); ok != tt.isFound {
+			t.Errorf("%+v: got %v", tt, ok)
+		}
+	}
+}
+
 func TestSearchShortensAFaultAndReportsItOnce(t *testing.T) {
 	faulty := &library{name: ours, play: func(h words.History) (s words.Score, _ error) {
 		if h.Has("proxy") && strings.Contains(h.String(), "kill:") {

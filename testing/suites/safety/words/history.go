@@ -74,18 +74,25 @@ func (h History) With(trait string) History {
 // UsesAddedAPI reports whether hashicorp/raft can't play the history.
 func (h History) UsesAddedAPI() bool { return h.Has("node", "host") }
 
-// Older returns the trait that names the older library of an upgrade, or "".
+// Older returns the trait that names the older library, or "" if no server ever runs one.
 func (h History) Older() string {
-	if i := slices.IndexFunc(olderLibraries, func(trait string) bool { return h.Has(trait) }); i >= 0 {
+	if i := slices.IndexFunc(olderLibraries, func(trait string) bool { return h.Has(trait) }); i >= 0 && h.firstSwitch() != "" {
 		return olderLibraries[i]
 	}
 	return ""
 }
 
 // BeginsOlder reports whether the cluster is founded with the older library.
-func (h History) BeginsOlder() bool {
-	i := slices.IndexFunc(h.Steps, func(s Step) bool { return s.Word == "upgrade" || s.Word == "downgrade" })
-	return i >= 0 && h.Steps[i].Word == "upgrade"
+func (h History) BeginsOlder() bool { return h.firstSwitch() == "upgrade" }
+
+// firstSwitch returns the word of the first upgrade or downgrade, or "".
+func (h History) firstSwitch() string {
+	for _, s := range h.Steps {
+		if s.Word == "upgrade" || s.Word == "downgrade" {
+			return s.Word
+		}
+	}
+	return ""
 }
 
 // Parse reads a line such as "3 old barrier full:F:30 restart:L".
