@@ -70,6 +70,10 @@ var excuses = []excuse{
 		reason: "a server that was recovered alone, and has elected itself, is another cluster",
 	},
 	{
+		symptoms: "no-writes", history: ` node .*recoveralone:.* (growearly|wipe)`, circumstance: words.StrayLed,
+		reason: "the majority needs a voter that has started empty, and has joined such a server",
+	},
+	{
 		symptoms: "left-behind", history: strayWithSnapshot, circumstance: words.StrayLed,
 		reason: "a server that has led alone, and has a snapshot, may have commands of its own",
 	},

@@ -168,17 +168,19 @@ func (p *player) checkCallsEnd() bool {
 
 // observeLastState notes the circumstances of a cluster that does not get well.
 func (p *player) observeLastState() {
-	voters, agreeing, waiting := votersOf(p.list), 0, 0
+	voters, agreeing, waiting, misled := votersOf(p.list), 0, 0, 0
 	for _, c := range p.targets(words.All) {
 		switch s := c.running(); {
 		case s == nil, !slices.Contains(voters, c.id):
+		case c.hasJoinedStray: // this server has no wrong list of its own
+			misled++
 		case s.LastIndex() == 0:
 			waiting++
 		case slices.Equal(votersOf(s.Members()), voters):
 			agreeing++
 		}
 	}
-	if 2*(agreeing+waiting) <= len(voters) {
+	if 2*(agreeing+waiting) <= len(voters)-misled {
 		p.ledger.observe(words.ListInMinority)
 	}
 	if 2*waiting >= len(voters) {

@@ -31,7 +31,8 @@ type computer struct {
 	isStray   atomic.Bool
 	strayedAt int // the last command by then
 
-	hasFalseList bool // the server was a stray, and may still list only itself
+	hasFalseList   bool // the server was a stray, and may still list only itself
+	hasJoinedStray bool // the server is a stray, because its Join list has led it to one
 }
 
 func (c *computer) String() string { return string(c.id) }
@@ -61,7 +62,7 @@ func (p *player) computerOf(id raft.ServerID) *computer { return p.computers[id[
 func (p *player) replaceDisk(c *computer) {
 	c.dir, c.database, c.bootstrap, c.recovery, c.service = p.d.dir(), new(database), nil, nil, nil
 	c.isStray.Store(false)
-	c.hasFalseList = false
+	c.hasFalseList, c.hasJoinedStray = false, false
 	p.d.disks[c.id] = newDisk()
 	if p.Has("merging") {
 		p.d.disks[c.id].snaps = new(mergingStore)
@@ -105,8 +106,28 @@ func (p *player) kill(computers ...*computer) {
 // hasReturned reports whether a stray lists other voters, has a command that only the true cluster
 // can have sent, or has become that cluster's only voter.
 func (p *player) hasReturned(stray *computer) bool {
-	return len(votersOf(stray.service.Members())) > 1 || stray.database.hasAbove(stray.strayedAt) ||
+	voters := slices.DeleteFunc(votersOf(stray.service.Members()), func(id raft.ServerID) bool { return p.computerOf(id).hasJoinedStray })
+	return len(voters) > 1 || stray.database.hasAbove(stray.strayedAt) ||
 		slices.Equal(votersOf(p.list), []raft.ServerID{stray.id})
+}
+
+// joinsStray reports whether a stray has admitted a server, and the two are not the whole cluster.
+func (p *player) joinsStray(c *computer) bool {
+	others := slices.DeleteFunc(c.service.Members(), func(s raft.Server) bool { return s.ID == c.id })
+	isInCluster := func(s raft.Server) bool { return s.ID != c.id && !p.computerOf(s.ID).isStray.Load() }
+	return p.UsesAddedAPI() && len(others) > 0 && !slices.ContainsFunc(others, isInCluster) && slices.ContainsFunc(p.list, isInCluster)
+}
+
+// watchStray notes when a running server leaves the cluster for a stray, or returns.
+func (p *player) watchStray(c *computer) {
+	switch isStray := c.isStray.Load(); {
+	case isStray && p.hasReturned(c):
+		c.isStray.Store(false)
+		c.hasJoinedStray = false
+	case !isStray && p.joinsStray(c):
+		c.isStray.Store(true)
+		c.hasJoinedStray, c.strayedAt = true, p.ledger.lastNumber()
+	}
 }
 
 // restartDelay is how long the supervisor waits before it starts a service that has ended.
@@ -120,8 +141,8 @@ func (p *player) supervise() {
 			}
 			s.die()
 		}
-		if c.isStray.Load() && c.running() != nil && p.hasReturned(c) {
-			c.isStray.Store(false)
+		if c.running() != nil {
+			p.watchStray(c)
 		}
 		s := c.service
 		if s != nil && s.hasRecovered.Swap(false) {

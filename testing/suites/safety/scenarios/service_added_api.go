@@ -89,8 +89,12 @@ func (s *service) openHost() (*raftnode.Node, error) {
 	if s.stage.log != io.Discard {
 		logger = slog.New(slog.NewTextHandler(s.stage.log, nil)).With("host", s.id)
 	}
+	silence := time.Second
+	if s.traits.Has("narrow") { // a link must carry 64 KiB within this time
+		silence *= 2
+	}
 	h, err := raftgroups.Open(raftgroups.Config{
-		ID: string(s.id), Dir: s.dir, Stream: s.port, Logger: logger, Silence: time.Second,
+		ID: string(s.id), Dir: s.dir, Stream: s.port, Logger: logger, Silence: silence,
 		Tune: func(_ string, conf *raft.Config) {
 			s.tune(conf)
 			conf.LeaseReads = s.traits.Has("leases")
