@@ -186,3 +186,14 @@ func TestManualListsEachExcusedLostWrite(t *testing.T) {
 		}
 	}
 }
+
+// In an upgrade, the player notes these two symptoms only on the subject's servers.
+func TestUpgradeIsBlamedForItsOwnReadsAndCalls(t *testing.T) {
+	for _, promise := range []words.Symptom{words.StaleRead, words.Hangs} {
+		broken := words.Score{Broken: map[words.Symptom]string{promise: "evidence"}}
+		r := &referee{subject: scripted(ours, broken), others: []*library{scripted(release, words.Score{}), scripted(theirs, broken)}}
+		if _, ok := r.newTrial(mustParse(t, "3 hashicorp upgrade:A kill:L")).judge(); !ok {
+			t.Errorf("%s on an upgraded server is no finding", promise)
+		}
+	}
+}
