@@ -521,8 +521,12 @@ func areDrawnApart(a, b uint64) bool {
 	return min(a, b) >= recoveryJump && distance >= minLeap && distance < recoverySpread*3/2
 }
 
-var errRecoveredApart = errors.New("this server " + otherCluster + ": it and the sender were recovered separately, and it has taken writes since. " +
-	"To let it join, keep its directory, which has the only copy of those writes, and start it on a new one")
+var (
+	errRecoveredApart = errors.New("this server " + otherCluster + ": it and the sender were recovered separately, and it has taken writes since. " +
+		"To let it join, keep its directory, which has the only copy of those writes, and start it on a new one")
+	errApartUntilAdded = errors.New("this server " + otherCluster + " until a leader adds it with AddVoter or AddNonvoter: " +
+		"it and the sender were recovered separately")
+)
 
 // isRecoveredApart reports whether this server has led a cluster since a recovery, and the given
 // term is that of another recovery. The caller must know that the cluster has no other member.
@@ -532,13 +536,18 @@ func (n *node) isRecoveredApart(term uint64) bool { return areDrawnApart(n.log.l
 // a pre-vote would reveal the term too.
 func (n *node) checkRecoveredApart(cmd any) error {
 	term := requestedTerm(cmd)
-	if req, ok := cmd.(*RequestPreVoteRequest); ok {
-		term = req.Term
+	preVote, isPreVote := cmd.(*RequestPreVoteRequest)
+	if isPreVote {
+		term = preVote.Term
 	}
-	if !n.isRecoveredApart(term) || n.isFalselyAlone() || !n.isAloneIn(n.loneLeader().configsBefore(n.senderOf(cmd))) {
+	switch {
+	case !n.isRecoveredApart(term) || n.isFalselyAlone() || !n.isAloneIn(n.loneLeader().configsBefore(n.senderOf(cmd))):
 		return nil
+	case isPreVote && !n.log.hasCommands && term >= n.log.snap.term+recoveryJump:
+		return errApartUntilAdded
+	default:
+		return errRecoveredApart
 	}
-	return errRecoveredApart
 }
 
 // nextTerm returns the term in which this server stands for election. That is the next term, or

@@ -36,35 +36,111 @@ func TestAddVoterTakesANeededServerThatWasRecoveredApart(t *testing.T) {
 	})
 }
 
-func TestAddVoterKeepsTheMajorityBesideAnotherCluster(t *testing.T) {
-	type plain struct {
-		raft.Transport
-		raft.WithPreVote
-		raft.WithClose
-	}
-	for name, tt := range map[string]struct {
-		id   raft.ServerID
-		wire func(raft.Transport) raft.Transport
-	}{
-		"the same ID":         {"n4", nil},
-		"a mistyped address":  {"new", nil},
-		"a wrapped transport": {"n4", func(t raft.Transport) raft.Transport { return plain{t, t.(raft.WithPreVote), t.(raft.WithClose)} }},
-	} {
-		t.Run(name, func(t *testing.T) {
-			bubble(t, options{latency: time.Millisecond, prepare: func(n *node) { n.wire = tt.wire }}, func(t *testing.T, c *cluster) {
-				other := c.neighbour(4)
-				other.bootstrapAll()
-				other.leader().apply("foreign")
-				lead, followers := c.split()
-				lead.apply("a")
-				followers[0].stop()
-				time.Sleep(time.Minute)
-				err := outcome(lead.AddVoter(tt.id, other.nodes[3].addr, 0, 0))
-				time.Sleep(time.Minute)
-				if lead.State() != raft.Leader && followers[1].State() != raft.Leader {
-					t.Fatalf("no leader a minute after AddVoter, which returned: %v", err)
-				}
-			})
-		})
-	}
+func TestAddVoterWithAnAddressOfAnotherClusterKeepsTheMajority(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		other := c.neighbour(4)
+		other.bootstrapAll()
+		other.leader().apply("foreign")
+		lead, followers := c.split()
+		lead.apply("a")
+		followers[0].stop()
+		time.Sleep(time.Minute)
+		for _, id := range []raft.ServerID{"new", other.nodes[3].id} {
+			c.want(lead.AddVoter(id, other.nodes[3].addr, 0, 0), raft.ErrNoEffect)
+		}
+		lead.apply("b")
+	})
+}
+
+// The service bootstraps every new server alone. The new one has no command, so it can merge.
+func TestServerThatBeganAloneReplacesADeadVoter(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		lead.apply("a")
+		c.awaitID()
+		followers[0].stop()
+		n := c.add()
+		n.bootstrap(members(n))
+		n.start()
+		time.Sleep(time.Minute)
+		c.must(lead.AddVoter(n.id, n.addr, 0, 0))
+		c.must(lead.RemoveServer(followers[0].id, 0, 0))
+		lead.apply("b")
+		c.expect("a", "b")
+	})
+}
+
+// leadAlone starts a new server as a cluster of its own, and waits until that has an ID.
+func (c *cluster) leadAlone() *node {
+	n := c.add()
+	n.bootstrap(members(n))
+	n.start()
+	c.wait("a cluster ID", func() bool { return n.Status().Cluster != 0 })
+	return n
+}
+
+func TestAddVoterRefusesANeededServerOfAnotherCluster(t *testing.T) {
+	bubble(t, smallDelays, func(t *testing.T, c *cluster) {
+		lead, followers, _ := c.settled()
+		followers[0].stop()
+		foreign := c.leadAlone()
+		c.history.forget()
+		foreign.apply("foreign")
+		c.history.forget()
+		time.Sleep(time.Minute)
+		c.want(lead.AddVoter(foreign.id, foreign.addr, 0, 0), raft.ErrNoEffect)
+		lead.apply("b")
+
+		foreign.renew()
+		c.must(lead.AddVoter(foreign.id, foreign.addr, 0, 0))
+		c.expect("a", "b")
+	})
+}
+
+// Each call follows the last at once, when the majority may still need the next server.
+func TestServersThatBeganAloneAreAddedInARow(t *testing.T) {
+	bubble(t, options{size: 1, latency: 10 * time.Millisecond, sync: 5 * time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead := c.leader()
+		lead.apply("a")
+		for _, n := range []*node{c.leadAlone(), c.leadAlone(), c.leadAlone(), c.leadAlone()} {
+			c.must(lead.AddVoter(n.id, n.addr, 0, 0))
+		}
+		c.expect("a")
+	})
+}
+
+func TestAddVoterTakesBackANeededFormerMember(t *testing.T) {
+	bubble(t, smallDelays, func(t *testing.T, c *cluster) {
+		lead, followers, _ := c.settled()
+		c.awaitID()
+		c.stopAll()
+		lead.recoverWith(false, members(lead))
+		lead.start()
+		second, third := followers[0], c.add()
+		third.start()
+		c.must(c.leaderOf(lead).AddVoter(third.id, third.addr, 0, 0))
+		fourth := c.add()
+		fourth.start()
+		c.must(lead.AddVoter(fourth.id, fourth.addr, 0, 0))
+		c.converge()
+		fourth.stop()
+		time.Sleep(time.Minute)
+		second.start()
+		c.must(lead.AddVoter(second.id, second.addr, 0, 0))
+	})
+}
+
+// Such a server refuses the probe itself.
+func TestAddVoterRefusesANeededServerThatWasRecoveredAlone(t *testing.T) {
+	bubble(t, smallDelays, func(t *testing.T, c *cluster) {
+		lead, followers, _ := c.settled()
+		followers[0].stop()
+		stray := c.leadAlone()
+		stray.stop()
+		stray.recoverWith(false, members(stray))
+		stray.start()
+		time.Sleep(time.Minute)
+		c.want(lead.AddVoter(stray.id, stray.addr, 0, 0), raft.ErrNoEffect)
+		lead.apply("b")
+	})
 }

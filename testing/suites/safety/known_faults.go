@@ -6,6 +6,11 @@ import "github.com/hashicorp/raft/testing/suites/safety/words"
 // mistake or a part that breaks its contract, so the library has at most a message for it.
 var knownFaults = []excuse{
 	{
+		symptoms: "lost-write stale-read", history: `recoveralone:`, circumstance: words.JoinedStray,
+		reason: "an empty server joins the recovered cluster on its list, and the player's clients follow it there",
+		way:    "A server is recovered alone while its cluster runs",
+	},
+	{
 		symptoms: "lost-write stale-read", history: `recoveralone:\S+ (\S+ )*recover:A`, circumstance: words.StrayLed,
 		reason: "the server that has led alone has the greatest last term, so its state replaces the others'",
 		way:    "A recovery includes a server that has led alone",
@@ -27,7 +32,7 @@ var knownFaults = []excuse{
 		way:    "A failed snapshot passes for whole",
 	},
 	{
-		symptoms: "diverged lost-write stale-read no-start no-writes left-behind", history: ` fewkeys `, circumstance: words.KeptFailed,
+		symptoms: "diverged lost-write stale-read no-start no-writes left-behind", history: ` fewkeys `, circumstance: words.RestartedAfterFailed,
 		reason: "a stable store that refuses added keys keeps no record of a failed snapshot",
 		way:    "A failed snapshot passes for whole",
 	},

@@ -70,7 +70,7 @@ var excuses = []excuse{
 		reason: "a server that was recovered alone, and has elected itself, is another cluster",
 	},
 	{
-		symptoms: "no-writes", history: ` node .*recoveralone:.* (growearly|wipe)`, circumstance: words.StrayLed,
+		symptoms: "no-writes", history: `recoveralone:.* (growearly|wipe)`, circumstance: words.JoinedStray,
 		reason: "the majority needs a voter that has started empty, and has joined such a server",
 	},
 	{

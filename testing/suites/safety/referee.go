@@ -184,12 +184,17 @@ func (t *trial) breaks(promise words.Symptom, rounds int) (finding, bool) {
 }
 
 // isInherited reports whether the older library of an upgrade breaks a promise by itself, when it
-// runs on all servers. The subject can't undo that damage. Only the subject's servers are blamed
-// for words.LeadsAlone.
+// runs on all servers. The subject can't undo that damage.
 func (t *trial) isInherited(promise words.Symptom) bool {
-	older := t.named(olderParts[t.history.Older()])
-	for round := 0; older != nil && promise != words.LeadsAlone && round < inheritanceRounds; round++ {
-		if t.score(older, round).Broken[promise] != "" {
+	older, causes := t.named(olderParts[t.history.Older()]), []words.Symptom{promise}
+	switch promise { // the player notes these only on the subject's servers
+	case words.LeadsAlone, words.Hangs:
+		return false
+	case words.StaleRead:
+		causes = []words.Symptom{words.LostWrite, words.Diverged, words.TwoLeaders}
+	}
+	for round := 0; older != nil && round < inheritanceRounds; round++ {
+		if s := t.score(older, round); slices.ContainsFunc(causes, func(cause words.Symptom) bool { return s.Broken[cause] != "" }) {
 			return true
 		}
 	}

@@ -131,6 +131,9 @@ func TestUpgradeIsNotBlamedForTheOlderLibrarysFault(t *testing.T) {
 		{"3 hashicorp upgrade:A", words.LostWrite, words.LostWrite, false},
 		{"3 hashicorp upgrade:A", words.LostWrite, words.StaleRead, true},
 		{"3 hashicorp upgrade:A", words.LeadsAlone, words.LeadsAlone, true},
+		{"3 hashicorp upgrade:A", words.Hangs, words.Hangs, true},
+		{"3 hashicorp upgrade:A", words.StaleRead, words.StaleRead, true},
+		{"3 hashicorp upgrade:A", words.StaleRead, words.LostWrite, false},
 		{"3 release upgrade:A", words.LostWrite, words.LostWrite, true},
 		{"3 hashicorp restart:A", words.LostWrite, words.LostWrite, true},
 	} {
@@ -183,17 +186,6 @@ func TestManualListsEachExcusedLostWrite(t *testing.T) {
 	for _, e := range slices.Concat(excuses, knownFaults) {
 		if strings.Contains(e.symptoms, string(words.LostWrite)) && (e.way == "" || !strings.Contains(string(manual), "\n| "+e.way+" |")) {
 			t.Errorf("docs/verification.md has no row %q for: %s", e.way, e.reason)
-		}
-	}
-}
-
-// In an upgrade, the player notes these two symptoms only on the subject's servers.
-func TestUpgradeIsBlamedForItsOwnReadsAndCalls(t *testing.T) {
-	for _, promise := range []words.Symptom{words.StaleRead, words.Hangs} {
-		broken := words.Score{Broken: map[words.Symptom]string{promise: "evidence"}}
-		r := &referee{subject: scripted(ours, broken), others: []*library{scripted(release, words.Score{}), scripted(theirs, broken)}}
-		if _, ok := r.newTrial(mustParse(t, "3 hashicorp upgrade:A kill:L")).judge(); !ok {
-			t.Errorf("%s on an upgraded server is no finding", promise)
 		}
 	}
 }

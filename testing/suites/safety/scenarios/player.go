@@ -32,7 +32,7 @@ type player struct {
 	previous  []*computer   // the targets of the previous step
 	affected  [][]*computer // the targets of all steps so far
 
-	hasRemoved bool // the operator has called RemoveServer
+	mayHaveOneLeft bool // the operator has called RemoveServer in a cluster of two
 
 	ticks    int
 	nextTick time.Time

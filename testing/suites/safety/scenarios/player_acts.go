@@ -111,7 +111,7 @@ func (p *player) add(c *computer) bool {
 }
 
 func (p *player) remove(c *computer) bool {
-	p.hasRemoved = true
+	p.mayHaveOneLeft = p.mayHaveOneLeft || len(p.list) <= 2
 	return p.ask("RemoveServer", func(r *service) error { return r.RemoveServer(c.id) })
 }
 

@@ -20,7 +20,9 @@ func (p *player) checkLast() {
 		return
 	}
 	p.begin(words.Step{Word: "grow", Role: words.Leader}, p.head)
-	_ = p.settle() && p.areReady()
+	if added := p.previous[0]; p.settle() && p.areReady() && !slices.Contains(votersOf(p.list), added.id) {
+		p.ledger.breaks(words.LeftBehind, "%s is not added", added)
+	}
 }
 
 // areReady reports whether each member passes the readiness check in time.
@@ -52,9 +54,10 @@ func (p *player) askReady(c *computer) error {
 // checkList notes a leader that has followed the cluster, and now leads by its own list of one.
 func (p *player) checkList(leader *service) {
 	c := leader.computer
-	if c.hasFalseList && len(leader.Members()) == 1 && len(p.list) > 1 && !p.hasRemoved && !leader.isOlder() {
+	if c.hasFalseList && len(leader.Members()) == 1 && len(p.list) > 1 && !p.mayHaveOneLeft && !leader.isOlder() {
 		p.ledger.breaks(words.LeadsAlone, "%s leads term %d", c, leader.CurrentTerm())
-		if p.faults.hadOneWithin(prompt) {
+		isSound := func(id raft.ServerID) bool { return !p.faults.hadOneWithin(id, prompt) }
+		if ailing := slices.DeleteFunc(votersOf(p.list), isSound); !isSound(c.id) || 2*len(ailing) >= len(votersOf(p.list)) {
 			p.ledger.observe(words.AloneInFault)
 		}
 	}

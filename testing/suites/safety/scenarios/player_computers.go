@@ -27,6 +27,8 @@ type computer struct {
 	startAfter time.Time
 	startError error
 
+	hasKeptFailed atomic.Bool // see words.KeptFailed
+
 	// A stray was made a cluster of its own. Clients avoid it until it has returned.
 	isStray   atomic.Bool
 	strayedAt int // the last command by then
@@ -61,6 +63,7 @@ func (p *player) computerOf(id raft.ServerID) *computer { return p.computers[id[
 
 func (p *player) replaceDisk(c *computer) {
 	c.dir, c.database, c.bootstrap, c.recovery, c.service = p.d.dir(), new(database), nil, nil, nil
+	c.hasKeptFailed.Store(false)
 	c.isStray.Store(false)
 	c.hasFalseList, c.hasJoinedStray = false, false
 	p.d.disks[c.id] = newDisk()
@@ -127,6 +130,7 @@ func (p *player) watchStray(c *computer) {
 	case !isStray && p.joinsStray(c):
 		c.isStray.Store(true)
 		c.hasJoinedStray, c.strayedAt = true, p.ledger.lastNumber()
+		p.ledger.observe(words.JoinedStray)
 	}
 }
 

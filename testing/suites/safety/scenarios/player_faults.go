@@ -86,11 +86,16 @@ func (f *faults) lastEnd() time.Time {
 	return f.latest
 }
 
-// hadOneWithin reports whether a fault lasts, or has ended within the given time.
-func (f *faults) hadOneWithin(d time.Duration) bool {
+// hadOneWithin reports whether a server has a fault, or has had one within the given time.
+func (f *faults) hadOneWithin(id raft.ServerID, d time.Duration) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return len(f.ends) > 0 && time.Since(f.latest) < d
+	for a, end := range f.ends {
+		if a.server == id && time.Since(end) < d {
+			return true
+		}
+	}
+	return false
 }
 
 // fateOf is the filter of the network. A server's address ends with its ID.

@@ -68,6 +68,9 @@ func (p *player) newService(c *computer) *service {
 	if !keepsState(p.History) {
 		c.database = new(database)
 	}
+	if c.hasKeptFailed.Load() {
+		p.ledger.observe(words.RestartedAfterFailed)
+	}
 	p.d.disks[c.id] = p.d.disks[c.id].reopen()
 	s := &service{
 		server: p.d.configure(c.id), traits: p.History, computer: c, ledger: p.ledger, faults: p.faults,

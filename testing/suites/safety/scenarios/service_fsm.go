@@ -161,6 +161,7 @@ func (d dump) Persist(sink raft.SnapshotSink) error {
 	}
 	if s.traits.Has("merging", "wrapsink") {
 		s.ledger.observe(words.KeptFailed)
+		s.computer.hasKeptFailed.Store(true)
 	}
 	_ = sink.Close()
 	return err

@@ -114,8 +114,15 @@ const (
 	// it.
 	StrayLed Circumstance = "stray-led"
 
-	// AloneInFault means that a member has broken LeadsAlone during a fault, or just after one.
+	// JoinedStray means that such a server has admitted an empty one, whose Join list names it.
+	JoinedStray Circumstance = "joined-stray"
+
+	// AloneInFault means that a member has broken LeadsAlone when it, or half of the voters, had a
+	// fault, or had just had one.
 	AloneInFault Circumstance = "alone-in-fault"
+
+	// RestartedAfterFailed means that a server has started after KeptFailed.
+	RestartedAfterFailed Circumstance = "restarted-after-failed"
 
 	// The circumstances below describe a cluster that has not got well.
 	ListInMinority Circumstance = "list-in-minority" // no majority has the last leader's voters
