@@ -41,6 +41,15 @@ var knownFaults = []excuse{
 		reason: "a member with a list of one, and without the mark that it has followed, waits only ten seconds for a leader",
 		way:    "A server leads by a wrong list",
 	},
+	{
+		symptoms: "leads-alone " + anyDamage, history: ` (fewkeys|hashicorp) `, circumstance: words.AloneAfterOwnVote,
+		reason: "without that mark, a member that has lost an election can't be told from a sole voter that has won it",
+		way:    "A server leads by a wrong list",
+	},
+	{
+		symptoms: "dies", history: ` hashicorp .*(growlone|` + wrongList + `):`, evidence: "^log not found$",
+		reason: "a server of hashicorp/raft that has led alone panics when a snapshot has replaced its entries",
+	},
 }
 
 const notGrowing = `(grown |[^g]\S* )*` // words that add no server

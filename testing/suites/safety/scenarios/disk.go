@@ -169,6 +169,13 @@ func (s *stableStore) term() uint64 {
 	return t
 }
 
+// hasVoteFor reports whether the stored vote is of the stored term, and for the given address.
+func (s *stableStore) hasVoteFor(address string) bool {
+	term, _ := s.GetUint64([]byte("LastVoteTerm"))
+	candidate, _ := s.Get([]byte("LastVoteCand"))
+	return term == s.term() && string(candidate) == address
+}
+
 // reopen returns the disk without its hooks, for the next process.
 func (d *disk) reopen() *disk {
 	d.stable.mu.Lock()

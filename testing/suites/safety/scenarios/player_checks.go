@@ -60,6 +60,9 @@ func (p *player) checkList(leader *service) {
 		if ailing := slices.DeleteFunc(votersOf(p.list), isSound); !isSound(c.id) || 2*len(ailing) >= len(votersOf(p.list)) {
 			p.ledger.observe(words.AloneInFault)
 		}
+		if leader.hadOwnVote {
+			p.ledger.observe(words.AloneAfterOwnVote)
+		}
 	}
 	c.hasFalseList = false
 }

@@ -39,6 +39,7 @@ type service struct {
 
 	bootstrap, recovery []raft.Server // see computer
 	peers               []raft.Server // the members when the process began
+	hadOwnVote          bool          // see words.AloneAfterOwnVote
 
 	// These functions are set before hasStarted.
 	propose  func(command []byte) error
@@ -80,6 +81,7 @@ func (p *player) newService(c *computer) *service {
 	if c.isOlder {
 		s.older = library.Older[p.Older()]
 	}
+	s.hadOwnVote = s.disk.stable.hasVoteFor(s.port.Addr().String())
 	s.fsm = s.fsmOn(s.database)
 	s.tune(s.conf)
 	return s

@@ -121,6 +121,10 @@ const (
 	// fault, or had just had one.
 	AloneInFault Circumstance = "alone-in-fault"
 
+	// AloneAfterOwnVote means that a member has broken LeadsAlone, and had voted for itself in the
+	// term in which it started.
+	AloneAfterOwnVote Circumstance = "alone-after-own-vote"
+
 	// RestartedAfterFailed means that a server has started after KeptFailed.
 	RestartedAfterFailed Circumstance = "restarted-after-failed"
 
