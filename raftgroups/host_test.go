@@ -126,8 +126,9 @@ func TestDiskFails(t *testing.T) {
 		m.beforeSync(func() error { return syscall.EIO })
 		c.write("a", time.Second, groups[slices.IndexFunc(groups, func(g string) bool { return c.leader("a", g) != "c" })])
 		c.awaitSuccessors("a", "c", time.Second, groups...)
+		c.await("the groups of c have stopped", time.Second, func() bool { return m.Status().Running == 0 })
 		_, err := m.Open("new", new(counter))
-		if s := m.Status(); s.Running > 0 || s.Disk.Error == "" || !errors.Is(err, ErrClosed) || !errors.Is(err, syscall.EIO) {
+		if s := m.Status(); s.Disk.Error == "" || !errors.Is(err, ErrClosed) || !errors.Is(err, syscall.EIO) {
 			c.Errorf("Open: %v; status %+v", err, s)
 		}
 	})

@@ -56,7 +56,7 @@ var excuses = []excuse{
 		reason: "all addresses have changed within seconds, and the one that was recorded may be that of a shorter log",
 	},
 	{
-		symptoms: "no-writes left-behind", history: `wrapnet|plainnet|bindaddr`, circumstance: words.MoveRefused,
+		symptoms: "no-writes left-behind unready", history: `wrapnet|plainnet|bindaddr`, circumstance: words.MoveRefused,
 		reason: "neither the operator nor the transport has told a server's new address",
 	},
 
