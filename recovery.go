@@ -521,12 +521,15 @@ func areDrawnApart(a, b uint64) bool {
 	return min(a, b) >= recoveryJump && distance >= minLeap && distance < recoverySpread*3/2
 }
 
-var (
-	errRecoveredApart = errors.New("this server " + otherCluster + ": it and the sender were recovered separately, and it has taken writes since. " +
-		"To let it join, keep its directory, which has the only copy of those writes, and start it on a new one")
-	errApartUntilAdded = errors.New("this server " + otherCluster + " until a leader adds it with AddVoter or AddNonvoter: " +
-		"it and the sender were recovered separately")
-)
+var errRecoveredApart = errors.New("this server " + otherCluster + ": it and the sender were recovered separately, and it has taken writes since. " +
+	"To let it join, keep its directory, which has the only copy of those writes, and start it on a new one")
+
+// errApartUntilAdded is the refusal of a server that would start over. The ID is 0 unless the server
+// is bound.
+func errApartUntilAdded(id clusterid.ID) error {
+	return fmt.Errorf("this server %s: it was recovered separately, and waits for AddVoter or AddNonvoter in the cluster with its ID, %v",
+		otherCluster, ClusterID(id))
+}
 
 // isRecoveredApart reports whether this server has led a cluster since a recovery, and the given
 // term is that of another recovery. The caller must know that the cluster has no other member.
@@ -543,8 +546,8 @@ func (n *node) checkRecoveredApart(cmd any) error {
 	switch {
 	case !n.isRecoveredApart(term) || n.isFalselyAlone() || !n.isAloneIn(n.loneLeader().configsBefore(n.senderOf(cmd))):
 		return nil
-	case isPreVote && !n.log.hasCommands && term >= n.log.snap.term+recoveryJump:
-		return errApartUntilAdded
+	case isPreVote && !n.log.hasCommands && !n.hasDurableChanges() && term >= n.log.snap.term+recoveryJump:
+		return errApartUntilAdded(n.tag().Bound())
 	default:
 		return errRecoveredApart
 	}

@@ -1,6 +1,7 @@
 package nodes
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -142,5 +143,61 @@ func TestAddVoterRefusesANeededServerThatWasRecoveredAlone(t *testing.T) {
 		time.Sleep(time.Minute)
 		c.want(lead.AddVoter(stray.id, stray.addr, 0, 0), raft.ErrNoEffect)
 		lead.apply("b")
+	})
+}
+
+// recoverAndLoseAVoter recovers the given servers together, stops a follower, and returns the leader.
+func (c *cluster) recoverAndLoseAVoter(servers ...*node) *node {
+	for _, n := range servers {
+		n.recoverWith(true, members(servers...))
+		n.start()
+	}
+	lead := c.leaderOf(servers...)
+	c.converge(servers...)
+	for _, n := range servers {
+		if n != lead {
+			n.stop()
+			break
+		}
+	}
+	time.Sleep(time.Minute)
+	return lead
+}
+
+// Both clusters were once recovered, so their terms look like separate recoveries of one cluster.
+func TestAddVoterRefusesANeededRecoveredServerWithAnotherClusterID(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		other := c.neighbour(4)
+		foreign := other.nodes[3]
+		foreign.bootstrap(members(foreign))
+		foreign.start()
+		other.agreedID()
+		foreign.stop()
+		foreign.recoverWith(true, members(foreign))
+		foreign.start()
+
+		c.agreedID()
+		c.stopAll()
+		lead := c.recoverAndLoseAVoter(c.nodes...)
+		c.want(lead.AddVoter(foreign.id, foreign.addr, 0, 0), raft.ErrNoEffect)
+		lead.apply("a")
+	})
+}
+
+func TestRefusalOfANeededVoterWarnsOfItsOnlyCopy(t *testing.T) {
+	bubble(t, options{size: 4, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		c.agreedID()
+		c.stopAll()
+		apart := c.nodes[3]
+		lead := c.recoverAndLoseAVoter(c.nodes[:3]...)
+		apart.recoverWith(true, members(apart))
+		apart.start()
+		c.history.forget()
+		c.leaderOf(apart).apply("only copy")
+		call := lead.AddVoter(apart.id, apart.addr, 0, 0)
+		c.want(call, raft.ErrNoEffect)
+		if text := call.Error().Error(); !strings.Contains(text, "keep its directory") {
+			t.Errorf("the server has the only copy of a write, and the operator reads: %s", text)
+		}
 	})
 }
