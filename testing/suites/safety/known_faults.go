@@ -38,6 +38,11 @@ var knownFaults = []excuse{
 		way:    "A failed snapshot passes for whole",
 	},
 	{
+		symptoms: "diverged lost-write stale-read left-behind", history: ` fewkeys `, circumstance: words.Unrestored,
+		reason: "nor does such a store keep the record that the FSM has yet to restore a received snapshot",
+		way:    "A start skips a received snapshot",
+	},
+	{
 		symptoms: "leads-alone " + anyDamage, history: ` (fewkeys|hashicorp) `, circumstance: words.AloneInFault,
 		reason: "a member with a list of one, and without the mark that it has followed, waits only ten seconds for a leader",
 		way:    "A server leads by a wrong list",

@@ -44,8 +44,8 @@ var excuses = []excuse{
 		reason: "no server has a list of the members",
 	},
 	{
-		symptoms: "diverged left-behind", history: `plainnet`, circumstance: words.Refounded,
-		reason: "a majority has forgotten its term, and the transport drops the cluster ID that would show it",
+		symptoms: "diverged left-behind", history: `plainnet|fewkeys|hashicorp`, circumstance: words.Refounded,
+		reason: "a majority has forgotten its term, and a part or a library drops the cluster ID that would show it",
 	},
 	{
 		symptoms: "no-writes left-behind", history: `drift|move`, circumstance: words.OutOfTouch,

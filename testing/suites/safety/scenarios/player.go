@@ -32,7 +32,8 @@ type player struct {
 	previous  []*computer   // the targets of the previous step
 	affected  [][]*computer // the targets of all steps so far
 
-	mayHaveOneLeft bool // the operator has called RemoveServer in a cluster of two
+	recoveredList  []raft.Server // of the last recovery with several members; it may have other voters than list
+	mayHaveOneLeft bool          // the operator has called RemoveServer in a cluster of two
 
 	ticks    int
 	nextTick time.Time

@@ -160,25 +160,27 @@ func (p *player) wipe(list []raft.Server, targets ...*computer) {
 		c.bootstrap = list
 		p.noteStray(c, list)
 	}
-	voters, lacking, isVoterWiped := votersOf(p.list), 0, false
-	for _, id := range voters {
-		c := p.computerOf(id)
-		if c.service == nil || c.service.storedIndex() < p.committed {
-			lacking++
-		}
-		isVoterWiped = isVoterWiped || slices.Contains(targets, c)
-	}
+	isVoterWiped := slices.ContainsFunc(targets, func(c *computer) bool { return slices.Contains(votersOf(p.list), c.id) })
 	if isVoterWiped && (len(targets) > 1 || !hasPassed(p.faults.lastEnd())) {
 		p.ledger.observe(words.NotWipedAlone)
 	}
 	switch {
-	case !isVoterWiped || 2*lacking <= len(voters):
+	case !isVoterWiped || !p.hasMajorityForgotten(p.list) && !p.hasMajorityForgotten(p.recoveredList):
 	case p.ledger.lastNumber() == 0:
 		p.ledger.observe(words.Refounded)
 	default:
 		p.term.isForgotten = true
 		p.leader()
 	}
+}
+
+// hasMajorityForgotten reports whether most voters of a list lack a committed entry.
+func (p *player) hasMajorityForgotten(list []raft.Server) bool {
+	hasAll := func(id raft.ServerID) bool {
+		s := p.computerOf(id).service
+		return s != nil && s.storedIndex() >= p.committed
+	}
+	return 2*len(slices.DeleteFunc(votersOf(list), hasAll)) > len(votersOf(list))
 }
 
 // noteStray keeps clients from a server whose new list has no other voter, if the cluster has one.
@@ -196,6 +198,9 @@ func (p *player) recover(list []raft.Server, targets ...*computer) {
 	}
 	p.stop(targets...)
 	p.supervise() // ends an earlier recovery
+	if len(list) > 1 {
+		p.recoveredList = list
+	}
 	for _, c := range targets {
 		c.recovery = list
 		p.noteStray(c, list)

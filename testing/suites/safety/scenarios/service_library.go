@@ -6,6 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/testing/suites/safety/scenarios/adapter"
 	"github.com/hashicorp/raft/testing/suites/safety/scenarios/library"
+	"github.com/hashicorp/raft/testing/suites/safety/words"
 )
 
 // This file selects the version of the library with which a service runs.
@@ -36,6 +37,9 @@ func (s *service) newOwnServer() (_ library.Server, err error) {
 		if s.snaps, err = raft.NewFileSnapshotStoreWithLogger(s.dir, retainedSnapshots, s.conf.Logger); err != nil {
 			return nil, err
 		}
+	}
+	if s.traits.Has("ondisk") && s.lacksNewestSnapshot() {
+		s.ledger.observe(words.Unrestored)
 	}
 	if s.traits.Has("wrapsink") {
 		s.snaps = wrappedSnapshots{s.snaps, s}

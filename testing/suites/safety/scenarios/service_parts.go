@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"io"
 	"reflect"
 	"slices"
@@ -29,6 +30,27 @@ func (s *service) assemble() (err error) {
 		s.logs, err = raft.NewLogCache(16, s.logs)
 	}
 	return err
+}
+
+// lacksNewestSnapshot reports whether the newest stored snapshot has commands that the state lacks.
+// Faults do not affect its calls.
+func (s *service) lacksNewestSnapshot() bool {
+	store := s.snaps
+	if wrapped, ok := store.(wrappedSnapshots); ok {
+		store = wrapped.inner
+	}
+	list, _ := store.List()
+	if len(list) == 0 {
+		return false
+	}
+	_, source, err := store.Open(list[0].ID)
+	if err != nil {
+		return false
+	}
+	defer source.Close()
+	data, _ := io.ReadAll(source)
+	const indexSize = 8
+	return len(data) > indexSize && !bytes.HasPrefix(encodeDatabase(0, s.database.all())[indexSize:], data[indexSize:])
 }
 
 type monotonicStore struct{ raft.LogStore }

@@ -125,6 +125,10 @@ const (
 	// term in which it started.
 	AloneAfterOwnVote Circumstance = "alone-after-own-vote"
 
+	// Unrestored means that a server with its state on disk has started with a stored snapshot that
+	// the state lacks.
+	Unrestored Circumstance = "unrestored"
+
 	// RestartedAfterFailed means that a server has started after KeptFailed.
 	RestartedAfterFailed Circumstance = "restarted-after-failed"
 
