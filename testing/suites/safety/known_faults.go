@@ -48,8 +48,8 @@ var knownFaults = []excuse{
 		way:    "A server leads by a wrong list",
 	},
 	{
-		symptoms: "leads-alone " + anyDamage, history: ` (fewkeys|hashicorp) `, circumstance: words.AloneAfterOwnVote,
-		reason: "without that mark, a member that has lost an election can't be told from a sole voter that has won it",
+		symptoms: "leads-alone " + anyDamage, history: ` (fewkeys|hashicorp) `, circumstance: words.AloneAfterVote,
+		reason: "without that mark and the candidate's ID, a member's vote may be that of a sole voter at its former address",
 		way:    "A server leads by a wrong list",
 	},
 	{

@@ -169,11 +169,10 @@ func (s *stableStore) term() uint64 {
 	return t
 }
 
-// hasVoteFor reports whether the stored vote is of the stored term, and for the given address.
-func (s *stableStore) hasVoteFor(address string) bool {
+// hasVoted reports whether the stored vote is of the stored term.
+func (s *stableStore) hasVoted() bool {
 	term, _ := s.GetUint64([]byte("LastVoteTerm"))
-	candidate, _ := s.Get([]byte("LastVoteCand"))
-	return term == s.term() && string(candidate) == address
+	return term == s.term()
 }
 
 // reopen returns the disk without its hooks, for the next process.

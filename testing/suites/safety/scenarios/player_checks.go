@@ -60,8 +60,8 @@ func (p *player) checkList(leader *service) {
 		if ailing := slices.DeleteFunc(votersOf(p.list), isSound); !isSound(c.id) || 2*len(ailing) >= len(votersOf(p.list)) {
 			p.ledger.observe(words.AloneInFault)
 		}
-		if leader.hadOwnVote {
-			p.ledger.observe(words.AloneAfterOwnVote)
+		if leader.hadVoted {
+			p.ledger.observe(words.AloneAfterVote)
 		}
 	}
 	c.hasFalseList = false

@@ -39,7 +39,7 @@ type service struct {
 
 	bootstrap, recovery []raft.Server // see computer
 	peers               []raft.Server // the members when the process began
-	hadOwnVote          bool          // see words.AloneAfterOwnVote
+	hadVoted            bool          // see words.AloneAfterVote
 
 	// These functions are set before hasStarted.
 	propose  func(command []byte) error
@@ -81,7 +81,7 @@ func (p *player) newService(c *computer) *service {
 	if c.isOlder {
 		s.older = library.Older[p.Older()]
 	}
-	s.hadOwnVote = s.disk.stable.hasVoteFor(s.port.Addr().String())
+	s.hadVoted = s.disk.stable.hasVoted()
 	s.fsm = s.fsmOn(s.database)
 	s.tune(s.conf)
 	return s

@@ -121,9 +121,9 @@ const (
 	// fault, or had just had one.
 	AloneInFault Circumstance = "alone-in-fault"
 
-	// AloneAfterOwnVote means that a member has broken LeadsAlone, and had voted for itself in the
-	// term in which it started.
-	AloneAfterOwnVote Circumstance = "alone-after-own-vote"
+	// AloneAfterVote means that a member has broken LeadsAlone, and had voted in the term in which it
+	// started.
+	AloneAfterVote Circumstance = "alone-after-vote"
 
 	// Unrestored means that a server with its state on disk has started with a stored snapshot that
 	// the state lacks.
