@@ -99,7 +99,7 @@ func (n *node) memberConditions() (c health.Conditions) {
 		c = health.If(n.leading.lacksMajority(), health.NoMajority)
 	}
 	return c | health.If(self.Suffrage == Staging, health.Staging) |
-		health.If(n.work.lost != nil || latest.index > 0 && self.Suffrage == Voter && !n.admission.Load().MayVote(latest.index), health.LostLog) |
+		health.If(n.work.lost != nil || latest.index > 0 && self.Suffrage == Voter && !n.admission.Load().MayVote(n.caughtUpTo()), health.LostLog) |
 		health.If(n.note.lateAnswers.Recurring(n.now) != nil, health.SlowNetwork) |
 		health.If(n.isFalselyAlone(), health.VotersDiffer) |
 		health.If(n.stranger() != nil, health.Stranger)

@@ -1,6 +1,7 @@
 package nodes
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -83,4 +84,27 @@ func TestAddVoterWithAShortTimeoutAfterAnotherVoter(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The configuration in a recovery's snapshot has the index 1, which is below that of the admission.
+func TestAdmittedVoterHasLostNoLogAfterARecovery(t *testing.T) {
+	bubble(t, options{size: 2, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, admitted := c.leader(), c.add()
+		lead.apply("a")
+		admitted.joinCluster(lead, admitted)
+		c.wait("the promotion", func() bool { return slices.Equal(admitted.GetConfiguration().Configuration().Servers, members(c.nodes...).Servers) })
+		admitted.stop()
+		lead.apply("b")
+		c.stopAll()
+		for _, n := range c.others(admitted) {
+			n.recoverWith(true, members(c.nodes...))
+			n.start()
+		}
+		admitted.joinCluster(lead, admitted)
+		c.leader().apply("c")
+		c.expect("a", "b", "c")
+		if got := admitted.Status().Problems; slices.ContainsFunc(got, func(p raft.Problem) bool { return p.Condition == "lost_log" }) {
+			t.Errorf("the server has the problems %v", got)
+		}
+	})
 }
