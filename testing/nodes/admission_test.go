@@ -96,7 +96,7 @@ func TestAdmittedVoterHasLostNoLogAfterARecovery(t *testing.T) {
 		admitted.stop()
 		lead.apply("b")
 		c.stopAll()
-		for _, n := range c.others(admitted) {
+		for _, n := range c.nodes[:2] {
 			n.recoverWith(true, members(c.nodes...))
 			n.start()
 		}
