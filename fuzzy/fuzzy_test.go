@@ -15,7 +15,7 @@ import (
 )
 
 var (
-	hours    = flag.Float64("hours", 0, "virtual hours to simulate; 0 means a short run of about half a minute")
+	hours    = flag.Float64("hours", 0, "virtual hours to simulate; 0 means a short run")
 	first    = flag.Uint64("first", 1, "the first seed")
 	minutes  = flag.Float64("minutes", 5, "virtual minutes of faults in each seed")
 	nodes    = flag.Int("nodes", 0, "voters at the start; 0 means mostly five, sometimes three or seven")
@@ -58,7 +58,7 @@ func TestFuzz(t *testing.T) {
 	begin := time.Now()
 	long := *hours >= shortRun || *hours == 0 && !raceEnabled
 	isEnough := func(sum *total) bool { // the run is extended if a rare event has not occurred yet
-		return sum.virtual >= 3*wanted || sum.virtual >= wanted && (!long || len(sum.missing()) == 0)
+		return sum.virtual >= 6*wanted || sum.virtual >= wanted && (!long || len(sum.missing()) == 0)
 	}
 	sum := playAll(t, "", *failures, isEnough, func(sum *total) { fmt.Println(sum.progress(time.Since(begin))) })
 	fmt.Println(sum.summary(time.Since(begin), childrenCPU()))

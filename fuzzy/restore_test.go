@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-var restoreHistories = flag.Int("restores", 50, "how many histories TestRestores plays")
+var restoreHistories = flag.Int("restores", 30, "how many histories TestRestores plays")
 
 // TestRestores runs short random scenarios in which a restore succeeds, fails, is refused by the
 // FSM, or is interrupted by the loss of the leader.

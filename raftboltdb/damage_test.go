@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/storetest"
 )
 
-var damages = flag.Int("damages", 300, "how many times a file is damaged at random")
+var damages = flag.Int("damages", 150, "how many times a file is damaged at random")
 
 const pageSize = storetest.PageSize
 

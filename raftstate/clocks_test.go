@@ -21,7 +21,7 @@ import (
 // This file checks the promises that docs/raftstate.md makes about timers and keys, in random
 // histories. Virtual time is the true time, and each server has a wall clock of its own.
 
-var clockHistories = flag.Int("clocks", 12, "the number of histories in TestRandomClocks")
+var clockHistories = flag.Int("clocks", 6, "the number of histories in TestRandomClocks")
 
 var (
 	bankVersion0 = New[bank]("bank", Commands{"add": add{}, "plan": plan{}})

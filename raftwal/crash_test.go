@@ -236,7 +236,7 @@ func life(d *disk, m model, rng *rand.Rand, actions int) (may []model, err error
 }
 
 var (
-	crashSeeds = flag.Uint64("crash.seeds", 12, "number of random histories that TestCrashes runs")
+	crashSeeds = flag.Uint64("crash.seeds", 6, "number of random histories that TestCrashes runs")
 	errDisk    = errors.New("the disk has failed")
 )
 

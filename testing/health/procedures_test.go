@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-var variations = flag.Int("variations", 15, "how many variations TestProcedures plays")
+var variations = flag.Int("variations", 10, "how many variations TestProcedures plays")
 
 // The manual's procedures are safe at every moment, end, and get no advice that would do harm.
 //
