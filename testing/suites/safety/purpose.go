@@ -102,8 +102,8 @@ var excuses = []excuse{
 		reason: "without a majority for one list, nobody can tell which list is the wrong one",
 	},
 	{
-		symptoms: "voters-differ", history: `plainnet.*` + wrongList,
-		reason: "the transport drops the field by which a leader learns a follower's list",
+		symptoms: "voters-differ", history: `(plainnet|hashicorp).*` + wrongList,
+		reason: "the transport or hashicorp/raft lacks the field by which a leader learns a follower's list",
 	},
 	{
 		symptoms: "voters-differ", history: `(grownonvoter|demote):\S+ (\S+ )*(wipeboot|recover|` + wrongList + `):[SFR]`,

@@ -183,15 +183,18 @@ func (t *trial) breaks(promise words.Symptom, rounds int) (finding, bool) {
 	return finding{}, false
 }
 
-// isInherited reports whether the older library of an upgrade breaks a promise by itself, when it
-// runs on all servers. The subject can't undo that damage.
+// isInherited reports whether the older library of an upgrade does the same kind of harm by itself,
+// when it runs on all servers. The subject can't undo that harm.
 func (t *trial) isInherited(promise words.Symptom) bool {
-	older, causes := t.named(olderParts[t.history.Older()]), []words.Symptom{promise}
-	switch promise { // the player notes these only on the subject's servers
-	case words.LeadsAlone, words.Hangs:
+	older, causes := t.named(olderParts[t.history.Older()]), []words.Symptom{words.LostWrite, words.Diverged, words.TwoLeaders}
+	switch promise {
+	case words.LeadsAlone, words.Hangs: // the player notes these, and stale reads, only on the subject's servers
 		return false
 	case words.StaleRead:
-		causes = []words.Symptom{words.LostWrite, words.Diverged, words.TwoLeaders}
+	case words.NoStart, words.NoWrites, words.LeftBehind, words.VotersDiffer: // a run ends at the first of these
+		causes = append(causes, words.NoStart, words.NoWrites, words.LeftBehind, words.VotersDiffer)
+	default:
+		causes = append(causes, promise)
 	}
 	for round := 0; older != nil && round < inheritanceRounds; round++ {
 		if s := t.score(older, round); slices.ContainsFunc(causes, func(cause words.Symptom) bool { return s.Broken[cause] != "" }) {

@@ -134,6 +134,8 @@ func TestUpgradeIsNotBlamedForTheOlderLibrarysFault(t *testing.T) {
 		{"3 hashicorp upgrade:A", words.Hangs, words.Hangs, true},
 		{"3 hashicorp upgrade:A", words.StaleRead, words.StaleRead, true},
 		{"3 hashicorp upgrade:A", words.StaleRead, words.LostWrite, false},
+		{"3 hashicorp upgrade:A", words.NoWrites, words.VotersDiffer, false},
+		{"3 hashicorp upgrade:A", words.LostWrite, words.VotersDiffer, true},
 		{"3 release upgrade:A", words.LostWrite, words.LostWrite, true},
 		{"3 hashicorp restart:A", words.LostWrite, words.LostWrite, true},
 	} {
