@@ -123,7 +123,11 @@ func (p *player) joinsStray(c *computer) bool {
 
 // watchStray notes when a running server leaves the cluster for a stray, or returns.
 func (p *player) watchStray(c *computer) {
-	switch isStray := c.isStray.Load(); {
+	isStray := c.isStray.Load()
+	if s := c.service; isStray && p.UsesAddedAPI() && s.State() == raft.Leader && len(s.Members()) > 1 {
+		p.ledger.observe(words.JoinedStray) // the joiner forwards calls before it shows the stray's list
+	}
+	switch {
 	case isStray && p.hasReturned(c):
 		c.isStray.Store(false)
 		c.hasJoinedStray = false
