@@ -92,7 +92,9 @@ func TestAdmittedVoterHasLostNoLogAfterARecovery(t *testing.T) {
 		lead, admitted := c.leader(), c.add()
 		lead.apply("a")
 		admitted.joinCluster(lead, admitted)
-		c.wait("the promotion", func() bool { return slices.Equal(admitted.GetConfiguration().Configuration().Servers, members(c.nodes...).Servers) })
+		c.wait("the promotion", func() bool {
+			return slices.Equal(admitted.GetConfiguration().Configuration().Servers, members(c.nodes...).Servers)
+		})
 		admitted.stop()
 		lead.apply("b")
 		c.stopAll()

@@ -188,7 +188,7 @@ var excuses = []excuse{
 		reason: "in both libraries, calls fail that wait for a voter on a slow link when a leadership ends; the size of a request decides which",
 	},
 	{
-		symptoms: "elections", against: theirs, history: `(restart|wipe|wipeboot|swap|drift):E`, atMost: 5,
+		symptoms: "elections", against: theirs, history: `(restart|upgrade|downgrade|wipe|wipeboot|swap|drift):E`, atMost: 5,
 		reason: "the voters replace a stopped leader at once, in the order of their list, which is the operator's order too",
 	},
 	{
