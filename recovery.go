@@ -524,8 +524,8 @@ func areDrawnApart(a, b uint64) bool {
 var errRecoveredApart = errors.New("this server " + otherCluster + ": it and the sender were recovered separately, and it has taken writes since. " +
 	"To let it join, keep its directory, which has the only copy of those writes, and start it on a new one")
 
-// errApartUntilAdded is the refusal of a server that would start over. The ID is 0 unless the server
-// is bound.
+// errApartUntilAdded is the answer to a pre-vote from a server that was recovered separately, and
+// would start over if it were added. The ID is 0 unless the server is bound.
 func errApartUntilAdded(id clusterid.ID) error {
 	return fmt.Errorf("this server %s: it was recovered separately, and waits for AddVoter or AddNonvoter in the cluster with its ID, %v",
 		otherCluster, ClusterID(id))

@@ -221,8 +221,8 @@ func TestCallersOfAHungLeaderAreReleased(t *testing.T) {
 	}
 }
 
-// Of four voters, one follower gets the entries. That follower would win the election, and its own
-// entries might get lost too.
+// The leader's entries reach one of its three followers. That follower would win the election, and
+// its own entries might get lost too.
 func TestLeaderDoesNotGiveWayToAVoterThatItReaches(t *testing.T) {
 	bubble(t, options{size: 4, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, followers, _ := c.settled()

@@ -39,7 +39,7 @@ var knownFaults = []excuse{
 	},
 	{
 		symptoms: "diverged lost-write stale-read left-behind", history: ` fewkeys `, circumstance: words.Unrestored,
-		reason: "nor does such a store keep the record that the FSM has yet to restore a received snapshot",
+		reason: "a stable store that refuses added keys keeps no record that the FSM has yet to restore a received snapshot",
 		way:    "A start skips a received snapshot",
 	},
 	{
