@@ -118,7 +118,7 @@ func (n *node) snapshotFailure() error {
 	case t.busy && n.now.Sub(t.since) > snapshotWarnAfter:
 		return errSnapshotHangs
 	case err == nil, errors.Is(err, errTentative), errors.Is(err, errBrokenFSM):
-	case n.now.Sub(at) < snapshotWarnAfter, n.log.hasGrownBy(n.conf().SnapshotThreshold):
+	case n.now.Sub(at) < snapshotWarnAfter, n.space.isSnapshotDue(&n.log):
 		return err
 	}
 	if err := n.fsm.unknownDurable.Load(); err != nil {

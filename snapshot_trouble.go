@@ -34,11 +34,16 @@ type unfitSnapshot struct {
 	needed int64
 }
 
+// isUnfit reports whether a snapshot has failed for lack of disk space.
+func isUnfit(err error) bool { return errors.Is(err, snapdir.ErrTooLarge) || vfs.IsFull(err) }
+
 // noteUnfit records why a leader's snapshot was not stored, if the reason is a lack of space.
-func (w *spaceWatch) noteUnfit(req *InstallSnapshotRequest, err error) {
-	if !errors.Is(err, snapdir.ErrTooLarge) && !vfs.IsFull(err) {
+func (n *node) noteUnfit(req *InstallSnapshotRequest, err error) {
+	if !isUnfit(err) {
 		return
 	}
+	n.giveUpLongerLog()
+	w := &n.space
 	w.unfit = unfitSnapshot{last: entryID{req.LastLogIndex, req.LastLogTerm}, err: fmt.Errorf("failed to store %d bytes: %w", req.Size, err)}
 	if needed := req.Size + w.last.margin(); w.last.Total > 0 && w.last.Free < needed {
 		w.unfit.needed = needed

@@ -48,7 +48,7 @@ func TestUnfitSnapshotIsReportedUntilThereIsRoom(t *testing.T) {
 func TestUnfitSnapshotOfAnAbandonedRestoreIsForgotten(t *testing.T) {
 	s := newSpaceStage(t)
 	n := s.node("n2").raft
-	n.space.noteUnfit(&InstallSnapshotRequest{LastLogIndex: restoreJump, LastLogTerm: n.hard.term}, snapdir.ErrTooLarge)
+	n.noteUnfit(&InstallSnapshotRequest{LastLogIndex: restoreJump, LastLogTerm: n.hard.term}, snapdir.ErrTooLarge)
 	if s.perform("apply n1 a", "wait 100ms n1"); n.space.unfit.err == nil {
 		t.Error("a commit in the snapshot's term has ended the condition")
 	}

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/hashicorp/raft/internal/node/budget"
+	"github.com/hashicorp/raft/internal/protocol/bysize"
 	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/storage/snapdir"
 	"github.com/hashicorp/raft/internal/vfs"
@@ -25,6 +26,10 @@ var (
 	// WatchSpace makes a node monitor the free disk space of a *raft.FileSnapshotStore. The store
 	// must not be in use yet.
 	WatchSpace func(snapshots any, watch vfs.SpaceWatch)
+
+	// SnapshotBySize lets the node of a *raft.FileSnapshotStore schedule its snapshots by the rule.
+	// The store must have a watch that limits the log, and must not be in use yet.
+	SnapshotBySize func(snapshots any, rule bysize.Rule)
 
 	// CompactLog makes a *raft.Raft delete the log entries that it does not need, when its
 	// [vfs.SharedDisk] is short of space. The call returns once the node has received the request.

@@ -1,0 +1,98 @@
+package raft
+
+import (
+	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/internal/protocol/bysize"
+)
+
+// This file lets bytes decide when a snapshot is due, and how much log compaction keeps. Package
+// raftnode enables that where its default log shares the measured disk. Bytes decide only while
+// SnapshotThreshold and TrailingLogs both have their defaults.
+//
+// Beside a large state the log is then longer than those counts would make it. The longer log only
+// saves work, so it goes first when disk space is short (R35): the counts decide until the next
+// snapshot, and the server at once compacts the log and takes a snapshot that it has put off. Only
+// if space is still short does the server delete an older snapshot, or report a low disk.
+
+func init() {
+	private.SnapshotBySize = func(snapshots any, rule bysize.Rule) { snapshots.(*FileSnapshotStore).rule = rule }
+}
+
+// sizing is the state by which bytes decide about a server's snapshots.
+type sizing struct {
+	rule     bysize.Rule // zero unless package raftnode has set one
+	baseSize int64       // the bytes of the snapshot that the log continues
+
+	isUnmeasured bool // the file system does not report its free space
+	isCramped    bool // the server has given up the longer log until its next snapshot
+}
+
+// isSized reports whether bytes decide, and not only counts of entries.
+func (w *spaceWatch) isSized() bool {
+	c, s := w.conf(), &w.sizing
+	hasDefaults := c.SnapshotThreshold == s.rule.Threshold && c.TrailingLogs == s.rule.Trailing
+	hasSpace := !s.isUnmeasured && !s.isCramped && !w.tight
+	return s.rule != bysize.Rule{} && hasDefaults && hasSpace
+}
+
+// isSnapshotDue reports whether the log has grown enough for a snapshot.
+func (w *spaceWatch) isSnapshotDue(log *raftLog) bool {
+	if !w.isSized() {
+		return log.hasGrownBy(w.conf().SnapshotThreshold)
+	}
+	return w.sizing.rule.IsDue(&log.sizes, log.snap.index, w.sizing.baseSize)
+}
+
+// usualTrailing returns how many of the log's last entries compaction keeps on a disk with enough
+// space.
+func (w *spaceWatch) usualTrailing(log *raftLog) uint64 {
+	if !w.isSized() {
+		return w.conf().TrailingLogs
+	}
+	return w.sizing.rule.Keep(&log.sizes, w.sizing.baseSize)
+}
+
+// hasLongerLog reports whether the size of the state has put off a snapshot or a compaction.
+func (w *spaceWatch) hasLongerLog(log *raftLog) bool {
+	c := w.conf()
+	keepsMore := min(w.usualTrailing(log), log.last.index-log.floor.index) > c.TrailingLogs && log.floor.index < log.snap.index
+	return keepsMore || log.hasGrownBy(c.SnapshotThreshold) && !w.isSnapshotDue(log)
+}
+
+// giveUpLongerLog frees the disk space that the log takes only for the size of the state.
+func (n *node) giveUpLongerLog() {
+	if !n.space.hasLongerLog(&n.log) {
+		return
+	}
+	n.space.sizing.isCramped = true
+	t := &n.taking
+	t.wanted = t.wanted || !t.busy && t.mayRetryEarly() && n.space.isSnapshotDue(&n.log)
+	n.compactLog()
+}
+
+// loadSizes reads, at the start, the sizes of the base snapshot and of the entries that the log has
+// kept below it. Without the latter, a restart would end the longer log. Entries that cannot be
+// read are left to TrailingLogs.
+func (w *spaceWatch) loadSizes(log *raftLog, logs LogStore, base string) {
+	w.sizing.baseSize = w.sizeOf(base)
+	if !w.isSized() || log.floor.index == log.snap.index {
+		return
+	}
+	var kept bysize.Log
+	err := readAbove(logs, log.floor, log.snap.index, func(e *Log) error {
+		kept.Add(e.Index, logSize(e))
+		return nil
+	})
+	if err == nil {
+		log.sizes.AddBefore(kept)
+	}
+}
+
+// sizeOf reads the size of a stored snapshot from the disk, if bytes may decide. Any goroutine may
+// call it.
+func (w *spaceWatch) sizeOf(snapshot string) int64 {
+	if w.sizing.rule == (bysize.Rule{}) || snapshot == "" {
+		return 0
+	}
+	return w.store.SizeOf(snapshot)
+}

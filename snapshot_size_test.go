@@ -1,0 +1,241 @@
+package raft
+
+import (
+	"io"
+	"io/fs"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft/internal/protocol/bysize"
+	"github.com/hashicorp/raft/internal/vfs"
+)
+
+// The servers of these tests have a state of 16 MiB, and entries of 16 KiB.
+const (
+	sizedState   = 16 << 20
+	sizedEntry   = 16 << 10
+	sizedQuarter = sizedState / 4 / sizedEntry // in entries
+)
+
+var testRule = bysize.Rule{Threshold: 20, Trailing: 10, ShortLog: 1 << 20}
+
+// sizedServer is a sole server in virtual time, which schedules its snapshots by testRule. Its log
+// and its snapshots take space on a made-up disk. It is its own FSM.
+type sizedServer struct {
+	*Raft
+	t     *testing.T
+	dir   string
+	store *InmemStore
+
+	state, disk atomic.Int64 // the bytes of a snapshot, and of the disk
+	taken       atomic.Int64 // how many snapshots have begun
+	persistTime time.Duration
+}
+
+func withSizedServer(t *testing.T, test func(*sizedServer)) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &sizedServer{t: t, dir: t.TempDir(), store: NewInmemStore()}
+		s.state.Store(sizedState)
+		s.disk.Store(1 << 30)
+		s.start()
+		defer func() { must(t, s.Shutdown().Error()) }()
+		s.write(1)
+		must(t, s.Raft.Snapshot().Error())
+		test(s)
+	})
+}
+
+func (s *sizedServer) Apply(*Log) any                 { return nil }
+func (s *sizedServer) Restore(r io.ReadCloser) error  { return r.Close() }
+func (s *sizedServer) Snapshot() (FSMSnapshot, error) { return s, nil }
+func (s *sizedServer) Release()                       {}
+
+func (s *sizedServer) Persist(sink SnapshotSink) error {
+	s.taken.Add(1)
+	time.Sleep(s.persistTime)
+	_, err := sink.Write(make([]byte, s.state.Load()))
+	return err
+}
+
+func (s *sizedServer) start() {
+	conf := DefaultConfig()
+	conf.LocalID, conf.Logger, conf.SnapshotInterval = "a", hclog.NewNullLogger(), 10*time.Second
+	conf.SnapshotThreshold, conf.TrailingLogs = testRule.Threshold, testRule.Trailing
+	snaps := openSnapshots(s.t, s.dir, 2)
+	snaps.files.Watch, snaps.rule = vfs.SpaceWatch{Measure: s.measure, LimitsLog: true}, testRule
+	addr, trans := NewInmemTransport("a")
+	if s.Raft == nil {
+		must(s.t, BootstrapCluster(conf, s.store, s.store, snaps, trans, Configuration{Servers: []Server{{ID: "a", Address: addr}}}))
+	}
+	var err error
+	s.Raft, err = NewRaft(conf, s, s.store, s.store, snaps, trans)
+	must(s.t, err)
+	<-s.LeaderCh()
+}
+
+func (s *sizedServer) restart() {
+	must(s.t, s.Shutdown().Error())
+	s.start()
+}
+
+// measure reports a disk of 32 MiB, whose margin is 1 MiB, with the free space of s.disk.
+func (s *sizedServer) measure() vfs.Space {
+	if s.disk.Load() == 0 {
+		return vfs.Space{}
+	}
+	_, bytes := s.snapshots()
+	return vfs.Space{Total: testDisk, Free: s.disk.Load() - bytes - int64(s.entries())*sizedEntry}
+}
+
+func (s *sizedServer) snapshots() (count int, bytes int64) {
+	_ = filepath.Walk(s.dir, func(_ string, info fs.FileInfo, err error) error {
+		if err == nil && info.Name() == stateName {
+			count, bytes = count+1, bytes+info.Size()
+		}
+		return nil // a snapshot may be deleted meanwhile
+	})
+	return count, bytes
+}
+
+func (s *sizedServer) entries() int {
+	first, _ := s.store.FirstIndex() // in memory: cannot fail
+	last, _ := s.store.LastIndex()
+	return int(last - first + 1)
+}
+
+// write commits commands, and then lets a periodic check pass.
+func (s *sizedServer) write(commands int) {
+	for range commands {
+		must(s.t, s.Raft.Apply(make([]byte, sizedEntry-logSize(new(Log))), 0).Error())
+	}
+	time.Sleep(21 * time.Second)
+}
+
+// want allows for the small entries with which a log and a term begin.
+func (s *sizedServer) want(when string, taken int64, entries int) {
+	s.t.Helper()
+	if got := s.entries(); s.taken.Load() != taken || got < entries || got > entries+20 {
+		s.t.Fatalf("%s: %d snapshots were taken, and the log has %d entries, want %d and %d", when, s.taken.Load(), got, taken, entries)
+	}
+}
+
+func (s *sizedServer) reload(threshold, trailing uint64) {
+	c := s.ReloadableConfig()
+	c.SnapshotThreshold, c.TrailingLogs = threshold, trailing
+	must(s.t, s.ReloadConfig(c))
+}
+
+func TestSnapshotsBySize(t *testing.T) {
+	withSizedServer(t, func(s *sizedServer) {
+		s.write(sizedQuarter - 1)
+		s.want("below a quarter of the state", 1, sizedQuarter)
+		s.write(100)
+		s.want("above a quarter of the state", 2, sizedQuarter)
+		s.state.Store(1 << 10)
+		must(t, s.Raft.Snapshot().Error())
+		s.want("after the state has shrunk", 3, 10)
+		s.state.Store(sizedState)
+		s.write(100)
+		s.want("after the state has grown", 4, 100)
+	})
+}
+
+func TestOtherCountsKeepTheirMeaning(t *testing.T) {
+	withSizedServer(t, func(s *sizedServer) {
+		s.reload(testRule.Threshold+1, testRule.Trailing)
+		s.write(100)
+		s.want("with another SnapshotThreshold", 2, 10)
+		s.reload(testRule.Threshold, 50)
+		s.write(100)
+		s.want("with another TrailingLogs", 3, 50)
+		s.reload(testRule.Threshold, testRule.Trailing)
+		s.write(100)
+		s.want("with the defaults again", 3, 150)
+		s.disk.Store(0)
+		s.write(1)
+		s.want("on a disk that reports no space", 4, 10)
+	})
+}
+
+// A restart neither ends the longer log, nor lets it grow, although a backup before each restart
+// keeps the part after the snapshot short.
+func TestLongerLogAcrossRestarts(t *testing.T) {
+	withSizedServer(t, func(s *sizedServer) {
+		for round := range int64(4) {
+			s.write(sizedQuarter / 2)
+			must(t, s.Raft.Snapshot().Error())
+			s.restart()
+			if s.write(0); round > 0 {
+				s.want("after a restart", round+2, sizedQuarter)
+			}
+		}
+	})
+}
+
+func TestLongerLogGoesFirst(t *testing.T) {
+	// The counts need space for three snapshots, an eighth of one, two margins and a short log.
+	const enough = sizedState*25/8 + 2*minMargin + 100*sizedEntry
+	for name, commands := range map[string]int{"kept after a snapshot": 0, "a snapshot is put off": 30} {
+		t.Run(name, func(t *testing.T) {
+			withSizedServer(t, func(s *sizedServer) {
+				s.write(sizedQuarter + 20)
+				s.write(commands)
+				s.want("with ample space", 2, sizedQuarter)
+				s.disk.Store(enough)
+				for range 100 {
+					time.Sleep(50 * time.Millisecond)
+					if count, _ := s.snapshots(); s.Status().Space.Low || count < 2 && commands == 0 {
+						t.Fatalf("%d snapshots are left, with %+v", count, s.Status().Space)
+					}
+				}
+				s.want("with little space", 2+int64(min(commands, 1)), 10)
+				s.disk.Store(1 << 30)
+				s.write(30)
+				taken := s.taken.Load()
+				s.write(100)
+				s.want("with ample space again", taken, 110+commands)
+			})
+		})
+	}
+}
+
+// The state has grown so much that its snapshot fits only without the longer log.
+func TestLongerLogGoesForAnUnfitSnapshot(t *testing.T) {
+	withSizedServer(t, func(s *sizedServer) {
+		s.write(sizedQuarter + 20)
+		s.disk.Store(4 * sizedState)
+		s.state.Store(3*sizedState - 3*minMargin)
+		if s.Raft.Snapshot().Error() == nil {
+			t.Fatal("the snapshot fits beside the longer log")
+		}
+		synctest.Wait()
+		must(t, s.Raft.Snapshot().Error())
+	})
+}
+
+// A slow snapshot is followed by a whole SnapshotInterval, and by no snapshot that only the entries
+// before it would have called for.
+func TestPauseAfterSlowSnapshot(t *testing.T) {
+	withSizedServer(t, func(s *sizedServer) {
+		s.state.Store(1)
+		must(t, s.Raft.Snapshot().Error())
+		s.persistTime = time.Minute
+		s.write(30)
+		time.Sleep(5 * time.Minute)
+		s.want("with no further commands", 3, 10)
+		for range 5 {
+			f := s.Raft.Snapshot()
+			s.write(30)
+			must(t, f.Error())
+			taken := s.taken.Load()
+			if time.Sleep(10*time.Second - 1); s.taken.Load() != taken {
+				t.Fatal("a snapshot has begun less than SnapshotInterval after the last")
+			}
+			time.Sleep(2 * time.Minute)
+		}
+	})
+}
