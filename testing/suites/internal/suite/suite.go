@@ -40,7 +40,7 @@ type Program struct{ path string }
 
 // Build compiles the main package in the directory source, and writes the executable to dir. The
 // working directory must be the suite's directory. A program for this library or one of its
-// releases gets the build tag extensions.
+// releases gets the build tag extensions, and one for this library also the tag checkout.
 func Build(ctx context.Context, dir, source, library string, race bool) (Program, error) {
 	flags, err := flagsFor(ctx, dir, library)
 	if err != nil {
@@ -55,7 +55,7 @@ func flagsFor(ctx context.Context, dir, library string) ([]string, error) {
 	const extensions = "-tags=extensions"
 	switch commit, isRelease := strings.CutPrefix(library, Release); {
 	case library == Ours:
-		return []string{extensions}, nil
+		return []string{extensions + ",checkout"}, nil
 	case isRelease:
 		if err := program.CheckRelease(ctx, "..", commit); err != nil {
 			return nil, err

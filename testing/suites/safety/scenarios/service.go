@@ -95,6 +95,8 @@ func (s *service) tune(conf *raft.Config) {
 		conf.TrailingLogs = raft.DefaultConfig().TrailingLogs
 	case s.traits.Has("ondemand"):
 		conf.SnapshotThreshold, conf.TrailingLogs = math.MaxUint32, 2
+	case s.traits.Has("sized"):
+		conf.SnapshotInterval, conf.SnapshotThreshold, conf.TrailingLogs = snapshotInterval, 10, 5
 	default:
 		conf.SnapshotInterval, conf.SnapshotThreshold, conf.TrailingLogs = snapshotInterval, 30, 20
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"encoding/binary"
 	"io"
 	"slices"
@@ -52,6 +53,22 @@ func encodeDatabase(index uint64, commands []int) []byte {
 	data := binary.BigEndian.AppendUint64(nil, index)
 	for _, c := range commands {
 		data = binary.BigEndian.AppendUint64(data, uint64(c))
+	}
+	return data
+}
+
+// filler makes the snapshots of the trait "sized" large.
+var filler = bytes.Repeat([]byte{0xff}, 8)
+
+// withFiller lets a snapshot's data grow with the commands, from less than the log between two
+// snapshots to several times as much.
+func withFiller(data []byte) []byte {
+	return append(data, bytes.Repeat(filler, min(len(data)*8, 8<<10))...)
+}
+
+func withoutFiller(data []byte) []byte {
+	for bytes.HasSuffix(data, filler) {
+		data = data[:len(data)-len(filler)]
 	}
 	return data
 }
@@ -109,7 +126,7 @@ func (f databaseFSM) restore(source io.Reader, meta raft.SnapshotMeta) error {
 		return err
 	}
 	f.index, f.meta = binary.BigEndian.Uint64(data), meta
-	for c := range slices.Chunk(data[8:], 8) {
+	for c := range slices.Chunk(withoutFiller(data)[8:], 8) {
 		f.commands = append(f.commands, int(binary.BigEndian.Uint64(c)))
 	}
 	return nil
@@ -118,7 +135,11 @@ func (f databaseFSM) restore(source io.Reader, meta raft.SnapshotMeta) error {
 func (f databaseFSM) Snapshot() (raft.FSMSnapshot, error) {
 	f.service.mayCrash("snapshot")
 	defer f.lock()()
-	return dump{encodeDatabase(f.index, f.commands), f.service}, nil
+	data := encodeDatabase(f.index, f.commands)
+	if f.service.traits.Has("sized") {
+		data = withFiller(data)
+	}
+	return dump{data, f.service}, nil
 }
 
 // durableFSM tells the library which entries its state has, and skips none by itself.

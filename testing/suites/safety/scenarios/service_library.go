@@ -38,6 +38,9 @@ func (s *service) newOwnServer() (_ library.Server, err error) {
 			return nil, err
 		}
 	}
+	if s.traits.Has("sized") {
+		s.snapshotBySize()
+	}
 	if s.traits.Has("ondisk") && s.lacksNewestSnapshot() {
 		s.ledger.observe(words.Unrestored)
 	}

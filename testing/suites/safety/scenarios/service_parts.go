@@ -49,6 +49,7 @@ func (s *service) lacksNewestSnapshot() bool {
 	}
 	defer source.Close()
 	data, _ := io.ReadAll(source)
+	data = withoutFiller(data)
 	const indexSize = 8
 	return len(data) > indexSize && !bytes.HasPrefix(encodeDatabase(0, s.database.all())[indexSize:], data[indexSize:])
 }

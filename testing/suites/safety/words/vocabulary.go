@@ -112,6 +112,8 @@ var Vocabulary = []Word{
 	trait("narrow", .25, "a link carries 64 KB/s"),
 	trait("hasty", .3, "a step begins a second after the previous one"),
 	trait("durable", .5, "the state is a DurableFSM").with(addedAPI...).without("ondisk", "live"),
+	trait("sized", .3, "the state is large, and bytes decide about snapshots, as in raftnode but with lower limits").
+		without(customStores...).without("longlog", "ondemand").onOwnParts(),
 	older(Hashicorp, "hashicorp/raft v1.7.3"),
 	older(Release, "the last release"),
 	trait("brief", 0, "the last check is left out"),
@@ -155,6 +157,7 @@ var Vocabulary = []Word{
 	fault("hangup", "LFS", "a proxy closes all connections from and to the server").amongPeers(),
 	fault("reject", "LFS", "new connections to the server are refused").amongPeers(),
 	fault("full", "LFSOA", "the log store has no space").onOwnParts(),
+	fault("lowdisk", "LFSA", "the disk reports little free space").with("sized"),
 	fault("slowdisk", "LFSA", "a write to the log takes 0.7 s, and Persist 5 s").onOwnParts(),
 	fault("hungdisk", "LFSOA", "writes to the stores hang").onOwnParts(),
 	fault("busy", "LFS", "List and Open of the snapshot store fail").with(customStores...),

@@ -1,0 +1,6 @@
+//go:build !checkout
+
+package main
+
+// snapshotBySize does nothing for other libraries, whose counts of entries decide.
+func (s *service) snapshotBySize() {}
