@@ -44,7 +44,7 @@ func (f *Fleet[S]) checkMarker(group string, isNew bool, term uint64) error {
 		return err
 	}
 	number, reason, _ := strings.Cut(string(content), " ")
-	if then, err := strconv.ParseUint(number, 10, 64); isNew || err == nil && term > then+recoveryLeap {
+	if then, err := strconv.ParseUint(number, 10, 64); isNew || err == nil && wasRecoveredSince(term, then) {
 		return os.Remove(f.markerOf(group))
 	}
 	return f.errAside(group, reason)

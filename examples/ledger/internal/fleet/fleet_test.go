@@ -3,6 +3,7 @@ package fleet
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -373,10 +374,38 @@ func TestRivalGroupsAreDiscardedOnlyByForce(t *testing.T) {
 		w.start(hosts...)
 		time.Sleep(deadAfter)
 		for _, m := range hosts[:2] {
+			if own := m.fleet().replicas.get(shard).status(); own.Role != raft.RoleLeader {
+				w.Errorf("the group on %s does not serve: %+v", m.id, own)
+			}
 			w.mustFail(m.fleet().Discard(w.Context(), shard, false), shard)
 		}
 		w.must(hosts[0].fleet().Discard(w.Context(), shard, true))
 	})
+}
+
+// A recovery draws its term at random, so a higher term alone does not make it the later one.
+func TestSeparateRecoveriesDoNotSupersedeEachOther(t *testing.T) {
+	const before = 2
+	var terms []uint64
+	for range 100 {
+		conf, store := raft.DefaultConfig(), raft.NewInmemStore()
+		conf.LocalID, conf.LogOutput = "a", io.Discard
+		address, trans := raft.NewInmemTransport("a")
+		alone := raft.Configuration{Servers: []raft.Server{{ID: "a", Address: address}}}
+		err := store.StoreLog(&raft.Log{Index: 1, Term: before, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(alone)})
+		var entry raft.Log
+		if err := errors.Join(err, raft.RecoverCluster(conf, nil, store, store, raft.NewInmemSnapshotStore(), trans, alone), store.GetLog(2, &entry)); err != nil {
+			t.Fatal(err)
+		}
+		terms = append(terms, entry.Term)
+	}
+	low, high := slices.Min(terms), slices.Max(terms)
+	if !wasRecoveredSince(low, before) {
+		t.Errorf("a recovery from term %d to %d goes unnoticed", before, low)
+	}
+	if wasRecoveredSince(high, low) {
+		t.Errorf("the recovery to term %d passes for a later one than that to %d", high, low)
+	}
 }
 
 // The cut leader's log is longer than the next leader's, but only by unacknowledged writes.

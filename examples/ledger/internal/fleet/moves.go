@@ -159,7 +159,7 @@ func (r *round[S]) giveWay(group string, own, leader raft.Status) error {
 	switch {
 	case own.LastIndex == 0:
 		return r.step(r.eraseUnchanged(group, own, "it is empty"), errJoining)
-	case leader.Term < own.Term+recoveryLeap:
+	case !wasRecoveredSince(leader.Term, own.Term):
 		return kept(fmt.Errorf("%s leads another group of this name, and either may be the right one", leader.ID))
 	case group == r.directory: // Hosts and shards record themselves again.
 		r.savedHosts, r.successor = "", string(leader.Address)

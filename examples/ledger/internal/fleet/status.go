@@ -19,10 +19,15 @@ var (
 	suspect = []string{"disputing", "diverged", "states_differ", "log_unreadable", "file_damaged", "no_state"}
 )
 
-// recoveryLeap is less than what a recovery adds to the term, and more than elections ever do.
-const recoveryLeap = 1 << 22
+// recoveryLeap is the least that a recovery adds to the term, and more than elections ever do. A
+// recovery adds a random amount below twice as much, so two recoveries from one term end less than
+// recoveryLeap apart. With a smaller value, one of them could pass for the successor of the other.
+const recoveryLeap = 1 << 23
 
-func wasRecovered(s raft.Status) bool { return s.Term > recoveryLeap }
+// wasRecoveredSince reports whether a group has reached a term by a recovery after an earlier term.
+func wasRecoveredSince(term, earlier uint64) bool { return term >= earlier+recoveryLeap }
+
+func wasRecovered(s raft.Status) bool { return wasRecoveredSince(s.Term, 0) }
 
 func isLed(s raft.Status) bool { return s.Leader.ID != "" && s.Role != raft.RoleStopped }
 
