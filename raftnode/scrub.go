@@ -31,6 +31,10 @@ const (
 	// slow or busy disk thus gets fewer reads.
 	restFactor = 10
 
+	// maxHaste is how often a pass halves its pauses to keep up with new snapshots. The pauses then
+	// allow 1 GiB/s.
+	maxHaste = 8
+
 	// retryPause is the least pause before a pass is repeated because it has failed.
 	retryPause = time.Minute
 
@@ -109,21 +113,15 @@ func (s *scrubber) ask() {
 // run makes a pass at the same random offset in each interval, and after a failed read or pass.
 func (s *scrubber) run(interval time.Duration) {
 	defer close(s.stopped)
-	due, haste := time.Now().Add(rand.N(interval)), 0
+	due := time.Now().Add(rand.N(interval))
 	for s.wait(time.Until(due), s.asked) {
 		began := time.Now()
-		err := s.pass(s.slowSource(haste))
+		err := s.pass(s.slowSource)
 		if late := time.Since(due); late >= 0 {
 			due = due.Add(late.Truncate(interval)).Add(interval)
 		}
 		rest := max(time.Second, time.Since(began))
-		switch {
-		case err == nil, err == errReplaced && s.knownDamage() == nil:
-			haste = 0
-		case err == errReplaced:
-			haste++ // the damage ends only if a pass is faster than the snapshots
-			fallthrough
-		default:
+		if err != nil {
 			rest = max(retryPause, restFactor*rest)
 			s.ask()
 		}
@@ -153,20 +151,23 @@ func (s *scrubber) isStopping() bool {
 	}
 }
 
-// pass verifies the files once, and returns nil if all are intact. A pass that can't read a file
-// neither begins nor ends the damage.
-func (s *scrubber) pass(source vfs.Source) error {
+// pass verifies the files once, and returns nil if all are intact. A pass that can't read a file,
+// or can't keep up with the snapshots, neither begins nor ends the damage.
+func (s *scrubber) pass(sourceAt func(haste int) vfs.Source) error {
 	before := s.damage.Load()
 	isDamage := func(err error) bool { return err != errReplaced && vfs.ShowsDamage(err) }
-	err := s.verifySnapshot(source)
+	err := s.verifySnapshot(sourceAt)
 	if !isDamage(err) {
-		err = cmp.Or(s.log.Verify(source), err)
+		err = cmp.Or(s.log.Verify(sourceAt(0)), err)
 	}
 	if err == nil && before != nil {
 		err = s.log.SyncRemovals()
 	}
 	switch {
-	case s.isStopping(), err == errReplaced:
+	case s.isStopping():
+	case err == errReplaced:
+		s.logger.Warn("failed to verify the files that the next start needs", "error", err,
+			"hint", "the log is intact, but snapshots follow each other faster than the disk reads them: raise SnapshotInterval")
 	case isDamage(err):
 		s.damage.Store(&err)
 		s.logger.Error("a file that the next start needs is damaged", "error", err, "hint", "keep this server running; raftctl status says what to do")
@@ -179,30 +180,53 @@ func (s *scrubber) pass(source vfs.Source) error {
 }
 
 // verifySnapshot verifies the snapshot that the log follows. A failure counts only if it recurs.
-func (s *scrubber) verifySnapshot(source vfs.Source) error {
-	if s.verifySnapshotOnce(source) == nil {
-		return nil
+//
+// A start does not need a snapshot that was replaced, so verifySnapshot turns to the new one, and
+// halves the pauses. The reads thus get only about as fast as snapshots are written, and all pauses
+// together take less than twice as long as without a replacement. The result is errReplaced if even
+// maxHaste is too slow.
+func (s *scrubber) verifySnapshot(sourceAt func(haste int) vfs.Source) error {
+	for haste := 0; ; haste++ {
+		source := sourceAt(haste)
+		err := s.verifySnapshotOnce(source)
+		if err != nil && err != errReplaced && s.wait(settlePause, nil) {
+			err = s.verifySnapshotOnce(source)
+		}
+		if err != errReplaced || haste == maxHaste || s.isStopping() {
+			return err
+		}
 	}
-	s.wait(settlePause, nil)
-	return s.verifySnapshotOnce(source)
 }
 
+// verifySnapshotOnce returns errReplaced as soon as the log follows another snapshot, whether the
+// files were intact or not.
 func (s *scrubber) verifySnapshotOnce(source vfs.Source) error {
 	index := s.node.Status().SnapshotIndex
 	if index == 0 {
 		return nil
 	}
+	hasMovedOn := func() bool { return s.node.Status().SnapshotIndex != index }
 	id, err := s.snapshots.Covering(index)
 	if err == nil {
-		err = s.snapshots.VerifyFrom(source, id)
+		err = s.snapshots.VerifyFrom(untilReplaced(source, hasMovedOn), id)
 	}
-	if err == nil {
-		return nil
-	}
-	if now, _ := s.snapshots.Covering(index); now != id || s.node.Status().SnapshotIndex != index {
+	if now, _ := s.snapshots.Covering(index); now != id || hasMovedOn() {
 		return errReplaced
 	}
 	return err
+}
+
+// untilReplaced returns a source whose reads fail once isReplaced returns true.
+func untilReplaced(source vfs.Source, isReplaced func() bool) vfs.Source {
+	return func(name string) io.ReaderAt {
+		file := source(name)
+		return readerAt(func(b []byte, at int64) (int, error) {
+			if isReplaced() {
+				return 0, errReplaced
+			}
+			return file.ReadAt(b, at)
+		})
+	}
 }
 
 // slowSource reads files past the page cache, with a pause after each piece. Each step of haste

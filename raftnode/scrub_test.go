@@ -233,6 +233,11 @@ func TestScrubFollowsAFailedRead(t *testing.T) {
 	})
 }
 
+// atAnyHaste makes a pass use one source throughout.
+func atAnyHaste(source vfs.Source) func(int) vfs.Source {
+	return func(int) vfs.Source { return source }
+}
+
 func TestScrubJudgesErrorsOfReads(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		s := newScrubbed(t, -1).scrubber()
@@ -242,17 +247,103 @@ func TestScrubJudgesErrorsOfReads(t *testing.T) {
 				times     int
 				isDamaged bool
 			}{{syscall.EMFILE, 9, false}, {syscall.EIO, 1, false}, {syscall.EIO, 9, true}, {syscall.EMFILE, 9, true}, {nil, 0, false}} {
-				err := s.pass(func(name string) io.ReaderAt {
+				err := s.pass(atAnyHaste(func(name string) io.ReaderAt {
 					if !strings.HasSuffix(name, suffix) || step.times == 0 {
 						return s.slowSource(0)(name)
 					}
 					step.times--
 					return readerAt(func([]byte, int64) (int, error) { return 0, step.err })
-				})
+				}))
 				if (s.knownDamage() != nil) != step.isDamaged {
 					t.Errorf("%s, step %d: the pass returns %v, and the damage is %v", suffix, i, err, s.knownDamage())
 				}
 			}
+		}
+	})
+}
+
+// newOutrun starts a server whose snapshots take half a second to verify at the usual pace.
+func newOutrun(t *testing.T) *scrubbed {
+	s := &scrubbed{t: t, dir: t.TempDir(), interval: -1, state: 8 * vfs.UncachedPiece}
+	check(t, s.open())
+	s.write([]byte("<first>"), 1)
+	s.replaceSnapshot()
+	return s
+}
+
+// replaceSnapshot takes a snapshot, and returns the name of its state file.
+func (s *scrubbed) replaceSnapshot() string {
+	s.write([]byte("x"), 1)
+	check(s.t, s.Snapshot().Error())
+	list, err := s.stores.Snapshots.List()
+	check(s.t, err)
+	return filepath.Join(s.dir, "snapshots", list[0].ID, "state.bin")
+}
+
+// A pass ends with a verdict on the log and on the snapshot that is in use by then.
+func TestScrubOvertakesSnapshots(t *testing.T) {
+	const life, most = 200 * time.Millisecond, 8
+	for _, tt := range []struct {
+		about                    string
+		snapshots                int
+		harmsSnapshots, harmsLog bool
+	}{
+		{"intact files", most, false, false},
+		{"a damaged log", most, false, true},
+		{"a disk that damages each snapshot", most, true, false},
+		{"a damaged snapshot that stays", 1, true, false},
+	} {
+		t.Run(tt.about, func(t *testing.T) {
+			race.Synctest(t, func(t *testing.T) {
+				s, damaged := newOutrun(t), ""
+				if tt.harmsLog {
+					damaged = s.file(segments, 0)
+					check(t, flip("<first>")(damaged))
+				}
+				scrub, ended, earlier := s.scrubber(), make(chan error, 1), errors.New("earlier damage")
+				scrub.damage.Store(&earlier)
+				go func() { ended <- scrub.pass(scrub.slowSource) }()
+				taken := 0
+				for time.Sleep(life); len(ended) == 0 && taken < tt.snapshots; time.Sleep(life) {
+					name := s.replaceSnapshot()
+					if taken++; tt.harmsSnapshots {
+						damaged = name
+						check(t, flip("x")(name))
+					}
+				}
+				err := <-ended
+				if (err == nil) != (damaged == "") || !strings.Contains(fmt.Sprint(err), damaged) || scrub.knownDamage() != err {
+					t.Errorf("the pass returns %v and reports %v, but the damaged file is %q", err, scrub.knownDamage(), damaged)
+				}
+				if taken == most {
+					t.Error("the pass has not ended while snapshots were taken")
+				}
+			})
+		})
+	}
+}
+
+// A pass that is never fast enough ends too. It verifies the log, and says what it has left out.
+func TestScrubGivesUpOnSnapshots(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		s := newOutrun(t)
+		var lines strings.Builder
+		scrub, earlier, hasReadLog := s.scrubber(), errors.New("earlier damage"), false
+		scrub.logger = hclog.New(&hclog.LoggerOptions{Output: &lines})
+		scrub.damage.Store(&earlier)
+		err := scrub.pass(func(haste int) vfs.Source {
+			return func(name string) io.ReaderAt {
+				if hasReadLog = hasReadLog || strings.HasSuffix(name, ".wal"); strings.HasSuffix(name, ".bin") {
+					s.replaceSnapshot()
+				}
+				return scrub.slowSource(haste)(name)
+			}
+		})
+		if err != errReplaced || scrub.knownDamage() != earlier || !hasReadLog {
+			t.Errorf("the pass returns %v and reports %v; it has read the log: %v", err, scrub.knownDamage(), hasReadLog)
+		}
+		if got := lines.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "failed to verify") {
+			t.Errorf("the pass logs %q, want one warning", got)
 		}
 	})
 }
@@ -265,7 +356,7 @@ func passesBeside(t *testing.T, s *scrubber, change func(i int)) {
 	isOver := func() bool { return passes.Load() >= int64(*scrubPasses) || t.Failed() }
 	running.Go(func() {
 		for ; !isOver(); passes.Add(1) {
-			if err := s.pass(s.slowSource(rand.N(8))); err != nil && err != errReplaced {
+			if err := s.pass(atAnyHaste(s.slowSource(rand.N(8)))); err != nil && err != errReplaced {
 				t.Errorf("a false alarm: %v", err)
 			}
 		}
@@ -326,14 +417,14 @@ func BenchmarkWritesBesideScrub(b *testing.B) {
 	scrub, ended := s.scrubber(), make(chan error, 1)
 	source := scrub.slowSource(0)
 	go func() {
-		ended <- scrub.pass(func(name string) io.ReaderAt {
+		ended <- scrub.pass(atAnyHaste(func(name string) io.ReaderAt {
 			return readerAt(func(p []byte, at int64) (int, error) {
 				held.Lock()
 				defer held.Unlock()
 				read.Add(int64(len(p)))
 				return source(name).ReadAt(p, at)
 			})
-		})
+		}))
 	}()
 	measure := func(times []time.Duration) []time.Duration {
 		for end := time.Now().Add(round); time.Now().Before(end); {
