@@ -8,12 +8,15 @@ import (
 	"io/fs"
 	"net"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -362,4 +365,66 @@ func TestUnreadableSnapshotIsNotLost(t *testing.T) {
 		}
 	}
 	check("recovery", 1, 12, nil)
+}
+
+// slowStates is a file system on which each read of a snapshot's state takes a set time.
+type slowStates struct {
+	vfs.FS
+	delay time.Duration
+}
+
+type slowState struct {
+	vfs.File
+	delay time.Duration
+}
+
+func (s slowStates) Open(name string) (vfs.File, error) {
+	f, err := s.FS.Open(name)
+	if err == nil && filepath.Base(name) == "state.bin" {
+		f = slowState{f, s.delay}
+	}
+	return f, err
+}
+
+func (f slowState) Read(p []byte) (int, error) {
+	time.Sleep(f.delay)
+	return f.File.Read(p)
+}
+
+// A start and a recovery report the pass that verifies a snapshot, if that pass is slow.
+func TestFirstPassOverASnapshotIsReported(t *testing.T) {
+	const opening, verifying, restoring = "opening snapshot", "snapshot verification progress", "snapshot restore progress"
+	for _, tt := range []struct {
+		isRecovery bool
+		delay      time.Duration
+		want       []string
+	}{
+		{false, 0, []string{opening, restoring}},
+		{false, time.Minute, []string{opening, verifying, restoring}},
+		{true, time.Minute, []string{verifying, restoring}},
+	} {
+		race.Synctest(t, func(t *testing.T) {
+			var output bytes.Buffer
+			conf, store := DefaultConfig(), NewInmemStore()
+			conf.LocalID, conf.Logger = "n1", hclog.New(&hclog.LoggerOptions{Output: &output})
+			_, trans := NewInmemTransport("n1")
+			alone := Configuration{Servers: []Server{{ID: "n1", Address: "n1"}}}
+			snaps, err := openFileSnapshotStore(slowStates{vfs.OS{FilePerm: 0o600, DirPerm: 0o700}, tt.delay}, t.TempDir(), 1, conf.Logger)
+			must(t, err)
+			sink, err := snaps.Create(1, 5, 2, alone, 1, trans)
+			must(t, err)
+			_, err = io.WriteString(sink, "state")
+			must(t, errors.Join(err, sink.Close(), store.SetUint64([]byte("CurrentTerm"), 2)))
+			if tt.isRecovery {
+				err = RecoverCluster(conf, new(restored), store, store, snaps, trans, alone)
+			} else {
+				_, err = newNode(conf, new(restored), store, store, snaps, trans)
+			}
+			must(t, err)
+			got := slices.Compact(regexp.MustCompile(opening+"|"+verifying+"|"+restoring).FindAllString(output.String(), -1))
+			if !slices.Equal(got, tt.want) {
+				t.Errorf("%+v: the log has %q", tt, got)
+			}
+		})
+	}
 }

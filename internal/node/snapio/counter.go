@@ -38,6 +38,16 @@ const progressInterval = 10 * time.Second
 // LogProgress periodically logs how many bytes have been read from r, out of a total of size. The
 // returned function stop logs the count once more, and waits for the logging goroutine to exit.
 func LogProgress(logger hclog.Logger, text string, r *Counter, size int64) (stop func()) {
+	return logProgress(logger, text, r, size, true)
+}
+
+// LogProgressIfSlow is like LogProgress, but logs nothing if stop is called before the first line
+// is due.
+func LogProgressIfSlow(logger hclog.Logger, text string, r *Counter, size int64) (stop func()) {
+	return logProgress(logger, text, r, size, false)
+}
+
+func logProgress(logger hclog.Logger, text string, r *Counter, size int64, logsEnd bool) (stop func()) {
 	stopping, ended := make(chan struct{}), make(chan struct{})
 	report := func() {
 		read, percent := r.Count(), 100.0
@@ -54,8 +64,11 @@ func LogProgress(logger hclog.Logger, text string, r *Counter, size int64) (stop
 			select {
 			case <-ticker.C:
 				report()
+				logsEnd = true
 			case <-stopping:
-				report()
+				if logsEnd {
+					report()
+				}
 				return
 			}
 		}

@@ -30,6 +30,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft/internal/node/snapio"
 	"github.com/hashicorp/raft/internal/reserve"
 	"github.com/hashicorp/raft/internal/storage/crc64"
 	"github.com/hashicorp/raft/internal/telemetry/failurelog"
@@ -75,6 +76,10 @@ type Store struct {
 
 	onFailedRead atomic.Pointer[func()] // see WatchReads
 	unlisted     sync.Map               // the names that were passed to noteUnlisted
+
+	// Progress gets the lines about a slow verification. It is the store's logger, unless it is
+	// replaced before the store is used.
+	Progress hclog.Logger
 
 	Buffer int   // buffer size of each sink's stateWriter
 	Flush  int64 // bytes that a stateWriter writes between syncs
@@ -148,7 +153,7 @@ func (s *Store) Init(fsys vfs.FS, base string, retain int, members Members, logg
 	if err != nil {
 		return fmt.Errorf("snapshot path not accessible: %w", err)
 	}
-	*s = Store{Dir: dir, retain: retain, logger: logger, fs: fsys, members: members, Buffer: stateBuffer, Flush: stateFlush}
+	*s = Store{Dir: dir, retain: retain, logger: logger, fs: fsys, members: members, Progress: logger, Buffer: stateBuffer, Flush: stateFlush}
 	s.unread.Store(new(map[string]error))
 	if err := vfs.MkdirDurable(fsys, dir); err != nil {
 		return fmt.Errorf("snapshot path not accessible: %w", err)
@@ -361,7 +366,7 @@ func (s *Store) Open(id string) (*Meta, io.ReadCloser, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	if err := verifyState(f, meta); err != nil {
+	if err := s.verifyState(f, meta); err != nil {
 		s.logger.Error("failed to verify state of snapshot", "id", id, "error", err)
 		s.noteFailedRead()
 		_ = f.Close() // nothing was written, so the error does not matter
@@ -392,9 +397,11 @@ func (s *Store) openState(id string) (*metaFile, vfs.File, error) {
 }
 
 // verifyState checks the state file against the checksum and size in meta, then rewinds it.
-func verifyState(f vfs.File, meta *metaFile) error {
+func (s *Store) verifyState(f vfs.File, meta *metaFile) error {
+	state, logger := snapio.NewCounter(f), s.Progress.With("id", meta.ID, "size-in-bytes", meta.Size)
+	defer snapio.LogProgressIfSlow(logger, "snapshot verification progress", state, meta.Size)()
 	var crc crc64.Digest
-	size, err := io.Copy(&crc, f)
+	size, err := io.Copy(&crc, state)
 	if err != nil {
 		return err
 	}
