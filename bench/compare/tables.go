@@ -38,7 +38,7 @@ var detailMetrics = []metric{
 	{"cpu", "CPU, µs"},
 	{"allocs", "Allocations"},
 	{"rss", "Peak memory, MiB"},
-	{"data", "Data, MiB"},
+	{"data", "Anonymous memory, MiB"},
 	{"flushes", "Flushes"},
 	{"goroutines", "Goroutines"},
 	{"snapshots", "Snapshots"},
@@ -213,7 +213,7 @@ func detailTable(cases []testCase, res *results) table {
 // first entrant's result is divided by the second entrant's. The row shows the median of these
 // ratios.
 func ratioTable(cases []testCase, res *results, main metric, of string) table {
-	metrics := []metric{{"p99", "p99"}, {"cpu", "CPU"}, {"rss", "Peak memory"}, {"data", "Data"}, {"flushes", "Flushes"}}
+	metrics := []metric{{"p99", "p99"}, {"cpu", "CPU"}, {"rss", "Peak memory"}, {"data", "Anonymous memory"}, {"flushes", "Flushes"}}
 	head := []string{"Case", "Entrant", "Divided by", "Result", "Lowest", "Highest"}
 	for _, m := range metrics {
 		head = append(head, m.heading)

@@ -189,7 +189,7 @@ func Idle(sys System, o Options) (Metrics, error) {
 		"cpu":        float64(span.after.CPU-span.before.CPU) / float64(time.Microsecond) / span.time.Seconds(),
 		"goroutines": float64(runtime.NumGoroutine()),
 		"rss":        mebibytes(span.after.RSS),
-		"data":       mebibytes(span.after.Data),
+		"data":       mebibytes(span.after.Anonymous),
 	}, nil
 }
 

@@ -23,7 +23,7 @@ type Usage struct {
 	RSS uint64
 
 	// This is the current resident memory that is not backed by files, or 0 without /proc.
-	Data uint64
+	Anonymous uint64
 }
 
 // Self returns the usage of this process, except for the flushes, which the stores count. It
@@ -33,25 +33,25 @@ func Self() (Usage, error) {
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &cpu); err != nil {
 		return Usage{}, fmt.Errorf("getrusage: %w", err)
 	}
-	rss, data, err := resident()
+	rss, anonymous, err := resident()
 	if err != nil {
 		return Usage{}, err
 	}
 	var mem runtime.MemStats
 	runtime.ReadMemStats(&mem)
 	return Usage{
-		CPU:    time.Duration(cpu.Utime.Nano() + cpu.Stime.Nano()),
-		Allocs: mem.Mallocs,
-		Bytes:  mem.TotalAlloc,
-		RSS:    rss,
-		Data:   data,
+		CPU:       time.Duration(cpu.Utime.Nano() + cpu.Stime.Nano()),
+		Allocs:    mem.Mallocs,
+		Bytes:     mem.TotalAlloc,
+		RSS:       rss,
+		Anonymous: anonymous,
 	}, nil
 }
 
 // add returns the sum of u and v. The memory peaks are added as if they had occurred at the same
 // time.
 func (u Usage) add(v Usage) Usage {
-	return Usage{u.CPU + v.CPU, u.Allocs + v.Allocs, u.Bytes + v.Bytes, u.Flushes + v.Flushes, u.RSS + v.RSS, u.Data + v.Data}
+	return Usage{u.CPU + v.CPU, u.Allocs + v.Allocs, u.Bytes + v.Bytes, u.Flushes + v.Flushes, u.RSS + v.RSS, u.Anonymous + v.Anonymous}
 }
 
 // perOp returns the resource usage per operation. u is the usage before the operations, now is the
@@ -62,7 +62,7 @@ func (u Usage) perOp(now Usage, ops float64) Metrics {
 		"allocs": float64(now.Allocs-u.Allocs) / ops,
 		"bytes":  float64(now.Bytes-u.Bytes) / ops,
 		"rss":    mebibytes(now.RSS),
-		"data":   mebibytes(now.Data),
+		"data":   mebibytes(now.Anonymous),
 	}
 }
 
@@ -71,7 +71,7 @@ func mebibytes(bytes uint64) float64 { return float64(bytes) / (1 << 20) }
 // resident reads two values for this process from /proc: the peak resident memory, and the current
 // resident memory that is not backed by files. The peak from getrusage is unsuitable, because a
 // child inherits its parent's peak.
-func resident() (peak, data uint64, err error) {
+func resident() (peak, anonymous uint64, err error) {
 	const name = "/proc/self/status"
 	status, err := os.ReadFile(name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -80,7 +80,7 @@ func resident() (peak, data uint64, err error) {
 	if err != nil {
 		return 0, 0, fmt.Errorf("resident memory: %w", err)
 	}
-	for key, to := range map[string]*uint64{"VmHWM": &peak, "RssAnon": &data} {
+	for key, to := range map[string]*uint64{"VmHWM": &peak, "RssAnon": &anonymous} {
 		_, line, found := strings.Cut(string(status), "\n"+key+":")
 		line, _, _ = strings.Cut(line, " kB\n")
 		kib, err := strconv.ParseUint(strings.TrimSpace(line), 10, 64)
@@ -89,5 +89,5 @@ func resident() (peak, data uint64, err error) {
 		}
 		*to = kib << 10
 	}
-	return peak, data, nil
+	return peak, anonymous, nil
 }
