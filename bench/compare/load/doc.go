@@ -5,7 +5,8 @@
 // [Child] runs a node in a separate process.
 //
 // The load is a closed loop: each client starts its next operation when the previous one has
-// returned. Each measurement follows a warm-up, which lasts a fifth as long and is not counted.
+// returned. Each measurement follows a warm-up, which lasts a fifth as long and is not counted. A
+// [Stream] is an open loop for a workload that decides by itself when to measure and to stop.
 //
 // A measurement fails unless all nodes have applied the same commands in the same order, each
 // exactly once. See [Machine].

@@ -101,7 +101,7 @@ func Write(sys System, o Options) (Metrics, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := p.check(); err != nil {
+	if err := p.check(0); err != nil {
 		return nil, err
 	}
 	if m["flushes"] > 0 {
@@ -124,7 +124,7 @@ func Read(sys System, o Options, read func(client int) error) (Metrics, error) {
 	if err != nil {
 		return nil, err
 	}
-	return m, p.check()
+	return m, p.check(0)
 }
 
 // Fill writes the given number of commands as fast as possible, and checks them as [Write] does.
@@ -152,7 +152,7 @@ func Fill(sys System, entries, size int) error {
 	if err != nil {
 		return fmt.Errorf("filling the log: %w", err)
 	}
-	return p.check()
+	return p.check(0)
 }
 
 // Task runs task once and measures its duration. The reported peak memory may have been reached
@@ -224,9 +224,9 @@ func (p *proposals) propose(int) error {
 	return p.sys.Propose(command)
 }
 
-// check verifies that all nodes have applied the same commands, and as many as were proposed. No
-// proposal may be in progress.
-func (p *proposals) check() error {
+// check verifies that all nodes have applied the same commands, and as many as were proposed. The
+// given number of failed proposals may be missing. No proposal may be in progress.
+func (p *proposals) check(failed uint64) error {
 	now, err := agree(time.Now().Add(patience), statesOf(p.sys))
 	if err != nil {
 		return err
@@ -237,8 +237,8 @@ func (p *proposals) check() error {
 	for _, s := range p.before {
 		old = max(old, s.Count)
 	}
-	if applied, made := now.Count-old, p.next.Load(); applied != made {
-		return fmt.Errorf("%d commands were acknowledged, but the nodes applied %d", made, applied)
+	if applied, made := now.Count-old, p.next.Load(); applied > made || applied < made-failed {
+		return fmt.Errorf("%d commands were acknowledged, but the nodes applied %d", made-failed, applied)
 	}
 	return nil
 }
