@@ -27,7 +27,7 @@ type workload struct {
 	name                                                      string
 	nodes, processes, groups, clients, writers, size, entries int
 
-	rate, state             int
+	rate, state, speedup    int
 	delay, snapshots, least time.Duration
 }
 
@@ -54,6 +54,7 @@ func (c testCase) measurement(e entrant) measurement {
 		{"nodes", w.nodes}, {"processes", w.processes}, {"groups", w.groups}, {"clients", w.clients},
 		{"writers", w.writers}, {"size", w.size}, {"entries", w.entries},
 		{"rate", w.rate}, {"delay", w.delay}, {"state", w.state}, {"snapshots", w.snapshots}, {"least", w.least},
+		{"speedup", w.speedup},
 	} {
 		if f.value != "" && f.value != 0 && f.value != time.Duration(0) {
 			args += fmt.Sprintf(" -%s %v", f.name, f.value)
@@ -77,6 +78,7 @@ var (
 	oursGRPC     = entrant{peer: "ours", store: "wal", transport: "grpc"}
 	oursBolt     = entrant{peer: "ours", store: "bolt"}
 	oursLMDB     = entrant{peer: "ours", store: "lmdb"}
+	oursNode     = entrant{peer: "ours", store: "raftnode"}
 	oursShared   = entrant{peer: "ours", store: "shared"}
 )
 
@@ -89,7 +91,7 @@ const (
 // baseline program peers/limit, that program is the first entrant, because the tables show each
 // result as a ratio to the first entrant's result.
 func allCases() []testCase {
-	return slices.Concat(writeCases(), readCases(), arrivalCases(), taskCases(), groupCases())
+	return slices.Concat(writeCases(), readCases(), arrivalCases(), taskCases(), groupCases(), sizeCases())
 }
 
 // writeCases returns the cases in which clients write to a single cluster.
@@ -190,9 +192,27 @@ func groupCases() []testCase {
 	return all
 }
 
+// sizeCases returns the cases in which each library schedules the snapshots of a large state by
+// itself.
+func sizeCases() []testCase {
+	small := workload{name: "sizes", processes: 3, size: 1000, rate: 1000, state: 200e6}
+	large := small
+	large.state = 2e9
+	entrants := []entrant{upstreamBolt, oursNode}
+	return []testCase{{"sizes", "200MB", small, entrants}, {"sizes", "2GB", large, entrants}}
+}
+
+// isSizes reports whether the workload is that of sizeCases, which needs minutes and gigabytes.
+func (w workload) isSizes() bool { return w.name == "sizes" }
+
 // shortened returns the workload with less data and fewer groups, for a quick check that the
 // benchmark works.
 func (w workload) shortened() workload {
+	if w.isSizes() {
+		// A snapshot needs 8,192 entries, however small the state is.
+		w.state, w.size, w.rate, w.speedup = w.state/1000, 100, 10, 1200
+		return w
+	}
 	w.entries /= 100
 	w.groups = min(w.groups, 10)
 	w.rate, w.state, w.snapshots, w.least = w.rate/10, w.state/256, w.snapshots/100, w.least/100

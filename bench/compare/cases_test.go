@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 )
@@ -54,6 +55,28 @@ func TestSelection(t *testing.T) {
 	}
 }
 
+// The cases sizes/ run only if -run asks for them, and then with the factor of -speedup.
+func TestSizesRunOnlyOnRequest(t *testing.T) {
+	for args, want := range map[string]string{
+		"": "", "-short": "", "-list": "200MB×1 2GB×1 ", "-run sizes/2GB -speedup 8": "2GB×8 ",
+	} {
+		o, err := parse(strings.Fields(args), io.Discard)
+		if err != nil {
+			t.Fatal(err)
+		}
+		cases, err := o.cases()
+		got := ""
+		for _, c := range cases {
+			if c.load.isSizes() {
+				got += fmt.Sprintf("%s×%d ", c.column, c.load.speedup)
+			}
+		}
+		if err != nil || got != want {
+			t.Errorf("%q selects %q with the error %v, want %q", args, got, err, want)
+		}
+	}
+}
+
 // A round runs each measurement once, and runs the measurements of one workload back to back. The
 // order of a workload's measurements is reversed and rotated in turn.
 func TestPlan(t *testing.T) {
@@ -82,7 +105,7 @@ func TestPlan(t *testing.T) {
 
 // With -short no case needs much data or many groups.
 func TestShortened(t *testing.T) {
-	cases, err := selection{short: true}.cases()
+	cases, err := selection{short: true, run: "."}.cases()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -63,6 +63,7 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	set.Func("checkout", "add the checkout of this library in `directory` as a peer, named after the directory; may be repeated", o.addCheckout)
 	set.StringVar(&o.of, "of", "", "compare this `peer` or entrant with each other entrant in the table of ratios (default ours)")
 	set.BoolVar(&o.short, "short", false, "only check that the cases work: run one round of 200ms with little data")
+	set.IntVar(&o.speedup, "speedup", 1, "in the cases sizes/, multiply the rate and divide SnapshotInterval by this `factor`")
 	set.IntVar(&o.runs, "runs", 5, "number of rounds")
 	set.DurationVar(&o.time, "time", 5*time.Second, "measured time of each run; the warm-up takes another fifth of it")
 	set.StringVar(&o.dir, "dir", ".bench", "`directory` for the files of the clusters, on the disk that is to be measured")
@@ -102,9 +103,13 @@ func (o *options) complete(set *flag.FlagSet) error {
 	if o.runs < 1 || o.time <= 0 {
 		return fmt.Errorf("-runs is %d and -time is %v, but both must be positive", o.runs, o.time)
 	}
+	if o.speedup < 1 {
+		return fmt.Errorf("-speedup is %d, but it must be positive", o.speedup)
+	}
 	if o.chart != "" && o.tables == "" {
 		return errors.New("-chart draws saved results: pass their file to -tables")
 	}
+	o.onlyPrints = o.list || o.tables != ""
 	given := map[string]bool{}
 	set.Visit(func(f *flag.Flag) { given[f.Name] = true })
 	if o.short && !given["runs"] {
@@ -123,7 +128,7 @@ func (o options) do(ctx context.Context, stdout, stderr io.Writer) error {
 		if saved, err = loadResults(o.tables); err != nil {
 			return err
 		}
-		o.short, o.checkouts = saved.setting.Short, saved.checkouts()
+		o.short, o.speedup, o.checkouts = saved.setting.Short, saved.setting.Speedup, saved.checkouts()
 	}
 	cases, err := o.cases()
 	if err == nil && o.of != "" {
@@ -174,7 +179,7 @@ func (o options) measure(ctx context.Context, cases []testCase, stdout, stderr i
 
 func (o options) setting() setting {
 	return setting{
-		Time: o.time.String(), Short: o.short,
+		Time: o.time.String(), Short: o.short, Speedup: o.speedup,
 		CPU: processor(), Cores: runtime.NumCPU(), Go: runtime.Version(), OS: runtime.GOOS + "/" + runtime.GOARCH,
 	}
 }

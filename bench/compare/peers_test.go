@@ -69,6 +69,12 @@ func TestPeers(t *testing.T) {
 	if _, err := upstream.run(t.Context(), t.TempDir(), "-workload read -method readindex", time.Second); !errors.Is(err, load.ErrUnsupported) {
 		t.Errorf("ReadIndex with hashicorp/raft gave the error %v, want ErrUnsupported", err)
 	}
+	// Both libraries keep at least 10,240 entries. The absent follower lacks 12,500 entries of
+	// hashicorp/raft, and 100 of this library.
+	running.Go(func() {
+		t.Run("upstream sizes", func(t *testing.T) { checkSizes(t, upstream, "-store bolt -state 2000000 -size 16", 1) })
+		t.Run("ours sizes", func(t *testing.T) { checkSizes(t, ours, "-store raftnode -state 100000 -size 100", 0) })
+	})
 	for name, p := range map[string]peer{"upstream": upstream, "ours": ours} {
 		for _, tt := range peerTests[name] {
 			slots <- struct{}{}
@@ -97,6 +103,23 @@ func (tt peerTest) check(t *testing.T, p peer) {
 	}
 	if m["flushes"] < 0.9*tt.flushes*(ops-1)/ops {
 		t.Errorf("an operation cost %v flushes, want at least %v", m["flushes"], tt.flushes)
+	}
+}
+
+// checkSizes runs the workload sizes, in which the absent follower must get the given number of
+// snapshots.
+func checkSizes(t *testing.T, p peer, args string, transfers float64) {
+	m, err := p.run(t.Context(), t.TempDir(), "-workload sizes -processes 3 -rate 10 -speedup 2400 "+args, time.Second)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range strings.Fields("written persist catchup resident anonymous disk") {
+		if m[name] <= 0 {
+			t.Errorf("the metric %s is %v, want a positive value", name, m[name])
+		}
+	}
+	if got, ok := m["absence"]; !ok || got != transfers {
+		t.Errorf("the metrics are %v, want %v snapshots after the absence", m, transfers)
 	}
 }
 

@@ -19,6 +19,8 @@ var mainMetrics = []metric{{"rate", "operations a second"}, {"seconds", "seconds
 // fixed, that is a latency.
 func (w workload) mainMetrics() []metric {
 	switch {
+	case w.isSizes():
+		return []metric{{"written", "bytes of snapshots for a byte of commands"}}
 	case w.rate == 0:
 		return mainMetrics
 	case w.state > 0:
@@ -42,6 +44,23 @@ var detailMetrics = []metric{
 	{"flushes", "Flushes"},
 	{"goroutines", "Goroutines"},
 	{"snapshots", "Snapshots"},
+}
+
+// sizeMetrics replaces detailMetrics for the cases sizes/.
+var sizeMetrics = []metric{
+	{"written", "Snapshot bytes per byte"},
+	{"absence", "Transfers after the absence"},
+	{"failed", "Failed writes"},
+	{"resident", "Server's memory, MB"},
+	{"anonymous", "Anonymous, MB"},
+	{"disk", "Server's disk, MB"},
+	{"p99", "p99, µs"},
+	{"p99beside", "p99 beside snapshots, µs"},
+	{"max", "Longest, µs"},
+	{"catchup", "Catch-up, s"},
+	{"rate", "Writes a second"},
+	{"persist", "Longest snapshot, s"},
+	{"transfers", "Other transfers"},
 }
 
 // writeList prints the names of the cases and their entrants.
@@ -71,6 +90,10 @@ func writeTables(w io.Writer, cases []testCase, res *results, of string) error {
 			continue
 		}
 		fmt.Fprintf(&b, "\n### %s\n", cases[0].table)
+		if w := cases[0].load; w.isSizes() {
+			fmt.Fprintf(&b, "\nThe speedup is %d: %s writes of %s bytes arrive each second, and SnapshotInterval is divided by %[1]d. "+
+				"The snapshots decide how long a run takes.\n", w.speedup, withCommas(strconv.Itoa(w.rate*w.speedup)), withCommas(strconv.Itoa(w.size)))
+		}
 		main, ok := mainMetric(cases, res)
 		if ok {
 			fmt.Fprintf(&b, "\nResults in %s, and in brackets the ratio to the first entry of the column:\n\n%s",
@@ -166,6 +189,8 @@ func (c testCase) heading() string {
 		return c.table
 	}
 	switch {
+	case c.load.isSizes():
+		return figure(float64(c.load.state)/1e6, 3) + " MB"
 	case c.load.state > 0:
 		return c.column + " snapshots"
 	case c.load.rate > 0:
@@ -181,8 +206,12 @@ func (c testCase) heading() string {
 // detailTable returns a table with a row for each case and entrant. The row has the number of runs
 // and the median of each detail metric.
 func detailTable(cases []testCase, res *results) table {
+	metrics := detailMetrics
+	if cases[0].load.isSizes() {
+		metrics = sizeMetrics
+	}
 	head := []string{"Case", "Entrant", "Runs"}
-	for _, m := range detailMetrics {
+	for _, m := range metrics {
 		head = append(head, m.heading)
 	}
 	t := table{labels: 2, rows: [][]string{head}}
@@ -196,7 +225,7 @@ func detailTable(cases []testCase, res *results) table {
 			if failed > 0 {
 				row[2] += fmt.Sprintf(", %d FAILED", failed)
 			}
-			for _, m := range detailMetrics {
+			for _, m := range metrics {
 				cell := ""
 				if s := res.series(c.measurement(e), m.key); len(s) > 0 {
 					cell = figure(s.median(), 3)

@@ -23,14 +23,19 @@ const (
 
 // await polls condition until it holds, fails or times out.
 func await(what string, condition func() (bool, error)) error {
-	for deadline := time.Now().Add(patience); ; time.Sleep(pause) {
+	return poll(what, pause, patience, condition)
+}
+
+// poll is await with a choice of the interval and the timeout.
+func poll(what string, interval, timeout time.Duration, condition func() (bool, error)) error {
+	for deadline := time.Now().Add(timeout); ; time.Sleep(interval) {
 		switch ok, err := condition(); {
 		case err != nil:
 			return fmt.Errorf("waiting until %s: %w", what, err)
 		case ok:
 			return nil
 		case time.Now().After(deadline):
-			return fmt.Errorf("timed out after %v while waiting until %s", patience, what)
+			return fmt.Errorf("timed out after %v while waiting until %s", timeout, what)
 		}
 	}
 }
@@ -52,11 +57,16 @@ func specs(f load.Flags) ([]spec, error) {
 		}
 		p.Servers = append(p.Servers, raft.Server{ID: raft.ServerID(fmt.Sprintf("n%d", i+1)), Address: raft.ServerAddress(addr)})
 	}
+	var checks time.Duration
+	if f.Workload == "sizes" {
+		checks = raft.DefaultConfig().SnapshotInterval / time.Duration(f.Speedup)
+	}
 	var all []spec
 	for i, s := range p.Servers {
 		all = append(all, spec{
 			Server: s, Dir: filepath.Join(f.Dir, string(s.ID)), Store: f.Store, Method: f.Method, Seed: p,
 			Transport: f.Transport, Flush: f.Flush, Memory: f.Memory, Listen: addresses[i], State: f.State, Snapshots: f.Snapshots,
+			Checks: checks,
 		})
 	}
 	return all, nil

@@ -1,7 +1,7 @@
 // Package hashi measures a library that has the API of hashicorp/raft. The same source is built
 // against hashicorp/raft v1.7.3 and against this repository, and [Library] holds the differences.
 // Nodes use the default configuration, except that they take snapshots only with -snapshots
-// (snapshots.go).
+// (snapshots.go) or in the workload sizes (sizes.go).
 //
 // Nodes communicate by TCP over the loopback interface. By default they all run in one process.
 // With -processes, each node has its own process (remote.go). A workload that needs a long log or a
@@ -37,7 +37,14 @@ type Library struct {
 	// OpenHost starts a server that runs many Raft groups, for the flag -groups. It is nil if the
 	// library has no such server.
 	OpenHost hosts.Open
+
+	// OpenNode starts a server for -store raftnode. It is nil if the library has no such server.
+	OpenNode OpenNode
 }
+
+// OpenNode starts a server that opens its own stores in dir and its own transport, and forms a
+// cluster of the given servers. The returned function stops the server.
+type OpenNode func(dir string, conf *raft.Config, servers []raft.Server, fsm raft.FSM) (r *raft.Raft, stop func() error, err error)
 
 // OpenTransport opens a transport that listens at the server's address. The returned function
 // closes the transport. Transports other than TCP are used only when all servers run in one
@@ -81,6 +88,7 @@ func Main(lib Library) {
 		"catchup":  catchup,
 		"snapshot": snapshot,
 		"kill":     kill,
+		"sizes":    sizes,
 	} {
 		workloads[name] = func(f load.Flags) (load.Metrics, error) {
 			switch {

@@ -33,6 +33,9 @@ type spec struct {
 	State int
 
 	Snapshots time.Duration // The node takes a snapshot at this interval, unless it is 0.
+
+	// If Checks is not 0, it is the node's SnapshotInterval, and the library schedules the snapshots.
+	Checks time.Duration
 }
 
 // A node is a server in this process. It can be started again after it was stopped.
@@ -41,23 +44,29 @@ type node struct {
 	configure func(*raft.Config) // This function is nil if the node uses the default configuration.
 	connect   OpenTransport
 	open      OpenStore
+	openNode  OpenNode // If this function is not nil, it replaces connect and open.
 	flushes   Flushes
 	ballast   []byte // This unused allocation of spec.Memory MiB enlarges the heap.
 
 	// These fields are replaced at each start.
-	machine *load.Machine
-	store   Store
-	snaps   *raft.FileSnapshotStore
-	trans   raft.Transport
-	closing func() error // This function closes the transport.
-	raft    *raft.Raft
-	taker   *snapshotter // This field is nil if the node takes no snapshots.
+	machine   *load.Machine
+	store     Store
+	snaps     *raft.FileSnapshotStore
+	raft      *raft.Raft
+	shutdown  func() error  // This function stops Raft, and closes the transport and the stores.
+	journaled *journaledFSM // This field is nil unless the library schedules the snapshots.
+	taker     *snapshotter  // This field is nil if the node takes no snapshots.
 }
 
 func newNode(lib Library, s spec) (*node, error) {
 	open, ok := lib.Stores[s.Store]
 	if !ok {
 		open, ok = common[s.Store]
+	}
+	var openNode OpenNode
+	// Only the workload sizes, which sets Checks, can do without access to the stores.
+	if s.Store == "raftnode" && s.Checks > 0 {
+		openNode, ok = lib.OpenNode, lib.OpenNode != nil
 	}
 	if !ok {
 		return nil, fmt.Errorf("store %q: %w", s.Store, load.ErrUnsupported)
@@ -73,41 +82,45 @@ func newNode(lib Library, s spec) (*node, error) {
 		return nil, err
 	}
 	return &node{
-		spec: s, configure: lib.Reads[s.Method].Configure, connect: connect, open: open,
+		spec: s, configure: lib.Reads[s.Method].Configure, connect: connect, open: open, openNode: openNode,
 		flushes: Flushes{extra: s.Flush}, ballast: bytes.Repeat([]byte{1}, s.Memory<<20),
 	}, nil
 }
 
-// openDisk opens the node's log store and snapshot store.
+// openDisk opens the node's log store and snapshot store, unless the node opens its own.
 func (n *node) openDisk() (err error) {
+	if n.openNode != nil {
+		return nil
+	}
+	retained := 1
+	if n.Checks > 0 {
+		retained = 2 // Package raftnode keeps as many.
+	}
 	if n.store, err = n.open(n.Dir, &n.flushes); err != nil {
 		return fmt.Errorf("opening the store: %w", err)
 	}
-	if n.snaps, err = raft.NewFileSnapshotStoreWithLogger(n.Dir, 1, hclog.NewNullLogger()); err != nil {
+	if n.snaps, err = raft.NewFileSnapshotStoreWithLogger(n.Dir, retained, hclog.NewNullLogger()); err != nil {
 		return fmt.Errorf("opening the snapshots: %w", err)
 	}
 	return nil
 }
 
-// start starts Raft at the node's address. The stores must be open.
+// start starts Raft at the node's address. The stores must be open, unless the node opens its own.
 func (n *node) start() (err error) {
-	logger := hclog.NewNullLogger()
-	if n.trans, n.closing, err = n.connect(n.Server, logger); err != nil {
-		return fmt.Errorf("opening the transport: %w", err)
-	}
-	conf := raft.DefaultConfig()
-	conf.LocalID = n.Server.ID
-	conf.SnapshotThreshold = math.MaxInt64
-	conf.Logger = logger
-	if n.configure != nil {
-		n.configure(conf)
-	}
 	n.machine = load.NewMachine()
-	fsm := NewFSM(n.machine)
-	if n.State > 0 {
-		fsm = newLargeFSM(n.machine, n.State)
+	conf, fsm := n.config(), NewFSM(n.machine)
+	switch {
+	case n.Checks > 0:
+		n.journaled = newJournaledFSM(n.machine, n.State)
+		fsm = n.journaled
+	case n.State > 0:
+		fsm = newLargeFSM(n.machine, n.State, n.State)
 	}
-	n.raft, err = raft.NewRaft(conf, fsm, n.store, n.store, n.snaps, n.trans)
+	if n.openNode != nil {
+		n.raft, n.shutdown, err = n.openNode(n.Dir, conf, n.Seed.Servers, fsm)
+	} else {
+		n.raft, n.shutdown, err = n.newRaft(conf, fsm)
+	}
 	if err != nil {
 		return fmt.Errorf("starting node %s: %w", n.Server.ID, err)
 	}
@@ -117,10 +130,36 @@ func (n *node) start() (err error) {
 	return nil
 }
 
+func (n *node) config() *raft.Config {
+	conf := raft.DefaultConfig()
+	conf.LocalID = n.Server.ID
+	conf.Logger = hclog.NewNullLogger()
+	if n.Checks > 0 {
+		conf.SnapshotInterval = n.Checks
+	} else {
+		conf.SnapshotThreshold = math.MaxInt64
+	}
+	if n.configure != nil {
+		n.configure(conf)
+	}
+	return conf
+}
+
+// newRaft opens the transport and starts Raft on the node's stores. The returned function stops
+// Raft, and closes the transport and the stores.
+func (n *node) newRaft(conf *raft.Config, fsm raft.FSM) (*raft.Raft, func() error, error) {
+	trans, closing, err := n.connect(n.Server, conf.Logger)
+	if err != nil {
+		return nil, nil, fmt.Errorf("opening the transport: %w", err)
+	}
+	r, err := raft.NewRaft(conf, fsm, n.store, n.store, n.snaps, trans)
+	return r, func() error { return errors.Join(r.Shutdown().Error(), closing(), n.store.Close()) }, err
+}
+
 // prepare opens the node's stores and prefills them with the initial log or snapshot. The stores
 // stay open.
 func (n *node) prepare() error {
-	if err := n.openDisk(); err != nil {
+	if err := n.openDisk(); err != nil || n.openNode != nil {
 		return err
 	}
 	return n.Seed.write(n.store, n.store, n.snaps)
@@ -147,7 +186,7 @@ func (n *node) stop() error {
 	if n.raft == nil {
 		return nil
 	}
-	err := errors.Join(n.taker.stop(), n.raft.Shutdown().Error(), n.closing(), n.store.Close())
+	err := errors.Join(n.taker.stop(), n.shutdown())
 	n.raft = nil
 	return err
 }

@@ -22,12 +22,14 @@ type question struct {
 	Resume   *spec        // The child starts this node with its existing files.
 	Write    []byte       // The child applies this command, which succeeds only on the leader.
 	HandOver *raft.Server // The child transfers its leadership to this server.
+	Sample   bool
 	Report   bool
 }
 
 type answer struct {
 	Error  string
 	Report load.Report
+	Sample sample
 }
 
 // startRemote starts a child process for the node s. The node itself is not started yet.
@@ -85,6 +87,12 @@ func (r *remote) Report() (load.Report, error) {
 	return a.Report, err
 }
 
+// sample describes the node in the child process.
+func (r *remote) sample() (sample, error) {
+	a, err := r.call(question{Sample: true})
+	return a.Sample, err
+}
+
 // stop closes the child's input, which makes the child exit.
 func (r *remote) stop() error { return r.child.Stop() }
 
@@ -136,6 +144,9 @@ func (s *served) answer(q question) (a answer, err error) {
 		return a, s.node.raft.Apply(q.Write, 0).Error()
 	case q.HandOver != nil:
 		return a, s.node.handOver(*q.HandOver)
+	case q.Sample:
+		a.Sample, err = s.node.sample()
+		return a, err
 	default:
 		a.Report, err = s.node.report()
 		return a, err

@@ -20,40 +20,53 @@ import (
 // nothing.
 type largeFSM struct {
 	fsm
-	bulk []byte
+	size int    // A snapshot has this many bytes after the machine's state.
+	bulk []byte // These bytes are repeated to reach the size.
 }
 
-func newLargeFSM(m *load.Machine, size int) largeFSM {
-	bulk := make([]byte, size)
+// newLargeFSM returns an FSM with a state of size bytes, of which it keeps inMemory.
+func newLargeFSM(m *load.Machine, size, inMemory int) largeFSM {
+	bulk := make([]byte, inMemory)
 	// Random bytes keep a disk or file system from compressing the data.
 	rand.New(rand.NewSource(1)).Read(bulk)
-	return largeFSM{fsm{m}, bulk}
+	return largeFSM{fsm{m}, size, bulk}
 }
 
-func (f largeFSM) Snapshot() (raft.FSMSnapshot, error) { return largeSnapshot{f.State(), f.bulk}, nil }
+func (f largeFSM) Snapshot() (raft.FSMSnapshot, error) { return f.snapshot(), nil }
+
+func (f largeFSM) snapshot() largeSnapshot { return largeSnapshot{f.State(), f.size, f.bulk} }
 
 func (f largeFSM) Restore(r io.ReadCloser) error {
-	defer r.Close()
-	var state load.State
-	if err := binary.Read(r, binary.BigEndian, &state); err != nil {
-		return err
+	state, err := f.readSnapshot(r)
+	if err == nil {
+		f.Machine.Restore(state)
 	}
-	f.Machine.Restore(state)
-	_, err := io.CopyN(io.Discard, r, int64(len(f.bulk)))
 	return err
+}
+
+// readSnapshot reads a whole snapshot, closes r, and returns the machine's state in the snapshot.
+func (f largeFSM) readSnapshot(r io.ReadCloser) (state load.State, err error) {
+	defer r.Close()
+	if err := binary.Read(r, binary.BigEndian, &state); err != nil {
+		return state, err
+	}
+	_, err = io.CopyN(io.Discard, r, int64(f.size))
+	return state, err
 }
 
 type largeSnapshot struct {
 	state load.State
+	size  int
 	bulk  []byte
 }
 
 func (s largeSnapshot) Persist(sink raft.SnapshotSink) error {
 	err := binary.Write(sink, binary.BigEndian, s.state)
-	for piece := range slices.Chunk(s.bulk, snapshotPiece) {
-		if err == nil {
-			_, err = sink.Write(piece)
-		}
+	for written := 0; err == nil && written < s.size; {
+		rest := s.bulk[written%len(s.bulk):]
+		piece := rest[:min(len(rest), snapshotPiece, s.size-written)]
+		_, err = sink.Write(piece)
+		written += len(piece)
 	}
 	if err != nil {
 		return errors.Join(err, sink.Cancel())

@@ -31,6 +31,7 @@ type Flags struct {
 	Delay     time.Duration
 	State     int
 	Snapshots time.Duration
+	Speedup   int
 	Leaders   bool
 	Time      time.Duration
 	Least     time.Duration
@@ -103,8 +104,8 @@ func measureWorkload(f Flags, workloads map[string]func(Flags) (Metrics, error))
 	if f.Snapshots > 0 && f.State == 0 {
 		return nil, errors.New("-snapshots needs -state, the size of a snapshot")
 	}
-	if f.Workload != "write" && (f.Delay > 0 || f.State > 0) {
-		return nil, fmt.Errorf("-delay and -state with a workload other than write: %w", ErrUnsupported)
+	if f.Workload != "write" && (f.Delay > 0 || f.State > 0 && f.Workload != "sizes") {
+		return nil, fmt.Errorf("-delay or -state with the workload %s: %w", f.Workload, ErrUnsupported)
 	}
 	if f.MemProfile != "" {
 		withoutMemProfile()
@@ -117,8 +118,8 @@ func parse(args []string, stderr io.Writer) (Flags, error) {
 	var f Flags
 	set := flag.NewFlagSet("peer", flag.ContinueOnError)
 	set.SetOutput(stderr)
-	set.StringVar(&f.Workload, "workload", "write", "write, read, idle, kill, catchup, snapshot or restart")
-	set.StringVar(&f.Store, "store", "bolt", "log store: mem, bolt, wal, raft-wal or lmdb; shared with -groups; tan or pebble for dragonboat")
+	set.StringVar(&f.Workload, "workload", "write", "write, read, idle, kill, catchup, snapshot, restart or sizes")
+	set.StringVar(&f.Store, "store", "bolt", "log store: mem, bolt, wal, raft-wal, lmdb or raftnode; shared with -groups; tan or pebble for dragonboat")
 	set.StringVar(&f.Method, "method", "verify", "method of reading: verify, readindex or lease")
 	set.IntVar(&f.Nodes, "nodes", 3, "number of nodes")
 	set.IntVar(&f.Processes, "processes", 1, "number of processes: 1, or one for each node")
@@ -136,6 +137,7 @@ func parse(args []string, stderr io.Writer) (Flags, error) {
 	set.DurationVar(&f.Delay, "delay", 0, "delay to add to each direction between the nodes")
 	set.IntVar(&f.State, "state", 0, "size of each node's state in bytes; only for the peers ours and upstream")
 	set.DurationVar(&f.Snapshots, "snapshots", 0, "interval at which each node takes a snapshot of -state; 0 takes none")
+	set.IntVar(&f.Speedup, "speedup", 1, "`factor` by which the workload sizes multiplies -rate and divides SnapshotInterval")
 	set.BoolVar(&f.Leaders, "leaders", false, "print each change of leader and its reason, and go on writing; only for the peer ours with -groups")
 	set.StringVar(&f.Dir, "dir", "", "`directory` for the files of the cluster; must be empty")
 	set.StringVar(&f.CPUProfile, "cpuprofile", "", "`file` for a CPU profile of the measured time")
