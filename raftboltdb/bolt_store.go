@@ -69,9 +69,10 @@ type BoltStore struct {
 	// more disk space. It is immutable too.
 	reusesPages bool
 
-	// writing is held during a write transaction. It protects reserve.
+	// writing is held during a write transaction. It protects reserve and keys.
 	writing sync.Mutex
 	reserve *reserve.File // disk space for calls that must work on a full disk
+	keys    keySum        // the sum of all keys of the log, for the seal
 
 	// failure is the error that made the store unusable, or nil.
 	failure atomic.Pointer[error]
@@ -107,13 +108,13 @@ func New(options Options) (*BoltStore, error) {
 	if err := create(options.Path, bolt); err != nil {
 		return nil, err
 	}
-	db, err := openDB(options.Path, bolt)
+	db, keys, err := openDB(options.Path, bolt)
 	if err != nil {
 		return nil, err
 	}
 	db.AllocSize = growStep
 	s := &BoltStore{
-		db: db, options: *bolt, path: options.Path, pageSize: db.Info().PageSize, newTime: options.MsgpackUseNewTimeFormat,
+		db: db, keys: keys, options: *bolt, path: options.Path, pageSize: db.Info().PageSize, newTime: options.MsgpackUseNewTimeFormat,
 		reusesPages: !vfs.SpaceOf(options.Path).CopiesOnWrite,
 		reserve:     reserve.New(vfs.OS{FilePerm: fileMode}, options.Path+reserved, reserveSize),
 	}
@@ -173,7 +174,7 @@ var syncDir = vfs.OS{}.SyncDir
 
 // Close waits for all transactions and closes the file. It first writes a checksum of the term, the
 // vote and the log indexes, so that the next New can detect damage to them; see the package
-// documentation.
+// documentation. Close does not read the log.
 func (s *BoltStore) Close() error {
 	if !s.options.ReadOnly {
 		_ = s.seal() // the data is complete even if this checksum can't be written

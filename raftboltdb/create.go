@@ -28,7 +28,7 @@ func create(path string, o *bbolt.Options) error {
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	db, err := openDB(tmp, o)
+	db, _, err := openDB(tmp, o)
 	if err != nil {
 		return err
 	}

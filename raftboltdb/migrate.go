@@ -20,7 +20,7 @@ func MigrateToV2(source, destination string) (*BoltStore, error) {
 	if _, err := os.Stat(destination); err == nil {
 		return nil, fmt.Errorf("file exists in destination %v", destination)
 	}
-	src, err := openDB(source, &bbolt.Options{ReadOnly: true})
+	src, _, err := openDB(source, &bbolt.Options{ReadOnly: true})
 	if err != nil {
 		return nil, fmt.Errorf("failed opening source database: %w", err)
 	}
@@ -60,7 +60,7 @@ func copyTo(path string, from *bbolt.Tx) error {
 	return nil
 }
 
-// copyFrom copies the log and the stable values into s, in one transaction.
+// copyFrom copies the log and the stable values into s, which is empty, in one transaction.
 func (s *BoltStore) copyFrom(from *bbolt.Tx) error {
 	copied := false
 	err := s.update(func(to *bbolt.Tx) error {
@@ -69,6 +69,7 @@ func (s *BoltStore) copyFrom(from *bbolt.Tx) error {
 				return fmt.Errorf("failed to copy %s bucket: %w", name, err)
 			}
 		}
+		s.changeKeys(to, sumOfKeys(to))
 		copied = true
 		return nil
 	})

@@ -30,6 +30,16 @@ func (s *BoltStore) reopen() error {
 	}
 	db.AllocSize = growStep
 	s.db = db
+	// Another process may have changed the log while the file was closed.
+	err = db.View(func(tx *bbolt.Tx) error {
+		return s.guard(tx, func(tx *bbolt.Tx) error {
+			s.keys = sumOfKeys(tx)
+			return nil
+		})
+	})
+	if err != nil {
+		return s.fail(err)
+	}
 	return nil
 }
 

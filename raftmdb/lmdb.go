@@ -32,6 +32,11 @@ static raftmdb_item raftmdb_seek(MDB_cursor *c, void *key, size_t size, MDB_curs
 	return i;
 }
 
+static int raftmdb_del(MDB_txn *txn, MDB_dbi dbi, void *key, size_t size) {
+	MDB_val k = { size, key };
+	return mdb_del(txn, dbi, &k, NULL);
+}
+
 // Tries MDB_APPEND first, which starts a new page when the last one is full. An ordinary put would split the
 // page and leave every page of a log half empty.
 static int raftmdb_put(MDB_txn *txn, MDB_dbi dbi, void *key, size_t keySize, void *val, size_t valSize) {
@@ -227,6 +232,11 @@ func (tx txn) put(db database, key, val []byte) error {
 	return errorOf(C.raftmdb_put(tx.c, C.MDB_dbi(db), pointer(key), C.size_t(len(key)), pointer(val), C.size_t(len(val))))
 }
 
+// delete deletes a key, or returns errNotFound if there is none.
+func (tx txn) delete(db database, key []byte) error {
+	return errorOf(C.raftmdb_del(tx.c, C.MDB_dbi(db), pointer(key), C.size_t(len(key))))
+}
+
 // each calls f with all keys and their values, in order.
 func (tx txn) each(db database, f func(key, val []byte)) error {
 	c, err := tx.cursor(db)
@@ -280,6 +290,7 @@ func (c cursor) close() { C.mdb_cursor_close(c.c) }
 func (c cursor) first() (key, val []byte, err error) { return c.move(nil, C.MDB_FIRST) }
 func (c cursor) last() (key, val []byte, err error)  { return c.move(nil, C.MDB_LAST) }
 func (c cursor) next() (key, val []byte, err error)  { return c.move(nil, C.MDB_NEXT) }
+func (c cursor) prev() (key, val []byte, err error)  { return c.move(nil, C.MDB_PREV) }
 
 // seek moves to the first key that is not less than key.
 func (c cursor) seek(key []byte) (found, val []byte, err error) { return c.move(key, C.MDB_SET_RANGE) }

@@ -164,8 +164,8 @@ func (s *MDBStore) openDatabases(tx txn) error {
 func lostDatabase(name string) error { return fmt.Errorf("the file has lost its database %q", name) }
 
 // Close waits for all calls and closes the files. It first writes a checksum of the term, the vote
-// and the log indexes, so that the next open can detect damage to them; see the package
-// documentation.
+// and the log's first and last index, so that the next open can detect damage to them; see the
+// package documentation. Close does not read the whole log.
 func (s *MDBStore) Close() error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
