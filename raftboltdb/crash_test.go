@@ -315,3 +315,17 @@ func TestNameIsSynced(t *testing.T) {
 		}
 	}
 }
+
+// A crash during the deletion of the whole log leaves all entries or none.
+func TestCrashInEmptying(t *testing.T) {
+	x := newExplorer(t)
+	s := openNew(t)
+	w := &storetest.Workload{Rand: rand.New(rand.NewPCG(3, 3)), Store: s, Term: 1}
+	must(t, s.SetUint64([]byte("CurrentTerm"), 1), w.Append(1, 20))
+	before, beforeImage := capture(t, s)
+	must(t, s.DeleteRange(1, 20))
+	state, image := capture(t, s)
+	if wrong := x.Try(crashtest.BoltCrashes(beforeImage, image, crashtest.Limit(few), 1), before, state); len(wrong) > 0 {
+		t.Error(wrong[0])
+	}
+}

@@ -231,3 +231,26 @@ func TestClosedFileHasItsFreelist(t *testing.T) {
 		t.Errorf("the closed file has no free list: its page is %x, error %v", m.freelist, err)
 	}
 }
+
+// The deletion of the whole log is one transaction, which does not load the log's pages into
+// memory.
+func TestEmptyingLoadsNoPages(t *testing.T) {
+	s := openNew(t)
+	must(t, s.StoreLogs(entries(1, 5000, 1)))
+	progress := func() (transactions int, nodes int64) {
+		must(t, s.db.View(func(tx *bbolt.Tx) error {
+			transactions = tx.ID()
+			return nil
+		}))
+		stats := s.Stats()
+		return transactions, stats.TxStats.GetNodeCount()
+	}
+	transactions, nodes := progress()
+	must(t, s.DeleteRange(1, 5000))
+	if tr, n := progress(); tr != transactions+1 || n > nodes+2 {
+		t.Errorf("the deletion took %d transactions and loaded %d pages", tr-transactions, n-nodes)
+	}
+	if got := contents(t, s); got != "0..0: " {
+		t.Errorf("the log is %s, want an empty log", got)
+	}
+}

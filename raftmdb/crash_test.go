@@ -5,6 +5,7 @@ package raftmdb
 import (
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -56,12 +57,20 @@ func TestCrash(t *testing.T) {
 	}
 	for seed := range uint64(crashtest.Limit(few)+few-1) / few {
 		s := openNew(t)
-		x.CheckSteps(t, s, seed, 15, crashtest.Limit(few), func() (string, crashtest.Image) {
+		capture := func() (string, crashtest.Image) {
 			state, err1 := stateOf(s)
 			image, err2 := crashtest.ReadImage(s.dir.data())
 			must(t, err1, err2)
 			return state, image
-		})
+		}
+		x.CheckSteps(t, s, seed, 15, crashtest.Limit(few), capture)
+
+		before, beforeImage := capture()
+		must(t, s.DeleteRange(0, math.MaxUint64))
+		state, image := capture()
+		if wrong := x.Try(crashtest.BoltCrashes(beforeImage, image, crashtest.Limit(few), seed), before, state); len(wrong) > 0 {
+			t.Errorf("a crash during the deletion of the whole log: %v", wrong[0])
+		}
 	}
 	t.Log("crash states:", x.Tally)
 }

@@ -237,6 +237,9 @@ func (tx txn) delete(db database, key []byte) error {
 	return errorOf(C.raftmdb_del(tx.c, C.MDB_dbi(db), pointer(key), C.size_t(len(key))))
 }
 
+// empty deletes all keys of a database, by freeing its pages.
+func (tx txn) empty(db database) error { return errorOf(C.mdb_drop(tx.c, C.MDB_dbi(db), 0)) }
+
 // each calls f with all keys and their values, in order.
 func (tx txn) each(db database, f func(key, val []byte)) error {
 	c, err := tx.cursor(db)
