@@ -76,23 +76,32 @@ type pages struct {
 	bufs [][]byte // one page buffer for each level of a tree
 }
 
-func verifyPages(f io.ReaderAt) error {
+// openPages reads a file's newest meta page. Only the meta pages are marked as seen.
+func openPages(f io.ReaderAt) (*pages, meta, error) {
 	size, err := pageSizeOf(f)
 	if err != nil {
-		return err
+		return nil, meta{}, err
 	}
 	newest, err := newestMeta(f, size)
 	if err != nil {
-		return err
+		return nil, meta{}, err
 	}
 	end := newest.end
 	if _, err := f.ReadAt(make([]byte, 1), int64(end)*size-1); vfs.IsUnreadable(err) {
-		return err
+		return nil, meta{}, err
 	} else if err != nil {
-		return fmt.Errorf("the file is shorter than its %d pages: %w", end, err)
+		return nil, meta{}, fmt.Errorf("the file is shorter than its %d pages: %w", end, err)
 	}
 	p := &pages{f: f, size: size, end: end, seen: make([]bool, end)}
 	p.seen[0], p.seen[1] = true, true
+	return p, newest, nil
+}
+
+func verifyPages(f io.ReaderAt) error {
+	p, newest, err := openPages(f)
+	if err != nil {
+		return err
+	}
 	if err := p.checkTree(newest.root, 0, nil, nil); err != nil {
 		return err
 	}
@@ -160,10 +169,9 @@ func newestMeta(f io.ReaderAt, size int64) (newest meta, err error) {
 	return newest, nil
 }
 
-// read reads database page id into the buffer for the given tree depth. It returns the page without
-// its overflow pages, and the length in bytes including the overflow pages. It marks all these
-// pages as seen, and fails if one was seen before.
-func (p *pages) read(id uint64, depth int) (b []byte, length int64, err error) {
+// load reads database page id into the buffer for the given tree depth. It returns the page without
+// its overflow pages, and the length in bytes including the overflow pages.
+func (p *pages) load(id uint64, depth int) (b []byte, length int64, err error) {
 	for len(p.bufs) <= depth {
 		p.bufs = append(p.bufs, make([]byte, p.size))
 	}
@@ -178,13 +186,22 @@ func (p *pages) read(id uint64, depth int) (b []byte, length int64, err error) {
 	if order.Uint64(b) != id || id+more >= p.end {
 		return nil, 0, fmt.Errorf("page %d has an invalid header", id)
 	}
-	for i := id; i <= id+more; i++ {
+	return b, int64(more+1) * p.size, nil
+}
+
+// read loads a page, and marks it and its overflow pages as seen. It fails if one of them was seen
+// before.
+func (p *pages) read(id uint64, depth int) (b []byte, length int64, err error) {
+	if b, length, err = p.load(id, depth); err != nil {
+		return nil, 0, err
+	}
+	for i := id; i < id+uint64(length/p.size); i++ {
 		if p.seen[i] {
 			return nil, 0, fmt.Errorf("page %d is used twice", i)
 		}
 		p.seen[i] = true
 	}
-	return b, int64(more+1) * p.size, nil
+	return b, length, nil
 }
 
 // checkTree checks a page and its descendants, whose keys must be in [low, high). If low or high is

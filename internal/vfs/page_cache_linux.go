@@ -10,21 +10,32 @@ import (
 // to the window.
 const readAheadStep = 128 << 10
 
-// ReadAhead asks the kernel to prefetch a file sequentially, for a caller that will read all of it
-// in random order. It prefetches no more than half the size of the machine's memory. Beyond that,
-// later parts of the file would evict earlier parts from the cache.
-func ReadAhead(f *os.File) {
+// ReadAhead asks the kernel to prefetch parts of a file, for a caller that will read them in random
+// order. It prefetches no more than half the size of the machine's memory. Beyond that, later parts
+// of the file would evict earlier parts from the cache.
+type ReadAhead struct {
+	f    *os.File
+	left int64 // the bytes that may still be prefetched
+}
+
+// NewReadAhead returns a ReadAhead for a file.
+func NewReadAhead(f *os.File) *ReadAhead {
 	var machine unix.Sysinfo_t
-	info, err := f.Stat()
-	if err != nil || unix.Sysinfo(&machine) != nil {
-		return
-	}
-	end := min(info.Size(), int64(machine.Totalram)*int64(machine.Unit)/2)
-	for at := int64(0); at < end; at += readAheadStep {
-		if unix.Fadvise(int(f.Fd()), at, readAheadStep, unix.FADV_WILLNEED) != nil {
-			return // ignore the error, because prefetching is optional
+	_ = unix.Sysinfo(&machine) // after a failure the size is 0, and nothing is prefetched
+	return &ReadAhead{f, int64(machine.Totalram) * int64(machine.Unit) / 2}
+}
+
+// Request starts to prefetch size bytes at an offset. It returns false once further requests are
+// useless.
+func (r *ReadAhead) Request(at, size int64) bool {
+	for end := at + size; at < end && r.left > 0; at += readAheadStep {
+		step := min(readAheadStep, end-at)
+		r.left -= step
+		if unix.Fadvise(int(r.f.Fd()), at, step, unix.FADV_WILLNEED) != nil {
+			r.left = 0 // the error is not reported, because prefetching is optional
 		}
 	}
+	return r.left > 0
 }
 
 // Evict asks the kernel to drop a file's clean pages from the page cache. It does nothing for a
