@@ -13,8 +13,8 @@ import (
 // file's last transaction wrote it. A program that does not update the seal, such as
 // hashicorp/raft, can therefore write to the file without making the file look damaged.
 //
-// Close must not read a long log, so the store keeps the sum of the log's keys in memory: it adds
-// them up when it opens the file, and each transaction adds and subtracts its own.
+// Close must not read a long log, so the store keeps the sum of the log's keys in memory: verify
+// adds them up when the file is opened, and each transaction adds and subtracts its own.
 
 var (
 	keySeal = []byte("seal2")

@@ -17,13 +17,17 @@ import (
 // The store knows the sum of its keys after every kind of write, also after one that has failed.
 func TestSumOfKeysFollowsTheLog(t *testing.T) {
 	s := open(t, Options{Path: filepath.Join(t.TempDir(), "raft.db"), NoSync: true})
+	file, err := os.Open(s.path)
+	must(t, err)
+	defer file.Close()
 	check := func(call string, err error) {
 		t.Helper()
 		must(t, err, s.db.View(func(tx *bbolt.Tx) error {
-			if want := sumOfKeys(tx); s.keys != want {
-				t.Fatalf("%s: the sum is %x, want %x", call, s.keys, want)
+			found, err := verifyPages(file)
+			if want := sumOfKeys(tx); s.keys != want || found.keys != want {
+				t.Fatalf("%s: the store has the sum %x and verify %x, want %x", call, s.keys, found.keys, want)
 			}
-			return nil
+			return err
 		}))
 	}
 	w := &storetest.Workload{Rand: rand.New(rand.NewPCG(1, 2)), Store: s, Term: 1}

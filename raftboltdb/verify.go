@@ -21,13 +21,19 @@ import (
 // with a panic on one of bbolt's goroutines. The values in the pages are checked elsewhere: entries
 // by package logentry, the rest by seal.go.
 
+// verified is the state in which verify has found a file.
+type verified struct {
+	txid uint64 // the file's last transaction
+	keys keySum // the sum of the log's keys
+}
+
 // verify returns an error if a file is not an intact database.
-func verify(f *os.File) error {
-	name, err := f.Name(), verifyPages(f)
+func verify(f *os.File) (verified, error) {
+	v, err := verifyPages(f)
 	if err == nil || errors.Is(err, bolterrors.ErrVersionMismatch) {
-		return err
+		return v, err
 	}
-	return damaged(name, err)
+	return v, damaged(f.Name(), err)
 }
 
 // damaged explains the error of a failed verification, which is damage unless a read has failed.
@@ -74,6 +80,9 @@ type pages struct {
 	end  uint64
 	seen []bool
 	bufs [][]byte // one page buffer for each level of a tree
+
+	buckets []string // the name of the bucket that is being checked, after those that contain it
+	keys    keySum   // the sum of the log's keys that have been checked
 }
 
 // openPages reads a file's newest meta page. Only the meta pages are marked as seen.
@@ -97,18 +106,16 @@ func openPages(f io.ReaderAt) (*pages, meta, error) {
 	return p, newest, nil
 }
 
-func verifyPages(f io.ReaderAt) error {
+func verifyPages(f io.ReaderAt) (verified, error) {
 	p, newest, err := openPages(f)
 	if err != nil {
-		return err
+		return verified{}, err
 	}
-	if err := p.checkTree(newest.root, 0, nil, nil); err != nil {
-		return err
+	err = p.checkTree(newest.root, 0, nil, nil)
+	if err == nil && newest.freelist != noFreelist {
+		err = p.checkFreelist(newest.freelist)
 	}
-	if newest.freelist == noFreelist {
-		return nil
-	}
-	return p.checkFreelist(newest.freelist)
+	return verified{newest.txid, p.keys}, err
 }
 
 // meta is the content of a meta page, one of the first two pages of the file.
@@ -279,6 +286,7 @@ func (p *pages) checkPage(n node, depth int, low, high []byte) error {
 	if kind != leafPage && (kind != branchPage || count == 0) {
 		return errors.New("the page is neither a leaf nor a valid branch")
 	}
+	hasEntries := kind == leafPage && len(p.buckets) == 1 && p.buckets[0] == string(bucketLogs)
 	var e, next element
 	var err error
 	for i := range count {
@@ -299,6 +307,9 @@ func (p *pages) checkPage(n node, depth int, low, high []byte) error {
 		}
 		if below != nil && bytes.Compare(e.key, below) >= 0 {
 			return errMisplacedKey
+		}
+		if hasEntries {
+			p.keys += sumOfKey(e.key)
 		}
 		switch {
 		case kind == branchPage:
@@ -324,6 +335,8 @@ func (p *pages) checkBucket(n node, e element, depth int) error {
 	if len(head) < bucketHead {
 		return fmt.Errorf("bucket %q is cut off", e.key)
 	}
+	p.buckets = append(p.buckets, string(e.key))
+	defer func() { p.buckets = p.buckets[:len(p.buckets)-1] }()
 	if root := order.Uint64(head); root != 0 {
 		return p.checkTree(root, depth+1, nil, nil)
 	}
