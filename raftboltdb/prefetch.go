@@ -10,7 +10,8 @@ import (
 // pages may be free. Only a closed file lists those, but the branches of a tree always name the
 // pages below them. Each level of a tree is therefore requested at once, in the order of the file.
 //
-// The file is not verified yet. A damaged page ends the prefetch of its tree, and verify reports it.
+// The file is not verified yet. A damaged page ends the prefetch of its tree, and verify reports
+// the damage.
 
 // overflowSamples is how many pages of a level show how long its pages are.
 const overflowSamples = 16

@@ -13,9 +13,9 @@ import (
 // was written to the file after it. A program that does not update the seal, such as raft-mdb, can
 // therefore write to the file without making it look damaged.
 //
-// The other indexes need no checksum, which spares Close a walk through the log. verify checks their
-// number and their order, so an index can change unnoticed only by moving into an adjacent gap of
-// the log. A read of that entry finds the change (explainMissing).
+// The other indexes need no checksum, which spares Close a walk through the log. verify checks
+// their number and their order, so an index can change unnoticed only by moving into an adjacent
+// gap of the log. A read of that entry finds the change (explainMissing).
 
 var (
 	keySeal = []byte("seal2")
