@@ -571,3 +571,28 @@ func TestRing(t *testing.T) {
 		}
 	}
 }
+
+// The copies of a batch's commands share few allocations, and yet no bytes.
+func TestCommandCopier(t *testing.T) {
+	var c commandCopier
+	command, copies := make([]byte, 100), make([]*Log, 1000)
+	allocations := testing.AllocsPerRun(1, func() {
+		for i := range copies {
+			command[0] = byte(i)
+			copies[i] = c.copy(&Log{Data: command})
+		}
+		c.endBatch()
+	})
+	if allocations > 100 {
+		t.Errorf("%v allocations for %d commands", allocations, len(copies))
+	}
+	for i, e := range copies {
+		if _ = append(e.Data, 0xff); len(e.Data) != len(command) || e.Data[0] != byte(i) {
+			t.Fatalf("command %d has become %x", i, e.Data)
+		}
+	}
+	c.release()
+	if c.copy(&Log{Data: command}); cap(c.chunks.logs) != 1 || cap(c.chunks.data) != len(command) {
+		t.Errorf("a lone command takes room for %d entries and %d bytes", cap(c.chunks.logs), cap(c.chunks.data))
+	}
+}

@@ -240,6 +240,7 @@ func (n *node) checkPeriodically() {
 	n.checkConditions()
 	if !n.loneLeader().isNew() {
 		n.log.evictIfIdle()
+		n.proposals.copier.release()
 		// Free the cached copy of the status, so that an idle node does not keep it in memory.
 		n.published.frozen.Store(nil)
 	}
