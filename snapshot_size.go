@@ -9,10 +9,10 @@ import (
 // raftnode enables that where its default log shares the measured disk. Bytes decide only while
 // SnapshotThreshold and TrailingLogs both have their defaults.
 //
-// Beside a large state the log is then longer than those counts would make it. The longer log only
-// saves work, so it goes first when disk space is short (R35): the counts decide until the next
+// R47: Beside a large state the log is then longer than those counts would make it. The longer log
+// only saves work, so it goes first when disk space is short: the counts decide until the next
 // snapshot, and the server at once compacts the log and takes a snapshot that it has put off. Only
-// if space is still short does the server delete an older snapshot, or report a low disk.
+// if space is still short does the server delete an older snapshot, or report a low disk (R35).
 
 func init() {
 	private.SnapshotBySize = func(snapshots any, rule bysize.Rule) { snapshots.(*FileSnapshotStore).rule = rule }

@@ -176,6 +176,10 @@ var excuses = []excuse{
 		reason: "a leader whose disk or FSM hangs gives way, unless the transport shows that the others' disks hang too",
 	},
 	{
+		symptoms: "elections", history: `lowdisk:`, atMost: 3,
+		reason: "a leader with a low disk gives way, and the other libraries do not see this fault",
+	},
+	{
 		symptoms: "elections", history: `mtu:[LS]`, atMost: 3,
 		reason: "a leader whose entries reach nobody gives way",
 	},
