@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/protocol/bysize"
+	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -37,7 +38,7 @@ type sizedServer struct {
 }
 
 func withSizedServer(t *testing.T, test func(*sizedServer)) {
-	synctest.Test(t, func(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
 		s := &sizedServer{t: t, dir: t.TempDir(), store: NewInmemStore()}
 		s.state.Store(sizedState)
 		s.disk.Store(1 << 30)
