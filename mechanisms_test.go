@@ -13,7 +13,7 @@ const (
 		termLimit indexLimit log configs space commitment campaign preVoteUsers leaderLost
 		capabilitiesHeardIn committedChanges committedFutures receiving userRestoring storedSnapshots
 		snapshotLog shutdownAtIndex hasWarnedInRole unmarked`
-	passiveInLeadership = `node leaderTerm termStart voters futures backlog overload`
+	passiveInLeadership = `node leaderTerm termStart voters pinnedAt futures backlog overload`
 )
 
 func TestEveryFieldHasItsMechanism(t *testing.T) {

@@ -24,6 +24,7 @@ type sizing struct {
 	baseSize int64       // the bytes of the snapshot that the log continues
 
 	isUnmeasured bool // the file system does not report its free space
+	isPutOff     bool // the last periodic check would have taken a snapshot if it had counted entries
 	isCramped    bool // the server has given up the longer log until its next snapshot
 }
 
@@ -43,6 +44,13 @@ func (w *spaceWatch) isSnapshotDue(log *raftLog) bool {
 	return w.sizing.rule.IsDue(&log.sizes, log.snap.index, w.sizing.baseSize)
 }
 
+// checkDue is isSnapshotDue for the periodic check.
+func (w *spaceWatch) checkDue(log *raftLog) bool {
+	isDue := w.isSnapshotDue(log)
+	w.sizing.isPutOff = !isDue && log.hasGrownBy(w.conf().SnapshotThreshold)
+	return isDue
+}
+
 // usualTrailing returns how many of the log's last entries compaction keeps on a disk with enough
 // space.
 func (w *spaceWatch) usualTrailing(log *raftLog) uint64 {
@@ -54,9 +62,8 @@ func (w *spaceWatch) usualTrailing(log *raftLog) uint64 {
 
 // hasLongerLog reports whether the size of the state has put off a snapshot or a compaction.
 func (w *spaceWatch) hasLongerLog(log *raftLog) bool {
-	c := w.conf()
-	keepsMore := min(w.usualTrailing(log), log.last.index-log.floor.index) > c.TrailingLogs && log.floor.index < log.snap.index
-	return keepsMore || log.hasGrownBy(c.SnapshotThreshold) && !w.isSnapshotDue(log)
+	keepsMore := min(w.usualTrailing(log), log.last.index-log.floor.index) > w.conf().TrailingLogs && log.floor.index < log.snap.index
+	return keepsMore || w.sizing.isPutOff && w.isSized()
 }
 
 // giveUpLongerLog frees the disk space that the log takes only for the size of the state.
@@ -66,7 +73,7 @@ func (n *node) giveUpLongerLog() {
 	}
 	n.space.sizing.isCramped = true
 	t := &n.taking
-	t.wanted = t.wanted || !t.busy && t.mayRetryEarly() && n.space.isSnapshotDue(&n.log)
+	t.wanted = t.wanted || !t.busy && t.mayRetryEarly() && n.space.sizing.isPutOff
 	n.compactLog()
 }
 

@@ -1,6 +1,8 @@
 package raft
 
 import (
+	"bytes"
+	"errors"
 	"io"
 	"io/fs"
 	"path/filepath"
@@ -218,6 +220,34 @@ func TestLongerLogGoesForAnUnfitSnapshot(t *testing.T) {
 	})
 }
 
+// The disk holds two snapshots with ease, but not three. Each snapshot takes as long as it takes to
+// write more than Threshold entries.
+func TestNoSnapshotsInARowOnASmallDisk(t *testing.T) {
+	withSizedServer(t, func(s *sizedServer) {
+		s.disk.Store(sizedState * 28 / 10)
+		s.persistTime = time.Second
+		f := s.Raft.Snapshot()
+		for range 9 * 25 {
+			must(t, s.Raft.Apply(make([]byte, 1), 0).Error())
+			time.Sleep(time.Second / 25)
+		}
+		must(t, f.Error())
+		if got := s.taken.Load() - 2; got > 1 {
+			t.Errorf("%d snapshots have followed within one SnapshotInterval", got)
+		}
+	})
+}
+
+// After a Restore of an empty state, the size of the earlier state no longer counts.
+func TestEmptyRestoreEndsLongerLog(t *testing.T) {
+	withSizedServer(t, func(s *sizedServer) {
+		s.state.Store(0)
+		must(t, s.Raft.Restore(&SnapshotMeta{Version: SnapshotVersionMax}, bytes.NewReader(nil), 0))
+		s.write(100)
+		s.want("with an empty state", 2, 10)
+	})
+}
+
 // A slow snapshot is followed by a whole SnapshotInterval, and by no snapshot that only the entries
 // before it would have called for.
 func TestPauseAfterSlowSnapshot(t *testing.T) {
@@ -237,6 +267,47 @@ func TestPauseAfterSlowSnapshot(t *testing.T) {
 				t.Fatal("a snapshot has begun less than SnapshotInterval after the last")
 			}
 			time.Sleep(2 * time.Minute)
+		}
+	})
+}
+
+// undeletableStore fails to delete entries while isBroken is set.
+type undeletableStore struct {
+	LogStore
+	isBroken atomic.Bool
+}
+
+func (s *undeletableStore) DeleteRange(lo, hi uint64) error {
+	if s.isBroken.Load() {
+		return errors.New("cannot delete")
+	}
+	return s.LogStore.DeleteRange(lo, hi)
+}
+
+// A service that calls Snapshot more often than SnapshotInterval still gets the periodic check.
+func TestFrequentSnapshotsLeaveThePeriodicCheck(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		conf, stable, snaps := DefaultConfig(), NewInmemStore(), NewInmemSnapshotStore()
+		conf.LocalID, conf.Logger, conf.TrailingLogs = "a", hclog.NewNullLogger(), 10
+		logs := &undeletableStore{LogStore: stable}
+		addr, trans := NewInmemTransport("a")
+		must(t, BootstrapCluster(conf, logs, stable, snaps, trans, Configuration{Servers: []Server{{ID: "a", Address: addr}}}))
+		r, err := NewRaft(conf, new(MockFSM), logs, stable, snaps, trans)
+		must(t, err)
+		defer func() { must(t, r.Shutdown().Error()) }()
+		<-r.LeaderCh()
+		for range 100 {
+			must(t, r.Apply(nil, 0).Error())
+		}
+		logs.isBroken.Store(true)
+		_ = r.Snapshot().Error() // the compaction fails
+		logs.isBroken.Store(false)
+		for range 60 {
+			time.Sleep(time.Minute)
+			_ = r.Snapshot().Error() // there is nothing new
+		}
+		if first, _ := logs.FirstIndex(); first == 1 {
+			t.Error("the failed compaction was not retried for an hour")
 		}
 	})
 }
