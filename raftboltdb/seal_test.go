@@ -95,3 +95,24 @@ func TestSealsInTurn(t *testing.T) {
 		return nil
 	}))
 }
+
+// A key is damaged while the store is open, and compaction deletes it. The file is then intact.
+func TestSealAfterDeletionOfDamagedKey(t *testing.T) {
+	const base = 0x0101010101010000 // makes the keys easy to find in the file
+	for _, tt := range []struct{ index, key, end uint64 }{{20, 21, 200}, {20, 21, 20}, {21, 20, 200}, {21, 20, 20}} {
+		s := open(t, Options{Path: filepath.Join(t.TempDir(), "raft.db"), NoSync: true})
+		must(t, s.StoreLogs(entries(base+10, base+400, 1)))
+		at := bytes.Index(fileBytes(t, s.path), append(uint64Bytes(base+tt.index), 0x86))
+		file, err := os.OpenFile(s.path, os.O_WRONLY, 0)
+		must(t, err)
+		_, err = file.WriteAt(uint64Bytes(base+tt.key), int64(at))
+		must(t, err, file.Close())
+		must(t, s.DeleteRange(0, base+tt.end), s.DeleteRange(0, base+300), s.DeleteRange(0, base+350))
+		s, err = NewBoltStore(closeStore(t, s))
+		if err != nil {
+			t.Errorf("key %d as %d, first deletion up to %d: %v", tt.index, tt.key, tt.end, err)
+			continue
+		}
+		must(t, s.Close())
+	}
+}
