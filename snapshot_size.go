@@ -44,7 +44,7 @@ func (w *spaceWatch) isSnapshotDue(log *raftLog) bool {
 	return w.sizing.rule.IsDue(&log.sizes, log.snap.index, w.sizing.baseSize)
 }
 
-// checkDue is isSnapshotDue for the periodic check.
+// checkDue is isSnapshotDue for the start and the periodic check.
 func (w *spaceWatch) checkDue(log *raftLog) bool {
 	isDue := w.isSnapshotDue(log)
 	w.sizing.isPutOff = !isDue && log.hasGrownBy(w.conf().SnapshotThreshold)
@@ -72,8 +72,10 @@ func (n *node) giveUpLongerLog() {
 		return
 	}
 	n.space.sizing.isCramped = true
-	t := &n.taking
-	t.wanted = t.wanted || !t.busy && t.mayRetryEarly() && n.space.sizing.isPutOff
+	// A leader's snapshot needs the space, and will replace the whole log.
+	if t := &n.taking; n.space.sizing.isPutOff && n.receiving == nil && !t.busy && t.mayRetryEarly() {
+		t.wanted = true
+	}
 	n.compactLog()
 }
 
