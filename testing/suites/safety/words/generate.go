@@ -104,7 +104,18 @@ func (s setting) dress(seed uint64, steps ...Step) (History, bool) {
 	if h.check() != nil || h.isPointless() {
 		return h, false
 	}
-	return h.withDrawnTraits(random), true
+	return h.withDrawnTraits(random).withoutSpinning(), true
+}
+
+// withoutSpinning shortens the longest faults of a full disk beside hashicorp/raft. That library
+// retries a failed write without a pause, so such a run takes minutes of CPU time, and times out.
+func (h History) withoutSpinning() History {
+	for i, s := range h.Steps {
+		if s.Word == "full" && h.Has(Hashicorp) {
+			h.Steps[i].Number = min(s.Number, 150)
+		}
+	}
+	return h
 }
 
 // withDrawnTraits adds few traits, or so many that they meet. If several steps get few, they also
