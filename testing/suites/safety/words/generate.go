@@ -108,7 +108,8 @@ func (s setting) dress(seed uint64, steps ...Step) (History, bool) {
 }
 
 // withoutSpinning shortens the longest faults of a full disk beside hashicorp/raft. That library
-// retries a failed write without a pause, so such a run takes minutes of CPU time, and times out.
+// can send such a follower thousands of snapshots without a pause. A run then takes a minute of CPU
+// time, and it takes dozens of runs to show whose fault an outcome is.
 func (h History) withoutSpinning() History {
 	for i, s := range h.Steps {
 		if s.Word == "full" && h.Has(Hashicorp) {
