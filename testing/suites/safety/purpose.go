@@ -171,6 +171,10 @@ var excuses = []excuse{
 		reason: "calls that wait for the FSM fail at a shutdown or a handover, and do not hang",
 	},
 	{
+		symptoms: "duplicates", history: `slowfsm:A:.* (rejoin|restart|kill):S`, circumstance: words.LeaderLost, atMost: 150,
+		reason: "a snapshot waits for a slow FSM's batch, so the length of a batch decides whether a restart replays the log, and how many calls wait",
+	},
+	{
 		symptoms: "elections", against: theirs, history: `(disk|blockfsm):[LFSO]|(plain|wrap)net.*hungdisk:A|(disk|blockfsm):A.* (grow|swap)`,
 		circumstance: words.AilingLeaderLeft, atMost: 3,
 		reason: "a leader whose disk or FSM hangs gives way, unless the transport shows that the others' disks hang too",
