@@ -180,6 +180,10 @@ var excuses = []excuse{
 		reason: "a leader whose disk or FSM hangs gives way, unless the transport shows that the others' disks hang too",
 	},
 	{
+		symptoms: "elections", history: `(hung|slow)disk:.* (remove|demote|rejoin|replace|swap):`, circumstance: words.AilingLeaderLeft, atMost: 3,
+		reason: "a membership change waits for the leader's disk, so that leader gives way, and the operator then removes its successors",
+	},
+	{
 		symptoms: "elections", history: `lowdisk:`, atMost: 3,
 		reason: "a leader with a low disk gives way, and the other libraries do not see this fault",
 	},
