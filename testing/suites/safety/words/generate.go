@@ -107,13 +107,13 @@ func (s setting) dress(seed uint64, steps ...Step) (History, bool) {
 	return h.withDrawnTraits(random).withoutSpinning(), true
 }
 
-// withoutSpinning shortens the longest faults of a full disk beside hashicorp/raft. That library
+// withoutSpinning shortens the long faults of a full disk beside hashicorp/raft. That library
 // can send such a follower thousands of snapshots without a pause. A run then takes a minute of CPU
 // time, and it takes dozens of runs to show whose fault an outcome is.
 func (h History) withoutSpinning() History {
 	for i, s := range h.Steps {
 		if s.Word == "full" && h.Has(Hashicorp) {
-			h.Steps[i].Number = min(s.Number, 150)
+			h.Steps[i].Number = min(s.Number, 14)
 		}
 	}
 	return h
