@@ -80,7 +80,7 @@ var remedies = map[health.Conditions]string{
 	health.CannotForward:    "Let %s connect to the leader's address, and check the firewalls between them: %s.",
 	health.FSMLags:          "Reduce the load, or speed up the state machine of %s: %s.",
 	health.Replaying:        "Wait for %s to apply its log: %s.",
-	health.SnapshotLoop:     "Raise TrailingLogs on all servers, or reduce the load until %s has caught up: %s.",
+	health.SnapshotLoop:     "Raise TrailingLogs on all servers, or reduce the load until %s has caught up: %s. With raftnode, set SnapshotThreshold too, because both then count entries.",
 	health.SnapshotTooLarge: "Give %s more disk space: %s. Delete none of its files; it needs no restart.",
 	health.Diverged:         "Find out why the state of %s differs, and start it on a new directory: %s.",
 	health.FSMHangs:         "Take a goroutine dump of %s to find the cause, then restart it: %s.",
