@@ -171,7 +171,7 @@ var excuses = []excuse{
 		reason: "calls that wait for the FSM fail at a shutdown or a handover, and do not hang",
 	},
 	{
-		symptoms: "duplicates", history: `slowfsm:A:.* (rejoin|restart|kill):S`, circumstance: words.LeaderLost, atMost: 150,
+		symptoms: "duplicates", history: `slowfsm:A:.* (rejoin|restart|kill):S`, circumstance: words.LeaderLost, atMost: 40,
 		reason: "a snapshot waits for a slow FSM's batch, so the length of a batch decides whether a restart replays the log, and how many calls wait",
 	},
 	{
