@@ -12,18 +12,31 @@ import (
 	"github.com/hashicorp/raft/raftnode"
 )
 
-// bulk is an FSM that keeps nothing, and whose snapshots have 8 MiB.
-type bulk struct{ snapshots atomic.Int64 }
+// padded is an FSM whose snapshots have the size that the test sets.
+type padded struct{ size, begun, failed, restored atomic.Int64 }
 
-func (b *bulk) Apply(*raft.Log) any                 { return nil }
-func (b *bulk) Restore(r io.ReadCloser) error       { return r.Close() }
-func (b *bulk) Snapshot() (raft.FSMSnapshot, error) { return b, nil }
-func (b *bulk) Release()                            {}
+func (p *padded) Apply(*raft.Log) any                 { return nil }
+func (p *padded) Snapshot() (raft.FSMSnapshot, error) { return p, nil }
+func (p *padded) Release()                            {}
 
-func (b *bulk) Persist(sink raft.SnapshotSink) error {
-	b.snapshots.Add(1)
-	_, err := sink.Write(make([]byte, 8<<20))
+func (p *padded) Restore(r io.ReadCloser) error {
+	n, err := io.Copy(io.Discard, r)
+	p.size.Store(n)
+	p.restored.Add(1)
 	return err
+}
+
+func (p *padded) Persist(sink raft.SnapshotSink) error {
+	p.begun.Add(1)
+	piece := make([]byte, 128<<10)
+	for range p.size.Load() / int64(len(piece)) {
+		time.Sleep(50 * time.Millisecond)
+		if _, err := sink.Write(piece); err != nil {
+			p.failed.Add(1)
+			return err
+		}
+	}
+	return nil
 }
 
 // 9,000 tiny commands are little beside a state of 8 MiB. They call for a snapshot only if the
@@ -42,7 +55,8 @@ func TestBytesDecideOnlyWithTheDefaults(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			race.Synctest(t, func(t *testing.T) {
-				config, fsm := tt.config, new(bulk)
+				config, fsm := tt.config, new(padded)
+				fsm.size.Store(8 << 20)
 				config.Dir, config.ID, config.Logger = t.TempDir(), "a", slog.New(slog.DiscardHandler)
 				_, config.Transport = raft.NewInmemTransport("a")
 				node, err := raftnode.Open(config, fsm)
@@ -56,7 +70,7 @@ func TestBytesDecideOnlyWithTheDefaults(t *testing.T) {
 				}
 				must(t, last.Error())
 				time.Sleep(5 * time.Minute)
-				if got := fsm.snapshots.Load() - 1; got != tt.want {
+				if got := fsm.begun.Load() - 1; got != tt.want {
 					t.Errorf("the commands have caused %d snapshots, want %d", got, tt.want)
 				}
 			})

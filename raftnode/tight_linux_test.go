@@ -1,9 +1,7 @@
 package raftnode_test
 
 import (
-	"io"
 	"log/slog"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -11,33 +9,6 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftnode"
 )
-
-// padded is an FSM whose snapshots have the size that the test sets.
-type padded struct{ size, begun, failed, restored atomic.Int64 }
-
-func (p *padded) Apply(*raft.Log) any                 { return nil }
-func (p *padded) Snapshot() (raft.FSMSnapshot, error) { return p, nil }
-func (p *padded) Release()                            {}
-
-func (p *padded) Restore(r io.ReadCloser) error {
-	n, err := io.Copy(io.Discard, r)
-	p.size.Store(n)
-	p.restored.Add(1)
-	return err
-}
-
-func (p *padded) Persist(sink raft.SnapshotSink) error {
-	p.begun.Add(1)
-	piece := make([]byte, 128<<10)
-	for range p.size.Load() / int64(len(piece)) {
-		time.Sleep(50 * time.Millisecond)
-		if _, err := sink.Write(piece); err != nil {
-			p.failed.Add(1)
-			return err
-		}
-	}
-	return nil
-}
 
 func applyMany(t *testing.T, node *raftnode.Node, count, size int) {
 	var last raft.Future
