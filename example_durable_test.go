@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"go.etcd.io/bbolt"
+	bolterrors "go.etcd.io/bbolt/errors"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -44,7 +45,10 @@ func openTable(dir string) (*table, error) {
 		_, err2 := tx.CreateBucketIfNotExists(position)
 		return errors.Join(err, err2)
 	})
-	return &table{db}, err
+	if err != nil {
+		return nil, errors.Join(err, db.Close())
+	}
+	return &table{db}, nil
 }
 
 func (t *table) Close() error { return t.db.Close() }
@@ -58,16 +62,25 @@ func (t *table) Get(key string) (value string) {
 }
 
 // Apply writes the row and the entry's position in one transaction: a crash leaves both or neither.
+//
+// A command that the database can never take gets an ordinary response, which is the same on all
+// servers. Only a failure of the database halts this server, because skipping the entry would make
+// its table differ from the others for ever.
 func (t *table) Apply(e *raft.Log) any {
 	key, value, ok := bytes.Cut(e.Data, []byte("="))
-	if !ok || len(key) == 0 {
+	switch {
+	case !ok || len(key) == 0:
 		return errors.New("want key=value")
+	case len(key) > bbolt.MaxKeySize:
+		return bolterrors.ErrKeyTooLarge
+	case len(value) > bbolt.MaxValueSize:
+		return bolterrors.ErrValueTooLarge
 	}
 	err := t.db.Update(func(tx *bbolt.Tx) error {
 		return errors.Join(tx.Bucket(rows).Put(key, value), setPosition(tx, e.Index, e.Term))
 	})
 	if err != nil {
-		panic(err) // A server that skipped an entry would differ from the others for ever.
+		return raft.Halt(err)
 	}
 	return nil
 }
@@ -194,4 +207,34 @@ func TestDurableExample(t *testing.T) {
 	}, func(rng *rand.Rand) []byte {
 		return fmt.Appendf(nil, "key %d=%d", rng.IntN(30), rng.Uint64())
 	}, rafttest.FSMDirectory(func(dir string) (raft.DurableFSM, error) { return open(dir) }))
+}
+
+// A key that is too long is rejected, and the server goes on. A failed database halts the server.
+func TestDurableExampleHaltsOnlyIfItsDatabaseFails(t *testing.T) {
+	state, err := openTable(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer state.Close()
+	r, _, err := start(t.TempDir(), "127.0.0.1:0", "server-1", state)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = r.Shutdown().Error() }() // the node has halted by then
+	for length, want := range map[int]any{bbolt.MaxKeySize: nil, bbolt.MaxKeySize + 1: bolterrors.ErrKeyTooLarge} {
+		got, _, err := r.Propose(t.Context(), append(bytes.Repeat([]byte("k"), length), "=v"...))
+		if got != want || err != nil {
+			t.Fatalf("a key of %d bytes got the response %v and the error %v, want %v and none", length, got, err, want)
+		}
+	}
+	if err := state.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if _, _, err := r.Propose(t.Context(), []byte("k=v")); !errors.Is(err, raft.ErrRaftShutdown) {
+		t.Errorf("a write to the closed database returned %v", err)
+	}
+	<-r.Done()
+	if !errors.Is(r.Err(), bolterrors.ErrDatabaseNotOpen) {
+		t.Errorf("the node has stopped with %v", r.Err())
+	}
 }
