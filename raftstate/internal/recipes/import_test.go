@@ -9,7 +9,7 @@ import (
 
 type MergedBoard struct {
 	Players  raftstate.Map[string, Player]
-	Imported int64 // The number of rows that Import has added.
+	Imported raftstate.Map[string, int64] // For each source, the number of rows that Import has added.
 }
 
 // A Row is frozen with Import. It is not a Player, so that Player can still gain fields.
@@ -18,27 +18,30 @@ type Row struct {
 	Score uint32
 }
 
-// Import adds the source's rows from Offset on, and returns the offset of the next batch.
+// Import adds a source's rows from Offset on, and returns the offset of the next batch.
 type Import struct {
+	Source string
 	Offset int64
 	Rows   []Row
 }
 
 func (c Import) Apply(s *MergedBoard, _ *raftstate.Tx) (int64, error) {
-	if c.Offset == s.Imported {
+	next, _ := s.Imported.Get(c.Source)
+	if c.Offset == next {
 		for _, row := range c.Rows {
 			p, _ := s.Players.Get(row.Name)
 			p.Score += row.Score
 			s.Players.Set(row.Name, p)
 		}
-		s.Imported += int64(len(c.Rows))
+		next += int64(len(c.Rows))
+		s.Imported.Set(c.Source, next)
 	}
-	return s.Imported, nil
+	return next, nil
 }
 
-func importRows(ctx context.Context, r *raftstate.Replica[MergedBoard], rows []Row) (err error) {
+func importRows(ctx context.Context, r *raftstate.Replica[MergedBoard], source string, rows []Row) (err error) {
 	for next, end := int64(0), int64(len(rows)); next < end && err == nil; {
-		next, err = raftstate.Call(ctx, r, Import{next, rows[next:min(next+100, end)]})
+		next, err = raftstate.Call(ctx, r, Import{source, next, rows[next:min(next+100, end)]})
 	}
 	return err
 }
@@ -54,7 +57,8 @@ func (c MergedAdd) Apply(s *MergedBoard, tx *raftstate.Tx) (uint64, error) {
 
 func (s MergedBoard) score(name string) uint64 { return Board{s.Players}.score(name) }
 
-// importService interrupts an import, and then resumes it on all servers at once.
+// importService interrupts an import, and then resumes it on all servers at once. A second source
+// follows.
 func importService(c *cluster) {
 	var rows []Row
 	for i := range 450 {
@@ -63,10 +67,14 @@ func importService(c *cluster) {
 	}
 	c.found(released)
 	c.rollOut(build(handleAdd[MergedBoard, MergedAdd], raftstate.Commands{"add": MergedAdd{}}, raftstate.Commands{"import": Import{}}))
-	c.must(importRows(c.ctx, replica[MergedBoard](c, 0), rows[:150]))
+	c.must(importRows(c.ctx, replica[MergedBoard](c, 0), "east", rows[:150]))
 	var importers sync.WaitGroup
 	for i := range c.servers {
-		importers.Go(func() { c.must(importRows(c.ctx, replica[MergedBoard](c, i), rows)) })
+		importers.Go(func() { c.must(importRows(c.ctx, replica[MergedBoard](c, i), "east", rows)) })
 	}
 	importers.Wait()
+	for _, row := range rows[:120] {
+		c.credit(row.Name, row.Score)
+	}
+	c.must(importRows(c.ctx, replica[MergedBoard](c, 0), "west", rows[:120]))
 }
