@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"maps"
 	"net/http"
@@ -48,12 +49,54 @@ func captures(pattern, text string) (all []string) {
 	return all
 }
 
+var shellBlock = regexp.MustCompile("(?ms)^( *)```sh\n(.*?)^ *```")
+
 // manualBlocks returns the manual's blocks of commands for a single cluster, and those for hosts.
+// The blocks of one numbered procedure count as one.
 func manualBlocks(t *testing.T) (single, forHosts []string) {
-	const block = "(?s)```sh\n(.*?)```"
 	before, rest, _ := strings.Cut(readManual(t), "\n## What changes with many groups?")
 	section, after, _ := strings.Cut(rest, "\n## ")
-	return captures(block, before+after), captures(block, section)
+	return procedures(before + after), procedures(section)
+}
+
+func procedures(text string) (all []string) {
+	for part := range strings.SplitSeq(text, "\n1. ") {
+		hasSteps := false
+		for _, m := range shellBlock.FindAllStringSubmatch(part, -1) {
+			isStep := m[1] != ""
+			if isStep && hasSteps {
+				all[len(all)-1] += m[2]
+			} else {
+				all = append(all, m[2])
+			}
+			hasSteps = isStep
+		}
+	}
+	return all
+}
+
+// Whoever pastes a block from any page of the repository reads the result of a dry run before a
+// command with -yes runs.
+func TestNoBlockGoesOnToYes(t *testing.T) {
+	confirmed := 0
+	must(t, filepath.WalkDir("..", func(path string, _ fs.DirEntry, err error) error {
+		if err != nil || filepath.Ext(path) != ".md" {
+			return nil // another package's test may remove its files meanwhile
+		}
+		page, err := os.ReadFile(path)
+		for _, m := range shellBlock.FindAllStringSubmatch(string(page), -1) {
+			if before, _, ok := strings.Cut(m[2], " -yes"); ok {
+				confirmed++
+				if strings.Count(before, "raftctl ") > 1 {
+					t.Errorf("%s has a block that goes on to -yes:\n%s", path, m[2])
+				}
+			}
+		}
+		return err
+	}))
+	if confirmed == 0 {
+		t.Error("no block has -yes")
+	}
 }
 
 // The manual's commands work when they are run in order against one cluster, and the cluster is
@@ -84,9 +127,14 @@ func TestManual(t *testing.T) {
 		for _, id := range lost {
 			must(t, errors.Join(s.systemctl("stop", id), os.RemoveAll(filepath.Join(s.dir, id))))
 		}
+		checkMoved := func() {}
+		if strings.Contains(block, "damaged-") {
+			checkMoved = s.expectEmptiedInPlace("n3")
+		}
 		if !t.Run(fmt.Sprint(i+1), func(t *testing.T) { s.run(t, s.dir, block) }) {
 			return
 		}
+		checkMoved()
 		for _, id := range lost {
 			must(t, s.systemctl("start", id))
 		}
@@ -95,6 +143,27 @@ func TestManual(t *testing.T) {
 	s.propose("last")
 	if got := fmt.Sprintf("%s", s.running()["n3"].fsm.Logs()); got != "[kept last]" {
 		t.Errorf("the state is %s, want [kept last]", got)
+	}
+}
+
+// expectEmptiedInPlace returns a function which checks that a server's log has been moved aside,
+// and that its directory, which may be a mount point, has stayed.
+func (s *site) expectEmptiedInPlace(id string) (check func()) {
+	dir := filepath.Join(s.dir, id, "myservice")
+	oldDir, err1 := os.Stat(dir)
+	oldLog, err2 := os.Stat(filepath.Join(dir, "log"))
+	must(s.t, errors.Join(err1, err2))
+	isAt := func(old fs.FileInfo, pattern string) bool {
+		paths, _ := filepath.Glob(filepath.Join(dir, pattern)) // the pattern is valid
+		return slices.ContainsFunc(paths, func(path string) bool {
+			info, err := os.Stat(path)
+			return err == nil && os.SameFile(info, old)
+		})
+	}
+	return func() {
+		if !isAt(oldDir, ".") || !isAt(oldLog, "damaged-*/log") {
+			s.t.Errorf("the directory of %s has moved, or its old log has not", id)
+		}
 	}
 }
 
@@ -195,12 +264,13 @@ func (s *site) systemctl(verb, id string) error {
 }
 
 // prelude is a shell script that precedes each block of the manual. It redirects ssh to the test's
-// servers, and shortens sleep.
+// servers, lets sudo keep the user, and shortens sleep.
 const prelude = `
 ssh() {
 	local id=$1; shift
-	if [ "$1" = systemctl ]; then curl -sS --fail-with-body "$SITE/$id/systemctl/$2"; else "${@/\/var\/lib/$id}"; fi
+	if [ "$1" = systemctl ]; then curl -sS --fail-with-body "$SITE/$id/systemctl/$2"; else (eval "${*/\/var\/lib/$id}"); fi
 }
+sudo() { "${@:3}"; }
 sleep() { command sleep 0.05; }
 PATH=$GOBIN:$PATH
 `
@@ -216,9 +286,10 @@ func (s *site) run(t *testing.T, dir, block string) {
 	if strings.Contains(block, "10.0.0.") {
 		t.Fatalf("the block uses an address that the test does not replace:\n%s", block)
 	}
+	block = regexp.MustCompile(`(?m)# .* exits with 2$`).ReplaceAllLiteralString(block, "&& exit 1 || [ $? = 2 ]")
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "bash", "-euc", prelude+block)
+	cmd := exec.CommandContext(ctx, "bash", "-euc", prelude+strings.ReplaceAll(block, "&&\n", ";\n")) // -e ignores a failure before &&
 	cmd.Dir, cmd.WaitDelay = dir, time.Minute
 	// go install refuses to put a program for another architecture into GOBIN.
 	cmd.Env = append(cmd.Environ(), "GOARCH=", "GOBIN="+s.dir, "SITE="+s.web, "no_proxy=127.0.0.1")
