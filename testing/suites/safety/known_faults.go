@@ -28,7 +28,7 @@ var knownFaults = []excuse{
 		way:          "A recovery has only a failed snapshot",
 	},
 	{
-		symptoms: "diverged lost-write stale-read no-start", history: `crash-(close|list|open|set|persist)|hungdisk`, circumstance: words.KeptFailed,
+		symptoms: "diverged lost-write stale-read no-start", history: `crash-(close|list|set|persist)|hungdisk`, circumstance: words.KeptFailed,
 		reason: "the process may end after Persist has closed a failed snapshot, and before the node can record that",
 		way:    "A failed snapshot passes for whole",
 	},
