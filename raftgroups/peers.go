@@ -1,7 +1,9 @@
 package raftgroups
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"sync"
 
 	"github.com/hashicorp/raft"
@@ -10,15 +12,26 @@ import (
 // This file pings the other hosts to find out which of them are reachable. Only leaders send
 // heartbeats, so without the pings two hosts that lead no groups would know nothing about each
 // other.
+//
+// Hosts that swap places keep their configured addresses. So a peer that has missed a ping is also
+// called at the listed addresses at which no peer answers.
 
-// silentAfter is how many consecutive pings a host must miss to count as silent. One missed ping is
-// not enough, because a ping may fail on a connection that has just been replaced.
-const silentAfter = 2
+const (
+	// silentAfter is how many consecutive pings a host must miss to count as silent. One missed ping
+	// is not enough, because a ping may fail on a connection that has just been replaced.
+	silentAfter = 2
+
+	// maxGuesses is the number of further addresses at which a missed peer is called at a time.
+	maxGuesses = 4
+)
 
 // rollCall counts the pings that each peer has left unanswered.
 type rollCall struct {
-	mu     sync.Mutex
-	missed map[peerKey]int
+	mu    sync.Mutex
+	peers map[peerKey]presence
+
+	// places has the sorted addresses at which a peer may be.
+	places []raft.ServerAddress
 }
 
 type peerKey struct {
@@ -26,43 +39,112 @@ type peerKey struct {
 	address raft.ServerAddress
 }
 
-// update sets the list of hosts to ping, and returns those among them that have missed at least
-// silentAfter pings in a row.
-func (r *rollCall) update(peers []Peer) (silent []raft.ServerID) {
+// presence is the result of the pings to one peer.
+type presence struct {
+	missed int
+	at     raft.ServerAddress // where the peer has last answered; at first its configured address
+}
+
+// placesOf returns the sorted addresses at which a peer of the host self may be. listed has the
+// members of all its groups. The host's own configured address counts only if the host runs at that
+// of another member, because behind NAT the two always differ.
+func placesOf(listed map[peerKey]bool, self peerKey) (places []raft.ServerAddress) {
+	isDisplaced := false
+	for m := range listed {
+		isDisplaced = isDisplaced || m.address == self.address && m.id != self.id
+	}
+	for m := range listed {
+		if m.address != self.address && (m.id != self.id || isDisplaced) {
+			places = append(places, m.address)
+		}
+	}
+	slices.Sort(places)
+	return slices.Compact(places)
+}
+
+// update sets the hosts to ping and the addresses at which they may be. It returns the hosts that
+// have missed at least silentAfter pings in a row.
+func (r *rollCall) update(peers []Peer, places []raft.ServerAddress) (silent []raft.ServerID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	missed := make(map[peerKey]int, len(peers))
+	current := make(map[peerKey]presence, len(peers))
 	for _, p := range peers {
 		key := peerKey{p.ID, p.Address}
-		if missed[key] = r.missed[key]; missed[key] >= silentAfter {
+		if current[key] = cmp.Or(r.peers[key], presence{at: p.Address}); current[key].missed >= silentAfter {
 			silent = append(silent, p.ID)
 		}
 	}
-	r.missed = missed
+	r.peers, r.places = current, places
 	return silent
 }
 
-func (r *rollCall) note(key peerKey, hasAnswered bool) {
+// plan returns the addresses at which to ping each peer next.
+func (r *rollCall) plan() map[peerKey][]raft.ServerAddress {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if _, isPeer := r.missed[key]; isPeer && hasAnswered {
-		r.missed[key] = 0
+	isTaken := map[raft.ServerAddress]bool{}
+	for _, p := range r.peers {
+		if p.missed == 0 {
+			isTaken[p.at] = true
+		}
+	}
+	vacant := slices.DeleteFunc(slices.Clone(r.places), func(address raft.ServerAddress) bool { return isTaken[address] })
+	plan := make(map[peerKey][]raft.ServerAddress, len(r.peers))
+	for key, p := range r.peers {
+		addresses := []raft.ServerAddress{p.at}
+		if p.missed > 0 {
+			addresses = append(addresses, key.address)
+			for i := range min(maxGuesses, len(vacant)) {
+				addresses = append(addresses, vacant[(p.missed*maxGuesses+i)%len(vacant)])
+			}
+		}
+		slices.Sort(addresses)
+		plan[key] = slices.Compact(addresses)
+	}
+	return plan
+}
+
+// note records the address at which a peer has answered, or with "" that it has missed a ping.
+func (r *rollCall) note(key peerKey, at raft.ServerAddress) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if p, isPeer := r.peers[key]; isPeer && at != "" {
+		r.peers[key] = presence{at: at}
 	} else if isPeer {
-		r.missed[key]++
+		r.peers[key] = presence{p.missed + 1, p.at}
 	}
 }
 
-// callPeers pings each peer once, and does not wait for the answers.
+// callPeers pings each peer, and does not wait for the answers.
 func (h *Host) callPeers(ctx context.Context) {
-	h.roll.mu.Lock()
-	defer h.roll.mu.Unlock()
-	for key := range h.roll.missed {
+	for key, addresses := range h.roll.plan() {
 		h.goroutines.Go(func() {
-			if hasAnswered := h.answers(ctx, key); ctx.Err() == nil {
-				h.roll.note(key, hasAnswered)
+			if at := h.findPeer(ctx, key.id, addresses); ctx.Err() == nil {
+				h.roll.note(key, at)
 			}
 		})
 	}
+}
+
+// findPeer pings a host at all the addresses at once, and returns the first at which it answers, or
+// "".
+func (h *Host) findPeer(ctx context.Context, id raft.ServerID, addresses []raft.ServerAddress) raft.ServerAddress {
+	results := make(chan raft.ServerAddress, len(addresses))
+	for _, address := range addresses {
+		h.goroutines.Go(func() {
+			if h.answers(ctx, peerKey{id, address}) {
+				results <- address
+			} else {
+				results <- ""
+			}
+		})
+	}
+	for range addresses {
+		if at := <-results; at != "" {
+			return at
+		}
+	}
+	return ""
 }
 
 // answers reports whether another host responds. It sends an empty batch of heartbeats, which a
