@@ -35,6 +35,11 @@ type hostsRecovery struct {
 	ignoresHangUps bool // the flag -ignore-hangups
 }
 
+// hostsSplitWarning is needed because raftctl can't tell a stopped host from a lost one.
+const hostsSplitWarning = "Every host whose directory is not named here counts as lost. Running this command on a second host too splits every group " +
+	"that both have: each half then accepts writes of its own. If other hosts have survived, name all their directories in one command, " +
+	"or recover each group that lacks a majority on one host only, with -group NAME."
+
 // recoverHosts runs raftctl recover without -group on the directories of hosts.
 func (c *command) recoverHosts(opts *options, dirs []string, fromNewest, ignoresHangUps, isConfirmed bool) error {
 	copies, err := readCopies(dirs)
@@ -48,6 +53,9 @@ func (c *command) recoverHosts(opts *options, dirs []string, fromNewest, ignores
 		}
 	}
 	c.describePlan(p, dirs)
+	if len(p.chosen) > 0 {
+		printLine(c.out, "%s", hostsSplitWarning)
+	}
 	switch {
 	case len(p.chosen) == 0:
 		fmt.Fprintln(c.out, "No group was recovered.")

@@ -56,6 +56,9 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 		return 2, lineErrorf("nothing was changed: raftctl can't write to %s, a log of hashicorp/raft-wal. Recover %s with the service's own means, "+
 			"such as a file peers.json, or convert the log with raftwal.Move first", r.log, r.self.ID)
 	}
+	if f.NArg() == 1 && len(r.plan.Configuration.Servers) > 1 {
+		printLine(c.out, "%s", splitWarning(opts.group))
+	}
 	if !*yes {
 		printLine(c.out, "Nothing was changed yet. If the other servers are gone for good: raftctl recover -yes%s %s", newestFlag(*fromNewest)+opts.raftFlags()+r.idFlag(), operands(r.path))
 		return 0, nil
@@ -85,6 +88,17 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 	printLine(c.out, "%s will be the only member at its next start. Start the other servers on empty directories only, never on their old data. "+
 		"Keep their old directories, which may be the only copy of the lost writes.", r.self.ID)
 	return 0, nil
+}
+
+// splitWarning returns the warning for a recovery from a single directory, in which raftctl can't
+// tell the other survivors from lost servers. group is the value of the -group flag.
+func splitWarning(group string) string {
+	server, cluster := "server", "cluster"
+	if group != "" {
+		server, cluster = "host", "group"
+	}
+	return fmt.Sprintf("Running this command with -yes on a second %[1]s too splits the %[2]s: each half then accepts writes of its own. "+
+		"If several have survived, recover only the %[1]s with the highest term, and among those the highest last entry.", server, cluster)
 }
 
 // newestFlag returns the flag -newest for a command that raftctl suggests, if the flag is set.

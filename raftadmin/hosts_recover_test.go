@@ -1,0 +1,13 @@
+package raftadmin
+
+import "testing"
+
+func TestDryRunOnOneHostWarnsOfASplit(t *testing.T) {
+	t.Parallel()
+	s := newHostSite(t, map[string][]string{"one": firstThree})
+	s.propose("n1", "last", "one")
+	s.expectState("n1", "[last]", "one")
+	s.stop("n1")
+	s.expect("recover DIR/n1", 0, "on a second host too splits every group", "Nothing was changed yet")
+	s.expect("recover -group one DIR/n1", 0, "on a second host too splits the group", "Nothing was changed yet")
+}
