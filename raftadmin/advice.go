@@ -138,7 +138,11 @@ func (v *view) adviseDown(s *Server) string {
 	case s.Status != nil || v.leader == nil:
 		return fmt.Sprintf("Check %s: %s.", s.ID, s.State)
 	}
-	advice := fmt.Sprintf(withCommands("Start %s again. If it is gone for good: `raftctl remove %s %s`"), s.ID, operands(s.ID), quote(addressof.Server(*v.leader)))
+	leader := quote(addressof.Server(*v.leader))
+	if other := v.occupantOf(s); other != "" {
+		return describeOccupant(other, s.ID, s.Address) + " " + adviseDisplaced(s.ID, leader)
+	}
+	advice := fmt.Sprintf(withCommands("Start %s again. If it is gone for good: `raftctl remove %s %s`"), s.ID, operands(s.ID), leader)
 	if r := v.member(s.ID).Replication; r != nil && r.LastContact.Duration < usualStart {
 		return fmt.Sprintf("Wait if %s is restarting. Otherwise: %s", s.ID, advice)
 	}
@@ -244,6 +248,9 @@ func (v *view) adviseWithoutMajority(servers []Server, q quorum) (advice []strin
 			advice = append(advice, v.adviseServer(&s))
 		case s.Status == nil && !isAboutDates(s.Error):
 			down = append(down, string(s.ID))
+			if other := v.occupantOf(&s); other != "" {
+				advice = append(advice, describeOccupant(other, s.ID, s.Address))
+			}
 		default:
 			advice = append(advice, fmt.Sprintf("Check %s: %s.", s.ID, s.State))
 		}

@@ -76,13 +76,15 @@ func (r *hostsReport) advise() (advice []string) {
 	address := quote(r.Hosts[i].Address)
 	for _, h := range r.Hosts {
 		advice = append(advice, adviseCertificate(h.ID, orNone(h.Certificate))...)
-		switch {
+		switch other := r.occupantOf(&h); {
 		case h.Level == Unknown:
 			advice = append(advice, fmt.Sprintf("Upgrade %s. Until then, ask about one group at a time, with -group NAME.", h.ID))
 		case h.Disk == nil && h.hasBadDates:
 			advice = append(advice, adviseHandshake(h.ID, h.Error))
 		case h.distrust != "" && orNone(h.Certificate).Error == "":
 			advice = appendNew(advice, adviseCertificate(h.ID, raft.Certificate{Error: h.distrust}))
+		case other != "":
+			advice = append(advice, describeOccupant(other, h.ID, h.Address)+" "+adviseDisplaced(h.ID, address))
 		case h.Disk == nil && h.silence < usualHostRestart:
 			advice = append(advice, fmt.Sprintf("Start %s again, or wait for it if it is restarting.", h.ID))
 		case h.Disk == nil:
@@ -108,6 +110,16 @@ func (r *hostsReport) advise() (advice []string) {
 		advice = append(advice, fmt.Sprintf(withCommands("For the advice on one group: `raftctl status -group %s %s`"), quote(troubles[0].groups[0]), r.addressOf(troubles[0].groups[0], address)))
 	}
 	return advice
+}
+
+// occupantOf returns the ID of the host that has answered at a silent host's address, or "".
+func (r *hostsReport) occupantOf(h *hostVerdict) raft.ServerID {
+	for _, other := range r.Hosts {
+		if h.Disk == nil && other.Disk != nil && other.Address == h.Address {
+			return other.ID
+		}
+	}
+	return ""
 }
 
 // addressOf returns the quoted address of a host that runs a group, or fallback if none does.

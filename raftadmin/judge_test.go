@@ -65,6 +65,13 @@ func (c cluster) silent(i int, err error) cluster {
 	return c
 }
 
+// displaced makes server i dead, and lets the empty server n9 answer at its address.
+func (c cluster) displaced(i int) cluster {
+	c.dead(i)
+	c[i-1].status, c[i-1].err = &raft.Status{ID: "n9", Address: c[i-1].address, Role: raft.RoleFollower}, nil
+	return c
+}
+
 // dead makes server i unreachable for the status request and for the leader.
 func (c cluster) dead(i int) cluster {
 	if c[1].status != nil && c[1].status.Members[i-1].Replication != nil {
@@ -122,6 +129,10 @@ func TestJudge(t *testing.T) {
 		{"one server", healthy(1), Well, "All is well.", "g", []string{"Restart no server"}},
 		{"the old leader is dead", healthy(3).dead(1), Degraded, "Writes work without n1. One more failure stops them.", "b*gg",
 			[]string{"Start n1 again. If it is gone for good: `raftctl remove n1 10.0.0.2:7000`", "Restart no other server now"}},
+		{"another server has a dead member's address", healthy(3).displaced(1), Degraded, "Writes work without n1. One more failure stops them.", "b*gg",
+			[]string{"n9 answers at 10.0.0.1:7000, the address of n1, so n1 can run only at another address", "`raftctl remove n1 10.0.0.2:7000`"}},
+		{"another server has the address of one of two dead members", healthy(3).dead(2).displaced(3).leaderless(), Stopped, "Nothing can be written: n2 and n3 are missing.", "gbb",
+			[]string{"n9 answers at 10.0.0.3:7000, the address of n3", "Start n2 or n3"}},
 		{"one of five is dead", healthy(5).dead(4), Degraded, "Writes work without n4.", "g*g*g*b*g*", []string{"Start n4", "Safe to restart, one at a time: n1, n3, n5, n2"}},
 		{"a follower that is reached by its leader alone", healthy(3).silent(3, errRefused).askedAfter(time.Second), Well, "All is well.", "g*g*g*", []string{"Safe to restart, one at a time: n1, n3, n2"}},
 		{"a follower that its leader does not reach", healthy(3).replication(3, func(r *raft.Replication) { r.Phase = phaseUnreachable }), Degraded,

@@ -112,6 +112,28 @@ func (v *view) foreignAt(address raft.ServerAddress) *side {
 	return nil
 }
 
+// occupantOf returns the ID of another server that has answered at a member's address, or "".
+func (v *view) occupantOf(s *Server) raft.ServerID {
+	for _, a := range v.answers {
+		if a.address == s.Address && a.status != nil && a.status.ID != s.ID {
+			return a.status.ID
+		}
+	}
+	return ""
+}
+
+// describeOccupant says that a member cannot start at its address, because another server runs there.
+func describeOccupant(occupant, member raft.ServerID, address raft.ServerAddress) string {
+	return fmt.Sprintf("%[1]s answers at %[3]s, the address of %[2]s, so %[2]s can run only at another address, or after %[1]s has left that one.",
+		occupant, member, address)
+}
+
+// adviseDisplaced returns the advice on a member whose address another server has taken. operand is
+// the quoted address that raftctl should ask.
+func adviseDisplaced(member raft.ServerID, operand string) string {
+	return fmt.Sprintf(withCommands("If %s is gone for good, remove it: `raftctl remove %s %s`"), member, operands(member), operand)
+}
+
 // isRefused reports whether the leader and a member refuse each other because their cluster IDs
 // differ.
 func isRefused(r *raft.Replication) bool {
