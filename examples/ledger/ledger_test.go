@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -32,24 +33,52 @@ func TestCommandsAreDeterministicAndUnchanged(t *testing.T) {
 	})
 }
 
-// startHosts returns the URLs of four hosts, so that each shard is missing on one.
-func startHosts(t *testing.T) (urls []string) {
+// A host has an HTTP server that outlasts its restarts.
+type host struct {
+	id, dir, url string
+	network      *rafttest.StreamNetwork
+	deadAfter    time.Duration
+	fleet        atomic.Pointer[fleet.Fleet[Ledger]] // nil while the host is stopped
+	web          atomic.Pointer[http.Handler]
+}
+
+// startHosts starts a fleet of two shards, with one host for each letter. The seeds are a and b.
+func startHosts(t *testing.T, ids string, deadAfter time.Duration) (hosts []*host) {
 	network := new(rafttest.StreamNetwork)
-	for _, id := range []string{"a", "b", "c", "d"} {
-		server := httptest.NewUnstartedServer(nil)
-		f, err := fleet.Open(fleet.Config{
-			Endpoint: "http://" + server.Listener.Addr().String(), Zone: "<" + id + ">", Shards: 2, Seeds: []string{"a", "b"}, DeadAfter: time.Hour,
-			Host: raftgroups.Config{ID: id, Dir: t.TempDir(), Stream: network.Listen(id), Silence: time.Second / 2, Logger: slog.New(slog.DiscardHandler)},
-		}, ledger)
-		if err != nil {
-			t.Fatal(err)
-		}
-		server.Config.Handler = routes(f, "secret")
-		server.Start()
-		t.Cleanup(func() { f.Host.Close(context.Background()); server.Close() })
-		urls = append(urls, server.URL)
+	for id := range strings.SplitSeq(ids, "") {
+		h := &host{id: id, dir: t.TempDir(), network: network, deadAfter: deadAfter}
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if h.fleet.Load() == nil {
+				panic(http.ErrAbortHandler)
+			}
+			(*h.web.Load()).ServeHTTP(w, r)
+		}))
+		t.Cleanup(func() { h.stop(); server.Close() })
+		h.url = server.URL
+		h.start(t)
+		hosts = append(hosts, h)
 	}
-	return urls
+	return hosts
+}
+
+func (h *host) start(t *testing.T) {
+	h.network.Reconnect(h.id)
+	f, err := fleet.Open(fleet.Config{
+		Endpoint: h.url, Zone: "<" + h.id + ">", Shards: 2, Seeds: []string{"a", "b"}, DeadAfter: h.deadAfter,
+		Host: raftgroups.Config{ID: h.id, Dir: h.dir, Stream: h.network.Listen(h.id), Silence: time.Second / 2, Logger: slog.New(slog.DiscardHandler)},
+	}, ledger)
+	if err != nil {
+		t.Fatal(err)
+	}
+	web := routes(f, "secret")
+	h.web.Store(&web)
+	h.fleet.Store(f)
+}
+
+func (h *host) stop() {
+	if f := h.fleet.Swap(nil); f != nil {
+		f.Host.Close(context.Background())
+	}
 }
 
 // await repeats try until its result contains the text.
@@ -78,7 +107,11 @@ func send(method, url, token string) string {
 }
 
 func TestAnyHostServesClientsAndOperators(t *testing.T) {
-	urls := startHosts(t)
+	t.Parallel()
+	var urls []string
+	for _, h := range startHosts(t, "abcd", time.Hour) { // Each shard is missing on one host.
+		urls = append(urls, h.url)
+	}
 	everywhere := func(method, path, token, want string) {
 		t.Helper()
 		for _, url := range urls {
@@ -87,6 +120,7 @@ func TestAnyHostServesClientsAndOperators(t *testing.T) {
 	}
 	everywhere("GET", "/accounts/ann", "", "503 ")
 	everywhere("GET", "/fleet/", "", "A new fleet needs")
+	everywhere("GET", "/fleet/", "", "founds a second fleet")
 	await(t, "200 ok", func() string { return send("POST", urls[0]+"/fleet/init", "secret") })
 	everywhere("GET", "/fleet/", "", "nothing has to move")
 	for _, c := range [][4]string{

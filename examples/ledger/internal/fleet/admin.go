@@ -21,9 +21,19 @@ import (
 //go:embed page.html
 var pageSource string
 
+//go:embed procedures.html
+var proceduresSource string
+
 var page = template.Must(template.New("page").Funcs(template.FuncMap{
 	"number": func(shard string) string { number, _, _ := strings.Cut(shard, "-"); return number },
-}).Parse(pageSource))
+}).Parse(pageSource + proceduresSource))
+
+// pageData is the input of the page's template.
+type pageData struct {
+	*Report
+	Directory string // The name of the directory's group.
+	IsPaused  bool   // The page does not reload itself, so that commands can be copied from it.
+}
 
 // callTimeout ends an operator's call that waits in vain.
 const callTimeout = 5 * time.Minute
@@ -67,8 +77,8 @@ func (f *Fleet[S]) Mount(mux *http.ServeMux, token string) {
 	}
 
 	report := f.sharedReports()
-	mux.HandleFunc("GET /fleet/{$}", func(w http.ResponseWriter, _ *http.Request) {
-		_ = page.Execute(w, report()) // An error means that the client is gone.
+	mux.HandleFunc("GET /fleet/{$}", func(w http.ResponseWriter, r *http.Request) {
+		_ = page.Execute(w, pageData{report(), f.directory, r.URL.Query().Has("paused")}) // An error means that the client is gone.
 	})
 	mux.HandleFunc("GET /fleet/report", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")

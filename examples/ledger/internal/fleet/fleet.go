@@ -64,7 +64,7 @@ type Fleet[S any] struct {
 
 	replicas  table[string, replica[S]]
 	routes    table[string, route]
-	endpoints table[raft.ServerID, string]
+	endpoints table[hostAt, string]
 	last      atomic.Pointer[outcome] // The outcome of the last round.
 
 	// turn is a lock that a round or an operator's call holds to start and erase replicas

@@ -84,6 +84,78 @@ func TestHostReturnsWithANewDiskAndAddress(t *testing.T) {
 	})
 }
 
+// Hosts that swap places keep their configured addresses in the directory.
+func TestEveryHostRoutesAfterASwapOfAddresses(t *testing.T) {
+	inWorld(t, 5, 8, func(w *world) {
+		hosts := w.machines()
+		w.kill(hosts...)
+		hosts[3].address, hosts[4].address = hosts[4].address, hosts[3].address
+		w.start(hosts...)
+		w.settle()
+		w.kill(hosts[0]) // A restart makes the host forget the endpoints.
+		w.start(hosts[0])
+		w.settle()
+		for _, shard := range w.shards {
+			if with, _ := w.holders(shard); slices.Contains(with, hosts[3]) {
+				w.await(func() error {
+					return w.onLeader(shard, func(n *raftnode.Node) error {
+						if s := n.Status(); s.ID != hosts[3].id {
+							return n.LeadershipTransferToServer(hosts[3].id, member(s, hosts[3].id).Address).Error()
+						}
+						return nil
+					})
+				})
+			}
+		}
+		w.writeEverywhere()
+		w.retire(hosts[3])
+		w.verify()
+	})
+}
+
+// No host calls the new seeds, so only the operator can tell them of the fleet.
+func TestNewHostsAtAllSeedsJoinThroughAFurtherSeed(t *testing.T) {
+	inWorld(t, 7, 1, func(w *world) {
+		hosts := w.machines()
+		w.retire(hosts[:3]...)
+		w.settle()
+		for _, old := range hosts[:3] {
+			w.scrap(old)
+		}
+		time.Sleep(3 * deadAfter)
+		for _, old := range hosts[:3] {
+			w.add(old.address)
+		}
+		time.Sleep(10 * time.Second)
+		w.mustFail(w.seed().last.Load().pending[w.directory], "as a further seed")
+		if w.seed().Report(w.Context()).HasFleet {
+			w.Error("the report claims that the new seed knows a fleet")
+		}
+		last := w.machines()[6]
+		w.kill(last)
+		w.furtherSeeds = []string{hosts[3].address}
+		w.start(last)
+		w.verify()
+	})
+}
+
+func TestLowDiskTakesOnlyAShardThatLacksACopy(t *testing.T) {
+	leader := raft.Status{Problems: []raft.Problem{{Server: "a", Condition: "disk_low"}, {Server: "a", Condition: "snapshots_fail"}}}
+	for _, id := range []raft.ServerID{"a", "b", "c"} {
+		leader.Members = append(leader.Members, raft.Member{ID: id, Voter: true})
+	}
+	if !isSound(leader, "a") {
+		t.Error("a replica on a low disk is not sound")
+	}
+	r := &round[tally]{Fleet: &Fleet[tally]{id: "d"}, view: newView(directory{}, leader)}
+	if !r.canDoWithout(leader) {
+		t.Error("a shard with three copies needs a fourth")
+	}
+	if delete(r.view.members, "c"); r.canDoWithout(leader) {
+		t.Error("a shard with a dead host needs no further copy")
+	}
+}
+
 // Two voters have died too recently for the leader to know.
 func TestRetirementNeverCostsTheDirectoryItsMajority(t *testing.T) {
 	inWorld(t, 5, 1, func(w *world) {

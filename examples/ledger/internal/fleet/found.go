@@ -29,13 +29,14 @@ func (f *Fleet[S]) Init(ctx context.Context) error {
 	})
 }
 
-// Refound founds a shard anew, empty, after all its copies were lost. Restore its backup next.
+// Refound founds a shard anew, empty, after all its copies were lost. Stop its clients first, and
+// restore its backup next: the restore undoes all writes in between.
 func (f *Fleet[S]) Refound(ctx context.Context, shard string) error {
 	if !slices.Contains(f.shards, shard) {
 		return f.errNoShard(shard)
 	}
 	if holders := f.survey(shard, f.addresses(f.localView()), 0).holders(); len(holders) > 0 {
-		return refused("the hosts %q have a copy of %s: if it has no majority, use raftctl recover", holders, shard)
+		return refused("the hosts %q have a copy of %s: if it has no majority, recover it as the page /fleet/ says", holders, shard)
 	}
 	return f.found(ctx, math.MaxInt, func(*view) []string { return []string{shard} })
 }

@@ -3,8 +3,11 @@
 package fleet
 
 import (
+	"slices"
 	"sync/atomic"
 	"syscall"
+	"testing"
+	"time"
 
 	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/vfs"
@@ -15,8 +18,8 @@ import (
 // from a copy of the example.
 
 func init() {
-	openHost = func(c raftgroups.Config, isFull *atomic.Bool) (*raftgroups.Host, error) {
-		host, err := private.OpenHost(c, disk{vfs.OS{FilePerm: 0o600, DirPerm: 0o700}, isFull})
+	openHost = func(c raftgroups.Config, m *machine) (*raftgroups.Host, error) {
+		host, err := private.OpenHost(c, disk{vfs.OS{FilePerm: 0o600, DirPerm: 0o700}, &m.isFull, &m.isLow})
 		return host.(*raftgroups.Host), err
 	}
 }
@@ -24,7 +27,7 @@ func init() {
 // A disk lets no file grow while it is full. It never syncs, because no power is cut.
 type disk struct {
 	vfs.OS
-	isFull *atomic.Bool
+	isFull, isLow *atomic.Bool
 }
 
 func (d disk) SegmentSize() int64                          { return 32 << 10 }
@@ -35,6 +38,9 @@ func (d disk) OpenReadWrite(name string) (vfs.File, error) { return d.wrap(d.OS.
 func (d disk) Space() vfs.Space {
 	if d.isFull.Load() {
 		return vfs.Space{Total: 16 << 20}
+	}
+	if d.isLow.Load() {
+		return vfs.Space{Total: 16 << 20, Free: 1800 << 10}
 	}
 	return vfs.Space{Total: 16 << 20, Free: 12 << 20}
 }
@@ -67,4 +73,32 @@ func (f file) WriteAt(p []byte, offset int64) (int, error) {
 		}
 	}
 	return f.File.WriteAt(p, offset)
+}
+
+func TestReplicasLeaveLowDisksAndEnterThemOnlyForARepair(t *testing.T) {
+	inWorld(t, 3, 4, func(w *world) {
+		low := w.machines()[0]
+		for _, m := range w.machines() {
+			m.isLow.Store(true)
+		}
+		added := w.add("")
+		time.Sleep(2 * deadAfter)
+		left := low.fleet().Host.Groups()
+		if len(left) > len(w.shards) || !w.report().IsAtRest() {
+			w.Fatalf("the new host has not relieved the low disk in its zone: %+v", w.report())
+		}
+		w.retire(added)
+		time.Sleep(2 * deadAfter)
+		if now := low.fleet().Host.Groups(); !slices.Equal(now, left) || w.mayStop(added) {
+			w.Fatalf("the low disk had %q, and has %q", left, now)
+		}
+		if report := w.report(); !slices.ContainsFunc(report.Hosts, func(h HostReport) bool { return h.ID == low.id && h.LowDisk }) {
+			w.Errorf("the low disk is not reported: %+v", report)
+		}
+		w.scrap(added)
+		time.Sleep(3 * deadAfter)
+		if report := w.report(); !report.IsAtRest() {
+			w.Fatalf("the dead host's replicas were not rebuilt: %+v", report)
+		}
+	})
 }

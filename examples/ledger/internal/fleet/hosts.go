@@ -23,7 +23,8 @@ func (r *round[S]) tendDirectory(ctx context.Context) error {
 	if !isLed(own) || own.Role == raft.RoleLeader {
 		switch s := r.surveyDirectory(ctx); {
 		case !local.isStored && len(s.holders()) == 0:
-			return fmt.Errorf("no answering host has a fleet of %d shards: start its hosts, or call init if the fleet is new", len(r.shards))
+			return fmt.Errorf("no answering host has a fleet of %d shards: start its hosts, or restart this one with a running host of the fleet "+
+				"as a further seed; call init only if the fleet is new, because it otherwise founds a second one", len(r.shards))
 		case !isLed(own) || isForeign(own, s.leader):
 			return r.follow(r.directory, own, s.leader, []raft.ServerID{r.id})
 		}

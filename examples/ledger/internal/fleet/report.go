@@ -14,6 +14,9 @@ type Report struct {
 	By     raft.ServerID
 	Shards int
 
+	// HasFleet is false if no answering host has a copy of the directory.
+	HasFleet bool
+
 	// Standstill is the reason why the directory cannot be read. Nothing moves meanwhile.
 	Standstill string
 
@@ -32,6 +35,7 @@ type HostReport struct {
 	Zone, Endpoint string
 	State          string // The state is "up", "silent" or "dead".
 	Seed           bool   // New hosts find the fleet through this one.
+	LowDisk        bool   // The host takes only shards that have fewer than three copies.
 	Retired        bool
 	MayStop        bool     // The host is retired, has said that it has no copy, and no group needs it.
 	Replicas       []string // The shards that the host stores, or that list a silent host.
@@ -67,6 +71,7 @@ func (f *Fleet[S]) Report(ctx context.Context) *Report {
 		v, report.Standstill = f.localView(), err.Error()
 	}
 	roll := f.survey(f.directory, f.addresses(v), 0)
+	report.HasFleet = len(roll.holders()) > 0
 	for _, id := range f.knownHosts(v) {
 		report.addHost(id, v, roll, f.config.Seeds)
 		report.addTrouble(f.directory, roll.answers[id], roll.leader)
@@ -89,8 +94,8 @@ func (f *Fleet[S]) Report(ctx context.Context) *Report {
 func (r *Report) addHost(id raft.ServerID, v *view, roll *survey, seeds []string) {
 	record := v.host(id)
 	h := HostReport{ID: id, Zone: record.Zone, Endpoint: record.Endpoint, State: "dead", Retired: record.Retired}
-	if _, hasAnswered := roll.answers[id]; hasAnswered {
-		h.State = "up"
+	if answer, hasAnswered := roll.answers[id]; hasAnswered {
+		h.State, h.LowDisk = "up", answer.Status != nil && isOnLowDisk(*answer.Status)
 	} else if v.isMember(id) || r.Standstill != "" {
 		h.State = "silent"
 	}

@@ -81,10 +81,9 @@ func (r *round[S]) run(ctx context.Context) (pending map[string]error, isSettled
 
 // publish stores the outcome of a round, and logs the replicas that newly need an operator.
 func (f *Fleet[S]) publish(pending map[string]error, isSettled bool) {
-	v := f.localView()
-	for id, h := range v.Hosts.All() {
-		if h.AddressHash == hashOf(v.members[id].Address) {
-			f.endpoints.set(id, h.Endpoint) // Routing goes on if the directory forgets the host.
+	for id, h := range f.localView().Hosts.All() {
+		if h.Endpoint != "" {
+			f.endpoints.set(hostAt{id, h.AddressHash}, h.Endpoint) // Routing goes on if the directory forgets the host.
 		}
 	}
 	before := f.last.Swap(&outcome{pending, isSettled, f.Host.Status().Peers})

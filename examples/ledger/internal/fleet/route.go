@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"time"
@@ -54,8 +55,21 @@ func (f *Fleet[S]) locate(shard string) string {
 	}
 	v, endpoint := f.localView(), ""
 	if leader := f.survey(shard, f.addresses(v), v.cluster(shard)).leader; leader.ID != f.id {
-		endpoint = f.endpoints.get(leader.ID)
+		// The directory's configured address serves if the leader could not yet record a new one.
+		endpoint = cmp.Or(f.endpointOf(leader.ID, leader.Address), f.endpointOf(leader.ID, v.members[leader.ID].Address))
 	}
 	f.routes.set(shard, route{endpoint, time.Now()})
 	return endpoint
+}
+
+// A hostAt is a host's ID with the hash of its Raft address. The ID alone may also be that of a host
+// in another fleet's backup.
+type hostAt struct {
+	id          raft.ServerID
+	addressHash uint32
+}
+
+// endpointOf returns the endpoint that a host has recorded while it was at a Raft address, or "".
+func (f *Fleet[S]) endpointOf(id raft.ServerID, address raft.ServerAddress) string {
+	return f.endpoints.get(hostAt{id, hashOf(address)})
 }

@@ -11,8 +11,8 @@ import (
 var (
 	// harmless lists the conditions in which a replica keeps up and serves.
 	harmless = []string{
-		"not_compared", "disk_slow", "slow_network", "disk_damaged", "sheds_connections", "stranger", "limited_store",
-		"misconfigured", "certificate_expires",
+		"not_compared", "disk_low", "disk_slow", "slow_network", "disk_damaged", "sheds_connections", "stranger",
+		"limited_store", "snapshots_fail", "misconfigured", "certificate_expires",
 	}
 
 	// suspect lists the conditions in which a replica is damaged, or may have the only true state.
@@ -53,6 +53,13 @@ func voters(s raft.Status) (n int) {
 		}
 	}
 	return n
+}
+
+// isOnLowDisk reports whether a replica says that its host is short of disk space.
+func isOnLowDisk(s raft.Status) bool {
+	return slices.ContainsFunc(s.Problems, func(p raft.Problem) bool {
+		return p.Server == s.ID && (p.Condition == "disk_low" || p.Condition == "disk_full")
+	})
 }
 
 // suspicion returns the suspect condition in which s sees a host's replica, if any.

@@ -24,15 +24,15 @@ import (
 
 const deadAfter = time.Minute
 
-// openHost starts a host whose disk is full while isFull is set. Only with the build tag fulldisks
-// does that have an effect.
-var openHost = func(c raftgroups.Config, isFull *atomic.Bool) (*raftgroups.Host, error) { return raftgroups.Open(c) }
+// openHost starts a host whose disk is full or low as the machine says. Only with the build tag
+// fulldisks does that have an effect.
+var openHost = func(c raftgroups.Config, m *machine) (*raftgroups.Host, error) { return raftgroups.Open(c) }
 
 type machine struct {
-	id                 raft.ServerID
-	address, zone, dir string
-	last               atomic.Pointer[Fleet[tally]] // The last run on this disk.
-	isUp, isFull       atomic.Bool
+	id                  raft.ServerID
+	address, zone, dir  string
+	last                atomic.Pointer[Fleet[tally]] // The last run on this disk.
+	isUp, isFull, isLow atomic.Bool
 }
 
 func (m *machine) fleet() *Fleet[tally] { return m.last.Load() }
@@ -44,6 +44,8 @@ type world struct {
 	shards    []string
 	directory string
 	changes   chan raft.ServerID // The parties of changes of the members, if a receiver waits.
+
+	furtherSeeds []string // The hosts that start next get these seeds too.
 
 	mu    sync.Mutex
 	all   []*machine
@@ -160,7 +162,8 @@ func (w *world) add(address string) *machine {
 
 func (w *world) config(m *machine) Config {
 	return Config{
-		Zone: m.zone, Endpoint: "http://" + string(m.id), Shards: len(w.shards), Seeds: []string{"at-h1", "at-h2", "at-h3"}, DeadAfter: deadAfter,
+		Zone: m.zone, Endpoint: "http://" + string(m.id), Shards: len(w.shards), DeadAfter: deadAfter,
+		Seeds: append([]string{"at-h1", "at-h2", "at-h3"}, w.furtherSeeds...),
 		Host: raftgroups.Config{
 			ID: string(m.id), Dir: m.dir, Stream: w.listen(m.address), Logger: slog.New(witness{w, m, ""}),
 			Tune: func(_ string, c *raft.Config) { c.SnapshotThreshold, c.TrailingLogs = 16, 4 },
@@ -174,7 +177,7 @@ func (w *world) start(machines ...*machine) {
 			w.note("start", m.id)
 			m.isFull.Store(false)
 			w.Reconnect(m.address)
-			f, err := open(w.config(m), tallies, func(c raftgroups.Config) (*raftgroups.Host, error) { return openHost(c, &m.isFull) })
+			f, err := open(w.config(m), tallies, func(c raftgroups.Config) (*raftgroups.Host, error) { return openHost(c, m) })
 			w.must(err)
 			m.last.Store(f)
 			m.isUp.Store(true)

@@ -1,0 +1,240 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"html"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft/raftadmin"
+)
+
+// This file follows the procedures of README.md.
+
+// TestMain lets the test binary stand in for raftctl.
+func TestMain(m *testing.M) {
+	if filepath.Base(os.Args[0]) == "raftctl" {
+		os.Exit(raftadmin.Main(os.Args[1:]))
+	}
+	os.Exit(m.Run())
+}
+
+// readSection returns the README's text below a heading, up to the next heading of that level or a
+// higher one.
+func readSection(t *testing.T, level, title string) string {
+	readme, err := os.ReadFile("README.md")
+	_, text, isFound := strings.Cut(strings.ReplaceAll(string(readme), "\r", ""), "\n"+level+" "+title+"\n")
+	if !isFound {
+		t.Fatalf("the README has no section %q: %v", title, err)
+	}
+	text, _, _ = strings.Cut(text, "\n## ")
+	text, _, _ = strings.Cut(text, "\n"+level+" ")
+	return text
+}
+
+func TestPageHasTheProceduresOfTheREADME(t *testing.T) {
+	_, page, _ := strings.Cut(send("GET", startHosts(t, "a", time.Hour)[0].url+"/fleet/", ""), ">Procedures</h2>")
+	got := strings.Fields(html.UnescapeString(regexp.MustCompile(`<.*?>`).ReplaceAllString(page, "")))
+	markup := regexp.MustCompile("(?m)```sh|`|\\*\\*|\\||---|^### |^\\d\\. ")
+	want := strings.Fields(markup.ReplaceAllString(readSection(t, "##", "Procedures"), ""))
+	for i := range max(len(got), len(want)) {
+		if i >= min(len(got), len(want)) || got[i] != want[i] {
+			t.Fatalf("the page goes on with %q, and the README with %q", got[i:min(i+9, len(got))], want[i:min(i+9, len(want))])
+		}
+	}
+}
+
+// An operator runs the README's commands on a fleet, in which each account has 100 at first.
+type operator struct {
+	*testing.T
+	hosts []*host
+	dir   string // The directory has raftctl and the token.
+}
+
+var accounts = []string{"ann", "bob", "cy", "dee", "eve", "flo"}
+
+func newOperator(t *testing.T, ids string) *operator {
+	for _, tool := range []string{"sh", "curl", "find"} {
+		if _, err := exec.LookPath(tool); err != nil {
+			t.Skip(err)
+		}
+	}
+	t.Parallel()
+	o := &operator{t, startHosts(t, ids, time.Hour), t.TempDir()}
+	self, err := os.Executable()
+	if err := errors.Join(err, os.WriteFile(filepath.Join(o.dir, "token"), []byte("secret\n"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Symlink(self, filepath.Join(o.dir, "raftctl")); err != nil {
+		t.Skip(err)
+	}
+	await(t, "200 ok", func() string { return send("POST", o.hosts[0].url+"/fleet/init", "secret") })
+	o.awaitPage("nothing has to move")
+	for _, name := range accounts {
+		await(t, "200 100", func() string { return send("POST", o.hosts[0].url+"/accounts/"+name+"?amount=100&key=in", "") })
+	}
+	for _, h := range o.hosts {
+		for _, name := range accounts { // A read shows that the host's own copy has the payment.
+			await(t, "200 100", func() string { return send("GET", h.url+"/accounts/"+name, "") })
+		}
+	}
+	return o
+}
+
+func (o *operator) running() []*host {
+	return slices.DeleteFunc(slices.Clone(o.hosts), func(h *host) bool { return h.fleet.Load() == nil })
+}
+
+func (o *operator) holders(group string) []*host {
+	return slices.DeleteFunc(o.running(), func(h *host) bool { return !slices.Contains(h.fleet.Load().Host.Groups(), group) })
+}
+
+func (o *operator) awaitPage(text string) {
+	o.Helper()
+	await(o.T, text, func() string { return send("GET", o.running()[0].url+"/fleet/", "") })
+}
+
+// A step is a numbered step of a procedure.
+type step struct{ text, command string }
+
+// readSteps returns the steps of a procedure by their numbers.
+func (o *operator) readSteps(title string) (steps []step) {
+	for _, part := range regexp.MustCompile(`(?m)^\d\. `).Split(readSection(o.T, "###", title), -1) {
+		text, block, _ := strings.Cut(part, "```sh")
+		command, _, _ := strings.Cut(block, "```")
+		steps = append(steps, step{strings.Join(strings.Fields(text), " "), strings.TrimSpace(command)})
+	}
+	return steps
+}
+
+// run repeats a step's command for a host until its output and exit status contain want, and returns
+// them. variables has further assignments.
+func (o *operator) run(s step, h *host, want string, variables ...string) (output string) {
+	o.Helper()
+	switch s.command {
+	case "stop $HOST":
+		h.stop()
+	case "start $HOST":
+		h.start(o.T)
+	default:
+		urls := "URLS="
+		for _, h := range o.running() {
+			urls += h.url + "/raft/ "
+		}
+		await(o.T, want, func() string {
+			c := exec.Command("sh", "-c", s.command+"; echo exit $?")
+			c.Dir, c.Env = o.dir, append(os.Environ(), "no_proxy=*", "GORACE=atexit_sleep_ms=0", "HOST="+h.id, "DIR="+h.dir, "URL="+h.url, urls)
+			c.Env = append(append(c.Env, fmt.Sprint("BACKUP=backup", time.Now().UnixNano())), variables...)
+			out, err := c.CombinedOutput()
+			output = fmt.Sprint(string(out), err)
+			return output
+		})
+	}
+	return output
+}
+
+var dryRunRow = regexp.MustCompile(`LAST ENTRY\n.*? \w +(\d+) +(\d+)`)
+
+// recoverGroup follows the procedure for a lost majority, on the hosts that each step names.
+func (o *operator) recoverGroup(group string, lost []*host) {
+	survivors, name := o.holders(group), "GROUP="+group
+	var chosen *host
+	var best string
+	for _, s := range o.readSteps("A shard or the directory has no majority")[1:] {
+		switch {
+		case strings.HasPrefix(s.text, "Skip this step for the directory") && strings.HasPrefix(group, "directory"):
+		case strings.Contains(s.text, "On each survivor,"):
+			for _, h := range survivors {
+				if row := dryRunRow.FindStringSubmatch(o.run(s, h, "exit 0", name)); row != nil {
+					if rank := fmt.Sprintf("%20s%20s", row[1], row[2]); rank > best {
+						chosen, best = h, rank
+					}
+				}
+			}
+		case strings.Contains(s.text, "On the chosen survivor,"):
+			o.run(s, chosen, "exit 0", name)
+		case strings.Contains(s.text, "On each other survivor,"):
+			for _, h := range survivors {
+				if h != chosen {
+					o.run(s, h, "exit 0", name)
+				}
+			}
+		case strings.HasPrefix(s.text, "For each lost host,"):
+			for _, h := range lost {
+				o.run(s, chosen, "exit 0", "LOST="+h.id)
+			}
+		default:
+			o.Fatalf("the step does not say on which hosts it runs: %s", s.text)
+		}
+	}
+}
+
+// checkEachPaysOnce tries to take each account's 100 out through every host.
+func (o *operator) checkEachPaysOnce() {
+	for _, name := range accounts {
+		paid := 0
+		for _, h := range o.running() {
+			await(o.T, "true", func() string {
+				got := send("POST", h.url+"/accounts/"+name+"?amount=-100&key="+h.id, "")
+				if got == "200 0\n" {
+					paid++
+				}
+				return fmt.Sprint(got, got == "200 0\n" || strings.HasPrefix(got, "409 "))
+			})
+		}
+		if paid != 1 {
+			o.Errorf("%s has paid %d times", name, paid)
+		}
+	}
+}
+
+// Half of the hosts are lost, among them two of one shard's three.
+func TestREADMERecoveryLetsNoAccountPayTwice(t *testing.T) {
+	o := newOperator(t, "abcdef")
+	first, second := o.holders("0-of-2"), o.holders("1-of-2")
+	lost := first[1:]
+	for _, h := range o.hosts {
+		if len(lost) < 3 && !slices.Contains(first, h) && h != second[0] {
+			lost = append(lost, h)
+		}
+	}
+	for _, h := range lost {
+		h.stop()
+	}
+	o.awaitPage("Nothing moves without the directory")
+	stricken := []string{"directory-of-2", "0-of-2"}
+	if len(o.holders("1-of-2")) == 1 {
+		stricken = append(stricken, "1-of-2")
+	}
+	for _, group := range stricken {
+		o.recoverGroup(group, lost)
+	}
+	o.awaitPage("nothing has to move")
+	o.checkEachPaysOnce()
+}
+
+// The recovery is needless, but has three survivors with a copy of the shard.
+func TestREADMERecoversAndRestoresAShardAndReplacesADirectory(t *testing.T) {
+	o := newOperator(t, "abc")
+	o.recoverGroup("0-of-2", nil)
+	o.awaitPage("nothing has to move")
+	replace, restore := o.readSteps("A host's data directory is lost"), o.readSteps("Restoring one shard")
+	backup := regexp.MustCompile(`backup\d+`).FindString(o.run(replace[1], o.hosts[2], "exit 0"))
+	for _, s := range replace[2:5] {
+		o.run(s, o.hosts[2], "exit 0")
+	}
+	o.awaitPage("nothing has to move")
+	o.checkEachPaysOnce()
+	for _, group := range []string{"GROUP=0-of-2", "GROUP=1-of-2"} {
+		o.run(restore[4], o.hosts[0], "nothing was changed yet", group, "BACKUP="+backup)
+		o.run(restore[5], o.hosts[0], "exit 0", group, "BACKUP="+backup)
+	}
+	o.checkEachPaysOnce()
+}
