@@ -122,7 +122,7 @@ func (v *view) occupantOf(s *Server) raft.ServerID {
 	return ""
 }
 
-// describeOccupant says that a member cannot start at its address, because another server runs there.
+// describeOccupant says that a member cannot start at its address, because another server has it.
 func describeOccupant(occupant, member raft.ServerID, address raft.ServerAddress) string {
 	return fmt.Sprintf("%[1]s answers at %[3]s, the address of %[2]s, so %[2]s can run only at another address, or after %[1]s has left that one.",
 		occupant, member, address)

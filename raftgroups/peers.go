@@ -17,8 +17,8 @@ import (
 // called at the listed addresses at which no peer answers.
 
 const (
-	// silentAfter is how many consecutive pings a host must miss to count as silent. One missed ping
-	// is not enough, because a ping may fail on a connection that has just been replaced.
+	// silentAfter is how many consecutive pings a host must miss to count as silent. One missed
+	// ping is not enough, because a ping may fail on a connection that has just been replaced.
 	silentAfter = 2
 
 	// maxGuesses is the number of further addresses at which a missed peer is called at a time.
@@ -70,7 +70,8 @@ func (r *rollCall) update(peers []Peer, places []raft.ServerAddress) (silent []r
 	current := make(map[peerKey]presence, len(peers))
 	for _, p := range peers {
 		key := peerKey{p.ID, p.Address}
-		if current[key] = cmp.Or(r.peers[key], presence{at: p.Address}); current[key].missed >= silentAfter {
+		current[key] = cmp.Or(r.peers[key], presence{at: p.Address})
+		if current[key].missed >= silentAfter {
 			silent = append(silent, p.ID)
 		}
 	}

@@ -114,8 +114,8 @@ func (o *operator) readSteps(title string) (steps []step) {
 	return steps
 }
 
-// run repeats a step's command for a host until its output and exit status contain want, and returns
-// them. variables has further assignments.
+// run repeats a step's command for a host until its output and exit status contain want, and
+// returns them. variables has further assignments.
 func (o *operator) run(s step, h *host, want string, variables ...string) (output string) {
 	o.Helper()
 	switch s.command {

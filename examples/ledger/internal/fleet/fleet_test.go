@@ -151,7 +151,8 @@ func TestLowDiskTakesOnlyAShardThatLacksACopy(t *testing.T) {
 	if !r.canDoWithout(leader) {
 		t.Error("a shard with three copies needs a fourth")
 	}
-	if delete(r.view.members, "c"); r.canDoWithout(leader) {
+	delete(r.view.members, "c")
+	if r.canDoWithout(leader) {
 		t.Error("a shard with a dead host needs no further copy")
 	}
 }

@@ -109,7 +109,7 @@ func (r *round[S]) trim(local replica[S], wanted []raft.ServerID) error {
 		if m.ID == r.id || slices.Contains(wanted, m.ID) && !isStranded || suspicion(own, m.ID) != "" {
 			continue // A suspect member stays, so that raftctl status keeps reporting it.
 		}
-		// Only the records say where the hosts are: those that swap places keep their configured addresses.
+		// Hosts that swap places keep their configured addresses, so the records decide.
 		isInTheWay := slices.ContainsFunc(wanted, func(id raft.ServerID) bool {
 			return !lists(own, id) && r.view.host(id).AddressHash == hashOf(m.Address)
 		})

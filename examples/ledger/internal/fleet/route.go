@@ -62,8 +62,8 @@ func (f *Fleet[S]) locate(shard string) string {
 	return endpoint
 }
 
-// A hostAt is a host's ID with the hash of its Raft address. The ID alone may also be that of a host
-// in another fleet's backup.
+// A hostAt is a host's ID with the hash of its Raft address. The ID alone may also be that of a
+// host in another fleet's backup.
 type hostAt struct {
 	id          raft.ServerID
 	addressHash uint32
