@@ -38,6 +38,12 @@ func (c *command) inspectArchive(path string) (isWhole bool, err error) {
 		printLine(c.out, "%s IS DAMAGED: %v", path, err)
 		return false, nil
 	}
+	var file inspection
+	if file.compareWithDisk(new(vfs.Uncached), []string{path}); file.isDamaged() {
+		return false, file.write(c.out, path)
+	} else if !file.isChecked() {
+		return true, cmp.Or(file.write(c.out, path), errNotChecked)
+	}
 	printLine(c.out, "%s is a whole backup, up to entry %d, of term %d: %d bytes.", path, meta.Index, meta.Term, meta.Size)
 	if !meta.Time.IsZero() {
 		printLine(c.out, "made    %s UTC", meta.Time.UTC().Format(time.DateTime))
@@ -51,6 +57,9 @@ func (c *command) inspectArchive(path string) (isWhole bool, err error) {
 	}
 	for _, s := range meta.Configuration.Servers {
 		printLine(c.out, "member  %s  %s  %v", s.ID, s.Address, s.Suffrage)
+	}
+	for _, note := range file.notes {
+		printLine(c.out, "note    %s", note)
 	}
 	return true, nil
 }

@@ -69,6 +69,7 @@ func (g groupStore) Close() error { return errors.Join(g.Store.Close(), g.log.Cl
 func (c *command) inspectHost(dir string) (isWhole bool, err error) {
 	host, groups, err := confirmHost(dir)
 	if err == nil {
+		host.compareWithDisk(new(vfs.Uncached), hostFiles(dir, groups))
 		err = host.write(c.out, dir)
 	}
 	if err != nil {
@@ -95,7 +96,10 @@ func (c *command) inspectHost(dir string) (isWhole bool, err error) {
 		row(fmt.Sprint(g.requiredVersion), quote(g.group), fmt.Sprint(g.term), fmt.Sprint(max(g.last, g.plan.LastIndex)),
 			fmt.Sprint(len(g.whole)), strings.Join(members, " "), cluster)
 	}
-	return len(host.problems) == 0, t.Flush()
+	if err = t.Flush(); err == nil && !host.isDamaged() && !host.isChecked() {
+		err = errNotChecked
+	}
+	return !host.isDamaged(), err
 }
 
 // confirmHost calls readHost repeatedly until the result is stable, because a running host changes

@@ -12,6 +12,7 @@ import (
 	"unicode"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/vfs"
 )
 
 // inspect runs raftctl inspect, which verifies and describes servers' directories and backups. The
@@ -64,6 +65,7 @@ func (c *command) inspectOne(path string, opts *options, entries bool) (isWhole 
 	if err != nil {
 		return false, err
 	}
+	l.compareWithDisk(new(vfs.Uncached), l.dataFiles())
 	err = l.write(c.out, path)
 	if err == nil && entries && l.checked > 0 {
 		err = l.writeLog(c.out)
@@ -115,7 +117,7 @@ func (l *inspection) write(w io.Writer, path string) error {
 	for i, s := range l.whole {
 		line([]string{"snapshots", ""}[min(i, 1)], "up to entry %d, of term %d, %d bytes: %s", s.Index, s.Term, s.Size, s.ID)
 	}
-	if l.isDamaged() && l.isChecked() && l.stored != (stored{}) {
+	if l.isDamaged() && l.isChecked() && !l.isOnlyCacheWhole && l.stored != (stored{}) {
 		line("salvage", "the directory %s", l.describeSalvage())
 		line("note", "keep these files until another server is known to have the data; if no server has it, run raftctl recover on all directories")
 	}

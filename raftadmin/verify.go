@@ -45,6 +45,9 @@ type inspection struct {
 
 	problems []string // findings of damage
 
+	// isOnlyCacheWhole is true if all damage is on the disk, beneath intact copies in the page cache.
+	isOnlyCacheWhole bool
+
 	// failure is the first read that failed without showing damage; see vfs.IsUnreadable.
 	failure error
 

@@ -33,17 +33,25 @@ func (u *Uncached) ReadPiece(name string, b []byte, at int64) (int, error) {
 		return 0, err
 	}
 	defer f.Close() // nothing was written, so the error does not matter
-	if u.buf == nil {
-		u.buf = make([]byte, UncachedPiece+directAlignment)
-		u.buf = u.buf[-uintptr(unsafe.Pointer(&u.buf[0]))%directAlignment:]
-	}
 	skip := int(at % directAlignment)
 	size := (skip + min(len(b), UncachedPiece-skip) + directAlignment - 1) &^ (directAlignment - 1)
-	n, err := readUncached(f, u.buf[:size], at-int64(skip))
+	n, err := readDirect(f, u.buffer()[:size], at-int64(skip))
+	if err == ErrOnlyCached {
+		n, err = f.ReadAt(u.buf[:size], at-int64(skip))
+	}
 	if n <= skip {
 		return 0, err
 	}
 	return copy(b, u.buf[skip:n]), nil
+}
+
+// buffer returns UncachedPiece bytes of memory that suit a read past the page cache.
+func (u *Uncached) buffer() []byte {
+	if u.buf == nil {
+		u.buf = make([]byte, UncachedPiece+directAlignment)
+		u.buf = u.buf[-uintptr(unsafe.Pointer(&u.buf[0]))%directAlignment:][:UncachedPiece]
+	}
+	return u.buf
 }
 
 // ShowsDamage reports whether an error from verifying a file is about the file's content or its

@@ -6,15 +6,15 @@ import (
 	"os"
 )
 
-// readUncached reads with O_DIRECT, or through the cache if the file system refuses that.
-func readUncached(f *os.File, b []byte, at int64) (int, error) {
+// readDirect reads with O_DIRECT, and returns ErrOnlyCached if the file system refuses that.
+func readDirect(f *os.File, b []byte, at int64) (int, error) {
 	n, err := directFile{f}.readAt(b, at)
-	if isUnsupported(err) {
-		rest, err := f.ReadAt(b[n:], at+int64(n))
-		return n + rest, err
-	}
-	if errors.Is(err, io.EOF) {
+	switch {
+	case errors.Is(err, io.EOF), isUnsupported(err) && n%directAlignment != 0:
+		// Some file systems refuse the unaligned read that follows the file's last bytes.
 		return n, io.EOF // readers compare the error with ==
+	case isUnsupported(err):
+		return n, ErrOnlyCached
 	}
 	return n, err
 }

@@ -4,5 +4,5 @@ package vfs
 
 import "os"
 
-// readUncached reads through the page cache, which this package bypasses only on Linux.
-func readUncached(f *os.File, b []byte, at int64) (int, error) { return f.ReadAt(b, at) }
+// readDirect fails, because this package bypasses the page cache only on Linux.
+func readDirect(*os.File, []byte, int64) (int, error) { return 0, ErrOnlyCached }

@@ -1,0 +1,80 @@
+package raftadmin
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/hashicorp/raft/internal/storage/layout"
+	"github.com/hashicorp/raft/internal/storage/wal"
+	"github.com/hashicorp/raft/internal/vfs"
+)
+
+// This file makes the result of raftctl inspect hold after a reboot. The stores verify their files
+// through the page cache, and BoltDB and LMDB can do no other, since they map theirs. So inspect
+// also compares each file with the disk. raftctl recover does not, because the cache may have the
+// last good copy.
+
+// diskComparer is a [vfs.Uncached], except in tests.
+type diskComparer interface{ CompareWithDisk(name string) error }
+
+// dataFiles returns the paths of the files that hold a server's log and snapshots.
+func (s *stored) dataFiles() []string { return append(s.logFiles(), s.snapshotFiles()...) }
+
+func (s *stored) logFiles() (files []string) {
+	if s.kind == layout.Bolt {
+		return []string{s.log}
+	}
+	entries, _ := os.ReadDir(s.log) // the inspection of the log has reported the error
+	for _, e := range entries {
+		if name := e.Name(); filepath.Ext(name) == wal.Suffix || name == layout.LMDBName || name == layout.HashiWALName {
+			files = append(files, filepath.Join(s.log, name))
+		}
+	}
+	return files
+}
+
+func (s *stored) snapshotFiles() (files []string) {
+	names, _ := s.snapshotNames() // checkSnapshots has reported the error
+	for _, name := range names {
+		dir := filepath.Join(s.snapshots, snapshotsName, name)
+		files = append(files, filepath.Join(dir, "meta.json"), filepath.Join(dir, "state.bin"))
+	}
+	return files
+}
+
+// hostFiles returns the paths of the files that hold a host's log and the snapshots of its groups.
+func hostFiles(dir string, groups []*inspection) []string {
+	files := (&stored{log: layout.SharedLog(dir)}).logFiles()
+	for _, g := range groups {
+		files = append(files, g.snapshotFiles()...)
+	}
+	return files
+}
+
+// compareWithDisk records a problem for each file that only the page cache has in the verified
+// form, and a note if the system can't tell.
+func (l *inspection) compareWithDisk(disk diskComparer, files []string) {
+	wasWhole := !l.isDamaged()
+	var onlyCached []string
+	for _, name := range files {
+		switch err := disk.CompareWithDisk(name); {
+		case err == nil, errors.Is(err, fs.ErrNotExist): // a running server removes files
+		case errors.Is(err, vfs.ErrOnlyCached):
+			onlyCached = append(onlyCached, filepath.Dir(name))
+		case errors.Is(err, vfs.ErrCacheDiffers), vfs.IsBroken(err):
+			l.problems = append(l.problems, name+": "+err.Error())
+		default:
+			l.notChecked("the copy of %s on the disk: %v", name, err)
+		}
+	}
+	if l.isOnlyCacheWhole = wasWhole && l.isDamaged(); l.isOnlyCacheWhole {
+		l.notes = append(l.notes, "the page cache still has the files intact: copy them to another disk now, before a reboot or an unmount, and inspect the copy")
+	}
+	if len(onlyCached) > 0 {
+		l.notes = append(l.notes, "the system can't read past the page cache in "+listFirstFew(slices.Compact(onlyCached))+
+			", so damage on the disk may show only after a reboot")
+	}
+}
