@@ -101,15 +101,3 @@ func (f foreignLog) judge(own raft.LogStore, logger hclog.Logger) error {
 func (f foreignLog) problem() error {
 	return fmt.Errorf("the log %s is ignored: if raftwal.Move has converted it, move it out of the directory, and restart", f.Path)
 }
-
-// markDefaultLog records with a marker file in dir whether the server uses the default log store.
-// The file lets raftctl inspect distinguish a lost log from a log in a custom store. Errors are
-// ignored, because the server itself does not need the file.
-func markDefaultLog(dir string, isUsed bool) {
-	switch mark := filepath.Join(dir, layout.OwnMarkName); {
-	case isUsed:
-		_ = os.WriteFile(mark, nil, 0o600)
-	case dir != "":
-		_ = os.Remove(mark)
-	}
-}

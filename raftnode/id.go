@@ -39,7 +39,8 @@ func (c *Config) ensureID(addr raft.ServerAddress) (raft.ServerID, error) {
 	case id != "":
 	case exists:
 		return "", fmt.Errorf("%s has a server's state but not its ID: if the server was started without this package, set ID to its LocalID; "+
-			"if its log is lost, empty the whole directory", c.Dir)
+			"if its log is on another volume, mount that; if its log is lost, keep the directory, whose snapshots may be the last copy of the data, "+
+			"and start on a new directory only if raftctl status shows that the other servers work without this one", c.Dir)
 	case len(c.Join) > 0:
 		// The server gets the same ID again after losing its disk, so the cluster recognizes it.
 		id = "server-" + string(addr)

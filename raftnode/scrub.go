@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/storage/lostfiles"
 	"github.com/hashicorp/raft/internal/storage/snapdir"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftwal"
@@ -52,7 +53,7 @@ type scrubber struct {
 	logger    hclog.Logger
 
 	damage atomic.Pointer[error] // nil unless damage is known
-	asked  chan struct{}         // has a value if a read has failed since the last pass began
+	asked  chan struct{}         // has a value if a pass is due before its regular time
 
 	stopping, stopped chan struct{}
 }
@@ -70,12 +71,20 @@ func newScrubber(node *raft.Raft, stores Store, logger hclog.Logger) *scrubber {
 	}
 }
 
-func (n *Node) startScrubber(config *Config, logger hclog.Logger) {
-	s := newScrubber(n.Raft, config.Store, logger)
-	if s == nil || config.ScrubInterval < 0 {
+// watchFiles makes the node report file_damaged if its log loses a file, or if a pass finds damage.
+func (n *Node) watchFiles(config *Config, logger hclog.Logger) {
+	log := private.LogFilesOf(config.Store.Log)
+	if log == nil {
 		return
 	}
-	private.WatchCondition(n.Raft, health.FileDamaged, s.knownDamage)
+	names := lostfiles.Start(log.CheckNames, n.Done(), logger)
+	n.own(names)
+	s := newScrubber(n.Raft, config.Store, logger)
+	if s == nil || config.ScrubInterval < 0 {
+		private.WatchCondition(n.Raft, health.FileDamaged, names.Err)
+		return
+	}
+	private.WatchCondition(n.Raft, health.FileDamaged, func() error { return cmp.Or(names.Err(), s.knownDamage()) })
 	s.snapshots.WatchReads(s.ask)
 	s.log.WatchReads(func(err error) {
 		// A wrong checksum counts at once, because a restart must not be allowed during the pass.
@@ -84,6 +93,9 @@ func (n *Node) startScrubber(config *Config, logger hclog.Logger) {
 		}
 		s.ask()
 	})
+	// The start may have read good bytes from the page cache, while the disk has damage that the
+	// previous process knew.
+	s.ask()
 	n.own(s)
 	go s.run(cmp.Or(config.ScrubInterval, defaultScrubInterval))
 }
@@ -110,7 +122,7 @@ func (s *scrubber) ask() {
 	}
 }
 
-// run makes a pass at the same random offset in each interval, and after a failed read or pass.
+// run makes a pass at the same random offset in each interval, and whenever ask requests one.
 func (s *scrubber) run(interval time.Duration) {
 	defer close(s.stopped)
 	due := time.Now().Add(rand.N(interval))

@@ -348,7 +348,7 @@ func TestScrubGivesUpOnSnapshots(t *testing.T) {
 	})
 }
 
-// passesBeside calls change again and again while the passes run.
+// passesBeside calls change again and again while the passes and the checks of names run.
 func passesBeside(t *testing.T, s *scrubber, change func(i int)) {
 	var passes atomic.Int64
 	var running sync.WaitGroup
@@ -361,26 +361,63 @@ func passesBeside(t *testing.T, s *scrubber, change func(i int)) {
 			}
 		}
 	})
+	checks := 0
+	running.Go(func() {
+		for ; !isOver() || checks < *scrubPasses && !t.Failed(); checks++ {
+			if err := s.log.CheckNames(); err != nil {
+				t.Errorf("a false alarm: %v", err)
+			}
+			time.Sleep(time.Millisecond) // spinning would starve the changes
+		}
+	})
 	changes := 0
 	for ; !isOver(); changes++ {
 		change(changes)
 	}
-	t.Logf("%d passes beside %d changes", passes.Load(), changes)
+	running.Wait()
+	t.Logf("%d passes and %d checks of names beside %d changes", passes.Load(), checks, changes)
 }
 
 func TestScrubRaisesNoFalseAlarm(t *testing.T) {
-	t.Run("writes, snapshots and restores", func(t *testing.T) {
-		s := newScrubbed(t, -1)
-		passesBeside(t, s.scrubber(), func(i int) {
-			if s.write(make([]byte, 1+rand.N(20_000)), rand.N(12)); i%4 > 0 {
-				if err := s.Snapshot().Error(); !errors.Is(err, raft.ErrNothingNewToSnapshot) {
-					check(t, err)
-				}
-				return
+	// Each function changes the directory of a stopped server, and returns the path for its start.
+	for place, move := range map[string]func(t *testing.T, dir, other string) string{
+		"the same directory": func(_ *testing.T, dir, _ string) string { return dir },
+		"a moved directory": func(t *testing.T, dir, other string) string {
+			check(t, os.Rename(dir, other))
+			return other
+		},
+		"a directory that was moved by copying": func(t *testing.T, dir, other string) string {
+			check(t, errors.Join(os.CopyFS(other, os.DirFS(dir)), os.RemoveAll(dir)))
+			return other
+		},
+		"linked directories": func(t *testing.T, dir, other string) string {
+			if err := os.Symlink(dir, other); err != nil {
+				t.Skip(err)
 			}
-			check(t, s.Restore(&raft.SnapshotMeta{Version: 1, Size: 5000}, bytes.NewReader(make([]byte, 5000)), 0))
+			for _, name := range []string{"log", "snapshots"} {
+				check(t, errors.Join(os.Rename(filepath.Join(dir, name), other+name), os.Symlink(other+name, filepath.Join(dir, name))))
+			}
+			return other
+		},
+	} {
+		t.Run("writes, snapshots and restores in "+place, func(t *testing.T) {
+			t.Parallel()
+			s := newScrubbed(t, -1)
+			check(t, s.Shutdown(t.Context()))
+			s.dir = move(t, s.dir, filepath.Join(t.TempDir(), "other"))
+			check(t, s.open())
+			defer s.Shutdown(t.Context())
+			s.write([]byte("x"), 1) // waits for the election
+			passesBeside(t, s.scrubber(), func(i int) {
+				if s.write(make([]byte, 1+rand.N(20_000)), 1+rand.N(12)); i%4 > 0 {
+					check(t, s.Snapshot().Error())
+					return
+				}
+				check(t, s.Restore(&raft.SnapshotMeta{Version: 1, Size: 5000}, bytes.NewReader(make([]byte, 5000)), 0))
+			})
+			s.expectDamage("")
 		})
-	})
+	}
 	// The only server of a cluster never replaces the end of its log, so this log has no node.
 	t.Run("truncations", func(t *testing.T) {
 		log, err := raftwal.New(raftwal.Options{Dir: t.TempDir(), SegmentSize: 32 << 10})

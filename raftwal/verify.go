@@ -58,6 +58,16 @@ func (s logFiles) Verify(source vfs.Source) (unread error) {
 	return unread
 }
 
+func (s logFiles) CheckNames() error {
+	s.mu.RLock()
+	files := make([]*wal.Segment, len(s.segments))
+	for i, g := range s.segments {
+		files[i] = g.Segment
+	}
+	s.mu.RUnlock()
+	return wal.CheckNames(files)
+}
+
 func (s logFiles) SyncRemovals() error {
 	s.writing.Lock() // waits for a removal that has begun
 	defer s.writing.Unlock()

@@ -59,6 +59,9 @@ type LogFiles interface {
 	// two reads have shown, or else the reason why it could not read a file; see [vfs.ShowsDamage].
 	Verify(source vfs.Source) error
 
+	// CheckNames returns an error if a file was deleted, moved or replaced; see wal.CheckNames.
+	CheckNames() error
+
 	// SyncRemovals ensures that a power cut brings no removed file back.
 	SyncRemovals() error
 

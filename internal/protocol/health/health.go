@@ -214,3 +214,7 @@ func (c Conditions) String() string {
 	}
 	return strings.Join(names, ", ")
 }
+
+// LostLogFile begins the error of FileDamaged if a file of the log was deleted, moved or replaced.
+// raftctl chooses its advice by this text, so the text is the same in all releases.
+const LostLogFile = "the log has lost a file"

@@ -252,6 +252,18 @@ func (l *Log) Stats() Stats {
 	return stats
 }
 
+// CheckNames returns an error if a file of the log was deleted, moved or replaced; see
+// [wal.CheckNames].
+func (l *Log) CheckNames() error {
+	l.mu.Lock()
+	files := make([]*wal.Segment, len(l.segments))
+	for i, s := range l.segments {
+		files[i] = s.Segment
+	}
+	l.mu.Unlock()
+	return wal.CheckNames(files)
+}
+
 // usage returns the total size of the log's segments, and how many of those bytes are still needed.
 // The caller is the flusher or holds l.mu.
 func (l *Log) usage() (size, live int64) {

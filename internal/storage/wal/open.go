@@ -170,5 +170,5 @@ func (d *Dir) openSegment(name string) (*Segment, error) {
 	}
 	// Ignore the error here, because replay parses this head again and reports it.
 	state, _ := ParseHead(b[HeaderSize:], h.Salt, HeaderSize)
-	return &Segment{Header: h, Name: name, dir: d, f: f, written: info.Size(), settled: state.Settled, IsMended: isMended}, nil
+	return &Segment{Header: h, Name: name, dir: d, f: f, identity: info, written: info.Size(), settled: state.Settled, IsMended: isMended}, nil
 }

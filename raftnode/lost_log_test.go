@@ -1,0 +1,170 @@
+package raftnode
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/race"
+	"github.com/hashicorp/raft/raftwal"
+)
+
+// openIn starts a server with the default stores.
+func openIn(t *testing.T, dir string, join ...string) (*scrubbed, error) {
+	_, trans := raft.NewInmemTransport("a")
+	node, err := Open(Config{ID: "a", Dir: dir, Join: join, Transport: trans, Logger: slog.New(slog.DiscardHandler)}, noise(100))
+	if err == nil {
+		t.Cleanup(func() { check(t, node.Shutdown(context.Background())) })
+	}
+	return &scrubbed{Node: node, t: t, dir: dir}, err
+}
+
+func TestLostFilesAreReportedUntilTheyAreBack(t *testing.T) {
+	for _, tt := range []struct {
+		about, moved string
+		replace      func(name, away string) error
+	}{
+		{"the whole directory", ".", nil},
+		{"the log's directory", "log", nil},
+		{"a finished file", "log/0000000000000001.wal", nil},
+		{"an empty directory in its place", "log", func(name, _ string) error { return os.Mkdir(name, 0o700) }},
+		{"a copy in its place", "log", func(name, away string) error { return os.CopyFS(name, os.DirFS(away)) }},
+		{"another finished file", "log/0000000000000001.wal", func(name, _ string) error { return os.WriteFile(name, nil, 0o600) }},
+	} {
+		t.Run(tt.about, func(t *testing.T) {
+			race.Synctest(t, func(t *testing.T) {
+				s := newScrubbed(t, -1)
+				name, away := filepath.Join(s.dir, tt.moved), filepath.Join(t.TempDir(), "away")
+				if check(t, os.Rename(name, away)); tt.replace != nil {
+					check(t, tt.replace(name, away))
+				}
+				time.Sleep(time.Minute)
+				s.expectDamage(name)
+				if _, err := os.Stat(name); tt.replace == nil && err == nil {
+					t.Error("the server has created the name again")
+				}
+				check(t, errors.Join(os.RemoveAll(name), os.Rename(away, name)))
+				time.Sleep(time.Minute)
+				s.expectDamage("")
+			})
+		})
+	}
+}
+
+func TestCopyOfAFinishedFileIsNoLoss(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		s := newScrubbed(t, 0)
+		name := s.file(segments, 0)
+		content, err := os.ReadFile(name)
+		check(t, errors.Join(err, os.WriteFile(name+".copy", content, 0o600), os.Rename(name+".copy", name)))
+		time.Sleep(time.Minute)
+		s.expectDamage("")
+	})
+}
+
+func TestRelativeDirOutlastsAChangeOfDirectory(t *testing.T) {
+	root := t.TempDir()
+	check(t, errors.Join(os.MkdirAll(filepath.Join(root, "real", "work"), 0o700), os.Mkdir(filepath.Join(root, "elsewhere"), 0o700)))
+	if err := os.Symlink(filepath.Join(root, "real", "work"), filepath.Join(root, "link")); err != nil {
+		t.Skip(err)
+	}
+	t.Chdir(filepath.Join(root, "link"))
+	race.Synctest(t, func(t *testing.T) {
+		s, err := openIn(t, filepath.Join("..", "data"))
+		check(t, errors.Join(err, os.Chdir(filepath.Join(root, "elsewhere"))))
+		s.write([]byte("x"), 1)
+		check(t, s.Snapshot().Error())
+		time.Sleep(time.Minute)
+		s.expectDamage("")
+		s.dir = filepath.Join(root, "real", "data")
+		check(t, os.Remove(s.file(segments, 0)))
+		time.Sleep(time.Minute)
+		s.expectDamage("is missing")
+	})
+}
+
+// A start reads no more than it needs, and may get that from the page cache.
+func TestStartIsFollowedByAPass(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		s := newScrubbed(t, 1e6*time.Hour)
+		check(t, s.Shutdown(t.Context()))
+		check(t, s.open())
+		s.expectDamage("")
+		name := s.file(segments, 0) // the pass begins with the snapshot
+		check(t, flip("<live>")(name))
+		time.Sleep(time.Minute)
+		s.expectDamage(name)
+	})
+}
+
+func TestStartWithTheMarkOfALog(t *testing.T) {
+	type change func(dir string) error
+	removeLog := func(dir string) error { return os.RemoveAll(filepath.Join(dir, "log")) }
+	mountPoint := func(dir string) error { return os.Mkdir(filepath.Join(dir, "log"), 0o700) }
+	oldMark := func(dir string) error { return os.Truncate(filepath.Join(dir, "log.default"), 0) }
+	snapshot := func(dir string) error { return os.Mkdir(filepath.Join(dir, "snapshots", "1-2-3"), 0o700) }
+	logWith := func(keys ...string) change {
+		return func(dir string) error {
+			log, err := raftwal.Open(filepath.Join(dir, "log"))
+			check(t, err)
+			for _, key := range keys {
+				check(t, log.SetUint64([]byte(key), 5))
+			}
+			return log.Close()
+		}
+	}
+	for _, tt := range []struct {
+		about   string
+		changes []change
+		join    []string
+		starts  bool
+	}{
+		{"intact", nil, nil, true},
+		{"intact, of release 6", []change{oldMark}, nil, true},
+		{"no log", []change{removeLog}, nil, false},
+		{"a bare mount point", []change{removeLog, mountPoint}, nil, false},
+		{"a bare mount point, of release 6", []change{oldMark, removeLog, mountPoint}, nil, false},
+		{"an unused log", []change{removeLog, logWith()}, nil, false},
+		{"a log with another key", []change{removeLog, logWith("other")}, nil, false},
+		{"a log with a term but no ID", []change{removeLog, logWith("CurrentTerm")}, nil, true},
+		{"a failed first start of release 6", []change{oldMark, removeLog, logWith()}, nil, true},
+		{"an unused log beside a snapshot, of release 6", []change{oldMark, removeLog, logWith(), snapshot}, nil, false},
+		{"with Join", []change{removeLog}, []string{"a", "b"}, true},
+		{"no directory", []change{os.RemoveAll}, nil, true},
+	} {
+		race.Synctest(t, func(t *testing.T) {
+			dir := t.TempDir()
+			s, err := openIn(t, dir)
+			check(t, err)
+			check(t, s.Shutdown(t.Context()))
+			for _, change := range tt.changes {
+				check(t, change(dir))
+			}
+			before, missing := os.ReadDir(filepath.Join(dir, "log"))
+			if _, err = openIn(t, dir, tt.join...); (err == nil) != tt.starts || err != nil && !strings.Contains(err.Error(), "mount the log's volume") {
+				t.Errorf("%s: Open returns %v", tt.about, err)
+			}
+			after, err := os.ReadDir(filepath.Join(dir, "log"))
+			if !tt.starts && (len(after) != len(before) || (err == nil) != (missing == nil)) {
+				t.Errorf("%s: the refusal has changed the log's directory from %v to %v", tt.about, before, after)
+			}
+		})
+	}
+}
+
+func TestFailedFirstStartLeavesNoMark(t *testing.T) {
+	dir := t.TempDir()
+	if _, err := Open(Config{Dir: dir, Listen: "127.0.0.1:99999"}, noise(0)); err == nil {
+		t.Fatal("the server listens on an impossible port")
+	}
+	if _, err := os.Stat(filepath.Join(dir, "log.default")); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("the mark is written before the ID: %v", err)
+	}
+}

@@ -1,0 +1,85 @@
+package raftnode
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/storage/layout"
+	"github.com/hashicorp/raft/internal/storage/wal"
+	"github.com/hashicorp/raft/internal/vfs"
+)
+
+// This file keeps a server without Join from founding a new cluster while its log is away, such as
+// on a volume that is not mounted. A file beside the log, the mark, says that the log must exist.
+
+// markText is the content of a mark that was written after the server's ID. Release 6 and earlier
+// write an empty mark, before the ID.
+const markText = "The log of this server is in the directory log.\n"
+
+// markDefaultLog records in dir whether the server uses the default log store, which must have the
+// server's ID by now. Errors are ignored, so that a server starts on a full disk.
+func markDefaultLog(dir string, isUsed bool) {
+	mark := filepath.Join(dir, layout.OwnMarkName)
+	if !isUsed {
+		if dir != "" {
+			_ = os.Remove(mark)
+		}
+		return
+	}
+	if info, err := os.Stat(mark); err == nil && info.Size() > 0 {
+		return
+	}
+	if f, err := wal.OS.Create(mark); err == nil {
+		_, _ = f.Write([]byte(markText))
+		_, _, _ = f.Sync(), f.Close(), wal.OS.SyncDir(dir)
+	}
+}
+
+// expectsLog reports whether the server must not start unless the default log has its state.
+func (c *Config) expectsLog() bool {
+	mark, err := os.Stat(filepath.Join(c.Dir, layout.OwnMarkName))
+	if err != nil || len(c.Join) > 0 {
+		return false
+	}
+	// A first start that has failed under release 6 or earlier leaves an empty mark, no snapshot,
+	// and the log's lock file. A bare mount point lacks the lock file.
+	_, err = os.Stat(filepath.Join(c.Dir, layout.OwnName, wal.LockName))
+	snapshots, _ := os.ReadDir(filepath.Join(c.Dir, "snapshots"))
+	return mark.Size() > 0 || err != nil || len(snapshots) > 0
+}
+
+// checkLogFiles returns an error if the default log has no files. It runs before the log is opened,
+// which would create its directory or write into a bare mount point.
+func (c *Config) checkLogFiles() error {
+	entries, err := os.ReadDir(filepath.Join(c.Dir, layout.OwnName))
+	isSegment := func(e fs.DirEntry) bool { return filepath.Ext(e.Name()) == wal.Suffix }
+	switch {
+	case vfs.IsUnreadable(err):
+		return err
+	case !slices.ContainsFunc(entries, isSegment):
+		return c.explainLostLog()
+	}
+	return nil
+}
+
+// checkLogState returns an error if the open log has neither an ID, nor a term, nor an entry.
+func (c *Config) checkLogState() error {
+	if id, err := c.storedID(); err != nil || id != "" {
+		return err
+	}
+	if exists, err := raft.HasExistingState(c.Store.Log, c.Store.Stable, raft.NewDiscardSnapshotStore()); err != nil || exists {
+		return err
+	}
+	return c.explainLostLog()
+}
+
+func (c *Config) explainLostLog() error {
+	return fmt.Errorf("%s has had a log, as the file %s shows, but %s is missing or empty: mount the log's volume there, or put its files back. "+
+		"If the log is lost, keep the directory, whose snapshots may be the last copy of the data. "+
+		"To start over on purpose, without that data, move all files out of the directory, and start on the empty directory",
+		c.Dir, layout.OwnMarkName, filepath.Join(c.Dir, layout.OwnName))
+}
