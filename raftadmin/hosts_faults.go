@@ -1,6 +1,7 @@
 package raftadmin
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,15 +10,20 @@ import (
 	"github.com/hashicorp/raft/raftgroups"
 )
 
-// This file explains why groups have stopped on a host. The node of a stopped group reports no
-// status, so the causes come from the host's status.
+// This file says what to do about a host's failed groups and damaged files. The node of a stopped
+// group reports no status, so its cause comes from the host's status.
 
 // maxFailures is the maximum number of lines of advice about the failed groups of one host.
 const maxFailures = 5
 
-// adviseFailures names each group whose node has failed on a host, with the cause.
+// adviseFailures names each host whose log has lost a file, and each group whose node has failed on
+// another host, with the cause.
 func (r *hostsReport) adviseFailures() (advice []string) {
 	for _, h := range r.Hosts {
+		if lost := r.adviseLostLog(&h); lost != "" {
+			advice = append(advice, lost)
+			continue
+		}
 		// Skip a host whose disk has failed: all its groups have stopped for that one reason.
 		if len(h.Failed) == 0 || h.Disk.Error != "" {
 			continue
@@ -31,6 +37,31 @@ func (r *hostsReport) adviseFailures() (advice []string) {
 		advice = append(advice, fmt.Sprintf("Fix the cause on %s. Then restart that host, or have the service call Host.Open for each such group.", h.ID))
 	}
 	return advice
+}
+
+// adviseLostLog says what to do about a host whose shared log has lost a file, and returns "" for
+// any other host. The host may be stopped only if each of its groups can spare its copy.
+func (r *hostsReport) adviseLostLog(h *hostVerdict) string {
+	var cause string
+	var dependent []string
+	for _, g := range r.Groups {
+		s := g.report.Find(h.ID)
+		if s != nil {
+			cause = cmp.Or(cause, s.lostLogFile())
+		}
+		if g.Health == Stopped || s != nil && s.Status != nil && !strings.Contains(s.RestartRefusal, othersHaveData) {
+			dependent = append(dependent, g.Name)
+		}
+	}
+	switch {
+	case cause == "":
+		return ""
+	case len(dependent) > 0:
+		return adviseRescue(h.ID, cause, "DIR") + fmt.Sprintf("The whole host needs a new directory, but not yet, because it may have the last copy of %s: "+
+			"raftctl status -group says what comes first.", listFirstFew(dependent))
+	}
+	return adviseRescue(h.ID, cause, "DIR") + fmt.Sprintf("The other hosts have its data, so then stop %s, keep the rest of its old directory, "+
+		"and start the whole host on a new directory.", h.ID)
 }
 
 // explainAbsence returns the error text for a group that does not run on a host. If the group's

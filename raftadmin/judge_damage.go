@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
+	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/protocol/health"
 )
 
@@ -19,6 +21,8 @@ func (v *view) adviseDamage(s *Server) string {
 	check := fmt.Sprintf("Check the disk of %s: %s. ", s.ID, cmp.Or(problemOf(s.Status, c).Error, descriptions[c]))
 	risk, next := v.riskOfReplacing(s)
 	switch {
+	case s.lostLogFile() != "":
+		return v.adviseLostLog(s, risk, next)
 	case risk != "" && s.runs():
 		return check + fmt.Sprintf(withCommands("Keep %s running, because %s, and take a backup now: `raftctl backup FILE URL`. Then %s."), s.ID, risk, next)
 	case risk != "":
@@ -31,7 +35,41 @@ func (v *view) adviseDamage(s *Server) string {
 	if !s.conditions.Has(health.FileDamaged) {
 		return check + "If the log is damaged, " + step
 	}
-	return check + "A majority without it has its data, so " + step
+	return check + othersHaveData + ", so " + step
+}
+
+// othersHaveData is in the advice on damage only if a member's directory may be replaced.
+const othersHaveData = "A majority without it has its data"
+
+// lostLogFile returns the error of a member whose log has lost a file, and "" for any other member.
+func (s *Server) lostLogFile() string {
+	if text := problemOf(s.Status, health.FileDamaged).Error; strings.HasPrefix(text, health.LostLogFile) {
+		return text
+	}
+	return ""
+}
+
+// adviseLostLog begins with a backup even if the other members look sound, because the same cause
+// may have hit them a moment ago. risk and next are the results of riskOfReplacing.
+func (v *view) adviseLostLog(s *Server, risk, next string) string {
+	rescue := adviseRescue(s.ID, s.lostLogFile(), "FILE")
+	switch {
+	case v.latest.Group != "" && risk != "":
+		return rescue + fmt.Sprintf("The whole host needs a new directory, but not yet, because %s: first %s.", risk, next)
+	case v.latest.Group != "":
+		return rescue + othersHaveData + " in this group. The whole host needs a new directory, so ask raftctl status about all groups first."
+	case risk != "":
+		return rescue + fmt.Sprintf("Do not stop it yet, because %s: first %s.", risk, next)
+	}
+	return rescue + othersHaveData + fmt.Sprintf(", so then stop %s, keep the rest of its old directory, and start it on a new directory.", s.ID)
+}
+
+// adviseRescue says how to save the data of a server or host whose log has lost a file. target is
+// the first operand of raftctl backup. A backup needs a leader, and so logs that take entries.
+func adviseRescue(id raft.ServerID, cause, target string) string {
+	return fmt.Sprintf(withCommands("Keep %s running: %s. If the files were moved or unmounted, put them back. "+
+		"Otherwise take a backup now: `raftctl backup %s URL`. If the backup fails and the directory of that file is gone, "+
+		"create the directory with mkdir -p as the service's user, and repeat the backup. "), id, cause, target)
 }
 
 // riskOfReplacing returns why s must keep its directory for now, and the step that follows the
