@@ -90,15 +90,16 @@ func TestRelativeDirOutlastsAChangeOfDirectory(t *testing.T) {
 	})
 }
 
-// A start reads no more than it needs, and may get that from the page cache.
+// A start may read good bytes from the page cache, so a pass follows it.
 func TestStartIsFollowedByAPass(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		s := newScrubbed(t, 1e6*time.Hour)
 		check(t, s.Shutdown(t.Context()))
 		check(t, s.open())
 		s.expectDamage("")
-		name := s.file(segments, 0) // the pass begins with the snapshot
-		check(t, flip("<live>")(name))
+		// The pass begins with the snapshot, and nothing else reads a compacted entry.
+		name := s.file(segments, 0)
+		check(t, flip("<compacted>")(name))
 		time.Sleep(time.Minute)
 		s.expectDamage(name)
 	})
