@@ -26,7 +26,15 @@ func (u *Uncached) CompareWithDisk(name string) error {
 		return err
 	}
 	defer f.Close() // nothing was written, so the error does not matter
+	ReadAhead(f)    // the cache then fills while the reads from the disk wait
 	return compareReads(f.ReadAt, func(b []byte, at int64) (int, error) { return readDirect(f, b, at) }, u.buffer())
+}
+
+// ReadAhead starts to prefetch a whole file, within the limit of a [Prefetcher].
+func ReadAhead(f *os.File) {
+	if info, err := f.Stat(); err == nil {
+		NewPrefetcher(f).Request(0, info.Size())
+	}
 }
 
 // compareReads compares two views of a file, piece by piece. buf is for the reads from the disk.

@@ -10,24 +10,24 @@ import (
 // to the window.
 const readAheadStep = 128 << 10
 
-// ReadAhead asks the kernel to prefetch parts of a file, for a caller that will read them in random
+// Prefetcher asks the kernel to prefetch parts of a file, for a caller that will read them in random
 // order. It prefetches no more than half the size of the machine's memory. Beyond that, later parts
 // of the file would evict earlier parts from the cache.
-type ReadAhead struct {
+type Prefetcher struct {
 	f    *os.File
 	left int64 // the bytes that may still be prefetched
 }
 
-// NewReadAhead returns a ReadAhead for a file.
-func NewReadAhead(f *os.File) *ReadAhead {
+// NewPrefetcher returns a Prefetcher for a file.
+func NewPrefetcher(f *os.File) *Prefetcher {
 	var machine unix.Sysinfo_t
 	_ = unix.Sysinfo(&machine) // after a failure the size is 0, and nothing is prefetched
-	return &ReadAhead{f, int64(machine.Totalram) * int64(machine.Unit) / 2}
+	return &Prefetcher{f, int64(machine.Totalram) * int64(machine.Unit) / 2}
 }
 
 // Request starts to prefetch size bytes at an offset. It returns false once further requests are
 // useless.
-func (r *ReadAhead) Request(at, size int64) bool {
+func (r *Prefetcher) Request(at, size int64) bool {
 	for end := at + size; at < end && r.left > 0; at += readAheadStep {
 		step := min(readAheadStep, end-at)
 		r.left -= step

@@ -4,14 +4,14 @@ package vfs
 
 import "os"
 
-// ReadAhead does nothing: prefetching is left to the operating system.
-type ReadAhead struct{}
+// Prefetcher does nothing: prefetching is left to the operating system.
+type Prefetcher struct{}
 
-// NewReadAhead returns a ReadAhead for a file.
-func NewReadAhead(*os.File) *ReadAhead { return new(ReadAhead) }
+// NewPrefetcher returns a Prefetcher for a file.
+func NewPrefetcher(*os.File) *Prefetcher { return new(Prefetcher) }
 
 // Request returns false, which means that requests are useless.
-func (*ReadAhead) Request(_, _ int64) bool { return false }
+func (*Prefetcher) Request(_, _ int64) bool { return false }
 
 // Evict does nothing: the page cache is left to the operating system.
 func Evict(any) {}

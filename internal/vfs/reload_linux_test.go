@@ -214,7 +214,7 @@ func TestReadAhead(t *testing.T) {
 		t.Skip("temporary files stay in memory here")
 	}
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-		NewReadAhead(f).Request(0, 64<<20) // repeated, because the kernel ignores the request while memory is low
+		ReadAhead(f) // repeated, because the kernel ignores the request while memory is low
 		if cached, all := count(); cached > all*3/4 {
 			return
 		} else if time.Now().After(deadline) {
