@@ -90,6 +90,7 @@ func TestAddressesDoNotBreak(t *testing.T) {
 	t.Parallel()
 	const address = "my-service-2.my-peers.my-namespace.svc.cluster.local:7000"
 	report := judge(healthy(3).dead(1), now)
+	report.Servers[0].Address = address
 	report.Servers[0].State = "does not answer at " + address
 	report.Advice = []string{"The server at " + address + " is down: `raftctl remove n1 " + address + "`"}
 	hosts := &hostsReport{Summary: "n1 at " + address + " is down.", Hosts: []hostVerdict{{ID: "n1", Address: address, State: "does not answer: connection refused"}}}

@@ -7,6 +7,8 @@ import (
 	"html/template"
 	"net/http"
 	"regexp"
+
+	"github.com/hashicorp/raft"
 )
 
 //go:embed *.html
@@ -48,6 +50,11 @@ func splitAtAddresses(text string) (fragments []fragment) {
 // fetches the page again and replaces the parts that have changed.
 type page struct {
 	Report
+	Self raft.ServerID // the server that serves the page
+
+	// GroupFact names the group above the table. The other Facts stand below the table.
+	GroupFact string
+
 	Rows     []row
 	Advice   [][]phrase
 	Past     history
@@ -67,6 +74,9 @@ type row struct {
 
 func newPage(r Report) page {
 	p := page{Report: r, Facts: r.facts(), Releases: r.releases().String()}
+	if r.Group != "" {
+		p.GroupFact, p.Facts = p.Facts[0], p.Facts[1:]
+	}
 	leader, usesVersions := r.leader(), r.usesVersions()
 	for _, s := range r.Servers {
 		next := row{Server: s}
@@ -94,7 +104,7 @@ func newPage(r Report) page {
 
 func (h *Handler) page(w http.ResponseWriter, r *http.Request) {
 	p, own := newPage(h.report(r)), h.Raft.Status()
-	p.Past = newHistory(h.Raft.Samples(), &own, p.At)
+	p.Self, p.Past = own.ID, newHistory(h.Raft.Samples(), &own, p.At)
 	servePage(w, clusterTemplate, p)
 }
 
