@@ -7,53 +7,140 @@ groups:
           count by (job) (up{job=~"raft.*"}) unless max by (job) (raft_is_leader) == 1
           unless max by (job) (raft_groups_leaderless) == 0
         for: 1s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has no leader, so writes fail. Start the missing servers, and empty no directory."
+          runbook_url: docs/operations.md#what-if-the-majority-is-lost
+      - alert: RaftServersVanished
+        expr: >
+          count by (job) (
+            last_over_time(up{job=~"raft.*"}[1h])
+            or label_replace(prometheus_target_scrape_pool_targets{scrape_job=~"raft.*"} == 0, "job", "$1", "scrape_job", "(.*)")
+          ) unless count by (job) (up{job=~"raft.*"})
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Discovery finds no server of {{ $labels.job }}. Start the servers on their volumes, and delete no volume."
+          runbook_url: docs/operations.md#what-if-the-majority-is-lost
       - alert: RaftServerDown
         expr: up{job=~"raft.*"} == 0
         for: 1s
+        labels: {severity: warning}
+        annotations:
+          summary: "Prometheus cannot reach {{ $labels.instance }}. Restart no other server meanwhile."
+          runbook_url: docs/operations.md#is-the-cluster-healthy
       - alert: RaftServerUnreachable # from the leader, even if Prometheus reaches it
         expr: min by (job, member) (raft_member_reachable) == 0
         for: 1s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.member }} does not answer its leader. Restart no other server meanwhile."
+          runbook_url: docs/operations.md#is-the-cluster-healthy
       - alert: RaftDiskSlow
         expr: >
           raft_write_time_seconds > 0.1 or raft_write_age_seconds > 0.1
           or (raft_last_write_seconds > 0.1 and raft_write_age_seconds > 0)
         for: 2s
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is slow or hangs. If that server leads, transfer the leadership."
+          runbook_url: docs/operations.md#what-if-a-disk-is-slow
       - alert: RaftDiskFillingUp
         expr: raft_disk_low == 1
         for: 10s
+        labels: {severity: warning}
+        annotations:
+          summary: "The next snapshot may not fit on {{ $labels.instance }}. Add space, but never delete files in its directory."
+          runbook_url: docs/operations.md#what-if-a-disk-fills-up
       - alert: RaftDiskFull
         expr: raft_disk_full == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full. Add space, but never delete files in its directory."
+          runbook_url: docs/operations.md#what-if-a-disk-fills-up
       - alert: RaftStoreFailed
         expr: raft_store_failed == 1
-      - alert: RaftFileDamaged # do not restart this server
+        labels: {severity: critical}
+        annotations:
+          summary: "A store or the state machine of {{ $labels.instance }} has failed. Keep its files, and read its log."
+          runbook_url: docs/operations.md#is-a-file-damaged
+      - alert: RaftFileDamaged
         expr: raft_condition{condition="file_damaged"} == 1
-      - alert: RaftSnapshotTooLarge # give this server more disk space
+        labels: {severity: critical}
+        annotations:
+          summary: "A file of {{ $labels.instance }} is damaged or missing. Do not restart this server."
+          runbook_url: docs/operations.md#damage-on-a-running-server
+      - alert: RaftSnapshotTooLarge
         expr: raft_condition{condition="snapshot_too_large"} == 1
         for: 10s
-      - alert: RaftSnapshotLoop # raise TrailingLogs
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has no room for a snapshot from its leader. Give this server more disk space."
+          runbook_url: docs/operations.md#why-is-a-server-still-catching-up
+      - alert: RaftSnapshotLoop
         expr: raft_member_condition{condition="snapshot_loop"} == 1
         for: 10s
-      - alert: RaftLastCopy # do not empty this server
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.member }} needs one snapshot after another. Raise TrailingLogs, or reduce the load."
+          runbook_url: docs/operations.md#why-is-a-server-still-catching-up
+      - alert: RaftLastCopy
         expr: raft_disputed_index > 0
-      - alert: RaftDiverged # keep a copy of this server's files
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} may have the last copy of acknowledged writes. Do not empty this server."
+          runbook_url: docs/operations.md#what-if-a-server-may-have-the-last-copy
+      - alert: RaftDiverged
         expr: raft_fsm_diverged == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The state of {{ $labels.instance }} differs from the majority's, which may be wrong. Keep a copy of this server's files."
+          runbook_url: docs/operations.md#what-if-the-states-differ
       - alert: RaftStatesDiffer # also without a majority
         expr: max by (job) (raft_fsm_states_differ) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The servers of {{ $labels.job }} have different states. Copy the files of each side before you empty any server."
+          runbook_url: docs/operations.md#what-if-the-states-differ
       - alert: RaftNotCompared # only for a ComparableFSM
         expr: max by (job) (raft_fsm_not_compared) > 0
         for: 3h
+        labels: {severity: warning}
+        annotations:
+          summary: "Comparisons of states keep missing a server of {{ $labels.job }}. Run raftctl compare before any restart."
+          runbook_url: docs/operations.md#what-if-the-states-differ
       - alert: RaftServerTooOld
         expr: raft_fsm_too_old == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is below the required version, and gets no entries. Upgrade this server."
+          runbook_url: docs/operations.md#upgrades-with-new-commands
       - alert: RaftCertificateExpires
         expr: raft_certificate_seconds_left < 14 * 86400
-      - alert: RaftCertificateFailed # do not restart this server
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires soon, or has expired. Renew it before you restart this server."
+          runbook_url: docs/operations.md#when-a-certificate-expires
+      - alert: RaftCertificateFailed
         expr: raft_certificate_failed == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} would fail in a new connection. Do not restart this server."
+          runbook_url: docs/operations.md#when-a-certificate-expires
       - alert: RaftGroupsAtRisk # delete this rule if groups have fewer than three voters on purpose
         expr: sum by (job) (raft_groups_at_risk) > 0
         for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "One more failure would stop groups of {{ $labels.job }}. Restart no host without raftctl status -restart."
+          runbook_url: docs/operations.md#what-changes-with-many-groups
       - alert: RaftGroupsStopped # delete this rule if the service opens groups on demand
         expr: raft_groups_stopped > 0
         for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} stores groups that do not run. Keep its files, and read its log."
+          runbook_url: docs/operations.md#what-changes-with-many-groups
       - alert: RaftCondition # those without a rule above
         expr: >
           raft_condition{condition=~"down|removed|no_leader|no_majority|cannot_forward|slow_network|stranger"} == 1
@@ -61,8 +148,16 @@ groups:
           or raft_condition{condition=~"disk_damaged|sheds_connections"} == 1
           or raft_member_condition{condition=~"no_entries|too_old|other_cluster|cannot_forward|certificate_refused|voters_differ"} == 1
         for: 10s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ or $labels.member $labels.instance }} is in the condition {{ $labels.condition }}. Run raftctl status before you restart or empty any server."
+          runbook_url: docs/operations.md#conditions
       - alert: RaftConditionLasts # these usually end by themselves
         expr: >
           raft_condition{condition=~"replaying|fsm_lags|staging|lost_log|not_compared|misconfigured|voters_differ"} == 1
           or raft_member_condition{condition=~"catching_up|lost_log"} == 1
         for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ or $labels.member $labels.instance }} stays in the condition {{ $labels.condition }}. Run raftctl status before you restart or empty any server."
+          runbook_url: docs/operations.md#conditions

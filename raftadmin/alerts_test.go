@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -32,6 +33,33 @@ func TestManualListsTheAlertRules(t *testing.T) {
 	_, rules, _ := strings.Cut(readAlertRules(t), "\n")
 	if !strings.Contains(string(manual), "# raft-rules.yml\n"+rules+"```") {
 		t.Error("copy deploy/raft-rules.yml, without its first line, into docs/monitoring.md")
+	}
+}
+
+// A pager gets only an alert's labels and annotations, so these must have the severity, the warning
+// and a link that leads to a heading of the manual.
+func TestAlertsSayWhatToDo(t *testing.T) {
+	operations, err := os.ReadFile("../docs/operations.md")
+	must(t, err)
+	var anchors []string
+	for _, heading := range captures(`(?m)^#+ (.*)`, string(operations)) {
+		anchors = append(anchors, strings.NewReplacer(" ", "-", "?", "", ",", "").Replace(strings.ToLower(heading)))
+	}
+	warnings := map[string]string{
+		"RaftFileDamaged": "Do not restart", "RaftCertificateFailed": "Do not restart",
+		"RaftLastCopy": "Do not empty", "RaftDiverged": "Keep a copy", "RaftDiskFull": "never delete",
+	}
+	form := regexp.MustCompile(`labels: \{severity: (?:critical|warning)\}\s+annotations:\s+summary: "(.+)"\s+runbook_url: docs/operations\.md#(.+)`)
+	for _, rule := range strings.Split(readAlertRules(t), "- alert: ")[1:] {
+		name := strings.Fields(rule)[0]
+		switch found := form.FindStringSubmatch(rule); {
+		case found == nil:
+			t.Errorf("%s lacks a severity, a summary or a link", name)
+		case !strings.Contains(found[1], warnings[name]):
+			t.Errorf("the summary of %s lacks %q", name, warnings[name])
+		case !slices.Contains(anchors, found[2]):
+			t.Errorf("%s links to #%s, which is no heading of docs/operations.md", name, found[2])
+		}
 	}
 }
 
@@ -109,6 +137,25 @@ func alertTest(name string, scraped []string, alert string) string {
 	return text + fmt.Sprintf("    promql_expr_test:\n      - {expr: '%s', eval_time: 4h, exp_samples: [{labels: '{}', value: 1}]}\n", expr)
 }
 
+// vanishingTest is a test for promtool in which three jobs lose their only target after 40 minutes.
+// Prometheus still lists the job raft-empty, and not raft-retired. raft-moved gets another target.
+const vanishingTest = `  - name: all servers vanish
+    interval: 4m
+    input_series:
+      - {series: 'up{job="raft-empty",instance="0"}', values: '1x10 stale'}
+      - {series: 'up{job="raft-retired",instance="0"}', values: '1x10 stale'}
+      - {series: 'up{job="raft-moved",instance="0"}', values: '1x10 stale'}
+      - {series: 'up{job="raft-moved",instance="1"}', values: '_x10 1x50'}
+      - {series: 'prometheus_target_scrape_pool_targets{job="prometheus",scrape_job="raft-empty"}', values: '1x10 0x50'}
+    promql_expr_test:
+      - expr: &vanished count by (job) (ALERTS{alertname="RaftServersVanished",alertstate="firing"})
+        eval_time: 80m
+        exp_samples: [{labels: '{job="raft-empty"}', value: 1}, {labels: '{job="raft-retired"}', value: 1}]
+      - expr: *vanished
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raft-empty"}', value: 1}]
+`
+
 // Every condition makes an alert fire, every alert fires for something, and all are quiet in a
 // healthy cluster.
 //
@@ -117,9 +164,11 @@ func TestAlertRules(t *testing.T) {
 	needTools(t, "promtool")
 	rules := readAlertRules(t)
 	tests, quiet := "rule_files: [rules.yml]\nevaluation_interval: 20m\ntests:\n", captures(`alert: (\w+)`, rules)
-	addScraped := func(name string, scraped []string, alert string) {
-		tests, quiet = tests+alertTest(name, scraped, alert), slices.DeleteFunc(quiet, func(a string) bool { return a == alert })
+	addText := func(test, alert string) {
+		tests, quiet = tests+test, slices.DeleteFunc(quiet, func(a string) bool { return a == alert })
 	}
+	addText(vanishingTest, "RaftServersVanished")
+	addScraped := func(name string, scraped []string, alert string) { addText(alertTest(name, scraped, alert), alert) }
 	add := func(name string, c cluster, alert string) { addScraped(name, c.scrape(), alert) }
 	host := func(s raftgroups.Status) []string { return []string{"up 1\n" + hostMetricsText(&s, groupFaults{})} }
 	addScraped("a healthy host", host(raftgroups.Status{Running: 1, Leading: 1}), "")
