@@ -1,8 +1,12 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"log/slog"
+	"net"
 	"net/http"
 	"net/url"
 	"os"
@@ -11,11 +15,12 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
-// This file tests the unit and the dashboard in the repository's directory deploy.
+// This file tests the unit and the dashboard in the repository's directory deploy, and the image.
 
 func readDeployed(t *testing.T, name string) string {
 	t.Helper()
@@ -46,19 +51,73 @@ func TestSystemdAcceptsTheUnit(t *testing.T) {
 	}
 }
 
-// The unit does not listen at localhost, so only a token allows a backup.
-func TestUnitHasValidFlags(t *testing.T) {
+const unitToken = "0123456789abcdef"
+
+// unitConfig returns the settings of the unit for the given values of HOST and JOIN. As with
+// systemd, a variable stays one argument even if it is empty or has spaces.
+func unitConfig(t *testing.T, host, join, raftPort string) config {
+	t.Helper()
 	_, flags, _ := strings.Cut(readDeployed(t, "kv.service"), "ExecStart=/usr/local/bin/kv")
 	flags, _, _ = strings.Cut(strings.ReplaceAll(flags, "\\\n", ""), "\n")
-	flags = strings.NewReplacer("${ID}", "n1", "${HOST}", "127.0.0.1", "${JOIN}", "127.0.0.1:7000").Replace(flags)
-	const token = "0123456789abcdef"
-	flags = strings.Replace(flags, "/etc/kv.token", writeTemp(t, "token", token), 1)
-	conf, err := parseConfig(strings.Fields(flags), t.Output())
+	values := strings.NewReplacer("${ID}", "n1", "${HOST}", host, "${JOIN}", join, ":7000", ":"+raftPort, ":8000", ":0",
+		"/var/lib/kv", t.TempDir(), "/etc/kv.token", writeTemp(t, "token", unitToken))
+	var args []string
+	for arg := range strings.FieldsSeq(flags) {
+		args = append(args, values.Replace(arg))
+	}
+	conf, err := parseConfig(args, t.Output())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if conf.adminToken != token {
+	return conf
+}
+
+// The unit does not listen at localhost, so only a token allows a backup.
+func TestUnitHasValidFlags(t *testing.T) {
+	if unitConfig(t, "127.0.0.1", "127.0.0.1:7000", "7000").adminToken != unitToken {
 		t.Error("the unit sets no token")
+	}
+}
+
+// With any HOST and JOIN, the unit's server either starts or says what is wrong.
+func TestUnitStartsOrExplains(t *testing.T) {
+	for _, tt := range []struct{ host, join, wantError string }{
+		{"localhost", "localhost:PORT", ""},
+		{"localhost", "127.0.0.1:PORT", ""},
+		{"127.0.0.1", "127.0.0.1:1, 127.0.0.1:PORT ", ""},
+		{"127.0.0.1", "127.0.0.1:1 127.0.0.1:PORT,", ""},
+		{"127.0.0.1", "localhost:PORT", "but not this node's"},
+		{"localhost", "localhost", "not of the form host:port"},
+		{"localhost", "", "not of the form host:port"},
+		{"localhost", "localhost:PORT,192.0.2.2:PORT", "resolves to the loopback address"},
+	} {
+		t.Run(tt.host+" "+tt.join, func(t *testing.T) {
+			_, port, _ := net.SplitHostPort(freeAddr(t))
+			conf := unitConfig(t, tt.host, strings.ReplaceAll(tt.join, "PORT", port), port)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			s, err := startService(ctx, conf, slog.New(slog.DiscardHandler))
+			if err == nil {
+				err = s.stop()
+			}
+			if (err == nil) != (tt.wantError == "") || err != nil && !strings.Contains(err.Error(), tt.wantError) {
+				t.Errorf("the error is %v, want %q", err, tt.wantError)
+			}
+		})
+	}
+}
+
+// The image is built with a version of Go that the hosted workflow tests.
+func TestImageHasATestedGo(t *testing.T) {
+	dockerfile, err1 := os.ReadFile(filepath.Join("kubernetes", "Dockerfile"))
+	workflow, err2 := os.ReadFile(filepath.Join("..", "..", ".github", "workflows", "test.yml"))
+	if err := errors.Join(err1, err2); err != nil {
+		t.Fatal(err)
+	}
+	_, version, _ := strings.Cut(string(dockerfile), "FROM golang:")
+	version, _, _ = strings.Cut(version, " ")
+	if !strings.Contains(string(workflow), fmt.Sprintf("go-version: %q", version)) {
+		t.Errorf("the image is built with Go %q, which the workflow does not test", version)
 	}
 }
 
@@ -71,6 +130,16 @@ func TestEveryDashboardQueryReturnsData(t *testing.T) {
 	variables := strings.NewReplacer("$job", "raft", "$__rate_interval", "1m")
 	for _, query := range dashboardQueries(t) {
 		waitFor(t, "data for "+query, func() bool { return returnsData(prometheus, variables.Replace(query)) })
+	}
+}
+
+// The dashboard queries the metrics by which only the leader reports a lost member.
+func TestDashboardHasTheLeadersView(t *testing.T) {
+	queries := strings.Join(dashboardQueries(t), "\n")
+	for _, metric := range []string{"raft_member_reachable", "raft_member_condition"} {
+		if !strings.Contains(queries, metric) {
+			t.Errorf("no panel shows %s", metric)
+		}
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httputil"
 	"slices"
@@ -85,6 +86,9 @@ func joinList(ctx context.Context, conf *config, store store, self raft.ServerAd
 	if exists, err := raft.HasExistingState(store, store, raft.NewDiscardSnapshotStore()); err != nil || exists {
 		return nil, err
 	}
+	if err := checkSeeds(conf.join, self); err != nil {
+		return nil, err
+	}
 	others := conf.otherNodes()
 	defer others.CloseIdleConnections()
 	for i := 0; ; i++ {
@@ -104,6 +108,21 @@ func joinList(ctx context.Context, conf *config, store store, self raft.ServerAd
 			return nil, ctx.Err()
 		}
 	}
+}
+
+// checkSeeds returns an error if the addresses of -join can't be HTTP addresses of members, for
+// which a node would wait for ever. An address with this node's Raft port counts as a Raft address.
+func checkSeeds(seeds []string, self raft.ServerAddress) error {
+	_, raftPort, _ := net.SplitHostPort(string(self))
+	for _, seed := range seeds {
+		if _, port, err := net.SplitHostPort(seed); err != nil {
+			return fmt.Errorf("-join has %q, which is not of the form host:port", seed)
+		} else if port == raftPort {
+			return fmt.Errorf("-join has the Raft addresses %q, but not this node's, %s: "+
+				"write that address in the same way in -join and in -raft-addr or -raft-advertise", seeds, self)
+		}
+	}
+	return nil
 }
 
 // membersAt asks a node by HTTP for the Raft addresses of all members.

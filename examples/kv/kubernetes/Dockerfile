@@ -1,13 +1,13 @@
 # This file builds the image that kv.yaml uses. Run this in the root of the repository:
 #
 #   docker build -f examples/kv/kubernetes/Dockerfile -t registry.example/kv:1 .
-FROM golang:1.27 AS build
+FROM golang:1.26 AS build
 ENV CGO_ENABLED=0
 WORKDIR /src
 COPY . .
 RUN go build -C examples/kv -o /out/kv . && go build -o /out/raftctl ./cmd/raftctl
 
-# The base image is Alpine, because the backup job needs a shell.
+# The base image is Alpine, because the jobs need a shell.
 FROM alpine:3
 COPY --from=build /out/ /usr/local/bin/
 USER 1000
