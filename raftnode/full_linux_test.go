@@ -33,7 +33,11 @@ func btrfsDisk(t *testing.T) string {
 	must(t, os.WriteFile(image, nil, 0o600), os.Truncate(image, 128<<20))
 	for _, command := range [][]string{{"mkfs.btrfs", "-q", image}, {"mount", "-o", "loop", image, dir}} {
 		if out, err := exec.Command(command[0], command[1:]...).CombinedOutput(); err != nil {
-			need.Missing(t, "btrfs", fmt.Errorf("needs btrfs-progs and the right to mount: %w: %s", err, out))
+			err = fmt.Errorf("needs btrfs-progs and the right to mount: %w: %s", err, out)
+			if command[0] == "mount" && os.Geteuid() != 0 {
+				need.FailIfRequired(t, need.Mount, err)
+			}
+			need.Missing(t, "btrfs", err)
 		}
 	}
 	root, err := os.Open(dir)

@@ -21,6 +21,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftnode"
 )
 
@@ -107,7 +108,7 @@ func serveValues(addr, dir string, join []string) {
 func smallDisk(t *testing.T, inodes int) (dir string, resize func(size int)) {
 	config, err := unix.Fsopen("tmpfs", unix.FSOPEN_CLOEXEC)
 	if err != nil {
-		t.Skipf("needs the right to mount a tmpfs: %v", err)
+		need.Missing(t, need.Mount, fmt.Errorf("needs the right to mount a tmpfs: %w", err))
 	}
 	t.Cleanup(func() { must(t, unix.Close(config)) })
 	must(t, unix.FsconfigSetString(config, "size", strconv.Itoa(diskSize)), unix.FsconfigSetString(config, "nr_inodes", strconv.Itoa(inodes)),

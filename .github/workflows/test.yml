@@ -26,6 +26,22 @@ jobs:
           cache-dependency-path: "**/go.sum"
       - run: .ci/run ${{ matrix.target }}
 
+  # The other jobs run without root, and so skip the tests of full disks.
+  mounts:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          fetch-depth: 0 # Earlier releases are built from their commits.
+      - uses: actions/setup-go@v7
+        with:
+          go-version: "1.26"
+          check-latest: true
+          cache-dependency-path: "**/go.sum"
+      - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends btrfs-progs
+      - run: .ci/mounts
+
   # The README promises this version of Go. The suites and the tools need a newer one.
   oldest-go:
     runs-on: ubuntu-24.04

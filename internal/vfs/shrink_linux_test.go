@@ -2,12 +2,15 @@ package vfs
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // A follower may still be receiving an old snapshot, and an operator may have linked it into a
@@ -64,7 +67,7 @@ func TestRemoveInStepsSparesAReaderBelowAnOverlay(t *testing.T) {
 	upper, merged := t.TempDir(), t.TempDir()
 	options := "lowerdir=" + t.TempDir() + ",upperdir=" + upper + ",workdir=" + t.TempDir()
 	if err := unix.Mount("overlay", merged, "overlay", 0, options); err != nil {
-		t.Skipf("can't mount an overlay file system: %v", err)
+		need.Missing(t, need.Mount, fmt.Errorf("can't mount an overlay file system: %w", err))
 	}
 	defer unix.Unmount(merged, unix.MNT_DETACH)
 	name := filepath.Join(merged, "state")

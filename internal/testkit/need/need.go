@@ -16,6 +16,10 @@ const variable = "RAFT_TEST_REQUIRE"
 // History is the name of the git history, from which tests build earlier releases.
 const History = "history"
 
+// Mount is the name of the right to mount file systems. .ci/mounts runs the tests of each package
+// that uses this constant as root.
+const Mount = "mount"
+
 // Tools ends the test unless all of the programs are installed.
 func Tools(t testing.TB, names ...string) {
 	t.Helper()
@@ -36,7 +40,10 @@ func Missing(t testing.TB, name string, reason error) {
 // FailIfRequired is like [Missing] for a test that can do part of its work without the named thing.
 func FailIfRequired(t testing.TB, name string, reason error) {
 	t.Helper()
-	if slices.Contains(strings.Fields(os.Getenv(variable)), name) {
+	if IsRequired(name) {
 		t.Fatalf("%s names %s, which is missing: %v", variable, name, reason)
 	}
 }
+
+// IsRequired reports whether tests must fail without the named thing.
+func IsRequired(name string) bool { return slices.Contains(strings.Fields(os.Getenv(variable)), name) }

@@ -28,6 +28,8 @@ import (
 	"os/exec"
 	"syscall"
 	"testing"
+
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 var (
@@ -65,7 +67,7 @@ func TestMain(m *testing.M) {
 			return
 		}
 		err := runRackAndTests()
-		if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
+		if exit := (*exec.ExitError)(nil); errors.As(err, &exit) || err != nil && need.IsRequired(need.Mount) {
 			fmt.Println(err)
 			os.Exit(1)
 		} else if err != nil {

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // limitFileSize takes effect on a running process, here the test itself, and noLimit removes
@@ -34,7 +36,7 @@ func TestTmpfs(t *testing.T) {
 	dir := t.TempDir()
 	d, err := newTmpfs(dir)
 	if mayLack(err) {
-		t.Skip(err)
+		need.Missing(t, need.Mount, err)
 	} else if err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/testing/suites/internal/program"
 )
@@ -17,6 +18,11 @@ import (
 func TestClusters(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
+	}
+	if small, err := newTmpfs(t.TempDir()); err != nil {
+		need.FailIfRequired(t, need.Mount, err) // the clusters would run without a full disk
+	} else {
+		small.close()
 	}
 	binary := filepath.Join(t.TempDir(), "kv")
 	if _, err := program.Build(t.Context(), defaultKV, binary, race.Enabled); err != nil {
