@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -14,7 +15,8 @@ import (
 )
 
 // The Kubernetes manifest of examples/kv bootstraps a cluster. That cluster must keep every write
-// when its pods are rolled out, drained or all killed, and when a volume is lost.
+// when its pods are rolled out, drained or all killed, and when a volume is lost. Its jobs must
+// restore a backup, and recover it from a lost majority.
 func TestKubernetes(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
@@ -95,6 +97,87 @@ func TestKubernetes(t *testing.T) {
 
 	t.Log("the scheduled backup runs")
 	checkBackupJob(k, manifest["CronJob"][0].Spec.JobTemplate.Spec)
+
+	t.Log("the jobs restore that backup")
+	write(k.pods[0])
+	hasLastWrite := func() (has bool) {
+		k.await("a read succeeds", func() bool {
+			status, _ := k.request(k.pods[0], "http", http.MethodGet, fmt.Sprint("/kv/", written), "")
+			has = status == http.StatusOK
+			return has || status == http.StatusNotFound
+		})
+		return has
+	}
+	backup := regexp.MustCompile(`kv-\S+\.snap`).FindString(runJob(k, "list-backups", "", ".snap"))
+	if runJob(k, "restore-dry-run", backup, "nothing was changed yet"); !hasLastWrite() {
+		t.Fatal("the dry run has restored the backup")
+	}
+	if runJob(k, "restore", backup, "The backup is restored"); hasLastWrite() {
+		t.Fatal("the restore has kept a later write")
+	}
+	written--
+
+	t.Log("the jobs recover the second pod, and the others start empty")
+	write(k.pods[1])
+	for _, p := range k.pods {
+		kill(p)
+	}
+	must(t, os.RemoveAll(k.volume("kv-2", "data")))
+	runJob(k, "recover-dry-run", "kv-1", "Nothing was changed yet")
+	runJob(k, "recover", "kv-1", "kv-1 will be the only member")
+	runJob(k, "set-aside", "kv-0", "old-")
+	runJob(k, "set-aside", "kv-2", "lost+found")
+	k.reconcile(func(*pod) {})
+	write(k.pods[0])
+	for _, p := range k.pods {
+		k.await(p.name+" has the last write", func() bool {
+			status, _ := k.request(p, "http", http.MethodGet, fmt.Sprint("/kv/", written), "")
+			return status == http.StatusOK
+		})
+		hasAllWrites(p)
+	}
+}
+
+// runJob runs a job like the function run_job of docs/deployment.md, and returns the job's log. The
+// log must have the text that the procedure waits for.
+func runJob(k *kubernetes, name, argument, want string) string {
+	k.t.Helper()
+	job, exists := readJobs(k.t, argument)[name]
+	if !exists || slices.ContainsFunc(k.services, func(s object) bool { return s.selects(job.Spec.Template) }) {
+		k.t.Fatalf("the job %s does not exist, or a service leads to its pod", name)
+	}
+	spec, owner := job.Spec.Template.Spec, new(pod)
+	for _, v := range spec.Volumes {
+		if v.Name == "data" {
+			owner.name = strings.TrimPrefix(v.Claim.Name, "data-")
+		}
+	}
+	log, err := k.command(spec.Containers[0], owner).CombinedOutput()
+	if !strings.Contains(string(log), want) || (err != nil) != (name == "restore-dry-run") {
+		k.t.Fatalf("%s: %v, want %q in the log:\n%s", name, err, want, log)
+	}
+	k.t.Logf("%s:\n%s", name, log)
+	return string(log)
+}
+
+// An operator must read a dry run before the real one, so a block of docs/deployment.md runs at
+// most one job, and a job with -yes runs no other command.
+func TestJobsStopAfterADryRun(t *testing.T) {
+	manual, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "deployment.md"))
+	must(t, err)
+	jobs, call := readJobs(t, "kv-0"), regexp.MustCompile(`run_job (\S+)`)
+	for _, block := range regexp.MustCompile("(?s)```sh.*?```").FindAllString(string(manual), -1) {
+		calls := call.FindAllStringSubmatch(block, -1)
+		if len(calls) > 1 || len(calls) == 1 && jobs[calls[0][1]].Kind != "Job" {
+			t.Errorf("this block runs several jobs, or an unknown one:\n%s", block)
+		}
+	}
+	for name, job := range jobs {
+		containers := job.Spec.Template.Spec.Containers
+		if strings.Contains(job.text, "-yes") && (strings.HasSuffix(name, "dry-run") || len(containers) > 1 || containers[0].Command[0] != "raftctl") {
+			t.Errorf("the job %s has -yes, and is a dry run or has further commands", name)
+		}
+	}
 }
 
 // checkBackupJob runs the backup job twice. With a wrong token it must fail and delete

@@ -8,11 +8,13 @@ import (
 	"encoding/pem"
 	"errors"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -24,7 +26,7 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
-// This file reads the manifest of examples/kv, and validates it against a Kubernetes API server.
+// This file reads the manifests of examples/kv, and validates them against a Kubernetes API server.
 
 // object has the fields of the manifest's objects that the tests act on.
 type object struct {
@@ -57,7 +59,15 @@ type jobSpec struct {
 
 type podTemplate struct {
 	Metadata struct{ Labels map[string]string }
-	Spec     struct{ Containers []container }
+	Spec     struct {
+		Containers []container
+		Volumes    []struct {
+			Name  string
+			Claim struct {
+				Name string `yaml:"claimName"`
+			} `yaml:"persistentVolumeClaim"`
+		}
+	}
 }
 
 type container struct {
@@ -122,6 +132,26 @@ func readManifest(t *testing.T) map[string][]object {
 	return all
 }
 
+// readJobs returns the jobs for operators by their names. As in docs/deployment.md, the argument
+// replaces the placeholder for a backup or a pod.
+func readJobs(t *testing.T, argument string) map[string]object {
+	files, err := filepath.Glob(filepath.Join(defaultKV, "kubernetes", "jobs", "*.yaml"))
+	must(t, err)
+	jobs := map[string]object{}
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		must(t, err)
+		o := object{text: strings.NewReplacer("BACKUP", argument, "POD", argument).Replace(string(text))}
+		must(t, yaml.Unmarshal([]byte(o.text), &o))
+		name := strings.TrimSuffix(filepath.Base(file), ".yaml")
+		if o.Metadata.Name != "kv-"+name {
+			t.Errorf("%s has the job %s, but run_job waits for kv-%s", file, o.Metadata.Name, name)
+		}
+		jobs[name] = o
+	}
+	return jobs
+}
+
 // The API server must accept every object without a warning, even under the strictest Pod Security
 // Standard.
 func TestManifestIsValid(t *testing.T) {
@@ -137,7 +167,9 @@ func TestManifestIsValid(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for kind, objects := range readManifest(t) {
+	all := readManifest(t)
+	all["Job"] = slices.Collect(maps.Values(readJobs(t, "kv-0")))
+	for kind, objects := range all {
 		for _, o := range objects {
 			path := "/apis/" + o.APIVersion
 			if o.APIVersion == "v1" {

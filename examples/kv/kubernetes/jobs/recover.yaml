@@ -1,0 +1,31 @@
+# This job makes one server the only member. The writes that only other servers had are lost.
+# Follow "Recover from a lost majority" in docs/deployment.md, which fills in the name of the claim.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: kv-recover
+  labels: {app: kv-job}
+spec:
+  backoffLimit: 0 # the operator reads the log, and decides about a second attempt
+  template:
+    spec:
+      restartPolicy: Never
+      automountServiceAccountToken: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 1000
+        fsGroup: 1000
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: job
+          image: registry.example/kv:1
+          command: [raftctl, recover, -yes, /var/lib/kv/data]
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/kv}
+      volumes:
+        - name: data
+          persistentVolumeClaim: {claimName: data-POD}
