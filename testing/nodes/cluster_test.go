@@ -26,6 +26,7 @@ import (
 // no delay.
 type options struct {
 	size    int                // the number of voters; 0 means 3
+	isEmpty bool               // the cluster has no servers, until the test adds and starts them
 	latency time.Duration      // the one-way delay of a message
 	sync    time.Duration      // the duration of a disk write
 	config  func(*raft.Config) // changes the configuration of every node
@@ -68,7 +69,7 @@ type node struct {
 func bubble(t *testing.T, opts options, test func(t *testing.T, c *cluster)) {
 	t.Helper()
 	race.Synctest(t, func(t *testing.T) {
-		if opts.size == 0 {
+		if opts.size == 0 && !opts.isEmpty {
 			opts.size = 3
 		}
 		c := &cluster{

@@ -1,0 +1,245 @@
+package nodes
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"math/rand/v2"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file has the code of "Discovery by gossip" in docs/deployment.md, and tests it.
+
+// A Peer is a server as gossip shows it.
+type Peer struct {
+	ID      raft.ServerID
+	Address raft.ServerAddress
+	HasLog  bool // LastIndex of its LogStore is above 0
+	Retired bool // an operator has taken it out for good
+}
+
+// joinList returns the list for raft.JoinCluster, or nil if the server must wait for more gossip.
+func joinList(self Peer, others []Peer, founders []raft.ServerID) []raft.ServerAddress {
+	members, founding := []raft.ServerAddress{self.Address}, []raft.ServerAddress{self.Address}
+	for _, p := range others {
+		if p.HasLog && !p.Retired {
+			members = append(members, p.Address)
+		}
+		if slices.Contains(founders, p.ID) {
+			founding = append(founding, p.Address)
+		}
+	}
+	switch {
+	case self.HasLog || len(members) > 1:
+		return members
+	case slices.Contains(founders, self.ID) && len(founding) == len(founders):
+		return founding
+	}
+	return nil
+}
+
+// reconcile runs on every server until its node stops. Only the leader acts.
+func reconcile(r *raft.Raft, peers func() []Peer) {
+	for {
+		select {
+		case <-r.Done():
+			return
+		case <-time.After(time.Second):
+		}
+		for _, p := range peers() {
+			if r.State() != raft.Leader {
+				break
+			}
+			if err := reconcilePeer(r, p); err != nil {
+				log.Printf("the membership of %s is not settled: %v", p.ID, err)
+			}
+		}
+	}
+}
+
+func reconcilePeer(r *raft.Raft, p Peer) error {
+	isMember := slices.ContainsFunc(r.Status().Members, func(m raft.Member) bool { return m.ID == p.ID })
+	switch {
+	case isMember && p.Retired:
+		return r.RemoveServer(p.ID, 0, 0).Error()
+	case !isMember && !p.Retired && p.HasLog: // a former member; an empty server joins by itself
+		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		defer cancel()
+		return r.AddServer(ctx, p.ID, p.Address)
+	}
+	return nil
+}
+
+func TestManualShowsTheCodeOfDiscovery(t *testing.T) {
+	page, err1 := os.ReadFile("../../docs/deployment.md")
+	code, err2 := os.ReadFile("discovery_test.go")
+	if err1 != nil || err2 != nil {
+		t.Fatal(err1, err2)
+	}
+	_, section, _ := strings.Cut(string(page), "\n## Discovery by gossip\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(section, -1)
+	if len(blocks) == 0 {
+		t.Fatal("the section has no code")
+	}
+	for _, block := range blocks {
+		if !strings.Contains(string(code), block[1]) {
+			t.Errorf("this file lacks code of the section:\n%s", block[1])
+		}
+	}
+}
+
+// gossip runs the servers of a cluster as the manual says. Each server learns of each other one at
+// a random time.
+type gossip struct {
+	*cluster
+	rng      *rand.Rand
+	founders []raft.ServerID
+
+	mu      sync.Mutex
+	retired map[*node]bool
+}
+
+// gossipBubble runs a test on servers that have not been started, and whose first three may found.
+func gossipBubble(t *testing.T, servers int, seed uint64, test func(t *testing.T, g *gossip)) {
+	bubble(t, options{isEmpty: true, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		g := &gossip{cluster: c, rng: rand.New(rand.NewPCG(seed, 0)), founders: []raft.ServerID{"n1", "n2", "n3"}, retired: map[*node]bool{}}
+		for range servers {
+			c.add()
+		}
+		test(t, g)
+	})
+}
+
+func (g *gossip) peers(nodes ...*node) (peers []Peer) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, n := range nodes {
+		last, _ := n.disk.LastIndex() // the disk is sound
+		peers = append(peers, Peer{n.id, n.addr, last > 0, g.retired[n]})
+	}
+	return peers
+}
+
+func (g *gossip) setRetired(n *node, isRetired bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.retired[n] = isRetired
+}
+
+// tryToStart starts a server if the others that it knows suffice.
+func (g *gossip) tryToStart(n *node, known ...*node) bool {
+	list := joinList(g.peers(n)[0], g.peers(known...), g.founders)
+	if list == nil {
+		return false
+	}
+	if err := raft.JoinCluster(n.conf, n.logs, n.disk, n.snaps, g.net.Join(n.addr), list); err != nil {
+		g.t.Fatal(err)
+	}
+	n.start()
+	go reconcile(n.Raft, func() []Peer { return g.peers(g.nodes...) })
+	return true
+}
+
+// startAll lets the stopped servers learn of the others in a random order, until all have started.
+func (g *gossip) startAll() {
+	known := map[*node][]*node{}
+	for deadline := time.Now().Add(patience); len(g.running()) < len(g.nodes); time.Sleep(50 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			g.t.Fatalf("only %d servers have started", len(g.running()))
+		}
+		n, other := g.nodes[g.rng.IntN(len(g.nodes))], g.nodes[g.rng.IntN(len(g.nodes))]
+		if other != n && !slices.Contains(known[n], other) {
+			known[n] = append(known[n], other)
+		}
+		if !n.up {
+			g.tryToStart(n, known[n]...)
+		}
+	}
+}
+
+// awaitVoters waits until each of the given servers lists exactly them, as voters.
+func (g *gossip) awaitVoters(voters ...*node) {
+	g.t.Helper()
+	g.wait(fmt.Sprint(len(voters), " voters"), func() bool {
+		return !slices.ContainsFunc(voters, func(n *node) bool {
+			lacksVote := func(v *node) bool { return n.suffrage(v.id) != "Voter" }
+			return len(n.Status().Members) != len(voters) || slices.ContainsFunc(voters, lacksVote)
+		})
+	})
+}
+
+// More servers than founders form one cluster, in whatever order they learn of each other.
+func TestDiscoveryFoundsOneCluster(t *testing.T) {
+	for seed := range uint64(20) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			gossipBubble(t, 5+int(seed%3), seed, func(t *testing.T, g *gossip) {
+				g.startAll()
+				g.awaitVoters(g.nodes...)
+				g.leader().apply("a")
+				g.expect("a")
+			})
+		})
+	}
+}
+
+// A majority with its logs starts without gossip. A server that has lost its disk waits for a
+// member, and founds nothing.
+func TestDiscoveryAtLaterStarts(t *testing.T) {
+	gossipBubble(t, 5, 1, func(t *testing.T, g *gossip) {
+		g.startAll()
+		g.awaitVoters(g.nodes...)
+		g.leader().apply("a")
+		g.expect("a")
+		for _, n := range g.nodes {
+			n.stop()
+		}
+		g.founders = nil
+		g.nodes[0].wipe()
+		g.nodes[1].wipe()
+		if g.tryToStart(g.nodes[0], g.nodes[1]) {
+			t.Fatal("an empty server has started, although it knows no member")
+		}
+		for _, n := range g.nodes[2:] {
+			if !g.tryToStart(n) {
+				t.Fatalf("%s has a log, and waits for gossip", n.id)
+			}
+		}
+		g.leader().apply("b")
+		g.startAll()
+		g.awaitVoters(g.nodes...)
+		g.expect("a", "b")
+	})
+}
+
+// The loop keeps a silent server, removes retired ones, and takes a former member back.
+func TestDiscoveryReconcilesMembers(t *testing.T) {
+	gossipBubble(t, 5, 1, func(t *testing.T, g *gossip) {
+		g.startAll()
+		g.awaitVoters(g.nodes...)
+		leader, followers := g.split()
+		followers[0].stop()
+		time.Sleep(patience)
+		if got := leader.suffrage(followers[0].id); got != "Voter" {
+			t.Fatalf("the silent server is %q, want a voter", got)
+		}
+		g.setRetired(followers[0], true)
+		g.setRetired(leader, true)
+		g.awaitVoters(followers[1:]...)
+		leader.stop()
+		g.leader().apply("a")
+
+		g.setRetired(followers[0], false)
+		g.tryToStart(followers[0])
+		g.awaitVoters(followers...)
+		g.expect("a")
+	})
+}
