@@ -39,6 +39,9 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 	if i := slices.IndexFunc(f.Args(), isArchive); i >= 0 {
 		return 2, lineErrorf("%s is a backup, but this command takes the directories of servers: start a new cluster, and run raftctl restore", f.Arg(i))
 	}
+	if err := checkLinks(f.Args()); err != nil {
+		return 2, err
+	}
 	if opts.group == "" && slices.ContainsFunc(f.Args(), isHostDir) {
 		if id != "" {
 			return 2, errors.New("the directory of a host records its ID: leave -id out")

@@ -193,3 +193,23 @@ func TestRecoverRefusesBackup(t *testing.T) {
 		t.Errorf("exit status %d:\n%s", exit, &out)
 	}
 }
+
+// A copy of a directory may have a link in place of its log. The link then leads nowhere, or to the
+// log of another server. A recovery would lose the writes of the copied server.
+func TestRecoverRefusesCopiedLinks(t *testing.T) {
+	t.Parallel()
+	original, copied := disk{store: "wal", entries: 50}.make(t), t.TempDir()
+	for target, want := range map[string]string{"log": "are the same file", "elsewhere": "which does not exist"} {
+		link := filepath.Join(copied, "log")
+		must(t, os.RemoveAll(link))
+		if err := os.Symlink(filepath.Join(original, target), link); err != nil {
+			t.Skip(err)
+		}
+		before := contents(t, original)
+		var out bytes.Buffer
+		exit := (&command{&out, &out}).run([]string{"recover", "-yes", original, copied})
+		if exit != 2 || !strings.Contains(out.String(), want) || fmt.Sprint(contents(t, original)) != fmt.Sprint(before) {
+			t.Errorf("a link to %s: exit status %d, want 2, no change and %q:\n%s", target, exit, want, &out)
+		}
+	}
+}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/storage/layout"
+	"github.com/hashicorp/raft/internal/vfs"
 )
 
 // This file keeps a server from starting with a new, empty log while its real log is in the same
@@ -36,7 +37,7 @@ func findForeignLog(dir string) (foreignLog, error) {
 	for _, home := range layout.Homes(dir) {
 		for _, log := range layout.LogsIn(home) {
 			switch {
-			case isSameFile(log.Path, f.own) && log.Kind == layout.WAL, log.Path == layout.SharedLog(dir):
+			case vfs.IsSameFile(log.Path, f.own) && log.Kind == layout.WAL, log.Path == layout.SharedLog(dir):
 			case log.Path == home && log.Kind == layout.LMDB:
 				// This is a service's own LMDB database; a Raft log would be in the subdirectory
 				// mdb.
@@ -51,12 +52,6 @@ func findForeignLog(dir string) (foreignLog, error) {
 		return f, f.refusal()
 	}
 	return f, nil
-}
-
-func isSameFile(a, b string) bool {
-	infoA, errA := os.Stat(a)
-	infoB, errB := os.Stat(b)
-	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }
 
 // openers names the package that opens each kind of log.

@@ -60,3 +60,10 @@ func (o OS) SyncDir(dir string) error {
 	}
 	return errors.Join(Broken(err), d.Close())
 }
+
+// IsSameFile reports whether two paths of the operating system lead to one file.
+func IsSameFile(a, b string) bool {
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
+}

@@ -34,7 +34,7 @@ const (
 	LMDBName     = "data.mdb"    // in a directory of LMDB
 	OwnName      = "log"         // the directory in which raftnode keeps its log
 
-	// OwnMarkName is an empty marker file beside OwnName; it survives if that directory is lost.
+	// OwnMarkName is a marker file beside OwnName; it survives if that directory is lost.
 	OwnMarkName = "log.default"
 
 	// ReserveSuffix is the suffix of the file that reserves disk space for a Bolt file or a

@@ -1,0 +1,33 @@
+package raftadmin
+
+import (
+	"os"
+	"path/filepath"
+
+	"github.com/hashicorp/raft/internal/storage/layout"
+	"github.com/hashicorp/raft/internal/vfs"
+)
+
+// This file finds directories that were copied with a link in place of their log or their
+// snapshots. Such a copy lacks the data of its server, which a recovery would lose.
+
+const copyWithLinks = "copy each directory with the targets of its links, as cp -aL does"
+
+// checkLinks returns an error if a part of a directory leads nowhere, or to a part of another one.
+func checkLinks(dirs []string) error {
+	for i, dir := range dirs {
+		for _, name := range []string{layout.OwnName, layout.BoltName, layout.SharedLog(""), snapshotsName} {
+			part := filepath.Join(dir, name)
+			if target, err := os.Readlink(part); err == nil && !mayExist(part) {
+				return lineErrorf("nothing was changed: %s is a link to %s, which does not exist. Mount its volume, or %s. "+
+					"If those files are lost, leave the directory out", part, target, copyWithLinks)
+			}
+			for _, other := range dirs[:i] {
+				if twin := filepath.Join(other, name); vfs.IsSameFile(part, twin) && !vfs.IsSameFile(dir, other) {
+					return lineErrorf("nothing was changed: %s and %s are the same file: %s", twin, part, copyWithLinks)
+				}
+			}
+		}
+	}
+	return nil
+}
