@@ -305,3 +305,28 @@ func TestPlainFSMsAreNotCompared(t *testing.T) {
 		}
 	})
 }
+
+// The leader compares the states of servers that have swapped addresses, and gets their status.
+func TestSwappedServersAreCompared(t *testing.T) {
+	comparing(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster, _ map[*node]*digestSettings) {
+		lead, f := c.split()
+		lead.apply("a")
+		c.expect("a")
+		f[0].stop()
+		f[1].stop()
+		f[0].addr, f[1].addr = f[1].addr, f[0].addr
+		f[0].start()
+		f[1].start()
+		lead = c.leader()
+		lead.apply("b")
+		c.expect("a", "b")
+		if got := lead.compare(); len(got.Equal) != 1 || len(got.Equal[0]) != 3 {
+			t.Errorf("the comparison is %+v, want three equal states", got)
+		}
+		for _, n := range c.nodes {
+			if got, err := lead.MemberStatus(t.Context(), n.id); err != nil || got.ID != n.id {
+				t.Errorf("the status of %s is that of %q, with the error %v", n.id, got.ID, err)
+			}
+		}
+	})
+}
