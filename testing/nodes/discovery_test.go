@@ -2,6 +2,7 @@ package nodes
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"math/rand/v2"
@@ -22,32 +23,42 @@ import (
 type Peer struct {
 	ID      raft.ServerID
 	Address raft.ServerAddress
-	HasLog  bool // LastIndex of its LogStore is above 0
 	Retired bool // an operator has taken it out for good
 }
 
-// joinList returns the list for raft.JoinCluster, or nil if the server must wait for more gossip.
-func joinList(self Peer, others []Peer, founders []raft.ServerID) []raft.ServerAddress {
-	members, founding := []raft.ServerAddress{self.Address}, []raft.ServerAddress{self.Address}
+// hasLog asks the peer itself, because gossip may be older than the loss of a disk.
+func hasLog(trans raft.Transport, self raft.ServerID, p Peer) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	there, err := raft.AskIdentity(ctx, trans, self, p.Address)
+	return err == nil && there.ID == p.ID && !there.Empty
+}
+
+// joinList returns the list for raft.JoinCluster, or nil if the server must wait and call it again.
+// hasState is the result of raft.HasExistingState.
+func joinList(trans raft.Transport, self raft.ServerID, hasState bool, others []Peer, founders []raft.ServerID) []raft.ServerAddress {
+	all, founding := []raft.ServerAddress{trans.LocalAddr()}, []raft.ServerAddress{trans.LocalAddr()}
+	clusterExists := hasState
 	for _, p := range others {
-		if p.HasLog && !p.Retired {
-			members = append(members, p.Address)
+		if !p.Retired {
+			all = append(all, p.Address)
+			clusterExists = clusterExists || hasLog(trans, self, p)
 		}
 		if slices.Contains(founders, p.ID) {
 			founding = append(founding, p.Address)
 		}
 	}
 	switch {
-	case self.HasLog || len(members) > 1:
-		return members
-	case slices.Contains(founders, self.ID) && len(founding) == len(founders):
+	case clusterExists:
+		return all
+	case slices.Contains(founders, self) && len(founding) == len(founders):
 		return founding
 	}
 	return nil
 }
 
 // reconcile runs on every server until its node stops. Only the leader acts.
-func reconcile(r *raft.Raft, peers func() []Peer) {
+func reconcile(r *raft.Raft, trans raft.Transport, peers func() []Peer) {
 	for {
 		select {
 		case <-r.Done():
@@ -55,22 +66,21 @@ func reconcile(r *raft.Raft, peers func() []Peer) {
 		case <-time.After(time.Second):
 		}
 		for _, p := range peers() {
-			if r.State() != raft.Leader {
-				break
-			}
-			if err := reconcilePeer(r, p); err != nil {
+			if err := reconcilePeer(r, trans, p); err != nil {
 				log.Printf("the membership of %s is not settled: %v", p.ID, err)
 			}
 		}
 	}
 }
 
-func reconcilePeer(r *raft.Raft, p Peer) error {
-	isMember := slices.ContainsFunc(r.Status().Members, func(m raft.Member) bool { return m.ID == p.ID })
+func reconcilePeer(r *raft.Raft, trans raft.Transport, p Peer) error {
+	own := r.Status()
+	isMember := slices.ContainsFunc(own.Members, func(m raft.Member) bool { return m.ID == p.ID })
 	switch {
+	case own.Role != raft.RoleLeader:
 	case isMember && p.Retired:
 		return r.RemoveServer(p.ID, 0, 0).Error()
-	case !isMember && !p.Retired && p.HasLog: // a former member; an empty server joins by itself
+	case !isMember && !p.Retired && hasLog(trans, own.ID, p): // a former member; an empty server joins by itself
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()
 		return r.AddServer(ctx, p.ID, p.Address)
@@ -123,8 +133,7 @@ func (g *gossip) peers(nodes ...*node) (peers []Peer) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, n := range nodes {
-		last, _ := n.disk.LastIndex() // the disk is sound
-		peers = append(peers, Peer{n.id, n.addr, last > 0, g.retired[n]})
+		peers = append(peers, Peer{n.id, n.addr, g.retired[n]})
 	}
 	return peers
 }
@@ -137,23 +146,27 @@ func (g *gossip) setRetired(n *node, isRetired bool) {
 
 // tryToStart starts a server if the others that it knows suffice.
 func (g *gossip) tryToStart(n *node, known ...*node) bool {
-	list := joinList(g.peers(n)[0], g.peers(known...), g.founders)
+	trans := g.net.Join(n.addr)
+	hasState, err := raft.HasExistingState(n.logs, n.disk, n.snaps)
+	list := joinList(trans, n.id, hasState, g.peers(known...), g.founders)
 	if list == nil {
 		return false
 	}
-	if err := raft.JoinCluster(n.conf, n.logs, n.disk, n.snaps, g.net.Join(n.addr), list); err != nil {
+	if err := errors.Join(err, raft.JoinCluster(n.conf, n.logs, n.disk, n.snaps, trans, list)); err != nil {
 		g.t.Fatal(err)
 	}
+	n.wire = func(own raft.Transport) raft.Transport { trans = own; return own }
 	n.start()
-	go reconcile(n.Raft, func() []Peer { return g.peers(g.nodes...) })
+	go reconcile(n.Raft, trans, func() []Peer { return g.peers(g.nodes...) })
 	return true
 }
 
 // startAll lets the stopped servers learn of the others in a random order, until all have started.
 func (g *gossip) startAll() {
 	known := map[*node][]*node{}
-	for deadline := time.Now().Add(patience); len(g.running()) < len(g.nodes); time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(deadline) {
+	for round := 0; len(g.running()) < len(g.nodes); round++ {
+		time.Sleep(50 * time.Millisecond)
+		if round > 2000 {
 			g.t.Fatalf("only %d servers have started", len(g.running()))
 		}
 		n, other := g.nodes[g.rng.IntN(len(g.nodes))], g.nodes[g.rng.IntN(len(g.nodes))]
@@ -217,6 +230,29 @@ func TestDiscoveryAtLaterStarts(t *testing.T) {
 		g.startAll()
 		g.awaitVoters(g.nodes...)
 		g.expect("a", "b")
+	})
+}
+
+// A recovered server has a snapshot and no entry. It starts alone, and the others join it empty.
+func TestDiscoveryAfterARecovery(t *testing.T) {
+	gossipBubble(t, 3, 1, func(t *testing.T, g *gossip) {
+		g.startAll()
+		g.leader().apply("a")
+		g.expect("a")
+		for _, n := range g.nodes {
+			n.stop()
+		}
+		g.founders = nil
+		g.nodes[1].wipe()
+		g.nodes[2].wipe()
+		n := g.nodes[0]
+		alone := raft.Configuration{Servers: []raft.Server{{ID: n.id, Address: n.addr}}}
+		if err := raft.RecoverCluster(n.conf, &journal{id: n.id, history: g.history}, n.logs, n.disk, n.snaps, g.net.Join(n.addr), alone); err != nil {
+			t.Fatal(err)
+		}
+		g.startAll()
+		g.awaitVoters(g.nodes...)
+		g.expect("a")
 	})
 }
 
