@@ -271,6 +271,7 @@ ssh() {
 	if [ "$1" = systemctl ]; then curl -sS --fail-with-body "$SITE/$id/systemctl/$2"; else (eval "${*/\/var\/lib/$id}"); fi
 }
 sudo() { "${@:3}"; }
+sh() { sed "s|/var/lib|$id|" | command sh -e; }
 sleep() { command sleep 0.05; }
 PATH=$GOBIN:$PATH
 `
@@ -286,10 +287,11 @@ func (s *site) run(t *testing.T, dir, block string) {
 	if strings.Contains(block, "10.0.0.") {
 		t.Fatalf("the block uses an address that the test does not replace:\n%s", block)
 	}
+	block = strings.ReplaceAll(block, "&&\n", ";\n") // bash -e ignores a failure before &&
 	block = regexp.MustCompile(`(?m)# .* exits with 2$`).ReplaceAllLiteralString(block, "&& exit 1 || [ $? = 2 ]")
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "bash", "-euc", prelude+strings.ReplaceAll(block, "&&\n", ";\n")) // -e ignores a failure before &&
+	cmd := exec.CommandContext(ctx, "bash", "-euc", prelude+block)
 	cmd.Dir, cmd.WaitDelay = dir, time.Minute
 	// go install refuses to put a program for another architecture into GOBIN.
 	cmd.Env = append(cmd.Environ(), "GOARCH=", "GOBIN="+s.dir, "SITE="+s.web, "no_proxy=127.0.0.1")
