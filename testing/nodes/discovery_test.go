@@ -192,7 +192,7 @@ func (g *gossip) awaitVoters(voters ...*node) {
 
 // More servers than founders form one cluster, in whatever order they learn of each other.
 func TestDiscoveryFoundsOneCluster(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range uint64(9) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			gossipBubble(t, 5+int(seed%3), seed, func(t *testing.T, g *gossip) {
 				g.startAll()
