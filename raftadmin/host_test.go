@@ -107,6 +107,9 @@ func TestGroups(t *testing.T) {
 	}
 	change(t, dir, "groups/other/snapshots/*/state.bin", half)
 	await("IS DAMAGED.\n- group other: snapshot", "inspect", dir)
+	empty, err := raftgroups.Open(raftgroups.Config{ID: "h2", Dir: t.TempDir(), Advertise: addresses[1], Logger: slog.New(slog.DiscardHandler)})
+	must(t, err) // a host without the group does not hold the recovery up
+	defer func() { must(t, empty.Close(context.Background())) }()
 	await("the group's only member", "recover", "-yes", "-group", group, dir)
 	_, _, err = open("h1", dir, addresses[0]).Node(group).Propose(ctx, []byte("x"))
 	must(t, err)

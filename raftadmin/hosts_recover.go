@@ -185,7 +185,7 @@ const parallelRecoveries = 32
 // carryOut recovers the groups in p.chosen. It skips a group if one of the group's members is still
 // running.
 func (c *command) carryOut(p *hostsRecovery, opts *options) (err error) {
-	probes, err := askMembers(p, opts)
+	probes, err := askMembers(opts, p.ignoresHangUps, maps.Values(p.chosen))
 	if err != nil {
 		return err
 	}

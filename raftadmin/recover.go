@@ -66,12 +66,11 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 		printLine(c.out, "Nothing was changed yet. If the other servers are gone for good: raftctl recover -yes%s %s", newestFlag(*fromNewest)+opts.raftFlags()+r.idFlag(), operands(r.path))
 		return 0, nil
 	}
-	client, err := newRaftClient(&opts, nil)
+	alive, err := r.findAlive(&opts, *ignoresHangUps)
 	if err != nil {
 		return 2, err
 	}
-	defer client.close()
-	if alive := findAlive(client.trans, &r.plan, *ignoresHangUps); len(alive) > 0 {
+	if len(alive) > 0 {
 		return 2, refuseForAlive(alive)
 	}
 	if r.isDamaged() {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 	"sync"
@@ -32,20 +33,32 @@ func refuseForAlive(alive []string) error {
 
 // findAlive describes the members that are still running. A server that accepts connections counts
 // as running even if it does not answer, because it may only be paused.
-func findAlive(trans raft.Transport, plan *raft.RecoveryPlan, ignoresHangUps bool) (alive []string) {
-	members := plan.Configuration.Servers
+func (r *recovery) findAlive(opts *options, ignoresHangUps bool) (alive []string, err error) {
+	if opts.group != "" { // only the host can say that it lacks the group
+		probes, err := askMembers(opts, ignoresHangUps, slices.Values([]*recovery{r}))
+		if err != nil {
+			return nil, err
+		}
+		return probes.aliveIn(r), nil
+	}
+	client, err := newRaftClient(opts, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer client.close()
+	members := r.plan.Configuration.Servers
 	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
 	defer cancel()
 	answers := make(chan string)
 	for _, s := range members {
-		go func() { answers <- probeMember(ctx, trans, s, plan, ignoresHangUps) }()
+		go func() { answers <- probeMember(ctx, client.trans, s, &r.plan, ignoresHangUps) }()
 	}
 	for range members {
 		if a := <-answers; a != "" {
 			alive = append(alive, a)
 		}
 	}
-	return sortedNames(alive)
+	return sortedNames(alive), nil
 }
 
 // probeMember probes a member's address and returns a phrase saying that a process still runs
@@ -140,14 +153,14 @@ type addressProbe struct {
 type addressProbes map[raft.ServerAddress]*addressProbe
 
 // askMembers probes the addresses of all members of the chosen groups, once for each address.
-func askMembers(p *hostsRecovery, opts *options) (addressProbes, error) {
+func askMembers(opts *options, ignoresHangUps bool, chosen iter.Seq[*recovery]) (addressProbes, error) {
 	client, err := newRaftClient(opts, nil)
 	if err != nil {
 		return nil, err
 	}
 	defer client.close()
 	all := addressProbes{}
-	for _, r := range p.chosen {
+	for r := range chosen {
 		for _, s := range r.plan.Configuration.Servers {
 			all[s.Address] = new(addressProbe)
 		}
@@ -160,7 +173,7 @@ func askMembers(p *hostsRecovery, opts *options) (addressProbes, error) {
 			requests.Go(func() {
 				w.Answer = hostcall.Ask(ctx, call, address)
 				if w.Err != nil {
-					w.conduct = probeListener(address, w.Err, p.ignoresHangUps)
+					w.conduct = probeListener(address, w.Err, ignoresHangUps)
 				}
 			})
 		}
