@@ -36,6 +36,16 @@ func CheckNames(segments []*Segment) (unread error) {
 	return unread
 }
 
+// hasName reports whether the segment's path leads to the segment's file. It returns true for a file
+// that is not the operating system's.
+func (g *Segment) hasName() bool {
+	if !os.SameFile(g.identity, g.identity) {
+		return true
+	}
+	now, err := os.Stat(g.Name)
+	return err == nil && os.SameFile(now, g.identity)
+}
+
 // isRetired reports whether the log has given the segment up. The log does that before it removes
 // or renames the file.
 func (g *Segment) isRetired() bool {
