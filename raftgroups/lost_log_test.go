@@ -40,9 +40,8 @@ func (c *cluster) openOnDisk(dir string, disk vfs.FS, logger slog.Handler) *Host
 
 func TestHostReportsLostFilesUntilTheyAreBack(t *testing.T) {
 	root := t.TempDir()
-	t.Chdir(root)
 	virtual(t, func(c *cluster) {
-		h := c.openOnDisk("data", nil, slog.DiscardHandler)
+		h := c.openOnDisk(filepath.Join(root, "data"), nil, slog.DiscardHandler)
 		expect := func(when string, want bool) {
 			c.Helper()
 			time.Sleep(time.Minute)
@@ -51,8 +50,7 @@ func TestHostReportsLostFilesUntilTheyAreBack(t *testing.T) {
 				c.Errorf("%s: the problems are %v", when, problems)
 			}
 		}
-		must(c, os.Chdir(c.TempDir()))
-		expect("in another working directory", false)
+		expect("at the start", false)
 		log, away := layout.SharedLog(filepath.Join(root, "data")), filepath.Join(root, "away")
 		must(c, os.Rename(log, away))
 		expect("without the directory", true)

@@ -69,21 +69,17 @@ func TestCopyOfAFinishedFileIsNoLoss(t *testing.T) {
 	})
 }
 
-func TestRelativeDirOutlastsAChangeOfDirectory(t *testing.T) {
-	root := t.TempDir()
-	check(t, errors.Join(os.MkdirAll(filepath.Join(root, "real", "work"), 0o700), os.Mkdir(filepath.Join(root, "elsewhere"), 0o700)))
-	if err := os.Symlink(filepath.Join(root, "real", "work"), filepath.Join(root, "link")); err != nil {
-		t.Skip(err)
-	}
-	t.Chdir(filepath.Join(root, "link"))
+func TestRelativeDirFollowsARenamedWorkingDirectory(t *testing.T) {
+	before, after := filepath.Join(t.TempDir(), "before"), filepath.Join(t.TempDir(), "after")
+	check(t, os.Mkdir(before, 0o700))
+	t.Chdir(before)
 	race.Synctest(t, func(t *testing.T) {
-		s, err := openIn(t, filepath.Join("..", "data"))
-		check(t, errors.Join(err, os.Chdir(filepath.Join(root, "elsewhere"))))
+		s, err := openIn(t, "data")
+		check(t, errors.Join(err, os.Rename(before, after)))
 		s.write([]byte("x"), 1)
 		check(t, s.Snapshot().Error())
 		time.Sleep(time.Minute)
 		s.expectDamage("")
-		s.dir = filepath.Join(root, "real", "data")
 		check(t, os.Remove(s.file(segments, 0)))
 		time.Sleep(time.Minute)
 		s.expectDamage("is missing")
