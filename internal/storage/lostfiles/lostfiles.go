@@ -3,26 +3,35 @@
 package lostfiles
 
 import (
+	"errors"
+	"fmt"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
 // Interval is the time between two checks.
 const Interval = 10 * time.Second
 
+// closePatience limits the wait of Close for a check that hangs.
+const closePatience = time.Second
+
 // Watch checks a log in a goroutine of its own, because a check may block on a hung disk.
 type Watch struct {
 	lost atomic.Pointer[error] // nil while all files have their names
 
+	isRefused bool // the system has refused the last check; owned by the goroutine
+
 	stopping, stopped chan struct{}
 }
 
-// Start calls check in each Interval, until done or the Watch is closed. A check that fails with a
-// [vfs.IsUnreadable] error changes nothing.
+// Start calls check in each Interval, until done or the Watch is closed. An I/O error or a stale
+// handle counts as a lost file. Any other [vfs.IsUnreadable] error is only logged.
 func Start(check func() error, done <-chan struct{}, logger hclog.Logger) *Watch {
 	w := &Watch{stopping: make(chan struct{}), stopped: make(chan struct{})}
 	go func() {
@@ -42,8 +51,16 @@ func Start(check func() error, done <-chan struct{}, logger hclog.Logger) *Watch
 }
 
 func (w *Watch) record(err error, logger hclog.Logger) {
+	if errors.Is(err, syscall.EIO) || errors.Is(err, syscall.ESTALE) {
+		err = fmt.Errorf("%s: %s", health.LostLogFile, err.Error())
+	}
+	wasRefused := w.isRefused
+	w.isRefused = vfs.IsUnreadable(err)
 	switch {
-	case vfs.IsUnreadable(err):
+	case w.isRefused:
+		if !wasRefused {
+			logger.Warn("failed to check that the files of the log have their names", "error", err, "hint", vfs.UnreadableAdvice)
+		}
 	case err != nil:
 		if w.lost.Swap(&err) == nil {
 			logger.Error("a file that the next start needs is damaged", "error", err, "hint", "keep this server running; raftctl status says what to do")
@@ -61,9 +78,12 @@ func (w *Watch) Err() error {
 	return nil
 }
 
-// Close ends the checks, and waits for the current one.
+// Close ends the checks, and waits up to closePatience for the current one.
 func (w *Watch) Close() error {
 	close(w.stopping)
-	<-w.stopped
+	select {
+	case <-w.stopped:
+	case <-time.After(closePatience):
+	}
 	return nil
 }
