@@ -120,7 +120,7 @@ func (r *rollCall) note(key peerKey, at raft.ServerAddress) {
 func (h *Host) callPeers(ctx context.Context) {
 	for key, addresses := range h.roll.plan() {
 		h.goroutines.Go(func() {
-			if at := h.findPeer(ctx, key.id, addresses); ctx.Err() == nil {
+			if at := h.findPeer(ctx, key, addresses); ctx.Err() == nil {
 				h.roll.note(key, at)
 			}
 		})
@@ -128,12 +128,14 @@ func (h *Host) callPeers(ctx context.Context) {
 }
 
 // findPeer pings a host at all the addresses at once, and returns the first at which it answers, or
-// "".
-func (h *Host) findPeer(ctx context.Context, id raft.ServerID, addresses []raft.ServerAddress) raft.ServerAddress {
+// "". At a guessed address, findPeer first asks which host is there. A ping that names another host
+// would fail the TLS handshake, and make the host there log a bad certificate.
+func (h *Host) findPeer(ctx context.Context, peer peerKey, addresses []raft.ServerAddress) raft.ServerAddress {
 	results := make(chan raft.ServerAddress, len(addresses))
 	for _, address := range addresses {
 		h.goroutines.Go(func() {
-			if h.answers(ctx, peerKey{id, address}) {
+			isLikely := len(addresses) == 1 || address == peer.address || h.ping(ctx, peerKey{address: address}) == peer.id
+			if isLikely && h.ping(ctx, peerKey{peer.id, address}) == peer.id {
 				results <- address
 			} else {
 				results <- ""
@@ -148,12 +150,15 @@ func (h *Host) findPeer(ctx context.Context, id raft.ServerID, addresses []raft.
 	return ""
 }
 
-// answers reports whether another host responds. It sends an empty batch of heartbeats, which a
-// host of any release answers with its server ID.
-func (h *Host) answers(ctx context.Context, peer peerKey) bool {
+// ping returns the ID of the host that responds, or "". It sends an empty batch of heartbeats, which
+// a host of any release answers with its server ID. If peer.id is empty, any host may respond.
+func (h *Host) ping(ctx context.Context, peer peerKey) raft.ServerID {
 	ctx, cancel := context.WithTimeout(ctx, h.config.Silence)
 	defer cancel()
 	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(h.config.ID)}
 	req, resp := raft.ForwardRequest{RPCHeader: header, Kind: raft.ForwardHeartbeats, Commands: [][]byte{{}}}, raft.ForwardResponse{}
-	return h.hosts.Forward(ctx, peer.id, peer.address, &req, &resp) == nil && raft.ServerID(resp.ID) == peer.id
+	if h.hosts.Forward(ctx, peer.id, peer.address, &req, &resp) != nil {
+		return ""
+	}
+	return raft.ServerID(resp.ID)
 }
