@@ -86,9 +86,6 @@ func joinList(ctx context.Context, conf *config, store store, self raft.ServerAd
 	if exists, err := raft.HasExistingState(store, store, raft.NewDiscardSnapshotStore()); err != nil || exists {
 		return nil, err
 	}
-	if err := checkSeeds(conf.join, self); err != nil {
-		return nil, err
-	}
 	others := conf.otherNodes()
 	defer others.CloseIdleConnections()
 	for i := 0; ; i++ {
@@ -102,6 +99,11 @@ func joinList(ctx context.Context, conf *config, store store, self raft.ServerAd
 				"raft-address", self, "asked", seed, "error", err,
 				"hint", "-join does not list this node's own Raft address, so its addresses are treated as HTTP addresses of members")
 		}
+		if i == len(conf.join)-1 {
+			if err := checkSeeds(conf.join, self); err != nil {
+				return nil, err
+			}
+		}
 		select {
 		case <-time.After(joinPause):
 		case <-ctx.Done():
@@ -110,8 +112,8 @@ func joinList(ctx context.Context, conf *config, store store, self raft.ServerAd
 	}
 }
 
-// checkSeeds returns an error if the addresses of -join can't be HTTP addresses of members, for
-// which a node would wait for ever. An address with this node's Raft port counts as a Raft address.
+// checkSeeds returns an error if the addresses of -join, of which none has answered, do not look
+// like HTTP addresses of members. An address with this node's Raft port counts as a Raft address.
 func checkSeeds(seeds []string, self raft.ServerAddress) error {
 	_, raftPort, _ := net.SplitHostPort(string(self))
 	for _, seed := range seeds {

@@ -110,6 +110,9 @@ func openNode(ctx context.Context, conf *config, fsm *fsm, log *slog.Logger) (*r
 	if err != nil {
 		return nil, fmt.Errorf("opening the log store: %w", err)
 	}
+	if err := checkReachable(ctx, conf, store, net.DefaultResolver.LookupIP, log); err != nil {
+		return nil, errors.Join(err, store.Close())
+	}
 	network, err := listen(conf, log)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("listening for other nodes: %w", err), store.Close())

@@ -1,8 +1,6 @@
 package main
 
 import (
-	"errors"
-	"fmt"
 	"net"
 	"time"
 
@@ -22,31 +20,7 @@ type peerStream struct {
 // listenForPeers listens for other nodes. The caller closes the stream.
 func listenForPeers(conf *config) (*peerStream, error) {
 	l, err := net.Listen("tcp", conf.raftAddr)
-	if err != nil {
-		return nil, err
-	}
-	if err := checkReachable(conf, l.Addr().(*net.TCPAddr).IP); err != nil {
-		return nil, errors.Join(err, l.Close())
-	}
-	return &peerStream{l, conf}, nil
-}
-
-// checkReachable returns an error if this node's host name has made it listen on a loopback address,
-// although a node of -join is on another machine. Debian and Ubuntu resolve a machine's own name to
-// 127.0.1.1.
-func checkReachable(conf *config, bound net.IP) error {
-	name, _, _ := net.SplitHostPort(conf.raftAddr)
-	if !bound.IsLoopback() || net.ParseIP(name) != nil || conf.advertised() != conf.raftAddr {
-		return nil
-	}
-	for _, other := range conf.join {
-		addr, err := net.ResolveTCPAddr("tcp", other)
-		if errors.As(err, new(*net.DNSError)) || err == nil && addr.IP != nil && !addr.IP.IsLoopback() {
-			return fmt.Errorf("%s resolves to the loopback address %s, at which %s can't reach this node: "+
-				"correct the name in /etc/hosts, or use IP addresses", name, bound, other)
-		}
-	}
-	return nil
+	return &peerStream{l, conf}, err
 }
 
 // advertised is a net.Addr that keeps an address as the user wrote it. A host name is not resolved,
