@@ -59,7 +59,7 @@ func (w *Watch) record(err error, logger hclog.Logger) {
 	switch {
 	case w.isRefused:
 		if !wasRefused {
-			logger.Warn("failed to check that the files of the log have their names", "error", err, "hint", vfs.UnreadableAdvice)
+			logger.Warn("failed to check that the files of the log have their names", "error", err, "hint", vfs.UnreadableAdvice(err))
 		}
 	case err != nil:
 		if w.lost.Swap(&err) == nil {
