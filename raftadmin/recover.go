@@ -140,6 +140,7 @@ func (r *recovery) idFlag() string {
 // look the same, so fromNewest overrides that.
 func (c *command) planRecovery(opts *options, paths []string, id raft.ServerID, fromNewest bool) (*recovery, error) {
 	var all []recovery
+	var complete string // a directory whose log makes up for its damaged snapshots
 	t := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "DIRECTORY\tSERVER\tTERM\tLAST ENTRY")
 	row := func(path string, l *inspection, term, lastEntry string) {
@@ -157,6 +158,9 @@ func (c *command) planRecovery(opts *options, paths []string, id raft.ServerID, 
 			return nil, refuseUnchecked(path, "the snapshots are not beside the log")
 		case l.unsalvageable != nil:
 			row(path, l, "", damagedText+l.describeSalvage())
+			if errors.Is(l.unsalvageable, errLogIsComplete) {
+				complete = path
+			}
 		case l.isDamaged():
 			row(path, l, fmt.Sprint(l.plan.LastTerm), damagedText+l.describeSalvage())
 			all = append(all, recovery{inspection: l, path: path})
@@ -168,6 +172,10 @@ func (c *command) planRecovery(opts *options, paths []string, id raft.ServerID, 
 		}
 	}
 	t.Flush() // there is nowhere to report a failure of the output
+	if len(all) == 0 && complete != "" {
+		return nil, lineErrorf("nothing was changed: the log of %s is complete, so move its damaged snapshots out of the directory, "+
+			"and start the server; repeat this command only if its majority is lost too", complete)
+	}
 	if len(all) == 0 {
 		return nil, errors.New("none of these directories can be used: keep them, start a new cluster, and restore a backup into it")
 	}

@@ -75,6 +75,8 @@ func (l *inspection) planSalvage() error {
 	defer trans.Close()
 	l.plan, err = raft.PlanRecovery(prefix, prefix, snaps, trans)
 	switch {
+	case err != nil && l.replacesSnapshots(prefix, snaps):
+		return fmt.Errorf("%w; %w", err, errLogIsComplete)
 	case err != nil || l.plan.LastIndex > 0:
 		return err
 	case l.kind == layout.Bolt && !l.isOpen:
@@ -82,6 +84,25 @@ func (l *inspection) planSalvage() error {
 	default:
 		return errors.New("neither a snapshot nor the first entry is intact")
 	}
+}
+
+// errLogIsComplete is part of the reason why a directory can't be salvaged, if the server can start
+// without its damaged snapshots.
+var errLogIsComplete = errors.New("but the log is complete from entry 1, so no write is lost: " +
+	"stop the server, move the damaged snapshots out of the directory, and start it again")
+
+// replacesSnapshots reports whether all snapshots are damaged, while the log is intact from entry 1
+// to its end and has the last entry of each snapshot.
+func (l *inspection) replacesSnapshots(prefix *salvage.Prefix, snaps raft.SnapshotStore) bool {
+	last, _ := prefix.LastIndex() // 0 after an error
+	metas, _ := snaps.List()      // empty after an error
+	if !l.isOpen || len(l.whole) > 0 || len(metas) == 0 || l.first != 1 || last != l.last {
+		return false
+	}
+	return !slices.ContainsFunc(metas, func(m *raft.SnapshotMeta) bool {
+		var e raft.Log
+		return prefix.GetLog(m.Index, &e) != nil || e.Term != m.Term
+	})
 }
 
 // describeSalvage says how much of a damaged directory a recovery can use.
