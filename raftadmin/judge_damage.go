@@ -67,9 +67,10 @@ func (v *view) adviseLostLog(s *Server, risk, next string) string {
 // adviseRescue says how to save the data of a server or host whose log has lost a file. target is
 // the first operand of raftctl backup. A backup needs a leader, and so logs that take entries.
 func adviseRescue(id raft.ServerID, cause, target string) string {
-	return fmt.Sprintf(withCommands("Keep %s running: %s. If the files were moved or unmounted, put them back. "+
-		"Otherwise take a backup now: `raftctl backup %s URL`. If the backup fails and the directory of that file is gone, "+
-		"create the directory with mkdir -p as the service's user, and repeat the backup. "), id, cause, target)
+	return fmt.Sprintf(withCommands("Keep %s running: %s. First take a backup: `raftctl backup %s URL`. "+
+		"Only if the backup fails and the directory of that file is gone, create the directory with mkdir -p as the service's user, and repeat the backup. "+
+		"If the files were moved or unmounted, put them back next, unless new files have appeared in their place: a mount would hide those, "+
+		"so follow \"Files that lose their names\" in docs/reference.md. "), id, cause, target)
 }
 
 // riskOfReplacing returns why s must keep its directory for now, and the step that follows the

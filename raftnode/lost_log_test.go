@@ -156,6 +156,51 @@ func TestStartWithTheMarkOfALog(t *testing.T) {
 	}
 }
 
+func TestSoleServerStartsFromItsSnapshotWithoutTheMark(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		dir := t.TempDir()
+		s, err := openIn(t, dir)
+		check(t, err)
+		s.write([]byte("x"), 3)
+		check(t, s.Snapshot().Error())
+		saved := s.LastIndex()
+		check(t, errors.Join(s.Shutdown(t.Context()), os.RemoveAll(filepath.Join(dir, "log"))))
+		if _, err := openIn(t, dir); err == nil || !strings.Contains(err.Error(), "delete log.default and set Config.ID") {
+			t.Fatalf("Open returns %v", err)
+		}
+		check(t, os.Remove(filepath.Join(dir, "log.default")))
+		s, err = openIn(t, dir)
+		check(t, err)
+		if s.write([]byte("x"), 1); s.LastIndex() <= saved {
+			t.Errorf("the log ends at %d, but the snapshot at %d", s.LastIndex(), saved)
+		}
+	})
+}
+
+// The log writes new files into the bare mount point. With compaction, it also removes some there.
+func TestFilesFromTheMountPointCompleteTheVolume(t *testing.T) {
+	for _, compacts := range []bool{false, true} {
+		race.Synctest(t, func(t *testing.T) {
+			s := newScrubbed(t, 0)
+			log, volume := filepath.Join(s.dir, "log"), filepath.Join(t.TempDir(), "volume")
+			check(t, errors.Join(os.Rename(log, volume), os.Mkdir(log, 0o700)))
+			if s.write(make([]byte, 10_000), 30); compacts {
+				check(t, s.Snapshot().Error())
+				s.write([]byte("x"), 1)
+			}
+			acknowledged := s.LastIndex()
+			check(t, s.Shutdown(t.Context()))
+			check(t, errors.Join(os.CopyFS(volume, os.DirFS(log)), os.RemoveAll(log), os.Rename(volume, log)))
+			check(t, s.open())
+			if s.LastIndex() < acknowledged {
+				t.Errorf("the log ends at %d, want %d", s.LastIndex(), acknowledged)
+			}
+			time.Sleep(time.Minute)
+			s.expectDamage("")
+		})
+	}
+}
+
 func TestFailedFirstStartLeavesNoMark(t *testing.T) {
 	dir := t.TempDir()
 	if _, err := Open(Config{Dir: dir, Listen: "127.0.0.1:99999"}, noise(0)); err == nil {
