@@ -26,8 +26,8 @@ type spiedFile struct {
 	onFd func()
 }
 
-func (s evictionSpy) Open(name string) (vfs.File, error) {
-	f, err := s.FS.Open(name)
+func (s evictionSpy) OpenReadWrite(name string) (vfs.File, error) {
+	f, err := s.FS.OpenReadWrite(name)
 	return spiedFile{f, func() { *s.evicted = append(*s.evicted, name) }}, err
 }
 
