@@ -139,21 +139,13 @@ func TestNewHostsAtAllSeedsJoinThroughAFurtherSeed(t *testing.T) {
 	})
 }
 
-func TestLowDiskTakesOnlyAShardThatLacksACopy(t *testing.T) {
+func TestReplicaOnALowDiskIsSound(t *testing.T) {
 	leader := raft.Status{Problems: []raft.Problem{{Server: "a", Condition: "disk_low"}, {Server: "a", Condition: "snapshots_fail"}}}
 	for _, id := range []raft.ServerID{"a", "b", "c"} {
 		leader.Members = append(leader.Members, raft.Member{ID: id, Voter: true})
 	}
 	if !isSound(leader, "a") {
 		t.Error("a replica on a low disk is not sound")
-	}
-	r := &round[tally]{Fleet: &Fleet[tally]{id: "d"}, view: newView(directory{}, leader)}
-	if !r.canDoWithout(leader) {
-		t.Error("a shard with three copies needs a fourth")
-	}
-	delete(r.view.members, "c")
-	if r.canDoWithout(leader) {
-		t.Error("a shard with a dead host needs no further copy")
 	}
 }
 

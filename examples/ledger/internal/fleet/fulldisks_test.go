@@ -75,7 +75,7 @@ func (f file) WriteAt(p []byte, offset int64) (int, error) {
 	return f.File.WriteAt(p, offset)
 }
 
-func TestReplicasLeaveLowDisksAndEnterThemOnlyForARepair(t *testing.T) {
+func TestLowDisksStallNoMove(t *testing.T) {
 	inWorld(t, 3, 4, func(w *world) {
 		low := w.machines()[0]
 		for _, m := range w.machines() {
@@ -83,18 +83,19 @@ func TestReplicasLeaveLowDisksAndEnterThemOnlyForARepair(t *testing.T) {
 		}
 		added := w.add("")
 		time.Sleep(2 * deadAfter)
-		left := low.fleet().Host.Groups()
-		if len(left) > len(w.shards) || !w.report().IsAtRest() {
+		if len(low.fleet().Host.Groups()) > len(w.shards) || !w.report().IsAtRest() {
 			w.Fatalf("the new host has not relieved the low disk in its zone: %+v", w.report())
 		}
 		w.retire(added)
 		time.Sleep(2 * deadAfter)
-		if now := low.fleet().Host.Groups(); !slices.Equal(now, left) || w.mayStop(added) {
-			w.Fatalf("the low disk had %q, and has %q", left, now)
+		if !w.mayStop(added) || !w.report().IsAtRest() {
+			w.Fatalf("the retirement waits for the low disk: %+v", w.report())
 		}
 		if report := w.report(); !slices.ContainsFunc(report.Hosts, func(h HostReport) bool { return h.ID == low.id && h.LowDisk }) {
 			w.Errorf("the low disk is not reported: %+v", report)
 		}
+		w.must(low.fleet().SetRetired(w.within(time.Minute), added.id, false))
+		time.Sleep(2 * deadAfter)
 		w.scrap(added)
 		time.Sleep(3 * deadAfter)
 		if report := w.report(); !report.IsAtRest() {

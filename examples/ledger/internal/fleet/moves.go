@@ -19,7 +19,6 @@ var (
 	errJoining    = errors.New("joining")
 	errLeaving    = errors.New("leaving")
 	errIncomplete = errors.New("waiting until three hosts that should have the shard have a sound replica")
-	errLowDisk    = errors.New("this host's disk is low, so the shard stays where it is: give the host more space, or retire it")
 )
 
 // tendShards returns what is pending. At rest it sends nothing.
@@ -113,7 +112,7 @@ func (r *round[S]) trim(local replica[S], wanted []raft.ServerID) error {
 		isInTheWay := slices.ContainsFunc(wanted, func(id raft.ServerID) bool {
 			return !lists(own, id) && r.view.host(id).AddressHash == hashOf(m.Address)
 		})
-		isReplaced := !r.view.isMember(m.ID) && r.countLiving(own, isSound) >= copies
+		isReplaced := !r.view.isMember(m.ID) && r.countSound(own) >= copies
 		if isComplete(own, wanted) || !m.Voter || isReplaced || isInTheWay || isStranded {
 			return r.step(local.node.RemoveServer(m.ID, index, r.tick).Error(), errLeaving)
 		}
@@ -127,21 +126,14 @@ func (r *round[S]) trim(local replica[S], wanted []raft.ServerID) error {
 	return nil
 }
 
-// countLiving returns how many of a leader's members do not count as dead, and pass a test.
-func (r *round[S]) countLiving(leader raft.Status, passes func(raft.Status, raft.ServerID) bool) (n int) {
+// countSound returns how many of a leader's members are sound, and do not count as dead.
+func (r *round[S]) countSound(leader raft.Status) (n int) {
 	for _, m := range leader.Members {
-		if r.view.isMember(m.ID) && passes(leader, m.ID) {
+		if r.view.isMember(m.ID) && isSound(leader, m.ID) {
 			n++
 		}
 	}
 	return n
-}
-
-// canDoWithout reports whether a leader's shard has three copies on living hosts, and does not list
-// this host. A host with a low disk stays out of such a shard.
-func (r *round[S]) canDoWithout(leader raft.Status) bool {
-	isIntact := func(s raft.Status, id raft.ServerID) bool { return member(s, id).Voter && suspicion(s, id) == "" }
-	return !lists(leader, r.id) && r.countLiving(leader, isIntact) >= copies
 }
 
 // follow joins or leaves a group whose leader is on another host. The status own is older than that
@@ -162,8 +154,6 @@ func (r *round[S]) follow(group string, own, leader raft.Status, wanted []raft.S
 		return errJoining
 	case !joinedAt.IsZero() && own.LastIndex > leader.LastIndex && own.Term <= leader.Term && group != r.directory:
 		return r.setAside(group, longerLog(own, leader)) // The leader does not take this copy back.
-	case group != r.directory && r.canDoWithout(leader) && isOnLowDisk(r.replicas.get(r.directory).status()):
-		return errLowDisk
 	case r.joins.Add(1) > maxJoins:
 		return errJoining
 	}

@@ -35,7 +35,7 @@ type HostReport struct {
 	Zone, Endpoint string
 	State          string // The state is "up", "silent" or "dead".
 	Seed           bool   // New hosts find the fleet through this one.
-	LowDisk        bool   // The host takes only shards that have fewer than three copies.
+	LowDisk        bool   // The host is short of disk space. Placement ignores that.
 	Retired        bool
 	MayStop        bool     // The host is retired, has said that it has no copy, and no group needs it.
 	Replicas       []string // The shards that the host stores, or that list a silent host.
