@@ -226,8 +226,15 @@ func TestREADMERecoversAndRestoresAShardAndReplacesADirectory(t *testing.T) {
 	o.recoverGroup("0-of-2", nil)
 	o.awaitPage("nothing has to move")
 	replace, restore := o.readSteps("A host's data directory is lost"), o.readSteps("Restoring one shard")
-	backup := regexp.MustCompile(`backup\d+`).FindString(o.run(replace[1], o.hosts[2], "exit 0"))
-	for _, s := range replace[2:5] {
+	if err := os.RemoveAll(filepath.Join(o.hosts[2].dir, "shared")); err != nil {
+		t.Fatal(err)
+	}
+	o.run(replace[1], o.hosts[2], "exit 0")
+	if _, err := os.Stat(filepath.Join(o.hosts[2].dir, "shared")); err != nil {
+		t.Fatal("the first step has not created the log's directory: ", err)
+	}
+	backup := regexp.MustCompile(`backup\d+`).FindString(o.run(replace[2], o.hosts[2], "exit 0"))
+	for _, s := range replace[3:6] {
 		o.run(s, o.hosts[2], "exit 0")
 	}
 	o.awaitPage("nothing has to move")

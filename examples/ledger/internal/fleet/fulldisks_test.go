@@ -3,6 +3,8 @@
 package fleet
 
 import (
+	"os"
+	"path/filepath"
 	"slices"
 	"sync/atomic"
 	"syscall"
@@ -101,5 +103,37 @@ func TestLowDisksStallNoMove(t *testing.T) {
 		if report := w.report(); !report.IsAtRest() {
 			w.Fatalf("the dead host's replicas were not rebuilt: %+v", report)
 		}
+	})
+}
+
+// The test follows the README's procedure for lost data directories, after the logs have needed
+// their next files.
+func TestDirectoriesDeletedUnderAllHostsLoseNoWrite(t *testing.T) {
+	inWorld(t, 3, 1, func(w *world) {
+		hosts, shard := w.machines(), w.shards[0]
+		for _, m := range hosts {
+			w.must(os.RemoveAll(m.dir))
+		}
+		for writes, failuresInARow := 0, 0; failuresInARow < 20; writes++ {
+			if w.write(hosts[0], shard) == nil {
+				failuresInARow = 0
+			} else {
+				failuresInARow++
+				time.Sleep(3 * time.Second)
+			}
+			if writes > 5000 {
+				w.Fatal("the logs never need their next files")
+			}
+		}
+		for _, m := range hosts {
+			w.must(os.MkdirAll(filepath.Join(m.dir, "shared"), 0o700))
+		}
+		w.await(func() error { _, err := w.backUp(shard); return err })
+		for _, m := range hosts {
+			w.wipe(m)
+			w.start(m)
+			time.Sleep(deadAfter)
+		}
+		w.verify()
 	})
 }

@@ -33,6 +33,16 @@ var errKept = errors.New("the copy is kept until an operator discards it")
 
 func kept(reason error) error { return fmt.Errorf("%w; %w", reason, errKept) }
 
+// A damagedHostError matches errKept, but has other advice, because discarding one copy mends no file
+// that the host's groups share.
+type damagedHostError struct{}
+
+func (damagedHostError) Unwrap() error { return errKept }
+
+func (damagedHostError) Error() string {
+	return "the replica has the condition file_damaged: keep the host running, back up, and then give the whole host a new directory"
+}
+
 // trouble returns an error if the replica needs an operator.
 func (r replica[S]) trouble(own raft.Status) error {
 	switch {
@@ -40,6 +50,8 @@ func (r replica[S]) trouble(own raft.Status) error {
 		return r.err
 	case r.node != nil && r.node.Err() != nil:
 		return kept(r.node.Err())
+	case suspicion(own, own.ID) == "file_damaged":
+		return damagedHostError{}
 	case suspicion(own, own.ID) != "":
 		return kept(errors.New("the replica has the condition " + suspicion(own, own.ID)))
 	}
