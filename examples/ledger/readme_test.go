@@ -51,6 +51,15 @@ func TestPageHasTheProceduresOfTheREADME(t *testing.T) {
 	}
 }
 
+// Without DIR, for instance, a command would move the files of the root directory.
+func TestREADMECommandsRefuseUnsetVariables(t *testing.T) {
+	for _, use := range regexp.MustCompile(`\$\{?\w+(:\?)?`).FindAllString(readSection(t, "##", "Procedures"), -1) {
+		if !strings.HasSuffix(use, ":?") {
+			t.Errorf("a command uses %s even if that is unset", use)
+		}
+	}
+}
+
 // An operator runs the README's commands on a fleet, in which each account has 100 at first.
 type operator struct {
 	*testing.T
@@ -119,9 +128,9 @@ func (o *operator) readSteps(title string) (steps []step) {
 func (o *operator) run(s step, h *host, want string, variables ...string) (output string) {
 	o.Helper()
 	switch s.command {
-	case "stop $HOST":
+	case `stop "${HOST:?}"`:
 		h.stop()
-	case "start $HOST":
+	case `start "${HOST:?}"`:
 		h.start(o.T)
 	default:
 		urls := "URLS="
