@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -215,6 +216,24 @@ func TestEmptyDisksFoundNothing(t *testing.T) {
 	})
 }
 
+func TestNewHostAtASeedsAddressSaysWhyItWaits(t *testing.T) {
+	inWorld(t, 4, 1, func(w *world) {
+		w.scrap(w.machines()[0])
+		f := w.add("at-h1").fleet()
+		w.mustFail(f.Init(w.within(deadAfter)), "at-h1 is the address of h1")
+		if report := f.Report(w.Context()); !report.IsShutOut || !strings.Contains(report.Standstill, "the address of h1") {
+			w.Errorf("the report lacks the cause: %+v", report)
+		}
+		w.await(func() error { return f.Init(w.Context()) })
+	})
+}
+
+func TestRefoundSaysThatItsHostHasFoundNoFleet(t *testing.T) {
+	inEmptyWorld(t, 3, 1, func(w *world) {
+		w.mustFail(w.seed().Refound(w.within(time.Minute), w.shards[0]), "cannot read the directory: no answering host has a fleet")
+	})
+}
+
 // Invariant 1: a lost shard stays away until the operator founds and restores it.
 func TestLostShardAwaitsTheOperator(t *testing.T) {
 	inWorld(t, 7, 1, func(w *world) {
@@ -308,6 +327,14 @@ func TestCopiesStayUntilThreeOthersAreSound(t *testing.T) {
 		}
 		w.add("")
 		w.verify()
+	})
+}
+
+func TestDiscardNamesForceForAReplicaThatDoesNotRun(t *testing.T) {
+	inWorld(t, 3, 1, func(w *world) {
+		f, shard := w.seed(), w.shards[0]
+		w.must(f.replicas.get(shard).stop())
+		w.mustFail(f.Discard(w.Context(), shard, false), "force=true erases it anyway")
 	})
 }
 

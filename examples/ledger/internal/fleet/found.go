@@ -85,10 +85,8 @@ func (f *Fleet[S]) found(ctx context.Context, maxGone int, choose func(*view) []
 	if err := f.checkFounder(); err != nil {
 		return err
 	}
-	for !f.last.Load().isSettled {
-		if !sleep(ctx, f.tick/hurry) {
-			return errors.Join(ctx.Err(), f.last.Load().pending[f.directory])
-		}
+	if err := f.awaitSettled(ctx); err != nil {
+		return err
 	}
 	v, err := f.currentView(ctx)
 	if err != nil {
@@ -106,6 +104,26 @@ func (f *Fleet[S]) found(ctx context.Context, maxGone int, choose func(*view) []
 		}
 	}
 	return nil
+}
+
+// awaitSettled waits until the hosts have been the same for a while. It gives up once this host has
+// been without the directory for as long as a join may take.
+func (f *Fleet[S]) awaitSettled(ctx context.Context) error {
+	for readAt := time.Now(); ; {
+		last := f.last.Load()
+		switch reason := last.pending[f.directory]; {
+		case last.isSettled:
+			return nil
+		case errors.Is(reason, errSettling):
+			readAt = time.Now()
+		case time.Since(readAt) > rejoinTicks*f.tick:
+			leader := f.survey(f.directory, f.addresses(f.localView()), 0).leader
+			return fmt.Errorf("%s cannot read the directory: %w", f.id, cmp.Or(f.checkAddress(leader), reason, errNoDirectory))
+		}
+		if !sleep(ctx, f.tick/hurry) {
+			return errors.Join(ctx.Err(), last.pending[f.directory])
+		}
+	}
 }
 
 func (f *Fleet[S]) foundMissing(ctx context.Context, v *view, shards []string, maxGone int) error {

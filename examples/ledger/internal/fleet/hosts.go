@@ -115,3 +115,15 @@ func (f *Fleet[S]) hasLostAddress(m raft.Member) bool {
 	answer, err := f.ask(f.directory, string(m.Address))
 	return err == nil && answer.Host != m.ID
 }
+
+// checkAddress returns an error if the directory's leader cannot admit this host, because a member
+// with another ID has its address.
+func (f *Fleet[S]) checkAddress(leader raft.Status) error {
+	for _, m := range leader.Members {
+		if string(m.Address) == f.Host.Address() && !lists(leader, f.id) {
+			return fmt.Errorf("%s is the address of %s: wait until that host counts as dead, which takes %v of silence even if it is retired",
+				m.Address, m.ID, f.config.DeadAfter)
+		}
+	}
+	return nil
+}

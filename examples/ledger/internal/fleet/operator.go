@@ -62,8 +62,11 @@ func (f *Fleet[S]) Discard(ctx context.Context, group string, force bool) error 
 	switch leader := s.leader; {
 	case !r.isStored:
 		return refused("%s has no replica of %s: call the host that has it", f.id, group)
-	case !isKept && (!force || isLed(own) && !s.hasRival(own)):
+	case !isKept && isLed(own) && !s.hasRival(own):
 		return refused("the replica of %s on %s is not reported as damaged or disputing", group, f.id)
+	case !isKept && !force:
+		return refused("the replica of %s on %s is not reported as damaged or disputing: force=true erases it anyway, "+
+			"even if it is the last copy or has writes that the others lack, so read this host's page and save the files first", group, f.id)
 	case !force && (leader.ID == "" || leader.ID == f.id):
 		return refused("no other host leads %s, so this may be the last copy: start the other hosts, or save the files and pass force=true", group)
 	case !force && isForeign(own, leader) && (wasRecovered(own) || !wasRecovered(leader)):

@@ -20,6 +20,10 @@ type Report struct {
 	// Standstill is the reason why the directory cannot be read. Nothing moves meanwhile.
 	Standstill string
 
+	// IsShutOut says that the directory works, but does not admit the reporting host yet. Standstill
+	// then has the reason, and concerns only this host.
+	IsShutOut bool
+
 	Hosts      []HostReport // The hosts are sorted by zone.
 	Moves      []Move
 	NoMajority []string // These shards have a copy, but no leader.
@@ -72,6 +76,9 @@ func (f *Fleet[S]) Report(ctx context.Context) *Report {
 	}
 	roll := f.survey(f.directory, f.addresses(v), 0)
 	report.HasFleet = len(roll.holders()) > 0
+	if err := f.checkAddress(roll.leader); err != nil {
+		report.Standstill, report.IsShutOut = err.Error(), true
+	}
 	for _, id := range f.knownHosts(v) {
 		report.addHost(id, v, roll, f.config.Seeds)
 		report.addTrouble(f.directory, roll.answers[id], roll.leader)
