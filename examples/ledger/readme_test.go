@@ -243,7 +243,7 @@ func TestREADMERecoversAndRestoresAShardAndReplacesADirectory(t *testing.T) {
 		t.Fatal("the first step has not created the log's directory: ", err)
 	}
 	backup := regexp.MustCompile(`backup\d+`).FindString(o.run(replace[2], o.hosts[2], "exit 0"))
-	for _, s := range replace[3:6] {
+	for _, s := range slices.Concat(replace[3:5], replace[4:6]) { // The move also works a second time.
 		o.run(s, o.hosts[2], "exit 0")
 	}
 	o.awaitPage("nothing has to move")
