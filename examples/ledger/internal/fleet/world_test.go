@@ -29,10 +29,13 @@ const deadAfter = time.Minute
 var openHost = func(c raftgroups.Config, m *machine) (*raftgroups.Host, error) { return raftgroups.Open(c) }
 
 type machine struct {
-	id                  raft.ServerID
-	address, zone, dir  string
-	last                atomic.Pointer[Fleet[tally]] // The last run on this disk.
-	isUp, isFull, isLow atomic.Bool
+	id                 raft.ServerID
+	address, zone, dir string
+	last               atomic.Pointer[Fleet[tally]] // The last run on this disk.
+	isUp, isFull       atomic.Bool
+
+	//lint:ignore U1000 Only the tests with the build tag fulldisks use the field.
+	isLow atomic.Bool
 }
 
 func (m *machine) fleet() *Fleet[tally] { return m.last.Load() }
