@@ -140,7 +140,7 @@ func (r *recovery) idFlag() string {
 // look the same, so fromNewest overrides that.
 func (c *command) planRecovery(opts *options, paths []string, id raft.ServerID, fromNewest bool) (*recovery, error) {
 	var all []recovery
-	var complete string // a directory whose log makes up for its damaged snapshots
+	var complete []string // the directories whose log makes up for their damaged snapshots
 	t := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "DIRECTORY\tSERVER\tTERM\tLAST ENTRY")
 	row := func(path string, l *inspection, term, lastEntry string) {
@@ -159,7 +159,7 @@ func (c *command) planRecovery(opts *options, paths []string, id raft.ServerID, 
 		case l.unsalvageable != nil:
 			row(path, l, "", damagedText+l.describeSalvage())
 			if errors.Is(l.unsalvageable, errLogIsComplete) {
-				complete = path
+				complete = append(complete, quote(path))
 			}
 		case l.isDamaged():
 			row(path, l, fmt.Sprint(l.plan.LastTerm), damagedText+l.describeSalvage())
@@ -172,9 +172,9 @@ func (c *command) planRecovery(opts *options, paths []string, id raft.ServerID, 
 		}
 	}
 	t.Flush() // there is nowhere to report a failure of the output
-	if len(all) == 0 && complete != "" {
-		return nil, lineErrorf("nothing was changed: the log of %s is complete, so move its damaged snapshots out of the directory, "+
-			"and start the server; repeat this command only if its majority is lost too", complete)
+	if len(complete) > 0 {
+		return nil, lineErrorf("nothing was changed: a complete log in %s may have writes that the others lack. "+
+			"Move the damaged snapshots out of each such directory, and repeat this command", and(complete))
 	}
 	if len(all) == 0 {
 		return nil, errors.New("none of these directories can be used: keep them, start a new cluster, and restore a backup into it")

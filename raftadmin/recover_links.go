@@ -16,11 +16,11 @@ const copyWithLinks = "copy each directory with the targets of its links, as cp 
 // checkLinks returns an error if a part of a directory leads nowhere, or to a part of another one.
 func checkLinks(dirs []string) error {
 	for i, dir := range dirs {
-		for _, name := range []string{layout.OwnName, layout.BoltName, layout.SharedLog(""), snapshotsName} {
+		for _, name := range partNames() {
 			part := filepath.Join(dir, name)
 			if target, err := os.Readlink(part); err == nil && !mayExist(part) {
 				return lineErrorf("nothing was changed: %s is a link to %s, which does not exist. Mount its volume, or %s. "+
-					"If those files are lost, leave the directory out", part, target, copyWithLinks)
+					"If those files are lost or unused, remove the link, and repeat this command", part, target, copyWithLinks)
 			}
 			for _, other := range dirs[:i] {
 				if twin := filepath.Join(other, name); vfs.IsSameFile(part, twin) && !vfs.IsSameFile(dir, other) {
@@ -30,4 +30,14 @@ func checkLinks(dirs []string) error {
 		}
 	}
 	return nil
+}
+
+// partNames returns the relative paths at which a directory may have its log or its snapshots.
+func partNames() (names []string) {
+	for _, home := range layout.Homes(".") {
+		for _, name := range []string{".", layout.OwnName, layout.BoltName, layout.SharedLog(""), snapshotsName} {
+			names = append(names, filepath.Join(home, name))
+		}
+	}
+	return names
 }

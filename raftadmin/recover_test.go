@@ -213,3 +213,31 @@ func TestRecoverRefusesCopiedLinks(t *testing.T) {
 		}
 	}
 }
+
+// A service may keep its files in the subdirectory raft, which may be a link too.
+func TestRecoverRefusesACopiedLinkToASubdirectory(t *testing.T) {
+	t.Parallel()
+	original, copied := t.TempDir(), t.TempDir()
+	must(t, os.Rename(disk{store: "bolt", entries: 50}.make(t), filepath.Join(original, "raft")))
+	if err := os.Symlink(filepath.Join(original, "raft"), filepath.Join(copied, "raft")); err != nil {
+		t.Skip(err)
+	}
+	if err := checkLinks([]string{original, copied}); err == nil || !strings.Contains(err.Error(), "are the same file") {
+		t.Errorf("the check of the links returns %v", err)
+	}
+}
+
+// A log that makes up for its damaged snapshots may be the longest, so recover chooses no other.
+func TestRecoverPassesOverNoCompleteLog(t *testing.T) {
+	t.Parallel()
+	long, short := disk{store: "wal", entries: 100, snapshot: 50}.make(t), disk{store: "wal", entries: 60}.make(t)
+	states, err := filepath.Glob(filepath.Join(long, "snapshots", "*", "state.bin"))
+	must(t, err)
+	for _, state := range states {
+		must(t, os.WriteFile(state, []byte("damaged"), 0o600))
+	}
+	var out bytes.Buffer
+	if exit := (&command{&out, &out}).run([]string{"recover", long, short}); exit != 2 || !strings.Contains(out.String(), "Move the damaged snapshots") {
+		t.Errorf("exit status %d:\n%s", exit, &out)
+	}
+}

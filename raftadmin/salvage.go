@@ -88,7 +88,7 @@ func (l *inspection) planSalvage() error {
 
 // errLogIsComplete is part of the reason why a directory can't be salvaged, if the server can start
 // without its damaged snapshots.
-var errLogIsComplete = errors.New("but the log is complete from entry 1, so no write is lost: " +
+var errLogIsComplete = errors.New("but the log is complete from entry 1, so this server has lost nothing: " +
 	"stop the server, move the damaged snapshots out of the directory, and start it again")
 
 // replacesSnapshots reports whether all snapshots are damaged, while the log is intact from entry 1
