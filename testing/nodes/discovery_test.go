@@ -35,10 +35,10 @@ func hasLog(trans raft.Transport, self raft.ServerID, p Peer) bool {
 }
 
 // joinList returns the list for raft.JoinCluster, or nil if the server must wait and call it again.
-// hasState is the result of raft.HasExistingState.
-func joinList(trans raft.Transport, self raft.ServerID, hasState bool, others []Peer, founders []raft.ServerID) []raft.ServerAddress {
+// hasData says whether the server's own stores have an entry or a snapshot. A term is not enough.
+func joinList(trans raft.Transport, self raft.ServerID, hasData bool, others []Peer, founders []raft.ServerID) []raft.ServerAddress {
 	all, founding := []raft.ServerAddress{trans.LocalAddr()}, []raft.ServerAddress{trans.LocalAddr()}
-	clusterExists := hasState
+	clusterExists := hasData
 	for _, p := range others {
 		if !p.Retired {
 			all = append(all, p.Address)
@@ -147,12 +147,13 @@ func (g *gossip) setRetired(n *node, isRetired bool) {
 // tryToStart starts a server if the others that it knows suffice.
 func (g *gossip) tryToStart(n *node, known ...*node) bool {
 	trans := g.net.Join(n.addr)
-	hasState, err := raft.HasExistingState(n.logs, n.disk, n.snaps)
-	list := joinList(trans, n.id, hasState, g.peers(known...), g.founders)
+	last, errLog := n.logs.LastIndex()
+	snapshots, errList := n.snaps.List()
+	list := joinList(trans, n.id, last > 0 || len(snapshots) > 0, g.peers(known...), g.founders)
 	if list == nil {
 		return false
 	}
-	if err := errors.Join(err, raft.JoinCluster(n.conf, n.logs, n.disk, n.snaps, trans, list)); err != nil {
+	if err := errors.Join(errLog, errList, raft.JoinCluster(n.conf, n.logs, n.disk, n.snaps, trans, list)); err != nil {
 		g.t.Fatal(err)
 	}
 	n.wire = func(own raft.Transport) raft.Transport { trans = own; return own }
