@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// This file has the leader's part of RequireVersion: steps 1 to 3 of R42 (version.go).
+// This file has the leader's part of RequireVersion: steps 1 to 3 of R42 (fsm_version.go).
 
 // versionCall is a call of RequireVersion on the leader, while the members announce and store the
 // version.

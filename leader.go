@@ -43,7 +43,7 @@ type leadership struct {
 	reads reads
 
 	// No other leader can be elected before the time readLease. It is zero without a lease
-	// (reads.go).
+	// (leader_reads.go).
 	readLease time.Time
 
 	// releaseRound is the heartbeat round that releases voters from their lease promises; 0 if
@@ -132,7 +132,7 @@ type peer struct {
 	heartbeatRound uint64        // the latest round whose heartbeat the peer answered
 	roundTrip      time.Duration // the round-trip time of the last successful heartbeat
 
-	// promised is when the peer's lease promise ends, less a margin for clock drift (reads.go).
+	// promised is when the peer's lease promise ends, less a margin for clock drift (leader_reads.go).
 	promised time.Time
 
 	// overtookAt is when the peer stored the entries that the leader is writing, if it has

@@ -33,7 +33,7 @@ func checkFields[T any](t *testing.T, table []mechanism[T], passive string) {
 	}
 	for i := range owner.NumField() {
 		if name := owner.Field(i).Name; !slices.Contains(listed, name) {
-			t.Errorf("%v.%s is in no table: give it a row in mechanisms.go if it has timed work, or can need an ordinary "+
+			t.Errorf("%v.%s is in no table: give it a row in raft_mechanisms.go if it has timed work, or can need an ordinary "+
 				"heartbeat, and otherwise list it as passive", owner, name)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 )
 
 // This file holds the rules that several mechanisms share, as pure functions, which use no clock,
-// channel or store. They are table-tested in rules_test.go.
+// channel or store. They are table-tested in raft_rules_test.go.
 //
 // R13: Only voters count toward a quorum: for pre-votes, votes, commits, the leader's quorum check,
 // and reads.

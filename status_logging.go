@@ -33,7 +33,7 @@ type notes struct {
 	legacy   bool // also emit per-peer metrics with the server ID in their name
 
 	// snapshotLogger takes the lines about this server's own snapshots and compactions. It never
-	// blocks (snapshot_log.go).
+	// blocks (snapshot_logging.go).
 	snapshotLogger hclog.Logger
 
 	// These fields rate-limit log lines about writes to the stores.

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft/internal/telemetry/metrics"
 )
 
-// This file emits the metrics that belong to no single event of the protocol; note.go has the
+// This file emits the metrics that belong to no single event of the protocol; status_logging.go has the
 // others.
 
 // --- Gauges

@@ -118,18 +118,18 @@ type batch struct {
 // written.
 type stableWrites struct {
 	hard           *hardState
-	longestPromise time.Duration // the longest lease promise that this node may make (reads.go)
+	longestPromise time.Duration // the longest lease promise that this node may make (leader_reads.go)
 
-	// unrestored holds the stored snapshots that the FSM has not restored (snapshot_unrestored.go).
+	// unrestored holds the stored snapshots that the FSM has not restored (snapshot_record.go).
 	unrestored *unrestored
 
-	// admission says whether this server may take part in the cluster (bootstrap.go).
+	// admission says whether this server may take part in the cluster (membership_bootstrap.go).
 	admission *admission
 
-	cluster *clusterid.Record // the cluster ID (cluster_id.go)
-	version *StableValue      // the required version (version.go)
+	cluster *clusterid.Record // the cluster ID (membership_cluster_id.go)
+	version *StableValue      // the required version (fsm_version.go)
 
-	// diverged holds the record that this server's state has diverged (compare.go).
+	// diverged holds the record that this server's state has diverged (fsm_compare.go).
 	diverged *StableValue
 }
 
