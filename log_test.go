@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -594,5 +595,25 @@ func TestCommandCopier(t *testing.T) {
 	c.release()
 	if c.copy(&Log{Data: command}); cap(c.chunks.logs) != 1 || cap(c.chunks.data) != len(command) {
 		t.Errorf("a lone command takes room for %d entries and %d bytes", cap(c.chunks.logs), cap(c.chunks.data))
+	}
+}
+
+// An entry is new to the servers that get it before its commit, but not to one that catches up.
+func TestAppendWatchTellsNewEntries(t *testing.T) {
+	s := newStage(t)
+	play := func(commands ...string) {
+		for _, c := range commands {
+			s.do(strings.Fields(c))
+		}
+	}
+	play("cluster 3", "lead n1", "run")
+	isNew := map[string]bool{}
+	for _, id := range []string{"n1", "n2", "n3"} {
+		note := func(entries []*Log, firstNew uint64) { isNew[id] = entries[0].Index >= firstNew }
+		s.node(id).raft.appendWatch.note.Store(&note)
+	}
+	play("cut n3", "apply n1 a", "run", "heal", "wait 1s n1")
+	if want := map[string]bool{"n1": true, "n2": true, "n3": false}; !maps.Equal(isNew, want) {
+		t.Errorf("the entry is new to %v, want %v", isNew, want)
 	}
 }

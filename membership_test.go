@@ -6,9 +6,12 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft/internal/protocol/clusterid"
+	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/protocol/landmark"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
@@ -334,4 +337,196 @@ func TestJoinKeepsItsFirstResult(t *testing.T) {
 	j.respond(nil)
 	j.respond(ErrNotLeader)
 	must(t, <-j.result)
+}
+
+// A bound server that has a leader lets no outsider without a cluster ID raise its term (rule 8).
+func TestBoundServerRefusesOutsiderWithoutID(t *testing.T) {
+	member, outsider := serverRef{"n1", "a:1"}, serverRef{"n1", "b:1"}
+	members := configEntry{config: Configuration{Servers: []Server{{ID: member.id, Address: member.addr}}}}
+	c := clusterIdentity{record: clusterid.Record{Tag: clusterid.New(7).Binding()}}
+	for _, tt := range []struct {
+		name               string
+		from, leader       serverRef
+		tag                clusterid.Tag
+		raisesTerm, refuse bool
+	}{
+		{"an outsider", outsider, member, clusterid.None, true, true},
+		{"a member", member, outsider, clusterid.None, true, false},
+		{"no leader", outsider, serverRef{}, clusterid.None, true, false},
+		{"no term", outsider, member, clusterid.None, false, false},
+		{"a library without cluster IDs", outsider, member, clusterid.Absent, true, false},
+	} {
+		if got := c.refusesUnknown(tt.from, tt.tag, tt.raisesTerm, standing{members: members, leader: tt.leader}); got != tt.refuse {
+			t.Errorf("%s: refused is %t, want %t", tt.name, got, tt.refuse)
+		}
+	}
+}
+
+// The server's log is 1@1 2@2 3@2 4@3, and its last command is at index 3.
+func TestUnmarkedSoleVoterComparesItsLastCommand(t *testing.T) {
+	command := func(term uint64, data string) []*Log { return []*Log{{Index: 3, Term: term, Data: []byte(data)}} }
+	for _, tt := range []struct {
+		name                 string
+		before               []string
+		prev                 entryID
+		entries              []*Log
+		answer               string
+		keepsAsking, rejoins bool
+	}{
+		{"same command", nil, entryID{2, 2}, command(2, "a"), "ok term=9 last=3", false, true},
+		{"request after the command", nil, entryID{4, 3}, nil, "no term=9 last=2", true, false},
+		{"request before the command", nil, entryID{2, 2}, nil, "ok term=9 last=2", true, false},
+		{"earlier conflict", nil, entryID{2, 9}, nil, "contradicts committed entries", false, false},
+		{"other term", nil, entryID{2, 2}, command(9, "a"), "contradicts committed entries", false, false},
+		{"other command", nil, entryID{2, 2}, command(2, "b"), errLedAlone.Error(), true, false},
+		{"busy FSM", []string{"holdfsm n1", "snapshot n1"}, entryID{2, 2}, command(2, "a"), errCantStartOver.Error(), true, false},
+		{"snapshot of a later term", []string{"snapshot n1"}, entryID{2, 2}, command(2, "a"), "ok term=9 last=4", false, false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			s := newStage(t).perform("option clusterid=on", "cluster 1", "lead n1", "apply n1 a", "crash n1", "start n1", "lead n1")
+			n := s.perform(tt.before...).node("n1").raft
+			got := s.answerOf("n1", &AppendEntriesRequest{RPCHeader: headerFrom("n2"), Cluster: uint64(n.tag()), Term: 9,
+				PrevLogEntry: tt.prev.index, PrevLogTerm: tt.prev.term, Entries: tt.entries})
+			if !strings.Contains(got, tt.answer) {
+				t.Errorf("the answer is %q, want %q", got, tt.answer)
+			}
+			if asks := n.unmarked.command.Index > 0; asks != tt.keepsAsking || n.isFalselyAlone() != tt.rejoins || (n.log.last.index == 3) != tt.rejoins {
+				t.Errorf("the server keeps asking: %t, is marked: %t, and its log ends at %v", asks, n.isFalselyAlone(), n.log.last)
+			}
+		})
+	}
+}
+
+func TestUnreadableStoreIsNoEvidenceOfFollowing(t *testing.T) {
+	n := staged(t, "cluster 1").perform("apply n1 a", "crash n1", "start n1").node("n1")
+	n.raft.stable = &stumblingDisk{n.disk, 1}
+	if err := n.raft.inferFollowing(n.raft.hard.term); !errors.Is(err, syscall.EIO) || n.raft.isFalselyAlone() {
+		t.Errorf("an unreadable vote gives %v, and the server is marked: %t", err, n.raft.isFalselyAlone())
+	}
+	n.raft.logs = &stumblingDisk{n.disk, 1}
+	if n.raft.findLastCommand(); n.raft.unmarked.command.Index != 0 {
+		t.Error("an unreadable entry counts as the last command")
+	}
+}
+
+// The server may have acknowledged those entries to the leader of that term.
+func TestRejoinKeepsTheWholeTermOfTheLastCommand(t *testing.T) {
+	s := newStage(t).perform("option clusterid=on", "cluster 1", "lead n1", "apply n1 a", "crash n1")
+	must(t, s.node("n1").disk.StoreLog(&Log{Index: 4, Term: 2, Type: LogBarrier}))
+	n := s.perform("start n1", "lead n1").node("n1").raft
+	if n.rejoin(serverRef{"n2", addrOf("n2")}); n.log.last != (entryID{4, 2}) {
+		t.Errorf("the log ends at %v, want 4@2", n.log.last)
+	}
+}
+
+func TestSuspensionEndsWithAProof(t *testing.T) {
+	// Each letter is one voter besides the leader and the wiped one. That voter has (a)nswered a
+	// new heartbeat, has also (s)tored a new entry, answers with a (f)ull log, has answered and is
+	// now (c)ut off, is (l)ate, or is (d)own.
+	for _, tt := range []struct {
+		others            string
+		counts, getsEntry bool
+	}{
+		{"a", true, false},
+		{"l", false, false},
+		{"d", false, false},
+		{"aaa", true, false},
+		{"aal", false, false}, // the late voter may be a candidate with the forgotten vote
+		{"aad", false, true},
+		{"sad", false, false},
+		{"ssd", true, false},
+		{"afd", true, false}, // no proof can come
+		{"scd", false, false},
+		{"add", false, false},
+		{"ad", false, true},
+	} {
+		s := newStage(t)
+		s.do([]string{"cluster", string(rune('2' + len(tt.others)))})
+		s.do([]string{"lead", "n1"})
+		l := s.node("n1").raft.leading
+		wiped := l.peers[0]
+		l.noteLoss(wiped, 2, 0)
+		if tt.others[0] == 's' {
+			l.appendLocal([]*logFuture{newLogFuture(Log{Type: LogCommand})})
+			l.log.durable = l.log.last.index
+		}
+		for i, state := range tt.others {
+			p := l.peers[i+1]
+			if state != 'l' && state != 'd' {
+				l.heardFrom(p, l.now, l.reads.round)
+			}
+			switch state {
+			case 's':
+				p.progress.Match = l.log.last.index
+			case 'f':
+				p.observed = health.NoEntries
+			case 'c', 'd':
+				p.contact = l.now.Add(-2 * l.conf().LeaderLeaseTimeout)
+			}
+		}
+		last := l.log.last
+		if l.advanceSuspensions(); wiped.isSuspended() == tt.counts || (l.log.last != last) != tt.getsEntry {
+			t.Errorf("%s: the voter is suspended: %t, and the log has grown from %v to %v", tt.others, wiped.isSuspended(), last, l.log.last)
+		}
+	}
+}
+
+func TestSuspensionDoesNotComeBack(t *testing.T) {
+	l := staged(t, "cluster 3").node("n1").raft.leading
+	first, second := l.peers[0], l.peers[1]
+	l.noteLoss(first, 2, 0)
+	l.heardFrom(second, l.now, l.reads.round)
+	l.advanceSuspensions()
+	l.noteLoss(second, 2, 0)
+	if l.advanceSuspensions(); first.isSuspended() || !second.isSuspended() {
+		t.Errorf("the first voter is suspended: %t, and the second: %t", first.isSuspended(), second.isSuspended())
+	}
+}
+
+func TestHeartbeatOfWipedVoterConfirmsNoRead(t *testing.T) {
+	for _, omitsIndex := range []bool{false, true} {
+		n := staged(t, "cluster 3").node("n1").raft
+		l, p := n.leading, n.leading.peers[0]
+		if omitsIndex {
+			p.reportedLast = 0
+		}
+		l.sendHeartbeats()
+		beat := p.heartbeats.take()
+		n.handleHeartbeatAnswered(heartbeatAnsweredEvent{p.heartbeats, beat, &AppendEntriesResponse{Term: l.term, Success: true}, nil})
+		l.confirmReads()
+		if isConfirmed := l.reads.confirmed >= beat.round; isConfirmed != omitsIndex {
+			t.Errorf("the transport omits the last index: %t; the read is confirmed: %t", omitsIndex, isConfirmed)
+		}
+	}
+}
+
+func TestLeaderWithoutVoteDoesNotKeepTheLastVoterSuspended(t *testing.T) {
+	l := staged(t, "cluster 2").perform("hold n2", "change n1 remove n1").node("n1").raft.leading
+	p := l.peers[0]
+	p.suspension = suspension{round: l.reads.round + 1, last: l.log.last.index, since: l.now}
+	if l.advanceSuspensions(); p.isSuspended() {
+		t.Error("the last voter stays suspended")
+	}
+}
+
+func TestOverlongConfigurationIsNotReported(t *testing.T) {
+	n := staged(t, "cluster 3").node("n2").raft
+	req := &AppendEntriesRequest{Term: 2, PrevLogEntry: 2, PrevLogTerm: 2, Capabilities: AsksConfiguration}
+	if n.configurationFor(req) == nil {
+		t.Error("an ordinary configuration is not reported")
+	}
+	n.configs.latest().config.Servers[2].Address = ServerAddress(strings.Repeat("x", maxPeersLength))
+	if got := n.configurationFor(req); got != nil {
+		t.Errorf("the answer has %d bytes, which the leader would refuse", len(got))
+	}
+}
+
+// A follower may list the non-voter as a voter, at an address where nobody answers (R44).
+func TestNonvoterInContactIsNotGone(t *testing.T) {
+	s := staged(t, "cluster 3").perform("add n4", "change n1 add-nonvoter n4")
+	l, listed := s.node("n1").raft.leading, Server{Voter, "n4", "elsewhere"}
+	l.unlisted = map[Server]*unlistedVoter{listed: {failures: goneAfter}}
+	if l.isGone(listed) {
+		t.Error("a non-voter that answers counts as gone")
+	}
 }

@@ -1,4 +1,4 @@
-package raft
+package house
 
 import (
 	"go/ast"
@@ -17,10 +17,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/hashicorp/raft/internal/leaks"
 )
-
-// The tests in this file check the source code against house rules that no compiler enforces.
 
 // maxFunctionLines is the length above which a function of the root package must be split.
 const maxFunctionLines = 75
@@ -411,4 +408,3 @@ func constantText(e ast.Expr, info *types.Info) string {
 	return ""
 }
 
-func TestMain(m *testing.M) { leaks.Main(m) }

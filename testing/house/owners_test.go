@@ -1,4 +1,4 @@
-package raft
+package house
 
 import (
 	"go/ast"
@@ -109,7 +109,7 @@ func TestOnlyRolesHoldTheNode(t *testing.T) {
 	}
 }
 
-// sourceFiles parses the files of this package, except its tests.
+// sourceFiles parses the files of the root package, except its tests.
 func sourceFiles(t *testing.T) (files []*ast.File) {
 	names, err := filepath.Glob("*.go")
 	must(t, err)
