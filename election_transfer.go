@@ -60,7 +60,8 @@ func (l *leadership) startTransfer(c transferCall) {
 	if t := l.transfer; t != nil && t.automatic && (c.id == nil || *c.id == t.target.ID) {
 		// The running automatic transfer becomes this caller's transfer.
 		t.automatic, t.future, t.deadline = false, c.future, l.now.Add(l.conf().ElectionTimeout)
-		if t.isYield = c.isYield; t.timeoutNow == nil {
+		t.isYield = c.isYield
+		if t.timeoutNow == nil {
 			l.announceTransfer()
 		}
 		return

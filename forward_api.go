@@ -63,7 +63,8 @@ func (r *Raft) Propose(ctx context.Context, command []byte) (response any, index
 		stop := context.AfterFunc(ctx, func() { f.giveUp(ctx.Err(), r.explainTimeout(ctx.Err(), before)) })
 		queue.putUntil(ctx.Done(), f)
 		err := f.Error()
-		if stop(); f.claim.Load() == givenUp {
+		stop()
+		if f.claim.Load() == givenUp {
 			queue.remove(f)
 		}
 		switch {

@@ -325,7 +325,8 @@ func (n *node) loadComparisons() error {
 	}}
 	atStart := n.log.last
 	n.fsm.isNews = func(id entryID) bool { return id.term == n.status().term && !atStart.atLeast(id) }
-	if c.isFromLog = atStart.index <= 1; !c.isFromLog {
+	c.isFromLog = atStart.index <= 1
+	if !c.isFromLog {
 		n.fsm.digests.Discard()
 	}
 	value, refusal, err := keysOf(n.stable).OpenAdded(stablekeys.Diverged, []byte("null"))
@@ -336,7 +337,8 @@ func (n *node) loadComparisons() error {
 	if err != nil {
 		return fmt.Errorf("failed to load the result of the last comparison of states: %w", err)
 	}
-	if c.keepsMark = refusal == nil; !c.keepsMark {
+	c.keepsMark = refusal == nil
+	if !c.keepsMark {
 		n.self.refusedKeys = refusal
 		n.logger.Warn("a restart will make this server forget that its state has diverged, until the next comparison", "error", refusal)
 	}

@@ -114,7 +114,8 @@ func (r *Raft) awaitVersionRequests(ctx context.Context, c *versionCaller) error
 		case <-halfTime:
 			c.isUrgent, c.isInDoubt = true, true
 		case <-ctx.Done():
-			if c.isInDoubt = true; r.status().leader.ID == "" {
+			c.isInDoubt = true
+			if r.status().leader.ID == "" {
 				return withoutEffect(r.explainTimeout(ctx.Err(), nil))
 			}
 			return ctx.Err()

@@ -149,7 +149,8 @@ func (q *proposalQueue) lineUp(b *waitingBatch) {
 		q.endWait(i, errBatchReplaced)
 	}
 	q.forwarded = append(q.forwarded, b)
-	if q.admit(); len(b.futures) > 0 && !q.isFull() {
+	q.admit()
+	if len(b.futures) > 0 && !q.isFull() {
 		q.wake() // as in tryPut
 	}
 }
@@ -168,9 +169,11 @@ func (q *proposalQueue) tryPut(f *logFuture) (*waitingProposal, error) {
 	if q.closed != nil {
 		return nil, q.closed
 	}
-	if q.admit(); !q.admitsMore() || q.waiting.Len() > 0 {
+	q.admit()
+	if !q.admitsMore() || q.waiting.Len() > 0 {
 		w := &waitingProposal{future: f, over: make(chan struct{})}
-		if w.place = q.waiting.PushBack(w); q.waiting.Len() == 1 && !q.isFull() {
+		w.place = q.waiting.PushBack(w)
+		if q.waiting.Len() == 1 && !q.isFull() {
 			q.wake() // the quota is used up, so the leader should not wait for a larger batch
 		}
 		return w, nil
@@ -194,14 +197,19 @@ func (q *proposalQueue) add(f *logFuture) {
 // queue is full or none is left.
 func (q *proposalQueue) admit() {
 	for q.waiting.Len()+len(q.forwarded) > 0 && q.admitsMore() {
-		if q.admitted++; q.admitted <= len(q.forwarded) {
+		q.admitted++
+		if q.admitted <= len(q.forwarded) {
 			b := q.forwarded[q.admitted-1]
 			q.add(b.futures[0])
 			q.isMixed = true
-			if b.futures = b.futures[1:]; len(b.futures) == 0 {
+			b.futures = b.futures[1:]
+			if len(b.futures) == 0 {
 				q.endWait(q.admitted-1, nil)
 			}
-		} else if q.admitted = 0; q.waiting.Len() > 0 {
+			continue
+		}
+		q.admitted = 0
+		if q.waiting.Len() > 0 {
 			w := q.waiting.Front().Value.(*waitingProposal)
 			q.release(w)
 			q.add(w.future)
@@ -216,7 +224,8 @@ func (q *proposalQueue) admit() {
 func (q *proposalQueue) leave(w *waitingProposal) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.admit(); w.place == nil {
+	q.admit()
+	if w.place == nil {
 		return false
 	}
 	q.release(w)
@@ -399,7 +408,8 @@ func (q *proposalQueue) refuseSome(refusal func(*logFuture) error) {
 	var refused []*logFuture
 	q.mu.Lock()
 	q.items = slices.DeleteFunc(q.items, func(f *logFuture) bool {
-		if f.isQueued = refusal(f) == nil; !f.isQueued {
+		f.isQueued = refusal(f) == nil
+		if !f.isQueued {
 			refused, q.bytes = append(refused, f), q.bytes-logSize(f.log)
 		}
 		return !f.isQueued

@@ -336,7 +336,8 @@ func openLog(store LogStore, snap entryID, trans Transport) (*loadedLog, error) 
 		return l, nil
 	}
 	if first <= snap.index && snap.index <= last {
-		if l.joined, err = l.joinBelow(store, first, snap); err != nil || l.stale {
+		l.joined, err = l.joinBelow(store, first, snap)
+		if err != nil || l.stale {
 			return l, err
 		}
 	}

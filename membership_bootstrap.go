@@ -167,7 +167,8 @@ type history struct {
 func readHistory(meta *SnapshotMeta, logs LogStore, trans Transport, logger hclog.Logger) (h history, err error) {
 	if meta != nil {
 		h.snapshot = entryID{meta.Index, meta.Term}
-		if h.configuration, err = snapshotConfiguration(meta, trans); err != nil {
+		h.configuration, err = snapshotConfiguration(meta, trans)
+		if err != nil {
 			return history{}, err
 		}
 	}

@@ -368,7 +368,8 @@ func (l *leadership) advanceAgreement() {
 			census.IsWaiting = census.IsWaiting || l.cluster.hasLostID || l.now.Sub(p.contact) < l.cluster.patience()
 		}
 	}
-	if l.agreement.Advance(census, l.cluster.draw); l.agreement.Tag != tag {
+	l.agreement.Advance(census, l.cluster.draw)
+	if l.agreement.Tag != tag {
 		l.announceTag()
 	}
 }
@@ -376,7 +377,8 @@ func (l *leadership) advanceAgreement() {
 // hearAcknowledgedTag records the cluster ID tag in a peer's successful response to AppendEntries.
 func (l *leadership) hearAcknowledgedTag(p *peer, e appendAnsweredEvent) {
 	tag := clusterid.Tag(e.resp.Cluster)
-	if p.cluster.Hear(tag); e.req.match() >= l.termStart {
+	p.cluster.Hear(tag)
+	if e.req.match() >= l.termStart {
 		l.agreement.Acknowledged(&p.cluster, clusterid.Tag(e.req.req.Cluster), tag)
 	}
 }

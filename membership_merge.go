@@ -323,7 +323,8 @@ func (n *node) startOver(sender serverRef, term uint64) {
 	}
 	n.cluster.isStartingOver = true
 	n.writer.whenSynced(func(err error) {
-		if n.cluster.isStartingOver = false; err == nil && n.log.snap.index == 0 {
+		n.cluster.isStartingOver = false
+		if err == nil && n.log.snap.index == 0 {
 			n.cluster.giveUp(n.hard.term)
 			n.versions.drop(&n.writer)
 		}

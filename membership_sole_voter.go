@@ -111,7 +111,8 @@ func (n *node) markFollowing() {
 func (n *node) markBase(isFresh bool) {
 	m, latest := &n.forks.marks.followed, n.configs.latest()
 	if latest.isForced() && n.isSoleVoterIn(latest) {
-		if m.base, m.isFresh = n.log.snap, isFresh; m.term > 0 {
+		m.base, m.isFresh = n.log.snap, isFresh
+		if m.term > 0 {
 			n.saveSnapshotRecord()
 		}
 	}

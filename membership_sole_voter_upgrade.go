@@ -139,7 +139,8 @@ func (n *node) rejoin(leader serverRef) {
 	for n.log.contains(entryID{kept.index + 1, kept.term}) {
 		kept.index++
 	}
-	if n.unmarked = (unmarkedStart{}); kept.index < n.log.snap.index {
+	n.unmarked = (unmarkedStart{})
+	if kept.index < n.log.snap.index {
 		return
 	}
 	n.logger.Info("this server lists no other voter, but a leader of its cluster has all of its commands, and it follows that leader",

@@ -77,7 +77,8 @@ func (l *leadership) compareVoters(p *peer, e appendAnsweredEvent) {
 	k.askAt = l.now.Add(askListEvery)
 	// Older versions and some transports send none.
 	k.config, _ = decodeConfiguration(e.resp.Configuration)
-	if k.differs = k.isReported() && !haveSameVoters(k.config, latest.config); !k.differs {
+	k.differs = k.isReported() && !haveSameVoters(k.config, latest.config)
+	if !k.differs {
 		k.logged.Over(l.now, l.logger.Info, "a follower lists the same voters as this leader again", "peer", p.server.ID)
 		return
 	}
@@ -170,7 +171,8 @@ func (l *leadership) isGone(s Server) bool {
 func (e *environment) handleUnlistedAsked(a unlistedAskedEvent) {
 	v := a.voter
 	v.isAsked, v.askAt = false, e.now.Add(e.conf().ElectionTimeout)
-	if v.failures++; a.hasAnswered {
+	v.failures++
+	if a.hasAnswered {
 		v.failures, v.askAt = 0, e.now.Add(askListEvery)
 	}
 }

@@ -133,7 +133,8 @@ var leaderMechanisms = [...]mechanism[leadership]{
 		fields:   []string{"quorumCheckAt", "quorumLostAt", "stalls"},
 		deadline: func(l *leadership) time.Time { return l.quorumCheckAt },
 		runDue: func(l *leadership) {
-			if l.noteRunning(); !l.now.Before(l.quorumCheckAt) {
+			l.noteRunning()
+			if !l.now.Before(l.quorumCheckAt) {
 				l.checkQuorum()
 			}
 		},

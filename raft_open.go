@@ -163,7 +163,8 @@ func (n *node) begin(now time.Time) {
 // choosePreVote disables pre-vote, with a warning, if the transport does not support it.
 func (e *environment) choosePreVote() {
 	var ok bool
-	if e.preVoter, ok = e.trans.(WithPreVote); !ok && !e.conf().PreVoteDisabled {
+	e.preVoter, ok = e.trans.(WithPreVote)
+	if !ok && !e.conf().PreVoteDisabled {
 		e.logger.Warn("pre-vote is disabled because it is not supported by the Transport")
 		// The wording of earlier releases.
 		e.logger.Warn("pre-vote is disabled because the transport does not support it")
@@ -200,7 +201,8 @@ func (n *node) load(fsm FSM) error {
 		return err
 	}
 	n.hard = hard
-	if n.promised.longest, err = loadPromise(n.stable); err != nil {
+	n.promised.longest, err = loadPromise(n.stable)
+	if err != nil {
 		return err
 	}
 	admission, err := loadAdmission(n.stable)

@@ -111,7 +111,8 @@ type forkMarks struct {
 // settled returns the forkMarks to store after a recovery from the snapshot at index base. A
 // recovery ends any dispute with a leader, and any unfinished switch to a leader's snapshot.
 func (m forkMarks) settled(base uint64) forkMarks {
-	if m.disputed = (entryID{}); m.voidIn != 0 || m.to.index != base {
+	m.disputed = (entryID{})
+	if m.voidIn != 0 || m.to.index != base {
 		m.from, m.to, m.voidIn = entryID{}, entryID{}, 0
 	}
 	return m
@@ -614,7 +615,8 @@ func (s *switchover) advance(leader serverRef, isStoreFailing bool) {
 		s.stage = discarding
 		s.node.discardLog()
 		s.writer.whenSynced(func(err error) {
-			if s.stage = returning; err == nil {
+			s.stage = returning
+			if err == nil {
 				s.switchover = nil
 			}
 		})

@@ -251,7 +251,8 @@ func (n *node) beginTrial(t *restoreTrial, err error) {
 		return
 	}
 	n.work.restoreFrom(&restoreJob{snapshot: t.snapshot, id: t.call.id, config: t.call.config, done: func(err error) {
-		if t.refusal = err; err != nil {
+		t.refusal = err
+		if err != nil {
 			n.rollBack(t)
 			return
 		}

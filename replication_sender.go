@@ -151,7 +151,8 @@ func (rep *replicator) introduce(q *replicatorRequest) {
 // for the sender goroutine.
 func (s *shared) replicate(rep *replicator, q *replicatorRequest) {
 	if pipe := rep.direct.Load(); pipe != nil && q.fetch == 0 && rep.unsent.Load() == 0 {
-		if rep.introduce(q); pipe.core.TrySend(s.newDirectAppend(rep, q, pipe)) {
+		rep.introduce(q)
+		if pipe.core.TrySend(s.newDirectAppend(rep, q, pipe)) {
 			return
 		}
 	}
@@ -247,7 +248,8 @@ func (s *shared) callSingly(rep *replicator, calls int) bool {
 		rep.unsent.Add(-1)
 		rep.release(q)
 		e = s.checkedAnswer(e, start)
-		if s.serve(e); e.err != nil {
+		s.serve(e)
+		if e.err != nil {
 			return false
 		}
 	}
@@ -340,7 +342,8 @@ func (s *shared) runPipeline(rep *replicator, pipe AppendPipeline) {
 	rep.direct.Store(direct)
 	for q := s.nextReplicatorRequest(rep); q != nil; q = s.nextReplicatorRequest(rep) {
 		var err error
-		if rep.introduce(q); direct == nil {
+		rep.introduce(q)
+		if direct == nil {
 			sent <- q // cannot block: the channel holds a full window
 		}
 		switch {
@@ -385,7 +388,8 @@ func (s *shared) receive(rep *replicator, answers <-chan AppendFuture, sent <-ch
 			}
 			rep.release(e.req)
 			e = s.checkedAnswer(e, f.Start())
-			if s.serve(e); e.err != nil {
+			s.serve(e)
+			if e.err != nil {
 				return
 			}
 		case <-rep.done:

@@ -229,7 +229,8 @@ func (s *FileSnapshotSink) runBeside(stopping <-chan struct{}) {
 func (s *FileSnapshotSink) beginPersist() { s.inPersist = true }
 
 func (s *FileSnapshotSink) endPersist(hasSucceeded bool) error {
-	if s.inPersist = false; !s.end.hasClosed() {
+	s.inPersist = false
+	if !s.end.hasClosed() {
 		return nil
 	}
 	if hasSucceeded {

@@ -258,7 +258,8 @@ func (n *node) closeUnrestored(sink SnapshotSink, id entryID, done func(snapshot
 // it. known has the IDs of earlier snapshots.
 func (s *shared) closeSink(sink SnapshotSink, known []string, e *snapshotClosedEvent) {
 	_, isOwn := trialOf(sink)
-	if e.err = closeOnTrial(sink); e.err == nil && isOwn {
+	e.err = closeOnTrial(sink)
+	if e.err == nil && isOwn {
 		return
 	}
 	listed, listErr := awaitList(s.snaps, s.stopping)
@@ -275,7 +276,8 @@ func (s *shared) closeSink(sink SnapshotSink, known []string, e *snapshotClosedE
 	// A third-party store may keep the new snapshot and still return an error, because it failed to
 	// remove an old one. The node must then use the new snapshot. Otherwise a restart would load it
 	// and discard the entries appended in the meantime.
-	if e.isBroken = vfs.IsBroken(e.err); !e.isBroken {
+	e.isBroken = vfs.IsBroken(e.err)
+	if !e.isBroken {
 		s.logger.Warn("the snapshot store reports an error and has the snapshot, which is used", "snapshot", sink.ID(), "error", e.err,
 			"hint", "closing the snapshot failed, but the store lists the snapshot, so this server uses it")
 		e.err = nil

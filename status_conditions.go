@@ -339,7 +339,8 @@ func (n *node) findLeader() {
 		return
 	}
 	if s, ok := n.configs.latest().config.find(n.leader.id); ok {
-		if k.soughtIn = n.hard.term; s.Address != n.leader.addr {
+		k.soughtIn = n.hard.term
+		if s.Address != n.leader.addr {
 			n.out.testLink(k, n.leader, n.hard.term)
 		}
 	}
@@ -527,7 +528,8 @@ func (p *peer) forgive() {
 // time.
 func (l *leadership) examinePeer(p *peer, resp *AppendEntriesResponse, sent time.Time) {
 	p.reported, p.reportedAt, p.reportedLast = resp.Capabilities, sent, resp.LastLog
-	if p.lag.Observe(l.now, p.progress.Match, l.log.last.index); p.progress.Match == l.log.last.index {
+	p.lag.Observe(l.now, p.progress.Match, l.log.last.index)
+	if p.progress.Match == l.log.last.index {
 		p.forgive()
 	}
 	if p.followsSince.IsZero() && p.progress.Match >= l.termStart {
@@ -553,7 +555,8 @@ func (l *leadership) takesSnapshot(p *peer) bool {
 		return true // the transfer waits for its turn
 	}
 	if sent := data.Count(); sent != p.sent {
-		if p.sent = sent; l.now.Sub(p.sending.sent) > l.conf().HeartbeatTimeout {
+		p.sent = sent
+		if l.now.Sub(p.sending.sent) > l.conf().HeartbeatTimeout {
 			p.movedAt = l.now
 		}
 	}

@@ -472,7 +472,8 @@ func (w *spaceWatch) flushShared(disk vfs.SharedDisk, v storageView) {
 		w.last.base = v.base
 	}
 	w.refused = v.outage.isFull()
-	if w.followHost(); w.full {
+	w.followHost()
+	if w.full {
 		w.toForward.refuse(ErrDiskFull)
 	}
 	w.setHeadroom(v)

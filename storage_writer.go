@@ -675,7 +675,8 @@ func newBatchBeginner(node *shared) *batchBeginner {
 	b := &batchBeginner{node: node}
 	b.then = b.end
 	ranges, _ := rangesOf(node.logs)
-	if b.log, _ = ranges.(sharedLog); b.log == nil {
+	b.log, _ = ranges.(sharedLog)
+	if b.log == nil {
 		return nil
 	}
 	return b

@@ -39,7 +39,8 @@ func (c *command) inspectArchive(path string) (isWhole bool, err error) {
 		return false, nil
 	}
 	var file inspection
-	if file.compareWithDisk(new(vfs.Uncached), []string{path}); file.isDamaged() {
+	file.compareWithDisk(new(vfs.Uncached), []string{path})
+	if file.isDamaged() {
 		return false, file.write(c.out, path)
 	} else if !file.isChecked() {
 		return true, cmp.Or(file.write(c.out, path), errNotChecked)

@@ -51,7 +51,8 @@ func newHTTPClient(opts *options, handlers []string) (*httpClient, error) {
 		// successful change.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
-	if c.token, err = opts.token(); err != nil {
+	c.token, err = opts.token()
+	if err != nil {
 		return nil, err
 	}
 	for _, h := range handlers {

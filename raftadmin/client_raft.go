@@ -48,7 +48,8 @@ func dialRaft(opts *options, timeout time.Duration) (*raftClient, error) {
 	})
 	c := &raftClient{network: network, trans: network, opts: opts}
 	if opts.group != "" {
-		if c.trans, err = network.Group(opts.group); err != nil {
+		c.trans, err = network.Group(opts.group)
+		if err != nil {
 			c.close()
 			return nil, err
 		}

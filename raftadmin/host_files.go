@@ -128,7 +128,8 @@ func readHost(dir string) (host *inspection, groups []*inspection, err error) {
 	defer log.Close()
 	for _, name := range sortedNames(log.Groups()) {
 		g := new(inspection)
-		if g.stored, err = findGroup(dir, name); err != nil {
+		g.stored, err = findGroup(dir, name)
+		if err != nil {
 			return nil, nil, err
 		}
 		if err := g.read(func() (logStore, error) { return log.Store(name) }); err != nil {

@@ -116,7 +116,8 @@ func (c *httpClient) fetch(ctx context.Context, target *url.URL, value any) erro
 // hosts returns a report that covers all named hosts that answer.
 func (c *httpClient) hosts() (r *hostsReport, err error) {
 	if c.hostURLs == nil {
-		if c.hostURLs, err = c.findHosts(); err != nil {
+		c.hostURLs, err = c.findHosts()
+		if err != nil {
 			return nil, err
 		}
 	}

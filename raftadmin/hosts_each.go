@@ -29,7 +29,8 @@ func (c *command) forEach(groups []string, atOnce int, do func(group string) err
 			err := do(group)
 			mu.Lock()
 			defer mu.Unlock()
-			if <-slots; err != nil {
+			<-slots
+			if err != nil {
 				failures[group] = err
 			}
 			if done++; done == len(groups) || time.Since(printed) >= progressInterval {

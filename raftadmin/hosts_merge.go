@@ -46,7 +46,8 @@ func (r *hostsReport) mergeHosts(hosts []hostVerdict) {
 			r.Hosts = append(r.Hosts, h)
 		case h.Disk == nil:
 		case known.Disk == nil:
-			if h.Groups = max(h.Groups, known.Groups); h.Level == Good {
+			h.Groups = max(h.Groups, known.Groups)
+			if h.Level == Good {
 				h.Level, h.State = Warning, "does not answer other hosts: "+known.Error
 			}
 			*known = h

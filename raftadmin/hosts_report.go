@@ -334,7 +334,8 @@ func (h *hostVerdict) count(s *Server, g *groupVerdict) {
 		}
 	}
 	if s.Level != Good {
-		if h.troubled++; h.troubled == 1 || s.Level == Bad && !h.isWorstBad {
+		h.troubled++
+		if h.troubled == 1 || s.Level == Bad && !h.isWorstBad {
 			h.worst, h.isWorstBad = quote(g.Name)+": "+s.State, s.Level == Bad
 		}
 	}
@@ -365,7 +366,8 @@ func answeringHost(a *hostcall.Answer, all []hostcall.Answer) hostVerdict {
 	status.Silent = slices.DeleteFunc(status.Silent, func(id raft.ServerID) bool {
 		return !slices.ContainsFunc(all, func(other hostcall.Answer) bool { return other.Err == nil && other.ID == id })
 	})
-	if h.Level, h.State = judgeHost(&status); h.Level == Good && h.Draining {
+	h.Level, h.State = judgeHost(&status)
+	if h.Level == Good && h.Draining {
 		h.State = "is drained"
 	}
 	h.Failed, h.unheard, h.Release = status.Failed, status.Silent, status.Release
@@ -380,7 +382,8 @@ func silentHost(s *Server, err error) hostVerdict {
 	if err != nil {
 		h.Error, h.hasBadDates = cause(err), isAboutDates(err.Error())
 	}
-	if h.State = "does not answer: " + h.Error; errors.Is(err, hostcall.ErrTooOld) {
+	h.State = "does not answer: " + h.Error
+	if errors.Is(err, hostcall.ErrTooOld) {
 		h.Level, h.State = Unknown, "unknown: "+h.Error
 	}
 	return h
@@ -420,7 +423,8 @@ func judgeHost(s *raftgroups.Status) (Level, string) {
 // summarize sets the report's overall health, its summary and its advice.
 func (r *hostsReport) summarize(answers []hostcall.Answer) {
 	r.rate()
-	if r.Advice = slices.Concat(r.adviseFailures(), r.advise(), adviseClocks(clocksOfHosts(answers))); len(r.Hosts) == 0 {
+	r.Advice = slices.Concat(r.adviseFailures(), r.advise(), adviseClocks(clocksOfHosts(answers)))
+	if len(r.Hosts) == 0 {
 		r.Advice = adviseWithoutHosts(answers)
 	}
 	finishAdvice(r.Advice)

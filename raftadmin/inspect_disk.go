@@ -70,7 +70,8 @@ func (l *inspection) compareWithDisk(disk diskComparer, files []string) {
 			l.notChecked("the copy of %s on the disk: %v", name, err)
 		}
 	}
-	if l.isOnlyCacheWhole = wasWhole && l.isDamaged(); l.isOnlyCacheWhole {
+	l.isOnlyCacheWhole = wasWhole && l.isDamaged()
+	if l.isOnlyCacheWhole {
 		l.notes = append(l.notes, "the page cache still has the files intact: copy them to another disk now, before a reboot or an unmount, and inspect the copy")
 	}
 	if len(onlyCached) > 0 {

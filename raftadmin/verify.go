@@ -176,7 +176,8 @@ func (l *inspection) read(openLog func() (logStore, error)) error {
 	}
 	_, trans := raft.NewInmemTransport("")
 	defer trans.Close()
-	if l.plan, err = raft.PlanRecovery(store, store, snaps, trans); err != nil && !l.isPart && l.isChecked() {
+	l.plan, err = raft.PlanRecovery(store, store, snaps, trans)
+	if err != nil && !l.isPart && l.isChecked() {
 		l.problem("%w", err)
 	}
 	return l.failure

@@ -56,7 +56,8 @@ type limitedHandler struct {
 
 func (h limitedHandler) Handle(ctx context.Context, r slog.Record) error {
 	if r.Level > slog.LevelInfo && isRoutine(r) {
-		if r.Level = slog.LevelInfo; !h.Enabled(ctx, r.Level) {
+		r.Level = slog.LevelInfo
+		if !h.Enabled(ctx, r.Level) {
 			return nil
 		}
 	}

@@ -132,7 +132,8 @@ type diskJudge struct {
 // look decides from the log's latest statistics whether the disk counts as stalled, and reports
 // whether that has changed since the previous call.
 func (j *diskJudge) look(stats sharedlog.Stats) (changed bool) {
-	if j.waited++; stats.FlushAge == 0 || stats.Flushes != j.flushes {
+	j.waited++
+	if stats.FlushAge == 0 || stats.Flushes != j.flushes {
 		j.waited = 0
 	}
 	j.flushes, j.recovery = stats.Flushes, max(0, j.recovery-1)

@@ -93,7 +93,8 @@ func (a *alarms) enqueue(added *alarm) {
 }
 
 func (a *alarms) remove(old *alarm) {
-	if delete(a.byName, old.name); old.trustsClock {
+	delete(a.byName, old.name)
+	if old.trustsClock {
 		a.trusting--
 	}
 	if old.place != taken {

@@ -70,7 +70,8 @@ func (r *arrivals) keep(first, last uint64) {
 		r.spans = r.spans[1:]
 	}
 	for n := len(r.spans); n > 0 && r.spans[n-1].last > last; n-- {
-		if r.spans[n-1].last = last; r.spans[n-1].first > last {
+		r.spans[n-1].last = last
+		if r.spans[n-1].first > last {
 			r.spans = r.spans[:n-1]
 		}
 	}

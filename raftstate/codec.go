@@ -140,7 +140,8 @@ func isMap(t reflect.Type) bool {
 func (c *codec) compileMap(path string, outer []reflect.Type) (err error) {
 	c.kind, c.isFlat = mapKind, true
 	key, value := asMap(reflect.New(c.typ).Elem()).types()
-	if c.key, err = compile(key, "the key of "+path, outer); err != nil {
+	c.key, err = compile(key, "the key of "+path, outer)
+	if err != nil {
 		return err
 	}
 	if c.key.kind == floatKind {

@@ -68,7 +68,8 @@ func (c *catalog) parse(data []byte) (*entry, error) {
 	data = data[len(c.prefix):]
 	d, e := decoder{scanner{unread: data}}, new(entry)
 	name := d.quoted()
-	if e.command = c.byName[string(name)]; len(name) == 0 {
+	e.command = c.byName[string(name)]
+	if len(name) == 0 {
 		e.command = forgetKey
 	}
 	if e.command == nil {

@@ -71,7 +71,8 @@ func (c *clients) retry(ctx context.Context, method, path string) (string, error
 
 func (c *clients) stopAndCheck(ctx context.Context) error {
 	c.isStopped.Store(true)
-	if c.running.Wait(); c.failure != nil {
+	c.running.Wait()
+	if c.failure != nil {
 		return fmt.Errorf("a payment has failed for %v: %w", patience, c.failure)
 	}
 	for account, want := range c.balances {

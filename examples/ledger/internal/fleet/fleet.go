@@ -94,7 +94,8 @@ func open[S any](c Config, m *raftstate.Machine[S], openHost func(raftgroups.Con
 		f.shards = append(f.shards, fmt.Sprint(i, "-of-", c.Shards))
 	}
 	c.Host.Tune = f.tune
-	if f.Host, err = openHost(c.Host); err != nil {
+	f.Host, err = openHost(c.Host)
+	if err != nil {
 		return nil, err
 	}
 	if err := f.checkNames(f.Host.Groups()); err != nil {
@@ -109,7 +110,8 @@ func open[S any](c Config, m *raftstate.Machine[S], openHost func(raftgroups.Con
 
 func (f *Fleet[S]) tune(group string, conf *raft.Config) {
 	if group != f.directory {
-		if conf.Version = f.machine.Version(); f.config.Host.Tune != nil {
+		conf.Version = f.machine.Version()
+		if f.config.Host.Tune != nil {
 			f.config.Host.Tune(group, conf)
 		}
 	}

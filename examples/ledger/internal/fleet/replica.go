@@ -79,7 +79,8 @@ func (f *Fleet[S]) start(group string, how func(string, raft.FSM, ...string) (*r
 	}
 	var r replica[S]
 	open := func(fsm raft.FSM) (_ *raftnode.Node, err error) {
-		if r.node, err = how(group, fsm, hosts...); err != nil {
+		r.node, err = how(group, fsm, hosts...)
+		if err != nil {
 			return nil, err
 		}
 		if err := f.checkMarker(group, !f.replicas.get(group).isStored && len(hosts) > 0, r.node.CurrentTerm()); err != nil {
@@ -98,7 +99,8 @@ func (f *Fleet[S]) start(group string, how func(string, raft.FSM, ...string) (*r
 	if len(hosts) > 0 {
 		r.joinedAt = time.Now()
 	}
-	if r.isStored = r.err == nil || slices.Contains(f.Host.Groups(), group); r.isStored {
+	r.isStored = r.err == nil || slices.Contains(f.Host.Groups(), group)
+	if r.isStored {
 		f.replicas.set(group, r)
 	} else {
 		f.replicas.set(group, replica[S]{})
@@ -127,7 +129,8 @@ func (f *Fleet[S]) erase(group, reason string) error {
 	}
 	f.config.Host.Logger.Info("erasing a replica", "group", group, "reason", reason)
 	r.isCondemned = true
-	if r.err = f.Host.Remove(group); r.err == nil {
+	r.err = f.Host.Remove(group)
+	if r.err == nil {
 		r = replica[S]{}
 	}
 	f.replicas.set(group, r)
