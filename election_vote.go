@@ -245,7 +245,7 @@ func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 		n.preVoteUsers.add(q.from.id, q.term)
 	}
 	n.addressBook.hear(q.from, req.LeaderLost)
-	if n.leading != nil && n.leading.hasCalledBack(q.from.id) {
+	if n.leading != nil && n.leading.noteCallBack(q.from.id) {
 		rpc.Respond(&RequestPreVoteResponse{RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: n.hard.term}, nil)
 		return
 	}

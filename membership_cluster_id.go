@@ -286,7 +286,7 @@ func (c *clusterIdentity) checkRequest(req WithRPCHeader, s standing, mayMerge f
 		}
 	case isLeaders && mayMerge(from):
 		return nil
-	case err == nil && c.refusesUnknown(from, theirs, requestedTerm(req) != 0, s):
+	case err == nil && c.screenUnknownSender(from, theirs, requestedTerm(req) != 0, s):
 		return errUnknownSender
 	}
 	if err != nil {
@@ -302,10 +302,10 @@ func (c Configuration) listsSender(from serverRef) bool {
 	return member.Address == from.addr || isListed && dial.IsOnlyBound(from.addr, member.Address)
 }
 
-// refusesUnknown reports whether this server refuses a sender that is not in its configuration
+// screenUnknownSender reports whether this server refuses a sender that is not in its configuration
 // (rule 8). Such refusals must be temporary, because every member that this server knows of may
 // have been replaced.
-func (c *clusterIdentity) refusesUnknown(from serverRef, theirs clusterid.Tag, raisesTerm bool, s standing) bool {
+func (c *clusterIdentity) screenUnknownSender(from serverRef, theirs clusterid.Tag, raisesTerm bool, s standing) bool {
 	if s.members.config.listsSender(from) || from == s.leader {
 		return false
 	}

@@ -95,11 +95,11 @@ func (u *unmarkedStart) isCommand(e *Log) bool {
 var errLedAlone = errors.New("this server has taken writes as its own only voter, in a term that another server has led too. " +
 	"Keep its directory, which has the only copy of those writes, and start it on a new one")
 
-// asksForLastCommand makes a leader of this server's cluster send the entry at the index of the
+// tryAskForLastCommand makes a leader of this server's cluster send the entry at the index of the
 // server's last command, and rejoins that leader if the two are equal. Index and term prove nothing
 // here, because both servers may have led the same term. It reports whether it has answered the
 // request.
-func (n *node) asksForLastCommand(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
+func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
 	index := n.unmarked.command.Index
 	if index == 0 || req.Cluster != uint64(n.tag()) || !n.configs.latest().isForced() || n.hard.vote.is(from) || n.isFalselyAlone() ||
 		from == (serverRef{}) || isHeartbeat(req) || checkAppend(req) != nil {

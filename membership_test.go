@@ -356,7 +356,7 @@ func TestBoundServerRefusesOutsiderWithoutID(t *testing.T) {
 		{"no term", outsider, member, clusterid.None, false, false},
 		{"a library without cluster IDs", outsider, member, clusterid.Absent, true, false},
 	} {
-		if got := c.refusesUnknown(tt.from, tt.tag, tt.raisesTerm, standing{members: members, leader: tt.leader}); got != tt.refuse {
+		if got := c.screenUnknownSender(tt.from, tt.tag, tt.raisesTerm, standing{members: members, leader: tt.leader}); got != tt.refuse {
 			t.Errorf("%s: refused is %t, want %t", tt.name, got, tt.refuse)
 		}
 	}
@@ -526,7 +526,7 @@ func TestNonvoterInContactIsNotGone(t *testing.T) {
 	s := staged(t, "cluster 3").perform("add n4", "change n1 add-nonvoter n4")
 	l, listed := s.node("n1").raft.leading, Server{Voter, "n4", "elsewhere"}
 	l.unlisted = map[Server]*unlistedVoter{listed: {failures: goneAfter}}
-	if l.isGone(listed) {
+	if l.probeUnlistedVoter(listed) {
 		t.Error("a non-voter that answers counts as gone")
 	}
 }

@@ -95,14 +95,14 @@ func haveSameVoters(a, b Configuration) bool {
 	return slices.Equal(x, y)
 }
 
-// mustRepeatConfiguration reports whether R44 calls for an entry now.
-func (l *leadership) mustRepeatConfiguration() bool {
+// reviewVoterLists reports whether R44 calls for an entry now.
+func (l *leadership) reviewVoterLists() bool {
 	if !slices.ContainsFunc(l.peers, func(p *peer) bool { return p.list.differs }) {
 		l.unlisted = nil
 		return false
 	}
 	agrees := func(p *peer) bool { return p.list.isReported() && !p.list.differs }
-	return l.isMajority(l.voters, agrees) && !slices.ContainsFunc(l.peers, l.mayNeedItsAddresses) && l.areUnlistedGone()
+	return l.isMajority(l.voters, agrees) && !slices.ContainsFunc(l.peers, l.mayNeedItsAddresses) && l.probeUnlistedVoters()
 }
 
 // mayNeedItsAddresses reports whether a peer lists a member at another address than this leader, or
@@ -135,21 +135,21 @@ type unlistedAskedEvent struct {
 	hasAnswered bool
 }
 
-// areUnlistedGone reports whether no server runs that a peer lists as a voter and this leader does
+// probeUnlistedVoters reports whether no server runs that a peer lists as a voter and this leader does
 // not. It sends the requests that are due.
-func (l *leadership) areUnlistedGone() bool {
+func (l *leadership) probeUnlistedVoters() bool {
 	areGone := true
 	for _, p := range l.peers {
 		for _, s := range p.list.config.Servers {
 			if s.Suffrage == Voter && !slices.Contains(l.voters, s.ID) {
-				areGone = l.isGone(s) && areGone
+				areGone = l.probeUnlistedVoter(s) && areGone
 			}
 		}
 	}
 	return areGone
 }
 
-func (l *leadership) isGone(s Server) bool {
+func (l *leadership) probeUnlistedVoter(s Server) bool {
 	if p := l.peer(s.ID); p != nil && !l.isOverdue(p) {
 		return false
 	}

@@ -223,7 +223,7 @@ func (n *node) handleAppend(rpc transport.Responder, req *AppendEntriesRequest) 
 		n.refuseAppend(rpc, req)
 		return
 	}
-	if n.asksLoneLeaderForMore(rpc, req, from) || n.asksForLastCommand(rpc, req, from) || n.rejectsAppend(rpc, req, from) {
+	if n.tryAskLoneLeaderForMore(rpc, req, from) || n.tryAskForLastCommand(rpc, req, from) || n.tryRejectAppend(rpc, req, from) {
 		return
 	}
 	// Adopt a newer term, become a follower, and restart the election timeout.
@@ -412,10 +412,10 @@ func (n *node) followCommitInOutage(plan appendPlan) {
 	}
 }
 
-// asksLoneLeaderForMore asks the sender for the start of its log, if this server has led a cluster
+// tryAskLoneLeaderForMore asks the sender for the start of its log, if this server has led a cluster
 // of its own and may have to merge with the sender's (R24). It reports whether it has answered the
 // request.
-func (n *node) asksLoneLeaderForMore(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
+func (n *node) tryAskLoneLeaderForMore(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
 	if n.loneLeader().asksForMore(req, from) {
 		resp := n.appendResponse(req.PrevLogEntry == bootstrapEntries)
 		// Ask for the entries that follow the bootstrap entry, to compare the logs.
@@ -429,8 +429,8 @@ func (n *node) asksLoneLeaderForMore(rpc transport.Responder, req *AppendEntries
 	return false
 }
 
-// rejectsAppend answers a request that fails checkAppend, and reports whether it has.
-func (n *node) rejectsAppend(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
+// tryRejectAppend answers a request that fails checkAppend, and reports whether it has.
+func (n *node) tryRejectAppend(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
 	err := n.checkAppend(req, from)
 	if err != nil {
 		n.note.badRequest("AppendEntries", from, err)

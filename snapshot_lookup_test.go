@@ -473,7 +473,7 @@ func TestCostlySnapshotIsNotRetriedForPeersOrSpace(t *testing.T) {
 	p := new(peer)
 	_ = n.leading.checkInstalled(p, snapshotSentEvent{err: errNoneToSend})
 	_ = n.leading.checkInstalled(p, snapshotSentEvent{outgoing: new(outgoingSnapshot), meta: new(SnapshotMeta), resp: new(InstallSnapshotResponse)})
-	if n.taking.wanted || n.taking.isDueToFreeSpace(n.now) {
+	if n.taking.wanted || n.taking.takeFreeSpaceAttempt(n.now) {
 		t.Error("the snapshot is tried again early")
 	}
 }

@@ -269,14 +269,14 @@ func TestNewOutageMakesRoomAtOnce(t *testing.T) {
 	for range 100 {
 		n.now = n.now.Add(lastProbe)
 		n.beginOutage(full)
-		n.taking.isDueToFreeSpace(n.now)
+		n.taking.takeFreeSpaceAttempt(n.now)
 	}
 	n.recovered()
 	n.now = n.now.Add(3 * lastProbe)
-	if n.taking.isDueToFreeSpace(n.now) {
+	if n.taking.takeFreeSpaceAttempt(n.now) {
 		t.Fatal("bad setup: the backoff has already expired")
 	}
-	if n.beginOutage(full); !n.taking.isDueToFreeSpace(n.now) {
+	if n.beginOutage(full); !n.taking.takeFreeSpaceAttempt(n.now) {
 		t.Error("the new outage waits for the backoff of the old one")
 	}
 }

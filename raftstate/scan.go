@@ -27,13 +27,13 @@ func (s *scanner) fail(format string, args ...any) {
 
 // end returns the first error, or an error if any input is left.
 func (s *scanner) end() error {
-	if s.hasInput() {
+	if s.fill() {
 		s.fail("found %.20q after the end", s.unread)
 	}
 	return s.err
 }
 
-func (s *scanner) hasInput() bool {
+func (s *scanner) fill() bool {
 	for len(s.unread) == 0 && s.src != nil {
 		n, err := s.src.Read(s.buf)
 		s.unread = s.buf[:n]
@@ -48,7 +48,7 @@ func (s *scanner) hasInput() bool {
 
 // peek returns the next byte without consuming it. At the end of the input it fails, and returns 0.
 func (s *scanner) peek() byte {
-	if len(s.unread) == 0 && !s.hasInput() {
+	if len(s.unread) == 0 && !s.fill() {
 		s.fail("%w", io.ErrUnexpectedEOF)
 		return 0
 	}
@@ -85,7 +85,7 @@ func (s *scanner) hasItem(i int, closing byte) bool {
 // word reads a number or a boolean. The result is valid until the scanner's next call.
 func (s *scanner) word() []byte {
 	s.token = s.token[:0]
-	for s.hasInput() {
+	for s.fill() {
 		for i, b := range s.unread {
 			if b == ',' || b == ']' || b == '}' {
 				return s.finish(i, i)
