@@ -155,7 +155,7 @@ func (n *node) voter() voter {
 	if base := n.work.comingBase(); base.atLeast(last) {
 		last = base
 	}
-	if from := n.forks.marks.from; n.forks.switchover != nil && from.atLeast(last) {
+	if from := n.forks.record.from; n.forks.switchover != nil && from.atLeast(last) {
 		last = from
 	}
 	config := n.configs.latest().config

@@ -439,9 +439,9 @@ func (c *comparisons) handleVerdict(env *environment, w *writer, e verdictEvent)
 	switch {
 	case !isOwn || !e.HasMajority || len(e.Equal) == 0:
 	case slices.Contains(e.Diverged, env.localID):
-		c.setMark(env.logger, w, &e.Comparison)
+		c.setDiverged(env.logger, w, &e.Comparison)
 	case slices.Contains(e.Equal[0], env.localID):
-		c.setMark(env.logger, w, nil)
+		c.setDiverged(env.logger, w, nil)
 	}
 	w.whenHardSynced(func(err error) { e.stored <- err })
 }
@@ -466,9 +466,9 @@ func (c *comparisons) noteOwn(env *environment, j judgement) {
 	}
 }
 
-// setMark records the comparison that has found this server's state diverged, or clears the record
+// setDiverged records the comparison that has found this server's state diverged, or clears the record
 // if by is nil.
-func (c *comparisons) setMark(logger hclog.Logger, w *writer, by *Comparison) {
+func (c *comparisons) setDiverged(logger hclog.Logger, w *writer, by *Comparison) {
 	switch old := c.mark.Swap(by); {
 	case old == nil && by == nil:
 		return
@@ -536,7 +536,7 @@ func (c *comparisons) isDue(l *leadership) bool {
 // its cluster's only member, because there is no other state to differ from.
 func (c *comparisons) advance(l *leadership) {
 	if len(l.peers) == 0 && l.configs.latest().index <= l.commit && l.isDiverged() {
-		c.setMark(l.logger, &l.writer, nil)
+		c.setDiverged(l.logger, &l.writer, nil)
 	}
 	if !c.isDue(l) {
 		return

@@ -734,8 +734,8 @@ func (r resumption) String() string {
 func TestBrokenFSMKeepsItsFirstError(t *testing.T) {
 	var w fsmWork
 	first, later := errors.New("first"), errors.New("later")
-	w.markBroken(first)
-	if w.markBroken(later); !errors.Is(w.cause, first) || !errors.Is(w.cause, later) {
+	w.setBroken(first)
+	if w.setBroken(later); !errors.Is(w.cause, first) || !errors.Is(w.cause, later) {
 		t.Errorf("the cause is %q", w.cause)
 	}
 }

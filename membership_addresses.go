@@ -405,13 +405,13 @@ func (s *shared) recognize(resp *ForwardResponse, configurations []configEntry) 
 	for _, c := range configurations {
 		known = append(known, landmarkOfConfiguration(c))
 	}
-	marks, own := landmark.Parse(resp.History), s.tag().Bound()
+	landmarks, own := landmark.Parse(resp.History), s.tag().Bound()
 	// A recovered member only offers the ID.
 	hasSameID := own != 0 && clusterid.Tag(resp.Cluster).ID() == own && !resp.Empty
 	if hasSameID { // a member keeps the list with which it was bootstrapped on a new disk
-		marks = slices.DeleteFunc(marks, func(m landmark.Mark) bool { return m.Index == 1 })
+		landmarks = slices.DeleteFunc(landmarks, func(m landmark.Mark) bool { return m.Index == 1 })
 	}
-	err := landmark.Recognize(marks, s.readLandmark, known, s.status().last.index)
+	err := landmark.Recognize(landmarks, s.readLandmark, known, s.status().last.index)
 	if hasSameID && !errors.Is(err, landmark.ErrForeignLog) {
 		return nil // equal cluster IDs suffice if the logs have no entry left to compare
 	}

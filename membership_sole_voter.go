@@ -68,7 +68,7 @@ func (s *shared) isSoleVoterIn(c configEntry) bool {
 // not lead.
 func (n *node) isFalselyAlone() bool {
 	latest := n.configs.latest()
-	return n.forks.marks.followed.refutes(latest, n.log.last) && n.isSoleVoterIn(latest)
+	return n.forks.record.followed.refutes(latest, n.log.last) && n.isSoleVoterIn(latest)
 }
 
 // followEntries sets the mark after this server has carried out a plan for a leader's request. A
@@ -102,14 +102,14 @@ func (n *node) mayRestartAlone() bool {
 
 // markFollowing queues a write of the mark for the current term, if that is news.
 func (n *node) markFollowing() {
-	m := n.forks.marks
+	m := n.forks.record
 	m.followed.term = n.hard.term
-	n.forks.setMarks(m)
+	n.forks.setRecord(m)
 }
 
 // markBase keeps the next start from taking the log's base for the snapshot of a new recovery.
 func (n *node) markBase(isFresh bool) {
-	m, latest := &n.forks.marks.followed, n.configs.latest()
+	m, latest := &n.forks.record.followed, n.configs.latest()
 	if latest.isForced() && n.isSoleVoterIn(latest) {
 		m.base, m.isFresh = n.log.snap, isFresh
 		if m.term > 0 {
@@ -125,7 +125,7 @@ func (n *node) keepMarkThroughCompaction() (trailing uint64) {
 	if !n.isFalselyAlone() {
 		return 0
 	}
-	if isOwnStore(n.snaps) && n.forks.marks.followed.base != n.log.snap {
+	if isOwnStore(n.snaps) && n.forks.record.followed.base != n.log.snap {
 		n.markBase(false)
 	}
 	return n.log.last.index - n.log.durable + 1
@@ -140,12 +140,12 @@ func (n *node) loadFollowMark(base *SnapshotMeta, listed []*SnapshotMeta, record
 	if hasEntry, err := endsWith(n.logs, n.log.last); hasEntry || err != nil {
 		return err
 	}
-	m := n.forks.marks
+	m := n.forks.record
 	mayBeRenamed := m.followed.isFresh && !isOwnStore(n.snaps) && !hasID(listed, record.base)
 	isSame := m.followed.base == endOf(base) && (base.ID == record.base || mayBeRenamed)
 	if !isSame && !record.has(base) {
 		m.followed = followMark{}
-		n.forks.setMarks(m)
+		n.forks.setRecord(m)
 	}
 	n.markBase(false)
 	return nil

@@ -147,7 +147,7 @@ func (n *node) rejoin(leader serverRef) {
 		"server-id", leader.id, "address", leader.addr)
 	n.become(Follower, n.hard.term, string(n.localID)+" joins the cluster of "+leader.String())
 	n.forks.endDispute()
-	n.forks.markConfirmed() // replaces the commit index of the last shutdown
+	n.forks.recordConfirmed() // replaces the commit index of the last shutdown
 	n.rewindTo(kept)
 	n.markFollowing()
 }

@@ -271,7 +271,7 @@ func (n *node) loadHistory(fsm FSM, snaps *watchedSnapshots, tracker CommitTrack
 	}
 	recorded := slices.Clone(lacking.snapshots)
 	lacking.allowForRecovery(list, n.logs)
-	n.forks = forks{environment: &n.environment, node: n, log: &n.log, commitment: &n.commitment, work: &n.work, note: n.note, marks: lacking.marks}
+	n.forks = forks{environment: &n.environment, node: n, log: &n.log, commitment: &n.commitment, work: &n.work, note: n.note, record: lacking.forks}
 	logs := n.logs
 	list, refused, isVoid := lacking.inForce(list, n.hard.term)
 	if err := lacking.checkRefused(list, logs); err != nil {
@@ -279,7 +279,7 @@ func (n *node) loadHistory(fsm FSM, snaps *watchedSnapshots, tracker CommitTrack
 	}
 	n.unrestored = refused
 	n.fsm.unfinished.load(lacking, list)
-	n.taking.replaces = len(list) > 0 && n.fsm.unfinished.isMarked(list[0])
+	n.taking.replaces = len(list) > 0 && n.fsm.unfinished.isFlagged(list[0])
 	n.taking.failsAtACost = len(list) > 0 && n.fsm.unfinished.hasFailed(list[0])
 	if n.fsm.durable != nil || !n.conf().NoSnapshotRestoreOnStart {
 		if n.taking.failsAtACost { // a search needs a whole snapshot as the base, if there is one
@@ -360,7 +360,7 @@ func (n *node) chooseSnapshot(fsm FSM, snaps SnapshotStore, list []*SnapshotMeta
 		meta, err := n.restoreAtStart(fsm, snaps, listed, lacking)
 		if err == nil {
 			if lacked { // the caller stores the record, which has changed
-				n.forks.marks.abandonedFrom = 0
+				n.forks.record.abandonedFrom = 0
 			}
 			return meta, nil
 		}
@@ -379,8 +379,8 @@ func (n *node) chooseSnapshot(fsm FSM, snaps SnapshotStore, list []*SnapshotMeta
 		return nil, fmt.Errorf("%w: %w", errNoUsableSnapshot, refusal)
 	}
 	if stranding != nil {
-		n.work.markBroken(stranding)
-		n.work.markStranded(n.logger)
+		n.work.setBroken(stranding)
+		n.work.setStranded(n.logger)
 	}
 	return nil, nil
 }

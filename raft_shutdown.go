@@ -206,7 +206,7 @@ func (n *node) rememberCommit() {
 	}
 	n.spawn(func() {
 		if record, err := loadUnrestored(n.stable); err == nil {
-			record.marks.confirmed = last
+			record.forks.confirmed = last
 			_ = record.save(n.stable) // best effort: the LogStore's older commit index stays valid
 		}
 	})

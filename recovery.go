@@ -151,7 +151,7 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 		return err
 	}
 	// A store that rejects the key has no such record.
-	if record, _ := loadUnrestored(stable); record.marks.abandonedFrom > 0 && conf.NoSnapshotRestoreOnStart {
+	if record, _ := loadUnrestored(stable); record.forks.abandonedFrom > 0 && conf.NoSnapshotRestoreOnStart {
 		return errAbandonedState
 	}
 	own := *conf // copied, because Config.logger may set LogOutput
@@ -180,7 +180,7 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 		return err
 	}
 	if lacking, err := loadUnrestored(stable); err == nil {
-		lacking.base, lacking.marks = snapshot, forkMarks{}
+		lacking.base, lacking.forks = snapshot, forkRecord{}
 		// Best effort: if this fails, the next start merely logs that entries were lost.
 		_ = lacking.save(stable)
 	}
@@ -252,8 +252,8 @@ func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps Snapsho
 	if err := logs.StoreLog(&entry); err != nil {
 		return fmt.Errorf("failed to append configuration entry to log: %w", err)
 	}
-	if settled := lacking.marks.settled(plan.SnapshotIndex); settled != lacking.marks {
-		lacking.marks = settled
+	if settled := lacking.forks.settled(plan.SnapshotIndex); settled != lacking.forks {
+		lacking.forks = settled
 		if err := lacking.save(stable); err != nil {
 			return err
 		}

@@ -52,7 +52,7 @@ type forks struct {
 	work       *fsmWork
 	note       *notes
 
-	marks forkMarks
+	record forkRecord
 
 	// isTentative is true if no leader has confirmed the log's base snapshot; the commit index is
 	// then the base's index.
@@ -86,9 +86,9 @@ type forkOwner interface {
 
 func (n *node) currentTerm() uint64 { return n.hard.term }
 
-// forkMarks are the facts about a forked history that must survive a restart (R39). The StableStore
+// forkRecord are the facts about a forked history that must survive a restart (R39). The StableStore
 // holds them in the same record as the list of snapshots that the FSM has not restored yet.
-type forkMarks struct {
+type forkRecord struct {
 	// confirmed is an entry known to be committed even if the LogStore's commit index is lower: the
 	// base's last entry, or the last one committed at shutdown.
 	confirmed entryID
@@ -108,9 +108,9 @@ type forkMarks struct {
 	followed followMark // this server has followed a leader while it was its own only voter (R43)
 }
 
-// settled returns the forkMarks to store after a recovery from the snapshot at index base. A
+// settled returns the forkRecord to store after a recovery from the snapshot at index base. A
 // recovery ends any dispute with a leader, and any unfinished switch to a leader's snapshot.
-func (m forkMarks) settled(base uint64) forkMarks {
+func (m forkRecord) settled(base uint64) forkRecord {
 	m.disputed = (entryID{})
 	if m.voidIn != 0 || m.to.index != base {
 		m.from, m.to, m.voidIn = entryID{}, entryID{}, 0
@@ -118,9 +118,9 @@ func (m forkMarks) settled(base uint64) forkMarks {
 	return m
 }
 
-func (f *forks) setMarks(m forkMarks) {
-	if m != f.marks {
-		f.marks = m
+func (f *forks) setRecord(m forkRecord) {
+	if m != f.record {
+		f.record = m
 		f.node.saveSnapshotRecord()
 	}
 }
@@ -131,17 +131,17 @@ func (f *forks) setMarks(m forkMarks) {
 func (f *forks) load(isJoined bool, stored uint64) {
 	base := f.log.snap
 	f.lastAtStart = f.log.last.index
-	if f.log.contains(f.marks.confirmed) {
-		stored = max(stored, f.marks.confirmed.index)
+	if f.log.contains(f.record.confirmed) {
+		stored = max(stored, f.record.confirmed.index)
 	}
 	f.commitment.protect(min(stored, f.log.last.index))
-	f.isTentative = !isJoined && f.marks.confirmed != base && max(f.commitment.stored, f.fsm.last.index) <= base.index
-	if d := f.marks.disputed; d.index > 0 && f.log.contains(d) {
+	f.isTentative = !isJoined && f.record.confirmed != base && max(f.commitment.stored, f.fsm.last.index) <= base.index
+	if d := f.record.disputed; d.index > 0 && f.log.contains(d) {
 		f.commitment.holdInDispute(d.index)
 		f.isTentative, f.dispute = false, &disputeError{d}
 	}
 	if !f.keepsUnknownState() {
-		f.markAbandoned(0)
+		f.recordAbandoned(0)
 	}
 	f.abandonStateIfDue()
 }
@@ -167,7 +167,7 @@ func (f *forks) mayBeAbandoned() bool {
 	if f.hasMissedRecovery() {
 		return true
 	}
-	return f.isTentative || f.replaceStateInTerm != 0 || f.dispute != nil || f.marks.abandonedFrom > 0
+	return f.isTentative || f.replaceStateInTerm != 0 || f.dispute != nil || f.record.abandonedFrom > 0
 }
 
 // hasMissedRecovery reports whether the FSM's state is from before a recovery, and no leader has
@@ -186,7 +186,7 @@ func (f *forks) noteTruncation(by entryID) {
 	// A later leader from before the recovery had all committed entries.
 	wasUncommitted := last.term < by.term && by.term < last.term+recoveryJump
 	if mayHaveApplied && !wasUncommitted && f.isRecoveredSince(last) {
-		f.markAbandoned(by.index)
+		f.recordAbandoned(by.index)
 	}
 }
 
@@ -196,16 +196,16 @@ func (f *forks) keepsUnknownState() bool {
 	return f.conf().NoSnapshotRestoreOnStart && f.fsm.durable == nil
 }
 
-func (f *forks) markAbandoned(from uint64) {
-	m := f.marks
+func (f *forks) recordAbandoned(from uint64) {
+	m := f.record
 	m.abandonedFrom = from
-	f.setMarks(m)
+	f.setRecord(m)
 }
 
 // abandonStateIfDue keeps the FSM from applying entries, and asks the leader for a snapshot, once
 // an entry in place of the abandoned ones is committed.
 func (f *forks) abandonStateIfDue() {
-	if from := f.marks.abandonedFrom; from > 0 && f.commitment.commit >= from && !f.work.broken {
+	if from := f.record.abandonedFrom; from > 0 && f.commitment.commit >= from && !f.work.broken {
 		f.work.broken, f.work.cause = true, errAbandonedState
 		f.logger.Warn("asking the leader for a snapshot", "error", errAbandonedState)
 	}
@@ -231,7 +231,7 @@ func (f *forks) checkReadIndex(e forwardAnsweredEvent) forwardAnsweredEvent {
 // snapshot.
 func (f *forks) startOver() {
 	f.replaceStateInTerm, f.firstUnproven, f.dispute, f.isTentative = 0, 0, nil, f.log.snap.index > 0
-	f.setMarks(forkMarks{abandonedFrom: f.marks.abandonedFrom, followed: f.marks.followed})
+	f.setRecord(forkRecord{abandonedFrom: f.record.abandonedFrom, followed: f.record.followed})
 }
 
 // awaitsReplacement reports whether this server is waiting to replace its state with a snapshot
@@ -253,12 +253,12 @@ func (f *forks) checkSnapshot(leader serverRef) (isBrief bool, err error) {
 	switch {
 	case f.isTentative && !f.hasRestored:
 		return false, ErrNothingNewToSnapshot
-	case f.isTentative, applied <= f.marks.from.term && f.marks.from.index > 0:
+	case f.isTentative, applied <= f.record.from.term && f.record.from.index > 0:
 		// A store would rank the new snapshot as older than the replaced base snapshot.
 		return leader != (serverRef{}) && f.replaceStateInTerm == 0, errTentative
-	case f.marks.abandonedFrom > 0:
+	case f.record.abandonedFrom > 0:
 		return false, errAbandonedState
-	case f.marks.followed.term > 0 && f.log.last == f.marks.followed.base:
+	case f.record.followed.term > 0 && f.log.last == f.record.followed.base:
 		return false, ErrNothingNewToSnapshot // a second such snapshot would pass for a recovery (R43)
 	default:
 		return false, nil
@@ -268,15 +268,15 @@ func (f *forks) checkSnapshot(leader serverRef) (isBrief bool, err error) {
 // confirm records that the log's base snapshot is committed.
 func (f *forks) confirm() {
 	f.isTentative = false
-	f.markConfirmed()
+	f.recordConfirmed()
 }
 
-// markConfirmed stores the fact that the base snapshot is committed, for the next start. It does
+// recordConfirmed stores the fact that the base snapshot is committed, for the next start. It does
 // nothing for a tentative snapshot.
-func (f *forks) markConfirmed() {
-	if m := f.marks; !f.isTentative {
+func (f *forks) recordConfirmed() {
+	if m := f.record; !f.isTentative {
 		m.confirmed = f.log.snap
-		f.setMarks(m)
+		f.setRecord(m)
 	}
 }
 
@@ -284,10 +284,10 @@ func (f *forks) markConfirmed() {
 // here. That ends a dispute.
 func (f *forks) endDispute() {
 	f.replaceStateInTerm = 0
-	if m := f.marks; f.dispute != nil {
+	if m := f.record; f.dispute != nil {
 		f.logger.Info("following the leader again: its log has the committed entry that it seemed to lack", "entry", f.dispute.entry.String())
 		f.dispute, m.disputed = nil, entryID{}
-		f.setMarks(m)
+		f.setRecord(m)
 	}
 }
 
@@ -387,7 +387,7 @@ func (f *forks) judgeSnapshot(id entryID) (wanted, isDecided bool) {
 		return false, id != base
 	case id == base:
 		return false, false
-	case f.marks.from.index > 0 && !id.atLeast(f.marks.from):
+	case f.record.from.index > 0 && !id.atLeast(f.record.from):
 		// A store would rank this snapshot as older than the replaced base snapshot.
 		return false, true
 	case f.awaitsReplacement():
@@ -452,7 +452,7 @@ func (f *forks) rebase(id entryID) {
 	}
 	f.commitment.adoptSnapshot(id.index)
 	f.hasRestored = true
-	f.markAbandoned(0)
+	f.recordAbandoned(0)
 	f.endDispute()
 }
 
@@ -460,13 +460,13 @@ func (f *forks) rebase(id entryID) {
 // Afterwards it clears the stored record of the switchover, once a restart can no longer choose the
 // replaced snapshot by mistake.
 func (f *forks) flush(leader serverRef, isStoreFailing bool) {
-	switch m := f.marks; {
+	switch m := f.record; {
 	case f.switchover != nil:
 		f.switchover.advance(leader, isStoreFailing)
 	case m.from.index == 0:
 	case f.log.snap.atLeast(m.from):
 		m.from, m.to, m.voidIn = entryID{}, entryID{}, 0
-		f.setMarks(m)
+		f.setRecord(m)
 	}
 }
 
@@ -482,9 +482,9 @@ func (d *disputeError) Error() string {
 // beginDispute records that a leader's log conflicts with a committed entry. It returns the error
 // with which to refuse the leader.
 func (f *forks) beginDispute(entry entryID, leader serverRef) error {
-	if m := f.marks; f.dispute == nil {
+	if m := f.record; f.dispute == nil {
 		f.dispute, m.disputed = &disputeError{entry}, entry
-		f.setMarks(m)
+		f.setRecord(m)
 		f.logger.Error("this server disputes its leader's log", "leader-id", leader.id, "error", f.dispute)
 	}
 	return f.dispute
@@ -509,7 +509,7 @@ func (f *forks) beginDispute(entry entryID, leader serverRef) error {
 // for entries of older terms (R5). The first acknowledgement of a later term waits until the FSM
 // has the snapshot.
 //
-// The store need not remove the base: the stored forkMarks make a restart skip it. A store that
+// The store need not remove the base: the stored forkRecord make a restart skip it. A store that
 // keeps only the snapshots that sort highest drops the leader's snapshot at once. With such a store
 // the switchover fails, and the leader needs another voter.
 type switchover struct {
@@ -557,7 +557,7 @@ var errSwitchover = errors.New("this server is returning to its own snapshot, be
 // maySwitch reports whether this server can install a snapshot from the current leader even though
 // that snapshot is older than the log's base snapshot.
 func (f *forks) maySwitch() bool {
-	return f.isTentative && !stablekeys.DiscardsAdded(f.stable) && f.node.currentTerm() > f.log.snap.term && f.marks.from.index == 0 &&
+	return f.isTentative && !stablekeys.DiscardsAdded(f.stable) && f.node.currentTerm() > f.log.snap.term && f.record.from.index == 0 &&
 		f.work.restore == nil && len(f.work.closing) == 0
 }
 
@@ -579,9 +579,9 @@ func (n *node) beginSwitchover(id entryID, config configEntry, sink SnapshotSink
 		"snapshot", id.String(), "unconfirmed", f.log.snap.String(),
 		"hint", "this server's snapshot comes from a restore or recovery that no majority has confirmed")
 	f.switchover = &switchover{forks: f, node: n, writer: &n.writer, term: n.hard.term, former: n.configs.at(f.log.snap.index), config: config, sink: sink}
-	m := f.marks
+	m := f.record
 	m.from, m.to, m.voidIn = f.log.snap, id, n.hard.term
-	f.setMarks(m)
+	f.setRecord(m)
 	f.replaceStateInTerm = 0
 	n.startLogAt(id, config)
 }
@@ -598,14 +598,14 @@ func (n *node) startLogAt(id entryID, config configEntry) {
 
 // isComplete reports whether the log has an entry of a later term than the old base snapshot. If
 // so, the old base is no longer needed.
-func (s *switchover) isComplete() bool { return s.log.last.term > s.marks.from.term }
+func (s *switchover) isComplete() bool { return s.log.last.term > s.record.from.term }
 
 // advance takes the next step of a switchover, at the end of a step of the main loop.
 func (s *switchover) advance(leader serverRef, isStoreFailing bool) {
 	if s.stage == copying {
 		durable, _ := s.log.term(s.log.durable)
 		switch {
-		case durable > s.marks.from.term:
+		case durable > s.record.from.term:
 			s.restore()
 		case isStoreFailing, !s.isComplete() && (s.node.currentTerm() != s.term || leader == serverRef{} || s.replaceStateInTerm != 0):
 			s.giveUp()
@@ -625,9 +625,9 @@ func (s *switchover) advance(leader serverRef, isStoreFailing bool) {
 
 // restore stores the leader's snapshot and schedules the FSM's restore from it.
 func (s *switchover) restore() {
-	sink, m := s.sink, s.marks
+	sink, m := s.sink, s.record
 	s.stage, s.sink, m.voidIn = restoring, nil, 0
-	s.setMarks(m)
+	s.setRecord(m)
 	s.node.closeUnrestored(sink, m.to, func(snapshot string, err error) {
 		if err != nil {
 			s.fail(err)
@@ -650,10 +650,10 @@ func (s *switchover) restore() {
 // finishSwitchover makes the leader's snapshot, which the FSM has restored, the log's base for
 // good.
 func (n *node) finishSwitchover(s *switchover, snapshot string) {
-	// Take a new snapshot: it will sort as newer than the old base, and the forkMarks can then be
+	// Take a new snapshot: it will sort as newer than the old base, and the forkRecord can then be
 	// cleared.
 	n.forks.switchover, n.taking.wanted = nil, true
-	n.rebase(s.marks.to, snapshot, s.config)
+	n.rebase(s.record.to, snapshot, s.config)
 	n.commitTo(s.leaderCommit)
 }
 
@@ -675,12 +675,12 @@ func (s *switchover) fail(err error) {
 	}
 	s.stage, s.sink, s.waiting = returning, nil, nil
 	if s.node.isShutDown() {
-		return // the stored forkMarks make the next start return to the former base snapshot
+		return // the stored forkRecord make the next start return to the former base snapshot
 	}
-	s.logger.Warn("failed to switch to the leader's snapshot, going back to this server's own", "snapshot", s.marks.from.String(), "error", err)
-	m := s.marks
+	s.logger.Warn("failed to switch to the leader's snapshot, going back to this server's own", "snapshot", s.record.from.String(), "error", err)
+	m := s.record
 	m.voidIn = s.node.currentTerm()
-	s.setMarks(m)
+	s.setRecord(m)
 	s.replaceStateInTerm = s.term
 	s.node.startLogAt(m.from, s.former)
 }
@@ -698,7 +698,7 @@ func (s *switchover) holdsAcknowledgements() bool {
 // atStart returns those of the listed snapshots that the server may use at startup. term is the
 // stored term. isVoid reports that the stored log is left over from an unfinished switchover, and
 // must be discarded.
-func (m forkMarks) atStart(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, isVoid bool) {
+func (m forkRecord) atStart(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, isVoid bool) {
 	hasFormer, hasNew := false, false
 	for _, meta := range listed {
 		id := entryID{meta.Index, meta.Term}

@@ -147,7 +147,7 @@ func TestStateStream(t *testing.T) {
 // A snapshot stream can go back to any offset that it has read, and still verifies the checksum at
 // the end.
 func TestStateStreamGoesBack(t *testing.T) {
-	const size = markInterval + 5*streamHold
+	const size = checkpointInterval + 5*streamHold
 	fs := crashtest.NewDisk()
 	s, err := openFileSnapshotStore(fs, "/data/node", 1, hclog.NewNullLogger())
 	must(t, err)
@@ -160,10 +160,10 @@ func TestStateStreamGoesBack(t *testing.T) {
 	if stream.GoBack(1) == nil {
 		t.Error("GoBack accepted an offset that has not been read")
 	}
-	_, err = io.CopyN(io.Discard, stream, markInterval+streamHold+1)
+	_, err = io.CopyN(io.Discard, stream, checkpointInterval+streamHold+1)
 	must(t, err)
 	for _, read := range []int{streamHold - 1, 3 * streamHold} {
-		for _, to := range []int64{markInterval + streamHold + 1, markInterval, markInterval - 1, 1} {
+		for _, to := range []int64{checkpointInterval + streamHold + 1, checkpointInterval, checkpointInterval - 1, 1} {
 			must(t, stream.GoBack(to))
 			got, err := readBy(stream, read)
 			if err != nil || !bytes.Equal(got, want[to:]) {

@@ -140,14 +140,14 @@ var _ interface {
 	damageLister
 	skipReporter
 	baseKeeper
-	markingStore
+	flaggingStore
 } = (*FileSnapshotStore)(nil)
 
 func (s *FileSnapshotStore) damaged() []*SnapshotMeta { return loadedMetas(s.files.Unlisted()) }
 func (s *FileSnapshotStore) unreadable() error        { return s.files.Unreadable() }
 func (s *FileSnapshotStore) setBase(id string)        { s.files.SetBase(id) }
 func (s *FileSnapshotStore) remove(id string) error   { return s.files.Remove(id) }
-func (s *FileSnapshotStore) isMarked(id string) bool  { return s.files.IsMarked(id) }
+func (s *FileSnapshotStore) isFlagged(id string) bool { return s.files.IsFlagged(id) }
 
 // openStream opens a snapshot that the library is about to read. A FileSnapshotStore then verifies
 // the snapshot during that read, instead of reading it twice; see [snapdir.Store.OpenStream]. This
@@ -208,7 +208,7 @@ func (s *FileSnapshotSink) Close() error {
 		return s.end.err
 	}
 	if s.inPersist {
-		return s.end.close(s.files.FinishMarked)
+		return s.end.close(s.files.FinishFlagged)
 	}
 	if err := s.closeOnTrial(); err != nil {
 		return err

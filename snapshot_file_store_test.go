@@ -33,10 +33,10 @@ const (
 	reserveSuffix = ".reserve"
 	tmpSuffix     = ".tmp"
 
-	stateBuffer  = 128 << 10
-	stateBuffers = 4
-	streamHold   = 64 << 10
-	markInterval = 4 << 20
+	stateBuffer        = 128 << 10
+	stateBuffers       = 4
+	streamHold         = 64 << 10
+	checkpointInterval = 4 << 20
 )
 
 var oneVoter = Configuration{Servers: []Server{{Voter, "a", "addr-a"}}}

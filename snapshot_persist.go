@@ -36,10 +36,10 @@ type persistSink interface {
 	endPersist(hasSucceeded bool) error
 }
 
-// markingStore is a store whose sinks are persistSinks.
-type markingStore interface {
+// flaggingStore is a store whose sinks are persistSinks.
+type flaggingStore interface {
 	snapshotRemover
-	isMarked(id string) bool
+	isFlagged(id string) bool
 }
 
 // persistTo calls Persist, and leaves the sink as Persist has left it. If Persist fails or panics,
@@ -193,7 +193,7 @@ func (u *unfinishedSnapshots) has(meta *SnapshotMeta) bool {
 	u.mu.Lock()
 	isRunning := u.running == endOf(meta) && u.twin != meta.ID
 	u.mu.Unlock()
-	return isRunning || u.hasFailed(meta) || u.isMarked(meta)
+	return isRunning || u.hasFailed(meta) || u.isFlagged(meta)
 }
 
 // whole returns those of the listed snapshots that are not unfinished.
@@ -233,9 +233,9 @@ func (u *unfinishedSnapshots) hasFailed(meta *SnapshotMeta) bool {
 	return isSuspect && !slices.Contains(lines, sizeLine(meta)) && !slices.Contains(lines, wholeLine(meta))
 }
 
-func (u *unfinishedSnapshots) isMarked(meta *SnapshotMeta) bool {
-	s, ok := u.store.(markingStore)
-	return ok && s.isMarked(meta.ID)
+func (u *unfinishedSnapshots) isFlagged(meta *SnapshotMeta) bool {
+	s, ok := u.store.(flaggingStore)
+	return ok && s.isFlagged(meta.ID)
 }
 
 func (u *unfinishedSnapshots) lines() []string {
@@ -291,13 +291,13 @@ func reaches(logs LogStore, from, to uint64) bool {
 	return firstErr == nil && lastErr == nil && first <= from+1 && last >= to
 }
 
-// removeMarked deletes the marked snapshots that crashes have left, except for the log's base. No
+// removeFlagged deletes the marked snapshots that crashes have left, except for the log's base. No
 // Persist may be running. The store logs its failures.
-func (u *unfinishedSnapshots) removeMarked(base string) {
-	if s, ok := u.store.(markingStore); ok {
+func (u *unfinishedSnapshots) removeFlagged(base string) {
+	if s, ok := u.store.(flaggingStore); ok {
 		listed, _ := listSnapshots(u.store)
 		for _, meta := range listed {
-			if meta.ID != base && s.isMarked(meta.ID) {
+			if meta.ID != base && s.isFlagged(meta.ID) {
 				_ = s.remove(meta.ID)
 			}
 		}

@@ -28,9 +28,9 @@ type unrestored struct {
 	// listedLine, and the lines of unfinishedSnapshots.
 	snapshots []string
 
-	// marks holds the facts about a forked history (R39); kept here so that it is written
+	// forks holds the facts about a forked history (R39); kept here so that it is written
 	// atomically with base.
-	marks forkMarks
+	forks forkRecord
 }
 
 // storedSnapshots is the main loop's knowledge of the snapshots in the store.
@@ -71,7 +71,7 @@ func (u *unrestored) has(listed *SnapshotMeta) bool {
 // has deleted the log's base snapshot and kept the refused one.
 func (u *unrestored) inForce(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, refused []string, isVoid bool) {
 	u.followRenames(listed)
-	listed, isVoid = u.marks.atStart(listed, term)
+	listed, isVoid = u.forks.atStart(listed, term)
 	hasBase := u.base == "" || slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return !u.has(meta) })
 	for _, meta := range listed {
 		if hasBase && slices.Contains(u.snapshots, refusedPrefix+meta.ID) {
@@ -145,15 +145,15 @@ func (s snapshotsInForce) List() ([]*SnapshotMeta, error) {
 // save writes the list of unrestored snapshots to the StableStore, with one ID per line.
 func (u *unrestored) save(s StableStore) error {
 	lines := append([]string{u.base}, u.snapshots...)
-	if m := u.marks; m != (forkMarks{}) {
+	if m := u.forks; m != (forkRecord{}) {
 		lines = append(lines, fmt.Sprintf(marksFormat, m.confirmed.index, m.confirmed.term, m.disputed.index, m.disputed.term,
 			m.from.index, m.from.term, m.to.index, m.to.term, m.voidIn))
 	}
-	if u.marks.abandonedFrom > 0 {
-		lines = append(lines, fmt.Sprintf(abandonedFormat, u.marks.abandonedFrom))
+	if u.forks.abandonedFrom > 0 {
+		lines = append(lines, fmt.Sprintf(abandonedFormat, u.forks.abandonedFrom))
 	}
-	if u.marks.followed.term > 0 {
-		lines = append(lines, u.marks.followed.String())
+	if u.forks.followed.term > 0 {
+		lines = append(lines, u.forks.followed.String())
 	}
 	rec := strings.Join(lines, "\n")
 	if rec == "" {
@@ -174,14 +174,14 @@ func loadUnrestored(s StableStore) (unrestored, error) {
 	lines := strings.Split(string(rec), "\n")
 	u := unrestored{base: lines[0]}
 	for _, line := range lines[1:] {
-		var m forkMarks
+		var m forkRecord
 		if _, err := fmt.Sscanf(line, marksFormat, &m.confirmed.index, &m.confirmed.term, &m.disputed.index, &m.disputed.term,
 			&m.from.index, &m.from.term, &m.to.index, &m.to.term, &m.voidIn); err == nil {
-			u.marks = m
+			u.forks = m
 		} else if _, err := fmt.Sscanf(line, abandonedFormat, &m.abandonedFrom); err == nil {
-			u.marks.abandonedFrom = m.abandonedFrom
+			u.forks.abandonedFrom = m.abandonedFrom
 		} else if followed, ok := parseFollowMark(line); ok {
-			u.marks.followed = followed
+			u.forks.followed = followed
 		} else if line != "" {
 			u.snapshots = append(u.snapshots, line)
 		}
@@ -205,10 +205,10 @@ func (n *node) noteUnrestored(old, id string) {
 }
 
 // saveSnapshotRecord queues for writing the record that names the log's base, the snapshots that
-// the FSM has not restored, and the forkMarks.
+// the FSM has not restored, and the forkRecord.
 func (n *node) saveSnapshotRecord() {
 	n.unrestored = n.unrestored[max(0, len(n.unrestored)-maxUnrestored):]
-	n.writer.setUnrestored(unrestored{n.base, slices.Concat(n.unrestored, n.fsm.unfinished.lines()), n.forks.marks})
+	n.writer.setUnrestored(unrestored{n.base, slices.Concat(n.unrestored, n.fsm.unfinished.lines()), n.forks.record})
 }
 
 // snapshotClosedEvent reports the result of finalizing a snapshot from a leader or a user, which

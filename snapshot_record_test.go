@@ -489,7 +489,7 @@ func TestInstallWithABrokenDisk(t *testing.T) {
 func TestBrokenFSMGetsNoEntries(t *testing.T) {
 	s := staged(t, "cluster 3")
 	n3 := s.node("n3")
-	n3.raft.work.markBroken(errInjected)
+	n3.raft.work.setBroken(errInjected)
 	for _, cmd := range []string{"a", "b"} {
 		s.node("n1").apply(cmd)
 		s.run(nil)

@@ -1081,7 +1081,7 @@ func (b *batch) String() string {
 	}
 	if b.unrestored != nil {
 		parts = append(parts, fmt.Sprintf("unrestored=%v", b.unrestored.snapshots))
-		if d := b.unrestored.marks.disputed; d.index > 0 {
+		if d := b.unrestored.forks.disputed; d.index > 0 {
 			parts = append(parts, fmt.Sprintf("dispute=%v", d))
 		}
 	}

@@ -47,7 +47,7 @@ func (s *stored) explainMissingLog() error {
 		inside, err := os.ReadDir(path)
 		switch name := e.Name(); {
 		case name == snapshotsName, name == snapshotsName+layout.ReserveSuffix, name == "lost+found":
-		case name == layout.OwnMarkName, strings.HasSuffix(name, boltSuffix+layout.ReserveSuffix), err == nil && hasOnlyLogLeftovers(inside):
+		case name == layout.OwnSentinelName, strings.HasSuffix(name, boltSuffix+layout.ReserveSuffix), err == nil && hasOnlyLogLeftovers(inside):
 			hasTrace = true
 		case vfs.IsUnreadable(err):
 			return err

@@ -12,9 +12,9 @@ import (
 // because, after a recovery, all other servers copy the recovered server's state, and the recovered
 // server is no longer marked as diverged.
 
-// checkMark decodes the value of the stable store's key Diverged, and records it in l. That key is
+// checkDiverged decodes the value of the stable store's key Diverged, and records it in l. That key is
 // set when a comparison of states finds that this server's state differs.
-func (l *inspection) checkMark(value string) {
+func (l *inspection) checkDiverged(value string) {
 	var mark *raft.Comparison
 	if err := json.Unmarshal([]byte(value), &mark); err != nil && value != "" {
 		l.problem("Diverged: %w", err)

@@ -234,7 +234,7 @@ func (l *inspection) checkValues(store raft.StableStore) {
 		return string(b)
 	}
 	l.term, l.id = number("CurrentTerm"), raft.ServerID(text("ServerID"))
-	l.checkMark(text("Diverged"))
+	l.checkDiverged(text("Diverged"))
 	l.checkVersion(text("RequiredVersion"))
 	switch voted := number("LastVoteTerm"); {
 	case voted > l.term:

@@ -33,7 +33,7 @@ func (h *Host) Remove(group string) error {
 		// On a full disk the removal mark can't be written, so the deletion goes ahead without the
 		// mark. If that deletion is interrupted, checkWhole prevents the partly deleted replica
 		// from starting. A damaged replica needs no mark, because it is never started.
-		if err := h.withReplica(group, replica.markRemoved); err != nil && !vfs.IsFull(err) && !errors.Is(err, sharedlog.ErrDamaged) {
+		if err := h.withReplica(group, replica.writeTombstone); err != nil && !vfs.IsFull(err) && !errors.Is(err, sharedlog.ErrDamaged) {
 			return err
 		}
 		return h.erase(group)
@@ -94,7 +94,7 @@ func (h *Host) finishRemoval(group string) error {
 	return nil
 }
 
-func (r replica) markRemoved() error {
+func (r replica) writeTombstone() error {
 	last, err := r.store.LastIndex()
 	if err != nil || r.store.IsEmpty() {
 		return err

@@ -34,8 +34,8 @@ const (
 	LMDBName     = "data.mdb"    // in a directory of LMDB
 	OwnName      = "log"         // the directory in which raftnode keeps its log
 
-	// OwnMarkName is a marker file beside OwnName; it survives if that directory is lost.
-	OwnMarkName = "log.default"
+	// OwnSentinelName is a marker file beside OwnName; it survives if that directory is lost.
+	OwnSentinelName = "log.default"
 
 	// ReserveSuffix is the suffix of the file that reserves disk space for a Bolt file or a
 	// snapshot directory.

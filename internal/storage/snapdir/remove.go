@@ -32,7 +32,7 @@ func (s *Store) Reap(keep string) error {
 		switch {
 		case retained == s.retain && meta.ID != keep:
 			errs = append(errs, s.hide(meta.ID))
-		case retained < s.retain && !s.IsMarked(meta.ID):
+		case retained < s.retain && !s.IsFlagged(meta.ID):
 			retained++
 		}
 	}

@@ -21,7 +21,7 @@ type Sink struct {
 	state vfs.File
 	w     *stateWriter // buffers and checksums the writes to the state file
 
-	isMarked bool // see FinishMarked
+	isMarked bool // see FinishFlagged
 
 	// Amend, if not nil, changes the metadata just before Finish writes it.
 	Amend func(*Meta) error
@@ -107,7 +107,7 @@ func (s *Sink) finish() error {
 		return err
 	}
 	if s.isMarked {
-		if err := s.writeMark(); err != nil {
+		if err := s.writeFlag(); err != nil {
 			return err
 		}
 	}

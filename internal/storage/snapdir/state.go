@@ -323,8 +323,8 @@ type Stream struct {
 	meta  *metaFile
 	f     vfs.File
 	crc   crc64.Digest
-	left  int64       // bytes of f still to be read, according to the metadata
-	marks []stateMark // offsets with checksums to which the stream can rewind, in ascending order
+	left  int64        // bytes of f still to be read, according to the metadata
+	marks []checkpoint // offsets with checksums to which the stream can rewind, in ascending order
 
 	stop stop // interrupts the reading at a shutdown
 
@@ -383,28 +383,28 @@ func (s *Stream) take(p []byte) (int, error) {
 	}
 	_, _ = s.crc.Write(p) // a hash never fails
 	s.left -= int64(len(p))
-	if at := s.meta.Size - s.left; at-s.lastMark().at >= markInterval {
-		s.marks = append(s.marks, stateMark{at, s.crc})
+	if at := s.meta.Size - s.left; at-s.lastCheckpoint().at >= checkpointInterval {
+		s.marks = append(s.marks, checkpoint{at, s.crc})
 	}
 	return len(p), nil
 }
 
-// stateMark is a point to which the reading of a snapshot can rewind: a byte offset, with the
+// checkpoint is a point to which the reading of a snapshot can rewind: a byte offset, with the
 // checksum of all preceding bytes.
-type stateMark struct {
+type checkpoint struct {
 	at  int64
 	crc crc64.Digest
 }
 
-// markInterval is the number of bytes between checksum checkpoints in a snapshot stream, which
+// checkpointInterval is the number of bytes between checksum checkpoints in a snapshot stream, which
 // bounds how much a rewind must reread.
-const markInterval = 4 << 20
+const checkpointInterval = 4 << 20
 
-// lastMark returns the stream's latest checksum checkpoint, or the start of the stream if there is
+// lastCheckpoint returns the stream's latest checksum checkpoint, or the start of the stream if there is
 // none.
-func (s *Stream) lastMark() stateMark {
+func (s *Stream) lastCheckpoint() checkpoint {
 	if len(s.marks) == 0 {
-		return stateMark{}
+		return checkpoint{}
 	}
 	return s.marks[len(s.marks)-1]
 }
@@ -418,10 +418,10 @@ func (s *Stream) GoBack(to int64) error {
 	if to < 0 || to > s.meta.Size-s.left {
 		return fmt.Errorf("cannot go back to byte %d of the snapshot: that byte has not been read yet", to)
 	}
-	for s.lastMark().at > to {
+	for s.lastCheckpoint().at > to {
 		s.marks = s.marks[:len(s.marks)-1]
 	}
-	from := s.lastMark()
+	from := s.lastCheckpoint()
 	if _, err := s.f.Seek(from.at, io.SeekStart); err != nil {
 		return s.fail(err)
 	}

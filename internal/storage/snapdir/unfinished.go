@@ -13,13 +13,13 @@ import (
 
 const unfinishedName = "unfinished"
 
-// FinishMarked is like Finish, but the snapshot is marked until Confirm is called.
-func (s *Sink) FinishMarked() error {
+// FinishFlagged is like Finish, but the snapshot is marked until Confirm is called.
+func (s *Sink) FinishFlagged() error {
 	s.isMarked = true
 	return s.Finish()
 }
 
-func (s *Sink) writeMark() error {
+func (s *Sink) writeFlag() error {
 	f, err := s.store.create(filepath.Join(s.tmp, unfinishedName))
 	if err != nil {
 		return err
@@ -27,7 +27,7 @@ func (s *Sink) writeMark() error {
 	return f.Close()
 }
 
-// Confirm durably removes the mark of FinishMarked.
+// Confirm durably removes the mark of FinishFlagged.
 func (s *Sink) Confirm() error {
 	dir := strings.TrimSuffix(s.tmp, tmpSuffix)
 	err := s.store.fs.Remove(filepath.Join(dir, unfinishedName))
@@ -40,8 +40,8 @@ func (s *Sink) Confirm() error {
 	return err
 }
 
-// IsMarked reports whether the snapshot with this ID has the mark of FinishMarked.
-func (s *Store) IsMarked(id string) bool {
+// IsFlagged reports whether the snapshot with this ID has the mark of FinishFlagged.
+func (s *Store) IsFlagged(id string) bool {
 	f, err := s.fs.Open(filepath.Join(s.Dir, id, unfinishedName))
 	if err == nil {
 		_ = f.Close() // nothing was written, so the error does not matter

@@ -14,19 +14,19 @@ import (
 // copy stopped across restarts, because the evidence fades as the group's log grows. The marker has
 // the copy's term and the reason.
 
-func (f *Fleet[S]) markerOf(group string) string {
+func (f *Fleet[S]) asideFileOf(group string) string {
 	return filepath.Join(f.config.Host.Dir, group+".aside")
 }
 
 func (f *Fleet[S]) errAside(group, reason string) error {
-	return kept(fmt.Errorf("%s (to run it again, delete %s and restart the host)", reason, f.markerOf(group)))
+	return kept(fmt.Errorf("%s (to run it again, delete %s and restart the host)", reason, f.asideFileOf(group)))
 }
 
 // setAside stops a replica, and keeps it for an operator.
 func (f *Fleet[S]) setAside(group, reason string) error {
 	r := f.replicas.get(group)
 	r.err, r.unmarked = f.errAside(group, reason), ""
-	err := writeDurably(f.markerOf(group), fmt.Sprint(r.status().Term, " ", reason))
+	err := writeDurably(f.asideFileOf(group), fmt.Sprint(r.status().Term, " ", reason))
 	if err != nil {
 		r.unmarked = reason
 	}
@@ -34,10 +34,10 @@ func (f *Fleet[S]) setAside(group, reason string) error {
 	return errors.Join(r.err, err, r.stop())
 }
 
-// checkMarker returns an error if a replica that has just started was set aside. A marker is void
+// checkAsideFile returns an error if a replica that has just started was set aside. A marker is void
 // once an operator has discarded the copy, or has recovered the group from it.
-func (f *Fleet[S]) checkMarker(group string, isNew bool, term uint64) error {
-	content, err := os.ReadFile(f.markerOf(group))
+func (f *Fleet[S]) checkAsideFile(group string, isNew bool, term uint64) error {
+	content, err := os.ReadFile(f.asideFileOf(group))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {
@@ -45,7 +45,7 @@ func (f *Fleet[S]) checkMarker(group string, isNew bool, term uint64) error {
 	}
 	number, reason, _ := strings.Cut(string(content), " ")
 	if then, err := strconv.ParseUint(number, 10, 64); isNew || err == nil && wasRecoveredSince(term, then) {
-		return os.Remove(f.markerOf(group))
+		return os.Remove(f.asideFileOf(group))
 	}
 	return f.errAside(group, reason)
 }

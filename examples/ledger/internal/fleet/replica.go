@@ -83,7 +83,7 @@ func (f *Fleet[S]) start(group string, how func(string, raft.FSM, ...string) (*r
 		if err != nil {
 			return nil, err
 		}
-		if err := f.checkMarker(group, !f.replicas.get(group).isStored && len(hosts) > 0, r.node.CurrentTerm()); err != nil {
+		if err := f.checkAsideFile(group, !f.replicas.get(group).isStored && len(hosts) > 0, r.node.CurrentTerm()); err != nil {
 			return nil, errors.Join(err, r.stop())
 		}
 		return r.node, nil

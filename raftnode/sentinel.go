@@ -16,14 +16,14 @@ import (
 // This file keeps a server without Join from founding a new cluster while its log is away, such as
 // on a volume that is not mounted. A file beside the log, the mark, says that the log must exist.
 
-// markText is the content of a mark that was written after the server's ID. Release 6 and earlier
+// sentinelText is the content of a mark that was written after the server's ID. Release 6 and earlier
 // write an empty mark, before the ID.
-const markText = "The log of this server is in the directory log.\n"
+const sentinelText = "The log of this server is in the directory log.\n"
 
-// markDefaultLog records in dir whether the server uses the default log store, which must have the
+// updateSentinel records in dir whether the server uses the default log store, which must have the
 // server's ID by now. Errors are ignored, so that a server starts on a full disk.
-func markDefaultLog(dir string, isUsed bool) {
-	mark := filepath.Join(dir, layout.OwnMarkName)
+func updateSentinel(dir string, isUsed bool) {
+	mark := filepath.Join(dir, layout.OwnSentinelName)
 	if !isUsed {
 		if dir != "" {
 			_ = os.Remove(mark)
@@ -34,14 +34,14 @@ func markDefaultLog(dir string, isUsed bool) {
 		return
 	}
 	if f, err := wal.OS.Create(mark); err == nil {
-		_, _ = f.Write([]byte(markText))
+		_, _ = f.Write([]byte(sentinelText))
 		_, _, _ = f.Sync(), f.Close(), wal.OS.SyncDir(dir)
 	}
 }
 
 // expectsLog reports whether the server must not start unless the default log has its state.
 func (c *Config) expectsLog() bool {
-	mark, err := os.Stat(filepath.Join(c.Dir, layout.OwnMarkName))
+	mark, err := os.Stat(filepath.Join(c.Dir, layout.OwnSentinelName))
 	if err != nil || len(c.Join) > 0 {
 		return false
 	}
@@ -83,5 +83,5 @@ func (c *Config) explainLostLog() error {
 		"To start from the newest snapshot and lose all later writes, delete %[2]s and set Config.ID to the server's ID; "+
 		"only the sole server of a cluster may do that, because the server forgets its votes. "+
 		"To start over on purpose, without that data, move all files out of the directory, and start on the empty directory",
-		c.Dir, layout.OwnMarkName, filepath.Join(c.Dir, layout.OwnName))
+		c.Dir, layout.OwnSentinelName, filepath.Join(c.Dir, layout.OwnName))
 }
