@@ -201,33 +201,29 @@ func TestAlertRules(t *testing.T) {
 	}
 }
 
-// The manual's table has each condition, the worst first, with the abilities that it takes away.
+// The manual's table has each condition, in the order of their names, with the abilities that it takes away.
 func TestManualConditions(t *testing.T) {
 	var want []string
 	for c := range (health.All &^ health.Preferences).Each() {
-		var lost, left []string
-		for i, name := range []string{"store", "keep up", "vote", "serve", "lead", "return"} {
-			if c.Allow(1 << i) {
-				left = append(left, name)
-			} else {
+		var lost []string
+		for i, name := range []string{"store", "keep up", "vote", "serve", "lead", "restart"} {
+			if !c.Allow(1 << i) {
 				lost = append(lost, name)
 			}
 		}
-		if !c.Allow(health.Acknowledge) {
-			lost = []string{"all but " + strings.Join(left, ", ")}
-		}
-		want = append(want, strings.TrimSpace(fmt.Sprintf("%v: %s", c, strings.Join(lost, ", "))))
+		want = append(want, fmt.Sprintf("%v: %s; notice: %t", c, strings.Join(lost, ", "), c.Has(health.Notices)))
 		if descriptions[c] == "" {
 			t.Errorf("the condition %v has no description", c)
 		}
 	}
-	_, table, _ := strings.Cut(readManual(t), "| Condition | Meaning |")
+	_, table, _ := strings.Cut(readManual(t), "| Condition | What to do |")
 	table, _, _ = strings.Cut(table, "\n\n")
 	var got []string
 	for _, row := range strings.Split(table, "\n")[2:] {
 		cells := strings.Split(row, "|")
-		got = append(got, strings.TrimSpace(strings.Trim(cells[1], " `")+": "+strings.TrimSpace(cells[3])))
+		got = append(got, fmt.Sprintf("%s: %s; notice: %t", strings.Trim(cells[1], " `"), strings.TrimSpace(cells[4]), strings.Contains(cells[3], "Only a notice")))
 	}
+	slices.Sort(want)
 	if !slices.Equal(got, want) {
 		t.Errorf("the manual has\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}

@@ -30,12 +30,12 @@ var knownFaults = []excuse{
 	{
 		symptoms: "diverged lost-write stale-read no-start", history: `crash-(close|list|set|persist)|hungdisk`, circumstance: words.KeptFailed,
 		reason: "the process may end after Persist has closed a failed snapshot, and before the node can record that",
-		way:    "A failed snapshot passes for whole",
+		way:    "A failed snapshot is mistaken for a complete one",
 	},
 	{
 		symptoms: "diverged lost-write stale-read no-start no-writes left-behind", history: ` fewkeys `, circumstance: words.RestartedAfterFailed,
 		reason: "a stable store that refuses added keys keeps no record of a failed snapshot",
-		way:    "A failed snapshot passes for whole",
+		way:    "A failed snapshot is mistaken for a complete one",
 	},
 	{
 		symptoms: "diverged lost-write stale-read left-behind", history: ` fewkeys `, circumstance: words.Unrestored,
@@ -45,12 +45,12 @@ var knownFaults = []excuse{
 	{
 		symptoms: "leads-alone " + anyDamage, history: ` (fewkeys|hashicorp) `, circumstance: words.AloneInFault,
 		reason: "a member with a list of one, and without the mark that it has followed, waits only ten seconds for a leader",
-		way:    "A server leads by a wrong list",
+		way:    "A server leads by a wrong configuration",
 	},
 	{
 		symptoms: "leads-alone " + anyDamage, history: ` (fewkeys|hashicorp) `, circumstance: words.AloneAfterVote,
 		reason: "without that mark and the candidate's ID, a member's vote may be that of a sole voter at its former address",
-		way:    "A server leads by a wrong list",
+		way:    "A server leads by a wrong configuration",
 	},
 	{
 		symptoms: "dies", history: ` hashicorp .*(growlone|` + wrongList + `):`, evidence: "^log not found$",
