@@ -101,8 +101,10 @@ const (
 // follower's leader.
 func (n *node) suspectLeader(from ServerID) {
 	c, e := n.conf(), &n.election
-	if c.FastFailoverDisabled || c.PreVoteDisabled || n.preVoter == nil || !n.isVoter() ||
-		from != n.leader.id || from == "" || e.failureDetector != nil || n.now.Before(e.trustedUntil) {
+	isEnabled := !c.FastFailoverDisabled && !c.PreVoteDisabled && n.preVoter != nil // the probes are pre-votes
+	isLeader := from == n.leader.id && from != ""
+	isCheckDue := e.failureDetector == nil && !n.now.Before(e.trustedUntil)
+	if !isEnabled || !n.isVoter() || !isLeader || !isCheckDue {
 		return
 	}
 	n.logger.Debug("no connection from the leader is left, asking whether it still leads", "leader", n.leader.id)
@@ -233,6 +235,14 @@ func (s *failureDetector) hear(e preVoteAnsweredEvent) {
 	}
 }
 
+// goesBefore reports whether this node should campaign itself, and not support a candidate whose
+// log equals its own. The order of the voters breaks the tie, unless this node has pre-vote requests
+// that are still unanswered.
+func (s *failureDetector) goesBefore(candidate ServerID) bool {
+	isFirst := s.precedes(s.localID, candidate) || s.unanswered > 0
+	return isFirst && !s.loyal[candidate] && !s.now.Before(s.supportsOthersUntil)
+}
+
 // precedes reports whether the voter a campaigns before the voter b.
 func (s *failureDetector) precedes(a, b ServerID) bool {
 	return compareServers(s.conf().Group, a, b) < 0
@@ -271,7 +281,7 @@ func (s *failureDetector) objection(q voteQuestion, last entryID) string {
 		if !s.backed.from.is(q.from) && s.backed.last.atLeast(q.last) {
 			return "we back another candidate"
 		}
-	case q.last == last && !s.loyal[q.from.id] && (s.precedes(s.localID, q.from.id) || s.unanswered > 0) && !s.now.Before(s.supportsOthersUntil) && s.mayCampaign():
+	case q.last == last && s.goesBefore(q.from.id) && s.mayCampaign():
 		return "we stand ourselves"
 	}
 	s.backed, s.backedUntil = q, s.now.Add(backedFor)

@@ -428,8 +428,11 @@ func (l *leadership) keepsUp(p *peer) bool {
 // space, or its FSM is unusable, diverged or stuck.
 func (l *leadership) wantsToYield() bool {
 	c := l.conf()
-	return c.AvoidLeadership || c.Coordinator.drains() || c.Coordinator.diskDrawback() != 0 || l.space.capabilities()&DiskLow != 0 ||
-		l.withholdsState() || l.keepsClientsWaiting()
+	if c.AvoidLeadership || c.Coordinator.drains() {
+		return true
+	}
+	hasBadDisk := c.Coordinator.diskDrawback() != 0 || l.space.capabilities()&DiskLow != 0
+	return hasBadDisk || l.withholdsState() || l.keepsClientsWaiting()
 }
 
 // maxHang is how long a leader's FSM may hang before the leader looks for a successor. Some
@@ -442,8 +445,10 @@ const maxHang = time.Minute
 // leadership.
 func (l *leadership) keepsClientsWaiting() bool {
 	f := l.self.findings
-	return f.set().Has(health.FSMHangs) && l.now.Sub(f.each[health.FSMHangs].at) >= maxHang-fsmWarnAfter ||
-		f.set().Has(health.Replaying) && f.set().Has(health.FSMLags) && !l.autoTransfer.isChosen
+	// The hang was noticed fsmWarnAfter after it began.
+	hasHung := f.set().Has(health.FSMHangs) && l.now.Sub(f.each[health.FSMHangs].at) >= maxHang-fsmWarnAfter
+	hasLongReplay := f.set().Has(health.Replaying) && f.set().Has(health.FSMLags)
+	return hasHung || hasLongReplay && !l.autoTransfer.isChosen
 }
 
 // transferFromStalledDisk starts a leadership transfer away from a leader whose disk has stalled,
@@ -674,8 +679,12 @@ func (l *leadership) announceTransfer() {
 
 // outranks reports whether a peer should lead because of its priority alone.
 func (l *leadership) outranks(p *peer) bool {
-	return p.hasPriority && p.priority > l.conf().LeaderPriority && !l.autoTransfer.isChosen &&
-		p.server.Suffrage == Voter && !p.removed() && l.can(p, health.Serve) && p.conditions().Against(health.Lead) <= l.ownDrawbacks()
+	hasHigherPriority := p.hasPriority && p.priority > l.conf().LeaderPriority
+	if !hasHigherPriority || l.autoTransfer.isChosen {
+		return false
+	}
+	isVoter := p.server.Suffrage == Voter && !p.removed()
+	return isVoter && l.can(p, health.Serve) && p.conditions().Against(health.Lead) <= l.ownDrawbacks()
 }
 
 // settleTimeouts is the number of heartbeat timeouts for which a new leader ignores priorities. The
@@ -696,7 +705,8 @@ func (l *leadership) wantsToBalance() bool {
 func (l *leadership) transferByPriority() {
 	var best *peer
 	for _, p := range l.peers {
-		if l.outranks(p) && l.keepsUp(p) && p.progress.Match >= l.commit && (best == nil || p.priority > best.priority) {
+		isReady := l.outranks(p) && l.keepsUp(p) && p.progress.Match >= l.commit
+		if isReady && (best == nil || p.priority > best.priority) {
 			best = p
 		}
 	}

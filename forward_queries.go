@@ -363,7 +363,8 @@ func (r *Raft) serveAsLeader(ctx context.Context, req *ForwardRequest) *ForwardR
 		return resp
 	}
 	var how callFailure
-	if isDeposed(err) || err == ErrLeadershipTransferInProgress || err == ErrAbortedByRestore || errors.Is(err, errNotCommitted) || r.isStopping() {
+	wasInterrupted := err == ErrLeadershipTransferInProgress || err == ErrAbortedByRestore || errors.Is(err, errNotCommitted)
+	if isDeposed(err) || wasInterrupted || r.isStopping() {
 		how |= failedByDeposition
 	}
 	if errors.Is(err, ErrOldVersion) {

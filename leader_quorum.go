@@ -98,8 +98,8 @@ func (l *leadership) isUnreached(p *peer) bool {
 	isOurs := p.reported != 0 || p.callsBack || p.cluster.Last != clusterid.Absent
 	// Until the first acknowledgement, only an entry of this term shows that any has arrived.
 	hasNoNews := p.reportedLast <= p.progress.Match || p.progress.Match == 0 && p.reportedLast < l.termStart
-	return isOurs && p.takesNoEntries() && (dial.IsTimeout(err) || dial.IsHangUp(err)) && hasNoNews &&
-		(l.conditionsOf(p) &^ health.NoEntries).Allow(health.Acknowledge)
+	areRequestsLost := isOurs && p.takesNoEntries() && (dial.IsTimeout(err) || dial.IsHangUp(err))
+	return areRequestsLost && hasNoNews && (l.conditionsOf(p) &^ health.NoEntries).Allow(health.Acknowledge)
 }
 
 // failWaiting fails the calls that wait for entries of the given types, appended or not, and the

@@ -356,12 +356,19 @@ func isVerified(r read) bool {
 // loneConfirmer returns the fastest voter that can confirm a read at the commit index with one
 // heartbeat response, or nil if none can.
 func (l *leadership) loneConfirmer() (nearest *peer) {
-	if l == nil || quorumSize(len(l.voters)) != 2 || !l.isVoter() || l.commit < l.termStart || l.applied() < l.commit || l.asksPromises(l.conf()) {
+	if l == nil {
+		return nil
+	}
+	needsOneAnswer := quorumSize(len(l.voters)) == 2 && l.isVoter()
+	// Before the first commit of its term, a leader does not know the cluster's commit index.
+	isStateCurrent := l.commit >= l.termStart && l.applied() >= l.commit
+	if !needsOneAnswer || !isStateCurrent || l.asksPromises(l.conf()) {
 		return nil
 	}
 	for _, p := range l.peers {
 		isPrompt := p.heartbeatRound == l.reads.round && p.roundTrip < loneReadPatience/5
-		if isPrompt && p.server.Suffrage == Voter && !p.removed() && (nearest == nil || p.roundTrip < nearest.roundTrip) {
+		isVoter := p.server.Suffrage == Voter && !p.removed()
+		if isPrompt && isVoter && (nearest == nil || p.roundTrip < nearest.roundTrip) {
 			nearest = p
 		}
 	}
@@ -375,11 +382,13 @@ func (r *loneRead) confirm() bool {
 		return false
 	}
 	s := r.server
-	isConfirmed := r.trans.CallIdle(string(r.voter.ID), string(r.voter.Address), r.heartbeat, &r.answer, loneReadPatience) &&
-		r.answer.Success && r.answer.Term == r.heartbeat.Term && s.checkSender(r.voter, &r.answer) == nil &&
-		r.answer.LastLog >= r.had &&
-		// Shown is 0 while the FSM's state may be uncommitted (R39).
-		s.fsm.waiters.shown.Load() >= r.index && !s.isStopping()
+	if !r.trans.CallIdle(string(r.voter.ID), string(r.voter.Address), r.heartbeat, &r.answer, loneReadPatience) {
+		return false
+	}
+	isAccepted := r.answer.Success && r.answer.Term == r.heartbeat.Term && s.checkSender(r.voter, &r.answer) == nil
+	hasKeptLog := r.answer.LastLog >= r.had // a voter that has lost entries does not count (R30)
+	// shown is 0 while the FSM's state may be uncommitted (R39).
+	isConfirmed := isAccepted && hasKeptLog && s.fsm.waiters.shown.Load() >= r.index && !s.isStopping()
 	if isConfirmed {
 		r.isBarred.Store(false)
 	}

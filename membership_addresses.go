@@ -302,7 +302,8 @@ func (w *addressBook) readdress(s Server) { w.node.readdressPeer(w.locate(s)) }
 // may be the leader itself.
 func (w *addressBook) tellLeader(member serverRef) {
 	c := w.node.leaderContact()
-	if c.isSelf || !c.takesCalls || !w.canSearch() || member.id == c.leader.id && member != c.leader {
+	contradictsLeader := member.id == c.leader.id && member != c.leader // the leader advertises another address
+	if c.isSelf || !c.takesCalls || !w.canSearch() || contradictsLeader {
 		return
 	}
 	req := w.signed(requestAbout(ForwardMoved, member.id, member.addr))
@@ -341,7 +342,12 @@ func (w *addressBook) change(peerOf func(ServerID) *peer) (c membershipChange, w
 	for _, s := range latest.config.Servers {
 		c := membershipChange{command: moveServer, server: s.ID, address: w.locate(s).Address, prevIndex: latest.index}
 		p := peerOf(s.ID)
-		if c.address == s.Address || isHostName(s.Address) && !isHostName(c.address) || s.ID != w.localID && (p == nil || !p.answered || !p.contact.After(w.found[s.ID].since)) {
+		// A host name is never replaced by an IP address.
+		if c.address == s.Address || isHostName(s.Address) && !isHostName(c.address) {
+			continue
+		}
+		hasAnsweredThere := p != nil && p.answered && p.contact.After(w.found[s.ID].since)
+		if s.ID != w.localID && !hasAnsweredThere {
 			continue
 		}
 		if _, err := nextConfiguration(latest.config, latest.index, c); err == nil {

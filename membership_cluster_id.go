@@ -431,7 +431,8 @@ func (r *recall) failed(err error) { *r = recall(!bool(*r) && isOtherCluster(err
 // the cluster ID from before a recovery.
 func (l *leadership) beginRecall(c membershipChange) {
 	p, record := l.peer(c.server), l.cluster.record
-	if p != nil && !p.answered && (c.command == AddVoter || c.command == AddNonvoter) && record.Recovery.Former != 0 {
+	isAddition := c.command == AddVoter || c.command == AddNonvoter
+	if isAddition && p != nil && !p.answered && record.Recovery.Former != 0 {
 		l.setRecalled(append(record.Recalled.IDs(), string(c.server)))
 	}
 }

@@ -70,7 +70,8 @@ const (
 // it, and has since stopped leading. No other server of its cluster can lead that term. A server
 // that already follows a leader has started over, and its entries of this term are that leader's.
 func (n loneLeader) hasLed() bool {
-	return n.leader == (serverRef{}) && n.log.last.index > bootstrapEntries && n.log.last.term == n.hard.term &&
+	hasEntriesOfTerm := n.log.last.index > bootstrapEntries && n.log.last.term == n.hard.term
+	return n.leader == (serverRef{}) && hasEntriesOfTerm &&
 		n.hard.vote.is(serverRef{n.localID, n.localAddr}) && slices.Equal(n.configs.latest().config.voters(), []ServerID{n.localID})
 }
 
@@ -78,8 +79,9 @@ func (n loneLeader) hasLed() bool {
 // configuration, and has a short log. A log this short is entirely in memory, so it can be compared
 // with another leader's log.
 func (n loneLeader) isNew() bool {
-	return n.isLeader && n.hard.term == bootstrapTerm+1 && n.log.floor.index == 0 && n.log.last.index <= bootstrapEntries+maxMergeEntries &&
-		n.log.tailBytes <= requestBytes && len(n.configs.latest().config.Servers) <= 2
+	leadsFirstTerm := n.isLeader && n.hard.term == bootstrapTerm+1
+	isLogShort := n.log.floor.index == 0 && n.log.last.index <= bootstrapEntries+maxMergeEntries && n.log.tailBytes <= requestBytes
+	return leadsFirstTerm && isLogShort && len(n.configs.latest().config.Servers) <= 2
 }
 
 // mayJoin reports whether this newly bootstrapped leader may follow another leader of the same
@@ -132,8 +134,8 @@ func (n loneLeader) configsBefore(added serverRef) []configEntry {
 // asksForMore reports whether this newly bootstrapped leader must ask a rival leader for the
 // entries right after the bootstrap, which it needs in order to compare the two logs.
 func (n loneLeader) asksForMore(req *AppendEntriesRequest, from serverRef) bool {
-	return req.Term == n.hard.term && n.mayJoin(from) &&
-		(req.PrevLogEntry > bootstrapEntries || req.PrevLogEntry == bootstrapEntries && len(req.Entries) == 0)
+	lacksFirstEntries := req.PrevLogEntry > bootstrapEntries || req.PrevLogEntry == bootstrapEntries && len(req.Entries) == 0
+	return req.Term == n.hard.term && n.mayJoin(from) && lacksFirstEntries
 }
 
 // joins reports whether this newly bootstrapped leader can follow a rival leader without losing
@@ -240,9 +242,8 @@ func (n *node) mayStartOverFor(cmd any) bool {
 		return isOther && own.Recovery.Index == 0
 	default:
 		// An ID that is only offered may come from a deposed leader of this cluster.
-		isOther := own.Tag.Bound().Differs(theirs.Bound())
-		return isOther && theirs.ID() != own.Recovery.Former &&
-			n.configs.latest().config.listsSender(from) && n.admission.Load() == nil && n.liveLeader() == serverRef{}
+		isOther := own.Tag.Bound().Differs(theirs.Bound()) && theirs.ID() != own.Recovery.Former
+		return isOther && n.configs.latest().config.listsSender(from) && n.admission.Load() == nil && n.liveLeader() == serverRef{}
 	}
 }
 
@@ -266,7 +267,9 @@ func (n *node) keepsClusterFrom(leader serverRef) bool {
 // this candidate's cluster ID, and the candidate has nothing to protect, it tells the voter so by a
 // pre-vote with an empty log. No server with a log grants that pre-vote.
 func (n *node) inviteVoter(id ServerID, err error) {
-	if err == nil || !isOtherCluster(err) || n.log.hasCommands || n.log.snap.index > 0 || n.admission.Load() != nil || n.preVoter == nil {
+	isRefused := err != nil && isOtherCluster(err)
+	hasState := n.log.hasCommands || n.log.snap.index > 0
+	if !isRefused || hasState || n.admission.Load() != nil || n.preVoter == nil {
 		return
 	}
 	if voter, ok := n.configs.latest().config.find(id); ok {
@@ -304,8 +307,10 @@ func (n *node) hasDurableChanges() bool {
 // isOccupied reports whether the FSM or the stores are at work on a state that must stay as it is.
 func (n *node) isOccupied() bool {
 	w := &n.work
-	return w.busy || w.broken || w.lost != nil || w.comingBase() != entryID{} || n.taking.busy || n.receiving != nil ||
-		n.forks.switchover != nil || n.checkWritable() != nil || n.leading != nil && n.leading.restore != nil
+	isFSMOccupied := w.busy || w.broken || w.lost != nil || w.comingBase() != entryID{}
+	hasSnapshotWork := n.taking.busy || n.receiving != nil || n.forks.switchover != nil
+	isRestoring := n.leading != nil && n.leading.restore != nil
+	return isFSMOccupied || hasSnapshotWork || n.checkWritable() != nil || isRestoring
 }
 
 // startOver makes this server a follower that has only its first entry or its snapshot. The

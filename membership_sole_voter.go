@@ -76,7 +76,8 @@ func (n *node) isFalselyAlone() bool {
 // leader whose removal is not committed may be elected again, so a configuration that a leader has
 // made is put in doubt only by new entries.
 func (n *node) followEntries(plan appendPlan) {
-	if plan.match >= n.log.last.index && (len(plan.entries) > 0 || n.configs.latest().isForced()) && n.mayRestartAlone() {
+	isEvidence := plan.match >= n.log.last.index && (len(plan.entries) > 0 || n.configs.latest().isForced())
+	if isEvidence && n.mayRestartAlone() {
 		n.markFollowing()
 	}
 }

@@ -39,7 +39,13 @@ const maxTrailingNoops = 256
 func (n *node) inferFollowing(storedTerm uint64) error {
 	last, latest := n.log.last, n.configs.latest()
 	hasEntries := last.index > max(1, n.log.floor.index)
-	if !hasEntries || !latest.isForced() || !n.isSoleVoterIn(latest) || n.isFalselyAlone() || n.cluster.hasLostID || n.forks.isRecoveredSince(last) {
+	isForcedAlone := latest.isForced() && n.isSoleVoterIn(latest)
+	if !hasEntries || !isForcedAlone || n.isFalselyAlone() {
+		return nil
+	}
+	// The stored vote is no evidence if the StableStore has lost data, or if a recovery has left this
+	// server alone since the last entry.
+	if n.cluster.hasLostID || n.forks.isRecoveredSince(last) {
 		return nil
 	}
 	votedIn, err := keysOf(n.stable).Uint64(stablekeys.LastVoteTerm)
@@ -89,7 +95,8 @@ func (n *node) findLastCommand() {
 // isCommand reports whether a leader's entry is the server's last command. Some stores round or
 // drop the time.
 func (u *unmarkedStart) isCommand(e *Log) bool {
-	return landmarkOf(e) == u.command && (e.AppendedAt.IsZero() || u.appendedAt.IsZero() || e.AppendedAt.Sub(u.appendedAt).Abs() < time.Second)
+	lacksTime := e.AppendedAt.IsZero() || u.appendedAt.IsZero()
+	return landmarkOf(e) == u.command && (lacksTime || e.AppendedAt.Sub(u.appendedAt).Abs() < time.Second)
 }
 
 var errLedAlone = errors.New("this server has taken writes as its own only voter, in a term that another server has led too. " +
@@ -101,8 +108,7 @@ var errLedAlone = errors.New("this server has taken writes as its own only voter
 // request.
 func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
 	index := n.unmarked.command.Index
-	if index == 0 || req.Cluster != uint64(n.tag()) || !n.configs.latest().isForced() || n.hard.vote.is(from) || n.isFalselyAlone() ||
-		from == (serverRef{}) || isHeartbeat(req) || checkAppend(req) != nil {
+	if index == 0 || !n.mayCompareLastCommand(req, from) {
 		return false
 	}
 	if req.Term > n.hard.term {
@@ -133,13 +139,22 @@ func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesR
 	return false
 }
 
+// mayCompareLastCommand reports whether a request can show that this server, which seems to be a
+// sole voter, is a member of the sender's cluster.
+func (n *node) mayCompareLastCommand(req *AppendEntriesRequest, from serverRef) bool {
+	isOfOwnCluster := req.Cluster == uint64(n.tag()) && from != (serverRef{})
+	// A server that has voted for the sender, or has the follow mark, follows without this proof.
+	needsProof := n.configs.latest().isForced() && !n.hard.vote.is(from) && !n.isFalselyAlone()
+	return isOfOwnCluster && needsProof && !isHeartbeat(req) && checkAppend(req) == nil
+}
+
 // rejoin makes this server a marked follower whose log ends with the term of its last command.
 func (n *node) rejoin(leader serverRef) {
 	kept := entryID{n.unmarked.command.Index, n.unmarked.command.Term}
 	for n.log.contains(entryID{kept.index + 1, kept.term}) {
 		kept.index++
 	}
-	n.unmarked = (unmarkedStart{})
+	n.unmarked = unmarkedStart{}
 	if kept.index < n.log.snap.index {
 		return
 	}
