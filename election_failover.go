@@ -273,7 +273,7 @@ func (s *failureDetector) campaignIfBacked() bool {
 // objection returns the reason to reject an otherwise acceptable pre-vote: this node supports
 // another candidate, or is about to campaign itself. If there is no reason, it records its support
 // for the candidate and returns "". last is this node's last log entry.
-func (s *failureDetector) objection(q voteQuestion, last entryID) string {
+func (s *failureDetector) backOrObject(q voteQuestion, last entryID) string {
 	switch {
 	case s == nil || !s.isLeaderGone:
 		return ""

@@ -442,7 +442,7 @@ func TestLoyalVoterMayCampaign(t *testing.T) {
 	failureDetector.backedUntil = time.Time{}
 	failureDetector.loyal["n3"] = true
 	q := voteQuestion{from: serverRef{"n3", addrOf("n3")}, last: n2.log.last}
-	if objection := failureDetector.objection(q, n2.log.last); objection != "" {
+	if objection := failureDetector.backOrObject(q, n2.log.last); objection != "" {
 		t.Errorf("n3 is refused: %s", objection)
 	}
 }
@@ -460,7 +460,7 @@ func TestVoterAwaitsItsOwnPreVotes(t *testing.T) {
 	failureDetector := n3.election.failureDetector
 	failureDetector.ask()
 	q := voteQuestion{from: serverRef{"n2", addrOf("n2")}, last: n3.log.last}
-	if failureDetector.objection(q, n3.log.last) == "" {
+	if failureDetector.backOrObject(q, n3.log.last) == "" {
 		t.Error("n3 backs n2 while its own requests are unanswered")
 	}
 }

@@ -415,9 +415,9 @@ func (l *leadership) ownDrawbacks() health.Conditions {
 	return (conditionsIn(l.reportedFlags(l.now)) | health.If(l.work.broken, health.NoState)).Against(health.Lead)
 }
 
-// keepsUp updates the record of a peer's progress, and reports whether the peer has kept up with
+// trackProgress updates the record of a peer's progress, and reports whether the peer has kept up with
 // the log for a HeartbeatTimeout.
-func (l *leadership) keepsUp(p *peer) bool {
+func (l *leadership) trackProgress(p *peer) bool {
 	timeout := l.conf().HeartbeatTimeout
 	p.catchUp.Observe(l.now, timeout, p.progress.Match, l.log.last.index, l.can(p, health.Acknowledge))
 	return p.catchUp.HasKeptUp(l.now, timeout)
@@ -484,7 +484,7 @@ func (l *leadership) transferToFitter() {
 	own, isStuck := l.ownDrawbacks(), l.keepsClientsWaiting()
 	ignored := health.If(!isStuck, own&health.Replaying) // a lag that would follow the leadership
 	better := l.votersWhere(func(p *peer) bool {
-		its, keepsUp := l.conditionsOf(p).Against(health.Lead), l.keepsUp(p)
+		its, keepsUp := l.conditionsOf(p).Against(health.Lead), l.trackProgress(p)
 		isUrgent := l.conf().Coordinator.isWellIntoStall(p.reportedAt) && p.progress.Match >= l.commit
 		// A peer that can't resume a snapshot runs hashicorp/raft or an early release.
 		if space != 0 && !p.watchesDisk || isStuck && !p.canResumeSnapshot {
@@ -705,7 +705,7 @@ func (l *leadership) wantsToBalance() bool {
 func (l *leadership) transferByPriority() {
 	var best *peer
 	for _, p := range l.peers {
-		isReady := l.outranks(p) && l.keepsUp(p) && p.progress.Match >= l.commit
+		isReady := l.outranks(p) && l.trackProgress(p) && p.progress.Match >= l.commit
 		if isReady && (best == nil || p.priority > best.priority) {
 			best = p
 		}

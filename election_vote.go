@@ -251,7 +251,7 @@ func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 	}
 	b := n.unlessStoreUnhealthy(n.voter().preVote(q))
 	if b.granted {
-		b.reason = n.election.failureDetector.objection(q, n.log.last)
+		b.reason = n.election.failureDetector.backOrObject(q, n.log.last)
 		b.granted = b.reason == ""
 	}
 	if !b.granted && !req.LeaderLost { // LeaderLost requests repeat often and would flood the log

@@ -483,7 +483,7 @@ func (l *leadership) takeProposals() {
 		return
 	}
 	l.backlog.applied(l.applied())
-	if batch := l.claimed(l.nextProposals()); len(batch) > 0 {
+	if batch := l.claimProposals(l.nextProposals()); len(batch) > 0 {
 		l.pace.Took(len(batch))
 		l.appendLocal(batch)
 		// Let the futures be freed: batch shares the queue's backing array, which may live for a
@@ -511,10 +511,10 @@ func (l *leadership) nextProposals() []*logFuture {
 	return batch
 }
 
-// claimed returns the proposals of a batch that may be appended. It drops proposals whose callers
+// claimProposals returns the proposals of a batch that may be appended. It drops proposals whose callers
 // have given up. It rejects forwarded proposals that were meant for another leader or come from a
 // non-member, and commands that don't fit on the disk (R35).
-func (l *leadership) claimed(batch []*logFuture) []*logFuture {
+func (l *leadership) claimProposals(batch []*logFuture) []*logFuture {
 	lacksSpace, bytes := len(batch) > 0 && l.lacksSpace(), int64(0)
 	return slices.DeleteFunc(batch, func(f *logFuture) bool {
 		var err error

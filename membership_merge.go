@@ -195,9 +195,9 @@ func (n loneLeader) isEquivalent(a, b *Log, isReplaced bool) bool {
 
 var errCantStartOver = errors.New("this server will join the sender's cluster when its FSM and its stores are idle: retry later")
 
-// startsOver reports whether a request must wait until this server has started over, and begins
+// tryStartOver reports whether a request must wait until this server has started over, and begins
 // that if the request is the reason. The caller must then call postpone.
-func (n *node) startsOver(cmd any) bool {
+func (n *node) tryStartOver(cmd any) bool {
 	if n.cluster.isStartingOver {
 		_, isLeaders := tagOf(cmd)
 		return isLeaders

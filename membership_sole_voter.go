@@ -78,7 +78,7 @@ func (n *node) isFalselyAlone() bool {
 func (n *node) followEntries(plan appendPlan) {
 	isEvidence := plan.match >= n.log.last.index && (len(plan.entries) > 0 || n.configs.latest().isForced())
 	if isEvidence && n.mayRestartAlone() {
-		n.markFollowing()
+		n.setFollowMark()
 	}
 }
 
@@ -86,7 +86,7 @@ func (n *node) followEntries(plan appendPlan) {
 // configuration.
 func (n *node) followSnapshot(config configEntry) {
 	if n.mayRestartAlone() || n.isSoleVoterIn(config) {
-		n.markFollowing()
+		n.setFollowMark()
 	}
 }
 
@@ -101,8 +101,8 @@ func (n *node) mayRestartAlone() bool {
 	return false
 }
 
-// markFollowing queues a write of the mark for the current term, if that is news.
-func (n *node) markFollowing() {
+// setFollowMark queues a write of the mark for the current term, if that is news.
+func (n *node) setFollowMark() {
 	m := n.forks.record
 	m.followed.term = n.hard.term
 	n.forks.setRecord(m)

@@ -56,7 +56,7 @@ func (n *node) inferFollowing(storedTerm uint64) error {
 	mayBeReplaced := n.tag().ID() == 0 || storedTerm < last.term
 	switch {
 	case votedIn == last.term && isVoteForOther, votedIn < last.term && !mayBeReplaced:
-		n.markFollowing()
+		n.setFollowMark()
 	case votedIn < last.term:
 		n.unmarked.delay = n.cluster.patience()
 	default:
@@ -164,5 +164,5 @@ func (n *node) rejoin(leader serverRef) {
 	n.forks.endDispute()
 	n.forks.recordConfirmed() // replaces the commit index of the last shutdown
 	n.rewindTo(kept)
-	n.markFollowing()
+	n.setFollowMark()
 }

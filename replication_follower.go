@@ -31,7 +31,7 @@ var (
 
 // handleRPC validates an incoming request and dispatches it by type.
 func (n *node) handleRPC(rpc RPC) {
-	if n.startsOver(rpc.Command) {
+	if n.tryStartOver(rpc.Command) {
 		held := rpc // a copy, so that other requests stay on the stack
 		n.postpone(func() { n.handleRPC(held) }, func(err error) { n.refuse(held, err) })
 		return
@@ -90,7 +90,7 @@ func (e *appendRequestEvent) open() (*AppendEntriesRequest, transport.Responder)
 }
 
 func (n *node) handleAppendRequest(req *AppendEntriesRequest, reply transport.Responder) {
-	if n.startsOver(req) {
+	if n.tryStartOver(req) {
 		n.postpone(func() { n.handleAppendRequest(req, reply) }, func(err error) { reply.Respond(nil, err) })
 		return
 	}
