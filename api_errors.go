@@ -78,7 +78,7 @@ var (
 // example, a bare [ErrRaftShutdown] does not match, because it also ends calls in progress.
 var ErrNoEffect = errors.New("the call had no effect")
 
-// withoutEffect marks err as the error of a call that changed nothing, so that it matches
+// withoutEffect wraps err as the error of a call that changed nothing, so that it matches
 // ErrNoEffect.
 func withoutEffect(err error) error { return &noEffectError{err} }
 

@@ -40,6 +40,7 @@ func newPauseLog(longest time.Duration, now time.Time) *pauseLog {
 	return &pauseLog{interval: min(longest, maxPauseInterval), lastTick: now}
 }
 
+// timeSpan is the period between two instants.
 type timeSpan struct{ from, to time.Time }
 
 // after returns the length of the part of the period that lies after t.

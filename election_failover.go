@@ -270,9 +270,9 @@ func (s *failureDetector) campaignIfBacked() bool {
 	return true
 }
 
-// objection returns the reason to reject an otherwise acceptable pre-vote: this node supports
-// another candidate, or is about to campaign itself. If there is no reason, it records its support
-// for the candidate and returns "". last is this node's last log entry.
+// backOrObject decides on an otherwise acceptable pre-vote. It returns the reason to reject it if
+// this node supports another candidate, or is about to campaign itself. Otherwise it records its
+// support for the candidate and returns "". last is this node's last log entry.
 func (s *failureDetector) backOrObject(q voteQuestion, last entryID) string {
 	switch {
 	case s == nil || !s.isLeaderGone:

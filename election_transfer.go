@@ -415,8 +415,8 @@ func (l *leadership) ownDrawbacks() health.Conditions {
 	return (conditionsIn(l.reportedFlags(l.now)) | health.If(l.work.broken, health.NoState)).Against(health.Lead)
 }
 
-// trackProgress updates the record of a peer's progress, and reports whether the peer has kept up with
-// the log for a HeartbeatTimeout.
+// trackProgress updates the record of a peer's progress, and reports whether the peer has kept up
+// with the log for a HeartbeatTimeout.
 func (l *leadership) trackProgress(p *peer) bool {
 	timeout := l.conf().HeartbeatTimeout
 	p.catchUp.Observe(l.now, timeout, p.progress.Match, l.log.last.index, l.can(p, health.Acknowledge))
@@ -631,9 +631,9 @@ func (w *writer) drawbacks(conf *Config, now time.Time) (c Capabilities) {
 // an earlier release, is never a target.
 //
 // Priorities never replace a leader that a caller has chosen by an explicit transfer. TimeoutNow
-// has no field that marks a transfer as automatic. So the old leader first announces an automatic
-// transfer in a round of heartbeats. The target treats an unannounced transfer as a caller's
-// choice.
+// has no field that says that a transfer is automatic. So the old leader first announces an
+// automatic transfer in a round of heartbeats. The target treats an unannounced transfer as a
+// caller's choice.
 
 // announcePriority returns the Capabilities that tell a leader this server's priority. The result
 // is 0 if neither this server nor the leader has set a priority.

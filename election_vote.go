@@ -83,12 +83,14 @@ func (v voter) ignores(q voteQuestion) string {
 }
 
 // isRecoveredOutsider reports whether a candidate has had a history of its own, and was then
-// recovered with the list of this node's running cluster (R38, rule 7). The candidate's log may
-// pass for the newer one, and the leap of its term would make this node give up its state (R39).
+// recovered with the configuration of this node's running cluster (R38, rule 7). Such a candidate
+// must not get the vote. Its log may be mistaken for the newer one, and the jump that a recovery
+// adds to the term would make this node give up its state (R39).
 //
-// The candidate's term deposes the leader, so the members get time to elect another. A voter that
-// has been without a leader for longer may be the stale one, and the candidate a rightful survivor.
-// A sole voter that has added the candidate in vain is never the stale one.
+// The candidate's term deposes the leader, so the cluster still counts as running for the time that
+// the members need to elect another. A voter that has been without a leader for longer may be the
+// stale one, and the candidate a rightful survivor. A sole voter that has added the candidate in
+// vain is never the stale one.
 func (v voter) isRecoveredOutsider(q voteQuestion) bool {
 	leap := v.last.term + recoveryJump
 	isRecovered := q.term >= leap && q.cluster.ID() != 0 && q.cluster.Bound() == 0
@@ -150,6 +152,9 @@ type voter struct {
 	stranger serverRef
 }
 
+// voter collects the state by which this node decides on a vote or pre-vote. A snapshot that is
+// about to replace the log counts as the log's end, if it is newer. A sole voter that has or may
+// have followed another leader votes as if it had no configuration (R43).
 func (n *node) voter() voter {
 	last := n.log.last
 	if base := n.work.comingBase(); base.atLeast(last) {
@@ -178,6 +183,7 @@ type voteQuestion struct {
 	transfer bool // the candidate is the target of a leadership transfer
 }
 
+// voteQuestionOf extracts the fields that decide the answer from a vote request by the server from.
 func voteQuestionOf(req *RequestVoteRequest, from serverRef) voteQuestion {
 	return voteQuestion{
 		term: req.Term, from: from, last: entryID{req.LastLogIndex, req.LastLogTerm},
@@ -192,7 +198,8 @@ type ballot struct {
 	reason  string // why the vote was refused
 }
 
-// challengedBy returns the text that tells operators how a candidate has ended the leadership.
+// challengedBy returns the text that tells operators why the previous leader has lost its
+// leadership, when a candidate's vote request brings a newer term.
 func (n *node) challengedBy(q voteQuestion) string {
 	if q.transfer {
 		return handedOver(n.leader, q.from)
@@ -209,6 +216,8 @@ func (n *node) unlessStoreUnhealthy(b ballot) ballot {
 	return b
 }
 
+// voteResponse returns the answer to a vote request, with this node's current term. Protocol
+// versions before 2 also expect the voters' addresses in it.
 func (n *node) voteResponse(granted bool) *RequestVoteResponse {
 	resp := &RequestVoteResponse{RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: n.hard.term, Granted: granted}
 	if n.protocol < 2 {

@@ -151,13 +151,13 @@ type ForwardResponse struct {
 
 func (r *ForwardResponse) GetRPCHeader() RPCHeader { return r.RPCHeader }
 
-// Several kinds.
+// The following functions serve several kinds of request.
 
 // plainRequest returns a request of a kind that has no arguments.
 func plainRequest(kind ForwardKind) *ForwardRequest { return &ForwardRequest{Kind: kind} }
 
-// requestAbout returns a request of a kind that names a server. address is empty if the kind needs
-// none.
+// requestAbout returns a request that concerns the given server, for instance to add or remove it.
+// The address is left out for ForwardRemoveServer and ForwardTransfer, which need none.
 func requestAbout(kind ForwardKind, id ServerID, address ServerAddress) *ForwardRequest {
 	req := &ForwardRequest{Kind: kind, Server: []byte(id)}
 	if kind != ForwardRemoveServer && kind != ForwardTransfer {
@@ -166,24 +166,27 @@ func requestAbout(kind ForwardKind, id ServerID, address ServerAddress) *Forward
 	return req
 }
 
-// subject returns the server that a request of requestAbout names.
+// subject returns the ID and address of the server that the request concerns, such as the one to be
+// added or removed.
 func (r *ForwardRequest) subject() (ServerID, ServerAddress) {
 	return ServerID(r.Server), ServerAddress(r.Address)
 }
 
-// forLeaderOnly marks a request that a follower must reject, and not relay. Any Term but 0 means
-// that.
+// forLeaderOnly changes the request so that a follower rejects it, and does not relay it to the
+// leader. Any Term but 0 means that. It returns the request.
 func (r *ForwardRequest) forLeaderOnly() *ForwardRequest {
 	r.Term = 1
 	return r
 }
 
+// mayBeRelayed reports whether a follower may pass the request on to its leader.
 func (r *ForwardRequest) mayBeRelayed() bool { return r.Term == 0 }
 
 // setIndex sets the log index that answers ForwardRead, ForwardAdmission or ForwardMembership.
 func (r *ForwardResponse) setIndex(index uint64) { r.Indexes = []uint64{index} }
 
-// index returns the argument of setIndex. ok is false if the response has no index.
+// index returns the log index that answers ForwardRead, ForwardAdmission or ForwardMembership. ok
+// is false if the response has no index.
 func (r *ForwardResponse) index() (index uint64, ok bool) {
 	if len(r.Indexes) != 1 {
 		return 0, false
@@ -195,6 +198,8 @@ func (r *ForwardResponse) index() (index uint64, ok bool) {
 // ForwardBackup.
 func (r *ForwardResponse) setResult(result []byte) { r.Status = result }
 
+// result returns the encoded result of ForwardStatus, ForwardCompare, ForwardDigest or
+// ForwardBackup.
 func (r *ForwardResponse) result() []byte { return r.Status }
 
 // ForwardCommands.
@@ -202,10 +207,13 @@ func (r *ForwardResponse) result() []byte { return r.Status }
 // batchID identifies a batch of forwarded commands among those of its sender (R22).
 type batchID struct{ session, number uint64 }
 
+// commandsRequest returns a request that asks the leader to append a batch of commands. The leader
+// recognizes a repeated request by id, and appends the batch only once.
 func commandsRequest(id batchID, commands [][]byte) *ForwardRequest {
 	return &ForwardRequest{Kind: ForwardCommands, Session: id.session, Number: id.number, Commands: commands}
 }
 
+// batch returns the ID and the commands of a ForwardCommands request.
 func (r *ForwardRequest) batch() (id batchID, commands [][]byte) {
 	return batchID{r.Session, r.Number}, r.Commands
 }
@@ -214,24 +222,28 @@ func (r *ForwardRequest) batch() (id batchID, commands [][]byte) {
 // be.
 func (r *ForwardResponse) setAppended(indexes []uint64) { r.Indexes = indexes }
 
-// appended returns the argument of setAppended, or nothing if the receiver does not know the
-// outcome.
+// appended returns each forwarded command's log index, or 0 for a command that is not appended and
+// never will be. The result is empty if the server that answered does not know the outcome.
 func (r *ForwardResponse) appended() []uint64 { return r.Indexes }
 
 // setLastBatch sets the number of the last batch that the leader has seen from the sender.
 func (r *ForwardResponse) setLastBatch(number uint64) { r.Number = number }
 
+// lastBatch returns the number of the last batch of commands that the leader has seen from the
+// server that it answers.
 func (r *ForwardResponse) lastBatch() uint64 { return r.Number }
 
 // ForwardIdentity and ForwardHistory.
 
-// setOrigin sets the result of founding.Admission.Numbers, and the cluster ID before a recovery.
+// setOrigin sets the part of a server's identity that says how its cluster began. numbers holds the
+// ID of the server's disk, the hash of its address list, and the disk IDs of the cluster's
+// founders. former is the cluster ID that the server had before a recovery, or 0.
 func (r *ForwardResponse) setOrigin(numbers []uint64, former clusterid.ID) {
 	r.Indexes, r.Number = numbers, uint64(former)
 }
 
 // origin returns the ID of the server's disk, the hash of its address list and the disk IDs of the
-// cluster's founders. All are zero for a server that was started without a list.
+// cluster's founders. All are zero for a server that was started without an address list.
 func (r *ForwardResponse) origin() (disk, list uint64, founders []uint64) {
 	if len(r.Indexes) < 2 {
 		return 0, 0, nil
@@ -239,27 +251,33 @@ func (r *ForwardResponse) origin() (disk, list uint64, founders []uint64) {
 	return r.Indexes[0], r.Indexes[1], r.Indexes[2:]
 }
 
+// formerCluster returns the cluster ID that the responding server had before RecoverCluster, or 0.
 func (r *ForwardResponse) formerCluster() clusterid.ID { return clusterid.ID(r.Number) }
 
-// relayAdmission copies the leader's answer to ForwardAdmission or ForwardAddServer, which also
-// tells the admitted server the leader's cluster ID.
+// relayAdmission fills in a follower's response from the leader's answer to a ForwardAdmission or
+// ForwardAddServer request that the follower has relayed. The response then also tells the admitted
+// server the leader's cluster ID.
 func (r *ForwardResponse) relayAdmission(leaders *ForwardResponse) {
 	r.Indexes, r.Cluster = leaders.Indexes, leaders.Cluster
 }
 
 // ForwardArrived.
 
+// arrivedRequest returns a request by which the leader of term asks a follower how many bytes of a
+// snapshot it has received. delivery is the InstallSnapshotRequest.Delivery of that transfer.
 func arrivedRequest(term, delivery uint64) *ForwardRequest {
 	return &ForwardRequest{Kind: ForwardArrived, Term: term, Number: delivery}
 }
 
-// delivery returns the InstallSnapshotRequest.Delivery that the leader asks about.
+// delivery identifies the snapshot transfer whose progress the leader asks about. It returns that
+// transfer's InstallSnapshotRequest.Delivery.
 func (r *ForwardRequest) delivery() uint64 { return r.Number }
 
+// setArrived sets how many bytes of a snapshot the follower has received.
 func (r *ForwardResponse) setArrived(bytes int64) { r.setIndex(uint64(bytes)) }
 
-// arrived returns how many bytes the follower has. ok is false while the follower still writes
-// them.
+// arrived returns how many bytes of a snapshot the follower has received. ok is false while the
+// follower still writes them.
 func (r *ForwardResponse) arrived() (bytes int64, ok bool) {
 	n, ok := r.index()
 	return int64(n), ok
@@ -267,11 +285,14 @@ func (r *ForwardResponse) arrived() (bytes int64, ok bool) {
 
 // ForwardHeartbeats.
 
+// heartbeatsRequest returns a request that carries the encoded heartbeats of many groups to another
+// host. timeout is the sender's HeartbeatTimeout, which the receiver compares with its own.
 func heartbeatsRequest(timeout time.Duration, encoded []byte) *ForwardRequest {
 	return &ForwardRequest{Kind: ForwardHeartbeats, Number: uint64(timeout), Commands: [][]byte{encoded}}
 }
 
-// heartbeats returns the arguments of heartbeatsRequest. ok is false for any other request.
+// heartbeats returns the sender's HeartbeatTimeout and the encoded heartbeats of a
+// ForwardHeartbeats request. ok is false for any other request.
 func (r *ForwardRequest) heartbeats() (timeout time.Duration, encoded []byte, ok bool) {
 	if r.Kind != ForwardHeartbeats || len(r.Commands) != 1 {
 		return 0, nil, false
@@ -279,21 +300,27 @@ func (r *ForwardRequest) heartbeats() (timeout time.Duration, encoded []byte, ok
 	return time.Duration(r.Number), r.Commands[0], true
 }
 
-// setBeats sets the answer of each group: beatAbsent, beatDiffers or beatSame.
+// setBeats sets the answers to a batch of heartbeats, one for each group: beatAbsent, beatDiffers
+// or beatSame.
 func (r *ForwardResponse) setBeats(answers []uint64) { r.Indexes = answers }
 
+// beats returns the answers to a batch of heartbeats, one for each group.
 func (r *ForwardResponse) beats() []uint64 { return r.Indexes }
 
 // ForwardVersion and ForwardCompare.
 
-// leaderCallRequest returns a request of one of these two kinds. version is 0 for ForwardCompare.
+// leaderCallRequest returns a ForwardVersion request, which asks the leader to require an FSM
+// version, or a ForwardCompare request, which asks it to compare the members' states. version is 0
+// for ForwardCompare.
 func leaderCallRequest(kind ForwardKind, version uint64) *ForwardRequest {
 	return &ForwardRequest{Kind: kind, Number: version}
 }
 
+// version returns the FSM version that a ForwardVersion request asks the leader to require.
 func (r *ForwardRequest) version() uint64 { return r.Number }
 
-// until tells the receiver the time that is left until the deadline of ctx, if it has one.
+// until stores in the request how much time is left until the deadline of ctx, if ctx has one, so
+// that the receiver works no longer than the caller waits. It returns the request.
 func (r *ForwardRequest) until(ctx context.Context) *ForwardRequest {
 	if deadline, ok := ctx.Deadline(); ok {
 		r.Session = uint64(max(time.Until(deadline), 1))
@@ -309,24 +336,31 @@ func (r *ForwardRequest) timeout(limit time.Duration) time.Duration {
 	return time.Duration(min(r.Session, uint64(limit)))
 }
 
+// setFailure sets the error of a ForwardVersion or ForwardCompare request. Only the text of err
+// travels, so how tells the caller which kinds of error it must match.
 func (r *ForwardResponse) setFailure(err error, how callFailure) {
 	r.Reason, r.Number = []byte(err.Error()), uint64(how)
 }
 
+// failure returns the flags that classify the error of a ForwardVersion or ForwardCompare request.
 func (r *ForwardResponse) failure() callFailure { return callFailure(r.Number) }
 
 // ForwardDigest and ForwardVerdict.
 
+// digestRequest returns a request that asks a member for the digest of its FSM's state at a log
+// index. nonce is the random value in the Extensions of the entry at that index.
 func digestRequest(index uint64, nonce []byte) *ForwardRequest {
 	return &ForwardRequest{Kind: ForwardDigest, Number: index, Commands: [][]byte{nonce}}
 }
 
+// verdictRequest returns a request that tells a member the encoded result of a comparison of the
+// members' states.
 func verdictRequest(verdict []byte) *ForwardRequest {
 	return &ForwardRequest{Kind: ForwardVerdict, Commands: [][]byte{verdict}}
 }
 
-// comparison returns the arguments of digestRequest, or 0 and the argument of verdictRequest. ok is
-// false if the request is malformed.
+// comparison returns the log index and the nonce of a ForwardDigest request, or 0 and the encoded
+// result of a ForwardVerdict request. ok is false if the request is malformed.
 func (r *ForwardRequest) comparison() (index uint64, data []byte, ok bool) {
 	if len(r.Commands) != 1 {
 		return 0, nil, false
@@ -336,6 +370,7 @@ func (r *ForwardRequest) comparison() (index uint64, data []byte, ok bool) {
 
 // ForwardBackup. Package raftadmin builds these requests.
 
+// backupStep returns the step of a backup or restore that a ForwardBackup request asks for.
 func (r *ForwardRequest) backupStep() backupcall.Request {
 	return backupcall.Request{Transfer: r.Session, Step: backupcall.Step(r.Number), Data: r.Commands}
 }

@@ -141,7 +141,7 @@ type peer struct {
 
 	cluster clusterid.Member // the peer's cluster ID
 	version announcedVersion // the version that the peer has announced (R42)
-	list    peerList         // the configuration that the peer has reported (R44)
+	list    peerConfig       // the configuration that the peer has reported (R44)
 	peerHealth
 	ranking
 

@@ -511,9 +511,9 @@ func (l *leadership) nextProposals() []*logFuture {
 	return batch
 }
 
-// claimProposals returns the proposals of a batch that may be appended. It drops proposals whose callers
-// have given up. It rejects forwarded proposals that were meant for another leader or come from a
-// non-member, and commands that don't fit on the disk (R35).
+// claimProposals takes over the proposals of a batch that may be appended, and returns them. It
+// drops proposals whose callers have given up. It rejects forwarded proposals that were meant for
+// another leader or come from a non-member, and commands that don't fit on the disk (R35).
 func (l *leadership) claimProposals(batch []*logFuture) []*logFuture {
 	lacksSpace, bytes := len(batch) > 0 && l.lacksSpace(), int64(0)
 	return slices.DeleteFunc(batch, func(f *logFuture) bool {

@@ -9,17 +9,20 @@ import (
 	"github.com/hashicorp/raft/internal/protocol/health"
 )
 
-// This file says what a leader does that cannot commit, although no quorum check deposes it: too
-// few voters take its entries, or it awaits its second voter (R24).
+// This file handles a leader that cannot commit, although the quorum check, which only counts
+// answers, does not depose it. Either too few voters accept its entries, or it was a sole voter and
+// waits for the second voter that it has added (R24).
 //
 // R45: Such a leader leaves new proposals in the queue, so that retries do not pile up in its log.
-// Once the fault has lasted, it steps down if it is of no use, or if the others would do better.
-// Otherwise it stays, because only a leader can serve reads and remove the faulty voters. It then
-// fails the calls of Apply at each quorum check, as if it had stepped down. A barrier only ends by
-// its timeout, because services take ErrLeadershipLost from it for the end of the leadership.
+// Once the fault has lasted, it steps down if it has committed nothing in its term, or if the
+// others could commit without it. Otherwise it stays, because only a leader can serve reads and
+// remove the faulty voters. It then fails the calls of Apply at each quorum check, as if it had
+// stepped down. A barrier only ends by its timeout, because services take ErrLeadershipLost from it
+// for the end of the leadership.
 
-// holdsProposals reports whether a new entry could not be committed before some voter is mended.
-// If the voters do not answer at all, the quorum check is about to end the leadership instead.
+// holdsProposals reports whether the leader should leave new proposals in the queue, because no
+// entry can be committed until some faulty voter works again (R45). If the voters do not answer at
+// all, the quorum check is about to end the leadership instead.
 func (l *leadership) holdsProposals() bool {
 	if p := l.silentSecondVoter(); p != nil && (!p.answered || p.silent || l.isOverdue(p)) {
 		return true
@@ -27,8 +30,8 @@ func (l *leadership) holdsProposals() bool {
 	return l.isHeldUpBy(func(p *peer) bool { return l.isRefusing(p) || p.takesNoEntries() })
 }
 
-// isRefusing reports whether a peer lacks entries, and has answered a heartbeat since their request
-// failed.
+// isRefusing reports whether a peer is reachable but does not accept the entries that it lacks: a
+// request with entries has failed, and the peer has answered a heartbeat since.
 func (l *leadership) isRefusing(p *peer) bool {
 	return !p.refusedSince.IsZero() && p.reportedAt.After(p.refusedSince) && p.progress.Match < l.log.last.index
 }
@@ -37,15 +40,20 @@ func (l *leadership) isRefusing(p *peer) bool {
 // entries for long.
 func (l *leadership) lacksMajority() bool { return l.isHeldUpBy((*peer).takesNoEntries) }
 
+// takesNoEntries reports whether the leader has observed a lasting condition in which the peer
+// acknowledges no entries.
 func (p *peer) takesNoEntries() bool { return !p.observed.Allow(health.Acknowledge) }
 
-// isHeldUpBy reports whether some peers are faulty, and the other voters that answer are no
-// majority.
+// isHeldUpBy reports whether faulty peers keep the leader from committing: isFaulty holds for some
+// peer, and the voters that answer and are not faulty are no majority.
 func (l *leadership) isHeldUpBy(isFaulty func(*peer) bool) bool {
 	return slices.ContainsFunc(l.peers, isFaulty) && !l.isMajority(l.voters, func(p *peer) bool { return !isFaulty(p) && !l.isOverdue(p) })
 }
 
-// leadWithoutMajority is called at each quorum check while the leader lacks a majority.
+// leadWithoutMajority runs at each quorum check while too few voters accept the leader's entries
+// (R45). It steps down if the leader has committed nothing in its term for long, or if the others
+// could commit without it. Otherwise it fails the waiting calls of Apply, unless the followers'
+// disks are only slow.
 func (l *leadership) leadWithoutMajority() {
 	if l.awaitsSlowDisks() {
 		l.failWaiting()
@@ -67,11 +75,13 @@ func (l *leadership) leadWithoutMajority() {
 	}
 }
 
-// slowDiskPatience is how many times longer a leader waits for followers that are writing.
+// slowDiskPatience multiplies the time after which a follower that acknowledges no entries counts
+// as down, if the follower has received them and its disk is still writing.
 const slowDiskPatience = 6
 
-// awaitsSlowDisks reports whether a majority may yet store the appended entries, because those have
-// arrived, and only their requests time out.
+// awaitsSlowDisks reports whether a majority may yet store the appended entries. It counts the
+// healthy voters, and for a limited time those whose heartbeats show that the entries have arrived
+// and wait for a stalling disk, although the requests time out.
 func (l *leadership) awaitsSlowDisks() bool {
 	return l.isMajority(l.voters, func(p *peer) bool {
 		isWriting := p.reportedLast > p.progress.Match && p.reported&DiskStalls != 0 &&
@@ -90,20 +100,22 @@ func (l *leadership) wouldOthersCommit() bool {
 	return len(unreached) >= quorumSize(len(l.voters)) && slices.ContainsFunc(unreached, hasCommitted)
 }
 
-// isUnreached reports whether a peer's entries get lost on the way. Entries that wait for a slow
-// disk time out too, but then the peer's heartbeats show them. Those of hashicorp/raft do not,
-// so a peer without added fields proves nothing.
+// isUnreached reports whether a peer's only fault is that the leader's entries get lost on the way
+// to it. Requests whose entries wait for a slow disk time out too, but then the peer's answers to
+// heartbeats show a longer log. Those of hashicorp/raft do not, so the result is false for a peer
+// that has sent none of the fields that this library adds.
 func (l *leadership) isUnreached(p *peer) bool {
 	err := p.failureLogs.last.err
-	isOurs := p.reported != 0 || p.callsBack || p.cluster.Last != clusterid.Absent
+	runsThisLibrary := p.reported != 0 || p.callsBack || p.cluster.Last != clusterid.Absent
 	// Until the first acknowledgement, only an entry of this term shows that any has arrived.
-	hasNoNews := p.reportedLast <= p.progress.Match || p.progress.Match == 0 && p.reportedLast < l.termStart
-	areRequestsLost := isOurs && p.takesNoEntries() && (dial.IsTimeout(err) || dial.IsHangUp(err))
-	return areRequestsLost && hasNoNews && (l.conditionsOf(p) &^ health.NoEntries).Allow(health.Acknowledge)
+	hasNothingArrived := p.reportedLast <= p.progress.Match || p.progress.Match == 0 && p.reportedLast < l.termStart
+	areRequestsLost := runsThisLibrary && p.takesNoEntries() && (dial.IsTimeout(err) || dial.IsHangUp(err))
+	return areRequestsLost && hasNothingArrived && (l.conditionsOf(p) &^ health.NoEntries).Allow(health.Acknowledge)
 }
 
 // failWaiting fails the calls that wait for entries of the given types, appended or not, and the
-// barriers whose timeout is over. Calls of Propose wait for their context.
+// barriers whose timeout is over. It returns forwarded commands to their followers with
+// ErrNotLeader. It leaves local calls of Propose alone, which wait until their context ends.
 func (l *leadership) failWaiting(types ...LogType) {
 	failure := func(f *logFuture) error {
 		switch {

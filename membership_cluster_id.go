@@ -19,9 +19,9 @@ import (
 // the leader's part in agreeing on the ID, and in recalling former members.
 //
 // R38: A server whose cluster ID is final is called bound. A bound server never takes part in a
-// cluster with another ID. Each message has a tag with the sender's cluster ID, marked as either
-// final or only offered. The members agree on the ID by rules 1 to 5. Package clusterid states
-// those rules, and shows that they never lock a member out. The other rules are:
+// cluster with another ID. Each message has a tag with the sender's cluster ID, and the tag says
+// whether that ID is final or only offered. The members agree on the ID by rules 1 to 5. Package
+// clusterid states those rules, and shows that they never lock a member out. The other rules are:
 //
 //  6. A server that uses JoinCluster is bound as soon as it founds the cluster or is admitted. Any
 //     other server ignores its stored ID if it has no log.
@@ -302,9 +302,10 @@ func (c Configuration) listsSender(from serverRef) bool {
 	return member.Address == from.addr || isListed && dial.IsOnlyBound(from.addr, member.Address)
 }
 
-// screenUnknownSender reports whether this server refuses a sender that is not in its configuration
-// (rule 8). Such refusals must be temporary, because every member that this server knows of may
-// have been replaced.
+// screenUnknownSender decides on a sender that is not in this server's configuration (R38, rule 8),
+// and returns true if the request must be refused. A server without a final cluster ID refuses only
+// for a limited time, which the first such refusal starts. Refusals must be temporary, because
+// every member that this server knows of may have been replaced.
 func (c *clusterIdentity) screenUnknownSender(from serverRef, theirs clusterid.Tag, raisesTerm bool, s standing) bool {
 	if s.members.config.listsSender(from) || from == s.leader {
 		return false
@@ -416,8 +417,8 @@ func (l *leadership) expectedTag(p *peer) clusterid.Tag {
 // removed. The former ID comes only from the recovery, never from a server's refusal.
 //
 // If a recalled server refuses the new ID, a candidate asks for its vote under the former ID. A
-// leader sends its next heartbeat with the former ID, marked as not final. That makes the server's
-// own ID non-final too, so the server then accepts the new ID.
+// leader sends its next heartbeat with the former ID, declared as not final. That makes the
+// server's own ID non-final too, so the server then accepts the new ID.
 
 // recall is true if the next heartbeat to a peer carries the former ID, provided that the peer is
 // recalled.

@@ -195,8 +195,9 @@ func (n loneLeader) isEquivalent(a, b *Log, isReplaced bool) bool {
 
 var errCantStartOver = errors.New("this server will join the sender's cluster when its FSM and its stores are idle: retry later")
 
-// tryStartOver reports whether a request must wait until this server has started over, and begins
-// that if the request is the reason. The caller must then call postpone.
+// tryStartOver makes this server give up its log and cluster ID, if a request calls for that. It
+// reports whether the request must wait until the server has started over, because of this request
+// or an earlier one. The caller must then call postpone.
 func (n *node) tryStartOver(cmd any) bool {
 	if n.cluster.isStartingOver {
 		_, isLeaders := tagOf(cmd)

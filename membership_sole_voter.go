@@ -7,49 +7,57 @@ import (
 
 // This file keeps a member of a larger cluster from leading as its only voter.
 //
-// A sole voter needs nobody's vote, so nobody can tell it that its configuration is false. It is
-// false on a member that was bootstrapped or recovered alone by mistake, since logs match by index
-// and term alone. It is outdated on a server that replays the log of a time when it was alone.
+// A sole voter needs nobody's vote, so nobody can tell it that its configuration is false. The
+// configuration is false on a member that was bootstrapped or recovered alone by mistake, since
+// logs match by index and term alone. It is outdated on a server that replays the log of a time
+// when it was alone.
 //
-// R43: A sole voter that follows another leader marks that leader's term, before it stores the
-// leader's entries or snapshot. It then does not campaign, and votes like a server without a
-// configuration. That needs no help from the leader or the transport, and ends in one of three
-// ways:
+// R43: A sole voter that follows another leader stores that leader's term, the follow mark, before
+// it stores the leader's entries or snapshot. It then does not campaign, and votes like a server
+// without a configuration. That needs no help from the leader or the transport, and ends in one of
+// three ways:
 //
 //   - The server gets a configuration with another voter.
-//   - A leader has made its configuration, and its log has reached the marked term. The leader of
+//   - A leader has made its configuration, and its log has reached the mark's term. The leader of
 //     that term has no vote in its own log then, and so has really left this server alone.
 //   - The server is recovered. Every recovery that does not know the mark leaves a new snapshot
-//     with the configuration index 1, and an empty log. A marked server therefore never empties its
-//     log by a snapshot of its own.
+//     with the configuration index 1, and an empty log. A server with the mark therefore never
+//     empties its log by a snapshot of its own.
 
-// followMark records that a sole voter has followed another leader.
+// followMark is the durable record that a server has followed another leader while its own
+// configuration had no other voter. The record keeps the server from electing itself (R43).
 type followMark struct {
 	term uint64 // the term of the last such leader; 0 for no mark
 
-	// base is the last snapshot with a forced configuration that this sole voter may find with an
-	// empty log, although it was not recovered. It is stored only with a term.
+	// base is the last entry of the newest snapshot that looks like a recovery's, but that this
+	// server already knows of. A start with an empty log and a snapshot whose configuration has
+	// index 1 normally means that the server was recovered, and removes the mark. A start with this
+	// snapshot does not. base is stored only if term is set.
 	base entryID
 
-	// isFresh is true if base was received since the last start, so its store may yet rename it.
+	// isFresh is true if the snapshot at base was received since the last start. A custom
+	// SnapshotStore may list such a snapshot under another ID after a restart.
 	isFresh bool
 }
 
-// followFormat is the line that holds a followMark in the record of unrestored snapshots.
+// followFormat is the text form in which a followMark is stored: the term, the index and term of
+// base, and isFresh. The text is one line of the value of the StableStore's key UnrestoredSnapshot.
 const followFormat = "followed %d %d@%d %t"
 
 func (m followMark) String() string {
 	return fmt.Sprintf(followFormat, m.term, m.base.index, m.base.term, m.isFresh)
 }
 
+// parseFollowMark decodes a stored line in followFormat. ok is false for any other line.
 func parseFollowMark(line string) (m followMark, ok bool) {
 	_, err := fmt.Sscanf(line, followFormat, &m.term, &m.base.index, &m.base.term, &m.isFresh)
 	return m, err == nil
 }
 
-// refutes reports whether the mark forbids a sole voter to lead by the configuration c, if its log
-// ends with the given entry. An entry of a later term than the mark comes from a recovery, or from
-// a run of another version.
+// refutes reports whether the follow mark forbids a sole voter to lead by the configuration c, if
+// its log ends with the entry last. It does while the log has not reached the followed leader's
+// term, and within that term unless a leader has made c. An entry of a later term comes from a
+// recovery, or from a run of another version, and makes the mark obsolete.
 func (m followMark) refutes(c configEntry, last entryID) bool {
 	return last.term < m.term || last.term == m.term && c.isForced()
 }
@@ -64,17 +72,18 @@ func (s *shared) isSoleVoterIn(c configEntry) bool {
 	return !slices.ContainsFunc(c.config.Servers, isOther) && c.config.isVoter(s.localID)
 }
 
-// isFalselyAlone reports whether this server is the only voter of a configuration by which it must
-// not lead.
+// isFalselyAlone reports whether this server is the only voter of its latest configuration, but
+// must not lead, because its follow mark shows that it belongs to another leader's cluster (R43).
 func (n *node) isFalselyAlone() bool {
 	latest := n.configs.latest()
 	return n.forks.record.followed.refutes(latest, n.log.last) && n.isSoleVoterIn(latest)
 }
 
-// followEntries sets the mark after this server has carried out a plan for a leader's request. A
-// request that matches only the start of the log proves nothing, because all logs start alike. A
-// leader whose removal is not committed may be elected again, so a configuration that a leader has
-// made is put in doubt only by new entries.
+// followEntries sets the follow mark after this server has accepted a leader's AppendEntries
+// request as planned, if a restart could leave the server as the only voter. A request that matches
+// only the start of the log proves nothing, because all logs start alike. If a leader has made the
+// configuration, the request must also bring new entries: a leader whose removal is not committed
+// may be elected again, so its requests alone do not show that the configuration is outdated.
 func (n *node) followEntries(plan appendPlan) {
 	isEvidence := plan.match >= n.log.last.index && (len(plan.entries) > 0 || n.configs.latest().isForced())
 	if isEvidence && n.mayRestartAlone() {
@@ -82,8 +91,9 @@ func (n *node) followEntries(plan appendPlan) {
 	}
 }
 
-// followSnapshot sets the mark before this server receives a leader's snapshot with the given
-// configuration.
+// followSnapshot sets the follow mark before this server receives a leader's snapshot, if a restart
+// could leave the server as the only voter: by its present configuration, or by config, the
+// snapshot's.
 func (n *node) followSnapshot(config configEntry) {
 	if n.mayRestartAlone() || n.isSoleVoterIn(config) {
 		n.setFollowMark()
@@ -91,7 +101,8 @@ func (n *node) followSnapshot(config configEntry) {
 }
 
 // mayRestartAlone reports whether a crash could leave this server as the only voter. Any number of
-// the entries that are not durable yet may survive.
+// the entries that are not durable yet may survive, so it checks the last durable configuration and
+// every later one.
 func (n *node) mayRestartAlone() bool {
 	for _, c := range slices.Backward(n.configs.list) {
 		if isAlone := n.isSoleVoterIn(c); isAlone || c.index <= n.log.durable {
@@ -101,14 +112,18 @@ func (n *node) mayRestartAlone() bool {
 	return false
 }
 
-// setFollowMark queues a write of the mark for the current term, if that is news.
+// setFollowMark records that this server follows the leader of the current term. It queues a write
+// to the StableStore if the follow mark has changed.
 func (n *node) setFollowMark() {
 	m := n.forks.record
 	m.followed.term = n.hard.term
 	n.forks.setRecord(m)
 }
 
-// markBase keeps the next start from taking the log's base for the snapshot of a new recovery.
+// markBase records in the follow mark which snapshot the log continues, if that snapshot looks like
+// the result of a recovery of this server alone. The next start then does not mistake it for a new
+// recovery, which would remove the mark. isFresh is true for a snapshot that has just been
+// received.
 func (n *node) markBase(isFresh bool) {
 	m, latest := &n.forks.record.followed, n.configs.latest()
 	if latest.isForced() && n.isSoleVoterIn(latest) {
@@ -119,9 +134,14 @@ func (n *node) markBase(isFresh bool) {
 	}
 }
 
-// keepMarkThroughCompaction returns how many entries a compaction must leave, because an empty log
-// would pass for a recovery. A log in memory is empty after a restart anyway, so the mark also
-// names the new snapshot, if a recovery is sure to get another ID.
+// keepMarkThroughCompaction protects the follow mark from a compaction, and returns how many
+// entries the compaction must leave. The next start would mistake a new snapshot with an empty log
+// for a recovery, and remove the mark. So at least one durable entry must stay.
+//
+// That does not help a LogStore in memory, which is empty after every restart. The new snapshot is
+// therefore also recorded in the mark, as one that no recovery has made. A real recovery may write
+// a snapshot with the same index and term, which only its ID tells apart. So the snapshot is
+// recorded only with this package's stores, in which a recovery is sure to get another ID.
 func (n *node) keepMarkThroughCompaction() (trailing uint64) {
 	if !n.isFalselyAlone() {
 		return 0
@@ -132,8 +152,10 @@ func (n *node) keepMarkThroughCompaction() (trailing uint64) {
 	return n.log.last.index - n.log.durable + 1
 }
 
-// loadFollowMark removes the mark at the start if the server has been recovered since. base is the
-// snapshot that the log continues, or nil. listed are the store's snapshots.
+// loadFollowMark runs at the start, and removes the follow mark if the server has been recovered
+// since the mark was set. A recovery leaves an empty log, and a snapshot that the server has not
+// seen before and whose configuration has index 1. base is the snapshot that the log continues, or
+// nil. listed are the store's snapshots, and record is what the last run has stored about them.
 func (n *node) loadFollowMark(base *SnapshotMeta, listed []*SnapshotMeta, record unrestored) error {
 	if base == nil || n.log.last != n.log.snap || !n.configs.latest().isForced() {
 		return nil

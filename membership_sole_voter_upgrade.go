@@ -10,32 +10,38 @@ import (
 	"github.com/hashicorp/raft/internal/transport"
 )
 
-// This file recognizes a sole voter that has followed a leader without setting the mark of R43,
-// because it ran hashicorp/raft or an earlier release. There are two kinds of evidence:
+// This file recognizes a sole voter that has followed a leader without setting the follow mark
+// (R43), because it ran hashicorp/raft or an earlier release. There are two kinds of evidence:
 //
 //   - A real sole voter has voted for itself in the term of each of its entries. The stored vote
 //     shows the opposite at the start, unless the server has elected itself meanwhile.
 //   - A leader with the same cluster ID has the server's last command. The server has then taken no
 //     write of its own, and gives up the no-ops of the terms in which it has led.
 
-// unmarkedStart is the state of a sole voter that has started without a mark, and has no
-// configuration but that of a bootstrap or a recovery.
+// unmarkedStart holds what a sole voter needs to find out whether it has followed a leader without
+// recording that in a follow mark (R43). It is set at the start, and only if the server's
+// configuration comes from a bootstrap or a recovery.
 type unmarkedStart struct {
 	delay time.Duration // how much later the server first campaigns
 
-	// command and appendedAt identify the last command at the start. The index is 0 once the server
-	// has another command, or has compared this one.
+	// command and appendedAt identify the last command in the log at the start, for comparison with
+	// a leader's entry at that index. The index is 0 once the server has another command, or has
+	// compared this one.
 	command    landmark.Mark
 	appendedAt time.Time
 }
 
-// maxTrailingNoops limits the search for the last command.
+// maxTrailingNoops is how many entries a sole voter reads back from the end of its log, at the
+// start, to find its last command.
 const maxTrailingNoops = 256
 
-// inferFollowing sets the mark at the start if another server has appended the last entry. A vote
-// may also be missing because the StableStore was replaced: by a new one, which has no cluster ID,
-// or by an older copy, whose term storedTerm is behind the log. In doubt the server only gives a
-// leader time to reach it.
+// inferFollowing runs at the start of a sole voter, and sets the follow mark if the stored vote
+// shows that another server has appended the last entry. storedTerm is the term that the
+// StableStore held.
+//
+// The server's own vote may also be missing because the StableStore was replaced: by a new one,
+// which has no cluster ID, or by an older copy, whose term is behind the log. In doubt the server
+// only delays its first campaign, to give a leader time to reach it.
 func (n *node) inferFollowing(storedTerm uint64) error {
 	last, latest := n.log.last, n.configs.latest()
 	hasEntries := last.index > max(1, n.log.floor.index)
@@ -71,14 +77,15 @@ func (n *node) inferFollowing(storedTerm uint64) error {
 	return nil
 }
 
-// doubtsBeingAlone reports whether this server has started with signs that it has followed a
-// leader, and has neither got an entry nor led since. It waits for that leader, and so must help to
-// elect one.
+// doubtsBeingAlone reports whether this sole voter has started with signs, but no proof, that it
+// has followed a leader, and has neither got an entry nor led since. The server waits for that
+// leader's cluster, and so must vote for candidates that its own configuration does not list.
 func (n *node) doubtsBeingAlone() bool {
 	return n.unmarked.delay > 0 && n.log.last.index == n.forks.lastAtStart
 }
 
-// findLastCommand reads the end of the stored log. An entry that can't be read is no evidence.
+// findLastCommand searches the end of the stored log for the last command, and remembers it for
+// comparison with a leader's log. It gives up at an entry that can't be read, which is no evidence.
 func (n *node) findLastCommand() {
 	for index := n.log.last.index; index > n.log.floor.index && n.log.last.index-index < maxTrailingNoops; index-- {
 		e, err := getLog(n.logs, index)
@@ -92,20 +99,24 @@ func (n *node) findLastCommand() {
 	}
 }
 
-// isCommand reports whether a leader's entry is the server's last command. Some stores round or
-// drop the time.
+// isCommand reports whether a leader's entry equals the last command that this server had at its
+// start. The times at which the two were appended need only be close, or missing, because some
+// stores round or drop the time.
 func (u *unmarkedStart) isCommand(e *Log) bool {
 	lacksTime := e.AppendedAt.IsZero() || u.appendedAt.IsZero()
 	return landmarkOf(e) == u.command && (lacksTime || e.AppendedAt.Sub(u.appendedAt).Abs() < time.Second)
 }
 
+// errLedAlone is a sole voter's answer to a leader of its cluster that has another command at the
+// same index and term. The histories have forked, and only an operator can choose between them.
 var errLedAlone = errors.New("this server has taken writes as its own only voter, in a term that another server has led too. " +
 	"Keep its directory, which has the only copy of those writes, and start it on a new one")
 
-// tryAskForLastCommand makes a leader of this server's cluster send the entry at the index of the
-// server's last command, and rejoins that leader if the two are equal. Index and term prove nothing
-// here, because both servers may have led the same term. It reports whether it has answered the
-// request.
+// tryAskForLastCommand handles a request from a leader of this server's cluster while this server
+// seems to be a sole voter. It makes the leader send the entry at the index of the server's last
+// command, and rejoins that leader if the two are equal. Index and term prove nothing here, because
+// both servers may have led the same term. It reports whether it has answered the request; if not,
+// the caller handles the request as usual.
 func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
 	index := n.unmarked.command.Index
 	if index == 0 || !n.mayCompareLastCommand(req, from) {
@@ -148,7 +159,9 @@ func (n *node) mayCompareLastCommand(req *AppendEntriesRequest, from serverRef) 
 	return isOfOwnCluster && needsProof && !isHeartbeat(req) && checkAppend(req) == nil
 }
 
-// rejoin makes this server a marked follower whose log ends with the term of its last command.
+// rejoin makes this sole voter a follower of a leader that has all of its commands, and sets the
+// follow mark. It discards the entries of later terms than the last command's, which the server has
+// appended while it led alone. It does nothing if a snapshot already covers one of those entries.
 func (n *node) rejoin(leader serverRef) {
 	kept := entryID{n.unmarked.command.Index, n.unmarked.command.Term}
 	for n.log.contains(entryID{kept.index + 1, kept.term}) {

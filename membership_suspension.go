@@ -19,25 +19,32 @@ import (
 //     votes, so none of them had stood in a later term.
 //   - A majority of the other voters stores a new entry, and so refuses every earlier candidate.
 //
-// Any entry will do. The leader appends one only if a voter does not answer and nobody writes,
-// because no FSM sees a no-op, while services wait for their FSM to reach the commit index.
+// Any new entry will do for the second proof. The leader appends one only if a voter does not
+// answer and nobody writes, because no FSM sees a no-op, while services wait for their FSM to reach
+// the commit index.
 //
-// If neither proof can come, to halt the cluster would be worse. If too few of the others store
-// entries in time, the heartbeats of their majority suffice: they rule out a later leader, though
-// not a candidate. If too few have answered lately, the voter is not suspended at all.
+// If neither proof can come, the leader accepts the risk, because to halt the cluster would be
+// worse. If too few of the others store entries in time, the heartbeats of their majority suffice:
+// they rule out a later leader, though not a candidate. If too few have answered lately, the voter
+// is not suspended at all.
 
-// suspension says what ends a voter's suspension. The zero value is that of a voter that counts.
+// suspension records when a leader has stopped counting a voter that has lost its log (R30). The
+// voter counts again once the other voters have answered a later heartbeat, or stored a later
+// entry. The zero value is that of a voter that counts.
 type suspension struct {
-	round uint64 // the first round of heartbeats after the loss was noticed
-	last  uint64 // the leader's last index at that time
-	since time.Time
+	round uint64    // the first round of heartbeats after the loss was noticed
+	last  uint64    // the leader's last index at that time
+	since time.Time // when the loss was noticed
 }
 
+// isSuspended reports whether the peer is a voter that has lost its log, and that the leader
+// neither counts nor sends anything to for now (R30).
 func (p *peer) isSuspended() bool { return p.suspension.round > 0 }
 
-// noteLoss marks a peer as having lost entries if last < had, and reports whether the mark is new.
-// last is the last log index in the peer's rejection of a request, or in its answer to a heartbeat.
-// had is the index that the peer had acknowledged before that request was sent.
+// noteLoss records that a peer has lost entries if last < had, and suspends the peer if it is a
+// voter. It reports whether the loss is news. last is the last log index in the peer's rejection of
+// a request, or in its answer to a heartbeat. had is the index that the peer had acknowledged
+// before that request was sent.
 func (l *leadership) noteLoss(p *peer, had, last uint64) (lost bool) {
 	if last >= had || p.lostLog || l.protocol < 3 {
 		return false
@@ -51,8 +58,9 @@ func (l *leadership) noteLoss(p *peer, had, last uint64) (lost bool) {
 }
 
 // leastReport returns the lowest last index with which a peer can answer a heartbeat if it still
-// has the entries up to match. That is 0 until a heartbeat's answer has had an index: a transport
-// may omit it there, even if acknowledgements have it.
+// has the entries up to match. A lower answer shows that the peer has lost entries. The result is 0
+// until the peer has answered some heartbeat with an index, because a transport may omit the index
+// there, even if it carries the one in acknowledgements.
 func (p *peer) leastReport(match uint64) uint64 {
 	if p.reportedLast == 0 {
 		return 0
@@ -68,9 +76,10 @@ func (p *peer) noteMatch() {
 	}
 }
 
-// suspend begins a voter's suspension, if a majority of the others has answered lately. A failed
-// request is no reason to do without it, since the voter that does not answer may be the next
-// leader.
+// suspend stops counting a voter that has lost its log, and starts the round of heartbeats that can
+// end the suspension. It does nothing unless a majority of the other voters has answered lately,
+// since the cluster would halt. A failed request to one of them is no reason to skip the
+// suspension: the voter that does not answer may be the next leader.
 func (l *leadership) suspend(p *peer) {
 	hasAnswered := func(o *peer) bool {
 		return o.answered && !o.isSuspended() && l.now.Sub(o.contact) < l.conf().HeartbeatTimeout
@@ -81,8 +90,9 @@ func (l *leadership) suspend(p *peer) {
 	}
 }
 
-// advanceSuspensions ends each suspension that has its proof, or appends the entry for one. If a
-// majority of the others never answers, the leader lacks a quorum and steps down.
+// advanceSuspensions lets each voter that has lost its log count again once that is safe (R30). It
+// appends a no-op if only a new entry can prove that. If a majority of the other voters never
+// answers, the leader lacks a quorum and steps down.
 func (l *leadership) advanceSuspensions() {
 	for _, p := range l.peers {
 		if !p.isSuspended() {
@@ -98,9 +108,10 @@ func (l *leadership) advanceSuspensions() {
 	}
 }
 
-// vouchFor keeps a suspended voter, which is sent nothing, in contact for as long as a majority of
-// the others is. Otherwise the wait for a proof could depose this leader, whose successor would not
-// know of the loss. Contact confirms no read, and commits nothing.
+// vouchFor advances the time of the last contact with a suspended voter, which is sent nothing and
+// so can't answer, to that of a majority of the other voters. Otherwise the quorum check could
+// depose this leader during the suspension, and its successor would not know that the voter has
+// lost its log. Contact confirms no read, and commits nothing.
 func (l *leadership) vouchFor(p *peer) {
 	others := l.votersWithout(p.server.ID)
 	if len(others) == 0 {
@@ -111,7 +122,10 @@ func (l *leadership) vouchFor(p *peer) {
 	}
 }
 
-// mayCountAgain reports whether a voter's suspension has its proof, or can get none.
+// mayCountAgain reports whether the suspension of a voter that has lost its log may end (R30). It
+// may if the peer is no longer a voter, if all other voters have answered a new heartbeat, or if a
+// majority of them has stored a new entry. If too few of them can store entries in time, the
+// heartbeats of a majority suffice.
 func (l *leadership) mayCountAgain(p *peer) bool {
 	others := l.votersWithout(p.server.ID)
 	if len(others) == len(l.voters) || len(l.unheardFor(p)) == 0 || quorumValue(others, l.matchOf) > p.suspension.last {
@@ -124,13 +138,16 @@ func (l *leadership) mayCountAgain(p *peer) bool {
 	return l.isMajority(others, confirms) && !l.isMajority(others, mayStore)
 }
 
-// unheardFor returns the other voters that have not answered since a voter's suspension began.
+// unheardFor returns the other voters that have answered no heartbeat that was sent after the
+// leader suspended p for the loss of its log.
 func (l *leadership) unheardFor(p *peer) []*peer {
 	return l.votersWhere(func(o *peer) bool { return o != p && o.answeredRound < p.suspension.round })
 }
 
-// needsEntryFor reports whether only a new entry can end a voter's suspension. A voter whose
-// answer is half a lease late counts as missing.
+// needsEntryFor reports whether the leader must append an entry to end the suspension of a voter
+// that has lost its log (R30). That is so if a majority of the other voters has answered a new
+// heartbeat, but one of them is missing, and no entry has been appended since the suspension began.
+// A voter whose answer is half a LeaderLeaseTimeout late counts as missing.
 func (l *leadership) needsEntryFor(p *peer) bool {
 	s := p.suspension
 	if l.log.last.index > s.last || l.transfer != nil || l.restoreIsReady() {

@@ -17,45 +17,54 @@ import (
 //
 // R44: A leader asks each follower that has caught up for its configuration, and compares the IDs
 // of the voters. If they differ, it appends its own configuration once more, which replaces that of
-// every member. The leader's list may be the wrong one, so it only reports the difference unless:
+// every member. The leader's configuration may be the wrong one, so it only reports the difference
+// unless:
 //
 //   - a majority of its voters has reported the same voters;
 //   - no member has reported another address for any other member, since that address may be the
 //     only one that works from there; and
-//   - no voter answers that a member lists and the leader does not.
+//   - no server answers that is a voter for some member, but not for the leader.
 
-// askListEvery is how often a leader repeats its question, on requests that it sends anyway. A
-// follower can be recovered between two requests.
-const askListEvery = 10 * time.Second
+// askConfigEvery is how often a leader asks each follower for its configuration, on requests that
+// it sends anyway (R44). Once is not enough, because a follower can be recovered between two
+// requests.
+const askConfigEvery = 10 * time.Second
 
-// peerList is a leader's knowledge of one peer's configuration.
-type peerList struct {
-	askAt   time.Time     // requests ask for the configuration from then on
-	config  Configuration // empty if the peer has reported none
-	differs bool          // config has other voters than the leader's
-	logged  failurelog.Log
+// peerConfig is the configuration that a peer has reported to its leader, which checks that both
+// have the same voters (R44).
+type peerConfig struct {
+	askAt   time.Time      // requests ask for the configuration from then on
+	config  Configuration  // empty if the peer has reported none
+	differs bool           // config has other voters than the leader's
+	logged  failurelog.Log // limits how often a difference is logged
 }
 
-// askAgain puts the peer's answer in doubt, because the peer may have restarted. The answer then
-// supports no correction, but can still prevent one.
-func (k *peerList) askAgain() { k.askAt, k.differs = time.Time{}, false }
+// askAgain makes the next request ask for the peer's configuration, because the peer may have
+// restarted with another. Until the peer answers, its old configuration is no reason for the leader
+// to correct the followers, but can still keep the leader from doing so.
+func (k *peerConfig) askAgain() { k.askAt, k.differs = time.Time{}, false }
 
-// forget discards the peer's answer, because the leader has appended a configuration.
-func (k *peerList) forget() { *k = peerList{logged: k.logged} }
+// forget discards the configuration that the peer has reported, because the leader has appended a
+// new one, which replaces it.
+func (k *peerConfig) forget() { *k = peerConfig{logged: k.logged} }
 
-func (k *peerList) isReported() bool { return !k.askAt.IsZero() && len(k.config.Servers) > 0 }
+// isReported reports whether the peer has sent its configuration, and the leader has had no reason
+// to doubt that answer since.
+func (k *peerConfig) isReported() bool { return !k.askAt.IsZero() && len(k.config.Servers) > 0 }
 
-// question returns the flag by which a request asks for the configuration, if that is due.
-func (k *peerList) question(now time.Time) Capabilities {
+// question returns the flag by which an AppendEntries request asks for the peer's configuration, or
+// 0 if it is too early to ask again.
+func (k *peerConfig) question(now time.Time) Capabilities {
 	if now.Before(k.askAt) {
 		return 0
 	}
 	return AsksConfiguration
 }
 
-// configurationFor returns a follower's answer to that question, or nil. A recovery's snapshot
-// hides the configurations before it, so only those at an entry of the leader's term are
-// comparable.
+// configurationFor returns this follower's encoded configuration as of a request's last entry, if
+// the leader has asked for it (R44), and otherwise nil. That entry must be of the leader's term: a
+// recovery's snapshot hides the configurations before it, so those at older entries are not
+// comparable. A configuration that is too long for a response is left out too.
 func (n *node) configurationFor(req *AppendEntriesRequest) []byte {
 	if req.Capabilities&AsksConfiguration == 0 || lastTerm(req) != req.Term {
 		return nil
@@ -67,14 +76,15 @@ func (n *node) configurationFor(req *AppendEntriesRequest) []byte {
 	return encoded
 }
 
-// compareVoters records the configuration in a peer's acknowledgement, if the peer has reached the
-// index of this leader's.
+// compareVoters records the configuration in a peer's acknowledgement, and logs whether its voters
+// differ from this leader's. It ignores the answer of a peer that lacks the leader's latest
+// configuration, or the first entry of its term.
 func (l *leadership) compareVoters(p *peer, e appendAnsweredEvent) {
 	latest, k := l.configs.latest(), &p.list
 	if e.req.req.Capabilities&AsksConfiguration == 0 || e.req.match() < max(l.termStart, latest.index) || p.removed() {
 		return
 	}
-	k.askAt = l.now.Add(askListEvery)
+	k.askAt = l.now.Add(askConfigEvery)
 	// Older versions and some transports send none.
 	k.config, _ = decodeConfiguration(e.resp.Configuration)
 	k.differs = k.isReported() && !haveSameVoters(k.config, latest.config)
@@ -95,7 +105,10 @@ func haveSameVoters(a, b Configuration) bool {
 	return slices.Equal(x, y)
 }
 
-// reviewVoterLists reports whether R44 calls for an entry now.
+// reviewVoterLists reports whether the leader should now append its configuration again, to correct
+// a follower that has other voters (R44). Once all else allows that, it probes the voters that only
+// followers have in their configurations, and returns true if those are gone. It discards the
+// results of the probes when no follower differs.
 func (l *leadership) reviewVoterLists() bool {
 	if !slices.ContainsFunc(l.peers, func(p *peer) bool { return p.list.differs }) {
 		l.unlisted = nil
@@ -105,8 +118,10 @@ func (l *leadership) reviewVoterLists() bool {
 	return l.isMajority(l.voters, agrees) && !slices.ContainsFunc(l.peers, l.mayNeedItsAddresses) && l.probeUnlistedVoters()
 }
 
-// mayNeedItsAddresses reports whether a peer lists a member at another address than this leader, or
-// may soon say whether it does. A peer does not dial its own address.
+// mayNeedItsAddresses reports whether a peer has another address for some member than this leader
+// has, or has yet to report its configuration and may do so soon. The leader must then not replace
+// that configuration, since the peer's address may be the only one that works from there (R44). The
+// peer's own address does not matter, because the peer does not dial it.
 func (l *leadership) mayNeedItsAddresses(p *peer) bool {
 	mayBeRestarting := l.conditionsOf(p).Has(health.Down) && l.now.Sub(p.contact) < l.conf().lastingAfter()
 	if !p.removed() && (mayBeRestarting || p.list.askAt.IsZero() && l.can(p, health.Acknowledge)) {
@@ -118,25 +133,29 @@ func (l *leadership) mayNeedItsAddresses(p *peer) bool {
 	})
 }
 
-// unlistedVoter is a leader's test of a server that only its followers list as a voter.
+// unlistedVoter is the state of a leader's probes of a server that is a voter in a follower's
+// configuration, but not in the leader's. While that server runs, the leader does not replace the
+// follower's configuration (R44).
 type unlistedVoter struct {
-	isAsked  bool // a request is in flight
-	askAt    time.Time
-	failures int // the requests that have failed in a row
+	isAsked  bool      // a request is in flight
+	askAt    time.Time // the earliest time for the next request
+	failures int       // the requests that have failed in a row
 }
 
-// goneAfter is how many requests must fail in a row, an ElectionTimeout apart, before an unlisted
-// voter counts as gone. A voter that merely restarts answers one of them.
+// goneAfter is how many probes must fail in a row, an ElectionTimeout apart, before a leader
+// concludes that a voter that only its followers know of is gone. A voter that merely restarts
+// answers one of them.
 const goneAfter = 10
 
-// unlistedAskedEvent reports whether an unlisted voter has answered.
+// unlistedAskedEvent tells the main loop the result of one probe of a server that is a voter in a
+// follower's configuration, but not in the leader's.
 type unlistedAskedEvent struct {
 	voter       *unlistedVoter
 	hasAnswered bool
 }
 
-// probeUnlistedVoters reports whether no server runs that a peer lists as a voter and this leader does
-// not. It sends the requests that are due.
+// probeUnlistedVoters probes each server that is a voter in a peer's configuration but not in this
+// leader's, if a probe is due. It reports whether all such servers count as gone.
 func (l *leadership) probeUnlistedVoters() bool {
 	areGone := true
 	for _, p := range l.peers {
@@ -149,6 +168,9 @@ func (l *leadership) probeUnlistedVoters() bool {
 	return areGone
 }
 
+// probeUnlistedVoter starts a probe of one server, if a probe is due, and reports whether so many
+// have failed that the server counts as gone. A server that answers this leader as a non-voter
+// needs no probe, and is not gone.
 func (l *leadership) probeUnlistedVoter(s Server) bool {
 	if p := l.peer(s.ID); p != nil && !l.isOverdue(p) {
 		return false
@@ -163,23 +185,25 @@ func (l *leadership) probeUnlistedVoter(s Server) bool {
 	}
 	if !v.isAsked && !l.now.Before(v.askAt) {
 		v.isAsked = true
-		l.spawn(func() { l.deliver(unlistedAskedEvent{v, l.isRunning(s)}) })
+		l.spawn(func() { l.deliver(unlistedAskedEvent{v, l.probeServer(s)}) })
 	}
 	return v.failures >= goneAfter
 }
 
+// handleUnlistedAsked records the result of a probe of a voter that only followers know of, and
+// sets the time of the next probe.
 func (e *environment) handleUnlistedAsked(a unlistedAskedEvent) {
 	v := a.voter
 	v.isAsked, v.askAt = false, e.now.Add(e.conf().ElectionTimeout)
 	v.failures++
 	if a.hasAnswered {
-		v.failures, v.askAt = 0, e.now.Add(askListEvery)
+		v.failures, v.askAt = 0, e.now.Add(askConfigEvery)
 	}
 }
 
-// isRunning reports whether a server of any cluster answers, if only to say that it has no vote
-// yet.
-func (s *shared) isRunning(to Server) bool {
+// probeServer pings a server, waits for the result, and reports whether the server has answered. A
+// refusal counts too, if it says that the server is of another cluster or has no vote yet.
+func (s *shared) probeServer(to Server) bool {
 	err := s.ping(to, 0)
 	return err == nil || isOtherCluster(err) || strings.Contains(err.Error(), errNoVote.Error())
 }

@@ -5,7 +5,8 @@ import "fmt"
 // This file states how a node's indexes, terms and roles relate between two steps. The simulators
 // and scripts check that after every step.
 
-// An invariant is one named relation, and whether it holds.
+// An invariant is one relation between parts of a node's state that must hold after every step. It
+// has a name for the error message, and the result of its check.
 type invariant struct {
 	name  string
 	holds bool
@@ -42,6 +43,7 @@ func (n *node) checkInvariants() error {
 	return nil
 }
 
+// highestMatch returns the highest log index that the leader knows any peer to have stored.
 func (l *leadership) highestMatch() (highest uint64) {
 	for _, p := range l.peers {
 		highest = max(highest, p.progress.Match)

@@ -5,28 +5,33 @@ import (
 	"time"
 )
 
-// This file lists the mechanisms that act without being called: when each has timed work, and
-// whether it is at rest. The node's timer, the fast path for heartbeats and the batched heartbeats
-// of groups all read these two tables. TestEveryFieldHasItsMechanism fails for a field of node or
+// This file lists the parts of a node that act without being called, its mechanisms. Two tables say
+// when each has timed work, and whether it is at rest, which means that a routine heartbeat gives
+// it nothing to do. The node's timer, the fast path for heartbeats and the batched heartbeats of
+// groups all read these two tables. TestEveryFieldHasItsMechanism fails for a field of node or
 // leadership that is neither in a table nor declared passive.
 
-// A mechanism is one row of a table. T is node or leadership. A nil function means that the
-// mechanism has no such need.
+// A mechanism describes a part of a node that has timed work or watches heartbeats, such as the
+// election timer or a leadership transfer. T is the type that holds its state: node or leadership.
+// A nil function means that the mechanism has no such need.
 type mechanism[T any] struct {
 	fields []string // the fields of T that hold the mechanism's state
 
 	deadline func(*T) time.Time // when the mechanism next has timed work; zero if it has none
 	runDue   func(*T)           // does the timed work that is due; called at every timeout
 
-	// isAtRest reports whether heartbeats may bypass the main loop: a follower's between two steps
-	// (R2), and a leader's in a Coordinator's batches (R36).
+	// isAtRest reports whether the mechanism lets heartbeats bypass the main loop. If all
+	// mechanisms do, a follower answers heartbeats between two steps of the loop (R2), and a leader
+	// leaves its heartbeats to the batches of its Coordinator (R36).
 	isAtRest func(*T) bool
 
-	// isNews reports whether a heartbeat tells a follower's mechanism something that needs a step.
+	// isNews reports whether a heartbeat would change the mechanism's state on a follower, so that
+	// the main loop must handle that heartbeat.
 	isNews func(*T, *AppendEntriesRequest) bool
 }
 
-// nodeMechanisms are the mechanisms of all roles, in the order in which their timed work runs.
+// nodeMechanisms lists the parts of a node that have timed work or watch heartbeats in every role,
+// in the order in which their timed work runs.
 var nodeMechanisms = [...]mechanism[node]{
 	{
 		fields:   []string{"hard", "leader"},
@@ -125,9 +130,9 @@ var nodeMechanisms = [...]mechanism[node]{
 	},
 }
 
-// leaderMechanisms are the mechanisms that exist only while a node leads, in the order in which
-// their timed work runs. The work of a mechanism without runDue is done at the end of each step, by
-// flushLeader.
+// leaderMechanisms lists the parts of a leader that have timed work or need heartbeats of their
+// own, in the order in which their timed work runs. The work of a row without runDue is done at the
+// end of each step, by flushLeader.
 var leaderMechanisms = [...]mechanism[leadership]{
 	{
 		fields:   []string{"quorumCheckAt", "quorumLostAt", "stalls"},
@@ -265,6 +270,8 @@ func (n *node) changesNothing(req *AppendEntriesRequest) bool {
 	return n.isSettledFollower()
 }
 
+// firstDeadline returns the earliest time at which any mechanism in a table has timed work, or the
+// zero time if none has.
 func firstDeadline[T any](table []mechanism[T], owner *T) (at time.Time) {
 	for i := range table {
 		if deadline := table[i].deadline; deadline != nil {
@@ -274,6 +281,7 @@ func firstDeadline[T any](table []mechanism[T], owner *T) (at time.Time) {
 	return at
 }
 
+// areAtRest reports whether every mechanism in a table lets heartbeats bypass the main loop.
 func areAtRest[T any](table []mechanism[T], owner *T) bool {
 	for i := range table {
 		if isAtRest := table[i].isAtRest; isAtRest != nil && !isAtRest(owner) {

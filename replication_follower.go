@@ -412,15 +412,15 @@ func (n *node) followCommitInOutage(plan appendPlan) {
 	}
 }
 
-// tryAskLoneLeaderForMore asks the sender for the start of its log, if this server has led a cluster
-// of its own and may have to merge with the sender's (R24). It reports whether it has answered the
-// request.
+// tryAskLoneLeaderForMore asks the sender for the start of its log, if this server has led a
+// cluster of its own and may have to merge with the sender's (R24). It reports whether it has
+// answered the request.
 func (n *node) tryAskLoneLeaderForMore(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
 	if n.loneLeader().asksForMore(req, from) {
 		resp := n.appendResponse(req.PrevLogEntry == bootstrapEntries)
 		// Ask for the entries that follow the bootstrap entry, to compare the logs.
 		resp.LastLog, resp.NoRetryBackoff = bootstrapEntries, true
-		// Mark the cluster ID as not final: the other leader would ignore a response with a
+		// Send the cluster ID as not final: the other leader would ignore a response with a
 		// different final ID.
 		resp.Cluster = uint64(n.tag().ID().Offer())
 		rpc.Respond(resp, nil)
@@ -429,7 +429,8 @@ func (n *node) tryAskLoneLeaderForMore(rpc transport.Responder, req *AppendEntri
 	return false
 }
 
-// tryRejectAppend answers a request that fails checkAppend, and reports whether it has.
+// tryRejectAppend logs a request that fails checkAppend, and answers it with the error. It reports
+// whether it has answered the request.
 func (n *node) tryRejectAppend(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
 	err := n.checkAppend(req, from)
 	if err != nil {

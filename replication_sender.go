@@ -459,7 +459,8 @@ func (d dialer) ask(to Server, req *RequestPreVoteRequest, j *joinCall) {
 	})
 }
 
-// errHangsUpOnPreVote marks the hang-up of a server that is shown to be running.
+// errHangsUpOnPreVote is the error of a pre-vote request on which a server has hung up, although
+// another request has shown that the server is running.
 var errHangsUpOnPreVote = errors.New("the server answers other requests, but hangs up on pre-votes")
 
 // requestPreVote sends a pre-vote request. If explainsHangUp is set, it finds out what a hang-up

@@ -286,7 +286,7 @@ type InstallSnapshotRequest struct {
 	LastLogIndex uint64
 	LastLogTerm  uint64
 
-	Peers []byte // the encoded list of voters, for snapshots of version 0
+	Peers []byte // the voters' encoded addresses, for snapshots of version 0
 
 	Configuration      []byte // the membership as of the snapshot, encoded by EncodeConfiguration
 	ConfigurationIndex uint64
