@@ -236,8 +236,8 @@ func (s *failureDetector) hear(e preVoteAnsweredEvent) {
 }
 
 // goesBefore reports whether this node should campaign itself, and not support a candidate whose
-// log equals its own. The order of the voters breaks the tie, unless this node has pre-vote requests
-// that are still unanswered.
+// log equals its own. The order of the voters breaks the tie, unless this node has pre-vote
+// requests that are still unanswered.
 func (s *failureDetector) goesBefore(candidate ServerID) bool {
 	isFirst := s.precedes(s.localID, candidate) || s.unanswered > 0
 	return isFirst && !s.loyal[candidate] && !s.now.Before(s.supportsOthersUntil)

@@ -81,6 +81,8 @@ func (l *leadership) startTransfer(c transferCall) {
 	l.beginTransfer(&transfer{target: target, future: c.future, isYield: c.isYield}, l.conf().ElectionTimeout)
 }
 
+// beginTransfer starts a leadership transfer, which fails after timeout. The leader first gives up
+// its read lease.
 func (l *leadership) beginTransfer(t *transfer, timeout time.Duration) {
 	l.logger.Info("starting leadership transfer", "id", t.target.ID, "address", t.target.Address)
 	l.giveUpLease()
@@ -90,6 +92,8 @@ func (l *leadership) beginTransfer(t *transfer, timeout time.Duration) {
 	l.advanceTransfer()
 }
 
+// transferTarget returns the voter that a call of LeadershipTransfer names, or else the best
+// successor.
 func (l *leadership) transferTarget(c transferCall) (Server, error) {
 	if c.id == nil {
 		best := bestSuccessor(l.peers, l.conditionsOf)
@@ -533,6 +537,7 @@ func nextYield(yields *again.Backoff, allowedAt, now time.Time) time.Time {
 	return now.Add(yields.Delay(firstYieldPause, maxYieldPause))
 }
 
+// transferAutomatically starts a leadership transfer to p that no caller has asked for.
 func (l *leadership) transferAutomatically(p *peer) {
 	l.beginTransfer(&transfer{target: p.server, future: newFuture(), automatic: true}, l.conf().ElectionTimeout)
 }
@@ -652,6 +657,8 @@ type ranking struct {
 	watchesDisk bool // the peer measures its disk space, and would report a shortage
 }
 
+// rankingOf extracts a server's priority as a leader, and whether it watches its disk, from the
+// flags of its message.
 func rankingOf(c Capabilities) ranking {
 	return ranking{c&HasPriority != 0, c.priority(), c&WatchesDisk != 0}
 }

@@ -286,12 +286,12 @@ func (r *ForwardResponse) arrived() (bytes int64, ok bool) {
 // ForwardHeartbeats.
 
 // heartbeatsRequest returns a request that carries the encoded heartbeats of many groups to another
-// host. timeout is the sender's HeartbeatTimeout, which the receiver compares with its own.
+// host. timeout is that of the sender's Coordinator, which the receiver compares with its own.
 func heartbeatsRequest(timeout time.Duration, encoded []byte) *ForwardRequest {
 	return &ForwardRequest{Kind: ForwardHeartbeats, Number: uint64(timeout), Commands: [][]byte{encoded}}
 }
 
-// heartbeats returns the sender's HeartbeatTimeout and the encoded heartbeats of a
+// heartbeats returns the timeout of the sender's Coordinator and the encoded heartbeats of a
 // ForwardHeartbeats request. ok is false for any other request.
 func (r *ForwardRequest) heartbeats() (timeout time.Duration, encoded []byte, ok bool) {
 	if r.Kind != ForwardHeartbeats || len(r.Commands) != 1 {

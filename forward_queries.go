@@ -154,6 +154,8 @@ func (r *Raft) askLeader(ctx context.Context, req *ForwardRequest) error {
 	return err
 }
 
+// operate sends an operator's request to the server at target, and returns the failure or refusal,
+// if any.
 func operate(ctx context.Context, trans Transport, target ServerAddress, req *ForwardRequest) error {
 	_, err := ask(ctx, trans, "", "", target, req)
 	return err
@@ -181,6 +183,8 @@ func answerWhileStarting(conf *Config, trans Transport) (fail func(error)) {
 	}
 }
 
+// isUnknownForward reports whether a server has refused a request because its release does not know
+// the request's kind.
 func isUnknownForward(err error) bool { return strings.Contains(err.Error(), unknownForward) }
 
 // askAnyVersion sends an idempotent request that the other server may not know. The error then
@@ -225,10 +229,13 @@ func startPing(trans Transport, self, id ServerID, target ServerAddress) <-chan 
 	return result
 }
 
+// headerFor returns the header of a request that is sent without a node. self may be empty.
 func headerFor(trans Transport, self ServerID) RPCHeader {
 	return RPCHeader{ProtocolVersionMax, []byte(self), trans.EncodePeer(self, trans.LocalAddr())}
 }
 
+// ask sends a ForwardRequest from the server self to the server id at target, and returns the
+// response. A refusal is returned as an error. Either ID may be empty.
 func ask(ctx context.Context, trans Transport, self, id ServerID, target ServerAddress, req *ForwardRequest) (*ForwardResponse, error) {
 	forwarder, ok := trans.(WithForwarding)
 	if !ok {
@@ -335,6 +342,8 @@ func (r *Raft) tryLeader(ctx context.Context, kind ForwardKind, version uint64) 
 	}
 }
 
+// errOldLeader returns the error for a call that the given leader cannot serve, because it lacks
+// this library's forwarded calls.
 func errOldLeader(id ServerID) error {
 	text := fmt.Sprintf("the leader %s runs hashicorp/raft or an earlier release of this library, or its transport forwards no calls: upgrade it", id)
 	return withoutEffect(&matchingError{text, []error{ErrOldVersion, errors.ErrUnsupported}})

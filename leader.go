@@ -190,6 +190,8 @@ type removal struct {
 	until time.Time // when the leader drops the peer, whether or not it has been informed
 }
 
+// removed reports whether the peer has left the configuration, and is only kept until it has
+// learned that.
 func (p *peer) removed() bool { return p.removal.index > 0 }
 
 // outbound sends the main loop's messages to other servers. Every method returns at once, and
@@ -480,8 +482,9 @@ func (l *leadership) checkQuorum() {
 	}
 }
 
-// noteRunning records that the leader's timer works, which fires at least once a heartbeat
-// interval.
+// noteRunning records that the leader's timer has fired, which it should at least once a heartbeat
+// interval. A longer gap counts as a pause of this leader, and not as silence of its followers.
+// With a Coordinator it does nothing, because the Coordinator measures the pauses.
 func (l *leadership) noteRunning() {
 	if l.group == nil {
 		l.stalls.interval = l.conf().heartbeatInterval()
@@ -502,7 +505,7 @@ func (l *leadership) stoodStill(since time.Time) time.Duration {
 // lastQuorum returns when this leader last had contact with a majority of the voters.
 func (l *leadership) lastQuorum() time.Time { return l.lastContactWith(l.voters) }
 
-// lastContactWith is lastQuorum for a majority of the given voters.
+// lastContactWith returns when this leader last had contact with a majority of the given voters.
 func (l *leadership) lastContactWith(voters []ServerID) time.Time {
 	return quorumContact(voters, l.localID, l.now, func(id ServerID) time.Time {
 		if p := l.peer(id); p != nil {

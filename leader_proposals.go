@@ -184,6 +184,7 @@ func (q *proposalQueue) tryPut(f *logFuture) (*waitingProposal, error) {
 
 func (q *proposalQueue) isFull() bool { return q.bytes >= queueBytes || q.share.IsFull() }
 
+// admitsMore reports whether the queue has both the memory and the quota for another proposal.
 func (q *proposalQueue) admitsMore() bool { return !q.isFull() && !q.quota.isUsedBy(len(q.items)) }
 
 func (q *proposalQueue) add(f *logFuture) {
@@ -276,6 +277,8 @@ func (q *proposalQueue) signal() {
 	}
 }
 
+// has reports whether the given number of proposals is queued, or enough bytes to fill a batch. The
+// bytes do not count if enough is never.
 func (q *proposalQueue) has(enough int) bool {
 	return len(q.items) >= enough || enough != never && q.bytes >= maxBatchBytes
 }
@@ -333,7 +336,8 @@ func (q *proposalQueue) advance(forwarded bool) {
 	}
 }
 
-// dequeue does the work of takeAtMost. The caller holds q.mu.
+// dequeue removes and returns queued proposals, within the limits that takeAtMost was given. The
+// caller holds q.mu.
 func (q *proposalQueue) dequeue(enough, maxCount, maxBytes int) []*logFuture {
 	if !q.has(enough) {
 		return nil
@@ -570,6 +574,7 @@ type backlog struct {
 	share budget.Share
 }
 
+// backlogBatch is the last index and the size of a batch of entries that the FSM has yet to apply.
 type backlogBatch struct {
 	last  uint64
 	bytes int
@@ -588,6 +593,7 @@ func (b *backlog) isFull() bool { return b.bytes >= maxUnapplied || b.share.IsFu
 // proposal.
 func (b *backlog) room() int { return min(maxBatchBytes, b.share.Limit()-b.bytes) }
 
+// applied removes the batches that the FSM has applied, which are those up to index.
 func (b *backlog) applied(index uint64) {
 	for len(b.batches) > 0 && b.batches[0].last <= index {
 		b.bytes -= b.batches[0].bytes

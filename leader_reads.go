@@ -40,6 +40,7 @@ type reads struct {
 	overlapAt      time.Time // no round begins beside an unconfirmed one before this time
 }
 
+// read is a linearizable read that waits for a round of heartbeats to confirm the leadership.
 type read struct {
 	round uint64 // the earliest round that can confirm this read
 	index uint64

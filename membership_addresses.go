@@ -137,6 +137,7 @@ func (w *addressBook) contactTimeout() time.Duration {
 	return max(w.conf().HeartbeatTimeout/2, time.Millisecond)
 }
 
+// checkDue repeats the announcement of this server's address, if that is due.
 func (w *addressBook) checkDue() {
 	if !w.askAt.IsZero() && !w.now.Before(w.askAt) {
 		w.ask()
@@ -455,6 +456,8 @@ func landmarkOf(e *Log) landmark.Mark {
 	return landmark.Of(e.Index, e.Term, data)
 }
 
+// landmarkOfConfiguration returns the index and checksum of a configuration, by which two servers
+// can tell that they have the same history.
 func landmarkOfConfiguration(c configEntry) landmark.Mark {
 	return landmark.Of(c.index, 0, EncodeConfiguration(c.config))
 }

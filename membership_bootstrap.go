@@ -164,6 +164,8 @@ type history struct {
 	configuration configEntry // the latest configuration in the snapshot or the log
 }
 
+// readHistory reads from a stopped server's stores where its snapshot and log end, and its latest
+// configuration. meta is its snapshot, or nil.
 func readHistory(meta *SnapshotMeta, logs LogStore, trans Transport, logger hclog.Logger) (h history, err error) {
 	if meta != nil {
 		h.snapshot = entryID{meta.Index, meta.Term}

@@ -75,6 +75,8 @@ type publishedCluster struct {
 	recalled atomic.Pointer[clusterid.Servers] // the members that may still have formerID (rule 7)
 }
 
+// tag returns this server's cluster ID as its messages carry it, which also says whether the ID is
+// final.
 func (s *shared) tag() clusterid.Tag { return clusterid.Tag(s.wireClusterID.Load()) }
 
 // tagOf returns the cluster ID tag in a message's Cluster field, and whether only a leader sends
@@ -198,6 +200,7 @@ func (c *clusterIdentity) load(term uint64, last entryID) error {
 	return nil
 }
 
+// publish makes the cluster ID and the recalled members visible to other goroutines.
 func (c *clusterIdentity) publish() {
 	c.wireClusterID.Store(uint64(c.record.Tag))
 	c.publishRecall()
@@ -480,6 +483,8 @@ func (c *clusterIdentity) hearRecall(req *AppendEntriesRequest) {
 	}
 }
 
+// publishRecall makes the cluster ID from before a recovery, and the members that may still have
+// it, visible to other goroutines.
 func (c *clusterIdentity) publishRecall() {
 	record := c.record
 	c.recallField = record.EncodeRecall()

@@ -48,6 +48,8 @@ type loneLeader struct {
 	silentVoter *peer // the second voter, until it has stored that change; otherwise nil
 }
 
+// loneLeader collects the state that decides whether this server, which may have led alone, can
+// join another leader's cluster.
 func (n *node) loneLeader() loneLeader {
 	v := loneLeader{shared: n.shared, hard: n.hard, leader: n.leader, log: &n.log, configs: &n.configs}
 	if l := n.leading; l != nil {
@@ -290,6 +292,8 @@ func isMalformed(cmd any) bool {
 	}
 }
 
+// isInvitation reports whether a request is a pre-vote with an empty log. By such a request, a
+// candidate without commands tells a voter that the voter has refused its cluster ID.
 func isInvitation(cmd any) bool {
 	req, ok := cmd.(*RequestPreVoteRequest)
 	return ok && req.LastLogIndex == 0

@@ -49,8 +49,8 @@ func (n *node) inferFollowing(storedTerm uint64) error {
 	if !hasEntries || !isForcedAlone || n.isFalselyAlone() {
 		return nil
 	}
-	// The stored vote is no evidence if the StableStore has lost data, or if a recovery has left this
-	// server alone since the last entry.
+	// The stored vote is no evidence if the StableStore has lost data, or if a recovery has left
+	// this server alone since the last entry.
 	if n.cluster.hasLostID || n.forks.isRecoveredSince(last) {
 		return nil
 	}

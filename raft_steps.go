@@ -278,6 +278,8 @@ type wakeups struct {
 	signal func()
 }
 
+// give records a reason to wake the main loop, and wakes it unless an earlier reason is still
+// pending.
 func (w *wakeups) give(reason wakeup) {
 	if wakeup(w.given.Load())&reason == 0 && w.given.Or(uint32(reason)) == 0 && w.signal != nil {
 		w.signal()

@@ -89,6 +89,8 @@ func (e *appendRequestEvent) open() (*AppendEntriesRequest, transport.Responder)
 	return e.req, e.reply
 }
 
+// handleAppendRequest checks an AppendEntries request that the transport has delivered, and handles
+// it. It postpones the request while this server gives up its log to join the sender's cluster.
 func (n *node) handleAppendRequest(req *AppendEntriesRequest, reply transport.Responder) {
 	if n.tryStartOver(req) {
 		n.postpone(func() { n.handleAppendRequest(req, reply) }, func(err error) { reply.Respond(nil, err) })

@@ -204,6 +204,7 @@ func (s *shared) heartbeatCallTimeout(b *heartbeatMailbox) time.Duration {
 	return c.HeartbeatTimeout
 }
 
+// sendHeartbeat sends one heartbeat, waits for the answer, and passes the result to the main loop.
 func (s *shared) sendHeartbeat(b *heartbeatMailbox, bt *heartbeat) {
 	resp := new(AppendEntriesResponse)
 	start := time.Now()

@@ -174,6 +174,8 @@ type directAppend struct {
 	answer   appendAnsweredEvent
 }
 
+// newDirectAppend prepares a request that the main loop writes to the pipeline itself, without the
+// sender goroutine.
 func (s *shared) newDirectAppend(rep *replicator, q *replicatorRequest, pipe *netPipeline) *transport.Call {
 	a := &directAppend{node: s, isShared: pipe.isShared}
 	a.answer = appendAnsweredEvent{replicator: rep, req: q, resp: &a.response, piped: true}
@@ -448,6 +450,8 @@ func (d dialer) preVote(to Server, req *RequestPreVoteRequest, c *campaign) {
 	})
 }
 
+// ask sends a pre-vote request as a probe, outside any election, and reports the result as an
+// askedEvent. j is the AddServer call that waits for the result, or nil.
 func (d dialer) ask(to Server, req *RequestPreVoteRequest, j *joinCall) {
 	d.workers.Go(func() {
 		resp := new(RequestPreVoteResponse)
