@@ -812,7 +812,7 @@ func TestRecoverClusterWithoutFSMConditions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := (&unrestored{snapshots: []string{list[0].ID}}).save(d); err != nil {
+	if err := (&unrestored{items: recordItems{unrestoredItem(list[0].ID)}}).save(d); err != nil {
 		t.Fatal(err)
 	}
 	before := d.whole(t)

@@ -263,13 +263,13 @@ func (n *node) loadHistory(fsm FSM, snaps *watchedSnapshots, tracker CommitTrack
 		return err
 	}
 	list, err := listSnapshots(n.snaps)
-	if err != nil && len(lacking.snapshots) > 0 { // the store may still be merging what it has received
+	if err != nil && len(lacking.items) > 0 { // the store may still be merging what it has received
 		list, err = awaitList(n.snaps, nil)
 	}
 	if err != nil {
 		return fmt.Errorf("failed to list snapshots: %w", err)
 	}
-	recorded := slices.Clone(lacking.snapshots)
+	recorded := slices.Clone(lacking.items)
 	lacking.allowForRecovery(list, n.logs)
 	n.forks = forks{environment: &n.environment, node: n, log: &n.log, commitment: &n.commitment, work: &n.work, note: n.note, record: lacking.forks}
 	logs := n.logs
@@ -308,7 +308,7 @@ func (n *node) loadHistory(fsm FSM, snaps *watchedSnapshots, tracker CommitTrack
 		n.log.reset(entryID{meta.Index, meta.Term})
 		n.base = meta.ID
 	}
-	if !slices.Equal(slices.Concat(n.unrestored, n.fsm.unfinished.lines()), recorded) {
+	if !slices.Equal(slices.Concat(n.unrestored, n.fsm.unfinished.items()), recorded) {
 		n.saveSnapshotRecord()
 	}
 	if err := n.loadLog(logs, base, historyFromSnapshots(n.snaps, list, lacking), tracker); err != nil {
@@ -366,7 +366,7 @@ func (n *node) chooseSnapshot(fsm FSM, snaps SnapshotStore, list []*SnapshotMeta
 		}
 		noteUnusable(n.logger, listed, err)
 		if lacked {
-			n.unrestored = append(n.unrestored, refusedLines(listed)...)
+			n.unrestored = append(n.unrestored, refusalItems(listed)...)
 		}
 		switch {
 		case !lacked || lacking.base != "":

@@ -6,7 +6,6 @@ import (
 	"io"
 	"math"
 	"math/rand/v2"
-	"slices"
 	"sync"
 
 	"github.com/hashicorp/go-hclog"
@@ -226,7 +225,7 @@ func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps Snapsho
 		return err
 	}
 	newest := &SnapshotMeta{ID: plan.SnapshotID, Index: plan.LastIndex, Term: plan.LastTerm}
-	if !isCurrent && (lacking.has(newest) || newest.ID != lacking.base && len(idsAt(lacking.snapshots, endOf(newest))) > 0) {
+	if !isCurrent && (lacking.has(newest) || newest.ID != lacking.base && len(lacking.items.listedAt(endOf(newest))) > 0) {
 		return fmt.Errorf("the FSM has not restored snapshot %s yet, and might reject it: start the server, wait until the snapshot is restored, and stop the server", plan.SnapshotID)
 	}
 	entry, err := configurationLog(alone, conf.ProtocolVersion, trans)
@@ -432,7 +431,7 @@ func jumpTerm(stable StableStore, last uint64) error {
 // returns the snapshot's ID.
 func writeRecovered(fsm FSM, stable StableStore, snaps SnapshotStore, trans Transport, last entryID, configuration Configuration) (snapshot string, err error) {
 	record, _ := loadUnrestored(stable) // a store that rejects this key has no such record
-	unfinished := &unfinishedSnapshots{store: snaps, failed: slices.DeleteFunc(record.snapshots, func(line string) bool { return !isAboutPersist(line) })}
+	unfinished := &unfinishedSnapshots{store: snaps, failed: record.items.without(func(item recordItem) bool { return !item.isAboutPersist() })}
 	var before storeSurvey
 	if !isOwnStore(snaps) {
 		before = unfinished.survey(record.base, last, nil)
@@ -458,8 +457,8 @@ func writeRecovered(fsm FSM, stable StableStore, snaps SnapshotStore, trans Tran
 	if err := sink.Close(); err != nil {
 		return "", fmt.Errorf("failed to finalize snapshot: %w", err)
 	}
-	editRecord(stable, func(lines []string) []string {
-		return withoutCopies(withoutFailure(lines, last, sink.ID()), last, sink.ID())
+	editRecord(stable, func(items recordItems) recordItems {
+		return items.withoutFailure(last, sink.ID()).withoutCopies(last, sink.ID())
 	})
 	return sink.ID(), nil
 }

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -391,7 +390,7 @@ func (n *node) handleRolledBack(e rolledBackEvent) {
 		n.stopAfterTrial(t, fmt.Errorf("%w; and the snapshot could not be removed: %w", t.refusal, e.err))
 		return
 	}
-	n.noteUnrestored(t.snapshot, "")
+	n.removeRecordItem(unrestoredItem(t.snapshot))
 	n.note.restored()
 	n.resumeAfterTrial(t, withoutEffect(fmt.Errorf(
 		"the FSM refused the snapshot and is back in its previous state; check that the snapshot is from this service: %w", t.refusal)))
@@ -405,11 +404,11 @@ func (n *node) stopAfterTrial(t *restoreTrial, err error) {
 
 // removeRefused deletes the snapshots that the FSM has refused, if the store supports deletion.
 // This completes a rollback that a crash interrupted.
-func removeRefused(snaps SnapshotStore, unrestored []string) {
+func removeRefused(snaps SnapshotStore, items recordItems) {
 	if s, ok := snaps.(snapshotRemover); ok {
-		for _, line := range unrestored {
-			if id, isRefused := strings.CutPrefix(line, refusedPrefix); isRefused {
-				_ = s.remove(id) // the store logs a failure, and the next start tries again
+		for _, item := range items {
+			if item.kind == kindRefused {
+				_ = s.remove(item.snapshot) // the store logs a failure, and the next start tries again
 			}
 		}
 	}

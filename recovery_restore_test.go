@@ -293,7 +293,7 @@ func TestStartRemovesRefusedSnapshots(t *testing.T) {
 		must(t, sink.Close())
 		ids = append(ids, sink.ID())
 	}
-	removeRefused(store, []string{ids[0], refusedPrefix + ids[1]})
+	removeRefused(store, recordItems{unrestoredItem(ids[0]), refusedItem(ids[1])})
 	if left, err := store.List(); err != nil || len(left) != 1 || left[0].ID != ids[0] {
 		t.Errorf("the store has %d snapshots (%v), want only %s", len(left), err, ids[0])
 	}

@@ -154,7 +154,7 @@ func (c *checker) shows(id ServerID, index, sum uint64) {
 // now. It also reports whether the server would discard its log at that restart.
 func (d *simDisk) usableSnapshot() (id entryID, isVoid bool) {
 	var meta *SnapshotMeta
-	if record := d.values[string(keyUnrestored)]; bytes.Contains(record, []byte(refusedPrefix)) ||
+	if record := d.values[string(keyUnrestored)]; bytes.Contains(record, []byte("refused ")) ||
 		bytes.Contains(record, []byte("marks")) && !bytes.HasSuffix(record, []byte(" 0@0 0@0 0")) {
 		u, _ := loadUnrestored(d)
 		listed, _ := d.List()

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 )
 
 // This file finds a snapshot again in a custom store. Such a store may merge its snapshots in the
@@ -15,30 +14,7 @@ import (
 // state. Their list shows a received snapshot's last entry only once the FSM has restored it. So
 // the node lists the store between closing the sink and the restore. If the entry shows already,
 // or the store does not answer, or it does not open the sink's ID, the unrestored record gets a
-// listedLine. Only then does another ID with that entry stand for the snapshot.
-
-const listedPrefix = "listed "
-
-// listedLine returns the line by which the unrestored record notes the last entry of a snapshot
-// that the store may rename.
-func listedLine(id entryID, snapshot string) string {
-	return listedPrefix + id.String() + " " + snapshot
-}
-
-// refusedLines returns the lines by which the unrestored record lists a refused snapshot.
-func refusedLines(meta *SnapshotMeta) []string {
-	return []string{meta.ID, refusedPrefix + meta.ID, listedLine(endOf(meta), meta.ID)}
-}
-
-// idsAt returns the ID of each listedLine for the given entry, oldest first.
-func idsAt(lines []string, id entryID) (snapshots []string) {
-	for _, line := range lines {
-		if snapshot, ok := strings.CutPrefix(line, listedLine(id, "")); ok {
-			snapshots = append(snapshots, snapshot)
-		}
-	}
-	return snapshots
-}
+// listedItem. Only then does another ID with that entry stand for the snapshot.
 
 func hasID(listed []*SnapshotMeta, snapshot string) bool {
 	return slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return meta.ID == snapshot })
@@ -53,15 +29,15 @@ func endingAt(listed []*SnapshotMeta, id entryID) []*SnapshotMeta {
 // refusal passes on only from an ID that is gone, since the other snapshot may be a good one.
 func (u *unrestored) followRenames(listed []*SnapshotMeta) {
 	for _, meta := range listed {
-		former := slices.DeleteFunc(idsAt(u.snapshots, endOf(meta)), func(old string) bool {
-			return hasID(listed, old) && slices.Contains(u.snapshots, refusedPrefix+old)
+		former := slices.DeleteFunc(u.items.listedAt(endOf(meta)), func(old string) bool {
+			return hasID(listed, old) && u.items.isRefused(old)
 		})
 		if len(former) == 0 || u.has(meta) {
 			continue
 		}
-		u.snapshots = append(u.snapshots, meta.ID)
-		if slices.Contains(u.snapshots, refusedPrefix+former[len(former)-1]) {
-			u.snapshots = append(u.snapshots, refusedPrefix+meta.ID)
+		u.items = append(u.items, unrestoredItem(meta.ID))
+		if u.items.isRefused(former[len(former)-1]) {
+			u.items = append(u.items, refusedItem(meta.ID))
 		}
 	}
 }
@@ -70,30 +46,15 @@ func (u *unrestored) followRenames(listed []*SnapshotMeta) {
 // recovery by other code writes a snapshot with the same last entry, empties the log, and leaves
 // this record as it is.
 func (u *unrestored) allowForRecovery(listed []*SnapshotMeta, logs LogStore) {
-	isInherited := func(line string) bool {
-		snapshot, isRefused := strings.CutPrefix(line, refusedPrefix)
-		return isRefused && !hasID(listed, snapshot) || strings.HasPrefix(line, partialPrefix)
+	isInherited := func(item recordItem) bool {
+		return item.kind == kindRefused && !hasID(listed, item.snapshot) || item.kind == kindPartial
 	}
-	if !slices.ContainsFunc(u.snapshots, isInherited) {
+	if !slices.ContainsFunc(u.items, isInherited) {
 		return
 	}
 	if last, err := logs.LastIndex(); err == nil && last == 0 {
-		u.snapshots = slices.DeleteFunc(u.snapshots, isInherited)
+		u.items = u.items.without(isInherited)
 	}
-}
-
-// withoutCopies returns the record's lines for an FSM that has the state of the given snapshot.
-// That FSM lacks no other snapshot with the same last entry. A refused one may be damaged, and
-// stays recorded by its ID.
-func withoutCopies(lines []string, id entryID, snapshot string) []string {
-	var void []string
-	for _, other := range idsAt(lines, id) {
-		void = append(void, listedLine(id, other))
-		if other == snapshot || !slices.Contains(lines, refusedPrefix+other) {
-			void = append(void, other, refusedPrefix+other)
-		}
-	}
-	return slices.DeleteFunc(slices.Clone(lines), func(line string) bool { return slices.Contains(void, line) })
 }
 
 // whileBusy repeats a call of the snapshot store for as long as it reports that the store may be
@@ -191,7 +152,7 @@ func (s startingSnapshots) Open(snapshot string) (meta *SnapshotMeta, state io.R
 		if err == nil || !s.lacking.has(s.listed) {
 			return false
 		}
-		for _, recorded := range slices.DeleteFunc(idsAt(s.lacking.snapshots, id), func(other string) bool { return other == snapshot }) {
+		for _, recorded := range slices.DeleteFunc(s.lacking.items.listedAt(id), func(other string) bool { return other == snapshot }) {
 			if m, rc, openErr := openSnapshot(s.SnapshotStore, recorded); openErr == nil {
 				meta, state, err = m, rc, nil
 				return false

@@ -7,7 +7,6 @@ import (
 	"io"
 	"io/fs"
 	"slices"
-	"strings"
 	"sync"
 )
 
@@ -73,66 +72,14 @@ func persistTo(sink SnapshotSink, state FSMSnapshot, assess func()) (err error) 
 
 func endOf(meta *SnapshotMeta) entryID { return entryID{meta.Index, meta.Term} }
 
-const (
-	failedPrefix = "failed "
-
-	partialPrefix = "partial "
-	wholePrefix   = "whole "
-)
-
-// partialLine returns the line of the unrestored record by which every snapshot that ends at id has
-// failed. A store that merges snapshots may change both the ID and the size.
-func partialLine(id entryID) string { return partialPrefix + id.String() + " any" }
-
-// sizeLine returns the line that exempts the snapshots with this last entry and size from a
-// failure.
-func sizeLine(meta *SnapshotMeta) string {
-	return fmt.Sprintf("%s%v %d", wholePrefix, endOf(meta), meta.Size)
-}
-
-// wholeLine is a sizeLine that holds for one ID only.
-func wholeLine(meta *SnapshotMeta) string { return sizeLine(meta) + " " + meta.ID }
-
-// failedLine returns the line by which the unrestored record lists a snapshot whose Persist has
-// failed. The line has the last entry too, because some stores give every snapshot the same ID.
-func failedLine(id entryID, snapshot string) string {
-	return failedPrefix + id.String() + " " + snapshot
-}
-
-// isAboutEntry reports whether a line is a partialLine, sizeLine or wholeLine for the given entry.
-func isAboutEntry(line string, id entryID) bool {
-	return line == partialLine(id) || strings.HasPrefix(line, wholePrefix+id.String()+" ")
-}
-
-// withoutFailure returns the record's lines without those that could condemn a new, whole snapshot.
-func withoutFailure(lines []string, id entryID, snapshot string) []string {
-	return slices.DeleteFunc(slices.Clone(lines), func(line string) bool {
-		return line == failedLine(id, snapshot) || isAboutEntry(line, id)
-	})
-}
-
-// withLines returns lines, followed by those of more that it lacks.
-func withLines(lines, more []string) []string {
-	for _, line := range more {
-		if !slices.Contains(lines, line) {
-			lines = append(slices.Clip(lines), line)
-		}
-	}
-	return lines
-}
-
-// editRecord replaces the lines of the unrestored record of a server that does not run. Errors are
+// editRecord replaces the items of the unrestored record of a server that does not run. Errors are
 // ignored, since the store may accept only the keys of hashicorp/raft.
-func editRecord(stable StableStore, edit func(lines []string) []string) {
+func editRecord(stable StableStore, edit func(items recordItems) recordItems) {
 	record, err := loadUnrestored(stable)
-	if lines := edit(record.snapshots); err == nil && !slices.Equal(lines, record.snapshots) {
-		record.snapshots = lines
+	if items := edit(record.items); err == nil && !slices.Equal(items, record.items) {
+		record.items = items
 		_ = record.save(stable)
 	}
-}
-
-func isAboutPersist(line string) bool {
-	return strings.HasPrefix(line, failedPrefix) || strings.HasPrefix(line, partialPrefix) || strings.HasPrefix(line, wholePrefix)
 }
 
 // recordFailedPersists completes the unrestored record once the node's workers have ended. A
@@ -153,36 +100,25 @@ type unfinishedSnapshots struct {
 	store SnapshotStore
 
 	mu      sync.Mutex
-	running entryID  // the last entry of the snapshot that is being persisted, or zero
-	twin    string   // the ID of a whole snapshot that also ends at running, or empty
-	failed  []string // the record's lines about Persist; nil if there has never been one
+	running entryID     // the last entry of the snapshot that is being persisted, or zero
+	twin    string      // the ID of a whole snapshot that also ends at running, or empty
+	failed  recordItems // the record's items about Persist; nil if there has never been one
 }
 
 // load takes the failures of listed snapshots from the unrestored record.
 func (u *unfinishedSnapshots) load(record unrestored, listed []*SnapshotMeta) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.failed = linesOfListed(record.snapshots, listed)
+	u.failed = record.items.aboutPersistOf(listed)
 }
 
 // save writes the failures to the unrestored record of a server that does not run.
 func (u *unfinishedSnapshots) save(stable StableStore) {
-	if failures := u.lines(); failures != nil {
-		editRecord(stable, func(lines []string) []string {
-			return append(slices.DeleteFunc(slices.Clone(lines), isAboutPersist), failures...)
+	if failures := u.items(); failures != nil {
+		editRecord(stable, func(items recordItems) recordItems {
+			return append(items.without(recordItem.isAboutPersist), failures...)
 		})
 	}
-}
-
-func linesOfListed(lines []string, listed []*SnapshotMeta) (kept []string) {
-	for _, line := range lines {
-		if slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool {
-			return line == failedLine(endOf(meta), meta.ID) || isAboutEntry(line, endOf(meta))
-		}) {
-			kept = append(kept, line)
-		}
-	}
-	return kept
 }
 
 // has reports whether a stored snapshot is unfinished. A nil u has none.
@@ -228,9 +164,9 @@ func (u *unfinishedSnapshots) opens(snapshot string) bool {
 }
 
 func (u *unfinishedSnapshots) hasFailed(meta *SnapshotMeta) bool {
-	lines := u.lines()
-	isSuspect := slices.Contains(lines, partialLine(endOf(meta))) || slices.Contains(lines, failedLine(endOf(meta), meta.ID))
-	return isSuspect && !slices.Contains(lines, sizeLine(meta)) && !slices.Contains(lines, wholeLine(meta))
+	items := u.items()
+	isSuspect := items.has(partialItem(endOf(meta))) || items.has(failedItem(endOf(meta), meta.ID))
+	return isSuspect && !items.has(completeSizeItem(meta)) && !items.has(completeItem(meta))
 }
 
 func (u *unfinishedSnapshots) isFlagged(meta *SnapshotMeta) bool {
@@ -238,7 +174,7 @@ func (u *unfinishedSnapshots) isFlagged(meta *SnapshotMeta) bool {
 	return ok && s.isFlagged(meta.ID)
 }
 
-func (u *unfinishedSnapshots) lines() []string {
+func (u *unfinishedSnapshots) items() recordItems {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.failed // never modified in place
@@ -250,21 +186,21 @@ func (u *unfinishedSnapshots) setRunning(id entryID, twin string) {
 	u.running, u.twin = id, twin
 }
 
-// edit replaces the lines, and reports whether they have changed.
-func (u *unfinishedSnapshots) edit(change func(lines []string) []string) bool {
+// edit replaces the items, and reports whether they have changed.
+func (u *unfinishedSnapshots) edit(change func(items recordItems) recordItems) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	lines := change(u.failed)
-	if slices.Equal(lines, u.failed) {
+	items := change(u.failed)
+	if slices.Equal(items, u.failed) {
 		return false
 	}
-	u.failed = append([]string{}, lines...)
+	u.failed = append(recordItems{}, items...)
 	return true
 }
 
 // succeed reports whether a whole snapshot has overwritten a failed one, which it forgets.
 func (u *unfinishedSnapshots) succeed(id entryID, snapshot string) bool {
-	return u.edit(func(lines []string) []string { return withoutFailure(lines, id, snapshot) })
+	return u.edit(func(items recordItems) recordItems { return items.withoutFailure(id, snapshot) })
 }
 
 // withoutNeedless filters a store's list. It leaves out each unfinished snapshot whose entries the
@@ -333,7 +269,7 @@ func (u *unfinishedSnapshots) survey(base string, twinsAt entryID, stopping <-ch
 		own := *meta // the store may overwrite it
 		s.whole = append(s.whole, &own)
 	}
-	s.hasPruned = len(listed) > 0 && u.edit(func(lines []string) []string { return linesOfListed(lines, listed) })
+	s.hasPruned = len(listed) > 0 && u.edit(func(items recordItems) recordItems { return items.aboutPersistOf(listed) })
 	for _, twin := range endingAt(s.whole, twinsAt) {
 		if sum, err := u.checksum(twin.ID, stopping); err == nil {
 			s.sums = append(s.sums, sum)
@@ -376,7 +312,7 @@ type failedAttempt struct {
 // snapshot was kept and calls record, because the process may be killed meanwhile.
 func (a failedAttempt) assess(record func(), stopping <-chan struct{}) (isKept, isCostly bool) {
 	u, twins := a.unfinished, endingAt(a.before.whole, a.id)
-	earlier := u.lines()
+	earlier := u.items()
 	presume := sync.OnceFunc(func() {
 		a.note(earlier, []*SnapshotMeta{{ID: a.sink.ID()}}, nil)
 		record()
@@ -413,28 +349,28 @@ func (a failedAttempt) assess(record func(), stopping <-chan struct{}) (isKept, 
 	return len(failed) > 0, len(failed) > 0 || len(listed) > 0 && len(listed) < len(a.before.whole)
 }
 
-// note sets the lines about Persist to the earlier ones and those for the attempt's result.
-func (a failedAttempt) note(earlier []string, failed, whole []*SnapshotMeta) {
-	var lines []string
-	isSurveyed := len(endingAt(a.before.whole, a.id)) > 0 // otherwise only the earlier lines know a twin
+// note sets the items about Persist to the earlier ones and those for the attempt's result.
+func (a failedAttempt) note(earlier recordItems, failed, whole []*SnapshotMeta) {
+	var items recordItems
+	isSurveyed := len(endingAt(a.before.whole, a.id)) > 0 // otherwise only the earlier items know a twin
 	for _, meta := range failed {
-		lines = append(lines, failedLine(a.id, meta.ID))
-		earlier = slices.DeleteFunc(slices.Clone(earlier), func(line string) bool {
-			return line == sizeLine(meta) || line == wholeLine(meta) || isSurveyed && line != partialLine(a.id) && isAboutEntry(line, a.id)
+		items = append(items, failedItem(a.id, meta.ID))
+		earlier = earlier.without(func(item recordItem) bool {
+			return item == completeSizeItem(meta) || item == completeItem(meta) || isSurveyed && item.isExemptionAt(a.id)
 		})
 	}
 	if len(failed) > 0 && a.before.knowsTwins {
-		lines = append(lines, partialLine(a.id))
+		items = append(items, partialItem(a.id))
 		for _, twin := range append(endingAt(a.before.whole, a.id), whole...) {
 			if twin.Size > 0 && !slices.ContainsFunc(failed, func(meta *SnapshotMeta) bool { return meta.Size == twin.Size }) {
-				lines = append(lines, sizeLine(twin))
+				items = append(items, completeSizeItem(twin))
 			}
 			if !hasID(failed, twin.ID) {
-				lines = append(lines, wholeLine(twin))
+				items = append(items, completeItem(twin))
 			}
 		}
 	}
-	a.unfinished.edit(func([]string) []string { return withLines(earlier, lines) })
+	a.unfinished.edit(func(recordItems) recordItems { return earlier.with(items) })
 }
 
 // hasLostAll reports whether the store is known to open no whole snapshot that the log continues.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/hashicorp/raft/internal/storage/stablekeys"
@@ -19,14 +20,13 @@ import (
 // unrestored is the record, kept in the StableStore, of the stored snapshots that the FSM has not
 // restored. It identifies snapshots by ID, not by index and term, because some stores also list the
 // FSM's live state as a snapshot, with the same index and term but another ID. A snapshot whose
-// sink is being closed has no final ID yet, and is recorded under its closingID.
+// sink is being closed has no final ID yet, and is recorded by a closingItem.
 // snapshot_lookup.go follows a snapshot whose ID changes.
 type unrestored struct {
 	base string // the ID of the log's base snapshot, or empty
 
-	// snapshots holds the IDs of snapshots that are not restored yet, or were refused, each
-	// listedLine, and the lines of unfinishedSnapshots.
-	snapshots []string
+	// items says which snapshots are not restored yet, were refused, or have a failed Persist.
+	items recordItems
 
 	// forks holds the facts about a forked history (R39); kept here so that it is written
 	// atomically with base.
@@ -35,47 +35,40 @@ type unrestored struct {
 
 // storedSnapshots is the main loop's knowledge of the snapshots in the store.
 type storedSnapshots struct {
-	base       string   // the ID of the snapshot that the log continues; empty if none
-	unrestored []string // IDs of stored snapshots that the FSM has not restored
+	base       string      // the ID of the snapshot that the log continues; empty if none
+	unrestored recordItems // the items about stored snapshots that the FSM has not restored
 }
 
-// maxUnrestored limits the lines for snapshots that are not restored, of which each has up to
+// maxUnrestored limits the items for snapshots that are not restored, of which each has up to
 // three. No store retains that many snapshots.
 const maxUnrestored = 64
 
+// These are the formats of the lines that hold the forkRecord.
 const (
-	closingPrefix = "closing "
-
-	// refusedPrefix marks a snapshot that the FSM has refused. Such a snapshot is listed twice:
-	// with this prefix and without it.
-	refusedPrefix = "refused "
-
-	marksFormat     = "marks %d@%d %d@%d %d@%d %d@%d %d"
+	forkFormat      = "marks %d@%d %d@%d %d@%d %d@%d %d"
 	abandonedFormat = "abandoned %d"
 )
 
-func closingID(id entryID) string { return closingPrefix + id.String() }
-
 // has reports whether a stored snapshot is among those that the FSM has not restored.
 func (u *unrestored) has(listed *SnapshotMeta) bool {
-	return slices.Contains(u.snapshots, listed.ID) || slices.Contains(u.snapshots, closingID(entryID{listed.Index, listed.Term}))
+	return u.items.has(unrestoredItem(listed.ID)) || u.items.has(closingItem(endOf(listed)))
 }
 
 // inForce filters the store's list of snapshots. The result usable holds the snapshots that may be
-// the log's base. Snapshots that the FSM has refused are left out, and their elements of
-// u.snapshots are returned in refused. If isVoid is true, the stored log is an unfinished copy and
+// the log's base. Snapshots that the FSM has refused are left out, and the items that record
+// them are returned in refused. If isVoid is true, the stored log is an unfinished copy and
 // must be discarded. From then on u also knows the new IDs of renamed snapshots.
 //
 // After the FSM refuses a snapshot the node keeps appending to its old log. Restoring that snapshot
 // now would discard those acknowledged entries. So a refused snapshot is usable only if the store
 // has deleted the log's base snapshot and kept the refused one.
-func (u *unrestored) inForce(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, refused []string, isVoid bool) {
+func (u *unrestored) inForce(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, refused recordItems, isVoid bool) {
 	u.followRenames(listed)
 	listed, isVoid = u.forks.atStart(listed, term)
 	hasBase := u.base == "" || slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return !u.has(meta) })
 	for _, meta := range listed {
-		if hasBase && slices.Contains(u.snapshots, refusedPrefix+meta.ID) {
-			refused = append(refused, refusedLines(meta)...)
+		if hasBase && u.items.isRefused(meta.ID) {
+			refused = append(refused, refusalItems(meta)...)
 		} else {
 			usable = append(usable, meta)
 		}
@@ -90,7 +83,7 @@ var errBaseRemoved = errors.New("the snapshot store has removed snapshot")
 // an error if that snapshot conflicts with entries that were appended to the log after the refusal.
 func (u *unrestored) checkRefused(usable []*SnapshotMeta, logs LogStore) error {
 	for _, meta := range usable {
-		if !slices.Contains(u.snapshots, refusedPrefix+meta.ID) {
+		if !u.items.isRefused(meta.ID) {
 			continue
 		}
 		index, err := logs.LastIndex()
@@ -142,11 +135,14 @@ func (s snapshotsInForce) List() ([]*SnapshotMeta, error) {
 	return listed, nil
 }
 
-// save writes the list of unrestored snapshots to the StableStore, with one ID per line.
+// save writes the record to the StableStore as text, with one item per line.
 func (u *unrestored) save(s StableStore) error {
-	lines := append([]string{u.base}, u.snapshots...)
+	lines := []string{u.base}
+	for _, item := range u.items {
+		lines = append(lines, item.String())
+	}
 	if m := u.forks; m != (forkRecord{}) {
-		lines = append(lines, fmt.Sprintf(marksFormat, m.confirmed.index, m.confirmed.term, m.disputed.index, m.disputed.term,
+		lines = append(lines, fmt.Sprintf(forkFormat, m.confirmed.index, m.confirmed.term, m.disputed.index, m.disputed.term,
 			m.from.index, m.from.term, m.to.index, m.to.term, m.voidIn))
 	}
 	if u.forks.abandonedFrom > 0 {
@@ -175,7 +171,7 @@ func loadUnrestored(s StableStore) (unrestored, error) {
 	u := unrestored{base: lines[0]}
 	for _, line := range lines[1:] {
 		var m forkRecord
-		if _, err := fmt.Sscanf(line, marksFormat, &m.confirmed.index, &m.confirmed.term, &m.disputed.index, &m.disputed.term,
+		if _, err := fmt.Sscanf(line, forkFormat, &m.confirmed.index, &m.confirmed.term, &m.disputed.index, &m.disputed.term,
 			&m.from.index, &m.from.term, &m.to.index, &m.to.term, &m.voidIn); err == nil {
 			u.forks = m
 		} else if _, err := fmt.Sscanf(line, abandonedFormat, &m.abandonedFrom); err == nil {
@@ -183,24 +179,24 @@ func loadUnrestored(s StableStore) (unrestored, error) {
 		} else if followed, ok := parseFollowMark(line); ok {
 			u.forks.followed = followed
 		} else if line != "" {
-			u.snapshots = append(u.snapshots, line)
+			u.items = append(u.items, parseRecordItem(line))
 		}
 	}
 	return u, nil
 }
 
-// noteUnrestored updates the list of snapshots that the FSM has not restored, and queues the list
-// for writing. It removes the snapshot ID old and adds id. Either argument may be empty.
-func (n *node) noteUnrestored(old, id string) {
-	snapshots := slices.DeleteFunc(slices.Clone(n.unrestored), func(line string) bool { return line == refusedPrefix+old })
-	// Remove only the first match: two sinks with the same closingID may be closing.
-	if i := slices.Index(snapshots, old); i >= 0 {
-		snapshots = slices.Delete(snapshots, i, i+1)
-	}
-	if id != "" && (id != old && strings.HasPrefix(id, closingPrefix) || !slices.Contains(snapshots, id)) {
-		snapshots = append(snapshots, id)
-	}
-	n.unrestored = snapshots
+// addRecordItem adds an item to the record of unrestored snapshots, and queues the record for
+// writing.
+func (n *node) addRecordItem(item recordItem) { n.replaceRecordItem(noItem, item) }
+
+// removeRecordItem removes an item from the record of unrestored snapshots, and queues the record
+// for writing.
+func (n *node) removeRecordItem(item recordItem) { n.replaceRecordItem(item, noItem) }
+
+// replaceRecordItem removes old from the record of unrestored snapshots, adds item, and queues the
+// record for writing.
+func (n *node) replaceRecordItem(old, item recordItem) {
+	n.unrestored = n.unrestored.replacing(old, item)
 	n.saveSnapshotRecord()
 }
 
@@ -208,7 +204,7 @@ func (n *node) noteUnrestored(old, id string) {
 // the FSM has not restored, and the forkRecord.
 func (n *node) saveSnapshotRecord() {
 	n.unrestored = n.unrestored[max(0, len(n.unrestored)-maxUnrestored):]
-	n.writer.setUnrestored(unrestored{n.base, slices.Concat(n.unrestored, n.fsm.unfinished.lines()), n.forks.record})
+	n.writer.setUnrestored(unrestored{n.base, slices.Concat(n.unrestored, n.fsm.unfinished.items()), n.forks.record})
 }
 
 // snapshotClosedEvent reports the result of finalizing a snapshot from a leader or a user, which
@@ -227,7 +223,7 @@ type snapshotClosedEvent struct {
 // Finally the main loop calls done with the snapshot's ID. A snapshot that the FSM refuses stays
 // recorded, because the store may keep that snapshot.
 func (n *node) closeUnrestored(sink SnapshotSink, id entryID, done func(snapshot string, err error)) {
-	n.noteUnrestored("", closingID(id))
+	n.addRecordItem(closingItem(id))
 	w := &n.work
 	w.closing = append(w.closing, id)
 	closed := func(snapshot string, err error) {
@@ -236,7 +232,7 @@ func (n *node) closeUnrestored(sink SnapshotSink, id entryID, done func(snapshot
 		done(snapshot, err)
 	}
 	n.writer.whenHardSynced(func(err error) {
-		known := append(slices.Clone(n.unrestored), n.base)
+		known := append(slices.Clone(n.unrestored), unrestoredItem(n.base))
 		n.spawn(func() {
 			e := snapshotClosedEvent{id: id, err: err, done: closed}
 			if err == nil {
@@ -255,8 +251,8 @@ func (n *node) closeUnrestored(sink SnapshotSink, id entryID, done func(snapshot
 }
 
 // closeSink closes the sink of an unrestored snapshot, and notes in e what the store has made of
-// it. known has the IDs of earlier snapshots.
-func (s *shared) closeSink(sink SnapshotSink, known []string, e *snapshotClosedEvent) {
+// it. known has an unrestoredItem for each earlier snapshot.
+func (s *shared) closeSink(sink SnapshotSink, known recordItems, e *snapshotClosedEvent) {
 	_, isOwn := trialOf(sink)
 	e.err = closeOnTrial(sink)
 	if e.err == nil && isOwn {
@@ -264,7 +260,7 @@ func (s *shared) closeSink(sink SnapshotSink, known []string, e *snapshotClosedE
 	}
 	listed, listErr := awaitList(s.snaps, s.stopping)
 	isListed := slices.ContainsFunc(endingAt(listed, e.id), func(meta *SnapshotMeta) bool {
-		return e.err == nil || meta.ID == sink.ID() || !isOwn && !slices.Contains(known, meta.ID)
+		return e.err == nil || meta.ID == sink.ID() || !isOwn && !known.has(unrestoredItem(meta.ID))
 	})
 	e.mayBeListed = !isOwn && (isListed || listErr != nil)
 	if e.err == nil && !e.mayBeListed { // a store may hide a snapshot while it merges it
@@ -299,14 +295,14 @@ func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 	}
 	// If the FSM is at that entry, the list may show its live state.
 	if e.mayBeListed && e.id.index != n.applied() && e.id != n.log.snap {
-		n.noteUnrestored("", listedLine(e.id, e.snapshot))
+		n.addRecordItem(listedItem(e.id, e.snapshot))
 	}
 	if e.err != nil {
 		if e.mayBeListed && e.snapshot != n.base { // the node goes on without the snapshot
-			n.noteUnrestored("", e.snapshot)
-			n.noteUnrestored("", refusedPrefix+e.snapshot)
+			n.addRecordItem(unrestoredItem(e.snapshot))
+			n.addRecordItem(refusedItem(e.snapshot))
 		}
-		n.noteUnrestored(closingID(e.id), "")
+		n.removeRecordItem(closingItem(e.id))
 		e.done(e.snapshot, e.err)
 		return
 	}
@@ -314,10 +310,264 @@ func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 	if n.taking.failsAtACost {
 		n.taking.replaces = false // there is a whole snapshot to lose again
 	}
-	n.noteUnrestored(closingID(e.id), e.snapshot)
+	n.replaceRecordItem(closingItem(e.id), unrestoredItem(e.snapshot))
 	n.writer.whenHardSynced(func(error) { e.done(e.snapshot, nil) })
 }
 
+// --- The items of the record
+//
+// Each line of the stored record, apart from the base and the forkRecord, is one recordItem.
+// docs/formats.md has the format. Only parseRecordItem and recordItem.String know an item's text.
+
+// itemKind tells which fact about a snapshot a recordItem states.
+type itemKind uint8
+
+const (
+	kindUnrestored   itemKind = iota // the FSM has not restored the snapshot with this ID
+	kindClosing                      // the same, for a snapshot that has no final ID yet
+	kindRefused                      // the FSM has refused the snapshot with this ID
+	kindListed                       // the store may give this unrestored snapshot a new ID
+	kindFailed                       // Persist has failed for the snapshot with this entry and ID
+	kindPartial                      // Persist has failed for every snapshot with this last entry
+	kindComplete                     // the snapshot with this entry, size and ID has not failed
+	kindCompleteSize                 // no snapshot with this last entry and size has failed
+)
+
+// recordItem is one fact in the record of unrestored snapshots. Two items are equal exactly if
+// their lines are, provided that they come from parseRecordItem or from the constructors below.
+type recordItem struct {
+	kind     itemKind
+	entry    entryID // the snapshot's last entry, if the kind has one
+	size     int64   // the snapshot's size in bytes, if the kind has one
+	snapshot string  // the snapshot's ID, if the kind has one
+
+	// raw is the text of a line that begins with the word of a kind, but is not written as this
+	// version writes that kind. Such a line is stored again unchanged.
+	raw        string
+	lacksEntry bool // raw has no readable entry after its first word
+}
+
+// noItem stands for the absence of an item.
+var noItem recordItem
+
+// unrestoredItem states that the FSM has not restored a snapshot. The item's line is the bare ID.
+// An ID that reads like a line of another kind therefore gives that kind, as it would after a
+// restart.
+func unrestoredItem(snapshot string) recordItem { return parseRecordItem(snapshot) }
+
+// closingItem states that the FSM has not restored the snapshot that ends at id, whose sink is
+// being closed.
+func closingItem(id entryID) recordItem { return recordItem{kind: kindClosing, entry: id} }
+
+// refusedItem states that the FSM has refused a snapshot. That snapshot has an unrestoredItem too.
+func refusedItem(snapshot string) recordItem {
+	return recordItem{kind: kindRefused, snapshot: snapshot}
+}
+
+// listedItem states the last entry of an unrestored snapshot that the store may rename, so that the
+// snapshot can be recognized under its new ID.
+func listedItem(id entryID, snapshot string) recordItem {
+	return recordItem{kind: kindListed, entry: id, snapshot: snapshot}
+}
+
+// failedItem states that a snapshot's Persist has failed. The item has the last entry too, because
+// some stores give every snapshot the same ID.
+func failedItem(id entryID, snapshot string) recordItem {
+	return recordItem{kind: kindFailed, entry: id, snapshot: snapshot}
+}
+
+// partialItem states that Persist has failed for every snapshot that ends at id. The item names no
+// ID or size, because a store that merges snapshots may change both.
+func partialItem(id entryID) recordItem { return recordItem{kind: kindPartial, entry: id} }
+
+// completeItem states that a snapshot is complete, even if a failedItem or partialItem covers it.
+func completeItem(meta *SnapshotMeta) recordItem {
+	return recordItem{kind: kindComplete, entry: endOf(meta), size: meta.Size, snapshot: meta.ID}
+}
+
+// completeSizeItem states that every snapshot with the last entry and size of meta is complete,
+// whatever its ID, even if a failedItem or partialItem covers it.
+func completeSizeItem(meta *SnapshotMeta) recordItem {
+	return recordItem{kind: kindCompleteSize, entry: endOf(meta), size: meta.Size}
+}
+
+// refusalItems returns all the items that record a snapshot that the FSM has refused.
+func refusalItems(meta *SnapshotMeta) recordItems {
+	return recordItems{unrestoredItem(meta.ID), refusedItem(meta.ID), listedItem(endOf(meta), meta.ID)}
+}
+
+// String returns the item's line in the stored record.
+func (i recordItem) String() string {
+	if i.raw != "" {
+		return i.raw
+	}
+	switch i.kind {
+	case kindClosing:
+		return fmt.Sprintf("closing %v", i.entry)
+	case kindRefused:
+		return "refused " + i.snapshot
+	case kindListed:
+		return fmt.Sprintf("listed %v %s", i.entry, i.snapshot)
+	case kindFailed:
+		return fmt.Sprintf("failed %v %s", i.entry, i.snapshot)
+	case kindPartial:
+		return fmt.Sprintf("partial %v any", i.entry)
+	case kindComplete:
+		return fmt.Sprintf("whole %v %d %s", i.entry, i.size, i.snapshot)
+	case kindCompleteSize:
+		return fmt.Sprintf("whole %v %d", i.entry, i.size)
+	default:
+		return i.snapshot
+	}
+}
+
+// parseRecordItem returns the item whose String is line. A line that does not begin with the word
+// of a kind is a snapshot's ID. A later version's unknown lines are kept in that way too.
+func parseRecordItem(line string) recordItem {
+	word, rest, hasRest := strings.Cut(line, " ")
+	if !hasRest {
+		return recordItem{snapshot: line}
+	}
+	entryText, tail, hasTail := strings.Cut(rest, " ")
+	entry := parseEntryID(entryText)
+	var item recordItem
+	switch word {
+	case "closing":
+		item = closingItem(entry)
+	case "refused":
+		item = refusedItem(rest)
+	case "listed":
+		item = listedItem(entry, tail)
+	case "failed":
+		item = failedItem(entry, tail)
+	case "partial":
+		item = partialItem(entry)
+	case "whole":
+		sizeText, snapshot, hasSnapshot := strings.Cut(tail, " ")
+		size, _ := strconv.ParseInt(sizeText, 10, 64) // the comparison below finds an error
+		item = recordItem{kind: kindCompleteSize, entry: entry, size: size, snapshot: snapshot}
+		if hasSnapshot {
+			item.kind = kindComplete
+		}
+	default:
+		item = recordItem{snapshot: line}
+	}
+	if item.String() != line {
+		return recordItem{kind: item.kind, entry: entry, raw: line, lacksEntry: !hasTail || entry.String() != entryText}
+	}
+	return item
+}
+
+// parseEntryID reads text of the form INDEX@TERM. It reports no errors: the caller compares the
+// result's String with the text.
+func parseEntryID(text string) (id entryID) {
+	index, term, _ := strings.Cut(text, "@")
+	id.index, _ = strconv.ParseUint(index, 10, 64)
+	id.term, _ = strconv.ParseUint(term, 10, 64)
+	return id
+}
+
+// isExemption reports whether the item exempts snapshots from a failure of Persist.
+func (i recordItem) isExemption() bool { return i.kind == kindComplete || i.kind == kindCompleteSize }
+
+// isExemptionAt reports whether the item exempts snapshots that end at id from a failure of Persist.
+func (i recordItem) isExemptionAt(id entryID) bool {
+	return i.isExemption() && !i.lacksEntry && i.entry == id
+}
+
+// isAboutPersist reports whether the item states a failure of Persist, or an exemption from one.
+func (i recordItem) isAboutPersist() bool {
+	return i.kind == kindFailed || i.kind == kindPartial || i.isExemption()
+}
+
+// isAboutPersistOf reports whether the item states a failure of Persist that covers the given
+// snapshot, which ends at id, or an exemption for any snapshot that ends there.
+func (i recordItem) isAboutPersistOf(id entryID, snapshot string) bool {
+	return i == failedItem(id, snapshot) || i == partialItem(id) || i.isExemptionAt(id)
+}
+
+// recordItems are the items of the record of unrestored snapshots, in their stored order. No method
+// modifies its receiver, so goroutines may share the slice.
+type recordItems []recordItem
+
+func (r recordItems) has(item recordItem) bool { return slices.Contains(r, item) }
+
+func (r recordItems) isRefused(snapshot string) bool { return r.has(refusedItem(snapshot)) }
+
+// with returns the items, followed by those of more that they lack.
+func (r recordItems) with(more recordItems) recordItems {
+	for _, item := range more {
+		if !r.has(item) {
+			r = append(slices.Clip(r), item)
+		}
+	}
+	return r
+}
+
+// without returns the items for which drop is false.
+func (r recordItems) without(drop func(recordItem) bool) recordItems {
+	return slices.DeleteFunc(slices.Clone(r), drop)
+}
+
+// replacing returns the items without old and its refusal, and with item at the end unless it is
+// there already. Either argument may be noItem. A closingItem is the exception: it stands once for
+// each sink, because two sinks with the same last entry may be closing.
+func (r recordItems) replacing(old, item recordItem) recordItems {
+	refusal := refusedItem(old.String())
+	r = r.without(func(other recordItem) bool { return other == refusal })
+	if i := slices.Index(r, old); i >= 0 {
+		r = slices.Delete(r, i, i+1)
+	}
+	isAnotherSink := item.kind == kindClosing && item != old
+	if item != noItem && (isAnotherSink || !r.has(item)) {
+		r = append(r, item)
+	}
+	return r
+}
+
+// listedAt returns the snapshot IDs of the listedItems for the given last entry, oldest first.
+func (r recordItems) listedAt(id entryID) (snapshots []string) {
+	for _, item := range r {
+		if item == listedItem(id, item.snapshot) {
+			snapshots = append(snapshots, item.snapshot)
+		}
+	}
+	return snapshots
+}
+
+// withoutCopies returns the items that still hold once the FSM has the state of the given snapshot,
+// which ends at id. Other snapshots with that last entry have the same state, so they no longer
+// count as unrestored. A refused one may be damaged, and stays recorded by its ID.
+func (r recordItems) withoutCopies(id entryID, snapshot string) recordItems {
+	var outdated recordItems
+	for _, other := range r.listedAt(id) {
+		outdated = append(outdated, listedItem(id, other))
+		if other == snapshot || !r.isRefused(other) {
+			outdated = append(outdated, unrestoredItem(other), refusedItem(other))
+		}
+	}
+	return r.without(outdated.has)
+}
+
+// withoutFailure returns the items without those by which a new, complete snapshot that ends at id
+// could be mistaken for an earlier one whose Persist has failed.
+func (r recordItems) withoutFailure(id entryID, snapshot string) recordItems {
+	return r.without(func(item recordItem) bool { return item.isAboutPersistOf(id, snapshot) })
+}
+
+// aboutPersistOf returns the items about the Persist of the listed snapshots, or nil if there are
+// none.
+func (r recordItems) aboutPersistOf(listed []*SnapshotMeta) (kept recordItems) {
+	for _, item := range r {
+		if slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return item.isAboutPersistOf(endOf(meta), meta.ID) }) {
+			kept = append(kept, item)
+		}
+	}
+	return kept
+}
+
+// --- Snapshots on trial
+//
 // The FSM can only restore a snapshot that is in the store, and a store removes old snapshots when
 // it gets a new one. If the store removed the log's base, an FSM that refuses the new snapshot
 // would have nothing to roll back to. So the new snapshot is "on trial", and the old snapshots

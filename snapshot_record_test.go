@@ -498,3 +498,61 @@ func TestBrokenFSMGetsNoEntries(t *testing.T) {
 		t.Errorf("n3 has committed %d entries, and has applied %q", n3.raft.commit, n3.fsm.cmds)
 	}
 }
+
+func TestRecordItemLines(t *testing.T) {
+	at := entryID{7, 2}
+	meta := &SnapshotMeta{ID: "a b", Index: 7, Term: 2, Size: 30}
+	for line, want := range map[string]recordItem{
+		"2-7-99":            {snapshot: "2-7-99"},
+		"refused":           {snapshot: "refused"},
+		"future 7@2 x":      {snapshot: "future 7@2 x"},
+		"closing 7@2":       closingItem(at),
+		"refused a b":       refusedItem("a b"),
+		"refused refused a": refusedItem("refused a"),
+		"listed 7@2 a b":    listedItem(at, "a b"),
+		"failed 7@2 ":       failedItem(at, ""),
+		"partial 7@2 any":   partialItem(at),
+		"whole 7@2 30":      completeSizeItem(meta),
+		"whole 7@2 30 a b":  completeItem(meta),
+		"whole 7@2 30 ":     {kind: kindComplete, entry: at, size: 30},
+		"whole 7@2 big":     {kind: kindCompleteSize, entry: at, raw: "whole 7@2 big"},
+		"partial 7@2 30":    {kind: kindPartial, entry: at, raw: "partial 7@2 30"},
+		"listed 07@2 a":     {kind: kindListed, entry: at, raw: "listed 07@2 a", lacksEntry: true},
+		"closing time":      {kind: kindClosing, raw: "closing time", lacksEntry: true},
+	} {
+		if got := parseRecordItem(line); got != want || want.String() != line {
+			t.Errorf("%q is parsed as %#v, want %#v, which is printed as %q", line, got, want, want)
+		}
+	}
+}
+
+// Every line survives parsing and printing, and so does every item, whatever its snapshot's ID.
+func FuzzRecordItem(f *testing.F) {
+	for _, text := range []string{"", " ", "a b", "refused a", "closing 1@1", "whole 1@1 +3", "failed 1@", "listed 1@1"} {
+		f.Add(text, uint64(7), uint64(2), int64(-1))
+	}
+	f.Fuzz(func(t *testing.T, text string, index, term uint64, size int64) {
+		if got := parseRecordItem(text).String(); got != text {
+			t.Errorf("the line %q is stored again as %q", text, got)
+		}
+		meta, at := &SnapshotMeta{ID: text, Index: index, Term: term, Size: size}, entryID{index, term}
+		for _, item := range append(refusalItems(meta), closingItem(at), failedItem(at, text), partialItem(at), completeItem(meta), completeSizeItem(meta)) {
+			if got := parseRecordItem(item.String()); got != item {
+				t.Errorf("%#v is loaded as %#v", item, got)
+			}
+		}
+	})
+}
+
+func TestRecordKeepsUnknownLinesInOrder(t *testing.T) {
+	const stored = "base\nfuture 2\na\nlisted x\nrefused a\nfuture 1\nmarks 1@1 0@0 0@0 0@0 0"
+	store := NewInmemStore()
+	must(t, store.Set(keyUnrestored, []byte(stored)))
+	editRecord(store, func(items recordItems) recordItems {
+		return items.replacing(unrestoredItem("a"), closingItem(entryID{7, 2}))
+	})
+	const want = "base\nfuture 2\nlisted x\nfuture 1\nclosing 7@2\nmarks 1@1 0@0 0@0 0@0 0"
+	if got, err := store.Get(keyUnrestored); err != nil || string(got) != want {
+		t.Errorf("the record is %q (%v), want %q", got, err, want)
+	}
+}

@@ -1080,7 +1080,7 @@ func (b *batch) String() string {
 		parts = append(parts, fmt.Sprintf("promise=%v", b.longestPromise))
 	}
 	if b.unrestored != nil {
-		parts = append(parts, fmt.Sprintf("unrestored=%v", b.unrestored.snapshots))
+		parts = append(parts, fmt.Sprintf("unrestored=%v", b.unrestored.items))
 		if d := b.unrestored.forks.disputed; d.index > 0 {
 			parts = append(parts, fmt.Sprintf("dispute=%v", d))
 		}
