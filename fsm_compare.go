@@ -247,11 +247,11 @@ func (f *fsmRunner) untilComparison(entries []*Log) int {
 
 // --- Schedule and verdicts
 //
-// This section schedules the comparisons of states, and marks a server whose state has diverged.
+// This section schedules the comparisons of states, and records whether a state has diverged.
 //
-// R41: A server is marked as diverged if its digest differs from that of a majority of all voters.
-// The mark stays until a later digest agrees with such a majority. A server accepts only a verdict
-// about its latest digest. A marked server does not spread its state. It leads only if no better
+// R41: A server counts as diverged if its digest differs from that of a majority of all voters.
+// It does so until a later digest agrees with such a majority. A server accepts only a verdict
+// about its latest digest. A diverged server does not spread its state. It leads only if no better
 // server can (R25), and makes no backup. It sends no snapshot as long as a voter from that majority
 // responds. Nothing is stopped or repaired, because the majority may be the side that is wrong.
 //
@@ -264,8 +264,8 @@ func (f *fsmRunner) untilComparison(entries []*Log) int {
 type comparisons struct {
 	last atomic.Pointer[Comparison] // the latest verdict; nil if there was none
 
-	// mark is the verdict that found this server's state diverged; nil if it is not diverged.
-	mark atomic.Pointer[Comparison]
+	// divergedBy is the verdict that found this server's state diverged; nil if it is not diverged.
+	divergedBy atomic.Pointer[Comparison]
 
 	running chan struct{} // capacity 1; filled while this server runs a comparison
 
@@ -275,7 +275,7 @@ type comparisons struct {
 	cancelAutomatic atomic.Pointer[context.CancelFunc]
 
 	// Owned by the main loop.
-	keepsMark bool // the StableStore accepts the key that records a diverged state
+	storesVerdict bool // the StableStore accepts the key that records a diverged state
 
 	// repeats holds the pause between comparisons, which grows while the same servers ask for more.
 	repeats again.Backoff
@@ -330,20 +330,20 @@ func (n *node) loadComparisons() error {
 		n.fsm.digests.Discard()
 	}
 	value, refusal, err := keysOf(n.stable).OpenAdded(stablekeys.Diverged, []byte("null"))
-	var mark *Comparison
+	var verdict *Comparison
 	if err == nil && len(value) > 0 {
-		err = json.Unmarshal(value, &mark)
+		err = json.Unmarshal(value, &verdict)
 	}
 	if err != nil {
 		return fmt.Errorf("failed to load the result of the last comparison of states: %w", err)
 	}
-	c.keepsMark = refusal == nil
-	if !c.keepsMark {
+	c.storesVerdict = refusal == nil
+	if !c.storesVerdict {
 		n.self.refusedKeys = refusal
 		n.logger.Warn("a restart will make this server forget that its state has diverged, until the next comparison", "error", refusal)
 	}
-	c.mark.Store(mark)
-	c.last.Store(mark)
+	c.divergedBy.Store(verdict)
+	c.last.Store(verdict)
 	return nil
 }
 
@@ -354,13 +354,20 @@ func (c *comparisons) endRun() {
 	<-c.running
 }
 
-func (s *shared) isDiverged() bool { return s.comparisons.mark.Load() != nil }
+func (s *shared) isDiverged() bool { return s.comparisons.divergedBy.Load() != nil }
 
 // conditions returns the conditions that comparisons have found a server to be in.
 func (c *comparisons) conditions(e *environment, members Configuration) health.Conditions {
-	awaits := !c.isProven && (c.missed != nil || !c.isFromLog && e.fsm.digests.IsUnjudged()) && len(members.Servers) > 1 && e.compareInterval(e.conf()) > 0
+	awaits := c.lacksVerdict(e) && len(members.Servers) > 1 && e.compareInterval(e.conf()) > 0
 	return health.If(awaits, health.Uncompared) | health.If(e.isDiverged(), health.Diverged) |
 		health.If(c.last.Load().differ(members), health.StatesDiffer)
+}
+
+// lacksVerdict reports whether this server's state needs a comparison that it has not had. Either a
+// comparison has left the server out, or the state does not come from the log alone and its digest
+// has not been judged.
+func (c *comparisons) lacksVerdict(e *environment) bool {
+	return !c.isProven && (c.missed != nil || !c.isFromLog && e.fsm.digests.IsUnjudged())
 }
 
 // differ reports whether the comparison found different states among the given members, and no
@@ -427,7 +434,10 @@ func (c *comparisons) handleVerdict(env *environment, w *writer, e verdictEvent)
 	// If the FSM is not a ComparableFSM, no comparison runs automatically, and an old result could
 	// stay in Status forever. Such a server therefore discards results until one of them shows that
 	// the states differ.
-	if last := c.last.Load(); isOwn || (last == nil || e.Index > last.Index) && (env.fsm.digests != nil || last != nil || len(e.Equal) > 1) {
+	last := c.last.Load()
+	isNewer := last == nil || e.Index > last.Index
+	keepsResults := env.fsm.digests != nil || last != nil || len(e.Equal) > 1
+	if isOwn || isNewer && keepsResults {
 		c.last.Store(&e.Comparison)
 	}
 	if len(e.Equal) > 1 {
@@ -469,7 +479,7 @@ func (c *comparisons) noteOwn(env *environment, j judgement) {
 // setDiverged records the comparison that has found this server's state diverged, or clears the record
 // if by is nil.
 func (c *comparisons) setDiverged(logger hclog.Logger, w *writer, by *Comparison) {
-	switch old := c.mark.Swap(by); {
+	switch old := c.divergedBy.Swap(by); {
 	case old == nil && by == nil:
 		return
 	case old == nil:
@@ -477,7 +487,7 @@ func (c *comparisons) setDiverged(logger hclog.Logger, w *writer, by *Comparison
 	case by == nil:
 		logger.Info("this server's state no longer counts as diverged")
 	}
-	if c.keepsMark {
+	if c.storesVerdict {
 		text, _ := json.Marshal(by) // this type always encodes
 		w.pending.diverged = &StableValue{Key: stablekeys.Diverged, Bytes: text}
 	}
@@ -528,12 +538,13 @@ func (c *comparisons) hasStaleRequest(p *peer) bool {
 
 // isDue reports whether a leader should start a comparison.
 func (c *comparisons) isDue(l *leadership) bool {
-	return l.fsm.digests != nil && len(l.peers) > 0 && len(c.running) == 0 && l.commit >= l.termStart && l.transfer == nil &&
-		l.now.Sub(*c.endedAt.Load()) >= c.dueAfter(l)
+	canCompare := l.fsm.digests != nil && len(l.peers) > 0
+	leadsSteadily := l.commit >= l.termStart && l.transfer == nil
+	return canCompare && leadsSteadily && len(c.running) == 0 && l.now.Sub(*c.endedAt.Load()) >= c.dueAfter(l)
 }
 
-// advance starts a comparison if one is due. It also clears the diverged mark of a server that is
-// its cluster's only member, because there is no other state to differ from.
+// advance starts a comparison if one is due. It also makes a server that is its cluster's only
+// member stop counting as diverged, because there is no other state to differ from.
 func (c *comparisons) advance(l *leadership) {
 	if len(l.peers) == 0 && l.configs.latest().index <= l.commit && l.isDiverged() {
 		c.setDiverged(l.logger, &l.writer, nil)
@@ -568,8 +579,8 @@ func (c *comparisons) advance(l *leadership) {
 // diverged. The receiver would get the diverged state, and a majority could end up with it. A
 // snapshot from Restore does not come from the leader's FSM, so it is still sent.
 func (c *comparisons) withholdsSnapshot(l *leadership) bool {
-	mark := c.mark.Load()
-	return mark != nil && len(mark.Equal) > 0 && !l.forks.isTentative && len(l.votersWhere(func(p *peer) bool {
-		return slices.Contains(mark.Equal[0], p.server.ID) && p.reported&StateDiverged == 0 && l.can(p, health.Vote)
+	verdict := c.divergedBy.Load()
+	return verdict != nil && len(verdict.Equal) > 0 && !l.forks.isTentative && len(l.votersWhere(func(p *peer) bool {
+		return slices.Contains(verdict.Equal[0], p.server.ID) && p.reported&StateDiverged == 0 && l.can(p, health.Vote)
 	})) > 0
 }

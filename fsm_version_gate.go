@@ -30,8 +30,9 @@ type versionCall struct {
 
 func (c *versionCall) respond(err error) { c.result <- err }
 
-// versionGate holds a leader's calls of RequireVersion. All take step 1 of R42 side by side. They
-// take step 2 one at a time, because a heartbeat proposes only one version.
+// versionGate holds a leader's running calls of RequireVersion (R42). Any number of calls may wait
+// for the members to announce a version. Only one at a time may have the members store its version,
+// because a heartbeat proposes only one.
 type versionGate struct {
 	calls   []*versionCall
 	checkAt time.Time // when the next awaited member counts as silent; zero if none is awaited
@@ -46,6 +47,8 @@ func (g *versionGate) proposed() uint64 {
 	return 0
 }
 
+// advance takes the next step of each running call of RequireVersion, and drops the calls that are
+// over.
 func (g *versionGate) advance(l *leadership) {
 	g.checkAt = time.Time{}
 	for i := 0; i < len(g.calls); {
@@ -109,6 +112,8 @@ func (c *versionCall) advance(l *leadership) (isOver bool) {
 	return c.advance(l)
 }
 
+// beginRound sends heartbeats to all peers at once. Only the answers to this round or a later one
+// count for the call's current step.
 func (c *versionCall) beginRound(l *leadership) {
 	c.round, c.began = l.reads.round+1, l.now
 	for _, p := range l.peers {
@@ -149,9 +154,10 @@ func (c *versionCall) poll(l *leadership) (awaitedUntil time.Time, err error) {
 	return time.Time{}, err
 }
 
-// patience returns how long a member may take to answer the call's round. The time for which
-// earlier calls have waited in vain is deducted, but the member always has time to accept a new
-// connection and answer. It gets no more than that if the call is refused anyway.
+// patience returns how long a member may take to answer the heartbeats of this call of
+// RequireVersion. The time for which earlier calls have waited in vain is deducted, but the member
+// always has time to accept a new connection and answer. It gets no more than that if the call is
+// refused anyway.
 func (c *versionCall) patience(l *leadership, p *peer, isRefused bool) time.Duration {
 	const tripsToConnect = 5 // TCP, TLS, the transport's greeting and the heartbeat
 	full := l.conf().answerTime()
@@ -169,15 +175,17 @@ func (c *versionCall) patience(l *leadership, p *peer, isRefused bool) time.Dura
 	return patience
 }
 
-// briefAnswerTime is how long a nearby member may take to answer a call that is likely to fail.
+// briefAnswerTime is how long a nearby member may take to answer the heartbeat of a call of
+// RequireVersion that is likely to fail.
 const briefAnswerTime = 100 * time.Millisecond
 
-// versionWait holds the times of the first and the last round of a series that calls of
-// RequireVersion have begun since a peer's last answer. It is zero if there was no such round.
+// versionWait records how long calls of RequireVersion have waited for a silent peer. It holds the
+// times of the first and the last heartbeat round in a series that such calls have begun since the
+// peer's last answer. It is zero if there was no such round.
 type versionWait struct{ first, last time.Time }
 
-// extend adds a round. A long pause begins a new series, so that an occasional call gives a
-// starting server the full time.
+// extend adds a heartbeat round that begins now to the series that a peer has not answered. A long
+// pause begins a new series, so that an occasional call gives a starting server the full time.
 func (w *versionWait) extend(now time.Time, conf *Config) {
 	if now.Sub(w.last) > 5*conf.answerTime() {
 		w.first = now
@@ -185,13 +193,16 @@ func (w *versionWait) extend(now time.Time, conf *Config) {
 	w.last = now
 }
 
-// before returns how long the series had lasted at the time t.
+// before returns how long calls of RequireVersion had waited for the peer at the time t.
 func (w *versionWait) before(t time.Time) time.Duration { return t.Sub(sooner(w.first, t)) }
 
+// hasVersion returns the part of an error message that names a server that is too old.
 func hasVersion(id ServerID, version uint64) string {
 	return fmt.Sprintf("%s has version %d", id, version)
 }
 
+// errNotYet returns the error of a refused RequireVersion, which matches ErrOldVersion. Each
+// objection names a server that is too old or silent.
 func errNotYet(version uint64, objections ...string) error {
 	text := fmt.Sprintf("version %d cannot be required yet: %s; upgrade, start or remove these servers", version, strings.Join(objections, ", "))
 	return &matchingError{text, []error{ErrOldVersion}}

@@ -27,7 +27,8 @@ type versionRequests struct {
 	slowLeader atomic.Pointer[Status] // the last leader that was slow to refuse; nil if none
 }
 
-// versionRequest is one request to the leader, with its retries.
+// versionRequest is one request that asks the leader to require a version, with its retries.
+// Several calls of RequireVersion may wait for its result.
 type versionRequest struct {
 	number          uint64
 	version         uint64
@@ -70,6 +71,7 @@ func (q *versionRequests) join(c *versionCaller) (req *versionRequest, isNew boo
 	return req, true
 }
 
+// finish ends a running request, and passes its result to the calls that wait for it.
 func (q *versionRequests) finish(req *versionRequest, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -96,6 +98,9 @@ func (r *Raft) shareVersionRequest(ctx context.Context, version uint64) error {
 	return withEffect(err)
 }
 
+// awaitVersionRequests waits for other calls' requests to the leader until the version is required,
+// or a request that began after this call is refused. If there is no request to wait for, it makes
+// one and returns its result.
 func (r *Raft) awaitVersionRequests(ctx context.Context, c *versionCaller) error {
 	q, version := &r.versions.requests, c.version
 	halfTime := time.After(time.Until(c.deadline) / 2)
@@ -153,6 +158,8 @@ func (r *Raft) isLedBy(leader *Status) bool {
 	return leader != nil && leader.ID == st.leader.ID && leader.Term == st.term
 }
 
+// noteSlowLeader fetches and keeps the status of a leader that was slow to refuse a version. If
+// that leader is too old itself, this server can then refuse later calls without asking it.
 func (r *Raft) noteSlowLeader() {
 	ctx, cancel := r.whileRunning(context.Background(), r.config.Load().answerTime())
 	defer cancel()

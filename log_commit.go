@@ -25,8 +25,9 @@ type commitment struct {
 // protected returns the index of the last entry that no leader may overwrite.
 func (c *commitment) protected() uint64 { return max(c.commit, c.stored) }
 
-// raise records that the entries up to index are committed, and reports whether that is news. Only
-// node.commitTo calls it, so that only a commit confirms a tentative snapshot (R39).
+// raise records that the entries up to index are committed, and reports whether the commit index
+// has grown. Only node.commitTo calls it, because only a real commit may confirm a snapshot from a
+// Restore that the cluster could still give up (R39).
 func (c *commitment) raise(index uint64) bool {
 	if index <= c.commit {
 		return false
@@ -35,26 +36,31 @@ func (c *commitment) raise(index uint64) bool {
 	return true
 }
 
-// hear takes in a leader's commit index before raise does. That index need not be higher: in an
-// idle cluster, the leader has none beyond the snapshot with which a follower starts.
+// hear notes a commit index that a leader has sent, before raise is called with it. The first such
+// index that is not below this server's own shows that the server's index is no longer just that of
+// its stores (R46). An equal index counts too: in an idle cluster, the leader has none beyond the
+// snapshot with which a follower starts.
 func (c *commitment) hear(index uint64) {
 	if !c.isFromLeader && index > 0 && index >= c.commit {
 		c.isFromLeader, c.firstHeard = true, index
 	}
 }
 
-// load takes in an index that needs no leader's word: one that was stored before this server's
-// start, or that of the bootstrap entry.
+// load raises the commit index to an index that no leader needs to confirm: one that was stored
+// before this server's start, or that of the bootstrap entry.
 func (c *commitment) load(index uint64) { c.commit = max(c.commit, index) }
 
-// protect takes in the LogStore's commit index at the start.
+// protect notes the commit index that the LogStore has at the start, so that no leader may
+// overwrite the entries up to it.
 func (c *commitment) protect(index uint64) { c.stored = index }
 
-// adoptSnapshot takes in the index of a snapshot that becomes the log's base, and may be tentative.
+// adoptSnapshot raises the commit index to the last index of a snapshot from which the log now
+// continues. Unlike a commit, this does not confirm the snapshot, which may come from a Restore
+// that the cluster will give up (R39).
 func (c *commitment) adoptSnapshot(index uint64) { c.commit = max(c.commit, index) }
 
-// holdInDispute keeps the entries up to index from being overwritten by a leader that contradicts
-// them.
+// holdInDispute raises the commit index to index, so that a leader whose log contradicts the
+// entries up to there cannot overwrite them.
 func (c *commitment) holdInDispute(index uint64) { c.commit = max(c.commit, index) }
 
 // abandonAfter forgets that the entries after index were committed, because their history is given
@@ -102,6 +108,8 @@ func commitIndex(voters []ServerID, match func(ServerID) uint64, start, commit u
 	return max(commit, quorum)
 }
 
+// matchOf returns the index up to which a server is known to have stored the leader's log, or 0 for
+// an unknown server.
 func (l *leadership) matchOf(id ServerID) uint64 {
 	if id == l.localID {
 		return l.log.durable

@@ -20,7 +20,8 @@ import "slices"
 // The groups of a host show their indexes without regard to the store. A host takes seconds to
 // leave a hung disk, and the followers of all its groups would wait that long.
 
-// shownIndexes are the indexes that a service sees.
+// shownIndexes are the last entry and the commit index that LastIndex, CommitIndex and Stats report
+// to a service. They may be behind the node's own, so that the LogStore has the entries (R46).
 type shownIndexes struct {
 	last        entryID
 	commitIndex uint64
@@ -30,6 +31,8 @@ func (n *node) shown() shownIndexes {
 	return shownIndexes{n.shownLast(), n.shownCommit()}
 }
 
+// shownLast returns the last entry that a service sees: the last stored one, or for a group of a
+// host the last appended one (R46).
 func (n *node) shownLast() entryID {
 	if n.group != nil {
 		return n.log.last
@@ -37,6 +40,9 @@ func (n *node) shownLast() entryID {
 	return n.log.lastStored()
 }
 
+// shownCommit returns the commit index that a service sees (R46). After a start it is 0 until a
+// leader has confirmed it, unless RestoreCommittedLogs is set. Except in a group of a host, it does
+// not exceed the stored entries.
 func (n *node) shownCommit() uint64 {
 	switch {
 	case !n.commitment.isFromLeader && !n.conf().RestoreCommittedLogs, n.writesFirstHeard():
@@ -54,8 +60,9 @@ func (n *node) writesFirstHeard() bool {
 	return n.commitment.firstHeard > 0 && n.group == nil && !n.conf().RestoreCommittedLogs
 }
 
-// endFirstHeard ends that wait once the write has succeeded or failed. After a failure the FSM must
-// go on, since only a snapshot may free the disk.
+// endFirstHeard lets the FSM go on once the write of the entries up to the first commit index that
+// this server has heard has succeeded or failed. The FSM must go on after a failure too, since only
+// a snapshot may free the disk.
 func (n *node) endFirstHeard() {
 	isWriting := n.log.durable < n.commitment.firstHeard && n.commitment.firstHeard <= n.log.last.index
 	if !isWriting {
@@ -63,12 +70,14 @@ func (n *node) endFirstHeard() {
 	}
 }
 
-// toldCommit returns the commit index to tell followers.
+// toldCommit returns the commit index that a leader sends to followers. It does not exceed the
+// leader's CommitIndex, because services rely on no follower having applied more than that (R46).
 func (n *node) toldCommit() uint64 { return min(n.forks.knownCommit(), n.shownCommit()) }
 
-// commitFor returns the commit index for a peer's next request. A probe without entries tells none
-// that lies beyond it: a restarted follower would commit its whole log, and look caught up. The
-// exception is a probe that is repeated after an error, since that follower may never get further.
+// commitFor returns the commit index for a peer's next request. It returns 0 if the request only
+// probes for the end of the matching log, without entries, at a point below the commit index.
+// Otherwise a restarted follower would commit its whole log, and look caught up. The exception is a
+// probe that is repeated after an error, since that follower may never get further.
 func (l *leadership) commitFor(p *peer) uint64 {
 	commit := l.toldCommit()
 	if p.progress.ProbesEmpty() && p.progress.Next <= commit && p.replicator.hasAnswered {
@@ -77,8 +86,10 @@ func (l *leadership) commitFor(p *peer) uint64 {
 	return commit
 }
 
-// publishToldCommit must be called before a request leaves. A follower can apply the request's
-// commit index before this step ends, and CommitIndex and lease reads (R20) must cover that.
+// publishToldCommit publishes the leader's status if followers are about to get a higher commit
+// index than it shows. It must be called before a request leaves. A follower can apply the
+// request's commit index before this step ends, and CommitIndex and lease reads (R20) must cover
+// that.
 func (l *leadership) publishToldCommit() {
 	if l.toldCommit() > l.published.latest.shown.commitIndex {
 		l.publish()

@@ -56,7 +56,7 @@ type raftLog struct {
 // kept alive by its backing array.
 type goneBytes int
 
-// termRun marks the index at which a sequence of log entries with the same term begins.
+// termRun holds the index at which a sequence of log entries with the same term begins.
 type termRun struct{ first, term uint64 }
 
 // tailBudget limits the bytes of recent entries kept in memory. Entries that are not durable yet
@@ -257,7 +257,7 @@ func (l *raftLog) newestWithin(bytes int64) uint64 {
 	return entries
 }
 
-// compact marks the entries up to index `to` as unreadable in the in-memory log. It never goes
+// compact makes the entries up to index `to` unreadable in the in-memory log. It never goes
 // beyond the snapshot's index. The term of the last compacted entry stays known. The store is not
 // changed.
 func (l *raftLog) compact(to uint64) {

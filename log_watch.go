@@ -18,12 +18,15 @@ func init() {
 	private.AwaitStep = func(node any) { node.(*Raft).report(callsEvent{}) }
 }
 
-// appendWatch holds the function that was passed to private.WatchAppends.
+// appendWatch holds the function by which package raftstate learns of entries that enter the log.
+// That package sets it through private.WatchAppends.
 type appendWatch struct {
 	note atomic.Pointer[func(entries []*Log, firstNew uint64)]
 }
 
-// appended reports entries that come from the leader of term, which has the given commit index.
+// appended passes entries that have just entered the log to the watching function, if there is one.
+// They come from the leader of term, which has the given commit index. The function also gets the
+// index from which entries are new, and not a replay of entries that may be committed already.
 func (w *appendWatch) appended(entries []*Log, term, commit uint64) {
 	note := w.note.Load()
 	if note == nil {

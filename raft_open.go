@@ -282,7 +282,7 @@ func (n *node) loadHistory(fsm FSM, snaps *watchedSnapshots, tracker CommitTrack
 	n.taking.replaces = len(list) > 0 && n.fsm.unfinished.isFlagged(list[0])
 	n.taking.failsAtACost = len(list) > 0 && n.fsm.unfinished.hasFailed(list[0])
 	if n.fsm.durable != nil || !n.conf().NoSnapshotRestoreOnStart {
-		if n.taking.failsAtACost { // a search needs a whole snapshot as the base, if there is one
+		if n.taking.failsAtACost { // a search needs a complete snapshot as the base, if there is one
 			n.taking.lastFailed = list[0].ID
 		}
 		list = n.fsm.unfinished.withoutNeedless(n.fsm.unfinished.withBase(list, lacking.base), logs)
@@ -565,7 +565,7 @@ func (s *watchedSnapshots) nameDamage(err error) error {
 	switch {
 	case damage == nil:
 		return err
-	case errors.Is(err, errLogGap): // the log is whole, so the real cause goes first
+	case errors.Is(err, errLogGap): // the log is complete, so the real cause goes first
 		return fmt.Errorf("%w: %w", damage, err)
 	default:
 		return fmt.Errorf("%w; %w", err, damage)

@@ -200,8 +200,12 @@ func (s *shared) hanging() error {
 // the last acknowledged writes after a restart.
 func (n *node) rememberCommit() {
 	w, last := &n.writer, n.forks.lastCommitted()
-	isSettled := n.failure == nil && n.storeOutage == nil && w.inFlightBatch == nil && w.pending.empty() && !n.hidesState() && n.forks.switchover == nil
-	if w.tracker == nil || !isSettled || n.forks.firstUnproven > 0 || last.index <= max(n.commitment.stored, n.log.snap.index) {
+	isHealthy := n.failure == nil && n.storeOutage == nil
+	isAllWritten := isHealthy && w.inFlightBatch == nil && w.pending.empty()
+	// An entry of a history that may yet be replaced must not be recorded as committed (R39).
+	isSettled := isAllWritten && !n.hidesState() && n.forks.switchover == nil && n.forks.firstUnproven == 0
+	isNews := last.index > max(n.commitment.stored, n.log.snap.index)
+	if w.tracker == nil || !isSettled || !isNews {
 		return
 	}
 	n.spawn(func() {

@@ -486,7 +486,8 @@ func deleteLog(logs LogStore) error {
 //
 // This section keeps histories apart that were recovered separately from one cluster. A recovery
 // with an FSM keeps the cluster ID, so only the terms tell such histories apart. Their entries must
-// never have the same index and term, or their logs would pass for equal. There are three rules:
+// never have the same index and term, or their logs would be mistaken for equal. There are three
+// rules:
 //
 //  1. Each recovery draws its term at random.
 //  2. A server that was recovered alone refuses the servers of another recovery, and keeps its term
@@ -559,8 +560,8 @@ func (n *node) nextTerm() uint64 {
 	case areDrawnApart(n.log.last.term, n.hard.term):
 		return n.hard.term + 1 + n.rng.Uint64N(electionSpread)
 	case n.hasTermOfOthersRecovery():
-		// A drawn term would pass for a second recovery, to which the first may yield its state.
-		// The skip covers only three more elections of the recovered server.
+		// A drawn term would be mistaken for a second recovery, to which the first may yield its
+		// state. The skip covers only three more elections of the recovered server.
 		return n.hard.term + minLeap/4
 	default:
 		return n.hard.term + 1

@@ -105,13 +105,15 @@ type forkRecord struct {
 	// next restore clears it.
 	abandonedFrom uint64
 
-	followed followMark // this server has followed a leader while it was its own only voter (R43)
+	// followed is the follow mark: this server has followed a leader while it was its own only
+	// voter (R43).
+	followed followMark
 }
 
 // settled returns the forkRecord to store after a recovery from the snapshot at index base. A
 // recovery ends any dispute with a leader, and any unfinished switch to a leader's snapshot.
 func (m forkRecord) settled(base uint64) forkRecord {
-	m.disputed = (entryID{})
+	m.disputed = entryID{}
 	if m.voidIn != 0 || m.to.index != base {
 		m.from, m.to, m.voidIn = entryID{}, entryID{}, 0
 	}
@@ -259,7 +261,7 @@ func (f *forks) checkSnapshot(leader serverRef) (isBrief bool, err error) {
 	case f.record.abandonedFrom > 0:
 		return false, errAbandonedState
 	case f.record.followed.term > 0 && f.log.last == f.record.followed.base:
-		return false, ErrNothingNewToSnapshot // a second such snapshot would pass for a recovery (R43)
+		return false, ErrNothingNewToSnapshot // a second such snapshot would be mistaken for a recovery (R43)
 	default:
 		return false, nil
 	}
@@ -307,7 +309,9 @@ func (f *forks) committed(isLeader bool) {
 // isUnforked reports whether this server's history is neither tentative, disputed, unproven nor
 // being replaced.
 func (f *forks) isUnforked() bool {
-	return !f.isTentative && f.replaceStateInTerm == 0 && f.firstUnproven == 0 && f.dispute == nil && f.switchover == nil && f.work.lost == nil
+	isInDoubt := f.isTentative || f.firstUnproven != 0 || f.dispute != nil || f.work.lost != nil
+	isBeingReplaced := f.replaceStateInTerm != 0 || f.switchover != nil
+	return !isInDoubt && !isBeingReplaced
 }
 
 // revise decides how a follower handles an AppendEntries request that may concern a forked history.
@@ -557,13 +561,20 @@ var errSwitchover = errors.New("this server is returning to its own snapshot, be
 // maySwitch reports whether this server can install a snapshot from the current leader even though
 // that snapshot is older than the log's base snapshot.
 func (f *forks) maySwitch() bool {
-	return f.isTentative && !stablekeys.DiscardsAdded(f.stable) && f.node.currentTerm() > f.log.snap.term && f.record.from.index == 0 &&
-		f.work.restore == nil && len(f.work.closing) == 0
+	// A switchover survives a crash only through the fork record, so the store must keep that.
+	if !f.isTentative || stablekeys.DiscardsAdded(f.stable) {
+		return false
+	}
+	isLaterLeader := f.node.currentTerm() > f.log.snap.term
+	isChangingBase := f.record.from.index != 0 || f.work.restore != nil || len(f.work.closing) > 0
+	return isLaterLeader && !isChangingBase
 }
 
-// prefersNewer reports whether to refuse a snapshot that would need a switchover. A server refuses
-// once in each term, which makes the leader take a new snapshot.
-func (f *forks) prefersNewer(id entryID) bool {
+// askForNewer decides whether to refuse a leader's snapshot that is older than the log's base, and
+// returns true if the caller must refuse it. The refusal makes the leader take a new snapshot,
+// which needs no switchover. askForNewer notes the term, so that a server refuses only once in
+// each.
+func (f *forks) askForNewer(id entryID) bool {
 	if !f.awaitsReplacement() || id.atLeast(f.log.snap) || f.askedNewerInTerm == f.node.currentTerm() {
 		return false
 	}
@@ -725,7 +736,7 @@ func (m forkRecord) atStart(listed []*SnapshotMeta, term uint64) (usable []*Snap
 // When hashicorp/raft installs a snapshot, it keeps its old entries, also those that were never
 // committed. If it leads later, it sends these leftovers as committed entries to a follower whose
 // log ends among them. It sends its snapshot when it reaches the gap behind them. A leader whose
-// log is sound goes on to entries of its own term instead, and only these prove a contradiction.
+// log is healthy goes on to entries of its own term instead, and only these prove a contradiction.
 //
 //   - A follower that has entries of a later term acknowledges the leftovers without storing them,
 //     since nothing else makes the leader advance. Such an acknowledgement commits nothing (R5).

@@ -201,7 +201,12 @@ func (l *leadership) restoreIsReady() bool {
 // the snapshot. It does nothing until the old state is saved and no disk write is pending.
 func (l *leadership) advanceRestore() {
 	u := l.restore
-	if !l.restoreIsReady() || u.closes || !l.saveOldState(u) || l.writer.inFlightBatch != nil || !l.writer.pending.empty() {
+	if !l.restoreIsReady() || u.closes {
+		return
+	}
+	mayProceed := l.saveOldState(u)
+	isWriting := l.writer.inFlightBatch != nil || !l.writer.pending.empty()
+	if !mayProceed || isWriting {
 		return
 	}
 	if err := l.updateRestore(u); err != nil {
@@ -339,7 +344,8 @@ func (l *leadership) saveOldState(u *restoreCall) bool {
 // were applied, a rollback would return the FSM to an older state than clients have already seen.
 func (n *node) pausesApplying() bool {
 	l := n.leading
-	return n.userRestoring || n.forks.switchover != nil || l != nil && l.restore != nil && !l.restore.saving.IsZero()
+	savesOldState := l != nil && l.restore != nil && !l.restore.saving.IsZero()
+	return n.userRestoring || n.forks.switchover != nil || savesOldState
 }
 
 // rolledBackEvent reports the result of deleting a user's snapshot that the FSM refused, the last

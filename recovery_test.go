@@ -363,8 +363,8 @@ func TestSnapshotOlderThanReplacedBaseIsRefused(t *testing.T) {
 	s.expect("applied=[y]", "deliver n1 n2 snapshot term=5 last=12@5 y", "status n2")
 }
 
-// At the next start a second such snapshot would pass for a recovery (R43).
-func TestMarkedSoleVoterDoesNotRepeatItsSnapshot(t *testing.T) {
+// At the next start a second such snapshot would be mistaken for a recovery (R43).
+func TestSoleVoterWithFollowMarkDoesNotRepeatItsSnapshot(t *testing.T) {
 	s := newStage(t).perform("cluster 1", "deliver n2 n1 snapshot term=3 last=9@3 a", "deliver n2 n1 append term=3 prev=9@3 commit=9")
 	s.expect(ErrNothingNewToSnapshot.Error(), "snapshot n1", "results")
 	s.expect("n1 Follower  term=3", "crash n1", "start n1", "timeout n1", "status n1")

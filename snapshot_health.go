@@ -64,6 +64,7 @@ func (n *node) reviewUnfit() {
 	}
 }
 
+// forgetUnfit forgets that a leader's snapshot did not fit on this server's disk.
 func (w *spaceWatch) forgetUnfit() { w.unfit = unfitSnapshot{} }
 
 // saysNoSpace reports whether a transfer has failed for lack of space on the follower. Only the
@@ -108,12 +109,13 @@ func (p *peer) awaitsSpace() bool {
 // It relies on the peer's last index alone, which every version reports, because the response to a
 // snapshot is lost if the restore outlasts the transport's timeout.
 type snapshotLoop struct {
-	floor   uint64 // the floor of the leader's log when the peer was first found below it, or 0
-	repeats bool   // the peer has reached that floor, and is below a later one
+	floor   uint64 // the leader's last compacted index when the peer was found below it, or 0
+	repeats bool   // the peer has reached such an index, and is below a later one
 }
 
-// examineLoop returns SnapshotLoop from the time when a peer needs its second snapshot in a row
-// until it has caught up.
+// examineLoop updates the record of whether a peer needs one snapshot after another, because the
+// leader compacts its log too fast. It returns the condition SnapshotLoop from the time when the
+// peer needs its second snapshot in a row until it has caught up.
 func (l *leadership) examineLoop(p *peer) health.Conditions {
 	switch floor := l.log.floor.index; {
 	case !p.lag.IsLate():

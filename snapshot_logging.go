@@ -9,13 +9,14 @@ import "github.com/hashicorp/go-hclog"
 // No line is dropped. A snapshot's future completes only after its lines are written, and the next
 // snapshot begins only then, which also limits the number of lines that wait.
 
-// snapshotLog holds the lines that wait for the logger. The main loop owns it.
+// snapshotLog queues the log lines about snapshots and compactions, which a goroutine writes so
+// that a blocked logger cannot stop the main loop. The main loop owns it.
 type snapshotLog struct {
 	*environment
 	lines     []func() // each call writes one line
 	isWriting bool     // a goroutine writes the earlier lines
-	waiting   []func() // the calls of whenWritten
-	hasEnded  bool
+	waiting   []func() // the functions that were passed to whenWritten
+	hasEnded  bool     // the node has stopped
 }
 
 // snapshotLoggedEvent reports that the logger has taken the lines that it was given.
@@ -35,9 +36,10 @@ func (l queuingLogger) queue(write func(hclog.Logger, string, ...any), text stri
 	l.log.lines = append(l.log.lines, func() { write(l.Logger, text, args...) })
 }
 
+// isBusy reports whether any log line has yet to be written.
 func (s *snapshotLog) isBusy() bool { return s.isWriting || len(s.lines) > 0 }
 
-// whenWritten calls f in the main loop once no line waits, or the node ends.
+// whenWritten calls f in the main loop once all queued log lines are written, or the node ends.
 func (s *snapshotLog) whenWritten(f func()) {
 	if s.isBusy() && !s.hasEnded {
 		s.waiting = append(s.waiting, f)
@@ -61,19 +63,23 @@ func (s *snapshotLog) flush() {
 	})
 }
 
+// handleLogged notes that the goroutine has written its log lines, and runs the functions that have
+// waited for that.
 func (s *snapshotLog) handleLogged() {
 	s.isWriting = false
 	s.resume()
 }
 
-// end writes the remaining lines, and lets nothing wait for them any longer.
+// end starts to write the remaining log lines when the node stops, and runs the waiting functions
+// at once.
 func (s *snapshotLog) end() {
 	s.hasEnded = true
 	s.flush()
 	s.resume()
 }
 
-// resume makes the calls of whenWritten that need not wait any longer.
+// resume runs the functions that were passed to whenWritten, unless they must wait for further log
+// lines.
 func (s *snapshotLog) resume() {
 	waiting := s.waiting
 	s.waiting = nil

@@ -25,8 +25,10 @@ func endingAt(listed []*SnapshotMeta, id entryID) []*SnapshotMeta {
 	return slices.DeleteFunc(slices.Clone(listed), func(meta *SnapshotMeta) bool { return endOf(meta) != id })
 }
 
-// followRenames adds the new IDs of the recorded snapshots that the store has renamed. A
-// refusal passes on only from an ID that is gone, since the other snapshot may be a good one.
+// followRenames adds to the record the new IDs of unrestored snapshots that the store has renamed.
+// A listed snapshot counts as renamed if a listedItem has its last entry. The new ID inherits the
+// FSM's refusal only if the refused ID is no longer listed, since otherwise the two are different
+// snapshots, and the other may be a good one.
 func (u *unrestored) followRenames(listed []*SnapshotMeta) {
 	for _, meta := range listed {
 		former := slices.DeleteFunc(u.items.listedAt(endOf(meta)), func(old string) bool {
@@ -42,9 +44,10 @@ func (u *unrestored) followRenames(listed []*SnapshotMeta) {
 	}
 }
 
-// allowForRecovery keeps a refusal or a failure from passing to a new ID if the log is empty. A
-// recovery by other code writes a snapshot with the same last entry, empties the log, and leaves
-// this record as it is.
+// allowForRecovery drops the items by which a snapshot with a new ID would inherit an FSM's refusal
+// or a failure of Persist, if the log is empty. The RecoverCluster of hashicorp/raft or of an older
+// release writes a good snapshot with the same last entry, empties the log, and does not update
+// this record.
 func (u *unrestored) allowForRecovery(listed []*SnapshotMeta, logs LogStore) {
 	isInherited := func(item recordItem) bool {
 		return item.kind == kindRefused && !hasID(listed, item.snapshot) || item.kind == kindPartial
@@ -57,8 +60,9 @@ func (u *unrestored) allowForRecovery(listed []*SnapshotMeta, logs LogStore) {
 	}
 }
 
-// whileBusy repeats a call of the snapshot store for as long as it reports that the store may be
-// busy, with the pauses of a restore whose snapshot fails to open. It blocks meanwhile.
+// whileBusy repeats call for as long as call reports that the snapshot store may be busy, at most
+// maxReopens times. It blocks for a pause that doubles each time, and gives up when stopping is
+// closed.
 func whileBusy(stopping <-chan struct{}, call func() (isBusy bool)) {
 	for i := 0; call() && i < maxReopens; i++ {
 		if pause(firstReopen<<i, nil, stopping) != nil {
@@ -67,7 +71,8 @@ func whileBusy(stopping <-chan struct{}, call func() (isBusy bool)) {
 	}
 }
 
-// awaitList lists the snapshots of a store that may be busy.
+// awaitList lists a store's snapshots, and tries again for a while after an error, because a store
+// may fail while it merges snapshots.
 func awaitList(snaps SnapshotStore, stopping <-chan struct{}) (listed []*SnapshotMeta, err error) {
 	whileBusy(stopping, func() bool {
 		listed, err = listSnapshots(snaps)
@@ -76,12 +81,12 @@ func awaitList(snaps SnapshotStore, stopping <-chan struct{}) (listed []*Snapsho
 	return listed, err
 }
 
-// openFunc is openSnapshot or openStream.
+// openFunc opens the snapshot with the given ID in a store. It is openSnapshot or openStream.
 type openFunc func(SnapshotStore, string) (*SnapshotMeta, io.ReadCloser, error)
 
-// openRenamed opens the snapshot that ends at id, under its new ID if the store has renamed it. It
-// takes no unfinished snapshot for that one. The error is an unopenedError if the store may still
-// have the snapshot.
+// openRenamed opens the snapshot with the given ID, whose last entry is id. If the store no longer
+// lists that ID, it may have renamed the snapshot, so openRenamed opens another complete snapshot
+// with that last entry. The error is an unopenedError if the store may still have the snapshot.
 func (u *unfinishedSnapshots) openRenamed(open openFunc, snaps SnapshotStore, id entryID, snapshot string) (*SnapshotMeta, io.ReadCloser, error) {
 	meta, state, err := open(snaps, snapshot)
 	if err == nil {
@@ -91,7 +96,7 @@ func (u *unfinishedSnapshots) openRenamed(open openFunc, snaps SnapshotStore, id
 	if listErr != nil || hasID(listed, snapshot) {
 		return nil, nil, unopenedError{err}
 	}
-	renamed := u.whole(endingAt(listed, id))
+	renamed := u.complete(endingAt(listed, id))
 	if len(renamed) == 0 {
 		return nil, nil, err
 	}
@@ -135,7 +140,8 @@ func checkEnd(opened *SnapshotMeta, id entryID) error {
 	return nil
 }
 
-// startingSnapshots is the store from which a node that starts opens one listed snapshot.
+// startingSnapshots wraps the SnapshotStore while a starting node restores the snapshot listed. Its
+// Open finds that snapshot even if the store is busy or has renamed it.
 type startingSnapshots struct {
 	SnapshotStore
 	unfinished *unfinishedSnapshots
@@ -143,8 +149,9 @@ type startingSnapshots struct {
 	listed     *SnapshotMeta
 }
 
-// Open follows a rename. For an unrestored snapshot it tries as often as a running node does, and
-// also under the recorded IDs, since a store need not list all that it has.
+// Open opens a snapshot, under its new ID if the store has renamed it. If the FSM has not restored
+// the snapshot yet, Open retries as often as a running node does. It then also tries the other IDs
+// that are recorded for the same last entry, since a store need not list all that it has.
 func (s startingSnapshots) Open(snapshot string) (meta *SnapshotMeta, state io.ReadCloser, err error) {
 	id := endOf(s.listed)
 	whileBusy(nil, func() bool {

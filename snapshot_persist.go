@@ -11,38 +11,42 @@ import (
 )
 
 // This file keeps a snapshot from counting until its Persist has succeeded. Closing the sink
-// proves nothing, because many a Persist begins with "defer sink.Close()". Persist gets the store's
+// proves nothing, because Persist often begins with "defer sink.Close()". Persist gets the store's
 // own sink, whose Close makes the snapshot durable and lists it, so the snapshot is unfinished from
 // then until Persist returns nil. An unfinished snapshot is neither sent nor restored.
 //
-// The library's own stores mark such a snapshot and keep the older ones. They remove the snapshot
-// if Persist fails or panics. After a crash the mark remains, and the snapshot may be whole or not.
-// The next start uses that snapshot only if the older one and the log do not have the same data.
+// The library's own stores flag such a snapshot and keep the older ones. They remove the snapshot
+// if Persist fails or panics. After a crash the flag remains, and the snapshot may be complete or
+// not. The next start uses that snapshot only if the older one and the log do not have the same
+// data.
 //
 // A custom store can do neither. If that store lists a snapshot whose Persist has failed, the node
-// records the failure in the StableStore. Each further failure may push a whole snapshot out of the
-// store. So the node then takes only the snapshots that hashicorp/raft would take, until one
-// succeeds. It tries again early only if no whole snapshot is left to lose.
+// records the failure in the StableStore. Each further failure may push a complete snapshot out of
+// the store. So the node then takes only the snapshots that hashicorp/raft would take, until one
+// succeeds. It tries again early only if no complete snapshot is left to lose.
 
-// persistSink is a sink whose store can undo Close. A wrapper that embeds such a sink inherits the
-// methods. They need not bypass that wrapper, so unlike a trialSink it may use them.
+// persistSink is a sink whose store can take a closed snapshot back if Persist then fails. The file
+// and in-memory sinks implement it. A wrapper that embeds such a sink inherits the methods, and
+// they may be called on it, because they do not bypass the wrapper's Write and Close.
 type persistSink interface {
-	// beginPersist makes Close mark the snapshot and keep the older ones.
+	// beginPersist makes Close flag the snapshot and keep the older ones.
 	beginPersist()
 
 	// endPersist ends the effect of beginPersist. If the sink has been closed, endPersist either
-	// removes the mark and the older snapshots, or removes the snapshot.
+	// removes the flag and the older snapshots, or removes the snapshot.
 	endPersist(hasSucceeded bool) error
 }
 
-// flaggingStore is a store whose sinks are persistSinks.
+// flaggingStore is a snapshot store that durably flags a snapshot as unfinished from the Close of
+// its sink until Persist has succeeded. Its sinks are persistSinks.
 type flaggingStore interface {
 	snapshotRemover
 	isFlagged(id string) bool
 }
 
-// persistTo calls Persist, and leaves the sink as Persist has left it. If Persist fails or panics,
-// persistTo withdraws the snapshot. If the store may have kept it, persistTo then calls assess.
+// persistTo calls Persist. After a success the sink is open or closed, as Persist has left it. If
+// Persist fails or panics, persistTo cancels the sink and removes the snapshot. If the store may
+// have kept the snapshot nevertheless, persistTo calls assess, which must find out and record that.
 func persistTo(sink SnapshotSink, state FSMSnapshot, assess func()) (err error) {
 	own, isOwn := sink.(persistSink)
 	hasSucceeded := false
@@ -70,10 +74,11 @@ func persistTo(sink SnapshotSink, state FSMSnapshot, assess func()) (err error) 
 	return nil
 }
 
+// endOf returns the index and term of a snapshot's last entry.
 func endOf(meta *SnapshotMeta) entryID { return entryID{meta.Index, meta.Term} }
 
-// editRecord replaces the items of the unrestored record of a server that does not run. Errors are
-// ignored, since the store may accept only the keys of hashicorp/raft.
+// editRecord changes the items in the stored record of unrestored snapshots, for a server that does
+// not run. Errors are ignored, since the store may accept only the keys of hashicorp/raft.
 func editRecord(stable StableStore, edit func(items recordItems) recordItems) {
 	record, err := loadUnrestored(stable)
 	if items := edit(record.items); err == nil && !slices.Equal(items, record.items) {
@@ -82,8 +87,9 @@ func editRecord(stable StableStore, edit func(items recordItems) recordItems) {
 	}
 }
 
-// recordFailedPersists completes the unrestored record once the node's workers have ended. A
-// Persist may have ended after the main loop, or too late for the node's last write.
+// recordFailedPersists writes the failures of Persist to the StableStore during a shutdown, once
+// the node's workers have ended. A Persist may have failed after the main loop ended, or too late
+// for the node's last write.
 func (s *shared) recordFailedPersists() {
 	select {
 	case <-s.finished: // Shutdown has timed out, and the service may have closed the store
@@ -101,18 +107,20 @@ type unfinishedSnapshots struct {
 
 	mu      sync.Mutex
 	running entryID     // the last entry of the snapshot that is being persisted, or zero
-	twin    string      // the ID of a whole snapshot that also ends at running, or empty
+	twin    string      // the ID of a complete snapshot that also ends at running, or empty
 	failed  recordItems // the record's items about Persist; nil if there has never been one
 }
 
-// load takes the failures of listed snapshots from the unrestored record.
+// load takes the failures of Persist from the stored record, at a start. It leaves out those of
+// snapshots that the store no longer lists.
 func (u *unfinishedSnapshots) load(record unrestored, listed []*SnapshotMeta) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.failed = record.items.aboutPersistOf(listed)
 }
 
-// save writes the failures to the unrestored record of a server that does not run.
+// save writes the failures of Persist to the StableStore of a server that does not run, in place of
+// those that are recorded there.
 func (u *unfinishedSnapshots) save(stable StableStore) {
 	if failures := u.items(); failures != nil {
 		editRecord(stable, func(items recordItems) recordItems {
@@ -121,7 +129,8 @@ func (u *unfinishedSnapshots) save(stable StableStore) {
 	}
 }
 
-// has reports whether a stored snapshot is unfinished. A nil u has none.
+// has reports whether a stored snapshot is unfinished: its Persist is running, has failed, or was
+// interrupted by a crash. A nil u has no such snapshot.
 func (u *unfinishedSnapshots) has(meta *SnapshotMeta) bool {
 	if u == nil {
 		return false
@@ -132,15 +141,16 @@ func (u *unfinishedSnapshots) has(meta *SnapshotMeta) bool {
 	return isRunning || u.hasFailed(meta) || u.isFlagged(meta)
 }
 
-// whole returns those of the listed snapshots that are not unfinished.
-func (u *unfinishedSnapshots) whole(listed []*SnapshotMeta) []*SnapshotMeta {
+// complete returns those of the listed snapshots that are not unfinished.
+func (u *unfinishedSnapshots) complete(listed []*SnapshotMeta) []*SnapshotMeta {
 	return slices.DeleteFunc(slices.Clone(listed), u.has)
 }
 
-// withBase adds the log's base to a list that has only unfinished snapshots, if the store can still
-// open that base. Some stores list only their newest snapshot.
+// withBase returns a store's list of snapshots. If all of them are unfinished, withBase adds the
+// snapshot that the log continues, whose ID is base, provided that the store can still open it.
+// Some stores list only their newest snapshot.
 func (u *unfinishedSnapshots) withBase(listed []*SnapshotMeta, base string) []*SnapshotMeta {
-	if len(listed) == 0 || base == "" || hasID(listed, base) || len(u.whole(listed)) > 0 {
+	if len(listed) == 0 || base == "" || hasID(listed, base) || len(u.complete(listed)) > 0 {
 		return listed
 	}
 	if meta, err := u.probe(base); err == nil && !u.has(meta) {
@@ -158,35 +168,46 @@ func (u *unfinishedSnapshots) probe(snapshot string) (*SnapshotMeta, error) {
 	return meta, err
 }
 
+// opens reports whether the store can open the snapshot with this ID.
 func (u *unfinishedSnapshots) opens(snapshot string) bool {
 	_, err := u.probe(snapshot)
 	return err == nil
 }
 
+// hasFailed reports whether a failure of Persist is recorded that covers the snapshot, and no item
+// exempts the snapshot from it.
 func (u *unfinishedSnapshots) hasFailed(meta *SnapshotMeta) bool {
 	items := u.items()
 	isSuspect := items.has(partialItem(endOf(meta))) || items.has(failedItem(endOf(meta), meta.ID))
 	return isSuspect && !items.has(completeSizeItem(meta)) && !items.has(completeItem(meta))
 }
 
+// isFlagged reports whether the store itself has flagged a snapshot as unfinished. Only the
+// library's own stores do that.
 func (u *unfinishedSnapshots) isFlagged(meta *SnapshotMeta) bool {
 	s, ok := u.store.(flaggingStore)
 	return ok && s.isFlagged(meta.ID)
 }
 
+// items returns the recorded failures of Persist, and the exemptions from them. The caller must not
+// modify the result.
 func (u *unfinishedSnapshots) items() recordItems {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.failed // never modified in place
 }
 
+// setRunning notes that Persist is running for a snapshot that ends at id, or for none if id is
+// zero. Stored snapshots with that last entry are unfinished meanwhile, except for the earlier,
+// complete one whose ID is twin.
 func (u *unfinishedSnapshots) setRunning(id entryID, twin string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.running, u.twin = id, twin
 }
 
-// edit replaces the items, and reports whether they have changed.
+// edit replaces the items about failures of Persist by the result of change, and reports whether
+// they have changed.
 func (u *unfinishedSnapshots) edit(change func(items recordItems) recordItems) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -198,13 +219,16 @@ func (u *unfinishedSnapshots) edit(change func(items recordItems) recordItems) b
 	return true
 }
 
-// succeed reports whether a whole snapshot has overwritten a failed one, which it forgets.
-func (u *unfinishedSnapshots) succeed(id entryID, snapshot string) bool {
+// forgetFailure is called when a complete snapshot that ends at id has been stored. It drops the
+// recorded failures that would cover that snapshot, and reports whether it has dropped anything.
+func (u *unfinishedSnapshots) forgetFailure(id entryID, snapshot string) bool {
 	return u.edit(func(items recordItems) recordItems { return items.withoutFailure(id, snapshot) })
 }
 
-// withoutNeedless filters a store's list. It leaves out each unfinished snapshot whose entries the
-// log has, back to the previous snapshot or to the first entry.
+// withoutNeedless returns a store's list of snapshots, newest first, without the unfinished ones
+// that a start can do without. An unfinished snapshot may lack data, because its Persist is not
+// known to have succeeded. It is left out if the log has all entries from the previous complete
+// snapshot, or from the first entry, up to its end.
 func (u *unfinishedSnapshots) withoutNeedless(listed []*SnapshotMeta, logs LogStore) (kept []*SnapshotMeta) {
 	var previous uint64
 	for _, meta := range slices.Backward(listed) {
@@ -227,8 +251,8 @@ func reaches(logs LogStore, from, to uint64) bool {
 	return firstErr == nil && lastErr == nil && first <= from+1 && last >= to
 }
 
-// removeFlagged deletes the marked snapshots that crashes have left, except for the log's base. No
-// Persist may be running. The store logs its failures.
+// removeFlagged deletes the snapshots that are still flagged as unfinished after a crash, except
+// for base, which the log continues. No Persist may be running. The store logs its failures.
 func (u *unfinishedSnapshots) removeFlagged(base string) {
 	if s, ok := u.store.(flaggingStore); ok {
 		listed, _ := listSnapshots(u.store)
@@ -244,33 +268,37 @@ func (u *unfinishedSnapshots) removeFlagged(base string) {
 //
 // Persist gets the store's own sink, so the node can't see whether Persist has closed or cancelled
 // it. The ID does not tell either: a store may use it again, or change it. This section compares a
-// custom store's snapshots from before and after the attempt instead. A twin is a whole snapshot
+// custom store's snapshots from before and after the attempt instead. A twin is a complete snapshot
 // with the same last entry as the attempt.
 //
 // None of this may run between FSM.Snapshot and Release. The FSMSnapshot may hold back writes, or
 // hold a database that the store needs.
 
-// storeSurvey is what a custom store has before an attempt.
+// storeSurvey describes the snapshots that a custom store has before a call of Persist. If Persist
+// fails, a comparison with the survey shows what the store has kept. A twin is a complete snapshot
+// with the same last entry as the new one.
 type storeSurvey struct {
-	whole      []*SnapshotMeta
-	sums       []uint32 // the checksums of the twins that could be read
-	knowsTwins bool     // whole lacks no twin
-	hasPruned  bool     // failures were forgotten, because the store does not have their snapshots
+	complete   []*SnapshotMeta // the snapshots that are not unfinished
+	sums       []uint32        // the checksums of the twins that could be read
+	knowsTwins bool            // the store could be listed, so complete has every twin
+	hasPruned  bool            // failures were forgotten, because the store does not have their snapshots
 }
 
-// survey lists the store, and reads the whole snapshots that end at twinsAt.
+// survey lists the store's complete snapshots before a call of Persist, and computes the checksums
+// of those that end at twinsAt, where the new snapshot will end. It also forgets the failures of
+// snapshots that the store no longer lists. base is the ID of the snapshot that the log continues.
 func (u *unfinishedSnapshots) survey(base string, twinsAt entryID, stopping <-chan struct{}) (s storeSurvey) {
 	listed, err := awaitList(u.store, stopping)
 	if err != nil {
 		return s
 	}
 	s.knowsTwins = true
-	for _, meta := range u.whole(u.withBase(listed, base)) {
+	for _, meta := range u.complete(u.withBase(listed, base)) {
 		own := *meta // the store may overwrite it
-		s.whole = append(s.whole, &own)
+		s.complete = append(s.complete, &own)
 	}
 	s.hasPruned = len(listed) > 0 && u.edit(func(items recordItems) recordItems { return items.aboutPersistOf(listed) })
-	for _, twin := range endingAt(s.whole, twinsAt) {
+	for _, twin := range endingAt(s.complete, twinsAt) {
 		if sum, err := u.checksum(twin.ID, stopping); err == nil {
 			s.sums = append(s.sums, sum)
 		}
@@ -278,6 +306,8 @@ func (u *unfinishedSnapshots) survey(base string, twinsAt entryID, stopping <-ch
 	return s
 }
 
+// checksum reads a stored snapshot, and returns the CRC-32 of its state. It gives up when stopping
+// is closed.
 func (u *unfinishedSnapshots) checksum(snapshot string, stopping <-chan struct{}) (uint32, error) {
 	_, state, err := openSnapshot(u.store, snapshot)
 	if err != nil {
@@ -307,11 +337,12 @@ type failedAttempt struct {
 	sink SnapshotSink
 }
 
-// assess notes what the store has kept of the snapshot. isCostly is also true if the store has only
-// removed a whole one. Before assess waits for the store or reads from it, it presumes that the
-// snapshot was kept and calls record, because the process may be killed meanwhile.
+// assess finds out whether a custom store has kept the snapshot whose Persist has failed, and notes
+// that in a.unfinished. isCostly is true if the store has kept it, or has removed a complete
+// snapshot for it. Before assess waits for the store or reads from it, it presumes that the
+// snapshot was kept and calls record to store that, because the process may be killed meanwhile.
 func (a failedAttempt) assess(record func(), stopping <-chan struct{}) (isKept, isCostly bool) {
-	u, twins := a.unfinished, endingAt(a.before.whole, a.id)
+	u, twins := a.unfinished, endingAt(a.before.complete, a.id)
 	earlier := u.items()
 	presume := sync.OnceFunc(func() {
 		a.note(earlier, []*SnapshotMeta{{ID: a.sink.ID()}}, nil)
@@ -324,35 +355,40 @@ func (a failedAttempt) assess(record func(), stopping <-chan struct{}) (isKept, 
 			return true, true
 		}
 	}
-	var failed, whole []*SnapshotMeta
+	var failed, complete []*SnapshotMeta
 	for _, meta := range endingAt(listed, a.id) {
-		isWhole := !a.before.knowsTwins && meta.ID != a.sink.ID() || slices.ContainsFunc(twins, func(twin *SnapshotMeta) bool {
+		// If the store could not be listed before the attempt, only the sink's own ID is suspect.
+		isPresumedOlder := !a.before.knowsTwins && meta.ID != a.sink.ID()
+		isComplete := isPresumedOlder || slices.ContainsFunc(twins, func(twin *SnapshotMeta) bool {
 			return twin.ID == meta.ID && twin.Size == meta.Size && (meta.ID != a.sink.ID() || meta.Size > 0)
 		})
-		if len(a.before.sums) > 0 && (!isWhole || meta.ID == a.sink.ID()) {
+		if len(a.before.sums) > 0 && (!isComplete || meta.ID == a.sink.ID()) {
 			presume()
 			whileBusy(stopping, func() bool {
 				sum, err := u.checksum(meta.ID, nil) // a shutdown needs the result too
 				if err == nil {
-					isWhole = slices.Contains(a.before.sums, sum)
+					isComplete = slices.Contains(a.before.sums, sum)
 				}
 				return err != nil
 			})
 		}
-		if isWhole {
-			whole = append(whole, meta)
+		if isComplete {
+			complete = append(complete, meta)
 		} else {
 			failed = append(failed, meta)
 		}
 	}
-	a.note(earlier, failed, whole)
-	return len(failed) > 0, len(failed) > 0 || len(listed) > 0 && len(listed) < len(a.before.whole)
+	a.note(earlier, failed, complete)
+	return len(failed) > 0, len(failed) > 0 || len(listed) > 0 && len(listed) < len(a.before.complete)
 }
 
-// note sets the items about Persist to the earlier ones and those for the attempt's result.
-func (a failedAttempt) note(earlier recordItems, failed, whole []*SnapshotMeta) {
+// note sets the recorded failures of Persist to the earlier items, updated by this attempt's
+// result. failed and complete are the store's snapshots with the attempt's last entry. A store may
+// rename the failed ones, so the failure is also recorded for that entry as a whole, with an
+// exemption for each complete snapshot.
+func (a failedAttempt) note(earlier recordItems, failed, complete []*SnapshotMeta) {
 	var items recordItems
-	isSurveyed := len(endingAt(a.before.whole, a.id)) > 0 // otherwise only the earlier items know a twin
+	isSurveyed := len(endingAt(a.before.complete, a.id)) > 0 // otherwise only the earlier items know a twin
 	for _, meta := range failed {
 		items = append(items, failedItem(a.id, meta.ID))
 		earlier = earlier.without(func(item recordItem) bool {
@@ -361,7 +397,7 @@ func (a failedAttempt) note(earlier recordItems, failed, whole []*SnapshotMeta) 
 	}
 	if len(failed) > 0 && a.before.knowsTwins {
 		items = append(items, partialItem(a.id))
-		for _, twin := range append(endingAt(a.before.whole, a.id), whole...) {
+		for _, twin := range append(endingAt(a.before.complete, a.id), complete...) {
 			if twin.Size > 0 && !slices.ContainsFunc(failed, func(meta *SnapshotMeta) bool { return meta.Size == twin.Size }) {
 				items = append(items, completeSizeItem(twin))
 			}
@@ -373,10 +409,11 @@ func (a failedAttempt) note(earlier recordItems, failed, whole []*SnapshotMeta) 
 	a.unfinished.edit(func(recordItems) recordItems { return earlier.with(items) })
 }
 
-// hasLostAll reports whether the store is known to open no whole snapshot that the log continues.
-// Such a snapshot ends between the log's floor and the given index, where the log's base ends. An
-// FSM that keeps its state starts with a failed snapshot as the base, so compaction can pass the
-// last whole one. hasLostAll waits for a store that may be busy.
+// hasLostAll reports whether the store is known to have no complete snapshot left from which the
+// log could continue. Such a snapshot must open, and end between floor, the last compacted entry,
+// and index, the end of the snapshot base that the log continues now. The lower limit matters
+// because an FSM that keeps its state starts with a failed snapshot as the base, so compaction can
+// pass the last complete one. hasLostAll waits for a store that may be busy.
 func (u *unfinishedSnapshots) hasLostAll(base string, floor, index uint64, stopping <-chan struct{}) (isLost bool) {
 	whileBusy(stopping, func() bool {
 		isLost = false

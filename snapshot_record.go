@@ -250,8 +250,9 @@ func (n *node) closeUnrestored(sink SnapshotSink, id entryID, done func(snapshot
 	})
 }
 
-// closeSink closes the sink of an unrestored snapshot, and notes in e what the store has made of
-// it. known has an unrestoredItem for each earlier snapshot.
+// closeSink closes the sink of a snapshot that the FSM has yet to restore. It sets the fields of e
+// that say whether that succeeded, and whether the store may list the snapshot. known has an
+// unrestoredItem for each earlier snapshot, so that a new ID in the list can be recognized.
 func (s *shared) closeSink(sink SnapshotSink, known recordItems, e *snapshotClosedEvent) {
 	_, isOwn := trialOf(sink)
 	e.err = closeOnTrial(sink)
@@ -306,9 +307,9 @@ func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 		e.done(e.snapshot, e.err)
 		return
 	}
-	n.fsm.unfinished.succeed(e.id, e.snapshot)
+	n.fsm.unfinished.forgetFailure(e.id, e.snapshot)
 	if n.taking.failsAtACost {
-		n.taking.replaces = false // there is a whole snapshot to lose again
+		n.taking.replaces = false // there is a complete snapshot to lose again
 	}
 	n.replaceRecordItem(closingItem(e.id), unrestoredItem(e.snapshot))
 	n.writer.whenHardSynced(func(error) { e.done(e.snapshot, nil) })
@@ -347,7 +348,7 @@ type recordItem struct {
 	lacksEntry bool // raw has no readable entry after its first word
 }
 
-// noItem stands for the absence of an item.
+// noItem stands for the absence of an item in the record of unrestored snapshots.
 var noItem recordItem
 
 // unrestoredItem states that the FSM has not restored a snapshot. The item's line is the bare ID.
@@ -470,7 +471,8 @@ func parseEntryID(text string) (id entryID) {
 // isExemption reports whether the item exempts snapshots from a failure of Persist.
 func (i recordItem) isExemption() bool { return i.kind == kindComplete || i.kind == kindCompleteSize }
 
-// isExemptionAt reports whether the item exempts snapshots that end at id from a failure of Persist.
+// isExemptionAt reports whether the item exempts snapshots that end at id from a failure of
+// Persist.
 func (i recordItem) isExemptionAt(id entryID) bool {
 	return i.isExemption() && !i.lacksEntry && i.entry == id
 }

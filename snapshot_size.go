@@ -18,7 +18,9 @@ func init() {
 	private.SnapshotBySize = func(snapshots any, rule bysize.Rule) { snapshots.(*FileSnapshotStore).rule = rule }
 }
 
-// sizing is the state by which bytes decide about a server's snapshots.
+// sizing holds the state for scheduling a server's snapshots and compactions by bytes, instead of
+// by counts of entries. Beside a large state, the log then grows longer than the counts allow
+// (R47).
 type sizing struct {
 	rule     bysize.Rule // zero unless package raftnode has set one
 	baseSize int64       // the bytes of the snapshot that the log continues
@@ -28,7 +30,9 @@ type sizing struct {
 	isCramped    bool // the server has given up the longer log until its next snapshot
 }
 
-// isSized reports whether bytes decide, and not only counts of entries.
+// isSized reports whether bytes, and not only counts of entries, decide when a snapshot is due and
+// how much log is kept. That needs a rule from package raftnode, default settings, and enough disk
+// space.
 func (w *spaceWatch) isSized() bool {
 	c, s := w.conf(), &w.sizing
 	hasDefaults := c.SnapshotThreshold == s.rule.Threshold && c.TrailingLogs == s.rule.Trailing
@@ -44,7 +48,9 @@ func (w *spaceWatch) isSnapshotDue(log *raftLog) bool {
 	return w.sizing.rule.IsDue(&log.sizes, log.snap.index, w.sizing.baseSize)
 }
 
-// checkDue is isSnapshotDue for the start and the periodic check.
+// checkDue reports whether the log has grown enough for a snapshot, at the start and at each
+// periodic check. It also notes whether only the rule by bytes has put the snapshot off, so that
+// the snapshot can be taken at once if disk space runs short.
 func (w *spaceWatch) checkDue(log *raftLog) bool {
 	isDue := w.isSnapshotDue(log)
 	w.sizing.isPutOff = !isDue && log.hasGrownBy(w.conf().SnapshotThreshold)
@@ -60,13 +66,16 @@ func (w *spaceWatch) usualTrailing(log *raftLog) uint64 {
 	return w.sizing.rule.Keep(&log.sizes, w.sizing.baseSize)
 }
 
-// hasLongerLog reports whether the size of the state has put off a snapshot or a compaction.
+// hasLongerLog reports whether the log is longer than SnapshotThreshold and TrailingLogs would make
+// it, because the rule by bytes has put off a snapshot or a compaction.
 func (w *spaceWatch) hasLongerLog(log *raftLog) bool {
 	keepsMore := min(w.usualTrailing(log), log.last.index-log.floor.index) > w.conf().TrailingLogs && log.floor.index < log.snap.index
 	return keepsMore || w.sizing.isPutOff && w.isSized()
 }
 
-// giveUpLongerLog frees the disk space that the log takes only for the size of the state.
+// giveUpLongerLog frees disk space by returning to the limits of SnapshotThreshold and TrailingLogs
+// until the next snapshot (R47). It compacts the log, and requests a snapshot if the rule by bytes
+// has put one off.
 func (n *node) giveUpLongerLog() {
 	if !n.space.hasLongerLog(&n.log) {
 		return
@@ -79,9 +88,9 @@ func (n *node) giveUpLongerLog() {
 	n.compactLog()
 }
 
-// loadSizes reads, at the start, the sizes of the base snapshot and of the entries that the log has
-// kept below it. Without the latter, a restart would end the longer log. Entries that cannot be
-// read are left to TrailingLogs.
+// loadSizes reads, at the start, the sizes of the snapshot that the log continues and of the
+// entries that the log has kept below it. Without the latter, the first compaction after a restart
+// would keep only TrailingLogs entries. It does so if the entries cannot be read.
 func (w *spaceWatch) loadSizes(log *raftLog, logs LogStore, base string) {
 	w.sizing.baseSize = w.sizeOf(base)
 	if !w.isSized() || log.floor.index == log.snap.index {
@@ -97,8 +106,8 @@ func (w *spaceWatch) loadSizes(log *raftLog, logs LogStore, base string) {
 	}
 }
 
-// sizeOf reads the size of a stored snapshot from the disk, if bytes may decide. Any goroutine may
-// call it.
+// sizeOf reads the size of a stored snapshot from the disk. It returns 0 if no rule schedules
+// snapshots by bytes. Any goroutine may call it.
 func (w *spaceWatch) sizeOf(snapshot string) int64 {
 	if w.sizing.rule == (bysize.Rule{}) || snapshot == "" {
 		return 0

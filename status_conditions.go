@@ -105,7 +105,8 @@ func (n *node) memberConditions() (c health.Conditions) {
 		health.If(n.stranger() != nil, health.Stranger)
 }
 
-// stranger returns why this server keeps refusing another, or nil if it refuses none.
+// stranger returns the reason why this server keeps refusing another server's requests, such as a
+// wrong cluster ID or server ID. It returns nil if the server refuses none.
 func (n *node) stranger() error {
 	return cmp.Or(n.cluster.refusals.Recurring(n.now), n.addressBook.doubles.Recurring(n.now), n.addressBook.strangers.Recurring(n.now))
 }
@@ -172,6 +173,7 @@ type findings struct {
 	each       map[health.Conditions]failure
 }
 
+// set returns the recorded conditions, which are none for a nil record.
 func (f *findings) set() health.Conditions {
 	if f == nil {
 		return 0
@@ -179,7 +181,8 @@ func (f *findings) set() health.Conditions {
 	return f.conditions
 }
 
-// with returns the record that follows f when the server is in the given conditions.
+// with returns the record of a server that is now in the given conditions. A condition that f has
+// already keeps its start time. f is not modified.
 func (f *findings) with(conditions health.Conditions, now time.Time, cause func(health.Conditions) error) *findings {
 	if conditions == 0 {
 		return nil
@@ -240,18 +243,20 @@ func (n *node) examine(isDue bool) {
 	}
 }
 
-// mayExamineLater reports whether this server was healthy a moment ago, and is in the middle of a
-// write or a read. The step that ends the call, or else the next timer, then examines the server
-// again.
+// mayExamineLater reports whether this step may skip the update of this server's conditions, to
+// save time. It may if the server was healthy a moment ago, and is in the middle of a write or a
+// read. The step that ends the call, or else the next timer, then examines the server again.
 func (n *node) mayExamineLater() bool {
 	s, applied := &n.self, n.applied()
 	isBusy := applied < n.log.last.index || n.leading != nil && n.leading.reads.underWay()
-	return isBusy && s.findings == nil && s.replayTo > 0 && applied >= s.replayTo &&
-		n.leader.id != "" && n.storeOutage == nil && n.now.Sub(s.examinedAt) < time.Millisecond
+	hasReplayed := s.replayTo > 0 && applied >= s.replayTo
+	isHealthy := s.findings == nil && hasReplayed && n.leader.id != "" && n.storeOutage == nil
+	return isBusy && isHealthy && n.now.Sub(s.examinedAt) < time.Millisecond
 }
 
-// hearCommit fixes the end of a replay from the leader's commit index. The first requests of a
-// session understate that index, so the end may still move for a moment.
+// hearCommit notes a leader's commit index as the index up to which the FSM must apply entries
+// before this server stops counting as Replaying. A leader's first requests understate its commit
+// index, so the index may still rise for a second.
 func (s *selfCheck) hearCommit(now time.Time, commit, applied uint64) {
 	switch {
 	case s.replayTo == 0 && commit >= applied:
@@ -264,8 +269,8 @@ func (s *selfCheck) hearCommit(now time.Time, commit, applied uint64) {
 // unlogged are the conditions that no event announces with a log line of its own.
 const unlogged = health.DiskSlow | health.CannotForward | health.FSMLags | health.Replaying | health.NoMajority
 
-// checkConditions runs with the gauges. It refreshes the causes of this server's conditions, logs
-// the conditions that last, and tests the way to the leader.
+// checkConditions refreshes the causes of this server's conditions, logs the conditions that last,
+// and tests the link to the leader. It runs periodically, when the gauges are emitted.
 func (n *node) checkConditions() {
 	n.examine(true)
 	var lasting health.Conditions
@@ -327,6 +332,8 @@ type leaderLink struct {
 	soughtIn  uint64 // the last term in which findLeader has done its work; owned by the main loop
 }
 
+// mayTestLink reports whether this server should test its link to the leader: it is a follower
+// outside a host's groups, and the leader accepts forwarded calls.
 func (n *node) mayTestLink() bool {
 	return n.leading == nil && n.group == nil && n.forwarding.offer == takesCalls
 }
@@ -459,8 +466,9 @@ func (l *leadership) holdsUpFirstCommit(p *peer) bool {
 // conditionsOf returns the conditions that a peer is in, as far as this leader knows. A peer that
 // has not answered a new leader yet counts as up until a request fails or the lease runs out.
 func (l *leadership) conditionsOf(p *peer) health.Conditions {
-	hasMissed := p.silent && (!p.answered || p.contact.Before(p.missedAt)) || !p.answered && p.failures > 0
-	return p.conditions() | health.If(hasMissed || l.isOverdue(p), health.Down)
+	isStillSilent := p.silent && (!p.answered || p.contact.Before(p.missedAt))
+	hasOnlyFailed := !p.answered && p.failures > 0
+	return p.conditions() | health.If(isStillSilent || hasOnlyFailed || l.isOverdue(p), health.Down)
 }
 
 // isOverdue reports whether a peer's last answer arrived more than a LeaderLeaseTimeout ago.
@@ -480,14 +488,15 @@ func (l *leadership) can(p *peer, a health.Abilities) bool { return l.conditions
 // undone waits.
 func (l *leadership) isInDoubt(p *peer) bool {
 	hasFailed := !p.refusedSince.IsZero() || l.now.Before(p.doubtedUntil)
-	return !p.answered || p.silent || hasFailed && p.sending == nil && !p.restores
+	getsSnapshot := p.sending != nil || p.restores
+	return !p.answered || p.silent || hasFailed && !getsSnapshot
 }
 
 // lastingAfter is how long a peer must fail to take entries before it counts as down.
 func (c *Config) lastingAfter() time.Duration { return max(failurelog.Lasting, c.hungAfter()) }
 
-// isMajority reports whether this leader and the peers that count are a majority of the given
-// voters.
+// isMajority reports whether this leader and the peers for which counts is true are a majority of
+// the given voters.
 func (l *leadership) isMajority(voters []ServerID, counts func(*peer) bool) bool {
 	found := 0
 	for _, id := range voters {
@@ -503,7 +512,8 @@ func (l *leadership) votersWithout(id ServerID) []ServerID {
 	return slices.DeleteFunc(slices.Clone(l.voters), func(voter ServerID) bool { return voter == id })
 }
 
-// refusedBy records that a request with entries or a snapshot has failed.
+// refusedBy records that a request with entries or a snapshot to a peer has failed. If such
+// failures last, the peer gets the condition NoEntries.
 func (l *leadership) refusedBy(p *peer) {
 	if p.refusedSince.IsZero() {
 		p.refusedSince, p.doubtedUntil = l.now, l.now.Add(l.conf().lastingAfter())
@@ -519,7 +529,8 @@ func (l *leadership) welcomeBack(p *peer) {
 	p.refusedSince, p.doubtedUntil = time.Time{}, l.now.Add(l.conf().lastingAfter())
 }
 
-// forgive ends all doubt about a peer, because the peer has taken entries or needs none.
+// forgive forgets a peer's failed requests and the conditions that came from them, because the peer
+// has taken entries or needs none.
 func (p *peer) forgive() {
 	p.refusedSince, p.doubtedUntil, p.observed = time.Time{}, time.Time{}, p.observed&^(health.NoEntries|health.SnapshotTooLarge)
 }
@@ -537,16 +548,18 @@ func (l *leadership) examinePeer(p *peer, resp *AppendEntriesResponse, sent time
 	}
 	loop := l.examineLoop(p)
 	isRefusing := !p.refusedSince.IsZero() && l.now.Sub(p.refusedSince) >= l.conf().lastingAfter()
-	p.observed = health.If(!l.takesSnapshot(p) && isRefusing, health.NoEntries) |
+	takesSnapshot := l.trackSnapshot(p)
+	p.observed = health.If(!takesSnapshot && isRefusing, health.NoEntries) |
 		health.If(p.awaitsSpace() && isRefusing, health.SnapshotTooLarge) | loop |
 		health.If(resp.Version < l.versions.required.Load(), health.TooOld) |
 		health.If(p.lag.IsLate(), health.CatchingUp) |
 		health.If(p.server.Suffrage == Staging && p.failureLogs.callBack.Lasts(), health.CannotForward)
 }
 
-// takesSnapshot reports whether a peer is receiving or restoring a snapshot. The bytes that are
-// sent at the start of a transfer prove nothing, because they may only have filled a buffer.
-func (l *leadership) takesSnapshot(p *peer) bool {
+// trackSnapshot notes the progress of a snapshot transfer to a peer, and reports whether the peer
+// is receiving or restoring a snapshot. The bytes that are sent at the start of a transfer prove
+// nothing, because they may only have filled a buffer.
+func (l *leadership) trackSnapshot(p *peer) bool {
 	if p.restores || p.sending == nil {
 		return p.restores
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft/internal/telemetry/metrics"
 )
 
-// This file emits the metrics that belong to no single event of the protocol; status_logging.go has the
-// others.
+// This file emits the metrics that belong to no single event of the protocol; status_logging.go has
+// the others.
 
 // --- Gauges
 //
@@ -94,12 +94,14 @@ var (
 	metricBehind      = []string{"raft", "replication", "behind"}
 )
 
+// gauge is one value for the metrics sink, with its name and labels.
 type gauge struct {
 	name   []string
 	value  float32
 	labels []metrics.Label
 }
 
+// values returns the gauges to emit for a server with the given status.
 func (w *gaugeWorkers) values(st Status) []gauge {
 	if st.Role == RoleStopped {
 		st.DurableIndex, st.WriteAge, st.WriteTime = st.LastIndex, Duration{}, Duration{}
@@ -293,6 +295,7 @@ func (c *callCounts) committed(futures []*logFuture, now time.Time) {
 	}
 }
 
+// isPending reports whether any recorded metric has yet to be passed to the sink.
 func (c *callCounts) isPending() bool {
 	for call := range c.calls {
 		if c.calls[call].IsPending() {
@@ -315,7 +318,8 @@ func (c *callCounts) flush(s *shared) {
 }
 
 // emitSome passes some of the recorded metrics to the sink, and reports whether to go on. Shutdown
-// waits for it. If that takes too long, each counter gets the rest of its calls in one increment.
+// waits until all are emitted. If that takes too long, each counter gets the rest of its calls in
+// one increment.
 func (c *callCounts) emitSome(isStopping bool) bool {
 	if isStopping && c.stoppedAt.IsZero() {
 		c.stoppedAt = time.Now()

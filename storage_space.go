@@ -254,7 +254,7 @@ func (w *spaceWatch) isExhausted() bool {
 	return w.limitsLog() && (w.free() < least || w.appendLimit > 0 && w.appended >= w.appendLimit)
 }
 
-// expire marks the last measurement of free disk space as outdated, because space has been freed.
+// expire makes a new measurement of free disk space due, because space has been freed.
 func (w *spaceWatch) expire() { w.measureAt = time.Time{} }
 
 // written returns how many bytes of the appended entries no longer wait to be written to disk.
@@ -324,7 +324,9 @@ func (w *spaceWatch) handleMeasured(e spaceMeasuredEvent, v storageView) (takeSn
 		return false // the measurement includes entries that are about to be deleted
 	}
 	w.tight = e.isTight(logBytes)
-	w.setLow(e.Total > 0 && (e.OutOfInodes || e.Free < e.needed() || w.low && e.Free < e.needed()+e.margin()))
+	isShort := e.OutOfInodes || e.Free < e.needed()
+	staysLow := w.low && e.Free < e.needed()+e.margin() // the margin keeps the report from flapping
+	w.setLow(e.Total > 0 && (isShort || staysLow))
 	isWorthwhile := w.applied() > w.snapshot && (w.full || logBytes >= max(e.margin()/2, e.baseSize/16))
 	if !w.tight || !isWorthwhile || w.now.Before(w.retryAt) {
 		return false

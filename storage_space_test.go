@@ -129,8 +129,8 @@ func TestSpaceInAcknowledgements(t *testing.T) {
 	}
 }
 
-// A failed write marks a disk as full even if the disk reports free space. That can happen with a
-// quota or a custom log store.
+// A failed write makes a disk count as full even if the disk reports free space. That can happen
+// with a quota or a custom log store.
 func TestSpaceAfterFailedWrite(t *testing.T) {
 	s := newSpaceStage(t)
 	s.watch(fixedSpace(ampleSpace), "n2", "n3")

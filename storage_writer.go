@@ -160,7 +160,12 @@ func newWriter(logs LogStore, stable StableStore, tracker CommitTrackingLogStore
 }
 
 func (b *batch) empty() bool {
-	return !b.urgent() && b.reset == nil && b.truncate == 0 && len(b.entries) == 0 && b.probe == nil
+	return len(b.entries) == 0 && b.onlyAppends()
+}
+
+// onlyAppends reports whether the batch has no other work than to append its entries, if any.
+func (b *batch) onlyAppends() bool {
+	return !b.urgent() && b.reset == nil && b.truncate == 0 && b.probe == nil
 }
 
 // urgent reports whether the batch contains a write to the StableStore.
@@ -315,7 +320,7 @@ func (b *batch) split() (first, rest *batch) {
 	return first, rest
 }
 
-// finish marks the writer as idle after a disk write and, if that succeeded, advances the log's
+// finish makes the writer idle after a disk write and, if that succeeded, advances the log's
 // durable index. Entries that a pending reset or truncation will delete do not count as durable.
 func (w *writer) finish(log *raftLog) *batch {
 	b := w.inFlightBatch
@@ -468,7 +473,10 @@ func (w *writer) compactChunk(target uint64) (more bool, err *StoreError) {
 	w.lastFirst, w.stored = first, 0
 	size, took := hi-first+1, time.Since(start)-w.took
 	isSlow := took > 2*chunkTarget
-	w.deletesAtOnce = hi < target && isSlow && (size >= 2*w.lastSize && took < w.lastTook*3/2 || size <= w.lastSize/2 && took > w.lastTook*3/4)
+	// If the time of a delete hardly depends on its size, small chunks only multiply that time.
+	largerIsAsFast := size >= 2*w.lastSize && took < w.lastTook*3/2
+	smallerIsAsSlow := size <= w.lastSize/2 && took > w.lastTook*3/4
+	w.deletesAtOnce = hi < target && isSlow && (largerIsAsFast || smallerIsAsSlow)
 	w.lastSize, w.lastTook = size, took
 	switch {
 	case took < chunkTarget/2:
@@ -686,7 +694,7 @@ func newBatchBeginner(node *shared) *batchBeginner {
 // started.
 func (bb *batchBeginner) begin(w *writer) bool {
 	b := w.inFlightBatch
-	if bb == nil || b.urgent() || b.reset != nil || b.truncate > 0 || b.probe != nil {
+	if bb == nil || !b.onlyAppends() {
 		return false
 	}
 	bb.batch, bb.since = b, w.since

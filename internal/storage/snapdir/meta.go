@@ -96,7 +96,7 @@ var errMetaDamaged = errors.New(metaName + " is damaged")
 
 // decodeMeta decodes a snapshot's metadata. name is the name of the snapshot's directory.
 // decodeMeta fails if the ID, term or index in the metadata does not match that name. So misplaced
-// or damaged metadata cannot make a snapshot pass for another one, or for one of a later term.
+// or damaged metadata cannot get a snapshot mistaken for another one, or for one of a later term.
 func decodeMeta(b []byte, name string, members Members) (*metaFile, error) {
 	var m struct {
 		metaFile

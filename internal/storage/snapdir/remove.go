@@ -17,8 +17,8 @@ import (
 // Reap removes the snapshots beyond the retention count, and any leftovers of crashes. keep is the
 // ID of a snapshot that has just been finished and is about to be opened. Reap never removes that
 // snapshot, even if it does not sort as the newest. That can happen because snapshots from a
-// history that the cluster has abandoned may have higher terms or indexes. A marked snapshot does
-// not count as retained, because it may lack data.
+// history that the cluster has abandoned may have higher terms or indexes. A snapshot that is
+// flagged as unfinished does not count as retained, because it may lack data.
 func (s *Store) Reap(keep string) error {
 	all, err := s.List()
 	if err != nil {
@@ -79,9 +79,9 @@ func (s *Store) isHalfRemoved(name string) bool {
 }
 
 // removeAll deletes the directory of a snapshot that is no longer listed. Such a directory usually
-// has the suffix .tmp. If renaming the directory was impossible, a file meta.json.tmp inside marks
-// it for deletion instead. In that case removeAll deletes the state file first, so that a crash
-// cannot leave a state file in an unmarked directory.
+// has the suffix .tmp. If renaming the directory was impossible, a file meta.json.tmp inside shows
+// instead that it is to be deleted. In that case removeAll deletes the state file first, so that a
+// crash cannot leave a state file in a directory that looks like a live snapshot.
 func (s *Store) removeAll(path string) error {
 	if strings.HasSuffix(path, tmpSuffix) {
 		vfs.RemoveInSteps(s.fs, filepath.Join(path, stateName))

@@ -21,7 +21,7 @@ type Sink struct {
 	state vfs.File
 	w     *stateWriter // buffers and checksums the writes to the state file
 
-	isMarked bool // see FinishFlagged
+	isFlagged bool // see FinishFlagged
 
 	// Amend, if not nil, changes the metadata just before Finish writes it.
 	Amend func(*Meta) error
@@ -106,7 +106,7 @@ func (s *Sink) finish() error {
 	if err := s.writeMeta(); err != nil {
 		return err
 	}
-	if s.isMarked {
+	if s.isFlagged {
 		if err := s.writeFlag(); err != nil {
 			return err
 		}

@@ -319,12 +319,12 @@ func WasEnded(stream io.Reader) bool {
 
 // Stream reads a snapshot's state and verifies it while reading.
 type Stream struct {
-	store *Store
-	meta  *metaFile
-	f     vfs.File
-	crc   crc64.Digest
-	left  int64        // bytes of f still to be read, according to the metadata
-	marks []checkpoint // offsets with checksums to which the stream can rewind, in ascending order
+	store       *Store
+	meta        *metaFile
+	f           vfs.File
+	crc         crc64.Digest
+	left        int64        // bytes of f still to be read, according to the metadata
+	checkpoints []checkpoint // offsets with checksums to which the stream can rewind, in ascending order
 
 	stop stop // interrupts the reading at a shutdown
 
@@ -384,7 +384,7 @@ func (s *Stream) take(p []byte) (int, error) {
 	_, _ = s.crc.Write(p) // a hash never fails
 	s.left -= int64(len(p))
 	if at := s.meta.Size - s.left; at-s.lastCheckpoint().at >= checkpointInterval {
-		s.marks = append(s.marks, checkpoint{at, s.crc})
+		s.checkpoints = append(s.checkpoints, checkpoint{at, s.crc})
 	}
 	return len(p), nil
 }
@@ -403,10 +403,10 @@ const checkpointInterval = 4 << 20
 // lastCheckpoint returns the stream's latest checksum checkpoint, or the start of the stream if there is
 // none.
 func (s *Stream) lastCheckpoint() checkpoint {
-	if len(s.marks) == 0 {
+	if len(s.checkpoints) == 0 {
 		return checkpoint{}
 	}
-	return s.marks[len(s.marks)-1]
+	return s.checkpoints[len(s.checkpoints)-1]
 }
 
 // GoBack rewinds the stream to an offset that it has already read. The final checksum still covers
@@ -419,7 +419,7 @@ func (s *Stream) GoBack(to int64) error {
 		return fmt.Errorf("cannot go back to byte %d of the snapshot: that byte has not been read yet", to)
 	}
 	for s.lastCheckpoint().at > to {
-		s.marks = s.marks[:len(s.marks)-1]
+		s.checkpoints = s.checkpoints[:len(s.checkpoints)-1]
 	}
 	from := s.lastCheckpoint()
 	if _, err := s.f.Seek(from.at, io.SeekStart); err != nil {
@@ -443,7 +443,7 @@ func (s *Stream) finish() error {
 	return nil
 }
 
-// fail ends the stream with err and, unless the file was merely closed, marks the snapshot to be
+// fail ends the stream with err and, unless the file was merely closed, causes the snapshot to be
 // verified before it is read again.
 func (s *Stream) fail(err error) error {
 	s.err = err

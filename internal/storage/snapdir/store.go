@@ -432,7 +432,7 @@ type stateReader struct {
 	io.Closer
 }
 
-// suspect marks a snapshot to be verified in full before it is read again.
+// suspect causes a snapshot to be verified in full before it is read again.
 func (s *Store) suspect(id string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

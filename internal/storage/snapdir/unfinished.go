@@ -7,18 +7,20 @@ import (
 	"strings"
 )
 
-// This file marks a snapshot whose sink was closed while the FSM's Persist was still running. Such
-// a snapshot is durable and listed, but Persist may yet fail. The mark is an empty file that
+// This file flags a snapshot whose sink was closed while the FSM's Persist was still running. Such
+// a snapshot is durable and listed, but Persist may yet fail. The flag is an empty file that
 // becomes durable together with the snapshot, so the next start finds it after a crash.
 
+// unfinishedName is the name of the empty file that flags a snapshot as unfinished.
 const unfinishedName = "unfinished"
 
-// FinishFlagged is like Finish, but the snapshot is marked until Confirm is called.
+// FinishFlagged is like Finish, but the snapshot is flagged as unfinished until Confirm is called.
 func (s *Sink) FinishFlagged() error {
-	s.isMarked = true
+	s.isFlagged = true
 	return s.Finish()
 }
 
+// writeFlag creates the empty file that flags the sink's snapshot as unfinished.
 func (s *Sink) writeFlag() error {
 	f, err := s.store.create(filepath.Join(s.tmp, unfinishedName))
 	if err != nil {
@@ -27,7 +29,7 @@ func (s *Sink) writeFlag() error {
 	return f.Close()
 }
 
-// Confirm durably removes the mark of FinishFlagged.
+// Confirm durably removes the flag by which FinishFlagged has recorded the snapshot as unfinished.
 func (s *Sink) Confirm() error {
 	dir := strings.TrimSuffix(s.tmp, tmpSuffix)
 	err := s.store.fs.Remove(filepath.Join(dir, unfinishedName))
@@ -40,7 +42,8 @@ func (s *Sink) Confirm() error {
 	return err
 }
 
-// IsFlagged reports whether the snapshot with this ID has the mark of FinishFlagged.
+// IsFlagged reports whether the snapshot with this ID is flagged as unfinished: its sink was closed
+// by FinishFlagged, and Confirm has not followed.
 func (s *Store) IsFlagged(id string) bool {
 	f, err := s.fs.Open(filepath.Join(s.Dir, id, unfinishedName))
 	if err == nil {

@@ -16,6 +16,7 @@ import (
 // WatchReads makes the store call failed, which must not block, whenever it can't read a snapshot.
 func (s *Store) WatchReads(failed func()) { s.onFailedRead.Store(&failed) }
 
+// noteFailedRead calls the function that was passed to WatchReads, if there is one.
 func (s *Store) noteFailedRead() {
 	if failed := s.onFailedRead.Load(); failed != nil {
 		(*failed)()
@@ -63,13 +64,15 @@ func (s *Store) Covering(index uint64) (id string, err error) {
 	return best.ID, nil
 }
 
+// hasMeta reports whether the snapshot with this ID has readable, valid metadata.
 func (s *Store) hasMeta(id string) bool {
 	_, err := s.readMeta(id)
 	return err == nil
 }
 
-// VerifyFrom reads both files of a snapshot from source, and compares them with their checksums.
-// An error names the file. It counts only if the snapshot is still in use afterwards.
+// VerifyFrom reads both files of a snapshot from source, and compares them with their checksums. An
+// error names the file. The store may delete the snapshot meanwhile, so an error shows damage only
+// if the snapshot is still in use afterwards.
 func (s *Store) VerifyFrom(source vfs.Source, id string) error {
 	name := filepath.Join(s.Dir, id, metaName)
 	var meta *metaFile
