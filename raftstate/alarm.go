@@ -9,12 +9,14 @@ import (
 // This file decides when a server considers a timer due. Local times are durations on the server's
 // monotonic clock.
 //
-// A server that has seen the timer's entry arrive counts the whole delay itself. Any other server
-// has inherited the timer, and needs wall clocks: counting anew would let restarts postpone the
-// timer for ever.
+// A timer (Tx.After) is replicated, and each server derives an alarm from it: its own deadline for
+// the timer. A server that has seen the timer's log entry arrive measures the full delay itself.
+// Any other server has inherited the timer, from a snapshot or a replay, and needs wall clocks:
+// measuring anew would let restarts postpone the timer for ever.
 
 const (
-	// distrustedDelay is the part of a delay that a server counts itself in any case.
+	// distrustedDelay is the part of a timer's delay that a server always measures on its monotonic
+	// clock, whatever the wall clocks show.
 	distrustedDelay = time.Minute
 
 	// maxSkew is how long a timer waits beyond its delay for the wall clock to reach its deadline.
@@ -29,7 +31,8 @@ const (
 	never = time.Duration(1 << 62)
 )
 
-// A lane is a queue of alarms. An alarm holds up only the later alarms of its own lane.
+// A lane identifies one of the queues in which a server keeps its alarms, the local deadlines of
+// timers. An alarm that cannot fire yet delays only the later alarms of its own queue.
 type lane uint8
 
 const (
@@ -37,19 +40,20 @@ const (
 	longLane                  // Longer timers, whose entries were seen to arrive.
 	inheritedLane             // Other timers, as from a snapshot or a replay.
 	versionLane               // Due timers whose version the cluster cannot require yet.
-	panicLane                 // Due timers whose commands have panicked in a trial.
+	panicLane                 // Due timers whose commands have panicked in a dry run.
 	keyLane                   // The timers that forget the keys of CallOnce.
 	laneCount
 )
 
-// An alarm is the local deadline of a timer.
+// An alarm is one server's deadline for a replicated timer. Its times are local: durations on the
+// server's monotonic clock.
 type alarm struct {
 	name  string
 	timer *timer
 
 	earliest time.Duration // No wall clock makes the alarm go off before this time.
-	elapsed  time.Duration // By this time the whole delay has certainly passed.
-	due      time.Duration // The rank in the lane, and a second lower bound.
+	elapsed  time.Duration // By this time the full delay has certainly passed.
+	due      time.Duration // The lane is sorted by this time; the alarm never goes off before it.
 
 	trustsClock bool // The wall clock decides between earliest and elapsed.
 	lane        lane
@@ -81,8 +85,9 @@ func newAlarm(name string, t *timer, now time.Duration, entry arrival) *alarm {
 	return a
 }
 
-// plan sets due, for a wall clock that showed the time zero at the local time 0. If due is before
-// earliest, the alarm holds up those with later deadlines, which keeps them in order.
+// plan computes a.due, by which the alarm is sorted in its queue. It converts the timer's
+// wall-clock deadline to local time; zero is what the wall clock showed at the local time 0. If due
+// is before a.earliest, the alarm delays those with later deadlines, which keeps timers in order.
 func (a *alarm) plan(zero time.Time) {
 	switch deadline := a.timer.deadline().Sub(zero); {
 	case a.lane == versionLane || a.lane == panicLane: // The alarm has gone off already.
@@ -95,19 +100,23 @@ func (a *alarm) plan(zero time.Time) {
 	}
 }
 
-// A reading is one look at both clocks of a server.
+// A reading holds the values of a server's monotonic clock and wall clock at one moment.
 type reading struct {
 	now  time.Duration
-	zero time.Time     // The wall clock, less now.
+	zero time.Time     // What the wall clock would have shown at the local time 0.
 	lag  time.Duration // How much the wall clock has fallen behind since the alarms were planned.
 }
 
-// goesOffAt returns the local time from which the timer may fire, once it is the first of its lane.
+// goesOffAt returns the time on the monotonic clock from which the alarm's timer may fire, provided
+// that no other alarm is ahead of it in its queue. If the wall clock has fallen behind since a.due
+// was computed, the timer waits up to that much longer for its wall-clock deadline.
 func (a *alarm) goesOffAt(r reading) time.Duration {
 	return max(a.earliest, a.due, min(a.timer.deadline().Sub(r.zero), a.due+r.lag))
 }
 
-// precedes orders alarms by their local deadlines, and then by their replicated ones.
+// precedes reports whether the timer of a fires before that of b. The deadlines on this server's
+// monotonic clock decide. Ties go by the replicated wall-clock deadline, then by the log index that
+// has set the timer, and then by name.
 func (a *alarm) precedes(b *alarm) bool {
 	if a.due != b.due {
 		return a.due < b.due

@@ -48,7 +48,7 @@ func (a *alarms) setRing(ring func()) {
 	a.arm(a.read())
 }
 
-// change follows the changes that the entry at index has made to the timers.
+// change updates the schedule for the timers that the log entry at index has set or cancelled.
 func (a *alarms) change(index uint64, changes []timerChange) {
 	if len(changes) == 0 {
 		return
@@ -80,18 +80,24 @@ func (a *alarms) reset(timers Map[string, timer]) {
 	a.arm(a.read())
 }
 
+// add puts a new alarm into the schedule. The caller holds the lock.
 func (a *alarms) add(added *alarm) {
-	if a.byName[added.name] = added; added.trustsClock {
+	a.byName[added.name] = added
+	if added.trustsClock {
 		a.trusting++
 	}
 	a.enqueue(added)
 }
 
+// enqueue computes an alarm's local deadline, and inserts the alarm into its queue. The caller
+// holds the lock.
 func (a *alarms) enqueue(added *alarm) {
 	added.plan(a.zero)
 	heap.Push(&a.lanes[added.lane], added)
 }
 
+// remove deletes an alarm from the schedule, even while the leader is firing it. The caller holds
+// the lock.
 func (a *alarms) remove(old *alarm) {
 	delete(a.byName, old.name)
 	if old.trustsClock {
@@ -102,8 +108,8 @@ func (a *alarms) remove(old *alarm) {
 	}
 }
 
-// read reads the clocks, and plans all alarms anew if the wall clock has been set. The caller holds
-// the lock.
+// read reads both clocks. If the wall clock has been set, read first recomputes the local deadlines
+// of all alarms. The caller holds the lock.
 func (a *alarms) read() reading {
 	t := time.Now()
 	now := t.Sub(a.epoch)
@@ -122,8 +128,8 @@ func (a *alarms) read() reading {
 
 func anyLane(lane) bool { return true }
 
-// first returns the alarm of the open lanes that goes off first, and when, or else nil. The caller
-// holds the lock.
+// first returns the alarm that goes off next, and its local time, among the queues for which isOpen
+// is true. The alarm is nil if those queues are empty. The caller holds the lock.
 func (a *alarms) first(r reading, isOpen func(lane) bool) (first *alarm, at time.Duration) {
 	for l, queue := range a.lanes {
 		if len(queue) == 0 || !isOpen(lane(l)) {
@@ -145,8 +151,9 @@ func (a *alarms) look() (r reading, isDue bool) {
 	return r, first != nil && at <= r.now
 }
 
-// take takes the first alarm out of the open lanes, or returns nil if none was due at the reading.
-// The caller may change the alarm, and must put it back.
+// take removes and returns the next alarm that was due at the reading r, among the queues for which
+// isOpen is true. It returns nil if none was due. The caller may change the alarm, and must pass it
+// to putBack.
 func (a *alarms) take(r reading, isOpen func(lane) bool) *alarm {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -156,7 +163,8 @@ func (a *alarms) take(r reading, isOpen func(lane) bool) *alarm {
 	return nil
 }
 
-// putBack returns taken alarms to their lanes, unless their timers are over.
+// putBack returns alarms that take has removed to their queues, unless their timers have since
+// fired, or were cancelled or replaced.
 func (a *alarms) putBack(returned []*alarm) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -167,8 +175,8 @@ func (a *alarms) putBack(returned []*alarm) {
 	}
 }
 
-// arm sets the clock to the first alarm, or tells a running call of ring to look again. The caller
-// holds the lock.
+// arm sets the Go timer a.clock to the time of the next alarm. While the handler a.ring runs, arm
+// only tells it that the schedule has changed. The caller holds the lock.
 func (a *alarms) arm(r reading) {
 	if a.isRinging {
 		select {
@@ -199,7 +207,8 @@ func (a *alarms) arm(r reading) {
 	}
 }
 
-// goOff calls ring, and then sets the clock again.
+// goOff runs when the Go timer a.clock expires. It calls the handler of due timers, unless that
+// runs already, and then sets a.clock to the next alarm.
 func (a *alarms) goOff() {
 	a.mu.Lock()
 	ring := a.ring

@@ -10,7 +10,8 @@ import (
 )
 
 // This file tells the entries that a server has seen arrive from those that it replays or catches
-// up on. It compares no two wall clocks.
+// up on. Only for the former can the server measure a timer's delay itself. The code never compares
+// the wall clocks of two servers.
 //
 // An entry is new if its leader has not committed it yet. A follower that is a little slower than
 // the majority gets some entries only later, so the last new entry also serves to read the leader's
@@ -23,7 +24,8 @@ const (
 	spanTime = time.Second
 )
 
-// An arrival says whether a server has seen an entry arrive, and if so, by which local time.
+// An arrival says whether a server has received a log entry soon after its creation, rather than in
+// a replay or while catching up. If so, the entry had arrived by the local time in the field by.
 type arrival struct {
 	isSeen bool
 	by     time.Duration
@@ -32,13 +34,14 @@ type arrival struct {
 	isMissed bool
 }
 
-// A span is a range of entries that were seen to arrive by the same local time.
+// A span is a range of consecutive log entries that had all arrived by the same local time.
 type span struct {
 	first, last uint64
 	by          time.Duration
 }
 
-// arrivals records the arrivals of the entries that have yet to be applied.
+// arrivals records when this server has received recent log entries, until they are applied. The
+// delay of a timer that such an entry sets is measured from that time.
 type arrivals struct {
 	mu        sync.Mutex
 	spans     []span // The spans ascend.
@@ -48,8 +51,9 @@ type arrivals struct {
 	leaderZero time.Time
 }
 
-// note records entries that the node appends at the local time now. Those from the index firstNew
-// on are new. Records up to the index applied are no longer needed.
+// note records the arrival of entries that the node appends at the local time now. Entries from the
+// index firstNew on are not committed yet, and so are recent; earlier ones count only if they are
+// at most maxAge old. Records up to the index applied are dropped.
 func (r *arrivals) note(entries []*raft.Log, firstNew, applied uint64, now time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -77,6 +81,7 @@ func (r *arrivals) keep(first, last uint64) {
 	}
 }
 
+// add records that the entry at index has arrived at the local time now. The caller holds the lock.
 func (r *arrivals) add(index uint64, now time.Duration) {
 	r.firstSeen = cmp.Or(r.firstSeen, index)
 	if n := len(r.spans); n > 0 && r.spans[n-1].last+1 == index && now <= r.spans[n-1].by {

@@ -22,7 +22,7 @@ import (
 // will. Every rejection matches it, and so do these errors:
 //
 //   - the command is of a new version, and a server is still old or silent ([raft.ErrOldVersion]);
-//   - the command has panicked in the trial that Call runs on a copy of the local state; that
+//   - the command has panicked in Call's dry run (its trial) on a copy of the local state; that
 //     leaves the required version as it is, and also matches ErrOldVersion if a server is old;
 //   - the command's type was not passed to [New];
 //   - the errors that [raft.Raft.Propose] lists as having no effect.
@@ -62,6 +62,7 @@ func CallOnce[S, R any](ctx context.Context, r *Replica[S], key string, keep tim
 	return call(ctx, r, command, envelope{Key: key, Keep: keep})
 }
 
+// call implements Call and CallOnce. env has the key of CallOnce, if any.
 func call[S, R any](ctx context.Context, r *Replica[S], command Command[S, R], env envelope) (result R, err error) {
 	t, err := r.fsm.machine.typeOf(command)
 	if err != nil {
@@ -84,10 +85,11 @@ func call[S, R any](ctx context.Context, r *Replica[S], command Command[S, R], e
 	return result, nil
 }
 
-// prepare checks that all servers can apply a command.
+// prepare returns nil if a command may be proposed: the cluster requires the command's version, so
+// that all servers can apply it, and the command does not panic in a dry run on the local state.
 func (r *Replica[S]) prepare(ctx context.Context, t *commandType, input reflect.Value, key string) error {
 	// RequireVersion ends the way back to the previous binary. A command that is about to do that
-	// must first pass a trial on the current state.
+	// must first pass a dry run on the current state.
 	isNew := t.version > r.fsm.current.Load().Version && t.version > r.Node.Status().RequiredVersion
 	// A call that begins on an outdated state can be refused. If the refusal is lost as well, the
 	// caller never learns the outcome. So a server that may lag catches up first.
@@ -97,19 +99,19 @@ func (r *Replica[S]) prepare(ctx context.Context, t *commandType, input reflect.
 		}
 	}
 	if isNew {
-		if err := r.try(ctx, t, input, key); err != nil {
+		if err := r.dryRun(ctx, t, input, key); err != nil {
 			return r.withOldServer(ctx, t.version, err)
 		}
 	}
 	if err := r.Node.RequireVersion(ctx, t.version); err != nil {
 		return err
 	}
-	return r.try(ctx, t, input, key)
+	return r.dryRun(ctx, t, input, key)
 }
 
-// withOldServer makes the error of a failed trial match raft.ErrOldVersion too, if the leader knows
-// of a server that is silent or lacks the version. A caller that falls back to an older command
-// then keeps working during the upgrade.
+// withOldServer makes the error of a failed dry run match raft.ErrOldVersion too, if the leader
+// knows of a server that is silent or lacks the version. A caller that falls back to an older
+// command then keeps working during the upgrade.
 func (r *Replica[S]) withOldServer(ctx context.Context, version uint64, failure error) error {
 	_, id := r.Node.LeaderWithID()
 	leader, err := r.Node.MemberStatus(ctx, id)
@@ -120,24 +122,26 @@ func (r *Replica[S]) withOldServer(ctx context.Context, version uint64, failure 
 	return failure
 }
 
-// try runs a command on a copy of the local state, and fails if the command panics. That keeps most
-// commands out of the log that would halt all servers, or that would never return. It cannot catch
-// all, because other commands may be applied first.
-func (r *Replica[S]) try(ctx context.Context, t *commandType, input reflect.Value, key string) error {
-	if r.tryOnce(t, input, key) == nil {
+// dryRun runs a command on a copy of the local state, and fails if the command panics. That keeps
+// most commands out of the log that would halt all servers, or that would never return. It cannot
+// catch all, because other commands may be applied first.
+func (r *Replica[S]) dryRun(ctx context.Context, t *commandType, input reflect.Value, key string) error {
+	if r.dryRunOnce(t, input, key) == nil {
 		return nil
 	}
 	if _, err := r.Node.ReadIndex(ctx); err != nil { // The panic may be due to an outdated state.
 		return err
 	}
-	if failure := r.tryOnce(t, input, key); failure != nil {
+	if failure := r.dryRunOnce(t, input, key); failure != nil {
 		r.fsm.logger.Error("a command has panicked in its trial, and was not proposed", "error", failure, "stack", string(failure.stack))
 		return failure
 	}
 	return nil
 }
 
-func (r *Replica[S]) tryOnce(t *commandType, input reflect.Value, key string) *panicError {
+// dryRunOnce runs a command on a copy of the local state, and returns its panic, if any. It skips a
+// command whose CallOnce key is known.
+func (r *Replica[S]) dryRunOnce(t *commandType, input reflect.Value, key string) *panicError {
 	img := &r.fsm.current.Load().image
 	if img.Keys.tree.Get(key) != nil {
 		return nil // The command will not run again.
@@ -146,7 +150,8 @@ func (r *Replica[S]) tryOnce(t *commandType, input reflect.Value, key string) *p
 	return failure
 }
 
-// propose proposes a call's entry until its outcome is known.
+// propose proposes the log entry of a call, repeatedly if need be, and returns the command's result
+// or rejection. After an error the command may still take effect.
 func (r *Replica[S]) propose(ctx context.Context, body []byte, env envelope) (answer *outcome, err error) {
 	r.caller.begin(&env)
 	defer func() { r.caller.end(&env, answer != nil) }()

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// A caller is a Replica's own side of its session (sessions.go). It numbers the calls, and knows
-// which have returned.
+// A caller numbers the calls of one Replica, and tracks which have returned. Each call's log entry
+// carries these numbers, by which the servers detect duplicates and drop old results (sessions.go).
 type caller struct {
 	name string
 
@@ -25,7 +25,8 @@ func newCaller() *caller {
 	return &caller{name: rand.Text()[:16], returned: map[uint64]struct{}{}} // The name has 80 bits.
 }
 
-// begin gives a call its place in the session. The call must be ended.
+// begin writes the session's name and the next sequence number into the envelope of a call. Pass
+// the envelope to end when the call returns.
 func (c *caller) begin(call *envelope) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

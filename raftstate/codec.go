@@ -16,7 +16,8 @@ import (
 // a value (copy.go) from its decoded encoding (encode.go, decode.go), and every value enters the
 // state as a copy.
 
-// A codec describes a type that can be replicated.
+// A codec describes the structure of a Go type that can be replicated. Copying, encoding and
+// decoding all follow it.
 type codec struct {
 	typ    reflect.Type
 	kind   kind
@@ -56,6 +57,7 @@ func (c *codec) holdsBytes() bool { return c.elem.typ.Kind() == reflect.Uint8 }
 // codecs caches the results of codecOf by reflect.Type.
 var codecs sync.Map
 
+// codecFor returns the codec of T. It panics if T cannot be replicated.
 func codecFor[T any]() *codec { return codecOf(reflect.TypeFor[T]()) }
 
 // codecOf returns the codec of a type. It panics if the type cannot be replicated.
@@ -71,8 +73,8 @@ func codecOf(t reflect.Type) *codec {
 	return c
 }
 
-// compile builds the codec of t. The path leads to t through the types in outer, and begins each
-// error.
+// compile builds the codec of t, or says why t cannot be replicated. path names t's place in
+// errors, such as "State.Items[]". outer lists the types that enclose t, to detect recursive types.
 func compile(t reflect.Type, path string, outer []reflect.Type) (_ *codec, err error) {
 	if err := checkType(t, outer); err != nil {
 		return nil, fmt.Errorf("%s has the type %s, which %w", path, t, err)
@@ -137,6 +139,8 @@ func isMap(t reflect.Type) bool {
 	return t.PkgPath() == reflect.TypeFor[Tx]().PkgPath() && strings.HasPrefix(t.Name(), "Map[")
 }
 
+// compileMap completes the codec of a Map with those of its keys and values. See compile for the
+// arguments.
 func (c *codec) compileMap(path string, outer []reflect.Type) (err error) {
 	c.kind, c.isFlat = mapKind, true
 	key, value := asMap(reflect.New(c.typ).Elem()).types()
@@ -151,6 +155,8 @@ func (c *codec) compileMap(path string, outer []reflect.Type) (err error) {
 	return err
 }
 
+// compileStruct completes the codec of a struct with those of its fields. See compile for the
+// arguments.
 func (c *codec) compileStruct(path string, outer []reflect.Type) error {
 	c.kind, c.isFlat = structKind, true
 	for i := range c.typ.NumField() {

@@ -25,9 +25,9 @@ func copyAny(c *codec, v reflect.Value) reflect.Value {
 	return copied
 }
 
-// detach turns an assigned value into a copy. It replaces all memory that the original could
-// change, and drops all that the encoding lacks: time zones, monotonic clock readings, the bits of
-// a NaN, and spare capacity.
+// detach turns v, a shallow copy, into a deep copy in place. It replaces all memory that the
+// original could change, and drops all that the encoding lacks: time zones, monotonic clock
+// readings, the bits of a NaN, and spare capacity.
 func (c *codec) detach(v reflect.Value) {
 	if c.isFlat {
 		return
@@ -63,6 +63,8 @@ func (c *codec) detach(v reflect.Value) {
 // valueAt returns *p in the addressable form that codecs need.
 func valueAt[T any](p *T) reflect.Value { return reflect.ValueOf(p).Elem() }
 
+// asTime returns a pointer to v, which must be an addressable time.Time.
 func asTime(v reflect.Value) *time.Time { return v.Addr().Interface().(*time.Time) }
 
+// asMap returns a pointer to v, which must be an addressable Map.
 func asMap(v reflect.Value) anyMap { return v.Addr().Interface().(anyMap) }

@@ -49,13 +49,14 @@ func (d *decoder) value(c *codec, v reflect.Value) {
 	}
 }
 
-// check fails unless a token was valid for its type.
+// check records an error about a token that does not fit the type c, unless isValid is true.
 func (d *decoder) check(isValid bool, c *codec, token []byte) {
 	if !isValid {
 		d.fail("found %.40q in place of a value of the type %s", token, c.typ)
 	}
 }
 
+// integer parses a token into the signed or unsigned integer v.
 func (d *decoder) integer(c *codec, v reflect.Value, token []byte) {
 	if c.kind == intKind {
 		n, err := strconv.ParseInt(string(token), 10, c.typ.Bits())
@@ -68,6 +69,7 @@ func (d *decoder) integer(c *codec, v reflect.Value, token []byte) {
 	}
 }
 
+// float reads a float into v. NaN and the infinities must be in quotes, and other values must not.
 func (d *decoder) float(c *codec, v reflect.Value) {
 	var token []byte
 	isQuoted := d.peek() == '"'
@@ -81,6 +83,8 @@ func (d *decoder) float(c *codec, v reflect.Value) {
 	d.check(err == nil && isQuoted == (math.IsNaN(f) || math.IsInf(f, 0)), c, token)
 }
 
+// time reads a time, which is a string of RFC 3339, or else an array of Unix seconds and
+// nanoseconds.
 func (d *decoder) time(c *codec, t *time.Time) {
 	if d.peek() == '[' {
 		var unix [2]int64
@@ -93,6 +97,7 @@ func (d *decoder) time(c *codec, t *time.Time) {
 	*t = t.UTC()
 }
 
+// bytes reads a string of base64 into a slice or an array of bytes.
 func (d *decoder) bytes(c *codec, v reflect.Value) {
 	token := d.quoted()
 	data, err := base64.StdEncoding.AppendDecode(nil, token)
@@ -104,10 +109,11 @@ func (d *decoder) bytes(c *codec, v reflect.Value) {
 	}
 }
 
+// list reads a JSON array into the slice or array v.
 func (d *decoder) list(c *codec, v reflect.Value) {
 	d.expect('[')
 	n := 0
-	for ; d.hasItem(n, ']'); n++ {
+	for ; d.nextItem(n, ']'); n++ {
 		if c.kind == sliceKind {
 			v.Grow(1)
 			v.SetLen(n + 1)
@@ -129,7 +135,7 @@ func (d *decoder) list(c *codec, v reflect.Value) {
 func (d *decoder) fields(c *codec, v reflect.Value) {
 	d.expect('{')
 	later := c.fields
-	for i := 0; d.hasItem(i, '}'); i++ {
+	for i := 0; d.nextItem(i, '}'); i++ {
 		name := d.quoted()
 		for len(later) > 0 && later[0].name != string(name) {
 			later = later[1:]

@@ -35,8 +35,9 @@ func (e *encoder) flush() error {
 	return e.err
 }
 
-// item begins item i of a list or object. It returns false once a write has failed.
-func (e *encoder) item(i int) bool {
+// beginItem writes the comma before item i of a JSON array or object, after flushing a full buffer.
+// It returns false once a write has failed.
+func (e *encoder) beginItem(i int) bool {
 	if e.dst != nil && len(e.buf) >= flushSize {
 		e.err = e.flush()
 	}
@@ -72,6 +73,8 @@ func (e *encoder) value(c *codec, v reflect.Value) {
 	}
 }
 
+// list encodes a slice or an array: bytes as a string of base64, and other elements as a JSON
+// array.
 func (e *encoder) list(c *codec, v reflect.Value) {
 	if c.holdsBytes() {
 		e.byte('"')
@@ -80,7 +83,7 @@ func (e *encoder) list(c *codec, v reflect.Value) {
 		return
 	}
 	e.byte('[')
-	for i := 0; i < v.Len() && e.item(i); i++ {
+	for i := 0; i < v.Len() && e.beginItem(i); i++ {
 		e.value(c.elem, v.Index(i))
 	}
 	e.byte(']')
@@ -96,7 +99,7 @@ func (e *encoder) fields(c *codec, v reflect.Value) {
 		if f.isZero(part) || e.omitsReasons && f.typ == reflect.TypeFor[reason]() {
 			continue
 		}
-		e.item(written)
+		e.beginItem(written)
 		e.buf = append(e.buf, f.label...)
 		e.value(f.codec, part)
 		written++
@@ -146,8 +149,8 @@ func (c *codec) isZero(v reflect.Value) bool {
 	}
 }
 
-// appendFloat rounds to 17 digits, which identify any float. The shortest form is not used, because
-// a release of Go could choose other digits for it.
+// appendFloat appends f as JSON, rounded to 17 digits, which identify any float. The shortest form
+// is not used, because a release of Go could choose other digits for it.
 func appendFloat(b []byte, f float64) []byte {
 	switch {
 	case math.IsNaN(f):
@@ -166,6 +169,8 @@ const (
 	lastDatedSecond  = 253402300799
 )
 
+// appendTime appends t as a string of RFC 3339 in UTC. A time outside of that format's years
+// becomes an array of Unix seconds and nanoseconds.
 func appendTime(b []byte, t time.Time) []byte {
 	if seconds := t.Unix(); seconds < firstDatedSecond || seconds > lastDatedSecond {
 		return fmt.Appendf(b, "[%d,%d]", seconds, t.Nanosecond())
@@ -173,8 +178,9 @@ func appendTime(b []byte, t time.Time) []byte {
 	return append(t.UTC().AppendFormat(append(b, '"'), time.RFC3339Nano), '"')
 }
 
-// appendString writes a byte that is not part of valid UTF-8 as \udcXX. That is a lone surrogate,
-// which no valid text contains, so different strings stay different.
+// appendString appends s as a JSON string. It writes a byte that is not part of valid UTF-8 as
+// \udcXX. That is a lone surrogate, which no valid text contains, so different strings stay
+// different.
 func appendString(b []byte, s string) []byte {
 	b = append(b, '"')
 	copied := 0

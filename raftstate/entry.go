@@ -11,7 +11,8 @@ import (
 //
 // The command's name and its input are the entry's body.
 
-// An envelope says who has proposed an entry: a call, or else a timer.
+// An envelope is the part of a log entry that says where its command comes from: from a call, or
+// else from a timer. The servers use it to apply the command only once.
 type envelope struct {
 	From string // The session of the calling Replica.
 	Seq  uint64 // The number of the call in its session.
@@ -52,7 +53,8 @@ func (t *commandType) encode(input reflect.Value) []byte {
 	return e.buf
 }
 
-// frame returns the entry with the given body and envelope.
+// frame returns the data of a log entry, given its body (the encoded name and input of a command)
+// and its envelope.
 func (c *catalog) frame(body []byte, env envelope) []byte {
 	const envelopeSize = 80 // The size is typical, and only saves allocations.
 	e := encoder{buf: make([]byte, 0, len(c.prefix)+len(body)+envelopeSize)}

@@ -12,8 +12,9 @@ import (
 	"github.com/hashicorp/raft/internal/private"
 )
 
-// This file proposes the entries of due timers. Only the leader does so. It works in rounds, and
-// each lane has its own share of a round, so that a backlog in one lane holds up no other.
+// This file proposes the entries of due timers. Only the leader does so. It proposes them in
+// batches, called rounds. Each queue of timers (a lane) has its own quota in a round, called its
+// share, so that a backlog in one queue delays no other.
 
 const (
 	// A round has up to fireBatch timers of each share, and up to keyBatch keys.
@@ -24,14 +25,14 @@ const (
 	firstFirePause = 10 * time.Millisecond
 	lastFirePause  = 5 * time.Second
 
-	// panicPause is the time between the trials of a timer whose command panics.
+	// panicPause is the time between the dry runs of a timer whose command panics.
 	panicPause = time.Minute
 
 	// versionPause is the time between the checks of a timer that waits for its version.
 	versionPause = 250 * time.Millisecond
 )
 
-// A firer fires the timers of a Replica.
+// A firer proposes the log entries of a Replica's due timers while the Replica leads.
 type firer[S any] struct {
 	*Replica[S]
 	caughtUpIn uint64 // The last term in which the schedule had the timers of all earlier terms.
@@ -45,11 +46,15 @@ func (r *Replica[S]) startTimers() {
 	r.fsm.alarms.setRing((&firer[S]{Replica: r}).ring)
 }
 
+// noteAppended records the arrival of entries that the node appends to its log. Those from the
+// index firstNew on are not committed yet.
 func (r *Replica[S]) noteAppended(entries []*raft.Log, firstNew uint64) {
 	a := r.fsm.alarms
 	a.arrivals.note(entries, firstNew, r.Node.AppliedIndex(), time.Since(a.epoch))
 }
 
+// ring is called by the schedule when a timer may be due. It fires the due timers, or stops the
+// schedule if the node has shut down.
 func (f *firer[S]) ring() {
 	if f.Node.State() == raft.Shutdown {
 		f.fsm.alarms.setRing(nil)
@@ -108,7 +113,7 @@ func (f *firer[S]) fireRound(ctx context.Context) (err error) {
 	r.reading, _ = f.fsm.alarms.look()
 	private.AwaitStep(f.Node.Raft) // No entry of the round gets a time before the reading.
 	if err := f.Node.WaitApplied(ctx, f.Node.Status().CommitIndex); err != nil {
-		return err // A trial on an outdated state could hold a sound timer back.
+		return err // A dry run on an outdated state could hold a healthy timer back.
 	}
 	r.before = f.fsm.current.Load().image
 	r.after = r.before
@@ -138,7 +143,8 @@ func (f *firer[S]) requireVersion(ctx context.Context) error {
 	return raft.ErrOldVersion
 }
 
-// keepAsking returns once the state's version is required, or this server no longer leads.
+// keepAsking repeats RequireVersion for the state's version until that succeeds, or this server no
+// longer leads.
 func (f *firer[S]) keepAsking() {
 	defer f.isAsking.Store(false)
 	for warnedAt := (time.Time{}); f.Node.State() == raft.Leader; {
@@ -157,7 +163,7 @@ func (f *firer[S]) keepAsking() {
 	}
 }
 
-// A round is the set of timers whose entries are in flight together.
+// A round is one batch of due timers, whose entries the leader proposes together.
 type round[S any] struct {
 	*firer[S]
 	reading
@@ -171,8 +177,8 @@ type round[S any] struct {
 	panicked map[*commandType]bool // The commands whose panics were logged.
 }
 
-// share returns the used part of a lane's share. Short and long timers have one together, so that
-// they fire in order.
+// share returns the counter of the timers that the round has taken from the queue l, which is
+// limited by a quota. Short and long timers have one counter together, so that they fire in order.
 func (r *round[S]) share(l lane) *int {
 	if l == shortLane {
 		l = longLane
@@ -180,6 +186,8 @@ func (r *round[S]) share(l lane) *int {
 	return &r.used[l]
 }
 
+// take removes the next due alarm from the queues for which isOpen is true, and remembers it, so
+// that the round puts it back at its end. It returns nil if none is due.
 func (r *round[S]) take(isOpen func(lane) bool) *alarm {
 	a := r.fsm.alarms.take(r.reading, isOpen)
 	if a != nil {
@@ -188,11 +196,14 @@ func (r *round[S]) take(isOpen func(lane) bool) *alarm {
 	return a
 }
 
+// propose proposes data, the log entry of an alarm's timer, and counts it against the quota of the
+// alarm's queue.
 func (r *round[S]) propose(a *alarm, data []byte) {
 	*r.share(a.lane)++
 	r.futures = append(r.futures, r.Node.Apply(data, 0))
 }
 
+// proposeKeys proposes the entries that forget expired keys of CallOnce, up to keyBatch of them.
 func (r *round[S]) proposeKeys() {
 	isOpen := func(l lane) bool { return l == keyLane && *r.share(l) < keyBatch }
 	for a := r.take(isOpen); a != nil; a = r.take(isOpen) {
@@ -200,6 +211,9 @@ func (r *round[S]) proposeKeys() {
 	}
 }
 
+// proposeTimers proposes the entries of the due timers of Tx.After, up to fireBatch for each quota.
+// It postpones a timer whose command panics, or needs a version that the cluster cannot require
+// yet.
 func (r *round[S]) proposeTimers() error {
 	isOpen := func(l lane) bool { return l != keyLane && *r.share(l) < fireBatch }
 	for a := r.take(isOpen); a != nil; a = r.take(isOpen) {
@@ -214,15 +228,17 @@ func (r *round[S]) proposeTimers() error {
 			*r.share(versionLane) = fireBatch
 			continue
 		}
-		if r.passesTrial(a, e) {
+		if r.dryRunTimer(a, e) {
 			r.propose(a, data)
 		}
 	}
 	return nil
 }
 
-// passesTrial runs a timer's entry after those of the round, and holds the timer back if it panics.
-func (r *round[S]) passesTrial(a *alarm, e *entry) bool {
+// dryRunTimer applies a timer's entry to the round's private copy of the state, after the entries
+// that the round has proposed so far. It returns true if the entry may be proposed. A timer whose
+// command panics is postponed.
+func (r *round[S]) dryRunTimer(a *alarm, e *entry) bool {
 	if r.before.Timers.tree.Get(a.name) != a.timer {
 		return false // The timer is newer than the round.
 	}
@@ -245,8 +261,9 @@ func (r *round[S]) passesTrial(a *alarm, e *entry) bool {
 	return true
 }
 
-// holdBack postpones a timer whose command has panicked. Only repeated trials use up a share, so
-// that no number of panics costs the sound timers behind them a round trip.
+// holdBack postpones a timer whose command has panicked by panicPause, and logs the panic once for
+// each command in a round. Only a repeated panic counts against a quota, so that no number of
+// panics pushes the healthy timers behind them into the next round.
 func (r *round[S]) holdBack(a *alarm, command *commandType, failure *panicError) {
 	if a.lane == panicLane {
 		*r.share(panicLane)++

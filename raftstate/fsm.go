@@ -14,7 +14,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// An fsm is one server's [raft.ComparableFSM]. It publishes a new image after each entry.
+// An fsm is one server's [raft.ComparableFSM]. After each entry it publishes a new immutable copy
+// of the replicated data, which readers use without a lock.
 type fsm[S any] struct {
 	machine  *Machine[S]
 	logger   hclog.Logger
@@ -25,7 +26,7 @@ type fsm[S any] struct {
 	afterRestore atomic.Pointer[func()] // The function is nil before the node runs.
 }
 
-// A view is a published image.
+// A view is the replicated data as readers see it at one moment. It never changes.
 type view[S any] struct {
 	image[S]
 	restoration *restoration[S] // The last restore before the view; nil if there was none.

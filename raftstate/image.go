@@ -28,7 +28,8 @@ type image[S any] struct {
 	Timers  Map[string, timer]     // The pending timers, by prefixed name.
 }
 
-// A keyRecord is the first call of CallOnce with a key.
+// A keyRecord holds the command's hash and the outcome of the first call of CallOnce with a key.
+// Later calls with the key are answered from it.
 type keyRecord struct {
 	Hash    [16]byte // The start of the SHA-256 of the entry's body.
 	Outcome outcome
@@ -115,8 +116,8 @@ func (m *Machine[S]) readImage(r io.Reader) (img image[S], err error) {
 
 var errCutOff = fmt.Errorf("the snapshot is cut off: %w", io.ErrUnexpectedEOF)
 
-// An unfinishedReader reads a snapshot that must not end yet. Half a value would otherwise pass for
-// a wrong value.
+// An unfinishedReader reads a part of a snapshot in which the input must not end, and turns io.EOF
+// into errCutOff. A truncated value would otherwise be mistaken for an invalid one.
 type unfinishedReader struct{ src *bufio.Reader }
 
 func (r unfinishedReader) Read(p []byte) (int, error) {

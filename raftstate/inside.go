@@ -22,6 +22,7 @@ func init() {
 
 func (m *Machine[S]) inside() inside.Machine { return insideMachine[S]{m} }
 
+// insideMachine gives package statetest access to the definition of a service.
 type insideMachine[S any] struct{ *Machine[S] }
 
 func (m insideMachine[S]) NewFSM() inside.FSM {
@@ -44,6 +45,7 @@ func (m insideMachine[S]) Fields() []string {
 	return fields
 }
 
+// insideFSM lets package statetest drive a service's state machine without a node.
 type insideFSM[S any] struct{ *fsm[S] }
 
 func (f insideFSM[S]) State() any { return copyOf(f.machine.state, f.current.Load().State) }
@@ -62,7 +64,8 @@ func (f insideFSM[S]) Timer(choice int) (string, []byte) {
 	timers := f.current.Load().Timers
 	choice %= max(timers.Len(), 1)
 	for name, t := range timers.tree.All {
-		if choice--; choice < 0 {
+		choice--
+		if choice < 0 {
 			d := scanner{unread: []byte(t.Body)}
 			return string(d.quoted()), f.machine.timerEntry(name, t)
 		}

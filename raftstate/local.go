@@ -21,13 +21,15 @@ func (r *Replica[S]) Local() S {
 	return copyOf(r.fsm.machine.state, *v.committed())
 }
 
-// A restoration is one call of Restore. The snapshot may be a backup that no majority has yet.
+// A restoration tracks whether the snapshot of one call of FSM.Restore is committed. The snapshot
+// may be a backup that no majority has yet, and Local must not show it until then.
 type restoration[S any] struct {
 	// before is the last committed state; nil once the snapshot is known to be committed.
 	before atomic.Pointer[S]
 }
 
-// fallback returns the state to show in place of the restored one, or nil if there is no need.
+// fallback returns the state from before the restore while the restored snapshot is not known to be
+// committed. Afterwards, and for a nil receiver, it returns nil.
 func (r *restoration[S]) fallback() *S {
 	if r == nil {
 		return nil
@@ -35,6 +37,8 @@ func (r *restoration[S]) fallback() *S {
 	return r.before.Load()
 }
 
+// commit records that the restored snapshot is committed, and frees the state from before the
+// restore. The receiver may be nil.
 func (r *restoration[S]) commit() {
 	if r.fallback() != nil {
 		r.before.Store(nil)
@@ -44,15 +48,18 @@ func (r *restoration[S]) commit() {
 // committed returns the view's state if that is known to be committed, and else an earlier one.
 func (v *view[S]) committed() *S { return cmp.Or(v.restoration.fallback(), &v.State) }
 
-// confirm waits until the node shows a committed state, and notes that in the restoration, unless
-// another restore has followed.
+// confirm waits until the snapshot that FSM.Restore has loaded is committed, or ctx is done. If it
+// is committed, and no other restore has followed, Local returns the restored state from then on,
+// in place of the state from before the restore.
 func (r *Replica[S]) confirm(ctx context.Context, restored *restoration[S]) {
 	if r.Node.WaitApplied(ctx, 1) == nil && r.fsm.current.Load().restoration == restored {
 		restored.commit()
 	}
 }
 
-// confirmRestores has each restore confirmed as soon as possible, which frees the earlier state.
+// confirmRestores starts a goroutine after each FSM.Restore, including one that has happened
+// already, to wait until the snapshot is committed. The state from before the restore, which Local
+// shows meanwhile, is thus freed as soon as possible.
 func (r *Replica[S]) confirmRestores() {
 	confirmLast := func() {
 		if restored := r.fsm.current.Load().restoration; restored.fallback() != nil {

@@ -14,14 +14,14 @@ import (
 // Apply is a transaction on a private copy of the state. If it returns an error, the command is
 // rejected: its changes and its timers are dropped. See [NewRejection].
 //
-// Apply runs on every server, again after a restart, and as a trial before it is proposed. So it
+// Apply runs on every server, again after a restart, and in a dry run before it is proposed. So it
 // must depend only on its receiver and its arguments, and must affect nothing but the arguments.
 //
 // If Apply panics for a committed command, the server stops as described at [raft.Halt]. Usually
 // all servers do. A binary that fixes the panic continues with that command.
 //
-// A panic in the trial only fails the call. Fix that panic only from a new [Tx.Version] on.
-// Otherwise the command passes the trial on the first upgraded server, and halts all old servers.
+// A panic in the dry run only fails the call. Fix that panic only from a new [Tx.Version] on.
+// Otherwise the command passes the dry run on the first upgraded server, and halts all old servers.
 type Command[S, R any] interface {
 	Apply(state *S, tx *Tx) (R, error)
 }
@@ -72,6 +72,7 @@ func New[S any](name string, versions ...Commands) *Machine[S] {
 // It is the value for [raft.Config.Version].
 func (m *Machine[S]) Version() uint64 { return m.version }
 
+// define does the work of New, and returns an error where New panics.
 func define[S any](service string, versions []Commands) (*Machine[S], error) {
 	if service == "" {
 		return nil, errors.New("the name of the service is empty")
@@ -98,7 +99,7 @@ func define[S any](service string, versions []Commands) (*Machine[S], error) {
 	return m, nil
 }
 
-// add defines a command of the newest version.
+// add checks the command type t, and registers it under a name as part of the newest version.
 func (c *catalog) add(name string, t, state reflect.Type) error {
 	switch {
 	case name == "":
@@ -131,8 +132,8 @@ func (c *catalog) add(name string, t, state reflect.Type) error {
 
 // isApply reports whether f is the type of the method of a Command, with the receiver first.
 func isApply(f, state reflect.Type) bool {
-	return f.NumIn() == 3 && f.In(1) == reflect.PointerTo(state) && f.In(2) == reflect.TypeFor[*Tx]() &&
-		f.NumOut() == 2 && f.Out(1) == reflect.TypeFor[error]()
+	takesStateAndTx := f.NumIn() == 3 && f.In(1) == reflect.PointerTo(state) && f.In(2) == reflect.TypeFor[*Tx]()
+	return takesStateAndTx && f.NumOut() == 2 && f.Out(1) == reflect.TypeFor[error]()
 }
 
 // pathOf returns the name of a struct for messages, or role for any other type.

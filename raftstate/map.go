@@ -110,7 +110,7 @@ func (m *Map[K, V]) encode(e *encoder, c *codec) {
 	e.byte('{')
 	i, key := 0, new(K)
 	for k, value := range m.tree.All {
-		if !e.item(i) {
+		if !e.beginItem(i) {
 			break
 		}
 		i, *key = i+1, k
@@ -124,7 +124,7 @@ func (m *Map[K, V]) decode(d *decoder, c *codec) {
 	var keys []K
 	var values []*V
 	d.expect('{')
-	for i := 0; d.hasItem(i, '}'); i++ {
+	for i := 0; d.nextItem(i, '}'); i++ {
 		keys, values = append(keys, *new(K)), append(values, new(V))
 		d.key(c.key, valueAt(&keys[i]))
 		if i > 0 && keys[i] <= keys[i-1] {

@@ -13,7 +13,8 @@ const (
 	resultPath = "result of " // The name of a command follows.
 )
 
-// paths lists the stored path and the kind of each part of a type, whose own path is given.
+// paths lists the parts of a type, each as its path and its kind, such as "state.Items[].Price
+// int64". path is the path of the type itself.
 func (c *codec) paths(path string) []string {
 	if c.elem != nil {
 		return c.elem.paths(c.elemPath(path))
@@ -37,7 +38,8 @@ func (c *codec) elemPath(path string) string {
 	}
 }
 
-// withKind returns the first of the type's paths.
+// withKind returns path followed by the type's kind, such as "state.Count int64". For a Map, an
+// array or a slice it describes the elements.
 func (c *codec) withKind(path string) string {
 	switch {
 	case c.elem != nil:
@@ -62,6 +64,8 @@ func (s pathSet) addEncoded(c *codec, path string, data []byte) error {
 	return nil
 }
 
+// add adds the fields that are present in value, the result of json.Unmarshal for a value of the
+// type c at path.
 func (s pathSet) add(c *codec, path string, value any) {
 	object, _ := value.(map[string]any)
 	for _, f := range c.fields {

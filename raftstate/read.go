@@ -57,7 +57,8 @@ func (r *Replica[S]) Wait(ctx context.Context, done func(S) bool) (none S, err e
 // stateAfter returns a copy of a committed state that includes the entry at index.
 //
 // The restore of a backup is tentative until it is committed. WaitApplied blocks during that time,
-// but a restore can begin just after WaitApplied has returned. A new restoration reveals that.
+// but a restore can begin just after WaitApplied has returned. The loop therefore starts over if a
+// restore has happened meanwhile.
 func (r *Replica[S]) stateAfter(ctx context.Context, index uint64) (none S, err error) {
 	for {
 		restored := r.fsm.current.Load().restoration
@@ -106,6 +107,7 @@ func (w *watchers) notify() {
 	}
 }
 
+// wake wakes all callers of Wait that wait for a change.
 func (w *watchers) wake() {
 	w.mu.Lock()
 	changed := w.changed

@@ -35,7 +35,9 @@ func NewRejection(name, text string) error {
 	return &rejection{[]string{name}, text}
 }
 
-// A rejection is a declared error, with one name, or the error of a call, with any number.
+// A rejection is the error of a rejected command, which errors.Is matches by name. One from
+// NewRejection has a single name. One that Call returns has the names of all rejections that the
+// command's error has wrapped.
 type rejection struct {
 	names []string
 	text  string
@@ -66,6 +68,7 @@ type reason struct {
 	Text  string
 }
 
+// rejectionOf returns the stored form of a command's error.
 func rejectionOf(err error) *outcome {
 	names := namesOf(err)
 	slices.Sort(names)

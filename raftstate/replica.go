@@ -41,7 +41,8 @@ func (m *Machine[S]) Open(config raftnode.Config) (*Replica[S], error) {
 	return m.start(conf.Logger, func(fsm raft.FSM) (*raftnode.Node, error) { return raftnode.Open(config, fsm) })
 }
 
-// loggerOf chooses a logger by the rule of raftnode.Config.Logger.
+// loggerOf returns the logger that raftnode.Open would use: logger if it is set, else that of conf,
+// else slog.Default.
 func loggerOf(logger *slog.Logger, conf *raft.Config) hclog.Logger {
 	switch {
 	case logger != nil || conf.Logger == nil && conf.LogOutput == nil:
@@ -62,6 +63,7 @@ func (m *Machine[S]) Start(logger *slog.Logger, open func(raft.FSM) (*raftnode.N
 	return m.start(raft.SlogLogger(cmp.Or(logger, slog.Default())), open)
 }
 
+// start creates the state machine, has open start a node with it, and starts the timers.
 func (m *Machine[S]) start(logger hclog.Logger, open func(raft.FSM) (*raftnode.Node, error)) (*Replica[S], error) {
 	f := newFSM(m, logger)
 	node, err := open(f)

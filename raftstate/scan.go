@@ -33,6 +33,8 @@ func (s *scanner) end() error {
 	return s.err
 }
 
+// fill reads from the stream if no unread bytes are left. It returns false at the end of the input,
+// and after an error.
 func (s *scanner) fill() bool {
 	for len(s.unread) == 0 && s.src != nil {
 		n, err := s.src.Read(s.buf)
@@ -55,6 +57,7 @@ func (s *scanner) peek() byte {
 	return s.unread[0]
 }
 
+// next consumes and returns the next byte. At the end of the input it fails, and returns 0.
 func (s *scanner) next() byte {
 	b := s.peek()
 	if s.err == nil {
@@ -63,15 +66,17 @@ func (s *scanner) next() byte {
 	return b
 }
 
+// expect consumes the next byte, and fails unless that is the wanted one.
 func (s *scanner) expect(want byte) {
 	if got := s.next(); got != want {
 		s.fail("found %q in place of %q", got, want)
 	}
 }
 
-// hasItem reports whether a list or object has an item i. It consumes the comma before that item,
-// or else the closing bracket.
-func (s *scanner) hasItem(i int, closing byte) bool {
+// nextItem advances to item i of a JSON array or object, by consuming the comma before it. If there
+// is no such item, nextItem consumes the closing bracket, and returns false. It also returns false
+// after an error.
+func (s *scanner) nextItem(i int, closing byte) bool {
 	if s.peek() == closing {
 		s.next()
 		return false
@@ -116,7 +121,8 @@ func (s *scanner) quoted() []byte {
 	return nil
 }
 
-// finish completes a token with the next size bytes, and advances by consumed bytes.
+// finish returns the token that ends with the next size bytes of the input, and drops the next
+// consumed bytes. The token is copied only if an earlier part of it is in s.token.
 func (s *scanner) finish(size, consumed int) []byte {
 	last := s.unread[:size]
 	s.unread = s.unread[consumed:]
@@ -136,7 +142,10 @@ func (s *scanner) escape() byte {
 	}
 	digits := string([]byte{s.next(), s.next(), s.next(), s.next()})
 	code, err := strconv.ParseUint(digits, 16, 16)
-	if b != 'u' || err != nil || code >= ' ' && (code < 0xdc80 || code > 0xdcff) {
+	// appendString escapes only control characters, and bytes that are not valid UTF-8.
+	isControl, isRawByte := code < ' ', 0xdc80 <= code && code <= 0xdcff
+	isKnown := isControl || isRawByte
+	if b != 'u' || err != nil || !isKnown {
 		s.fail("found an unknown escape sequence in a string")
 	}
 	return byte(code)

@@ -20,7 +20,8 @@ type sessions struct {
 	Horizon  uint64 // The highest Last of the evicted sessions.
 }
 
-// A session is the record of one Replica.
+// A session is the replicated record of one Replica's recent calls, by which a call that is
+// proposed twice is applied once.
 type session struct {
 	Last     uint64               // The last entry that has applied a call of the session.
 	Horizon  uint64               // The common Horizon when the session was added.
@@ -28,7 +29,8 @@ type session struct {
 	Outcomes Map[uint64, outcome] // The applied calls from Done on, by number.
 }
 
-// A refusal is the response to a call's entry that was not applied, and has no recorded outcome.
+// A refusal is the response to a call's log entry whose command was not run, because the servers
+// cannot rule out that it has run before, and have no result for it.
 type refusal string
 
 const (

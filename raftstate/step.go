@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// A step applies one entry to an image. It is deterministic, and touches nothing but the image.
+// A step applies one log entry to a private copy of the replicated data. It is deterministic, and
+// touches nothing but that copy.
 type step[S any] struct {
 	machine *Machine[S]
 	image   *image[S] // An unpublished copy.
@@ -36,8 +37,9 @@ func (s *step[S]) apply() (response any, _ *panicError) {
 	return result, failure
 }
 
-// fireTimer ignores the entry unless its timer is still pending. Two leaders may both have proposed
-// the entry, and a command may have replaced or cancelled the timer since.
+// fireTimer removes the timer that the entry fires, and runs its command. It ignores the entry
+// unless that timer is still pending: two leaders may both have proposed the entry, and a command
+// may have replaced or cancelled the timer since.
 func (s *step[S]) fireTimer() (response any, _ *panicError) {
 	e := s.entry
 	if t := s.image.Timers.tree.Get(e.Timer); t == nil || t.Set != e.Set || t.Body != string(e.body) {
@@ -51,7 +53,9 @@ func (s *step[S]) fireTimer() (response any, _ *panicError) {
 	return s.commit()
 }
 
-// call applies a call that is new to its session. The call's key may be known nevertheless.
+// call runs the command of a call that the servers have not seen before. If the call has a key of
+// CallOnce that is known, it returns the first call's outcome instead, or ErrKeyReused for another
+// command. A new key is recorded, with a timer that forgets it.
 func (s *step[S]) call() (*outcome, *panicError) {
 	e := s.entry
 	if e.Key == "" {
@@ -93,6 +97,8 @@ func (s *step[S]) commit() (*outcome, *panicError) {
 	return &outcome{Value: string(e.buf)}, nil
 }
 
+// changeTimer sets or cancels a replicated timer, and records the change for this server's
+// schedule.
 func (s *step[S]) changeTimer(change timerChange) {
 	if change.timer == nil {
 		s.image.Timers.Delete(change.name)

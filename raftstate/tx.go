@@ -49,7 +49,7 @@ const maxTimerSize = 64 << 10
 // If the timer's command is rejected, the servers log that, and the timer is over. The rejection
 // also drops the timers that the command has set. So a recurring job takes two commands: one that
 // only sets the timers, and one that does the work and may fail. If the command panics in the
-// leader's trial, the leader logs that, and tries again every minute.
+// leader's dry run, the leader logs that, and tries again every minute.
 //
 // After panics if the command was not passed to [New], or belongs to a version that is not yet in
 // use. If the name and the encoded command exceed 64 KiB, the running command is rejected.

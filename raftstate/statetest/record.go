@@ -25,8 +25,9 @@ const recordedSteps = 500
 // firstTime is the time at which a run of random commands begins.
 var firstTime = time.Date(2020, time.January, 1, 0, 0, 0, 0, time.UTC)
 
-// checkAlone makes a recording of the service, and checks the service against that recording and
-// against those in dir.
+// checkAlone tests the service without a cluster. It records a run of random commands, and checks
+// that the service repeats both that recording and those of earlier versions in dir. It returns the
+// new recording.
 func (s *service) checkAlone(t *testing.T, dir string) (*recording, error) {
 	current, err := s.record()
 	if err != nil {
@@ -39,7 +40,8 @@ func (s *service) checkAlone(t *testing.T, dir string) (*recording, error) {
 	return current, s.checkRecordings(dir)
 }
 
-// record runs random commands. It fails if one of the service's commands has never succeeded.
+// record runs random commands on one state machine, and returns them with their effects. It fails
+// if one of the service's commands has never succeeded.
 func (s *service) record() (*recording, error) {
 	r := &recording{Version: s.version, Commands: s.Commands(), Fields: s.Fields()}
 	f, rng := s.NewFSM(), rand.New(rand.NewPCG(1, 2))
@@ -109,7 +111,8 @@ func (s *service) repeat(r *recording) error {
 	return nil
 }
 
-// take applies the entry of a step, and returns the step with its effect.
+// take applies the log entry of s to f, at the given index, and returns s with the entry's outcome
+// and the digest of the resulting state.
 func take(f inside.FSM, index uint64, s step) (step, error) {
 	response := f.Apply(&raft.Log{Index: index, Term: 1, AppendedAt: s.Time, Data: []byte(s.Entry)})
 	if err := checkResponse([]byte(s.Entry), response); err != nil {

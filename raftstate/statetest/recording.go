@@ -16,7 +16,8 @@ import (
 // This file stores and loads recordings. Services commit these files, so every later release must
 // read them.
 
-// A recording is what one version of a service has stored and done.
+// A recording describes one version of a service: its commands, its stored fields, and a run of
+// random commands with their effects. Later versions must repeat that run exactly.
 type recording struct {
 	Version  uint64
 	Commands map[string]inside.Command
@@ -24,7 +25,7 @@ type recording struct {
 	Steps    []step
 }
 
-// A step is an entry and its effect.
+// A step is one log entry of a recorded run, with its effect.
 type step struct {
 	Time  time.Time
 	Entry string

@@ -57,7 +57,8 @@ func Check[S any](t *testing.T, m *raftstate.Machine[S], dir string, next func(r
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s.simulate(t); t.Failed() {
+	s.simulate(t)
+	if t.Failed() {
 		return
 	}
 	if err := current.saveIfNew(dir); err != nil {
@@ -65,7 +66,7 @@ func Check[S any](t *testing.T, m *raftstate.Machine[S], dir string, next func(r
 	}
 }
 
-// A service is a machine with its generator of commands.
+// A service is the raftstate.Machine under test, with the test's generator of random commands.
 type service struct {
 	inside.Machine
 	version uint64
@@ -76,8 +77,8 @@ func newService[S any](m *raftstate.Machine[S], next func(*rand.Rand, S) any) *s
 	return &service{inside.Of(m), m.Version(), func(rng *rand.Rand, f inside.FSM) any { return next(rng, f.State().(S)) }}
 }
 
-// draw returns an entry for the state of f, and the name of its command. The entry fires a
-// timer, or is the call with the number seq.
+// draw returns a random log entry for the state of f, and the name of its command. The entry fires
+// a pending timer, or is a call with the sequence number seq.
 func (s *service) draw(rng *rand.Rand, f inside.FSM, seq uint64) (name string, entry []byte, err error) {
 	if rng.IntN(5) == 0 {
 		if name, entry := f.Timer(int(rng.Int32())); entry != nil {

@@ -30,6 +30,8 @@ func (s *service) checkRecording(old *recording) error {
 	return nil
 }
 
+// checkCommands returns an error if a command of the recorded version was removed or changed, or if
+// one was added without a new version.
 func (s *service) checkCommands(old *recording) error {
 	commands := s.Commands()
 	for _, name := range slices.Sorted(maps.Keys(old.Commands)) {
@@ -52,6 +54,8 @@ func (s *service) checkCommands(old *recording) error {
 	return nil
 }
 
+// checkFields returns an error if a stored field of the recorded version was removed or changed, or
+// if a new field can be set while servers of that version still run.
 func (s *service) checkFields(old *recording) error {
 	fields := s.Fields()
 	for _, field := range old.Fields {

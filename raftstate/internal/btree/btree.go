@@ -246,6 +246,7 @@ func join[K cmp.Ordered, V any](left, right *node[K, V]) *node[K, V] {
 	}
 }
 
+// parentOf returns a new inner node with the given children.
 func parentOf[K cmp.Ordered, V any](children []*node[K, V]) *node[K, V] {
 	keys := make([]K, len(children))
 	for i, child := range children {
