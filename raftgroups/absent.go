@@ -11,26 +11,28 @@ import (
 	"github.com/hashicorp/raft/internal/transport/hostcall"
 )
 
-// This file records the calls of leaders for groups that do not run on this host. They are all
-// that tells a host which has lost its disk from a spare one.
+// This file records the calls of leaders for groups that do not run on this host. Such calls are
+// the only difference between a host that has lost its disk and a spare one.
 
 const (
-	// callSilences is the longest pause between the calls for a group, in units of Config.Silence.
-	// It allows for an election.
+	// callSilences is the longest pause between a leader's calls to a member, in units of
+	// Config.Silence. It allows for an election.
 	callSilences = 2
 
 	// maxAbsences bounds the memory that other hosts can fill with the names of groups.
 	maxAbsences = 1 << 16
 )
 
-// absence describes the calls for one group.
+// absence records that a leader keeps calling this host for a group that does not run here. The
+// host may have lost its replica of that group.
 type absence struct {
-	leader      peerKey // the address is empty in the batched heartbeats of earlier releases
-	first, last time.Time
-	isExcused   bool // the leader has said that this host is not a voter
+	leader      peerKey   // the address is empty in the batched heartbeats of earlier releases
+	first, last time.Time // the times of the first and the latest call
+	isExcused   bool      // the leader has said that this host is not a voter
 }
 
-// absences holds the absence of each group that was called recently.
+// absences holds the groups that do not run on this host, although their leaders have called it
+// recently. It is safe for concurrent use.
 type absences struct {
 	pause time.Duration // after this time without a call, an absence is over; immutable
 
@@ -38,6 +40,8 @@ type absences struct {
 	byGroup map[string]absence
 }
 
+// note records a call from a leader, with the given ID and address, for a group that does not run
+// on this host.
 func (as *absences) note(group, leader, address []byte) {
 	as.mu.Lock()
 	defer as.mu.Unlock()
@@ -55,6 +59,7 @@ func (as *absences) note(group, leader, address []byte) {
 	as.byGroup[string(group)] = a
 }
 
+// isOver reports whether the group's leaders have stopped calling this host.
 func (as *absences) isOver(a absence) bool { return time.Since(a.last) >= as.pause }
 
 // isMissed reports whether a group's leader calls this host, and may count on its vote.
@@ -65,6 +70,8 @@ func (as *absences) isMissed(group string) bool {
 	return !as.isOver(a) && !a.isExcused
 }
 
+// setExcused records whether a group's leader has said that this host is not a voter. The lack of
+// such a group does not make the host unready.
 func (as *absences) setExcused(group string, isExcused bool) {
 	as.mu.Lock()
 	defer as.mu.Unlock()
@@ -74,17 +81,18 @@ func (as *absences) setExcused(group string, isExcused bool) {
 	}
 }
 
-// current forgets the absences that are over, and returns a copy of the others.
-func (as *absences) current() map[string]absence {
+// prune forgets the groups whose leaders have stopped calling this host, and returns a copy of the
+// remaining records.
+func (as *absences) prune() map[string]absence {
 	as.mu.Lock()
 	defer as.mu.Unlock()
 	maps.DeleteFunc(as.byGroup, func(_ string, a absence) bool { return as.isOver(a) })
 	return maps.Clone(as.byGroup)
 }
 
-// lacked returns the absences of the groups that this host does not store.
+// lacked returns the groups that this host does not store, although their leaders keep calling it.
 func (h *Host) lacked() map[string]absence {
-	all := h.absences.current()
+	all := h.absences.prune()
 	if len(all) > 0 {
 		for _, group := range h.Groups() {
 			delete(all, group)
@@ -93,8 +101,9 @@ func (h *Host) lacked() map[string]absence {
 	return all
 }
 
-// askCallers asks the leaders of the lacked groups whether this host is a voter, and does not wait
-// for the answers. Leaders also call non-voters, and for a while the hosts that they have removed.
+// askCallers asks the leaders that call this host for groups that it does not store whether it is a
+// voter there. It does not wait for the answers. Leaders also call non-voters, and for a while the
+// hosts that they have removed.
 func (h *Host) askCallers(ctx context.Context) {
 	byLeader := map[raft.ServerAddress][]string{}
 	for group, a := range h.lacked() {

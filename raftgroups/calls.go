@@ -81,6 +81,7 @@ func (d *hostCalls) setDraining(isDraining bool) {
 	}
 }
 
+// emptyPage returns an answer that identifies this host, and lists no replicas yet.
 func (d *hostCalls) emptyPage() hostcall.Page {
 	d.mu.Lock()
 	defer d.mu.Unlock()

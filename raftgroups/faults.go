@@ -26,6 +26,7 @@ type faults struct {
 	wasRemoved bool // the node has stopped because its group removed it
 }
 
+// faultsOf returns the failure and the divergence, if any, that a node's status shows.
 func faultsOf(node raft.Status) (f faults) {
 	f.wasRemoved = node.StoreError == raft.ErrRemoved.Error()
 	if node.Role == raft.RoleStopped && !f.wasRemoved {

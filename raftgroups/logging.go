@@ -19,12 +19,14 @@ type repeatLimiter struct {
 	counts map[message]int
 }
 
+// message identifies the log messages that count as repeats of each other.
 type message struct {
 	level slog.Level
 	text  string
 }
 
-func (l *repeatLimiter) allows(m message) bool {
+// admit counts a log message, and returns false if it has been repeated too often to be logged.
+func (l *repeatLimiter) admit(m message) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.counts == nil {
@@ -61,7 +63,7 @@ func (h limitedHandler) Handle(ctx context.Context, r slog.Record) error {
 			return nil
 		}
 	}
-	if !h.Enabled(ctx, slog.LevelDebug) && !h.limiter.allows(message{r.Level, r.Message}) {
+	if !h.Enabled(ctx, slog.LevelDebug) && !h.limiter.admit(message{r.Level, r.Message}) {
 		return nil
 	}
 	return h.Handler.Handle(ctx, r)

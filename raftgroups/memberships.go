@@ -166,6 +166,8 @@ func newestStatus(answers []hostcall.Answer, group string) *raft.Status {
 	})
 }
 
+// otherMembers returns the addresses of a group's members other than self, and whether self is a
+// member.
 func otherMembers(s *raft.Status, self raft.ServerID) (addresses []string, isMember bool) {
 	for _, m := range s.Members {
 		if m.ID == self {

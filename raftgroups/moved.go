@@ -10,8 +10,9 @@ import (
 	"github.com/hashicorp/raft/internal/transport/hostcall"
 )
 
-// This file finds the groups that have moved away while this host was down. A node asks only the
-// members that it knows whether it was removed, and those may all have left the group too.
+// This file finds the groups that have moved away while this host was down. A node without a leader
+// asks the members in its configuration whether it was removed, but those may all have left the
+// group too. So the host searches for the group's leader among all hosts.
 
 // searchSilences is the time between two searches, in units of Config.Silence.
 const searchSilences = 5
@@ -70,14 +71,20 @@ func (h *Host) searchLeaders(ctx context.Context, groups []string) {
 	}
 }
 
-// askLeader has the node of each group that another host leads ask there whether it was removed.
-// The node believes only a committed configuration that is newer than its own.
+// askLeader checks whether groups have removed this host. For each group that the other host leads
+// without this host as a voter, the local node asks that leader. The node believes only a committed
+// configuration that is newer than its own.
 func (h *Host) askLeader(ctx context.Context, other *hostcall.Answer, groups []string) {
 	ctx, cancel := context.WithTimeout(ctx, h.config.Silence)
 	defer cancel()
 	for _, group := range groups {
 		r, node := other.Find(group), h.Node(group)
-		if r != nil && r.Status != nil && r.Status.Role == raft.RoleLeader && node != nil && !h.isVoterIn(r.Status) && r.Status.Cluster == node.Status().Cluster {
+		otherLeads := r != nil && r.Status != nil && r.Status.Role == raft.RoleLeader
+		if !otherLeads || node == nil {
+			continue
+		}
+		// The leader of another cluster with the same name knows nothing about this replica.
+		if !h.isVoterIn(r.Status) && r.Status.Cluster == node.Status().Cluster {
 			private.AskWhetherRemoved(ctx, node.Raft, string(other.ID), string(other.Asked))
 		}
 	}

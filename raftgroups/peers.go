@@ -34,6 +34,7 @@ type rollCall struct {
 	places []raft.ServerAddress
 }
 
+// peerKey identifies another host by its ID and its address.
 type peerKey struct {
 	id      raft.ServerID
 	address raft.ServerAddress

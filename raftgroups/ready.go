@@ -13,7 +13,10 @@ import (
 // This file chooses the groups on which a host's readiness depends. Hosts share their groups, so
 // waiting for one that is being founded or moved would take them all out of service at once.
 
-// awaitedGroups implements private.AwaitedGroups.
+// awaitedGroups returns the groups that must be able to serve before this host is ready: those that
+// it stores, apart from new replicas and groups that have removed it. It returns an error if the
+// host lacks a group in which it is a voter, or cannot know that yet. It implements
+// private.AwaitedGroups.
 func (h *Host) awaitedGroups() ([]string, error) {
 	stored := h.Groups()
 	var missed []string
@@ -34,11 +37,13 @@ func (h *Host) awaitedGroups() ([]string, error) {
 	return slices.DeleteFunc(stored, func(group string) bool { return h.isArriving(group) || h.hasLeft(group) }), nil
 }
 
-// isStartingAt reports whether some leaders may not have called this host yet at the given time.
+// isStartingAt reports whether the time t is so soon after the host's start that some leaders may
+// not have contacted the host yet.
 func (h *Host) isStartingAt(t time.Time) bool { return t.Sub(h.openedAt) < h.absences.pause }
 
-// beginArrival notes that a group is being founded on this host or moved to it, unless the host
-// may be getting back a replica that it has lost.
+// beginArrival records that a group is being founded on this host or moved to it, so that the
+// host's readiness does not wait for the group. It does nothing if the host may be getting back a
+// replica that it has lost.
 func (h *Host) beginArrival(group string) {
 	if h.isStartingAt(time.Now()) || h.absences.isMissed(group) {
 		return
@@ -55,8 +60,8 @@ func (h *Host) isArriving(group string) bool {
 	return h.arriving[group] && (h.reserved[group] != nil || isRunning(h.nodes[group]))
 }
 
-// endArrivals ends the arrival of each replica that has applied a leader's entries, and has since
-// become a voter or lost its leader.
+// endArrivals makes the host's readiness depend on the new replicas that have settled in: each has
+// applied a leader's entries, and has since become a voter or lost its leader.
 func (h *Host) endArrivals() {
 	h.mu.RLock()
 	groups := slices.Collect(maps.Keys(h.arriving))
@@ -68,7 +73,9 @@ func (h *Host) endArrivals() {
 		}
 		s := node.Status()
 		hasFollowed := s.AppliedIndex > max(1, s.SnapshotIndex)
-		if hasFollowed && s.Leader.ID == "" || s.Leader.ID != "" && s.AppliedIndex > 1 && h.isVoterIn(&s) && !h.isJoining(group) {
+		hasLostLeader := hasFollowed && s.Leader.ID == ""
+		isWorkingVoter := s.Leader.ID != "" && s.AppliedIndex > 1 && h.isVoterIn(&s)
+		if hasLostLeader || isWorkingVoter && !h.isJoining(group) {
 			h.mu.Lock()
 			if h.nodes[group] == node {
 				delete(h.arriving, group)

@@ -12,13 +12,13 @@ import (
 )
 
 // This file removes a replica atomically. The snapshots can't be deleted in one step, so Remove
-// first writes a removal mark (a tombstone) to the shared log. A replica without the mark is
-// complete, and a replica with the mark is never started again.
+// first writes a tombstone to the shared log. A replica without a tombstone is complete, and a
+// replica with one is never started again.
 
-// keyRemoved is the StableStore key that marks a replica as being removed. Its value is the log's
-// last index plus 1. After a downgrade, an earlier release ignores the key, and may run the replica
-// and append entries. The value then no longer matches the last index, so the replica no longer
-// counts as being removed.
+// keyRemoved is the StableStore key of the tombstone, which says that a replica is being removed.
+// Its value is the log's last index plus 1. After a downgrade, an earlier release ignores the key,
+// and may run the replica and append entries. The value then no longer matches the last index, so
+// the replica no longer counts as being removed.
 var keyRemoved = []byte("Removed")
 
 // Remove deletes the log, the vote and the snapshots that this host stores for a group. The group's
@@ -30,9 +30,9 @@ var keyRemoved = []byte("Removed")
 // still listed by [Host.Groups]. If Remove returns an error, call it again.
 func (h *Host) Remove(group string) error {
 	err := h.reserve(group, func() error {
-		// On a full disk the removal mark can't be written, so the deletion goes ahead without the
-		// mark. If that deletion is interrupted, checkWhole prevents the partly deleted replica
-		// from starting. A damaged replica needs no mark, because it is never started.
+		// On a full disk the tombstone can't be written, so the deletion goes ahead without one. If
+		// that deletion is interrupted, checkComplete prevents the partly deleted replica from
+		// starting. A damaged replica needs no tombstone, because it is never started.
 		if err := h.withReplica(group, replica.writeTombstone); err != nil && !vfs.IsFull(err) && !errors.Is(err, sharedlog.ErrDamaged) {
 			return err
 		}
@@ -44,8 +44,8 @@ func (h *Host) Remove(group string) error {
 	return nil
 }
 
-// erase deletes a group's snapshots, and then its log and stable values, which include the removal
-// mark.
+// erase deletes a group's snapshots, and then its log and stable values, which include the
+// tombstone.
 func (h *Host) erase(group string) error {
 	h.forgetFaults(group)
 	dir := layout.GroupDir(h.config.Dir, group)
@@ -70,22 +70,23 @@ func (h *Host) finishRemovals() {
 	}
 }
 
-// finishRemoval erases a replica if an interrupted Remove has marked it as being removed.
+// finishRemoval erases a replica if an interrupted Remove has left a valid tombstone in it.
 func (h *Host) finishRemoval(group string) error {
-	isMarked := false
+	isRemoved := false
 	err := h.withReplica(group, func(r replica) error {
-		mark, markErr := r.number(keyRemoved)
+		tombstone, tombstoneErr := r.number(keyRemoved)
 		last, lastErr := r.store.LastIndex()
-		if err := errors.Join(markErr, lastErr); err != nil {
+		if err := errors.Join(tombstoneErr, lastErr); err != nil {
 			return err
 		}
-		if isMarked = mark == last+1; isMarked || mark == 0 {
+		isRemoved = tombstone == last+1
+		if isRemoved || tombstone == 0 {
 			return nil
 		}
-		// Clear the outdated mark, which could otherwise match the log again later.
+		// Clear the outdated tombstone, which could otherwise match the log again later.
 		return r.store.SetUint64(keyRemoved, 0)
 	})
-	if err != nil || !isMarked {
+	if err != nil || !isRemoved {
 		return err
 	}
 	if err := h.erase(group); err != nil {
@@ -94,6 +95,7 @@ func (h *Host) finishRemoval(group string) error {
 	return nil
 }
 
+// writeTombstone records durably that the replica is being removed, unless it stores nothing.
 func (r replica) writeTombstone() error {
 	last, err := r.store.LastIndex()
 	if err != nil || r.store.IsEmpty() {

@@ -112,10 +112,10 @@ func TestReplicaIsNotStartedAfterAFailedRemove(t *testing.T) {
 	})
 }
 
-// An interrupted Remove leaves the replica marked for removal. An earlier release of this library
-// ignores the mark and may store more entries in the replica. In that case the mark no longer
-// applies, and the replica is kept.
-func TestMarkOfARemovalIsVoidAfterMoreEntries(t *testing.T) {
+// An interrupted Remove leaves a tombstone in the replica. An earlier release of this library
+// ignores the tombstone and may store more entries in the replica. In that case the tombstone no
+// longer applies, and the replica is kept.
+func TestTombstoneIsVoidAfterMoreEntries(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		group := c.foundWithSnapshots()
 		c.failRemoval(group).Store(false)
@@ -171,10 +171,10 @@ func (c *cluster) expectHalfRemoved(id, group string) {
 
 func TestHalfRemovedReplica(t *testing.T) {
 	for name, test := range map[string]struct {
-		trailing uint64
-		loss     string
-		isOld    bool // an earlier release has stored the replica
-		isWhole  bool
+		trailing   uint64
+		loss       string
+		isOld      bool // an earlier release has stored the replica
+		isComplete bool
 	}{
 		"empty log, no directory":            {0, "directory", false, false},
 		"empty log, no snapshots":            {0, "snapshots", false, false},
@@ -197,7 +197,7 @@ func TestHalfRemovedReplica(t *testing.T) {
 				// A crash may come before package raft has recorded the base.
 				c.clearKey("a", group, keyReceived)
 				must(c, losses[test.loss](c.hosts["a"].drive, layout.GroupDir("/data", group)))
-				if test.isWhole {
+				if test.isComplete {
 					c.expectCount(4, group)
 				} else {
 					c.expectHalfRemoved("a", group)

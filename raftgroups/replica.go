@@ -130,9 +130,9 @@ func (r replica) noteBase(last uint64) error {
 	return r.store.Set(keyBase, []byte(id))
 }
 
-// checkWhole returns a HalfRemovedError if the replica has lost a snapshot that it needs. A log
+// checkComplete returns a HalfRemovedError if the replica has lost a snapshot that it needs. A log
 // that begins at index 1 needs no snapshot.
-func (r replica) checkWhole(conf *raft.Config) error {
+func (r replica) checkComplete(conf *raft.Config) error {
 	first, err := r.store.FirstIndex()
 	if err != nil || first == 1 {
 		return err
@@ -168,7 +168,9 @@ func (r replica) hasLostBase(newest position, hasDir bool, conf *raft.Config) (b
 	// apart, but earlier releases did not write it. Without keyBase, the replica is accepted only
 	// if its snapshot directory exists and TrailingLogs is above 0. With that setting, the
 	// replica's own snapshots can't have emptied the log.
-	isSuspect := term > 1 && newest == position{} && (!hasDir || base == "" && conf.TrailingLogs == 0)
+	isAmbiguous := term > 1 && newest == position{}
+	mayHaveHadSnapshot := !hasDir || base == "" && conf.TrailingLogs == 0
+	isSuspect := isAmbiguous && mayHaveHadSnapshot
 	return isSuspect || newest.isBefore(positionOf(base)) || newest.isBefore(positionOf(received)), errors.Join(baseErr, receivedErr, termErr)
 }
 

@@ -123,6 +123,7 @@ func (k *spaceKeeper) readSizes() {
 	}
 }
 
+// endPauses ends the backoff of all groups after compactions that have freed no space.
 func (k *spaceKeeper) endPauses() {
 	for _, t := range k.all() {
 		t.retryAt = time.Time{}

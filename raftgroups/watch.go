@@ -96,6 +96,7 @@ func (h *Host) abandon(cause error) {
 	go h.Close(ctx)
 }
 
+// reportDisk tells the Coordinator whether the disk stalls, and logs that.
 func (h *Host) reportDisk(stats sharedlog.Stats) {
 	isStalled := h.disk.isStalled.Load()
 	h.coordinator.SetDiskStalled(isStalled)

@@ -62,6 +62,8 @@ var openers = map[layout.Kind]string{
 	layout.LMDB:     "package raftmdb",
 }
 
+// refusal returns the error that keeps the server from starting beside a log that it would ignore,
+// with the ways to use that log.
 func (f foreignLog) refusal() error {
 	home, hint := filepath.Dir(f.Path), ""
 	if f.Path == f.dir {

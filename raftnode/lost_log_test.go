@@ -101,11 +101,11 @@ func TestStartIsFollowedByAPass(t *testing.T) {
 	})
 }
 
-func TestStartWithTheMarkOfALog(t *testing.T) {
+func TestStartWithTheSentinelOfALog(t *testing.T) {
 	type change func(dir string) error
 	removeLog := func(dir string) error { return os.RemoveAll(filepath.Join(dir, "log")) }
 	mountPoint := func(dir string) error { return os.Mkdir(filepath.Join(dir, "log"), 0o700) }
-	oldMark := func(dir string) error { return os.Truncate(filepath.Join(dir, "log.default"), 0) }
+	oldSentinel := func(dir string) error { return os.Truncate(filepath.Join(dir, "log.default"), 0) }
 	snapshot := func(dir string) error { return os.Mkdir(filepath.Join(dir, "snapshots", "1-2-3"), 0o700) }
 	logWith := func(keys ...string) change {
 		return func(dir string) error {
@@ -124,15 +124,15 @@ func TestStartWithTheMarkOfALog(t *testing.T) {
 		starts  bool
 	}{
 		{"intact", nil, nil, true},
-		{"intact, of release 6", []change{oldMark}, nil, true},
+		{"intact, of release 6", []change{oldSentinel}, nil, true},
 		{"no log", []change{removeLog}, nil, false},
 		{"a bare mount point", []change{removeLog, mountPoint}, nil, false},
-		{"a bare mount point, of release 6", []change{oldMark, removeLog, mountPoint}, nil, false},
+		{"a bare mount point, of release 6", []change{oldSentinel, removeLog, mountPoint}, nil, false},
 		{"an unused log", []change{removeLog, logWith()}, nil, false},
 		{"a log with another key", []change{removeLog, logWith("other")}, nil, false},
 		{"a log with a term but no ID", []change{removeLog, logWith("CurrentTerm")}, nil, true},
-		{"a failed first start of release 6", []change{oldMark, removeLog, logWith()}, nil, true},
-		{"an unused log beside a snapshot, of release 6", []change{oldMark, removeLog, logWith(), snapshot}, nil, false},
+		{"a failed first start of release 6", []change{oldSentinel, removeLog, logWith()}, nil, true},
+		{"an unused log beside a snapshot, of release 6", []change{oldSentinel, removeLog, logWith(), snapshot}, nil, false},
 		{"with Join", []change{removeLog}, []string{"a", "b"}, true},
 		{"no directory", []change{os.RemoveAll}, nil, true},
 	} {
@@ -156,7 +156,7 @@ func TestStartWithTheMarkOfALog(t *testing.T) {
 	}
 }
 
-func TestSoleServerStartsFromItsSnapshotWithoutTheMark(t *testing.T) {
+func TestSoleServerStartsFromItsSnapshotWithoutTheSentinel(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		dir := t.TempDir()
 		s, err := openIn(t, dir)
@@ -201,12 +201,12 @@ func TestFilesFromTheMountPointCompleteTheVolume(t *testing.T) {
 	}
 }
 
-func TestFailedFirstStartLeavesNoMark(t *testing.T) {
+func TestFailedFirstStartLeavesNoSentinel(t *testing.T) {
 	dir := t.TempDir()
 	if _, err := Open(Config{Dir: dir, Listen: "127.0.0.1:99999"}, noise(0)); err == nil {
 		t.Fatal("the server listens on an impossible port")
 	}
 	if _, err := os.Stat(filepath.Join(dir, "log.default")); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("the mark is written before the ID: %v", err)
+		t.Errorf("the sentinel file is written before the ID: %v", err)
 	}
 }

@@ -32,8 +32,8 @@ const (
 	// slow or busy disk thus gets fewer reads.
 	restFactor = 10
 
-	// maxHaste is how often a pass halves its pauses to keep up with new snapshots. The pauses then
-	// allow 1 GiB/s.
+	// maxHaste is how many times a verification may halve its pauses to keep up with new snapshots.
+	// The pauses then allow 1 GiB/s.
 	maxHaste = 8
 
 	// retryPause is the least pause before a pass is repeated because it has failed.
@@ -45,7 +45,8 @@ const (
 
 var errReplaced = errors.New("the snapshot was replaced while it was read")
 
-// scrubber verifies a node's log and snapshot in passes.
+// scrubber reads a node's log and snapshot from the disk in the background, to find damage before a
+// restart needs those files. One verification of all files is a pass.
 type scrubber struct {
 	node      *raft.Raft
 	log       private.LogFiles
@@ -58,7 +59,8 @@ type scrubber struct {
 	stopping, stopped chan struct{}
 }
 
-// newScrubber returns nil unless the stores are of the default kinds.
+// newScrubber returns a scrubber that does not run yet. It returns nil unless the stores are of the
+// default kinds, whose files it can verify.
 func newScrubber(node *raft.Raft, stores Store, logger hclog.Logger) *scrubber {
 	log := private.LogFilesOf(stores.Log)
 	snapshots, ok := stores.Snapshots.(*raft.FileSnapshotStore)
@@ -107,6 +109,7 @@ func (s *scrubber) Close() error {
 	return nil
 }
 
+// knownDamage returns the damage that was last found in the files, or nil if they count as intact.
 func (s *scrubber) knownDamage() error {
 	if err := s.damage.Load(); err != nil {
 		return *err
@@ -114,7 +117,7 @@ func (s *scrubber) knownDamage() error {
 	return nil
 }
 
-// ask requests a pass.
+// ask requests a verification of the files before its regular time. It never blocks.
 func (s *scrubber) ask() {
 	select {
 	case s.asked <- struct{}{}:
@@ -164,7 +167,7 @@ func (s *scrubber) isStopping() bool {
 }
 
 // pass verifies the files once, and returns nil if all are intact. A pass that can't read a file,
-// or can't keep up with the snapshots, neither begins nor ends the damage.
+// or can't keep up with the snapshots, leaves the node's condition file_damaged as it is.
 func (s *scrubber) pass(sourceAt func(haste int) vfs.Source) error {
 	before := s.damage.Load()
 	isDamage := func(err error) bool { return err != errReplaced && vfs.ShowsDamage(err) }
@@ -210,8 +213,8 @@ func (s *scrubber) verifySnapshot(sourceAt func(haste int) vfs.Source) error {
 	}
 }
 
-// verifySnapshotOnce returns errReplaced as soon as the log follows another snapshot, whether the
-// files were intact or not.
+// verifySnapshotOnce reads the snapshot that the log follows, and verifies its checksum. It returns
+// errReplaced as soon as the log follows another snapshot, whether the files were intact or not.
 func (s *scrubber) verifySnapshotOnce(source vfs.Source) error {
 	index := s.node.Status().SnapshotIndex
 	if index == 0 {
@@ -250,7 +253,8 @@ func (s *scrubber) slowSource(haste int) vfs.Source {
 			for done < len(b) {
 				began := time.Now()
 				n, err := disk.ReadPiece(name, b[done:], at+int64(done))
-				if done += n; err != nil {
+				done += n
+				if err != nil {
 					return done, err
 				}
 				pause := max(piecePause*time.Duration(n)/vfs.UncachedPiece, restFactor*time.Since(began))

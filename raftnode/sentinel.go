@@ -14,26 +14,28 @@ import (
 )
 
 // This file keeps a server without Join from founding a new cluster while its log is away, such as
-// on a volume that is not mounted. A file beside the log, the mark, says that the log must exist.
+// on a volume that is not mounted. The sentinel file, which is beside the log's directory, says
+// that the log must exist.
 
-// sentinelText is the content of a mark that was written after the server's ID. Release 6 and earlier
-// write an empty mark, before the ID.
+// sentinelText is the content of a sentinel file that was written after the server's ID. Release 6
+// and earlier write an empty file, before the ID.
 const sentinelText = "The log of this server is in the directory log.\n"
 
-// updateSentinel records in dir whether the server uses the default log store, which must have the
-// server's ID by now. Errors are ignored, so that a server starts on a full disk.
+// updateSentinel creates the sentinel file in dir if the server uses the default log store, and
+// removes the file otherwise. That store must have the server's ID by now. Errors are ignored, so
+// that a server starts on a full disk.
 func updateSentinel(dir string, isUsed bool) {
-	mark := filepath.Join(dir, layout.OwnSentinelName)
+	sentinel := filepath.Join(dir, layout.OwnSentinelName)
 	if !isUsed {
 		if dir != "" {
-			_ = os.Remove(mark)
+			_ = os.Remove(sentinel)
 		}
 		return
 	}
-	if info, err := os.Stat(mark); err == nil && info.Size() > 0 {
+	if info, err := os.Stat(sentinel); err == nil && info.Size() > 0 {
 		return
 	}
-	if f, err := wal.OS.Create(mark); err == nil {
+	if f, err := wal.OS.Create(sentinel); err == nil {
 		_, _ = f.Write([]byte(sentinelText))
 		_, _, _ = f.Sync(), f.Close(), wal.OS.SyncDir(dir)
 	}
@@ -41,15 +43,15 @@ func updateSentinel(dir string, isUsed bool) {
 
 // expectsLog reports whether the server must not start unless the default log has its state.
 func (c *Config) expectsLog() bool {
-	mark, err := os.Stat(filepath.Join(c.Dir, layout.OwnSentinelName))
+	sentinel, err := os.Stat(filepath.Join(c.Dir, layout.OwnSentinelName))
 	if err != nil || len(c.Join) > 0 {
 		return false
 	}
-	// A first start that has failed under release 6 or earlier leaves an empty mark, no snapshot,
-	// and the log's lock file. A bare mount point lacks the lock file.
+	// A first start that has failed under release 6 or earlier leaves an empty sentinel file, no
+	// snapshot, and the log's lock file. A bare mount point lacks the lock file.
 	_, err = os.Stat(filepath.Join(c.Dir, layout.OwnName, wal.LockName))
 	snapshots, _ := os.ReadDir(filepath.Join(c.Dir, "snapshots"))
-	return mark.Size() > 0 || err != nil || len(snapshots) > 0
+	return sentinel.Size() > 0 || err != nil || len(snapshots) > 0
 }
 
 // checkLogFiles returns an error if the default log has no files. It runs before the log is opened,
@@ -77,6 +79,8 @@ func (c *Config) checkLogState() error {
 	return c.explainLostLog()
 }
 
+// explainLostLog returns the error for a log that is missing although the sentinel file exists,
+// with the operator's options.
 func (c *Config) explainLostLog() error {
 	return fmt.Errorf("%s has had a log, as the file %s shows, but %s is missing or empty: mount the log's volume there, or put its files back. "+
 		"If the log is lost, keep the directory, whose snapshots may be the last copy of the data. "+

@@ -34,15 +34,16 @@ const (
 	LMDBName     = "data.mdb"    // in a directory of LMDB
 	OwnName      = "log"         // the directory in which raftnode keeps its log
 
-	// OwnSentinelName is a marker file beside OwnName; it survives if that directory is lost.
+	// OwnSentinelName is raftnode's sentinel file, which says that the directory OwnName must hold
+	// a log. The file is beside that directory, so it survives the directory's loss.
 	OwnSentinelName = "log.default"
 
 	// ReserveSuffix is the suffix of the file that reserves disk space for a Bolt file or a
 	// snapshot directory.
 	ReserveSuffix = ".reserve"
 
-	lmdbDirName = "mdb"
-	walMarkName = "closed"
+	lmdbDirName   = "mdb"
+	walClosedName = "closed" // a file in a directory of raftwal
 )
 
 // These patterns match the whole name of a segment file, because etcd and rqlite (for SQLite) also
@@ -83,6 +84,7 @@ func LogsIn(dir string) (logs []Log) {
 	return logs
 }
 
+// kindOfDir returns the format of the log in dir, judged by the names of its files, or None.
 func kindOfDir(dir string) Kind {
 	entries, _ := os.ReadDir(dir)
 	has := func(name string, pattern *regexp.Regexp) bool {
@@ -93,7 +95,7 @@ func kindOfDir(dir string) Kind {
 	switch {
 	case has(HashiWALName, hashiWALSegment):
 		return HashiWAL
-	case has(walMarkName, walSegment):
+	case has(walClosedName, walSegment):
 		return WAL
 	case has(LMDBName, nil):
 		return LMDB
