@@ -31,7 +31,8 @@ type Post struct {
 
 func (c Post) Apply(l *Ledger, _ *raftstate.Tx) (int64, error) {
 	balance, _ := l.Balances.Get(c.Account)
-	if balance += c.Amount; balance < 0 && c.Amount > 0 {
+	balance += c.Amount
+	if balance < 0 && c.Amount > 0 {
 		return 0, errOverflow
 	} else if balance < 0 {
 		return 0, errOverdrawn
@@ -42,6 +43,8 @@ func (c Post) Apply(l *Ledger, _ *raftstate.Tx) (int64, error) {
 
 var accountName = regexp.MustCompile(`^[\w.@-]{1,64}$`)
 
+// routes returns the service's HTTP handler: the accounts for clients, and the routes for the
+// operator, who has the token.
 func routes(f *fleet.Fleet[Ledger], token string) http.Handler {
 	serve := func(w http.ResponseWriter, r *http.Request, do func(context.Context, *raftstate.Replica[Ledger]) (int64, error)) {
 		if !accountName.MatchString(r.PathValue("name")) {
@@ -77,6 +80,7 @@ func routes(f *fleet.Fleet[Ledger], token string) http.Handler {
 	return mux
 }
 
+// reply answers a client with a balance, or with an error whose status says whether to retry.
 func reply(w http.ResponseWriter, balance int64, err error) {
 	switch {
 	case errors.Is(err, raftstate.ErrRejected):

@@ -40,7 +40,8 @@ func startClients(ctx context.Context, s *site) *clients {
 	return c
 }
 
-// pay sends every tenth payment twice, as a client does that has lost the answer.
+// pay posts an amount to an account, and records it in the clients' own books. It sends every tenth
+// payment twice, as a client does that has lost the answer.
 func (c *clients) pay(ctx context.Context, account, amount int) {
 	path, began := fmt.Sprintf("/accounts/%d?amount=%d&key=%x", account, amount, rand.Uint64()), time.Now()
 	_, err := c.retry(ctx, "POST", path)
@@ -69,6 +70,8 @@ func (c *clients) retry(ctx context.Context, method, path string) (string, error
 	}
 }
 
+// stopAndCheck stops the clients, and returns an error if a payment has failed or a balance differs
+// from their books.
 func (c *clients) stopAndCheck(ctx context.Context) error {
 	c.isStopped.Store(true)
 	c.running.Wait()

@@ -47,6 +47,8 @@ func main() {
 	}
 }
 
+// play runs the demo's scenario, and returns an error if the fleet does not recover or a balance is
+// wrong.
 func play(ctx context.Context, s *site) error {
 	log.Printf("Starting five hosts in three zones, and founding %d shards. Watch %s/fleet/", *shards, s.hosts[0].url())
 	if err := errors.Join(s.start(s.hosts[:5]...), s.init(ctx)); err != nil {
@@ -81,7 +83,8 @@ func play(ctx context.Context, s *site) error {
 	return nil
 }
 
-// watch prints the changes of the fleet until it is at rest on so many hosts.
+// watch prints the changes of the fleet until the given number of hosts are alive and no replica
+// has to move. It returns the last report.
 func watch(ctx context.Context, s *site, hosts int) (*fleet.Report, error) {
 	ctx, cancel := context.WithTimeout(ctx, 100**silence)
 	defer cancel()
@@ -97,7 +100,8 @@ func watch(ctx context.Context, s *site, hosts int) (*fleet.Report, error) {
 				living++
 			}
 		}
-		if line += fmt.Sprintf("| %d shards pending", len(r.Moves)+len(r.NoMajority)); line != shown {
+		line += fmt.Sprintf("| %d shards pending", len(r.Moves)+len(r.NoMajority))
+		if line != shown {
 			log.Print("    ", line)
 			shown = line
 		}
@@ -121,6 +125,8 @@ func arrivals(before, after *fleet.Report) (n int) {
 	return n
 }
 
+// measureIdle waits for the time of the flag -idle, and prints the CPU use of each host during that
+// time.
 func measureIdle(ctx context.Context, s *site) {
 	before := map[*host]time.Duration{}
 	for _, h := range s.hosts {
@@ -134,7 +140,7 @@ func measureIdle(ctx context.Context, s *site) {
 	}
 }
 
-// pause returns false if ctx has ended.
+// pause waits for d or until ctx ends, and returns false if ctx has ended.
 func pause(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):

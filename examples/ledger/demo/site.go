@@ -27,11 +27,14 @@ type site struct {
 	hosts      []*host
 }
 
+// A host is one process of the ledger, with its addresses. process is nil unless it runs.
 type host struct {
 	id, zone, raft, http string
 	process              *exec.Cmd
 }
 
+// newSite builds the ledger in a temporary directory, and chooses the ports of six hosts. It starts
+// none.
 func newSite() (*site, error) {
 	dir, err := os.MkdirTemp("", "ledger-demo-")
 	if err != nil {
@@ -78,7 +81,8 @@ func (s *site) start(hosts ...*host) error {
 	return nil
 }
 
-// init repeats the operator's call while the hosts start.
+// init founds the fleet with the operator's call /fleet/init, which it repeats for up to 30 seconds
+// while the hosts start.
 func (s *site) init(ctx context.Context) error {
 	for began := time.Now(); ; {
 		_, err := request(ctx, "POST", s.hosts[0].url()+"/fleet/init", s.token)
@@ -107,7 +111,8 @@ func (h *host) kill() {
 	}
 }
 
-// cpuTime returns 0 unless the host runs, on Linux.
+// cpuTime returns the CPU time that the host's process has used. It returns 0 unless the host runs,
+// on Linux.
 func (h *host) cpuTime() (sum time.Duration) {
 	if h.process == nil {
 		return 0

@@ -103,8 +103,11 @@ func (f *Fleet[S]) sharedReports() func() *Report {
 	}
 }
 
+// An operatorCall carries out an operator's HTTP request that changes the fleet.
 type operatorCall func(context.Context, *http.Request) error
 
+// guardedBy returns a handler that makes the call if authorize accepts the request, and turns the
+// call's error into an HTTP status.
 func (call operatorCall) guardedBy(authorize func(*http.Request) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if err := authorize(r); err != nil {

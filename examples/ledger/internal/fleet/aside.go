@@ -10,33 +10,39 @@ import (
 	"strings"
 )
 
-// This file sets a copy aside that may have writes which its group lacks. A marker file keeps the
-// copy stopped across restarts, because the evidence fades as the group's log grows. The marker has
-// the copy's term and the reason.
+// This file sets a replica aside, that is, stops it and keeps it for an operator, if it may have
+// writes that its group lacks. An aside file keeps the replica stopped across restarts, because the
+// evidence fades as the group's log grows. The file has the replica's term and the reason.
 
+// asideFileOf returns the path of the file that keeps this host's replica of a group stopped.
 func (f *Fleet[S]) asideFileOf(group string) string {
 	return filepath.Join(f.config.Host.Dir, group+".aside")
 }
 
+// errAside returns the error of a replica that is kept stopped for an operator, with the way to run
+// it again.
 func (f *Fleet[S]) errAside(group, reason string) error {
 	return kept(fmt.Errorf("%s (to run it again, delete %s and restart the host)", reason, f.asideFileOf(group)))
 }
 
-// setAside stops a replica, and keeps it for an operator.
+// setAside stops a replica, and writes the aside file, which keeps it stopped until an operator
+// decides. It always returns an error with the reason. If the file cannot be written, the next
+// round tries again.
 func (f *Fleet[S]) setAside(group, reason string) error {
 	r := f.replicas.get(group)
-	r.err, r.unmarked = f.errAside(group, reason), ""
+	r.err, r.unsavedAside = f.errAside(group, reason), ""
 	err := writeDurably(f.asideFileOf(group), fmt.Sprint(r.status().Term, " ", reason))
 	if err != nil {
-		r.unmarked = reason
+		r.unsavedAside = reason
 	}
 	f.replicas.set(group, r)
 	return errors.Join(r.err, err, r.stop())
 }
 
-// checkAsideFile returns an error if a replica that has just started was set aside. A marker is void
-// once an operator has discarded the copy, or has recovered the group from it.
-func (f *Fleet[S]) checkAsideFile(group string, isNew bool, term uint64) error {
+// applyAsideFile returns an error if a replica that has just started has an aside file, and so must
+// stop again. It deletes the file instead if that is obsolete: the replica is new because an
+// operator has discarded the old one, or its term shows that the group was recovered from it.
+func (f *Fleet[S]) applyAsideFile(group string, isNew bool, term uint64) error {
 	content, err := os.ReadFile(f.asideFileOf(group))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

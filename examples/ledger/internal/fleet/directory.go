@@ -10,8 +10,11 @@ import (
 	"github.com/hashicorp/raft/raftstate"
 )
 
+// directories defines the raftstate service that replicates the directory.
 var directories = raftstate.New[directory]("fleet", raftstate.Commands{"register": register{}, "retire": retire{}, "record": record{}})
 
+// A directory is the replicated list of the fleet's hosts and shards. Every host has a replica.
+//
 // A directory can go back in time, by a restore or a recovery, so a missing record proves nothing.
 // It has no orders that a backup could bring back. It has no Raft addresses either, so a fleet that
 // is restored from a backup never calls the original.
@@ -20,6 +23,7 @@ type directory struct {
 	Clusters raftstate.Map[string, raft.ClusterID] // The founded shards.
 }
 
+// A hostRecord is the directory's entry for one host.
 type hostRecord struct {
 	Zone, Endpoint string
 	AddressHash    uint32 // The hash tells a record from that of the same ID in another fleet's backup.
@@ -28,11 +32,13 @@ type hostRecord struct {
 
 func hashOf(address raft.ServerAddress) uint32 { return crc32.ChecksumIEEE([]byte(address)) }
 
+// host returns the record of a host, or the zero record if there is none.
 func (d *directory) host(id raft.ServerID) hostRecord {
 	h, _ := d.Hosts.Get(id)
 	return h
 }
 
+// cluster returns the cluster ID that is recorded for a shard, or 0 if there is none.
 func (d *directory) cluster(shard string) raft.ClusterID {
 	c, _ := d.Clusters.Get(shard)
 	return c
@@ -40,7 +46,8 @@ func (d *directory) cluster(shard string) raft.ClusterID {
 
 type none = struct{}
 
-// register comes from a host whose record is missing or outdated.
+// register is the command that stores a host's zone, endpoint and address hash in the directory. A
+// host sends it when its own record is missing or outdated.
 type register struct {
 	ID             raft.ServerID
 	Zone, Endpoint string
@@ -52,7 +59,8 @@ func (c register) Apply(d *directory, _ *raftstate.Tx) (none, error) {
 	return none{}, nil
 }
 
-// retire comes from an operator.
+// retire is the command that sets whether a host is retired. All replicas move off a retired host.
+// An operator sends the command through SetRetired.
 type retire struct {
 	ID      raft.ServerID
 	Retired bool
@@ -65,7 +73,9 @@ func (c retire) Apply(d *directory, _ *raftstate.Tx) (none, error) {
 	return none{}, nil
 }
 
-// record comes from the leader of a shard that is new, recovered, or forgotten by the directory.
+// record is the command that stores a shard's cluster ID in the directory, after which the shard
+// counts as founded. The shard's leader sends it if the shard is new or recovered, or if the
+// directory has lost the ID.
 type record struct {
 	Shard   string
 	Cluster raft.ClusterID
@@ -76,7 +86,8 @@ func (c record) Apply(d *directory, _ *raftstate.Tx) (none, error) {
 	return none{}, nil
 }
 
-// A view is a copy of the directory's state and members.
+// A view is a copy of the directory (the fleet's list of hosts and shards), with the members of the
+// Raft group that replicates it.
 type view struct {
 	directory
 	members map[raft.ServerID]raft.Member // The hosts that do not count as dead.
@@ -90,6 +101,8 @@ func newView(d directory, s raft.Status) *view {
 	return v
 }
 
+// isMember reports whether a host is in the directory's Raft group. A host that counts as dead is
+// not.
 func (v *view) isMember(id raft.ServerID) bool { return v.members[id].ID != "" }
 
 var errNoDirectory = errors.New("this host has no working replica of the directory")
@@ -109,8 +122,8 @@ func (f *Fleet[S]) currentView(ctx context.Context) (*view, error) {
 	return newView(d, r.status()), nil
 }
 
-// localView needs no majority, and may be stale or empty. Nothing is founded, moved or erased on
-// its word (invariant 5).
+// localView returns this host's copy of the directory. It needs no majority, and may be stale or
+// empty, so nothing is founded, moved or erased because of it (invariant 5 in doc.go).
 func (f *Fleet[S]) localView() *view {
 	if r := f.replicas.get(f.directory); r.directory != nil {
 		return newView(r.directory.Local(), r.status())
@@ -118,6 +131,7 @@ func (f *Fleet[S]) localView() *view {
 	return new(view)
 }
 
+// changeDirectory applies a command to the directory, and waits for the result.
 func (f *Fleet[S]) changeDirectory(ctx context.Context, c raftstate.Command[directory, none]) error {
 	r := f.replicas.get(f.directory)
 	if r.directory == nil {

@@ -12,7 +12,7 @@
 //  2. Founding needs an operator's call, no record of the shard, and the word of every host that it
 //     has no copy. Dead hosts count as silent until they are retired.
 //  3. Erasing needs a leader of the same cluster, no older than the copy, that has committed the
-//     copy's removal and has three sound voters. Only an operator discards a copy that is damaged
+//     copy's removal and has three healthy voters. Only an operator discards a copy that is damaged
 //     or that disagrees with the others.
 //  4. Only a host adds itself, and never while it erases.
 //  5. Without the directory nothing moves, and every shard with a majority serves.

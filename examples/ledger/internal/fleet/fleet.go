@@ -80,6 +80,7 @@ func Open[S any](c Config, m *raftstate.Machine[S]) (*Fleet[S], error) {
 	return open(c, m, raftgroups.Open)
 }
 
+// open is like Open, and starts the host with openHost, which tests replace.
 func open[S any](c Config, m *raftstate.Machine[S], openHost func(raftgroups.Config) (*raftgroups.Host, error)) (f *Fleet[S], err error) {
 	c.Host.Logger, c.Host.Silence = cmp.Or(c.Host.Logger, slog.Default()), cmp.Or(c.Host.Silence, 3*time.Second)
 	if err := c.check(); err != nil {
@@ -108,6 +109,8 @@ func open[S any](c Config, m *raftstate.Machine[S], openHost func(raftgroups.Con
 	return f, nil
 }
 
+// tune adjusts the Raft configuration of a group before its replica starts. The service's own Tune
+// applies only to shards.
 func (f *Fleet[S]) tune(group string, conf *raft.Config) {
 	if group != f.directory {
 		conf.Version = f.machine.Version()

@@ -145,8 +145,8 @@ func TestReplicaOnALowDiskIsSound(t *testing.T) {
 	for _, id := range []raft.ServerID{"a", "b", "c"} {
 		leader.Members = append(leader.Members, raft.Member{ID: id, Voter: true})
 	}
-	if !isSound(leader, "a") {
-		t.Error("a replica on a low disk is not sound")
+	if !isHealthy(leader, "a") {
+		t.Error("a replica on a low disk is not healthy")
 	}
 }
 

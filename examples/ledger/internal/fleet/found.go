@@ -41,6 +41,8 @@ func (f *Fleet[S]) Refound(ctx context.Context, shard string) error {
 	return f.found(ctx, math.MaxInt, func(*view) []string { return []string{shard} })
 }
 
+// checkFounder returns an error unless this host is the first seed, the only host that may found
+// groups.
 func (f *Fleet[S]) checkFounder() error {
 	if f.Host.Address() != f.config.Seeds[0] {
 		return refused("only the first seed founds groups: call the host with the Raft address %s", f.config.Seeds[0])
@@ -48,6 +50,8 @@ func (f *Fleet[S]) checkFounder() error {
 	return nil
 }
 
+// foundDirectory creates the directory's group on this host, unless a host has a replica already.
+// It refuses if a host does not answer, because that host may have one.
 func (f *Fleet[S]) foundDirectory(ctx context.Context) error {
 	if err := f.checkFounder(); err != nil {
 		return err
@@ -79,8 +83,9 @@ func (f *Fleet[S]) foundDirectory(ctx context.Context) error {
 	return f.foundAlone(f.directory)
 }
 
-// found founds those of the chosen shards that no host has, and waits until all are recorded. Up to
-// maxGone hosts need not answer, if they are retired and dead.
+// found creates those of the chosen shards that no host has, and waits until the directory lists
+// them all. Every host must confirm that it has no copy, except for up to maxGone that are retired
+// and dead.
 func (f *Fleet[S]) found(ctx context.Context, maxGone int, choose func(*view) []string) error {
 	if err := f.checkFounder(); err != nil {
 		return err
@@ -106,8 +111,8 @@ func (f *Fleet[S]) found(ctx context.Context, maxGone int, choose func(*view) []
 	return nil
 }
 
-// awaitSettled waits until the hosts have been the same for a while. It gives up once this host has
-// been without the directory for as long as a join may take.
+// awaitSettled waits until the set of hosts in the directory has not changed for settleTicks ticks.
+// It gives up once this host has been unable to read the directory for as long as a join may take.
 func (f *Fleet[S]) awaitSettled(ctx context.Context) error {
 	for readAt := time.Now(); ; {
 		last := f.last.Load()
@@ -126,6 +131,8 @@ func (f *Fleet[S]) awaitSettled(ctx context.Context) error {
 	}
 }
 
+// foundMissing creates each of the shards of which no host has a copy. It refuses a shard if a host
+// that may have a copy does not answer; up to maxGone retired and dead hosts are exempt.
 func (f *Fleet[S]) foundMissing(ctx context.Context, v *view, shards []string, maxGone int) error {
 	if n := len(v.candidates()); n < copies {
 		return refused("the fleet needs %d hosts, and has %d: start more, and repeat the call", copies, n)
@@ -169,6 +176,8 @@ func (f *Fleet[S]) knownHosts(v *view) []raft.ServerID {
 	return slices.Compact(ids)
 }
 
+// foundAlone creates a group with this host as its only member. It first erases an empty replica
+// that has waited to join.
 func (f *Fleet[S]) foundAlone(group string) error {
 	if r := f.replicas.get(group); r.isStored { // The replica has waited in vain to join.
 		if err := f.eraseUnchanged(group, raft.Status{Term: r.status().Term}, "it is empty"); err != nil {

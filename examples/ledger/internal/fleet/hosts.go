@@ -10,13 +10,15 @@ import (
 
 // This file keeps the directory's members equal to the living hosts.
 
-// tendDirectory keeps this host in the directory, and sets r.view if that can be read.
+// tendDirectory takes this host's next step in the directory's group: it joins the group, registers
+// itself, or as the leader changes the members. It sets r.view once the directory can be read and
+// has this host's current record.
 func (r *round[S]) tendDirectory(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 3*r.tick)
 	defer cancel()
 	local := r.replicas.get(r.directory)
 	own := local.status()
-	if err := r.checkReplica(r.directory, own); err != nil {
+	if err := r.tendReplica(r.directory, own); err != nil {
 		return err
 	}
 	// A leader looks around too: the directory may have been recovered while its majority was away.
@@ -35,14 +37,15 @@ func (r *round[S]) tendDirectory(ctx context.Context) error {
 	}
 	self := register{r.id, r.config.Zone, r.config.Endpoint, hashOf(raft.ServerAddress(r.Host.Address()))}
 	if h := v.host(r.id); self != (register{r.id, h.Zone, h.Endpoint, h.AddressHash}) {
-		return r.step(r.changeDirectory(ctx, self), errJoining)
+		return r.noteStep(r.changeDirectory(ctx, self), errJoining)
 	}
 	r.view = v
 	return errors.Join(r.saveHosts(local), r.tendMembers(ctx, local))
 }
 
-// surveyDirectory asks for the directory. If all seeds have lost their disks, only the calls of the
-// leaders reveal the other hosts.
+// surveyDirectory asks all known hosts about their replicas of the directory. A host without a copy
+// also asks the members of the groups that it can find: if all seeds have lost their disks, only
+// the calls of those groups' leaders reveal the other hosts.
 func (f *Fleet[S]) surveyDirectory(ctx context.Context) *survey {
 	hosts := f.addresses(f.localView())
 	if f.replicas.get(f.directory).status().LastIndex == 0 {
@@ -57,8 +60,8 @@ func (f *Fleet[S]) surveyDirectory(ctx context.Context) *survey {
 	return f.survey(f.directory, hosts, 0)
 }
 
-// saveHosts takes a snapshot whenever the hosts have changed. After a restart, localView then has
-// them even if no leader says which entries are committed.
+// saveHosts takes a snapshot of the directory whenever the hosts have changed. After a restart,
+// localView then has them even if no leader says which entries are committed.
 func (r *round[S]) saveHosts(local replica[S]) error {
 	if hosts := r.view.Hosts.String(); hosts != r.savedHosts {
 		if err := local.node.Snapshot().Error(); err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) {
@@ -69,8 +72,9 @@ func (r *round[S]) saveHosts(local replica[S]) error {
 	return nil
 }
 
-// tendMembers has the leader remove one dead host, or change one vote. A retired host has no vote,
-// so that stopping it does not cost the majority.
+// tendMembers makes one change to the directory's members, if this host leads: it removes a dead
+// host, or promotes or demotes a host. A retired host has no vote, so that stopping it does not
+// cost the majority.
 func (r *round[S]) tendMembers(ctx context.Context, local replica[S]) error {
 	index, own := local.node.GetConfiguration().Index(), local.status()
 	if own.Role != raft.RoleLeader {
@@ -85,15 +89,15 @@ func (r *round[S]) tendMembers(ctx context.Context, local replica[S]) error {
 		switch silence := m.Replication.LastContact.Duration; {
 		case silence > r.config.DeadAfter && (!m.Voter || voters(own) > copies || r.hasLostAddress(m)):
 			r.config.Host.Logger.Warn("a host counts as dead, and its replicas will be rebuilt", "host", m.ID, "silence", silence)
-			return r.step(local.node.RemoveServer(m.ID, index, r.tick).Error(), errSettling)
+			return r.noteStep(local.node.RemoveServer(m.ID, index, r.tick).Error(), errSettling)
 		case m.Voter && !mayVote(m.ID) && r.hasMajorityWithout(own, m.ID):
-			return r.step(local.node.DemoteVoter(m.ID, index, r.tick).Error(), errSettling)
+			return r.noteStep(local.node.DemoteVoter(m.ID, index, r.tick).Error(), errSettling)
 		case !m.Voter && !m.Staging && mayVote(m.ID) && silence < r.tick:
-			return r.step(local.node.AddServer(ctx, m.ID, m.Address), errSettling)
+			return r.noteStep(local.node.AddServer(ctx, m.ID, m.Address), errSettling)
 		}
 	}
 	if !mayVote(r.id) {
-		return r.step(local.node.YieldLeadership().Error(), errLeaving)
+		return r.noteStep(local.node.YieldLeadership().Error(), errLeaving)
 	}
 	return nil
 }
@@ -102,7 +106,7 @@ func (r *round[S]) tendMembers(ctx context.Context, local replica[S]) error {
 func (r *round[S]) hasMajorityWithout(leader raft.Status, id raft.ServerID) bool {
 	left := 0
 	for host, answer := range r.survey(r.directory, r.addresses(r.view), 0).answers {
-		if host != id && answer.Status != nil && hasCopy(answer) && isSound(leader, host) {
+		if host != id && answer.Status != nil && hasCopy(answer) && isHealthy(leader, host) {
 			left++
 		}
 	}

@@ -18,10 +18,12 @@ type callError struct {
 
 func (e *callError) Error() string { return e.text }
 
+// invalid returns the error for an operator's call with a wrong argument (HTTP status 400).
 func invalid(format string, args ...any) error {
 	return &callError{http.StatusBadRequest, fmt.Sprintf(format, args...)}
 }
 
+// refused returns the error for an operator's call that is unsafe now (HTTP status 409).
 func refused(format string, args ...any) error {
 	return &callError{http.StatusConflict, fmt.Sprintf(format, args...)}
 }

@@ -45,13 +45,14 @@ func place(shard string, candidates []candidate) (chosen []raft.ServerID) {
 	return chosen
 }
 
-// A placement holds the results of place for all shards.
+// A placement caches which hosts should have the replicas of each shard.
 type placement struct {
 	candidates []candidate
 	since      time.Time // When the candidates last changed.
 	wanted     map[string][]raft.ServerID
 }
 
+// update recomputes the hosts of all shards if the candidates have changed.
 func (p *placement) update(shards []string, candidates []candidate) {
 	if p.wanted != nil && slices.Equal(p.candidates, candidates) {
 		return

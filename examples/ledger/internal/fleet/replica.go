@@ -13,24 +13,26 @@ import (
 	"github.com/hashicorp/raft/raftstate"
 )
 
-// This file starts and erases this host's replicas. The caller has the turn.
+// This file starts and erases this host's replicas. The caller holds the lock Fleet.turn.
 
-// A replica is the last start of a group on this host. It is zero if the host lacks the group.
+// A replica describes this host's copy of a group, as of the last attempt to start it. It is zero
+// if the host lacks the group.
 type replica[S any] struct {
-	isStored    bool
-	isCondemned bool      // The erasure has begun and failed, for instance on a full disk.
-	joinedAt    time.Time // The time of a start with a list of hosts, until the replica has a leader.
-	err         error     // The reason why the replica has not started, or was stopped.
-	unmarked    string    // The reason for setting the replica aside, until its marker is written.
+	isStored     bool
+	isCondemned  bool      // The erasure has begun and failed, for instance on a full disk.
+	joinedAt     time.Time // The time of a start with a list of hosts, until the replica has a leader.
+	err          error     // The reason why the replica has not started, or was stopped.
+	unsavedAside string    // The reason for setting the replica aside, until its aside file is written.
 
 	node      *raftnode.Node
 	shard     *raftstate.Replica[S]
 	directory *raftstate.Replica[directory]
 }
 
-// errKept marks the errors about a copy that only an operator's call erases.
+// errKept is wrapped by each error about a replica that only an operator's call may erase.
 var errKept = errors.New("the copy is kept until an operator discards it")
 
+// kept adds to an error that the replica is kept until an operator discards it.
 func kept(reason error) error { return fmt.Errorf("%w; %w", reason, errKept) }
 
 // A damagedHostError matches errKept, but has other advice, because discarding one copy mends no file
@@ -83,7 +85,7 @@ func (f *Fleet[S]) start(group string, how func(string, raft.FSM, ...string) (*r
 		if err != nil {
 			return nil, err
 		}
-		if err := f.checkAsideFile(group, !f.replicas.get(group).isStored && len(hosts) > 0, r.node.CurrentTerm()); err != nil {
+		if err := f.applyAsideFile(group, !f.replicas.get(group).isStored && len(hosts) > 0, r.node.CurrentTerm()); err != nil {
 			return nil, errors.Join(err, r.stop())
 		}
 		return r.node, nil
@@ -121,7 +123,8 @@ func (f *Fleet[S]) eraseUnchanged(group string, seen raft.Status, reason string)
 	return f.erase(group, reason)
 }
 
-// erase is the only function that deletes data.
+// erase stops this host's replica of a group, and deletes its data. No other function deletes data.
+// If the deletion fails, the next round tries again.
 func (f *Fleet[S]) erase(group, reason string) error {
 	r := f.replicas.get(group)
 	if err := r.stop(); err != nil {

@@ -46,10 +46,10 @@ type HostReport struct {
 	Leads          int
 }
 
-// A Move names the hosts that have yet to get a sound replica of a shard, or to give theirs up.
+// A Move names the hosts that have yet to get a healthy replica of a shard, or to give theirs up.
 type Move struct {
 	Shard    string
-	Sound    int // The number of sound replicas, wherever they are.
+	Sound    int // The number of healthy replicas, wherever they are.
 	From, To []raft.ServerID
 }
 
@@ -59,7 +59,7 @@ type Trouble struct {
 	Group, Reason string
 }
 
-// IsAtRest reports whether every shard has its sound replicas in their places, and no others.
+// IsAtRest reports whether every shard has its healthy replicas in their places, and no others.
 func (r *Report) IsAtRest() bool {
 	return r.Standstill == "" && len(r.Moves)+len(r.NoMajority)+len(r.NoCopy)+len(r.Troubles) == 0
 }
@@ -98,6 +98,8 @@ func (f *Fleet[S]) Report(ctx context.Context) *Report {
 	return report
 }
 
+// addHost adds a host to the report. roll has the hosts' answers about the directory, and so shows
+// which are up.
 func (r *Report) addHost(id raft.ServerID, v *view, roll *survey, seeds []string) {
 	record := v.host(id)
 	h := HostReport{ID: id, Zone: record.Zone, Endpoint: record.Endpoint, State: "dead", Retired: record.Retired}
@@ -111,6 +113,8 @@ func (r *Report) addHost(id raft.ServerID, v *view, roll *survey, seeds []string
 	r.Hosts = append(r.Hosts, h)
 }
 
+// addShard adds the hosts' answers about one shard to the report: who stores and leads it, and
+// whether it lacks a copy, lacks a leader, or has yet to move to the wanted hosts.
 func (r *Report) addShard(shard string, s *survey, wanted []raft.ServerID) {
 	move, newest := Move{Shard: shard}, s.newest()
 	for i := range r.Hosts {
@@ -127,11 +131,11 @@ func (r *Report) addShard(shard string, s *survey, wanted []raft.ServerID) {
 		if h.ID == s.leader.ID {
 			h.Leads++
 		}
-		hasSound := answer.Stored && isSound(s.leader, h.ID)
-		if hasSound {
+		hasHealthy := answer.Stored && isHealthy(s.leader, h.ID)
+		if hasHealthy {
 			move.Sound++
 		}
-		if isWanted := slices.Contains(wanted, h.ID); isWanted && !hasSound {
+		if isWanted := slices.Contains(wanted, h.ID); isWanted && !hasHealthy {
 			move.To = append(move.To, h.ID)
 		} else if !isWanted && isInvolved {
 			move.From = append(move.From, h.ID)
@@ -147,6 +151,8 @@ func (r *Report) addShard(shard string, s *survey, wanted []raft.ServerID) {
 	}
 }
 
+// addTrouble adds a host's replica to the report if it is stopped, damaged, or of another cluster
+// than the leader.
 func (r *Report) addTrouble(group string, answer raftgroups.ReplicaStatus, leader raft.Status) {
 	reason := ""
 	switch {

@@ -19,8 +19,8 @@ const (
 
 var errSettling = errors.New("the set of hosts has just changed")
 
-// A round takes this host's next step in each group. No plan outlasts a round, so a crash at any
-// point leaves nothing to clean up.
+// A round is one pass over all groups, in which this host takes its next step in each. No plan
+// outlasts a round, so a crash at any point leaves nothing to clean up.
 type round[S any] struct {
 	*Fleet[S]
 	view       *view
@@ -28,8 +28,9 @@ type round[S any] struct {
 	hasStepped atomic.Bool
 }
 
-// step notes the result of an action. Unless that has failed, step returns the state that follows.
-func (r *round[S]) step(err, next error) error {
+// noteStep takes the error of an action, and returns it unless it is nil. After a success it makes
+// the next round come sooner, and returns next, which says what the group still waits for.
+func (r *round[S]) noteStep(err, next error) error {
 	if err != nil {
 		return err
 	}
@@ -37,13 +38,16 @@ func (r *round[S]) step(err, next error) error {
 	return next
 }
 
-// An outcome is what a round leaves for other goroutines. It never changes.
+// An outcome is the result of one pass over all groups, for reports and operators' calls to read.
+// It never changes.
 type outcome struct {
 	pending   map[string]error // What this host is still doing or cannot do, by group.
 	isSettled bool             // The directory works, and has had the same hosts for a while.
 	peers     []raftgroups.Peer
 }
 
+// run repeats rounds until the host closes: once a tick, and more often just after a round has
+// changed something.
 func (f *Fleet[S]) run() {
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() { <-f.Host.Done(); cancel() }()
@@ -64,11 +68,14 @@ func (f *Fleet[S]) run() {
 	}
 }
 
+// run takes the next step in the directory, and then in each shard. It returns what is unfinished,
+// by group, and whether the set of hosts has been stable for long enough to move replicas.
 func (r *round[S]) run(ctx context.Context) (pending map[string]error, isSettled bool) {
 	err := r.tendDirectory(ctx)
 	if r.view != nil {
 		r.placement.update(r.shards, r.view.candidates())
-		if isSettled = time.Since(r.placement.since) >= settleTicks*r.tick; !isSettled {
+		isSettled = time.Since(r.placement.since) >= settleTicks*r.tick
+		if !isSettled {
 			err = errSettling
 		}
 	}
@@ -94,6 +101,8 @@ func (f *Fleet[S]) publish(pending map[string]error, isSettled bool) {
 	}
 }
 
+// takeTurn acquires the lock under which replicas are started and erased, or fails when ctx is
+// done. endTurn releases the lock.
 func (f *Fleet[S]) takeTurn(ctx context.Context) error {
 	select {
 	case f.turn <- none{}:
@@ -123,7 +132,7 @@ func each(groups []string, do func(group string) error) map[string]error {
 	return failed
 }
 
-// sleep returns false if ctx has ended.
+// sleep waits for d or until ctx ends, and returns false if ctx has ended.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):

@@ -36,7 +36,7 @@ func (f *Fleet[S]) local(shard string) *raftstate.Replica[S] {
 		return nil
 	case voters(own) == 1 && !wasRecovered(own) && own.Cluster != f.localView().cluster(shard):
 		return nil // The shard is being founded, and a write would be on one disk only.
-	case own.Role == raft.RoleLeader || isSound(own, f.id):
+	case own.Role == raft.RoleLeader || isHealthy(own, f.id):
 		return r.shard
 	}
 	return nil

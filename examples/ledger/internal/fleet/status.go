@@ -21,14 +21,17 @@ var (
 
 // recoveryLeap is the least that a recovery adds to the term, and more than elections ever do. A
 // recovery adds a random amount below twice as much, so two recoveries from one term end less than
-// recoveryLeap apart. With a smaller value, one of them could pass for the successor of the other.
+// recoveryLeap apart. With a smaller value, one of them could be mistaken for the successor of the
+// other.
 const recoveryLeap = 1 << 23
 
 // wasRecoveredSince reports whether a group has reached a term by a recovery after an earlier term.
 func wasRecoveredSince(term, earlier uint64) bool { return term >= earlier+recoveryLeap }
 
+// wasRecovered reports whether a replica's term shows that its group has ever been recovered.
 func wasRecovered(s raft.Status) bool { return wasRecoveredSince(s.Term, 0) }
 
+// isLed reports whether a replica runs and knows a leader.
 func isLed(s raft.Status) bool { return s.Leader.ID != "" && s.Role != raft.RoleStopped }
 
 // isForeign reports whether a replica is of another cluster than the leader of its group's name.
@@ -36,7 +39,7 @@ func isForeign(s, leader raft.Status) bool {
 	return s.Cluster != 0 && leader.Cluster != 0 && s.Cluster != leader.Cluster
 }
 
-// member returns the zero Member if s does not list the host.
+// member returns a host's entry in the configuration of s, or the zero Member if there is none.
 func member(s raft.Status, id raft.ServerID) raft.Member {
 	if i := slices.IndexFunc(s.Members, func(m raft.Member) bool { return m.ID == id }); i >= 0 {
 		return s.Members[i]
@@ -44,8 +47,10 @@ func member(s raft.Status, id raft.ServerID) raft.Member {
 	return raft.Member{}
 }
 
+// lists reports whether the configuration of s includes a host.
 func lists(s raft.Status, id raft.ServerID) bool { return member(s, id).ID != "" }
 
+// voters returns the number of voters in the configuration of s.
 func voters(s raft.Status) (n int) {
 	for _, m := range s.Members {
 		if m.Voter {
@@ -62,7 +67,8 @@ func isOnLowDisk(s raft.Status) bool {
 	})
 }
 
-// suspicion returns the suspect condition in which s sees a host's replica, if any.
+// suspicion returns the condition, such as "diverged", by which the status s shows that a host's
+// replica is damaged or may have the only true state. It returns "" if there is none.
 func suspicion(s raft.Status, id raft.ServerID) string {
 	switch {
 	case id == s.ID && s.DisputedIndex > 0:
@@ -78,16 +84,19 @@ func suspicion(s raft.Status, id raft.ServerID) string {
 	return ""
 }
 
-// isSound reports whether s sees that a host's replica votes, has the log and is in no trouble.
-func isSound(s raft.Status, id raft.ServerID) bool {
+// isHealthy reports whether, according to the status s, a host's replica is a voter, receives the
+// log, and has only harmless conditions.
+func isHealthy(s raft.Status, id raft.ServerID) bool {
 	m := member(s, id)
 	isTrouble := func(p raft.Problem) bool { return p.Server == id && !slices.Contains(harmless, p.Condition) }
-	return m.Voter && (m.Replication == nil || m.Replication.Phase == "streaming" && m.Replication.Match > 0) &&
-		!slices.ContainsFunc(s.Problems, isTrouble)
+	// Only a leader reports on replication, and only for the other members.
+	hasLog := m.Replication == nil || m.Replication.Phase == "streaming" && m.Replication.Match > 0
+	return m.Voter && hasLog && !slices.ContainsFunc(s.Problems, isTrouble)
 }
 
-// isComplete reports whether a leader has all its replicas on the wanted hosts, and sound.
+// isComplete reports whether the status is a leader's, and shows a healthy replica on each of the
+// three wanted hosts.
 func isComplete(leader raft.Status, wanted []raft.ServerID) bool {
 	return leader.Role == raft.RoleLeader && len(wanted) == copies &&
-		!slices.ContainsFunc(wanted, func(id raft.ServerID) bool { return !isSound(leader, id) })
+		!slices.ContainsFunc(wanted, func(id raft.ServerID) bool { return !isHealthy(leader, id) })
 }

@@ -15,7 +15,8 @@ type survey struct {
 	leader  raft.Status // The leader with the highest term; zero if none has answered.
 }
 
-// hasCopy reports whether a host may have data. A replica that does not run cannot deny that.
+// hasCopy reports whether a host's answer shows that it may have data of the group. A stored
+// replica that does not run counts, because its log is unknown.
 func hasCopy(r raftgroups.ReplicaStatus) bool {
 	return r.Stored && (r.Status == nil || r.Status.LastIndex > 0)
 }
@@ -31,7 +32,8 @@ func (s *survey) holders() (ids []raft.ServerID) {
 	return ids
 }
 
-// hasRival reports whether a host runs another group with the name of the given replica's.
+// hasRival reports whether an answering host runs a replica of this group with another cluster ID
+// than own.
 func (s *survey) hasRival(own raft.Status) bool {
 	for _, r := range s.answers {
 		if r.Status != nil && isForeign(*r.Status, own) {
@@ -65,15 +67,17 @@ func (f *Fleet[S]) addresses(v *view) []string {
 	return slices.Compact(all)
 }
 
-// ask gives a host half a tick to answer.
+// ask asks the host at an address about its replica of a group. It waits for half of
+// Config.Host.Silence at most.
 func (f *Fleet[S]) ask(group, address string) (raftgroups.ReplicaStatus, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), f.tick/2)
 	defer cancel()
 	return f.Host.AskReplica(ctx, group, address)
 }
 
-// survey asks the hosts, and the leaders that they follow. Unless enough is 0, the survey ends as
-// soon as a leader of that cluster answers.
+// survey asks the hosts at the given addresses about a group, all at once, and also the leaders
+// that they name. Unless enough is 0, the survey ends as soon as a leader with that cluster ID
+// answers.
 func (f *Fleet[S]) survey(group string, hosts []string, enough raft.ClusterID) *survey {
 	type answer struct {
 		raftgroups.ReplicaStatus
@@ -105,7 +109,8 @@ func (f *Fleet[S]) survey(group string, hosts []string, enough raft.ClusterID) *
 			s.silent = append(s.silent, a.address)
 			continue
 		}
-		if s.answers[a.Host] = a.ReplicaStatus; a.Status == nil {
+		s.answers[a.Host] = a.ReplicaStatus
+		if a.Status == nil {
 			continue
 		}
 		ask(string(a.Status.Leader.Address))
