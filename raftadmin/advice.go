@@ -168,6 +168,8 @@ func (s *Server) plainNotices() health.Conditions {
 	return s.conditions & health.Notices &^ (health.Uncompared | health.CertificateExpires)
 }
 
+// adviseNotice says what to do about c, a condition of the member that does not lower the cluster's
+// health.
 func (s *Server) adviseNotice(c health.Conditions) string {
 	return fmt.Sprintf(remedies[c], s.ID, problemOf(s.Status, c).Error)
 }
@@ -218,6 +220,7 @@ func adviseSpace(servers []Server) (advice []string) {
 	return advice
 }
 
+// spaceAdvice says what to do about a server that is short of disk space or of inodes.
 func spaceAdvice(id raft.ServerID, space *raft.Space) string {
 	if space.OutOfInodes && space.Free >= space.Needed {
 		return fmt.Sprintf("The file system of %s is out of inodes, although it has %s free: delete files of other programs there, or enlarge it. "+
@@ -239,7 +242,8 @@ func (v *view) adviseWithoutMajority(servers []Server, q quorum) (advice []strin
 	hasStranger := false
 	for _, s := range servers {
 		switch {
-		case !s.Voter || s.counts() || s.Level == Unknown || s.isFull() || s.conditions.Has(health.Disputing|health.TooOld):
+		case !s.Voter || s.counts() || s.Level == Unknown: // not known to be missing from the majority
+		case s.isFull() || s.conditions.Has(health.Disputing|health.TooOld): // a start would not help
 		case s.isEmptied():
 			advice = append(advice, fmt.Sprintf("%s runs without its data, and only a leader can add it again. If its old directory still exists, start the server on that directory.", s.ID))
 		case s.conditions.Has(health.OtherCluster):

@@ -30,7 +30,7 @@ func isArchive(path string) bool {
 
 // inspectArchive verifies a backup and prints its metadata, or the damage found. It reports whether
 // the backup is intact, or returns an error if the backup can't be read.
-func (c *command) inspectArchive(path string) (isWhole bool, err error) {
+func (c *command) inspectArchive(path string) (isIntact bool, err error) {
 	meta, err := readArchive(path)
 	if vfs.IsUnreadable(err) {
 		return false, explainUnreadable(err)

@@ -153,8 +153,11 @@ func answersIn(reports []Report) (all []answer) {
 		// Each handler has already waited for the servers' answers to agree.
 		a.askedAfter = statusTimeout
 		i := slices.IndexFunc(all, func(b answer) bool {
-			return a.status != nil && b.status != nil && a.address == b.address && a.status.Cluster == b.status.Cluster &&
-				a.status.Leader.Since.Equal(b.status.Leader.Since)
+			if a.status == nil || b.status == nil {
+				return false
+			}
+			isSameServer := a.address == b.address && a.status.Cluster == b.status.Cluster
+			return isSameServer && a.status.Leader.Since.Equal(b.status.Leader.Since)
 		})
 		if i < 0 {
 			all = append(all, a)

@@ -156,7 +156,7 @@ func TestRecoverAvoidsDivergedState(t *testing.T) {
 		members.Servers = append(members.Servers, raft.Server{ID: raft.ServerID(fmt.Sprint("n", i+1)), Address: raft.ServerAddress(fmt.Sprint("address", i))})
 	}
 	s := &hostSite{site: site{t: t, dir: t.TempDir()}}
-	survivor := func(name, id, mark string, last uint64) {
+	survivor := func(name, id, diverged string, last uint64) {
 		_, err := raft.NewFileSnapshotStore(filepath.Join(s.dir, name), 1, t.Output())
 		must(t, err)
 		store, err := raftwal.New(raftwal.Options{Dir: filepath.Join(s.dir, name, "log"), NoSync: true})
@@ -166,7 +166,7 @@ func TestRecoverAvoidsDivergedState(t *testing.T) {
 			logs = append(logs, &raft.Log{Index: i, Term: 1})
 		}
 		must(t, errors.Join(store.StoreLogs(logs), store.SetUint64([]byte("CurrentTerm"), 1), store.Set([]byte("ServerID"), []byte(id)),
-			store.Set([]byte("Diverged"), []byte(mark)), store.Close()))
+			store.Set([]byte("Diverged"), []byte(diverged)), store.Close()))
 	}
 	survivor("agreed", "n1", "null", 3)
 	survivor("equal", "n2", `{"index":2}`, 3)

@@ -21,6 +21,7 @@ const (
 	leadParameter = "lead"
 )
 
+// backup serves a backup of the cluster's state. It fails at once if the server has no leader.
 func (h *Handler) backup(w http.ResponseWriter, r *http.Request) {
 	// Without this check, Backup would wait for a leader until the client gives up.
 	if h.Raft.Status().Leader.ID == "" {
@@ -70,6 +71,7 @@ func (d sizedDownload) Announce(length int64) {
 	d.w.Header().Set("Content-Length", strconv.FormatInt(length, 10))
 }
 
+// restore replaces the cluster's state with the backup in the request's body.
 func (h *Handler) restore(w http.ResponseWriter, r *http.Request) {
 	err := h.lead(r)
 	if err == nil {

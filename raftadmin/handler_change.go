@@ -21,8 +21,10 @@ const (
 	maxForm = 64 << 10
 )
 
+// members serves a request to add or remove a server.
 func (h *Handler) members(w http.ResponseWriter, r *http.Request) { h.change(w, r, parseMembersForm) }
 
+// transfer serves a request to transfer leadership.
 func (h *Handler) transfer(w http.ResponseWriter, r *http.Request) { h.change(w, r, parseTransferForm) }
 
 func parseMembersForm(form url.Values) (operation, error) {

@@ -15,6 +15,8 @@ import (
 // one second.
 const readyTimeout = 500 * time.Millisecond
 
+// ready answers a readiness probe: with 200 if the server can serve clients, and else with 503 and
+// the reason.
 func (h *Handler) ready(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), readyTimeout)
 	defer cancel()

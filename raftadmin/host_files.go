@@ -66,7 +66,7 @@ func (g groupStore) Close() error { return errors.Join(g.Store.Close(), g.log.Cl
 
 // inspectHost checks the stored files of all groups of a host, and prints a line for each group. It
 // reports whether the files are intact.
-func (c *command) inspectHost(dir string) (isWhole bool, err error) {
+func (c *command) inspectHost(dir string) (isIntact bool, err error) {
 	host, groups, err := confirmHost(dir)
 	if err == nil {
 		host.compareWithDisk(new(vfs.Uncached), hostFiles(dir, groups))
@@ -94,7 +94,7 @@ func (c *command) inspectHost(dir string) (isWhole bool, err error) {
 			cluster = g.plan.Cluster.String()
 		}
 		row(fmt.Sprint(g.requiredVersion), quote(g.group), fmt.Sprint(g.term), fmt.Sprint(max(g.last, g.plan.LastIndex)),
-			fmt.Sprint(len(g.whole)), strings.Join(members, " "), cluster)
+			fmt.Sprint(len(g.intact)), strings.Join(members, " "), cluster)
 	}
 	if err = t.Flush(); err == nil && !host.isDamaged() && !host.isChecked() {
 		err = errNotChecked
@@ -122,7 +122,7 @@ func readHost(dir string) (host *inspection, groups []*inspection, err error) {
 		return nil, nil, err
 	}
 	if err != nil {
-		host.problem("%w", err)
+		host.addProblem("%w", err)
 		return host, nil, nil
 	}
 	defer log.Close()
@@ -136,7 +136,7 @@ func readHost(dir string) (host *inspection, groups []*inspection, err error) {
 			return nil, nil, err
 		}
 		for _, p := range g.problems {
-			host.problem("group %s: %s", quote(name), p)
+			host.addProblem("group %s: %s", quote(name), p)
 		}
 		host.changed = host.changed || g.changed
 		groups = append(groups, g)

@@ -77,6 +77,7 @@ func (h *HostHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// address returns this host's Raft address, as the list from which a survey of all hosts starts.
 func (h *HostHandler) address() []raft.ServerAddress {
 	return []raft.ServerAddress{raft.ServerAddress(h.Host.Address())}
 }

@@ -11,6 +11,8 @@ import (
 	"github.com/hashicorp/raft/raftgroups"
 )
 
+// ready answers a readiness probe: with 200 if the host can serve clients, and else with 503 and
+// the reason.
 func (h *HostHandler) ready(w http.ResponseWriter) {
 	if err := checkHostReady(h.Host); err != nil {
 		serveError(w, err, http.StatusServiceUnavailable)
@@ -36,7 +38,8 @@ func checkHostReady(host *raftgroups.Host) error {
 	var first error
 	for _, group := range groups {
 		if err := checkReplicaReady(host, group); err != nil {
-			if unready = append(unready, group); first == nil {
+			unready = append(unready, group)
+			if first == nil {
 				first = err
 			}
 		}
@@ -47,6 +50,8 @@ func checkHostReady(host *raftgroups.Host) error {
 	return fmt.Errorf("this host is not ready in %s (%s); in %s, %w", countGroups(len(unready)), listFirstFew(unready), quote(unready[0]), first)
 }
 
+// checkReplicaReady returns nil if a host's replica of a group runs, can serve clients, and has the
+// entries that its leader has committed. A replica whose state machine lags need not have them all.
 func checkReplicaReady(host *raftgroups.Host, group string) error {
 	node := host.Node(group)
 	if node == nil {

@@ -127,7 +127,10 @@ func (c *httpClient) hosts() (r *hostsReport, err error) {
 	}
 	r = mergeReports(reports)
 	for i, host := range c.hostURLs {
-		if h := r.host(host.id); failures[i] != nil && host.groups > 0 && (h == nil || h.Disk == nil && h.Groups < host.groups) {
+		h := r.host(host.id)
+		// The reports of other hosts may cover the groups of a host whose own report has failed.
+		isUncovered := h == nil || h.Disk == nil && h.Groups < host.groups
+		if failures[i] != nil && host.groups > 0 && isUncovered {
 			r.uncovered = fmt.Errorf("groups of %s were left out: %w", host.id, failures[i])
 		}
 	}
@@ -152,7 +155,8 @@ func (c *httpClient) fetchCovering() (reports []*hostsReport, failures []error) 
 			continue
 		}
 		r, err := c.fetchHosts(host.URL)
-		if failures[i] = err; err == nil {
+		failures[i] = err
+		if err == nil {
 			reports = append(reports, r)
 		}
 	}

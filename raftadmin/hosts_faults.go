@@ -86,6 +86,8 @@ func (r *hostsReport) adviseDamaged(h *hostVerdict) string {
 	return fmt.Sprintf("Have the service on %s call Host.Remove and then Host.Join for each damaged group, such as %s, or replace the disk.", h.ID, quote(h.damaged[0]))
 }
 
+// hasFailedIn reports whether the host's replica of the group has failed. The host's status has
+// come through JSON, which replaces invalid UTF-8 in a name.
 func (h *hostVerdict) hasFailedIn(g *groupVerdict) bool {
 	inJSON := string([]rune(g.Name))
 	return slices.ContainsFunc(h.Failed, func(f raftgroups.Fault) bool { return f.Group == inJSON })

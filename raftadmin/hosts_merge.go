@@ -39,6 +39,8 @@ func mergeReports(all []*hostsReport) *hostsReport {
 	return r
 }
 
+// mergeHosts adds the hosts of another report. For a host that both have, it prefers the entry in
+// which the host has answered, and then that with more groups.
 func (r *hostsReport) mergeHosts(hosts []hostVerdict) {
 	for _, h := range hosts {
 		switch known := r.host(h.ID); {
@@ -58,6 +60,8 @@ func (r *hostsReport) mergeHosts(hosts []hostVerdict) {
 	slices.SortFunc(r.Hosts, func(a, b hostVerdict) int { return compareNatural(a.ID, b.ID) })
 }
 
+// mergeGroups adds the groups of another report. For a group that both have, it records a conflict
+// if they are different clusters, and otherwise keeps the more informative entry.
 func (r *hostsReport) mergeGroups(groups []groupVerdict) {
 	var added []groupVerdict
 	for _, g := range groups {

@@ -66,6 +66,8 @@ func (c *command) removeAgain(client client, r *hostsReport, id raft.ServerID, e
 	return failures
 }
 
+// removeFrom removes the host with the given ID from all its groups, and returns the errors by
+// group.
 func (c *command) removeFrom(client client, r *hostsReport, id raft.ServerID) map[string]error {
 	return c.forEach(r.groupsOf(id), parallelRemovals, func(name string) error {
 		g := r.group(name)

@@ -207,6 +207,8 @@ func collectHosts(ctx context.Context, call hostcall.Caller, named []raft.Server
 	return r
 }
 
+// surveyInTime asks the hosts at the addresses, and those that share a group with them, for their
+// status. It waits for statusTimeout at most.
 func surveyInTime(ctx context.Context, call hostcall.Caller, addresses []raft.ServerAddress) []hostcall.Answer {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
@@ -272,6 +274,7 @@ func answersOn(group string, hosts []hostcall.Answer, named []raft.ServerAddress
 	return answers
 }
 
+// judgeGroup rates one group by the hosts' answers about it.
 func judgeGroup(name string, answers []answer, now time.Time) groupVerdict {
 	r := judge(answers, now)
 	g := groupVerdict{Name: name, Path: groupPath(name), Health: r.Health, Summary: r.Summary, Conflict: r.Conflict, Cluster: r.Cluster, Doubt: r.doubt, report: r}
@@ -353,6 +356,7 @@ func (g *groupVerdict) silenceOf(id raft.ServerID) time.Duration {
 	return 0
 }
 
+// answeringHost returns the report's row for a host that has answered.
 func answeringHost(a *hostcall.Answer, all []hostcall.Answer) hostVerdict {
 	h := hostVerdict{ID: a.ID, Address: a.Asked, Draining: a.IsDraining}
 	var status raftgroups.Status

@@ -8,9 +8,9 @@ import (
 
 // This file counts the groups that one more failure would stop.
 
-// spareVoters returns how many more voters of the group may fail while writes still work. The
-// result is that after the removal of a host, unless that ID is empty. It is negative if writes
-// depend on a voter that lapses, such as one with a full disk.
+// spareVoters returns how many more voters of the group may fail while writes still work. The host
+// removed, if not empty, is left out of the group first. The result is negative if writes depend on
+// a voter that is not known to acknowledge entries in time, such as one with a full disk.
 func (g *groupVerdict) spareVoters(removed raft.ServerID) int {
 	voters, working := 0, 0
 	for _, m := range g.Members {
@@ -25,7 +25,7 @@ func (g *groupVerdict) spareVoters(removed raft.ServerID) int {
 }
 
 // groupsAtRisk returns the groups in which writes work, and would stop with one more failure. The
-// result is that after the removal of a host, unless that ID is empty.
+// host removed, if not empty, is left out of each group first.
 func (r *hostsReport) groupsAtRisk(removed raft.ServerID) (names []string) {
 	for _, g := range r.Groups {
 		if g.Health != Stopped && g.spareVoters(removed) <= 0 {

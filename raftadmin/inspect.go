@@ -32,13 +32,13 @@ func (c *command) inspect(name string, args []string) (exit int, err error) {
 		if i > 0 {
 			fmt.Fprintln(c.out)
 		}
-		isWhole, err := c.inspectOne(path, &opts, *entries)
+		isIntact, err := c.inspectOne(path, &opts, *entries)
 		if err == errNotChecked {
 			exit = 2
 		} else if err != nil {
 			fmt.Fprintf(c.errors, "raftctl %s: %s\n", name, indented(err))
 			exit = 2
-		} else if !isWhole {
+		} else if !isIntact {
 			exit = max(exit, 1)
 		}
 	}
@@ -51,7 +51,7 @@ var errNotChecked = errors.New("not checked in full")
 
 // inspectOne verifies and describes one backup, or the files of one server or host. If entries is
 // set it also prints the log.
-func (c *command) inspectOne(path string, opts *options, entries bool) (isWhole bool, err error) {
+func (c *command) inspectOne(path string, opts *options, entries bool) (isIntact bool, err error) {
 	if isArchive(path) {
 		return c.inspectArchive(path)
 	}
@@ -114,10 +114,10 @@ func (l *inspection) write(w io.Writer, path string) error {
 	default:
 		line("log", "entries %d to %d, of terms %d to %d%s, in %s", l.first, l.last, l.terms[0], l.terms[1], writtenAt(l.written), l.log)
 	}
-	for i, s := range l.whole {
+	for i, s := range l.intact {
 		line([]string{"snapshots", ""}[min(i, 1)], "up to entry %d, of term %d, %d bytes: %s", s.Index, s.Term, s.Size, s.ID)
 	}
-	if l.isDamaged() && l.isChecked() && !l.isOnlyCacheWhole && l.stored != (stored{}) {
+	if l.isDamaged() && l.isChecked() && !l.isOnlyCacheIntact && l.stored != (stored{}) {
 		line("salvage", "the directory %s", l.describeSalvage())
 		line("note", "keep these files until another server is known to have the data; if no server has it, run raftctl recover on all directories")
 	}
@@ -129,6 +129,7 @@ func (l *inspection) write(w io.Writer, path string) error {
 	return err
 }
 
+// writtenAt returns a clause that says when a log's last entry was written, or "" if t is zero.
 func writtenAt(t time.Time) string {
 	if t.IsZero() {
 		return ""

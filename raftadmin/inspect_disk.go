@@ -17,7 +17,8 @@ import (
 // also compares each file with the disk. raftctl recover does not, because the cache may have the
 // last good copy.
 
-// diskComparer is a [vfs.Uncached], except in tests.
+// diskComparer checks that the disk has the same bytes of a file as the page cache. It is a
+// [vfs.Uncached], except in tests.
 type diskComparer interface{ CompareWithDisk(name string) error }
 
 // dataFiles returns the paths of the files that hold a server's log and snapshots.
@@ -54,10 +55,10 @@ func hostFiles(dir string, groups []*inspection) []string {
 	return files
 }
 
-// compareWithDisk records a problem for each file that only the page cache has in the verified
-// form, and a note if the system can't tell.
+// compareWithDisk reads the files past the page cache. It records a problem for each file that is
+// unreadable on the disk or differs from its cached copy, and a note if the system can't tell.
 func (l *inspection) compareWithDisk(disk diskComparer, files []string) {
-	wasWhole := !l.isDamaged()
+	wasIntact := !l.isDamaged()
 	var onlyCached []string
 	for _, name := range files {
 		switch err := disk.CompareWithDisk(name); {
@@ -67,11 +68,11 @@ func (l *inspection) compareWithDisk(disk diskComparer, files []string) {
 		case errors.Is(err, vfs.ErrCacheDiffers), vfs.IsBroken(err):
 			l.problems = append(l.problems, name+": "+err.Error())
 		default:
-			l.notChecked("the copy of %s on the disk: %v", name, err)
+			l.noteUnchecked("the copy of %s on the disk: %v", name, err)
 		}
 	}
-	l.isOnlyCacheWhole = wasWhole && l.isDamaged()
-	if l.isOnlyCacheWhole {
+	l.isOnlyCacheIntact = wasIntact && l.isDamaged()
+	if l.isOnlyCacheIntact {
 		l.notes = append(l.notes, "the page cache still has the files intact: copy them to another disk now, before a reboot or an unmount, and inspect the copy")
 	}
 	if len(onlyCached) > 0 {

@@ -169,12 +169,14 @@ func (v *view) hasLeader() bool {
 // isSettled reports whether the answers agree on a leader and on which servers are alive. The
 // answers disagree during an election. They also disagree just after a server has died, until the
 // other servers notice. isSettled is also false if there is a second leader, if the leader still
-// probes a follower, if a server has just begun to replay its log, or if the lists of voters
-// differ. These are normal for a moment, so the caller asks the servers again before it reports a
-// problem.
+// probes a follower, if a server has just begun to replay its log, or if the configurations differ.
+// These are normal for a moment, so the caller asks the servers again before it reports a problem.
 func (v *view) isSettled() bool {
 	if slices.ContainsFunc(v.answers, func(a answer) bool {
-		return a.status != nil && (v.isRival(a.status) || v.hasDuplicateID(a) || beginsReplay(a.status) || v.mayListOtherVoters(a))
+		if a.status == nil {
+			return false
+		}
+		return v.isRival(a.status) || v.hasDuplicateID(a) || beginsReplay(a.status) || v.mayListOtherVoters(a)
 	}) {
 		return false
 	}
@@ -186,6 +188,7 @@ func (v *view) isSettled() bool {
 	})
 }
 
+// beginsReplay reports whether a server has been replaying its log for less than a second.
 func beginsReplay(s *raft.Status) bool {
 	p := problemOf(s, health.Replaying)
 	return p.Condition != "" && p.Lasted.Duration < time.Second
@@ -206,7 +209,8 @@ func (v *view) isInDoubt(r *raft.Replication, a answer) bool {
 func (v *view) nonmembers() []answer {
 	return slices.DeleteFunc(slices.Clone(v.answers), func(a answer) bool {
 		s := a.status
-		return s == nil || s.LastIndex == 0 || v.member(s.ID) != nil || !v.wasRemoved(s) || v.isRival(s)
+		hasLog := s != nil && s.LastIndex > 0
+		return !hasLog || v.member(s.ID) != nil || !v.wasRemoved(s) || v.isRival(s)
 	})
 }
 

@@ -164,6 +164,8 @@ var (
 // violatedDate matches the detail that may follow wrongDates.
 var violatedDate = regexp.MustCompile(`^current time \S+ is (after|before) ([\dTZ:+-]+)`)
 
+// isAboutDates reports whether a handshake error is about a certificate that has expired or is not
+// valid yet.
 func isAboutDates(text string) bool { return explainDates(text) != "" }
 
 // explainDates rewords a handshake error about a certificate that has expired or is not valid yet.

@@ -10,16 +10,17 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file finds out which end of a failed handshake lacks the other's authority. Only the
-// operator knows whether that authority is coming or going, so the advice covers both.
+// This file finds out which end of a failed handshake does not trust the other's certificate
+// authority. Only the operator knows whether that authority is being introduced or retired, so the
+// advice covers both.
 
-// operator is the name of the end that asks for the report.
+// operator is the name for raftctl's own end of a TLS connection, in descriptions and advice.
 const operator = "raftctl"
 
 // operatorFails begins the description of a member that fails its handshake with the operator.
 const operatorFails = "its TLS handshake with " + operator + " fails: "
 
-// mostLack ends the description of a member whose authority most members lack.
+// mostLack ends the description of a member whose certificate authority most members do not trust.
 const mostLack = "; most members do not trust its authority"
 
 var (
@@ -34,7 +35,8 @@ var (
 	failedProbe = regexp.MustCompile(`^(.+?) and (.+?) do not accept each other's certificates: `)
 )
 
-// isAboutAuthority reports whether the text of an error says that either end lacks an authority.
+// isAboutAuthority reports whether the text of a TLS error says that one end does not trust the
+// other's certificate authority.
 func isAboutAuthority(text string) bool {
 	return strings.Contains(text, unknownAuthority) || strings.Contains(text, unknownAlert) || strings.Contains(text, requiredAlert)
 }
@@ -49,8 +51,8 @@ func describeOperatorFailure(text string) string {
 	return operatorFails + lastPart(text)
 }
 
-// adviseAuthority returns the advice on a member's certificate error for which isAboutAuthority
-// holds.
+// adviseAuthority says who must trust which certificate authority, or replace its certificate. text
+// is the TLS error of the member id, and must satisfy isAboutAuthority.
 func adviseAuthority(id raft.ServerID, text string) string {
 	caller, called := operator, string(id)
 	if m := failedProbe.FindStringSubmatch(text); m != nil {

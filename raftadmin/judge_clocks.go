@@ -75,6 +75,8 @@ func adviseClocks(clocks []clockReading) (advice []string) {
 	return adviseFarthestClocks(clocks)
 }
 
+// adviseFarthestClocks names the two clocks that differ most, if they differ by more than
+// maxClockSkew.
 func adviseFarthestClocks(clocks []clockReading) (advice []string) {
 	most := maxClockSkew
 	for _, a := range clocks {

@@ -174,6 +174,7 @@ func (d diagnosis) addWaiting(s *raft.Status) {
 	}
 }
 
+// isStaging reports whether a server's own status shows that it waits to become a voter.
 func isStaging(s *raft.Status) bool {
 	return slices.ContainsFunc(s.Members, func(m raft.Member) bool { return m.ID == s.ID && m.Staging })
 }
@@ -222,10 +223,13 @@ func (v *view) server(m raft.Member, states stateFindings) Server {
 	return s
 }
 
+// isReached reports whether r, a leader's view of a member, exists and shows that the member
+// answers.
 func isReached(r *raft.Replication) bool { return r != nil && r.Phase != phaseUnreachable }
 
 // describeUnasked describes a member that has reported no status, for the case that nothing is
-// known to be wrong with it. The level is Unknown if nobody can vouch for the member either.
+// known to be wrong with it. The level is Unknown if no other server's status shows that the member
+// is well.
 func (v *view) describeUnasked(s *Server, r *raft.Replication, a answer) (Level, string) {
 	isOld := errors.Is(a.err, errors.ErrUnsupported)
 	switch {
@@ -274,9 +278,13 @@ func (v *view) diagnose(s *Server, r *raft.Replication, a answer) diagnosis {
 	}
 	d.add(s.Staging, health.Staging, "")
 	d.add(s.certificate.Error != "", health.CertificateRefused, s.certificate.Error)
-	d.add(own != nil && r == nil && !listsProblems(v.leader) && s.Behind != nil && *s.Behind > farBehind, health.CatchingUp, behindBy(s))
+	// Without the leader's judgement, only the length of the member's own log shows that it lags.
+	lacksLeadersView := r == nil && !listsProblems(v.leader)
+	isFarBehind := s.Behind != nil && *s.Behind > farBehind
+	d.add(own != nil && lacksLeadersView && isFarBehind, health.CatchingUp, behindBy(s))
 	// If v.last is at most 1, the cluster is still being bootstrapped, and an empty log is normal.
-	d.add(s.Voter && own != nil && own.LastIndex == 0 && v.last > 1 && !v.hasLeader(), health.LostLog, stateEmptied)
+	hasLostLog := own != nil && own.LastIndex == 0 && v.last > 1
+	d.add(s.Voter && hasLostLog && !v.hasLeader(), health.LostLog, stateEmptied)
 	if text := v.describeDown(s, r, a); text != "" {
 		d[health.Down] = cmp.Or(fault, text)
 	}
@@ -298,8 +306,10 @@ func (v *view) describeDown(s *Server, r *raft.Replication, a answer) string {
 	switch own := a.status; {
 	case s.isStarting:
 		return describeStart(a.err)
-	case own == nil && (isReached(r) || a.isAlive() || v.leader == nil && v.hasLeader()):
-		return ""
+	case own == nil && (isReached(r) || a.isAlive()):
+		return "" // only the status request has failed
+	case own == nil && v.leader == nil && v.hasLeader():
+		return "" // the leader, whose status is missing too, may reach the member
 	case own == nil:
 		return "does not answer: " + cause(a.err)
 	case r != nil && !isReached(r) && s.certificate.Refused:
@@ -334,6 +344,8 @@ func (v *view) addProgress(d diagnosis, s *Server, r *raft.Replication) {
 	}
 }
 
+// behindBy describes a member that is catching up, with the number of entries that it lacks if that
+// is known.
 func behindBy(s *Server) string {
 	if s.Behind == nil {
 		return descriptions[health.CatchingUp]

@@ -12,10 +12,12 @@ import (
 
 // This file says what to do about a member with a damaged file.
 
+// anyDamage holds the conditions of a member that has a damaged or unreadable file.
 const anyDamage = health.FileDamaged | health.LogUnreadable
 
-// adviseDamage advises a new directory only if the other members are known to have all that s has.
-// Otherwise the memory of s may be the last good copy, so a backup comes first.
+// adviseDamage says what to do about a member s with a damaged file. It advises a new directory
+// only if the other members are known to have all that s has. Otherwise the memory of s may be the
+// last good copy, so a backup comes first.
 func (v *view) adviseDamage(s *Server) string {
 	c := (s.conditions & anyDamage).Worst()
 	check := fmt.Sprintf("Check the disk of %s: %s. ", s.ID, cmp.Or(problemOf(s.Status, c).Error, descriptions[c]))
@@ -49,8 +51,9 @@ func (s *Server) lostLogFile() string {
 	return ""
 }
 
-// adviseLostLog begins with a backup even if the other members look sound, because the same cause
-// may have hit them a moment ago. risk and next are the results of riskOfReplacing.
+// adviseLostLog says what to do about a member whose log has lost a file. The advice begins with a
+// backup even if the other members look healthy, because the same cause may have hit them a moment
+// ago. risk and next are the results of riskOfReplacing.
 func (v *view) adviseLostLog(s *Server, risk, next string) string {
 	rescue := adviseRescue(s.ID, s.lostLogFile(), "FILE")
 	switch {
@@ -76,13 +79,13 @@ func adviseRescue(id raft.ServerID, cause, target string) string {
 // riskOfReplacing returns why s must keep its directory for now, and the step that follows the
 // backup. Both are empty if the cluster loses nothing with that directory.
 func (v *view) riskOfReplacing(s *Server) (risk, next string) {
-	var sound int
+	var healthy int
 	var awaited []string
 	for _, o := range v.servers {
 		switch {
 		case !o.Voter || o.ID == s.ID || o.conditions.Has(anyDamage):
 		case o.Status != nil && o.counts() && !o.conditions.Has(health.NoState|health.Uncompared|health.VotersDiffer):
-			sound++
+			healthy++
 		default:
 			awaited = append(awaited, string(o.ID))
 		}
@@ -93,10 +96,10 @@ func (v *view) riskOfReplacing(s *Server) (risk, next string) {
 		return "it may have the last copy of acknowledged writes", "copy its directory, and choose which writes to keep, as raftctl status describes"
 	case slices.ContainsFunc(v.servers, differs):
 		return "the servers' states differ", "find out which state is right, replace the wrong ones as raftctl status describes, and ask again"
-	case sound+len(awaited) < need:
+	case healthy+len(awaited) < need:
 		return "the undamaged voters are no majority", withCommands("add voters until they are, and ask again; " +
 			"or stop the clients, repeat the backup, and load it into a new cluster with `raftctl restore`")
-	case sound < need:
+	case healthy < need:
 		return "no majority without it is known to be up to date", "ask again when " + subject(awaited, "is", "are") + " known to be well"
 	case v.leader == nil:
 		return "no leader confirms that the others are up to date", "ask again when a leader reports its status"

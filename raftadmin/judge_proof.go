@@ -12,8 +12,10 @@ import (
 	"github.com/hashicorp/raft/internal/transport/addressof"
 )
 
-// This file decides whether the members' states are proven well enough for another restart. A
-// restart may be what damages a state, and each further one would replace a good copy.
+// This file decides whether another member may be restarted, given what is known about the members'
+// state machines. A state is proven once a comparison of digests has confirmed it after the
+// server's start. A restart may be what damages a state, and each further one would replace a good
+// copy.
 
 const (
 	// usualStart is how long a silent member may be restarting. Afterwards it counts as dead.
@@ -33,8 +35,8 @@ const (
 	longestComparison = time.Hour
 )
 
-// checkStatesProven returns an error if the state of s may be good, while that of another member is
-// wrong or in doubt.
+// checkStatesProven returns an error if s must not be restarted because its state machine may have
+// a good state, while that of another member is wrong or has not been compared.
 func (v *view) checkStatesProven(s *Server) error {
 	if s.conditions.Has(health.Diverged) {
 		return nil
@@ -55,11 +57,14 @@ func (v *view) checkStatesProven(s *Server) error {
 	return nil
 }
 
-// isSuspect reports whether a member's own state or digest needs mending.
+// isSuspect reports whether a member's state machine is wrong or cannot be verified: it has
+// diverged, is the unverified side of a tie, or gives no digest.
 func (s *Server) isSuspect() bool {
 	return s.conditions.Has(health.Diverged) || s.isUnprovenInTie() || s.digestError() != "" || s.isBeyondComparison()
 }
 
+// isUnprovenInTie reports whether a member's state differs from another's without a majority for
+// either, and no comparison has confirmed it since the member started.
 func (s *Server) isUnprovenInTie() bool {
 	return s.conditions.Has(health.StatesDiffer) && s.conditions.Has(health.Uncompared)
 }
@@ -70,7 +75,8 @@ func (s *Server) isBeyondComparison() bool {
 	return s.conditions.Has(health.NoState) || problemOf(s.Status, health.FSMHangs).Lasted.Duration >= longestCommand
 }
 
-// isOnlyProofMissing reports whether a working member could be restarted if the states were proven.
+// isOnlyProofMissing reports whether the restart of some working member is refused only because
+// another member's state is wrong or has not been compared.
 func (v *view) isOnlyProofMissing() bool {
 	return slices.ContainsFunc(v.servers, func(s Server) bool {
 		err := v.checkStatesProven(&s)
@@ -78,6 +84,7 @@ func (v *view) isOnlyProofMissing() bool {
 	})
 }
 
+// checkNotDiverged refuses the restart of s if the other member o counts as diverged.
 func (v *view) checkNotDiverged(s, o *Server) error {
 	if !o.conditions.Has(health.Diverged) {
 		return nil
@@ -86,7 +93,9 @@ func (v *view) checkNotDiverged(s, o *Server) error {
 		"End any rollout and find the cause, then stop %[1]s and start it on a new directory, or remove it; raftctl status says more", o.ID, s.ID)
 }
 
-// checkNoTie lets only that party of a tie restart whose state was never proven.
+// checkNoTie refuses the restart of s if the state of o differs from another's without a majority
+// for either, since s may have the right one. s may still restart if it is a side of that tie whose
+// state no comparison has confirmed.
 func (v *view) checkNoTie(s, o *Server) error {
 	if !o.conditions.Has(health.StatesDiffer) || s.isUnprovenInTie() {
 		return nil
@@ -95,8 +104,9 @@ func (v *view) checkNoTie(s, o *Server) error {
 		"If no state has a majority even then, find out which are wrong, and restart those servers without this check", s.ID, asPlainText(v.compareCommand()))
 }
 
-// checkCompared lets a server whose digest fails restart once the other's comparison is overdue,
-// since no wait would help.
+// checkCompared refuses the restart of s while the running member o awaits the first comparison of
+// its state since its start. If the digest of s itself fails, s may restart once that comparison is
+// overdue, since no wait would help.
 func (v *view) checkCompared(s, o *Server) error {
 	fails := s.digestError() != "" || compare.IsAboutDigest(v.leftOut()[s.ID])
 	if !o.conditions.Has(health.Uncompared) || !o.runs() || fails && o.isComparisonOverdue() {
@@ -113,12 +123,17 @@ func (v *view) leftOut() map[raft.ServerID]string {
 	return nil
 }
 
-// checkReported returns an error if a member without a status may be about to ask for a comparison.
+// checkReported refuses the restart of s if the member o has reported no status of a running node,
+// and may be restarting. The state of o would then have to be compared first.
 func (v *view) checkReported(s, o *Server) error {
 	a, r := v.asked(o.ID, o.Address), v.member(o.ID).Replication
 	switch {
-	case !v.mayCompare() || o.Status != nil && o.runs() || o.Status == nil && a.isAlive() || o.conditions.Has(health.OtherCluster):
-		return nil
+	case !v.mayCompare() || o.conditions.Has(health.OtherCluster):
+		return nil // no comparison will include o
+	case o.Status != nil && o.runs():
+		return nil // checkCompared has judged o by its status
+	case o.Status == nil && a.isAlive():
+		return nil // o answers without a status, so waiting would not help
 	case o.isStarting:
 		return fmt.Errorf("%s %s, and that state must be compared first. Wait for %[1]s", o.ID, o.State)
 	case v.isStopped(o) && v.isStopped(s):
@@ -143,12 +158,15 @@ func (v *view) isStopped(s *Server) bool {
 	return s.Status != nil && !s.runs() || v.asked(s.ID, s.Address).isStored
 }
 
-// vouchesFor reports whether the leader would know by now if a member awaited a comparison.
+// vouchesFor reports whether the leader has been in contact with a member for long enough to know
+// if the member awaits a comparison of its state. r is the leader's view of the member, and a is
+// the member's own answer.
 func (v *view) vouchesFor(r *raft.Replication, a answer) bool {
 	return listsProblems(v.leader) && isReached(r) && !v.isInDoubt(r, a) &&
 		min(v.now.Sub(r.LastErrorAt), v.now.Sub(v.leader.Leader.Since)) >= usualContact
 }
 
+// runs reports whether a member's node is running, by its own status or else by its conditions.
 func (s *Server) runs() bool {
 	if s.Status != nil {
 		return s.Status.Role != raft.RoleStopped
@@ -184,6 +202,8 @@ func (v *view) willCompare(own *raft.Status) bool {
 	return isComparing(own) || problemOf(own, health.Replaying).Condition != "" || problemOf(own, health.Uncompared).Lasted.Duration < patience
 }
 
+// isComparing reports whether the status, which may be nil, shows a comparison of states that is
+// still running.
 func isComparing(s *raft.Status) bool {
 	return s != nil && s.ComparisonAge.Duration > 0 && s.ComparisonAge.Duration < longestComparison
 }
@@ -227,6 +247,7 @@ func (v *view) adviseUncompared(s *Server) string {
 	}
 }
 
+// compareCommand returns the raftctl command that compares the members' states, for use in advice.
 func (v *view) compareCommand() string {
 	return fmt.Sprintf(withCommands("`raftctl compare -timeout 1h %s`"), quote(addressof.Server(*v.latest)))
 }

@@ -70,7 +70,10 @@ func (v *view) checkOthersServe(r *Report, s *Server) error {
 	if o != nil {
 		return fmt.Errorf("writes would stop without %s, because of %s: %s. %s", s.ID, o.ID, o.State, v.nextStep(o))
 	}
-	if leader != nil && leader.serves() && !(s.Voter && s.serves()) || s != leader && s.conditions.Has(health.FSMHangs) {
+	leaderServes := leader != nil && leader.serves()
+	isServingVoter := s.Voter && s.serves()
+	isHungFollower := s != leader && s.conditions.Has(health.FSMHangs)
+	if leaderServes && !isServingVoter || isHungFollower {
 		return nil // the clients lose nothing with s
 	}
 	if o := lacking(need, (*Server).serves); o != nil {

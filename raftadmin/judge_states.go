@@ -149,6 +149,7 @@ func (v *view) adviseStates(f stateFindings) (advice []string) {
 	return advice
 }
 
+// awaitsSnapshot reports whether a member needs a snapshot that its leader has not begun to send.
 func awaitsSnapshot(m raft.Member) bool {
 	return m.Replication != nil && m.Replication.Phase == phaseInstalling && m.Replication.SnapshotSize == 0
 }

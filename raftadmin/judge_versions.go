@@ -26,7 +26,9 @@ func describeTooOld(version, required uint64) string {
 // required versions, so only the leader's view reveals that they are too old.
 func (v *view) tooOldFor(r *raft.Replication, own *raft.Status) string {
 	required := v.latest.RequiredVersion
-	if isReached(r) && r.Version < required && (own == nil || own.Version < required) && strings.Contains(r.LastError, raft.ErrOldVersion.Error()) {
+	// The member's own status may show an upgrade that the leader has not seen yet.
+	isUpgraded := own != nil && own.Version >= required
+	if isReached(r) && r.Version < required && !isUpgraded && strings.Contains(r.LastError, raft.ErrOldVersion.Error()) {
 		return describeTooOld(r.Version, required)
 	}
 	return ""

@@ -27,7 +27,8 @@ func votersIn(s *raft.Status) (ids []string) {
 // votersSince returns the lowest last index at which the server has reported its present voters.
 func (a answer) votersSince() uint64 { return cmp.Or(a.sameVotersAt, a.status.LastIndex) }
 
-// after returns the answer with what an earlier answer of the same server adds to it.
+// after returns a, extended by what an earlier answer of the same server shows: if both have the
+// same voters, the server has had those voters since the earlier log index.
 func (a answer) after(earlier answer) answer {
 	if earlier.status != nil && slices.Equal(votersIn(earlier.status), votersIn(a.status)) {
 		a.sameVotersAt = min(earlier.votersSince(), a.status.LastIndex)
@@ -38,8 +39,11 @@ func (a answer) after(earlier answer) answer {
 // listsOtherVoters reports whether a member follows the cluster's leader, and lists other voters.
 // That is normal while the member lacks a membership change.
 func (v *view) listsOtherVoters(s *raft.Status) bool {
-	return s != nil && len(s.Members) > 0 && v.member(s.ID) != nil && s.Leader.ID != "" && hasSameLeader(s, v.latest) &&
-		!slices.Equal(votersIn(s), votersIn(v.latest))
+	if s == nil || len(s.Members) == 0 || v.member(s.ID) == nil {
+		return false
+	}
+	followsLeader := s.Leader.ID != "" && hasSameLeader(s, v.latest)
+	return followsLeader && !slices.Equal(votersIn(s), votersIn(v.latest))
 }
 
 // mayListOtherVoters reports whether a member's voters differ, and it is too early to say that this
@@ -63,12 +67,15 @@ func listsItsLeader(s *raft.Status) bool {
 	return slices.ContainsFunc(s.Members, func(m raft.Member) bool { return m.ID == s.Leader.ID })
 }
 
-// hasOtherVoters reports whether a member's voters need a correction. Beside a worse condition the
-// statuses must show that, since a member that catches up may only be replaying an old list.
+// hasOtherVoters reports whether a member's configuration has other voters than the cluster's, and
+// needs a correction. If the member also has a worse condition, the two must differ at the same log
+// index, since a member that catches up may only be replaying an old configuration.
 func (v *view) hasOtherVoters(s *Server) bool {
 	return s.worst() == health.VotersDiffer || !s.conditions.Has(health.Disputing) && v.describeOtherVoters(v.asked(s.ID, s.Address)) != ""
 }
 
+// adviseVoters says how to correct a member whose configuration has other voters than the
+// cluster's.
 func (v *view) adviseVoters(s *Server) string {
 	return fmt.Sprintf("Correct the voters of %s before any server restarts: %s. Let a server with the right list lead, and have the service "+
 		"call AddVoter there with that server's own ID and address. A server with a wrong list can also be started on a new directory, with the right one.",

@@ -10,18 +10,20 @@ import (
 // and errors. Those texts come from a service or its users, and may contain backquotes too.
 //
 // In a report's advice, a command is in backquotes, and any other backquote follows a backslash.
-// While the advice is being built, commandMark takes the place of a command's backquotes.
+// While the advice is being built, commandDelimiter takes the place of a command's backquotes.
 
-// commandMark is random and never leaves the process, so no quoted text can contain it.
-var commandMark = rand.Text()
+// commandDelimiter stands for the backquotes around a command while advice is being built. It is
+// random and never leaves the process, so no quoted text can contain it.
+var commandDelimiter = rand.Text()
 
 // withCommands declares that the backquotes in a literal enclose commands. A command's arguments
 // must come from the function quote.
-func withCommands(literal string) string { return strings.ReplaceAll(literal, "`", commandMark) }
+func withCommands(literal string) string { return strings.ReplaceAll(literal, "`", commandDelimiter) }
 
-// finishAdvice gives newly built advice the form that it has in a report.
+// finishAdvice gives newly built advice the form that it has in a report: commands are in
+// backquotes, and all other backquotes are escaped.
 func finishAdvice(advice []string) {
-	finished := strings.NewReplacer("`", escapedBackquote, commandMark, "`")
+	finished := strings.NewReplacer("`", escapedBackquote, commandDelimiter, "`")
 	for i, line := range advice {
 		advice[i] = finished.Replace(line)
 	}

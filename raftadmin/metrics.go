@@ -152,6 +152,7 @@ func memberMetrics() []memberMetric {
 	}
 }
 
+// number returns the value of a boolean as a gauge: 1 or 0.
 func number(is bool) float64 {
 	if is {
 		return 1
@@ -248,6 +249,7 @@ type groupFaults struct {
 	conditions foundConditions
 }
 
+// faultsOf summarizes the faults of all groups that run on a host.
 func faultsOf(host *raftgroups.Host) (f groupFaults) {
 	f.fsm = map[string]float64{}
 	ofFSM := fsmMetrics()

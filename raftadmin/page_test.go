@@ -28,8 +28,8 @@ func TestPageEscapes(t *testing.T) {
 	}
 }
 
-// The table has each server's address, marks the server that serves the page, and stands before the
-// cluster's ID and release.
+// The table has each server's address, highlights the server that serves the page, and stands
+// before the cluster's ID and release.
 func TestPageShowsAddressesFirst(t *testing.T) {
 	report := judge(healthy(2), now)
 	report.Cluster, report.Group = 7, "g1"

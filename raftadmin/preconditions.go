@@ -101,7 +101,8 @@ func (r *hostsReport) mayRestart(id raft.ServerID) error {
 			if step == "" {
 				step = r.stepFor(&g, h)
 			}
-			if dependent = append(dependent, g.Name); why == "" && m != nil {
+			dependent = append(dependent, g.Name)
+			if why == "" && m != nil {
 				why = m.RestartRefusal
 			}
 		}

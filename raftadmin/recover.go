@@ -127,6 +127,8 @@ type recovery struct {
 	self raft.Server
 }
 
+// idFlag returns the flag -id for a command that raftctl suggests, or "" if the directory stores
+// its server's ID.
 func (r *recovery) idFlag() string {
 	if r.id != "" {
 		return ""
@@ -221,8 +223,9 @@ func (r *recovery) standing() int {
 	return 1
 }
 
-// explainFormer adds the way on to the refusal of r, if r is a former member whose log is longer
-// than those of the members. Only the operator may give up its further entries.
+// explainFormer adds the operator's next step to the error that refuses a recovery from r, if r is
+// a former member whose log is longer than those of the members. Only the operator may give up its
+// further entries.
 func (r *recovery) explainFormer(all []recovery, refusal error) error {
 	var paths []string
 	for _, other := range all {

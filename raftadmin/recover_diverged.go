@@ -10,17 +10,17 @@ import (
 
 // This file keeps raftctl recover from silently spreading a diverged state. The check is needed
 // because, after a recovery, all other servers copy the recovered server's state, and the recovered
-// server is no longer marked as diverged.
+// server no longer counts as diverged.
 
-// checkDiverged decodes the value of the stable store's key Diverged, and records it in l. That key is
-// set when a comparison of states finds that this server's state differs.
-func (l *inspection) checkDiverged(value string) {
-	var mark *raft.Comparison
-	if err := json.Unmarshal([]byte(value), &mark); err != nil && value != "" {
-		l.problem("Diverged: %w", err)
-	} else if mark != nil {
-		l.divergedAt = mark.Index
-		l.notes = append(l.notes, fmt.Sprintf("the server's state differed from the majority's at entry %d", mark.Index))
+// recordDiverged decodes the value of the stable store's key Diverged, and records it in l. That
+// key is set when a comparison of states finds that this server's state differs.
+func (l *inspection) recordDiverged(value string) {
+	var comparison *raft.Comparison
+	if err := json.Unmarshal([]byte(value), &comparison); err != nil && value != "" {
+		l.addProblem("Diverged: %w", err)
+	} else if comparison != nil {
+		l.divergedAt = comparison.Index
+		l.notes = append(l.notes, fmt.Sprintf("the server's state differed from the majority's at entry %d", comparison.Index))
 	}
 }
 

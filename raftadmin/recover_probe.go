@@ -21,6 +21,8 @@ import (
 // hangsUp ends the description of an address that closes connections without an answer.
 const hangsUp = "hangs up"
 
+// refuseForAlive returns the error that refuses a recovery because members may still run. alive
+// describes each of them.
 func refuseForAlive(alive []string) error {
 	if !slices.ContainsFunc(alive, func(life string) bool { return !strings.HasSuffix(life, hangsUp) }) {
 		return lineErrorf("nothing was changed: %s. That may be a running server that needs -tls, or a proxy in front of a dead one. "+

@@ -37,10 +37,10 @@ func (l *inspection) readRemains() (logStore, error) {
 // intactPrefix returns the usable part of a damaged log: the entries from the newest intact
 // snapshot up to the first damaged or missing entry.
 func (l *inspection) intactPrefix(remains logStore) *salvage.Prefix {
-	if len(l.whole) == 0 {
+	if len(l.intact) == 0 {
 		return salvage.IntactPrefix(remains, raft.SnapshotMeta{})
 	}
-	return salvage.IntactPrefix(remains, *l.whole[0])
+	return salvage.IntactPrefix(remains, *l.intact[0])
 }
 
 // planSalvage sets l.plan to the state that a recovery can save from damaged files, or returns the
@@ -96,7 +96,9 @@ var errLogIsComplete = errors.New("but the log is complete from entry 1, so this
 func (l *inspection) replacesSnapshots(prefix *salvage.Prefix, snaps raft.SnapshotStore) bool {
 	last, _ := prefix.LastIndex() // 0 after an error
 	metas, _ := snaps.List()      // empty after an error
-	if !l.isOpen || len(l.whole) > 0 || len(metas) == 0 || l.first != 1 || last != l.last {
+	areAllDamaged := len(metas) > 0 && len(l.intact) == 0
+	isLogComplete := l.isOpen && l.first == 1 && last == l.last
+	if !areAllDamaged || !isLogComplete {
 		return false
 	}
 	return !slices.ContainsFunc(metas, func(m *raft.SnapshotMeta) bool {

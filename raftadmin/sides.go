@@ -84,6 +84,7 @@ func (s *side) rank(all []answer) []int {
 	return []int{number[s.isNamed() || s.isListed(all)], number[s.works()], len(s.answers), number[s.isNamed()]}
 }
 
+// isNamed reports whether the operator has named a server of the cluster s on the command line.
 func (s *side) isNamed() bool {
 	return slices.ContainsFunc(s.answers, func(a answer) bool { return a.isNamed })
 }

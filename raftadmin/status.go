@@ -99,6 +99,8 @@ type verdict interface {
 	releases() releases
 }
 
+// statusOf returns the report on a cluster, or that on all hosts if the servers are hosts of
+// groups.
 func statusOf(client client, opts *options, patience time.Duration) (verdict, error) {
 	r, err := client.report(patience)
 	if !errors.Is(err, errHosts) {

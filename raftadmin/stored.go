@@ -151,6 +151,7 @@ func exists(path string) bool {
 // errInUse means that a running server holds an exclusive lock on the log.
 var errInUse = errors.New("is in use by a running server")
 
+// inUse returns the error for a log that a running server has locked.
 func (s *stored) inUse() error {
 	return fmt.Errorf("%s %w: query the server with raftctl status ADDR, or stop it first. A copy made while the server runs is not usable", s.log, errInUse)
 }

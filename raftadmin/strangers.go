@@ -140,6 +140,7 @@ func isRefused(r *raft.Replication) bool {
 	return r != nil && r.Phase == phaseUnreachable && strings.Contains(r.LastError, otherCluster)
 }
 
+// state describes a member at whose address a server of the other cluster s has answered.
 func (s *side) state() string { return otherCluster + inParentheses(s.cluster) }
 
 func inParentheses(id raft.ClusterID) string {

@@ -41,7 +41,7 @@ func (c cluster) inNetwork(n int) cluster {
 	return c
 }
 
-// named marks the given servers as those whose addresses the operator typed on the command line.
+// named treats the given servers as those whose addresses the operator typed on the command line.
 // Servers are numbered from 1.
 func (c cluster) named(positions ...int) cluster {
 	for _, i := range positions {

@@ -36,7 +36,7 @@ type inspection struct {
 
 	terms   [2]uint64            // terms of the first and the last entry
 	written time.Time            // when the leader appended the last entry
-	whole   []*raft.SnapshotMeta // the intact snapshots, newest first
+	intact  []*raft.SnapshotMeta // the intact snapshots, newest first
 	notes   []string             // findings that are unusual but harmless
 
 	// changed is true if a running server changed the log while it was being read, so the findings
@@ -45,8 +45,9 @@ type inspection struct {
 
 	problems []string // findings of damage
 
-	// isOnlyCacheWhole is true if all damage is on the disk, beneath intact copies in the page cache.
-	isOnlyCacheWhole bool
+	// isOnlyCacheIntact is true if all damage is on the disk, beneath intact copies in the page
+	// cache.
+	isOnlyCacheIntact bool
 
 	// failure is the first read that failed without showing damage; see vfs.IsUnreadable.
 	failure error
@@ -122,14 +123,16 @@ func confirm(read func() (*inspection, error)) (*inspection, error) {
 
 func (l *inspection) isDamaged() bool { return len(l.problems) > 0 }
 
+// isChecked reports whether every part of the files could be checked.
 func (l *inspection) isChecked() bool { return len(l.unchecked) == 0 }
 
-func (l *inspection) notChecked(format string, args ...any) {
+// noteUnchecked records a part of the files that could not be checked.
+func (l *inspection) noteUnchecked(format string, args ...any) {
 	l.unchecked = append(l.unchecked, fmt.Sprintf(format, args...))
 }
 
-// problem records a finding of damage, unless the finding wraps the error of a failed read.
-func (l *inspection) problem(format string, args ...any) {
+// addProblem records a finding of damage, unless the finding wraps the error of a failed read.
+func (l *inspection) addProblem(format string, args ...any) {
 	err := fmt.Errorf(format, args...)
 	if vfs.IsUnreadable(err) {
 		l.failure = cmp.Or(l.failure, err)
@@ -151,9 +154,9 @@ func (l *inspection) read(openLog func() (logStore, error)) error {
 	case errors.Is(logErr, errInUse), errors.Is(logErr, errNoGroup), vfs.IsUnreadable(logErr):
 		return logErr
 	case isUnknownLog(logErr):
-		l.notChecked("the log: %v", logErr)
+		l.noteUnchecked("the log: %v", logErr)
 	case logErr != nil:
-		l.problem("%w", logErr)
+		l.addProblem("%w", logErr)
 	default:
 		defer store.Close()
 	}
@@ -169,7 +172,7 @@ func (l *inspection) read(openLog func() (logStore, error)) error {
 	l.checkLog(store)
 	l.checkSnapshotAgainstLog(store)
 	if l.keepsValuesElsewhere() {
-		l.notChecked("term and vote: %s contains neither, so the service seems to keep them in a separate store", l.log)
+		l.noteUnchecked("term and vote: %s contains neither, so the service seems to keep them in a separate store", l.log)
 	}
 	if l.isDamaged() || l.failure != nil {
 		return l.failure
@@ -178,7 +181,7 @@ func (l *inspection) read(openLog func() (logStore, error)) error {
 	defer trans.Close()
 	l.plan, err = raft.PlanRecovery(store, store, snaps, trans)
 	if err != nil && !l.isPart && l.isChecked() {
-		l.problem("%w", err)
+		l.addProblem("%w", err)
 	}
 	return l.failure
 }
@@ -190,7 +193,7 @@ func (l *inspection) checkSnapshots(snaps raft.SnapshotStore) error {
 		return err
 	}
 	if place := l.foreignSnapshots(); place != "" {
-		l.notChecked("the snapshots: the service keeps its state in a format of its own, in %s", place)
+		l.noteUnchecked("the snapshots: the service keeps its state in a format of its own, in %s", place)
 		l.hasForeignSnapshots = true
 	}
 	for _, name := range names {
@@ -199,18 +202,18 @@ func (l *inspection) checkSnapshots(snaps raft.SnapshotStore) error {
 			return err
 		}
 		if err != nil && !l.isFileSnapshot(name) {
-			l.notChecked("snapshot %s: it is not in the format of FileSnapshotStore", name)
+			l.noteUnchecked("snapshot %s: it is not in the format of FileSnapshotStore", name)
 			l.hasForeignSnapshots = true
 			continue
 		}
 		if err != nil {
-			l.problem("snapshot %s: %w", name, err)
+			l.addProblem("snapshot %s: %w", name, err)
 			continue
 		}
 		_ = state.Close() // the snapshot was only read, so Close can't lose data
-		l.whole = append(l.whole, meta)
+		l.intact = append(l.intact, meta)
 	}
-	slices.SortFunc(l.whole, func(a, b *raft.SnapshotMeta) int {
+	slices.SortFunc(l.intact, func(a, b *raft.SnapshotMeta) int {
 		return slices.Compare([]uint64{b.Term, b.Index}, []uint64{a.Term, a.Index})
 	})
 	return nil
@@ -222,23 +225,23 @@ func (l *inspection) checkValues(store raft.StableStore) {
 	number := func(key string) uint64 {
 		n, err := store.GetUint64([]byte(key))
 		if err != nil && err.Error() != "not found" {
-			l.problem("%s: %w", key, err)
+			l.addProblem("%s: %w", key, err)
 		}
 		return n
 	}
 	text := func(key string) string {
 		b, err := store.Get([]byte(key))
 		if err != nil && err.Error() != "not found" {
-			l.problem("%s: %w", key, err)
+			l.addProblem("%s: %w", key, err)
 		}
 		return string(b)
 	}
 	l.term, l.id = number("CurrentTerm"), raft.ServerID(text("ServerID"))
-	l.checkDiverged(text("Diverged"))
+	l.recordDiverged(text("Diverged"))
 	l.checkVersion(text("RequiredVersion"))
 	switch voted := number("LastVoteTerm"); {
 	case voted > l.term:
-		l.problem("the stored term is %d, but the server has voted in the later term %d", l.term, voted)
+		l.addProblem("the stored term is %d, but the server has voted in the later term %d", l.term, voted)
 	case voted == l.term:
 		l.vote = text("LastVoteCand")
 	}
@@ -253,7 +256,7 @@ func (l *inspection) checkVersion(value string) {
 	case 16:
 		l.requiredVersion = binary.BigEndian.Uint64([]byte(value))
 	default:
-		l.problem("the stable value RequiredVersion has %d bytes instead of 16", len(value))
+		l.addProblem("the stable value RequiredVersion has %d bytes instead of 16", len(value))
 	}
 }
 
@@ -266,7 +269,7 @@ func (l *inspection) checkLog(store raft.LogStore) {
 	first, err1 := store.FirstIndex()
 	last, err2 := store.LastIndex()
 	if err := errors.Join(err1, err2); err != nil {
-		l.problem("reading the log's first and last index: %w", err)
+		l.addProblem("reading the log's first and last index: %w", err)
 		return
 	}
 	l.first, l.last = first, last
@@ -290,13 +293,13 @@ func (l *inspection) checkLog(store raft.LogStore) {
 			missing.add(i, nil)
 			continue
 		case vfs.IsUnreadable(err):
-			l.problem("entry %d can't be read: %w", i, err)
+			l.addProblem("entry %d can't be read: %w", i, err)
 			return
 		case err != nil:
 			damaged.add(i, err)
 			continue
 		case e.Term < before.Term:
-			l.problem("entry %d is of term %d, but the earlier entry %d is of the higher term %d", i, e.Term, before.Index, before.Term)
+			l.addProblem("entry %d is of term %d, but the earlier entry %d is of the higher term %d", i, e.Term, before.Index, before.Term)
 		}
 		if i == first {
 			l.terms[0] = e.Term
@@ -305,17 +308,17 @@ func (l *inspection) checkLog(store raft.LogStore) {
 	}
 	l.terms[1], l.written = before.Term, before.AppendedAt
 	if missing.count > 0 {
-		l.problem("%s are missing from the log, which spans entries %d to %d", &missing, first, last)
+		l.addProblem("%s are missing from the log, which spans entries %d to %d", &missing, first, last)
 	}
 	switch {
 	case damaged.count == 0:
 	case isUnknownLog(damaged.err), before.Index == 0 && l.mayHaveOtherEncoding():
-		l.notChecked("the log: %s can't be read: %v", &damaged, damaged.err)
+		l.noteUnchecked("the log: %s can't be read: %v", &damaged, damaged.err)
 	default:
-		l.problem("%s can't be read: %w", &damaged, damaged.err)
+		l.addProblem("%s can't be read: %w", &damaged, damaged.err)
 	}
 	if before.Term > l.term && !l.keepsValuesElsewhere() {
-		l.problem("the stored term is %d, but the log has an entry of term %d: the server has forgotten its votes", l.term, before.Term)
+		l.addProblem("the stored term is %d, but the log has an entry of term %d: the server has forgotten its votes", l.term, before.Term)
 	}
 }
 
@@ -330,7 +333,7 @@ func (l *inspection) skipGap(store raft.LogStore, from uint64) bool {
 	for to > from && !errors.Is(store.GetLog(to, new(raft.Log)), raft.ErrLogNotFound) {
 		to--
 	}
-	if !l.mayHaveOtherSnapshots() && (len(l.whole) == 0 || l.whole[0].Index < to) {
+	if !l.mayHaveOtherSnapshots() && (len(l.intact) == 0 || l.intact[0].Index < to) {
 		return false
 	}
 	l.skipped = gaps{first: from, last: to, count: to - from + 1}
@@ -341,12 +344,13 @@ func (l *inspection) skipGap(store raft.LogStore, from uint64) bool {
 // keepsValuesElsewhere reports whether the log store has entries but neither a current term nor a
 // server ID. That happens when a service uses a separate stable store.
 func (l *inspection) keepsValuesElsewhere() bool {
-	return l.isOpen && l.group == "" && l.term == 0 && l.id == "" && l.last > 0
+	lacksValues := l.term == 0 && l.id == ""
+	return l.isOpen && l.group == "" && lacksValues && l.last > 0
 }
 
 // mayHaveOtherSnapshots reports whether the server may have snapshots that were not read.
 func (l *inspection) mayHaveOtherSnapshots() bool {
-	return l.hasForeignSnapshots || len(l.whole) == 0 && !l.usesFileSnapshots()
+	return l.hasForeignSnapshots || len(l.intact) == 0 && !l.usesFileSnapshots()
 }
 
 // gaps summarizes a set of missing or unreadable entries.
@@ -376,24 +380,24 @@ func (l *inspection) checkSnapshotAgainstLog(store raft.LogStore) {
 	if l.hasForeignSnapshots {
 		return
 	}
-	if len(l.whole) == 0 {
+	if len(l.intact) == 0 {
 		begins := max(l.first, l.skipped.last+1)
 		switch {
 		case begins > 1 && l.isPart:
 			l.notes = append(l.notes, fmt.Sprintf("the snapshots were not checked: the state before entry %d is in a snapshot that is not stored next to this log", begins))
 		case begins > 1 && l.mayHaveOtherSnapshots():
-			l.notChecked("the snapshots: the log begins with entry %d, and %s has no snapshot of FileSnapshotStore. "+
+			l.noteUnchecked("the snapshots: the log begins with entry %d, and %s has no snapshot of FileSnapshotStore. "+
 				"Unless the service keeps its state in another way, the earlier entries are lost", begins, l.home)
 		case begins > 1:
-			l.problem("the log begins with entry %d, but no usable snapshot covers the earlier entries", begins)
+			l.addProblem("the log begins with entry %d, but no usable snapshot covers the earlier entries", begins)
 		case l.last == 0 && l.term > 0 && !l.isPart && l.mayHaveOtherSnapshots():
-			l.notChecked("the snapshots: the log is empty, and %s has no snapshot of FileSnapshotStore", l.home)
+			l.noteUnchecked("the snapshots: the log is empty, and %s has no snapshot of FileSnapshotStore", l.home)
 		}
 		return
 	}
-	newest := l.whole[0]
+	newest := l.intact[0]
 	if newest.Term > l.term && !l.keepsValuesElsewhere() {
-		l.problem("the stored term is %d, but snapshot %s is of term %d: the server has forgotten its votes, or the snapshot is another server's", l.term, newest.ID, newest.Term)
+		l.addProblem("the stored term is %d, but snapshot %s is of term %d: the server has forgotten its votes, or the snapshot is another server's", l.term, newest.ID, newest.Term)
 	}
 	var e raft.Log
 	switch {
@@ -402,7 +406,7 @@ func (l *inspection) checkSnapshotAgainstLog(store raft.LogStore) {
 	case l.last < newest.Index:
 		l.notes = append(l.notes, fmt.Sprintf("the log ends before the newest snapshot, which is normal after a snapshot was received: the server continues from entry %d", newest.Index))
 	case l.first > newest.Index+1:
-		l.problem("there is a gap: the newest usable snapshot ends with entry %d, and the log begins with entry %d", newest.Index, l.first)
+		l.addProblem("there is a gap: the newest usable snapshot ends with entry %d, and the log begins with entry %d", newest.Index, l.first)
 	case l.first <= newest.Index && store.GetLog(newest.Index, &e) == nil && e.Term != newest.Term:
 		l.notes = append(l.notes, fmt.Sprintf("the log conflicts with the newest snapshot, which can happen after a crash while a snapshot was received: "+
 			"the server continues from entry %d", newest.Index))

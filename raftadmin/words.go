@@ -16,6 +16,7 @@ func and(names []string) string { return list(names, " and ") }
 // or formats names as "a, b or c".
 func or(names []string) string { return list(names, " or ") }
 
+// list joins names with commas, and puts last before the last name.
 func list(names []string, last string) string {
 	if n := len(names); n > 1 {
 		return strings.Join(names[:n-1], ", ") + last + names[n-1]
@@ -44,6 +45,8 @@ func cause(err error) string {
 	return lastPart(err.Error())
 }
 
+// lastPart shortens the text of an error to its innermost cause, which follows the last colon. It
+// rewords an error about a certificate's dates.
 func lastPart(text string) string {
 	if words := explainDates(text); words != "" {
 		return words
