@@ -82,7 +82,7 @@ type failureDetector struct {
 
 // candidacy is the subset of the node's methods that the failure detector needs to run a pre-vote.
 type candidacy interface {
-	mayCampaign() bool
+	checkEligibility() bool
 	otherVoters() []Server
 	newCampaign(pre bool) *campaign
 	preVoteRequest(term uint64) *RequestPreVoteRequest
@@ -177,7 +177,7 @@ func (s *failureDetector) ask() {
 		return
 	}
 	// A node that may not campaign keeps its detector running, so that it can vote.
-	if !s.mayCampaign() || s.campaignIfBacked() {
+	if !s.checkEligibility() || s.campaignIfBacked() {
 		return
 	}
 	s.unanswered = 0
@@ -230,7 +230,7 @@ func (s *failureDetector) hear(e preVoteAnsweredEvent) {
 	if e.err == nil && !granted && !e.resp.NotLeading {
 		s.loyal[e.from] = true
 	}
-	if s.isLeaderGone && s.mayCampaign() {
+	if s.isLeaderGone && s.checkEligibility() {
 		s.campaignIfBacked()
 	}
 }
@@ -281,7 +281,7 @@ func (s *failureDetector) backOrObject(q voteQuestion, last entryID) string {
 		if !s.backed.from.is(q.from) && s.backed.last.atLeast(q.last) {
 			return "we back another candidate"
 		}
-	case q.last == last && s.goesBefore(q.from.id) && s.mayCampaign():
+	case q.last == last && s.goesBefore(q.from.id) && s.checkEligibility():
 		return "we stand ourselves"
 	}
 	s.backed, s.backedUntil = q, s.now.Add(backedFor)

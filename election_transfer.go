@@ -251,9 +251,9 @@ func (n *node) expireHandover(err error) {
 // leader repeats the test when its write has run for 2T. The test appends no entry of its own,
 // because services wait for their FSM to reach the commit index.
 //
-// The test ignores that followers begin earlier if the entries wait for the leader's previous write.
-// So a needless transfer can occur when all disks turn slow at once. Counting that head start would
-// let a past pause of the followers keep a hung leader in place.
+// The test ignores that followers begin earlier if the entries wait for the leader's previous
+// write. So a needless transfer can occur when all disks turn slow at once. Counting that head
+// start would let a past pause of the followers keep a hung leader in place.
 //
 // Most disks pause occasionally and recover. A leader change costs a service more than such a
 // pause, so a server whose disk recovered soon after a transfer waits longer the next time.

@@ -285,8 +285,8 @@ type comparisons struct {
 	// snapshot.
 	isProven bool
 
-	// isFromLog is true if the server has started empty, and has restored nothing. Such a state is in
-	// doubt only if its digest fails.
+	// isFromLog is true if the server has started empty, and has restored nothing. Such a state is
+	// in doubt only if its digest fails.
 	isFromLog bool
 
 	missed error // why the last comparison left this server out; nil if it did not
@@ -476,8 +476,8 @@ func (c *comparisons) noteOwn(env *environment, j judgement) {
 	}
 }
 
-// setDiverged records the comparison that has found this server's state diverged, or clears the record
-// if by is nil.
+// setDiverged records the comparison that has found this server's state diverged, or clears the
+// record if by is nil.
 func (c *comparisons) setDiverged(logger hclog.Logger, w *writer, by *Comparison) {
 	switch old := c.divergedBy.Swap(by); {
 	case old == nil && by == nil:

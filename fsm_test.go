@@ -524,7 +524,7 @@ func TestLostLogIsBroughtBack(t *testing.T) {
 			s.do([]string{"crash", "n1"})
 			must(t, n3.start())
 			r := n3.raft
-			if !r.storeUnhealthy() || r.mayCampaign() || r.status().storeErr == nil {
+			if !r.storeUnhealthy() || r.checkEligibility() || r.status().storeErr == nil {
 				t.Fatalf("n3 has lost %v, and does not know it", r.work.lost)
 			}
 			s.do([]string{"timeout", "n2"})

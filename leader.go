@@ -132,7 +132,8 @@ type peer struct {
 	heartbeatRound uint64        // the latest round whose heartbeat the peer answered
 	roundTrip      time.Duration // the round-trip time of the last successful heartbeat
 
-	// promised is when the peer's lease promise ends, less a margin for clock drift (leader_reads.go).
+	// promised is when the peer's lease promise ends, less a margin for clock drift
+	// (leader_reads.go).
 	promised time.Time
 
 	// overtookAt is when the peer stored the entries that the leader is writing, if it has
@@ -332,7 +333,7 @@ func (l *leadership) settle(before uint64) {
 	}
 	l.note.commitBatch(l.commit - before)
 	if n > 0 {
-		l.callCounts.committed(l.futures[:n], l.now)
+		l.callCounts.recordCommit(l.futures[:n], l.now)
 		l.pace.Committed(l.now, l.now.Sub(l.futures[n-1].log.AppendedAt), n, l.uncommitted(), l.proposals.len())
 	}
 	clear(l.futures[:n]) // the backing array may live long and must not keep these futures alive

@@ -486,7 +486,7 @@ func (l *leadership) takeProposals() {
 		l.proposals.refuse(ErrLeadershipTransferInProgress)
 		return
 	}
-	l.backlog.applied(l.applied())
+	l.backlog.dropApplied(l.applied())
 	if batch := l.claimProposals(l.nextProposals()); len(batch) > 0 {
 		l.pace.Took(len(batch))
 		l.appendLocal(batch)
@@ -560,7 +560,7 @@ func (l *leadership) appendLocal(batch []*logFuture) {
 	l.futures = append(l.futures, batch...)
 	l.backlog.add(entries[len(entries)-1].Index, bytes)
 	l.note.dispatched(len(entries))
-	l.appendWatch.appended(entries, l.term, l.commit)
+	l.appendWatch.report(entries, l.term, l.commit)
 	l.accept(entries)
 }
 
@@ -593,8 +593,8 @@ func (b *backlog) isFull() bool { return b.bytes >= maxUnapplied || b.share.IsFu
 // proposal.
 func (b *backlog) room() int { return min(maxBatchBytes, b.share.Limit()-b.bytes) }
 
-// applied removes the batches that the FSM has applied, which are those up to index.
-func (b *backlog) applied(index uint64) {
+// dropApplied removes the batches that the FSM has applied, which are those up to index.
+func (b *backlog) dropApplied(index uint64) {
 	for len(b.batches) > 0 && b.batches[0].last <= index {
 		b.bytes -= b.batches[0].bytes
 		b.batches = b.batches[1:]

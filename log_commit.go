@@ -74,7 +74,7 @@ func (n *node) commitTo(index uint64) {
 	if !n.commitment.raise(index) {
 		return
 	}
-	n.forks.committed(n.state == Leader)
+	n.forks.noteCommit(n.state == Leader)
 	if n.leading == nil {
 		return
 	}

@@ -24,10 +24,10 @@ type appendWatch struct {
 	note atomic.Pointer[func(entries []*Log, firstNew uint64)]
 }
 
-// appended passes entries that have just entered the log to the watching function, if there is one.
+// report passes entries that have just entered the log to the watching function, if there is one.
 // They come from the leader of term, which has the given commit index. The function also gets the
 // index from which entries are new, and not a replay of entries that may be committed already.
-func (w *appendWatch) appended(entries []*Log, term, commit uint64) {
+func (w *appendWatch) report(entries []*Log, term, commit uint64) {
 	note := w.note.Load()
 	if note == nil {
 		return

@@ -120,11 +120,11 @@ func (n *node) setFollowMark() {
 	n.forks.setRecord(m)
 }
 
-// markBase records in the follow mark which snapshot the log continues, if that snapshot looks like
-// the result of a recovery of this server alone. The next start then does not mistake it for a new
-// recovery, which would remove the mark. isFresh is true for a snapshot that has just been
-// received.
-func (n *node) markBase(isFresh bool) {
+// recordBaseInFollowMark records in the follow mark which snapshot the log continues, if that
+// snapshot looks like the result of a recovery of this server alone. The next start then does not
+// mistake it for a new recovery, which would remove the mark. isFresh is true for a snapshot that
+// has just been received.
+func (n *node) recordBaseInFollowMark(isFresh bool) {
 	m, latest := &n.forks.record.followed, n.configs.latest()
 	if latest.isForced() && n.isSoleVoterIn(latest) {
 		m.base, m.isFresh = n.log.snap, isFresh
@@ -147,7 +147,7 @@ func (n *node) keepMarkThroughCompaction() (trailing uint64) {
 		return 0
 	}
 	if isOwnStore(n.snaps) && n.forks.record.followed.base != n.log.snap {
-		n.markBase(false)
+		n.recordBaseInFollowMark(false)
 	}
 	return n.log.last.index - n.log.durable + 1
 }
@@ -170,6 +170,6 @@ func (n *node) loadFollowMark(base *SnapshotMeta, listed []*SnapshotMeta, record
 		m.followed = followMark{}
 		n.forks.setRecord(m)
 	}
-	n.markBase(false)
+	n.recordBaseInFollowMark(false)
 	return nil
 }

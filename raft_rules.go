@@ -118,9 +118,9 @@ func isPlausibleJump(known, claimed, limit uint64) bool {
 // growthLimit limits how far messages from other servers can raise a term or index (R28).
 type growthLimit struct{ reach uint64 }
 
-// allows reports whether a term or index from another server is plausible: within one jump of the
+// admit reports whether a term or index from another server is plausible: within one jump of the
 // known value, or of the limit left by earlier rejections. If not, it raises the limit by one jump.
-func (c *growthLimit) allows(known, claimed, jump uint64) bool {
+func (c *growthLimit) admit(known, claimed, jump uint64) bool {
 	known = max(known, c.reach)
 	if isPlausibleJump(known, claimed, jump) {
 		return true

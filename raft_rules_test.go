@@ -618,7 +618,7 @@ func TestGrowthLimit(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			var c growthLimit
 			refused := 0
-			for refused < 99 && !c.allows(tt.known, tt.claimed, step) {
+			for refused < 99 && !c.admit(tt.known, tt.claimed, step) {
 				refused++
 			}
 			if refused != tt.refused {
@@ -632,7 +632,7 @@ func TestGrowthLimit(t *testing.T) {
 // plausible. The server can still start later terms, and the other servers accept those terms.
 func TestTermCanGrowBeyondMaxPlausible(t *testing.T) {
 	var c growthLimit
-	if !c.allows(maxPlausible, maxPlausible+termJump, termJump) || !isPlausibleJump(maxAnswered, maxPlausible+termJump+1, termJump) {
+	if !c.admit(maxPlausible, maxPlausible+termJump, termJump) || !isPlausibleJump(maxAnswered, maxPlausible+termJump+1, termJump) {
 		t.Error("terms just above maxPlausible are rejected")
 	}
 }

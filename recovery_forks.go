@@ -86,8 +86,9 @@ type forkOwner interface {
 
 func (n *node) currentTerm() uint64 { return n.hard.term }
 
-// forkRecord are the facts about a forked history that must survive a restart (R39). The StableStore
-// holds them in the same record as the list of snapshots that the FSM has not restored yet.
+// forkRecord are the facts about a forked history that must survive a restart (R39). The
+// StableStore holds them in the same record as the list of snapshots that the FSM has not restored
+// yet.
 type forkRecord struct {
 	// confirmed is an entry known to be committed even if the LogStore's commit index is lower: the
 	// base's last entry, or the last one committed at shutdown.
@@ -293,9 +294,9 @@ func (f *forks) endDispute() {
 	}
 }
 
-// committed confirms a tentative base snapshot when the commit index rises: a committed later entry
-// commits the snapshot too. A restore that has waited for this commit is now due (rule 8).
-func (f *forks) committed(isLeader bool) {
+// noteCommit confirms a tentative base snapshot when the commit index rises: a committed later
+// entry commits the snapshot too. A restore that has waited for this commit is now due (rule 8).
+func (f *forks) noteCommit(isLeader bool) {
 	if f.isTentative {
 		f.confirm()
 	}

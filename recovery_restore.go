@@ -290,7 +290,7 @@ func (n *node) finishRestore(t *restoreTrial) {
 		f.respond(ErrAbortedByRestore)
 	}
 	l.committedFutures, l.futures = nil, nil
-	l.backlog.applied(u.id.index)
+	l.backlog.dropApplied(u.id.index)
 	l.rebase(u.id, t.snapshot, u.config)
 	for _, p := range l.peers {
 		p.progress.Install()

@@ -139,7 +139,7 @@ func (n *node) checkLeap(term uint64) error {
 	if n.liveLeader() == (serverRef{}) {
 		known = max(known, maxPlausible)
 	}
-	if n.termLimit.allows(known, term, termJump) {
+	if n.termLimit.admit(known, term, termJump) {
 		return nil
 	}
 	return fmt.Errorf("term %d is too far above term %d of this server to be accepted in one step", term, n.hard.term)
@@ -264,7 +264,7 @@ func (n *node) appendEntries(rpc transport.Responder, req *AppendEntriesRequest)
 		n.truncate(plan.truncate)
 	}
 	if len(plan.entries) > 0 { // 4. Append the entries that the log lacks.
-		n.appendWatch.appended(plan.entries, req.Term, req.LeaderCommitIndex)
+		n.appendWatch.report(plan.entries, req.Term, req.LeaderCommitIndex)
 		n.accept(plan.entries)
 	}
 	n.followEntries(plan)

@@ -26,7 +26,7 @@ func TestBacklogShrinks(t *testing.T) {
 		applied uint64
 		bytes   int
 	}{{2, 150}, {4, 50}, {5, 0}, {9, 0}} {
-		if b.applied(tt.applied); b.bytes != tt.bytes {
+		if b.dropApplied(tt.applied); b.bytes != tt.bytes {
 			t.Errorf("%d bytes are left when %d is applied, want %d", b.bytes, tt.applied, tt.bytes)
 		}
 	}

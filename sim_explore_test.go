@@ -597,9 +597,9 @@ func TestExploreScripts(t *testing.T) {
 // TestExploreRestore runs one Raft.Restore on three servers, and injects a fault at each step of
 // the restore in turn. After the fault, each pair of servers must be able to commit a write while
 // the third server is down. For that, a server may have to undo the uncommitted restore by
-// installing the leader's older snapshot (see recovery_forks.go). In that case the test also injects a crash
-// at each step of the installation. The simulator's safety checks run throughout, and all three
-// servers must end with the same state.
+// installing the leader's older snapshot (see recovery_forks.go). In that case the test also
+// injects a crash at each step of the installation. The simulator's safety checks run throughout,
+// and all three servers must end with the same state.
 //
 //test:slow
 func TestExploreRestore(t *testing.T) {

@@ -512,9 +512,9 @@ func (l *leadership) votersWithout(id ServerID) []ServerID {
 	return slices.DeleteFunc(slices.Clone(l.voters), func(voter ServerID) bool { return voter == id })
 }
 
-// refusedBy records that a request with entries or a snapshot to a peer has failed. If such
+// noteRefusal records that a request with entries or a snapshot to a peer has failed. If such
 // failures last, the peer gets the condition NoEntries.
-func (l *leadership) refusedBy(p *peer) {
+func (l *leadership) noteRefusal(p *peer) {
 	if p.refusedSince.IsZero() {
 		p.refusedSince, p.doubtedUntil = l.now, l.now.Add(l.conf().lastingAfter())
 	}

@@ -288,8 +288,8 @@ func (s *shared) count(call countedCall) {
 	}
 }
 
-// committed records how long the entries of the futures have taken to be committed.
-func (c *callCounts) committed(futures []*logFuture, now time.Time) {
+// recordCommit records how long the entries of the futures have taken to be committed.
+func (c *callCounts) recordCommit(futures []*logFuture, now time.Time) {
 	if metrics.Installed() {
 		c.commitTime.Add(len(futures), func(i int) time.Duration { return now.Sub(futures[i].log.AppendedAt) })
 	}

@@ -264,9 +264,9 @@ type RequestPreVoteResponse struct {
 	// Cluster is the sender's cluster ID, as in [AppendEntriesRequest].
 	Cluster uint64 `codec:",omitempty"`
 
-	// KeepsCluster, in response to a request without Cluster, means that the responding server would
-	// not give its cluster ID up if the asking server added it. hashicorp/raft does not have this
-	// field.
+	// KeepsCluster, in response to a request without Cluster, means that the responding server
+	// would not give its cluster ID up if the asking server added it. hashicorp/raft does not have
+	// this field.
 	KeepsCluster bool `codec:",omitempty"`
 }
 

@@ -86,7 +86,8 @@ func FuzzEncode(f *testing.F) {
 }
 
 // Every exported field of every message is encoded and decoded in the same way as by go-msgpack.
-// The test finds the fields by reflection, so it fails if a new field is missing from transport_wire.go.
+// The test finds the fields by reflection, so it fails if a new field is missing from
+// transport_wire.go.
 func TestEveryField(t *testing.T) {
 	for _, m := range everyMessage(0, 0, 0, nil, nil, time.Time{}, 0) {
 		typ := reflect.TypeOf(m.message).Elem()

@@ -201,7 +201,8 @@ func TestAlertRules(t *testing.T) {
 	}
 }
 
-// The manual's table has each condition, in the order of their names, with the abilities that it takes away.
+// The manual's table has each condition, in the order of their names, with the abilities that it
+// takes away.
 func TestManualConditions(t *testing.T) {
 	var want []string
 	for c := range (health.All &^ health.Preferences).Each() {

@@ -158,7 +158,8 @@ func diagnoseOwn(s *raft.Status) diagnosis {
 	return d
 }
 
-// addWaiting adds to the conditions of a state machine how many entries wait for it, and since when.
+// addWaiting adds to the conditions of a state machine how many entries wait for it, and since
+// when.
 func (d diagnosis) addWaiting(s *raft.Status) {
 	waiting := s.CommitIndex - min(s.CommitIndex, s.AppliedIndex)
 	text := fmt.Sprintf("its state machine has %d entries to apply", waiting)

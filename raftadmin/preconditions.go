@@ -123,8 +123,8 @@ func (r *hostsReport) mayRestart(id raft.ServerID) error {
 	return r.checkOtherGroups(h)
 }
 
-// checkOtherGroups returns an error if states are in doubt in a group without the given host, unless
-// that host is suspect itself.
+// checkOtherGroups returns an error if states are in doubt in a group without the given host,
+// unless that host is suspect itself.
 func (r *hostsReport) checkOtherGroups(h *hostVerdict) error {
 	isSuspect := len(h.Failed) > 0 || slices.ContainsFunc(r.Groups, func(g groupVerdict) bool {
 		m := g.member(h.ID)

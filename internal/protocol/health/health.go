@@ -2,8 +2,8 @@
 // away. Every decision that counts or ranks servers asks for an ability: those of the leader, of
 // elections, of the readiness check and of raftctl.
 //
-// A server finds its own conditions, and the leader finds those of its peers (status_conditions.go in
-// package raft). Both are reported in raft.Status.
+// A server finds its own conditions, and the leader finds those of its peers (status_conditions.go
+// in package raft). Both are reported in raft.Status.
 package health
 
 import (

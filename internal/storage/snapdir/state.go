@@ -396,12 +396,12 @@ type checkpoint struct {
 	crc crc64.Digest
 }
 
-// checkpointInterval is the number of bytes between checksum checkpoints in a snapshot stream, which
-// bounds how much a rewind must reread.
+// checkpointInterval is the number of bytes between checksum checkpoints in a snapshot stream,
+// which bounds how much a rewind must reread.
 const checkpointInterval = 4 << 20
 
-// lastCheckpoint returns the stream's latest checksum checkpoint, or the start of the stream if there is
-// none.
+// lastCheckpoint returns the stream's latest checksum checkpoint, or the start of the stream if
+// there is none.
 func (s *Stream) lastCheckpoint() checkpoint {
 	if len(s.checkpoints) == 0 {
 		return checkpoint{}

@@ -3,8 +3,8 @@ package main
 import "github.com/hashicorp/raft/testing/suites/safety/words"
 
 // knownFaults lists the promises that this library still breaks. Each of them needs an operator's
-// mistake or a part that breaks its contract, so the library has at most a message for it. Some also
-// need a limited stable store, or a server of hashicorp/raft.
+// mistake or a part that breaks its contract, so the library has at most a message for it. Some
+// also need a limited stable store, or a server of hashicorp/raft.
 var knownFaults = []excuse{
 	{
 		symptoms: "lost-write stale-read", history: `recoveralone:`, circumstance: words.JoinedStray,

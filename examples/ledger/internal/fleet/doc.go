@@ -5,7 +5,7 @@
 // is a pure function of that knowledge. There is no controller and no stored plan: in rounds, each
 // host compares what is with what should be, and takes one step for each shard.
 //
-// The code keeps five invariants, which docs/groups.md of the library explains with their limits:
+// The code keeps five invariants, which the README of the ledger explains with their limits:
 //
 //  1. Absence proves nothing. A missing record never erases data, and an empty disk never founds a
 //     group.

@@ -35,8 +35,8 @@ var errKept = errors.New("the copy is kept until an operator discards it")
 // kept adds to an error that the replica is kept until an operator discards it.
 func kept(reason error) error { return fmt.Errorf("%w; %w", reason, errKept) }
 
-// A damagedHostError matches errKept, but has other advice, because discarding one copy mends no file
-// that the host's groups share.
+// A damagedHostError matches errKept, but has other advice, because discarding one copy mends no
+// file that the host's groups share.
 type damagedHostError struct{}
 
 func (damagedHostError) Unwrap() error { return errKept }

@@ -20,8 +20,8 @@ type Report struct {
 	// Standstill is the reason why the directory cannot be read. Nothing moves meanwhile.
 	Standstill string
 
-	// IsShutOut says that the directory works, but does not admit the reporting host yet. Standstill
-	// then has the reason, and concerns only this host.
+	// IsShutOut says that the directory works, but does not admit the reporting host yet.
+	// Standstill then has the reason, and concerns only this host.
 	IsShutOut bool
 
 	Hosts      []HostReport // The hosts are sorted by zone.
