@@ -16,7 +16,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
 )
 
 // maxFunctionLines is the length above which a function of the root package must be split.
@@ -407,4 +406,3 @@ func constantText(e ast.Expr, info *types.Info) string {
 	}
 	return ""
 }
-
