@@ -1,7 +1,6 @@
 # These are the alert rules for Prometheus. docs/monitoring.md says how to load them.
 groups:
   - name: raft
-    interval: 1s
     rules:
       - alert: RaftNoLeader
         expr: >

@@ -25,7 +25,7 @@ func (c FixedDivide) Apply(s *Board, tx *raftstate.Tx) (struct{}, error) {
 	if tx.Version >= 1 && c.By == 0 {
 		return struct{}{}, ErrZero
 	}
-	return Divide(c).Apply(s, tx) // Below version 1 the panic stays, so the trial still fails.
+	return Divide(c).Apply(s, tx) // Below version 1 the panic stays, so the dry run still fails.
 }
 
 // naiveDivide passes its trial on a new server, and so reaches the old ones.
