@@ -50,6 +50,7 @@ func (s timeSpan) after(t time.Time) time.Duration { return max(0, min(s.to.Sub(
 // false. This check is needed because, when the process resumes, a node's timer may fire before
 // tick has recorded the pause.
 func (l *pauseLog) current(now time.Time) (p timeSpan, ok bool) {
+	// The pause began when the tick was due, and counts once the tick is a whole interval late.
 	return timeSpan{l.lastTick.Add(l.interval), now}, !l.lastTick.IsZero() && now.Sub(l.lastTick) > 2*l.interval
 }
 

@@ -19,7 +19,9 @@ import (
 // handleVote is the receiver's side of RequestVote (Figure 2, §5.2, §5.4.1).
 func (n *node) handleVote(rpc RPC, req *RequestVoteRequest) {
 	q := voteQuestionOf(req, n.sender(req.RPCHeader, req.Candidate))
+	// A candidate that has skipped the pre-vote may have been downgraded to a version without it.
 	n.preVoteUsers.noteVote(q, n.hard.term)
+	// The request may show that the candidate has moved to another address.
 	n.addressBook.hear(q.from, false)
 	b := n.voter().vote(q) // decides by rules 1 and 2, below
 	if b.adopt {
@@ -73,6 +75,8 @@ func (v voter) ignores(q voteQuestion) string {
 		return "it was recovered with another history while this cluster was running"
 	case q.from.addr == "":
 		return "the candidate has no address" // the address is needed to store the vote
+	// This node has promised a leader not to vote for a time, so that it can serve lease reads
+	// (R20).
 	case v.promising:
 		return "a leader may read by our promise"
 	case v.sticksToLeader(q):
@@ -92,6 +96,8 @@ func (v voter) ignores(q voteQuestion) string {
 // stale one, and the candidate a rightful survivor. A sole voter that has added the candidate in
 // vain is never the stale one.
 func (v voter) isRecoveredOutsider(q voteQuestion) bool {
+	// A recovery raises the term by at least recoveryJump, and leaves a cluster ID that is not
+	// final (Bound) yet.
 	leap := v.last.term + recoveryJump
 	isRecovered := q.term >= leap && q.cluster.ID() != 0 && q.cluster.Bound() == 0
 	hasOwnHistory := q.cluster.ID() != v.cluster || q.last.term >= leap
@@ -160,6 +166,8 @@ func (n *node) voter() voter {
 	if base := n.work.comingBase(); base.atLeast(last) {
 		last = base
 	}
+	// While a leader's older snapshot replaces this node's unconfirmed one (a switchover), the node
+	// still votes with the last entry of its own.
 	if from := n.forks.record.from; n.forks.switchover != nil && from.atLeast(last) {
 		last = from
 	}
@@ -253,13 +261,16 @@ func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 	if _, ok := n.configs.latest().config.find(q.from.id); ok {
 		n.preVoteUsers.add(q.from.id, q.term)
 	}
+	// The request may show that the sender has moved to another address.
 	n.addressBook.hear(q.from, req.LeaderLost)
+	// A peer that awaits its vote sends a pre-vote only to prove that it can reach this leader.
 	if n.leading != nil && n.leading.noteCallBack(q.from.id) {
 		rpc.Respond(&RequestPreVoteResponse{RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: n.hard.term}, nil)
 		return
 	}
 	b := n.unlessStoreUnhealthy(n.voter().preVote(q))
 	if b.granted {
+		// The node still refuses if it supports another candidate, or is about to campaign itself.
 		b.reason = n.election.failureDetector.backOrObject(q, n.log.last)
 		b.granted = b.reason == ""
 	}
@@ -267,14 +278,19 @@ func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 		n.note.voteRefused("pre-vote", q, b.reason, n.leader, n.log.last)
 	}
 	if req.LeaderLost {
+		// The sender has lost its leader. If that was this node, it may campaign early. A postponed
+		// check of whether this node's own leader is alive starts now.
 		n.campaignIfFormerLeader(q)
 		n.probeNow()
 	}
 	term := n.hard.term
 	if b.granted {
 		term = req.Term
+		// This node puts off its own campaign, to leave time for the candidate's election.
 		n.election.allowVotes(n.conf(), n.now, n.hard.term+1)
 	}
+	// KeepsCluster tells a sender without a cluster ID that this server would not leave its own
+	// cluster for the sender's.
 	rpc.Respond(&RequestPreVoteResponse{
 		RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: term, Granted: b.granted, NotLeading: req.LeaderLost && n.state != Leader,
 		KeepsCluster: q.cluster == clusterid.Absent && n.keepsClusterFrom(q.from),

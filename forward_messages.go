@@ -195,11 +195,11 @@ func (r *ForwardResponse) index() (index uint64, ok bool) {
 }
 
 // setResult sets the encoded result of ForwardStatus, ForwardCompare, ForwardDigest or
-// ForwardBackup.
+// ForwardBackup. The field Status carries all four.
 func (r *ForwardResponse) setResult(result []byte) { r.Status = result }
 
 // result returns the encoded result of ForwardStatus, ForwardCompare, ForwardDigest or
-// ForwardBackup.
+// ForwardBackup. The field Status carries all four.
 func (r *ForwardResponse) result() []byte { return r.Status }
 
 // ForwardCommands.
@@ -243,7 +243,9 @@ func (r *ForwardResponse) setOrigin(numbers []uint64, former clusterid.ID) {
 }
 
 // origin returns the ID of the server's disk, the hash of its address list and the disk IDs of the
-// cluster's founders. All are zero for a server that was started without an address list.
+// cluster's founders. All are zero for a server that was started without an address list. Indexes
+// carries them in that order. The address list is the one from which the servers form a cluster,
+// and the founders are that cluster's first members.
 func (r *ForwardResponse) origin() (disk, list uint64, founders []uint64) {
 	if len(r.Indexes) < 2 {
 		return 0, 0, nil
@@ -252,6 +254,7 @@ func (r *ForwardResponse) origin() (disk, list uint64, founders []uint64) {
 }
 
 // formerCluster returns the cluster ID that the responding server had before RecoverCluster, or 0.
+// In a response to ForwardIdentity, the field Number carries that ID.
 func (r *ForwardResponse) formerCluster() clusterid.ID { return clusterid.ID(r.Number) }
 
 // relayAdmission fills in a follower's response from the leader's answer to a ForwardAdmission or
@@ -300,8 +303,8 @@ func (r *ForwardRequest) heartbeats() (timeout time.Duration, encoded []byte, ok
 	return time.Duration(r.Number), r.Commands[0], true
 }
 
-// setBeats sets the answers to a batch of heartbeats, one for each group: beatAbsent, beatDiffers
-// or beatSame.
+// setBeats sets the answers to a batch of heartbeats, one for each Raft group in the batch. Each is
+// one of the constants beatAbsent, beatDiffers and beatSame.
 func (r *ForwardResponse) setBeats(answers []uint64) { r.Indexes = answers }
 
 // beats returns the answers to a batch of heartbeats, one for each group.
@@ -328,7 +331,9 @@ func (r *ForwardRequest) until(ctx context.Context) *ForwardRequest {
 	return r
 }
 
-// timeout returns how long the caller waits for the result, but no more than limit.
+// timeout returns how long the caller waits for the result, but no more than limit. In
+// ForwardVersion and ForwardCompare requests, Session holds that time in nanoseconds, or 0 for no
+// deadline.
 func (r *ForwardRequest) timeout(limit time.Duration) time.Duration {
 	if r.Session == 0 {
 		return limit
@@ -343,6 +348,7 @@ func (r *ForwardResponse) setFailure(err error, how callFailure) {
 }
 
 // failure returns the flags that classify the error of a ForwardVersion or ForwardCompare request.
+// The field Number carries them.
 func (r *ForwardResponse) failure() callFailure { return callFailure(r.Number) }
 
 // ForwardDigest and ForwardVerdict.
@@ -370,7 +376,8 @@ func (r *ForwardRequest) comparison() (index uint64, data []byte, ok bool) {
 
 // ForwardBackup. Package raftadmin builds these requests.
 
-// backupStep returns the step of a backup or restore that a ForwardBackup request asks for.
+// backupStep returns the step of a backup or restore that a ForwardBackup request asks for. Session
+// identifies the transfer, Number the step, and Commands holds the step's data.
 func (r *ForwardRequest) backupStep() backupcall.Request {
 	return backupcall.Request{Transfer: r.Session, Step: backupcall.Step(r.Number), Data: r.Commands}
 }

@@ -72,14 +72,18 @@ func (g *versionGate) end() {
 }
 
 // advance takes the next step of RequireVersion (R42) if the members' answers allow it, and reports
-// whether the call is over.
+// whether the call is over. The steps are: all members announce that they support the version, then
+// all store it as their minimum, and then the leader requires it. Each of the first two takes a
+// round, one heartbeat to every member.
 func (c *versionCall) advance(l *leadership) (isOver bool) {
 	v := &l.versions
+	// While any call has the members store a version, their answers wait for their disks.
 	c.awaitsDisks = c.awaitsDisks || l.gate.proposed() != 0
 	switch {
 	case c.ctx.Err() != nil:
 		return true
 	case c.version <= v.required.Load():
+		// The call succeeds once the required version is durable.
 		l.writer.whenHardSynced(c.respond)
 		return true
 	case c.round == 0:
@@ -90,6 +94,7 @@ func (c *versionCall) advance(l *leadership) (isOver bool) {
 	case !awaitedUntil.IsZero():
 		l.gate.checkAt = sooner(l.gate.checkAt, awaitedUntil)
 		return false
+	// The leader has not stored the version as its minimum, so the call has changed nothing.
 	case err != nil && c.version > v.minimum.Load():
 		c.respond(withoutEffect(err))
 		return true
@@ -102,6 +107,7 @@ func (c *versionCall) advance(l *leadership) (isOver bool) {
 	case c.isStoring:
 		l.logger.Info("requiring a version of all servers", "version", c.version)
 		v.raise(&l.writer, 0, c.version)
+	// A heartbeat proposes only one version, so this call waits for the other.
 	case l.gate.proposed() != 0:
 		return false
 	default:
@@ -118,14 +124,15 @@ func (c *versionCall) beginRound(l *leadership) {
 	c.round, c.began = l.reads.round+1, l.now
 	for _, p := range l.peers {
 		p.heartbeatAfter = time.Time{} // a silent member may just have returned
+		// This records how long such calls have been waiting for the peer.
 		p.versionWait.extend(l.now, l.conf())
 	}
 	l.sendHeartbeats()
 }
 
-// poll checks whether all members have announced the version in the current step of R42. While a
-// member may still answer, poll returns when to check again. After that, the error names the
-// members that are too old or silent.
+// poll checks whether all members have announced support for the version, in answer to the call's
+// latest heartbeats (c.round) or later ones. While a member may still answer, poll returns when to
+// check again. After that, the error names the members that are too old or silent.
 func (c *versionCall) poll(l *leadership) (awaitedUntil time.Time, err error) {
 	var objections []string
 	if own := l.versions.supported; own < c.version {
@@ -165,6 +172,7 @@ func (c *versionCall) patience(l *leadership, p *peer, isRefused bool) time.Dura
 	switch {
 	case isRefused:
 	case c.awaitsDisks:
+		// The member may have to write a version to its disk before it answers.
 		patience = full + l.conf().hungAfter()
 	default:
 		patience = max(patience, full-p.versionWait.before(c.began))
@@ -184,8 +192,9 @@ const briefAnswerTime = 100 * time.Millisecond
 // peer's last answer. It is zero if there was no such round.
 type versionWait struct{ first, last time.Time }
 
-// extend adds a heartbeat round that begins now to the series that a peer has not answered. A long
-// pause begins a new series, so that an occasional call gives a starting server the full time.
+// extend notes that a call of RequireVersion sends the peer a heartbeat now, one more in a series
+// that the peer has not answered. A pause of more than five times the time allowed for an answer
+// begins a new series, so that an occasional call gives a starting server the full time.
 func (w *versionWait) extend(now time.Time, conf *Config) {
 	if now.Sub(w.last) > 5*conf.answerTime() {
 		w.first = now

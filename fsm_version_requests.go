@@ -49,12 +49,15 @@ type versionCaller struct {
 	isInDoubt bool
 }
 
-// mayAwait reports whether the call may wait for a request, instead of making its own.
+// mayAwait reports whether a call of RequireVersion may wait for another call's request to the
+// leader, instead of making its own. The versions must be equal. A call that has used half of its
+// time (isUrgent) waits only for a request that began after it and ends by its deadline.
 func (c *versionCaller) mayAwait(req *versionRequest) bool {
 	if req.version != c.version || c.isUrgent && (req.number <= c.after || req.deadline.After(c.deadline)) {
 		return false
 	}
 	// With much less time, the leader may give up on a member that this call can wait for.
+	// So the request must have had at least 7/8 of the time that this call has left.
 	return req.deadline.Sub(req.began) >= time.Until(c.deadline)/8*7
 }
 
@@ -80,8 +83,10 @@ func (q *versionRequests) finish(req *versionRequest, err error) {
 	close(req.done)
 }
 
-// shareVersionRequest returns the outcome of a request for the version: of another call's request
-// if possible, and otherwise of its own.
+// shareVersionRequest asks the leader to require an FSM version, and returns the outcome: of
+// another call's request if possible, and otherwise of its own. An error that claims to have had no
+// effect (ErrNoEffect) loses that claim if the call has also waited for a request that may have had
+// one (isInDoubt), unless that can be ruled out.
 func (r *Raft) shareVersionRequest(ctx context.Context, version uint64) error {
 	deadline, _ := ctx.Deadline()
 	began, before := time.Now(), r.status()
@@ -112,10 +117,12 @@ func (r *Raft) awaitVersionRequests(ctx context.Context, c *versionCaller) error
 		}
 		select {
 		case <-req.done:
+			// isInDoubt records that an awaited request may have raised the version.
 			c.isInDoubt = c.isInDoubt || !errors.Is(req.err, ErrNoEffect)
 			if req.number > c.after && errors.Is(req.err, ErrOldVersion) {
 				return req.err
 			}
+		// From now on the call waits only for a newer request that ends by its deadline.
 		case <-halfTime:
 			c.isUrgent, c.isInDoubt = true, true
 		case <-ctx.Done():
@@ -142,6 +149,8 @@ func (r *Raft) requestVersion(ctx context.Context, version uint64) error {
 			return withoutEffect(errNotYet(version, hasVersion(slow.ID, slow.Version)))
 		}
 	}
+	// A refusal counts as slow if it takes over twice as long as a nearby member may take to
+	// answer.
 	began := time.Now()
 	_, err := r.callLeader(ctx, ForwardVersion, version)
 	if err == nil {

@@ -24,6 +24,7 @@ import (
 // entry can be committed until some faulty voter works again (R45). If the voters do not answer at
 // all, the quorum check is about to end the leadership instead.
 func (l *leadership) holdsProposals() bool {
+	// A former sole voter needs the voter that it has added, which has not stored that change yet.
 	if p := l.silentSecondVoter(); p != nil && (!p.answered || p.silent || l.isOverdue(p)) {
 		return true
 	}
@@ -40,8 +41,8 @@ func (l *leadership) isRefusing(p *peer) bool {
 // entries for long.
 func (l *leadership) lacksMajority() bool { return l.isHeldUpBy((*peer).takesNoEntries) }
 
-// takesNoEntries reports whether the leader has observed a lasting condition in which the peer
-// acknowledges no entries.
+// takesNoEntries reports whether the leader has observed a lasting health problem that keeps the
+// peer from acknowledging entries.
 func (p *peer) takesNoEntries() bool { return !p.observed.Allow(health.Acknowledge) }
 
 // isHeldUpBy reports whether faulty peers keep the leader from committing: isFaulty holds for some
@@ -56,6 +57,7 @@ func (l *leadership) isHeldUpBy(isFaulty func(*peer) bool) bool {
 // disks are only slow.
 func (l *leadership) leadWithoutMajority() {
 	if l.awaitsSlowDisks() {
+		// Without entry types, only expired barriers and forwarded commands fail.
 		l.failWaiting()
 		return
 	}
@@ -84,6 +86,7 @@ const slowDiskPatience = 6
 // and wait for a stalling disk, although the requests time out.
 func (l *leadership) awaitsSlowDisks() bool {
 	return l.isMajority(l.voters, func(p *peer) bool {
+		// The limit is slowDiskPatience times as long as a peer may otherwise fail to take entries.
 		isWriting := p.reportedLast > p.progress.Match && p.reported&DiskStalls != 0 &&
 			l.now.Sub(p.refusedSince)/slowDiskPatience < l.conf().lastingAfter()
 		return !l.isOverdue(p) && (isWriting || !p.takesNoEntries())
@@ -110,6 +113,7 @@ func (l *leadership) isUnreached(p *peer) bool {
 	// Until the first acknowledgement, only an entry of this term shows that any has arrived.
 	hasNothingArrived := p.reportedLast <= p.progress.Match || p.progress.Match == 0 && p.reportedLast < l.termStart
 	areRequestsLost := runsThisLibrary && p.takesNoEntries() && (dial.IsTimeout(err) || dial.IsHangUp(err))
+	// Apart from taking no entries, the peer must have no problem that prevents acknowledgements.
 	return areRequestsLost && hasNothingArrived && (l.conditionsOf(p) &^ health.NoEntries).Allow(health.Acknowledge)
 }
 

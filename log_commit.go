@@ -59,8 +59,9 @@ func (c *commitment) protect(index uint64) { c.stored = index }
 // that the cluster will give up (R39).
 func (c *commitment) adoptSnapshot(index uint64) { c.commit = max(c.commit, index) }
 
-// holdInDispute raises the commit index to index, so that a leader whose log contradicts the
-// entries up to there cannot overwrite them.
+// holdInDispute raises the commit index to index during a dispute, in which a leader's log
+// contradicts entries that this server knows to be committed. That leader then cannot overwrite the
+// entries up to index.
 func (c *commitment) holdInDispute(index uint64) { c.commit = max(c.commit, index) }
 
 // abandonAfter forgets that the entries after index were committed, because their history is given
@@ -74,6 +75,7 @@ func (n *node) commitTo(index uint64) {
 	if !n.commitment.raise(index) {
 		return
 	}
+	// The commit also confirms the snapshot that the log continues, if no leader has done so yet.
 	n.forks.noteCommit(n.state == Leader)
 	if n.leading == nil {
 		return
@@ -87,7 +89,9 @@ func (n *node) commitTo(index uint64) {
 // entries begin at l.termStart. The leader counts itself only if it is a voter, and only for
 // durable entries (R4).
 func (l *leadership) advanceCommit() {
+	// A membership change that this leader made as the only voter needs no majority.
 	l.commitSoleChange() // the only exception (R24)
+	// That commit may have ended the leadership.
 	if !l.isOver() {
 		l.commitTo(commitIndex(l.voters, l.matchOf, l.termStart, l.commit))
 	}
@@ -124,6 +128,8 @@ func (l *leadership) matchOf(id ServerID) uint64 {
 // own copy is durable (R24). A reachable new voter first gets time to respond, because the caller
 // of the change will assume that the new voter is active once the call returns.
 func (l *leadership) commitSoleChange() {
+	// settled is the index to commit: the change's own, or the one before it while the leader waits
+	// for a new voter that has not stored the change, and to which no request has failed.
 	settled := l.soleVoterChange
 	if settled > l.commit && l.now.Before(l.soleVoterWaitsUntil) {
 		if p := l.silentSecondVoter(); p != nil && p.failures == 0 {

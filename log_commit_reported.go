@@ -27,12 +27,13 @@ type shownIndexes struct {
 	commitIndex uint64
 }
 
+// shown returns the last entry and the commit index that this server reports to a service (R46).
 func (n *node) shown() shownIndexes {
 	return shownIndexes{n.shownLast(), n.shownCommit()}
 }
 
-// shownLast returns the last entry that a service sees: the last stored one, or for a group of a
-// host the last appended one (R46).
+// shownLast returns the last entry that a service sees: the last stored one (R46). A node that is
+// one of many Raft groups on a host shows the last appended one.
 func (n *node) shownLast() entryID {
 	if n.group != nil {
 		return n.log.last
@@ -41,8 +42,9 @@ func (n *node) shownLast() entryID {
 }
 
 // shownCommit returns the commit index that a service sees (R46). After a start it is 0 until a
-// leader has confirmed it, unless RestoreCommittedLogs is set. Except in a group of a host, it does
-// not exceed the stored entries.
+// leader has confirmed it and the entries up to it are written, unless RestoreCommittedLogs is set.
+// It does not exceed the stored entries, except on a node that is one of many Raft groups on a
+// host.
 func (n *node) shownCommit() uint64 {
 	switch {
 	case !n.commitment.isFromLeader && !n.conf().RestoreCommittedLogs, n.writesFirstHeard():
@@ -56,6 +58,7 @@ func (n *node) shownCommit() uint64 {
 
 // writesFirstHeard reports whether this server is writing the entries up to the first commit index
 // that it has heard. The FSM waits meanwhile, because it must find its entries below CommitIndex.
+// The wait does not apply to one of a host's many groups, or with RestoreCommittedLogs.
 func (n *node) writesFirstHeard() bool {
 	return n.commitment.firstHeard > 0 && n.group == nil && !n.conf().RestoreCommittedLogs
 }
@@ -112,6 +115,7 @@ func (n *node) completeChanges() {
 		switch {
 		case c.index <= n.shownCommit():
 			c.respond(nil)
+		// A failed write has taken the entry out of the log, or a former leader's write hangs.
 		case c.index > n.log.last.index, n.leading == nil && n.writer.hangs(&n.environment):
 			c.respond(ErrLeadershipLost)
 		default:
@@ -131,6 +135,7 @@ func (p *published) showLastWrite(b *batch) {
 	defer p.mu.Unlock()
 	if last := idOf(b.entries[len(b.entries)-1]); last.index > p.latest.shown.last.index {
 		p.latest.shown.last = last
+		// The cached copy of the status is out of date now.
 		p.frozen.Store(nil)
 	}
 }

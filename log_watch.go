@@ -9,6 +9,8 @@ import (
 // This file tells the timers of package raftstate when entries enter the log. An FSM cannot see
 // that: a replayed entry looks like a new one.
 
+// init gives package raftstate its two hooks into a node: one to watch the entries that enter the
+// log, and one to wait for a step of the main loop.
 func init() {
 	private.WatchAppends = func(node, note any) {
 		f := note.(func([]*Log, uint64))

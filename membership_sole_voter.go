@@ -44,11 +44,13 @@ type followMark struct {
 // base, and isFresh. The text is one line of the value of the StableStore's key UnrestoredSnapshot.
 const followFormat = "followed %d %d@%d %t"
 
+// String returns the mark as the line of text that is kept in the StableStore.
 func (m followMark) String() string {
 	return fmt.Sprintf(followFormat, m.term, m.base.index, m.base.term, m.isFresh)
 }
 
-// parseFollowMark decodes a stored line in followFormat. ok is false for any other line.
+// parseFollowMark decodes a stored line in followFormat. ok is false for any other line. The line
+// is a follow mark, the record that a sole voter has followed another leader.
 func parseFollowMark(line string) (m followMark, ok bool) {
 	_, err := fmt.Sscanf(line, followFormat, &m.term, &m.base.index, &m.base.term, &m.isFresh)
 	return m, err == nil
@@ -57,13 +59,14 @@ func parseFollowMark(line string) (m followMark, ok bool) {
 // refutes reports whether the follow mark forbids a sole voter to lead by the configuration c, if
 // its log ends with the entry last. It does while the log has not reached the followed leader's
 // term, and within that term unless a leader has made c. An entry of a later term comes from a
-// recovery, or from a run of another version, and makes the mark obsolete.
+// recovery, or from a run of another version, and makes the mark obsolete. The mark records the
+// term of a leader that this server has followed.
 func (m followMark) refutes(c configEntry, last entryID) bool {
 	return last.term < m.term || last.term == m.term && c.isForced()
 }
 
 // isForced reports whether a configuration comes from a bootstrap or from a recovery's snapshot,
-// and not from a leader.
+// and not from a leader. Both give their configuration the index 1.
 func (c configEntry) isForced() bool { return c.index == 1 }
 
 // isSoleVoterIn reports whether this server is the only voter of a configuration.
@@ -74,6 +77,7 @@ func (s *shared) isSoleVoterIn(c configEntry) bool {
 
 // isFalselyAlone reports whether this server is the only voter of its latest configuration, but
 // must not lead, because its follow mark shows that it belongs to another leader's cluster (R43).
+// The mark is the stored term of a leader that this server has followed.
 func (n *node) isFalselyAlone() bool {
 	latest := n.configs.latest()
 	return n.forks.record.followed.refutes(latest, n.log.last) && n.isSoleVoterIn(latest)
@@ -83,7 +87,8 @@ func (n *node) isFalselyAlone() bool {
 // request as planned, if a restart could leave the server as the only voter. A request that matches
 // only the start of the log proves nothing, because all logs start alike. If a leader has made the
 // configuration, the request must also bring new entries: a leader whose removal is not committed
-// may be elected again, so its requests alone do not show that the configuration is outdated.
+// may be elected again, so its requests alone do not show that the configuration is outdated. The
+// follow mark is the durable record that keeps such a server from electing itself (R43).
 func (n *node) followEntries(plan appendPlan) {
 	isEvidence := plan.match >= n.log.last.index && (len(plan.entries) > 0 || n.configs.latest().isForced())
 	if isEvidence && n.mayRestartAlone() {
@@ -93,7 +98,8 @@ func (n *node) followEntries(plan appendPlan) {
 
 // followSnapshot sets the follow mark before this server receives a leader's snapshot, if a restart
 // could leave the server as the only voter: by its present configuration, or by config, the
-// snapshot's.
+// snapshot's. The follow mark is the durable record that keeps such a server from electing itself
+// (R43).
 func (n *node) followSnapshot(config configEntry) {
 	if n.mayRestartAlone() || n.isSoleVoterIn(config) {
 		n.setFollowMark()
@@ -112,8 +118,9 @@ func (n *node) mayRestartAlone() bool {
 	return false
 }
 
-// setFollowMark records that this server follows the leader of the current term. It queues a write
-// to the StableStore if the follow mark has changed.
+// setFollowMark records that this server follows the leader of the current term. That record, the
+// follow mark, keeps a sole voter from electing itself (R43). A write to the StableStore is queued
+// if the mark has changed.
 func (n *node) setFollowMark() {
 	m := n.forks.record
 	m.followed.term = n.hard.term
@@ -123,9 +130,11 @@ func (n *node) setFollowMark() {
 // recordBaseInFollowMark records in the follow mark which snapshot the log continues, if that
 // snapshot looks like the result of a recovery of this server alone. The next start then does not
 // mistake it for a new recovery, which would remove the mark. isFresh is true for a snapshot that
-// has just been received.
+// has just been received. The mark is the durable record that keeps a sole voter that has followed
+// a leader from electing itself (R43).
 func (n *node) recordBaseInFollowMark(isFresh bool) {
 	m, latest := &n.forks.record.followed, n.configs.latest()
+	// A forced configuration comes from a bootstrap or a recovery, and not from a leader.
 	if latest.isForced() && n.isSoleVoterIn(latest) {
 		m.base, m.isFresh = n.log.snap, isFresh
 		if m.term > 0 {
@@ -143,6 +152,8 @@ func (n *node) recordBaseInFollowMark(isFresh bool) {
 // a snapshot with the same index and term, which only its ID tells apart. So the snapshot is
 // recorded only with this package's stores, in which a recovery is sure to get another ID.
 func (n *node) keepMarkThroughCompaction() (trailing uint64) {
+	// The mark, the durable record that this server has followed a leader, matters only while it
+	// keeps this server from leading as the only voter (R43).
 	if !n.isFalselyAlone() {
 		return 0
 	}
@@ -155,7 +166,9 @@ func (n *node) keepMarkThroughCompaction() (trailing uint64) {
 // loadFollowMark runs at the start, and removes the follow mark if the server has been recovered
 // since the mark was set. A recovery leaves an empty log, and a snapshot that the server has not
 // seen before and whose configuration has index 1. base is the snapshot that the log continues, or
-// nil. listed are the store's snapshots, and record is what the last run has stored about them.
+// nil. listed are the store's snapshots, and record is what the last run has stored about them. The
+// mark is the durable record that keeps a sole voter that has followed a leader from electing
+// itself (R43).
 func (n *node) loadFollowMark(base *SnapshotMeta, listed []*SnapshotMeta, record unrestored) error {
 	if base == nil || n.log.last != n.log.snap || !n.configs.latest().isForced() {
 		return nil
@@ -166,6 +179,8 @@ func (n *node) loadFollowMark(base *SnapshotMeta, listed []*SnapshotMeta, record
 	m := n.forks.record
 	mayBeRenamed := m.followed.isFresh && !isOwnStore(n.snaps) && !hasID(listed, record.base)
 	isSame := m.followed.base == endOf(base) && (base.ID == record.base || mayBeRenamed)
+	// A snapshot in record is one that the last run had stored but not restored, and so is known
+	// too.
 	if !isSame && !record.has(base) {
 		m.followed = followMark{}
 		n.forks.setRecord(m)

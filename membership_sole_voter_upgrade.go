@@ -20,7 +20,8 @@ import (
 
 // unmarkedStart holds what a sole voter needs to find out whether it has followed a leader without
 // recording that in a follow mark (R43). It is set at the start, and only if the server's
-// configuration comes from a bootstrap or a recovery.
+// configuration comes from a bootstrap or a recovery. The mark is the durable record that keeps a
+// sole voter from electing itself.
 type unmarkedStart struct {
 	delay time.Duration // how much later the server first campaigns
 
@@ -43,6 +44,9 @@ const maxTrailingNoops = 256
 // which has no cluster ID, or by an older copy, whose term is behind the log. In doubt the server
 // only delays its first campaign, to give a leader time to reach it.
 func (n *node) inferFollowing(storedTerm uint64) error {
+	// The follow mark is the durable record that keeps a sole voter from electing itself (R43). It
+	// is inferred only if the configuration comes from a bootstrap or a recovery (isForced), the
+	// log has more than the bootstrap entry, and no mark applies yet (isFalselyAlone).
 	last, latest := n.log.last, n.configs.latest()
 	hasEntries := last.index > max(1, n.log.floor.index)
 	isForcedAlone := latest.isForced() && n.isSoleVoterIn(latest)
@@ -70,6 +74,8 @@ func (n *node) inferFollowing(storedTerm uint64) error {
 		if votedIn > last.term && !n.hard.vote.is(serverRef{n.localID, n.localAddr}) {
 			n.unmarked.delay = n.cluster.patience()
 		}
+		// With a final cluster ID, a leader of the same cluster can later prove by the last command
+		// that this server is its follower.
 		if n.tag().Bound() != 0 {
 			n.findLastCommand()
 		}
@@ -81,6 +87,7 @@ func (n *node) inferFollowing(storedTerm uint64) error {
 // has followed a leader, and has neither got an entry nor led since. The server waits for that
 // leader's cluster, and so must vote for candidates that its own configuration does not list.
 func (n *node) doubtsBeingAlone() bool {
+	// The signs have made the server delay its first campaign.
 	return n.unmarked.delay > 0 && n.log.last.index == n.forks.lastAtStart
 }
 
@@ -104,6 +111,7 @@ func (n *node) findLastCommand() {
 // stores round or drop the time.
 func (u *unmarkedStart) isCommand(e *Log) bool {
 	lacksTime := e.AppendedAt.IsZero() || u.appendedAt.IsZero()
+	// landmarkOf yields the index, the term and a checksum of the data.
 	return landmarkOf(e) == u.command && (lacksTime || e.AppendedAt.Sub(u.appendedAt).Abs() < time.Second)
 }
 
@@ -125,6 +133,8 @@ func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesR
 	if req.Term > n.hard.term {
 		n.follow(req.Term, from)
 	}
+	// The request ends before the command or begins after it. The response points the leader to the
+	// command's index, unless the logs already conflict before it.
 	if isBefore := req.PrevLogEntry+uint64(len(req.Entries)) < index; isBefore || req.PrevLogEntry >= index {
 		if isBefore && planAppend(&n.log, n.log.last.index, req).consistency != fits {
 			n.unmarked = unmarkedStart{} // a dispute follows (R39)
@@ -136,11 +146,13 @@ func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesR
 		return true
 	}
 	switch theirs := req.Entries[index-req.PrevLogEntry-1]; {
+	// With another term it is an ordinary conflict, and the comparison is dropped.
 	case theirs.Term != n.unmarked.command.Term:
 		n.unmarked = unmarkedStart{}
 	case !n.unmarked.isCommand(theirs):
 		rpc.Respond(nil, errLedAlone)
 		return true
+	// The FSM or the stores are busy, so the log cannot be cut back now.
 	case n.isOccupied() || n.applied() < min(n.commit, index):
 		rpc.Respond(nil, errCantStartOver)
 		return true
@@ -154,6 +166,7 @@ func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesR
 // sole voter, is a member of the sender's cluster.
 func (n *node) mayCompareLastCommand(req *AppendEntriesRequest, from serverRef) bool {
 	isOfOwnCluster := req.Cluster == uint64(n.tag()) && from != (serverRef{})
+	// The proof is needed if the configuration comes from a bootstrap or a recovery (isForced).
 	// A server that has voted for the sender, or has the follow mark, follows without this proof.
 	needsProof := n.configs.latest().isForced() && !n.hard.vote.is(from) && !n.isFalselyAlone()
 	return isOfOwnCluster && needsProof && !isHeartbeat(req) && checkAppend(req) == nil
@@ -162,6 +175,7 @@ func (n *node) mayCompareLastCommand(req *AppendEntriesRequest, from serverRef) 
 // rejoin makes this sole voter a follower of a leader that has all of its commands, and sets the
 // follow mark. It discards the entries of later terms than the last command's, which the server has
 // appended while it led alone. It does nothing if a snapshot already covers one of those entries.
+// The follow mark is the durable record that keeps the server from electing itself again (R43).
 func (n *node) rejoin(leader serverRef) {
 	kept := entryID{n.unmarked.command.Index, n.unmarked.command.Term}
 	for n.log.contains(entryID{kept.index + 1, kept.term}) {
@@ -174,6 +188,7 @@ func (n *node) rejoin(leader serverRef) {
 	n.logger.Info("this server lists no other voter, but a leader of its cluster has all of its commands, and it follows that leader",
 		"server-id", leader.id, "address", leader.addr)
 	n.become(Follower, n.hard.term, string(n.localID)+" joins the cluster of "+leader.String())
+	// Any conflict between this server's log and the leader's ends with the discarded entries.
 	n.forks.endDispute()
 	n.forks.recordConfirmed() // replaces the commit index of the last shutdown
 	n.rewindTo(kept)

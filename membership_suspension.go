@@ -41,11 +41,12 @@ type suspension struct {
 // neither counts nor sends anything to for now (R30).
 func (p *peer) isSuspended() bool { return p.suspension.round > 0 }
 
-// noteLoss records that a peer has lost entries if last < had, and suspends the peer if it is a
-// voter. It reports whether the loss is news. last is the last log index in the peer's rejection of
-// a request, or in its answer to a heartbeat. had is the index that the peer had acknowledged
-// before that request was sent.
+// noteLoss records that a peer has lost entries if last < had, and reports whether the loss is
+// news. A voter is also suspended: the leader neither counts it nor sends it anything for now
+// (R30). last is the last log index in the peer's rejection of a request, or in its answer to a
+// heartbeat. had is the index that the peer had acknowledged before that request was sent.
 func (l *leadership) noteLoss(p *peer, had, last uint64) (lost bool) {
+	// A leader that is configured for a legacy protocol version, below 3, tracks no such loss.
 	if last >= had || p.lostLog || l.protocol < 3 {
 		return false
 	}
@@ -98,6 +99,7 @@ func (l *leadership) advanceSuspensions() {
 		if !p.isSuspended() {
 			continue
 		}
+		// The suspended voter is sent nothing, so the other voters' answers stand in for its own.
 		l.vouchFor(p)
 		switch {
 		case l.mayCountAgain(p):
@@ -111,7 +113,8 @@ func (l *leadership) advanceSuspensions() {
 // vouchFor advances the time of the last contact with a suspended voter, which is sent nothing and
 // so can't answer, to that of a majority of the other voters. Otherwise the quorum check could
 // depose this leader during the suspension, and its successor would not know that the voter has
-// lost its log. Contact confirms no read, and commits nothing.
+// lost its log. Contact confirms no read, and commits nothing. A voter is suspended for a while
+// after it has lost its log (R30).
 func (l *leadership) vouchFor(p *peer) {
 	others := l.votersWithout(p.server.ID)
 	if len(others) == 0 {
@@ -131,6 +134,8 @@ func (l *leadership) mayCountAgain(p *peer) bool {
 	if len(others) == len(l.voters) || len(l.unheardFor(p)) == 0 || quorumValue(others, l.matchOf) > p.suspension.last {
 		return true
 	}
+	// answeredRound numbers the latest heartbeats that a voter has answered, and suspension.round
+	// the first ones after the loss.
 	confirms := func(o *peer) bool { return o.answeredRound >= p.suspension.round && !l.isOverdue(o) }
 	mayStore := func(o *peer) bool {
 		return !o.isSuspended() && !l.isOverdue(o) && !o.takesNoEntries() && l.now.Sub(p.suspension.since) < health.Late
@@ -139,7 +144,8 @@ func (l *leadership) mayCountAgain(p *peer) bool {
 }
 
 // unheardFor returns the other voters that have answered no heartbeat that was sent after the
-// leader suspended p for the loss of its log.
+// leader suspended p for the loss of its log. Heartbeats are numbered in rounds, and
+// suspension.round is the first one since the leader has stopped counting p.
 func (l *leadership) unheardFor(p *peer) []*peer {
 	return l.votersWhere(func(o *peer) bool { return o != p && o.answeredRound < p.suspension.round })
 }
@@ -150,6 +156,8 @@ func (l *leadership) unheardFor(p *peer) []*peer {
 // A voter whose answer is half a LeaderLeaseTimeout late counts as missing.
 func (l *leadership) needsEntryFor(p *peer) bool {
 	s := p.suspension
+	// A leader appends nothing during a leadership transfer, or just before a Restore replaces the
+	// log.
 	if l.log.last.index > s.last || l.transfer != nil || l.restoreIsReady() {
 		return false
 	}

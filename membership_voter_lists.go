@@ -40,8 +40,9 @@ type peerConfig struct {
 }
 
 // askAgain makes the next request ask for the peer's configuration, because the peer may have
-// restarted with another. Until the peer answers, its old configuration is no reason for the leader
-// to correct the followers, but can still keep the leader from doing so.
+// restarted with another. Until the peer answers, its old configuration no longer counts as having
+// other voters than the leader's (differs). It can still keep the leader from appending its own
+// configuration again to replace the followers' (R44).
 func (k *peerConfig) askAgain() { k.askAt, k.differs = time.Time{}, false }
 
 // forget discards the configuration that the peer has reported, because the leader has appended a
@@ -49,7 +50,7 @@ func (k *peerConfig) askAgain() { k.askAt, k.differs = time.Time{}, false }
 func (k *peerConfig) forget() { *k = peerConfig{logged: k.logged} }
 
 // isReported reports whether the peer has sent its configuration, and the leader has had no reason
-// to doubt that answer since.
+// to doubt that answer since. A reason for doubt, such as a possible restart, clears askAt.
 func (k *peerConfig) isReported() bool { return !k.askAt.IsZero() && len(k.config.Servers) > 0 }
 
 // question returns the flag by which an AppendEntries request asks for the peer's configuration, or
@@ -78,7 +79,7 @@ func (n *node) configurationFor(req *AppendEntriesRequest) []byte {
 
 // compareVoters records the configuration in a peer's acknowledgement, and logs whether its voters
 // differ from this leader's. It ignores the answer of a peer that lacks the leader's latest
-// configuration, or the first entry of its term.
+// configuration, or the first entry of its term. It also sets when to ask again.
 func (l *leadership) compareVoters(p *peer, e appendAnsweredEvent) {
 	latest, k := l.configs.latest(), &p.list
 	if e.req.req.Capabilities&AsksConfiguration == 0 || e.req.match() < max(l.termStart, latest.index) || p.removed() {
@@ -105,10 +106,12 @@ func haveSameVoters(a, b Configuration) bool {
 	return slices.Equal(x, y)
 }
 
-// reviewVoterLists reports whether the leader should now append its configuration again, to correct
-// a follower that has other voters (R44). Once all else allows that, it probes the voters that only
-// followers have in their configurations, and returns true if those are gone. It discards the
-// results of the probes when no follower differs.
+// reviewVoterLists reports whether the leader should now append its configuration again, to replace
+// that of a follower that has other voters than the leader (list.differs, R44). A majority must
+// have reported the leader's voters, and no peer may depend on addresses that only its own
+// configuration has. Then the leader probes the voters that only followers have in their
+// configurations, and the result is true if those are gone. The results of the probes (l.unlisted)
+// are discarded when no follower has other voters.
 func (l *leadership) reviewVoterLists() bool {
 	if !slices.ContainsFunc(l.peers, func(p *peer) bool { return p.list.differs }) {
 		l.unlisted = nil
@@ -124,6 +127,7 @@ func (l *leadership) reviewVoterLists() bool {
 // peer's own address does not matter, because the peer does not dial it.
 func (l *leadership) mayNeedItsAddresses(p *peer) bool {
 	mayBeRestarting := l.conditionsOf(p).Has(health.Down) && l.now.Sub(p.contact) < l.conf().lastingAfter()
+	// A zero askAt means that the peer's answer is outstanding; a healthy peer will give it soon.
 	if !p.removed() && (mayBeRestarting || p.list.askAt.IsZero() && l.can(p, health.Acknowledge)) {
 		return true
 	}
@@ -170,7 +174,8 @@ func (l *leadership) probeUnlistedVoters() bool {
 
 // probeUnlistedVoter starts a probe of one server, if a probe is due, and reports whether so many
 // have failed that the server counts as gone. A server that answers this leader as a non-voter
-// needs no probe, and is not gone.
+// needs no probe, and is not gone. s is a voter in a follower's configuration, but not in the
+// leader's.
 func (l *leadership) probeUnlistedVoter(s Server) bool {
 	if p := l.peer(s.ID); p != nil && !l.isOverdue(p) {
 		return false

@@ -27,6 +27,8 @@ func (m *MockFSM) Apply(log *Log) any {
 	return m.add(log)
 }
 
+// add appends a copy of the entry's command to the list, and returns the length of the list. The
+// caller must hold the mutex.
 func (m *MockFSM) add(log *Log) int {
 	m.commands = append(m.commands, bytes.Clone(log.Data))
 	return len(m.commands)

@@ -230,7 +230,8 @@ var leaderMechanisms = [...]mechanism[leadership]{
 // nextDeadline returns the earliest time at which the main loop has timed work.
 func (n *node) nextDeadline() time.Time { return firstDeadline(nodeMechanisms[:], n) }
 
-// deadline returns the earliest time at which a mechanism of the leader has timed work.
+// deadline returns the earliest time at which any part of the leader, such as its heartbeats or a
+// leadership transfer, has timed work.
 func (l *leadership) deadline() time.Time { return firstDeadline(leaderMechanisms[:], l) }
 
 // handleDeadlines does the timed work that is common to all roles, as far as it is due.
@@ -271,7 +272,8 @@ func (n *node) changesNothing(req *AppendEntriesRequest) bool {
 }
 
 // firstDeadline returns the earliest time at which any mechanism in a table has timed work, or the
-// zero time if none has.
+// zero time if none has. A mechanism is a part of a node, such as its election timer, and owner
+// holds its state.
 func firstDeadline[T any](table []mechanism[T], owner *T) (at time.Time) {
 	for i := range table {
 		if deadline := table[i].deadline; deadline != nil {
@@ -281,7 +283,9 @@ func firstDeadline[T any](table []mechanism[T], owner *T) (at time.Time) {
 	return at
 }
 
-// areAtRest reports whether every mechanism in a table lets heartbeats bypass the main loop.
+// areAtRest reports whether every mechanism in a table lets heartbeats bypass the main loop. A
+// mechanism is a part of a node, such as a leadership transfer. It is at rest if a routine
+// heartbeat gives it nothing to do.
 func areAtRest[T any](table []mechanism[T], owner *T) bool {
 	for i := range table {
 		if isAtRest := table[i].isAtRest; isAtRest != nil && !isAtRest(owner) {

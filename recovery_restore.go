@@ -86,7 +86,8 @@ func beyondBackup(index uint64, now time.Time) uint64 {
 
 // beginRestore starts to read a user's snapshot, unless a leadership transfer or another restore is
 // running. The snapshot gets a higher index than any entry that the cluster writes during the read,
-// so that no old entry can be mistaken for an entry written after the restore.
+// so that no old entry can be mistaken for an entry written after the restore. A running restore
+// whose reader has hung is failed and replaced.
 func (l *leadership) beginRestore(u *restoreCall) {
 	switch {
 	case l.transfer != nil:
@@ -161,7 +162,10 @@ type userReader struct {
 	stopping <-chan struct{}
 }
 
+// Read reads from the user's reader, and records when data last arrived. It fails once the restore
+// is given up or the node stops.
 func (r *userReader) Read(b []byte) (int, error) {
+	// A pause of 0 only checks whether either channel is closed.
 	if err := pause(0, r.over, r.stopping); err != nil {
 		return 0, err
 	}
@@ -213,8 +217,12 @@ func (l *leadership) advanceRestore() {
 		l.endRestore(withoutEffect(err))
 		return
 	}
+	// From here on the node accepts no entries and grants no votes, because a restart could load
+	// the snapshot.
 	u.closes, l.userRestoring = true, true
 	l.updateReadLease()
+	// The snapshot is durably recorded as not restored yet, then its sink is closed, and then the
+	// FSM tries to restore it.
 	l.closeUnrestored(u.sink, u.id, func(snapshot string, err error) { l.beginTrial(&restoreTrial{call: u, snapshot: snapshot}, err) })
 }
 
@@ -230,6 +238,7 @@ func (l *leadership) updateRestore(u *restoreCall) error {
 		return nil
 	}
 	u.config = latest
+	// Only the sinks of this library's stores can change the configuration of an open snapshot.
 	s, ok := trialOf(u.sink)
 	if !ok {
 		return errors.New("the membership changed while the snapshot was being read, and this snapshot store can't update an open snapshot: call Restore again")
@@ -248,7 +257,8 @@ type restoreTrial struct {
 }
 
 // beginTrial schedules the FSM's restore from the user's snapshot, or fails the Restore call if the
-// snapshot could not be stored.
+// snapshot could not be stored. The restore is a trial: if the FSM refuses the snapshot, the node
+// rolls back to its old state.
 func (n *node) beginTrial(t *restoreTrial, err error) {
 	if err != nil {
 		n.resumeAfterTrial(t, err)
@@ -280,8 +290,11 @@ func (n *node) resumeAfterTrial(t *restoreTrial, err error) {
 // state.
 func (n *node) finishRestore(t *restoreTrial) {
 	l, u := n.leading, t.call
+	// The FSM has accepted the snapshot, so the store may delete older ones.
 	n.endTrial(u.sink, nil)
 	if l == nil {
+		// This node has lost the leadership meanwhile. Its log must still continue from the
+		// snapshot.
 		n.rebase(u.id, t.snapshot, u.config) // the next leader's state will replace this snapshot
 		n.resumeAfterTrial(t, ErrLeadershipLost)
 		return
@@ -326,6 +339,7 @@ func (n *node) finishRestore(t *restoreTrial) {
 // is taken. Restore is meant for disasters, so the restore also proceeds if that snapshot fails or
 // hangs. A rollback then uses the previous snapshot and applies the log again.
 func (l *leadership) saveOldState(u *restoreCall) bool {
+	// A rollback needs a sink whose snapshot can be removed again.
 	if _, ok := trialOf(u.sink); !ok || !u.savesOld {
 		return true
 	}
@@ -337,6 +351,7 @@ func (l *leadership) saveOldState(u *restoreCall) bool {
 		u.saving, t.wanted = l.now, true
 		return false
 	}
+	// The wait ends when no snapshot is running or still needed, or after snapshotWarnAfter.
 	return !t.busy && (isSaved || !t.wanted) || l.now.Sub(u.saving) > snapshotWarnAfter
 }
 
@@ -345,6 +360,7 @@ func (l *leadership) saveOldState(u *restoreCall) bool {
 func (n *node) pausesApplying() bool {
 	l := n.leading
 	savesOldState := l != nil && l.restore != nil && !l.restore.saving.IsZero()
+	// In a switchover, a leader's older snapshot replaces this node's unconfirmed one (R39).
 	return n.userRestoring || n.forks.switchover != nil || savesOldState
 }
 
@@ -363,6 +379,8 @@ func (n *node) rollBack(t *restoreTrial) {
 		n.spawn(func() { n.deliver(rolledBackEvent{t, sink.endTrial(false)}) })
 	}
 	switch {
+	// The sink cannot remove its snapshot, the node is stopping, or the FSM's state is unknown
+	// (broken) and there is no older snapshot to restore.
 	case !canRemove || n.state == Shutdown || n.work.broken && n.log.snap.index == 0:
 		n.endTrial(t.call.sink, t.refusal)
 		if n.state == Shutdown {
@@ -375,6 +393,7 @@ func (n *node) rollBack(t *restoreTrial) {
 		// The FSM is a DurableFSM and has kept its state, so nothing needs restoring.
 		remove()
 	default:
+		// The old state comes from the snapshot that the log continues.
 		job := n.restoreBase()
 		job.done = func(err error) {
 			if err != nil {
@@ -470,6 +489,7 @@ func (r *Raft) committedSnapshot(ctx context.Context) (*SnapshotMeta, io.ReadClo
 		meta, state, err := r.snapshotWithin(ctx)
 		// Some snapshot stores return the FSM's live state, which may be uncommitted.
 		if err == nil && meta.Index > r.status().confirmed {
+			// errTentative means that no leader has confirmed the state yet.
 			_, err = state.Close(), errTentative
 		}
 		if !errors.Is(err, errTentative) {
@@ -499,6 +519,7 @@ func (r *Raft) snapshotWithin(ctx context.Context) (*SnapshotMeta, io.ReadCloser
 	if err != nil {
 		return nil, nil, err
 	}
+	// The list is newest first. A snapshot is unfinished if its Persist has not succeeded.
 	// A snapshot that is older than an unfinished one may lack acknowledged writes.
 	var needed uint64
 	for _, meta := range all {
@@ -573,6 +594,8 @@ func (r *Raft) restoreBackup(ctx context.Context, backup io.Reader, isStillWante
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = max(time.Until(deadline), 1)
 	}
+	// The cluster must require the archive's FSM version before it gets the state. If that raises
+	// the version above floor, even a failed restore has had an effect.
 	floor := r.Status().RequiredVersion
 	source := snapio.NewCounter(snapio.CheckAtEnd(state, func() error {
 		if !isStillWanted() {
@@ -593,6 +616,7 @@ var errUnverified = errors.New("the Raft port carries backups only with TLS, a c
 // serveBackup answers a ForwardBackup request. An error that matches ErrNoEffect is sent as the
 // response's Reason.
 func (r *Raft) serveBackup(rpc RPC, req *ForwardRequest) (resp *ForwardResponse, err error) {
+	// A transport of this library sets this marker once it has verified the sender's certificate.
 	if rpc.Reader != attest.Verified {
 		return r.refusal(errUnverified), nil
 	}

@@ -42,9 +42,13 @@ func (n *node) noteUnfit(req *InstallSnapshotRequest, err error) {
 	if !isUnfit(err) {
 		return
 	}
+	// To free space, the log is compacted to its usual length, if it has been kept longer because
+	// the state is large (R47).
 	n.giveUpLongerLog()
 	w := &n.space
 	w.unfit = unfitSnapshot{last: entryID{req.LastLogIndex, req.LastLogTerm}, err: fmt.Errorf("failed to store %d bytes: %w", req.Size, err)}
+	// The snapshot needs its size plus the disk's reserve. w.last is the latest measurement, which
+	// explains the failure only if it shows less free space than that.
 	if needed := req.Size + w.last.margin(); w.last.Total > 0 && w.last.Free < needed {
 		w.unfit.needed = needed
 	}
@@ -91,6 +95,8 @@ const (
 // hasGainedSpace reports whether the flags of a peer's heartbeat response show new disk space. The
 // space that a failed transfer gives back is not new.
 func (l *leadership) hasGainedSpace(p *peer, flags Capabilities) bool {
+	// ended holds the flags that the peer's previous response had, and this one lacks. unfitAt is
+	// when a transfer last failed for lack of space.
 	ended := p.reported &^ flags
 	if p.unfitAt.IsZero() {
 		return ended&(DiskLow|DiskFull) != 0
@@ -98,7 +104,10 @@ func (l *leadership) hasGainedSpace(p *peer, flags Capabilities) bool {
 	return ended&DiskLow != 0 && p.sending == nil && l.now.Sub(p.unfitAt) >= unfitCleanup
 }
 
-// awaitsSpace reports whether a peer can take no entries until it has space for a snapshot.
+// awaitsSpace reports whether a peer can take no entries until it has space for a snapshot. That is
+// so if the last transfer has failed for lack of space (unfitAt), and the peer is still due a
+// snapshot. A peer that is restoring one, or needs one only to replace its FSM's state
+// (needsSnapshot), does not count.
 func (p *peer) awaitsSpace() bool {
 	return !p.unfitAt.IsZero() && p.progress.State == progress.Installing && !p.needsSnapshot && !p.restores
 }
@@ -117,6 +126,9 @@ type snapshotLoop struct {
 // leader compacts its log too fast. It returns the condition SnapshotLoop from the time when the
 // peer needs its second snapshot in a row until it has caught up.
 func (l *leadership) examineLoop(p *peer) health.Conditions {
+	// floor is the leader's last compacted index. A peer below it needs a snapshot. The first such
+	// floor is remembered; a peer that reaches it, but is below a later one, needs a second
+	// snapshot.
 	switch floor := l.log.floor.index; {
 	case !p.lag.IsLate():
 		p.loop = snapshotLoop{}

@@ -32,6 +32,8 @@ func (l queuingLogger) Info(text string, args ...any)  { l.queue(hclog.Logger.In
 func (l queuingLogger) Warn(text string, args ...any)  { l.queue(hclog.Logger.Warn, text, args) }
 func (l queuingLogger) Error(text string, args ...any) { l.queue(hclog.Logger.Error, text, args) }
 
+// queue adds a line to those that a goroutine will write later. write is the logger's method for
+// the line's level.
 func (l queuingLogger) queue(write func(hclog.Logger, string, ...any), text string, args []any) {
 	l.log.lines = append(l.log.lines, func() { write(l.Logger, text, args...) })
 }
@@ -41,6 +43,7 @@ func (s *snapshotLog) isBusy() bool { return s.isWriting || len(s.lines) > 0 }
 
 // whenWritten calls f in the main loop once all queued log lines are written, or the node ends.
 func (s *snapshotLog) whenWritten(f func()) {
+	// hasEnded means that the node has stopped.
 	if s.isBusy() && !s.hasEnded {
 		s.waiting = append(s.waiting, f)
 	} else {
@@ -48,7 +51,8 @@ func (s *snapshotLog) whenWritten(f func()) {
 	}
 }
 
-// flush starts to write the queued lines, unless earlier ones are still being written.
+// flush starts a goroutine that writes the queued log lines. It does nothing while earlier ones are
+// still being written, unless the node has stopped (hasEnded).
 func (s *snapshotLog) flush() {
 	if len(s.lines) == 0 || s.isWriting && !s.hasEnded {
 		return

@@ -16,6 +16,7 @@ import (
 // or the store does not answer, or it does not open the sink's ID, the unrestored record gets a
 // listedItem. Only then does another ID with that entry stand for the snapshot.
 
+// hasID reports whether one of the listed snapshots has the given ID.
 func hasID(listed []*SnapshotMeta, snapshot string) bool {
 	return slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return meta.ID == snapshot })
 }
@@ -25,9 +26,10 @@ func endingAt(listed []*SnapshotMeta, id entryID) []*SnapshotMeta {
 	return slices.DeleteFunc(slices.Clone(listed), func(meta *SnapshotMeta) bool { return endOf(meta) != id })
 }
 
-// followRenames adds to the record the new IDs of unrestored snapshots that the store has renamed.
-// A listed snapshot counts as renamed if a listedItem has its last entry. The new ID inherits the
-// FSM's refusal only if the refused ID is no longer listed, since otherwise the two are different
+// followRenames updates the record of stored snapshots that the FSM has not restored, by adding the
+// new IDs of those that the store has renamed. A listed snapshot counts as renamed if the record
+// has a renamable snapshot with the same last entry (listedAt). The new ID inherits the FSM's
+// refusal only if the refused ID is no longer listed, since otherwise the two are different
 // snapshots, and the other may be a good one.
 func (u *unrestored) followRenames(listed []*SnapshotMeta) {
 	for _, meta := range listed {
@@ -49,6 +51,7 @@ func (u *unrestored) followRenames(listed []*SnapshotMeta) {
 // release writes a good snapshot with the same last entry, empties the log, and does not update
 // this record.
 func (u *unrestored) allowForRecovery(listed []*SnapshotMeta, logs LogStore) {
+	// kindPartial says that Persist has failed for every snapshot with a given last entry.
 	isInherited := func(item recordItem) bool {
 		return item.kind == kindRefused && !hasID(listed, item.snapshot) || item.kind == kindPartial
 	}
@@ -107,10 +110,11 @@ func (u *unfinishedSnapshots) openRenamed(open openFunc, snaps SnapshotStore, id
 }
 
 // awaitOpen opens the snapshot that ends at id for a caller of the API. It waits for a custom store
-// that may be busy.
+// that may be busy. It finds the snapshot even if the store has given it a new ID.
 func (s *shared) awaitOpen(id entryID, snapshot string) (meta *SnapshotMeta, state io.ReadCloser, err error) {
 	whileBusy(s.stopping, func() bool {
 		meta, state, err = s.fsm.unfinished.openRenamed(openSnapshot, s.snaps, id, snapshot)
+		// An unopenedError means that the store may still have the snapshot.
 		var unopened unopenedError
 		if !errors.As(err, &unopened) {
 			return false
@@ -145,8 +149,9 @@ func checkEnd(opened *SnapshotMeta, id entryID) error {
 type startingSnapshots struct {
 	SnapshotStore
 	unfinished *unfinishedSnapshots
-	lacking    unrestored
-	listed     *SnapshotMeta
+	// lacking records the stored snapshots that the FSM has not restored.
+	lacking unrestored
+	listed  *SnapshotMeta
 }
 
 // Open opens a snapshot, under its new ID if the store has renamed it. If the FSM has not restored

@@ -48,6 +48,7 @@ type flaggingStore interface {
 // Persist fails or panics, persistTo cancels the sink and removes the snapshot. If the store may
 // have kept the snapshot nevertheless, persistTo calls assess, which must find out and record that.
 func persistTo(sink SnapshotSink, state FSMSnapshot, assess func()) (err error) {
+	// The sinks of this library's stores can take back a snapshot that Persist has closed.
 	own, isOwn := sink.(persistSink)
 	hasSucceeded := false
 	defer func() {
@@ -77,8 +78,9 @@ func persistTo(sink SnapshotSink, state FSMSnapshot, assess func()) (err error) 
 // endOf returns the index and term of a snapshot's last entry.
 func endOf(meta *SnapshotMeta) entryID { return entryID{meta.Index, meta.Term} }
 
-// editRecord changes the items in the stored record of unrestored snapshots, for a server that does
-// not run. Errors are ignored, since the store may accept only the keys of hashicorp/raft.
+// editRecord changes the items in the StableStore's record of snapshots that the FSM has not
+// restored or whose Persist has failed, for a server that does not run. Errors are ignored, since
+// the store may accept only the keys of hashicorp/raft.
 func editRecord(stable StableStore, edit func(items recordItems) recordItems) {
 	record, err := loadUnrestored(stable)
 	if items := edit(record.items); err == nil && !slices.Equal(items, record.items) {
@@ -136,19 +138,22 @@ func (u *unfinishedSnapshots) has(meta *SnapshotMeta) bool {
 		return false
 	}
 	u.mu.Lock()
+	// twin is an earlier, complete snapshot with the same last entry as the running one.
 	isRunning := u.running == endOf(meta) && u.twin != meta.ID
 	u.mu.Unlock()
 	return isRunning || u.hasFailed(meta) || u.isFlagged(meta)
 }
 
-// complete returns those of the listed snapshots that are not unfinished.
+// complete returns those of the listed snapshots whose Persist is not running, has not failed, and
+// was not interrupted by a crash.
 func (u *unfinishedSnapshots) complete(listed []*SnapshotMeta) []*SnapshotMeta {
 	return slices.DeleteFunc(slices.Clone(listed), u.has)
 }
 
 // withBase returns a store's list of snapshots. If all of them are unfinished, withBase adds the
 // snapshot that the log continues, whose ID is base, provided that the store can still open it.
-// Some stores list only their newest snapshot.
+// Some stores list only their newest snapshot. A snapshot is unfinished if its Persist has not
+// succeeded.
 func (u *unfinishedSnapshots) withBase(listed []*SnapshotMeta, base string) []*SnapshotMeta {
 	if len(listed) == 0 || base == "" || hasID(listed, base) || len(u.complete(listed)) > 0 {
 		return listed
@@ -178,12 +183,14 @@ func (u *unfinishedSnapshots) opens(snapshot string) bool {
 // exempts the snapshot from it.
 func (u *unfinishedSnapshots) hasFailed(meta *SnapshotMeta) bool {
 	items := u.items()
+	// A failure is recorded for all snapshots with this last entry (partialItem), or for this ID.
+	// An exemption names a complete snapshot by its size or by its ID.
 	isSuspect := items.has(partialItem(endOf(meta))) || items.has(failedItem(endOf(meta), meta.ID))
 	return isSuspect && !items.has(completeSizeItem(meta)) && !items.has(completeItem(meta))
 }
 
-// isFlagged reports whether the store itself has flagged a snapshot as unfinished. Only the
-// library's own stores do that.
+// isFlagged reports whether the store itself has flagged a snapshot as unfinished: its sink is
+// closed, but its Persist has not succeeded. Only the library's own stores do that.
 func (u *unfinishedSnapshots) isFlagged(meta *SnapshotMeta) bool {
 	s, ok := u.store.(flaggingStore)
 	return ok && s.isFlagged(meta.ID)
@@ -287,6 +294,7 @@ type storeSurvey struct {
 // survey lists the store's complete snapshots before a call of Persist, and computes the checksums
 // of those that end at twinsAt, where the new snapshot will end. It also forgets the failures of
 // snapshots that the store no longer lists. base is the ID of the snapshot that the log continues.
+// If Persist then fails, a comparison with the result shows what the store has kept.
 func (u *unfinishedSnapshots) survey(base string, twinsAt entryID, stopping <-chan struct{}) (s storeSurvey) {
 	listed, err := awaitList(u.store, stopping)
 	if err != nil {
@@ -342,6 +350,8 @@ type failedAttempt struct {
 // snapshot for it. Before assess waits for the store or reads from it, it presumes that the
 // snapshot was kept and calls record to store that, because the process may be killed meanwhile.
 func (a failedAttempt) assess(record func(), stopping <-chan struct{}) (isKept, isCostly bool) {
+	// The twins are the complete snapshots with the same last entry from before the attempt. A
+	// listed snapshot is recognized as one of them by ID and size or, in doubt, by checksum.
 	u, twins := a.unfinished, endingAt(a.before.complete, a.id)
 	earlier := u.items()
 	presume := sync.OnceFunc(func() {
@@ -387,6 +397,9 @@ func (a failedAttempt) assess(record func(), stopping <-chan struct{}) (isKept, 
 // rename the failed ones, so the failure is also recorded for that entry as a whole, with an
 // exemption for each complete snapshot.
 func (a failedAttempt) note(earlier recordItems, failed, complete []*SnapshotMeta) {
+	// A twin is a complete snapshot with the attempt's last entry, and a.before is the store's
+	// content before the attempt. partialItem is the failure for the entry as a whole. completeItem
+	// and completeSizeItem exempt a snapshot by its ID and by its size.
 	var items recordItems
 	isSurveyed := len(endingAt(a.before.complete, a.id)) > 0 // otherwise only the earlier items know a twin
 	for _, meta := range failed {

@@ -36,6 +36,8 @@ type sizing struct {
 func (w *spaceWatch) isSized() bool {
 	c, s := w.conf(), &w.sizing
 	hasDefaults := c.SnapshotThreshold == s.rule.Threshold && c.TrailingLogs == s.rule.Trailing
+	// The free space is measured and not short, and the server has not gone back to counting
+	// entries for lack of space (isCramped).
 	hasSpace := !s.isUnmeasured && !s.isCramped && !w.tight
 	return s.rule != bysize.Rule{} && hasDefaults && hasSpace
 }
@@ -69,6 +71,7 @@ func (w *spaceWatch) usualTrailing(log *raftLog) uint64 {
 // hasLongerLog reports whether the log is longer than SnapshotThreshold and TrailingLogs would make
 // it, because the rule by bytes has put off a snapshot or a compaction.
 func (w *spaceWatch) hasLongerLog(log *raftLog) bool {
+	// The log keeps more than TrailingLogs entries, and the snapshot covers some of them.
 	keepsMore := min(w.usualTrailing(log), log.last.index-log.floor.index) > w.conf().TrailingLogs && log.floor.index < log.snap.index
 	return keepsMore || w.sizing.isPutOff && w.isSized()
 }
@@ -82,6 +85,7 @@ func (n *node) giveUpLongerLog() {
 	}
 	n.space.sizing.isCramped = true
 	// A leader's snapshot needs the space, and will replace the whole log.
+	// So none is taken while one arrives, nor if another failure could cost a complete snapshot.
 	if t := &n.taking; n.space.sizing.isPutOff && n.receiving == nil && !t.busy && t.mayRetryEarly() {
 		t.wanted = true
 	}

@@ -42,13 +42,18 @@ type selfCheck struct {
 	lasting    failurelog.Log // rate-limits the log line about the unlogged conditions
 }
 
-// conditions returns the conditions that this server is in, as far as its main loop knows.
+// conditions returns this server's conditions, a set of flags for its health problems, as far as
+// its main loop knows. They concern its disk, its FSM, its membership, the comparison of FSM
+// states, a log that conflicts with the leader's (Disputing), and a version below the required one.
 func (n *node) conditions() health.Conditions {
 	return n.diskConditions() | n.fsmConditions() | n.memberConditions() | n.comparisons.conditions(&n.environment, n.configs.latest().config) |
 		health.If(n.forks.dispute != nil, health.Disputing) |
 		health.If(n.versions.lacked.Load() > n.versions.supported, health.TooOld)
 }
 
+// diskConditions returns the health flags that concern this server's disk and stores: they are
+// slow, hung, failing, short of space or unreadable, or cannot hold this library's keys. The result
+// also has the flag for Config.AvoidLeadership.
 func (n *node) diskConditions() health.Conditions {
 	return conditionsIn(n.writer.drawbacks(n.conf(), n.now)|n.space.capabilities()) |
 		health.If(n.writer.times.usual > health.SlowWrite && !n.writer.times.isOutdated(n.now), health.DiskSlow) |
@@ -60,6 +65,8 @@ func (n *node) diskConditions() health.Conditions {
 		health.If(n.self.refusedKeys != nil || n.versions.supported < n.conf().Version, health.LimitedStore)
 }
 
+// fsmConditions returns the health flags that concern the FSM: it replays the log, lags behind the
+// commit index, has applied nothing since it was logged as hung, or has no usable state.
 func (n *node) fsmConditions() health.Conditions {
 	w, applied := &n.work, n.applied()
 	return health.If(n.isReplaying(applied), health.Replaying) |
@@ -75,14 +82,21 @@ func (n *node) isReplaying(applied uint64) bool {
 	switch {
 	case n.work.restore != nil:
 		return true
+	// replayTo is the commit index that a leader has named.
 	case n.self.replayTo > 0:
 		return applied < min(n.self.replayTo, n.log.last.index)
 	default:
 		follows := n.leading == nil && n.leader != (serverRef{})
+		// A log with only the entries of the bootstrap has nothing to replay.
 		return n.log.last.index > bootstrapEntries && (applied < n.commit || follows && applied < n.log.last.index)
 	}
 }
 
+// memberConditions returns the health flags that concern this server's place in the cluster. A
+// stopped or removed server has only that flag. Any other may lack a leader, a link to the leader
+// or, as the leader, a majority. It may also await its vote (Staging), have lost its log, get
+// answers late, be wrongly configured as the only voter, or keep refusing another server
+// (Stranger).
 func (n *node) memberConditions() (c health.Conditions) {
 	latest := n.configs.latest()
 	self, _ := latest.config.find(n.localID)
@@ -118,10 +132,12 @@ func (n *node) snapshotFailure() error {
 	switch at, err := n.note.failedSnapshots.Repeated(); {
 	case t.busy && n.now.Sub(t.since) > snapshotWarnAfter:
 		return errSnapshotHangs
+	// A state that no leader has confirmed, or that is unusable, is no fault of the snapshots.
 	case err == nil, errors.Is(err, errTentative), errors.Is(err, errBrokenFSM):
 	case n.now.Sub(at) < snapshotWarnAfter, n.space.isSnapshotDue(&n.log):
 		return err
 	}
+	// The log also stays long if the FSM's LastDurable fails, or the compaction itself.
 	if err := n.fsm.unknownDurable.Load(); err != nil {
 		return *err
 	}
@@ -130,7 +146,8 @@ func (n *node) snapshotFailure() error {
 
 var errSnapshotHangs = fmt.Errorf("a snapshot has been running for more than %v", snapshotWarnAfter)
 
-// cause returns the error behind one of this server's conditions, or nil if there is none.
+// cause returns the error behind one of this server's conditions, or nil if there is none. c is a
+// single health flag.
 func (n *node) cause(c health.Conditions) error {
 	switch {
 	case c == health.Down:
@@ -199,7 +216,7 @@ func (f *findings) with(conditions health.Conditions, now time.Time, cause func(
 	return next
 }
 
-// problems returns the findings in the form that Status reports.
+// problems returns the recorded health problems of the server of, in the form that Status reports.
 func (f *findings) problems(of ServerID, now time.Time) (all []Problem) {
 	for c := range f.set().Each() {
 		p := Problem{Server: of, Condition: c.String()}
@@ -214,11 +231,16 @@ func (f *findings) problems(of ServerID, now time.Time) (all []Problem) {
 	return all
 }
 
-// examine updates the record of this server's conditions. The causes are read again only if the
-// conditions have changed or isDue is set, so that an ordinary step allocates nothing.
+// examine updates the record of this server's conditions, its health problems, and the measurements
+// behind them: how far the FSM must replay, and how long entries wait to be committed and applied.
+// The causes are read again only if the conditions have changed or isDue is set, so that an
+// ordinary step allocates nothing. Preferences are left out, because those flags only rank the
+// servers that could lead, and are no problems.
 func (n *node) examine(isDue bool) {
 	s := &n.self
 	if n.work.restore != nil {
+		// A restore replaces the FSM's state. The replay begins anew, and the new state has neither
+		// been compared with the other members' nor been built from the log alone.
 		s.replayTo, n.comparisons.isProven, n.comparisons.isFromLog = 0, false, false
 	} else if l := n.leading; l != nil && l.commit >= l.termStart {
 		s.hearCommit(n.now, l.commit, n.applied())
@@ -231,6 +253,7 @@ func (n *node) examine(isDue bool) {
 		return
 	}
 	isDue = isDue || s.examinedAt.IsZero()
+	// A leader's snapshot that did not fit on the disk may have ceased to be a problem.
 	n.reviewUnfit()
 	s.fsmLag.Observe(n.now, n.applied(), min(n.commit, n.log.durable))
 	if !isDue && n.mayExamineLater() {
@@ -269,8 +292,9 @@ func (s *selfCheck) hearCommit(now time.Time, commit, applied uint64) {
 // unlogged are the conditions that no event announces with a log line of its own.
 const unlogged = health.DiskSlow | health.CannotForward | health.FSMLags | health.Replaying | health.NoMajority
 
-// checkConditions refreshes the causes of this server's conditions, logs the conditions that last,
-// and tests the link to the leader. It runs periodically, when the gauges are emitted.
+// checkConditions refreshes the causes of this server's conditions, its health problems. It logs
+// those that last and have no log line of their own, and tests the link to the leader. It runs
+// periodically, when the gauges are emitted.
 func (n *node) checkConditions() {
 	n.examine(true)
 	var lasting health.Conditions
@@ -303,7 +327,11 @@ func conditionsIn(flags Capabilities) health.Conditions {
 // reportedFlags returns the flags by which this server tells a leader about its conditions. It
 // takes the time as an argument, because heartbeats are answered between steps.
 func (n *node) reportedFlags(now time.Time) Capabilities {
+	// These are the flags for a slow disk or AvoidLeadership, for disk space, and for the result of
+	// comparing FSM states.
 	c := n.writer.drawbacks(n.conf(), now) | n.space.capabilities() | n.stateCapabilities()
+	// A long backlog counts after a tenth of the usual time, so that the leader prefers another
+	// successor early.
 	isFallingBehind := n.commit >= n.applied()+farBehind && n.self.fsmLag.Waited(now) >= health.Late/10
 	if isFallingBehind || n.fsmConditions().Has(health.OfFSM) {
 		c |= Replays
@@ -342,6 +370,7 @@ func (n *node) mayTestLink() bool {
 // the configured one, so that calls soon go to the address that works.
 func (n *node) findLeader() {
 	k := &n.self.leaderLink
+	// The addresses are compared only once in each term.
 	if k.soughtIn == n.hard.term || !n.mayTestLink() || k.isTesting.Load() {
 		return
 	}
@@ -371,7 +400,8 @@ func (k *leaderLink) failure(term uint64) error {
 }
 
 // testLink asks the leader for its identity on a worker goroutine, until the leader answers or is
-// replaced.
+// replaced. It remembers the address that has worked, for later calls. After linkAttempts failures
+// it records the error in k, for as long as the test goes on. At most one test runs at a time.
 func (d dialer) testLink(k *leaderLink, leader serverRef, term uint64) {
 	s := d.shared
 	if s.forwarder == nil || !k.isTesting.CompareAndSwap(false, true) {
@@ -450,7 +480,9 @@ type peerHealth struct {
 	movedAt time.Time // when that number last grew
 }
 
-// conditions returns the conditions that do not depend on the time since the last contact.
+// conditions returns the peer's health flags that do not depend on the time since the last contact:
+// those that the leader has observed or the peer has reported, and those for a lost log, an
+// unusable FSM state, and a configuration with other voters than the leader's.
 func (p *peer) conditions() health.Conditions {
 	return p.observed | conditionsIn(p.reported) | health.If(p.lostLog, health.LostLog) | health.If(p.needsSnapshot, health.NoState) |
 		health.If(p.list.differs, health.VotersDiffer)
@@ -466,6 +498,7 @@ func (l *leadership) holdsUpFirstCommit(p *peer) bool {
 // conditionsOf returns the conditions that a peer is in, as far as this leader knows. A peer that
 // has not answered a new leader yet counts as up until a request fails or the lease runs out.
 func (l *leadership) conditionsOf(p *peer) health.Conditions {
+	// The last heartbeat has failed, and no request that was sent since has succeeded.
 	isStillSilent := p.silent && (!p.answered || p.contact.Before(p.missedAt))
 	hasOnlyFailed := !p.answered && p.failures > 0
 	return p.conditions() | health.If(isStillSilent || hasOnlyFailed || l.isOverdue(p), health.Down)
@@ -473,6 +506,8 @@ func (l *leadership) conditionsOf(p *peer) health.Conditions {
 
 // isOverdue reports whether a peer's last answer arrived more than a LeaderLeaseTimeout ago.
 func (l *leadership) isOverdue(p *peer) bool {
+	// contact is when the answered request was sent, so a round trip is added. Until the peer's
+	// first answer, the time that a vote took stands in for that.
 	trip := p.roundTrip
 	if !p.answered {
 		trip = l.election.voteTook
@@ -480,13 +515,15 @@ func (l *leadership) isOverdue(p *peer) bool {
 	return l.now.Sub(p.contact)-trip >= l.conf().LeaderLeaseTimeout
 }
 
-// can reports whether a peer has all of the given abilities.
+// can reports whether a peer's health allows all of the given abilities, such as acknowledging
+// entries or leading.
 func (l *leadership) can(p *peer, a health.Abilities) bool { return l.conditionsOf(p).Allow(a) }
 
 // isInDoubt reports whether it is too early to tell if a peer takes entries: the peer has not
 // answered yet, has just come back, or its latest requests have failed. A decision that cannot be
 // undone waits.
 func (l *leadership) isInDoubt(p *peer) bool {
+	// A request has failed since the peer last took entries, or the peer has only just come back.
 	hasFailed := !p.refusedSince.IsZero() || l.now.Before(p.doubtedUntil)
 	getsSnapshot := p.sending != nil || p.restores
 	return !p.answered || p.silent || hasFailed && !getsSnapshot
@@ -521,7 +558,8 @@ func (l *leadership) noteRefusal(p *peer) {
 }
 
 // welcomeBack records that a silent peer answers again. Its failures while it was away say nothing
-// about what it will do now.
+// about what it will do now. So they are forgotten, and for a while only an acknowledgement shows
+// that the peer takes entries.
 func (l *leadership) welcomeBack(p *peer) {
 	if l.now.Sub(p.reportedAt) >= health.Late {
 		p.loop.floor = 0 // the absence explains why the peer needs another snapshot
@@ -535,17 +573,19 @@ func (p *peer) forgive() {
 	p.refusedSince, p.doubtedUntil, p.observed = time.Time{}, time.Time{}, p.observed&^(health.NoEntries|health.SnapshotTooLarge)
 }
 
-// examinePeer updates a peer's conditions from its response to the heartbeat sent at the given
-// time.
+// examinePeer records a peer's response to the heartbeat sent at the given time, and derives from
+// it the peer's conditions, the flags for its health problems.
 func (l *leadership) examinePeer(p *peer, resp *AppendEntriesResponse, sent time.Time) {
 	p.reported, p.reportedAt, p.reportedLast = resp.Capabilities, sent, resp.LastLog
 	p.lag.Observe(l.now, p.progress.Match, l.log.last.index)
 	if p.progress.Match == l.log.last.index {
+		// The peer needs no entries, so its failed requests no longer count.
 		p.forgive()
 	}
 	if p.followsSince.IsZero() && p.progress.Match >= l.termStart {
 		p.followsSince = sent
 	}
+	// loop is the flag for a peer that needs one snapshot after another.
 	loop := l.examineLoop(p)
 	isRefusing := !p.refusedSince.IsZero() && l.now.Sub(p.refusedSince) >= l.conf().lastingAfter()
 	takesSnapshot := l.trackSnapshot(p)
@@ -553,6 +593,7 @@ func (l *leadership) examinePeer(p *peer, resp *AppendEntriesResponse, sent time
 		health.If(p.awaitsSpace() && isRefusing, health.SnapshotTooLarge) | loop |
 		health.If(resp.Version < l.versions.required.Load(), health.TooOld) |
 		health.If(p.lag.IsLate(), health.CatchingUp) |
+		// A peer that awaits its vote keeps failing to prove that it can reach this leader.
 		health.If(p.server.Suffrage == Staging && p.failureLogs.callBack.Lasts(), health.CannotForward)
 }
 

@@ -54,9 +54,12 @@ func (g *gauges) check() bool {
 		return true
 	}
 	g.at = g.now.Add(gaugeInterval)
+	// The lock and the flag aging are held while the respective goroutine runs, so a blocked sink
+	// or store skips an emission.
 	if g.gaugers.known.TryLock() {
 		g.spawn(g.emitGauges)
 	}
+	// A former leader emits the age of its log once more, as 0.
 	if leads := g.status().state == Leader; (leads || g.led) && g.gaugers.aging.CompareAndSwap(false, true) {
 		g.led = leads
 		g.spawn(g.emitLogAge)
@@ -64,7 +67,8 @@ func (g *gauges) check() bool {
 	return true
 }
 
-// end emits the final gauge values for a stopped server, whose process may keep running.
+// end emits the final gauge values for a stopped server, whose process may keep running. A node
+// that is one of a host's many Raft groups emits none.
 func (g *gauges) end() {
 	if g.group != nil {
 		return
@@ -79,9 +83,11 @@ func (g *gauges) end() {
 }
 
 // emitGauges emits the progress of the log, the disk and the FSM and, on the leader, of each
-// follower. The caller must lock gaugers.known; emitGauges unlocks it.
+// follower. The caller must lock gaugers.known; emitGauges unlocks it. It also adds the status to
+// the history that Raft.Samples returns.
 func (s *shared) emitGauges() {
 	defer s.gaugers.known.Unlock()
+	// With 0, the status does not wait for the TLS certificate to be reread.
 	st := s.statusWithin(0)
 	s.samples.add(&st, time.Now())
 	for _, g := range s.gaugers.values(st) {
@@ -101,7 +107,8 @@ type gauge struct {
 	labels []metrics.Label
 }
 
-// values returns the gauges to emit for a server with the given status.
+// values returns the gauges to emit for a server with the given status. It remembers the conditions
+// and peers that it has covered, so that their gauges return to 0 once they no longer apply.
 func (w *gaugeWorkers) values(st Status) []gauge {
 	if st.Role == RoleStopped {
 		st.DurableIndex, st.WriteAge, st.WriteTime = st.LastIndex, Duration{}, Duration{}
@@ -122,6 +129,8 @@ func (w *gaugeWorkers) values(st Status) []gauge {
 		}
 		return 0
 	}
+	// A health problem gets a gauge once the server has had it. Preferences only rank the servers
+	// that could lead, and are no problems.
 	for c := range (health.All &^ health.Preferences).Each() {
 		has := slices.ContainsFunc(st.Problems, func(p Problem) bool { return p.Server == st.ID && p.Condition == c.String() })
 		if has || w.raised.Has(c) {
@@ -145,6 +154,7 @@ func (w *gaugeWorkers) values(st Status) []gauge {
 	replication := func(name []string, of ServerID, value float32) {
 		all = append(all, gauge{name, value, peerLabels(of)})
 	}
+	// over holds the peers of the last emission.
 	over := w.peers
 	w.peers = nil
 	for _, m := range st.Members {
@@ -224,6 +234,7 @@ type samples struct {
 	all []Sample
 }
 
+// add appends a sample of the status, and drops the oldest sample if there are maxSamples.
 func (s *samples) add(st *Status, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -240,6 +251,8 @@ func (n *node) checkPeriodically() {
 		return
 	}
 	n.checkConditions()
+	// A new leader of at most two members keeps its short log in memory, to compare it with that of
+	// another leader whose cluster it may join.
 	if !n.loneLeader().isNew() {
 		n.log.evictIfIdle()
 		n.proposals.copier.release()
@@ -324,6 +337,7 @@ func (c *callCounts) emitSome(isStopping bool) bool {
 	if isStopping && c.stoppedAt.IsZero() {
 		c.stoppedAt = time.Now()
 	}
+	// The emission may use half of the time for which Shutdown waits.
 	if isStopping && time.Since(c.stoppedAt) >= shutdownTimeout/2 {
 		for call, name := range metricCalls {
 			c.calls[call].EmitSum(name)
