@@ -49,9 +49,11 @@ func (as *absences) note(group, leader, address []byte) {
 	if !isKnown && len(as.byGroup) >= maxAbsences {
 		return
 	}
+	// An unknown group, or one whose calls had stopped, gets a fresh record.
 	if as.isOver(a) {
 		a = absence{first: time.Now()}
 	}
+	// The batched heartbeats of earlier releases have no address, and must not erase a known one.
 	if len(address) > 0 || string(a.leader.id) != string(leader) {
 		a.leader = peerKey{raft.ServerID(leader), raft.ServerAddress(address)}
 	}
@@ -62,7 +64,8 @@ func (as *absences) note(group, leader, address []byte) {
 // isOver reports whether the group's leaders have stopped calling this host.
 func (as *absences) isOver(a absence) bool { return time.Since(a.last) >= as.pause }
 
-// isMissed reports whether a group's leader calls this host, and may count on its vote.
+// isMissed reports whether a group's leader calls this host, and may count on its vote. The group
+// does not run here. A leader that has said that this host is no voter has excused it.
 func (as *absences) isMissed(group string) bool {
 	as.mu.Lock()
 	defer as.mu.Unlock()
@@ -103,7 +106,8 @@ func (h *Host) lacked() map[string]absence {
 
 // askCallers asks the leaders that call this host for groups that it does not store whether it is a
 // voter there. It does not wait for the answers. Leaders also call non-voters, and for a while the
-// hosts that they have removed.
+// hosts that they have removed. A group in which this host is no voter is marked as excused: its
+// lack does not make the host unready.
 func (h *Host) askCallers(ctx context.Context) {
 	byLeader := map[raft.ServerAddress][]string{}
 	for group, a := range h.lacked() {
@@ -113,6 +117,7 @@ func (h *Host) askCallers(ctx context.Context) {
 	}
 	for address, groups := range byLeader {
 		h.goroutines.Go(func() {
+			// Silence is the time after which a host that does not respond counts as failed.
 			ctx, cancel := context.WithTimeout(ctx, h.config.Silence)
 			defer cancel()
 			answer := hostcall.Ask(ctx, hostcall.About(groups, h.hostCalls.call), address)
@@ -125,6 +130,7 @@ func (h *Host) askCallers(ctx context.Context) {
 	}
 }
 
+// isVoterIn reports whether the members in a node's status include this host as a voter.
 func (h *Host) isVoterIn(s *raft.Status) bool {
 	return slices.ContainsFunc(s.Members, func(m raft.Member) bool { return m.Voter && string(m.ID) == h.config.ID })
 }

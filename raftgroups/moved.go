@@ -18,6 +18,7 @@ import (
 const searchSilences = 5
 
 // searchMoved keeps looking for the leaders of the groups that have none here, until ctx is done.
+// Such a group may have moved to other hosts, and removed this one, while this host was down.
 func (h *Host) searchMoved(ctx context.Context) {
 	for {
 		select {
@@ -38,6 +39,7 @@ func (h *Host) orphans() (groups []string) {
 		if _, leader := node.LeaderWithID(); leader != "" || !isRunning(node) {
 			continue
 		}
+		// absences.pause is the longest gap between a leader's calls, which allows for an election.
 		if s := node.Status(); s.Cluster != 0 && s.Role != raft.RoleRemoved && time.Since(s.Leader.Since) > h.absences.pause {
 			groups = append(groups, group)
 		}
@@ -45,12 +47,15 @@ func (h *Host) orphans() (groups []string) {
 	return groups
 }
 
-// searchLeaders asks this host's peers about the groups, then their peers, and so on.
+// searchLeaders looks for the leaders of the given groups, to learn whether the groups have removed
+// this host. It asks this host's peers, then their peers, and so on.
 func (h *Host) searchLeaders(ctx context.Context, groups []string) {
 	call := hostcall.About(groups, h.hostCalls.call)
 	next, asked := []raft.ServerAddress{h.network.LocalAddr()}, map[raft.ServerAddress]bool{}
 	for len(next) > 0 && ctx.Err() == nil {
 		round, cancel := context.WithTimeout(ctx, h.config.Silence)
+		// Survey collects the descriptions of these hosts, and of the other members of their
+		// groups.
 		answers := hostcall.Survey(round, call, next)
 		cancel()
 		var peers []Peer
@@ -58,6 +63,8 @@ func (h *Host) searchLeaders(ctx context.Context, groups []string) {
 			var status Status
 			if !asked[a.Asked] && json.Unmarshal(a.Status, &status) == nil {
 				peers = append(peers, status.Peers...)
+				// If that host leads one of the groups without this host as a voter, the local node
+				// asks it whether it was removed.
 				h.askLeader(ctx, &a, groups)
 			}
 			asked[a.Asked] = true

@@ -40,7 +40,8 @@ type peerKey struct {
 	address raft.ServerAddress
 }
 
-// presence is the result of the pings to one peer.
+// presence is the result of the pings to one peer. missed counts the consecutive pings without an
+// answer.
 type presence struct {
 	missed int
 	at     raft.ServerAddress // where the peer has last answered; at first its configured address
@@ -50,6 +51,7 @@ type presence struct {
 // members of all its groups. The host's own configured address counts only if the host runs at that
 // of another member, because behind NAT the two always differ.
 func placesOf(listed map[peerKey]bool, self peerKey) (places []raft.ServerAddress) {
+	// isDisplaced is true if this host runs at the configured address of another member.
 	isDisplaced := false
 	for m := range listed {
 		isDisplaced = isDisplaced || m.address == self.address && m.id != self.id
@@ -80,7 +82,10 @@ func (r *rollCall) update(peers []Peer, places []raft.ServerAddress) (silent []r
 	return silent
 }
 
-// plan returns the addresses at which to ping each peer next.
+// plan returns the addresses at which to ping each peer next. A peer is pinged where it has last
+// answered. After a missed ping it may have swapped addresses with another host, so it is also
+// pinged at its configured address, and at up to maxGuesses members' addresses at which no peer
+// answers.
 func (r *rollCall) plan() map[peerKey][]raft.ServerAddress {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -96,6 +101,7 @@ func (r *rollCall) plan() map[peerKey][]raft.ServerAddress {
 		addresses := []raft.ServerAddress{p.at}
 		if p.missed > 0 {
 			addresses = append(addresses, key.address)
+			// Each further miss moves on to the next addresses.
 			for i := range min(maxGuesses, len(vacant)) {
 				addresses = append(addresses, vacant[(p.missed*maxGuesses+i)%len(vacant)])
 			}
@@ -117,7 +123,8 @@ func (r *rollCall) note(key peerKey, at raft.ServerAddress) {
 	}
 }
 
-// callPeers pings each peer, and does not wait for the answers.
+// callPeers pings each peer, and does not wait for the answers. A goroutine for each peer records
+// in h.roll where the peer has answered, or that it has missed the ping.
 func (h *Host) callPeers(ctx context.Context) {
 	for key, addresses := range h.roll.plan() {
 		h.goroutines.Go(func() {

@@ -20,8 +20,11 @@ import (
 func (h *Host) awaitedGroups() ([]string, error) {
 	stored := h.Groups()
 	var missed []string
+	// These groups are not stored here, although their leaders have called from a.first to a.last.
+	// A group is excused if its leader has said that this host is no voter.
 	for group, a := range h.lacked() {
-		// A few calls are normal just after a group was moved or deleted.
+		// A few calls are normal just after a group was moved or deleted. So calls count only on a
+		// host that is empty or had just started, or if they go on for longer.
 		if !a.isExcused && (len(stored) == 0 || h.isStartingAt(a.first) || a.last.Sub(a.first) >= h.absences.pause) {
 			missed = append(missed, group)
 		}
@@ -33,6 +36,7 @@ func (h *Host) awaitedGroups() ([]string, error) {
 	case len(stored) == 0 && h.isStartingAt(time.Now()):
 		return nil, errors.New("this host is empty and has just started: it waits to see whether a leader calls it")
 	}
+	// New replicas that have begun to work no longer count as arriving.
 	h.endArrivals()
 	return slices.DeleteFunc(stored, func(group string) bool { return h.isArriving(group) || h.hasLeft(group) }), nil
 }
@@ -45,6 +49,7 @@ func (h *Host) isStartingAt(t time.Time) bool { return t.Sub(h.openedAt) < h.abs
 // host's readiness does not wait for the group. It does nothing if the host may be getting back a
 // replica that it has lost.
 func (h *Host) beginArrival(group string) {
+	// A loss is possible just after the start, or if a leader already calls this host as a voter.
 	if h.isStartingAt(time.Now()) || h.absences.isMissed(group) {
 		return
 	}
@@ -57,11 +62,13 @@ func (h *Host) beginArrival(group string) {
 func (h *Host) isArriving(group string) bool {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
+	// A group's name is reserved while its replica is being opened.
 	return h.arriving[group] && (h.reserved[group] != nil || isRunning(h.nodes[group]))
 }
 
-// endArrivals makes the host's readiness depend on the new replicas that have settled in: each has
-// applied a leader's entries, and has since become a voter or lost its leader.
+// endArrivals makes the host's readiness depend on the new replicas that have begun to work, by
+// removing them from h.arriving. Such a replica has applied a leader's entries, and has since lost
+// its leader, or become a voter whose call of Host.Join, if any, has ended.
 func (h *Host) endArrivals() {
 	h.mu.RLock()
 	groups := slices.Collect(maps.Keys(h.arriving))
@@ -72,6 +79,7 @@ func (h *Host) endArrivals() {
 			continue
 		}
 		s := node.Status()
+		// Entry 1, the founding configuration, and a snapshot can be there without any leader.
 		hasFollowed := s.AppliedIndex > max(1, s.SnapshotIndex)
 		hasLostLeader := hasFollowed && s.Leader.ID == ""
 		isWorkingVoter := s.Leader.ID != "" && s.AppliedIndex > 1 && h.isVoterIn(&s)
@@ -85,6 +93,7 @@ func (h *Host) endArrivals() {
 	}
 }
 
+// isJoining reports whether a call of Host.Join for the group is still in progress.
 func (h *Host) isJoining(group string) bool {
 	j := h.joinOf(group)
 	return j != nil && !j.Load().hasEnded
@@ -97,5 +106,6 @@ func (h *Host) hasLeft(group string) bool {
 		return h.lastFaults(group).wasRemoved
 	}
 	s := node.Status()
+	// A node that has a leader and a call of Host.Join in progress is being added again.
 	return s.Role == raft.RoleRemoved && (s.Leader.ID == "" || !h.isJoining(group))
 }

@@ -59,8 +59,8 @@ type scrubber struct {
 	stopping, stopped chan struct{}
 }
 
-// newScrubber returns a scrubber that does not run yet. It returns nil unless the stores are of the
-// default kinds, whose files it can verify.
+// newScrubber returns a background verifier of the log and snapshot files, which does not run yet.
+// It returns nil unless the stores are of the default kinds, whose files it can verify.
 func newScrubber(node *raft.Raft, stores Store, logger hclog.Logger) *scrubber {
 	log := private.LogFilesOf(stores.Log)
 	snapshots, ok := stores.Snapshots.(*raft.FileSnapshotStore)
@@ -73,13 +73,17 @@ func newScrubber(node *raft.Raft, stores Store, logger hclog.Logger) *scrubber {
 	}
 }
 
-// watchFiles makes the node report file_damaged if its log loses a file, or if a pass finds damage.
+// watchFiles makes the node report the health condition file_damaged if a file of its log is
+// deleted, moved or replaced. Unless ScrubInterval is negative, it also starts the scrubber, which
+// reports damage in the same way. The scrubber verifies the log and the snapshot at the start, in
+// each interval, and after a failed read; ask requests such a verification (a pass).
 func (n *Node) watchFiles(config *Config, logger hclog.Logger) {
 	log := private.LogFilesOf(config.Store.Log)
 	if log == nil {
 		return
 	}
 	names := lostfiles.Start(log.CheckNames, n.Done(), logger)
+	// The node closes the watcher when it shuts down.
 	n.own(names)
 	s := newScrubber(n.Raft, config.Store, logger)
 	if s == nil || config.ScrubInterval < 0 {
@@ -102,7 +106,7 @@ func (n *Node) watchFiles(config *Config, logger hclog.Logger) {
 	go s.run(cmp.Or(config.ScrubInterval, defaultScrubInterval))
 }
 
-// Close interrupts a pass, and waits until no file is read any more.
+// Close interrupts the verification of the files, and waits until no file is read any more.
 func (s *scrubber) Close() error {
 	close(s.stopping)
 	<-s.stopped
@@ -125,16 +129,20 @@ func (s *scrubber) ask() {
 	}
 }
 
-// run makes a pass at the same random offset in each interval, and whenever ask requests one.
+// run verifies the files at the same random offset in each interval, and whenever ask requests it,
+// until the node stops. A failed verification is repeated.
 func (s *scrubber) run(interval time.Duration) {
 	defer close(s.stopped)
 	due := time.Now().Add(rand.N(interval))
 	for s.wait(time.Until(due), s.asked) {
 		began := time.Now()
 		err := s.pass(s.slowSource)
+		// Advance the regular time past any intervals that were missed.
 		if late := time.Since(due); late >= 0 {
 			due = due.Add(late.Truncate(interval)).Add(interval)
 		}
+		// Pause for as long as the verification took, and longer after a failure, so that requests
+		// cannot keep the disk busy.
 		rest := max(time.Second, time.Since(began))
 		if err != nil {
 			rest = max(retryPause, restFactor*rest)
@@ -155,6 +163,7 @@ func (s *scrubber) wait(d time.Duration, wake <-chan struct{}) bool {
 	return !s.isStopping()
 }
 
+// isStopping reports whether Close was called or the node has stopped.
 func (s *scrubber) isStopping() bool {
 	select {
 	case <-s.stopping:
@@ -166,8 +175,10 @@ func (s *scrubber) isStopping() bool {
 	}
 }
 
-// pass verifies the files once, and returns nil if all are intact. A pass that can't read a file,
-// or can't keep up with the snapshots, leaves the node's condition file_damaged as it is.
+// pass verifies the snapshot and the log once, and returns nil if they are intact. It logs the
+// result, and sets or clears s.damage, which the node reports as the condition file_damaged. A pass
+// that can't read a file, or can't keep up with new snapshots (errReplaced), leaves s.damage as it
+// is. sourceAt returns a throttled reader of files, whose pauses are halved haste times.
 func (s *scrubber) pass(sourceAt func(haste int) vfs.Source) error {
 	before := s.damage.Load()
 	isDamage := func(err error) bool { return err != errReplaced && vfs.ShowsDamage(err) }
@@ -175,6 +186,8 @@ func (s *scrubber) pass(sourceAt func(haste int) vfs.Source) error {
 	if !isDamage(err) {
 		err = cmp.Or(s.log.Verify(sourceAt(0)), err)
 	}
+	// The known damage may be gone because its file was removed. A power cut must not bring that
+	// file back.
 	if err == nil && before != nil {
 		err = s.log.SyncRemovals()
 	}
@@ -195,6 +208,7 @@ func (s *scrubber) pass(sourceAt func(haste int) vfs.Source) error {
 }
 
 // verifySnapshot verifies the snapshot that the log follows. A failure counts only if it recurs.
+// sourceAt returns a reader of files that pauses between reads, and halves its pauses haste times.
 //
 // A start does not need a snapshot that was replaced, so verifySnapshot turns to the new one, and
 // halves the pauses. The reads thus get only about as fast as snapshots are written, and all pauses
@@ -221,6 +235,7 @@ func (s *scrubber) verifySnapshotOnce(source vfs.Source) error {
 		return nil
 	}
 	hasMovedOn := func() bool { return s.node.Status().SnapshotIndex != index }
+	// Covering finds the snapshot that ends at index, or else the next later one.
 	id, err := s.snapshots.Covering(index)
 	if err == nil {
 		err = s.snapshots.VerifyFrom(untilReplaced(source, hasMovedOn), id)
@@ -244,8 +259,9 @@ func untilReplaced(source vfs.Source, isReplaced func() bool) vfs.Source {
 	}
 }
 
-// slowSource reads files past the page cache, with a pause after each piece. Each step of haste
-// halves the pauses.
+// slowSource returns a reader of files that bypasses the page cache, and pauses after each piece to
+// leave the disk to the node's writes. A pause is in proportion to the piece's size, or to the time
+// of its read if that gives more, and is halved haste times.
 func (s *scrubber) slowSource(haste int) vfs.Source {
 	var disk vfs.Uncached
 	return func(name string) io.ReaderAt {

@@ -21,9 +21,10 @@ import (
 // and earlier write an empty file, before the ID.
 const sentinelText = "The log of this server is in the directory log.\n"
 
-// updateSentinel creates the sentinel file in dir if the server uses the default log store, and
-// removes the file otherwise. That store must have the server's ID by now. Errors are ignored, so
-// that a server starts on a full disk.
+// updateSentinel maintains the sentinel file in dir, which tells later starts that a log must
+// exist. It creates the file if the server uses the default log store (isUsed), and removes the
+// file otherwise. That store must have the server's ID by now. Errors are ignored, so that a server
+// starts on a full disk.
 func updateSentinel(dir string, isUsed bool) {
 	sentinel := filepath.Join(dir, layout.OwnSentinelName)
 	if !isUsed {
@@ -32,6 +33,7 @@ func updateSentinel(dir string, isUsed bool) {
 		}
 		return
 	}
+	// An empty file, as release 6 and earlier write it, is replaced.
 	if info, err := os.Stat(sentinel); err == nil && info.Size() > 0 {
 		return
 	}
@@ -41,7 +43,9 @@ func updateSentinel(dir string, isUsed bool) {
 	}
 }
 
-// expectsLog reports whether the server must not start unless the default log has its state.
+// expectsLog reports whether the server must not start unless the default log has its state. That
+// is so if the sentinel file, a marker beside the log's directory, shows that there has been a log.
+// A server with Join is exempt, because it would not found a new cluster.
 func (c *Config) expectsLog() bool {
 	sentinel, err := os.Stat(filepath.Join(c.Dir, layout.OwnSentinelName))
 	if err != nil || len(c.Join) > 0 {
@@ -68,7 +72,8 @@ func (c *Config) checkLogFiles() error {
 	return nil
 }
 
-// checkLogState returns an error if the open log has neither an ID, nor a term, nor an entry.
+// checkLogState returns an error if the open log has neither an ID, nor a term, nor an entry. The
+// caller knows that the directory has had a log, so an empty one means that it was lost.
 func (c *Config) checkLogState() error {
 	if id, err := c.storedID(); err != nil || id != "" {
 		return err
@@ -79,8 +84,8 @@ func (c *Config) checkLogState() error {
 	return c.explainLostLog()
 }
 
-// explainLostLog returns the error for a log that is missing although the sentinel file exists,
-// with the operator's options.
+// explainLostLog returns the error, with the operator's options, for a log that is missing although
+// a marker file (the sentinel) shows that the directory has had one.
 func (c *Config) explainLostLog() error {
 	return fmt.Errorf("%s has had a log, as the file %s shows, but %s is missing or empty: mount the log's volume there, or put its files back. "+
 		"If the log is lost, keep the directory, whose snapshots may be the last copy of the data. "+

@@ -46,7 +46,7 @@ const (
 )
 
 // An alarm is one server's deadline for a replicated timer. Its times are local: durations on the
-// server's monotonic clock.
+// server's monotonic clock. The server keeps its alarms in several sorted queues, called lanes.
 type alarm struct {
 	name  string
 	timer *timer
@@ -63,18 +63,24 @@ type alarm struct {
 // taken is the place of an alarm that is in no lane, because the leader is firing it.
 const taken = -1
 
-// newAlarm returns the alarm for a timer of which the server learns at the time now.
+// newAlarm returns this server's deadline for a replicated timer of which it learns at the local
+// time now, and chooses the queue (the lane) for it. entry says whether the server has received the
+// timer's log entry soon after its creation, and by when.
 func newAlarm(name string, t *timer, now time.Duration, entry arrival) *alarm {
 	delay := min(t.Delay, never)
+	// The timer may be old already, so only the start of its delay is certain to be measured anew.
 	a := &alarm{name: name, timer: t, earliest: now + min(delay, distrustedDelay), elapsed: now + delay}
+	// The full delay can be counted from the entry's arrival, so no wall clock can shorten it.
 	if entry.isSeen {
 		a.earliest = max(a.earliest, min(now, entry.by)+delay)
 		a.elapsed = a.earliest
 	}
 	a.trustsClock = a.earliest < a.elapsed
 	switch {
+	// The timer forgets a key of CallOnce.
 	case strings.HasPrefix(name, oncePrefix):
 		a.lane = keyLane
+	// The wall clock has a say, or the entry precedes all that this server has seen arrive.
 	case a.trustsClock || !entry.isSeen && !entry.isMissed:
 		a.lane = inheritedLane
 	case delay > distrustedDelay:
@@ -85,14 +91,19 @@ func newAlarm(name string, t *timer, now time.Duration, entry arrival) *alarm {
 	return a
 }
 
-// plan computes a.due, by which the alarm is sorted in its queue. It converts the timer's
-// wall-clock deadline to local time; zero is what the wall clock showed at the local time 0. If due
-// is before a.earliest, the alarm delays those with later deadlines, which keeps timers in order.
+// plan computes a.due, the time on the monotonic clock by which the alarm is sorted in its queue
+// (its lane). It converts the timer's wall-clock deadline; zero is what the wall clock showed at
+// the monotonic time 0. If due is before a.earliest, the first time at which the alarm may fire,
+// the alarm delays those with later deadlines, which keeps timers in order.
 func (a *alarm) plan(zero time.Time) {
 	switch deadline := a.timer.deadline().Sub(zero); {
+	// These queues hold timers that were due, and that the leader has postponed.
 	case a.lane == versionLane || a.lane == panicLane: // The alarm has gone off already.
+	// The wall clock is too far behind to wait for, so the timer is due when its delay has passed.
 	case deadline > a.elapsed+maxSkew:
 		a.due = a.elapsed
+	// Timers from a snapshot or a replay keep the order of their deadlines. So do long timers,
+	// unless that would delay others by more than maxJitter.
 	case a.lane == inheritedLane || a.lane == longLane && deadline >= a.earliest-maxJitter:
 		a.due = deadline
 	default:
@@ -109,7 +120,8 @@ type reading struct {
 
 // goesOffAt returns the time on the monotonic clock from which the alarm's timer may fire, provided
 // that no other alarm is ahead of it in its queue. If the wall clock has fallen behind since a.due
-// was computed, the timer waits up to that much longer for its wall-clock deadline.
+// was computed, the timer waits up to that much longer for its wall-clock deadline. The result is
+// never before a.earliest, which no wall clock can move.
 func (a *alarm) goesOffAt(r reading) time.Duration {
 	return max(a.earliest, a.due, min(a.timer.deadline().Sub(r.zero), a.due+r.lag))
 }
@@ -127,23 +139,26 @@ func (a *alarm) precedes(b *alarm) bool {
 	return cmp.Or(a.timer.deadline().Compare(b.timer.deadline()), cmp.Compare(a.timer.Set, b.timer.Set)) < 0
 }
 
-// An alarmQueue is a heap with the first alarm on top.
+// An alarmQueue is a heap of the local deadlines of timers, with the earliest on top.
 type alarmQueue []*alarm
 
 func (q alarmQueue) Len() int { return len(q) }
 
 func (q alarmQueue) Less(i, j int) bool { return q[i].precedes(q[j]) }
 
+// Swap exchanges two alarms, and updates the position in the heap that each of them records.
 func (q alarmQueue) Swap(i, j int) {
 	q[i], q[j] = q[j], q[i]
 	q[i].place, q[j].place = int32(i), int32(j)
 }
 
+// Push appends an alarm for package heap, and records its position in the alarm.
 func (q *alarmQueue) Push(x any) {
 	x.(*alarm).place = int32(len(*q))
 	*q = append(*q, x.(*alarm))
 }
 
+// Pop removes the last alarm for package heap, and marks it as being in no queue (taken).
 func (q *alarmQueue) Pop() any {
 	last := len(*q) - 1
 	popped := (*q)[last]

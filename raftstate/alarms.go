@@ -7,23 +7,23 @@ import (
 	"weak"
 )
 
-// alarms is one server's schedule of the replicated timers. Every server keeps the schedule, so
-// that a change of the leader delays no timer. The schedule has a goroutine only while a timer is
-// due.
+// alarms is one server's schedule of the replicated timers. It has an alarm, a deadline on the
+// monotonic clock (a local time), for each timer. Every server keeps the schedule, so that a
+// change of the leader delays no timer. The schedule has a goroutine only while a timer is due.
 type alarms struct {
 	epoch    time.Time                     // The local time 0.
 	wall     func(now time.Time) time.Time // The wall clock, without a monotonic reading.
 	changed  chan struct{}                 // The channel gets a token when the schedule changes.
-	arrivals arrivals
+	arrivals arrivals                      // The times at which recent log entries were received.
 
 	mu        sync.Mutex
-	lanes     [laneCount]alarmQueue
+	lanes     [laneCount]alarmQueue // One sorted queue for each class of timers.
 	byName    map[string]*alarm
-	zero      time.Time // All alarms are planned for this reading.zero.
-	trusting  int       // The number of alarms that trust the wall clock.
-	clock     *time.Timer
-	ring      func() // The handler of due timers; nil before the node runs and after it stops.
-	isRinging bool
+	zero      time.Time   // The wall clock at the local time 0, as all deadlines assume it.
+	trusting  int         // The number of alarms that a jump of the wall clock can make due.
+	clock     *time.Timer // The Go timer for the next alarm.
+	ring      func()      // The handler of due timers; nil before the node runs and after it stops.
+	isRinging bool        // A call of ring is running.
 }
 
 const (
@@ -35,6 +35,7 @@ const (
 	clockCheck = 5 * time.Second
 )
 
+// newAlarms returns an empty schedule of timers, whose monotonic times count from now.
 func newAlarms() *alarms {
 	return &alarms{epoch: time.Now(), wall: time.Time.UTC, changed: make(chan struct{}, 1), byName: map[string]*alarm{}}
 }
@@ -45,14 +46,17 @@ func (a *alarms) setRing(ring func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.ring = ring
+	// Start or stop the Go timer for the next deadline.
 	a.arm(a.read())
 }
 
-// change updates the schedule for the timers that the log entry at index has set or cancelled.
+// change updates the schedule for the timers that the log entry at index has set or cancelled. It
+// then resets the Go timer that waits for the next deadline.
 func (a *alarms) change(index uint64, changes []timerChange) {
 	if len(changes) == 0 {
 		return
 	}
+	// A delay counts from the time at which this server has received the entry, if that is known.
 	entry := a.arrivals.of(index)
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -68,7 +72,8 @@ func (a *alarms) change(index uint64, changes []timerChange) {
 	a.arm(r)
 }
 
-// reset replaces the schedule with the timers of a snapshot.
+// reset replaces this server's schedule with the timers of a snapshot, and resets the Go timer that
+// waits for the next deadline. The arrival of the timers' log entries counts as unknown.
 func (a *alarms) reset(timers Map[string, timer]) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -80,9 +85,11 @@ func (a *alarms) reset(timers Map[string, timer]) {
 	a.arm(a.read())
 }
 
-// add puts a new alarm into the schedule. The caller holds the lock.
+// add puts a new alarm, the local deadline of a timer, into the schedule. The caller holds the
+// lock.
 func (a *alarms) add(added *alarm) {
 	a.byName[added.name] = added
+	// While any alarm depends on the wall clock, the schedule checks that clock regularly.
 	if added.trustsClock {
 		a.trusting++
 	}
@@ -96,23 +103,26 @@ func (a *alarms) enqueue(added *alarm) {
 	heap.Push(&a.lanes[added.lane], added)
 }
 
-// remove deletes an alarm from the schedule, even while the leader is firing it. The caller holds
-// the lock.
+// remove deletes an alarm, the local deadline of a timer, from the schedule and from the count of
+// the alarms that depend on the wall clock. The caller holds the lock.
 func (a *alarms) remove(old *alarm) {
 	delete(a.byName, old.name)
 	if old.trustsClock {
 		a.trusting--
 	}
+	// An alarm that the leader has taken out to fire it is in no queue.
 	if old.place != taken {
 		heap.Remove(&a.lanes[old.lane], int(old.place))
 	}
 }
 
-// read reads both clocks. If the wall clock has been set, read first recomputes the local deadlines
-// of all alarms. The caller holds the lock.
+// read reads the monotonic clock and the wall clock. If they have moved apart by more than
+// maxDrift, as when the wall clock is set, read first recomputes the local deadlines of all timers,
+// and sorts their queues again. The caller holds the lock.
 func (a *alarms) read() reading {
 	t := time.Now()
 	now := t.Sub(a.epoch)
+	// zero is the wall-clock time of the schedule's creation. It moves only if the clocks diverge.
 	zero := a.wall(t).Add(-now)
 	if zero.Sub(a.zero).Abs() > maxDrift {
 		a.zero = zero
@@ -123,13 +133,16 @@ func (a *alarms) read() reading {
 			heap.Init(&a.lanes[l])
 		}
 	}
+	// The last value is how far the wall clock has fallen behind since the deadlines were computed.
 	return reading{now, zero, max(a.zero.Sub(zero), 0)}
 }
 
+// anyLane is the filter that accepts every queue of timers.
 func anyLane(lane) bool { return true }
 
-// first returns the alarm that goes off next, and its local time, among the queues for which isOpen
-// is true. The alarm is nil if those queues are empty. The caller holds the lock.
+// first returns the alarm of the timer that fires next, and its time on the monotonic clock, given
+// the clock values r. It looks only at the queues (lanes) for which isOpen is true, and returns nil
+// if those are empty. The caller holds the lock.
 func (a *alarms) first(r reading, isOpen func(lane) bool) (first *alarm, at time.Duration) {
 	for l, queue := range a.lanes {
 		if len(queue) == 0 || !isOpen(lane(l)) {
@@ -187,6 +200,7 @@ func (a *alarms) arm(r reading) {
 	}
 	first, at := a.first(r, anyLane)
 	wait := at - r.now
+	// If any alarm depends on the wall clock, wake up in time to notice that it was set forward.
 	if a.trusting > 0 {
 		wait = min(wait, clockCheck)
 	}

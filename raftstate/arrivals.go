@@ -57,7 +57,10 @@ type arrivals struct {
 func (r *arrivals) note(entries []*raft.Log, firstNew, applied uint64, now time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	// The new entries replace any earlier ones at their indexes.
 	r.keep(applied, entries[0].Index-1)
+	// An uncommitted entry was just created, so its time gives the offset between the leader's wall
+	// clock and the local time. The loop uses that offset to estimate the age of committed entries.
 	if last := entries[len(entries)-1]; last.Index >= firstNew {
 		r.leaderZero = last.AppendedAt.Round(0).Add(-now)
 	}
@@ -68,7 +71,9 @@ func (r *arrivals) note(entries []*raft.Log, firstNew, applied uint64, now time.
 	}
 }
 
-// keep drops the spans that end before the index first, and all entries after the index last.
+// keep trims the records of arrival times, each of which covers a range of log indexes (a span). It
+// drops the ranges that end before the index first, and all indexes after last. The caller holds
+// the lock.
 func (r *arrivals) keep(first, last uint64) {
 	for len(r.spans) > 0 && r.spans[0].last < first {
 		r.spans = r.spans[1:]
@@ -81,7 +86,9 @@ func (r *arrivals) keep(first, last uint64) {
 	}
 }
 
-// add records that the entry at index has arrived at the local time now. The caller holds the lock.
+// add records that the log entry at index has arrived at the local time now. To save memory,
+// consecutive entries that arrive within spanTime share one record (a span), which has an upper
+// bound of their arrival times. The caller holds the lock.
 func (r *arrivals) add(index uint64, now time.Duration) {
 	r.firstSeen = cmp.Or(r.firstSeen, index)
 	if n := len(r.spans); n > 0 && r.spans[n-1].last+1 == index && now <= r.spans[n-1].by {
@@ -91,7 +98,9 @@ func (r *arrivals) add(index uint64, now time.Duration) {
 	}
 }
 
-// of returns the arrival of the entry that is being applied.
+// of returns the local time by which the log entry at index had arrived, if it was received soon
+// after its creation. Otherwise the result only says, in isMissed, whether that holds for an
+// earlier entry. Each of r.spans records the time for a range of indexes.
 func (r *arrivals) of(index uint64) arrival {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -62,6 +62,7 @@ func unpack(r io.Reader, read func(snapshot io.Reader) error) error {
 	return cmp.Or(damage, err)
 }
 
+// isDirectory reports whether r is an open directory.
 func isDirectory(r io.Reader) bool {
 	file, ok := r.(fs.File)
 	if !ok {

@@ -62,7 +62,8 @@ func CallOnce[S, R any](ctx context.Context, r *Replica[S], key string, keep tim
 	return call(ctx, r, command, envelope{Key: key, Keep: keep})
 }
 
-// call implements Call and CallOnce. env has the key of CallOnce, if any.
+// call implements Call and CallOnce. It checks the command's version, tries the command in a dry
+// run, proposes it, and decodes its result or rejection. env has the key of CallOnce, if any.
 func call[S, R any](ctx context.Context, r *Replica[S], command Command[S, R], env envelope) (result R, err error) {
 	t, err := r.fsm.machine.typeOf(command)
 	if err != nil {
@@ -153,15 +154,19 @@ func (r *Replica[S]) dryRunOnce(t *commandType, input reflect.Value, key string)
 // propose proposes the log entry of a call, repeatedly if need be, and returns the command's result
 // or rejection. After an error the command may still take effect.
 func (r *Replica[S]) propose(ctx context.Context, body []byte, env envelope) (answer *outcome, err error) {
+	// Number the call, so that the servers detect duplicates.
 	r.caller.begin(&env)
 	defer func() { r.caller.end(&env, answer != nil) }()
 	for {
+		// The servers compare this index with the records of calls that they have evicted, to
+		// decide whether the call could be a duplicate.
 		env.At = r.fsm.current.Load().Index
 		node := countingNode{Node: r.Node}
 		response, _, err := raftonce.Propose(ctx, &node, r.fsm.machine.frame(body, env))
 		if err != nil {
 			return nil, err
 		}
+		// A response without an outcome is a refusal: this entry has not run the command.
 		if answer, ok := response.(*outcome); ok {
 			return answer, nil
 		}

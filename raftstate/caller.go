@@ -21,6 +21,7 @@ type caller struct {
 // currentFor is how long an answered call counts as evidence that the local state is current.
 const currentFor = 10 * time.Second
 
+// newCaller returns the counter of a Replica's calls, with a random name for its session.
 func newCaller() *caller {
 	return &caller{name: rand.Text()[:16], returned: map[uint64]struct{}{}} // The name has 80 bits.
 }
@@ -34,7 +35,9 @@ func (c *caller) begin(call *envelope) {
 	c.next++
 }
 
-// end notes that a call has returned, so that later calls let the servers drop its outcome.
+// end notes that a call has returned, so that later calls let the servers drop its outcome. It
+// advances c.done, below which all calls have returned. isAnswered says that the call has got its
+// outcome, which shows that the local state is current.
 func (c *caller) end(call *envelope, isAnswered bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -52,6 +55,7 @@ func (c *caller) end(call *envelope, isAnswered bool) {
 }
 
 // mayLag reports whether the local state may be far behind, as it is after a start or a partition.
+// That is assumed unless a call has got its outcome within the time currentFor.
 func (c *caller) mayLag() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

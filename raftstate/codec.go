@@ -75,6 +75,8 @@ func codecOf(t reflect.Type) *codec {
 
 // compile builds the codec of t, or says why t cannot be replicated. path names t's place in
 // errors, such as "State.Items[]". outer lists the types that enclose t, to detect recursive types.
+// The codec's isFlat is set if an assignment is a complete copy. That is not so for floats and
+// times, whose copies normalize NaNs and time zones.
 func compile(t reflect.Type, path string, outer []reflect.Type) (_ *codec, err error) {
 	if err := checkType(t, outer); err != nil {
 		return nil, fmt.Errorf("%s has the type %s, which %w", path, t, err)
@@ -142,6 +144,7 @@ func isMap(t reflect.Type) bool {
 // compileMap completes the codec of a Map with those of its keys and values. See compile for the
 // arguments.
 func (c *codec) compileMap(path string, outer []reflect.Type) (err error) {
+	// An assignment is a complete copy of a Map, because its tree is immutable.
 	c.kind, c.isFlat = mapKind, true
 	key, value := asMap(reflect.New(c.typ).Elem()).types()
 	c.key, err = compile(key, "the key of "+path, outer)
@@ -158,12 +161,14 @@ func (c *codec) compileMap(path string, outer []reflect.Type) (err error) {
 // compileStruct completes the codec of a struct with those of its fields. See compile for the
 // arguments.
 func (c *codec) compileStruct(path string, outer []reflect.Type) error {
+	// An assignment is a complete copy of the struct (isFlat) if that holds for all its fields.
 	c.kind, c.isFlat = structKind, true
 	for i := range c.typ.NumField() {
 		f := c.typ.Field(i)
 		if !f.IsExported() {
 			return fmt.Errorf("%s has the type %s, whose field %s is unexported: %s", path, c.typ, f.Name, adviceForUnexported(c.typ))
 		}
+		// A tag lets a renamed field keep its stored name.
 		name := cmp.Or(f.Tag.Get("raftstate"), f.Name)
 		if name == "-" || strings.Contains(name, ",") {
 			return fmt.Errorf("%s.%s has the tag %q, but every field is stored, and a tag has no options: give only the former name", path, f.Name, name)
@@ -189,6 +194,7 @@ func adviceForUnexported(t reflect.Type) string {
 		return "use plain values, because commands and readers work on their own copies"
 	case t.ConvertibleTo(reflect.TypeFor[time.Time]()):
 		return "use time.Time itself"
+	// The type is defined from a Map, as in "type T Map[K, V]", and so has the Map's private tree.
 	case t.Field(t.NumField()-1).Type.PkgPath() == reflect.TypeOf(Map[string, bool]{}.tree).PkgPath():
 		return "use raftstate.Map itself, an alias of it, or a struct that embeds it"
 	}

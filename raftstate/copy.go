@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// copyOf returns a copy of v, whose type has the codec c.
+// copyOf returns a deep copy of v, whose type is described by c. For a flat type, an assignment is
+// such a copy.
 func copyOf[T any](c *codec, v T) T {
 	if c.isFlat {
 		return v
@@ -29,6 +30,7 @@ func copyAny(c *codec, v reflect.Value) reflect.Value {
 // original could change, and drops all that the encoding lacks: time zones, monotonic clock
 // readings, the bits of a NaN, and spare capacity.
 func (c *codec) detach(v reflect.Value) {
+	// For a flat type, the shallow copy is complete already.
 	if c.isFlat {
 		return
 	}

@@ -134,6 +134,7 @@ func (d *decoder) list(c *codec, v reflect.Value) {
 // differ from those that know the field.
 func (d *decoder) fields(c *codec, v reflect.Value) {
 	d.expect('{')
+	// Both the input and c.fields are sorted by name, and the input omits fields that are zero.
 	later := c.fields
 	for i := 0; d.nextItem(i, '}'); i++ {
 		name := d.quoted()
@@ -150,7 +151,7 @@ func (d *decoder) fields(c *codec, v reflect.Value) {
 	}
 }
 
-// key reads a key of a Map, with its colon.
+// key reads a key of a Map, with its colon. An integer key is in quotes, as JSON demands.
 func (d *decoder) key(c *codec, v reflect.Value) {
 	if c.kind == stringKind {
 		d.value(c, v)

@@ -90,7 +90,8 @@ func (e *encoder) list(c *codec, v reflect.Value) {
 }
 
 // fields encodes a struct. It omits zero fields, so that a new field changes no bytes until a
-// command sets it.
+// command sets it. For a digest (omitsReasons) it also omits the texts and names of commands'
+// errors, which may differ between binaries.
 func (e *encoder) fields(c *codec, v reflect.Value) {
 	e.byte('{')
 	written := 0
@@ -107,7 +108,7 @@ func (e *encoder) fields(c *codec, v reflect.Value) {
 	e.byte('}')
 }
 
-// key encodes a key of a Map, with its colon.
+// key encodes a key of a Map, with its colon. An integer key gets quotes, as JSON demands.
 func (e *encoder) key(c *codec, v reflect.Value) {
 	if c.kind == stringKind {
 		e.value(c, v)
@@ -119,7 +120,8 @@ func (e *encoder) key(c *codec, v reflect.Value) {
 	e.byte(':')
 }
 
-// isZero reports whether the copy of v is the zero value.
+// isZero reports whether v is the zero value of its type once it is stored. An empty slice or Map
+// thus counts as zero, and so does the zero time in any time zone.
 func (c *codec) isZero(v reflect.Value) bool {
 	switch c.kind {
 	case floatKind:

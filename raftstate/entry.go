@@ -65,12 +65,16 @@ func (c *catalog) frame(body []byte, env envelope) []byte {
 	return e.buf
 }
 
-// parse decodes an entry that begins with the service's prefix.
+// parse decodes a log entry, ["service","command",input,envelope], whose beginning with the
+// service's name the caller has checked. The envelope identifies the call or timer behind the
+// entry.
 func (c *catalog) parse(data []byte) (*entry, error) {
 	data = data[len(c.prefix):]
 	d, e := decoder{scanner{unread: data}}, new(entry)
 	name := d.quoted()
 	e.command = c.byName[string(name)]
+	// The empty name is that of the built-in command that forgets a key of CallOnce. Only a timer
+	// may run it.
 	if len(name) == 0 {
 		e.command = forgetKey
 	}

@@ -35,12 +35,13 @@ const (
 // A firer proposes the log entries of a Replica's due timers while the Replica leads.
 type firer[S any] struct {
 	*Replica[S]
-	caughtUpIn uint64 // The last term in which the schedule had the timers of all earlier terms.
+	caughtUpIn uint64 // The last term in which this leader has applied all earlier terms' entries.
 
 	isAsking atomic.Bool // A goroutine is asking the cluster to require the state's version.
 }
 
-// startTimers connects the schedule to the running node.
+// startTimers makes the node report when it receives log entries, from which the delays of timers
+// are measured, and installs the handler that fires due timers.
 func (r *Replica[S]) startTimers() {
 	private.WatchAppends(r.Node.Raft, r.noteAppended)
 	r.fsm.alarms.setRing((&firer[S]{Replica: r}).ring)
@@ -63,13 +64,16 @@ func (f *firer[S]) ring() {
 	}
 }
 
+// isDue reports whether the deadline of any timer has passed on this server.
 func (f *firer[S]) isDue() bool {
 	_, isDue := f.fsm.alarms.look()
 	return isDue
 }
 
-// fireAll returns when no timer is due, or the node has stopped. On a follower it only waits,
-// either for the leader's entries or for the leadership.
+// fireAll proposes the log entries of due timers, batch by batch, until no timer is due. After a
+// failed batch it pauses, each time twice as long up to lastFirePause. On a follower it only waits,
+// either for the leader's entries or for the leadership. If the node stops, fireAll removes the
+// handler of due timers, and returns.
 func (f *firer[S]) fireAll() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -99,8 +103,9 @@ func (f *firer[S]) fireAll() {
 	}
 }
 
-// fireRound proposes the entries of due timers, waits until they are applied, and returns the first
-// error.
+// fireRound proposes one batch (a round) of log entries for due timers: first those of Tx.After,
+// and then those that forget expired keys of CallOnce. It waits until they are applied, returns the
+// timers that are still pending to the schedule, and returns the first error.
 func (f *firer[S]) fireRound(ctx context.Context) (err error) {
 	if term := f.Node.CurrentTerm(); term != f.caughtUpIn {
 		// The rest of the log may have timers with earlier deadlines.
@@ -109,12 +114,14 @@ func (f *firer[S]) fireRound(ctx context.Context) (err error) {
 		}
 		f.caughtUpIn = term
 	}
+	// The batch checks at most once that all servers support the state's version.
 	r := round[S]{firer: f, panicked: map[*commandType]bool{}, errVersion: sync.OnceValue(func() error { return f.requireVersion(ctx) })}
 	r.reading, _ = f.fsm.alarms.look()
 	private.AwaitStep(f.Node.Raft) // No entry of the round gets a time before the reading.
 	if err := f.Node.WaitApplied(ctx, f.Node.Status().CommitIndex); err != nil {
 		return err // A dry run on an outdated state could hold a healthy timer back.
 	}
+	// Dry runs of the timers' commands advance r.after, while r.before stays the applied state.
 	r.before = f.fsm.current.Load().image
 	r.after = r.before
 	if err = r.proposeTimers(); err == nil {
@@ -127,9 +134,10 @@ func (f *firer[S]) fireRound(ctx context.Context) (err error) {
 	return err
 }
 
-// requireVersion has the cluster require the state's version. After the restore of a snapshot the
-// servers may not have stored that version. A silent server would then delay the answer, so the
-// question goes to the background.
+// requireVersion returns nil if the cluster requires the version of the service that the state has
+// reached, so that every server can apply a timer's command. After the restore of a snapshot the
+// servers may not have stored that version. An unreachable server would then delay the answer, so
+// requireVersion leaves the request to a single goroutine, and returns raft.ErrOldVersion.
 func (f *firer[S]) requireVersion(ctx context.Context) error {
 	version := f.fsm.current.Load().Version
 	if f.Node.Status().RequiredVersion >= version && !f.isAsking.Load() {
@@ -166,19 +174,21 @@ func (f *firer[S]) keepAsking() {
 // A round is one batch of due timers, whose entries the leader proposes together.
 type round[S any] struct {
 	*firer[S]
+	// The clock values at the start of the batch decide which timers are due.
 	reading
-	errVersion func() error // The function asks at most once in a round.
+	errVersion func() error // The cached result of requireVersion.
 
-	before, after image[S] // The image without and with the proposed timers of the round.
+	before, after image[S] // The replicated data without and with the proposed timers.
 
-	used     [laneCount]int // The used part of each share.
-	alarms   []*alarm       // All alarms that were taken.
+	used     [laneCount]int // The timers counted against each queue's quota.
+	alarms   []*alarm       // All alarms that were removed from the schedule for this batch.
 	futures  []raft.ApplyFuture
 	panicked map[*commandType]bool // The commands whose panics were logged.
 }
 
-// share returns the counter of the timers that the round has taken from the queue l, which is
-// limited by a quota. Short and long timers have one counter together, so that they fire in order.
+// share returns the counter of the timers that this batch has taken from the queue l. Each queue
+// has a quota, so that its backlog delays no other. Short and long timers have one counter
+// together, so that they fire in order.
 func (r *round[S]) share(l lane) *int {
 	if l == shortLane {
 		l = longLane
@@ -186,8 +196,9 @@ func (r *round[S]) share(l lane) *int {
 	return &r.used[l]
 }
 
-// take removes the next due alarm from the queues for which isOpen is true, and remembers it, so
-// that the round puts it back at its end. It returns nil if none is due.
+// take removes the alarm of the next due timer from the queues for which isOpen is true. It
+// remembers the alarm, which returns to the schedule after this batch unless the timer has fired.
+// take returns nil if no timer was due when the batch began.
 func (r *round[S]) take(isOpen func(lane) bool) *alarm {
 	a := r.fsm.alarms.take(r.reading, isOpen)
 	if a != nil {
@@ -205,25 +216,29 @@ func (r *round[S]) propose(a *alarm, data []byte) {
 
 // proposeKeys proposes the entries that forget expired keys of CallOnce, up to keyBatch of them.
 func (r *round[S]) proposeKeys() {
+	// keyLane is the queue of those keys' timers, and share counts the batch's entries from it.
 	isOpen := func(l lane) bool { return l == keyLane && *r.share(l) < keyBatch }
 	for a := r.take(isOpen); a != nil; a = r.take(isOpen) {
 		r.propose(a, r.fsm.machine.timerEntry(a.name, a.timer))
 	}
 }
 
-// proposeTimers proposes the entries of the due timers of Tx.After, up to fireBatch for each quota.
-// It postpones a timer whose command panics, or needs a version that the cluster cannot require
-// yet.
+// proposeTimers proposes the entries of the due timers of Tx.After. It takes them from several
+// queues (lanes), and share counts them against a quota of fireBatch for each. It postpones a timer
+// whose command panics in a dry run, or needs a version that some server may lack.
 func (r *round[S]) proposeTimers() error {
 	isOpen := func(l lane) bool { return l != keyLane && *r.share(l) < fireBatch }
 	for a := r.take(isOpen); a != nil; a = r.take(isOpen) {
 		data := r.fsm.machine.timerEntry(a.name, a.timer)
 		// Tx.After has encoded the command, or Restore has checked it.
 		e, _ := r.fsm.machine.parse(data)
+		// Every server has the commands of version 0.
 		if e.command.version > 0 && r.errVersion() != nil {
 			if !errors.Is(r.errVersion(), raft.ErrOldVersion) {
 				return r.errVersion()
 			}
+			// Move the timer to the queue of those that wait for a version, and use up that queue's
+			// quota, so that this batch takes no more from it.
 			a.lane, a.earliest = versionLane, r.now+versionPause
 			*r.share(versionLane) = fireBatch
 			continue
@@ -235,9 +250,10 @@ func (r *round[S]) proposeTimers() error {
 	return nil
 }
 
-// dryRunTimer applies a timer's entry to the round's private copy of the state, after the entries
-// that the round has proposed so far. It returns true if the entry may be proposed. A timer whose
-// command panics is postponed.
+// dryRunTimer applies a timer's entry to r.after, a private copy of the state with the entries that
+// this batch (the round) has proposed so far. It returns true, and keeps the changes, if the entry
+// may be proposed. A timer whose command panics is postponed. r.before is the state without the
+// batch.
 func (r *round[S]) dryRunTimer(a *alarm, e *entry) bool {
 	if r.before.Timers.tree.Get(a.name) != a.timer {
 		return false // The timer is newer than the round.
@@ -253,6 +269,7 @@ func (r *round[S]) dryRunTimer(a *alarm, e *entry) bool {
 	// without the earlier ones waits for the next round, and its lane stays in order behind it.
 	if len(r.futures) > 0 && e.command != forgetKey {
 		if _, failure := m.run(&r.before, e.command, input, s.index, s.time); failure != nil {
+			// Use up the quota of the timer's queue, so that the batch takes no more from it.
 			*r.share(a.lane) = fireBatch
 			return false
 		}
@@ -261,9 +278,10 @@ func (r *round[S]) dryRunTimer(a *alarm, e *entry) bool {
 	return true
 }
 
-// holdBack postpones a timer whose command has panicked by panicPause, and logs the panic once for
-// each command in a round. Only a repeated panic counts against a quota, so that no number of
-// panics pushes the healthy timers behind them into the next round.
+// holdBack moves a timer whose command has panicked in a dry run to panicLane, the queue of such
+// timers, where it is due again after panicPause. It logs the panic once for each command in a
+// batch. Only a repeated panic counts against the batch's quota for a queue (its share), so that no
+// number of panics pushes the healthy timers behind them into the next batch.
 func (r *round[S]) holdBack(a *alarm, command *commandType, failure *panicError) {
 	if a.lane == panicLane {
 		*r.share(panicLane)++

@@ -32,12 +32,16 @@ type view[S any] struct {
 	restoration *restoration[S] // The last restore before the view; nil if there was none.
 }
 
+// newFSM returns a state machine with an empty state and no timers.
 func newFSM[S any](m *Machine[S], logger hclog.Logger) *fsm[S] {
 	f := &fsm[S]{machine: m, logger: logger, alarms: newAlarms()}
 	f.current.Store(new(view[S]))
 	return f
 }
 
+// Apply applies a log entry to a copy of the replicated data, and publishes the copy. It then
+// updates this server's schedule of timers, and wakes the callers of Wait. An unreadable entry or a
+// panic of the command halts the node.
 func (f *fsm[S]) Apply(l *raft.Log) any {
 	f.current.Load().restoration.commit() // A committed entry commits its snapshot too.
 	if !bytes.HasPrefix(l.Data, f.machine.prefix) {
@@ -77,11 +81,14 @@ func (f *fsm[S]) applyForeign(l *raft.Log) any {
 	return err
 }
 
+// Snapshot captures the current replicated data, which is immutable, and so needs no copy.
 func (f *fsm[S]) Snapshot() (raft.FSMSnapshot, error) {
 	v := f.current.Load()
 	return raft.SnapshotFunc(func(w io.Writer) error { return f.machine.writeImage(w, &v.image, false) }), nil
 }
 
+// Digest returns the name of the snapshot format, and a function that hashes the current replicated
+// data. The hash omits the texts and names of commands' errors, which may differ between binaries.
 func (f *fsm[S]) Digest() (scheme string, sum func(context.Context) ([]byte, error)) {
 	v := f.current.Load()
 	return format, func(ctx context.Context) ([]byte, error) {
@@ -93,13 +100,16 @@ func (f *fsm[S]) Digest() (scheme string, sum func(context.Context) ([]byte, err
 	}
 }
 
-// Restore leaves the state unchanged if it fails.
+// Restore replaces the state and the schedule of timers with those of a snapshot, and wakes the
+// callers of Wait. It leaves the state unchanged if it fails.
 func (f *fsm[S]) Restore(r io.ReadCloser) error {
 	defer r.Close()
 	img, err := f.machine.readImage(r)
 	if err != nil {
 		return fmt.Errorf("raftstate: %w", err)
 	}
+	// The snapshot may be a backup that is not committed yet. Until it is, Replica.Local returns
+	// the last committed state, so keep that. afterRestore starts the wait for the commit.
 	restored, before := new(restoration[S]), *f.current.Load().committed()
 	restored.before.Store(&before)
 	f.current.Store(&view[S]{img, restored})

@@ -49,6 +49,8 @@ type timer struct {
 	Body  string // The body of the entry that fires the timer.
 }
 
+// newTimer returns the timer that the log entry at index sets at the time now. body is the encoded
+// command to run after the delay.
 func newTimer(index uint64, now time.Time, delay time.Duration, body []byte) *timer {
 	return &timer{Set: index, At: now.UTC(), Delay: max(delay, 0), Body: string(body)}
 }
@@ -66,7 +68,8 @@ func (c *catalog) snapshotPrefix() []byte {
 	return append(appendString([]byte(`["`+format+`",`), c.service), ',')
 }
 
-// writeImage writes a snapshot, or the input of a digest, which lacks the reasons for rejections.
+// writeImage writes the replicated data img as a snapshot, or as the input of a digest. The latter
+// lacks the texts and names of commands' errors, which may differ between binaries.
 func (m *Machine[S]) writeImage(w io.Writer, img *image[S], isDigest bool) error {
 	e := encoder{buf: m.snapshotPrefix(), dst: w, omitsReasons: isDigest}
 	e.value(codecFor[image[S]](), valueAt(img))
@@ -77,6 +80,7 @@ func (m *Machine[S]) writeImage(w io.Writer, img *image[S], isDigest bool) error
 // readImage reads a snapshot, and checks that this binary can continue from it.
 func (m *Machine[S]) readImage(r io.Reader) (img image[S], err error) {
 	prefix := m.snapshotPrefix()
+	// The 64 further bytes are for the error about a wrong prefix, which quotes them.
 	src := bufio.NewReaderSize(r, len(prefix)+64)
 	start, err := src.Peek(src.Size())
 	if err != nil && err != io.EOF {
@@ -90,6 +94,7 @@ func (m *Machine[S]) readImage(r io.Reader) (img image[S], err error) {
 			"use a directory or backup of this service", m.service, format, start)
 	}
 	_, _ = src.Discard(len(prefix)) // The prefix is buffered, so Discard cannot fail.
+	// unfinishedReader turns the end of the input into errCutOff.
 	d := decoder{scanner{src: unfinishedReader{src}, buf: make([]byte, 16<<10)}}
 	d.value(codecFor[image[S]](), valueAt(&img))
 	d.expect(']')
@@ -120,6 +125,7 @@ var errCutOff = fmt.Errorf("the snapshot is cut off: %w", io.ErrUnexpectedEOF)
 // into errCutOff. A truncated value would otherwise be mistaken for an invalid one.
 type unfinishedReader struct{ src *bufio.Reader }
 
+// Read reads from a snapshot that must have more bytes, and returns errCutOff in place of io.EOF.
 func (r unfinishedReader) Read(p []byte) (int, error) {
 	n, err := r.src.Read(p)
 	switch {

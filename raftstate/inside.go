@@ -14,12 +14,14 @@ import (
 
 // This file implements the interfaces of package inside, for package statetest.
 
+// init lets package statetest reach the internals of a Machine of any state type.
 func init() {
 	inside.Of = func(machine any) inside.Machine {
 		return machine.(interface{ inside() inside.Machine }).inside()
 	}
 }
 
+// inside returns the internals of m that package statetest needs.
 func (m *Machine[S]) inside() inside.Machine { return insideMachine[S]{m} }
 
 // insideMachine gives package statetest access to the definition of a service.
@@ -29,6 +31,7 @@ func (m insideMachine[S]) NewFSM() inside.FSM {
 	return insideFSM[S]{newFSM(m.Machine, hclog.NewNullLogger())}
 }
 
+// Commands returns, by name, each command's version and the paths and kinds of its fields.
 func (m insideMachine[S]) Commands() map[string]inside.Command {
 	commands := map[string]inside.Command{}
 	for name, t := range m.byName {
@@ -37,6 +40,8 @@ func (m insideMachine[S]) Commands() map[string]inside.Command {
 	return commands
 }
 
+// Fields lists the path and kind of each field in the state and in the commands' results, such as
+// "state.Count int64".
 func (m insideMachine[S]) Fields() []string {
 	fields := m.state.paths(statePath)
 	for _, name := range slices.Sorted(maps.Keys(m.byName)) {
@@ -50,6 +55,8 @@ type insideFSM[S any] struct{ *fsm[S] }
 
 func (f insideFSM[S]) State() any { return copyOf(f.machine.state, f.current.Load().State) }
 
+// Call returns a command's name, and the log entry for a test's call of it with the sequence number
+// seq. It applies nothing.
 func (f insideFSM[S]) Call(command any, seq uint64) (string, []byte, error) {
 	t, err := f.machine.typeOf(command)
 	if err != nil {
@@ -60,12 +67,15 @@ func (f insideFSM[S]) Call(command any, seq uint64) (string, []byte, error) {
 	return t.name, f.machine.frame(t.encode(copyAny(t.input, reflect.ValueOf(command))), env), nil
 }
 
+// Timer returns the name of a pending timer's command, and the log entry that fires the timer.
+// choice, modulo the number of timers, selects it. The entry is nil if no timer is pending.
 func (f insideFSM[S]) Timer(choice int) (string, []byte) {
 	timers := f.current.Load().Timers
 	choice %= max(timers.Len(), 1)
 	for name, t := range timers.tree.All {
 		choice--
 		if choice < 0 {
+			// The body begins with the command's name.
 			d := scanner{unread: []byte(t.Body)}
 			return string(d.quoted()), f.machine.timerEntry(name, t)
 		}
@@ -73,6 +83,9 @@ func (f insideFSM[S]) Timer(choice int) (string, []byte) {
 	return "", nil
 }
 
+// Try runs the command of a log entry on a copy of the state. It returns the command's error only
+// if that wraps no error of NewRejection, so that callers could not identify it. In all other
+// cases, even for a panic or an unreadable entry, it returns nil.
 func (f insideFSM[S]) Try(data []byte) error {
 	e, err := f.machine.parse(data)
 	if err != nil {
@@ -86,6 +99,8 @@ func (f insideFSM[S]) Try(data []byte) error {
 	return t.err
 }
 
+// FieldsInUse returns the paths of the fields that are not zero somewhere in the state, or in
+// result, which is an encoded result of the named command, or empty.
 func (f insideFSM[S]) FieldsInUse(command, result string) (map[string]bool, error) {
 	var state encoder
 	state.value(f.machine.state, valueAt(&f.current.Load().State))
@@ -97,6 +112,8 @@ func (f insideFSM[S]) FieldsInUse(command, result string) (map[string]bool, erro
 	return used, err
 }
 
+// Outcome extracts the encoded result and the names of the rejections from a response of Apply.
+// Both are empty if the response is not a command's outcome.
 func (insideFSM[S]) Outcome(response any) inside.Outcome {
 	result, ok := response.(*outcome)
 	if !ok {

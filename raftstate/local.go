@@ -13,6 +13,8 @@ import (
 // that of a restore which is not committed: Local then returns the state from before the restore.
 func (r *Replica[S]) Local() S {
 	v := r.fsm.current.Load()
+	// The last restore is not yet known to be committed. Check again, with a cancelled context so
+	// as not to wait.
 	if v.restoration.fallback() != nil {
 		ended, cancel := context.WithCancel(context.Background())
 		cancel()
@@ -45,13 +47,15 @@ func (r *restoration[S]) commit() {
 	}
 }
 
-// committed returns the view's state if that is known to be committed, and else an earlier one.
+// committed returns the state in v, unless that comes from a restored snapshot which is not yet
+// known to be committed. It then returns the state from before the restore.
 func (v *view[S]) committed() *S { return cmp.Or(v.restoration.fallback(), &v.State) }
 
 // confirm waits until the snapshot that FSM.Restore has loaded is committed, or ctx is done. If it
 // is committed, and no other restore has followed, Local returns the restored state from then on,
 // in place of the state from before the restore.
 func (r *Replica[S]) confirm(ctx context.Context, restored *restoration[S]) {
+	// WaitApplied blocks, whatever the index, while the FSM may hold an uncommitted state.
 	if r.Node.WaitApplied(ctx, 1) == nil && r.fsm.current.Load().restoration == restored {
 		restored.commit()
 	}

@@ -88,7 +88,7 @@ func (m *Map[K, V]) UnmarshalJSON(data []byte) error {
 // put stores a value without copying it. The value must never change afterwards.
 func (m *Map[K, V]) put(key K, value *V) { m.tree = m.tree.With(key, value) }
 
-// copying adapts yield to the values that a tree stores.
+// copying wraps yield, so that it gets a deep copy of each value that a Map stores by pointer.
 func copying[K, V any](yield func(K, V) bool) func(K, *V) bool {
 	c := codecFor[V]()
 	return func(key K, value *V) bool { return yield(key, copyOf(c, *value)) }
@@ -106,6 +106,7 @@ func (*Map[K, V]) types() (key, value reflect.Type) {
 	return reflect.TypeFor[K](), reflect.TypeFor[V]()
 }
 
+// encode writes m, whose type c describes, as a JSON object with ascending keys.
 func (m *Map[K, V]) encode(e *encoder, c *codec) {
 	e.byte('{')
 	i, key := 0, new(K)
@@ -120,6 +121,7 @@ func (m *Map[K, V]) encode(e *encoder, c *codec) {
 	e.byte('}')
 }
 
+// decode replaces m with the next JSON object, whose keys must ascend. Errors are recorded in d.
 func (m *Map[K, V]) decode(d *decoder, c *codec) {
 	var keys []K
 	var values []*V

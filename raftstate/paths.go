@@ -74,6 +74,8 @@ func (s pathSet) add(c *codec, path string, value any) {
 			s.add(f.codec, path+"."+f.name, part)
 		}
 	}
+	// Only a Map, an array or a slice has elements. A Map is a JSON object, and the others are
+	// lists.
 	if c.elem == nil {
 		return
 	}

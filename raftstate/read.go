@@ -56,7 +56,7 @@ func (r *Replica[S]) Wait(ctx context.Context, done func(S) bool) (none S, err e
 
 // stateAfter returns a copy of a committed state that includes the entry at index.
 //
-// The restore of a backup is tentative until it is committed. WaitApplied blocks during that time,
+// A restored backup is in the FSM before it is committed. WaitApplied blocks during that time,
 // but a restore can begin just after WaitApplied has returned. The loop therefore starts over if a
 // restore has happened meanwhile.
 func (r *Replica[S]) stateAfter(ctx context.Context, index uint64) (none S, err error) {
@@ -97,7 +97,8 @@ func (w *watchers) next() <-chan struct{} {
 	return w.changed
 }
 
-// notify schedules a wakeup for a change that has been published.
+// notify schedules a wakeup for a change that has been published. The delay grows with the number
+// of callers of Wait, which bounds the CPU time that they take from writes.
 func (w *watchers) notify() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

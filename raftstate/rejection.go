@@ -45,7 +45,8 @@ type rejection struct {
 
 func (r *rejection) Error() string { return r.text }
 
-// Is reports whether r has all names of target. ErrRejected has none.
+// Is reports whether r has all names of target, which NewRejection has given. ErrRejected has none,
+// and so always matches. So does raft.ErrNoEffect, because a rejected command changes nothing.
 func (r *rejection) Is(target error) bool {
 	other, ok := target.(*rejection)
 	if !ok {

@@ -63,7 +63,8 @@ func (m *Machine[S]) Start(logger *slog.Logger, open func(raft.FSM) (*raftnode.N
 	return m.start(raft.SlogLogger(cmp.Or(logger, slog.Default())), open)
 }
 
-// start creates the state machine, has open start a node with it, and starts the timers.
+// start creates the state machine, has open start a node with it, and starts the timers. If the
+// node's version is not the service's, start shuts the node down and fails.
 func (m *Machine[S]) start(logger hclog.Logger, open func(raft.FSM) (*raftnode.Node, error)) (*Replica[S], error) {
 	f := newFSM(m, logger)
 	node, err := open(f)
@@ -76,6 +77,7 @@ func (m *Machine[S]) start(logger hclog.Logger, open func(raft.FSM) (*raftnode.N
 		return nil, errors.Join(err, node.Shutdown(context.Background()))
 	}
 	r := &Replica[S]{Node: node, fsm: f, caller: newCaller()}
+	// Watch for the commit of each restored snapshot, which Local does not show before then.
 	r.confirmRestores()
 	r.startTimers()
 	return r, nil

@@ -121,8 +121,9 @@ func (s *scanner) quoted() []byte {
 	return nil
 }
 
-// finish returns the token that ends with the next size bytes of the input, and drops the next
-// consumed bytes. The token is copied only if an earlier part of it is in s.token.
+// finish completes a token with the first size bytes of s.unread, and returns it. It advances the
+// input by consumed bytes, which may include a closing quote. The token is copied only if an
+// earlier part of it is in s.token.
 func (s *scanner) finish(size, consumed int) []byte {
 	last := s.unread[:size]
 	s.unread = s.unread[consumed:]
@@ -143,6 +144,7 @@ func (s *scanner) escape() byte {
 	digits := string([]byte{s.next(), s.next(), s.next(), s.next()})
 	code, err := strconv.ParseUint(digits, 16, 16)
 	// appendString escapes only control characters, and bytes that are not valid UTF-8.
+	// Such a byte XX is written as \udcXX.
 	isControl, isRawByte := code < ' ', 0xdc80 <= code && code <= 0xdcff
 	isKnown := isControl || isRawByte
 	if b != 'u' || err != nil || !isKnown {

@@ -39,19 +39,24 @@ const (
 	refusedAhead   refusal = "the call began in a longer history, such as that before a recovery"
 )
 
-// lookUp returns the response to a call's entry at index: the recorded *outcome or a refusal. It
-// returns nil if the call is new.
+// lookUp detects duplicates. It returns the response to a call's log entry at index: the recorded
+// *outcome, or a refusal if the call may have been applied before. It returns nil if the call is
+// new. A session is the record of one Replica's calls.
 func (s *sessions) lookUp(call *envelope, index uint64) any {
+	// Records of the calls that were applied up to the index horizon may have been evicted.
 	horizon := s.Horizon
 	if known := s.Sessions.tree.Get(call.From); known != nil {
 		horizon = known.Horizon
 		if recorded := known.Outcomes.tree.Get(call.Seq); recorded != nil {
 			return recorded
 		}
+		// The calls below Done have returned, and their outcomes were dropped.
 		if call.Seq < known.Done {
 			return refusedLate
 		}
 	}
+	// call.At is the last index that the caller had applied when the call began. Any entry of the
+	// call has a higher index.
 	switch {
 	case call.At < horizon:
 		return refusedEvicted
@@ -61,7 +66,10 @@ func (s *sessions) lookUp(call *envelope, index uint64) any {
 	return nil
 }
 
-// record stores the outcome of a new call, and drops those of its session's returned calls.
+// record stores the outcome of a new call in its session, the record of one Replica's calls. It
+// drops the outcomes of the calls numbered below Done, which have returned. A new session may evict
+// the least recently used one, and notes in Horizon the index up to which records were evicted
+// before it.
 func (s *sessions) record(call *envelope, index uint64, result *outcome) {
 	next := session{Horizon: s.Horizon}
 	if known := s.Sessions.tree.Get(call.From); known != nil {
@@ -81,6 +89,7 @@ func (s *sessions) record(call *envelope, index uint64, result *outcome) {
 }
 
 // evict drops the least recently used session. Of equally old sessions it takes the first by name.
+// It raises s.Horizon, the log index up to which the records of calls may be lost.
 func (s *sessions) evict() {
 	var oldest *session
 	var oldestName string
@@ -93,8 +102,10 @@ func (s *sessions) evict() {
 	s.Horizon = max(s.Horizon, oldest.Last)
 }
 
-// rewind lowers all recorded indexes to at most index. A log can continue below the indexes in its
-// snapshot if that came from a cluster whose clock was ahead. Horizon would then refuse every call.
+// rewind lowers all log indexes in the records of calls to at most index. A log can continue below
+// the indexes in its snapshot if that came from a cluster whose clock was ahead. Every call would
+// then be refused, because it began below Horizon, the index up to which records may have been
+// evicted.
 func (s *sessions) rewind(index uint64) {
 	s.Horizon = min(s.Horizon, index)
 	for name, known := range s.Sessions.All() {

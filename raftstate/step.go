@@ -17,9 +17,11 @@ type step[S any] struct {
 	timers []timerChange // The changes that the step has made to image.Timers, in order.
 }
 
-// apply returns the entry's response: an *outcome, a refusal, or nil for a timer that ran no
-// command of the service. After a panic the image must be dropped.
+// apply applies the log entry of a timer or a call to s.image, a private copy of the replicated
+// data. It returns the entry's response: an *outcome, a refusal of a call that may be a duplicate,
+// or nil for a timer that ran no command of the service. After a panic the image must be dropped.
 func (s *step[S]) apply() (response any, _ *panicError) {
+	// The log continues below the indexes in a restored snapshot, so lower the recorded ones.
 	if s.index <= s.image.Index {
 		s.image.Calls.rewind(s.index)
 	}
@@ -27,6 +29,7 @@ func (s *step[S]) apply() (response any, _ *panicError) {
 	if s.entry.Timer != "" {
 		return s.fireTimer()
 	}
+	// A duplicate gets the recorded outcome or a refusal, and does not run.
 	if response := s.image.Calls.lookUp(&s.entry.envelope, s.index); response != nil {
 		return response, nil
 	}
@@ -46,6 +49,7 @@ func (s *step[S]) fireTimer() (response any, _ *panicError) {
 		return nil, nil
 	}
 	s.changeTimer(timerChange{name: e.Timer})
+	// This built-in command deletes an expired key of CallOnce.
 	if e.command == forgetKey {
 		s.image.Keys.Delete(e.input.String())
 		return nil, nil
@@ -78,7 +82,8 @@ func (s *step[S]) call() (*outcome, *panicError) {
 	return result, failure
 }
 
-// commit runs the entry's command, and stores its changes unless it is rejected.
+// commit runs the entry's command. Unless the command returns an error or panics, commit stores the
+// new state, version and timers in s.image, and returns the encoded result.
 func (s *step[S]) commit() (*outcome, *panicError) {
 	command := s.entry.command
 	t, failure := s.machine.run(s.image, command, s.entry.input, s.index, s.time)

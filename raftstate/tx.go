@@ -54,6 +54,7 @@ const maxTimerSize = 64 << 10
 // After panics if the command was not passed to [New], or belongs to a version that is not yet in
 // use. If the name and the encoded command exceed 64 KiB, the running command is rejected.
 func (tx *Tx) After(name string, d time.Duration, command any) {
+	// A test's own Tx belongs to no service.
 	if tx.catalog == nil {
 		return
 	}
@@ -74,6 +75,7 @@ func (tx *Tx) After(name string, d time.Duration, command any) {
 
 // Cancel stops the timer with the given name, if that timer is pending.
 func (tx *Tx) Cancel(name string) {
+	// A test's own Tx belongs to no service, and has no catalog of commands.
 	if tx.catalog != nil {
 		tx.timers = append(tx.timers, timerChange{name: afterPrefix + name})
 	}
@@ -101,7 +103,9 @@ func (e *panicError) Error() string {
 	return fmt.Sprintf("raftstate: the command %q has panicked: %v", e.command, e.value)
 }
 
-// run runs a command on a copy of the state in img. The command may change input.
+// run runs a command on a copy of the state in img, as the log entry with the given index and time.
+// It returns the changed copy with the result or error, or else the command's panic, and stores
+// nothing. The command may change input.
 func (m *Machine[S]) run(img *image[S], command *commandType, input reflect.Value, index uint64, now time.Time) (t *transaction[S], failure *panicError) {
 	defer func() {
 		if value := recover(); value != nil {
