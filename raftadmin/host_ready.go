@@ -21,9 +21,10 @@ func (h *HostHandler) ready(w http.ResponseWriter) {
 	fmt.Fprintln(w, "ready")
 }
 
-// checkHostReady returns nil if a host lacks no group, and each one that is not new, busy or moved
-// can serve clients. Unlike checkReady it makes no read, because each probe would wake all idle
-// groups on all hosts.
+// checkHostReady returns nil if a host runs, lacks none of its groups, and can serve clients in
+// each group that AwaitedGroups names; that leaves out new and moved groups. Unlike the check for a
+// single server, it makes no linearizable read, because each probe would wake all idle groups on
+// all hosts.
 func checkHostReady(host *raftgroups.Host) error {
 	select {
 	case <-host.Done():
@@ -58,11 +59,13 @@ func checkReplicaReady(host *raftgroups.Host, group string) error {
 		return errors.New("no server runs on this host")
 	}
 	own := node.Status()
-	// A busy group lags on all of its hosts at once.
+	// Under load, a group's state machines lag on all of its hosts at once. If that made them
+	// unready, none would serve, so checkServes is told to ignore FSMLags.
 	isBusy := problemOf(&own, health.FSMLags).Condition != ""
 	if err := checkServes(&own, health.FSMLags); err != nil {
 		return err
 	}
+	// LeaderCommitIndex is 0 until a leader has sent its commit index.
 	if own.Role != raft.RoleLeader && !isBusy && (own.LeaderCommitIndex == 0 || own.LeaderCommitIndex > own.LastIndex) {
 		return fmt.Errorf("this server has yet to receive the committed entries of its leader, %s", own.Leader.ID)
 	}

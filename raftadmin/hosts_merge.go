@@ -10,8 +10,10 @@ import (
 // This file combines the reports of several hosts' handlers. A handler reports only on the hosts
 // that it can find through shared groups.
 
-// covers reports whether the report has all that a host's own report would add. A handler reports
-// a replica of another cluster as a conflict only if the replica is its own.
+// covers reports whether the report has all that a host's own report would add, so that the host
+// need not be asked. The host must have answered (Disk is set) at its address, and no group may
+// mention another cluster: an HTTP handler reports a replica of another cluster as a conflict only
+// if the replica is its own.
 func (r *hostsReport) covers(host hostURL) bool {
 	h := r.host(host.id)
 	return h != nil && h.Disk != nil && h.Address == host.address && !slices.ContainsFunc(r.Groups, func(g groupVerdict) bool {
@@ -30,10 +32,12 @@ func mergeReports(all []*hostsReport) *hostsReport {
 		r.mergeHosts(other.Hosts)
 		r.mergeGroups(other.Groups)
 		for _, line := range other.Advice {
+			// A report's advice is taken over only if that report has added a host or a group.
 			if len(r.Hosts)+len(r.Groups) > known && !slices.Contains(r.Advice, line) {
 				r.Advice = append(r.Advice, line)
 			}
 		}
+		// rate recomputes the overall health and the summary.
 		r.rate()
 	}
 	return r
@@ -46,8 +50,10 @@ func (r *hostsReport) mergeHosts(hosts []hostVerdict) {
 		switch known := r.host(h.ID); {
 		case known == nil:
 			r.Hosts = append(r.Hosts, h)
+		// Disk is nil in the entry of a host that has not answered.
 		case h.Disk == nil:
 		case known.Disk == nil:
+			// The host has answered only for the other report, so some hosts can't reach it.
 			h.Groups = max(h.Groups, known.Groups)
 			if h.Level == Good {
 				h.Level, h.State = Warning, "does not answer other hosts: "+known.Error
@@ -77,6 +83,8 @@ func (r *hostsReport) mergeGroups(groups []groupVerdict) {
 			} else if known.Health == Well {
 				known.Health = Degraded
 			}
+		// The new entry says more if it has a conflict, if the old one has no members, or if only
+		// the new one has found that writes work.
 		case g.Conflict != "" || len(known.Members) == 0 || known.Health == Stopped && g.Health != Stopped:
 			*known = g
 		}

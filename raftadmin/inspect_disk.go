@@ -24,6 +24,8 @@ type diskComparer interface{ CompareWithDisk(name string) error }
 // dataFiles returns the paths of the files that hold a server's log and snapshots.
 func (s *stored) dataFiles() []string { return append(s.logFiles(), s.snapshotFiles()...) }
 
+// logFiles returns the paths of the files that hold a server's log: the BoltDB file, or the log
+// directory's segments and database files.
 func (s *stored) logFiles() (files []string) {
 	if s.kind == layout.Bolt {
 		return []string{s.log}
@@ -37,6 +39,7 @@ func (s *stored) logFiles() (files []string) {
 	return files
 }
 
+// snapshotFiles returns the paths of the metadata file and the state file of each snapshot.
 func (s *stored) snapshotFiles() (files []string) {
 	names, _ := s.snapshotNames() // checkSnapshots has reported the error
 	for _, name := range names {

@@ -41,7 +41,9 @@ func isAboutAuthority(text string) bool {
 	return strings.Contains(text, unknownAuthority) || strings.Contains(text, unknownAlert) || strings.Contains(text, requiredAlert)
 }
 
-// describeOperatorFailure describes a member whose handshake with the operator has failed.
+// describeOperatorFailure describes a member whose TLS handshake with raftctl itself (the operator)
+// has failed with the error text. It keeps only the reason: a distrusted certificate authority, or
+// else the innermost cause.
 func describeOperatorFailure(text string) string {
 	for _, reason := range []string{unknownAuthority, unknownAlert, requiredAlert} {
 		if strings.Contains(text, reason) {
@@ -51,20 +53,27 @@ func describeOperatorFailure(text string) string {
 	return operatorFails + lastPart(text)
 }
 
-// adviseAuthority says who must trust which certificate authority, or replace its certificate. text
-// is the TLS error of the member id, and must satisfy isAboutAuthority.
+// adviseAuthority says which end of a TLS connection must trust which certificate authority, or
+// replace its certificate. text is the TLS error of the member id, and must be about a distrusted
+// authority.
 func adviseAuthority(id raft.ServerID, text string) string {
+	// The caller is raftctl (operator), unless text names two servers. Any other error comes from
+	// the member's check of its own certificate.
 	caller, called := operator, string(id)
 	if m := failedProbe.FindStringSubmatch(text); m != nil {
 		caller, called = m[1], m[2]
 	} else if !strings.HasPrefix(text, operatorFails) {
 		return fmt.Sprintf("Add the authority of its own certificate to those that %s trusts, or replace the certificate if that authority is retired or foreign: %s.", id, text)
 	}
+	// lacking is the end that does not trust the certificate of holder. The caller gets an x509
+	// error if it is that end itself, and otherwise a TLS alert.
 	lacking, holder := called, caller
 	if strings.Contains(text, unknownAuthority) {
 		lacking, holder = caller, called
 	}
-	// A server reports a failed probe as its own problem only if it reaches no majority.
+	// The member's certificate is at fault if most members distrust it (mostLack), or if the member
+	// was the caller: a server reports a failed call as its own problem only if it reaches no
+	// majority.
 	if holder == string(id) && (caller == holder || strings.HasSuffix(text, mostLack)) {
 		return fmt.Sprintf("Replace the certificate of %s, whose authority %s does not trust. If that is the cluster's new authority, make all servers trust it instead.", id, lacking)
 	}

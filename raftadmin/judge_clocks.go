@@ -26,6 +26,8 @@ type clockReading struct {
 
 // lead returns by how much the clock is certainly ahead of another, however slow the answers were.
 func (c clockReading) lead(other clockReading) time.Duration {
+	// The two clocks were read at most c.answered minus other.asked apart, so that much of the
+	// difference proves nothing.
 	return c.shown.Sub(other.shown.Add(c.answered.Sub(other.asked)))
 }
 
@@ -34,7 +36,8 @@ func (c clockReading) skew(other clockReading) time.Duration {
 	return max(c.lead(other), other.lead(c))
 }
 
-// clocks returns one reading for each member.
+// clocks returns one reading of each member's wall clock, taken from its answer to the status
+// request.
 func (v *view) clocks() (clocks []clockReading) {
 	for _, m := range v.latest.Members {
 		clocks = append(clocks, v.asked(m.ID, m.Address).clock)
@@ -57,6 +60,7 @@ func clocksOfHosts(answers []hostcall.Answer) (clocks []clockReading) {
 func adviseClocks(clocks []clockReading) (advice []string) {
 	clocks = slices.DeleteFunc(clocks, func(c clockReading) bool { return c.shown.IsZero() })
 	for _, c := range clocks {
+		// others are the clocks that disagree with c.
 		others := slices.DeleteFunc(slices.Clone(clocks), func(other clockReading) bool { return c.skew(other) <= maxClockSkew })
 		if 2*len(others) <= len(clocks) {
 			continue
@@ -69,6 +73,7 @@ func adviseClocks(clocks []clockReading) (advice []string) {
 		advice = append(advice, fmt.Sprintf("The clock of %s is %s %s the others. Check its time synchronization: timers and certificates depend on it.",
 			c.server, span(c.skew(median).Round(time.Second)), direction))
 	}
+	// The blame is only credible if it falls on a minority of the clocks.
 	if len(advice) > 0 && 2*len(advice) < len(clocks) {
 		return advice
 	}

@@ -70,7 +70,8 @@ var descriptions = map[health.Conditions]string{
 	health.OtherCluster:       otherCluster,
 }
 
-// diagnosis holds a server's conditions, each with a description in a few words.
+// diagnosis holds a server's conditions (its faults and notable states, such as a full disk), each
+// with a description in a few words.
 type diagnosis map[health.Conditions]string
 
 func (d diagnosis) conditions() (all health.Conditions) {
@@ -80,14 +81,17 @@ func (d diagnosis) conditions() (all health.Conditions) {
 	return all
 }
 
-// add records a condition if it holds, and replaces its earlier description.
+// add records a condition if it holds, and replaces its earlier description. An empty text stands
+// for the condition's standard description.
 func (d diagnosis) add(holds bool, c health.Conditions, text string) {
 	if holds {
 		d[c] = cmp.Or(text, descriptions[c])
 	}
 }
 
-// addProblems records the wanted conditions that the status of a reporter lists for a server.
+// addProblems records the conditions that reporter.Problems lists for the server id, if they are
+// among the wanted ones and not recorded yet. reporter is the status of that server or of its
+// leader.
 func (d diagnosis) addProblems(reporter *raft.Status, id raft.ServerID, wanted health.Conditions) {
 	for _, p := range reporter.Problems {
 		if c := health.Named(p.Condition) & wanted; p.Server == id && c != 0 && d[c] == "" {
@@ -96,7 +100,9 @@ func (d diagnosis) addProblems(reporter *raft.Status, id raft.ServerID, wanted h
 	}
 }
 
-// level rates a server by its conditions.
+// level rates a server by its conditions: Bad if it can't acknowledge entries or has one of three
+// grave faults, Warning if it has any other condition that needs action, and else Good. Notices
+// need no action at once.
 func (d diagnosis) level() Level {
 	switch c := d.conditions(); {
 	case !c.Allow(health.Acknowledge), c.Has(health.DiskFull | health.NoState | health.LogUnreadable):
@@ -122,7 +128,8 @@ func problemOf(s *raft.Status, c health.Conditions) raft.Problem {
 	return raft.Problem{}
 }
 
-// listsProblems reports whether a server runs a release that fills in Status.Problems.
+// listsProblems reports whether a server runs a release that fills in Status.Problems. Those
+// releases always report a CompareInterval other than 0.
 func listsProblems(s *raft.Status) bool { return s != nil && s.CompareInterval.Duration != 0 }
 
 // diagnoseOwn returns the conditions that a server's own status shows. The other fields of the
@@ -133,12 +140,16 @@ func diagnoseOwn(s *raft.Status) diagnosis {
 	d.add(s.Role == raft.RoleStopped, health.Down, "has stopped: "+cmp.Or(s.StoreError, "it was shut down"))
 	d.add(s.Role == raft.RoleRemoved, health.Removed, "")
 	d.add(s.Leader.ID == "", health.NoLeader, "")
+	// A staging server waits to become a voter.
 	d.add(isStaging(s), health.Staging, "")
 	if s.DisputedIndex > 0 {
 		d[health.Disputing] = fmt.Sprintf("may have the last copy of committed entries up to %d, which the leader lacks", s.DisputedIndex)
 	} else if s.StoreError != "" && s.Role != raft.RoleStopped {
+		// StoreError describes the worst of the conditions that can cause it, by default a failing
+		// disk.
 		d[cmp.Or((d.conditions()&storeErrors).Worst(), health.DiskFails)] = s.StoreError
 	}
+	// A write hangs if it has lasted far longer than writes usually take on this disk.
 	if s.WriteAge.Duration > max(hungWrite, 10*s.WriteTime.Duration) || d[health.DiskHangs] != "" {
 		d[health.DiskHangs] = "its disk hangs: a write has taken " + span(s.WriteAge.Duration) + " so far"
 	}
@@ -146,6 +157,7 @@ func diagnoseOwn(s *raft.Status) diagnosis {
 	if s.Space != nil {
 		d.add(s.Space.Low, health.DiskLow, "")
 		d.add(s.Space.Full, health.DiskFull, "")
+		// On a full disk, the lack of space is the better description of failing writes.
 		d.add(s.Space.Full && d[health.DiskFails] != "", health.DiskFails, descriptions[health.DiskFull])
 	}
 	if s.Version < s.RequiredVersion {
@@ -154,15 +166,18 @@ func diagnoseOwn(s *raft.Status) diagnosis {
 	d.add(s.Diverged, health.Diverged, "")
 	d.add(certificateOf(s).Error != "", health.CertificateRefused, certificateOf(s).Error)
 	d.add(certificateOf(s).Warning != "", health.CertificateExpires, "")
+	// addWaiting describes the backlog of the state machine.
 	d.addWaiting(s)
 	return d
 }
 
-// addWaiting adds to the conditions of a state machine how many entries wait for it, and since
-// when.
+// addWaiting adds details to the conditions of a state machine: how many committed entries it has
+// yet to apply, how long it has lagged, and after which entry it hangs.
 func (d diagnosis) addWaiting(s *raft.Status) {
 	waiting := s.CommitIndex - min(s.CommitIndex, s.AppliedIndex)
 	text := fmt.Sprintf("its state machine has %d entries to apply", waiting)
+	// An earlier release does not fill in Status.Problems, so only a large backlog shows that it is
+	// replaying its log.
 	d.add(waiting > farBehind && !listsProblems(s) || waiting > 1 && d[health.Replaying] != "", health.Replaying, text)
 	for c := range (health.Replaying | health.FSMLags).Each() {
 		// Release 5 reports the longest duration for a condition that began with the process.
@@ -180,9 +195,12 @@ func isStaging(s *raft.Status) bool {
 	return slices.ContainsFunc(s.Members, func(m raft.Member) bool { return m.ID == s.ID && m.Staging })
 }
 
-// server builds the report's entry for one member: its condition, and how far it is behind the
-// leader.
+// server builds the report's entry for one member: its conditions, their rating and description,
+// how far it is behind the leader, and its progress in catching up. states says whose state
+// machines differ.
 func (v *view) server(m raft.Member, states stateFindings) Server {
+	// a is the member's answer to the status request, and r is the leader's view of the member, or
+	// nil.
 	a, r := v.asked(m.ID, m.Address), m.Replication
 	s := Server{ID: m.ID, Address: m.Address, Voter: m.Voter, Staging: m.Staging, Status: a.status, certificate: v.certificateAt(m, a)}
 	if a.status == nil {
@@ -190,6 +208,8 @@ func (v *view) server(m raft.Member, states stateFindings) Server {
 		_, s.isStarting = health.IsStarting(a.err)
 	}
 	switch {
+	// The leader's count is preferred. Otherwise the member's log is compared with v.last, the
+	// cluster's last index.
 	case isReached(r) && (r.Match > 0 || r.Behind > 0):
 		s.Behind = &r.Behind
 	case a.status != nil && v.last > 0:
@@ -199,11 +219,13 @@ func (v *view) server(m raft.Member, states stateFindings) Server {
 	d := v.diagnose(&s, r, a)
 	states.addTo(d, s.ID)
 	s.conditions, s.Level, s.State = d.conditions(), d.level(), d.state()
+	// describeUnasked rates a member that has reported no status. A known fault takes precedence.
 	switch level, state := v.describeUnasked(&s, r, a); {
 	case s.Level == Bad:
 	case level == Unknown:
 		s.Level, s.State = level, state
 	case s.Level == Warning:
+		// Lost entries are grave if no leader can send them again, or the member can't store them.
 		if s.conditions.Has(health.LostLog) && a.status != nil && (!v.hasLeader() || a.status.StoreError != "") {
 			s.Level = Bad
 		}
@@ -236,6 +258,8 @@ func (v *view) describeUnasked(s *Server, r *raft.Replication, a answer) (Level,
 	switch {
 	case a.status != nil:
 		return Good, ""
+	// The member may have died without the leader noticing yet, so the leader's view proves
+	// nothing.
 	case v.isInDoubt(r, a):
 	case isReached(r) && isOld:
 		return Good, "up to date; its release does not report a status"
@@ -249,14 +273,17 @@ func (v *view) describeUnasked(s *Server, r *raft.Replication, a answer) (Level,
 	return Unknown, "unknown: the status request failed: " + cause(a.err)
 }
 
-// diagnose returns the conditions of a member. r is the leader's view of the member, or nil if the
-// leader's status is not available.
+// diagnose returns the conditions of a member. a is its answer to the status request. r is the
+// leader's view of the member, or nil if the leader's status is not available.
 func (v *view) diagnose(s *Server, r *raft.Replication, a answer) diagnosis {
+	// fromLeader selects the conditions for which the leader is believed. If the member has
+	// answered, those are the ones that it may be unaware of (Observed).
 	d, own, fromLeader := diagnosis{}, a.status, health.All
 	if own != nil {
 		// A server that starts no comparisons does not report that it awaits one.
 		d, fromLeader = diagnoseOwn(own), health.Observed|health.If(own.CompareInterval.Duration < 0, health.Uncompared)
 		delete(d, health.Removed) // the most up-to-date configuration lists the server
+		// describeDown reports a member that lacks a leader which the others have.
 		delete(d, health.NoLeader)
 		delete(d, health.StatesDiffer) // stateFindings says which servers differ
 	}
@@ -269,6 +296,8 @@ func (v *view) diagnose(s *Server, r *raft.Replication, a answer) diagnosis {
 	if v.leader != nil && r != nil {
 		d.addProblems(v.leader, s.ID, fromLeader&^(health.Down|health.OtherCluster))
 		v.addProgress(d, s, r)
+		// A leader of an earlier release lists no problems, and only shows that it is still probing
+		// for a matching entry.
 		d.add(d[health.NoEntries] != "" || !listsProblems(v.leader) && isProbing(r), health.NoEntries, cmp.Or(fault, describeNoEntries(r)))
 	}
 	if text := v.tooOldFor(r, own); text != "" {
@@ -289,11 +318,13 @@ func (v *view) diagnose(s *Server, r *raft.Replication, a answer) diagnosis {
 	if text := v.describeDown(s, r, a); text != "" {
 		d[health.Down] = cmp.Or(fault, text)
 	}
+	// A server of another cluster may answer at the member's address, or refuse the leader.
 	if stranger := v.foreignAt(s.Address); own == nil && stranger != nil {
 		d[health.OtherCluster] = stranger.state()
 	} else {
 		d.add(isRefused(r), health.OtherCluster, otherCluster+", according to the leader")
 	}
+	// A missing comparison of the member's state with the others' matters only if one will follow.
 	if !v.willCompare(own) {
 		delete(d, health.Uncompared)
 	}
@@ -302,7 +333,8 @@ func (v *view) diagnose(s *Server, r *raft.Replication, a answer) diagnosis {
 
 const stateEmptied = "has lost its data, and with it its vote"
 
-// describeDown describes a member that is down or cut off, and returns "" for any other.
+// describeDown describes a member that is down or cut off, and returns "" for any other. r is the
+// leader's view of the member, or nil, and a is the member's answer to the status request.
 func (v *view) describeDown(s *Server, r *raft.Replication, a answer) string {
 	switch own := a.status; {
 	case s.isStarting:
@@ -340,6 +372,8 @@ func (v *view) addProgress(d diagnosis, s *Server, r *raft.Replication) {
 		d[health.CatchingUp] = "is catching up: restoring a snapshot of " + byteCount(r.SnapshotSize)
 	case r.Phase == phaseInstalling:
 		d[health.CatchingUp] = "waits for a snapshot"
+	// A leader of an earlier release does not list the condition, so the number of missing entries
+	// decides.
 	case d[health.CatchingUp] != "", r.Behind > farBehind && !listsProblems(v.leader), isProbing(r):
 		d[health.CatchingUp] = behindBy(s)
 	}

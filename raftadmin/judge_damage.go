@@ -21,6 +21,7 @@ const anyDamage = health.FileDamaged | health.LogUnreadable
 func (v *view) adviseDamage(s *Server) string {
 	c := (s.conditions & anyDamage).Worst()
 	check := fmt.Sprintf("Check the disk of %s: %s. ", s.ID, cmp.Or(problemOf(s.Status, c).Error, descriptions[c]))
+	// risk is why s must keep its directory for now, or "", and next is the step after the backup.
 	risk, next := v.riskOfReplacing(s)
 	switch {
 	case s.lostLogFile() != "":
@@ -34,6 +35,7 @@ func (v *view) adviseDamage(s *Server) string {
 	if v.latest.Group != "" { // nothing is known here about the host's other groups
 		step = fmt.Sprintf("keep a copy of the files of %s, and replace its replica with Host.Remove and Host.Join.", s.ID)
 	}
+	// The log is only known to be unreadable, which need not be damage.
 	if !s.conditions.Has(health.FileDamaged) {
 		return check + "If the log is damaged, " + step
 	}
@@ -53,10 +55,12 @@ func (s *Server) lostLogFile() string {
 
 // adviseLostLog says what to do about a member whose log has lost a file. The advice begins with a
 // backup even if the other members look healthy, because the same cause may have hit them a moment
-// ago. risk and next are the results of riskOfReplacing.
+// ago. risk is why the member must keep its directory for now, or "", and next is the step to take
+// first.
 func (v *view) adviseLostLog(s *Server, risk, next string) string {
 	rescue := adviseRescue(s.ID, s.lostLogFile(), "FILE")
 	switch {
+	// A member of a named group runs on a host whose groups all share one log.
 	case v.latest.Group != "" && risk != "":
 		return rescue + fmt.Sprintf("The whole host needs a new directory, but not yet, because %s: first %s.", risk, next)
 	case v.latest.Group != "":
@@ -79,6 +83,8 @@ func adviseRescue(id raft.ServerID, cause, target string) string {
 // riskOfReplacing returns why s must keep its directory for now, and the step that follows the
 // backup. Both are empty if the cluster loses nothing with that directory.
 func (v *view) riskOfReplacing(s *Server) (risk, next string) {
+	// Of the other undamaged voters, the healthy ones keep up with the log and have a usable state
+	// that awaits no comparison. The rest are awaited.
 	var healthy int
 	var awaited []string
 	for _, o := range v.servers {
@@ -90,8 +96,10 @@ func (v *view) riskOfReplacing(s *Server) (risk, next string) {
 			awaited = append(awaited, string(o.ID))
 		}
 	}
+	// differs reports whether a member's state machine differs from another member's.
 	differs := func(o Server) bool { return o.conditions.Has(health.Diverged | health.StatesDiffer) }
 	switch need := quorumOf(v.servers).need; {
+	// A disputing member has entries that may be committed, and that the leader lacks.
 	case s.conditions.Has(health.Disputing):
 		return "it may have the last copy of acknowledged writes", "copy its directory, and choose which writes to keep, as raftctl status describes"
 	case slices.ContainsFunc(v.servers, differs):

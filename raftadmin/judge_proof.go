@@ -36,12 +36,16 @@ const (
 )
 
 // checkStatesProven returns an error if s must not be restarted because its state machine may have
-// a good state, while that of another member is wrong or has not been compared.
+// a good state, while that of another member is wrong or has not been compared. A restart may be
+// what damages a state, so a comparison of digests must confirm each restarted member before the
+// next.
 func (v *view) checkStatesProven(s *Server) error {
+	// The state of s differs from the majority's, so no good copy is at stake.
 	if s.conditions.Has(health.Diverged) {
 		return nil
 	}
 	checks := []func(s, other *Server) error{v.checkNotDiverged, v.checkNoTie}
+	// If s can send no digest until it restarts, waiting for a comparison might never end.
 	if !s.isBeyondComparison() {
 		checks = append(checks, v.checkCompared, v.checkReported)
 	}
@@ -57,8 +61,9 @@ func (v *view) checkStatesProven(s *Server) error {
 	return nil
 }
 
-// isSuspect reports whether a member's state machine is wrong or cannot be verified: it has
-// diverged, is the unverified side of a tie, or gives no digest.
+// isSuspect reports whether a member's state machine is wrong or cannot be verified by comparing
+// digests: it differs from the majority's, differs from another's where no state has a majority and
+// is unconfirmed since its start, or gives no digest.
 func (s *Server) isSuspect() bool {
 	return s.conditions.Has(health.Diverged) || s.isUnprovenInTie() || s.digestError() != "" || s.isBeyondComparison()
 }
@@ -69,8 +74,9 @@ func (s *Server) isUnprovenInTie() bool {
 	return s.conditions.Has(health.StatesDiffer) && s.conditions.Has(health.Uncompared)
 }
 
-// isBeyondComparison reports whether a member will send no digest before it is restarted. The other
-// members' comparison may need that digest.
+// isBeyondComparison reports whether a member will send no digest of its state machine before it is
+// restarted, because that has no usable state or hangs for longer than any command takes. The
+// comparison of the other members' states may need that digest.
 func (s *Server) isBeyondComparison() bool {
 	return s.conditions.Has(health.NoState) || problemOf(s.Status, health.FSMHangs).Lasted.Duration >= longestCommand
 }
@@ -80,11 +86,14 @@ func (s *Server) isBeyondComparison() bool {
 func (v *view) isOnlyProofMissing() bool {
 	return slices.ContainsFunc(v.servers, func(s Server) bool {
 		err := v.checkStatesProven(&s)
+		// counts means that s acknowledges entries in time. checkStatesProven is the last check
+		// before a restart, so its error is the refusal only if all others have passed.
 		return s.counts() && err != nil && err.Error() == s.RestartRefusal
 	})
 }
 
-// checkNotDiverged refuses the restart of s if the other member o counts as diverged.
+// checkNotDiverged refuses the restart of s if the state machine of another member, o, differs from
+// the majority's. A restart may have caused that, and would do the same to s.
 func (v *view) checkNotDiverged(s, o *Server) error {
 	if !o.conditions.Has(health.Diverged) {
 		return nil
@@ -108,6 +117,8 @@ func (v *view) checkNoTie(s, o *Server) error {
 // its state since its start. If the digest of s itself fails, s may restart once that comparison is
 // overdue, since no wait would help.
 func (v *view) checkCompared(s, o *Server) error {
+	// s itself may report that its digest fails, or the latest comparison may have left s out for
+	// that reason.
 	fails := s.digestError() != "" || compare.IsAboutDigest(v.leftOut()[s.ID])
 	if !o.conditions.Has(health.Uncompared) || !o.runs() || fails && o.isComparisonOverdue() {
 		return nil
@@ -115,7 +126,8 @@ func (v *view) checkCompared(s, o *Server) error {
 	return fmt.Errorf("the state of %s has not been compared since it started. %s", o.ID, asPlainText(v.adviseUncompared(o)))
 }
 
-// leftOut returns the members that the latest comparison has missed, each with the reason.
+// leftOut returns the members that the latest comparison of the state machines' digests has missed,
+// each with the reason.
 func (v *view) leftOut() map[raft.ServerID]string {
 	if c := latestComparison(v.servers); c != nil {
 		return c.Missing
@@ -126,6 +138,7 @@ func (v *view) leftOut() map[raft.ServerID]string {
 // checkReported refuses the restart of s if the member o has reported no status of a running node,
 // and may be restarting. The state of o would then have to be compared first.
 func (v *view) checkReported(s, o *Server) error {
+	// a is the answer of o to the status request, and r is the leader's view of o, or nil.
 	a, r := v.asked(o.ID, o.Address), v.member(o.ID).Replication
 	switch {
 	case !v.mayCompare() || o.conditions.Has(health.OtherCluster):
@@ -136,10 +149,13 @@ func (v *view) checkReported(s, o *Server) error {
 		return nil // o answers without a status, so waiting would not help
 	case o.isStarting:
 		return fmt.Errorf("%s %s, and that state must be compared first. Wait for %[1]s", o.ID, o.State)
+	// The node of s does not run either, so its restart loses no state.
 	case v.isStopped(o) && v.isStopped(s):
 		return nil
 	case v.isStopped(o):
 		return fmt.Errorf("%s %s. Wait if it is starting; otherwise find the cause, and start it", o.ID, stoppedWithData)
+	// Either o has been silent for longer than a restart takes and counts as dead, or the leader
+	// knows o well enough to report a missing comparison (vouchesFor).
 	case r != nil && !isReached(r) && r.LastContact.Duration >= usualStart, v.vouchesFor(r, a):
 		return nil
 	case r != nil && !isReached(r):
@@ -155,6 +171,7 @@ const stoppedWithData = "has its data, but does not run, so its state can't be c
 
 // isStopped reports whether a member's process answers, while its node does not run.
 func (v *view) isStopped(s *Server) bool {
+	// isStored means that a host has answered that it stores the replica, and does not run it.
 	return s.Status != nil && !s.runs() || v.asked(s.ID, s.Address).isStored
 }
 
@@ -162,6 +179,8 @@ func (v *view) isStopped(s *Server) bool {
 // if the member awaits a comparison of its state. r is the leader's view of the member, and a is
 // the member's own answer.
 func (v *view) vouchesFor(r *raft.Replication, a answer) bool {
+	// The leader's release must report such conditions, the member must not have died unnoticed
+	// (isInDoubt), and neither the last error nor the election may be recent.
 	return listsProblems(v.leader) && isReached(r) && !v.isInDoubt(r, a) &&
 		min(v.now.Sub(r.LastErrorAt), v.now.Sub(v.leader.Leader.Since)) >= usualContact
 }
@@ -174,14 +193,18 @@ func (s *Server) runs() bool {
 	return !s.conditions.Has(health.Down | health.OtherCluster)
 }
 
-// mayCompare reports whether the leader compares states, or may do so without saying it.
+// mayCompare reports whether the leader compares the digests of the members' state machines, or may
+// do so without saying it.
 func (v *view) mayCompare() bool {
 	switch l := v.latest.Leader; {
+	// The leader has reported a status, and its release is new enough to have CompareInterval.
 	case listsProblems(v.leader):
 		return v.leader.CompareInterval.Duration > 0
+	// There is no leader, or it is too old to report a status.
 	case v.leader == nil && (!v.hasLeader() || v.asked(l.ID, l.Address).isAlive()):
 		return false
 	default:
+		// The leader does not say, so any member's sign of comparisons counts.
 		return slices.ContainsFunc(v.answers, func(a answer) bool {
 			return a.status != nil && (a.status.Comparison != nil || a.status.CompareInterval.Duration > 0)
 		})
@@ -192,13 +215,16 @@ func (v *view) mayCompare() bool {
 // status, which may be nil. A leader of an earlier release does not say so, and gets some time to
 // begin.
 func (v *view) willCompare(own *raft.Status) bool {
+	// listsProblems is true for a leader whose release says whether it compares states.
 	if !v.mayCompare() || listsProblems(v.leader) || own == nil {
 		return v.mayCompare()
 	}
+	// The wait is longer if an earlier comparison shows that this cluster makes them.
 	patience := usualContact
 	if v.latest.Comparison != nil {
 		patience = usualComparison
 	}
+	// A member that still replays its log can't be compared yet, so its wait does not count.
 	return isComparing(own) || problemOf(own, health.Replaying).Condition != "" || problemOf(own, health.Uncompared).Lasted.Duration < patience
 }
 
@@ -212,14 +238,16 @@ func isComparing(s *raft.Status) bool {
 // or "".
 func (s *Server) digestError() string { return problemOf(s.Status, health.Uncompared).Error }
 
-// isComparisonOverdue reports whether a member's comparison has failed, or has not begun for
-// unusually long.
+// isComparisonOverdue reports whether the first comparison of a member's state machine with the
+// others' since its start has failed, or has not begun for unusually long. A member that still
+// replays its log is not late.
 func (s *Server) isComparisonOverdue() bool {
 	isLate := problemOf(s.Status, health.Uncompared).Lasted.Duration >= usualComparison && !s.conditions.Has(health.Replaying)
 	return s.conditions.Has(health.Uncompared) && !isComparing(s.Status) && (isLate || s.digestError() != "")
 }
 
-// describeUncompared describes a member that awaits its comparison.
+// describeUncompared describes a member whose state machine has not been compared with the others'
+// since it started.
 func (s *Server) describeUncompared() string {
 	if isComparing(s.Status) {
 		return "the comparison of its state has been running for " + span(s.Status.ComparisonAge.Duration)
@@ -227,13 +255,15 @@ func (s *Server) describeUncompared() string {
 	return descriptions[health.Uncompared]
 }
 
-// adviseUncompared says what to do about a member that awaits its comparison.
+// adviseUncompared says what to do about a member whose state machine has not been compared with
+// the others' since it started.
 func (v *view) adviseUncompared(s *Server) string {
 	switch {
 	case isComparing(s.Status):
 		return fmt.Sprintf("Wait for the comparison, which has been running for %s, and ends within an hour.", span(s.Status.ComparisonAge.Duration))
 	case !s.isComparisonOverdue():
 		return "Wait for the comparison, which follows by itself."
+	// The comparison is overdue, although the member's own digest has not failed.
 	case s.digestError() == "":
 		missing := ""
 		for _, id := range slices.Sorted(maps.Keys(v.leftOut())) {

@@ -15,15 +15,18 @@ import (
 // checkRestart returns nil if the other members will serve clients while s is down, and s can come
 // back. Otherwise the error gives the reason and the next step.
 func (v *view) checkRestart(r *Report, s *Server) error {
+	// In a conflict, two servers claim to lead, or the operator has named one that is no member.
 	if r.Conflict != "" {
 		return fmt.Errorf("do not restart any server now: %s", r.Conflict)
 	}
+	// After a restart, s needs new TLS connections, which the certificates must allow.
 	if err := checkReconnect(r.Servers, s); err != nil {
 		return fmt.Errorf("%w. Correct the certificates or their authorities first", err)
 	}
 	if s.conditions.Has(anyDamage) {
 		return fmt.Errorf("%s might not start again. %s", s.ID, asPlainText(v.adviseDamage(s)))
 	}
+	// Return is the ability to start again after a stop.
 	if !s.conditions.Allow(health.Return) {
 		return fmt.Errorf("%s might not start again: %s. %s", s.ID, s.State, v.nextStep(s))
 	}
@@ -37,12 +40,15 @@ func (v *view) checkRestart(r *Report, s *Server) error {
 	if i := slices.IndexFunc(r.Servers, func(o Server) bool { return v.hasOtherVoters(&o) }); i >= 0 {
 		return fmt.Errorf("the members do not agree on the voters. %s", asPlainText(v.adviseVoters(&r.Servers[i])))
 	}
+	// Last, s must keep its state while that of another member is wrong or has not been compared
+	// with the rest.
 	return v.checkStatesProven(s)
 }
 
 // serves reports whether a member acknowledges entries in time, and would serve clients after a
 // change of leader. A diverged state is judged by checkStatesProven, and a lag by checkOthersServe.
 func (s *Server) serves() bool {
+	// CannotForward and NoMajority depend on which server leads now.
 	const ignored = health.Diverged | health.FSMLags | health.CannotForward | health.NoMajority
 	return s.counts() && (s.conditions &^ ignored).Allow(health.Serve)
 }
@@ -63,6 +69,7 @@ func (v *view) checkOthersServe(r *Report, s *Server) error {
 	if len(others) < need {
 		return fmt.Errorf("writes would stop without %s: the cluster has too few voters. Add voters until there are three, or accept the pause", s.ID)
 	}
+	// Writes need a majority, and a leader, that acknowledge entries in time (counts).
 	o := lacking(need, (*Server).counts)
 	if o == nil && leader != nil && leader != s && !leader.counts() {
 		o = leader
@@ -76,9 +83,11 @@ func (v *view) checkOthersServe(r *Report, s *Server) error {
 	if leaderServes && !isServingVoter || isHungFollower {
 		return nil // the clients lose nothing with s
 	}
+	// A majority must also be able to serve clients after a change of leader.
 	if o := lacking(need, (*Server).serves); o != nil {
 		return fmt.Errorf(slow, s.ID, o.ID, o.State, v.nextStep(o))
 	}
+	// If the state machine of s keeps up, that of at least one other voter must too.
 	isPrompt := func(o *Server) bool { return o.serves() && !o.conditions.Has(health.FSMLags) }
 	if o := lacking(1, isPrompt); o != nil && isPrompt(s) {
 		return fmt.Errorf(slow, s.ID, o.ID, o.State, v.nextStep(o))
@@ -86,7 +95,8 @@ func (v *view) checkOthersServe(r *Report, s *Server) error {
 	return nil
 }
 
-// nextStep returns the advice on one member as plain text.
+// nextStep returns the advice on one member as plain text. The level Unknown means that no status
+// shows whether the member is well.
 func (v *view) nextStep(s *Server) string {
 	if s.Level == Unknown {
 		return fmt.Sprintf("Ask again in a moment. If %s can't report its status, check it in another way, and restart without this check.", s.ID)
@@ -94,7 +104,8 @@ func (v *view) nextStep(s *Server) string {
 	return asPlainText(cmp.Or(v.adviseServer(s), "raftctl status says what to do."))
 }
 
-// asPlainText returns a newly built line of advice without its markup.
+// asPlainText returns a line of advice without the markers that withCommands has put around its
+// commands, for use in an error.
 func asPlainText(line string) string {
 	advice := []string{line}
 	finishAdvice(advice)
@@ -109,6 +120,8 @@ func (r *Report) mayRestart(id raft.ServerID) error {
 	if err := r.checkMember(id); err != nil {
 		return err
 	}
+	// The conversion through runes replaces invalid UTF-8, as JSON has done to the IDs in the
+	// report.
 	switch s := r.Find(raft.ServerID([]rune(id))); {
 	case s != nil && s.Restart:
 		return nil

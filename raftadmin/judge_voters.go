@@ -25,6 +25,7 @@ func votersIn(s *raft.Status) (ids []string) {
 }
 
 // votersSince returns the lowest last index at which the server has reported its present voters.
+// sameVotersAt has that index if an earlier answer had the same voters, and is 0 otherwise.
 func (a answer) votersSince() uint64 { return cmp.Or(a.sameVotersAt, a.status.LastIndex) }
 
 // after returns a, extended by what an earlier answer of the same server shows: if both have the
@@ -46,8 +47,9 @@ func (v *view) listsOtherVoters(s *raft.Status) bool {
 	return followsLeader && !slices.Equal(votersIn(s), votersIn(v.latest))
 }
 
-// mayListOtherVoters reports whether a member's voters differ, and it is too early to say that this
-// lasts.
+// mayListOtherVoters reports whether a member lists other voters than the cluster, in an answer
+// from the first half second of collecting statuses. That is too early to say that the difference
+// lasts, since a membership change may be on its way.
 func (v *view) mayListOtherVoters(a answer) bool {
 	return a.askedAfter < time.Second/2 && v.listsOtherVoters(a.status)
 }
@@ -55,6 +57,8 @@ func (v *view) mayListOtherVoters(a answer) bool {
 // describeOtherVoters describes a member that has listed other voters than the cluster at the same
 // index, and returns "" for any other.
 func (v *view) describeOtherVoters(a answer) string {
+	// latest is the answer of the most up-to-date server. Each of the two has had its voters from
+	// the index votersSince to its last index, and those ranges must overlap.
 	latest := v.asked(v.latest.ID, v.latest.Address)
 	if !v.listsOtherVoters(a.status) || latest.status == nil || a.status.LastIndex < latest.votersSince() || latest.status.LastIndex < a.votersSince() {
 		return ""

@@ -16,8 +16,9 @@ import (
 // random and never leaves the process, so no quoted text can contain it.
 var commandDelimiter = rand.Text()
 
-// withCommands declares that the backquotes in a literal enclose commands. A command's arguments
-// must come from the function quote.
+// withCommands declares that the backquotes in a literal piece of advice enclose commands. It
+// replaces them with a random marker, which tells them from backquotes in the IDs and errors that
+// are inserted later. A command's arguments must come from the function quote.
 func withCommands(literal string) string { return strings.ReplaceAll(literal, "`", commandDelimiter) }
 
 // finishAdvice gives newly built advice the form that it has in a report: commands are in
@@ -35,8 +36,9 @@ const escapedBackquote = "\\`"
 // in their advice, the \B keeps a backquote inside a server's ID from starting or ending a command.
 var markup = regexp.MustCompile(regexp.QuoteMeta(escapedBackquote) + "|\\B`[^`\\s][^`]*`\\B")
 
-// editCommands replaces each match of pattern in the commands of finished advice with the result
-// of edit, which gets the submatches. The pattern sees a command with its backquotes.
+// editCommands replaces each match of pattern in the commands of a report's advice, which are in
+// backquotes, with the result of edit, which gets the submatches. The pattern sees a command with
+// its backquotes.
 func editCommands(advice []string, pattern *regexp.Regexp, edit func(parts []string) string) {
 	for i, line := range advice {
 		advice[i] = markup.ReplaceAllStringFunc(line, func(command string) string {
@@ -51,7 +53,8 @@ type phrase struct {
 	IsCommand bool
 }
 
-// phrasesOf splits each line of finished advice into prose and commands.
+// phrasesOf splits each line of a report's advice into prose and commands. In a line, a command is
+// in backquotes, and any other backquote is escaped; the phrases have neither markup.
 func phrasesOf(advice []string) (lines [][]phrase) {
 	prose := func(text string) phrase { return phrase{Text: strings.ReplaceAll(text, escapedBackquote, "`")} }
 	for _, line := range advice {

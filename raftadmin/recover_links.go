@@ -13,7 +13,9 @@ import (
 
 const copyWithLinks = "copy each directory with the targets of its links, as cp -aL does"
 
-// checkLinks returns an error if a part of a directory leads nowhere, or to a part of another one.
+// checkLinks returns an error if, in one of the servers' data directories, the log or the snapshots
+// are a dangling link, or the same files as in another directory. Such a directory was probably
+// copied without the targets of its links, so a recovery would lose its data.
 func checkLinks(dirs []string) error {
 	for i, dir := range dirs {
 		for _, name := range partNames() {
@@ -34,6 +36,7 @@ func checkLinks(dirs []string) error {
 
 // partNames returns the relative paths at which a directory may have its log or its snapshots.
 func partNames() (names []string) {
+	// Homes lists the places in a data directory where a server's files are usually kept.
 	for _, home := range layout.Homes(".") {
 		for _, name := range []string{".", layout.OwnName, layout.BoltName, layout.SharedLog(""), snapshotsName} {
 			names = append(names, filepath.Join(home, name))

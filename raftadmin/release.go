@@ -36,6 +36,7 @@ const (
 	noStatus  = -1 // the server has reported no status
 )
 
+// releases groups the servers' IDs by the release of the library that each reports.
 func (r *Report) releases() releases {
 	all := releases{}
 	for _, s := range r.Servers {
@@ -48,6 +49,8 @@ func (r *Report) releases() releases {
 	return all
 }
 
+// releases groups the hosts' IDs by the release of the library that each reports. Disk is nil for a
+// host that has not answered.
 func (r *hostsReport) releases() releases {
 	all := releases{}
 	for _, h := range r.Hosts {

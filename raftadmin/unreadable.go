@@ -32,6 +32,7 @@ func mayExist(path string) bool {
 func checkReadable(dir string) error {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
+		// The first such error is kept. Only root can read lost+found, which has no server's files.
 		if !vfs.IsUnreadable(err) && e.Name() != "lost+found" {
 			err = readBeginning(filepath.Join(dir, e.Name()))
 		}

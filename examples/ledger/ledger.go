@@ -29,6 +29,7 @@ type Post struct {
 	Amount  int64
 }
 
+// Apply adds the amount to the account, unless the balance would overflow or become negative.
 func (c Post) Apply(l *Ledger, _ *raftstate.Tx) (int64, error) {
 	balance, _ := l.Balances.Get(c.Account)
 	balance += c.Amount
@@ -46,6 +47,8 @@ var accountName = regexp.MustCompile(`^[\w.@-]{1,64}$`)
 // routes returns the service's HTTP handler: the accounts for clients, and the routes for the
 // operator, who has the token.
 func routes(f *fleet.Fleet[Ledger], token string) http.Handler {
+	// serve runs do on this host's replica of the account's shard. If that replica cannot serve,
+	// Route has answered the request, with a redirect or an error.
 	serve := func(w http.ResponseWriter, r *http.Request, do func(context.Context, *raftstate.Replica[Ledger]) (int64, error)) {
 		if !accountName.MatchString(r.PathValue("name")) {
 			http.Error(w, "the name of an account has 1 to 64 of the characters A-Z a-z 0-9 _ . @ -", http.StatusBadRequest)
@@ -72,6 +75,7 @@ func routes(f *fleet.Fleet[Ledger], token string) http.Handler {
 			http.Error(w, "pass key, 1 to 256 bytes that you repeat in every retry, as in ?amount=-5&key=order-17", http.StatusBadRequest)
 		} else {
 			serve(w, r, func(ctx context.Context, shard *raftstate.Replica[Ledger]) (int64, error) {
+				// For 24 hours, a retry with the same key gets the first result and posts nothing.
 				return raftstate.CallOnce(ctx, shard, name+"/"+key, 24*time.Hour, Post{name, amount})
 			})
 		}

@@ -15,7 +15,7 @@ const (
 	patience = 10 * time.Second // How long a client repeats a request.
 )
 
-// clients pay into random accounts, and keep their own books.
+// clients pay into random accounts, and record the balances that the service should then have.
 type clients struct {
 	site      *site
 	running   sync.WaitGroup
@@ -28,6 +28,7 @@ type clients struct {
 	failure  error
 }
 
+// startClients starts eight goroutines that pay into random accounts until they are stopped.
 func startClients(ctx context.Context, s *site) *clients {
 	c := &clients{site: s}
 	for range 8 {

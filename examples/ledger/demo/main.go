@@ -54,6 +54,8 @@ func play(ctx context.Context, s *site) error {
 	if err := errors.Join(s.start(s.hosts[:5]...), s.init(ctx)); err != nil {
 		return err
 	}
+	// watch waits until that many hosts are alive and no replica has to move, and returns the
+	// report.
 	five, err := watch(ctx, s, 5)
 	if err != nil {
 		return err
@@ -96,6 +98,7 @@ func watch(ctx context.Context, s *site, hosts int) (*fleet.Report, error) {
 		line, living := "", 0
 		for _, h := range r.Hosts {
 			line += fmt.Sprintf("%s/%s %3d %-7s", h.Zone, h.ID, len(h.Replicas), h.State)
+			// A host has no zone in the report until it has registered itself.
 			if h.State != "dead" && h.Zone != "" {
 				living++
 			}

@@ -21,7 +21,8 @@ import (
 	"github.com/hashicorp/raft/examples/ledger/internal/fleet"
 )
 
-// A site has the binary, the token and the directories of six hosts.
+// A site is the demo's installation: a temporary directory with the ledger's binary and the data of
+// six hosts, and the token for the operator's routes.
 type site struct {
 	dir, token string
 	hosts      []*host
@@ -47,6 +48,7 @@ func newSite() (*site, error) {
 	}
 	// The ports are below the ephemeral range, so that no outgoing connection takes one.
 	var free []string
+	// The first port depends on the process ID, so that concurrent demos rarely collide.
 	for port := 20000 + os.Getpid()%500*20; len(free) < 12; port++ {
 		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
 			free = append(free, l.Addr().String())
@@ -63,6 +65,8 @@ func newSite() (*site, error) {
 
 func (s *site) binary() string { return filepath.Join(s.dir, "ledger.exe") } // Windows needs the suffix.
 
+// start runs a process of the ledger for each of the hosts, with its log in a file. The site's
+// first three hosts are the seeds, through which all find each other.
 func (s *site) start(hosts ...*host) error {
 	for _, h := range hosts {
 		output, err := os.Create(filepath.Join(s.dir, h.id+".log"))

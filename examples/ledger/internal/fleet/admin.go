@@ -28,7 +28,7 @@ var page = template.Must(template.New("page").Funcs(template.FuncMap{
 	"number": func(shard string) string { number, _, _ := strings.Cut(shard, "-"); return number },
 }).Parse(pageSource + proceduresSource))
 
-// pageData is the input of the page's template.
+// pageData is the input of the template of the operator's status page, /fleet/.
 type pageData struct {
 	*Report
 	Directory string // The name of the directory's group.
@@ -86,8 +86,9 @@ func (f *Fleet[S]) Mount(mux *http.ServeMux, token string) {
 	})
 }
 
-// sharedReports returns a function that makes one report at a time. Callers share a report that
-// began after their calls.
+// sharedReports returns a function that calls Fleet.Report, with one call running at a time.
+// Concurrent callers share a report, but only one that began after their own calls, so none is
+// stale.
 func (f *Fleet[S]) sharedReports() func() *Report {
 	var last *Report
 	var began time.Time

@@ -25,9 +25,10 @@ func (f *Fleet[S]) errAside(group, reason string) error {
 	return kept(fmt.Errorf("%s (to run it again, delete %s and restart the host)", reason, f.asideFileOf(group)))
 }
 
-// setAside stops a replica, and writes the aside file, which keeps it stopped until an operator
-// decides. It always returns an error with the reason. If the file cannot be written, the next
-// round tries again.
+// setAside stops a replica that may have writes which its group lacks. It writes the aside file, a
+// marker with the term and the reason, which keeps the replica stopped across restarts until an
+// operator decides. It always returns an error with the reason. If the file cannot be written,
+// unsavedAside makes the next pass over the groups try again.
 func (f *Fleet[S]) setAside(group, reason string) error {
 	r := f.replicas.get(group)
 	r.err, r.unsavedAside = f.errAside(group, reason), ""
@@ -39,9 +40,10 @@ func (f *Fleet[S]) setAside(group, reason string) error {
 	return errors.Join(r.err, err, r.stop())
 }
 
-// applyAsideFile returns an error if a replica that has just started has an aside file, and so must
-// stop again. It deletes the file instead if that is obsolete: the replica is new because an
-// operator has discarded the old one, or its term shows that the group was recovered from it.
+// applyAsideFile returns an error if a replica that has just started must stop again because it has
+// an aside file, the marker that keeps it stopped for an operator. It deletes the file instead if
+// that is obsolete: the replica is new because an operator has discarded the old one, or its term
+// shows that the group was recovered from it.
 func (f *Fleet[S]) applyAsideFile(group string, isNew bool, term uint64) error {
 	content, err := os.ReadFile(f.asideFileOf(group))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -49,6 +51,7 @@ func (f *Fleet[S]) applyAsideFile(group string, isNew bool, term uint64) error {
 	} else if err != nil {
 		return err
 	}
+	// The file has the replica's term at the time of writing, a space, and the reason.
 	number, reason, _ := strings.Cut(string(content), " ")
 	if then, err := strconv.ParseUint(number, 10, 64); isNew || err == nil && wasRecoveredSince(term, then) {
 		return os.Remove(f.asideFileOf(group))
@@ -56,6 +59,7 @@ func (f *Fleet[S]) applyAsideFile(group string, isNew bool, term uint64) error {
 	return f.errAside(group, reason)
 }
 
+// writeDurably writes a file, and syncs it and its directory.
 func writeDurably(path, content string) error {
 	file, err := os.Create(path)
 	if err != nil {

@@ -23,13 +23,15 @@ type directory struct {
 	Clusters raftstate.Map[string, raft.ClusterID] // The founded shards.
 }
 
-// A hostRecord is the directory's entry for one host.
+// A hostRecord is one host's entry in the directory, the fleet's replicated list of hosts and
+// shards.
 type hostRecord struct {
 	Zone, Endpoint string
-	AddressHash    uint32 // The hash tells a record from that of the same ID in another fleet's backup.
+	AddressHash    uint32 // The Raft address's hash tells the host from a namesake in a backup.
 	Retired        bool
 }
 
+// hashOf returns the hash that the fleet's list of hosts stores in place of a Raft address.
 func hashOf(address raft.ServerAddress) uint32 { return crc32.ChecksumIEEE([]byte(address)) }
 
 // host returns the record of a host, or the zero record if there is none.
@@ -93,6 +95,8 @@ type view struct {
 	members map[raft.ServerID]raft.Member // The hosts that do not count as dead.
 }
 
+// newView pairs a copy of the directory with the members in s, the status of the directory's Raft
+// group.
 func newView(d directory, s raft.Status) *view {
 	v := &view{d, map[raft.ServerID]raft.Member{}}
 	for _, m := range s.Members {
@@ -107,7 +111,8 @@ func (v *view) isMember(id raft.ServerID) bool { return v.members[id].ID != "" }
 
 var errNoDirectory = errors.New("this host has no working replica of the directory")
 
-// currentView reads the directory linearizably.
+// currentView reads the directory, the fleet's replicated list of hosts and shards, linearizably.
+// The result also has the members of the directory's Raft group.
 func (f *Fleet[S]) currentView(ctx context.Context) (*view, error) {
 	r := f.replicas.get(f.directory)
 	if r.directory == nil {
@@ -122,8 +127,9 @@ func (f *Fleet[S]) currentView(ctx context.Context) (*view, error) {
 	return newView(d, r.status()), nil
 }
 
-// localView returns this host's copy of the directory. It needs no majority, and may be stale or
-// empty, so nothing is founded, moved or erased because of it (invariant 5 in doc.go).
+// localView returns this host's copy of the directory, the fleet's replicated list of hosts and
+// shards. It needs no majority, and may be stale or empty, so no replica is created, moved or
+// erased because of it.
 func (f *Fleet[S]) localView() *view {
 	if r := f.replicas.get(f.directory); r.directory != nil {
 		return newView(r.directory.Local(), r.status())
@@ -131,7 +137,8 @@ func (f *Fleet[S]) localView() *view {
 	return new(view)
 }
 
-// changeDirectory applies a command to the directory, and waits for the result.
+// changeDirectory applies a command to the directory, the fleet's replicated list of hosts and
+// shards, and waits for the result.
 func (f *Fleet[S]) changeDirectory(ctx context.Context, c raftstate.Command[directory, none]) error {
 	r := f.replicas.get(f.directory)
 	if r.directory == nil {

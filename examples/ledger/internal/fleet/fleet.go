@@ -33,8 +33,10 @@ type Config struct {
 	DeadAfter time.Duration // The silence after which a host is replaced.
 }
 
+// check returns an error if a setting is invalid.
 func (c *Config) check() error {
 	switch u, err := url.Parse(c.Endpoint); {
+	// A seed that has lost its disk needs another one to find the fleet.
 	case len(c.Seeds) < 2:
 		return errors.New("fleet: name the Raft addresses of at least two hosts as seeds")
 	case slices.ContainsFunc(c.Seeds, func(seed string) bool { return strings.HasPrefix(seed, "-") || strings.ContainsAny(seed, ", /") }):
@@ -54,14 +56,19 @@ func (c *Config) check() error {
 type Fleet[S any] struct {
 	Host *raftgroups.Host // Host.Close also stops the Fleet.
 
-	config    Config
-	machine   *raftstate.Machine[S]
-	id        raft.ServerID
-	openedAt  time.Time
+	config   Config
+	machine  *raftstate.Machine[S]
+	id       raft.ServerID
+	openedAt time.Time
+
+	// A round is one pass of the background loop over all groups. The directory is one more Raft
+	// group, which replicates the list of hosts and shards.
 	tick      time.Duration // The time between two rounds at rest.
 	directory string        // The name of the directory's group.
 	shards    []string      // The names of the shards' groups, in order.
 
+	// These tables hold this host's replicas by group, the cached results of searches for leaders
+	// by shard, and the hosts' URLs for clients.
 	replicas  table[string, replica[S]]
 	routes    table[string, route]
 	endpoints table[hostAt, string]
@@ -102,6 +109,8 @@ func open[S any](c Config, m *raftstate.Machine[S], openHost func(raftgroups.Con
 	if err := f.checkNames(f.Host.Groups()); err != nil {
 		return nil, errors.Join(fmt.Errorf("fleet: %s: %w", c.Host.Dir, err), f.Host.Close(context.Background()))
 	}
+	// A stored replica that fails to start does not fail open. publish records its error, which the
+	// background loop, run, then deals with.
 	failed := each(f.Host.Groups(), func(group string) error { return f.start(group, f.Host.Open) })
 	f.last.Store(new(outcome))
 	f.publish(failed, false)
@@ -112,6 +121,7 @@ func open[S any](c Config, m *raftstate.Machine[S], openHost func(raftgroups.Con
 // tune adjusts the Raft configuration of a group before its replica starts. The service's own Tune
 // applies only to shards.
 func (f *Fleet[S]) tune(group string, conf *raft.Config) {
+	// The group f.directory replicates the fleet's list of hosts. All others are shards.
 	if group != f.directory {
 		conf.Version = f.machine.Version()
 		if f.config.Host.Tune != nil {
@@ -121,7 +131,8 @@ func (f *Fleet[S]) tune(group string, conf *raft.Config) {
 	conf.ShutdownOnRemove = false // Other hosts can then tell a removed replica from a failed one.
 }
 
-// checkNames returns an error if one of the groups is not of a fleet with this number of shards.
+// checkNames returns an error if one of the groups is not of a fleet with this number of shards. A
+// group's name includes that number, as in "3-of-16".
 func (f *Fleet[S]) checkNames(groups []string) error {
 	for _, group := range groups {
 		if group != f.directory && !slices.Contains(f.shards, group) {
@@ -131,7 +142,8 @@ func (f *Fleet[S]) checkNames(groups []string) error {
 	return nil
 }
 
-// shardOf returns the shard of a key. The function must never change.
+// shardOf returns the shard of a key. The function must never change, or stored keys would be
+// looked up in the wrong shards.
 func (f *Fleet[S]) shardOf(key string) string {
 	return f.shards[crc32.ChecksumIEEE([]byte(key))%uint32(len(f.shards))]
 }

@@ -10,24 +10,27 @@ import (
 
 // This file keeps the directory's members equal to the living hosts.
 
-// tendDirectory takes this host's next step in the directory's group: it joins the group, registers
-// itself, or as the leader changes the members. It sets r.view once the directory can be read and
-// has this host's current record.
+// tendDirectory takes this host's next step in the directory, the Raft group that replicates the
+// list of hosts and shards: it joins the group, registers itself, or as the leader changes the
+// members. It sets r.view once the directory can be read and has this host's current record.
 func (r *round[S]) tendDirectory(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 3*r.tick)
 	defer cancel()
 	local := r.replicas.get(r.directory)
 	own := local.status()
+	// tendReplica retries a failed start or erasure, and reports a replica that needs an operator.
 	if err := r.tendReplica(r.directory, own); err != nil {
 		return err
 	}
-	// A leader looks around too: the directory may have been recovered while its majority was away.
+	// A host that knows no leader asks the others. A leader asks too: the directory may have been
+	// recovered as another cluster while its majority was away.
 	if !isLed(own) || own.Role == raft.RoleLeader {
 		switch s := r.surveyDirectory(ctx); {
 		case !local.isStored && len(s.holders()) == 0:
 			return fmt.Errorf("no answering host has a fleet of %d shards: start its hosts, or restart this one with a running host of the fleet "+
 				"as a further seed; call init only if the fleet is new, because it otherwise founds a second one", len(r.shards))
 		case !isLed(own) || isForeign(own, s.leader):
+			// Every host belongs in the directory, so follow joins the leader's group.
 			return r.follow(r.directory, own, s.leader, []raft.ServerID{r.id})
 		}
 	}
@@ -37,18 +40,23 @@ func (r *round[S]) tendDirectory(ctx context.Context) error {
 	}
 	self := register{r.id, r.config.Zone, r.config.Endpoint, hashOf(raft.ServerAddress(r.Host.Address()))}
 	if h := v.host(r.id); self != (register{r.id, h.Zone, h.Endpoint, h.AddressHash}) {
+		// After a success, noteStep returns errJoining, and makes the next pass come sooner.
 		return r.noteStep(r.changeDirectory(ctx, self), errJoining)
 	}
 	r.view = v
+	// saveHosts takes a snapshot if the list of hosts has changed.
 	return errors.Join(r.saveHosts(local), r.tendMembers(ctx, local))
 }
 
-// surveyDirectory asks all known hosts about their replicas of the directory. A host without a copy
-// also asks the members of the groups that it can find: if all seeds have lost their disks, only
-// the calls of those groups' leaders reveal the other hosts.
+// surveyDirectory asks all known hosts about their replicas of the directory, the group that lists
+// the fleet's hosts and shards. A host without a copy also asks the members of the groups that it
+// can find: if all seeds have lost their disks, only the calls of those groups' leaders reveal the
+// other hosts.
 func (f *Fleet[S]) surveyDirectory(ctx context.Context) *survey {
 	hosts := f.addresses(f.localView())
 	if f.replicas.get(f.directory).status().LastIndex == 0 {
+		// successor is the address of the leader of a recovered directory, for which this host has
+		// erased its own copy.
 		if f.successor != "" {
 			hosts = append(hosts, f.successor)
 		}
@@ -60,8 +68,9 @@ func (f *Fleet[S]) surveyDirectory(ctx context.Context) *survey {
 	return f.survey(f.directory, hosts, 0)
 }
 
-// saveHosts takes a snapshot of the directory whenever the hosts have changed. After a restart,
-// localView then has them even if no leader says which entries are committed.
+// saveHosts takes a snapshot of local, this host's replica of the fleet's list of hosts and shards,
+// whenever the hosts have changed. After a restart, this host then knows them even if no leader
+// says which entries are committed.
 func (r *round[S]) saveHosts(local replica[S]) error {
 	if hosts := r.view.Hosts.String(); hosts != r.savedHosts {
 		if err := local.node.Snapshot().Error(); err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) {
@@ -72,21 +81,25 @@ func (r *round[S]) saveHosts(local replica[S]) error {
 	return nil
 }
 
-// tendMembers makes one change to the directory's members, if this host leads: it removes a dead
-// host, or promotes or demotes a host. A retired host has no vote, so that stopping it does not
-// cost the majority.
+// tendMembers makes one change to the members of the directory, the Raft group of all living hosts,
+// if this host leads it: it removes a dead host, promotes or demotes a host, or yields the
+// leadership if this host is retired. A retired host has no vote, so that stopping it does not cost
+// the majority. After a change, the error says what the group still waits for.
 func (r *round[S]) tendMembers(ctx context.Context, local replica[S]) error {
 	index, own := local.node.GetConfiguration().Index(), local.status()
 	if own.Role != raft.RoleLeader {
 		return nil
 	}
+	// Retired hosts keep their votes while too few hosts are neither dead nor retired.
 	hasEnough := len(r.view.candidates()) >= copies
 	mayVote := func(id raft.ServerID) bool { return !r.view.host(id).Retired || !hasEnough }
 	for _, m := range own.Members {
+		// Only the leader's own entry lacks Replication.
 		if m.Replication == nil {
 			continue
 		}
 		switch silence := m.Replication.LastContact.Duration; {
+		// A dead voter goes only if three voters remain, or if another host needs its address.
 		case silence > r.config.DeadAfter && (!m.Voter || voters(own) > copies || r.hasLostAddress(m)):
 			r.config.Host.Logger.Warn("a host counts as dead, and its replicas will be rebuilt", "host", m.ID, "silence", silence)
 			return r.noteStep(local.node.RemoveServer(m.ID, index, r.tick).Error(), errSettling)
@@ -102,7 +115,8 @@ func (r *round[S]) tendMembers(ctx context.Context, local replica[S]) error {
 	return nil
 }
 
-// hasMajorityWithout reports whether most of the directory's other voters answer now.
+// hasMajorityWithout reports whether most voters other than id answer now and are healthy, in the
+// directory, the Raft group of all living hosts. leader is the status of that group's leader.
 func (r *round[S]) hasMajorityWithout(leader raft.Status, id raft.ServerID) bool {
 	left := 0
 	for host, answer := range r.survey(r.directory, r.addresses(r.view), 0).answers {

@@ -54,16 +54,21 @@ func (f *Fleet[S]) Discard(ctx context.Context, group string, force bool) error 
 	if f.checkNames([]string{group}) != nil {
 		return f.errNoShard(group)
 	}
+	// takeTurn acquires the lock for starting and erasing replicas.
 	if err := f.takeTurn(ctx); err != nil {
 		return err
 	}
 	defer f.endTurn()
 	r := f.replicas.get(group)
+	// survey asks all known hosts about the group.
 	own, s := r.status(), f.survey(group, f.addresses(f.localView()), 0)
+	// isKept is true if the background loop has last reported that the replica needs an operator.
 	isKept := errors.Is(f.last.Load().pending[group], errKept)
 	switch leader := s.leader; {
 	case !r.isStored:
 		return refused("%s has no replica of %s: call the host that has it", f.id, group)
+	// The replica serves, and no host runs another cluster with this name, so even force is
+	// refused.
 	case !isKept && isLed(own) && !s.hasRival(own):
 		return refused("the replica of %s on %s is not reported as damaged or disputing", group, f.id)
 	case !isKept && !force:
@@ -71,9 +76,11 @@ func (f *Fleet[S]) Discard(ctx context.Context, group string, force bool) error 
 			"even if it is the last copy or has writes that the others lack, so read this host's page and save the files first", group, f.id)
 	case !force && (leader.ID == "" || leader.ID == f.id):
 		return refused("no other host leads %s, so this may be the last copy: start the other hosts, or save the files and pass force=true", group)
+	// Of two clusters, the leader's is clearly right only if it alone comes from a recovery.
 	case !force && isForeign(own, leader) && (wasRecovered(own) || !wasRecovered(leader)):
 		return refused("%s leads another group named %s, and either may be the right one: back both up, and pass force=true for the wrong one", leader.ID, group)
 	}
+	// If the group is the fleet's list of hosts, its next replica needs a new snapshot.
 	f.savedHosts = ""
 	return f.erase(group, "an operator has discarded it")
 }

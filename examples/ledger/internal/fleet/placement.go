@@ -19,6 +19,7 @@ type candidate struct {
 // candidates returns the hosts that are neither dead nor retired, in order.
 func (v *view) candidates() (all []candidate) {
 	for id, h := range v.Hosts.All() {
+		// A dead host is no member, and a host without an endpoint has not registered itself yet.
 		if v.isMember(id) && !h.Retired && h.Endpoint != "" {
 			all = append(all, candidate{id, h.Zone})
 		}

@@ -24,6 +24,8 @@ type replica[S any] struct {
 	err          error     // The reason why the replica has not started, or was stopped.
 	unsavedAside string    // The reason for setting the replica aside, until its aside file is written.
 
+	// shard is set for a shard's group, and directory for the group that lists the fleet's hosts
+	// and shards. An aside file is a marker that keeps a replica stopped for an operator.
 	node      *raftnode.Node
 	shard     *raftstate.Replica[S]
 	directory *raftstate.Replica[directory]
@@ -35,7 +37,8 @@ var errKept = errors.New("the copy is kept until an operator discards it")
 // kept adds to an error that the replica is kept until an operator discards it.
 func kept(reason error) error { return fmt.Errorf("%w; %w", reason, errKept) }
 
-// A damagedHostError matches errKept, but has other advice, because discarding one copy mends no
+// A damagedHostError reports a replica with a damaged file. It matches errKept, the mark of
+// replicas that need an operator, but does not advise discarding the replica: that would mend no
 // file that the host's groups share.
 type damagedHostError struct{}
 
@@ -45,13 +48,16 @@ func (damagedHostError) Error() string {
 	return "the replica has the condition file_damaged: keep the host running, back up, and then give the whole host a new directory"
 }
 
-// trouble returns an error if the replica needs an operator.
+// trouble returns an error if the replica, whose status is own, needs an operator: its node has
+// failed, it is damaged, or it may have the only true state. Each such error matches errKept, which
+// forbids an automatic erasure.
 func (r replica[S]) trouble(own raft.Status) error {
 	switch {
 	case errors.Is(r.err, errKept):
 		return r.err
 	case r.node != nil && r.node.Err() != nil:
 		return kept(r.node.Err())
+	// suspicion returns the name of such a condition in the status, or "".
 	case suspicion(own, own.ID) == "file_damaged":
 		return damagedHostError{}
 	case suspicion(own, own.ID) != "":
@@ -74,7 +80,8 @@ func (r replica[S]) stop() error {
 	return r.node.Shutdown(context.Background())
 }
 
-// start starts or restarts a replica. how is Host.Open or Host.Join.
+// start starts or restarts a replica, and records the result in f.replicas. how is Host.Open or
+// Host.Join, and hosts has the addresses to bootstrap with or to join; it is empty for a restart.
 func (f *Fleet[S]) start(group string, how func(string, raft.FSM, ...string) (*raftnode.Node, error), hosts ...string) error {
 	if err := f.replicas.get(group).stop(); err != nil {
 		return err
@@ -85,6 +92,7 @@ func (f *Fleet[S]) start(group string, how func(string, raft.FSM, ...string) (*r
 		if err != nil {
 			return nil, err
 		}
+		// A marker file may say that the replica must stay stopped until an operator decides.
 		if err := f.applyAsideFile(group, !f.replicas.get(group).isStored && len(hosts) > 0, r.node.CurrentTerm()); err != nil {
 			return nil, errors.Join(err, r.stop())
 		}
@@ -96,6 +104,7 @@ func (f *Fleet[S]) start(group string, how func(string, raft.FSM, ...string) (*r
 		r.shard, r.err = f.machine.Start(logger, open)
 	}
 	if errors.As(r.err, new(*raftgroups.DamagedReplicaError)) || errors.As(r.err, new(*raftgroups.HalfRemovedError)) {
+		// kept marks the error as one that needs an operator, so the start is not retried.
 		r.err = kept(r.err)
 	}
 	if len(hosts) > 0 {
@@ -110,13 +119,14 @@ func (f *Fleet[S]) start(group string, how func(string, raft.FSM, ...string) (*r
 	return r.err
 }
 
-// eraseUnchanged erases a replica, unless it has voted or taken entries since the status on which
-// the decision rests.
+// eraseUnchanged erases a replica, unless its term or last index has changed since seen, the status
+// on which the decision rests. It then restarts the replica, and returns an error.
 func (f *Fleet[S]) eraseUnchanged(group string, seen raft.Status, reason string) error {
 	r := f.replicas.get(group)
 	if err := r.stop(); err != nil {
 		return err
 	}
+	// A DisputedIndex means that the replica may have committed entries which the leader lacks.
 	if now := r.status(); now.LastIndex != seen.LastIndex || now.Term != seen.Term || now.DisputedIndex > 0 {
 		return errors.Join(errors.New("the replica has changed, and is not erased"), f.start(group, f.Host.Open))
 	}
@@ -124,7 +134,8 @@ func (f *Fleet[S]) eraseUnchanged(group string, seen raft.Status, reason string)
 }
 
 // erase stops this host's replica of a group, and deletes its data. No other function deletes data.
-// If the deletion fails, the next round tries again.
+// If the deletion fails, isCondemned stays set, which makes the next pass over the groups try
+// again.
 func (f *Fleet[S]) erase(group, reason string) error {
 	r := f.replicas.get(group)
 	if err := r.stop(); err != nil {

@@ -14,10 +14,12 @@ type Report struct {
 	By     raft.ServerID
 	Shards int
 
-	// HasFleet is false if no answering host has a copy of the directory.
+	// HasFleet is false if no answering host has a copy of the directory, the replicated list of
+	// the fleet's hosts and shards.
 	HasFleet bool
 
-	// Standstill is the reason why the directory cannot be read. Nothing moves meanwhile.
+	// Standstill is the reason why the directory cannot be read, or "". No replica moves between
+	// hosts meanwhile.
 	Standstill string
 
 	// IsShutOut says that the directory works, but does not admit the reporting host yet.
@@ -43,7 +45,7 @@ type HostReport struct {
 	Retired        bool
 	MayStop        bool     // The host is retired, has said that it has no copy, and no group needs it.
 	Replicas       []string // The shards that the host stores, or that list a silent host.
-	Leads          int
+	Leads          int      // The number of shards that the host leads.
 }
 
 // A Move names the hosts that have yet to get a healthy replica of a shard, or to give theirs up.
@@ -61,10 +63,13 @@ type Trouble struct {
 
 // IsAtRest reports whether every shard has its healthy replicas in their places, and no others.
 func (r *Report) IsAtRest() bool {
+	// Standstill is the error, if any, that keeps the fleet's list of hosts from being read.
 	return r.Standstill == "" && len(r.Moves)+len(r.NoMajority)+len(r.NoCopy)+len(r.Troubles) == 0
 }
 
-// Report asks all hosts about all groups. It also works without the directory.
+// Report asks all hosts about all groups. It also works if the directory, the fleet's replicated
+// list of hosts and shards, cannot be read: it then uses the local copy, and gives the reason in
+// Standstill.
 func (f *Fleet[S]) Report(ctx context.Context) *Report {
 	report := &Report{By: f.id, Shards: len(f.shards), Pending: map[string]string{}}
 	for group, err := range f.last.Load().pending {
@@ -74,8 +79,10 @@ func (f *Fleet[S]) Report(ctx context.Context) *Report {
 	if err != nil {
 		v, report.Standstill = f.localView(), err.Error()
 	}
+	// Every host should have the directory, so the answers about it show which hosts are up.
 	roll := f.survey(f.directory, f.addresses(v), 0)
 	report.HasFleet = len(roll.holders()) > 0
+	// This host cannot join the directory while another member has its address.
 	if err := f.checkAddress(roll.leader); err != nil {
 		report.Standstill, report.IsShutOut = err.Error(), true
 	}
@@ -85,6 +92,7 @@ func (f *Fleet[S]) Report(ctx context.Context) *Report {
 	}
 	slices.SortStableFunc(report.Hosts, func(a, b HostReport) int { return cmp.Compare(a.Zone, b.Zone) })
 
+	// Silent hosts are not asked again, since each shard would wait for them.
 	answering := slices.DeleteFunc(f.addresses(v), func(address string) bool { return slices.Contains(roll.silent, address) })
 	var surveys table[string, *survey]
 	each(f.shards, func(shard string) error {
@@ -93,22 +101,26 @@ func (f *Fleet[S]) Report(ctx context.Context) *Report {
 	})
 	candidates := v.candidates()
 	for _, shard := range f.shards {
+		// place computes the hosts that should have the shard.
 		report.addShard(shard, surveys.get(shard), place(shard, candidates))
 	}
 	return report
 }
 
-// addHost adds a host to the report. roll has the hosts' answers about the directory, and so shows
-// which are up.
+// addHost adds a host to the report. v is the directory, the fleet's list of hosts. roll has the
+// hosts' answers about the directory's Raft group, and so shows which are up.
 func (r *Report) addHost(id raft.ServerID, v *view, roll *survey, seeds []string) {
 	record := v.host(id)
 	h := HostReport{ID: id, Zone: record.Zone, Endpoint: record.Endpoint, State: "dead", Retired: record.Retired}
 	if answer, hasAnswered := roll.answers[id]; hasAnswered {
 		h.State, h.LowDisk = "up", answer.Status != nil && isOnLowDisk(*answer.Status)
 	} else if v.isMember(id) || r.Standstill != "" {
+		// A host is dead once that group has removed it. That is unknown while the directory cannot
+		// be read, which r.Standstill reports.
 		h.State = "silent"
 	}
 	h.Seed = slices.ContainsFunc(seeds, func(seed string) bool { return hashOf(raft.ServerAddress(seed)) == record.AddressHash })
+	// addShard clears MayStop if a shard may still need the host.
 	h.MayStop = h.Retired && r.Standstill == "" && !v.members[id].Voter
 	r.Hosts = append(r.Hosts, h)
 }
@@ -116,16 +128,19 @@ func (r *Report) addHost(id raft.ServerID, v *view, roll *survey, seeds []string
 // addShard adds the hosts' answers about one shard to the report: who stores and leads it, and
 // whether it lacks a copy, lacks a leader, or has yet to move to the wanted hosts.
 func (r *Report) addShard(shard string, s *survey, wanted []raft.ServerID) {
+	// newest is the leader's status, or else that of the replica with the longest log.
 	move, newest := Move{Shard: shard}, s.newest()
 	for i := range r.Hosts {
 		h := &r.Hosts[i]
 		answer, hasAnswered := s.answers[h.ID]
+		// addTrouble lists the replica if it is stopped, damaged, or of another cluster.
 		r.addTrouble(shard, answer, s.leader)
 		isInvolved := answer.Stored || lists(newest, h.ID)
 		if answer.Stored || !hasAnswered && isInvolved {
 			h.Replicas = append(h.Replicas, shard)
 		}
 		if isInvolved || !hasAnswered {
+			// A host must stay while the shard uses it, or may do so.
 			h.MayStop = false
 		}
 		if h.ID == s.leader.ID {
@@ -146,6 +161,7 @@ func (r *Report) addShard(shard string, s *survey, wanted []raft.ServerID) {
 		r.NoCopy = append(r.NoCopy, shard)
 	case s.leader.ID == "":
 		r.NoMajority = append(r.NoMajority, shard)
+	// Standstill is set if the list of hosts cannot be read, and wanted may then be stale.
 	case r.Standstill == "" && (len(move.From)+len(move.To) > 0 || len(wanted) < copies):
 		r.Moves = append(r.Moves, move)
 	}

@@ -23,13 +23,14 @@ var errSettling = errors.New("the set of hosts has just changed")
 // outlasts a round, so a crash at any point leaves nothing to clean up.
 type round[S any] struct {
 	*Fleet[S]
-	view       *view
+	view       *view        // The list of hosts and shards, as read in this round, or nil.
 	joins      atomic.Int32 // The number of shards that this host is joining.
-	hasStepped atomic.Bool
+	hasStepped atomic.Bool  // An action has succeeded, so the next round comes sooner.
 }
 
-// noteStep takes the error of an action, and returns it unless it is nil. After a success it makes
-// the next round come sooner, and returns next, which says what the group still waits for.
+// noteStep takes the error of an action, and returns it unless it is nil. After a success it sets
+// hasStepped, which makes the next pass over the groups come sooner. It then returns next, such as
+// errJoining, which says what the group still waits for.
 func (r *round[S]) noteStep(err, next error) error {
 	if err != nil {
 		return err
@@ -41,16 +42,20 @@ func (r *round[S]) noteStep(err, next error) error {
 // An outcome is the result of one pass over all groups, for reports and operators' calls to read.
 // It never changes.
 type outcome struct {
+	// The directory is the fleet's replicated list of hosts and shards. peers are the hosts with
+	// which this one shares a group.
 	pending   map[string]error // What this host is still doing or cannot do, by group.
 	isSettled bool             // The directory works, and has had the same hosts for a while.
 	peers     []raftgroups.Peer
 }
 
-// run repeats rounds until the host closes: once a tick, and more often just after a round has
-// changed something.
+// run repeats rounds until the host closes. A round is one pass over all groups, in which this host
+// takes its next step in each. Rounds follow each other once a tick, and hurry times as often just
+// after one has changed something.
 func (f *Fleet[S]) run() {
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() { <-f.Host.Done(); cancel() }()
+	// takeTurn and endTurn acquire and release the lock for starting and erasing replicas.
 	for steppedAt := time.Now(); f.takeTurn(ctx) == nil; {
 		r := &round[S]{Fleet: f}
 		f.publish(r.run(ctx))
@@ -68,10 +73,12 @@ func (f *Fleet[S]) run() {
 	}
 }
 
-// run takes the next step in the directory, and then in each shard. It returns what is unfinished,
-// by group, and whether the set of hosts has been stable for long enough to move replicas.
+// run takes this host's next step in the directory (the group that lists the fleet's hosts and
+// shards), and then in each shard. It returns, by group, what is still under way or has failed, and
+// whether the set of hosts has been stable for long enough to move replicas.
 func (r *round[S]) run(ctx context.Context) (pending map[string]error, isSettled bool) {
 	err := r.tendDirectory(ctx)
+	// tendDirectory has set r.view if it could read the directory.
 	if r.view != nil {
 		r.placement.update(r.shards, r.view.candidates())
 		isSettled = time.Since(r.placement.since) >= settleTicks*r.tick
@@ -86,7 +93,10 @@ func (r *round[S]) run(ctx context.Context) (pending map[string]error, isSettled
 	return pending, isSettled
 }
 
-// publish stores the outcome of a round, and logs the replicas that newly need an operator.
+// publish stores the outcome of a pass over all groups, and logs the replicas that newly need an
+// operator. pending has, by group, what is under way or has failed, and isSettled says whether the
+// set of hosts is stable. publish also caches the hosts' URLs from the directory, the fleet's list
+// of hosts.
 func (f *Fleet[S]) publish(pending map[string]error, isSettled bool) {
 	for id, h := range f.localView().Hosts.All() {
 		if h.Endpoint != "" {
@@ -114,7 +124,8 @@ func (f *Fleet[S]) takeTurn(ctx context.Context) error {
 
 func (f *Fleet[S]) endTurn() { <-f.turn }
 
-// each calls do for many groups at a time, and returns the errors.
+// each calls do for every group, up to 128 at a time, and returns the errors of the failed calls by
+// group.
 func each(groups []string, do func(group string) error) map[string]error {
 	var calls sync.WaitGroup
 	errs, slots := make([]error, len(groups)), make(chan none, 128)

@@ -32,8 +32,10 @@ func (f *Fleet[S]) Route(w http.ResponseWriter, req *http.Request, key string) *
 func (f *Fleet[S]) local(shard string) *raftstate.Replica[S] {
 	r := f.replicas.get(shard)
 	switch own := r.status(); {
+	// The replica knows no leader, or its state differs from the majority's.
 	case !isLed(own) || own.Diverged:
 		return nil
+	// A sole voter serves only after a recovery, or if the fleet has recorded its cluster ID.
 	case voters(own) == 1 && !wasRecovered(own) && own.Cluster != f.localView().cluster(shard):
 		return nil // The shard is being founded, and a write would be on one disk only.
 	case own.Role == raft.RoleLeader || isHealthy(own, f.id):
@@ -48,14 +50,16 @@ type route struct {
 	foundAt  time.Time
 }
 
-// locate returns the endpoint of another host that has just led the shard, or else "".
+// locate returns the client URL of another host that has just led the shard, or else "". It asks
+// all known hosts, and caches the result, even an empty one, for a fraction of a tick.
 func (f *Fleet[S]) locate(shard string) string {
 	if known := f.routes.get(shard); time.Since(known.foundAt) < f.tick/hurry {
 		return known.endpoint
 	}
 	v, endpoint := f.localView(), ""
 	if leader := f.survey(shard, f.addresses(v), v.cluster(shard)).leader; leader.ID != f.id {
-		// The directory's configured address serves if the leader could not yet record a new one.
+		// URLs are recorded by ID and Raft address. If the leader could not yet record a new
+		// address, its address in the Raft group of all hosts (v.members) finds the URL.
 		endpoint = cmp.Or(f.endpointOf(leader.ID, leader.Address), f.endpointOf(leader.ID, v.members[leader.ID].Address))
 	}
 	f.routes.set(shard, route{endpoint, time.Now()})

@@ -25,10 +25,13 @@ var (
 // other.
 const recoveryLeap = 1 << 23
 
-// wasRecoveredSince reports whether a group has reached a term by a recovery after an earlier term.
+// wasRecoveredSince reports whether a group has gone through a recovery from a lost majority
+// between the terms earlier and term. A recovery adds at least recoveryLeap to the term, which is
+// more than elections ever do.
 func wasRecoveredSince(term, earlier uint64) bool { return term >= earlier+recoveryLeap }
 
-// wasRecovered reports whether a replica's term shows that its group has ever been recovered.
+// wasRecovered reports whether a replica's group has ever been recovered from a lost majority. A
+// recovery shows as a huge leap in the term.
 func wasRecovered(s raft.Status) bool { return wasRecoveredSince(s.Term, 0) }
 
 // isLed reports whether a replica runs and knows a leader.
@@ -71,6 +74,7 @@ func isOnLowDisk(s raft.Status) bool {
 // replica is damaged or may have the only true state. It returns "" if there is none.
 func suspicion(s raft.Status, id raft.ServerID) string {
 	switch {
+	// The replica may have the last copy of committed entries that the leader lacks.
 	case id == s.ID && s.DisputedIndex > 0:
 		return "disputing"
 	case id == s.ID && s.Diverged:

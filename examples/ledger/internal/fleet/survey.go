@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft/raftgroups"
 )
 
-// A survey is what the hosts say about one group.
+// A survey holds the answers of the hosts that were asked about their replicas of one group.
 type survey struct {
 	answers map[raft.ServerID]raftgroups.ReplicaStatus
 	silent  []string    // The addresses without an answer.
@@ -54,7 +54,9 @@ func (s *survey) newest() raft.Status {
 	return newest
 }
 
-// addresses returns the Raft addresses of all hosts that this one knows of.
+// addresses returns the Raft addresses of all hosts that this one knows of. They come from the
+// configured seeds, from v, a copy of the fleet's list of hosts, and from this host's peers in its
+// groups.
 func (f *Fleet[S]) addresses(v *view) []string {
 	all := append(slices.Clone(f.config.Seeds), f.Host.Address())
 	for _, m := range v.members {
@@ -103,6 +105,7 @@ func (f *Fleet[S]) survey(group string, hosts []string, enough raft.ClusterID) *
 		ask(address)
 	}
 	s := &survey{answers: map[raft.ServerID]raftgroups.ReplicaStatus{}}
+	// asked grows while the loop runs, as answers name further leaders.
 	for n := 0; n < len(asked) && (enough == 0 || s.leader.Cluster != enough); n++ {
 		a := <-answers
 		if a.err != nil {
