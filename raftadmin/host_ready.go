@@ -22,9 +22,9 @@ func (h *HostHandler) ready(w http.ResponseWriter) {
 }
 
 // checkHostReady returns nil if a host runs, lacks none of its groups, and can serve clients in
-// each group that AwaitedGroups names; that leaves out new and moved groups. Unlike the check for a
-// single server, it makes no linearizable read, because each probe would wake all idle groups on
-// all hosts.
+// each group that it stores, apart from new replicas and groups that have removed it
+// (AwaitedGroups). Unlike the check for a single server, it makes no linearizable read, because
+// each probe would wake all idle groups on all hosts.
 func checkHostReady(host *raftgroups.Host) error {
 	select {
 	case <-host.Done():

@@ -67,7 +67,8 @@ func (r *hostsReport) mergeHosts(hosts []hostVerdict) {
 }
 
 // mergeGroups adds the groups of another report. For a group that both have, it records a conflict
-// if they are different clusters, and otherwise keeps the more informative entry.
+// if they are different clusters, and otherwise keeps the more informative entry. The health
+// Stopped means that writes do not work in a group.
 func (r *hostsReport) mergeGroups(groups []groupVerdict) {
 	var added []groupVerdict
 	for _, g := range groups {

@@ -16,6 +16,8 @@ func (g *groupVerdict) spareVoters(removed raft.ServerID) int {
 	for _, m := range g.Members {
 		if m.Voter && m.ID != removed {
 			voters++
+			// Runs says that the member has reported its status, and Lapses that it is not known to
+			// acknowledge entries in time.
 			if m.Runs && !m.Lapses {
 				working++
 			}
@@ -35,7 +37,8 @@ func (r *hostsReport) groupsAtRisk(removed raft.ServerID) (names []string) {
 	return names
 }
 
-// forecastRemoval returns a sentence on the groups that are at risk once a host is removed.
+// forecastRemoval returns a sentence on the groups in which one more failure would stop writes once
+// a host is removed.
 func (r *hostsReport) forecastRemoval(id raft.ServerID) string {
 	groups := r.groupsAtRisk(id)
 	if len(groups) == 0 {

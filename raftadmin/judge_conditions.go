@@ -114,7 +114,8 @@ func (d diagnosis) level() Level {
 	}
 }
 
-// state describes the worst condition that needs attention. It returns "" if there is none.
+// state describes the worst condition that needs attention. It returns "" if there is none. Notices
+// are the conditions that need no action at once.
 func (d diagnosis) state() string { return d[(d.conditions() &^ health.Notices).Worst()] }
 
 // problemOf returns the entry of a server's own status for one of its conditions, or the zero
@@ -180,7 +181,8 @@ func (d diagnosis) addWaiting(s *raft.Status) {
 	// replaying its log.
 	d.add(waiting > farBehind && !listsProblems(s) || waiting > 1 && d[health.Replaying] != "", health.Replaying, text)
 	for c := range (health.Replaying | health.FSMLags).Each() {
-		// Release 5 reports the longest duration for a condition that began with the process.
+		// Release 5 of this library reports the largest possible Duration for a condition that
+		// began with the process.
 		if lasted := problemOf(s, c).Lasted.Duration; lasted >= time.Second && lasted < math.MaxInt64 {
 			d[c] += " (for " + span(lasted) + " now)"
 		}
@@ -339,6 +341,8 @@ func (v *view) describeDown(s *Server, r *raft.Replication, a answer) string {
 	switch own := a.status; {
 	case s.isStarting:
 		return describeStart(a.err)
+	// isReached says that the member answers the leader, and isAlive that it has answered the
+	// status request, if only to reject it.
 	case own == nil && (isReached(r) || a.isAlive()):
 		return "" // only the status request has failed
 	case own == nil && v.leader == nil && v.hasLeader():
@@ -362,7 +366,8 @@ func describeStart(err error) string {
 	return "has been loading its state for " + span(lasted)
 }
 
-// addProgress records whether the leader is still bringing a member's log up to date.
+// addProgress records whether the leader is still bringing a member's log up to date. r is the
+// leader's view of the member, or nil.
 func (v *view) addProgress(d diagnosis, s *Server, r *raft.Replication) {
 	switch {
 	case !isReached(r):
@@ -397,6 +402,7 @@ func isProbing(r *raft.Replication) bool {
 // describeNoEntries says why a member takes no entries, from the last error that the leader has
 // seen.
 func describeNoEntries(r *raft.Replication) string {
+	// isLost is true for a network error, and lastPart returns the innermost cause of an error.
 	if isLost(r.LastError) {
 		return stateLost + lastPart(r.LastError)
 	}

@@ -71,8 +71,10 @@ func (v *view) adviseLostLog(s *Server, risk, next string) string {
 	return rescue + othersHaveData + fmt.Sprintf(", so then stop %s, keep the rest of its old directory, and start it on a new directory.", s.ID)
 }
 
-// adviseRescue says how to save the data of a server or host whose log has lost a file. target is
-// the first operand of raftctl backup. A backup needs a leader, and so logs that take entries.
+// adviseRescue says how to save the data of a server or host whose log has lost a file. cause is
+// the error that names the file, and target is the placeholder for the backup's destination, such
+// as FILE. A backup needs a leader, whose log must take entries, so the advice includes creating a
+// missing directory.
 func adviseRescue(id raft.ServerID, cause, target string) string {
 	return fmt.Sprintf(withCommands("Keep %s running: %s. First take a backup: `raftctl backup %s URL`. "+
 		"Only if the backup fails and the directory of that file is gone, create the directory with mkdir -p as the service's user, and repeat the backup. "+

@@ -61,9 +61,10 @@ func (v *view) checkStatesProven(s *Server) error {
 	return nil
 }
 
-// isSuspect reports whether a member's state machine is wrong or cannot be verified by comparing
-// digests: it differs from the majority's, differs from another's where no state has a majority and
-// is unconfirmed since its start, or gives no digest.
+// isSuspect reports whether a member's state machine is wrong, or cannot be verified by comparing
+// digests. That is so in four cases: its state differs from the majority's; it is part of a
+// disagreement without a majority, and has not been confirmed since the member started; its digest
+// fails; or it is unusable or hangs, and so sends no digest before a restart.
 func (s *Server) isSuspect() bool {
 	return s.conditions.Has(health.Diverged) || s.isUnprovenInTie() || s.digestError() != "" || s.isBeyondComparison()
 }
@@ -102,9 +103,9 @@ func (v *view) checkNotDiverged(s, o *Server) error {
 		"End any rollout and find the cause, then stop %[1]s and start it on a new directory, or remove it; raftctl status says more", o.ID, s.ID)
 }
 
-// checkNoTie refuses the restart of s if the state of o differs from another's without a majority
-// for either, since s may have the right one. s may still restart if it is a side of that tie whose
-// state no comparison has confirmed.
+// checkNoTie refuses the restart of s if the state machine of another member, o, differs from some
+// member's without a majority for either, since s may have the right one. s may still restart if it
+// is a side of that tie whose state no comparison has confirmed.
 func (v *view) checkNoTie(s, o *Server) error {
 	if !o.conditions.Has(health.StatesDiffer) || s.isUnprovenInTie() {
 		return nil
@@ -115,7 +116,8 @@ func (v *view) checkNoTie(s, o *Server) error {
 
 // checkCompared refuses the restart of s while the running member o awaits the first comparison of
 // its state since its start. If the digest of s itself fails, s may restart once that comparison is
-// overdue, since no wait would help.
+// overdue, since no wait would help. A comparison checks the digests of the members' state machines
+// against each other.
 func (v *view) checkCompared(s, o *Server) error {
 	// s itself may report that its digest fails, or the latest comparison may have left s out for
 	// that reason.
@@ -186,6 +188,7 @@ func (v *view) vouchesFor(r *raft.Replication, a answer) bool {
 }
 
 // runs reports whether a member's node is running, by its own status or else by its conditions.
+// Without a status, a member is taken to run unless it is down, or belongs to another cluster.
 func (s *Server) runs() bool {
 	if s.Status != nil {
 		return s.Status.Role != raft.RoleStopped
@@ -229,13 +232,14 @@ func (v *view) willCompare(own *raft.Status) bool {
 }
 
 // isComparing reports whether the status, which may be nil, shows a comparison of states that is
-// still running.
+// still running. A leader gives a comparison up after longestComparison, so an older one does not
+// count.
 func isComparing(s *raft.Status) bool {
 	return s != nil && s.ComparisonAge.Duration > 0 && s.ComparisonAge.Duration < longestComparison
 }
 
-// digestError returns the fault of a member's digest that has kept its state from being compared,
-// or "".
+// digestError returns the error that a member reports about the digest (checksum) of its state
+// machine, if that error has kept its state from being compared with the others', and else "".
 func (s *Server) digestError() string { return problemOf(s.Status, health.Uncompared).Error }
 
 // isComparisonOverdue reports whether the first comparison of a member's state machine with the
@@ -243,6 +247,7 @@ func (s *Server) digestError() string { return problemOf(s.Status, health.Uncomp
 // replays its log is not late.
 func (s *Server) isComparisonOverdue() bool {
 	isLate := problemOf(s.Status, health.Uncompared).Lasted.Duration >= usualComparison && !s.conditions.Has(health.Replaying)
+	// digestError is the member's failure to compute the digest by which states are compared.
 	return s.conditions.Has(health.Uncompared) && !isComparing(s.Status) && (isLate || s.digestError() != "")
 }
 
@@ -279,5 +284,7 @@ func (v *view) adviseUncompared(s *Server) string {
 
 // compareCommand returns the raftctl command that compares the members' states, for use in advice.
 func (v *view) compareCommand() string {
+	// withCommands marks the text in backquotes as a command. The operand is the address of the
+	// server with the most up-to-date status.
 	return fmt.Sprintf(withCommands("`raftctl compare -timeout 1h %s`"), quote(addressof.Server(*v.latest)))
 }

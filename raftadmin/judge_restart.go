@@ -45,8 +45,9 @@ func (v *view) checkRestart(r *Report, s *Server) error {
 	return v.checkStatesProven(s)
 }
 
-// serves reports whether a member acknowledges entries in time, and would serve clients after a
-// change of leader. A diverged state is judged by checkStatesProven, and a lag by checkOthersServe.
+// serves reports whether a member acknowledges entries in time (counts), and would serve clients
+// after a change of leader. It ignores a state machine that differs from the majority's or lags,
+// because checkStatesProven and checkOthersServe judge those.
 func (s *Server) serves() bool {
 	// CannotForward and NoMajority depend on which server leads now.
 	const ignored = health.Diverged | health.FSMLags | health.CannotForward | health.NoMajority
@@ -114,6 +115,7 @@ func asPlainText(line string) string {
 
 // mayRestart returns nil if the server may be restarted now, or else the reason why not.
 func (r *Report) mayRestart(id raft.ServerID) error {
+	// In a conflict, two servers claim to lead, or the operator has named one that is no member.
 	if r.Conflict != "" {
 		return fmt.Errorf("do not restart any server now: %s", r.Conflict)
 	}

@@ -37,8 +37,9 @@ func (a answer) after(earlier answer) answer {
 	return a
 }
 
-// listsOtherVoters reports whether a member follows the cluster's leader, and lists other voters.
-// That is normal while the member lacks a membership change.
+// listsOtherVoters reports whether a member follows the cluster's leader, and lists other voters
+// than v.latest, the most up-to-date status of any server. That is normal while the member lacks a
+// membership change.
 func (v *view) listsOtherVoters(s *raft.Status) bool {
 	if s == nil || len(s.Members) == 0 || v.member(s.ID) == nil {
 		return false
@@ -75,6 +76,8 @@ func listsItsLeader(s *raft.Status) bool {
 // needs a correction. If the member also has a worse condition, the two must differ at the same log
 // index, since a member that catches up may only be replaying an old configuration.
 func (v *view) hasOtherVoters(s *Server) bool {
+	// describeOtherVoters returns "" unless they differ at the same index. A Disputing member has
+	// entries that may be committed and that the leader lacks, so its indexes are not comparable.
 	return s.worst() == health.VotersDiffer || !s.conditions.Has(health.Disputing) && v.describeOtherVoters(v.asked(s.ID, s.Address)) != ""
 }
 

@@ -41,8 +41,8 @@ func startClients(ctx context.Context, s *site) *clients {
 	return c
 }
 
-// pay posts an amount to an account, and records it in the clients' own books. It sends every tenth
-// payment twice, as a client does that has lost the answer.
+// pay posts an amount to an account, and records it in the clients' own books. It sends one payment
+// in ten twice, with the same idempotency key, as a client does that has lost the answer.
 func (c *clients) pay(ctx context.Context, account, amount int) {
 	path, began := fmt.Sprintf("/accounts/%d?amount=%d&key=%x", account, amount, rand.Uint64()), time.Now()
 	_, err := c.retry(ctx, "POST", path)
@@ -59,7 +59,8 @@ func (c *clients) pay(ctx context.Context, account, amount int) {
 	}
 }
 
-// retry sends a request to random hosts, also to dead ones, until one succeeds.
+// retry sends a request to random hosts, also to dead ones, until one succeeds. It returns the body
+// of the response, or the last error once the time limit, patience, has passed.
 func (c *clients) retry(ctx context.Context, method, path string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()

@@ -88,6 +88,7 @@ func play(ctx context.Context, s *site) error {
 // watch prints the changes of the fleet until the given number of hosts are alive and no replica
 // has to move. It returns the last report.
 func watch(ctx context.Context, s *site, hosts int) (*fleet.Report, error) {
+	// The flag -silence is the time after which the shards of a silent host elect other leaders.
 	ctx, cancel := context.WithTimeout(ctx, 100**silence)
 	defer cancel()
 	for shown := ""; pause(ctx, *silence/2); {

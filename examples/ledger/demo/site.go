@@ -85,8 +85,8 @@ func (s *site) start(hosts ...*host) error {
 	return nil
 }
 
-// init founds the fleet with the operator's call /fleet/init, which it repeats for up to 30 seconds
-// while the hosts start.
+// init bootstraps the fleet's Raft groups with the operator's call /fleet/init, which it repeats
+// for up to 30 seconds while the hosts start.
 func (s *site) init(ctx context.Context) error {
 	for began := time.Now(); ; {
 		_, err := request(ctx, "POST", s.hosts[0].url()+"/fleet/init", s.token)

@@ -28,7 +28,8 @@ var page = template.Must(template.New("page").Funcs(template.FuncMap{
 	"number": func(shard string) string { number, _, _ := strings.Cut(shard, "-"); return number },
 }).Parse(pageSource + proceduresSource))
 
-// pageData is the input of the template of the operator's status page, /fleet/.
+// pageData is the input of the template of the operator's status page, /fleet/. Directory names the
+// Raft group that replicates the fleet's list of hosts and shards.
 type pageData struct {
 	*Report
 	Directory string // The name of the directory's group.

@@ -16,15 +16,18 @@ var directories = raftstate.New[directory]("fleet", raftstate.Commands{"register
 // A directory is the replicated list of the fleet's hosts and shards. Every host has a replica.
 //
 // A directory can go back in time, by a restore or a recovery, so a missing record proves nothing.
-// It has no orders that a backup could bring back. It has no Raft addresses either, so a fleet that
-// is restored from a backup never calls the original.
+// For the same reason it stores no instructions, such as to move or erase a replica, which a backup
+// could bring back. It has no Raft addresses either, so a fleet that is restored from a backup
+// never calls the original.
 type directory struct {
 	Hosts    raftstate.Map[raft.ServerID, hostRecord]
 	Clusters raftstate.Map[string, raft.ClusterID] // The founded shards.
 }
 
 // A hostRecord is one host's entry in the directory, the fleet's replicated list of hosts and
-// shards.
+// shards. Endpoint is the host's URL for clients. All replicas move off a Retired host. AddressHash
+// is the hash of the host's Raft address: a list that is restored from another fleet's backup may
+// have a different host with the same ID.
 type hostRecord struct {
 	Zone, Endpoint string
 	AddressHash    uint32 // The Raft address's hash tells the host from a namesake in a backup.
@@ -48,8 +51,9 @@ func (d *directory) cluster(shard string) raft.ClusterID {
 
 type none = struct{}
 
-// register is the command that stores a host's zone, endpoint and address hash in the directory. A
-// host sends it when its own record is missing or outdated.
+// register is the command that stores a host's zone, its URL for clients and the hash of its Raft
+// address in the directory, the fleet's replicated list of hosts. A host sends it when its own
+// record is missing or outdated.
 type register struct {
 	ID             raft.ServerID
 	Zone, Endpoint string
@@ -75,9 +79,9 @@ func (c retire) Apply(d *directory, _ *raftstate.Tx) (none, error) {
 	return none{}, nil
 }
 
-// record is the command that stores a shard's cluster ID in the directory, after which the shard
-// counts as founded. The shard's leader sends it if the shard is new or recovered, or if the
-// directory has lost the ID.
+// record is the command that stores a shard's cluster ID in the directory (the fleet's list of
+// hosts and shards), after which [Fleet.Init] does not bootstrap the shard again. The shard's
+// leader sends it if the shard is new or recovered, or if the directory has lost the ID.
 type record struct {
 	Shard   string
 	Cluster raft.ClusterID
@@ -95,8 +99,8 @@ type view struct {
 	members map[raft.ServerID]raft.Member // The hosts that do not count as dead.
 }
 
-// newView pairs a copy of the directory with the members in s, the status of the directory's Raft
-// group.
+// newView pairs a copy of the directory (the fleet's replicated list of hosts and shards) with the
+// members in s, the status of the directory's Raft group.
 func newView(d directory, s raft.Status) *view {
 	v := &view{d, map[raft.ServerID]raft.Member{}}
 	for _, m := range s.Members {
@@ -105,8 +109,8 @@ func newView(d directory, s raft.Status) *view {
 	return v
 }
 
-// isMember reports whether a host is in the directory's Raft group. A host that counts as dead is
-// not.
+// isMember reports whether a host is in the Raft group that replicates the fleet's list of hosts.
+// That group removes a host that has been silent for Config.DeadAfter, which then counts as dead.
 func (v *view) isMember(id raft.ServerID) bool { return v.members[id].ID != "" }
 
 var errNoDirectory = errors.New("this host has no working replica of the directory")

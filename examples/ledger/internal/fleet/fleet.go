@@ -23,7 +23,9 @@ import (
 // copies is the number of replicas of a shard.
 const copies = 3
 
-// Config configures one host of a fleet. Shards, Seeds and DeadAfter are the same on all hosts.
+// Config configures one host of a fleet. Shards, Seeds and DeadAfter are the same on all hosts. A
+// fleet is a set of hosts that share the replicas of a service's shards, each of which is a Raft
+// group. A new host finds the fleet through the Seeds. To found a group is to bootstrap it.
 type Config struct {
 	Host      raftgroups.Config
 	Zone      string        // A shard's replicas are spread over zones.
@@ -45,6 +47,7 @@ func (c *Config) check() error {
 		return fmt.Errorf("fleet: clients cannot be redirected to %q: set a URL such as http://10.0.0.1:8001", c.Endpoint)
 	case c.Shards < 1 || c.Shards > 4096:
 		return fmt.Errorf("fleet: there can be 1 to 4096 shards, not %d", c.Shards)
+	// Host.Silence is the time after which the groups of a silent host elect other leaders.
 	case c.DeadAfter < 2*c.Host.Silence:
 		return fmt.Errorf("fleet: a host that is silent for %v is not dead: allow at least %v", c.DeadAfter, 2*c.Host.Silence)
 	}
@@ -74,8 +77,8 @@ type Fleet[S any] struct {
 	endpoints table[hostAt, string]
 	last      atomic.Pointer[outcome] // The outcome of the last round.
 
-	// turn is a lock that a round or an operator's call holds to start and erase replicas
-	// (invariant 4). It also guards the fields below.
+	// turn is a lock that a round or an operator's call holds to start and erase replicas, so that
+	// a host never joins a group while it erases its replica. It also guards the fields below.
 	turn       chan struct{}
 	placement  placement
 	savedHosts string // The hosts in the directory's last snapshot.
@@ -93,7 +96,9 @@ func open[S any](c Config, m *raftstate.Machine[S], openHost func(raftgroups.Con
 	if err := c.check(); err != nil {
 		return nil, err
 	}
-	// The names include the number of shards, so a host with another number joins nothing.
+	// The names include the number of shards, so a host with another number joins nothing. The tick
+	// is the pause between two passes of the background loop. It equals Host.Silence, the time
+	// after which the groups of a silent host elect other leaders.
 	f = &Fleet[S]{
 		config: c, machine: m, id: raft.ServerID(c.Host.ID), openedAt: time.Now(), tick: c.Host.Silence,
 		directory: fmt.Sprint("directory-of-", c.Shards), turn: make(chan struct{}, 1),

@@ -122,8 +122,9 @@ func (f *Fleet[S]) found(ctx context.Context, maxGone int, choose func(*view) []
 	return nil
 }
 
-// awaitSettled waits until the set of hosts in the directory has not changed for settleTicks ticks.
-// It gives up once this host has been unable to read the directory for as long as a join may take.
+// awaitSettled waits until the set of hosts in the directory, the fleet's replicated list of hosts,
+// has not changed for settleTicks times Config.Host.Silence (f.tick). It gives up once this host
+// has been unable to read the directory for as long as a join may take.
 func (f *Fleet[S]) awaitSettled(ctx context.Context) error {
 	for readAt := time.Now(); ; {
 		// f.last is the result of the background loop's latest pass over the groups.
@@ -146,7 +147,8 @@ func (f *Fleet[S]) awaitSettled(ctx context.Context) error {
 }
 
 // foundMissing creates each of the shards of which no host has a copy. It refuses a shard if a host
-// that may have a copy does not answer; up to maxGone retired and dead hosts are exempt.
+// that may have a copy does not answer; up to maxGone retired and dead hosts are exempt. v is a
+// copy of the fleet's list of hosts.
 func (f *Fleet[S]) foundMissing(ctx context.Context, v *view, shards []string, maxGone int) error {
 	// Candidates are the hosts that are neither dead nor retired.
 	if n := len(v.candidates()); n < copies {

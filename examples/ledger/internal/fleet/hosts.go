@@ -49,9 +49,9 @@ func (r *round[S]) tendDirectory(ctx context.Context) error {
 }
 
 // surveyDirectory asks all known hosts about their replicas of the directory, the group that lists
-// the fleet's hosts and shards. A host without a copy also asks the members of the groups that it
-// can find: if all seeds have lost their disks, only the calls of those groups' leaders reveal the
-// other hosts.
+// the fleet's hosts and shards. A host without a copy also asks the members of all groups that
+// those hosts have. If all seeds have lost their disks, they know of other hosts only because the
+// leaders of their former groups still send them requests.
 func (f *Fleet[S]) surveyDirectory(ctx context.Context) *survey {
 	hosts := f.addresses(f.localView())
 	if f.replicas.get(f.directory).status().LastIndex == 0 {
@@ -130,12 +130,14 @@ func (r *round[S]) hasMajorityWithout(leader raft.Status, id raft.ServerID) bool
 // hasLostAddress reports whether another host answers at a member's address. That host cannot join
 // a group while the member is in it.
 func (f *Fleet[S]) hasLostAddress(m raft.Member) bool {
+	// Any group would do for this question, since every answer has the host's ID.
 	answer, err := f.ask(f.directory, string(m.Address))
 	return err == nil && answer.Host != m.ID
 }
 
-// checkAddress returns an error if the directory's leader cannot admit this host, because a member
-// with another ID has its address.
+// checkAddress returns an error if this host cannot join the directory, the Raft group of all
+// living hosts, because a member with another ID has its address. leader is the status of that
+// group's leader.
 func (f *Fleet[S]) checkAddress(leader raft.Status) error {
 	for _, m := range leader.Members {
 		if string(m.Address) == f.Host.Address() && !lists(leader, f.id) {

@@ -85,6 +85,7 @@ func (r *round[S]) isAtRest(shard string, own raft.Status) bool {
 	case !isLed(own) || own.Cluster != r.view.cluster(shard):
 		return false
 	case own.Role == raft.RoleLeader:
+		// isComplete checks that the replica on each wanted host is healthy.
 		return isComplete(own, wanted) && len(own.Members) == copies
 	default:
 		return member(own, r.id).Voter
@@ -120,7 +121,8 @@ func (r *round[S]) tend(ctx context.Context, shard string) error {
 // trim has a shard's leader remove one member that is not among the wanted hosts, or else hand over
 // the leadership if the leader itself is not. A voter goes only once the shard is complete without
 // it, if it is dead and three others are healthy, or if it keeps a wanted host from joining: that
-// host has its address, or has its ID with a new address and a new disk.
+// host has its address, or has its ID with a new address and a new disk. After a change, the result
+// is errLeaving, which only says that the move is under way.
 func (r *round[S]) trim(local replica[S], wanted []raft.ServerID) error {
 	index, own := local.node.GetConfiguration().Index(), local.status()
 	for _, m := range own.Members {
@@ -155,7 +157,8 @@ func (r *round[S]) trim(local replica[S], wanted []raft.ServerID) error {
 	return nil
 }
 
-// countHealthy returns how many of a leader's members are healthy, and do not count as dead.
+// countHealthy returns how many of a leader's members are healthy voters (see [isHealthy]) on hosts
+// that the fleet has not declared dead for their long silence.
 func (r *round[S]) countHealthy(leader raft.Status) (n int) {
 	for _, m := range leader.Members {
 		if r.view.isMember(m.ID) && isHealthy(leader, m.ID) {
@@ -178,6 +181,7 @@ func (r *round[S]) follow(group string, own, leader raft.Status, wanted []raft.S
 		return r.giveWay(group, own, leader)
 	case !slices.Contains(wanted, r.id):
 		return r.leave(group, own, leader, wanted)
+	// The replica knows a leader (isLed), or has entries and is in the leader's configuration.
 	case isLed(own), lists(leader, r.id) && own.LastIndex > 0:
 		return errJoining // The leader does the rest.
 	case lists(leader, r.id) && string(member(leader, r.id).Address) != r.Host.Address():
@@ -185,6 +189,8 @@ func (r *round[S]) follow(group string, own, leader raft.Status, wanted []raft.S
 	// The last attempt to join, at joinedAt, gets time to succeed.
 	case time.Since(joinedAt) < rejoinTicks*r.tick:
 		return errJoining
+	// An attempt to join has failed, and the local log is longer than the leader's. r.directory is
+	// the group that lists the fleet's hosts, whose replica joins again even then.
 	case !joinedAt.IsZero() && own.LastIndex > leader.LastIndex && own.Term <= leader.Term && group != r.directory:
 		// setAside stops the replica, and keeps its data for an operator.
 		return r.setAside(group, longerLog(own, leader)) // The leader does not take this copy back.
@@ -249,6 +255,7 @@ func (r *round[S]) leave(shard string, own, leader raft.Status, wanted []raft.Se
 		return errLeaving // The shard needs this copy again.
 	case now.CommitIndex < own.LastIndex && now.Term < own.Term:
 		return errLeaving // The leader may be deposed.
+	// The other members may have been restored from old disk images, and lost committed entries.
 	case now.CommitIndex < own.LastIndex: // The others may have returned from old images.
 		return r.setAside(shard, longerLog(own, *now))
 	}

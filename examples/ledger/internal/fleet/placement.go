@@ -10,7 +10,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A candidate is a host that may have replicas.
+// A candidate is a host on which replicas may be placed: it has registered itself, and is neither
+// dead nor retired.
 type candidate struct {
 	id   raft.ServerID
 	zone string

@@ -34,7 +34,8 @@ type replica[S any] struct {
 // errKept is wrapped by each error about a replica that only an operator's call may erase.
 var errKept = errors.New("the copy is kept until an operator discards it")
 
-// kept adds to an error that the replica is kept until an operator discards it.
+// kept wraps reason together with errKept, which marks a replica that is never erased
+// automatically: it stays until an operator discards it.
 func kept(reason error) error { return fmt.Errorf("%w; %w", reason, errKept) }
 
 // A damagedHostError reports a replica with a damaged file. It matches errKept, the mark of

@@ -35,7 +35,9 @@ type Report struct {
 	Pending map[string]string // What the reporting host is still doing or cannot do, by group.
 }
 
-// A HostReport describes one host.
+// A HostReport describes one host. A host that does not answer is silent until the fleet gives it
+// up, after Config.DeadAfter, and then dead. Endpoint is its URL for clients. Retired says that an
+// operator has asked to move all replicas off the host.
 type HostReport struct {
 	ID             raft.ServerID
 	Zone, Endpoint string
@@ -55,7 +57,8 @@ type Move struct {
 	From, To []raft.ServerID
 }
 
-// A Trouble is a replica that needs an operator, unless it is only starting.
+// A Trouble is a replica that does not run, is damaged, disagrees with the other replicas, or is of
+// another cluster than its leader. Such a replica needs an operator, unless it is only starting.
 type Trouble struct {
 	Host          raft.ServerID
 	Group, Reason string

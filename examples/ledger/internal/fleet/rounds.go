@@ -20,7 +20,8 @@ const (
 var errSettling = errors.New("the set of hosts has just changed")
 
 // A round is one pass over all groups, in which this host takes its next step in each. No plan
-// outlasts a round, so a crash at any point leaves nothing to clean up.
+// outlasts a round, so a crash at any point leaves nothing to clean up. A group is one Raft
+// cluster: a shard, or the fleet's list of hosts and shards.
 type round[S any] struct {
 	*Fleet[S]
 	view       *view        // The list of hosts and shards, as read in this round, or nil.

@@ -12,8 +12,8 @@ import (
 
 // Route returns this host's replica of the key's shard, for use in one request. If that replica
 // cannot serve, Route answers the request and returns nil: it redirects the client to the shard's
-// leader, or else tells it to retry. No other group matters, so a host routes while it is not
-// ready.
+// leader, or else tells it to retry. Route needs no other Raft group to work, so a host routes even
+// while it fails its readiness probe.
 func (f *Fleet[S]) Route(w http.ResponseWriter, req *http.Request, key string) *raftstate.Replica[S] {
 	shard := f.shardOf(key)
 	if local := f.local(shard); local != nil {
@@ -44,14 +44,16 @@ func (f *Fleet[S]) local(shard string) *raftstate.Replica[S] {
 	return nil
 }
 
-// A route is the result of a search for a shard's leader.
+// A route is the result of a search for a shard's leader. endpoint is the URL for clients of the
+// leader's host, or "" if no other host was found to lead.
 type route struct {
 	endpoint string
 	foundAt  time.Time
 }
 
 // locate returns the client URL of another host that has just led the shard, or else "". It asks
-// all known hosts, and caches the result, even an empty one, for a fraction of a tick.
+// all known hosts, and caches the result, even an empty one, for a fraction of Config.Host.Silence
+// (f.tick).
 func (f *Fleet[S]) locate(shard string) string {
 	if known := f.routes.get(shard); time.Since(known.foundAt) < f.tick/hurry {
 		return known.endpoint
@@ -66,14 +68,16 @@ func (f *Fleet[S]) locate(shard string) string {
 	return endpoint
 }
 
-// A hostAt is a host's ID with the hash of its Raft address. The ID alone may also be that of a
-// host in another fleet's backup.
+// A hostAt is a host's ID with the hash of its Raft address. The ID alone is ambiguous: after a
+// restore of another fleet's backup, the list of hosts may have that fleet's host under the same
+// ID.
 type hostAt struct {
 	id          raft.ServerID
 	addressHash uint32
 }
 
-// endpointOf returns the endpoint that a host has recorded while it was at a Raft address, or "".
+// endpointOf returns the URL for clients that a host has recorded in the fleet's list of hosts
+// while it was at a Raft address, or "".
 func (f *Fleet[S]) endpointOf(id raft.ServerID, address raft.ServerAddress) string {
 	return f.endpoints.get(hostAt{id, hashOf(address)})
 }

@@ -37,7 +37,8 @@ func wasRecovered(s raft.Status) bool { return wasRecoveredSince(s.Term, 0) }
 // isLed reports whether a replica runs and knows a leader.
 func isLed(s raft.Status) bool { return s.Leader.ID != "" && s.Role != raft.RoleStopped }
 
-// isForeign reports whether a replica is of another cluster than the leader of its group's name.
+// isForeign reports whether a replica, whose status is s, and the leader of a group with the same
+// name have different cluster IDs. An ID of 0 is unknown, and differs from none.
 func isForeign(s, leader raft.Status) bool {
 	return s.Cluster != 0 && leader.Cluster != 0 && s.Cluster != leader.Cluster
 }
@@ -89,7 +90,8 @@ func suspicion(s raft.Status, id raft.ServerID) string {
 }
 
 // isHealthy reports whether, according to the status s, a host's replica is a voter, receives the
-// log, and has only harmless conditions.
+// log, and has no entry in s.Problems other than the harmless ones, with which it still keeps up
+// and serves.
 func isHealthy(s raft.Status, id raft.ServerID) bool {
 	m := member(s, id)
 	isTrouble := func(p raft.Problem) bool { return p.Server == id && !slices.Contains(harmless, p.Condition) }

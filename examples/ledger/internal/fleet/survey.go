@@ -21,7 +21,8 @@ func hasCopy(r raftgroups.ReplicaStatus) bool {
 	return r.Stored && (r.Status == nil || r.Status.LastIndex > 0)
 }
 
-// holders returns the answering hosts that have a copy, in order.
+// holders returns the answering hosts that may have data of the group (see [hasCopy]), sorted by
+// ID.
 func (s *survey) holders() (ids []raft.ServerID) {
 	for id, r := range s.answers {
 		if hasCopy(r) {
