@@ -61,11 +61,13 @@ func (as *absences) note(group, leader, address []byte) {
 	as.byGroup[string(group)] = a
 }
 
-// isOver reports whether the group's leaders have stopped calling this host.
+// isOver reports whether the leaders of a group that does not run here have stopped calling this
+// host: their last call, which a records, is at least as.pause ago.
 func (as *absences) isOver(a absence) bool { return time.Since(a.last) >= as.pause }
 
-// isMissed reports whether a group's leader calls this host, and may count on its vote. The group
-// does not run here. A leader that has said that this host is no voter has excused it.
+// isMissed reports whether the leader of a group that does not run here still calls this host, and
+// may count on its vote. That is not so if the leader has said that this host is no voter
+// (isExcused).
 func (as *absences) isMissed(group string) bool {
 	as.mu.Lock()
 	defer as.mu.Unlock()

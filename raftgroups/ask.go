@@ -21,7 +21,7 @@ type ReplicaStatus struct {
 }
 
 // AskReplica asks the host at an address about its replica of a group. This host need not have the
-// group, and may ask itself. AskReplica waits until ctx is done, and for Config.Silence at most.
+// group, and may ask itself. AskReplica waits until ctx is done, and for [Config.Silence] at most.
 //
 // An error means that nothing is known: the other host is silent or closing, or is of release 5 or
 // earlier. Never take an error for the absence of a replica.

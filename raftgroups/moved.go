@@ -17,8 +17,10 @@ import (
 // searchSilences is the time between two searches, in units of Config.Silence.
 const searchSilences = 5
 
-// searchMoved keeps looking for the leaders of the groups that have none here, until ctx is done.
-// Such a group may have moved to other hosts, and removed this one, while this host was down.
+// searchMoved keeps looking for the leaders of the groups whose local nodes know no leader (the
+// orphans), until ctx is done. Such a group may have moved to other hosts, and removed this one,
+// while this host was down. The pause between searches is a multiple of [Config.Silence], the time
+// after which an unresponsive host counts as failed.
 func (h *Host) searchMoved(ctx context.Context) {
 	for {
 		select {
@@ -53,6 +55,7 @@ func (h *Host) searchLeaders(ctx context.Context, groups []string) {
 	call := hostcall.About(groups, h.hostCalls.call)
 	next, asked := []raft.ServerAddress{h.network.LocalAddr()}, map[raft.ServerAddress]bool{}
 	for len(next) > 0 && ctx.Err() == nil {
+		// Silence is the time after which a host that does not respond counts as failed.
 		round, cancel := context.WithTimeout(ctx, h.config.Silence)
 		// Survey collects the descriptions of these hosts, and of the other members of their
 		// groups.
@@ -78,9 +81,11 @@ func (h *Host) searchLeaders(ctx context.Context, groups []string) {
 	}
 }
 
-// askLeader checks whether groups have removed this host. For each group that the other host leads
+// askLeader checks whether groups have removed this host. other is a host's description of its
+// replicas, and other.Asked is that host's address. For each group that the other host leads
 // without this host as a voter, the local node asks that leader. The node believes only a committed
-// configuration that is newer than its own.
+// configuration that is newer than its own. The requests together may take [Config.Silence], the
+// time after which an unresponsive host counts as failed.
 func (h *Host) askLeader(ctx context.Context, other *hostcall.Answer, groups []string) {
 	ctx, cancel := context.WithTimeout(ctx, h.config.Silence)
 	defer cancel()

@@ -42,7 +42,8 @@ func (h *Host) awaitedGroups() ([]string, error) {
 }
 
 // isStartingAt reports whether the time t is so soon after the host's start that some leaders may
-// not have contacted the host yet.
+// not have contacted the host yet. absences.pause is the longest expected gap between two calls of
+// a leader.
 func (h *Host) isStartingAt(t time.Time) bool { return t.Sub(h.openedAt) < h.absences.pause }
 
 // beginArrival records that a group is being founded on this host or moved to it, so that the
@@ -58,7 +59,8 @@ func (h *Host) beginArrival(group string) {
 	h.arriving[group] = true
 }
 
-// isArriving reports whether a new replica is being opened, or runs and has not served yet.
+// isArriving reports whether a group is being founded on this host or moved to it (h.arriving), and
+// its replica is being opened or runs. The host's readiness does not wait for such a group.
 func (h *Host) isArriving(group string) bool {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
@@ -66,9 +68,10 @@ func (h *Host) isArriving(group string) bool {
 	return h.arriving[group] && (h.reserved[group] != nil || isRunning(h.nodes[group]))
 }
 
-// endArrivals makes the host's readiness depend on the new replicas that have begun to work, by
-// removing them from h.arriving. Such a replica has applied a leader's entries, and has since lost
-// its leader, or become a voter whose call of Host.Join, if any, has ended.
+// endArrivals removes the replicas that have begun to work from h.arriving, the set of new replicas
+// that the host's readiness ignores. A replica has begun to work if it has applied a leader's
+// entries, and has since lost its leader, or become a voter whose call of Host.Join, if any, has
+// ended.
 func (h *Host) endArrivals() {
 	h.mu.RLock()
 	groups := slices.Collect(maps.Keys(h.arriving))

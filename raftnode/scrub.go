@@ -152,7 +152,8 @@ func (s *scrubber) run(interval time.Duration) {
 	}
 }
 
-// wait returns true after the given time or a value from wake, and false once the node has stopped.
+// wait returns true after the time d or a value from wake. It returns false as soon as Close is
+// called or the node has stopped.
 func (s *scrubber) wait(d time.Duration, wake <-chan struct{}) bool {
 	select {
 	case <-time.After(d):
@@ -246,7 +247,8 @@ func (s *scrubber) verifySnapshotOnce(source vfs.Source) error {
 	return err
 }
 
-// untilReplaced returns a source whose reads fail once isReplaced returns true.
+// untilReplaced wraps source, which opens files by name, so that reads fail with errReplaced once
+// isReplaced reports that a newer snapshot has replaced the one being read.
 func untilReplaced(source vfs.Source, isReplaced func() bool) vfs.Source {
 	return func(name string) io.ReaderAt {
 		file := source(name)
@@ -259,9 +261,10 @@ func untilReplaced(source vfs.Source, isReplaced func() bool) vfs.Source {
 	}
 }
 
-// slowSource returns a reader of files that bypasses the page cache, and pauses after each piece to
-// leave the disk to the node's writes. A pause is in proportion to the piece's size, or to the time
-// of its read if that gives more, and is halved haste times.
+// slowSource returns a reader of files that bypasses the page cache, and pauses after each read of
+// a piece (at most vfs.UncachedPiece bytes) to leave the disk to the node's writes. A pause is
+// piecePause for a full piece, or restFactor times the duration of the read if that is longer. The
+// pause is then halved haste times.
 func (s *scrubber) slowSource(haste int) vfs.Source {
 	var disk vfs.Uncached
 	return func(name string) io.ReaderAt {

@@ -21,10 +21,11 @@ import (
 // and earlier write an empty file, before the ID.
 const sentinelText = "The log of this server is in the directory log.\n"
 
-// updateSentinel maintains the sentinel file in dir, which tells later starts that a log must
-// exist. It creates the file if the server uses the default log store (isUsed), and removes the
-// file otherwise. That store must have the server's ID by now. Errors are ignored, so that a server
-// starts on a full disk.
+// updateSentinel maintains the sentinel file in dir, a marker which tells later starts that a log
+// must exist. It creates the file if the server uses the default log store (isUsed), and removes
+// the file otherwise. The caller must have written the server's ID to that store, because a later
+// start takes an empty store for a lost one. Errors are ignored, so that a server starts on a full
+// disk.
 func updateSentinel(dir string, isUsed bool) {
 	sentinel := filepath.Join(dir, layout.OwnSentinelName)
 	if !isUsed {
@@ -59,7 +60,8 @@ func (c *Config) expectsLog() bool {
 }
 
 // checkLogFiles returns an error if the default log has no files. It runs before the log is opened,
-// which would create its directory or write into a bare mount point.
+// which would create its directory or write into a bare mount point. That log is in the
+// subdirectory layout.OwnName of c.Dir, and the caller knows that it has existed.
 func (c *Config) checkLogFiles() error {
 	entries, err := os.ReadDir(filepath.Join(c.Dir, layout.OwnName))
 	isSegment := func(e fs.DirEntry) bool { return filepath.Ext(e.Name()) == wal.Suffix }

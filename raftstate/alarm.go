@@ -68,7 +68,9 @@ const taken = -1
 // timer's log entry soon after its creation, and by when.
 func newAlarm(name string, t *timer, now time.Duration, entry arrival) *alarm {
 	delay := min(t.Delay, never)
-	// The timer may be old already, so only the start of its delay is certain to be measured anew.
+	// The alarm never fires before earliest, and the full delay has certainly passed at elapsed.
+	// The timer may be old already, so only the first distrustedDelay is always measured anew. The
+	// wall clock decides about the rest (trustsClock).
 	a := &alarm{name: name, timer: t, earliest: now + min(delay, distrustedDelay), elapsed: now + delay}
 	// The full delay can be counted from the entry's arrival, so no wall clock can shorten it.
 	if entry.isSeen {
@@ -99,7 +101,8 @@ func (a *alarm) plan(zero time.Time) {
 	switch deadline := a.timer.deadline().Sub(zero); {
 	// These queues hold timers that were due, and that the leader has postponed.
 	case a.lane == versionLane || a.lane == panicLane: // The alarm has gone off already.
-	// The wall clock is too far behind to wait for, so the timer is due when its delay has passed.
+	// The wall clock is more than maxSkew behind, too far to wait for. So the timer is due at
+	// a.elapsed, when its delay has certainly passed.
 	case deadline > a.elapsed+maxSkew:
 		a.due = a.elapsed
 	// Timers from a snapshot or a replay keep the order of their deadlines. So do long timers,
@@ -111,11 +114,12 @@ func (a *alarm) plan(zero time.Time) {
 	}
 }
 
-// A reading holds the values of a server's monotonic clock and wall clock at one moment.
+// A reading holds the values of a server's monotonic clock and wall clock at one moment. now is the
+// local time: the monotonic time since the schedule of timers was created.
 type reading struct {
 	now  time.Duration
 	zero time.Time     // What the wall clock would have shown at the local time 0.
-	lag  time.Duration // How much the wall clock has fallen behind since the alarms were planned.
+	lag  time.Duration // How much the wall clock has fallen behind since deadlines were computed.
 }
 
 // goesOffAt returns the time on the monotonic clock from which the alarm's timer may fire, provided

@@ -40,8 +40,8 @@ func newAlarms() *alarms {
 	return &alarms{epoch: time.Now(), wall: time.Time.UTC, changed: make(chan struct{}, 1), byName: map[string]*alarm{}}
 }
 
-// setRing sets the function that is called when a timer may be due, or stops the clock if ring is
-// nil. Calls of ring do not overlap, and each should last until no timer is due.
+// setRing sets the function that is called when a timer may be due. A nil ring stops those calls.
+// Calls of ring do not overlap, and each should last until no timer is due.
 func (a *alarms) setRing(ring func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -44,10 +44,11 @@ type span struct {
 // delay of a timer that such an entry sets is measured from that time.
 type arrivals struct {
 	mu        sync.Mutex
-	spans     []span // The spans ascend.
-	firstSeen uint64 // The first entry that was seen to arrive, or 0.
+	spans     []span // The arrival times of ranges of entries, by ascending index.
+	firstSeen uint64 // The index of the first entry that was ever recorded, or 0.
 
-	// leaderZero is the time of the last new entry, less the local time of its arrival.
+	// leaderZero estimates the leader's wall clock at the local monotonic time 0. It is the
+	// AppendedAt of the last entry that arrived uncommitted, less the local time of its arrival.
 	leaderZero time.Time
 }
 
@@ -99,8 +100,8 @@ func (r *arrivals) add(index uint64, now time.Duration) {
 }
 
 // of returns the local time by which the log entry at index had arrived, if it was received soon
-// after its creation. Otherwise the result only says, in isMissed, whether that holds for an
-// earlier entry. Each of r.spans records the time for a range of indexes.
+// after its creation (isSeen). Otherwise the result's isMissed says whether any earlier entry was
+// received that soon. Each of r.spans records the time for a range of indexes.
 func (r *arrivals) of(index uint64) arrival {
 	r.mu.Lock()
 	defer r.mu.Unlock()

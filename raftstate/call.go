@@ -89,11 +89,12 @@ func call[S, R any](ctx context.Context, r *Replica[S], command Command[S, R], e
 // prepare returns nil if a command may be proposed: the cluster requires the command's version, so
 // that all servers can apply it, and the command does not panic in a dry run on the local state.
 func (r *Replica[S]) prepare(ctx context.Context, t *commandType, input reflect.Value, key string) error {
-	// RequireVersion ends the way back to the previous binary. A command that is about to do that
-	// must first pass a dry run on the current state.
+	// Once a server has stored a required version, it cannot run an older binary. A command that
+	// would raise that version (isNew) must therefore first pass a dry run on the current state.
 	isNew := t.version > r.fsm.current.Load().Version && t.version > r.Node.Status().RequiredVersion
-	// A call that begins on an outdated state can be refused. If the refusal is lost as well, the
-	// caller never learns the outcome. So a server that may lag catches up first.
+	// The servers refuse a call that began on a state older than their records of past calls. If
+	// the refusal is lost, the caller never learns the outcome. So a server that may lag catches up
+	// first.
 	if r.caller.mayLag() || isNew {
 		if _, err := r.Node.ReadIndex(ctx); err != nil {
 			return err
@@ -140,8 +141,8 @@ func (r *Replica[S]) dryRun(ctx context.Context, t *commandType, input reflect.V
 	return nil
 }
 
-// dryRunOnce runs a command on a copy of the local state, and returns its panic, if any. It skips a
-// command whose CallOnce key is known.
+// dryRunOnce runs a command on a copy of the local state, and returns its panic, if any. key is the
+// key of CallOnce, or empty. The command is skipped if an outcome is already recorded for key.
 func (r *Replica[S]) dryRunOnce(t *commandType, input reflect.Value, key string) *panicError {
 	img := &r.fsm.current.Load().image
 	if img.Keys.tree.Get(key) != nil {

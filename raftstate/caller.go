@@ -21,13 +21,15 @@ type caller struct {
 // currentFor is how long an answered call counts as evidence that the local state is current.
 const currentFor = 10 * time.Second
 
-// newCaller returns the counter of a Replica's calls, with a random name for its session.
+// newCaller returns the counter of a Replica's calls, with a random name under which the servers
+// record those calls to detect duplicates.
 func newCaller() *caller {
 	return &caller{name: rand.Text()[:16], returned: map[uint64]struct{}{}} // The name has 80 bits.
 }
 
-// begin writes the session's name and the next sequence number into the envelope of a call. Pass
-// the envelope to end when the call returns.
+// begin numbers a call, so that the servers can detect its duplicates. It writes the caller's name,
+// the next sequence number, and the number below which all calls have returned into the envelope,
+// the call's metadata in the log. Pass the envelope to end when the call returns.
 func (c *caller) begin(call *envelope) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -55,7 +57,8 @@ func (c *caller) end(call *envelope, isAnswered bool) {
 }
 
 // mayLag reports whether the local state may be far behind, as it is after a start or a partition.
-// That is assumed unless a call has got its outcome within the time currentFor.
+// That is assumed unless one of this Replica's calls has got its result or rejection recently,
+// within the duration currentFor.
 func (c *caller) mayLag() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

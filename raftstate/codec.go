@@ -43,7 +43,8 @@ const (
 	structKind
 )
 
-// A field is one field of a struct.
+// A field describes one field of a struct: its type's codec, its name in the encoding, and its
+// index for reflect.Value.Field.
 type field struct {
 	*codec
 	name  string // The stored name.
@@ -111,7 +112,8 @@ func compile(t reflect.Type, path string, outer []reflect.Type) (_ *codec, err e
 	return c, err
 }
 
-// checkType says why t cannot be replicated, and what to use instead. It ignores the parts of t.
+// checkType returns an error that says why t cannot be replicated, and what to use instead, or else
+// nil. It does not check t's fields or elements. outer lists the types that enclose t.
 func checkType(t reflect.Type, outer []reflect.Type) error {
 	if slices.Contains(outer, t) {
 		return errors.New("contains itself: keep the parts in a raftstate.Map, and refer to them by key")

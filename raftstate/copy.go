@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// copyOf returns a deep copy of v, whose type is described by c. For a flat type, an assignment is
-// such a copy.
+// copyOf returns a deep copy of v, whose type is described by c. A type is flat (c.isFlat) if an
+// assignment already makes such a copy.
 func copyOf[T any](c *codec, v T) T {
 	if c.isFlat {
 		return v
@@ -18,7 +18,7 @@ func copyOf[T any](c *codec, v T) T {
 	return *copied
 }
 
-// copyAny returns an addressable copy of v, whose dynamic type has the codec c.
+// copyAny returns an addressable deep copy of v, whose dynamic type is described by c.
 func copyAny(c *codec, v reflect.Value) reflect.Value {
 	copied := reflect.New(c.typ).Elem()
 	copied.Set(v)

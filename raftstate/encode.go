@@ -20,7 +20,9 @@ type encoder struct {
 	dst io.Writer // If dst is set, it receives the buffer whenever that is full.
 	err error     // The first error of dst.
 
-	omitsReasons bool // The output is for a digest.
+	// omitsReasons leaves out the texts and names of commands' errors, which may differ between
+	// binaries. It is set if the output is hashed to compare the servers' states.
+	omitsReasons bool
 }
 
 // flushSize is the number of bytes that an encoder collects for one write.

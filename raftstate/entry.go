@@ -14,19 +14,21 @@ import (
 // An envelope is the part of a log entry that says where its command comes from: from a call, or
 // else from a timer. The servers use it to apply the command only once.
 type envelope struct {
-	From string // The session of the calling Replica.
+	From string // The random name of the calling Replica (its session).
 	Seq  uint64 // The number of the call in its session.
 	Done uint64 // All calls of the session with lower numbers have returned.
-	At   uint64 // The last command that the Replica had applied when the call began.
+	At   uint64 // The index of the Replica's last applied command when the call began.
 
+	// Keep is the time for which the servers remember Key.
 	Key  string // The key of CallOnce.
 	Keep time.Duration
 
-	Timer string // The timer's name in the image.
+	Timer string // The timer's key in image.Timers; empty for a call.
 	Set   uint64 // The index of the entry that has set the timer.
 }
 
-// An entry is a decoded log entry.
+// An entry is a decoded log entry. The envelope identifies the call or timer behind the entry.
+// input is the command's value, and body is the command's name and value as the entry encodes them.
 type entry struct {
 	envelope
 	command *commandType
@@ -42,10 +44,12 @@ var (
 	forgetKey = &commandType{input: codecFor[string]()}
 )
 
-// entryPrefix returns the bytes that come before the body in each entry of a service.
+// entryPrefix returns the bytes with which each log entry of a service begins: the opening bracket
+// of a JSON array, the service's quoted name, and a comma.
 func entryPrefix(service string) []byte { return append(appendString([]byte{'['}, service), ',') }
 
-// encode returns the body of an entry for the command. The input must be addressable.
+// encode returns the command's name and its value input as JSON, separated by a comma. These bytes
+// are the body of the command's log entry. The input must be addressable.
 func (t *commandType) encode(input reflect.Value) []byte {
 	e := encoder{buf: appendString(make([]byte, 0, 128), t.name)}
 	e.byte(',')

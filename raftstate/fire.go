@@ -117,6 +117,7 @@ func (f *firer[S]) fireRound(ctx context.Context) (err error) {
 	// The batch checks at most once that all servers support the state's version.
 	r := round[S]{firer: f, panicked: map[*commandType]bool{}, errVersion: sync.OnceValue(func() error { return f.requireVersion(ctx) })}
 	r.reading, _ = f.fsm.alarms.look()
+	// An entry's time is the start of the node's current step, so wait for that step to end.
 	private.AwaitStep(f.Node.Raft) // No entry of the round gets a time before the reading.
 	if err := f.Node.WaitApplied(ctx, f.Node.Status().CommitIndex); err != nil {
 		return err // A dry run on an outdated state could hold a healthy timer back.
@@ -134,10 +135,11 @@ func (f *firer[S]) fireRound(ctx context.Context) (err error) {
 	return err
 }
 
-// requireVersion returns nil if the cluster requires the version of the service that the state has
+// requireVersion returns nil if the cluster requires the service's version that the state has
 // reached, so that every server can apply a timer's command. After the restore of a snapshot the
-// servers may not have stored that version. An unreachable server would then delay the answer, so
-// requireVersion leaves the request to a single goroutine, and returns raft.ErrOldVersion.
+// servers may not have stored that version, and an unreachable one would delay the answer. So
+// requireVersion then leaves the request to one goroutine, and returns raft.ErrOldVersion, as it
+// does for as long as that goroutine runs (isAsking).
 func (f *firer[S]) requireVersion(ctx context.Context) error {
 	version := f.fsm.current.Load().Version
 	if f.Node.Status().RequiredVersion >= version && !f.isAsking.Load() {
@@ -223,9 +225,10 @@ func (r *round[S]) proposeKeys() {
 	}
 }
 
-// proposeTimers proposes the entries of the due timers of Tx.After. It takes them from several
-// queues (lanes), and share counts them against a quota of fireBatch for each. It postpones a timer
-// whose command panics in a dry run, or needs a version that some server may lack.
+// proposeTimers proposes the entries of the due timers of Tx.After. It takes them from all queues
+// (lanes) but keyLane, whose timers expire the keys of CallOnce. share counts them against each
+// queue's quota of fireBatch. proposeTimers postpones a timer whose command panics in a dry run, or
+// needs a version that some server may lack, which errVersion reports as raft.ErrOldVersion.
 func (r *round[S]) proposeTimers() error {
 	isOpen := func(l lane) bool { return l != keyLane && *r.share(l) < fireBatch }
 	for a := r.take(isOpen); a != nil; a = r.take(isOpen) {
@@ -256,7 +259,7 @@ func (r *round[S]) proposeTimers() error {
 // batch.
 func (r *round[S]) dryRunTimer(a *alarm, e *entry) bool {
 	if r.before.Timers.tree.Get(a.name) != a.timer {
-		return false // The timer is newer than the round.
+		return false // The timer was set or replaced after r.before was read.
 	}
 	m, next := r.fsm.machine, r.after
 	s := step[S]{machine: m, image: &next, entry: e, index: next.Index + 1, time: time.Now()}

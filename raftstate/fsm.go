@@ -17,18 +17,21 @@ import (
 // An fsm is one server's [raft.ComparableFSM]. After each entry it publishes a new immutable copy
 // of the replicated data, which readers use without a lock.
 type fsm[S any] struct {
-	machine  *Machine[S]
-	logger   hclog.Logger
-	current  atomic.Pointer[view[S]]
+	machine *Machine[S]
+	logger  hclog.Logger
+	current atomic.Pointer[view[S]]
+	// alarms holds this server's deadlines for the timers, and watchers wakes the callers of Wait.
 	alarms   *alarms
 	watchers watchers
 
+	// afterRestore is called after each Restore, to start waiting for the snapshot's commit.
 	afterRestore atomic.Pointer[func()] // The function is nil before the node runs.
 }
 
 // A view is the replicated data as readers see it at one moment. It never changes.
 type view[S any] struct {
 	image[S]
+	// restoration tracks whether the snapshot of the last FSM.Restore is committed.
 	restoration *restoration[S] // The last restore before the view; nil if there was none.
 }
 
@@ -43,6 +46,7 @@ func newFSM[S any](m *Machine[S], logger hclog.Logger) *fsm[S] {
 // updates this server's schedule of timers, and wakes the callers of Wait. An unreadable entry or a
 // panic of the command halts the node.
 func (f *fsm[S]) Apply(l *raft.Log) any {
+	// A restored snapshot is hidden from Replica.Local until it is known to be committed.
 	f.current.Load().restoration.commit() // A committed entry commits its snapshot too.
 	if !bytes.HasPrefix(l.Data, f.machine.prefix) {
 		return f.applyForeign(l)
@@ -70,8 +74,9 @@ func (f *fsm[S]) Apply(l *raft.Log) any {
 }
 
 // applyForeign handles an entry that this package has not written for this service. If no entry of
-// the service came before, the log belongs to another state machine, and a snapshot of the empty
-// state would destroy that data. Later on, a stray proposal must not stop the service.
+// the service came before, it halts the node: the log belongs to another state machine, and a
+// snapshot of the empty state would destroy that data. Otherwise it logs the entry and returns an
+// error as the response, because a stray proposal must not stop the service.
 func (f *fsm[S]) applyForeign(l *raft.Log) any {
 	err := fmt.Errorf("raftstate: the entry is not of the service %q, but begins with %#.40q", f.machine.service, l.Data)
 	if f.current.Load().Index == 0 {

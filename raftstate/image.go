@@ -20,12 +20,13 @@ const format = "raftstate/1"
 // An image is all that the servers of a service agree on. An assignment copies it, and a published
 // image never changes, so readers and snapshots need no lock.
 type image[S any] struct {
-	Index   uint64 // The last entry of the service.
+	Index   uint64 // The log index of the service's last applied entry.
 	Version uint64 // The newest version of which a command has succeeded.
 	State   S
-	Calls   sessions
-	Keys    Map[string, keyRecord] // The calls of CallOnce, by key.
-	Timers  Map[string, timer]     // The pending timers, by prefixed name.
+	// Calls records the outcomes of recent calls, so that a repeated proposal runs only once.
+	Calls  sessions
+	Keys   Map[string, keyRecord] // The calls of CallOnce, by key.
+	Timers Map[string, timer]     // The pending timers, by afterPrefix+name or oncePrefix+key.
 }
 
 // A keyRecord holds the command's hash and the outcome of the first call of CallOnce with a key.
@@ -46,7 +47,7 @@ type timer struct {
 	Set   uint64    // The index of the entry that has set the timer.
 	At    time.Time // The time of that entry.
 	Delay time.Duration
-	Body  string // The body of the entry that fires the timer.
+	Body  string // The encoded name and value of the command.
 }
 
 // newTimer returns the timer that the log entry at index sets at the time now. body is the encoded
@@ -63,7 +64,8 @@ type timerChange struct {
 	timer *timer
 }
 
-// snapshotPrefix returns the bytes that come before the image in each snapshot of the service.
+// snapshotPrefix returns the bytes with which each snapshot of the service begins: the start of a
+// JSON array with the names of the format and the service. The replicated data follows them.
 func (c *catalog) snapshotPrefix() []byte {
 	return append(appendString([]byte(`["`+format+`",`), c.service), ',')
 }
@@ -137,7 +139,8 @@ func (r unfinishedReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// timerEntry returns the entry that fires a timer.
+// timerEntry returns the data of the log entry that fires the timer t. The entry carries t.Set, the
+// log index that has set the timer, so that it cannot fire a later timer of the same name.
 func (c *catalog) timerEntry(name string, t *timer) []byte {
 	return c.frame([]byte(t.Body), envelope{Timer: name, Set: t.Set})
 }

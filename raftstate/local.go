@@ -13,8 +13,8 @@ import (
 // that of a restore which is not committed: Local then returns the state from before the restore.
 func (r *Replica[S]) Local() S {
 	v := r.fsm.current.Load()
-	// The last restore is not yet known to be committed. Check again, with a cancelled context so
-	// as not to wait.
+	// A fallback, the state from before the last restore, exists until that restore is known to be
+	// committed. Check again, with a cancelled context so as not to wait.
 	if v.restoration.fallback() != nil {
 		ended, cancel := context.WithCancel(context.Background())
 		cancel()

@@ -37,7 +37,8 @@ type Machine[S any] struct {
 	state *codec
 }
 
-// A catalog is the part of a Machine that does not depend on the type of the state.
+// A catalog holds a service's name, its newest version and its commands. It is the part of a
+// Machine that does not depend on the type of the state.
 type catalog struct {
 	service string
 	prefix  []byte // Every entry of the service begins with these bytes.
@@ -136,7 +137,8 @@ func isApply(f, state reflect.Type) bool {
 	return takesStateAndTx && f.NumOut() == 2 && f.Out(1) == reflect.TypeFor[error]()
 }
 
-// pathOf returns the name of a struct for messages, or role for any other type.
+// pathOf returns the name by which errors refer to t: the type's own name if t is a named struct
+// other than a Map, and otherwise role, a description such as "the state".
 func pathOf(t reflect.Type, role string) string {
 	if t.Kind() != reflect.Struct || t.Name() == "" || isMap(t) {
 		return role

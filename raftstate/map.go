@@ -36,7 +36,9 @@ func (m Map[K, V]) Get(key K) (value V, ok bool) {
 	return value, false
 }
 
-// Set stores a copy of the value under the key. It panics if V breaks the rules for values.
+// Set stores a copy of the value under the key. It panics if V cannot be replicated, as when it
+// contains a pointer, a Go map or an int. The section "Values" of the package comment has the
+// rules.
 func (m *Map[K, V]) Set(key K, value V) {
 	codecFor[V]().detach(valueAt(&value))
 	m.put(key, &value)

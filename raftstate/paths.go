@@ -54,7 +54,8 @@ func (c *codec) withKind(path string) string {
 // A pathSet collects the paths, with their kinds, of the fields that are not zero.
 type pathSet map[string]bool
 
-// addEncoded adds the fields of an encoded value, which omits those that are zero.
+// addEncoded adds the paths of the fields that are present in data, the JSON of a value of the type
+// c at path. The encoding omits the fields that are zero.
 func (s pathSet) addEncoded(c *codec, path string, data []byte) error {
 	var value any
 	if err := json.Unmarshal(data, &value); err != nil {

@@ -45,7 +45,8 @@ type rejection struct {
 
 func (r *rejection) Error() string { return r.text }
 
-// Is reports whether r has all names of target, which NewRejection has given. ErrRejected has none,
+// Is reports whether r has all names of target. A name is the identifier that was passed to
+// [NewRejection], and r has one for each such error that it stands for. ErrRejected has no names,
 // and so always matches. So does raft.ErrNoEffect, because a rejected command changes nothing.
 func (r *rejection) Is(target error) bool {
 	other, ok := target.(*rejection)
@@ -62,21 +63,24 @@ type outcome struct {
 	Reason   reason
 }
 
-// A reason is what remains of a command's error. Digests omit it, so that a new binary may improve
-// the text, or give the error a name.
+// A reason is the stored form of a command's error. The hashes by which servers compare their
+// states omit it, so that a new binary may improve the text, or declare the error with
+// [NewRejection].
 type reason struct {
 	Names []string // The sorted names of the rejections that the error wraps.
 	Text  string
 }
 
-// rejectionOf returns the stored form of a command's error.
+// rejectionOf returns the stored form of a command's error: its text, and the sorted names that
+// [NewRejection] has given to the error and to those that it wraps.
 func rejectionOf(err error) *outcome {
 	names := namesOf(err)
 	slices.Sort(names)
 	return &outcome{Rejected: true, Reason: reason{slices.Compact(names), err.Error()}}
 }
 
-// namesOf returns the names of all rejections in the tree of err, in a new slice.
+// namesOf returns, in a new slice, the names that [NewRejection] has given to err and to all errors
+// that err wraps.
 func namesOf(err error) (names []string) {
 	switch err := err.(type) {
 	case *rejection:

@@ -14,17 +14,18 @@ package raftstate
 // maxSessions is the number of sessions that are kept.
 const maxSessions = 64
 
-// sessions is the replicated record of recent calls.
+// sessions is the replicated record of recent calls, by which the servers detect duplicates. A
+// session holds the calls of one Replica, and the least recently used sessions are evicted.
 type sessions struct {
 	Sessions Map[string, session]
-	Horizon  uint64 // The highest Last of the evicted sessions.
+	Horizon  uint64 // The log index up to which records of calls may be evicted.
 }
 
 // A session is the replicated record of one Replica's recent calls, by which a call that is
 // proposed twice is applied once.
 type session struct {
-	Last     uint64               // The last entry that has applied a call of the session.
-	Horizon  uint64               // The common Horizon when the session was added.
+	Last     uint64               // The log index of the session's last applied call.
+	Horizon  uint64               // Calls up to this log index may have been evicted earlier.
 	Done     uint64               // All calls with lower numbers have returned.
 	Outcomes Map[uint64, outcome] // The applied calls from Done on, by number.
 }
@@ -102,10 +103,9 @@ func (s *sessions) evict() {
 	s.Horizon = max(s.Horizon, oldest.Last)
 }
 
-// rewind lowers all log indexes in the records of calls to at most index. A log can continue below
-// the indexes in its snapshot if that came from a cluster whose clock was ahead. Every call would
-// then be refused, because it began below Horizon, the index up to which records may have been
-// evicted.
+// rewind lowers the log indexes in the records of calls to at most index. It is needed if the log
+// continues below the indexes that a restored snapshot has recorded. Every call would otherwise be
+// refused, because it began below Horizon, the index up to which records may have been evicted.
 func (s *sessions) rewind(index uint64) {
 	s.Horizon = min(s.Horizon, index)
 	for name, known := range s.Sessions.All() {

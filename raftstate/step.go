@@ -45,6 +45,7 @@ func (s *step[S]) apply() (response any, _ *panicError) {
 // may have replaced or cancelled the timer since.
 func (s *step[S]) fireTimer() (response any, _ *panicError) {
 	e := s.entry
+	// Set, the log index that has set the timer, and the encoded command identify the timer.
 	if t := s.image.Timers.tree.Get(e.Timer); t == nil || t.Set != e.Set || t.Body != string(e.body) {
 		return nil, nil
 	}
@@ -54,6 +55,7 @@ func (s *step[S]) fireTimer() (response any, _ *panicError) {
 		s.image.Keys.Delete(e.input.String())
 		return nil, nil
 	}
+	// commit runs the command, and stores its changes unless it fails.
 	return s.commit()
 }
 
@@ -82,8 +84,10 @@ func (s *step[S]) call() (*outcome, *panicError) {
 	return result, failure
 }
 
-// commit runs the entry's command. Unless the command returns an error or panics, commit stores the
-// new state, version and timers in s.image, and returns the encoded result.
+// commit runs the entry's command as a transaction; the name does not refer to Raft's commit. If
+// the command succeeds, commit stores the new state, version and timers in s.image, and returns the
+// encoded result. Otherwise it stores nothing, and returns the command's error as an outcome, or
+// its panic.
 func (s *step[S]) commit() (*outcome, *panicError) {
 	command := s.entry.command
 	t, failure := s.machine.run(s.image, command, s.entry.input, s.index, s.time)
