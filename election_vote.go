@@ -23,6 +23,8 @@ func (n *node) handleVote(rpc RPC, req *RequestVoteRequest) {
 	n.preVoteUsers.noteVote(q, n.hard.term)
 	// The request may show that the candidate has moved to another address.
 	n.addressBook.hear(q.from, false)
+	// Rule 1 of Figure 2 rejects a stale term. Rule 2 allows one vote in a term, for a candidate
+	// whose log is up to date.
 	b := n.voter().vote(q) // decides by rules 1 and 2, below
 	if b.adopt {
 		// A newer term makes this node a follower, whether or not it grants the vote.
@@ -44,9 +46,10 @@ func (n *node) handleVote(rpc RPC, req *RequestVoteRequest) {
 	n.replyVote(rpc, n.voteResponse(true)) // Respond once the vote is durable.
 }
 
-// vote decides whether to grant a vote, following §5.2, §5.4.1, R9 and leader stickiness (§4.2.3 of
-// the dissertation). A repeated request gets the same checks as the first. A candidate that already
-// has the vote is therefore refused if its log is now too short (R1).
+// vote decides whether to grant a vote, following §5.2, §5.4.1 and leader stickiness (§4.2.3 of the
+// dissertation). A candidate that is no voter in the local configuration gets the vote only if its
+// log is newer than the local one (R9). A repeated request gets the same checks as the first. A
+// candidate that already has the vote is therefore refused if its log is now too short (R1).
 func (v voter) vote(q voteQuestion) ballot {
 	if reason := v.ignores(q); reason != "" {
 		return ballot{reason: reason} // the request's term is not adopted either (R7)

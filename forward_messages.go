@@ -179,7 +179,8 @@ func (r *ForwardRequest) forLeaderOnly() *ForwardRequest {
 	return r
 }
 
-// mayBeRelayed reports whether a follower may pass the request on to its leader.
+// mayBeRelayed reports whether a follower may pass the request on to its leader. The sender forbids
+// that with any Term but 0; see forLeaderOnly.
 func (r *ForwardRequest) mayBeRelayed() bool { return r.Term == 0 }
 
 // setIndex sets the log index that answers ForwardRead, ForwardAdmission or ForwardMembership.
@@ -204,7 +205,9 @@ func (r *ForwardResponse) result() []byte { return r.Status }
 
 // ForwardCommands.
 
-// batchID identifies a batch of forwarded commands among those of its sender (R22).
+// batchID identifies a batch of forwarded commands among those of its sender (R22). The sender
+// picks a random session at its start and numbers its batches, so that the leader appends a
+// repeated batch only once.
 type batchID struct{ session, number uint64 }
 
 // commandsRequest returns a request that asks the leader to append a batch of commands. The leader

@@ -10,8 +10,9 @@ import (
 
 // This file has the leader's part of RequireVersion: steps 1 to 3 of R42 (fsm_version.go).
 
-// versionCall is a call of RequireVersion on the leader, while the members announce and store the
-// version.
+// versionCall is a call of RequireVersion on the leader, which takes two steps (R42): all members
+// announce that they support the version, and then all store it as the lowest with which they may
+// start. Each step takes a round, one heartbeat to every member.
 type versionCall struct {
 	ctx     context.Context
 	version uint64
@@ -38,8 +39,9 @@ type versionGate struct {
 	checkAt time.Time // when the next awaited member counts as silent; zero if none is awaited
 }
 
-// proposed returns the version that the members must now store as their minimum (step 2 of R42), or
-// 0 if there is none.
+// proposed returns the version that the members must now store as the lowest Config.Version with
+// which they may start, or 0 if there is none. That is the second step of RequireVersion (R42),
+// after all members have announced that they support the version.
 func (g *versionGate) proposed() uint64 {
 	if i := slices.IndexFunc(g.calls, func(c *versionCall) bool { return c.isStoring }); i >= 0 {
 		return g.calls[i].version
@@ -63,6 +65,7 @@ func (g *versionGate) advance(l *leadership) {
 // end fails the pending RequireVersion calls when the leader steps down.
 func (g *versionGate) end() {
 	for _, c := range g.calls {
+		// Once the members have begun to store the version, the call may have had an effect.
 		if c.isStoring {
 			c.respond(ErrLeadershipLost)
 		} else {
@@ -106,6 +109,8 @@ func (c *versionCall) advance(l *leadership) (isOver bool) {
 		return false
 	case c.isStoring:
 		l.logger.Info("requiring a version of all servers", "version", c.version)
+		// The arguments of raise are the new minimum and the new required version; 0 asks for no
+		// change.
 		v.raise(&l.writer, 0, c.version)
 	// A heartbeat proposes only one version, so this call waits for the other.
 	case l.gate.proposed() != 0:
@@ -167,6 +172,8 @@ func (c *versionCall) poll(l *leadership) (awaitedUntil time.Time, err error) {
 // refused anyway.
 func (c *versionCall) patience(l *leadership, p *peer, isRefused bool) time.Duration {
 	const tripsToConnect = 5 // TCP, TLS, the transport's greeting and the heartbeat
+	// full is the usual time for a member's answer to an API call, and briefAnswerTime the least.
+	// pace.Network is the round trip to a distant majority, or 0.
 	full := l.conf().answerTime()
 	patience := min(full, briefAnswerTime+tripsToConnect*max(p.roundTrip, l.pace.Network))
 	switch {

@@ -17,7 +17,8 @@ import (
 // calls that began before the request, so it never outlasts its cause. After any other failure, one
 // of the waiting calls makes the next request.
 
-// versionRequests holds a server's running requests for a version. It is safe for concurrent use.
+// versionRequests holds a server's running requests that ask the leader to require an FSM version,
+// so that concurrent calls of RequireVersion can share one. It is safe for concurrent use.
 type versionRequests struct {
 	begun atomic.Uint64 // the number of the latest request
 
@@ -61,8 +62,8 @@ func (c *versionCaller) mayAwait(req *versionRequest) bool {
 	return req.deadline.Sub(req.began) >= time.Until(c.deadline)/8*7
 }
 
-// join returns a running request that the call may wait for, or else a new one, which the call must
-// make and finish.
+// join returns a running request to the leader that a call of RequireVersion may wait for, or else
+// a new one, which the call must make and finish.
 func (q *versionRequests) join(c *versionCaller) (req *versionRequest, isNew bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -90,6 +91,7 @@ func (q *versionRequests) finish(req *versionRequest, err error) {
 func (r *Raft) shareVersionRequest(ctx context.Context, version uint64) error {
 	deadline, _ := ctx.Deadline()
 	began, before := time.Now(), r.status()
+	// Requests are numbered, so after tells which of them began before this call.
 	c := &versionCaller{after: r.versions.requests.begun.Load(), version: version, deadline: sooner(deadline, began.Add(maxLeaderCall))}
 	err := r.awaitVersionRequests(ctx, c)
 	if !c.isInDoubt || !errors.Is(err, ErrNoEffect) {
@@ -109,6 +111,7 @@ func (r *Raft) shareVersionRequest(ctx context.Context, version uint64) error {
 func (r *Raft) awaitVersionRequests(ctx context.Context, c *versionCaller) error {
 	q, version := &r.versions.requests, c.version
 	halfTime := time.After(time.Until(c.deadline) / 2)
+	// satisfied is the highest version for which RequireVersion has succeeded on this server.
 	for version > r.versions.satisfied.Load() {
 		req, isNew := q.join(c)
 		if isNew {

@@ -37,8 +37,8 @@ func (l *leadership) isRefusing(p *peer) bool {
 	return !p.refusedSince.IsZero() && p.reportedAt.After(p.refusedSince) && p.progress.Match < l.log.last.index
 }
 
-// lacksMajority reports whether this leader cannot commit because voters that answer have taken no
-// entries for long.
+// lacksMajority reports whether this leader cannot commit because voters that answer have a lasting
+// health problem that keeps them from acknowledging entries.
 func (l *leadership) lacksMajority() bool { return l.isHeldUpBy((*peer).takesNoEntries) }
 
 // takesNoEntries reports whether the leader has observed a lasting health problem that keeps the
@@ -61,7 +61,8 @@ func (l *leadership) leadWithoutMajority() {
 		l.failWaiting()
 		return
 	}
-	// Without a commit in its term, a leader can neither serve reads nor remove a voter.
+	// Without a commit in its term, a leader can neither serve reads nor remove a voter. termStart
+	// is the term's first entry, and lastingAfter the time after which a failure counts as lasting.
 	isUseless := l.commit < l.termStart && l.now.Sub(l.autoTransfer.electedAt) >= l.conf().lastingAfter()
 	isAtFault := l.wouldOthersCommit()
 	if !isUseless && !isAtFault {
@@ -125,6 +126,7 @@ func (l *leadership) failWaiting(types ...LogType) {
 		switch {
 		case f.deadline != nil && !l.now.Before(*f.deadline):
 			return ErrEnqueueTimeout
+		// forwardedIn is set for a command that a follower has forwarded.
 		case f.forwardedIn != nil:
 			return ErrNotLeader // the follower keeps the command for as long as its caller waits
 		case !f.isProposed() && slices.Contains(types, f.log.Type):

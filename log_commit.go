@@ -22,7 +22,8 @@ type commitment struct {
 	firstHeard uint64
 }
 
-// protected returns the index of the last entry that no leader may overwrite.
+// protected returns the index of the last entry that no leader may overwrite. That is the commit
+// index or, if higher, the one that the LogStore had at the start (stored).
 func (c *commitment) protected() uint64 { return max(c.commit, c.stored) }
 
 // raise records that the entries up to index are committed, and reports whether the commit index
@@ -65,7 +66,8 @@ func (c *commitment) adoptSnapshot(index uint64) { c.commit = max(c.commit, inde
 func (c *commitment) holdInDispute(index uint64) { c.commit = max(c.commit, index) }
 
 // abandonAfter forgets that the entries after index were committed, because their history is given
-// up.
+// up. The commit index that the LogStore had at the start (stored) no longer protects any entry
+// either.
 func (c *commitment) abandonAfter(index uint64) { c.commit, c.stored = min(c.commit, index), 0 }
 
 // commitTo raises the commit index to index, if that is higher. A leader also queues the futures of

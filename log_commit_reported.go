@@ -28,6 +28,8 @@ type shownIndexes struct {
 }
 
 // shown returns the last entry and the commit index that this server reports to a service (R46).
+// They may be behind the node's own, because a service expects to find these entries in the
+// LogStore.
 func (n *node) shown() shownIndexes {
 	return shownIndexes{n.shownLast(), n.shownCommit()}
 }
@@ -57,8 +59,9 @@ func (n *node) shownCommit() uint64 {
 }
 
 // writesFirstHeard reports whether this server is writing the entries up to the first commit index
-// that it has heard. The FSM waits meanwhile, because it must find its entries below CommitIndex.
-// The wait does not apply to one of a host's many groups, or with RestoreCommittedLogs.
+// that it has heard. The FSM waits meanwhile, because CommitIndex shows 0 until that write ends,
+// and must cover every entry that the FSM gets. The wait does not apply to one of a host's many
+// groups, or with RestoreCommittedLogs.
 func (n *node) writesFirstHeard() bool {
 	return n.commitment.firstHeard > 0 && n.group == nil && !n.conf().RestoreCommittedLogs
 }
@@ -75,6 +78,7 @@ func (n *node) endFirstHeard() {
 
 // toldCommit returns the commit index that a leader sends to followers. It does not exceed the
 // leader's CommitIndex, because services rely on no follower having applied more than that (R46).
+// The result is 0 while the commit index comes from a snapshot that no leader has confirmed.
 func (n *node) toldCommit() uint64 { return min(n.forks.knownCommit(), n.shownCommit()) }
 
 // commitFor returns the commit index for a peer's next request. It returns 0 if the request only
@@ -89,10 +93,10 @@ func (l *leadership) commitFor(p *peer) uint64 {
 	return commit
 }
 
-// publishToldCommit publishes the leader's status if followers are about to get a higher commit
-// index than it shows. It must be called before a request leaves. A follower can apply the
-// request's commit index before this step ends, and CommitIndex and lease reads (R20) must cover
-// that.
+// publishToldCommit publishes the leader's status, which other goroutines read, if followers are
+// about to get a higher commit index than it shows. It must be called before a request leaves. A
+// follower can apply the request's commit index before this step ends, and CommitIndex and lease
+// reads (R20) must cover that.
 func (l *leadership) publishToldCommit() {
 	if l.toldCommit() > l.published.latest.shown.commitIndex {
 		l.publish()
@@ -125,8 +129,8 @@ func (n *node) completeChanges() {
 	})
 }
 
-// showLastWrite raises the shown last index for a write that has outlasted the main loop, so that a
-// stopped node agrees with its LogStore.
+// showLastWrite raises the index that LastIndex reports, for a write that has outlasted the main
+// loop, so that a stopped node agrees with its LogStore.
 func (p *published) showLastWrite(b *batch) {
 	if b.err != nil || len(b.entries) == 0 {
 		return

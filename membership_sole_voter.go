@@ -177,6 +177,7 @@ func (n *node) loadFollowMark(base *SnapshotMeta, listed []*SnapshotMeta, record
 		return err
 	}
 	m := n.forks.record
+	// A custom store may list a snapshot that the last run received (isFresh) under another ID.
 	mayBeRenamed := m.followed.isFresh && !isOwnStore(n.snaps) && !hasID(listed, record.base)
 	isSame := m.followed.base == endOf(base) && (base.ID == record.base || mayBeRenamed)
 	// A snapshot in record is one that the last run had stored but not restored, and so is known

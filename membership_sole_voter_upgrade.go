@@ -87,12 +87,14 @@ func (n *node) inferFollowing(storedTerm uint64) error {
 // has followed a leader, and has neither got an entry nor led since. The server waits for that
 // leader's cluster, and so must vote for candidates that its own configuration does not list.
 func (n *node) doubtsBeingAlone() bool {
-	// The signs have made the server delay its first campaign.
+	// The signs have made the server delay its first campaign. lastAtStart is the log's last index
+	// at the start.
 	return n.unmarked.delay > 0 && n.log.last.index == n.forks.lastAtStart
 }
 
-// findLastCommand searches the end of the stored log for the last command, and remembers it for
-// comparison with a leader's log. It gives up at an entry that can't be read, which is no evidence.
+// findLastCommand searches the last maxTrailingNoops entries of the stored log for the last
+// command, and remembers it for comparison with a leader's log. It gives up at an entry that can't
+// be read, which is no evidence.
 func (n *node) findLastCommand() {
 	for index := n.log.last.index; index > n.log.floor.index && n.log.last.index-index < maxTrailingNoops; index-- {
 		e, err := getLog(n.logs, index)
@@ -126,6 +128,8 @@ var errLedAlone = errors.New("this server has taken writes as its own only voter
 // both servers may have led the same term. It reports whether it has answered the request; if not,
 // the caller handles the request as usual.
 func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
+	// unmarked.command identifies the last command that the log had at the start. Its index is 0 if
+	// there is nothing to compare.
 	index := n.unmarked.command.Index
 	if index == 0 || !n.mayCompareLastCommand(req, from) {
 		return false
@@ -136,6 +140,8 @@ func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesR
 	// The request ends before the command or begins after it. The response points the leader to the
 	// command's index, unless the logs already conflict before it.
 	if isBefore := req.PrevLogEntry+uint64(len(req.Entries)) < index; isBefore || req.PrevLogEntry >= index {
+		// Such a conflict ends the comparison. The usual handling then refuses to overwrite entries
+		// that this server knows to be committed, which is called a dispute.
 		if isBefore && planAppend(&n.log, n.log.last.index, req).consistency != fits {
 			n.unmarked = unmarkedStart{} // a dispute follows (R39)
 			return false

@@ -50,6 +50,7 @@ func (l *leadership) noteLoss(p *peer, had, last uint64) (lost bool) {
 	if last >= had || p.lostLog || l.protocol < 3 {
 		return false
 	}
+	// Any progress that the peer has made towards getting a vote (catchUp) is void.
 	p.lostLog, p.catchUp = true, progress.CatchUp{}
 	if p.server.Suffrage == Voter {
 		l.note.voterLostLog(p, had, last)
@@ -86,6 +87,7 @@ func (l *leadership) suspend(p *peer) {
 		return o.answered && !o.isSuspended() && l.now.Sub(o.contact) < l.conf().HeartbeatTimeout
 	}
 	if l.isMajority(l.votersWithout(p.server.ID), hasAnswered) {
+		// Heartbeats are numbered in rounds, and the next round is the first after the loss.
 		p.suspension = suspension{round: l.reads.round + 1, last: l.log.last.index, since: l.now}
 		l.sendHeartbeats()
 	}

@@ -256,12 +256,13 @@ func (l *leadership) handleLeaderDeadlines() {
 // require no action from it.
 func (n *node) isSettledFollower() bool { return areAtRest(nodeMechanisms[:], n) }
 
-// isIdle reports whether the leader has nothing to do but replicate and keep contact, so that
-// batched heartbeats suffice.
+// isIdle reports whether the leader has nothing to do but replicate and keep contact, so that the
+// heartbeats that a Coordinator sends for many Raft groups at once suffice.
 func (l *leadership) isIdle() bool { return areAtRest(leaderMechanisms[:], l) }
 
-// changesNothing reports whether a heartbeat leaves the protocol state unchanged. The node's role
-// needs no check: a candidate knows no leader, and a leader rejects requests from itself.
+// changesNothing reports whether a heartbeat leaves the protocol state unchanged. changesNothing
+// asks each mechanism, a part of the node such as its election timer. The node's role needs no
+// check: a candidate knows no leader, and a leader rejects requests from itself.
 func (n *node) changesNothing(req *AppendEntriesRequest) bool {
 	for i := range nodeMechanisms {
 		if isNews := nodeMechanisms[i].isNews; isNews != nil && isNews(n, req) {

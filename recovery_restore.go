@@ -131,8 +131,9 @@ func (l *leadership) endRestore(err error) {
 // longer holds up a leadership transfer or another Restore.
 const readerTimeout = 10 * time.Second
 
-// needsLeader reports whether a restore is running and making progress. A leadership transfer or
-// another Restore would waste that work.
+// needsLeader reports whether a restore is running and making progress: its snapshot has been read
+// in full, or its reader has returned data within readerTimeout. A leadership transfer or another
+// Restore would waste that work.
 func (u *restoreCall) needsLeader(now time.Time) bool {
 	return u != nil && (u.sink != nil || now.Sub(time.Unix(0, u.heard.Load())) < readerTimeout)
 }
@@ -195,8 +196,8 @@ func (n *node) handleRestoreWritten(e restoreWrittenEvent) {
 
 // restoreIsReady reports whether a user's snapshot is ready to replace the log, in which case the
 // leader appends nothing more. The latest configuration and an entry of this term must be committed
-// first. Otherwise the snapshot's index, which counts as committed, would allow membership changes
-// too early (R8).
+// first. Otherwise the snapshot's index, which counts as committed, would allow a membership change
+// before both are committed (R8).
 func (l *leadership) restoreIsReady() bool {
 	return l.restore != nil && l.restore.sink != nil && l.commit >= l.termStart && l.configs.latest().index <= l.commit
 }
@@ -343,6 +344,8 @@ func (l *leadership) saveOldState(u *restoreCall) bool {
 	if _, ok := trialOf(u.sink); !ok || !u.savesOld {
 		return true
 	}
+	// t is the state of this node's own snapshots: setting wanted requests one, and busy is true
+	// while one is being taken.
 	t, isSaved := &l.taking, l.log.snap.index == l.applied()
 	if u.saving.IsZero() {
 		if l.applied() < l.commit {
@@ -359,6 +362,8 @@ func (l *leadership) saveOldState(u *restoreCall) bool {
 // were applied, a rollback would return the FSM to an older state than clients have already seen.
 func (n *node) pausesApplying() bool {
 	l := n.leading
+	// saving is set once the leader has begun to take a snapshot to roll back to. userRestoring is
+	// true from the closing of the user's snapshot until the restore or the rollback ends.
 	savesOldState := l != nil && l.restore != nil && !l.restore.saving.IsZero()
 	// In a switchover, a leader's older snapshot replaces this node's unconfirmed one (R39).
 	return n.userRestoring || n.forks.switchover != nil || savesOldState
@@ -415,6 +420,8 @@ func (n *node) handleRolledBack(e rolledBackEvent) {
 		n.stopAfterTrial(t, fmt.Errorf("%w; and the snapshot could not be removed: %w", t.refusal, e.err))
 		return
 	}
+	// The snapshot is gone, so the StableStore need no longer list it as one that the FSM has not
+	// restored.
 	n.removeRecordItem(unrestoredItem(t.snapshot))
 	n.note.restored()
 	n.resumeAfterTrial(t, withoutEffect(fmt.Errorf(
@@ -428,7 +435,8 @@ func (n *node) stopAfterTrial(t *restoreTrial, err error) {
 }
 
 // removeRefused deletes the snapshots that the FSM has refused, if the store supports deletion.
-// This completes a rollback that a crash interrupted.
+// This completes a rollback that a crash interrupted. items is the StableStore's record of
+// snapshots, which lists the refusals.
 func removeRefused(snaps SnapshotStore, items recordItems) {
 	if s, ok := snaps.(snapshotRemover); ok {
 		for _, item := range items {
@@ -476,8 +484,9 @@ func (r *Raft) Backup(ctx context.Context, w io.Writer) error {
 	return nil
 }
 
-// committedSnapshot opens a snapshot that has all acknowledged writes. It starts over if an
-// uncommitted restore replaces the state meanwhile (R39).
+// committedSnapshot opens a snapshot that has all acknowledged writes. It starts over if a Restore
+// replaces the state meanwhile and is not committed yet, because the cluster may still give that
+// state up (R39).
 func (r *Raft) committedSnapshot(ctx context.Context) (*SnapshotMeta, io.ReadCloser, error) {
 	for {
 		if _, err := r.ReadIndex(ctx); err != nil {
@@ -524,6 +533,8 @@ func (r *Raft) snapshotWithin(ctx context.Context) (*SnapshotMeta, io.ReadCloser
 	var needed uint64
 	for _, meta := range all {
 		switch {
+		// confirmed is the commit index, or 0 while that comes from a snapshot that no leader has
+		// confirmed.
 		case meta.Index > r.status().confirmed || meta.Index < needed:
 		case r.fsm.unfinished.has(meta):
 			needed = meta.Index

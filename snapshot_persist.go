@@ -103,7 +103,7 @@ func (s *shared) recordFailedPersists() {
 var errFailedPersist = errors.New("the FSM's Persist has failed for this snapshot, so it may lack data")
 
 // unfinishedSnapshots knows the stored snapshots whose Persist has not succeeded. It is safe for
-// concurrent use.
+// concurrent use. Such a snapshot may lack data, but a store can list it all the same.
 type unfinishedSnapshots struct {
 	store SnapshotStore
 
@@ -334,7 +334,8 @@ func (u *unfinishedSnapshots) checksum(snapshot string, stopping <-chan struct{}
 	return sum.Sum32(), nil
 }
 
-// failedAttempt is a snapshot whose Persist has failed.
+// failedAttempt is a snapshot whose Persist has failed. id is its last entry, and before describes
+// the snapshots that the store had before the call.
 type failedAttempt struct {
 	unfinished *unfinishedSnapshots
 	before     storeSurvey

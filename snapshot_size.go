@@ -14,6 +14,8 @@ import (
 // snapshot, and the server at once compacts the log and takes a snapshot that it has put off. Only
 // if space is still short does the server delete an older snapshot, or report a low disk (R35).
 
+// init gives package raftnode the hook by which it makes the node of a FileSnapshotStore schedule
+// its snapshots and compactions by bytes, instead of by counts of entries.
 func init() {
 	private.SnapshotBySize = func(snapshots any, rule bysize.Rule) { snapshots.(*FileSnapshotStore).rule = rule }
 }
@@ -42,7 +44,8 @@ func (w *spaceWatch) isSized() bool {
 	return s.rule != bysize.Rule{} && hasDefaults && hasSpace
 }
 
-// isSnapshotDue reports whether the log has grown enough for a snapshot.
+// isSnapshotDue reports whether the log has grown enough for a snapshot. The log's growth is
+// measured in entries or, if isSized, in bytes against the size of the last snapshot.
 func (w *spaceWatch) isSnapshotDue(log *raftLog) bool {
 	if !w.isSized() {
 		return log.hasGrownBy(w.conf().SnapshotThreshold)
@@ -51,8 +54,9 @@ func (w *spaceWatch) isSnapshotDue(log *raftLog) bool {
 }
 
 // checkDue reports whether the log has grown enough for a snapshot, at the start and at each
-// periodic check. It also notes whether only the rule by bytes has put the snapshot off, so that
-// the snapshot can be taken at once if disk space runs short.
+// periodic check. It also notes whether only the log's size in bytes has put off a snapshot that
+// SnapshotThreshold alone would call for, so that the snapshot can be taken at once if disk space
+// runs short.
 func (w *spaceWatch) checkDue(log *raftLog) bool {
 	isDue := w.isSnapshotDue(log)
 	w.sizing.isPutOff = !isDue && log.hasGrownBy(w.conf().SnapshotThreshold)
@@ -60,7 +64,8 @@ func (w *spaceWatch) checkDue(log *raftLog) bool {
 }
 
 // usualTrailing returns how many of the log's last entries compaction keeps on a disk with enough
-// space.
+// space. That is TrailingLogs or, if isSized, a number that depends on the sizes of the entries and
+// of the last snapshot.
 func (w *spaceWatch) usualTrailing(log *raftLog) uint64 {
 	if !w.isSized() {
 		return w.conf().TrailingLogs
@@ -73,12 +78,15 @@ func (w *spaceWatch) usualTrailing(log *raftLog) uint64 {
 func (w *spaceWatch) hasLongerLog(log *raftLog) bool {
 	// The log keeps more than TrailingLogs entries, and the snapshot covers some of them.
 	keepsMore := min(w.usualTrailing(log), log.last.index-log.floor.index) > w.conf().TrailingLogs && log.floor.index < log.snap.index
+	// isPutOff means that a count of entries would have made a snapshot due, and isSized that sizes
+	// in bytes decide instead.
 	return keepsMore || w.sizing.isPutOff && w.isSized()
 }
 
 // giveUpLongerLog frees disk space by returning to the limits of SnapshotThreshold and TrailingLogs
-// until the next snapshot (R47). It compacts the log, and requests a snapshot if the rule by bytes
-// has put one off.
+// until the next snapshot (R47). It compacts the log, and requests a snapshot if one was put off.
+// Both limits can be exceeded while sizes in bytes, and not counts of entries, schedule snapshots
+// and compactions.
 func (n *node) giveUpLongerLog() {
 	if !n.space.hasLongerLog(&n.log) {
 		return

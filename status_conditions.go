@@ -20,7 +20,8 @@ import (
 // This section finds a server's own conditions, and keeps them for Status and the log. Package
 // internal/protocol/health has the list of conditions, and the abilities that each takes away.
 
-// selfCheck holds what a server records only in order to know its conditions.
+// selfCheck holds what a server records only in order to know its conditions, the flags for its
+// health problems.
 type selfCheck struct {
 	findings   *findings
 	examinedAt time.Time // when findings was last brought up to date
@@ -55,6 +56,8 @@ func (n *node) conditions() health.Conditions {
 // slow, hung, failing, short of space or unreadable, or cannot hold this library's keys. The result
 // also has the flag for Config.AvoidLeadership.
 func (n *node) diskConditions() health.Conditions {
+	// drawbacks has the flags for a slow disk and AvoidLeadership, and capabilities those for disk
+	// space. The supported version is below the configured one if the StableStore cannot store it.
 	return conditionsIn(n.writer.drawbacks(n.conf(), n.now)|n.space.capabilities()) |
 		health.If(n.writer.times.usual > health.SlowWrite && !n.writer.times.isOutdated(n.now), health.DiskSlow) |
 		health.If(n.space.unfit.err != nil, health.SnapshotTooLarge) |
@@ -122,6 +125,8 @@ func (n *node) memberConditions() (c health.Conditions) {
 // stranger returns the reason why this server keeps refusing another server's requests, such as a
 // wrong cluster ID or server ID. It returns nil if the server refuses none.
 func (n *node) stranger() error {
+	// The three records are of requests from another cluster, of duplicate server IDs, and of
+	// unrecognized servers. Only a refusal that keeps recurring counts.
 	return cmp.Or(n.cluster.refusals.Recurring(n.now), n.addressBook.doubles.Recurring(n.now), n.addressBook.strangers.Recurring(n.now))
 }
 
@@ -129,6 +134,7 @@ func (n *node) stranger() error {
 // snapshots are forgotten after a while if no snapshot is due, because nothing would try again.
 func (n *node) snapshotFailure() error {
 	t := &n.taking
+	// Repeated returns the latest failure only if it followed another without a success in between.
 	switch at, err := n.note.failedSnapshots.Repeated(); {
 	case t.busy && n.now.Sub(t.since) > snapshotWarnAfter:
 		return errSnapshotHangs
@@ -198,8 +204,9 @@ func (f *findings) set() health.Conditions {
 	return f.conditions
 }
 
-// with returns the record of a server that is now in the given conditions. A condition that f has
-// already keeps its start time. f is not modified.
+// with returns the record of a server that is now in the given conditions, its health problems.
+// cause returns the error behind one of them. A condition that f has already keeps its start time.
+// f is not modified.
 func (f *findings) with(conditions health.Conditions, now time.Time, cause func(health.Conditions) error) *findings {
 	if conditions == 0 {
 		return nil
@@ -272,6 +279,8 @@ func (n *node) examine(isDue bool) {
 func (n *node) mayExamineLater() bool {
 	s, applied := &n.self, n.applied()
 	isBusy := applied < n.log.last.index || n.leading != nil && n.leading.reads.underWay()
+	// replayTo is the commit index that the FSM must reach after a start or a restore, and findings
+	// is nil while the server has no health problem.
 	hasReplayed := s.replayTo > 0 && applied >= s.replayTo
 	isHealthy := s.findings == nil && hasReplayed && n.leader.id != "" && n.storeOutage == nil
 	return isBusy && isHealthy && n.now.Sub(s.examinedAt) < time.Millisecond
@@ -298,6 +307,7 @@ const unlogged = health.DiskSlow | health.CannotForward | health.FSMLags | healt
 func (n *node) checkConditions() {
 	n.examine(true)
 	var lasting health.Conditions
+	// unlogged is the set of conditions without a log line of their own.
 	for c := range (n.self.findings.set() & unlogged).Each() {
 		lasting |= health.If(n.now.Sub(n.self.findings.each[c].at) >= failurelog.Lasting, c)
 	}
@@ -312,8 +322,9 @@ func (n *node) checkConditions() {
 	}
 }
 
-// conditionsIn returns the conditions that the flags of a heartbeat response stand for. The flag
-// Replays does not say why entries wait for the FSM.
+// conditionsIn returns the conditions that the flags of a heartbeat response stand for. Conditions
+// are the flags of package health. The flag Replays does not say why entries wait for the FSM, so
+// it always becomes Replaying.
 func conditionsIn(flags Capabilities) health.Conditions {
 	return health.If(flags&AvoidsLeadership != 0, health.AvoidsLeadership) |
 		health.If(flags&DiskStalls != 0, health.DiskStalled) |
@@ -360,8 +371,8 @@ type leaderLink struct {
 	soughtIn  uint64 // the last term in which findLeader has done its work; owned by the main loop
 }
 
-// mayTestLink reports whether this server should test its link to the leader: it is a follower
-// outside a host's groups, and the leader accepts forwarded calls.
+// mayTestLink reports whether this server should test its link to the leader: it is a follower that
+// is not one of many Raft groups on a host, and the leader accepts forwarded calls.
 func (n *node) mayTestLink() bool {
 	return n.leading == nil && n.group == nil && n.forwarding.offer == takesCalls
 }
@@ -440,7 +451,8 @@ func (s *shared) checkLink(to Server, timeout time.Duration) error {
 	resp, err := ask(ctx, s.trans, s.localID, to.ID, to.Address, plainRequest(ForwardIdentity))
 	if err == nil && ServerID(resp.ID) == s.localID {
 		// Either this server has answered itself, or the transport echoes headers (R26). A request
-		// that no server takes from itself tells which.
+		// that no server takes from itself tells which. signed adds this server's header to the
+		// request.
 		resp, err = ask(ctx, s.trans, s.localID, to.ID, to.Address, s.signed(plainRequest(ForwardHistory)))
 	}
 	if err != nil {
@@ -458,7 +470,9 @@ func (s *shared) checkLink(to Server, timeout time.Duration) error {
 // request, and never a lack of progress: a slow line, a slow disk or a long restore keeps a healthy
 // peer's match index still for minutes.
 
-// peerHealth is the leader's evidence of a peer's conditions.
+// peerHealth is the leader's evidence of a peer's conditions, the flags for its health problems.
+// observed holds those that the leader derives itself, from the peer's progress and failed
+// requests.
 type peerHealth struct {
 	reported     Capabilities // the flags of the peer's last heartbeat response
 	reportedAt   time.Time    // when that heartbeat was sent
@@ -489,14 +503,16 @@ func (p *peer) conditions() health.Conditions {
 }
 
 // holdsUpFirstCommit reports whether this server has seen no commit for health.Late, even before it
-// was elected, and the peer lacks the first entry of its term. The time spans terms, because
-// peer.lag starts again with each leadership, and so never expires while leaders change quickly.
+// was elected, and the peer lacks the first entry of this leader's term (termStart). The time spans
+// terms, because peer.lag starts again with each leadership, and so never expires while leaders
+// change quickly.
 func (l *leadership) holdsUpFirstCommit(p *peer) bool {
 	return l.commit < l.termStart && p.progress.Match < l.termStart && l.self.commitLag.IsLate()
 }
 
-// conditionsOf returns the conditions that a peer is in, as far as this leader knows. A peer that
-// has not answered a new leader yet counts as up until a request fails or the lease runs out.
+// conditionsOf returns the flags for a peer's health problems, as far as this leader knows. A peer
+// that has not answered a new leader yet counts as up until a request fails or LeaderLeaseTimeout
+// has passed.
 func (l *leadership) conditionsOf(p *peer) health.Conditions {
 	// The last heartbeat has failed, and no request that was sent since has succeeded.
 	isStillSilent := p.silent && (!p.answered || p.contact.Before(p.missedAt))
@@ -525,6 +541,7 @@ func (l *leadership) can(p *peer, a health.Abilities) bool { return l.conditions
 func (l *leadership) isInDoubt(p *peer) bool {
 	// A request has failed since the peer last took entries, or the peer has only just come back.
 	hasFailed := !p.refusedSince.IsZero() || l.now.Before(p.doubtedUntil)
+	// The peer is being sent a snapshot, or has reported that it is restoring one.
 	getsSnapshot := p.sending != nil || p.restores
 	return !p.answered || p.silent || hasFailed && !getsSnapshot
 }
@@ -550,7 +567,8 @@ func (l *leadership) votersWithout(id ServerID) []ServerID {
 }
 
 // noteRefusal records that a request with entries or a snapshot to a peer has failed. If such
-// failures last, the peer gets the condition NoEntries.
+// failures go on for lastingAfter, the peer gets the health flag NoEntries. Until then
+// (doubtedUntil), only an acknowledgement shows that the peer takes entries.
 func (l *leadership) noteRefusal(p *peer) {
 	if p.refusedSince.IsZero() {
 		p.refusedSince, p.doubtedUntil = l.now, l.now.Add(l.conf().lastingAfter())
@@ -561,6 +579,8 @@ func (l *leadership) noteRefusal(p *peer) {
 // about what it will do now. So they are forgotten, and for a while only an acknowledgement shows
 // that the peer takes entries.
 func (l *leadership) welcomeBack(p *peer) {
+	// reportedAt is when the last heartbeat that the peer has answered was sent. p.loop detects a
+	// peer that needs one snapshot after another.
 	if l.now.Sub(p.reportedAt) >= health.Late {
 		p.loop.floor = 0 // the absence explains why the peer needs another snapshot
 	}
@@ -582,6 +602,7 @@ func (l *leadership) examinePeer(p *peer, resp *AppendEntriesResponse, sent time
 		// The peer needs no entries, so its failed requests no longer count.
 		p.forgive()
 	}
+	// termStart is the index of the first entry of this leader's term.
 	if p.followsSince.IsZero() && p.progress.Match >= l.termStart {
 		p.followsSince = sent
 	}
@@ -608,6 +629,8 @@ func (l *leadership) trackSnapshot(p *peer) bool {
 	if data == nil {
 		return true // the transfer waits for its turn
 	}
+	// p.sent is the number of bytes at the last heartbeat, and p.sending.sent the time at which the
+	// transfer began.
 	if sent := data.Count(); sent != p.sent {
 		p.sent = sent
 		if l.now.Sub(p.sending.sent) > l.conf().HeartbeatTimeout {

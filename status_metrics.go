@@ -39,6 +39,7 @@ type gaugeWorkers struct {
 	peers  []ServerID        // peers whose replication gauges were last emitted; guarded by known
 	raised health.Conditions // the conditions that the server has ever been in; guarded by known
 
+	// aging is true while the goroutine for the log's age runs. The other one holds known.
 	aging atomic.Bool
 }
 
@@ -74,9 +75,11 @@ func (g *gauges) end() {
 		return
 	}
 	g.spawn(func() {
+		// This waits for any emission that is running; emitGauges releases the lock.
 		g.gaugers.known.Lock()
 		g.emitGauges()
 	})
+	// A former leader also resets the gauge for the age of its log.
 	if g.led {
 		g.spawn(g.emitLogAge)
 	}
@@ -178,7 +181,8 @@ func (w *gaugeWorkers) values(st Status) []gauge {
 }
 
 // emitLogAge emits the age of the leader's oldest log entry, or 0 if this server is no longer the
-// leader.
+// leader. emitLogAge then clears the flag aging, which keeps a second emission from starting while
+// one runs.
 func (s *shared) emitLogAge() {
 	defer s.gaugers.aging.Store(false)
 	age := float32(0)
@@ -318,7 +322,8 @@ func (c *callCounts) isPending() bool {
 	return c.commitTime.IsPending()
 }
 
-// flush starts the goroutine that emits the recorded metrics. Each step calls it.
+// flush starts the goroutine that emits the recorded metrics. Each step of the main loop calls
+// flush.
 func (c *callCounts) flush(s *shared) {
 	if !metrics.Installed() || !c.isPending() {
 		return
