@@ -238,9 +238,10 @@ func (r *ForwardResponse) lastBatch() uint64 { return r.Number }
 
 // ForwardIdentity and ForwardHistory.
 
-// setOrigin sets the part of a server's identity that says how its cluster began. numbers holds the
-// ID of the server's disk, the hash of its address list, and the disk IDs of the cluster's
-// founders. former is the cluster ID that the server had before a recovery, or 0.
+// setOrigin sets the part of a server's identity that says how its cluster began. numbers holds,
+// in this order, the random number that the server drew for its empty disk, the hash of the list
+// that it gave to JoinCluster, and the random numbers of the cluster's first voters. former is the
+// cluster ID that the server had before a recovery, or 0. Both reuse fields of other responses.
 func (r *ForwardResponse) setOrigin(numbers []uint64, former clusterid.ID) {
 	r.Indexes, r.Number = numbers, uint64(former)
 }

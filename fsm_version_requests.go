@@ -105,9 +105,10 @@ func (r *Raft) shareVersionRequest(ctx context.Context, version uint64) error {
 	return withEffect(err)
 }
 
-// awaitVersionRequests waits for other calls' requests to the leader until the version is required,
-// or a request that began after this call is refused. If there is no request to wait for, it makes
-// one and returns its result.
+// awaitVersionRequests waits for other calls' requests to the leader until RequireVersion has
+// succeeded for the version, or a request that began after this call (c.after) is refused. If there
+// is no request to wait for, it makes one and returns its result. The caller takes ErrNoEffect off
+// the result if c.isInDoubt is set.
 func (r *Raft) awaitVersionRequests(ctx context.Context, c *versionCaller) error {
 	q, version := &r.versions.requests, c.version
 	halfTime := time.After(time.Until(c.deadline) / 2)
@@ -125,7 +126,8 @@ func (r *Raft) awaitVersionRequests(ctx context.Context, c *versionCaller) error
 			if req.number > c.after && errors.Is(req.err, ErrOldVersion) {
 				return req.err
 			}
-		// From now on the call waits only for a newer request that ends by its deadline.
+		// The call must keep time for a request of its own, so join becomes stricter (isUrgent).
+		// The request that the call leaves may still succeed.
 		case <-halfTime:
 			c.isUrgent, c.isInDoubt = true, true
 		case <-ctx.Done():

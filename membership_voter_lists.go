@@ -41,8 +41,8 @@ type peerConfig struct {
 
 // askAgain makes the next request ask for the peer's configuration, because the peer may have
 // restarted with another. Until the peer answers, its old configuration no longer counts as having
-// other voters than the leader's (differs). It can still keep the leader from appending its own
-// configuration again to replace the followers' (R44).
+// other voters than the leader's (differs). The old addresses are kept, because the leader does not
+// correct the followers' voters if that would overwrite an address that this peer needs (R44).
 func (k *peerConfig) askAgain() { k.askAt, k.differs = time.Time{}, false }
 
 // forget discards the configuration that the peer has reported, because the leader has appended a
@@ -122,10 +122,12 @@ func (l *leadership) reviewVoterLists() bool {
 }
 
 // mayNeedItsAddresses reports whether a peer has another address for some member than this leader
-// has, or has yet to report its configuration and may do so soon. The leader must then not replace
-// that configuration, since the peer's address may be the only one that works from there (R44). The
-// peer's own address does not matter, because the peer does not dial it.
+// has, or has yet to report its configuration (p.list) and may do so soon. The leader must then not
+// append its own configuration to correct the followers' voters (R44), since that overwrites the
+// peer's address, which may be the only one that works from there. The peer's own address does not
+// matter, because the peer does not dial it.
 func (l *leadership) mayNeedItsAddresses(p *peer) bool {
+	// A peer that has been silent only briefly may be back soon.
 	mayBeRestarting := l.conditionsOf(p).Has(health.Down) && l.now.Sub(p.contact) < l.conf().lastingAfter()
 	// A zero askAt means that the peer's answer is outstanding; a healthy peer will give it soon.
 	if !p.removed() && (mayBeRestarting || p.list.askAt.IsZero() && l.can(p, health.Acknowledge)) {

@@ -51,7 +51,9 @@ func (c *codec) withKind(path string) string {
 	}
 }
 
-// A pathSet collects the paths, with their kinds, of the fields that are not zero.
+// A pathSet collects the fields that are set in a state or a command, so that a test can find one
+// that an older version lacks. A key is the field's dotted path, together with the kind of its
+// type.
 type pathSet map[string]bool
 
 // addEncoded adds the paths of the fields that are present in data, the JSON of a value of the type
