@@ -107,8 +107,8 @@ func (r *Raft) shareVersionRequest(ctx context.Context, version uint64) error {
 
 // awaitVersionRequests waits for other calls' requests to the leader until RequireVersion has
 // succeeded for the version, or a request that began after this call (c.after) is refused. If there
-// is no request to wait for, it makes one and returns its result. The caller takes ErrNoEffect off
-// the result if c.isInDoubt is set.
+// is no request to wait for, it makes one and returns its result. If c.isInDoubt is set, the caller
+// must not trust an ErrNoEffect in the result.
 func (r *Raft) awaitVersionRequests(ctx context.Context, c *versionCaller) error {
 	q, version := &r.versions.requests, c.version
 	halfTime := time.After(time.Until(c.deadline) / 2)
