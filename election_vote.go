@@ -55,7 +55,8 @@ func (v voter) vote(q voteQuestion) ballot {
 		return ballot{reason: reason} // the request's term is not adopted either (R7)
 	}
 	b := ballot{adopt: q.term > v.hard.term}
-	// Rule 2: the node has voted for nobody else in this term, and the log is up to date.
+	// Rule 2 of Figure 2: the node has voted for nobody else in this term, and the candidate's log
+	// is up to date.
 	if !b.adopt && v.hard.vote != (serverRef{}) && !v.hard.vote.is(q.from) {
 		b.reason = "already voted"
 		return b
@@ -218,7 +219,8 @@ func (n *node) challengedBy(q voteQuestion) string {
 	return n.replacedAs(fmt.Sprintf("%s stands for election in term %d", q.from, q.term))
 }
 
-// unlessStoreUnhealthy turns a grant into a refusal if this node could not store its vote in time
+// unlessStoreUnhealthy turns a granted vote into a refusal while this node must stay out of
+// elections: its stores fail or hang, its log has lost entries, or a Restore is replacing its state
 // (R16).
 func (n *node) unlessStoreUnhealthy(b ballot) ballot {
 	if b.granted && n.storeUnhealthy() {
@@ -266,7 +268,8 @@ func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 	}
 	// The request may show that the sender has moved to another address.
 	n.addressBook.hear(q.from, req.LeaderLost)
-	// A peer that awaits its vote sends a pre-vote only to prove that it can reach this leader.
+	// A Staging peer, which is not a voter yet, sends a pre-vote only to prove that it can reach
+	// this leader.
 	if n.leading != nil && n.leading.noteCallBack(q.from.id) {
 		rpc.Respond(&RequestPreVoteResponse{RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: n.hard.term}, nil)
 		return

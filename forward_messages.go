@@ -114,8 +114,8 @@ type ForwardResponse struct {
 	// ForwardCommands it holds each command's log index, or 0 for a command that this request has
 	// not appended and never will. It is empty if the receiver does not know the outcome. For
 	// ForwardRead it holds the read index, and for ForwardArrived the number of bytes received. For
-	// ForwardIdentity it holds the random ID of the server's disk, the hash of the server's address
-	// list, and the disk IDs of the cluster's founders.
+	// ForwardIdentity it holds the random ID of the server's disk, the hash of the addresses that
+	// the server gave to JoinCluster, and the disk IDs of the cluster's first voters.
 	Indexes []uint64
 
 	// Number is the sequence number of the last batch of forwarded commands that the receiver has
@@ -246,10 +246,9 @@ func (r *ForwardResponse) setOrigin(numbers []uint64, former clusterid.ID) {
 	r.Indexes, r.Number = numbers, uint64(former)
 }
 
-// origin returns the ID of the server's disk, the hash of its address list and the disk IDs of the
-// cluster's founders. All are zero for a server that was started without an address list. Indexes
-// carries them in that order. The address list is the one from which the servers form a cluster,
-// and the founders are that cluster's first members.
+// origin returns how the responding server's cluster began: the random ID of the server's disk, the
+// hash of the addresses that the server gave to JoinCluster, and the disk IDs of the cluster's
+// first voters. All are zero for a server that was started without such addresses.
 func (r *ForwardResponse) origin() (disk, list uint64, founders []uint64) {
 	if len(r.Indexes) < 2 {
 		return 0, 0, nil

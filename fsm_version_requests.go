@@ -84,10 +84,9 @@ func (q *versionRequests) finish(req *versionRequest, err error) {
 	close(req.done)
 }
 
-// shareVersionRequest asks the leader to require an FSM version, and returns the outcome: of
-// another call's request if possible, and otherwise of its own. An error that claims to have had no
-// effect (ErrNoEffect) loses that claim if the call has also waited for a request that may have had
-// one (isInDoubt), unless that can be ruled out.
+// shareVersionRequest asks the leader to require an FSM version, sharing a concurrent call's
+// request if possible. The error matches ErrNoEffect only if none of the requests that this call
+// has made or waited for can have raised the version.
 func (r *Raft) shareVersionRequest(ctx context.Context, version uint64) error {
 	deadline, _ := ctx.Deadline()
 	began, before := time.Now(), r.status()
@@ -166,7 +165,8 @@ func (r *Raft) requestVersion(ctx context.Context, version uint64) error {
 	return err
 }
 
-// isLedBy reports whether a status, which may be nil, is that of the leader in the current term.
+// isLedBy reports whether leader, which may be nil, is the status of this server's leader in the
+// current term.
 func (r *Raft) isLedBy(leader *Status) bool {
 	st := r.status()
 	return leader != nil && leader.ID == st.leader.ID && leader.Term == st.term

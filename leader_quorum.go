@@ -105,9 +105,9 @@ func (l *leadership) wouldOthersCommit() bool {
 }
 
 // isUnreached reports whether a peer's only fault is that the leader's entries get lost on the way
-// to it. Requests whose entries wait for a slow disk time out too, but then the peer's answers to
-// heartbeats show a longer log. Those of hashicorp/raft do not, so the result is false for a peer
-// that has sent none of the fields that this library adds.
+// to it. A slow disk causes timeouts too, but then the peer's heartbeat responses show a longer
+// log. The responses of hashicorp/raft do not show that, so the result is false unless the peer is
+// known to run this library.
 func (l *leadership) isUnreached(p *peer) bool {
 	err := p.failureLogs.last.err
 	runsThisLibrary := p.reported != 0 || p.callsBack || p.cluster.Last != clusterid.Absent
@@ -143,8 +143,8 @@ func (l *leadership) failWaiting(types ...LogType) {
 	l.proposals.refuseSome(failure)
 }
 
-// lossOfBarrier returns the error for a queued barrier at the end of the leadership, or nil for any
-// other proposal. Services expect the same error as if the barrier had been appended.
+// lossOfBarrier returns the error for a barrier that is still queued when the leadership ends, or
+// nil if f is no barrier. Services expect the same error as if the barrier had been appended.
 func lossOfBarrier(f *logFuture) error {
 	if f.log.Type != LogBarrier {
 		return nil

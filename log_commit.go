@@ -38,9 +38,9 @@ func (c *commitment) raise(index uint64) bool {
 }
 
 // hear notes a commit index that a leader has sent, before raise is called with it. The first such
-// index that is not below this server's own shows that the server's index is no longer just that of
-// its stores (R46). An equal index counts too: in an idle cluster, the leader has none beyond the
-// snapshot with which a follower starts.
+// index that is at least this server's own confirms the commit index with which the server started
+// (R46). An equal index counts, because an idle leader may have committed nothing beyond the
+// follower's snapshot.
 func (c *commitment) hear(index uint64) {
 	if !c.isFromLeader && index > 0 && index >= c.commit {
 		c.isFromLeader, c.firstHeard = true, index

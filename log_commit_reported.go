@@ -66,9 +66,9 @@ func (n *node) writesFirstHeard() bool {
 	return n.commitment.firstHeard > 0 && n.group == nil && !n.conf().RestoreCommittedLogs
 }
 
-// endFirstHeard lets the FSM go on once the write of the entries up to the first commit index that
-// this server has heard has succeeded or failed. The FSM must go on after a failure too, since only
-// a snapshot may free the disk.
+// endFirstHeard clears firstHeard, the first commit index that this server has heard, once the
+// write of the entries up to it has succeeded or failed. The FSM waits while firstHeard is set, and
+// must go on after a failure too, since only a snapshot may free the disk.
 func (n *node) endFirstHeard() {
 	isWriting := n.log.durable < n.commitment.firstHeard && n.commitment.firstHeard <= n.log.last.index
 	if !isWriting {
@@ -110,10 +110,10 @@ type committedChange struct {
 	respond func(error)
 }
 
-// completeChanges completes the membership calls whose entries this server has stored. It fails
-// those whose write has failed, or hangs on a former leader. That wait is longer than a command's:
-// an operator may be removing this very server for its slow disk. The status must have been
-// published, because the callers read it next.
+// completeChanges answers the membership calls whose entries are committed. A call succeeds once
+// this server has stored its entry. It fails if that write has failed, or hangs on a former leader.
+// Such a call waits longer than a command, because an operator may be removing this very server for
+// its slow disk. The status must have been published, because the callers read it next.
 func (n *node) completeChanges() {
 	n.committedChanges = slices.DeleteFunc(n.committedChanges, func(c committedChange) bool {
 		switch {

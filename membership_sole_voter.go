@@ -56,11 +56,10 @@ func parseFollowMark(line string) (m followMark, ok bool) {
 	return m, err == nil
 }
 
-// refutes reports whether the follow mark forbids a sole voter to lead by the configuration c, if
-// its log ends with the entry last. It does while the log has not reached the followed leader's
-// term, and within that term unless a leader has made c. An entry of a later term comes from a
-// recovery, or from a run of another version, and makes the mark obsolete. The mark records the
-// term of a leader that this server has followed.
+// refutes reports whether the mark, the term of a leader that this server has followed, forbids the
+// server to lead as the sole voter of c. last is the log's last entry. The mark forbids that if
+// last is of an earlier term, or if last is of the mark's term and c comes from a bootstrap or a
+// recovery. An entry of a later term, from a recovery or another version's run, voids the mark.
 func (m followMark) refutes(c configEntry, last entryID) bool {
 	return last.term < m.term || last.term == m.term && c.isForced()
 }
@@ -83,12 +82,13 @@ func (n *node) isFalselyAlone() bool {
 	return n.forks.record.followed.refutes(latest, n.log.last) && n.isSoleVoterIn(latest)
 }
 
-// followEntries sets the follow mark after this server has accepted a leader's AppendEntries
-// request as planned, if a restart could leave the server as the only voter. A request that matches
-// only the start of the log proves nothing, because all logs start alike. If a leader has made the
+// followEntries runs after this server has accepted the AppendEntries request that plan describes.
+// If a restart could leave the server as the only voter, followEntries sets the follow mark, the
+// durable record that keeps such a server from electing itself (R43).
+//
+// The request must match the whole log, because all logs start alike. If a leader has made the
 // configuration, the request must also bring new entries: a leader whose removal is not committed
-// may be elected again, so its requests alone do not show that the configuration is outdated. The
-// follow mark is the durable record that keeps such a server from electing itself (R43).
+// may be elected again, so its requests alone do not show that the configuration is outdated.
 func (n *node) followEntries(plan appendPlan) {
 	isEvidence := plan.match >= n.log.last.index && (len(plan.entries) > 0 || n.configs.latest().isForced())
 	if isEvidence && n.mayRestartAlone() {
@@ -163,12 +163,12 @@ func (n *node) keepMarkThroughCompaction() (trailing uint64) {
 	return n.log.last.index - n.log.durable + 1
 }
 
-// loadFollowMark runs at the start, and removes the follow mark if the server has been recovered
-// since the mark was set. A recovery leaves an empty log, and a snapshot that the server has not
-// seen before and whose configuration has index 1. base is the snapshot that the log continues, or
-// nil. listed are the store's snapshots, and record is what the last run has stored about them. The
-// mark is the durable record that keeps a sole voter that has followed a leader from electing
-// itself (R43).
+// loadFollowMark runs at the start. If the server has been recovered, it removes the follow mark,
+// the durable record that keeps a sole voter from electing itself (R43). A recovery leaves an empty
+// log, and a new snapshot whose configuration has index 1.
+//
+// base is the snapshot that the log continues, or nil. listed are the store's snapshots, and record
+// is the last run's record of them.
 func (n *node) loadFollowMark(base *SnapshotMeta, listed []*SnapshotMeta, record unrestored) error {
 	if base == nil || n.log.last != n.log.snap || !n.configs.latest().isForced() {
 		return nil

@@ -19,9 +19,8 @@ import (
 //     write of its own, and gives up the no-ops of the terms in which it has led.
 
 // unmarkedStart holds what a sole voter needs to find out whether it has followed a leader without
-// recording that in a follow mark (R43). It is set at the start, and only if the server's
-// configuration comes from a bootstrap or a recovery. The mark is the durable record that keeps a
-// sole voter from electing itself.
+// storing a follow mark, the record that would keep it from electing itself (R43). The fields are
+// set at the start, and only if the configuration comes from a bootstrap or a recovery.
 type unmarkedStart struct {
 	delay time.Duration // how much later the server first campaigns
 
@@ -178,10 +177,10 @@ func (n *node) mayCompareLastCommand(req *AppendEntriesRequest, from serverRef) 
 	return isOfOwnCluster && needsProof && !isHeartbeat(req) && checkAppend(req) == nil
 }
 
-// rejoin makes this sole voter a follower of a leader that has all of its commands, and sets the
-// follow mark. It discards the entries of later terms than the last command's, which the server has
-// appended while it led alone. It does nothing if a snapshot already covers one of those entries.
-// The follow mark is the durable record that keeps the server from electing itself again (R43).
+// rejoin makes this sole voter a follower of a leader that has all of its commands, and records
+// that durably, so that the server does not elect itself again (R43). The entries of later terms
+// than the last command's date from when the server led alone, and are discarded. If a snapshot
+// already covers one of them, the server does not rejoin.
 func (n *node) rejoin(leader serverRef) {
 	kept := entryID{n.unmarked.command.Index, n.unmarked.command.Term}
 	for n.log.contains(entryID{kept.index + 1, kept.term}) {

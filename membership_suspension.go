@@ -112,11 +112,10 @@ func (l *leadership) advanceSuspensions() {
 	}
 }
 
-// vouchFor advances the time of the last contact with a suspended voter, which is sent nothing and
-// so can't answer, to that of a majority of the other voters. Otherwise the quorum check could
-// depose this leader during the suspension, and its successor would not know that the voter has
-// lost its log. Contact confirms no read, and commits nothing. A voter is suspended for a while
-// after it has lost its log (R30).
+// vouchFor advances the time of the last contact with p to that of a majority of the other voters.
+// p is a voter that has lost its log, and for now is sent nothing that it could answer (R30).
+// Without this, the quorum check could depose the leader, whose successor would not know of the
+// loss. The time of contact confirms no read, and commits nothing.
 func (l *leadership) vouchFor(p *peer) {
 	others := l.votersWithout(p.server.ID)
 	if len(others) == 0 {
@@ -145,9 +144,8 @@ func (l *leadership) mayCountAgain(p *peer) bool {
 	return l.isMajority(others, confirms) && !l.isMajority(others, mayStore)
 }
 
-// unheardFor returns the other voters that have answered no heartbeat that was sent after the
-// leader suspended p for the loss of its log. Heartbeats are numbered in rounds, and
-// suspension.round is the first one since the leader has stopped counting p.
+// unheardFor returns the voters other than p that have answered no heartbeat sent since the leader
+// stopped counting p for the loss of its log. suspension.round numbers the first such heartbeats.
 func (l *leadership) unheardFor(p *peer) []*peer {
 	return l.votersWhere(func(o *peer) bool { return o != p && o.answeredRound < p.suspension.round })
 }

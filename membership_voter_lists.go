@@ -40,9 +40,8 @@ type peerConfig struct {
 }
 
 // askAgain makes the next request ask for the peer's configuration, because the peer may have
-// restarted with another. Until the peer answers, its old configuration no longer counts as having
-// other voters than the leader's (differs). The old addresses are kept, because the leader does not
-// correct the followers' voters if that would overwrite an address that this peer needs (R44).
+// restarted with another. Until the answer, the peer's voters do not count as different from the
+// leader's. config is kept, so that the leader overwrites no address that this peer needs (R44).
 func (k *peerConfig) askAgain() { k.askAt, k.differs = time.Time{}, false }
 
 // forget discards the configuration that the peer has reported, because the leader has appended a
@@ -106,12 +105,11 @@ func haveSameVoters(a, b Configuration) bool {
 	return slices.Equal(x, y)
 }
 
-// reviewVoterLists reports whether the leader should now append its configuration again, to replace
-// that of a follower that has other voters than the leader (list.differs, R44). A majority must
-// have reported the leader's voters, and no peer may depend on addresses that only its own
-// configuration has. Then the leader probes the voters that only followers have in their
-// configurations, and the result is true if those are gone. The results of the probes (l.unlisted)
-// are discarded when no follower has other voters.
+// reviewVoterLists reports whether the leader should now append its configuration again, to correct
+// a follower whose configuration has other voters (list.differs, R44). That takes three things: a
+// majority has reported the leader's voters, no peer needs an address that only its own
+// configuration has, and the voters that only followers know of have stopped answering.
+// reviewVoterLists starts the probes of those voters, whose results are in l.unlisted.
 func (l *leadership) reviewVoterLists() bool {
 	if !slices.ContainsFunc(l.peers, func(p *peer) bool { return p.list.differs }) {
 		l.unlisted = nil

@@ -428,7 +428,8 @@ func (n *node) handleRolledBack(e rolledBackEvent) {
 		"the FSM refused the snapshot and is back in its previous state; check that the snapshot is from this service: %w", t.refusal)))
 }
 
-// stopAfterTrial stops a node that cannot return to its old state after a failed restore.
+// stopAfterTrial fails a call of Restore and stops the node, whose FSM has refused the user's
+// snapshot and cannot return to its old state.
 func (n *node) stopAfterTrial(t *restoreTrial, err error) {
 	t.call.future.respond(err)
 	n.stopWith(fmt.Errorf("the FSM refused a user's snapshot and could not get its previous state back; restart the server to continue from the log: %w", err))
@@ -590,7 +591,7 @@ func (r *Raft) RestoreBackup(ctx context.Context, backup io.Reader) error {
 const restoreGrace = 500 * time.Millisecond
 
 // restoreBackup blocks until the archive is restored or refused. At the end of the archive, before
-// anything has changed, it calls isStillWanted.
+// anything has changed, it calls isStillWanted, and gives up if the result is false.
 func (r *Raft) restoreBackup(ctx context.Context, backup io.Reader, isStillWanted func() bool) error {
 	state, err := archive.NewReaderContext(ctx, backup)
 	if err != nil {

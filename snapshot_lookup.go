@@ -46,10 +46,10 @@ func (u *unrestored) followRenames(listed []*SnapshotMeta) {
 	}
 }
 
-// allowForRecovery drops the items by which a snapshot with a new ID would inherit an FSM's refusal
-// or a failure of Persist, if the log is empty. The RecoverCluster of hashicorp/raft or of an older
-// release writes a good snapshot with the same last entry, empties the log, and does not update
-// this record.
+// allowForRecovery keeps a good snapshot from inheriting an FSM's refusal or a failure of Persist
+// that is recorded for another snapshot with the same last entry. It drops those items if the log
+// is empty, because the RecoverCluster of hashicorp/raft or of an older release writes such a
+// snapshot and empties the log, without updating this record.
 func (u *unrestored) allowForRecovery(listed []*SnapshotMeta, logs LogStore) {
 	// kindPartial says that Persist has failed for every snapshot with a given last entry.
 	isInherited := func(item recordItem) bool {
@@ -144,8 +144,8 @@ func checkEnd(opened *SnapshotMeta, id entryID) error {
 	return nil
 }
 
-// startingSnapshots wraps the SnapshotStore while a starting node restores the snapshot listed. Its
-// Open finds that snapshot even if the store is busy or has renamed it.
+// startingSnapshots wraps the SnapshotStore while a starting node restores the snapshot that the
+// field listed describes. Open finds that snapshot even if the store is busy or has renamed it.
 type startingSnapshots struct {
 	SnapshotStore
 	unfinished *unfinishedSnapshots

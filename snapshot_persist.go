@@ -44,9 +44,9 @@ type flaggingStore interface {
 	isFlagged(id string) bool
 }
 
-// persistTo calls Persist. After a success the sink is open or closed, as Persist has left it. If
-// Persist fails or panics, persistTo cancels the sink and removes the snapshot. If the store may
-// have kept the snapshot nevertheless, persistTo calls assess, which must find out and record that.
+// persistTo calls Persist, which may leave the sink open or closed. If Persist fails or panics,
+// persistTo cancels the sink and removes the snapshot. If the store may still have the snapshot
+// then, persistTo calls assess, which must check the store and record a kept snapshot as failed.
 func persistTo(sink SnapshotSink, state FSMSnapshot, assess func()) (err error) {
 	// The sinks of this library's stores can take back a snapshot that Persist has closed.
 	own, isOwn := sink.(persistSink)
@@ -346,10 +346,10 @@ type failedAttempt struct {
 	sink SnapshotSink
 }
 
-// assess finds out whether a custom store has kept the snapshot whose Persist has failed, and notes
-// that in a.unfinished. isCostly is true if the store has kept it, or has removed a complete
-// snapshot for it. Before assess waits for the store or reads from it, it presumes that the
-// snapshot was kept and calls record to store that, because the process may be killed meanwhile.
+// assess reports whether a custom store has kept the snapshot whose Persist has failed, and notes
+// that in a.unfinished. isCostly is true if the store has kept that snapshot, or has removed a
+// complete one to make room. The process may be killed during a wait or a read, so assess first
+// notes the snapshot as kept, and calls record to make that note durable.
 func (a failedAttempt) assess(record func(), stopping <-chan struct{}) (isKept, isCostly bool) {
 	// The twins are the complete snapshots with the same last entry from before the attempt. A
 	// listed snapshot is recognized as one of them by ID and size or, in doubt, by checksum.
@@ -423,11 +423,13 @@ func (a failedAttempt) note(earlier recordItems, failed, complete []*SnapshotMet
 	a.unfinished.edit(func(recordItems) recordItems { return earlier.with(items) })
 }
 
-// hasLostAll reports whether the store is known to have no complete snapshot left from which the
-// log could continue. Such a snapshot must open, and end between floor, the last compacted entry,
-// and index, the end of the snapshot base that the log continues now. The lower limit matters
-// because an FSM that keeps its state starts with a failed snapshot as the base, so compaction can
-// pass the last complete one. hasLostAll waits for a store that may be busy.
+// hasLostAll reports whether the store is known to have no complete snapshot that opens and from
+// which the log could continue. Such a snapshot ends between floor, the last compacted entry, and
+// index, the end of the snapshot base that the log continues now. hasLostAll waits for a store that
+// may be busy.
+//
+// Compaction can pass the last complete snapshot, because an FSM that keeps its state may start
+// with a failed snapshot as base.
 func (u *unfinishedSnapshots) hasLostAll(base string, floor, index uint64, stopping <-chan struct{}) (isLost bool) {
 	whileBusy(stopping, func() bool {
 		isLost = false
@@ -444,7 +446,8 @@ func (u *unfinishedSnapshots) hasLostAll(base string, floor, index uint64, stopp
 				candidates = append(candidates, meta.ID)
 			}
 		}
-		// Unless the snapshot is gone, a failure proves nothing if the store opens no other either.
+		// A failure to open a candidate proves a loss only if the store opens its newest snapshot
+		// or lists none (isProof), or if no candidate exists any more (areGone).
 		isProof, areGone := len(candidates) == 0 || len(listed) == 0 || u.opens(listed[0].ID), true
 		for _, snapshot := range candidates {
 			meta, err := u.probe(snapshot)

@@ -21,8 +21,8 @@ func init() {
 }
 
 // sizing holds the state for scheduling a server's snapshots and compactions by bytes, instead of
-// by counts of entries. Beside a large state, the log then grows longer than the counts allow
-// (R47).
+// by counts of entries. If the FSM's state is large, the log then grows longer than
+// SnapshotThreshold and TrailingLogs would allow (R47).
 type sizing struct {
 	rule     bysize.Rule // zero unless package raftnode has set one
 	baseSize int64       // the bytes of the snapshot that the log continues
@@ -83,26 +83,25 @@ func (w *spaceWatch) hasLongerLog(log *raftLog) bool {
 	return keepsMore || w.sizing.isPutOff && w.isSized()
 }
 
-// giveUpLongerLog frees disk space by returning to the limits of SnapshotThreshold and TrailingLogs
-// until the next snapshot (R47). It compacts the log, and requests a snapshot if one was put off.
-// Both limits can be exceeded while sizes in bytes, and not counts of entries, schedule snapshots
-// and compactions.
+// giveUpLongerLog frees disk space if scheduling snapshots by bytes has let the log outgrow
+// SnapshotThreshold and TrailingLogs (R47). Those limits then apply until the next snapshot.
+// giveUpLongerLog compacts the log, and requests a snapshot if one was put off.
 func (n *node) giveUpLongerLog() {
 	if !n.space.hasLongerLog(&n.log) {
 		return
 	}
 	n.space.sizing.isCramped = true
-	// A leader's snapshot needs the space, and will replace the whole log.
-	// So none is taken while one arrives, nor if another failure could cost a complete snapshot.
+	// No snapshot is taken while a leader's snapshot arrives, which needs the space and will
+	// replace the log, or if another failed Persist could cost the store a complete snapshot.
 	if t := &n.taking; n.space.sizing.isPutOff && n.receiving == nil && !t.busy && t.mayRetryEarly() {
 		t.wanted = true
 	}
 	n.compactLog()
 }
 
-// loadSizes reads, at the start, the sizes of the snapshot that the log continues and of the
-// entries that the log has kept below it. Without the latter, the first compaction after a restart
-// would keep only TrailingLogs entries. It does so if the entries cannot be read.
+// loadSizes runs at the start. It reads the size of base, the snapshot that the log continues, and
+// the sizes of the entries that the log has kept below that snapshot. If those entries cannot be
+// read, the first compaction keeps only TrailingLogs entries.
 func (w *spaceWatch) loadSizes(log *raftLog, logs LogStore, base string) {
 	w.sizing.baseSize = w.sizeOf(base)
 	if !w.isSized() || log.floor.index == log.snap.index {

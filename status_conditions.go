@@ -95,11 +95,8 @@ func (n *node) isReplaying(applied uint64) bool {
 	}
 }
 
-// memberConditions returns the health flags that concern this server's place in the cluster. A
-// stopped or removed server has only that flag. Any other may lack a leader, a link to the leader
-// or, as the leader, a majority. It may also await its vote (Staging), have lost its log, get
-// answers late, be wrongly configured as the only voter, or keep refusing another server
-// (Stranger).
+// memberConditions returns the health flags that concern this server's place in the cluster, such
+// as a missing leader or a lost log. A stopped or removed server gets only Down or Removed.
 func (n *node) memberConditions() (c health.Conditions) {
 	latest := n.configs.latest()
 	self, _ := latest.config.find(n.localID)
@@ -115,6 +112,9 @@ func (n *node) memberConditions() (c health.Conditions) {
 	default:
 		c = health.If(n.leading.lacksMajority(), health.NoMajority)
 	}
+	// A log counts as lost if it lacks entries that a DurableFSM has (work.lost), or if this voter
+	// may not vote until it has caught up. isFalselyAlone means that the server lists only itself
+	// as a voter, but has followed another leader. A stranger is a server that it keeps refusing.
 	return c | health.If(self.Suffrage == Staging, health.Staging) |
 		health.If(n.work.lost != nil || latest.index > 0 && self.Suffrage == Voter && !n.admission.Load().MayVote(n.caughtUpTo()), health.LostLog) |
 		health.If(n.note.lateAnswers.Recurring(n.now) != nil, health.SlowNetwork) |
@@ -138,7 +138,8 @@ func (n *node) snapshotFailure() error {
 	switch at, err := n.note.failedSnapshots.Repeated(); {
 	case t.busy && n.now.Sub(t.since) > snapshotWarnAfter:
 		return errSnapshotHangs
-	// A state that no leader has confirmed, or that is unusable, is no fault of the snapshots.
+	// The store is not at fault if no leader has confirmed the FSM's state, or that state is
+	// unusable.
 	case err == nil, errors.Is(err, errTentative), errors.Is(err, errBrokenFSM):
 	case n.now.Sub(at) < snapshotWarnAfter, n.space.isSnapshotDue(&n.log):
 		return err
@@ -204,9 +205,9 @@ func (f *findings) set() health.Conditions {
 	return f.conditions
 }
 
-// with returns the record of a server that is now in the given conditions, its health problems.
-// cause returns the error behind one of them. A condition that f has already keeps its start time.
-// f is not modified.
+// with returns a new record of the given conditions, a server's health problems, without modifying
+// f. cause returns the error behind one condition. A condition that f already has keeps its start
+// time.
 func (f *findings) with(conditions health.Conditions, now time.Time, cause func(health.Conditions) error) *findings {
 	if conditions == 0 {
 		return nil
@@ -214,7 +215,8 @@ func (f *findings) with(conditions health.Conditions, now time.Time, cause func(
 	next := &findings{conditions, map[health.Conditions]failure{}}
 	for c := range conditions.Each() {
 		since := now
-		// No comparison begins during a replay, so the wait for one counts from its end.
+		// Uncompared, the wait for a comparison of FSM states, counts from the end of a replay,
+		// since no comparison begins before that.
 		if f.set().Has(c) && !f.each[c].at.IsZero() && !(c == health.Uncompared && f.set().Has(health.Replaying)) {
 			since = f.each[c].at
 		}
@@ -223,7 +225,8 @@ func (f *findings) with(conditions health.Conditions, now time.Time, cause func(
 	return next
 }
 
-// problems returns the recorded health problems of the server of, in the form that Status reports.
+// problems returns the recorded health problems in the form that Status reports. The argument "of"
+// is the server that has them.
 func (f *findings) problems(of ServerID, now time.Time) (all []Problem) {
 	for c := range f.set().Each() {
 		p := Problem{Server: of, Condition: c.String()}
@@ -273,9 +276,9 @@ func (n *node) examine(isDue bool) {
 	}
 }
 
-// mayExamineLater reports whether this step may skip the update of this server's conditions, to
-// save time. It may if the server was healthy a moment ago, and is in the middle of a write or a
-// read. The step that ends the call, or else the next timer, then examines the server again.
+// mayExamineLater reports whether this step of the main loop may save time by not updating the
+// server's health flags. That is so if the server was healthy a moment ago, and a write or a read
+// is under way. The step that ends that write or read, or else the next timer, updates the flags.
 func (n *node) mayExamineLater() bool {
 	s, applied := &n.self, n.applied()
 	isBusy := applied < n.log.last.index || n.leading != nil && n.leading.reads.underWay()
@@ -341,8 +344,8 @@ func (n *node) reportedFlags(now time.Time) Capabilities {
 	// These are the flags for a slow disk or AvoidLeadership, for disk space, and for the result of
 	// comparing FSM states.
 	c := n.writer.drawbacks(n.conf(), now) | n.space.capabilities() | n.stateCapabilities()
-	// A long backlog counts after a tenth of the usual time, so that the leader prefers another
-	// successor early.
+	// An FSM that is far behind the commit index is reported after a tenth of health.Late, so that
+	// the leader soon prefers another server for a leadership transfer.
 	isFallingBehind := n.commit >= n.applied()+farBehind && n.self.fsmLag.Waited(now) >= health.Late/10
 	if isFallingBehind || n.fsmConditions().Has(health.OfFSM) {
 		c |= Replays
@@ -377,8 +380,9 @@ func (n *node) mayTestLink() bool {
 	return n.leading == nil && n.group == nil && n.forwarding.offer == takesCalls
 }
 
-// findLeader tests the link to a new leader at once if that leader advertises another address than
-// the configured one, so that calls soon go to the address that works.
+// findLeader tests at once whether this follower can reach a new leader that advertises another
+// address than the configuration has for it, so that forwarded calls soon go to the address that
+// works.
 func (n *node) findLeader() {
 	k := &n.self.leaderLink
 	// The addresses are compared only once in each term.
@@ -502,10 +506,10 @@ func (p *peer) conditions() health.Conditions {
 		health.If(p.list.differs, health.VotersDiffer)
 }
 
-// holdsUpFirstCommit reports whether this server has seen no commit for health.Late, even before it
-// was elected, and the peer lacks the first entry of this leader's term (termStart). The time spans
-// terms, because peer.lag starts again with each leadership, and so never expires while leaders
-// change quickly.
+// holdsUpFirstCommit reports whether the peer lacks the first entry of this leader's term
+// (termStart), that entry is uncommitted, and this server has waited for a commit for health.Late.
+// The wait includes earlier terms: peer.lag restarts with each leadership, and so never expires
+// while leaders change quickly.
 func (l *leadership) holdsUpFirstCommit(p *peer) bool {
 	return l.commit < l.termStart && p.progress.Match < l.termStart && l.self.commitLag.IsLate()
 }
@@ -536,8 +540,8 @@ func (l *leadership) isOverdue(p *peer) bool {
 func (l *leadership) can(p *peer, a health.Abilities) bool { return l.conditionsOf(p).Allow(a) }
 
 // isInDoubt reports whether it is too early to tell if a peer takes entries: the peer has not
-// answered yet, has just come back, or its latest requests have failed. A decision that cannot be
-// undone waits.
+// answered yet, is silent or has just come back, or its latest requests have failed. Callers put
+// off irreversible decisions meanwhile.
 func (l *leadership) isInDoubt(p *peer) bool {
 	// A request has failed since the peer last took entries, or the peer has only just come back.
 	hasFailed := !p.refusedSince.IsZero() || l.now.Before(p.doubtedUntil)
@@ -575,9 +579,8 @@ func (l *leadership) noteRefusal(p *peer) {
 	}
 }
 
-// welcomeBack records that a silent peer answers again. Its failures while it was away say nothing
-// about what it will do now. So they are forgotten, and for a while only an acknowledgement shows
-// that the peer takes entries.
+// welcomeBack records that a silent peer answers again, and forgets the requests that failed while
+// the peer was away. Until doubtedUntil, only an acknowledgement shows that the peer takes entries.
 func (l *leadership) welcomeBack(p *peer) {
 	// reportedAt is when the last heartbeat that the peer has answered was sent. p.loop detects a
 	// peer that needs one snapshot after another.
@@ -606,7 +609,8 @@ func (l *leadership) examinePeer(p *peer, resp *AppendEntriesResponse, sent time
 	if p.followsSince.IsZero() && p.progress.Match >= l.termStart {
 		p.followsSince = sent
 	}
-	// loop is the flag for a peer that needs one snapshot after another.
+	// loop is the flag for a peer that needs one snapshot after another. isRefusing means that
+	// requests with entries have failed for too long to be a passing fault.
 	loop := l.examineLoop(p)
 	isRefusing := !p.refusedSince.IsZero() && l.now.Sub(p.refusedSince) >= l.conf().lastingAfter()
 	takesSnapshot := l.trackSnapshot(p)
@@ -614,13 +618,13 @@ func (l *leadership) examinePeer(p *peer, resp *AppendEntriesResponse, sent time
 		health.If(p.awaitsSpace() && isRefusing, health.SnapshotTooLarge) | loop |
 		health.If(resp.Version < l.versions.required.Load(), health.TooOld) |
 		health.If(p.lag.IsLate(), health.CatchingUp) |
-		// A peer that awaits its vote keeps failing to prove that it can reach this leader.
+		// A peer that waits to become a voter keeps failing to prove that it can reach this leader.
 		health.If(p.server.Suffrage == Staging && p.failureLogs.callBack.Lasts(), health.CannotForward)
 }
 
 // trackSnapshot notes the progress of a snapshot transfer to a peer, and reports whether the peer
-// is receiving or restoring a snapshot. The bytes that are sent at the start of a transfer prove
-// nothing, because they may only have filled a buffer.
+// is restoring a snapshot, or receiving one without a long stall (lastingAfter). The bytes that are
+// sent at the start of a transfer prove nothing, because they may only have filled a buffer.
 func (l *leadership) trackSnapshot(p *peer) bool {
 	if p.restores || p.sending == nil {
 		return p.restores

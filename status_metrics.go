@@ -43,7 +43,7 @@ type gaugeWorkers struct {
 	aging atomic.Bool
 }
 
-// check starts the emission of the gauges if it is due, and reports whether it was.
+// check starts the emission of the gauges if that is due, and reports whether it was due.
 func (g *gauges) check() bool {
 	if g.now.Before(g.at) {
 		return false
