@@ -106,10 +106,10 @@ func (h *Host) lacked() map[string]absence {
 	return all
 }
 
-// askCallers asks the leaders that call this host for groups that it does not store whether it is a
-// voter there. It does not wait for the answers. Leaders also call non-voters, and for a while the
-// hosts that they have removed. A group in which this host is no voter is marked as excused: its
-// lack does not make the host unready.
+// askCallers finds out whether this host is a voter in the groups that it does not store, but whose
+// leaders send it requests: leaders also contact non-voters and recently removed hosts. askCallers
+// asks those leaders in the background. A group in which this host is no voter is marked as
+// excused, so that its lack does not make the host unready.
 func (h *Host) askCallers(ctx context.Context) {
 	byLeader := map[raft.ServerAddress][]string{}
 	for group, a := range h.lacked() {

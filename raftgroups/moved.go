@@ -81,11 +81,10 @@ func (h *Host) searchLeaders(ctx context.Context, groups []string) {
 	}
 }
 
-// askLeader checks whether groups have removed this host. other is a host's description of its
-// replicas, and other.Asked is that host's address. For each group that the other host leads
-// without this host as a voter, the local node asks that leader. The node believes only a committed
-// configuration that is newer than its own. The requests together may take [Config.Silence], the
-// time after which an unresponsive host counts as failed.
+// askLeader checks whether groups have removed this host. other describes the replicas of the host
+// at the address other.Asked. If that host leads a group without this host as a voter, the local
+// node asks it for the configuration, and believes only a committed one that is newer than its own.
+// All requests share one timeout, [Config.Silence].
 func (h *Host) askLeader(ctx context.Context, other *hostcall.Answer, groups []string) {
 	ctx, cancel := context.WithTimeout(ctx, h.config.Silence)
 	defer cancel()

@@ -20,11 +20,12 @@ import (
 func (h *Host) awaitedGroups() ([]string, error) {
 	stored := h.Groups()
 	var missed []string
-	// These groups are not stored here, although their leaders have called from a.first to a.last.
-	// A group is excused if its leader has said that this host is no voter.
+	// These groups are not stored here, although their leaders have sent this host requests (calls)
+	// between the times a.first and a.last. isExcused means that this host is no voter there.
 	for group, a := range h.lacked() {
-		// A few calls are normal just after a group was moved or deleted. So calls count only on a
-		// host that is empty or had just started, or if they go on for longer.
+		// A few calls are normal just after a group was moved or deleted. So calls count only if
+		// the host is empty or had just started, or if they have gone on for absences.pause, the
+		// longest expected gap between two calls.
 		if !a.isExcused && (len(stored) == 0 || h.isStartingAt(a.first) || a.last.Sub(a.first) >= h.absences.pause) {
 			missed = append(missed, group)
 		}
@@ -36,7 +37,7 @@ func (h *Host) awaitedGroups() ([]string, error) {
 	case len(stored) == 0 && h.isStartingAt(time.Now()):
 		return nil, errors.New("this host is empty and has just started: it waits to see whether a leader calls it")
 	}
-	// New replicas that have begun to work no longer count as arriving.
+	// Readiness ignores a new replica (isArriving) only until that has begun to work.
 	h.endArrivals()
 	return slices.DeleteFunc(stored, func(group string) bool { return h.isArriving(group) || h.hasLeft(group) }), nil
 }
@@ -50,7 +51,8 @@ func (h *Host) isStartingAt(t time.Time) bool { return t.Sub(h.openedAt) < h.abs
 // host's readiness does not wait for the group. It does nothing if the host may be getting back a
 // replica that it has lost.
 func (h *Host) beginArrival(group string) {
-	// A loss is possible just after the start, or if a leader already calls this host as a voter.
+	// The replica may have been lost if the host has just started, or if the group's leader already
+	// sends it requests and may count on its vote (isMissed).
 	if h.isStartingAt(time.Now()) || h.absences.isMissed(group) {
 		return
 	}
@@ -106,6 +108,7 @@ func (h *Host) isJoining(group string) bool {
 func (h *Host) hasLeft(group string) bool {
 	node := h.Node(group)
 	if node == nil {
+		// The host remembers whether the group's last node has stopped because it was removed.
 		return h.lastFaults(group).wasRemoved
 	}
 	s := node.Status()

@@ -74,9 +74,9 @@ func newScrubber(node *raft.Raft, stores Store, logger hclog.Logger) *scrubber {
 }
 
 // watchFiles makes the node report the health condition file_damaged if a file of its log is
-// deleted, moved or replaced. Unless ScrubInterval is negative, it also starts the scrubber, which
-// reports damage in the same way. The scrubber verifies the log and the snapshot at the start, in
-// each interval, and after a failed read; ask requests such a verification (a pass).
+// deleted, moved or replaced, or if the scrubber finds damage. The scrubber runs unless
+// ScrubInterval is negative. It verifies the log and the snapshot (a pass) in each interval, and on
+// request (ask) at the start and after a failed read.
 func (n *Node) watchFiles(config *Config, logger hclog.Logger) {
 	log := private.LogFilesOf(config.Store.Log)
 	if log == nil {
@@ -208,14 +208,13 @@ func (s *scrubber) pass(sourceAt func(haste int) vfs.Source) error {
 	return err
 }
 
-// verifySnapshot verifies the snapshot that the log follows. A failure counts only if it recurs.
-// sourceAt returns a reader of files that pauses between reads, and halves its pauses haste times.
-//
-// A start does not need a snapshot that was replaced, so verifySnapshot turns to the new one, and
-// halves the pauses. The reads thus get only about as fast as snapshots are written, and all pauses
-// together take less than twice as long as without a replacement. The result is errReplaced if even
-// maxHaste is too slow.
+// verifySnapshot verifies the snapshot that the log follows. A failure counts only if it recurs
+// after settlePause. If a newer snapshot replaces the one being read, verifySnapshot starts over on
+// that one, faster: sourceAt returns a file reader whose pauses between reads are halved haste
+// times. The result is errReplaced if even maxHaste cannot keep up with new snapshots.
 func (s *scrubber) verifySnapshot(sourceAt func(haste int) vfs.Source) error {
+	// With halving, reads get only about as fast as snapshots are written, and all pauses together
+	// take less than twice as long as without a replacement.
 	for haste := 0; ; haste++ {
 		source := sourceAt(haste)
 		err := s.verifySnapshotOnce(source)

@@ -44,9 +44,9 @@ func updateSentinel(dir string, isUsed bool) {
 	}
 }
 
-// expectsLog reports whether the server must not start unless the default log has its state. That
-// is so if the sentinel file, a marker beside the log's directory, shows that there has been a log.
-// A server with Join is exempt, because it would not found a new cluster.
+// expectsLog reports whether a missing or empty default log store must fail the start. That is so
+// if the sentinel file, a marker beside the log's directory, shows that there has been a log. A
+// server with Config.Join is exempt, because it would not found a new cluster.
 func (c *Config) expectsLog() bool {
 	sentinel, err := os.Stat(filepath.Join(c.Dir, layout.OwnSentinelName))
 	if err != nil || len(c.Join) > 0 {

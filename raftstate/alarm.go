@@ -68,9 +68,9 @@ const taken = -1
 // timer's log entry soon after its creation, and by when.
 func newAlarm(name string, t *timer, now time.Duration, entry arrival) *alarm {
 	delay := min(t.Delay, never)
-	// The alarm never fires before earliest, and the full delay has certainly passed at elapsed.
-	// The timer may be old already, so only the first distrustedDelay is always measured anew. The
-	// wall clock decides about the rest (trustsClock).
+	// A timer from a snapshot or a replay may be old already. So the server measures at most
+	// distrustedDelay itself (earliest), and trusts the wall clock from then until the full delay
+	// has certainly passed (elapsed).
 	a := &alarm{name: name, timer: t, earliest: now + min(delay, distrustedDelay), elapsed: now + delay}
 	// The full delay can be counted from the entry's arrival, so no wall clock can shorten it.
 	if entry.isSeen {
@@ -82,7 +82,8 @@ func newAlarm(name string, t *timer, now time.Duration, entry arrival) *alarm {
 	// The timer forgets a key of CallOnce.
 	case strings.HasPrefix(name, oncePrefix):
 		a.lane = keyLane
-	// The wall clock has a say, or the entry precedes all that this server has seen arrive.
+	// The timer depends on the wall clock, or is from a snapshot or a replay: this server has seen
+	// neither its entry (isSeen) nor an earlier one (isMissed) arrive soon after its creation.
 	case a.trustsClock || !entry.isSeen && !entry.isMissed:
 		a.lane = inheritedLane
 	case delay > distrustedDelay:
@@ -93,10 +94,9 @@ func newAlarm(name string, t *timer, now time.Duration, entry arrival) *alarm {
 	return a
 }
 
-// plan computes a.due, the time on the monotonic clock by which the alarm is sorted in its queue
-// (its lane). It converts the timer's wall-clock deadline; zero is what the wall clock showed at
-// the monotonic time 0. If due is before a.earliest, the first time at which the alarm may fire,
-// the alarm delays those with later deadlines, which keeps timers in order.
+// plan converts the timer's wall-clock deadline to a.due, the monotonic time by which the alarm is
+// sorted in its queue (lane). zero is what the wall clock showed at the monotonic time 0. An alarm
+// that is sorted before it may fire (a.earliest) holds up those behind it, which keeps their order.
 func (a *alarm) plan(zero time.Time) {
 	switch deadline := a.timer.deadline().Sub(zero); {
 	// These queues hold timers that were due, and that the leader has postponed.

@@ -73,7 +73,8 @@ func (a *alarms) change(index uint64, changes []timerChange) {
 }
 
 // reset replaces this server's schedule with the timers of a snapshot, and resets the Go timer that
-// waits for the next deadline. The arrival of the timers' log entries counts as unknown.
+// waits for the next deadline. The server has not seen these timers' log entries arrive, and so
+// cannot count their delays from then.
 func (a *alarms) reset(timers Map[string, timer]) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -30,7 +30,8 @@ type arrival struct {
 	isSeen bool
 	by     time.Duration
 
-	// isMissed is true if the server has seen an earlier entry arrive, but not this one.
+	// isMissed is true if the server has seen an earlier entry arrive, but not this one. newAlarm
+	// then queues the entry's short timers with the recent ones, not with those of a replay.
 	isMissed bool
 }
 
@@ -99,9 +100,9 @@ func (r *arrivals) add(index uint64, now time.Duration) {
 	}
 }
 
-// of returns the local time by which the log entry at index had arrived, if it was received soon
-// after its creation (isSeen). Otherwise the result's isMissed says whether any earlier entry was
-// received that soon. Each of r.spans records the time for a range of indexes.
+// of returns the local time by which the log entry at index had arrived. That time is recorded, in
+// r.spans, only for entries received soon after their creation (isSeen). For any other entry,
+// isMissed says whether an earlier entry was recorded.
 func (r *arrivals) of(index uint64) arrival {
 	r.mu.Lock()
 	defer r.mu.Unlock()

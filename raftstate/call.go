@@ -86,15 +86,15 @@ func call[S, R any](ctx context.Context, r *Replica[S], command Command[S, R], e
 	return result, nil
 }
 
-// prepare returns nil if a command may be proposed: the cluster requires the command's version, so
-// that all servers can apply it, and the command does not panic in a dry run on the local state.
+// prepare returns nil if a command may be proposed: [raft.Raft.RequireVersion] has confirmed that
+// all servers support the command's version, and the command does not panic in a dry run on the
+// local state. key is the key of CallOnce, or empty.
 func (r *Replica[S]) prepare(ctx context.Context, t *commandType, input reflect.Value, key string) error {
 	// Once a server has stored a required version, it cannot run an older binary. A command that
 	// would raise that version (isNew) must therefore first pass a dry run on the current state.
 	isNew := t.version > r.fsm.current.Load().Version && t.version > r.Node.Status().RequiredVersion
-	// The servers refuse a call that began on a state older than their records of past calls. If
-	// the refusal is lost, the caller never learns the outcome. So a server that may lag catches up
-	// first.
+	// A server that may lag catches up first. Its call could otherwise be refused as older than the
+	// records that detect duplicates, and if that refusal were lost, the outcome would be unknown.
 	if r.caller.mayLag() || isNew {
 		if _, err := r.Node.ReadIndex(ctx); err != nil {
 			return err
@@ -124,9 +124,9 @@ func (r *Replica[S]) withOldServer(ctx context.Context, version uint64, failure 
 	return failure
 }
 
-// dryRun runs a command on a copy of the local state, and fails if the command panics. That keeps
-// most commands out of the log that would halt all servers, or that would never return. It cannot
-// catch all, because other commands may be applied first.
+// dryRun runs a command on a copy of the local state, and fails if the command panics. A command
+// that would halt or hang all servers thus usually stays out of the log. The check is not certain,
+// because other commands may change the state first. key is the key of CallOnce, or empty.
 func (r *Replica[S]) dryRun(ctx context.Context, t *commandType, input reflect.Value, key string) error {
 	if r.dryRunOnce(t, input, key) == nil {
 		return nil
@@ -179,7 +179,8 @@ func (r *Replica[S]) propose(ctx context.Context, body []byte, env envelope) (an
 	}
 }
 
-// A countingNode counts the proposals that raftonce.Propose makes.
+// A countingNode counts the proposals that raftonce.Propose makes for a call. After more than one,
+// a refused entry does not prove that the command has never run.
 type countingNode struct {
 	raftonce.Node
 	proposals int

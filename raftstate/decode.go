@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// A decoder reads the values that an encoder writes. The type bounds the depth of its recursion,
-// because no type contains itself. The input bounds its memory, because the input states no sizes:
-// each element that the decoder allocates has consumed a byte.
+// A decoder reads the values that an encoder writes. Bad input cannot make it recurse without
+// bound, because no replicated type contains itself. Its allocations are bounded by the input's
+// length: the input states no sizes, and each allocated element has consumed a byte.
 type decoder struct{ scanner }
 
 // decode reads data into v, which must be an addressable zero value.

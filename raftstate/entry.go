@@ -57,8 +57,8 @@ func (t *commandType) encode(input reflect.Value) []byte {
 	return e.buf
 }
 
-// frame returns the data of a log entry, given its body (the encoded name and input of a command)
-// and its envelope.
+// frame returns the data of a log entry, ["service","command",input,envelope]. body is the encoded
+// name and input of the command, and env identifies the call or timer behind the entry.
 func (c *catalog) frame(body []byte, env envelope) []byte {
 	const envelopeSize = 80 // The size is typical, and only saves allocations.
 	e := encoder{buf: make([]byte, 0, len(c.prefix)+len(body)+envelopeSize)}

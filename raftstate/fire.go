@@ -47,8 +47,8 @@ func (r *Replica[S]) startTimers() {
 	r.fsm.alarms.setRing((&firer[S]{Replica: r}).ring)
 }
 
-// noteAppended records the arrival of entries that the node appends to its log. Those from the
-// index firstNew on are not committed yet.
+// noteAppended records when the node has appended entries to its log, because the delays of their
+// timers count from then. The entries from the index firstNew on are not committed yet.
 func (r *Replica[S]) noteAppended(entries []*raft.Log, firstNew uint64) {
 	a := r.fsm.alarms
 	a.arrivals.note(entries, firstNew, r.Node.AppliedIndex(), time.Since(a.epoch))
@@ -117,7 +117,8 @@ func (f *firer[S]) fireRound(ctx context.Context) (err error) {
 	// The batch checks at most once that all servers support the state's version.
 	r := round[S]{firer: f, panicked: map[*commandType]bool{}, errVersion: sync.OnceValue(func() error { return f.requireVersion(ctx) })}
 	r.reading, _ = f.fsm.alarms.look()
-	// An entry's time is the start of the node's current step, so wait for that step to end.
+	// The node stamps an entry with the time at which it began to handle its current event. Wait
+	// for the end of that event, which may have begun before the clocks were read.
 	private.AwaitStep(f.Node.Raft) // No entry of the round gets a time before the reading.
 	if err := f.Node.WaitApplied(ctx, f.Node.Status().CommitIndex); err != nil {
 		return err // A dry run on an outdated state could hold a healthy timer back.
@@ -135,11 +136,10 @@ func (f *firer[S]) fireRound(ctx context.Context) (err error) {
 	return err
 }
 
-// requireVersion returns nil if the cluster requires the service's version that the state has
-// reached, so that every server can apply a timer's command. After the restore of a snapshot the
-// servers may not have stored that version, and an unreachable one would delay the answer. So
-// requireVersion then leaves the request to one goroutine, and returns raft.ErrOldVersion, as it
-// does for as long as that goroutine runs (isAsking).
+// requireVersion returns nil once [raft.Raft.RequireVersion] has confirmed that every server
+// supports the state's version, and so can apply a timer's command. If the servers have not stored
+// that version, as after a restore, an unreachable one could delay the answer. requireVersion then
+// leaves the request to the goroutine keepAsking, and returns raft.ErrOldVersion while that runs.
 func (f *firer[S]) requireVersion(ctx context.Context) error {
 	version := f.fsm.current.Load().Version
 	if f.Node.Status().RequiredVersion >= version && !f.isAsking.Load() {
@@ -225,10 +225,9 @@ func (r *round[S]) proposeKeys() {
 	}
 }
 
-// proposeTimers proposes the entries of the due timers of Tx.After. It takes them from all queues
-// (lanes) but keyLane, whose timers expire the keys of CallOnce. share counts them against each
-// queue's quota of fireBatch. proposeTimers postpones a timer whose command panics in a dry run, or
-// needs a version that some server may lack, which errVersion reports as raft.ErrOldVersion.
+// proposeTimers proposes the entries of the due timers of Tx.After, up to fireBatch for each
+// queue's counter (share). It skips keyLane, the queue for the expiry of CallOnce's keys. A timer
+// is postponed if its command panics in a dry run, or needs a version that some server may lack.
 func (r *round[S]) proposeTimers() error {
 	isOpen := func(l lane) bool { return l != keyLane && *r.share(l) < fireBatch }
 	for a := r.take(isOpen); a != nil; a = r.take(isOpen) {
@@ -253,10 +252,9 @@ func (r *round[S]) proposeTimers() error {
 	return nil
 }
 
-// dryRunTimer applies a timer's entry to r.after, a private copy of the state with the entries that
-// this batch (the round) has proposed so far. It returns true, and keeps the changes, if the entry
-// may be proposed. A timer whose command panics is postponed. r.before is the state without the
-// batch.
+// dryRunTimer tries a timer's entry, and reports whether the entry may be proposed. If so, its
+// changes are kept in r.after, the applied state (r.before) plus this batch's entries so far. A
+// timer whose command panics is postponed.
 func (r *round[S]) dryRunTimer(a *alarm, e *entry) bool {
 	if r.before.Timers.tree.Get(a.name) != a.timer {
 		return false // The timer was set or replaced after r.before was read.
@@ -281,11 +279,11 @@ func (r *round[S]) dryRunTimer(a *alarm, e *entry) bool {
 	return true
 }
 
-// holdBack moves a timer whose command has panicked in a dry run to panicLane, the queue of such
-// timers, where it is due again after panicPause. It logs the panic once for each command in a
-// batch. Only a repeated panic counts against the batch's quota for a queue (its share), so that no
-// number of panics pushes the healthy timers behind them into the next batch.
+// holdBack postpones a timer whose command has panicked in a dry run: the timer moves to the queue
+// panicLane, and is due again after panicPause. The panic is logged once per command and batch.
 func (r *round[S]) holdBack(a *alarm, command *commandType, failure *panicError) {
+	// A timer's first panic counts against no queue's quota (share), so that many panics cannot
+	// push the healthy timers behind them into the next batch.
 	if a.lane == panicLane {
 		*r.share(panicLane)++
 	}

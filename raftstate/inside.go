@@ -63,6 +63,7 @@ func (f insideFSM[S]) Call(command any, seq uint64) (string, []byte, error) {
 		return "", nil, err
 	}
 	const inFlight = 64 // A call that this many others have overtaken counts as returned.
+	// Done lets the state machine drop the recorded outcomes of the calls with lower numbers.
 	env := envelope{From: "test", Seq: seq, Done: seq - min(seq, inFlight)}
 	return t.name, f.machine.frame(t.encode(copyAny(t.input, reflect.ValueOf(command))), env), nil
 }
@@ -99,8 +100,8 @@ func (f insideFSM[S]) Try(data []byte) error {
 	return t.err
 }
 
-// FieldsInUse returns the paths of the fields that are not zero somewhere in the state, or in
-// result, which is an encoded result of the named command, or empty.
+// FieldsInUse returns the fields that are not zero somewhere in the state or in result, with keys
+// such as "state.Count int64". result is an encoded result of the named command, or empty.
 func (f insideFSM[S]) FieldsInUse(command, result string) (map[string]bool, error) {
 	var state encoder
 	state.value(f.machine.state, valueAt(&f.current.Load().State))

@@ -51,9 +51,9 @@ func (c *codec) withKind(path string) string {
 	}
 }
 
-// A pathSet collects the fields that are set in a state or a command, so that a test can find one
-// that an older version lacks. A key is the field's dotted path, together with the kind of its
-// type.
+// A pathSet lists the fields that are not zero in a state or a command's result. Package statetest
+// uses it to find new fields that are set too early for an upgrade. A key is a field's path and
+// kind, such as "state.Count int64".
 type pathSet map[string]bool
 
 // addEncoded adds the paths of the fields that are present in data, the JSON of a value of the type

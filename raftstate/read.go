@@ -80,6 +80,7 @@ const (
 
 // watchers wakes the callers of Wait, on a goroutine other than that of Apply.
 type watchers struct {
+	// count is the number of running calls of Wait. The delay of a wakeup grows with it.
 	count atomic.Int64
 
 	mu        sync.Mutex
@@ -87,7 +88,8 @@ type watchers struct {
 	isPending bool          // A wakeup is scheduled.
 }
 
-// next returns a channel that is closed soon after the next change of the state, or sooner.
+// next returns a channel that is closed soon after the next change of the state. A wakeup that is
+// still pending for an earlier change closes it too.
 func (w *watchers) next() <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()

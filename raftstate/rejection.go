@@ -35,9 +35,9 @@ func NewRejection(name, text string) error {
 	return &rejection{[]string{name}, text}
 }
 
-// A rejection is the error of a rejected command, which errors.Is matches by name. One from
-// NewRejection has a single name. One that Call returns has the names of all rejections that the
-// command's error has wrapped.
+// A rejection is the error of a rejected command. errors.Is compares its names, the identifiers
+// passed to [NewRejection]. A rejection from NewRejection has one name; a rejection from Call has
+// the names of all rejections that the command's error has wrapped.
 type rejection struct {
 	names []string
 	text  string

@@ -67,11 +67,12 @@ func (s *sessions) lookUp(call *envelope, index uint64) any {
 	return nil
 }
 
-// record stores the outcome of a new call in its session, the record of one Replica's calls. It
-// drops the outcomes of the calls numbered below Done, which have returned. A new session may evict
-// the least recently used one, and notes in Horizon the index up to which records were evicted
-// before it.
+// record stores the outcome of a new call in its session, the record of one Replica's calls, and
+// drops the outcomes numbered below call.Done, whose calls have returned. A new session may evict
+// the least recently used one.
 func (s *sessions) record(call *envelope, index uint64, result *outcome) {
+	// A new session may have been evicted before, so its calls up to the log index s.Horizon may be
+	// unrecorded.
 	next := session{Horizon: s.Horizon}
 	if known := s.Sessions.tree.Get(call.From); known != nil {
 		next = *known

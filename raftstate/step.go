@@ -21,7 +21,8 @@ type step[S any] struct {
 // data. It returns the entry's response: an *outcome, a refusal of a call that may be a duplicate,
 // or nil for a timer that ran no command of the service. After a panic the image must be dropped.
 func (s *step[S]) apply() (response any, _ *panicError) {
-	// The log continues below the indexes in a restored snapshot, so lower the recorded ones.
+	// After a restore, the log may continue below the indexes that the snapshot records for past
+	// calls. Lower those indexes, or else new calls would be refused as possible duplicates.
 	if s.index <= s.image.Index {
 		s.image.Calls.rewind(s.index)
 	}
