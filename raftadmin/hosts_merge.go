@@ -10,10 +10,10 @@ import (
 // This file combines the reports of several hosts' handlers. A handler reports only on the hosts
 // that it can find through shared groups.
 
-// covers reports whether the report has all that a host's own report would add, so that the host
-// need not be asked. The host must have answered (Disk is set) at its address, and no group may
-// mention another cluster: an HTTP handler reports a replica of another cluster as a conflict only
-// if the replica is its own.
+// covers reports whether r has all that a host's own report would add, so that the host need not be
+// asked. The host must have answered at its address, which a non-nil Disk shows. No group may
+// mention another cluster, since only a host's own report lists its replica of another cluster as a
+// conflict.
 func (r *hostsReport) covers(host hostURL) bool {
 	h := r.host(host.id)
 	return h != nil && h.Disk != nil && h.Address == host.address && !slices.ContainsFunc(r.Groups, func(g groupVerdict) bool {

@@ -74,6 +74,7 @@ var descriptions = map[health.Conditions]string{
 // with a description in a few words.
 type diagnosis map[health.Conditions]string
 
+// conditions returns the keys of d as one bit set.
 func (d diagnosis) conditions() (all health.Conditions) {
 	for c := range d {
 		all |= c
@@ -114,8 +115,8 @@ func (d diagnosis) level() Level {
 	}
 }
 
-// state describes the worst condition that needs attention. It returns "" if there is none. Notices
-// are the conditions that need no action at once.
+// state describes the worst condition, or returns "" if there is none. Conditions that need no
+// action at once (health.Notices) are left out.
 func (d diagnosis) state() string { return d[(d.conditions() &^ health.Notices).Worst()] }
 
 // problemOf returns the entry of a server's own status for one of its conditions, or the zero
@@ -252,9 +253,9 @@ func (v *view) server(m raft.Member, states stateFindings) Server {
 // answers.
 func isReached(r *raft.Replication) bool { return r != nil && r.Phase != phaseUnreachable }
 
-// describeUnasked describes a member that has reported no status, for the case that nothing is
-// known to be wrong with it. The level is Unknown if no other server's status shows that the member
-// is well.
+// describeUnasked rates and describes a member that has reported no status and has no known fault.
+// The level is Unknown unless another server's status shows that the member is well. r is the
+// leader's view of the member, or nil, and a is the result of the status request.
 func (v *view) describeUnasked(s *Server, r *raft.Replication, a answer) (Level, string) {
 	isOld := errors.Is(a.err, errors.ErrUnsupported)
 	switch {

@@ -75,9 +75,9 @@ func (s *Server) isUnprovenInTie() bool {
 	return s.conditions.Has(health.StatesDiffer) && s.conditions.Has(health.Uncompared)
 }
 
-// isBeyondComparison reports whether a member will send no digest of its state machine before it is
-// restarted, because that has no usable state or hangs for longer than any command takes. The
-// comparison of the other members' states may need that digest.
+// isBeyondComparison reports whether a member will send no digest of its state machine until it is
+// restarted, because the state machine is unusable or has hung for longer than any command takes.
+// The comparison of the other members' states may need that digest.
 func (s *Server) isBeyondComparison() bool {
 	return s.conditions.Has(health.NoState) || problemOf(s.Status, health.FSMHangs).Lasted.Duration >= longestCommand
 }
@@ -103,9 +103,9 @@ func (v *view) checkNotDiverged(s, o *Server) error {
 		"End any rollout and find the cause, then stop %[1]s and start it on a new directory, or remove it; raftctl status says more", o.ID, s.ID)
 }
 
-// checkNoTie refuses the restart of s if the state machine of another member, o, differs from some
-// member's without a majority for either, since s may have the right one. s may still restart if it
-// is a side of that tie whose state no comparison has confirmed.
+// checkNoTie refuses the restart of s if another member, o, is in a tie: the members' state
+// machines differ, and no state has a majority, so s may have the right one. The restart is allowed
+// if s is in the tie too, and no comparison has confirmed its state since its start.
 func (v *view) checkNoTie(s, o *Server) error {
 	if !o.conditions.Has(health.StatesDiffer) || s.isUnprovenInTie() {
 		return nil
@@ -114,10 +114,9 @@ func (v *view) checkNoTie(s, o *Server) error {
 		"If no state has a majority even then, find out which are wrong, and restart those servers without this check", s.ID, asPlainText(v.compareCommand()))
 }
 
-// checkCompared refuses the restart of s while the running member o awaits the first comparison of
-// its state since its start. If the digest of s itself fails, s may restart once that comparison is
-// overdue, since no wait would help. A comparison checks the digests of the members' state machines
-// against each other.
+// checkCompared refuses the restart of s while the state machine of the running member o has not
+// been compared with the others' since o started. If s cannot compute its own digest, s may restart
+// once that comparison is overdue, since no wait would help.
 func (v *view) checkCompared(s, o *Server) error {
 	// s itself may report that its digest fails, or the latest comparison may have left s out for
 	// that reason.

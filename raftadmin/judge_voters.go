@@ -24,8 +24,9 @@ func votersIn(s *raft.Status) (ids []string) {
 	return ids
 }
 
-// votersSince returns the lowest last index at which the server has reported its present voters.
-// sameVotersAt has that index if an earlier answer had the same voters, and is 0 otherwise.
+// votersSince returns the log index from which the server is known to have had its present voters:
+// the last index of the earliest answer with those voters (sameVotersAt), or else that of this
+// answer.
 func (a answer) votersSince() uint64 { return cmp.Or(a.sameVotersAt, a.status.LastIndex) }
 
 // after returns a, extended by what an earlier answer of the same server shows: if both have the

@@ -15,7 +15,9 @@ const (
 	patience = 10 * time.Second // How long a client repeats a request.
 )
 
-// clients pay into random accounts, and record the balances that the service should then have.
+// clients pay into random accounts, and record the balances that the service should then have. mu
+// guards the fields below it. slowest is the longest time that a payment has taken, including
+// retries, and failure is the error of the last payment that was given up.
 type clients struct {
 	site      *site
 	running   sync.WaitGroup

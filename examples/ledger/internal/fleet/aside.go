@@ -40,10 +40,10 @@ func (f *Fleet[S]) setAside(group, reason string) error {
 	return errors.Join(r.err, err, r.stop())
 }
 
-// applyAsideFile returns an error if a replica that has just started must stop again because it has
-// an aside file, the marker that keeps it stopped for an operator. It deletes the file instead if
-// that is obsolete: the replica is new because an operator has discarded the old one, or its term
-// shows that the group was recovered from it.
+// applyAsideFile returns an error if a replica that has just started has an aside file, the marker
+// that keeps a replica stopped for an operator. An obsolete file is deleted instead: either the
+// replica replaces a discarded one (isNew), or term, its current term, shows that an operator has
+// since recovered the group from this replica.
 func (f *Fleet[S]) applyAsideFile(group string, isNew bool, term uint64) error {
 	content, err := os.ReadFile(f.asideFileOf(group))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -14,6 +14,7 @@ import (
 var directories = raftstate.New[directory]("fleet", raftstate.Commands{"register": register{}, "retire": retire{}, "record": record{}})
 
 // A directory is the replicated list of the fleet's hosts and shards. Every host has a replica.
+// Clusters has the cluster ID of each shard that has been bootstrapped, by the shard's name.
 //
 // A directory can go back in time, by a restore or a recovery, so a missing record proves nothing.
 // For the same reason it stores no instructions, such as to move or erase a replica, which a backup
@@ -60,6 +61,7 @@ type register struct {
 	AddressHash    uint32
 }
 
+// Apply stores the host's record. A retired host stays retired.
 func (c register) Apply(d *directory, _ *raftstate.Tx) (none, error) {
 	d.Hosts.Set(c.ID, hostRecord{c.Zone, c.Endpoint, c.AddressHash, d.host(c.ID).Retired})
 	return none{}, nil

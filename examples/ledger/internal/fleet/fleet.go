@@ -136,8 +136,9 @@ func (f *Fleet[S]) tune(group string, conf *raft.Config) {
 	conf.ShutdownOnRemove = false // Other hosts can then tell a removed replica from a failed one.
 }
 
-// checkNames returns an error if one of the groups is not of a fleet with this number of shards. A
-// group's name includes that number, as in "3-of-16".
+// checkNames returns an error if one of the names is neither a shard of this fleet nor the group
+// that lists its hosts. The names include the number of shards, as in "3-of-16", so the check
+// detects a fleet with another Config.Shards.
 func (f *Fleet[S]) checkNames(groups []string) error {
 	for _, group := range groups {
 		if group != f.directory && !slices.Contains(f.shards, group) {

@@ -49,9 +49,9 @@ func (r *round[S]) tendDirectory(ctx context.Context) error {
 }
 
 // surveyDirectory asks all known hosts about their replicas of the directory, the group that lists
-// the fleet's hosts and shards. A host without a copy also asks the members of all groups that
-// those hosts have. If all seeds have lost their disks, they know of other hosts only because the
-// leaders of their former groups still send them requests.
+// the fleet's hosts and shards. If this host has no copy, the survey also covers the members of
+// every group that those hosts know of. That finds the fleet even if all seeds have lost their
+// disks, since the leaders of the seeds' former groups still send them requests.
 func (f *Fleet[S]) surveyDirectory(ctx context.Context) *survey {
 	hosts := f.addresses(f.localView())
 	if f.replicas.get(f.directory).status().LastIndex == 0 {
@@ -115,8 +115,9 @@ func (r *round[S]) tendMembers(ctx context.Context, local replica[S]) error {
 	return nil
 }
 
-// hasMajorityWithout reports whether most voters other than id answer now and are healthy, in the
-// directory, the Raft group of all living hosts. leader is the status of that group's leader.
+// hasMajorityWithout reports whether the directory, the Raft group of all living hosts, would have
+// a majority of healthy, answering voters without the voter id. leader is the status of that
+// group's leader.
 func (r *round[S]) hasMajorityWithout(leader raft.Status, id raft.ServerID) bool {
 	left := 0
 	for host, answer := range r.survey(r.directory, r.addresses(r.view), 0).answers {

@@ -118,11 +118,12 @@ func (r *round[S]) tend(ctx context.Context, shard string) error {
 	return r.trim(r.replicas.get(shard), wanted)
 }
 
-// trim has a shard's leader remove one member that is not among the wanted hosts, or else hand over
-// the leadership if the leader itself is not. A voter goes only once the shard is complete without
-// it, if it is dead and three others are healthy, or if it keeps a wanted host from joining: that
-// host has its address, or has its ID with a new address and a new disk. After a change, the result
-// is errLeaving, which only says that the move is under way.
+// trim has a shard's leader remove one surplus member, or else hand over the leadership if the
+// leader is not among the wanted hosts. A voter that is not wanted goes once all wanted hosts have
+// healthy replicas, once its host is dead and three others are healthy, or if a wanted host needs
+// its address to join. A wanted member goes only if its host has moved to a new address and the old
+// one has long been silent. After a change, trim returns errLeaving, which only says that the move
+// is under way.
 func (r *round[S]) trim(local replica[S], wanted []raft.ServerID) error {
 	index, own := local.node.GetConfiguration().Index(), local.status()
 	for _, m := range own.Members {
@@ -263,7 +264,7 @@ func (r *round[S]) leave(shard string, own, leader raft.Status, wanted []raft.Se
 }
 
 // longerLog returns the message that tells an operator why a replica whose log is longer than its
-// leader's was stopped and kept. The old images in it are disk images.
+// leader's was stopped and kept. The message's "old images" are disk images.
 func longerLog(own, leader raft.Status) string {
 	return fmt.Sprintf("this copy's log ends at %d, and the leader's at %d: either other hosts have returned from old images, "+
 		"or this host led when it was lost, and the rest was never acknowledged", own.LastIndex, leader.LastIndex)

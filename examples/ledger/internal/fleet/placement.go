@@ -28,9 +28,10 @@ func (v *view) candidates() (all []candidate) {
 	return all
 }
 
-// place chooses a shard's hosts by rendezvous hashing, each from a zone that has the fewest so far.
-// The result does not depend on where the replicas are, so no move can cause another. All hosts
-// must compute the same, also during an upgrade.
+// place chooses three hosts for a shard, or all candidates if there are fewer. Each comes from a
+// zone with the fewest chosen hosts, and rendezvous hashing breaks ties. The result does not depend
+// on where the replicas are, so no move can cause another. All hosts must compute the same result,
+// also during an upgrade.
 func place(shard string, candidates []candidate) (chosen []raft.ServerID) {
 	ranks, used := map[raft.ServerID][]byte{}, map[string]int{}
 	for _, c := range candidates {
@@ -47,7 +48,8 @@ func place(shard string, candidates []candidate) (chosen []raft.ServerID) {
 	return chosen
 }
 
-// A placement caches which hosts should have the replicas of each shard.
+// A placement caches which hosts should have the replicas of each shard. wanted has those hosts by
+// shard, chosen from candidates, the hosts that are neither dead nor retired.
 type placement struct {
 	candidates []candidate
 	since      time.Time // When the candidates last changed.

@@ -43,6 +43,8 @@ func kept(reason error) error { return fmt.Errorf("%w; %w", reason, errKept) }
 // file that the host's groups share.
 type damagedHostError struct{}
 
+// Unwrap returns errKept, which marks a replica that needs an operator and is never erased
+// automatically.
 func (damagedHostError) Unwrap() error { return errKept }
 
 func (damagedHostError) Error() string {
@@ -120,8 +122,9 @@ func (f *Fleet[S]) start(group string, how func(string, raft.FSM, ...string) (*r
 	return r.err
 }
 
-// eraseUnchanged erases a replica, unless its term or last index has changed since seen, the status
-// on which the decision rests. It then restarts the replica, and returns an error.
+// eraseUnchanged stops and erases a replica. seen is the status on which that decision rests. If
+// the term or last index has changed since then, or the replica may have committed entries that the
+// leader lacks, eraseUnchanged restarts the replica instead, and returns an error.
 func (f *Fleet[S]) eraseUnchanged(group string, seen raft.Status, reason string) error {
 	r := f.replicas.get(group)
 	if err := r.stop(); err != nil {

@@ -35,9 +35,10 @@ type Report struct {
 	Pending map[string]string // What the reporting host is still doing or cannot do, by group.
 }
 
-// A HostReport describes one host. A host that does not answer is silent until the fleet gives it
-// up, after Config.DeadAfter, and then dead. Endpoint is its URL for clients. Retired says that an
-// operator has asked to move all replicas off the host.
+// A HostReport describes one host. A host that does not answer is silent, and becomes dead when the
+// fleet gives it up after Config.DeadAfter. Endpoint is the host's URL for clients. Retired says
+// that an operator has asked to move all replicas off the host. Replicas names the shards that the
+// host stores or, if the host does not answer, those that have it as a member.
 type HostReport struct {
 	ID             raft.ServerID
 	Zone, Endpoint string
@@ -50,7 +51,8 @@ type HostReport struct {
 	Leads          int      // The number of shards that the host leads.
 }
 
-// A Move names the hosts that have yet to get a healthy replica of a shard, or to give theirs up.
+// A Move describes a shard whose replicas are not yet where they belong. The hosts in To have yet
+// to get a healthy replica, and those in From have yet to give theirs up.
 type Move struct {
 	Shard    string
 	Sound    int // The number of healthy replicas, wherever they are.

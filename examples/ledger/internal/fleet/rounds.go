@@ -29,9 +29,9 @@ type round[S any] struct {
 	hasStepped atomic.Bool  // An action has succeeded, so the next round comes sooner.
 }
 
-// noteStep takes the error of an action, and returns it unless it is nil. After a success it sets
-// hasStepped, which makes the next pass over the groups come sooner. It then returns next, such as
-// errJoining, which says what the group still waits for.
+// noteStep returns err, the result of an action, if the action has failed. Otherwise noteStep makes
+// the next pass over the groups come sooner, and returns next: nil, or an error such as errJoining
+// that says what the group still waits for.
 func (r *round[S]) noteStep(err, next error) error {
 	if err != nil {
 		return err
@@ -123,6 +123,7 @@ func (f *Fleet[S]) takeTurn(ctx context.Context) error {
 	}
 }
 
+// endTurn releases the lock for starting and erasing replicas, which takeTurn has acquired.
 func (f *Fleet[S]) endTurn() { <-f.turn }
 
 // each calls do for every group, up to 128 at a time, and returns the errors of the failed calls by

@@ -38,7 +38,7 @@ func wasRecovered(s raft.Status) bool { return wasRecoveredSince(s.Term, 0) }
 func isLed(s raft.Status) bool { return s.Leader.ID != "" && s.Role != raft.RoleStopped }
 
 // isForeign reports whether a replica, whose status is s, and the leader of a group with the same
-// name have different cluster IDs. An ID of 0 is unknown, and differs from none.
+// name have different cluster IDs. The result is false if either ID is 0, which means unknown.
 func isForeign(s, leader raft.Status) bool {
 	return s.Cluster != 0 && leader.Cluster != 0 && s.Cluster != leader.Cluster
 }
@@ -71,8 +71,9 @@ func isOnLowDisk(s raft.Status) bool {
 	})
 }
 
-// suspicion returns the condition, such as "diverged", by which the status s shows that a host's
-// replica is damaged or may have the only true state. It returns "" if there is none.
+// suspicion returns the name of a condition, such as "diverged", if the status s shows that the
+// replica on the host id is damaged or may have data that the others lack. Otherwise the result is
+// "".
 func suspicion(s raft.Status, id raft.ServerID) string {
 	switch {
 	// The replica may have the last copy of committed entries that the leader lacks.

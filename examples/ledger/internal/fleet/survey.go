@@ -79,8 +79,8 @@ func (f *Fleet[S]) ask(group, address string) (raftgroups.ReplicaStatus, error) 
 }
 
 // survey asks the hosts at the given addresses about a group, all at once, and also the leaders
-// that they name. Unless enough is 0, the survey ends as soon as a leader with that cluster ID
-// answers.
+// that they name. The survey ends early once the leader with the highest term so far has the
+// cluster ID enough. If enough is 0, the survey waits for every host.
 func (f *Fleet[S]) survey(group string, hosts []string, enough raft.ClusterID) *survey {
 	type answer struct {
 		raftgroups.ReplicaStatus
