@@ -118,9 +118,10 @@ func (n *node) mayRestartAlone() bool {
 	return false
 }
 
-// setFollowMark records that this server follows the leader of the current term. That record, the
-// follow mark, keeps a sole voter from electing itself (R43). A write to the StableStore is queued
-// if the mark has changed.
+// setFollowMark records that this server follows the leader of the current term. If the server's
+// configuration wrongly lists only itself, that record, the follow mark, keeps it from electing
+// itself (R43). The mark is stored with the fork record, whose write is queued if the mark has
+// changed.
 func (n *node) setFollowMark() {
 	m := n.forks.record
 	m.followed.term = n.hard.term

@@ -92,8 +92,9 @@ func (n *node) doubtsBeingAlone() bool {
 }
 
 // findLastCommand searches the last maxTrailingNoops entries of the stored log for the last
-// command, and remembers it for comparison with a leader's log. It gives up at an entry that can't
-// be read, which is no evidence.
+// command, and remembers its checksum. If a leader has the same command there, this server has
+// taken no write alone, and may rejoin that leader. After an unreadable entry nothing is
+// remembered, so the server does not rejoin.
 func (n *node) findLastCommand() {
 	for index := n.log.last.index; index > n.log.floor.index && n.log.last.index-index < maxTrailingNoops; index-- {
 		e, err := getLog(n.logs, index)

@@ -93,15 +93,16 @@ func (l *leadership) suspend(p *peer) {
 	}
 }
 
-// advanceSuspensions lets each voter that has lost its log count again once that is safe (R30). It
-// appends a no-op if only a new entry can prove that. If a majority of the other voters never
-// answers, the leader lacks a quorum and steps down.
+// advanceSuspensions lets each voter that has lost its log count again once that is safe (R30).
+// That is so once the others have shown that this leader is still the current one; if only a new
+// entry on their disks can show that, advanceSuspensions appends a no-op. If a majority of the
+// other voters never answers, the leader lacks a quorum and steps down.
 func (l *leadership) advanceSuspensions() {
 	for _, p := range l.peers {
 		if !p.isSuspended() {
 			continue
 		}
-		// The suspended voter is sent nothing, so the other voters' answers stand in for its own.
+		// The suspended voter is sent nothing, so its silence must not depose the leader.
 		l.vouchFor(p)
 		switch {
 		case l.mayCountAgain(p):

@@ -23,7 +23,7 @@ import (
 // selfCheck holds what a server records only in order to know its conditions, the flags for its
 // health problems.
 type selfCheck struct {
-	findings   *findings
+	findings   *findings // the present conditions, with their causes and ages
 	examinedAt time.Time // when findings was last brought up to date
 
 	// replayTo is the leader's commit index after the start or the last restore; 0 until that is
@@ -39,8 +39,8 @@ type selfCheck struct {
 	// all.
 	refusedKeys error
 
-	leaderLink leaderLink
-	lasting    failurelog.Log // rate-limits the log line about the unlogged conditions
+	leaderLink leaderLink     // the test of whether this follower can connect to the leader
+	lasting    failurelog.Log // limits the one log line for all conditions without their own
 }
 
 // conditions returns this server's conditions, a set of flags for its health problems, as far as
@@ -339,7 +339,8 @@ func conditionsIn(flags Capabilities) health.Conditions {
 }
 
 // reportedFlags returns the flags by which this server tells a leader about its conditions. It
-// takes the time as an argument, because heartbeats are answered between steps.
+// takes the time as an argument, because heartbeats are answered outside the main loop, where n.now
+// is stale. The flag Replays stands for every condition that keeps entries waiting for the FSM.
 func (n *node) reportedFlags(now time.Time) Capabilities {
 	// These are the flags for a slow disk or AvoidLeadership, for disk space, and for the result of
 	// comparing FSM states.

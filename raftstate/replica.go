@@ -77,7 +77,7 @@ func (m *Machine[S]) start(logger hclog.Logger, open func(raft.FSM) (*raftnode.N
 		return nil, errors.Join(err, node.Shutdown(context.Background()))
 	}
 	r := &Replica[S]{Node: node, fsm: f, caller: newCaller()}
-	// Watch for the commit of each restored snapshot, which Local does not show before then.
+	// A restored backup can be rolled back until it is committed, so Replica.Local waits for that.
 	r.confirmRestores()
 	r.startTimers()
 	return r, nil

@@ -119,11 +119,12 @@ func (r *round[S]) tend(ctx context.Context, shard string) error {
 }
 
 // trim has a shard's leader remove one surplus member, or else hand over the leadership if the
-// leader is not among the wanted hosts. A voter that is not wanted goes once all wanted hosts have
-// healthy replicas, once its host is dead and three others are healthy, or if a wanted host needs
-// its address to join. A wanted member goes only if its host has moved to a new address and the old
-// one has long been silent. After a change, trim returns errLeaving, which only says that the move
-// is under way.
+// leader is not among the wanted hosts. A member that is damaged, or may have data that the others
+// lack, always stays. An unwanted non-voter goes at once. An unwanted voter goes once all wanted
+// hosts have healthy replicas, once its host is dead and three others are healthy, or if a wanted
+// host needs its address to join. A wanted member goes only if its host has moved to a new address
+// and the old one has long been silent. After a change, trim returns errLeaving, which only says
+// that the move is under way.
 func (r *round[S]) trim(local replica[S], wanted []raft.ServerID) error {
 	index, own := local.node.GetConfiguration().Index(), local.status()
 	for _, m := range own.Members {

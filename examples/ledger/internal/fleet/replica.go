@@ -52,15 +52,15 @@ func (damagedHostError) Error() string {
 }
 
 // trouble returns an error if the replica, whose status is own, needs an operator: its node has
-// failed, it is damaged, or it may have the only true state. Each such error matches errKept, which
-// forbids an automatic erasure.
+// failed, it is damaged, or its log or state contradicts the others', so that it may have the only
+// right copy. Each such error matches errKept, which forbids an automatic erasure.
 func (r replica[S]) trouble(own raft.Status) error {
 	switch {
 	case errors.Is(r.err, errKept):
 		return r.err
 	case r.node != nil && r.node.Err() != nil:
 		return kept(r.node.Err())
-	// suspicion returns the name of such a condition in the status, or "".
+	// suspicion returns the name of the damage or the contradiction, or "".
 	case suspicion(own, own.ID) == "file_damaged":
 		return damagedHostError{}
 	case suspicion(own, own.ID) != "":
