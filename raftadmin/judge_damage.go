@@ -85,8 +85,8 @@ func adviseRescue(id raft.ServerID, cause, target string) string {
 // riskOfReplacing returns why s must keep its directory for now, and the step that follows the
 // backup. Both are empty if the cluster loses nothing with that directory.
 func (v *view) riskOfReplacing(s *Server) (risk, next string) {
-	// Of the other undamaged voters, the healthy ones keep up with the log and have a usable state
-	// that awaits no comparison. The rest are awaited.
+	// Another undamaged voter is healthy if it keeps up with the log, and has a usable state that
+	// awaits no comparison. The remaining undamaged voters are awaited.
 	var healthy int
 	var awaited []string
 	for _, o := range v.servers {

@@ -75,8 +75,8 @@ func procedures(text string) (all []string) {
 	return all
 }
 
-// Whoever pastes a block from any page of the repository reads the result of a dry run before a
-// command with -yes runs.
+// No block of commands in the repository's pages has another raftctl command before one with -yes.
+// An operator who pastes a block therefore sees the result of a dry run first.
 func TestNoBlockGoesOnToYes(t *testing.T) {
 	confirmed := 0
 	must(t, filepath.WalkDir("..", func(path string, _ fs.DirEntry, err error) error {

@@ -203,7 +203,7 @@ func TestRecoverRefusesCopiedLinks(t *testing.T) {
 		link := filepath.Join(copied, "log")
 		must(t, os.RemoveAll(link))
 		if err := os.Symlink(filepath.Join(original, target), link); err != nil {
-			t.Skip(err)
+			t.Skipf("the test needs a symbolic link, which this system refuses: %v", err)
 		}
 		before := contents(t, original)
 		var out bytes.Buffer
@@ -220,7 +220,7 @@ func TestRecoverRefusesACopiedLinkToASubdirectory(t *testing.T) {
 	original, copied := t.TempDir(), t.TempDir()
 	must(t, os.Rename(disk{store: "bolt", entries: 50}.make(t), filepath.Join(original, "raft")))
 	if err := os.Symlink(filepath.Join(original, "raft"), filepath.Join(copied, "raft")); err != nil {
-		t.Skip(err)
+		t.Skipf("the test needs a symbolic link, which this system refuses: %v", err)
 	}
 	if err := checkLinks([]string{original, copied}); err == nil || !strings.Contains(err.Error(), "are the same file") {
 		t.Errorf("the check of the links returns %v", err)

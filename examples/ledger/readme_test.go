@@ -72,7 +72,7 @@ var accounts = []string{"ann", "bob", "cy", "dee", "eve", "flo"}
 func newOperator(t *testing.T, ids string) *operator {
 	for _, tool := range []string{"sh", "curl", "find"} {
 		if _, err := exec.LookPath(tool); err != nil {
-			t.Skip(err)
+			t.Skipf("the README's commands need %s: %v", tool, err)
 		}
 	}
 	t.Parallel()
@@ -82,7 +82,7 @@ func newOperator(t *testing.T, ids string) *operator {
 		t.Fatal(err)
 	}
 	if err := os.Symlink(self, filepath.Join(o.dir, "raftctl")); err != nil {
-		t.Skip(err)
+		t.Skipf("the test needs a symbolic link, which this system refuses: %v", err)
 	}
 	await(t, "200 ok", func() string { return send("POST", o.hosts[0].url+"/fleet/init", "secret") })
 	o.awaitPage("nothing has to move")

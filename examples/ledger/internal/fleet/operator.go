@@ -76,7 +76,7 @@ func (f *Fleet[S]) Discard(ctx context.Context, group string, force bool) error 
 			"even if it is the last copy or has writes that the others lack, so read this host's page and save the files first", group, f.id)
 	case !force && (leader.ID == "" || leader.ID == f.id):
 		return refused("no other host leads %s, so this may be the last copy: start the other hosts, or save the files and pass force=true", group)
-	// Of two clusters, the leader's is clearly right only if it alone comes from a recovery.
+	// The leader's cluster is clearly the right one only if it alone comes from a recovery.
 	case !force && isForeign(own, leader) && (wasRecovered(own) || !wasRecovered(leader)):
 		return refused("%s leads another group named %s, and either may be the right one: back both up, and pass force=true for the wrong one", leader.ID, group)
 	}
