@@ -19,6 +19,8 @@ const (
 	installSnapshot
 	timeoutNow
 	requestPreVote
+	forward
+	continueSnapshot
 )
 
 // noError is the first byte of a successful answer: the encoding of an empty error string.

@@ -1,10 +1,10 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"math/rand/v2"
-	"strings"
 )
 
 // This file has the attacks that send random data.
@@ -36,19 +36,43 @@ func (s *stranger) replay(ctx context.Context) error {
 	return s.sendRecorded(ctx, func(b []byte, _ *rand.Rand) []byte { return b })
 }
 
-// replayChanged resends recorded requests with some bits flipped. It skips requests that carry
-// entries or a snapshot. Such a request could still be valid after the change, and the followers
-// would then accept the corrupt data as the leader's.
+// replayChanged resends recorded requests with some bits flipped. A changed request may still be
+// valid, and a node without TLS then takes it for a member's own. The attack therefore leaves out
+// the changes whose effect would rightly last: those of data, and those of the cluster ID.
 func (s *stranger) replayChanged(ctx context.Context) error {
 	return s.sendRecorded(ctx, func(b []byte, rng *rand.Rand) []byte {
-		if strings.Contains(string(b), "AppendedAt") || requestType(b[0]) == installSnapshot {
+		if carriesData(b) {
 			return nil
 		}
+		cluster := clusterField(b)
 		for range 1 + rng.IntN(3) {
 			b[rng.IntN(len(b))] ^= 1 << rng.IntN(8)
 		}
+		if clusterField(b) != cluster {
+			return nil
+		}
 		return b
 	})
+}
+
+// clusterField returns the bytes of the cluster ID in an encoded request, or "" if there is none.
+func clusterField(request []byte) string {
+	const size = 9 // of a uint64 in MessagePack
+	_, rest, _ := bytes.Cut(request, []byte("\xa7Cluster"))
+	return string(rest[:min(size, len(rest))])
+}
+
+// carriesData reports whether an encoded request has log entries, a snapshot, or commands that a
+// follower forwards to its leader.
+func carriesData(request []byte) bool {
+	switch requestType(request[0]) {
+	case installSnapshot, continueSnapshot:
+		return true
+	case forward:
+		const noCommands = "\xa8Commands\xc0" // the field's name and nil, in MessagePack
+		return !bytes.Contains(request, []byte(noCommands))
+	}
+	return bytes.Contains(request, []byte("AppendedAt")) // a field of each entry
 }
 
 func (s *stranger) sendRecorded(ctx context.Context, change func([]byte, *rand.Rand) []byte) error {

@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
@@ -75,5 +76,43 @@ func TestMayAsk(t *testing.T) {
 		if got := tt.as.mayAsk(heartbeat(tt.from, 1)); got != tt.want {
 			t.Errorf("%s: %v", tt.name, got)
 		}
+	}
+}
+
+// Requests with data for the state machine must not be replayed with flipped bits.
+func TestCarriesData(t *testing.T) {
+	for _, tt := range []struct {
+		name    string
+		typ     requestType
+		request any
+		want    bool
+	}{
+		{"a heartbeat", appendEntries, raft.AppendEntriesRequest{Term: 1}, false},
+		{"an entry", appendEntries, raft.AppendEntriesRequest{Entries: []*raft.Log{{Index: 1}}}, true},
+		{"a vote request", requestVote, raft.RequestVoteRequest{Term: 1}, false},
+		{"a snapshot", installSnapshot, raft.InstallSnapshotRequest{Size: 1}, true},
+		{"the rest of a snapshot", continueSnapshot, raft.InstallSnapshotRequest{Size: 1}, true},
+		{"a forwarded read", forward, raft.ForwardRequest{Kind: raft.ForwardRead}, false},
+		{"a forwarded command", forward, raft.ForwardRequest{Kind: raft.ForwardCommands, Commands: [][]byte{{1}}}, true},
+	} {
+		if got := carriesData(append([]byte{byte(tt.typ)}, pack(tt.request)...)); got != tt.want {
+			t.Errorf("%s: %v, want %v", tt.name, got, tt.want)
+		}
+	}
+}
+
+// clusterField sees a change of any bit of the cluster ID, and no change of another field.
+func TestClusterField(t *testing.T) {
+	const id = 0xc1c2c3c4c5c6c7c8
+	field := func(term, cluster uint64) string {
+		return clusterField(pack(raft.AppendEntriesRequest{Term: term, Cluster: cluster}))
+	}
+	for bit := range 64 {
+		if field(1, id) == field(1, id^1<<bit) {
+			t.Errorf("a change of bit %d goes unnoticed", bit)
+		}
+	}
+	if field(1, id) != field(2, id) {
+		t.Error("another term counts as another cluster ID")
 	}
 }
