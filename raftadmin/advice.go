@@ -20,7 +20,7 @@ import (
 // to investigate instead of waiting.
 const longElection = time.Minute
 
-var recoveryAdvice = withCommands("stop all servers, and run `raftctl recover DIR...`, which finds the most complete log.")
+var recoveryAdvice = markCommands("stop all servers, and run `raftctl recover DIR...`, which finds the most complete log.")
 
 // advise returns sentences that tell the operator what to do about the members, the most urgent
 // first.
@@ -40,8 +40,8 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 	}
 	if !v.hasLeader() {
 		advice = append(advice, "Ask again in a few seconds: the servers are electing a leader.")
-		if since := v.latest.Leader.Since; v.latest.Leader.ID == "" && !since.IsZero() && v.now.Sub(since) > longElection {
-			advice = append(advice, "Elections have failed for "+span(v.now.Sub(since))+", and the servers' logs say why. Check that the servers can reach each other. "+
+		if since := v.latestStatus.Leader.Since; v.latestStatus.Leader.ID == "" && !since.IsZero() && v.now.Sub(since) > longElection {
+			advice = append(advice, "Elections have failed for "+formatDuration(v.now.Sub(since))+", and the servers' logs say why. Check that the servers can reach each other. "+
 				"Only if most of them refuse to vote because they have lost their data: "+recoveryAdvice)
 		}
 		return advice
@@ -102,17 +102,17 @@ func (v *view) adviseServer(s *Server) string {
 	case c.Has(health.FSMHangs|health.Diverged) && s.conditions.Has(anyDamage): // their remedies end the process
 		return fmt.Sprintf("Check %s, but keep it running: %s.", s.ID, s.State)
 	case c == health.TooOld:
-		return adviseUpgrade(s.ID, v.latest.RequiredVersion)
+		return adviseUpgrade(s.ID, v.latestStatus.RequiredVersion)
 	case s.lacksSpace() && (s.isFull() || c == health.DiskLow):
 		return spaceAdvice(s.ID, s.Status.Space)
 	case c == health.Down:
 		return v.adviseDown(s)
-	case c == health.NoEntries && strings.HasPrefix(s.State, stateLost):
+	case c == health.NoEntries && strings.HasPrefix(s.State, stateEntriesUnanswered):
 		return fmt.Sprintf("Check the network between %s and %s, where a wrong MTU or a firewall may drop large packets, and the disk of %[2]s: %s.",
-			v.latest.Leader.ID, s.ID, s.State)
+			v.latestStatus.Leader.ID, s.ID, s.State)
 	case c == health.NoEntries && strings.HasPrefix(s.State, stateRejecting):
 		return fmt.Sprintf("%s at %s rejects the leader's entries, and its log messages say why. If they name no other cause, its history differs from the cluster's: "+
-			"%s, and keep its files, which may be the only copy of some writes.", s.ID, s.Address, stopAt(v.latest, "there"))
+			"%s, and keep its files, which may be the only copy of some writes.", s.ID, s.Address, stopAt(v.latestStatus, "there"))
 	case c == health.VotersDiffer:
 		return v.adviseVoters(s)
 	case remedies[c] != "":
@@ -128,22 +128,22 @@ func (v *view) adviseServer(s *Server) string {
 
 // adviseDown says what to do about a member that the leader does not reach.
 func (v *view) adviseDown(s *Server) string {
-	switch alone := problemOf(s.Status, health.NoLeader); {
+	switch alone := ownProblem(s.Status, health.NoLeader); {
 	case s.isStarting:
 		return fmt.Sprintf("Wait for %s, which %s. A restart would begin that anew.", s.ID, s.State)
-	case alone.Condition != "" && alone.Lasted.Duration < usualContact:
+	case alone.Condition != "" && alone.Lasted.Duration < maxFirstContactDelay:
 		return fmt.Sprintf("Wait for %s to hear from the leader.", s.ID)
 	case s.Status == nil && isAboutDates(s.Error):
 		return adviseHandshake(s.ID, explainDates(s.Error))
-	case s.Status != nil || v.leader == nil:
+	case s.Status != nil || v.leaderStatus == nil:
 		return fmt.Sprintf("Check %s: %s.", s.ID, s.State)
 	}
-	leader := quote(addressof.Server(*v.leader))
+	leader := quote(addressof.Server(*v.leaderStatus))
 	if other := v.occupantOf(s); other != "" {
 		return describeOccupant(other, s.ID, s.Address) + " " + adviseDisplaced(s.ID, leader)
 	}
-	advice := fmt.Sprintf(withCommands("Start %s again. If it is gone for good: `raftctl remove %s %s`"), s.ID, operands(s.ID), leader)
-	if r := v.member(s.ID).Replication; r != nil && r.LastContact.Duration < usualStart {
+	advice := fmt.Sprintf(markCommands("Start %s again. If it is gone for good: `raftctl remove %s %s`"), s.ID, operands(s.ID), leader)
+	if r := v.member(s.ID).Replication; r != nil && r.LastContact.Duration < maxRestartTime {
 		return fmt.Sprintf("Wait if %s is restarting. Otherwise: %s", s.ID, advice)
 	}
 	return advice
@@ -171,7 +171,7 @@ func (s *Server) plainNotices() health.Conditions {
 // adviseNotice says what to do about c, a condition of the member that does not lower the cluster's
 // health.
 func (s *Server) adviseNotice(c health.Conditions) string {
-	return fmt.Sprintf(remedies[c], s.ID, problemOf(s.Status, c).Error)
+	return fmt.Sprintf(remedies[c], s.ID, ownProblem(s.Status, c).Error)
 }
 
 // adviseDisputes returns advice on each server that may have the last copy of committed entries.
@@ -180,7 +180,7 @@ func adviseDisputes(servers []Server) (advice []string) {
 	for _, s := range servers {
 		if s.conditions.Has(health.Disputing) {
 			advice = append(advice, fmt.Sprintf("%[1]s may have the last copy of acknowledged writes: stop it and copy its directory, then choose. "+
-				withCommands("To keep those writes and lose all later ones, stop all servers, run `raftctl recover -yes DIR` on the directory of %[1]s alone, ")+
+				markCommands("To keep those writes and lose all later ones, stop all servers, run `raftctl recover -yes DIR` on the directory of %[1]s alone, ")+
 				"and start the others on new directories only. "+
 				"To keep the later ones, remove %[1]s and add it again on a new directory.", s.ID))
 		}
@@ -191,14 +191,14 @@ func adviseDisputes(servers []Server) (advice []string) {
 // adviseForeignMember returns advice on replacing a member whose address is now used by a server of
 // another cluster.
 func (v *view) adviseForeignMember(s *Server) string {
-	advice := fmt.Sprintf(withCommands("Start the real %s on its own files, or on a new directory. If it is gone for good: `raftctl remove %s %s`"),
-		s.ID, operands(s.ID), quote(addressof.Leader(*v.latest)))
+	advice := fmt.Sprintf(markCommands("Start the real %s on its own files, or on a new directory. If it is gone for good: `raftctl remove %s %s`"),
+		s.ID, operands(s.ID), quote(addressof.Leader(*v.latestStatus)))
 	// adviseOtherCluster gives the advice on the other cluster's server.
-	if v.foreignAt(s.Address) != nil {
+	if v.otherClusterAt(s.Address) != nil {
 		return advice
 	}
 	return fmt.Sprintf("The server at %s %s: keep its files, which may be the only copy of that cluster's writes. %s %s",
-		s.Address, otherCluster, adviseLockOut(s.ID), advice)
+		s.Address, belongsToOtherCluster, adviseLockOut(s.ID), advice)
 }
 
 var suggestedCommand = regexp.MustCompile("`raftctl \\w+")
@@ -224,14 +224,14 @@ func adviseSpace(servers []Server) (advice []string) {
 func spaceAdvice(id raft.ServerID, space *raft.Space) string {
 	if space.OutOfInodes && space.Free >= space.Needed {
 		return fmt.Sprintf("The file system of %s is out of inodes, although it has %s free: delete files of other programs there, or enlarge it. "+
-			"Delete none of the server's files; it needs no restart.", id, byteCount(space.Free))
+			"Delete none of the server's files; it needs no restart.", id, formatBytes(space.Free))
 	}
 	if space.OutOfInodes {
 		return fmt.Sprintf("Give %s more disk space and more inodes: it has %s free and needs %s. Delete none of its files; it needs no restart.",
-			id, byteCount(space.Free), byteCount(space.Needed))
+			id, formatBytes(space.Free), formatBytes(space.Needed))
 	}
 	return fmt.Sprintf("Give %s more disk space: it has %s free and needs %s. Delete none of its files; it needs no restart.",
-		id, byteCount(space.Free), byteCount(space.Needed))
+		id, formatBytes(space.Free), formatBytes(space.Needed))
 }
 
 // adviseWithoutMajority returns the advice for a cluster with too few active voters. Because
@@ -242,9 +242,9 @@ func (v *view) adviseWithoutMajority(servers []Server, q quorum) (advice []strin
 	hasStranger := false
 	for _, s := range servers {
 		switch {
-		case !s.Voter || s.counts() || s.Level == Unknown: // not known to be missing from the majority
+		case !s.Voter || s.acknowledgesInTime() || s.Level == Unknown: // not known to be missing from the majority
 		case s.isFull() || s.conditions.Has(health.Disputing|health.TooOld): // a start would not help
-		case s.isEmptied():
+		case s.hasLostData():
 			advice = append(advice, fmt.Sprintf("%s runs without its data, and only a leader can add it again. If its old directory still exists, start the server on that directory.", s.ID))
 		case s.conditions.Has(health.OtherCluster):
 			down, hasStranger = append(down, "the real "+string(s.ID)), true
@@ -259,14 +259,14 @@ func (v *view) adviseWithoutMajority(servers []Server, q quorum) (advice []strin
 			advice = append(advice, fmt.Sprintf("Check %s: %s.", s.ID, s.State))
 		}
 	}
-	if len(down) > 0 && q.voters-len(emptiedIn(servers)) >= q.need {
-		which := and(down)
-		if q.need-q.active-q.unknown == 1 {
-			which = or(down)
+	if len(down) > 0 && q.voters-len(votersWithLostData(servers)) >= q.majority {
+		which := joinWithAnd(down)
+		if q.majority-q.active-q.unknown == 1 {
+			which = joinWithOr(down)
 		}
-		advice = append(advice, fmt.Sprintf("Start %s. Once %d of the %d voters run, the cluster accepts writes again and nothing is lost.", which, q.need, q.voters))
+		advice = append(advice, fmt.Sprintf("Start %s. Once %d of the %d voters run, the cluster accepts writes again and nothing is lost.", which, q.majority, q.voters))
 	}
-	if q.voters-len(down)-len(emptiedIn(servers)) < q.need {
+	if q.voters-len(down)-len(votersWithLostData(servers)) < q.majority {
 		condition := "Only if their disks are lost for good"
 		if hasStranger {
 			condition += ", and the other cluster was not recovered from this one"
@@ -282,8 +282,8 @@ func (v *view) adviseRestart(servers []Server) string {
 	last := ""
 	for _, s := range servers {
 		switch {
-		case !s.Restart || !s.counts() && s.Level != Unknown:
-		case s.ID == v.latest.Leader.ID:
+		case !s.Restart || !s.acknowledgesInTime() && s.Level != Unknown:
+		case s.ID == v.latestStatus.Leader.ID:
 			last = string(s.ID)
 		default:
 			may = append(may, string(s.ID))
@@ -292,7 +292,7 @@ func (v *view) adviseRestart(servers []Server) string {
 	switch {
 	case len(may) == 0 && last == "" && hasCertificateError(servers):
 		return "Restart no server now: because of a certificate error, a restarted server could not reconnect."
-	case len(may) == 0 && last == "" && v.isOnlyProofMissing():
+	case len(may) == 0 && last == "" && v.isRestartRefusedForStates():
 		return "Restart no server now: the states must be shown to be equal first."
 	case len(may) == 0 && last == "" && len(idsAt(servers, Unknown)) > 0:
 		return "Restart no server now: writes might stop."
@@ -325,11 +325,11 @@ func adviseWithoutStatus(answers []answer) (advice []string) {
 	if slices.ContainsFunc(answers, func(a answer) bool { return isAboutDates(a.err.Error()) }) {
 		return append(advice, datesAdvice)
 	}
-	if i := slices.IndexFunc(answers, func(a answer) bool { return isAboutAuthority(a.err.Error()) }); i >= 0 {
-		return append(advice, adviseAuthority(raft.ServerID(answers[i].address), describeOperatorFailure(answers[i].err.Error())))
+	if i := slices.IndexFunc(answers, func(a answer) bool { return isUntrustedAuthorityError(a.err.Error()) }); i >= 0 {
+		return append(advice, adviseAuthority(raft.ServerID(answers[i].address), describeRaftctlHandshakeError(answers[i].err.Error())))
 	}
 	return append(advice, "Check that this is a member's Raft address, not its address for clients. If it is, ask another member.",
-		withCommands("Servers with TLS need `-tls`. With `-group NAME`, a host answers only for a group that it runs."))
+		markCommands("Servers with TLS need `-tls`. With `-group NAME`, a host answers only for a group that it runs."))
 }
 
 // adviseNonmembers returns advice on the servers that were removed from the cluster but are still

@@ -80,7 +80,7 @@ func (m *backupMeta) describe() string {
 	if m.Group != "" {
 		facts = append(facts, "group "+quote(m.Group))
 	}
-	facts = append(facts, fmt.Sprintf("up to entry %d", m.Index), byteCount(m.Size)+" of state")
+	facts = append(facts, fmt.Sprintf("up to entry %d", m.Index), formatBytes(m.Size)+" of state")
 	if m.RequiredVersion > 0 {
 		facts = append(facts, fmt.Sprintf("requires version %d", m.RequiredVersion))
 	}

@@ -110,13 +110,13 @@ func explainComparison(c *raft.Comparison) (lines []string) {
 	switch {
 	case len(c.Equal) == 0:
 	case len(c.Diverged) > 0:
-		lines = append(lines, fmt.Sprintf("%s from that of %s at entry %d.", statesOf(c.Diverged), and(texts(c.Equal[0])), c.Index))
+		lines = append(lines, fmt.Sprintf("%s from that of %s at entry %d.", statesOf(c.Diverged), joinWithAnd(texts(c.Equal[0])), c.Index))
 	case len(c.Equal) > 1:
 		lines = append(lines, describeUndecided(c.Index, c.Equal))
 	case len(c.Equal[0]) == 1:
 		lines = append(lines, fmt.Sprintf("%s has no other server to be compared with.", c.Equal[0][0]))
 	default:
-		lines = append(lines, fmt.Sprintf("%s have the same state at entry %d.", and(texts(c.Equal[0])), c.Index))
+		lines = append(lines, fmt.Sprintf("%s have the same state at entry %d.", joinWithAnd(texts(c.Equal[0])), c.Index))
 	}
 	for _, id := range sortedKeys(c.Missing) {
 		lines = append(lines, fmt.Sprintf("%s was not compared: %s.", id, c.Missing[id]))

@@ -35,7 +35,7 @@ func isUnknownLog(err error) bool {
 // explainMissingLog returns the error for a directory that has snapshots but no log. The error
 // reports the log as lost in two cases: if one of this library's log stores has left files behind,
 // or if this library wrote the snapshots and no other file could be the log.
-func (s *stored) explainMissingLog() error {
+func (s *storePaths) explainMissingLog() error {
 	entries, err := os.ReadDir(s.home)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errUnknownLog, err)
@@ -46,7 +46,7 @@ func (s *stored) explainMissingLog() error {
 		path := filepath.Join(s.home, e.Name())
 		inside, err := os.ReadDir(path)
 		switch name := e.Name(); {
-		case name == snapshotsName, name == snapshotsName+layout.ReserveSuffix, name == "lost+found":
+		case name == snapshotsDirName, name == snapshotsDirName+layout.ReserveSuffix, name == "lost+found":
 		case name == layout.OwnSentinelName, strings.HasSuffix(name, boltSuffix+layout.ReserveSuffix), err == nil && hasOnlyLogLeftovers(inside):
 			hasTrace = true
 		case vfs.IsUnreadable(err):
@@ -76,14 +76,14 @@ func hasOnlyLogLeftovers(inside []fs.DirEntry) bool {
 // mayHaveOtherEncoding reports whether the log is a BoltDB file that this library has never
 // written. Such a file may come from a fork of raft-boltdb, which uses the same buckets but may
 // encode or encrypt the entries in its own way.
-func (s *stored) mayHaveOtherEncoding() bool {
-	return s.kind == layout.Bolt && !layout.HasReserve(s.log)
+func (s *storePaths) mayHaveOtherEncoding() bool {
+	return s.logKind == layout.Bolt && !layout.HasReserve(s.logPath)
 }
 
 // foreignSnapshots returns the path at which a known service keeps snapshots in its own format, or
 // "" if there is no such path. Vault and OpenBao use their database, vault.db, as the snapshot.
 // rqlite has one directory for each version of its snapshot format.
-func (s *stored) foreignSnapshots() string {
+func (s *storePaths) foreignSnapshots() string {
 	if s.home == "" {
 		return ""
 	}
@@ -101,23 +101,23 @@ func (s *stored) foreignSnapshots() string {
 
 // usesFileSnapshots reports whether the server is known to keep its snapshots in a
 // FileSnapshotStore in this directory.
-func (s *stored) usesFileSnapshots() bool {
+func (s *storePaths) usesFileSnapshots() bool {
 	names, _ := s.snapshotNames() // checkSnapshots reports the error
 	return s.hasOwnSnapshots() || slices.ContainsFunc(names, s.isFileSnapshot)
 }
 
 // hasOwnSnapshots reports whether this library's FileSnapshotStore has used the directory.
-func (s *stored) hasOwnSnapshots() bool {
+func (s *storePaths) hasOwnSnapshots() bool {
 	names, _ := s.snapshotNames() // checkSnapshots reports the error
-	return s.group != "" || layout.HasReserve(filepath.Join(s.home, snapshotsName)) ||
+	return s.group != "" || layout.HasReserve(filepath.Join(s.home, snapshotsDirName)) ||
 		slices.ContainsFunc(names, func(name string) bool { return bytes.Contains(s.snapshotMeta(name), []byte(`"MetaCRC"`)) })
 }
 
 // isFileSnapshot reports whether the named snapshot, which may be damaged, was written by the
 // FileSnapshotStore of this library or of hashicorp/raft. Other stores name their snapshots in the
 // same way, and most write a meta.json too, but their meta.json has no checksum of state.bin.
-func (s *stored) isFileSnapshot(name string) bool {
-	dir, meta := filepath.Join(s.snapshots, snapshotsName, name), s.snapshotMeta(name)
+func (s *storePaths) isFileSnapshot(name string) bool {
+	dir, meta := filepath.Join(s.snapshotsParent, snapshotsDirName, name), s.snapshotMeta(name)
 	switch files, _ := os.ReadDir(dir); {
 	case s.group != "", bytes.Contains(meta, []byte(`"CRC"`)):
 		return true
@@ -129,7 +129,7 @@ func (s *stored) isFileSnapshot(name string) bool {
 }
 
 // snapshotMeta returns the content of a snapshot's meta.json, as far as it can be read.
-func (s *stored) snapshotMeta(name string) []byte {
-	b, _ := os.ReadFile(filepath.Join(s.snapshots, snapshotsName, name, "meta.json"))
+func (s *storePaths) snapshotMeta(name string) []byte {
+	b, _ := os.ReadFile(filepath.Join(s.snapshotsParent, snapshotsDirName, name, "meta.json"))
 	return b
 }

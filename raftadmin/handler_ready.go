@@ -64,7 +64,7 @@ const shownByRead = health.OfFSM | health.DiskHangs | health.CannotForward | hea
 // serving clients. That includes a server that is not a voter yet: an orchestrator would count on
 // its vote, and might stop another server.
 func checkServes(own *raft.Status, ignored health.Conditions) error {
-	d := diagnoseOwn(own)
+	d := diagnoseOwnStatus(own)
 	switch c := (d.conditions() &^ ignored).Against(health.Serve).Worst(); {
 	case c == 0:
 		return nil

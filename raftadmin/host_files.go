@@ -20,20 +20,20 @@ import (
 // server. Both may have a log subdirectory, but only a single server has a snapshots directory
 // directly in dir.
 func isHostDir(dir string) bool {
-	return exists(layout.SharedLog(dir)) && !exists(filepath.Join(dir, snapshotsName))
+	return exists(layout.SharedLog(dir)) && !exists(filepath.Join(dir, snapshotsDirName))
 }
 
 // findGroup locates the files of a group in a host's directory.
-func findGroup(dir, group string) (stored, error) {
+func findGroup(dir, group string) (storePaths, error) {
 	switch {
 	case !isHostDir(dir):
-		return stored{}, cmp.Or(checkReadable(dir), fmt.Errorf("-group needs the directory of a host, but %s is not a host's directory", dir))
+		return storePaths{}, cmp.Or(checkReadable(dir), fmt.Errorf("-group needs the directory of a host, but %s is not a host's directory", dir))
 	case group == "":
-		return stored{}, fmt.Errorf("%s belongs to a host of many groups: choose one with -group NAME", dir)
+		return storePaths{}, fmt.Errorf("%s belongs to a host of many groups: choose one with -group NAME", dir)
 	}
-	s := stored{log: layout.SharedLog(dir), group: group}
-	if own := layout.GroupDir(dir, group); mayExist(filepath.Join(own, snapshotsName)) {
-		s.snapshots = own
+	s := storePaths{logPath: layout.SharedLog(dir), group: group}
+	if own := layout.GroupDir(dir, group); mayExist(filepath.Join(own, snapshotsDirName)) {
+		s.snapshotsParent = own
 	}
 	return s, nil
 }
@@ -41,8 +41,8 @@ func findGroup(dir, group string) (stored, error) {
 var errNoGroup = errors.New("the host has no such group: raftctl inspect without -group lists the host's groups")
 
 // openGroup opens the shared log and returns the store of s.group.
-func (s *stored) openGroup(options sharedlog.Options) (logStore, error) {
-	log, err := sharedlog.Open(s.log, options)
+func (s *storePaths) openGroup(options sharedlog.Options) (logStore, error) {
+	log, err := sharedlog.Open(s.logPath, options)
 	if err != nil {
 		return nil, err
 	}
@@ -128,7 +128,7 @@ func readHost(dir string) (host *inspection, groups []*inspection, err error) {
 	defer log.Close()
 	for _, name := range sortedNames(log.Groups()) {
 		g := new(inspection)
-		g.stored, err = findGroup(dir, name)
+		g.storePaths, err = findGroup(dir, name)
 		if err != nil {
 			return nil, nil, err
 		}

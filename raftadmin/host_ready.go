@@ -61,12 +61,12 @@ func checkReplicaReady(host *raftgroups.Host, group string) error {
 	own := node.Status()
 	// Under load, a group's state machines lag on all of its hosts at once. If that made them
 	// unready, none would serve, so checkServes is told to ignore FSMLags.
-	isBusy := problemOf(&own, health.FSMLags).Condition != ""
+	fsmLags := ownProblem(&own, health.FSMLags).Condition != ""
 	if err := checkServes(&own, health.FSMLags); err != nil {
 		return err
 	}
 	// LeaderCommitIndex is 0 until a leader has sent its commit index.
-	if own.Role != raft.RoleLeader && !isBusy && (own.LeaderCommitIndex == 0 || own.LeaderCommitIndex > own.LastIndex) {
+	if own.Role != raft.RoleLeader && !fsmLags && (own.LeaderCommitIndex == 0 || own.LeaderCommitIndex > own.LastIndex) {
 		return fmt.Errorf("this server has yet to receive the committed entries of its leader, %s", own.Leader.ID)
 	}
 	return nil

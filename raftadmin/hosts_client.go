@@ -151,7 +151,7 @@ func (c *httpClient) hosts() (r *hostsReport, err error) {
 func (c *httpClient) fetchCovering() (reports []*hostsReport, failures []error) {
 	failures = make([]error, len(c.hostURLs))
 	for i, host := range c.hostURLs {
-		if slices.ContainsFunc(reports, func(r *hostsReport) bool { return r.covers(host) }) {
+		if slices.ContainsFunc(reports, func(r *hostsReport) bool { return r.includesReportOf(host) }) {
 			continue
 		}
 		r, err := c.fetchHosts(host.URL)

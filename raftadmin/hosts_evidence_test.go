@@ -37,10 +37,10 @@ func TestFleetKeepsNamesakesApart(t *testing.T) {
 	onBothRoutes(t, func(f *virtualFleet) {
 		f.found("g", "abc")
 		f.found("g", "def")
-		expectRefusal(f.T, f.backUp("abcdef", ""), otherCluster)
-		expectRefusal(f.T, f.report("abcdef").mayRestart("d"), otherCluster)
+		expectRefusal(f.T, f.backUp("abcdef", ""), belongsToOtherCluster)
+		expectRefusal(f.T, f.report("abcdef").mayRestart("d"), belongsToOtherCluster)
 		f.found("bridge", "bcd")
-		expectRefusal(f.T, f.backUp("abcdef", ""), otherCluster)
+		expectRefusal(f.T, f.backUp("abcdef", ""), belongsToOtherCluster)
 	})
 }
 

@@ -39,7 +39,7 @@ func (r *hostsReport) adviseFailures() (advice []string) {
 	return advice
 }
 
-// adviseLostLog says what to do about a host whose shared log has lost a file, and returns "" for
+// adviseLostLogFile says what to do about a host whose shared log has lost a file, and returns "" for
 // any other host. The host may be stopped only if each of its groups can spare its copy.
 func (r *hostsReport) adviseLostLog(h *hostVerdict) string {
 	var cause string
@@ -47,7 +47,7 @@ func (r *hostsReport) adviseLostLog(h *hostVerdict) string {
 	for _, g := range r.Groups {
 		s := g.report.Find(h.ID)
 		if s != nil {
-			cause = cmp.Or(cause, s.lostLogFile())
+			cause = cmp.Or(cause, s.lostLogFileError())
 		}
 		if g.Health == Stopped || s != nil && s.Status != nil && !strings.Contains(s.RestartRefusal, othersHaveData) {
 			dependent = append(dependent, g.Name)
@@ -57,10 +57,10 @@ func (r *hostsReport) adviseLostLog(h *hostVerdict) string {
 	case cause == "":
 		return ""
 	case len(dependent) > 0:
-		return adviseRescue(h.ID, cause, "DIR") + fmt.Sprintf("The whole host needs a new directory, but not yet, because it may have the last copy of %s: "+
+		return adviseBackupFirst(h.ID, cause, "DIR") + fmt.Sprintf("The whole host needs a new directory, but not yet, because it may have the last copy of %s: "+
 			"raftctl status -group says what comes first.", listFirstFew(dependent))
 	}
-	return adviseRescue(h.ID, cause, "DIR") + fmt.Sprintf("The other hosts have its data, so then stop %s, keep the rest of its old directory, "+
+	return adviseBackupFirst(h.ID, cause, "DIR") + fmt.Sprintf("The other hosts have its data, so then stop %s, keep the rest of its old directory, "+
 		"and start the whole host on a new directory.", h.ID)
 }
 
@@ -114,11 +114,11 @@ func (r *hostsReport) stepFor(g *groupVerdict, restarted *hostVerdict) string {
 	switch name := quote(g.Name); {
 	case len(failed) > 0 && len(restarted.Failed) > 0:
 		return fmt.Sprintf("The group %s has stopped on %s: fix the cause, and have the service call Host.Open. "+
-			"If each of these hosts needs a restart, restart one without this check, and accept the pause", name, and(failed))
+			"If each of these hosts needs a restart, restart one without this check, and accept the pause", name, joinWithAnd(failed))
 	case len(failed) > 0:
-		return fmt.Sprintf("The group %s has stopped on %s: fix the cause, and restart there first, or have the service call Host.Open", name, and(failed))
+		return fmt.Sprintf("The group %s has stopped on %s: fix the cause, and restart there first, or have the service call Host.Open", name, joinWithAnd(failed))
 	case len(idle) > 0:
-		return fmt.Sprintf("The group %s does not run on %s: wait if the service is starting, or else have it call Host.Open, or Host.Join if the data is lost", name, and(idle))
+		return fmt.Sprintf("The group %s does not run on %s: wait if the service is starting, or else have it call Host.Open, or Host.Join if the data is lost", name, joinWithAnd(idle))
 	case len(g.Members) == 0:
 		return fmt.Sprintf("No host that answers runs %s as a member: have the service call Host.Open on all of its hosts, or delete the group if it is a leftover", name)
 	default:

@@ -10,35 +10,35 @@ import (
 // This file combines the reports of several hosts' handlers. A handler reports only on the hosts
 // that it can find through shared groups.
 
-// covers reports whether r has all that a host's own report would add, so that the host need not be
+// includesReportOf reports whether r has all that a host's own report would add, so that the host need not be
 // asked. The host must have answered at its address, which a non-nil Disk shows. No group may
 // mention another cluster, since only a host's own report lists its replica of another cluster as a
 // conflict.
-func (r *hostsReport) covers(host hostURL) bool {
+func (r *hostsReport) includesReportOf(host hostURL) bool {
 	h := r.host(host.id)
 	return h != nil && h.Disk != nil && h.Address == host.address && !slices.ContainsFunc(r.Groups, func(g groupVerdict) bool {
-		return strings.Contains(g.Summary, otherCluster) || strings.Contains(g.Summary, "not part of this cluster")
+		return strings.Contains(g.Summary, belongsToOtherCluster) || strings.Contains(g.Summary, "not part of this cluster")
 	})
 }
 
 // mergeReports returns one report with the hosts and groups of all. It changes its arguments.
 func mergeReports(all []*hostsReport) *hostsReport {
 	// The advice of a host that is cut off blames the others, so the widest view comes first.
-	reached := func(r *hostsReport) int { return len(r.Hosts) - len(r.silentHosts()) }
-	slices.SortStableFunc(all, func(a, b *hostsReport) int { return cmp.Compare(reached(b), reached(a)) })
+	countAnswering := func(r *hostsReport) int { return len(r.Hosts) - len(r.silentHosts()) }
+	slices.SortStableFunc(all, func(a, b *hostsReport) int { return cmp.Compare(countAnswering(b), countAnswering(a)) })
 	r := all[0]
 	for _, other := range all[1:] {
-		known := len(r.Hosts) + len(r.Groups)
+		sizeBefore := len(r.Hosts) + len(r.Groups)
 		r.mergeHosts(other.Hosts)
 		r.mergeGroups(other.Groups)
 		for _, line := range other.Advice {
 			// A report's advice is taken over only if that report has added a host or a group.
-			if len(r.Hosts)+len(r.Groups) > known && !slices.Contains(r.Advice, line) {
+			if len(r.Hosts)+len(r.Groups) > sizeBefore && !slices.Contains(r.Advice, line) {
 				r.Advice = append(r.Advice, line)
 			}
 		}
 		// rate recomputes the overall health and the summary.
-		r.rate()
+		r.updateHealthAndSummary()
 	}
 	return r
 }
@@ -47,20 +47,20 @@ func mergeReports(all []*hostsReport) *hostsReport {
 // which the host has answered, and then that with more groups.
 func (r *hostsReport) mergeHosts(hosts []hostVerdict) {
 	for _, h := range hosts {
-		switch known := r.host(h.ID); {
-		case known == nil:
+		switch existing := r.host(h.ID); {
+		case existing == nil:
 			r.Hosts = append(r.Hosts, h)
 		// Disk is nil in the entry of a host that has not answered.
 		case h.Disk == nil:
-		case known.Disk == nil:
+		case existing.Disk == nil:
 			// The host has answered only for the other report, so some hosts can't reach it.
-			h.Groups = max(h.Groups, known.Groups)
+			h.Groups = max(h.Groups, existing.Groups)
 			if h.Level == Good {
-				h.Level, h.State = Warning, "does not answer other hosts: "+known.Error
+				h.Level, h.State = Warning, "does not answer other hosts: "+existing.Error
 			}
-			*known = h
-		case h.Groups > known.Groups:
-			*known = h
+			*existing = h
+		case h.Groups > existing.Groups:
+			*existing = h
 		}
 	}
 	slices.SortFunc(r.Hosts, func(a, b hostVerdict) int { return compareNatural(a.ID, b.ID) })
@@ -72,31 +72,31 @@ func (r *hostsReport) mergeHosts(hosts []hostVerdict) {
 func (r *hostsReport) mergeGroups(groups []groupVerdict) {
 	var added []groupVerdict
 	for _, g := range groups {
-		switch known := r.group(g.Name); {
-		case known == nil:
+		switch existing := r.group(g.Name); {
+		case existing == nil:
 			added = append(added, g)
-		case known.Conflict != "":
-		case g.isApartFrom(known):
-			known.Conflict = fmt.Sprintf("the group of this name on %s %s than that on %s", g.memberNames(), otherCluster, known.memberNames())
-			known.Summary = "Name the hosts of one cluster at a time: " + known.Conflict + "."
+		case existing.Conflict != "":
+		case g.isOtherClusterThan(existing):
+			existing.Conflict = fmt.Sprintf("the group of this name on %s %s than that on %s", g.memberNames(), belongsToOtherCluster, existing.memberNames())
+			existing.Summary = "Name the hosts of one cluster at a time: " + existing.Conflict + "."
 			if g.Health == Stopped {
-				known.Health = Stopped
-			} else if known.Health == Well {
-				known.Health = Degraded
+				existing.Health = Stopped
+			} else if existing.Health == Well {
+				existing.Health = Degraded
 			}
 		// The new entry says more if it has a conflict, if the old one has no members, or if only
 		// the new one has found that writes work.
-		case g.Conflict != "" || len(known.Members) == 0 || known.Health == Stopped && g.Health != Stopped:
-			*known = g
+		case g.Conflict != "" || len(existing.Members) == 0 || existing.Health == Stopped && g.Health != Stopped:
+			*existing = g
 		}
 	}
 	r.Groups = append(r.Groups, added...)
 	slices.SortFunc(r.Groups, func(a, b groupVerdict) int { return compareNatural(a.Name, b.Name) })
 }
 
-// isApartFrom reports whether two groups of one name are different clusters. Without cluster IDs,
+// isOtherClusterThan reports whether two groups of one name are different clusters. Without cluster IDs,
 // which the handlers of earlier releases omit, they are if they have no member in common.
-func (g *groupVerdict) isApartFrom(other *groupVerdict) bool {
+func (g *groupVerdict) isOtherClusterThan(other *groupVerdict) bool {
 	if g.Cluster != 0 && other.Cluster != 0 {
 		return g.Cluster != other.Cluster
 	}
@@ -109,5 +109,5 @@ func (g *groupVerdict) memberNames() string {
 	for _, m := range g.Members {
 		names = append(names, string(m.ID))
 	}
-	return and(names)
+	return joinWithAnd(names)
 }

@@ -265,7 +265,7 @@ func answersOn(group string, hosts []hostcall.Answer, named []raft.ServerAddress
 		} else if r != nil && r.Opening != nil {
 			a.err = health.Starting(r.Opening.Duration)
 		} else if r != nil {
-			a.isStored = true
+			a.isStoppedReplica = true
 		} else if errors.Is(h.Err, hostcall.ErrTooOld) {
 			a.err = errors.ErrUnsupported
 		}
@@ -285,8 +285,8 @@ func judgeGroup(name string, answers []answer, now time.Time) groupVerdict {
 		g.Leader = leader.ID
 	}
 	for _, s := range r.Servers {
-		g.Members = append(g.Members, memberVerdict{ID: s.ID, Voter: s.Voter, Runs: s.Status != nil, Lapses: !s.counts(),
-			Restart: s.Restart, RestartRefusal: s.RestartRefusal, Suspect: s.isSuspect()})
+		g.Members = append(g.Members, memberVerdict{ID: s.ID, Voter: s.Voter, Runs: s.Status != nil, Lapses: !s.acknowledgesInTime(),
+			Restart: s.Restart, RestartRefusal: s.RestartRefusal, Suspect: s.hasSuspectState()})
 	}
 	return g
 }
@@ -426,16 +426,16 @@ func judgeHost(s *raftgroups.Status) (Level, string) {
 
 // summarize sets the report's overall health, its summary and its advice.
 func (r *hostsReport) summarize(answers []hostcall.Answer) {
-	r.rate()
+	r.updateHealthAndSummary()
 	r.Advice = slices.Concat(r.adviseFailures(), r.advise(), adviseClocks(clocksOfHosts(answers)))
 	if len(r.Hosts) == 0 {
 		r.Advice = adviseWithoutHosts(answers)
 	}
-	finishAdvice(r.Advice)
+	finishMarkup(r.Advice)
 }
 
-// rate sets the report's overall health and its summary.
-func (r *hostsReport) rate() {
+// updateHealthAndSummary sets the report's overall health and its summary.
+func (r *hostsReport) updateHealthAndSummary() {
 	var unwell []string
 	for _, h := range r.Hosts {
 		if h.Level != Good {
@@ -463,7 +463,7 @@ func (r *hostsReport) rate() {
 		r.Health, r.Summary = Well, "All is well."
 	}
 	if len(unwell) > 0 {
-		r.Summary += " " + subject(unwell, "needs", "need") + " attention."
+		r.Summary += " " + joinWithVerb(unwell, "needs", "need") + " attention."
 	}
 	if r.AtRisk > 0 {
 		r.Summary += " One more failure would stop " + countGroups(r.AtRisk) + "."

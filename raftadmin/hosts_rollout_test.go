@@ -238,7 +238,7 @@ func TestGateStaysShutAfterAFaultyRestoreHasHaltedAReplica(t *testing.T) {
 		f.boot("a")
 		_, err := f.machine("a").Open("g", &strictCounter{rowCounter{losesRows: true}})
 		must(f.T, err)
-		time.Sleep(usualStart + time.Minute)
+		time.Sleep(maxRestartTime + time.Minute)
 		if r := f.report("abcde"); r.mayRestart("b") == nil {
 			f.Errorf("b may restart, although a reports %v", r.host("a").Failed)
 		}

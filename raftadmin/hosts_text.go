@@ -35,7 +35,7 @@ func listFirstFew(groups []string) string {
 	if len(groups) > most {
 		names = append(names, fmt.Sprintf("%d more", len(groups)-most))
 	}
-	return and(names)
+	return joinWithAnd(names)
 }
 
 // trouble is a set of groups that need attention and have the same summary.
@@ -88,7 +88,7 @@ func (r *hostsReport) advise() (advice []string) {
 		case h.Disk == nil && h.silence < usualHostRestart:
 			advice = append(advice, fmt.Sprintf("Start %s again, or wait for it if it is restarting.", h.ID))
 		case h.Disk == nil:
-			advice = append(advice, fmt.Sprintf(withCommands("Start %s again. If it is gone for good, replace it, or remove it: `raftctl remove %s %s`"), h.ID, operands(h.ID), address))
+			advice = append(advice, fmt.Sprintf(markCommands("Start %s again. If it is gone for good, replace it, or remove it: `raftctl remove %s %s`"), h.ID, operands(h.ID), address))
 		case h.Disk.Space != nil && (h.Disk.Space.Low || h.Disk.Space.Full):
 			advice = append(advice, spaceAdvice(h.ID, h.Disk.Space))
 		case len(h.damaged) > 0:
@@ -98,7 +98,7 @@ func (r *hostsReport) advise() (advice []string) {
 		case len(h.unheard) > 0:
 			advice = append(advice, fmt.Sprintf("Check the network and the firewalls between %s and %s.", h.ID, h.unheard[0]))
 		case h.Draining:
-			advice = append(advice, fmt.Sprintf(withCommands("To let %s lead again: `raftctl drain -undo %s %s`"), h.ID, operands(h.ID), address))
+			advice = append(advice, fmt.Sprintf(markCommands("To let %s lead again: `raftctl drain -undo %s %s`"), h.ID, operands(h.ID), address))
 		}
 		for c := range health.Notices.Each() {
 			if h.notices[c] != "" {
@@ -107,7 +107,7 @@ func (r *hostsReport) advise() (advice []string) {
 		}
 	}
 	if troubles := r.troubles(); len(troubles) > 0 {
-		advice = append(advice, fmt.Sprintf(withCommands("For the advice on one group: `raftctl status -group %s %s`"), quote(troubles[0].groups[0]), r.addressOf(troubles[0].groups[0], address)))
+		advice = append(advice, fmt.Sprintf(markCommands("For the advice on one group: `raftctl status -group %s %s`"), quote(troubles[0].groups[0]), r.addressOf(troubles[0].groups[0], address)))
 	}
 	return advice
 }
@@ -148,9 +148,9 @@ func (h hostVerdict) DiskText() string {
 	if h.Disk == nil {
 		return "-"
 	}
-	text := span(h.Disk.WriteTime.Round(100 * time.Microsecond))
+	text := formatDuration(h.Disk.WriteTime.Round(100 * time.Microsecond))
 	if h.Disk.Space != nil {
-		text += ", " + byteCount(h.Disk.Space.Free) + " free"
+		text += ", " + formatBytes(h.Disk.Space.Free) + " free"
 	}
 	return text
 }

@@ -110,14 +110,14 @@ func (l *inspection) write(w io.Writer, path string) error {
 	switch {
 	case !l.isOpen && l.checked == 0:
 	case l.last == 0:
-		line("log", "empty, in %s", l.log)
+		line("log", "empty, in %s", l.logPath)
 	default:
-		line("log", "entries %d to %d, of terms %d to %d%s, in %s", l.first, l.last, l.terms[0], l.terms[1], writtenAt(l.written), l.log)
+		line("log", "entries %d to %d, of terms %d to %d%s, in %s", l.first, l.last, l.terms[0], l.terms[1], writtenAt(l.written), l.logPath)
 	}
 	for i, s := range l.intact {
 		line([]string{"snapshots", ""}[min(i, 1)], "up to entry %d, of term %d, %d bytes: %s", s.Index, s.Term, s.Size, s.ID)
 	}
-	if l.isDamaged() && l.isChecked() && !l.isOnlyCacheIntact && l.stored != (stored{}) {
+	if l.isDamaged() && l.isChecked() && !l.isOnlyCacheIntact && l.storePaths != (storePaths{}) {
 		line("salvage", "the directory %s", l.describeSalvage())
 		line("note", "keep these files until another server is known to have the data; if no server has it, run raftctl recover on all directories")
 	}

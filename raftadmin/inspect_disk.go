@@ -22,28 +22,28 @@ import (
 type diskComparer interface{ CompareWithDisk(name string) error }
 
 // dataFiles returns the paths of the files that hold a server's log and snapshots.
-func (s *stored) dataFiles() []string { return append(s.logFiles(), s.snapshotFiles()...) }
+func (s *storePaths) dataFiles() []string { return append(s.logFiles(), s.snapshotFiles()...) }
 
 // logFiles returns the paths of the files that hold a server's log: the BoltDB file, or the log
 // directory's segments and database files.
-func (s *stored) logFiles() (files []string) {
-	if s.kind == layout.Bolt {
-		return []string{s.log}
+func (s *storePaths) logFiles() (files []string) {
+	if s.logKind == layout.Bolt {
+		return []string{s.logPath}
 	}
-	entries, _ := os.ReadDir(s.log) // the inspection of the log has reported the error
+	entries, _ := os.ReadDir(s.logPath) // the inspection of the log has reported the error
 	for _, e := range entries {
 		if name := e.Name(); filepath.Ext(name) == wal.Suffix || name == layout.LMDBName || name == layout.HashiWALName {
-			files = append(files, filepath.Join(s.log, name))
+			files = append(files, filepath.Join(s.logPath, name))
 		}
 	}
 	return files
 }
 
 // snapshotFiles returns the paths of the metadata file and the state file of each snapshot.
-func (s *stored) snapshotFiles() (files []string) {
+func (s *storePaths) snapshotFiles() (files []string) {
 	names, _ := s.snapshotNames() // checkSnapshots has reported the error
 	for _, name := range names {
-		dir := filepath.Join(s.snapshots, snapshotsName, name)
+		dir := filepath.Join(s.snapshotsParent, snapshotsDirName, name)
 		files = append(files, filepath.Join(dir, "meta.json"), filepath.Join(dir, "state.bin"))
 	}
 	return files
@@ -51,7 +51,7 @@ func (s *stored) snapshotFiles() (files []string) {
 
 // hostFiles returns the paths of the files that hold a host's log and the snapshots of its groups.
 func hostFiles(dir string, groups []*inspection) []string {
-	files := (&stored{log: layout.SharedLog(dir)}).logFiles()
+	files := (&storePaths{logPath: layout.SharedLog(dir)}).logFiles()
 	for _, g := range groups {
 		files = append(files, g.snapshotFiles()...)
 	}

@@ -27,16 +27,16 @@ type answer struct {
 	// configuration.
 	isNamed bool
 
-	isStored bool // the server is a replica that its host stores, and does not run
+	isStoppedReplica bool // the server is a replica that its host stores, and does not run
 
 	// askedAfter is the time from the first status request for this report to the request that
 	// produced this answer. If the field status shows a peer with a LastContact shorter than
 	// askedAfter, that peer was still alive after the first request was sent.
 	askedAfter time.Duration
 
-	// sameVotersAt is the last index in the server's first answer with the same voters; 0 if this
+	// earlierVotersIndex is the last index in the server's first answer with the same voters; 0 if this
 	// is that answer.
-	sameVotersAt uint64
+	earlierVotersIndex uint64
 
 	clock clockReading // zero in a report on hosts, which compares the clocks once for all groups
 }
@@ -49,15 +49,15 @@ type view struct {
 	others  []*side        // the other clusters that have answered
 	cluster raft.ClusterID // the cluster ID; 0 if no server has reported it
 
-	// latest is the most up-to-date status, which determines the members and the leader.
-	latest *raft.Status
+	// latestStatus is the most up-to-date status, which determines the members and the leader.
+	latestStatus *raft.Status
 
-	// leader is the leader's status; nil if there is no leader or it has not reported one.
-	leader *raft.Status
+	// leaderStatus is the leader's status; nil if there is no leader or it has not reported one.
+	leaderStatus *raft.Status
 
-	// last is the leader's last log index; if the leader's status is missing, the highest last
+	// lastIndex is the leader's last log index; if the leader's status is missing, the highest last
 	// index of any server.
-	last uint64
+	lastIndex uint64
 
 	servers []Server // the report's members, once judge has diagnosed them
 }
@@ -68,16 +68,16 @@ type view struct {
 func judge(answers []answer, now time.Time) (r Report) {
 	v := newView(answers, now)
 	r = Report{At: now, Cluster: v.cluster}
-	defer func() { finishAdvice(r.Advice) }()
-	if v.latest == nil {
+	defer func() { finishMarkup(r.Advice) }()
+	if v.latestStatus == nil {
 		r.Health, r.Summary = Stopped, "It is not known whether writes work: no server reports its status."
 		r.Advice = adviseWithoutStatus(answers)
 		return r
 	}
-	r.Group = v.latest.Group
+	r.Group = v.latestStatus.Group
 	found := v.findStrangers()
 	r.Conflict = conflictOf(found)
-	if len(v.latest.Members) == 0 {
+	if len(v.latestStatus.Members) == 0 {
 		r.Health, r.Summary = Stopped, "Nothing can be written: no server that answers belongs to a cluster yet."
 		r.Advice = []string{"To found a cluster, start all of its servers with the same list of addresses. Their log messages say what they are waiting for.",
 			"If these servers were members and have lost their data, ask a server that still has it."}
@@ -85,8 +85,8 @@ func judge(answers []answer, now time.Time) (r Report) {
 		return r
 	}
 	states := v.compareStates()
-	for _, m := range v.latest.Members {
-		r.Servers = append(r.Servers, v.server(m, states))
+	for _, m := range v.latestStatus.Members {
+		r.Servers = append(r.Servers, v.judgeMember(m, states))
 	}
 	v.servers = r.Servers
 	q := quorumOf(r.Servers)
@@ -101,7 +101,7 @@ func judge(answers []answer, now time.Time) (r Report) {
 		}
 		s.Restart = s.RestartRefusal == ""
 	}
-	if err := v.checkStatesProven(&Server{ID: "another host"}); err != nil {
+	if err := v.checkStatesConfirmed(&Server{ID: "another host"}); err != nil {
 		r.doubt = err.Error()
 	}
 	r.Advice = slices.Concat(v.adviseStates(states), v.adviseNonmembers(), adviseSpace(r.Servers), adviseVersions(r.Servers),
@@ -121,19 +121,19 @@ func newView(answers []answer, now time.Time) *view {
 		if s == nil {
 			continue
 		}
-		v.last, v.cluster = max(v.last, s.LastIndex), max(v.cluster, s.Cluster)
-		if s.Role == raft.RoleLeader && (v.leader == nil || s.Term > v.leader.Term) {
-			v.leader = s
+		v.lastIndex, v.cluster = max(v.lastIndex, s.LastIndex), max(v.cluster, s.Cluster)
+		if s.Role == raft.RoleLeader && (v.leaderStatus == nil || s.Term > v.leaderStatus.Term) {
+			v.leaderStatus = s
 		}
-		if v.latest == nil || isNewer(s, v.latest) {
-			v.latest = s
+		if v.latestStatus == nil || isNewer(s, v.latestStatus) {
+			v.latestStatus = s
 		}
 	}
-	if v.leader != nil && v.latest != nil && v.leader.Term < v.latest.Leader.Term {
-		v.leader = nil // a deposed leader that has not noticed yet
+	if v.leaderStatus != nil && v.latestStatus != nil && v.leaderStatus.Term < v.latestStatus.Leader.Term {
+		v.leaderStatus = nil // a deposed leader that has not noticed yet
 	}
-	if v.leader != nil {
-		v.latest, v.last = v.leader, v.leader.LastIndex
+	if v.leaderStatus != nil {
+		v.latestStatus, v.lastIndex = v.leaderStatus, v.leaderStatus.LastIndex
 	}
 	return v
 }
@@ -153,11 +153,11 @@ func isNewer(a, b *raft.Status) bool {
 // certificate that was refused, or a follower has heard from the leader while the statuses were
 // being collected.
 func (v *view) hasLeader() bool {
-	l := v.latest.Leader
-	if v.leader != nil || l.ID == "" {
-		return v.leader != nil
+	l := v.latestStatus.Leader
+	if v.leaderStatus != nil || l.ID == "" {
+		return v.leaderStatus != nil
 	}
-	a := v.asked(l.ID, l.Address)
+	a := v.answerOf(l.ID, l.Address)
 	if _, isStarting := health.IsStarting(a.err); isStarting || a.status != nil && a.status.Term >= l.Term {
 		return false // the leader has stepped down, and its followers have not noticed yet
 	}
@@ -180,29 +180,29 @@ func (v *view) isSettled() bool {
 	}) {
 		return false
 	}
-	if v.leader == nil {
-		return v.latest == nil || len(v.latest.Members) == 0 || v.hasLeader()
+	if v.leaderStatus == nil {
+		return v.latestStatus == nil || len(v.latestStatus.Members) == 0 || v.hasLeader()
 	}
-	return !slices.ContainsFunc(v.leader.Members, func(m raft.Member) bool {
-		return v.isInDoubt(m.Replication, v.asked(m.ID, m.Address)) || isProbing(m.Replication)
+	return !slices.ContainsFunc(v.leaderStatus.Members, func(m raft.Member) bool {
+		return v.mayHaveDiedUnnoticed(m.Replication, v.answerOf(m.ID, m.Address)) || isProbing(m.Replication)
 	})
 }
 
 // beginsReplay reports whether a server has been replaying its log for less than a second.
 func beginsReplay(s *raft.Status) bool {
-	p := problemOf(s, health.Replaying)
+	p := ownProblem(s, health.Replaying)
 	return p.Condition != "" && p.Lasted.Duration < time.Second
 }
 
-// isInDoubt reports whether a member may have died without its leader noticing yet. That is the
+// mayHaveDiedUnnoticed reports whether a member may have died without its leader noticing yet. That is the
 // case if the leader still considers the member reachable, although nobody has heard from the
 // member since the collection of statuses began. r is the leader's view of the member, or nil. a is
 // the result of asking the member for its status.
-func (v *view) isInDoubt(r *raft.Replication, a answer) bool {
+func (v *view) mayHaveDiedUnnoticed(r *raft.Replication, a answer) bool {
 	if r == nil || r.Phase == phaseUnreachable || a.isAlive() {
 		return false
 	}
-	return r.Match == 0 || r.LastContact.Duration >= v.asked(v.latest.ID, v.latest.Address).askedAfter
+	return r.Match == 0 || r.LastContact.Duration >= v.answerOf(v.latestStatus.ID, v.latestStatus.Address).askedAfter
 }
 
 // nonmembers returns the answers of servers that were removed from the cluster and still run.
@@ -214,13 +214,13 @@ func (v *view) nonmembers() []answer {
 	})
 }
 
-// asked returns the result of the status request to the member with the given ID. If the member has
+// answerOf returns the result of the status request to the member with the given ID. If the member has
 // reported no status, the result's error gives the reason. For example, a different server may have
 // answered at the member's address.
-func (v *view) asked(id raft.ServerID, address raft.ServerAddress) answer {
+func (v *view) answerOf(id raft.ServerID, address raft.ServerAddress) answer {
 	found := answer{address: address, err: errNotAsked}
-	if v.foreignAt(address) != nil {
-		found.err = errors.New("the server there " + otherCluster)
+	if v.otherClusterAt(address) != nil {
+		found.err = errors.New("the server there " + belongsToOtherCluster)
 	}
 	for _, a := range v.answers {
 		switch {
@@ -249,9 +249,11 @@ const (
 	phaseUnreachable = "unreachable"
 )
 
-// counts reports whether a member is known to acknowledge entries in time, and so counts for
+// acknowledgesInTime reports whether a member is known to acknowledge entries in time, and so counts for
 // writes.
-func (s *Server) counts() bool { return s.Level != Unknown && s.conditions.Allow(health.KeepUp) }
+func (s *Server) acknowledgesInTime() bool {
+	return s.Level != Unknown && s.conditions.Allow(health.KeepUp)
+}
 
 // lacksSpace reports whether the server's disk is full or too small for the next snapshot.
 func (s *Server) lacksSpace() bool {
@@ -260,45 +262,45 @@ func (s *Server) lacksSpace() bool {
 
 func (s *Server) isFull() bool { return s.conditions.Has(health.DiskFull) }
 
-// isEmptied reports whether a voter has lost its data, and there is no leader to resend the data.
-func (s *Server) isEmptied() bool { return s.State == stateEmptied }
+// hasLostData reports whether a voter has lost its data, and there is no leader to resend the data.
+func (s *Server) hasLostData() bool { return s.State == stateLostData }
 
 // quorum holds the number of voters, the size of a majority, and how many voters are active or in
 // an unknown state.
 type quorum struct {
-	voters  int
-	need    int // size of a majority
-	active  int // voters that currently take part in writes
-	unknown int // voters whose state is not known
+	voters   int
+	majority int // size of a majority
+	active   int // voters that currently take part in writes
+	unknown  int // voters whose state is not known
 
 	usesReserve bool // the majority includes voters with a full disk
 }
 
 // isLost reports whether too few voters store entries in time.
-func (q quorum) isLost() bool { return q.active+q.unknown < q.need && !q.usesReserve }
+func (q quorum) isLost() bool { return q.active+q.unknown < q.majority && !q.usesReserve }
 
 func quorumOf(servers []Server) (q quorum) {
 	for i := range servers {
 		if s := &servers[i]; s.Voter {
 			q.voters++
-			if s.counts() {
+			if s.acknowledgesInTime() {
 				q.active++
 			} else if s.Level == Unknown {
 				q.unknown++
 			}
 		}
 	}
-	q.need = q.voters/2 + 1
+	q.majority = q.voters/2 + 1
 	return q
 }
 
 // describeLeader returns a sentence that names the leader and the reason for the last change of
 // leadership.
 func (v *view) describeLeader() string {
-	l := v.latest.Leader
+	l := v.latestStatus.Leader
 	since := ""
 	if !l.Since.IsZero() {
-		since = " for " + span(max(0, v.now.Sub(l.Since)))
+		since = " for " + formatDuration(max(0, v.now.Sub(l.Since)))
 	}
 	reason := ""
 	if l.Reason != "" {
@@ -318,7 +320,7 @@ func (v *view) describeLeader() string {
 func (v *view) summarize(servers []Server, q quorum) (Health, string) {
 	var out, trouble, full []string
 	for _, s := range servers {
-		if s.Level == Bad && !s.counts() {
+		if s.Level == Bad && !s.acknowledgesInTime() {
 			out = append(out, string(s.ID))
 		} else if s.Level == Bad || s.Level == Warning {
 			trouble = append(trouble, string(s.ID))
@@ -327,40 +329,40 @@ func (v *view) summarize(servers []Server, q quorum) (Health, string) {
 			full = append(full, string(s.ID))
 		}
 	}
-	isLeaderFull := slices.Contains(full, string(v.latest.Leader.ID))
+	isLeaderFull := slices.Contains(full, string(v.latestStatus.Leader.ID))
 	switch {
-	case isLeaderFull, q.isLost() && q.active+q.unknown+len(full) >= q.need:
-		return Stopped, "Nothing can be written: " + subject(full, "has", "have") + " no disk space left."
-	case q.voters-len(emptiedIn(servers)) < q.need:
-		return Stopped, "Nothing can be written, and no election can succeed: " + subject(emptiedIn(servers), "has lost its", "have lost their") + " data."
+	case isLeaderFull, q.isLost() && q.active+q.unknown+len(full) >= q.majority:
+		return Stopped, "Nothing can be written: " + joinWithVerb(full, "has", "have") + " no disk space left."
+	case q.voters-len(votersWithLostData(servers)) < q.majority:
+		return Stopped, "Nothing can be written, and no election can succeed: " + joinWithVerb(votersWithLostData(servers), "has lost its", "have lost their") + " data."
 	case q.isLost():
 		var missing []string
 		for i := range servers {
-			if s := &servers[i]; s.Voter && !s.counts() {
+			if s := &servers[i]; s.Voter && !s.acknowledgesInTime() {
 				missing = append(missing, string(s.ID))
 			}
 		}
-		if !slices.ContainsFunc(servers, func(s Server) bool { return s.Voter && !s.counts() && !v.onlyLags(&s) }) {
-			return Stopped, "No write is answered in time: entries wait more than five seconds for " + and(missing) + "."
+		if !slices.ContainsFunc(servers, func(s Server) bool { return s.Voter && !s.acknowledgesInTime() && !v.onlyLags(&s) }) {
+			return Stopped, "No write is answered in time: entries wait more than five seconds for " + joinWithAnd(missing) + "."
 		}
-		return Stopped, "Nothing can be written: " + subject(missing, "is", "are") + " missing."
+		return Stopped, "Nothing can be written: " + joinWithVerb(missing, "is", "are") + " missing."
 	case !v.hasLeader():
 		return Stopped, "Nothing can be written: there is no leader at the moment."
 	case !slices.ContainsFunc(servers, answersWrites):
 		return Stopped, "No write is answered in time: no server's state machine keeps up."
 	case q.usesReserve:
-		return Degraded, "Writes work, but may stop at any moment: " + subject(full, "has", "have") + " no disk space left."
+		return Degraded, "Writes work, but may stop at any moment: " + joinWithVerb(full, "has", "have") + " no disk space left."
 	}
 	warning := ""
-	if q.active == q.need && q.active < q.voters && q.unknown == 0 {
+	if q.active == q.majority && q.active < q.voters && q.unknown == 0 {
 		warning = " One more failure stops them."
 	}
 	switch {
 	case len(out) > 0:
-		return Degraded, "Writes work without " + and(out) + "." + warning
+		return Degraded, "Writes work without " + joinWithAnd(out) + "." + warning
 	case len(trouble) > 0:
-		return Degraded, "Writes work. " + subject(trouble, "needs", "need") + " attention." + warning
-	case q.unknown > 0 || v.leader == nil:
+		return Degraded, "Writes work. " + joinWithVerb(trouble, "needs", "need") + " attention." + warning
+	case q.unknown > 0 || v.leaderStatus == nil:
 		return Degraded, "Writes work, as far as can be known."
 	case len(v.nonmembers()) > 0:
 		return Well, "All members are well."
@@ -372,7 +374,7 @@ func (v *view) summarize(servers []Server, q quorum) (Health, string) {
 // onlyLags reports whether a member takes entries steadily, but fewer than the leader appends.
 func (v *view) onlyLags(s *Server) bool {
 	r := v.member(s.ID).Replication
-	return listsProblems(v.leader) && s.conditions.Against(health.KeepUp) == health.CatchingUp && r != nil && r.Phase == phaseStreaming
+	return releaseListsProblems(v.leaderStatus) && s.conditions.Against(health.KeepUp) == health.CatchingUp && r != nil && r.Phase == phaseStreaming
 }
 
 // usesReserve reports whether writes succeed in time only because voters with a full disk store
@@ -381,7 +383,7 @@ func (v *view) onlyLags(s *Server) bool {
 func (v *view) usesReserve(servers []Server, q quorum) bool {
 	withSpace, inTime := q.unknown, q.unknown
 	for _, s := range servers {
-		if s.ID == v.latest.Leader.ID && s.isFull() {
+		if s.ID == v.latestStatus.Leader.ID && s.isFull() {
 			return false
 		}
 		if !s.Voter || s.Level == Unknown {
@@ -394,7 +396,7 @@ func (v *view) usesReserve(servers []Server, q quorum) bool {
 			inTime++
 		}
 	}
-	return v.hasLeader() && q.active+q.unknown < q.need && min(withSpace, inTime) >= q.need
+	return v.hasLeader() && q.active+q.unknown < q.majority && min(withSpace, inTime) >= q.majority
 }
 
 // answersWrites reports whether a write through a member may be answered. A diverged or slow state
@@ -404,10 +406,10 @@ func answersWrites(s Server) bool {
 	return !s.isFull() && (s.conditions &^ (health.Diverged | health.FSMLags | health.Staging)).Allow(health.Serve)
 }
 
-// emptiedIn returns the IDs of the voters that are running but have lost their data.
-func emptiedIn(servers []Server) (names []string) {
+// votersWithLostData returns the IDs of the voters that are running but have lost their data.
+func votersWithLostData(servers []Server) (names []string) {
 	for _, s := range servers {
-		if s.isEmptied() {
+		if s.hasLostData() {
 			names = append(names, string(s.ID))
 		}
 	}

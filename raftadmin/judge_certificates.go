@@ -43,14 +43,14 @@ func (v *view) certificateAt(m raft.Member, a answer) raft.Certificate {
 	if c.Error != "" {
 		return c
 	}
-	if own := problemOf(a.status, health.CertificateRefused); own.Error != "" {
+	if own := ownProblem(a.status, health.CertificateRefused); own.Error != "" {
 		c.Error, c.Refused = own.Error, true
 		return c
 	}
-	if a.status == nil && isReached(m.Replication) && attest.IsRefusal(a.err.Error()) {
-		c.Error, c.Refused = describeOperatorFailure(a.err.Error()), true
+	if a.status == nil && isReachedByLeader(m.Replication) && attest.IsRefusal(a.err.Error()) {
+		c.Error, c.Refused = describeRaftctlHandshakeError(a.err.Error()), true
 	}
-	lacking := map[raft.ServerID]bool{}
+	distrusters := map[raft.ServerID]bool{}
 	for _, other := range v.answers {
 		if other.status == nil || v.member(other.status.ID) == nil {
 			continue
@@ -58,14 +58,14 @@ func (v *view) certificateAt(m raft.Member, a answer) raft.Certificate {
 		for _, p := range other.status.Problems {
 			if p.Server == m.ID && p.Condition == health.CertificateRefused.String() {
 				c.Error, c.Refused = p.Error, true
-				if strings.Contains(p.Error, unknownAuthority) {
-					lacking[other.status.ID] = true
+				if strings.Contains(p.Error, unknownAuthorityError) {
+					distrusters[other.status.ID] = true
 				}
 			}
 		}
 	}
-	if len(lacking) > len(v.latest.Members)/2 {
-		c.Error += mostLack
+	if len(distrusters) > len(v.latestStatus.Members)/2 {
+		c.Error += distrustedByMost
 	}
 	return c
 }
@@ -83,11 +83,11 @@ func checkReconnect(servers []Server, restarted *Server) error {
 		if s.certificate.Refused && s.Voter {
 			refused, isNeeded = append(refused, s), isNeeded || s.Status != nil && s.Status.Role == raft.RoleLeader
 		}
-		if s.Voter && s.counts() && (s.certificate.Refused || s.ID == restarted.ID) {
+		if s.Voter && s.acknowledgesInTime() && (s.certificate.Refused || s.ID == restarted.ID) {
 			q.active--
 		}
 	}
-	if len(refused) == 0 || !isNeeded && q.active >= q.need {
+	if len(refused) == 0 || !isNeeded && q.active >= q.majority {
 		return nil
 	}
 	return cannotReach(restarted.ID, refused[0].ID, refused[0].certificate)
@@ -110,7 +110,7 @@ func hasCertificateError(servers []Server) bool {
 // adviseCertificate returns the advice on one server's certificate, if it needs any.
 func adviseCertificate(id raft.ServerID, c raft.Certificate) []string {
 	switch {
-	case isAboutAuthority(c.Error):
+	case isUntrustedAuthorityError(c.Error):
 		return []string{adviseAuthority(id, c.Error)}
 	case c.Error != "":
 		return []string{fmt.Sprintf("Replace the certificate of %s before it restarts or loses a connection: %s.", id, c.Error)}
@@ -126,8 +126,8 @@ func adviseCertificate(id raft.ServerID, c raft.Certificate) []string {
 func adviseCertificates(servers []Server) (advice []string) {
 	for _, s := range servers {
 		c := s.certificate
-		if c.Error == "" && isAboutAuthority(s.Error) {
-			c.Error = describeOperatorFailure(s.Error)
+		if c.Error == "" && isUntrustedAuthorityError(s.Error) {
+			c.Error = describeRaftctlHandshakeError(s.Error)
 		}
 		advice = appendNew(advice, adviseCertificate(s.ID, c))
 	}

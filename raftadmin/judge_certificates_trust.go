@@ -14,43 +14,43 @@ import (
 // authority. Only the operator knows whether that authority is being introduced or retired, so the
 // advice covers both.
 
-// operator is the name for raftctl's own end of a TLS connection, in descriptions and advice.
-const operator = "raftctl"
+// raftctlName is the name for raftctl's own end of a TLS connection, in descriptions and advice.
+const raftctlName = "raftctl"
 
-// operatorFails begins the description of a member that fails its handshake with the operator.
-const operatorFails = "its TLS handshake with " + operator + " fails: "
+// raftctlHandshakeFails begins the description of a member that fails its handshake with the operator.
+const raftctlHandshakeFails = "its TLS handshake with " + raftctlName + " fails: "
 
-// mostLack ends the description of a member whose certificate authority most members do not trust.
-const mostLack = "; most members do not trust its authority"
+// distrustedByMost ends the description of a member whose certificate authority most members do not trust.
+const distrustedByMost = "; most members do not trust its authority"
 
 var (
-	unknownAuthority = x509.UnknownAuthorityError{}.Error()
-	unknownAlert     = tls.AlertError(48).Error() // unknown_ca in RFC 8446
+	unknownAuthorityError = x509.UnknownAuthorityError{}.Error()
+	unknownCAAlert        = tls.AlertError(48).Error() // unknown_ca in RFC 8446
 
-	// requiredAlert is certificate_required. A caller withholds its certificate if the other end
+	// certificateRequiredAlert is certificate_required. A caller withholds its certificate if the other end
 	// does not list its authority.
-	requiredAlert = tls.AlertError(116).Error()
+	certificateRequiredAlert = tls.AlertError(116).Error()
 
-	// failedProbe matches the Problem of a server that has tried a new connection to a peer.
-	failedProbe = regexp.MustCompile(`^(.+?) and (.+?) do not accept each other's certificates: `)
+	// peerHandshakeErrorPattern matches the Problem of a server that has tried a new connection to a peer.
+	peerHandshakeErrorPattern = regexp.MustCompile(`^(.+?) and (.+?) do not accept each other's certificates: `)
 )
 
-// isAboutAuthority reports whether the text of a TLS error says that one end does not trust the
+// isUntrustedAuthorityError reports whether the text of a TLS error says that one end does not trust the
 // other's certificate authority.
-func isAboutAuthority(text string) bool {
-	return strings.Contains(text, unknownAuthority) || strings.Contains(text, unknownAlert) || strings.Contains(text, requiredAlert)
+func isUntrustedAuthorityError(text string) bool {
+	return strings.Contains(text, unknownAuthorityError) || strings.Contains(text, unknownCAAlert) || strings.Contains(text, certificateRequiredAlert)
 }
 
-// describeOperatorFailure describes a member whose TLS handshake with raftctl itself (the operator)
+// describeRaftctlHandshakeError describes a member whose TLS handshake with raftctl itself (the operator)
 // has failed with the error text. It keeps only the reason: a distrusted certificate authority, or
 // else the innermost cause.
-func describeOperatorFailure(text string) string {
-	for _, reason := range []string{unknownAuthority, unknownAlert, requiredAlert} {
+func describeRaftctlHandshakeError(text string) string {
+	for _, reason := range []string{unknownAuthorityError, unknownCAAlert, certificateRequiredAlert} {
 		if strings.Contains(text, reason) {
-			return operatorFails + reason
+			return raftctlHandshakeFails + reason
 		}
 	}
-	return operatorFails + lastPart(text)
+	return raftctlHandshakeFails + innermostCause(text)
 }
 
 // adviseAuthority says which end of a TLS connection must trust which certificate authority, or
@@ -59,28 +59,28 @@ func describeOperatorFailure(text string) string {
 func adviseAuthority(id raft.ServerID, text string) string {
 	// The caller is raftctl (operator), unless text names two servers. Any other error comes from
 	// the member's check of its own certificate.
-	caller, called := operator, string(id)
-	if m := failedProbe.FindStringSubmatch(text); m != nil {
+	caller, called := raftctlName, string(id)
+	if m := peerHandshakeErrorPattern.FindStringSubmatch(text); m != nil {
 		caller, called = m[1], m[2]
-	} else if !strings.HasPrefix(text, operatorFails) {
+	} else if !strings.HasPrefix(text, raftctlHandshakeFails) {
 		return fmt.Sprintf("Add the authority of its own certificate to those that %s trusts, or replace the certificate if that authority is retired or foreign: %s.", id, text)
 	}
-	// lacking is the end that does not trust the certificate of holder. The caller gets an x509
+	// distruster is the end that does not trust the certificate of holder. The caller gets an x509
 	// error if it is that end itself, and otherwise a TLS alert.
-	lacking, holder := called, caller
-	if strings.Contains(text, unknownAuthority) {
-		lacking, holder = caller, called
+	distruster, holder := called, caller
+	if strings.Contains(text, unknownAuthorityError) {
+		distruster, holder = caller, called
 	}
-	// The member's certificate is at fault if most members distrust it (mostLack), or if the member
+	// The member's certificate is at fault if most members distrust it (distrustedByMost), or if the member
 	// was the caller: a server reports a failed call as its own problem only if it reaches no
 	// majority.
-	if holder == string(id) && (caller == holder || strings.HasSuffix(text, mostLack)) {
-		return fmt.Sprintf("Replace the certificate of %s, whose authority %s does not trust. If that is the cluster's new authority, make all servers trust it instead.", id, lacking)
+	if holder == string(id) && (caller == holder || strings.HasSuffix(text, distrustedByMost)) {
+		return fmt.Sprintf("Replace the certificate of %s, whose authority %s does not trust. If that is the cluster's new authority, make all servers trust it instead.", id, distruster)
 	}
-	where := "those that " + lacking + " trusts"
-	if lacking == operator {
+	where := "those that " + distruster + " trusts"
+	if distruster == raftctlName {
 		where = "your own file of authorities, which -tls names"
 	}
 	return fmt.Sprintf("%s does not trust the authority of the certificate of %s: add that authority to %s. If it is retired or foreign, give %[2]s another certificate instead.",
-		lacking, holder, where)
+		distruster, holder, where)
 }

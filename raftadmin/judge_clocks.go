@@ -17,30 +17,30 @@ const maxClockSkew = 3 * time.Second
 
 // clockReading is what a server's clock has shown at some moment between a request and its answer.
 type clockReading struct {
-	server raft.ServerID
-	shown  time.Time // zero if the server has reported no time
+	server     raft.ServerID
+	serverTime time.Time // zero if the server has reported no time
 
 	// Only the differences of these local times count, so the local wall clock may be wrong.
-	asked, answered time.Time
+	requestSent, answerReceived time.Time
 }
 
-// lead returns by how much the clock is certainly ahead of another, however slow the answers were.
-func (c clockReading) lead(other clockReading) time.Duration {
+// minAheadOf returns by how much the clock is certainly ahead of another, however slow the answers were.
+func (c clockReading) minAheadOf(other clockReading) time.Duration {
 	// The two clocks were read at most c.answered minus other.asked apart, so that much of the
 	// difference proves nothing.
-	return c.shown.Sub(other.shown.Add(c.answered.Sub(other.asked)))
+	return c.serverTime.Sub(other.serverTime.Add(c.answerReceived.Sub(other.requestSent)))
 }
 
-// skew returns by how much the clock certainly differs from another, in either direction.
-func (c clockReading) skew(other clockReading) time.Duration {
-	return max(c.lead(other), other.lead(c))
+// minSkewFrom returns by how much the clock certainly differs from another, in either direction.
+func (c clockReading) minSkewFrom(other clockReading) time.Duration {
+	return max(c.minAheadOf(other), other.minAheadOf(c))
 }
 
 // clocks returns one reading of each member's wall clock, taken from its answer to the status
 // request.
 func (v *view) clocks() (clocks []clockReading) {
-	for _, m := range v.latest.Members {
-		clocks = append(clocks, v.asked(m.ID, m.Address).clock)
+	for _, m := range v.latestStatus.Members {
+		clocks = append(clocks, v.answerOf(m.ID, m.Address).clock)
 	}
 	return clocks
 }
@@ -58,20 +58,20 @@ func clocksOfHosts(answers []hostcall.Answer) (clocks []clockReading) {
 // adviseClocks names each clock that differs from a majority of the clocks. If no majority agrees,
 // it names the two clocks that differ most.
 func adviseClocks(clocks []clockReading) (advice []string) {
-	clocks = slices.DeleteFunc(clocks, func(c clockReading) bool { return c.shown.IsZero() })
+	clocks = slices.DeleteFunc(clocks, func(c clockReading) bool { return c.serverTime.IsZero() })
 	for _, c := range clocks {
-		// others are the clocks that disagree with c.
-		others := slices.DeleteFunc(slices.Clone(clocks), func(other clockReading) bool { return c.skew(other) <= maxClockSkew })
-		if 2*len(others) <= len(clocks) {
+		// disagreeing are the clocks that disagree with c.
+		disagreeing := slices.DeleteFunc(slices.Clone(clocks), func(other clockReading) bool { return c.minSkewFrom(other) <= maxClockSkew })
+		if 2*len(disagreeing) <= len(clocks) {
 			continue
 		}
-		slices.SortFunc(others, func(a, b clockReading) int { return a.shown.Compare(b.shown) })
-		median, direction := others[len(others)/2], "behind"
-		if c.lead(median) > 0 {
+		slices.SortFunc(disagreeing, func(a, b clockReading) int { return a.serverTime.Compare(b.serverTime) })
+		median, direction := disagreeing[len(disagreeing)/2], "behind"
+		if c.minAheadOf(median) > 0 {
 			direction = "ahead of"
 		}
 		advice = append(advice, fmt.Sprintf("The clock of %s is %s %s the others. Check its time synchronization: timers and certificates depend on it.",
-			c.server, span(c.skew(median).Round(time.Second)), direction))
+			c.server, formatDuration(c.minSkewFrom(median).Round(time.Second)), direction))
 	}
 	// The blame is only credible if it falls on a minority of the clocks.
 	if len(advice) > 0 && 2*len(advice) < len(clocks) {
@@ -86,9 +86,9 @@ func adviseFarthestClocks(clocks []clockReading) (advice []string) {
 	most := maxClockSkew
 	for _, a := range clocks {
 		for _, b := range clocks {
-			if lead := a.lead(b); lead > most {
+			if lead := a.minAheadOf(b); lead > most {
 				most, advice = lead, []string{fmt.Sprintf("The clocks of %s and %s differ by %s, and it is not known which is right. Check the time synchronization of all servers.",
-					a.server, b.server, span(lead.Round(time.Second)))}
+					a.server, b.server, formatDuration(lead.Round(time.Second)))}
 			}
 		}
 	}

@@ -17,15 +17,15 @@ import (
 // internal/protocol/health says which abilities they take away.
 
 const (
-	// farBehind is the number of waiting entries above which a server of an earlier release counts
+	// farBehindEntries is the number of waiting entries above which a server of an earlier release counts
 	// as behind. Later releases measure how long entries wait.
-	farBehind = 10_000
+	farBehindEntries = 10_000
 
-	// hungWrite is the minimum age of an unfinished write at which a disk counts as hung.
-	hungWrite = 300 * time.Millisecond
+	// minHungWriteAge is the minimum age of an unfinished write at which a disk counts as hung.
+	minHungWriteAge = 300 * time.Millisecond
 
-	// storeErrors are the conditions that Status.StoreError may describe.
-	storeErrors = health.Down | health.Disputing | health.DiskFails | health.NoState | health.LogUnreadable | health.LostLog
+	// storeErrorConditions are the conditions that Status.StoreError may describe.
+	storeErrorConditions = health.Down | health.Disputing | health.DiskFails | health.NoState | health.LogUnreadable | health.LostLog
 )
 
 // descriptions has the words for the conditions that servers report in Status.Problems.
@@ -67,7 +67,7 @@ var descriptions = map[health.Conditions]string{
 	health.Disputing:          "disputes the leader's log",
 	health.Removed:            "was removed from the cluster",
 	health.Down:               "does not answer",
-	health.OtherCluster:       otherCluster,
+	health.OtherCluster:       belongsToOtherCluster,
 }
 
 // diagnosis holds a server's conditions (its faults and notable states, such as a full disk), each
@@ -82,9 +82,9 @@ func (d diagnosis) conditions() (all health.Conditions) {
 	return all
 }
 
-// add records a condition if it holds, and replaces its earlier description. An empty text stands
+// addIf records a condition if it holds, and replaces its earlier description. An empty text stands
 // for the condition's standard description.
-func (d diagnosis) add(holds bool, c health.Conditions, text string) {
+func (d diagnosis) addIf(holds bool, c health.Conditions, text string) {
 	if holds {
 		d[c] = cmp.Or(text, descriptions[c])
 	}
@@ -115,13 +115,13 @@ func (d diagnosis) level() Level {
 	}
 }
 
-// state describes the worst condition, or returns "" if there is none. Conditions that need no
+// describeWorst describes the worst condition, or returns "" if there is none. Conditions that need no
 // action at once (health.Notices) are left out.
-func (d diagnosis) state() string { return d[(d.conditions() &^ health.Notices).Worst()] }
+func (d diagnosis) describeWorst() string { return d[(d.conditions() &^ health.Notices).Worst()] }
 
-// problemOf returns the entry of a server's own status for one of its conditions, or the zero
+// ownProblem returns the entry of a server's own status for one of its conditions, or the zero
 // value.
-func problemOf(s *raft.Status, c health.Conditions) raft.Problem {
+func ownProblem(s *raft.Status, c health.Conditions) raft.Problem {
 	if s != nil {
 		if i := slices.IndexFunc(s.Problems, func(p raft.Problem) bool { return p.Server == s.ID && p.Condition == c.String() }); i >= 0 {
 			return s.Problems[i]
@@ -130,65 +130,65 @@ func problemOf(s *raft.Status, c health.Conditions) raft.Problem {
 	return raft.Problem{}
 }
 
-// listsProblems reports whether a server runs a release that fills in Status.Problems. Those
+// releaseListsProblems reports whether a server runs a release that fills in Status.Problems. Those
 // releases always report a CompareInterval other than 0.
-func listsProblems(s *raft.Status) bool { return s != nil && s.CompareInterval.Duration != 0 }
+func releaseListsProblems(s *raft.Status) bool { return s != nil && s.CompareInterval.Duration != 0 }
 
-// diagnoseOwn returns the conditions that a server's own status shows. The other fields of the
+// diagnoseOwnStatus returns the conditions that a server's own status shows. The other fields of the
 // status add details to Status.Problems, and are all that earlier releases report.
-func diagnoseOwn(s *raft.Status) diagnosis {
+func diagnoseOwnStatus(s *raft.Status) diagnosis {
 	d := diagnosis{}
 	d.addProblems(s, s.ID, health.All)
-	d.add(s.Role == raft.RoleStopped, health.Down, "has stopped: "+cmp.Or(s.StoreError, "it was shut down"))
-	d.add(s.Role == raft.RoleRemoved, health.Removed, "")
-	d.add(s.Leader.ID == "", health.NoLeader, "")
+	d.addIf(s.Role == raft.RoleStopped, health.Down, "has stopped: "+cmp.Or(s.StoreError, "it was shut down"))
+	d.addIf(s.Role == raft.RoleRemoved, health.Removed, "")
+	d.addIf(s.Leader.ID == "", health.NoLeader, "")
 	// A staging server waits to become a voter.
-	d.add(isStaging(s), health.Staging, "")
+	d.addIf(isStaging(s), health.Staging, "")
 	if s.DisputedIndex > 0 {
 		d[health.Disputing] = fmt.Sprintf("may have the last copy of committed entries up to %d, which the leader lacks", s.DisputedIndex)
 	} else if s.StoreError != "" && s.Role != raft.RoleStopped {
 		// StoreError describes the worst of the conditions that can cause it, by default a failing
 		// disk.
-		d[cmp.Or((d.conditions()&storeErrors).Worst(), health.DiskFails)] = s.StoreError
+		d[cmp.Or((d.conditions()&storeErrorConditions).Worst(), health.DiskFails)] = s.StoreError
 	}
 	// A write hangs if it has lasted far longer than writes usually take on this disk.
-	if s.WriteAge.Duration > max(hungWrite, 10*s.WriteTime.Duration) || d[health.DiskHangs] != "" {
-		d[health.DiskHangs] = "its disk hangs: a write has taken " + span(s.WriteAge.Duration) + " so far"
+	if s.WriteAge.Duration > max(minHungWriteAge, 10*s.WriteTime.Duration) || d[health.DiskHangs] != "" {
+		d[health.DiskHangs] = "its disk hangs: a write has taken " + formatDuration(s.WriteAge.Duration) + " so far"
 	}
-	d.add(s.WriteTime.Duration > health.SlowWrite, health.DiskSlow, "")
+	d.addIf(s.WriteTime.Duration > health.SlowWrite, health.DiskSlow, "")
 	if s.Space != nil {
-		d.add(s.Space.Low, health.DiskLow, "")
-		d.add(s.Space.Full, health.DiskFull, "")
+		d.addIf(s.Space.Low, health.DiskLow, "")
+		d.addIf(s.Space.Full, health.DiskFull, "")
 		// On a full disk, the lack of space is the better description of failing writes.
-		d.add(s.Space.Full && d[health.DiskFails] != "", health.DiskFails, descriptions[health.DiskFull])
+		d.addIf(s.Space.Full && d[health.DiskFails] != "", health.DiskFails, descriptions[health.DiskFull])
 	}
 	if s.Version < s.RequiredVersion {
 		d[health.TooOld] = describeTooOld(s.Version, s.RequiredVersion)
 	}
-	d.add(s.Diverged, health.Diverged, "")
-	d.add(certificateOf(s).Error != "", health.CertificateRefused, certificateOf(s).Error)
-	d.add(certificateOf(s).Warning != "", health.CertificateExpires, "")
-	// addWaiting describes the backlog of the state machine.
-	d.addWaiting(s)
+	d.addIf(s.Diverged, health.Diverged, "")
+	d.addIf(certificateOf(s).Error != "", health.CertificateRefused, certificateOf(s).Error)
+	d.addIf(certificateOf(s).Warning != "", health.CertificateExpires, "")
+	// addApplyBacklog describes the backlog of the state machine.
+	d.addApplyBacklog(s)
 	return d
 }
 
-// addWaiting adds details to the conditions of a state machine: how many committed entries it has
+// addApplyBacklog adds details to the conditions of a state machine: how many committed entries it has
 // yet to apply, how long it has lagged, and after which entry it hangs.
-func (d diagnosis) addWaiting(s *raft.Status) {
+func (d diagnosis) addApplyBacklog(s *raft.Status) {
 	waiting := s.CommitIndex - min(s.CommitIndex, s.AppliedIndex)
 	text := fmt.Sprintf("its state machine has %d entries to apply", waiting)
 	// An earlier release does not fill in Status.Problems, so only a large backlog shows that it is
 	// replaying its log.
-	d.add(waiting > farBehind && !listsProblems(s) || waiting > 1 && d[health.Replaying] != "", health.Replaying, text)
+	d.addIf(waiting > farBehindEntries && !releaseListsProblems(s) || waiting > 1 && d[health.Replaying] != "", health.Replaying, text)
 	for c := range (health.Replaying | health.FSMLags).Each() {
 		// Release 5 of this library reports the largest possible Duration for a condition that
 		// began with the process.
-		if lasted := problemOf(s, c).Lasted.Duration; lasted >= time.Second && lasted < math.MaxInt64 {
-			d[c] += " (for " + span(lasted) + " now)"
+		if lasted := ownProblem(s, c).Lasted.Duration; lasted >= time.Second && lasted < math.MaxInt64 {
+			d[c] += " (for " + formatDuration(lasted) + " now)"
 		}
 	}
-	if p := problemOf(s, health.FSMHangs); p.Condition != "" {
+	if p := ownProblem(s, health.FSMHangs); p.Condition != "" {
 		d[health.FSMHangs] = fmt.Sprintf("its state machine hangs after entry %d", s.AppliedIndex)
 	}
 }
@@ -198,13 +198,13 @@ func isStaging(s *raft.Status) bool {
 	return slices.ContainsFunc(s.Members, func(m raft.Member) bool { return m.ID == s.ID && m.Staging })
 }
 
-// server builds the report's entry for one member: its conditions, their rating and description,
+// judgeMember builds the report's entry for one member: its conditions, their rating and description,
 // how far it is behind the leader, and its progress in catching up. states says whose state
 // machines differ.
-func (v *view) server(m raft.Member, states stateFindings) Server {
+func (v *view) judgeMember(m raft.Member, states stateDifferences) Server {
 	// a is the member's answer to the status request, and r is the leader's view of the member, or
 	// nil.
-	a, r := v.asked(m.ID, m.Address), m.Replication
+	a, r := v.answerOf(m.ID, m.Address), m.Replication
 	s := Server{ID: m.ID, Address: m.Address, Voter: m.Voter, Staging: m.Staging, Status: a.status, certificate: v.certificateAt(m, a)}
 	if a.status == nil {
 		s.Error = a.err.Error()
@@ -213,17 +213,17 @@ func (v *view) server(m raft.Member, states stateFindings) Server {
 	switch {
 	// The leader's count is preferred. Otherwise the member's log is compared with v.last, the
 	// cluster's last index.
-	case isReached(r) && (r.Match > 0 || r.Behind > 0):
+	case isReachedByLeader(r) && (r.Match > 0 || r.Behind > 0):
 		s.Behind = &r.Behind
-	case a.status != nil && v.last > 0:
-		behind := v.last - min(v.last, a.status.DurableIndex)
+	case a.status != nil && v.lastIndex > 0:
+		behind := v.lastIndex - min(v.lastIndex, a.status.DurableIndex)
 		s.Behind = &behind
 	}
 	d := v.diagnose(&s, r, a)
 	states.addTo(d, s.ID)
-	s.conditions, s.Level, s.State = d.conditions(), d.level(), d.state()
-	// describeUnasked rates a member that has reported no status. A known fault takes precedence.
-	switch level, state := v.describeUnasked(&s, r, a); {
+	s.conditions, s.Level, s.State = d.conditions(), d.level(), d.describeWorst()
+	// rateWithoutStatus rates a member that has reported no status. A known fault takes precedence.
+	switch level, state := v.rateWithoutStatus(&s, r, a); {
 	case s.Level == Bad:
 	case level == Unknown:
 		s.Level, s.State = level, state
@@ -244,33 +244,33 @@ func (v *view) server(m raft.Member, states stateFindings) Server {
 	if r != nil && r.SnapshotSize > 0 {
 		s.Progress = float64(r.SnapshotSent) / float64(r.SnapshotSize)
 	} else if s.conditions.Has(health.CatchingUp) && s.Behind != nil && *s.Behind > 0 {
-		s.Progress = 1 - float64(*s.Behind)/float64(max(v.last, *s.Behind))
+		s.Progress = 1 - float64(*s.Behind)/float64(max(v.lastIndex, *s.Behind))
 	}
 	return s
 }
 
-// isReached reports whether r, a leader's view of a member, exists and shows that the member
+// isReachedByLeader reports whether r, a leader's view of a member, exists and shows that the member
 // answers.
-func isReached(r *raft.Replication) bool { return r != nil && r.Phase != phaseUnreachable }
+func isReachedByLeader(r *raft.Replication) bool { return r != nil && r.Phase != phaseUnreachable }
 
-// describeUnasked rates and describes a member that has reported no status and has no known fault.
+// rateWithoutStatus rates and describes a member that has reported no status and has no known fault.
 // The level is Unknown unless another server's status shows that the member is well. r is the
 // leader's view of the member, or nil, and a is the result of the status request.
-func (v *view) describeUnasked(s *Server, r *raft.Replication, a answer) (Level, string) {
-	isOld := errors.Is(a.err, errors.ErrUnsupported)
+func (v *view) rateWithoutStatus(s *Server, r *raft.Replication, a answer) (Level, string) {
+	isOldRelease := errors.Is(a.err, errors.ErrUnsupported)
 	switch {
 	case a.status != nil:
 		return Good, ""
 	// The member may have died without the leader noticing yet, so the leader's view proves
 	// nothing.
-	case v.isInDoubt(r, a):
-	case isReached(r) && isOld:
+	case v.mayHaveDiedUnnoticed(r, a):
+	case isReachedByLeader(r) && isOldRelease:
 		return Good, "up to date; its release does not report a status"
-	case isReached(r):
+	case isReachedByLeader(r):
 		return Good, "up to date; the status request failed: " + cause(a.err)
-	case v.leader == nil && s.ID == v.latest.Leader.ID && v.hasLeader():
+	case v.leaderStatus == nil && s.ID == v.latestStatus.Leader.ID && v.hasLeader():
 		return Good, "is the leader, according to its followers"
-	case isOld:
+	case isOldRelease:
 		return Unknown, "unknown: its release does not report a status"
 	}
 	return Unknown, "unknown: the status request failed: " + cause(a.err)
@@ -284,76 +284,76 @@ func (v *view) diagnose(s *Server, r *raft.Replication, a answer) diagnosis {
 	d, own, fromLeader := diagnosis{}, a.status, health.All
 	if own != nil {
 		// A server that starts no comparisons does not report that it awaits one.
-		d, fromLeader = diagnoseOwn(own), health.Observed|health.If(own.CompareInterval.Duration < 0, health.Uncompared)
+		d, fromLeader = diagnoseOwnStatus(own), health.Observed|health.If(own.CompareInterval.Duration < 0, health.Uncompared)
 		delete(d, health.Removed) // the most up-to-date configuration lists the server
 		// describeDown reports a member that lacks a leader which the others have.
 		delete(d, health.NoLeader)
-		delete(d, health.StatesDiffer) // stateFindings says which servers differ
+		delete(d, health.StatesDiffer) // stateDifferences says which servers differ
 	}
 	// The leader's findings follow from a fault that the server itself reports, which is then the
 	// better description.
-	fault := ""
+	ownFault := ""
 	if d.level() == Bad {
-		fault = d.state()
+		ownFault = d.describeWorst()
 	}
-	if v.leader != nil && r != nil {
-		d.addProblems(v.leader, s.ID, fromLeader&^(health.Down|health.OtherCluster))
-		v.addProgress(d, s, r)
+	if v.leaderStatus != nil && r != nil {
+		d.addProblems(v.leaderStatus, s.ID, fromLeader&^(health.Down|health.OtherCluster))
+		v.addCatchingUp(d, s, r)
 		// A leader of an earlier release lists no problems, and only shows that it is still probing
 		// for a matching entry.
-		d.add(d[health.NoEntries] != "" || !listsProblems(v.leader) && isProbing(r), health.NoEntries, cmp.Or(fault, describeNoEntries(r)))
+		d.addIf(d[health.NoEntries] != "" || !releaseListsProblems(v.leaderStatus) && isProbing(r), health.NoEntries, cmp.Or(ownFault, describeNoEntries(r)))
 	}
-	if text := v.tooOldFor(r, own); text != "" {
+	if text := v.describeRefusedVersion(r, own); text != "" {
 		d[health.TooOld] = text
 	}
 	if text := v.describeOtherVoters(a); text != "" {
 		d[health.VotersDiffer] = text
 	}
-	d.add(s.Staging, health.Staging, "")
-	d.add(s.certificate.Error != "", health.CertificateRefused, s.certificate.Error)
+	d.addIf(s.Staging, health.Staging, "")
+	d.addIf(s.certificate.Error != "", health.CertificateRefused, s.certificate.Error)
 	// Without the leader's judgement, only the length of the member's own log shows that it lags.
-	lacksLeadersView := r == nil && !listsProblems(v.leader)
-	isFarBehind := s.Behind != nil && *s.Behind > farBehind
-	d.add(own != nil && lacksLeadersView && isFarBehind, health.CatchingUp, behindBy(s))
+	lacksLeadersView := r == nil && !releaseListsProblems(v.leaderStatus)
+	isFarBehind := s.Behind != nil && *s.Behind > farBehindEntries
+	d.addIf(own != nil && lacksLeadersView && isFarBehind, health.CatchingUp, describeCatchingUp(s))
 	// If v.last is at most 1, the cluster is still being bootstrapped, and an empty log is normal.
-	hasLostLog := own != nil && own.LastIndex == 0 && v.last > 1
-	d.add(s.Voter && hasLostLog && !v.hasLeader(), health.LostLog, stateEmptied)
+	hasLostLog := own != nil && own.LastIndex == 0 && v.lastIndex > 1
+	d.addIf(s.Voter && hasLostLog && !v.hasLeader(), health.LostLog, stateLostData)
 	if text := v.describeDown(s, r, a); text != "" {
-		d[health.Down] = cmp.Or(fault, text)
+		d[health.Down] = cmp.Or(ownFault, text)
 	}
 	// A server of another cluster may answer at the member's address, or refuse the leader.
-	if stranger := v.foreignAt(s.Address); own == nil && stranger != nil {
-		d[health.OtherCluster] = stranger.state()
+	if cluster := v.otherClusterAt(s.Address); own == nil && cluster != nil {
+		d[health.OtherCluster] = cluster.describeAsOtherCluster()
 	} else {
-		d.add(isRefused(r), health.OtherCluster, otherCluster+", according to the leader")
+		d.addIf(isRefusedAsOtherCluster(r), health.OtherCluster, belongsToOtherCluster+", according to the leader")
 	}
 	// A missing comparison of the member's state with the others' matters only if one will follow.
-	if !v.willCompare(own) {
+	if !v.leaderWillCompareState(own) {
 		delete(d, health.Uncompared)
 	}
 	return d
 }
 
-const stateEmptied = "has lost its data, and with it its vote"
+const stateLostData = "has lost its data, and with it its vote"
 
 // describeDown describes a member that is down or cut off, and returns "" for any other. r is the
 // leader's view of the member, or nil, and a is the member's answer to the status request.
 func (v *view) describeDown(s *Server, r *raft.Replication, a answer) string {
 	switch own := a.status; {
 	case s.isStarting:
-		return describeStart(a.err)
-	// isReached says that the member answers the leader, and isAlive that it has answered the
+		return describeStarting(a.err)
+	// isReachedByLeader says that the member answers the leader, and isAlive that it has answered the
 	// status request, if only to reject it.
-	case own == nil && (isReached(r) || a.isAlive()):
+	case own == nil && (isReachedByLeader(r) || a.isAlive()):
 		return "" // only the status request has failed
-	case own == nil && v.leader == nil && v.hasLeader():
+	case own == nil && v.leaderStatus == nil && v.hasLeader():
 		return "" // the leader, whose status is missing too, may reach the member
 	case own == nil:
 		return "does not answer: " + cause(a.err)
-	case r != nil && !isReached(r) && s.certificate.Refused:
+	case r != nil && !isReachedByLeader(r) && s.certificate.Refused:
 		return s.certificate.Error
-	case r != nil && !isReached(r):
-		return "does not answer the leader: " + cmp.Or(lastPart(r.LastError), "no connection")
+	case r != nil && !isReachedByLeader(r):
+		return "does not answer the leader: " + cmp.Or(innermostCause(r.LastError), "no connection")
 	case own.Leader.ID == "" && v.hasLeader() && !s.Staging:
 		return "has no contact with a leader"
 	default:
@@ -361,33 +361,33 @@ func (v *view) describeDown(s *Server, r *raft.Replication, a answer) string {
 	}
 }
 
-// describeStart describes a server from the error with which it answers while it starts.
-func describeStart(err error) string {
+// describeStarting describes a server from the error with which it answers while it starts.
+func describeStarting(err error) string {
 	lasted, _ := health.IsStarting(err)
-	return "has been loading its state for " + span(lasted)
+	return "has been loading its state for " + formatDuration(lasted)
 }
 
-// addProgress records whether the leader is still bringing a member's log up to date. r is the
+// addCatchingUp records whether the leader is still bringing a member's log up to date. r is the
 // leader's view of the member, or nil.
-func (v *view) addProgress(d diagnosis, s *Server, r *raft.Replication) {
+func (v *view) addCatchingUp(d diagnosis, s *Server, r *raft.Replication) {
 	switch {
-	case !isReached(r):
+	case !isReachedByLeader(r):
 	case r.SnapshotSent < r.SnapshotSize:
-		d[health.CatchingUp] = fmt.Sprintf("is catching up: has received %s of a %s snapshot", byteCount(r.SnapshotSent), byteCount(r.SnapshotSize))
+		d[health.CatchingUp] = fmt.Sprintf("is catching up: has received %s of a %s snapshot", formatBytes(r.SnapshotSent), formatBytes(r.SnapshotSize))
 	case r.SnapshotSize > 0:
-		d[health.CatchingUp] = "is catching up: restoring a snapshot of " + byteCount(r.SnapshotSize)
+		d[health.CatchingUp] = "is catching up: restoring a snapshot of " + formatBytes(r.SnapshotSize)
 	case r.Phase == phaseInstalling:
 		d[health.CatchingUp] = "waits for a snapshot"
 	// A leader of an earlier release does not list the condition, so the number of missing entries
 	// decides.
-	case d[health.CatchingUp] != "", r.Behind > farBehind && !listsProblems(v.leader), isProbing(r):
-		d[health.CatchingUp] = behindBy(s)
+	case d[health.CatchingUp] != "", r.Behind > farBehindEntries && !releaseListsProblems(v.leaderStatus), isProbing(r):
+		d[health.CatchingUp] = describeCatchingUp(s)
 	}
 }
 
-// behindBy describes a member that is catching up, with the number of entries that it lacks if that
+// describeCatchingUp describes a member that is catching up, with the number of entries that it lacks if that
 // is known.
-func behindBy(s *Server) string {
+func describeCatchingUp(s *Server) string {
 	if s.Behind == nil {
 		return descriptions[health.CatchingUp]
 	}
@@ -403,20 +403,20 @@ func isProbing(r *raft.Replication) bool {
 // describeNoEntries says why a member takes no entries, from the last error that the leader has
 // seen.
 func describeNoEntries(r *raft.Replication) string {
-	// isLost is true for a network error, and lastPart returns the innermost cause of an error.
-	if isLost(r.LastError) {
-		return stateLost + lastPart(r.LastError)
+	// isLost is true for a network error, and innermostCause returns the innermost cause of an error.
+	if isNetworkError(r.LastError) {
+		return stateEntriesUnanswered + innermostCause(r.LastError)
 	}
 	return strings.TrimSuffix(stateRejecting+": "+r.LastError, ": ")
 }
 
 const (
-	stateLost      = "answers heartbeats, but the requests with entries get no answer: "
-	stateRejecting = "rejects the leader's entries"
+	stateEntriesUnanswered = "answers heartbeats, but the requests with entries get no answer: "
+	stateRejecting         = "rejects the leader's entries"
 )
 
-// isLost reports whether the text of an error is about the network, and not a server's answer.
-func isLost(text string) bool {
+// isNetworkError reports whether the text of an error is about the network, and not a server's answer.
+func isNetworkError(text string) bool {
 	return slices.ContainsFunc([]string{"timeout", "timed out", "deadline", "connection", "broken pipe", "EOF"},
 		func(word string) bool { return strings.Contains(text, word) })
 }

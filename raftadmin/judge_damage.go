@@ -20,19 +20,19 @@ const anyDamage = health.FileDamaged | health.LogUnreadable
 // last good copy, so a backup comes first.
 func (v *view) adviseDamage(s *Server) string {
 	c := (s.conditions & anyDamage).Worst()
-	check := fmt.Sprintf("Check the disk of %s: %s. ", s.ID, cmp.Or(problemOf(s.Status, c).Error, descriptions[c]))
+	check := fmt.Sprintf("Check the disk of %s: %s. ", s.ID, cmp.Or(ownProblem(s.Status, c).Error, descriptions[c]))
 	// risk is why s must keep its directory for now, or "", and next is the step after the backup.
 	risk, next := v.riskOfReplacing(s)
 	switch {
-	case s.lostLogFile() != "":
-		return v.adviseLostLog(s, risk, next)
-	case risk != "" && s.runs():
-		return check + fmt.Sprintf(withCommands("Keep %s running, because %s, and take a backup now: `raftctl backup FILE URL`. Then %s."), s.ID, risk, next)
+	case s.lostLogFileError() != "":
+		return v.adviseLostLogFile(s, risk, next)
+	case risk != "" && s.isRunning():
+		return check + fmt.Sprintf(markCommands("Keep %s running, because %s, and take a backup now: `raftctl backup FILE URL`. Then %s."), s.ID, risk, next)
 	case risk != "":
 		return check + fmt.Sprintf("Keep the files of %s, because %s, and take a backup on a server that still runs, if any. Then %s.", s.ID, risk, next)
 	}
 	step := fmt.Sprintf("stop %s, keep its old directory, and start it on a new directory.", s.ID)
-	if v.latest.Group != "" { // nothing is known here about the host's other groups
+	if v.latestStatus.Group != "" { // nothing is known here about the host's other groups
 		step = fmt.Sprintf("keep a copy of the files of %s, and replace its replica with Host.Remove and Host.Join.", s.ID)
 	}
 	// The log is only known to be unreadable, which need not be damage.
@@ -45,25 +45,25 @@ func (v *view) adviseDamage(s *Server) string {
 // othersHaveData is in the advice on damage only if a member's directory may be replaced.
 const othersHaveData = "A majority without it has its data"
 
-// lostLogFile returns the error of a member whose log has lost a file, and "" for any other member.
-func (s *Server) lostLogFile() string {
-	if text := problemOf(s.Status, health.FileDamaged).Error; strings.HasPrefix(text, health.LostLogFile) {
+// lostLogFileError returns the error of a member whose log has lost a file, and "" for any other member.
+func (s *Server) lostLogFileError() string {
+	if text := ownProblem(s.Status, health.FileDamaged).Error; strings.HasPrefix(text, health.LostLogFile) {
 		return text
 	}
 	return ""
 }
 
-// adviseLostLog says what to do about a member whose log has lost a file. The advice begins with a
+// adviseLostLogFile says what to do about a member whose log has lost a file. The advice begins with a
 // backup even if the other members look healthy, because the same cause may have hit them a moment
 // ago. risk is why the member must keep its directory for now, or "", and next is the step to take
 // first.
-func (v *view) adviseLostLog(s *Server, risk, next string) string {
-	rescue := adviseRescue(s.ID, s.lostLogFile(), "FILE")
+func (v *view) adviseLostLogFile(s *Server, risk, next string) string {
+	rescue := adviseBackupFirst(s.ID, s.lostLogFileError(), "FILE")
 	switch {
 	// A member of a named group runs on a host whose groups all share one log.
-	case v.latest.Group != "" && risk != "":
+	case v.latestStatus.Group != "" && risk != "":
 		return rescue + fmt.Sprintf("The whole host needs a new directory, but not yet, because %s: first %s.", risk, next)
-	case v.latest.Group != "":
+	case v.latestStatus.Group != "":
 		return rescue + othersHaveData + " in this group. The whole host needs a new directory, so ask raftctl status about all groups first."
 	case risk != "":
 		return rescue + fmt.Sprintf("Do not stop it yet, because %s: first %s.", risk, next)
@@ -71,12 +71,12 @@ func (v *view) adviseLostLog(s *Server, risk, next string) string {
 	return rescue + othersHaveData + fmt.Sprintf(", so then stop %s, keep the rest of its old directory, and start it on a new directory.", s.ID)
 }
 
-// adviseRescue says how to save the data of a server or host whose log has lost a file. cause is
+// adviseBackupFirst says how to save the data of a server or host whose log has lost a file. cause is
 // the error that names the file, and target is the placeholder for the backup's destination, such
 // as FILE. A backup needs a leader, whose log must take entries, so the advice includes creating a
 // missing directory.
-func adviseRescue(id raft.ServerID, cause, target string) string {
-	return fmt.Sprintf(withCommands("Keep %s running: %s. First take a backup: `raftctl backup %s URL`. "+
+func adviseBackupFirst(id raft.ServerID, cause, target string) string {
+	return fmt.Sprintf(markCommands("Keep %s running: %s. First take a backup: `raftctl backup %s URL`. "+
 		"Only if the backup fails and the directory of that file is gone, create the directory with mkdir -p as the service's user, and repeat the backup. "+
 		"If the files were moved or unmounted, put them back next, unless new files have appeared in their place: a mount would hide those, "+
 		"so follow \"Files that lose their names\" in docs/reference.md. "), id, cause, target)
@@ -88,30 +88,30 @@ func (v *view) riskOfReplacing(s *Server) (risk, next string) {
 	// Another undamaged voter is healthy if it keeps up with the log, and has a usable state that
 	// awaits no comparison. The remaining undamaged voters are awaited.
 	var healthy int
-	var awaited []string
+	var notYetHealthy []string
 	for _, o := range v.servers {
 		switch {
 		case !o.Voter || o.ID == s.ID || o.conditions.Has(anyDamage):
-		case o.Status != nil && o.counts() && !o.conditions.Has(health.NoState|health.Uncompared|health.VotersDiffer):
+		case o.Status != nil && o.acknowledgesInTime() && !o.conditions.Has(health.NoState|health.Uncompared|health.VotersDiffer):
 			healthy++
 		default:
-			awaited = append(awaited, string(o.ID))
+			notYetHealthy = append(notYetHealthy, string(o.ID))
 		}
 	}
 	// differs reports whether a member's state machine differs from another member's.
 	differs := func(o Server) bool { return o.conditions.Has(health.Diverged | health.StatesDiffer) }
-	switch need := quorumOf(v.servers).need; {
+	switch majority := quorumOf(v.servers).majority; {
 	// A disputing member has entries that may be committed, and that the leader lacks.
 	case s.conditions.Has(health.Disputing):
 		return "it may have the last copy of acknowledged writes", "copy its directory, and choose which writes to keep, as raftctl status describes"
 	case slices.ContainsFunc(v.servers, differs):
 		return "the servers' states differ", "find out which state is right, replace the wrong ones as raftctl status describes, and ask again"
-	case healthy+len(awaited) < need:
-		return "the undamaged voters are no majority", withCommands("add voters until they are, and ask again; " +
+	case healthy+len(notYetHealthy) < majority:
+		return "the undamaged voters are no majority", markCommands("add voters until they are, and ask again; " +
 			"or stop the clients, repeat the backup, and load it into a new cluster with `raftctl restore`")
-	case healthy < need:
-		return "no majority without it is known to be up to date", "ask again when " + subject(awaited, "is", "are") + " known to be well"
-	case v.leader == nil:
+	case healthy < majority:
+		return "no majority without it is known to be up to date", "ask again when " + joinWithVerb(notYetHealthy, "is", "are") + " known to be well"
+	case v.leaderStatus == nil:
 		return "no leader confirms that the others are up to date", "ask again when a leader reports its status"
 	default:
 		return "", ""

@@ -18,36 +18,36 @@ import (
 // copy.
 
 const (
-	// usualStart is how long a silent member may be restarting. Afterwards it counts as dead.
-	usualStart = 3 * time.Minute
+	// maxRestartTime is how long a silent member may be restarting. Afterwards it counts as dead.
+	maxRestartTime = 3 * time.Minute
 
-	// usualContact is how long a leader and a server that has started need at most to learn about
+	// maxFirstContactDelay is how long a leader and a server that has started need at most to learn about
 	// each other.
-	usualContact = 10 * time.Second
+	maxFirstContactDelay = 10 * time.Second
 
-	// usualComparison is how long a server normally waits at most until its comparison begins.
-	usualComparison = time.Minute
+	// maxComparisonDelay is how long a server normally waits at most until its comparison begins.
+	maxComparisonDelay = time.Minute
 
-	// longestCommand is the time after which a state machine that hangs is not just slow.
-	longestCommand = 3 * time.Minute
+	// maxApplyTime is the time after which a state machine that hangs is not just slow.
+	maxApplyTime = 3 * time.Minute
 
-	// longestComparison is the time after which a leader gives a comparison up.
-	longestComparison = time.Hour
+	// comparisonTimeout is the time after which a leader gives a comparison up.
+	comparisonTimeout = time.Hour
 )
 
-// checkStatesProven returns an error if s must not be restarted because its state machine may have
+// checkStatesConfirmed returns an error if s must not be restarted because its state machine may have
 // a good state, while that of another member is wrong or has not been compared. A restart may be
 // what damages a state, so a comparison of digests must confirm each restarted member before the
 // next.
-func (v *view) checkStatesProven(s *Server) error {
+func (v *view) checkStatesConfirmed(s *Server) error {
 	// The state of s differs from the majority's, so no good copy is at stake.
 	if s.conditions.Has(health.Diverged) {
 		return nil
 	}
 	checks := []func(s, other *Server) error{v.checkNotDiverged, v.checkNoTie}
 	// If s can send no digest until it restarts, waiting for a comparison might never end.
-	if !s.isBeyondComparison() {
-		checks = append(checks, v.checkCompared, v.checkReported)
+	if !s.needsRestartForDigest() {
+		checks = append(checks, v.checkCompared, v.checkNotRestarting)
 	}
 	for _, check := range checks {
 		for i := range v.servers {
@@ -61,35 +61,35 @@ func (v *view) checkStatesProven(s *Server) error {
 	return nil
 }
 
-// isSuspect reports whether a member's state machine is wrong, or cannot be verified by comparing
+// hasSuspectState reports whether a member's state machine is wrong, or cannot be verified by comparing
 // digests. That is so in four cases: its state differs from the majority's; it is part of a
 // disagreement without a majority, and has not been confirmed since the member started; its digest
 // fails; or it is unusable or hangs, and so sends no digest before a restart.
-func (s *Server) isSuspect() bool {
-	return s.conditions.Has(health.Diverged) || s.isUnprovenInTie() || s.digestError() != "" || s.isBeyondComparison()
+func (s *Server) hasSuspectState() bool {
+	return s.conditions.Has(health.Diverged) || s.isUncomparedInTie() || s.digestError() != "" || s.needsRestartForDigest()
 }
 
-// isUnprovenInTie reports whether a member's state differs from another's without a majority for
+// isUncomparedInTie reports whether a member's state differs from another's without a majority for
 // either, and no comparison has confirmed it since the member started.
-func (s *Server) isUnprovenInTie() bool {
+func (s *Server) isUncomparedInTie() bool {
 	return s.conditions.Has(health.StatesDiffer) && s.conditions.Has(health.Uncompared)
 }
 
-// isBeyondComparison reports whether a member will send no digest of its state machine until it is
+// needsRestartForDigest reports whether a member will send no digest of its state machine until it is
 // restarted, because the state machine is unusable or has hung for longer than any command takes.
 // The comparison of the other members' states may need that digest.
-func (s *Server) isBeyondComparison() bool {
-	return s.conditions.Has(health.NoState) || problemOf(s.Status, health.FSMHangs).Lasted.Duration >= longestCommand
+func (s *Server) needsRestartForDigest() bool {
+	return s.conditions.Has(health.NoState) || ownProblem(s.Status, health.FSMHangs).Lasted.Duration >= maxApplyTime
 }
 
-// isOnlyProofMissing reports whether the restart of some working member is refused only because
+// isRestartRefusedForStates reports whether the restart of some working member is refused only because
 // another member's state is wrong or has not been compared.
-func (v *view) isOnlyProofMissing() bool {
+func (v *view) isRestartRefusedForStates() bool {
 	return slices.ContainsFunc(v.servers, func(s Server) bool {
-		err := v.checkStatesProven(&s)
-		// counts means that s acknowledges entries in time. checkStatesProven is the last check
+		err := v.checkStatesConfirmed(&s)
+		// counts means that s acknowledges entries in time. checkStatesConfirmed is the last check
 		// before a restart, so its error is the refusal only if all others have passed.
-		return s.counts() && err != nil && err.Error() == s.RestartRefusal
+		return s.acknowledgesInTime() && err != nil && err.Error() == s.RestartRefusal
 	})
 }
 
@@ -107,7 +107,7 @@ func (v *view) checkNotDiverged(s, o *Server) error {
 // machines differ, and no state has a majority, so s may have the right one. The restart is allowed
 // if s is in the tie too, and no comparison has confirmed its state since its start.
 func (v *view) checkNoTie(s, o *Server) error {
-	if !o.conditions.Has(health.StatesDiffer) || s.isUnprovenInTie() {
+	if !o.conditions.Has(health.StatesDiffer) || s.isUncomparedInTie() {
 		return nil
 	}
 	return fmt.Errorf("the states differ, and %s may have the right one. Start any voter that is down, and run %s. "+
@@ -120,48 +120,48 @@ func (v *view) checkNoTie(s, o *Server) error {
 func (v *view) checkCompared(s, o *Server) error {
 	// s itself may report that its digest fails, or the latest comparison may have left s out for
 	// that reason.
-	fails := s.digestError() != "" || compare.IsAboutDigest(v.leftOut()[s.ID])
-	if !o.conditions.Has(health.Uncompared) || !o.runs() || fails && o.isComparisonOverdue() {
+	ownDigestFails := s.digestError() != "" || compare.IsAboutDigest(v.missingFromComparison()[s.ID])
+	if !o.conditions.Has(health.Uncompared) || !o.isRunning() || ownDigestFails && o.isComparisonOverdue() {
 		return nil
 	}
 	return fmt.Errorf("the state of %s has not been compared since it started. %s", o.ID, asPlainText(v.adviseUncompared(o)))
 }
 
-// leftOut returns the members that the latest comparison of the state machines' digests has missed,
+// missingFromComparison returns the members that the latest comparison of the state machines' digests has missed,
 // each with the reason.
-func (v *view) leftOut() map[raft.ServerID]string {
+func (v *view) missingFromComparison() map[raft.ServerID]string {
 	if c := latestComparison(v.servers); c != nil {
 		return c.Missing
 	}
 	return nil
 }
 
-// checkReported refuses the restart of s if the member o has reported no status of a running node,
+// checkNotRestarting refuses the restart of s if the member o has reported no status of a running node,
 // and may be restarting. The state of o would then have to be compared first.
-func (v *view) checkReported(s, o *Server) error {
+func (v *view) checkNotRestarting(s, o *Server) error {
 	// a is the answer of o to the status request, and r is the leader's view of o, or nil.
-	a, r := v.asked(o.ID, o.Address), v.member(o.ID).Replication
+	a, r := v.answerOf(o.ID, o.Address), v.member(o.ID).Replication
 	switch {
-	case !v.mayCompare() || o.conditions.Has(health.OtherCluster):
+	case !v.leaderMayCompareStates() || o.conditions.Has(health.OtherCluster):
 		return nil // no comparison will include o
-	case o.Status != nil && o.runs():
+	case o.Status != nil && o.isRunning():
 		return nil // checkCompared has judged o by its status
 	case o.Status == nil && a.isAlive():
 		return nil // o answers without a status, so waiting would not help
 	case o.isStarting:
 		return fmt.Errorf("%s %s, and that state must be compared first. Wait for %[1]s", o.ID, o.State)
 	// The node of s does not run either, so its restart loses no state.
-	case v.isStopped(o) && v.isStopped(s):
+	case v.hasStoppedNode(o) && v.hasStoppedNode(s):
 		return nil
-	case v.isStopped(o):
+	case v.hasStoppedNode(o):
 		return fmt.Errorf("%s %s. Wait if it is starting; otherwise find the cause, and start it", o.ID, stoppedWithData)
 	// Either o has been silent for longer than a restart takes and counts as dead, or the leader
-	// knows o well enough to report a missing comparison (vouchesFor).
-	case r != nil && !isReached(r) && r.LastContact.Duration >= usualStart, v.vouchesFor(r, a):
+	// knows o well enough to report a missing comparison (leaderWouldReportUncompared).
+	case r != nil && !isReachedByLeader(r) && r.LastContact.Duration >= maxRestartTime, v.leaderWouldReportUncompared(r, a):
 		return nil
-	case r != nil && !isReached(r):
+	case r != nil && !isReachedByLeader(r):
 		return fmt.Errorf("%s may be restarting, and its state must be compared first. Wait for %[1]s, or start it; in %s it counts as dead",
-			o.ID, span(usualStart-r.LastContact.Duration))
+			o.ID, formatDuration(maxRestartTime-r.LastContact.Duration))
 	default:
 		return fmt.Errorf("%s has not reported whether its state is compared. Ask again in a moment; "+
 			"if raftctl can't reach %[1]s from here, give it the URL of a member's handler", o.ID)
@@ -170,40 +170,40 @@ func (v *view) checkReported(s, o *Server) error {
 
 const stoppedWithData = "has its data, but does not run, so its state can't be compared"
 
-// isStopped reports whether a member's process answers, while its node does not run.
-func (v *view) isStopped(s *Server) bool {
-	// isStored means that a host has answered that it stores the replica, and does not run it.
-	return s.Status != nil && !s.runs() || v.asked(s.ID, s.Address).isStored
+// hasStoppedNode reports whether a member's process answers, while its node does not run.
+func (v *view) hasStoppedNode(s *Server) bool {
+	// isStoppedReplica means that a host has answered that it stores the replica, and does not run it.
+	return s.Status != nil && !s.isRunning() || v.answerOf(s.ID, s.Address).isStoppedReplica
 }
 
-// vouchesFor reports whether the leader has been in contact with a member for long enough to know
+// leaderWouldReportUncompared reports whether the leader has been in contact with a member for long enough to know
 // if the member awaits a comparison of its state. r is the leader's view of the member, and a is
 // the member's own answer.
-func (v *view) vouchesFor(r *raft.Replication, a answer) bool {
+func (v *view) leaderWouldReportUncompared(r *raft.Replication, a answer) bool {
 	// The leader's release must report such conditions, the member must not have died unnoticed
-	// (isInDoubt), and neither the last error nor the election may be recent.
-	return listsProblems(v.leader) && isReached(r) && !v.isInDoubt(r, a) &&
-		min(v.now.Sub(r.LastErrorAt), v.now.Sub(v.leader.Leader.Since)) >= usualContact
+	// (mayHaveDiedUnnoticed), and neither the last error nor the election may be recent.
+	return releaseListsProblems(v.leaderStatus) && isReachedByLeader(r) && !v.mayHaveDiedUnnoticed(r, a) &&
+		min(v.now.Sub(r.LastErrorAt), v.now.Sub(v.leaderStatus.Leader.Since)) >= maxFirstContactDelay
 }
 
-// runs reports whether a member's node is running, by its own status or else by its conditions.
+// isRunning reports whether a member's node is running, by its own status or else by its conditions.
 // Without a status, a member is taken to run unless it is down, or belongs to another cluster.
-func (s *Server) runs() bool {
+func (s *Server) isRunning() bool {
 	if s.Status != nil {
 		return s.Status.Role != raft.RoleStopped
 	}
 	return !s.conditions.Has(health.Down | health.OtherCluster)
 }
 
-// mayCompare reports whether the leader compares the digests of the members' state machines, or may
+// leaderMayCompareStates reports whether the leader compares the digests of the members' state machines, or may
 // do so without saying it.
-func (v *view) mayCompare() bool {
-	switch l := v.latest.Leader; {
+func (v *view) leaderMayCompareStates() bool {
+	switch l := v.latestStatus.Leader; {
 	// The leader has reported a status, and its release is new enough to have CompareInterval.
-	case listsProblems(v.leader):
-		return v.leader.CompareInterval.Duration > 0
+	case releaseListsProblems(v.leaderStatus):
+		return v.leaderStatus.CompareInterval.Duration > 0
 	// There is no leader, or it is too old to report a status.
-	case v.leader == nil && (!v.hasLeader() || v.asked(l.ID, l.Address).isAlive()):
+	case v.leaderStatus == nil && (!v.hasLeader() || v.answerOf(l.ID, l.Address).isAlive()):
 		return false
 	default:
 		// The leader does not say, so any member's sign of comparisons counts.
@@ -213,48 +213,48 @@ func (v *view) mayCompare() bool {
 	}
 }
 
-// willCompare reports whether the leader is going to compare the state of the member with the given
+// leaderWillCompareState reports whether the leader is going to compare the state of the member with the given
 // status, which may be nil. A leader of an earlier release does not say so, and gets some time to
 // begin.
-func (v *view) willCompare(own *raft.Status) bool {
-	// listsProblems is true for a leader whose release says whether it compares states.
-	if !v.mayCompare() || listsProblems(v.leader) || own == nil {
-		return v.mayCompare()
+func (v *view) leaderWillCompareState(own *raft.Status) bool {
+	// releaseListsProblems is true for a leader whose release says whether it compares states.
+	if !v.leaderMayCompareStates() || releaseListsProblems(v.leaderStatus) || own == nil {
+		return v.leaderMayCompareStates()
 	}
 	// The wait is longer if an earlier comparison shows that this cluster makes them.
-	patience := usualContact
-	if v.latest.Comparison != nil {
-		patience = usualComparison
+	maxWait := maxFirstContactDelay
+	if v.latestStatus.Comparison != nil {
+		maxWait = maxComparisonDelay
 	}
 	// A member that still replays its log can't be compared yet, so its wait does not count.
-	return isComparing(own) || problemOf(own, health.Replaying).Condition != "" || problemOf(own, health.Uncompared).Lasted.Duration < patience
+	return isComparisonRunning(own) || ownProblem(own, health.Replaying).Condition != "" || ownProblem(own, health.Uncompared).Lasted.Duration < maxWait
 }
 
-// isComparing reports whether the status, which may be nil, shows a comparison of states that is
-// still running. A leader gives a comparison up after longestComparison, so an older one does not
+// isComparisonRunning reports whether the status, which may be nil, shows a comparison of states that is
+// still running. A leader gives a comparison up after comparisonTimeout, so an older one does not
 // count.
-func isComparing(s *raft.Status) bool {
-	return s != nil && s.ComparisonAge.Duration > 0 && s.ComparisonAge.Duration < longestComparison
+func isComparisonRunning(s *raft.Status) bool {
+	return s != nil && s.ComparisonAge.Duration > 0 && s.ComparisonAge.Duration < comparisonTimeout
 }
 
 // digestError returns the error that a member reports about the digest (checksum) of its state
 // machine, if that error has kept its state from being compared with the others', and else "".
-func (s *Server) digestError() string { return problemOf(s.Status, health.Uncompared).Error }
+func (s *Server) digestError() string { return ownProblem(s.Status, health.Uncompared).Error }
 
 // isComparisonOverdue reports whether the first comparison of a member's state machine with the
 // others' since its start has failed, or has not begun for unusually long. A member that still
 // replays its log is not late.
 func (s *Server) isComparisonOverdue() bool {
-	isLate := problemOf(s.Status, health.Uncompared).Lasted.Duration >= usualComparison && !s.conditions.Has(health.Replaying)
+	isLate := ownProblem(s.Status, health.Uncompared).Lasted.Duration >= maxComparisonDelay && !s.conditions.Has(health.Replaying)
 	// digestError is the member's failure to compute the digest by which states are compared.
-	return s.conditions.Has(health.Uncompared) && !isComparing(s.Status) && (isLate || s.digestError() != "")
+	return s.conditions.Has(health.Uncompared) && !isComparisonRunning(s.Status) && (isLate || s.digestError() != "")
 }
 
 // describeUncompared describes a member whose state machine has not been compared with the others'
 // since it started.
 func (s *Server) describeUncompared() string {
-	if isComparing(s.Status) {
-		return "the comparison of its state has been running for " + span(s.Status.ComparisonAge.Duration)
+	if isComparisonRunning(s.Status) {
+		return "the comparison of its state has been running for " + formatDuration(s.Status.ComparisonAge.Duration)
 	}
 	return descriptions[health.Uncompared]
 }
@@ -263,15 +263,15 @@ func (s *Server) describeUncompared() string {
 // the others' since it started.
 func (v *view) adviseUncompared(s *Server) string {
 	switch {
-	case isComparing(s.Status):
-		return fmt.Sprintf("Wait for the comparison, which has been running for %s, and ends within an hour.", span(s.Status.ComparisonAge.Duration))
+	case isComparisonRunning(s.Status):
+		return fmt.Sprintf("Wait for the comparison, which has been running for %s, and ends within an hour.", formatDuration(s.Status.ComparisonAge.Duration))
 	case !s.isComparisonOverdue():
 		return "Wait for the comparison, which follows by itself."
 	// The comparison is overdue, although the member's own digest has not failed.
 	case s.digestError() == "":
 		missing := ""
-		for _, id := range slices.Sorted(maps.Keys(v.leftOut())) {
-			missing += fmt.Sprintf(" The last one left %s out: %s.", id, v.leftOut()[id])
+		for _, id := range slices.Sorted(maps.Keys(v.missingFromComparison())) {
+			missing += fmt.Sprintf(" The last one left %s out: %s.", id, v.missingFromComparison()[id])
 		}
 		return fmt.Sprintf("The comparison of %s has not finished.%s Let a majority take part, and run %s. "+
 			"To do without it, restart without this check.", s.ID, missing, v.compareCommand())
@@ -283,7 +283,7 @@ func (v *view) adviseUncompared(s *Server) string {
 
 // compareCommand returns the raftctl command that compares the members' states, for use in advice.
 func (v *view) compareCommand() string {
-	// withCommands marks the text in backquotes as a command. The operand is the address of the
+	// markCommands marks the text in backquotes as a command. The operand is the address of the
 	// server with the most up-to-date status.
-	return fmt.Sprintf(withCommands("`raftctl compare -timeout 1h %s`"), quote(addressof.Server(*v.latest)))
+	return fmt.Sprintf(markCommands("`raftctl compare -timeout 1h %s`"), quote(addressof.Server(*v.latestStatus)))
 }

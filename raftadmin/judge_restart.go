@@ -42,56 +42,56 @@ func (v *view) checkRestart(r *Report, s *Server) error {
 	}
 	// Last, s must keep its state while that of another member is wrong or has not been compared
 	// with the rest.
-	return v.checkStatesProven(s)
+	return v.checkStatesConfirmed(s)
 }
 
-// serves reports whether a member acknowledges entries in time (counts), and would serve clients
+// wouldServeClients reports whether a member acknowledges entries in time (counts), and would serve clients
 // after a change of leader. It ignores a state machine that differs from the majority's or lags,
-// because checkStatesProven and checkOthersServe judge those.
-func (s *Server) serves() bool {
+// because checkStatesConfirmed and checkOthersServe judge those.
+func (s *Server) wouldServeClients() bool {
 	// CannotForward and NoMajority depend on which server leads now.
 	const ignored = health.Diverged | health.FSMLags | health.CannotForward | health.NoMajority
-	return s.counts() && (s.conditions &^ ignored).Allow(health.Serve)
+	return s.acknowledgesInTime() && (s.conditions &^ ignored).Allow(health.Serve)
 }
 
 // checkOthersServe returns an error unless clients would be served without s.
 func (v *view) checkOthersServe(r *Report, s *Server) error {
-	need, leader := quorumOf(r.Servers).need, r.Find(v.latest.Leader.ID)
+	majority, leader := quorumOf(r.Servers).majority, r.Find(v.latestStatus.Leader.ID)
 	others := slices.DeleteFunc(slices.Clone(r.Servers), func(o Server) bool { return !o.Voter || o.ID == s.ID })
-	// lacking returns the first of the other voters that fails a test, if too few pass it.
-	lacking := func(least int, passes func(*Server) bool) *Server {
+	// firstFailingVoter returns the first of the other voters that fails a test, if too few pass it.
+	firstFailingVoter := func(minPassing int, passes func(*Server) bool) *Server {
 		failing := slices.DeleteFunc(slices.Clone(others), func(o Server) bool { return passes(&o) })
-		if len(others)-len(failing) >= least || len(failing) == 0 {
+		if len(others)-len(failing) >= minPassing || len(failing) == 0 {
 			return nil
 		}
 		return &failing[0]
 	}
-	const slow = "clients would have to wait without %s, because of %s: %s. %s"
-	if len(others) < need {
+	const clientsWouldWait = "clients would have to wait without %s, because of %s: %s. %s"
+	if len(others) < majority {
 		return fmt.Errorf("writes would stop without %s: the cluster has too few voters. Add voters until there are three, or accept the pause", s.ID)
 	}
 	// Writes need a majority, and a leader, that acknowledge entries in time (counts).
-	o := lacking(need, (*Server).counts)
-	if o == nil && leader != nil && leader != s && !leader.counts() {
+	o := firstFailingVoter(majority, (*Server).acknowledgesInTime)
+	if o == nil && leader != nil && leader != s && !leader.acknowledgesInTime() {
 		o = leader
 	}
 	if o != nil {
 		return fmt.Errorf("writes would stop without %s, because of %s: %s. %s", s.ID, o.ID, o.State, v.nextStep(o))
 	}
-	leaderServes := leader != nil && leader.serves()
-	isServingVoter := s.Voter && s.serves()
+	leaderServes := leader != nil && leader.wouldServeClients()
+	isServingVoter := s.Voter && s.wouldServeClients()
 	isHungFollower := s != leader && s.conditions.Has(health.FSMHangs)
 	if leaderServes && !isServingVoter || isHungFollower {
 		return nil // the clients lose nothing with s
 	}
 	// A majority must also be able to serve clients after a change of leader.
-	if o := lacking(need, (*Server).serves); o != nil {
-		return fmt.Errorf(slow, s.ID, o.ID, o.State, v.nextStep(o))
+	if o := firstFailingVoter(majority, (*Server).wouldServeClients); o != nil {
+		return fmt.Errorf(clientsWouldWait, s.ID, o.ID, o.State, v.nextStep(o))
 	}
 	// If the state machine of s keeps up, that of at least one other voter must too.
-	isPrompt := func(o *Server) bool { return o.serves() && !o.conditions.Has(health.FSMLags) }
-	if o := lacking(1, isPrompt); o != nil && isPrompt(s) {
-		return fmt.Errorf(slow, s.ID, o.ID, o.State, v.nextStep(o))
+	appliesInTime := func(o *Server) bool { return o.wouldServeClients() && !o.conditions.Has(health.FSMLags) }
+	if o := firstFailingVoter(1, appliesInTime); o != nil && appliesInTime(s) {
+		return fmt.Errorf(clientsWouldWait, s.ID, o.ID, o.State, v.nextStep(o))
 	}
 	return nil
 }
@@ -105,11 +105,11 @@ func (v *view) nextStep(s *Server) string {
 	return asPlainText(cmp.Or(v.adviseServer(s), "raftctl status says what to do."))
 }
 
-// asPlainText returns a line of advice without the markers that withCommands has put around its
+// asPlainText returns a line of advice without the markers that markCommands has put around its
 // commands, for use in an error.
 func asPlainText(line string) string {
 	advice := []string{line}
-	finishAdvice(advice)
+	finishMarkup(advice)
 	return plainAdvice(advice)[0]
 }
 

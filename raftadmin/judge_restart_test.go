@@ -78,7 +78,7 @@ func TestRestartGate(t *testing.T) {
 		{"a member can't report", healthy(3).comparing(hour).silent(1, errStatusUnsupported), Well, "n1 n2 n3", ""},
 		{"the leader never compares", healthy(3).comparing(-1).in(1, health.Uncompared, second), Well, "n1 n2 n3", ""},
 		{"an earlier release leads", healthy(3).in(1, health.Uncompared, second), Well, "n1", "Wait for the comparison"},
-		{"it begins no comparison", healthy(3).in(1, health.Uncompared, usualContact), Well, "n1 n2 n3", ""},
+		{"it begins no comparison", healthy(3).in(1, health.Uncompared, maxFirstContactDelay), Well, "n1 n2 n3", ""},
 		{"it has compared before", healthy(3).compared("", "n1 n2 n3").in(1, health.Uncompared, second), Well, "n1", "Wait for the comparison"},
 		{"it does not compare again", healthy(3).compared("", "n1 n2 n3").in(1, health.Uncompared, hour), Well, "n1 n2 n3", ""},
 	} {

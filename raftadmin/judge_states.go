@@ -50,8 +50,8 @@ func newerComparison(c *raft.Comparison, s *raft.Status) *raft.Comparison {
 	return c
 }
 
-// stateFindings holds the differences between the members' states.
-type stateFindings struct {
+// stateDifferences holds the differences between the members' states.
+type stateDifferences struct {
 	latest   *raft.Comparison
 	diverged []raft.ServerID // the members whose state differs from the majority's
 
@@ -63,38 +63,38 @@ type stateFindings struct {
 // compareStates summarizes the state comparisons that the servers report. A member counts as
 // diverged if either its own status or the latest comparison says so. The member's own status is
 // not enough, because the member may have missed the result of that comparison.
-func (v *view) compareStates() (f stateFindings) {
-	for _, m := range v.latest.Members {
-		f.latest = newerComparison(f.latest, v.asked(m.ID, m.Address).status)
+func (v *view) compareStates() (f stateDifferences) {
+	for _, m := range v.latestStatus.Members {
+		f.latest = newerComparison(f.latest, v.answerOf(m.ID, m.Address).status)
 	}
-	for _, m := range v.latest.Members {
-		if own := v.asked(m.ID, m.Address).status; f.names(m.ID) || own != nil && own.Diverged {
+	for _, m := range v.latestStatus.Members {
+		if own := v.answerOf(m.ID, m.Address).status; f.listsAsDiverged(m.ID) || own != nil && own.Diverged {
 			f.diverged = append(f.diverged, m.ID)
 		}
 	}
 	if f.latest != nil && len(f.latest.Diverged) == 0 {
-		f.undecided = differingSets(f.latest, v.latest.Members)
+		f.undecided = differingSets(f.latest, v.latestStatus.Members)
 	}
 	return f
 }
 
-// names reports whether the latest comparison lists the server with the given ID as diverged.
-func (f stateFindings) names(id raft.ServerID) bool {
+// listsAsDiverged reports whether the latest comparison lists the server with the given ID as diverged.
+func (f stateDifferences) listsAsDiverged(id raft.ServerID) bool {
 	return f.latest != nil && slices.Contains(f.latest.Diverged, id)
 }
 
 // addTo adds to a member's diagnosis whether its state differs.
-func (f stateFindings) addTo(d diagnosis, id raft.ServerID) {
-	d.add(slices.Contains(f.diverged, id), health.Diverged, "")
-	d.add(slices.Contains(slices.Concat(f.undecided...), id), health.StatesDiffer, "")
+func (f stateDifferences) addTo(d diagnosis, id raft.ServerID) {
+	d.addIf(slices.Contains(f.diverged, id), health.Diverged, "")
+	d.addIf(slices.Contains(slices.Concat(f.undecided...), id), health.StatesDiffer, "")
 }
 
 // describe returns sentences about the members whose states differ, to be appended to the report's
 // summary. Each sentence is preceded by a space.
-func (f stateFindings) describe() (text string) {
+func (f stateDifferences) describe() (text string) {
 	if len(f.diverged) > 0 {
 		text = " " + statesOf(f.diverged) + " from the majority's"
-		if !slices.ContainsFunc(f.diverged, func(id raft.ServerID) bool { return !f.names(id) }) {
+		if !slices.ContainsFunc(f.diverged, func(id raft.ServerID) bool { return !f.listsAsDiverged(id) }) {
 			text += fmt.Sprintf(" at entry %d", f.latest.Index)
 		}
 		text += "."
@@ -110,15 +110,15 @@ func statesOf(ids []raft.ServerID) string {
 	if len(ids) == 1 {
 		return fmt.Sprintf("The state of %s differs", ids[0])
 	}
-	return fmt.Sprintf("The states of %s differ", and(texts(ids)))
+	return fmt.Sprintf("The states of %s differ", joinWithAnd(texts(ids)))
 }
 
 // describeUndecided returns a sentence saying that the servers' states differ and that no state is
 // shared by a majority.
 func describeUndecided(index uint64, sets [][]raft.ServerID) string {
-	text := fmt.Sprintf("The states differ at entry %d, and no state has a majority: %s", index, and(texts(sets[0])))
+	text := fmt.Sprintf("The states differ at entry %d, and no state has a majority: %s", index, joinWithAnd(texts(sets[0])))
 	for _, set := range sets[1:] {
-		text += " against " + and(texts(set))
+		text += " against " + joinWithAnd(texts(set))
 	}
 	return text + "."
 }
@@ -131,8 +131,8 @@ func texts(ids []raft.ServerID) (names []string) {
 }
 
 // adviseStates says what to do about states that differ.
-func (v *view) adviseStates(f stateFindings) (advice []string) {
-	again := fmt.Sprintf(withCommands("`raftctl compare %s`"), quote(addressof.Server(*v.latest)))
+func (v *view) adviseStates(f stateDifferences) (advice []string) {
+	again := fmt.Sprintf(markCommands("`raftctl compare %s`"), quote(addressof.Server(*v.latestStatus)))
 	for _, id := range f.diverged {
 		advice = append(advice, fmt.Sprintf("Keep a copy of the files of %[1]s, and find out why its state differs. The majority may be the wrong side, "+
 			"for instance if Restore loses a field and two servers have restarted. If %[1]s is wrong, treat its disk as lost: "+
@@ -142,7 +142,7 @@ func (v *view) adviseStates(f stateFindings) (advice []string) {
 		advice = append(advice, "Keep a copy of every server's files, and delete no server's data: no majority shows which state is right. "+
 			"Start any voter that is down, and run "+again)
 	}
-	if l := v.leader; l != nil && l.Diverged && slices.ContainsFunc(l.Members, awaitsSnapshot) {
+	if l := v.leaderStatus; l != nil && l.Diverged && slices.ContainsFunc(l.Members, awaitsSnapshot) {
 		advice = append(advice, fmt.Sprintf("The leader, %s, has a diverged state, so it sends no snapshot while a voter with the majority's state answers. "+
 			"Start a voter that has the whole log, so that it can take over.", l.ID))
 	}
@@ -166,9 +166,9 @@ func (r *Report) describeComparison() string {
 			missing = append(missing, string(s.ID))
 		}
 	}
-	text := fmt.Sprintf("The states were last compared %s ago, at entry %d", span(max(0, r.At.Sub(c.Time))), c.Index)
+	text := fmt.Sprintf("The states were last compared %s ago, at entry %d", formatDuration(max(0, r.At.Sub(c.Time))), c.Index)
 	if len(missing) > 0 {
-		text += ", without " + and(missing)
+		text += ", without " + joinWithAnd(missing)
 	}
 	return text + "."
 }

@@ -20,15 +20,15 @@ func describeTooOld(version, required uint64) string {
 	return fmt.Sprintf("gets no entries: it has version %d, and the cluster requires %d", version, required)
 }
 
-// tooOldFor describes a member that the leader refuses because its version is too low. It returns
+// describeRefusedVersion describes a member that the leader refuses because its version is too low. It returns
 // "" for any other member. r is the leader's view of the member, and own is the member's own
 // status; either may be nil. Servers of hashicorp/raft and of earlier releases don't know about
 // required versions, so only the leader's view reveals that they are too old.
-func (v *view) tooOldFor(r *raft.Replication, own *raft.Status) string {
-	required := v.latest.RequiredVersion
+func (v *view) describeRefusedVersion(r *raft.Replication, own *raft.Status) string {
+	required := v.latestStatus.RequiredVersion
 	// The member's own status may show an upgrade that the leader has not seen yet.
 	isUpgraded := own != nil && own.Version >= required
-	if isReached(r) && r.Version < required && !isUpgraded && strings.Contains(r.LastError, raft.ErrOldVersion.Error()) {
+	if isReachedByLeader(r) && r.Version < required && !isUpgraded && strings.Contains(r.LastError, raft.ErrOldVersion.Error()) {
 		return describeTooOld(r.Version, required)
 	}
 	return ""

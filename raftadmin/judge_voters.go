@@ -24,16 +24,16 @@ func votersIn(s *raft.Status) (ids []string) {
 	return ids
 }
 
-// votersSince returns the log index from which the server is known to have had its present voters:
-// the last index of the earliest answer with those voters (sameVotersAt), or else that of this
+// votersSinceIndex returns the log index from which the server is known to have had its present voters:
+// the last index of the earliest answer with those voters (earlierVotersIndex), or else that of this
 // answer.
-func (a answer) votersSince() uint64 { return cmp.Or(a.sameVotersAt, a.status.LastIndex) }
+func (a answer) votersSinceIndex() uint64 { return cmp.Or(a.earlierVotersIndex, a.status.LastIndex) }
 
-// after returns a, extended by what an earlier answer of the same server shows: if both have the
+// withVotersSince returns a, extended by what an earlier answer of the same server shows: if both have the
 // same voters, the server has had those voters since the earlier log index.
-func (a answer) after(earlier answer) answer {
+func (a answer) withVotersSince(earlier answer) answer {
 	if earlier.status != nil && slices.Equal(votersIn(earlier.status), votersIn(a.status)) {
-		a.sameVotersAt = min(earlier.votersSince(), a.status.LastIndex)
+		a.earlierVotersIndex = min(earlier.votersSinceIndex(), a.status.LastIndex)
 	}
 	return a
 }
@@ -45,8 +45,8 @@ func (v *view) listsOtherVoters(s *raft.Status) bool {
 	if s == nil || len(s.Members) == 0 || v.member(s.ID) == nil {
 		return false
 	}
-	followsLeader := s.Leader.ID != "" && hasSameLeader(s, v.latest)
-	return followsLeader && !slices.Equal(votersIn(s), votersIn(v.latest))
+	followsLeader := s.Leader.ID != "" && hasSameLeader(s, v.latestStatus)
+	return followsLeader && !slices.Equal(votersIn(s), votersIn(v.latestStatus))
 }
 
 // mayListOtherVoters reports whether a member lists other voters than the cluster, in an answer
@@ -60,12 +60,12 @@ func (v *view) mayListOtherVoters(a answer) bool {
 // index, and returns "" for any other.
 func (v *view) describeOtherVoters(a answer) string {
 	// latest is the answer of the most up-to-date server. Each of the two has had its voters from
-	// the index votersSince to its last index, and those ranges must overlap.
-	latest := v.asked(v.latest.ID, v.latest.Address)
-	if !v.listsOtherVoters(a.status) || latest.status == nil || a.status.LastIndex < latest.votersSince() || latest.status.LastIndex < a.votersSince() {
+	// the index votersSinceIndex to its last index, and those ranges must overlap.
+	latest := v.answerOf(v.latestStatus.ID, v.latestStatus.Address)
+	if !v.listsOtherVoters(a.status) || latest.status == nil || a.status.LastIndex < latest.votersSinceIndex() || latest.status.LastIndex < a.votersSinceIndex() {
 		return ""
 	}
-	return fmt.Sprintf("its voters are %s, but those of %s are %s", and(votersIn(a.status)), v.latest.ID, and(votersIn(v.latest)))
+	return fmt.Sprintf("its voters are %s, but those of %s are %s", joinWithAnd(votersIn(a.status)), v.latestStatus.ID, joinWithAnd(votersIn(v.latestStatus)))
 }
 
 // listsItsLeader reports whether a server's configuration has the leader that the server follows.
@@ -79,7 +79,7 @@ func listsItsLeader(s *raft.Status) bool {
 func (v *view) hasOtherVoters(s *Server) bool {
 	// describeOtherVoters returns "" unless they differ at the same index. A Disputing member has
 	// entries that may be committed and that the leader lacks, so its indexes are not comparable.
-	return s.worst() == health.VotersDiffer || !s.conditions.Has(health.Disputing) && v.describeOtherVoters(v.asked(s.ID, s.Address)) != ""
+	return s.worst() == health.VotersDiffer || !s.conditions.Has(health.Disputing) && v.describeOtherVoters(v.answerOf(s.ID, s.Address)) != ""
 }
 
 // adviseVoters says how to correct a member whose configuration has other voters than the
@@ -87,5 +87,5 @@ func (v *view) hasOtherVoters(s *Server) bool {
 func (v *view) adviseVoters(s *Server) string {
 	return fmt.Sprintf("Correct the voters of %s before any server restarts: %s. Let a server with the right list lead, and have the service "+
 		"call AddVoter there with that server's own ID and address. A server with a wrong list can also be started on a new directory, with the right one.",
-		s.ID, cmp.Or(v.describeOtherVoters(v.asked(s.ID, s.Address)), s.State))
+		s.ID, cmp.Or(v.describeOtherVoters(v.answerOf(s.ID, s.Address)), s.State))
 }

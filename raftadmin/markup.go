@@ -16,14 +16,14 @@ import (
 // random and never leaves the process, so no quoted text can contain it.
 var commandDelimiter = rand.Text()
 
-// withCommands declares that the backquotes in a literal piece of advice enclose commands. It
+// markCommands declares that the backquotes in a literal piece of advice enclose commands. It
 // replaces them with a random marker, which tells them from backquotes in the IDs and errors that
 // are inserted later. A command's arguments must come from the function quote.
-func withCommands(literal string) string { return strings.ReplaceAll(literal, "`", commandDelimiter) }
+func markCommands(literal string) string { return strings.ReplaceAll(literal, "`", commandDelimiter) }
 
-// finishAdvice gives newly built advice the form that it has in a report: commands are in
+// finishMarkup gives newly built advice the form that it has in a report: commands are in
 // backquotes, and all other backquotes are escaped.
-func finishAdvice(advice []string) {
+func finishMarkup(advice []string) {
 	finished := strings.NewReplacer("`", escapedBackquote, commandDelimiter, "`")
 	for i, line := range advice {
 		advice[i] = finished.Replace(line)
@@ -32,16 +32,16 @@ func finishAdvice(advice []string) {
 
 const escapedBackquote = "\\`"
 
-// markup matches an escaped backquote, or a command in backquotes. Earlier releases escape nothing;
+// markupPattern matches an escaped backquote, or a command in backquotes. Earlier releases escape nothing;
 // in their advice, the \B keeps a backquote inside a server's ID from starting or ending a command.
-var markup = regexp.MustCompile(regexp.QuoteMeta(escapedBackquote) + "|\\B`[^`\\s][^`]*`\\B")
+var markupPattern = regexp.MustCompile(regexp.QuoteMeta(escapedBackquote) + "|\\B`[^`\\s][^`]*`\\B")
 
 // editCommands replaces each match of pattern in the commands of a report's advice, which are in
 // backquotes, with the result of edit, which gets the submatches. The pattern sees a command with
 // its backquotes.
 func editCommands(advice []string, pattern *regexp.Regexp, edit func(parts []string) string) {
 	for i, line := range advice {
-		advice[i] = markup.ReplaceAllStringFunc(line, func(command string) string {
+		advice[i] = markupPattern.ReplaceAllStringFunc(line, func(command string) string {
 			return pattern.ReplaceAllStringFunc(command, func(match string) string { return edit(pattern.FindStringSubmatch(match)) })
 		})
 	}
@@ -60,7 +60,7 @@ func phrasesOf(advice []string) (lines [][]phrase) {
 	for _, line := range advice {
 		var phrases []phrase
 		done := 0
-		for _, at := range markup.FindAllStringIndex(line, -1) {
+		for _, at := range markupPattern.FindAllStringIndex(line, -1) {
 			if line[at[0]:at[1]] != escapedBackquote {
 				phrases, done = append(phrases, prose(line[done:at[0]]), phrase{line[at[0]+1 : at[1]-1], true}), at[1]
 			}

@@ -13,7 +13,7 @@ import (
 // A server's ID appears in advice as it is, and never becomes a command or gets a command's flags.
 func TestQuotedTextIsNoCommand(t *testing.T) {
 	for _, id := range []string{"a `rm -r data` b", "a `raftctl remove n1 x` b", "a ` b", "a \\`b\\` c\\", "`"} {
-		text, err := json.Marshal(judge(healthy(3).deadFor(3, usualStart), now))
+		text, err := json.Marshal(judge(healthy(3).deadFor(3, maxRestartTime), now))
 		must(t, err)
 		escaped, _ := json.Marshal(id)
 		var renamed Report

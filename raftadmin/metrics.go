@@ -206,7 +206,7 @@ type foundConditions struct {
 }
 
 func (f *foundConditions) add(s *raft.Status) {
-	f.own |= diagnoseOwn(s).conditions()
+	f.own |= diagnoseOwnStatus(s).conditions()
 	for _, p := range s.Problems {
 		if p.Server != s.ID {
 			if f.members == nil {

@@ -86,13 +86,13 @@ func newPage(r Report) page {
 		if s.Status != nil {
 			next.Role = string(s.Status.Role)
 			if d := s.Status.WriteTime.Duration; d > 0 {
-				next.Disk = span(d)
+				next.Disk = formatDuration(d)
 			}
 		}
 		if leader != nil {
 			for _, m := range leader.Status.Members {
 				if m.ID == s.ID && m.Replication != nil {
-					next.Heard = span(m.Replication.LastContact.Duration) + " ago"
+					next.Heard = formatDuration(m.Replication.LastContact.Duration) + " ago"
 				}
 			}
 		}

@@ -35,7 +35,7 @@ func (r *Report) checkMember(id raft.ServerID) error {
 		}
 		ids = append(ids, quote(s.ID))
 	}
-	return lineErrorf("no member has the ID %s: the members are %s", quote(id), and(ids))
+	return lineErrorf("no member has the ID %s: the members are %s", quote(id), joinWithAnd(ids))
 }
 
 // checkChangeable returns an error if the group has no leader, or if the hosts disagree on its
@@ -66,7 +66,7 @@ func (r *hostsReport) find(id raft.ServerID) (*hostVerdict, error) {
 		}
 		ids = append(ids, string(h.ID))
 	}
-	return nil, lineErrorf("no host has the ID %s: the hosts are %s", id, and(ids))
+	return nil, lineErrorf("no host has the ID %s: the hosts are %s", id, joinWithAnd(ids))
 }
 
 // mayRestart returns nil if every group is known to keep a majority while host id is down.
@@ -152,7 +152,7 @@ func (r *hostsReport) checkComplete() error {
 		silent = r.unanswered
 	}
 	if slices.ContainsFunc(r.Groups, func(g groupVerdict) bool { return len(g.Members) > 0 && len(g.Members) <= len(silent) }) {
-		return lineErrorf("%s not answer, so any group that exists on no other host was left out", subject(silent, "does", "do"))
+		return lineErrorf("%s not answer, so any group that exists on no other host was left out", joinWithVerb(silent, "does", "do"))
 	}
 	return r.uncovered
 }

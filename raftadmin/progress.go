@@ -21,7 +21,7 @@ func (j *archiveJob) showProgress(verb string) (end func()) {
 	began, ended := time.Now(), make(chan struct{})
 	show := func() {
 		if bytes := j.meter.bytes.Load(); bytes > 0 {
-			fmt.Fprintf(j.errors, "%s %s in %s\n", byteCount(bytes), verb, span(time.Since(began)))
+			fmt.Fprintf(j.errors, "%s %s in %s\n", formatBytes(bytes), verb, formatDuration(time.Since(began)))
 		}
 	}
 	var printer sync.WaitGroup

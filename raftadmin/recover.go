@@ -55,9 +55,9 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 	if err != nil {
 		return 2, err
 	}
-	if r.kind == layout.HashiWAL {
+	if r.logKind == layout.HashiWAL {
 		return 2, lineErrorf("nothing was changed: raftctl can't write to %s, a log of hashicorp/raft-wal. Recover %s with the service's own means, "+
-			"such as a file peers.json, or convert the log with raftwal.Move first", r.log, r.self.ID)
+			"such as a file peers.json, or convert the log with raftwal.Move first", r.logPath, r.self.ID)
 	}
 	if f.NArg() == 1 && len(r.plan.Configuration.Servers) > 1 {
 		printLine(c.out, "%s", splitWarning(opts.group))
@@ -176,7 +176,7 @@ func (c *command) planRecovery(opts *options, paths []string, id raft.ServerID, 
 	t.Flush() // there is nowhere to report a failure of the output
 	if len(complete) > 0 {
 		return nil, lineErrorf("nothing was changed: a complete log in %s may have writes that the others lack. "+
-			"Move the damaged snapshots out of each such directory, and repeat this command", and(complete))
+			"Move the damaged snapshots out of each such directory, and repeat this command", joinWithAnd(complete))
 	}
 	if len(all) == 0 {
 		return nil, errors.New("none of these directories can be used: keep them, start a new cluster, and restore a backup into it")
@@ -286,7 +286,7 @@ func countSurvivors(best *recovery, all []recovery) (lost []string, left, voters
 // describeLoss prints which entries a recovery would lose. lost lists the members that have no
 // directory.
 func (c *command) describeLoss(best *recovery, all []recovery, lost []string, fromNewest bool) {
-	holders := and(lost)
+	holders := joinWithAnd(lost)
 	if fromNewest {
 		holders = "the cluster"
 	}
@@ -327,15 +327,15 @@ func (r *recovery) recoverIn(store logStore) error {
 }
 
 // openLog opens the log for writing. The server must be stopped.
-func (s *stored) openLog() (logStore, error) {
+func (s *storePaths) openLog() (logStore, error) {
 	if s.group != "" {
 		return s.openGroup(sharedlog.Options{})
 	}
-	if s.kind == layout.LMDB {
-		return lmdbhook.Open(s.log, false)
+	if s.logKind == layout.LMDB {
+		return lmdbhook.Open(s.logPath, false)
 	}
-	if s.kind == layout.Bolt {
-		return raftboltdb.New(raftboltdb.Options{Path: s.log})
+	if s.logKind == layout.Bolt {
+		return raftboltdb.New(raftboltdb.Options{Path: s.logPath})
 	}
-	return raftwal.Open(s.log)
+	return raftwal.Open(s.logPath)
 }

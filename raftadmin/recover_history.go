@@ -28,7 +28,7 @@ func checkOneHistory(all []recovery, best *recovery) error {
 	if len(before) > 0 {
 		return lineErrorf("nothing was changed: %s from before a recovery, and %s from after it. Name only the directories from after the recovery. "+
 			"Start no server on the older directories, but keep them: they may have the only copy of writes that the recovery has lost",
-			subject(before, "is", "are"), and(after))
+			joinWithVerb(before, "is", "are"), joinWithAnd(after))
 	}
 	for i, a := range all {
 		for _, b := range all[:i] {

@@ -18,15 +18,15 @@ const copyWithLinks = "copy each directory with the targets of its links, as cp 
 // copied without the targets of its links, so a recovery would lose its data.
 func checkLinks(dirs []string) error {
 	for i, dir := range dirs {
-		for _, name := range partNames() {
-			part := filepath.Join(dir, name)
-			if target, err := os.Readlink(part); err == nil && !mayExist(part) {
+		for _, name := range logAndSnapshotPaths() {
+			path := filepath.Join(dir, name)
+			if target, err := os.Readlink(path); err == nil && !mayExist(path) {
 				return lineErrorf("nothing was changed: %s is a link to %s, which does not exist. Mount its volume, or %s. "+
-					"If those files are lost or unused, remove the link, and repeat this command", part, target, copyWithLinks)
+					"If those files are lost or unused, remove the link, and repeat this command", path, target, copyWithLinks)
 			}
 			for _, other := range dirs[:i] {
-				if twin := filepath.Join(other, name); vfs.IsSameFile(part, twin) && !vfs.IsSameFile(dir, other) {
-					return lineErrorf("nothing was changed: %s and %s are the same file: %s", twin, part, copyWithLinks)
+				if otherPath := filepath.Join(other, name); vfs.IsSameFile(path, otherPath) && !vfs.IsSameFile(dir, other) {
+					return lineErrorf("nothing was changed: %s and %s are the same file: %s", otherPath, path, copyWithLinks)
 				}
 			}
 		}
@@ -34,11 +34,11 @@ func checkLinks(dirs []string) error {
 	return nil
 }
 
-// partNames returns the relative paths at which a directory may have its log or its snapshots.
-func partNames() (names []string) {
+// logAndSnapshotPaths returns the relative paths at which a directory may have its log or its snapshots.
+func logAndSnapshotPaths() (names []string) {
 	// Homes lists the places in a data directory where a server's files are usually kept.
 	for _, home := range layout.Homes(".") {
-		for _, name := range []string{".", layout.OwnName, layout.BoltName, layout.SharedLog(""), snapshotsName} {
+		for _, name := range []string{".", layout.OwnName, layout.BoltName, layout.SharedLog(""), snapshotsDirName} {
 			names = append(names, filepath.Join(home, name))
 		}
 	}

@@ -26,21 +26,21 @@ func (c *command) version(name string, args []string) (exit int, err error) {
 	return 0, nil
 }
 
-// releases lists the IDs of servers or hosts by the release that they report.
-type releases map[int][]string
+// idsByRelease lists the IDs of servers or hosts by the release that they report.
+type idsByRelease map[int][]string
 
 // Neither of these keys of releases proves that a server is old: the handler of an older release
 // drops the release from each status that it passes on.
 const (
-	noRelease = 0  // the server's status has no release
-	noStatus  = -1 // the server has reported no status
+	releaseNotReported   = 0  // the server's status has no release
+	releaseWithoutStatus = -1 // the server has reported no status
 )
 
 // releases groups the servers' IDs by the release of the library that each reports.
-func (r *Report) releases() releases {
-	all := releases{}
+func (r *Report) releases() idsByRelease {
+	all := idsByRelease{}
 	for _, s := range r.Servers {
-		release := noStatus
+		release := releaseWithoutStatus
 		if s.Status != nil {
 			release = s.Status.Release
 		}
@@ -51,10 +51,10 @@ func (r *Report) releases() releases {
 
 // releases groups the hosts' IDs by the release of the library that each reports. Disk is nil for a
 // host that has not answered.
-func (r *hostsReport) releases() releases {
-	all := releases{}
+func (r *hostsReport) releases() idsByRelease {
+	all := idsByRelease{}
 	for _, h := range r.Hosts {
-		release := noStatus
+		release := releaseWithoutStatus
 		if h.Disk != nil {
 			release = h.Release
 		}
@@ -64,7 +64,7 @@ func (r *hostsReport) releases() releases {
 }
 
 // String returns one line with the newest release first, or "" if there are no servers.
-func (r releases) String() string {
+func (r idsByRelease) String() string {
 	if len(r) == 0 {
 		return ""
 	}
@@ -72,12 +72,12 @@ func (r releases) String() string {
 	for _, release := range slices.Backward(slices.Sorted(maps.Keys(r))) {
 		where := "everywhere"
 		if len(r) > 1 {
-			where = "on " + and(r[release])
+			where = "on " + joinWithAnd(r[release])
 		}
 		switch release {
-		case noStatus:
+		case releaseWithoutStatus:
 			parts = append(parts, "unknown "+where+" (no status)")
-		case noRelease:
+		case releaseNotReported:
 			parts = append(parts, "unknown "+where)
 		default:
 			parts = append(parts, fmt.Sprintf("%d %s", release, where))

@@ -27,8 +27,8 @@ func (l *inspection) readRemains() (logStore, error) {
 	switch {
 	case l.isOpen:
 		return l.readLog()
-	case l.kind == layout.WAL:
-		return salvage.ReadWAL(l.log)
+	case l.logKind == layout.WAL:
+		return salvage.ReadWAL(l.logPath)
 	default:
 		return new(salvage.WAL), nil
 	}
@@ -48,13 +48,13 @@ func (l *inspection) intactPrefix(remains logStore) *salvage.Prefix {
 // are damaged.
 func (l *inspection) planSalvage() error {
 	switch {
-	case l.log == "":
+	case l.logPath == "":
 		return errors.New("the log is gone")
 	case l.group != "":
 		return errors.New("raftctl can't repair a group in the shared log of a host")
-	case l.kind == layout.LMDB:
+	case l.logKind == layout.LMDB:
 		return errors.New("raftctl can't repair a log in LMDB")
-	case l.kind == layout.HashiWAL:
+	case l.logKind == layout.HashiWAL:
 		return errors.New("raftctl can't repair a log of hashicorp/raft-wal")
 	}
 	remains, err := l.readRemains()
@@ -62,7 +62,7 @@ func (l *inspection) planSalvage() error {
 		return err
 	}
 	defer remains.Close()
-	if !l.isOpen && l.kind == layout.WAL {
+	if !l.isOpen && l.logKind == layout.WAL {
 		l.checkValues(remains)
 		l.checkLog(remains)
 	}
@@ -79,7 +79,7 @@ func (l *inspection) planSalvage() error {
 		return fmt.Errorf("%w; %w", err, errLogIsComplete)
 	case err != nil || l.plan.LastIndex > 0:
 		return err
-	case l.kind == layout.Bolt && !l.isOpen:
+	case l.logKind == layout.Bolt && !l.isOpen:
 		return errors.New("raftctl can't read entries from a BoltDB file that does not open, and there is no snapshot")
 	default:
 		return errors.New("neither a snapshot nor the first entry is intact")
@@ -113,7 +113,7 @@ func (l *inspection) describeSalvage() string {
 	switch {
 	case l.unsalvageable != nil:
 		return fmt.Sprintf("can't be salvaged: %v", l.unsalvageable)
-	case l.kind == layout.Bolt && !l.isOpen:
+	case l.logKind == layout.Bolt && !l.isOpen:
 		return fmt.Sprintf("has only its snapshot, up to entry %d: raftctl can't read entries from a BoltDB file that does not open", kept)
 	case l.last > kept:
 		return fmt.Sprintf("is intact up to entry %d; raftctl can't salvage %s", kept, entryRange(kept+1, l.last))
@@ -133,12 +133,12 @@ func entryRange(first, last uint64) string {
 // recovery on the copy, and replaces the log with the copy. It returns the directory to which it
 // has moved the damaged files.
 func (r *recovery) salvage() (originals string, err error) {
-	log, err := filepath.EvalSymlinks(r.log)
+	log, err := filepath.EvalSymlinks(r.logPath)
 	if err != nil {
 		return "", err
 	}
 	dir := filepath.Dir(log)
-	if r.kind == layout.WAL {
+	if r.logKind == layout.WAL {
 		// Work inside the log's directory instead of replacing it: it may be a mount point, or may
 		// also contain the snapshots.
 		dir = log
@@ -163,7 +163,7 @@ func (r *recovery) salvage() (originals string, err error) {
 	if err != nil {
 		return "", errors.Join(fmt.Errorf("nothing was changed: %w", err), os.RemoveAll(work))
 	}
-	if r.kind == layout.Bolt {
+	if r.logKind == layout.Bolt {
 		err = replaceFiles(dir, copied, originals, filepath.Base(log))
 	} else {
 		err = replaceWAL(dir, copied, originals)
@@ -190,7 +190,7 @@ func (r *recovery) recoverCopy(dir, name string) error {
 		return err
 	}
 	var store logStore
-	if r.kind == layout.Bolt {
+	if r.logKind == layout.Bolt {
 		store, err = raftboltdb.NewBoltStore(filepath.Join(dir, name))
 	} else {
 		store, err = raftwal.Open(dir)
@@ -205,15 +205,15 @@ func (r *recovery) recoverCopy(dir, name string) error {
 }
 
 // stableKeys returns all keys of the stable store. It works only if the log store can be opened.
-func (s *stored) stableKeys() (keys []string, err error) {
-	if s.kind != layout.Bolt {
-		w, err := salvage.ReadWAL(s.log)
+func (s *storePaths) stableKeys() (keys []string, err error) {
+	if s.logKind != layout.Bolt {
+		w, err := salvage.ReadWAL(s.logPath)
 		if err != nil {
 			return nil, err
 		}
 		return w.Keys(), nil
 	}
-	db, err := bbolt.Open(s.log, 0, &bbolt.Options{ReadOnly: true, Timeout: lockTimeout})
+	db, err := bbolt.Open(s.logPath, 0, &bbolt.Options{ReadOnly: true, Timeout: lockTimeout})
 	if err != nil {
 		return nil, err
 	}

@@ -96,7 +96,7 @@ type verdict interface {
 	ExitStatus() int
 	Write(io.Writer) error
 	mayRestart(raft.ServerID) error
-	releases() releases
+	releases() idsByRelease
 }
 
 // statusOf returns the report on a cluster, or that on all hosts if the servers are hosts of

@@ -27,20 +27,20 @@ import (
 // This file locates and opens a server's files. It recognizes them by content, because services
 // choose the names.
 
-// stored holds the paths of a server's log and snapshots.
-type stored struct {
+// storePaths holds the paths of a server's log and snapshots.
+type storePaths struct {
 	// home is the directory in which the log and the snapshots are expected; empty for a group.
 	home string
 
-	log  string      // a directory or a BoltDB file; empty if no log is found
-	kind layout.Kind // the format of log; None for a group
+	logPath string      // a directory or a BoltDB file; empty if no log is found
+	logKind layout.Kind // the format of log; None for a group
 
 	// group is the Raft group to read if log is the shared log of a raftgroups.Host; otherwise
 	// empty.
 	group string
 
-	snapshots string // parent of the directory "snapshots"; empty if there is none
-	isPart    bool   // the user has named only the log, so the snapshots may be elsewhere
+	snapshotsParent string // parent of the directory "snapshots"; empty if there is none
+	isPart          bool   // the user has named only the log, so the snapshots may be elsewhere
 }
 
 // logStore combines a raft.LogStore and a raft.StableStore.
@@ -51,12 +51,12 @@ type logStore interface {
 }
 
 const (
-	snapshotsName = "snapshots"
-	boltSuffix    = ".db"
+	snapshotsDirName = "snapshots"
+	boltSuffix       = ".db"
 )
 
 // findStored locates the files of a server. path is the server's directory, or its log.
-func findStored(path, group string) (s stored, err error) {
+func findStored(path, group string) (s storePaths, err error) {
 	info, err := os.Stat(path)
 	switch {
 	case err != nil:
@@ -73,20 +73,20 @@ func findStored(path, group string) (s stored, err error) {
 		return s, fmt.Errorf("%s was not checked: the file is neither a log nor a backup that raftctl knows. Name the directory of the server", path)
 	}
 	s = storedIn(filepath.Dir(path))
-	s.log, s.kind, s.isPart = path, layout.Bolt, s.snapshots == ""
+	s.logPath, s.logKind, s.isPart = path, layout.Bolt, s.snapshotsParent == ""
 	return s, nil
 }
 
 // storedIn returns the paths for a server whose directory is home. The caller fills in the log.
-func storedIn(home string) stored {
-	if mayExist(filepath.Join(home, snapshotsName)) {
-		return stored{home: home, snapshots: home}
+func storedIn(home string) storePaths {
+	if mayExist(filepath.Join(home, snapshotsDirName)) {
+		return storePaths{home: home, snapshotsParent: home}
 	}
-	return stored{home: home}
+	return storePaths{home: home}
 }
 
 // findInDir is findStored for a directory.
-func findInDir(dir string) (s stored, err error) {
+func findInDir(dir string) (s storePaths, err error) {
 	if _, err := os.ReadDir(dir); err != nil {
 		return s, err
 	}
@@ -101,12 +101,12 @@ func findInDir(dir string) (s stored, err error) {
 		}
 	}
 	for _, home := range layout.Homes(dir) {
-		if s = storedIn(home); s.snapshots != "" || s.foreignSnapshots() != "" {
+		if s = storedIn(home); s.snapshotsParent != "" || s.foreignSnapshots() != "" {
 			return s, nil
 		}
 	}
 	return s, fmt.Errorf("%s has no files of a server: neither a log (a directory with files named *.wal, or a file %s) nor a directory named %s",
-		dir, layout.BoltName, snapshotsName)
+		dir, layout.BoltName, snapshotsDirName)
 }
 
 // withoutCopies drops BoltDB files with names like raft.db.old from logs, unless no other log
@@ -121,7 +121,7 @@ func withoutCopies(logs []layout.Log) []layout.Log {
 
 // storedWith returns the paths for a server whose directory is home, given the logs found there. It
 // fails if there are several logs.
-func storedWith(home string, logs []layout.Log) (stored, error) {
+func storedWith(home string, logs []layout.Log) (storePaths, error) {
 	s, log, parent := storedIn(home), logs[0], filepath.Join(home, "..")
 	switch {
 	case len(logs) > 1:
@@ -135,11 +135,11 @@ func storedWith(home string, logs []layout.Log) (stored, error) {
 	case log.Kind == layout.LMDB && lmdbhook.Open == nil:
 		return s, fmt.Errorf("%s was not checked: its log is in LMDB, which this program can't open: use a program that imports "+
 			"github.com/hashicorp/raft/raftmdb and calls raftadmin.Main, built with cgo", home)
-	case log.Path == home && s.snapshots == "":
+	case log.Path == home && s.snapshotsParent == "":
 		s = storedIn(parent)
-		s.isPart = s.snapshots == ""
+		s.isPart = s.snapshotsParent == ""
 	}
-	s.log, s.kind = log.Path, log.Kind
+	s.logPath, s.logKind = log.Path, log.Kind
 	return s, nil
 }
 
@@ -152,29 +152,29 @@ func exists(path string) bool {
 var errInUse = errors.New("is in use by a running server")
 
 // inUse returns the error for a log that a running server has locked.
-func (s *stored) inUse() error {
-	return fmt.Errorf("%s %w: query the server with raftctl status ADDR, or stop it first. A copy made while the server runs is not usable", s.log, errInUse)
+func (s *storePaths) inUse() error {
+	return fmt.Errorf("%s %w: query the server with raftctl status ADDR, or stop it first. A copy made while the server runs is not usable", s.logPath, errInUse)
 }
 
 // readLog opens the log read-only. A raftwal.Store may be in use by a running server.
-func (s *stored) readLog() (logStore, error) {
+func (s *storePaths) readLog() (logStore, error) {
 	switch {
-	case s.log == "":
+	case s.logPath == "":
 		return nil, s.explainMissingLog()
 	case s.group != "":
 		return s.openGroup(sharedlog.Options{ReadOnly: true})
-	case s.kind == layout.LMDB:
-		store, err := lmdbhook.Open(s.log, true)
+	case s.logKind == layout.LMDB:
+		store, err := lmdbhook.Open(s.logPath, true)
 		if errors.Is(err, lmdbhook.ErrLocked) {
 			return nil, s.inUse()
 		}
 		return store, err
-	case s.kind == layout.HashiWAL:
+	case s.logKind == layout.HashiWAL:
 		return s.readHashiWAL()
-	case s.kind == layout.Bolt:
-		return s.readBolt(s.log)
+	case s.logKind == layout.Bolt:
+		return s.readBolt(s.logPath)
 	}
-	store, err := private.OpenLog(vfs.ReadOnly{}, s.log)
+	store, err := private.OpenLog(vfs.ReadOnly{}, s.logPath)
 	if err != nil {
 		return nil, err
 	}
@@ -182,7 +182,7 @@ func (s *stored) readLog() (logStore, error) {
 }
 
 // readBolt verifies the pages of a Bolt file, and opens it read-only.
-func (s *stored) readBolt(path string) (logStore, error) {
+func (s *storePaths) readBolt(path string) (logStore, error) {
 	if info, err := os.Stat(path); err == nil && info.Size() == 0 {
 		return nil, fmt.Errorf("%s is empty", path)
 	}
@@ -197,18 +197,18 @@ func (s *stored) readBolt(path string) (logStore, error) {
 }
 
 // readHashiWAL opens a log of hashicorp/raft-wal read-only.
-func (s *stored) readHashiWAL() (logStore, error) {
+func (s *storePaths) readHashiWAL() (logStore, error) {
 	// The pages of the metadata file are verified first, because bbolt crashes the process on a
 	// damaged page. For an intact file, readBolt fails with ErrBucketNotFound, since the file is
 	// not a log.
-	meta, err := s.readBolt(filepath.Join(s.log, layout.HashiWALName))
+	meta, err := s.readBolt(filepath.Join(s.logPath, layout.HashiWALName))
 	if err == nil {
 		err = meta.Close()
 	}
 	if err != nil && !errors.Is(err, bolterrors.ErrBucketNotFound) {
 		return nil, err
 	}
-	store, err := hashiwal.Open(s.log, lockTimeout)
+	store, err := hashiwal.Open(s.logPath, lockTimeout)
 	if errors.Is(err, bolterrors.ErrTimeout) {
 		return nil, s.inUse()
 	}
@@ -223,11 +223,11 @@ func (s *stored) readHashiWAL() (logStore, error) {
 const lockTimeout = 200 * time.Millisecond
 
 // readSnapshots opens the snapshot store read-only.
-func (s *stored) readSnapshots() (raft.SnapshotStore, error) {
-	if s.snapshots == "" {
+func (s *storePaths) readSnapshots() (raft.SnapshotStore, error) {
+	if s.snapshotsParent == "" {
 		return raft.NewDiscardSnapshotStore(), nil
 	}
-	store, err := private.OpenSnapshots(vfs.ReadOnly{}, s.snapshots, 1)
+	store, err := private.OpenSnapshots(vfs.ReadOnly{}, s.snapshotsParent, 1)
 	if err != nil {
 		return nil, err
 	}
@@ -235,11 +235,11 @@ func (s *stored) readSnapshots() (raft.SnapshotStore, error) {
 }
 
 // snapshotNames returns the names of all finished snapshots, including damaged ones.
-func (s *stored) snapshotNames() (names []string, err error) {
-	if s.snapshots == "" {
+func (s *storePaths) snapshotNames() (names []string, err error) {
+	if s.snapshotsParent == "" {
 		return nil, nil
 	}
-	entries, err := os.ReadDir(filepath.Join(s.snapshots, snapshotsName))
+	entries, err := os.ReadDir(filepath.Join(s.snapshotsParent, snapshotsDirName))
 	for _, e := range entries {
 		var term, index, msec uint64
 		if _, err := fmt.Sscanf(e.Name(), "%d-%d-%d", &term, &index, &msec); err == nil && e.Name() == fmt.Sprintf("%d-%d-%d", term, index, msec) {

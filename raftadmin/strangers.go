@@ -12,9 +12,9 @@ import (
 // on them. Such a server may have the only copy of acknowledged writes, so the advice is never to
 // delete its data.
 
-// otherCluster is a substring of every error with which a server refuses a request from another
+// belongsToOtherCluster is a substring of every error with which a server refuses a request from another
 // cluster.
-const otherCluster = "belongs to another cluster"
+const belongsToOtherCluster = "belongs to another cluster"
 
 // finding is a reason why one or more servers must not be treated as members.
 type finding struct {
@@ -31,7 +31,7 @@ type finding struct {
 // that duplicate a member's ID, and non-members that seem to date from before a recovery.
 func (v *view) findStrangers() (found []finding) {
 	for _, s := range v.others {
-		found = append(found, finding{answers: s.answers, state: s.state(), advice: v.adviseOtherCluster(s)})
+		found = append(found, finding{answers: s.answers, state: s.describeAsOtherCluster(), advice: v.adviseOtherCluster(s)})
 	}
 	for _, a := range v.answers {
 		s, f := a.status, finding{answers: []answer{a}}
@@ -42,7 +42,7 @@ func (v *view) findStrangers() (found []finding) {
 			f.state, f.isRival = "is a second leader", true
 			f.advice = fmt.Sprintf("Two servers lead: %s at %s in term %d, and %s at %s in term %d. If this lasts, each may have writes that the other lacks: "+
 				"stop the one that clients should not use, with its followers, and keep their files.",
-				v.latest.Leader.ID, v.latest.Leader.Address, v.latest.Leader.Term, s.ID, a.address, s.Term)
+				v.latestStatus.Leader.ID, v.latestStatus.Leader.Address, v.latestStatus.Leader.Term, s.ID, a.address, s.Term)
 		case v.hasDuplicateID(a):
 			f.state = "has the ID of another server"
 			f.advice = fmt.Sprintf("Two servers have the same ID, %s: the member at %s, and another at %s. Both would vote under that ID, so %s, and keep its files.",
@@ -61,8 +61,8 @@ func (v *view) findStrangers() (found []finding) {
 
 // member returns the member with the given ID, or nil.
 func (v *view) member(id raft.ServerID) *raft.Member {
-	if i := slices.IndexFunc(v.latest.Members, func(m raft.Member) bool { return m.ID == id }); i >= 0 {
-		return &v.latest.Members[i]
+	if i := slices.IndexFunc(v.latestStatus.Members, func(m raft.Member) bool { return m.ID == id }); i >= 0 {
+		return &v.latestStatus.Members[i]
 	}
 	return nil
 }
@@ -70,7 +70,7 @@ func (v *view) member(id raft.ServerID) *raft.Member {
 // isRival reports whether the server with status s claims to be the leader, although the cluster
 // has a different leader.
 func (v *view) isRival(s *raft.Status) bool {
-	l := v.latest
+	l := v.latestStatus
 	return s.Role == raft.RoleLeader && (!hasSameLeader(s, l) || l.Role == raft.RoleLeader && !s.Leader.Since.Equal(l.Leader.Since))
 }
 
@@ -99,11 +99,11 @@ func (v *view) wasRemoved(s *raft.Status) bool {
 	if s.Cluster == v.cluster && (s.Cluster != 0 || s.Role == raft.RoleRemoved) {
 		return true
 	}
-	return hasSameLeader(s, v.latest)
+	return hasSameLeader(s, v.latestStatus)
 }
 
-// foreignAt returns the other cluster that has answered at an address, or nil.
-func (v *view) foreignAt(address raft.ServerAddress) *side {
+// otherClusterAt returns the other cluster that has answered at an address, or nil.
+func (v *view) otherClusterAt(address raft.ServerAddress) *side {
 	for _, s := range v.others {
 		if slices.ContainsFunc(s.answers, func(a answer) bool { return a.address == address }) {
 			return s
@@ -131,17 +131,19 @@ func describeOccupant(occupant, member raft.ServerID, address raft.ServerAddress
 // adviseDisplaced returns the advice on a member whose address another server has taken. operand is
 // the quoted address that raftctl should ask.
 func adviseDisplaced(member raft.ServerID, operand string) string {
-	return fmt.Sprintf(withCommands("If %s is gone for good, remove it: `raftctl remove %s %s`"), member, operands(member), operand)
+	return fmt.Sprintf(markCommands("If %s is gone for good, remove it: `raftctl remove %s %s`"), member, operands(member), operand)
 }
 
-// isRefused reports whether the leader and a member refuse each other because their cluster IDs
+// isRefusedAsOtherCluster reports whether the leader and a member refuse each other because their cluster IDs
 // differ.
-func isRefused(r *raft.Replication) bool {
-	return r != nil && r.Phase == phaseUnreachable && strings.Contains(r.LastError, otherCluster)
+func isRefusedAsOtherCluster(r *raft.Replication) bool {
+	return r != nil && r.Phase == phaseUnreachable && strings.Contains(r.LastError, belongsToOtherCluster)
 }
 
-// state describes a member at whose address a server of the other cluster s has answered.
-func (s *side) state() string { return otherCluster + inParentheses(s.cluster) }
+// describeAsOtherCluster describes a member at whose address a server of the other cluster s has answered.
+func (s *side) describeAsOtherCluster() string {
+	return belongsToOtherCluster + inParentheses(s.cluster)
+}
 
 func inParentheses(id raft.ClusterID) string {
 	if id == 0 {
@@ -169,7 +171,7 @@ func stopAt(s *raft.Status, place string) string {
 
 // adviseOtherCluster returns the advice on the servers of another cluster.
 func (v *view) adviseOtherCluster(s *side) string {
-	advice := subject(locate(s.answers), "belongs", "belong") + " to another cluster" + inParentheses(s.cluster)
+	advice := joinWithVerb(locate(s.answers), "belongs", "belong") + " to another cluster" + inParentheses(s.cluster)
 	if s.works() {
 		return advice + ", which is also running. Check the addresses. If one of the two clusters is a recovery of the other, stop the servers from before the recovery. " +
 			"Otherwise such a server is not a member of this cluster: " + stopAt(s.latest(), "there") + " only if it should not run at all. " +
@@ -210,7 +212,7 @@ func (r *Report) addFindings(found []finding) {
 	if len(found) == 1 && len(all) == 1 {
 		r.Summary += fmt.Sprintf(" %s %s.", locate(all)[0], found[0].state)
 	} else {
-		r.Summary += " " + subject(locate(all), "is", "are") + " not part of this cluster."
+		r.Summary += " " + joinWithVerb(locate(all), "is", "are") + " not part of this cluster."
 	}
 	r.Advice = append(advice, r.Advice...)
 }

@@ -34,7 +34,7 @@ func (r *Report) Write(w io.Writer) error {
 			if s.Status != nil {
 				role = string(s.Status.Role)
 				if d := s.Status.WriteTime.Duration; d > 0 {
-					disk = span(d.Round(100 * time.Microsecond))
+					disk = formatDuration(d.Round(100 * time.Microsecond))
 				}
 			}
 			if s.Behind != nil {

@@ -34,7 +34,7 @@ func checkReadable(dir string) error {
 	for _, e := range entries {
 		// The first such error is kept. Only root can read lost+found, which has no server's files.
 		if !vfs.IsUnreadable(err) && e.Name() != "lost+found" {
-			err = readBeginning(filepath.Join(dir, e.Name()))
+			err = tryReading(filepath.Join(dir, e.Name()))
 		}
 	}
 	if vfs.IsUnreadable(err) {
@@ -43,8 +43,8 @@ func checkReadable(dir string) error {
 	return nil
 }
 
-// readBeginning lists a directory, or reads the first byte of a regular file.
-func readBeginning(path string) error {
+// tryReading lists a directory, or reads the first byte of a regular file.
+func tryReading(path string) error {
 	info, err := os.Stat(path)
 	switch {
 	case err == nil && info.IsDir():

@@ -18,7 +18,7 @@ import (
 
 // inspection is the result of reading a server's files.
 type inspection struct {
-	stored
+	storePaths
 
 	// isOpen is true if the log could be opened; if not, the fields below describe its readable
 	// parts, if any.
@@ -85,7 +85,7 @@ func verify(path, group string) (*inspection, error) {
 		return nil, explainUnreadable(err)
 	}
 	l, err := confirm(func() (*inspection, error) {
-		l := &inspection{stored: s}
+		l := &inspection{storePaths: s}
 		return l, l.read(l.readLog)
 	})
 	if err != nil || !l.isDamaged() || !l.isChecked() {
@@ -172,7 +172,7 @@ func (l *inspection) read(openLog func() (logStore, error)) error {
 	l.checkLog(store)
 	l.checkSnapshotAgainstLog(store)
 	if l.keepsValuesElsewhere() {
-		l.noteUnchecked("term and vote: %s contains neither, so the service seems to keep them in a separate store", l.log)
+		l.noteUnchecked("term and vote: %s contains neither, so the service seems to keep them in a separate store", l.logPath)
 	}
 	if l.isDamaged() || l.failure != nil {
 		return l.failure
@@ -326,7 +326,7 @@ func (l *inspection) checkLog(store raft.LogStore) {
 // so records them in l.skipped. Such a gap is normal in BoltDB and LMDB: a server of hashicorp/raft
 // that receives a snapshot keeps its old entries, and appends new ones after the snapshot.
 func (l *inspection) skipGap(store raft.LogStore, from uint64) bool {
-	if l.kind != layout.Bolt && l.kind != layout.LMDB {
+	if l.logKind != layout.Bolt && l.logKind != layout.LMDB {
 		return false
 	}
 	to := l.last

@@ -10,11 +10,11 @@ import (
 
 // This file formats lists, errors, sizes and durations for use in sentences.
 
-// and formats names as "a, b and c".
-func and(names []string) string { return list(names, " and ") }
+// joinWithAnd formats names as "a, b and c".
+func joinWithAnd(names []string) string { return list(names, " and ") }
 
-// or formats names as "a, b or c".
-func or(names []string) string { return list(names, " or ") }
+// joinWithOr formats names as "a, b or c".
+func joinWithOr(names []string) string { return list(names, " or ") }
 
 // list joins names with commas, and puts last before the last name.
 func list(names []string, last string) string {
@@ -24,13 +24,13 @@ func list(names []string, last string) string {
 	return strings.Join(names, "")
 }
 
-// subject joins names with commas and "and", and appends the singular or plural verb, as in "a and
+// joinWithVerb joins names with commas and "and", and appends the singular or plural verb, as in "a and
 // b are".
-func subject(names []string, singular, plural string) string {
+func joinWithVerb(names []string, singular, plural string) string {
 	if len(names) == 1 {
 		return names[0] + " " + singular
 	}
-	return and(names) + " " + plural
+	return joinWithAnd(names) + " " + plural
 }
 
 // cause returns the message of the innermost wrapped error. The wrapping errors only repeat
@@ -42,20 +42,20 @@ func cause(err error) string {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return "timed out"
 	}
-	return lastPart(err.Error())
+	return innermostCause(err.Error())
 }
 
-// lastPart shortens the text of an error to its innermost cause, which follows the last colon. It
+// innermostCause shortens the text of an error to its innermost cause, which follows the last colon. It
 // rewords an error about a certificate's dates.
-func lastPart(text string) string {
+func innermostCause(text string) string {
 	if words := explainDates(text); words != "" {
 		return words
 	}
 	return strings.TrimSpace(text[strings.LastIndex(text, ": ")+1:])
 }
 
-// byteCount formats a size in its largest decimal unit, such as "1.5 kB" or "81 GB".
-func byteCount(bytes int64) string {
+// formatBytes formats a size in its largest decimal unit, such as "1.5 kB" or "81 GB".
+func formatBytes(bytes int64) string {
 	n, units := float64(bytes), []string{"bytes", "kB", "MB", "GB", "TB"}
 	for n >= 999.5 && len(units) > 1 {
 		n, units = n/1000, units[1:]
@@ -66,8 +66,8 @@ func byteCount(bytes int64) string {
 	return fmt.Sprintf("%.0f %s", n, units[0])
 }
 
-// span formats a duration in its largest unit, such as "2.5 ms" or "3 min".
-func span(d time.Duration) string {
+// formatDuration formats a duration in its largest unit, such as "2.5 ms" or "3 min".
+func formatDuration(d time.Duration) string {
 	for _, unit := range []struct {
 		size time.Duration
 		name string

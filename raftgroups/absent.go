@@ -19,85 +19,87 @@ const (
 	// Config.Silence. It allows for an election.
 	callSilences = 2
 
-	// maxAbsences bounds the memory that other hosts can fill with the names of groups.
-	maxAbsences = 1 << 16
+	// maxAbsentGroups bounds the memory that other hosts can fill with the names of groups.
+	maxAbsentGroups = 1 << 16
 )
 
-// absence records that a leader keeps calling this host for a group that does not run here. The
+// absentGroup records that a leader keeps calling this host for a group that does not run here. The
 // host may have lost its replica of that group.
-type absence struct {
-	leader      peerKey   // the address is empty in the batched heartbeats of earlier releases
-	first, last time.Time // the times of the first and the latest call
-	isExcused   bool      // the leader has said that this host is not a voter
+type absentGroup struct {
+	leader              peerKey   // the address is empty in the batched heartbeats of earlier releases
+	firstCall, lastCall time.Time // the times of the first and the latest call
+	isKnownNonvoter     bool      // the leader has said that this host is not a voter
 }
 
-// absences holds the groups that do not run on this host, although their leaders have called it
+// absentGroups holds the groups that do not run on this host, although their leaders have called it
 // recently. It is safe for concurrent use.
-type absences struct {
-	pause time.Duration // after this time without a call, an absence is over; immutable
+type absentGroups struct {
+	maxCallGap time.Duration // after this time without a call, an absence is over; immutable
 
 	mu      sync.Mutex
-	byGroup map[string]absence
+	byGroup map[string]absentGroup
 }
 
-// note records a call from a leader, with the given ID and address, for a group that does not run
+// recordCall records a call from a leader, with the given ID and address, for a group that does not run
 // on this host.
-func (as *absences) note(group, leader, address []byte) {
-	as.mu.Lock()
-	defer as.mu.Unlock()
-	a, isKnown := as.byGroup[string(group)]
-	if !isKnown && len(as.byGroup) >= maxAbsences {
+func (g *absentGroups) recordCall(group, leader, address []byte) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	a, isKnown := g.byGroup[string(group)]
+	if !isKnown && len(g.byGroup) >= maxAbsentGroups {
 		return
 	}
 	// An unknown group, or one whose calls had stopped, gets a fresh record.
-	if as.isOver(a) {
-		a = absence{first: time.Now()}
+	if g.haveCallsStopped(a) {
+		a = absentGroup{firstCall: time.Now()}
 	}
 	// The batched heartbeats of earlier releases have no address, and must not erase a known one.
 	if len(address) > 0 || string(a.leader.id) != string(leader) {
 		a.leader = peerKey{raft.ServerID(leader), raft.ServerAddress(address)}
 	}
-	a.last = time.Now()
-	as.byGroup[string(group)] = a
+	a.lastCall = time.Now()
+	g.byGroup[string(group)] = a
 }
 
-// isOver reports whether the leaders of a group that does not run here have stopped calling this
+// haveCallsStopped reports whether the leaders of a group that does not run here have stopped calling this
 // host: their last call, which a records, is at least as.pause ago.
-func (as *absences) isOver(a absence) bool { return time.Since(a.last) >= as.pause }
-
-// isMissed reports whether the leader of a group that does not run here still calls this host, and
-// may count on its vote. That is not so if the leader has said that this host is no voter
-// (isExcused).
-func (as *absences) isMissed(group string) bool {
-	as.mu.Lock()
-	defer as.mu.Unlock()
-	a := as.byGroup[group]
-	return !as.isOver(a) && !a.isExcused
+func (g *absentGroups) haveCallsStopped(a absentGroup) bool {
+	return time.Since(a.lastCall) >= g.maxCallGap
 }
 
-// setExcused records whether a group's leader has said that this host is not a voter. The lack of
+// mayBeCalledAsVoter reports whether the leader of a group that does not run here still calls this host, and
+// may count on its vote. That is not so if the leader has said that this host is no voter
+// (isKnownNonvoter).
+func (g *absentGroups) mayBeCalledAsVoter(group string) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	a := g.byGroup[group]
+	return !g.haveCallsStopped(a) && !a.isKnownNonvoter
+}
+
+// setKnownNonvoter records whether a group's leader has said that this host is not a voter. The lack of
 // such a group does not make the host unready.
-func (as *absences) setExcused(group string, isExcused bool) {
-	as.mu.Lock()
-	defer as.mu.Unlock()
-	if a, ok := as.byGroup[group]; ok {
-		a.isExcused = isExcused
-		as.byGroup[group] = a
+func (g *absentGroups) setKnownNonvoter(group string, isNonvoter bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if a, ok := g.byGroup[group]; ok {
+		a.isKnownNonvoter = isNonvoter
+		g.byGroup[group] = a
 	}
 }
 
-// prune forgets the groups whose leaders have stopped calling this host, and returns a copy of the
+// pruneAndCopy forgets the groups whose leaders have stopped calling this host, and returns a copy of the
 // remaining records.
-func (as *absences) prune() map[string]absence {
-	as.mu.Lock()
-	defer as.mu.Unlock()
-	maps.DeleteFunc(as.byGroup, func(_ string, a absence) bool { return as.isOver(a) })
-	return maps.Clone(as.byGroup)
+func (g *absentGroups) pruneAndCopy() map[string]absentGroup {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	maps.DeleteFunc(g.byGroup, func(_ string, a absentGroup) bool { return g.haveCallsStopped(a) })
+	return maps.Clone(g.byGroup)
 }
 
-// lacked returns the groups that this host does not store, although their leaders keep calling it.
-func (h *Host) lacked() map[string]absence {
-	all := h.absences.prune()
+// missingGroups returns the groups that this host does not store, although their leaders keep calling it.
+func (h *Host) missingGroups() map[string]absentGroup {
+	all := h.absentGroups.pruneAndCopy()
 	if len(all) > 0 {
 		for _, group := range h.Groups() {
 			delete(all, group)
@@ -106,13 +108,13 @@ func (h *Host) lacked() map[string]absence {
 	return all
 }
 
-// askCallers finds out whether this host is a voter in the groups that it does not store, but whose
-// leaders send it requests: leaders also contact non-voters and recently removed hosts. askCallers
+// askWhetherVoter finds out whether this host is a voter in the groups that it does not store, but whose
+// leaders send it requests: leaders also contact non-voters and recently removed hosts. askWhetherVoter
 // asks those leaders in the background. A group in which this host is no voter is marked as
 // excused, so that its lack does not make the host unready.
-func (h *Host) askCallers(ctx context.Context) {
+func (h *Host) askWhetherVoter(ctx context.Context) {
 	byLeader := map[raft.ServerAddress][]string{}
-	for group, a := range h.lacked() {
+	for group, a := range h.missingGroups() {
 		if at := a.leader.address; at != "" {
 			byLeader[at] = append(byLeader[at], group)
 		}
@@ -125,7 +127,7 @@ func (h *Host) askCallers(ctx context.Context) {
 			answer := hostcall.Ask(ctx, hostcall.About(groups, h.hostCalls.call), address)
 			for _, group := range groups {
 				if r := answer.Find(group); r != nil && r.Status != nil {
-					h.absences.setExcused(group, !h.isVoterIn(r.Status))
+					h.absentGroups.setKnownNonvoter(group, !h.isVoterIn(r.Status))
 				}
 			}
 		})

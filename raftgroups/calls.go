@@ -57,7 +57,7 @@ func (d *hostCalls) answer(req hostcall.Request) (hostcall.Page, error) {
 	case hostcall.Describe:
 		return d.describe(string(req.After), req.Only)
 	case hostcall.Find:
-		return d.find(req.Only)
+		return d.findReplicas(req.Only)
 	case hostcall.Drain, hostcall.Undrain:
 		d.setDraining(req.Kind == hostcall.Drain)
 		return d.emptyPage(), nil
@@ -126,7 +126,7 @@ func (d *hostCalls) describeReplica(group string) hostcall.Replica {
 	if node := d.host.Node(group); node != nil {
 		status := node.Status()
 		r.Status = &status
-		if join := d.host.joinOf(group); join != nil && len(status.Members) == 0 {
+		if join := d.host.joinProgressOf(group); join != nil && len(status.Members) == 0 {
 			r.Joins = join.hosts
 		}
 	} else if since, ok := d.host.openingSince.Load(group); ok {

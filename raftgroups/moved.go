@@ -17,32 +17,32 @@ import (
 // searchSilences is the time between two searches, in units of Config.Silence.
 const searchSilences = 5
 
-// searchMoved keeps looking for the leaders of the groups whose local nodes know no leader (the
+// keepSearchingLeaders keeps looking for the leaders of the groups whose local nodes know no leader (the
 // orphans), until ctx is done. Such a group may have moved to other hosts, and removed this one,
 // while this host was down. The pause between searches is a multiple of [Config.Silence], the time
 // after which an unresponsive host counts as failed.
-func (h *Host) searchMoved(ctx context.Context) {
+func (h *Host) keepSearchingLeaders(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(searchSilences * h.config.Silence):
 		}
-		if groups := h.orphans(); len(groups) > 0 {
+		if groups := h.leaderlessGroups(); len(groups) > 0 {
 			h.searchLeaders(ctx, groups)
 		}
 	}
 }
 
-// orphans returns the groups that have had no leader here for longer than an election takes. It
+// leaderlessGroups returns the groups that have had no leader here for longer than an election takes. It
 // omits those without a cluster ID, which can't be told from another group of the same name.
-func (h *Host) orphans() (groups []string) {
+func (h *Host) leaderlessGroups() (groups []string) {
 	for group, node := range h.allNodes() {
 		if _, leader := node.LeaderWithID(); leader != "" || !isRunning(node) {
 			continue
 		}
 		// absences.pause is the longest gap between a leader's calls, which allows for an election.
-		if s := node.Status(); s.Cluster != 0 && s.Role != raft.RoleRemoved && time.Since(s.Leader.Since) > h.absences.pause {
+		if s := node.Status(); s.Cluster != 0 && s.Role != raft.RoleRemoved && time.Since(s.Leader.Since) > h.absentGroups.maxCallGap {
 			groups = append(groups, group)
 		}
 	}
@@ -68,7 +68,7 @@ func (h *Host) searchLeaders(ctx context.Context, groups []string) {
 				peers = append(peers, status.Peers...)
 				// If that host leads one of the groups without this host as a voter, the local node
 				// asks it whether it was removed.
-				h.askLeader(ctx, &a, groups)
+				h.askWhetherRemoved(ctx, &a, groups)
 			}
 			asked[a.Asked] = true
 		}
@@ -81,11 +81,11 @@ func (h *Host) searchLeaders(ctx context.Context, groups []string) {
 	}
 }
 
-// askLeader checks whether groups have removed this host. other describes the replicas of the host
+// askWhetherRemoved checks whether groups have removed this host. other describes the replicas of the host
 // at the address other.Asked. If that host leads a group without this host as a voter, the local
 // node asks it for the configuration, and believes only a committed one that is newer than its own.
 // All requests share one timeout, [Config.Silence].
-func (h *Host) askLeader(ctx context.Context, other *hostcall.Answer, groups []string) {
+func (h *Host) askWhetherRemoved(ctx context.Context, other *hostcall.Answer, groups []string) {
 	ctx, cancel := context.WithTimeout(ctx, h.config.Silence)
 	defer cancel()
 	for _, group := range groups {

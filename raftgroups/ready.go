@@ -19,64 +19,66 @@ import (
 // private.AwaitedGroups.
 func (h *Host) awaitedGroups() ([]string, error) {
 	stored := h.Groups()
-	var missed []string
+	var missing []string
 	// These groups are not stored here, although their leaders have sent this host requests (calls)
-	// between the times a.first and a.last. isExcused means that this host is no voter there.
-	for group, a := range h.lacked() {
+	// between the times a.first and a.last. isKnownNonvoter means that this host is no voter there.
+	for group, a := range h.missingGroups() {
 		// A few calls are normal just after a group was moved or deleted. So calls count only if
 		// the host is empty or had just started, or if they have gone on for absences.pause, the
 		// longest expected gap between two calls.
-		if !a.isExcused && (len(stored) == 0 || h.isStartingAt(a.first) || a.last.Sub(a.first) >= h.absences.pause) {
-			missed = append(missed, group)
+		if !a.isKnownNonvoter && (len(stored) == 0 || h.isSoonAfterStart(a.firstCall) || a.lastCall.Sub(a.firstCall) >= h.absentGroups.maxCallGap) {
+			missing = append(missing, group)
 		}
 	}
 	switch {
-	case len(missed) > 0:
+	case len(missing) > 0:
 		return nil, fmt.Errorf("this host lacks %d of the groups whose leaders call it as a voter, such as %q: "+
-			"have the service call Host.Join, or take this host out of those groups", len(missed), slices.Min(missed))
-	case len(stored) == 0 && h.isStartingAt(time.Now()):
+			"have the service call Host.Join, or take this host out of those groups", len(missing), slices.Min(missing))
+	case len(stored) == 0 && h.isSoonAfterStart(time.Now()):
 		return nil, errors.New("this host is empty and has just started: it waits to see whether a leader calls it")
 	}
-	// Readiness ignores a new replica (isArriving) only until that has begun to work.
-	h.endArrivals()
-	return slices.DeleteFunc(stored, func(group string) bool { return h.isArriving(group) || h.hasLeft(group) }), nil
+	// Readiness ignores a new replica (isNewReplica) only until that has begun to work.
+	h.unmarkWorkingReplicas()
+	return slices.DeleteFunc(stored, func(group string) bool { return h.isNewReplica(group) || h.isRemovedFrom(group) }), nil
 }
 
-// isStartingAt reports whether the time t is so soon after the host's start that some leaders may
+// isSoonAfterStart reports whether the time t is so soon after the host's start that some leaders may
 // not have contacted the host yet. absences.pause is the longest expected gap between two calls of
 // a leader.
-func (h *Host) isStartingAt(t time.Time) bool { return t.Sub(h.openedAt) < h.absences.pause }
+func (h *Host) isSoonAfterStart(t time.Time) bool {
+	return t.Sub(h.openedAt) < h.absentGroups.maxCallGap
+}
 
-// beginArrival records that a group is being founded on this host or moved to it, so that the
+// markNewReplica records that a group is being founded on this host or moved to it, so that the
 // host's readiness does not wait for the group. It does nothing if the host may be getting back a
 // replica that it has lost.
-func (h *Host) beginArrival(group string) {
+func (h *Host) markNewReplica(group string) {
 	// The replica may have been lost if the host has just started, or if the group's leader already
-	// sends it requests and may count on its vote (isMissed).
-	if h.isStartingAt(time.Now()) || h.absences.isMissed(group) {
+	// sends it requests and may count on its vote (mayBeCalledAsVoter).
+	if h.isSoonAfterStart(time.Now()) || h.absentGroups.mayBeCalledAsVoter(group) {
 		return
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.arriving[group] = true
+	h.newReplicas[group] = true
 }
 
-// isArriving reports whether a group is being founded on this host or moved to it (h.arriving), and
+// isNewReplica reports whether a group is being founded on this host or moved to it (h.arriving), and
 // its replica is being opened or runs. The host's readiness does not wait for such a group.
-func (h *Host) isArriving(group string) bool {
+func (h *Host) isNewReplica(group string) bool {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
 	// A group's name is reserved while its replica is being opened.
-	return h.arriving[group] && (h.reserved[group] != nil || isRunning(h.nodes[group]))
+	return h.newReplicas[group] && (h.reserved[group] != nil || isRunning(h.nodes[group]))
 }
 
-// endArrivals removes the replicas that have begun to work from h.arriving, the set of new replicas
+// unmarkWorkingReplicas removes the replicas that have begun to work from h.arriving, the set of new replicas
 // that the host's readiness ignores. A replica has begun to work if it has applied a leader's
 // entries, and has since lost its leader, or become a voter whose call of Host.Join, if any, has
 // ended.
-func (h *Host) endArrivals() {
+func (h *Host) unmarkWorkingReplicas() {
 	h.mu.RLock()
-	groups := slices.Collect(maps.Keys(h.arriving))
+	groups := slices.Collect(maps.Keys(h.newReplicas))
 	h.mu.RUnlock()
 	for _, group := range groups {
 		node := h.Node(group)
@@ -85,13 +87,13 @@ func (h *Host) endArrivals() {
 		}
 		s := node.Status()
 		// Entry 1, the founding configuration, and a snapshot can be there without any leader.
-		hasFollowed := s.AppliedIndex > max(1, s.SnapshotIndex)
-		hasLostLeader := hasFollowed && s.Leader.ID == ""
+		hasAppliedFromLeader := s.AppliedIndex > max(1, s.SnapshotIndex)
+		hasLostLeader := hasAppliedFromLeader && s.Leader.ID == ""
 		isWorkingVoter := s.Leader.ID != "" && s.AppliedIndex > 1 && h.isVoterIn(&s)
 		if hasLostLeader || isWorkingVoter && !h.isJoining(group) {
 			h.mu.Lock()
 			if h.nodes[group] == node {
-				delete(h.arriving, group)
+				delete(h.newReplicas, group)
 			}
 			h.mu.Unlock()
 		}
@@ -100,12 +102,12 @@ func (h *Host) endArrivals() {
 
 // isJoining reports whether a call of Host.Join for the group is still in progress.
 func (h *Host) isJoining(group string) bool {
-	j := h.joinOf(group)
+	j := h.joinProgressOf(group)
 	return j != nil && !j.Load().hasEnded
 }
 
-// hasLeft reports whether a group has removed this host, and so has no clients here.
-func (h *Host) hasLeft(group string) bool {
+// isRemovedFrom reports whether a group has removed this host, and so has no clients here.
+func (h *Host) isRemovedFrom(group string) bool {
 	node := h.Node(group)
 	if node == nil {
 		// The host remembers whether the group's last node has stopped because it was removed.

@@ -39,13 +39,13 @@ func (h *Host) watch() {
 	calls := time.Tick(h.config.Silence)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	h.goroutines.Go(func() { h.searchMoved(ctx) })
+	h.goroutines.Go(func() { h.keepSearchingLeaders(ctx) })
 	for seen := (activity{}); ; {
 		select {
 		case <-calls:
 			h.callPeers(ctx)
-			h.askCallers(ctx)
-			h.endArrivals()
+			h.askWhetherVoter(ctx)
+			h.unmarkWorkingReplicas()
 		case <-looks:
 			if stats := h.log.Stats(); stats.Err != nil {
 				h.abandon(stats.Err)

@@ -24,26 +24,26 @@ import (
 const (
 	defaultScrubInterval = 24 * time.Hour
 
-	// piecePause is the least pause after reading vfs.UncachedPiece bytes, which makes 4 MiB/s.
+	// minPausePerPiece is the least pause after reading vfs.UncachedPiece bytes, which makes 4 MiB/s.
 	// Each read may delay a write, so more frequent ones show in the 99th percentile of writes.
-	piecePause = 64 * time.Millisecond
+	minPausePerPiece = 64 * time.Millisecond
 
-	// restFactor is how many times longer than a read, or a failed pass, the pause after it is. A
+	// pauseFactor is how many times longer than a read, or a failed pass, the pause after it is. A
 	// slow or busy disk thus gets fewer reads.
-	restFactor = 10
+	pauseFactor = 10
 
-	// maxHaste is how many times a verification may halve its pauses to keep up with new snapshots.
+	// maxPauseHalvings is how many times a verification may halve its pauses to keep up with new snapshots.
 	// The pauses then allow 1 GiB/s.
-	maxHaste = 8
+	maxPauseHalvings = 8
 
 	// retryPause is the least pause before a pass is repeated because it has failed.
 	retryPause = time.Minute
 
-	// settlePause is the time that the node gets to begin using a new snapshot.
-	settlePause = 100 * time.Millisecond
+	// snapshotSwitchPause is the time that the node gets to begin using a new snapshot.
+	snapshotSwitchPause = 100 * time.Millisecond
 )
 
-var errReplaced = errors.New("the snapshot was replaced while it was read")
+var errSnapshotReplaced = errors.New("the snapshot was replaced while it was read")
 
 // scrubber reads a node's log and snapshot from the disk in the background, to find damage before a
 // restart needs those files. One verification of all files is a pass.
@@ -53,8 +53,8 @@ type scrubber struct {
 	snapshots *snapdir.Store
 	logger    hclog.Logger
 
-	damage atomic.Pointer[error] // nil unless damage is known
-	asked  chan struct{}         // has a value if a pass is due before its regular time
+	damage        atomic.Pointer[error] // nil unless damage is known
+	passRequested chan struct{}         // has a value if a pass is due before its regular time
 
 	stopping, stopped chan struct{}
 }
@@ -69,7 +69,7 @@ func newScrubber(node *raft.Raft, stores Store, logger hclog.Logger) *scrubber {
 	}
 	return &scrubber{
 		node: node, log: log, snapshots: private.SnapshotFilesOf(snapshots), logger: logger,
-		asked: make(chan struct{}, 1), stopping: make(chan struct{}), stopped: make(chan struct{}),
+		passRequested: make(chan struct{}, 1), stopping: make(chan struct{}), stopped: make(chan struct{}),
 	}
 }
 
@@ -82,27 +82,27 @@ func (n *Node) watchFiles(config *Config, logger hclog.Logger) {
 	if log == nil {
 		return
 	}
-	names := lostfiles.Start(log.CheckNames, n.Done(), logger)
+	lostFiles := lostfiles.Start(log.CheckNames, n.Done(), logger)
 	// The node closes the watcher when it shuts down.
-	n.own(names)
+	n.closeWithNode(lostFiles)
 	s := newScrubber(n.Raft, config.Store, logger)
 	if s == nil || config.ScrubInterval < 0 {
-		private.WatchCondition(n.Raft, health.FileDamaged, names.Err)
+		private.WatchCondition(n.Raft, health.FileDamaged, lostFiles.Err)
 		return
 	}
-	private.WatchCondition(n.Raft, health.FileDamaged, func() error { return cmp.Or(names.Err(), s.knownDamage()) })
-	s.snapshots.WatchReads(s.ask)
+	private.WatchCondition(n.Raft, health.FileDamaged, func() error { return cmp.Or(lostFiles.Err(), s.knownDamage()) })
+	s.snapshots.WatchReads(s.requestPass)
 	s.log.WatchReads(func(err error) {
 		// A wrong checksum counts at once, because a restart must not be allowed during the pass.
 		if errors.Is(err, raftwal.ErrCorrupt) {
 			s.damage.Store(&err)
 		}
-		s.ask()
+		s.requestPass()
 	})
 	// The start may have read good bytes from the page cache, while the disk has damage that the
 	// previous process knew.
-	s.ask()
-	n.own(s)
+	s.requestPass()
+	n.closeWithNode(s)
 	go s.run(cmp.Or(config.ScrubInterval, defaultScrubInterval))
 }
 
@@ -121,10 +121,10 @@ func (s *scrubber) knownDamage() error {
 	return nil
 }
 
-// ask requests a verification of the files before its regular time. It never blocks.
-func (s *scrubber) ask() {
+// requestPass requests a verification of the files before its regular time. It never blocks.
+func (s *scrubber) requestPass() {
 	select {
-	case s.asked <- struct{}{}:
+	case s.passRequested <- struct{}{}:
 	default:
 	}
 }
@@ -134,21 +134,21 @@ func (s *scrubber) ask() {
 func (s *scrubber) run(interval time.Duration) {
 	defer close(s.stopped)
 	due := time.Now().Add(rand.N(interval))
-	for s.wait(time.Until(due), s.asked) {
+	for s.wait(time.Until(due), s.passRequested) {
 		began := time.Now()
-		err := s.pass(s.slowSource)
+		err := s.runPass(s.throttledSource)
 		// Advance the regular time past any intervals that were missed.
 		if late := time.Since(due); late >= 0 {
 			due = due.Add(late.Truncate(interval)).Add(interval)
 		}
 		// Pause for as long as the verification took, and longer after a failure, so that requests
 		// cannot keep the disk busy.
-		rest := max(time.Second, time.Since(began))
+		pause := max(time.Second, time.Since(began))
 		if err != nil {
-			rest = max(retryPause, restFactor*rest)
-			s.ask()
+			pause = max(retryPause, pauseFactor*pause)
+			s.requestPass()
 		}
-		s.wait(min(rest, time.Until(due)), nil)
+		s.wait(min(pause, time.Until(due)), nil)
 	}
 }
 
@@ -176,25 +176,25 @@ func (s *scrubber) isStopping() bool {
 	}
 }
 
-// pass verifies the snapshot and the log once, and returns nil if they are intact. It logs the
+// runPass verifies the snapshot and the log once, and returns nil if they are intact. It logs the
 // result, and sets or clears s.damage, which the node reports as the condition file_damaged. A pass
-// that can't read a file, or can't keep up with new snapshots (errReplaced), leaves s.damage as it
+// that can't read a file, or can't keep up with new snapshots (errSnapshotReplaced), leaves s.damage as it
 // is. sourceAt returns a throttled reader of files, whose pauses are halved haste times.
-func (s *scrubber) pass(sourceAt func(haste int) vfs.Source) error {
-	before := s.damage.Load()
-	isDamage := func(err error) bool { return err != errReplaced && vfs.ShowsDamage(err) }
-	err := s.verifySnapshot(sourceAt)
+func (s *scrubber) runPass(newSource func(pauseHalvings int) vfs.Source) error {
+	damageBefore := s.damage.Load()
+	isDamage := func(err error) bool { return err != errSnapshotReplaced && vfs.ShowsDamage(err) }
+	err := s.verifySnapshot(newSource)
 	if !isDamage(err) {
-		err = cmp.Or(s.log.Verify(sourceAt(0)), err)
+		err = cmp.Or(s.log.Verify(newSource(0)), err)
 	}
 	// The known damage may be gone because its file was removed. A power cut must not bring that
 	// file back.
-	if err == nil && before != nil {
+	if err == nil && damageBefore != nil {
 		err = s.log.SyncRemovals()
 	}
 	switch {
 	case s.isStopping():
-	case err == errReplaced:
+	case err == errSnapshotReplaced:
 		s.logger.Warn("failed to verify the files that the next start needs", "error", err,
 			"hint", "the log is intact, but snapshots follow each other faster than the disk reads them: raise SnapshotInterval")
 	case isDamage(err):
@@ -202,72 +202,72 @@ func (s *scrubber) pass(sourceAt func(haste int) vfs.Source) error {
 		s.logger.Error("a file that the next start needs is damaged", "error", err, "hint", "keep this server running; raftctl status says what to do")
 	case err != nil:
 		s.logger.Warn("failed to verify the files that the next start needs", "error", err, "hint", vfs.UnreadableAdvice(err))
-	case before != nil && s.damage.CompareAndSwap(before, nil): // unless a read has found more
+	case damageBefore != nil && s.damage.CompareAndSwap(damageBefore, nil): // unless a read has found more
 		s.logger.Info("the files that the next start needs are intact again")
 	}
 	return err
 }
 
 // verifySnapshot verifies the snapshot that the log follows. A failure counts only if it recurs
-// after settlePause. If a newer snapshot replaces the one being read, verifySnapshot starts over on
+// after snapshotSwitchPause. If a newer snapshot replaces the one being read, verifySnapshot starts over on
 // that one, faster: sourceAt returns a file reader whose pauses between reads are halved haste
-// times. The result is errReplaced if even maxHaste cannot keep up with new snapshots.
-func (s *scrubber) verifySnapshot(sourceAt func(haste int) vfs.Source) error {
+// times. The result is errSnapshotReplaced if even maxPauseHalvings cannot keep up with new snapshots.
+func (s *scrubber) verifySnapshot(newSource func(pauseHalvings int) vfs.Source) error {
 	// With halving, reads get only about as fast as snapshots are written, and all pauses together
 	// take less than twice as long as without a replacement.
-	for haste := 0; ; haste++ {
-		source := sourceAt(haste)
+	for pauseHalvings := 0; ; pauseHalvings++ {
+		source := newSource(pauseHalvings)
 		err := s.verifySnapshotOnce(source)
-		if err != nil && err != errReplaced && s.wait(settlePause, nil) {
+		if err != nil && err != errSnapshotReplaced && s.wait(snapshotSwitchPause, nil) {
 			err = s.verifySnapshotOnce(source)
 		}
-		if err != errReplaced || haste == maxHaste || s.isStopping() {
+		if err != errSnapshotReplaced || pauseHalvings == maxPauseHalvings || s.isStopping() {
 			return err
 		}
 	}
 }
 
 // verifySnapshotOnce reads the snapshot that the log follows, and verifies its checksum. It returns
-// errReplaced as soon as the log follows another snapshot, whether the files were intact or not.
+// errSnapshotReplaced as soon as the log follows another snapshot, whether the files were intact or not.
 func (s *scrubber) verifySnapshotOnce(source vfs.Source) error {
 	index := s.node.Status().SnapshotIndex
 	if index == 0 {
 		return nil
 	}
-	hasMovedOn := func() bool { return s.node.Status().SnapshotIndex != index }
+	isReplaced := func() bool { return s.node.Status().SnapshotIndex != index }
 	// Covering finds the snapshot that ends at index, or else the next later one.
 	id, err := s.snapshots.Covering(index)
 	if err == nil {
-		err = s.snapshots.VerifyFrom(untilReplaced(source, hasMovedOn), id)
+		err = s.snapshots.VerifyFrom(failOnceReplaced(source, isReplaced), id)
 	}
-	if now, _ := s.snapshots.Covering(index); now != id || hasMovedOn() {
-		return errReplaced
+	if now, _ := s.snapshots.Covering(index); now != id || isReplaced() {
+		return errSnapshotReplaced
 	}
 	return err
 }
 
-// untilReplaced wraps source, which opens files by name, so that reads fail with errReplaced once
+// failOnceReplaced wraps source, which opens files by name, so that reads fail with errSnapshotReplaced once
 // isReplaced reports that a newer snapshot has replaced the one being read.
-func untilReplaced(source vfs.Source, isReplaced func() bool) vfs.Source {
+func failOnceReplaced(source vfs.Source, isReplaced func() bool) vfs.Source {
 	return func(name string) io.ReaderAt {
 		file := source(name)
-		return readerAt(func(b []byte, at int64) (int, error) {
+		return readerAtFunc(func(b []byte, at int64) (int, error) {
 			if isReplaced() {
-				return 0, errReplaced
+				return 0, errSnapshotReplaced
 			}
 			return file.ReadAt(b, at)
 		})
 	}
 }
 
-// slowSource returns a reader of files that bypasses the page cache, and pauses after each read of
+// throttledSource returns a reader of files that bypasses the page cache, and pauses after each read of
 // a piece (at most vfs.UncachedPiece bytes) to leave the disk to the node's writes. A pause is
-// piecePause for a full piece, or restFactor times the duration of the read if that is longer. The
+// minPausePerPiece for a full piece, or pauseFactor times the duration of the read if that is longer. The
 // pause is then halved haste times.
-func (s *scrubber) slowSource(haste int) vfs.Source {
+func (s *scrubber) throttledSource(pauseHalvings int) vfs.Source {
 	var disk vfs.Uncached
 	return func(name string) io.ReaderAt {
-		return readerAt(func(b []byte, at int64) (done int, _ error) {
+		return readerAtFunc(func(b []byte, at int64) (done int, _ error) {
 			for done < len(b) {
 				began := time.Now()
 				n, err := disk.ReadPiece(name, b[done:], at+int64(done))
@@ -275,8 +275,8 @@ func (s *scrubber) slowSource(haste int) vfs.Source {
 				if err != nil {
 					return done, err
 				}
-				pause := max(piecePause*time.Duration(n)/vfs.UncachedPiece, restFactor*time.Since(began))
-				if !s.wait(pause>>haste, nil) {
+				pause := max(minPausePerPiece*time.Duration(n)/vfs.UncachedPiece, pauseFactor*time.Since(began))
+				if !s.wait(pause>>pauseHalvings, nil) {
 					return 0, raft.ErrRaftShutdown
 				}
 			}
@@ -285,7 +285,7 @@ func (s *scrubber) slowSource(haste int) vfs.Source {
 	}
 }
 
-// readerAt makes an io.ReaderAt of a function.
-type readerAt func(b []byte, at int64) (int, error)
+// readerAtFunc makes an io.ReaderAt of a function.
+type readerAtFunc func(b []byte, at int64) (int, error)
 
-func (r readerAt) ReadAt(b []byte, at int64) (int, error) { return r(b, at) }
+func (r readerAtFunc) ReadAt(b []byte, at int64) (int, error) { return r(b, at) }

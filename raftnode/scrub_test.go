@@ -233,8 +233,8 @@ func TestScrubFollowsAFailedRead(t *testing.T) {
 	})
 }
 
-// atAnyHaste makes a pass use one source throughout.
-func atAnyHaste(source vfs.Source) func(int) vfs.Source {
+// fixedSource makes a pass use one source throughout.
+func fixedSource(source vfs.Source) func(int) vfs.Source {
 	return func(int) vfs.Source { return source }
 }
 
@@ -247,12 +247,12 @@ func TestScrubJudgesErrorsOfReads(t *testing.T) {
 				times     int
 				isDamaged bool
 			}{{syscall.EMFILE, 9, false}, {syscall.EIO, 1, false}, {syscall.EIO, 9, true}, {syscall.EMFILE, 9, true}, {nil, 0, false}} {
-				err := s.pass(atAnyHaste(func(name string) io.ReaderAt {
+				err := s.runPass(fixedSource(func(name string) io.ReaderAt {
 					if !strings.HasSuffix(name, suffix) || step.times == 0 {
-						return s.slowSource(0)(name)
+						return s.throttledSource(0)(name)
 					}
 					step.times--
-					return readerAt(func([]byte, int64) (int, error) { return 0, step.err })
+					return readerAtFunc(func([]byte, int64) (int, error) { return 0, step.err })
 				}))
 				if (s.knownDamage() != nil) != step.isDamaged {
 					t.Errorf("%s, step %d: the pass returns %v, and the damage is %v", suffix, i, err, s.knownDamage())
@@ -302,7 +302,7 @@ func TestScrubOvertakesSnapshots(t *testing.T) {
 				}
 				scrub, ended, earlier := s.scrubber(), make(chan error, 1), errors.New("earlier damage")
 				scrub.damage.Store(&earlier)
-				go func() { ended <- scrub.pass(scrub.slowSource) }()
+				go func() { ended <- scrub.runPass(scrub.throttledSource) }()
 				taken := 0
 				for time.Sleep(life); len(ended) == 0 && taken < tt.snapshots; time.Sleep(life) {
 					name := s.replaceSnapshot()
@@ -331,15 +331,15 @@ func TestScrubGivesUpOnSnapshots(t *testing.T) {
 		scrub, earlier, hasReadLog := s.scrubber(), errors.New("earlier damage"), false
 		scrub.logger = hclog.New(&hclog.LoggerOptions{Output: &lines})
 		scrub.damage.Store(&earlier)
-		err := scrub.pass(func(haste int) vfs.Source {
+		err := scrub.runPass(func(haste int) vfs.Source {
 			return func(name string) io.ReaderAt {
 				if hasReadLog = hasReadLog || strings.HasSuffix(name, ".wal"); strings.HasSuffix(name, ".bin") {
 					s.replaceSnapshot()
 				}
-				return scrub.slowSource(haste)(name)
+				return scrub.throttledSource(haste)(name)
 			}
 		})
-		if err != errReplaced || scrub.knownDamage() != earlier || !hasReadLog {
+		if err != errSnapshotReplaced || scrub.knownDamage() != earlier || !hasReadLog {
 			t.Errorf("the pass returns %v and reports %v; it has read the log: %v", err, scrub.knownDamage(), hasReadLog)
 		}
 		if got := lines.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "failed to verify") {
@@ -356,7 +356,7 @@ func passesBeside(t *testing.T, s *scrubber, change func(i int)) {
 	isOver := func() bool { return passes.Load() >= int64(*scrubPasses) || t.Failed() }
 	running.Go(func() {
 		for ; !isOver(); passes.Add(1) {
-			if err := s.pass(atAnyHaste(s.slowSource(rand.N(8)))); err != nil && err != errReplaced {
+			if err := s.runPass(fixedSource(s.throttledSource(rand.N(8)))); err != nil && err != errSnapshotReplaced {
 				t.Errorf("a false alarm: %v", err)
 			}
 		}
@@ -452,10 +452,10 @@ func BenchmarkWritesBesideScrub(b *testing.B) {
 	var held sync.Mutex
 	var read atomic.Int64
 	scrub, ended := s.scrubber(), make(chan error, 1)
-	source := scrub.slowSource(0)
+	source := scrub.throttledSource(0)
 	go func() {
-		ended <- scrub.pass(atAnyHaste(func(name string) io.ReaderAt {
-			return readerAt(func(p []byte, at int64) (int, error) {
+		ended <- scrub.runPass(fixedSource(func(name string) io.ReaderAt {
+			return readerAtFunc(func(p []byte, at int64) (int, error) {
 				held.Lock()
 				defer held.Unlock()
 				read.Add(int64(len(p)))

@@ -26,9 +26,9 @@ const sentinelText = "The log of this server is in the directory log.\n"
 // the file otherwise. The caller must have written the server's ID to that store, because a later
 // start takes an empty store for a lost one. Errors are ignored, so that a server starts on a full
 // disk.
-func updateSentinel(dir string, isUsed bool) {
+func updateSentinel(dir string, usesDefaultLog bool) {
 	sentinel := filepath.Join(dir, layout.OwnSentinelName)
-	if !isUsed {
+	if !usesDefaultLog {
 		if dir != "" {
 			_ = os.Remove(sentinel)
 		}
@@ -59,36 +59,36 @@ func (c *Config) expectsLog() bool {
 	return sentinel.Size() > 0 || err != nil || len(snapshots) > 0
 }
 
-// checkLogFiles returns an error if the default log has no files. It runs before the log is opened,
+// checkLogHasFiles returns an error if the default log has no files. It runs before the log is opened,
 // which would create its directory or write into a bare mount point. That log is in the
 // subdirectory layout.OwnName of c.Dir, and the caller knows that it has existed.
-func (c *Config) checkLogFiles() error {
+func (c *Config) checkLogHasFiles() error {
 	entries, err := os.ReadDir(filepath.Join(c.Dir, layout.OwnName))
 	isSegment := func(e fs.DirEntry) bool { return filepath.Ext(e.Name()) == wal.Suffix }
 	switch {
 	case vfs.IsUnreadable(err):
 		return err
 	case !slices.ContainsFunc(entries, isSegment):
-		return c.explainLostLog()
+		return c.lostLogError()
 	}
 	return nil
 }
 
-// checkLogState returns an error if the open log has neither an ID, nor a term, nor an entry. The
+// checkLogHasState returns an error if the open log has neither an ID, nor a term, nor an entry. The
 // caller knows that the directory has had a log, so an empty one means that it was lost.
-func (c *Config) checkLogState() error {
+func (c *Config) checkLogHasState() error {
 	if id, err := c.storedID(); err != nil || id != "" {
 		return err
 	}
 	if exists, err := raft.HasExistingState(c.Store.Log, c.Store.Stable, raft.NewDiscardSnapshotStore()); err != nil || exists {
 		return err
 	}
-	return c.explainLostLog()
+	return c.lostLogError()
 }
 
-// explainLostLog returns the error, with the operator's options, for a log that is missing although
+// lostLogError returns the error, with the operator's options, for a log that is missing although
 // a marker file (the sentinel) shows that the directory has had one.
-func (c *Config) explainLostLog() error {
+func (c *Config) lostLogError() error {
 	return fmt.Errorf("%s has had a log, as the file %s shows, but %s is missing or empty: mount the log's volume there, or put its files back. "+
 		"If the log is lost, keep the directory, whose snapshots may be the last copy of the data. "+
 		"To start from the newest snapshot and lose all later writes, delete %[2]s and set Config.ID to the server's ID; "+
