@@ -50,22 +50,22 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 		if s := &servers[i]; s.needsOwnAdvice() {
 			advice = append(advice, v.adviseServer(s))
 		}
-		if s := &servers[i]; s.worst() != health.VotersDiffer && v.hasOtherVoters(s) {
+		if s := &servers[i]; s.worstCondition() != health.VotersDiffer && v.hasOtherVoters(s) {
 			advice = append(advice, v.adviseVoters(s))
 		}
 	}
 	return advice
 }
 
-// worst returns the worst of a member's conditions that need attention, or 0.
-func (s *Server) worst() health.Conditions { return (s.conditions &^ health.Notices).Worst() }
+// worstCondition returns the worst of a member's conditions that need attention, or 0.
+func (s *Server) worstCondition() health.Conditions { return (s.conditions &^ health.Notices).Worst() }
 
 // needsOwnAdvice reports whether a member needs attention for a reason that the advice on disputes,
 // damage, space, versions, states and certificates does not cover.
 func (s *Server) needsOwnAdvice() bool {
 	const covered = anyDamage | health.Disputing | health.TooOld | health.Diverged | health.StatesDiffer
-	return s.worst()&^covered != 0 && s.Level != Unknown && s.State != s.certificate.Error &&
-		!(s.lacksSpace() && (s.isFull() || s.worst() == health.DiskLow))
+	return s.worstCondition()&^covered != 0 && s.Level != Unknown && s.State != s.certificate.Error &&
+		!(s.lacksSpace() && (s.isFull() || s.worstCondition() == health.DiskLow))
 }
 
 // remedies has the advice for the conditions that need no more than the server's ID and state.
@@ -90,7 +90,7 @@ var remedies = map[health.Conditions]string{
 
 // adviseServer says what to do about a member's worst condition. It returns "" if there is none.
 func (v *view) adviseServer(s *Server) string {
-	switch c := s.worst(); {
+	switch c := s.worstCondition(); {
 	case c == 0 || s.Level == Unknown:
 		return ""
 	case c == health.OtherCluster:
@@ -138,7 +138,7 @@ func (v *view) adviseDown(s *Server) string {
 	case s.Status != nil || v.leaderStatus == nil:
 		return fmt.Sprintf("Check %s: %s.", s.ID, s.State)
 	}
-	leader := quote(addressof.Server(*v.leaderStatus))
+	leader := shellQuote(addressof.Server(*v.leaderStatus))
 	if other := v.occupantOf(s); other != "" {
 		return describeOccupant(other, s.ID, s.Address) + " " + adviseDisplaced(s.ID, leader)
 	}
@@ -192,7 +192,7 @@ func adviseDisputes(servers []Server) (advice []string) {
 // another cluster.
 func (v *view) adviseForeignMember(s *Server) string {
 	advice := fmt.Sprintf(markCommands("Start the real %s on its own files, or on a new directory. If it is gone for good: `raftctl remove %s %s`"),
-		s.ID, operands(s.ID), quote(addressof.Leader(*v.latestStatus)))
+		s.ID, operands(s.ID), shellQuote(addressof.Leader(*v.latestStatus)))
 	// adviseOtherCluster gives the advice on the other cluster's server.
 	if v.otherClusterAt(s.Address) != nil {
 		return advice

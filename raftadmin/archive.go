@@ -51,7 +51,7 @@ func (c *command) inspectArchive(path string) (isIntact bool, err error) {
 	}
 	printLine(c.out, "cluster %s", cmp.Or(meta.Cluster, "the backup does not record the cluster's ID"))
 	if meta.Group != "" {
-		printLine(c.out, "group   %s", quote(meta.Group))
+		printLine(c.out, "group   %s", shellQuote(meta.Group))
 	}
 	if meta.RequiredVersion > 0 {
 		printLine(c.out, "version %d or later is required of every server", meta.RequiredVersion)
@@ -75,10 +75,10 @@ type backupMeta struct {
 func (m *backupMeta) describe() string {
 	var facts []string
 	if m.Cluster != "" {
-		facts = append(facts, "cluster "+quote(m.Cluster))
+		facts = append(facts, "cluster "+shellQuote(m.Cluster))
 	}
 	if m.Group != "" {
-		facts = append(facts, "group "+quote(m.Group))
+		facts = append(facts, "group "+shellQuote(m.Group))
 	}
 	facts = append(facts, fmt.Sprintf("up to entry %d", m.Index), formatBytes(m.Size)+" of state")
 	if m.RequiredVersion > 0 {

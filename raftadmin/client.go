@@ -78,7 +78,7 @@ func newClient(opts *options, servers []string) (client, error) {
 func checkServer(arg string) error {
 	if !isURL(arg) {
 		if _, port, err := net.SplitHostPort(arg); err != nil || port == "" || strings.Contains(port, "/") {
-			return fmt.Errorf("%s is not a valid ADDR: name a server as HOST:PORT, or by a URL such as http://HOST:PORT/raft/", quote(arg))
+			return fmt.Errorf("%s is not a valid ADDR: name a server as HOST:PORT, or by a URL such as http://HOST:PORT/raft/", shellQuote(arg))
 		}
 		return nil
 	}

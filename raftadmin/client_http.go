@@ -141,7 +141,7 @@ func (c *httpClient) adviseByURL(advice []string) {
 	}
 	flags, urls := flagText("tls", c.opts.tlsFiles)+flagText("token-file", c.opts.tokenFile), ""
 	for _, u := range c.named {
-		urls += " " + quote(u)
+		urls += " " + shellQuote(u)
 	}
 	editCommands(advice, suggestedChange, func(parts []string) string { return parts[1] + flags + parts[2] + urls + "`" })
 }

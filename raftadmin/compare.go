@@ -96,7 +96,7 @@ func (c *command) compareGroups(client client, r *hostsReport, timeout time.Dura
 		return err
 	})
 	for _, name := range sortedKeys(findings) {
-		printLine(c.out, "%s: %s", quote(name), strings.Join(findings[name], " "))
+		printLine(c.out, "%s: %s", shellQuote(name), strings.Join(findings[name], " "))
 	}
 	printLine(c.out, "All members have the same state in %d of %s.", len(names)-len(findings)-len(failures), countGroups(len(names)))
 	return min(1, len(findings)), errors.Join(c.reportFailures(failures), r.checkComplete())

@@ -88,7 +88,7 @@ func (h *Handler) lead(r *http.Request) error {
 		return nil
 	}
 	if r.URL.Query().Get(leadParameter) != "1" {
-		return noEffect{fmt.Errorf("only the leader can restore a backup: send the archive to %s, or use raftctl restore, which finds the leader", quote(own.Leader.ID))}
+		return noEffect{fmt.Errorf("only the leader can restore a backup: send the archive to %s, or use raftctl restore, which finds the leader", shellQuote(own.Leader.ID))}
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), changeTimeout)
 	defer cancel()
@@ -97,7 +97,7 @@ func (h *Handler) lead(r *http.Request) error {
 		_, err = h.Raft.ReadIndex(ctx) // waits for the end of the election
 	}
 	if err != nil {
-		return noEffect{fmt.Errorf("only the leader can restore a backup, and %s could not become the leader; use the URL of the current leader, %s, instead: %w", quote(own.ID), quote(own.Leader.ID), err)}
+		return noEffect{fmt.Errorf("only the leader can restore a backup, and %s could not become the leader; use the URL of the current leader, %s, instead: %w", shellQuote(own.ID), shellQuote(own.Leader.ID), err)}
 	}
 	return nil
 }

@@ -93,7 +93,7 @@ func (c *command) inspectHost(dir string) (isIntact bool, err error) {
 		if g.plan.Cluster != 0 {
 			cluster = g.plan.Cluster.String()
 		}
-		row(fmt.Sprint(g.requiredVersion), quote(g.group), fmt.Sprint(g.term), fmt.Sprint(max(g.last, g.plan.LastIndex)),
+		row(fmt.Sprint(g.requiredVersion), shellQuote(g.group), fmt.Sprint(g.term), fmt.Sprint(max(g.last, g.plan.LastIndex)),
 			fmt.Sprint(len(g.intact)), strings.Join(members, " "), cluster)
 	}
 	if err = t.Flush(); err == nil && !host.isDamaged() && !host.isChecked() {
@@ -136,7 +136,7 @@ func readHost(dir string) (host *inspection, groups []*inspection, err error) {
 			return nil, nil, err
 		}
 		for _, p := range g.problems {
-			host.addProblem("group %s: %s", quote(name), p)
+			host.addProblem("group %s: %s", shellQuote(name), p)
 		}
 		host.changed = host.changed || g.changed
 		groups = append(groups, g)

@@ -22,9 +22,9 @@ func (h *HostHandler) ready(w http.ResponseWriter) {
 }
 
 // checkHostReady returns nil if a host runs, lacks none of its groups, and can serve clients in
-// each group that it stores, apart from new replicas and groups that have removed it
-// (AwaitedGroups). Unlike the check for a single server, it makes no linearizable read, because
-// each probe would wake all idle groups on all hosts.
+// each group that it stores, apart from new replicas and groups that have removed it. Unlike the
+// check for a single server, it makes no linearizable read, because each probe would wake all idle
+// groups on all hosts.
 func checkHostReady(host *raftgroups.Host) error {
 	select {
 	case <-host.Done():
@@ -48,7 +48,7 @@ func checkHostReady(host *raftgroups.Host) error {
 	if first == nil {
 		return nil
 	}
-	return fmt.Errorf("this host is not ready in %s (%s); in %s, %w", countGroups(len(unready)), listFirstFew(unready), quote(unready[0]), first)
+	return fmt.Errorf("this host is not ready in %s (%s); in %s, %w", countGroups(len(unready)), listFirstFew(unready), shellQuote(unready[0]), first)
 }
 
 // checkReplicaReady returns nil if a host's replica of a group runs, can serve clients, and has the

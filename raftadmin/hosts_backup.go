@@ -72,7 +72,7 @@ func (j *archiveJob) restoreHosts(isConfirmed bool) (exit int, err error) {
 		if err != nil {
 			return err
 		}
-		printLine(j.out, "replace the group %s with %s: %s", quote(group), archives[group], meta.describe())
+		printLine(j.out, "replace the group %s with %s: %s", shellQuote(group), archives[group], meta.describe())
 		if !isConfirmed {
 			return nil
 		}
@@ -81,7 +81,7 @@ func (j *archiveJob) restoreHosts(isConfirmed bool) (exit int, err error) {
 	endProgress()
 	for _, g := range j.hosts.Groups {
 		if archives[g.Name] == "" {
-			printLine(j.errors, "group %s: the backup does not contain this group, so the group keeps its state", quote(g.Name))
+			printLine(j.errors, "group %s: the backup does not contain this group, so the group keeps its state", shellQuote(g.Name))
 			exit = 1
 		}
 	}
@@ -106,7 +106,7 @@ func (j *archiveJob) checkGroup(group, path string) (meta backupMeta, err error)
 		return meta, fmt.Errorf("%s is damaged: %w", path, err)
 	}
 	if inJSON := string([]rune(group)); meta.Group != "" && meta.Group != inJSON {
-		return meta, fmt.Errorf("%s is a backup of the group %s: to restore it into another group, name the file and -group NAME", path, quote(meta.Group))
+		return meta, fmt.Errorf("%s is a backup of the group %s: to restore it into another group, name the file and -group NAME", path, shellQuote(meta.Group))
 	}
 	return meta, g.checkChangeable()
 }

@@ -129,7 +129,7 @@ func (c *httpClient) hosts() (r *hostsReport, err error) {
 	for i, host := range c.hostURLs {
 		h := r.host(host.id)
 		// The reports of other hosts may cover the groups of a host whose own report has failed.
-		isUncovered := h == nil || h.Disk == nil && h.Groups < host.groups
+		isUncovered := h == nil || !h.hasAnswered() && h.Groups < host.groups
 		if failures[i] != nil && host.groups > 0 && isUncovered {
 			r.uncovered = fmt.Errorf("groups of %s were left out: %w", host.id, failures[i])
 		}

@@ -31,7 +31,7 @@ func (c *command) drain(name string, args []string) (exit int, err error) {
 	if err != nil {
 		return 2, err
 	}
-	if h.Disk == nil {
+	if !h.hasAnswered() {
 		return 2, lineErrorf("%s does not answer: %s", h.ID, h.Error)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), drainPatience)

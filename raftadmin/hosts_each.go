@@ -47,7 +47,7 @@ func (c *command) forEach(groups []string, atOnce int, do func(group string) err
 // if any group has failed.
 func (c *command) reportFailures(failures map[string]error) error {
 	for _, group := range sortedKeys(failures) {
-		fmt.Fprintf(c.errors, "group %s: %s\n", quote(group), indented(failures[group]))
+		fmt.Fprintf(c.errors, "group %s: %s\n", shellQuote(group), indented(failures[group]))
 	}
 	if len(failures) > 0 {
 		return fmt.Errorf("%s failed: see above", countGroups(len(failures)))

@@ -20,7 +20,7 @@ const maxFailures = 5
 // another host, with the cause.
 func (r *hostsReport) adviseFailures() (advice []string) {
 	for _, h := range r.Hosts {
-		if lost := r.adviseLostLog(&h); lost != "" {
+		if lost := r.adviseLostLogFile(&h); lost != "" {
 			advice = append(advice, lost)
 			continue
 		}
@@ -29,7 +29,7 @@ func (r *hostsReport) adviseFailures() (advice []string) {
 			continue
 		}
 		for _, f := range h.Failed[:min(maxFailures, len(h.Failed))] {
-			advice = append(advice, fmt.Sprintf("The group %s has stopped on %s: %s.", quote(f.Group), h.ID, f.Reason))
+			advice = append(advice, fmt.Sprintf("The group %s has stopped on %s: %s.", shellQuote(f.Group), h.ID, f.Reason))
 		}
 		if more := len(h.Failed) - maxFailures; more > 0 {
 			advice = append(advice, fmt.Sprintf("%d more groups have stopped on %s: -json lists all.", more, h.ID))
@@ -39,9 +39,9 @@ func (r *hostsReport) adviseFailures() (advice []string) {
 	return advice
 }
 
-// adviseLostLogFile says what to do about a host whose shared log has lost a file, and returns "" for
-// any other host. The host may be stopped only if each of its groups can spare its copy.
-func (r *hostsReport) adviseLostLog(h *hostVerdict) string {
+// adviseLostLogFile says what to do about a host whose shared log has lost a file, and returns ""
+// for any other host. The host may be stopped only if each of its groups can spare its copy.
+func (r *hostsReport) adviseLostLogFile(h *hostVerdict) string {
 	var cause string
 	var dependent []string
 	for _, g := range r.Groups {
@@ -80,10 +80,10 @@ func (r *hostsReport) adviseDamaged(h *hostVerdict) string {
 	for _, name := range h.damaged {
 		if g := r.group(name); g != nil && g.Health == Stopped {
 			return fmt.Sprintf("Keep the files of %s: its damaged copy of %s may be the last. Start that group's other hosts. "+
-				"If no host has its data, copy the files, call Host.Remove, found the group again, and restore a backup.", h.ID, quote(name))
+				"If no host has its data, copy the files, call Host.Remove, found the group again, and restore a backup.", h.ID, shellQuote(name))
 		}
 	}
-	return fmt.Sprintf("Have the service on %s call Host.Remove and then Host.Join for each damaged group, such as %s, or replace the disk.", h.ID, quote(h.damaged[0]))
+	return fmt.Sprintf("Have the service on %s call Host.Remove and then Host.Join for each damaged group, such as %s, or replace the disk.", h.ID, shellQuote(h.damaged[0]))
 }
 
 // hasFailedIn reports whether the host's replica of the group has failed. The host's status has
@@ -107,11 +107,11 @@ func (r *hostsReport) stepFor(g *groupVerdict, restarted *hostVerdict) string {
 	for _, h := range r.Hosts {
 		if m := g.member(h.ID); h.hasFailedIn(g) {
 			failed = append(failed, string(h.ID))
-		} else if m != nil && !m.Runs && h.Disk != nil {
+		} else if m != nil && !m.Runs && h.hasAnswered() {
 			idle = append(idle, string(h.ID))
 		}
 	}
-	switch name := quote(g.Name); {
+	switch name := shellQuote(g.Name); {
 	case len(failed) > 0 && len(restarted.Failed) > 0:
 		return fmt.Sprintf("The group %s has stopped on %s: fix the cause, and have the service call Host.Open. "+
 			"If each of these hosts needs a restart, restart one without this check, and accept the pause", name, joinWithAnd(failed))

@@ -10,20 +10,24 @@ import (
 // This file combines the reports of several hosts' handlers. A handler reports only on the hosts
 // that it can find through shared groups.
 
-// includesReportOf reports whether r has all that a host's own report would add, so that the host need not be
-// asked. The host must have answered at its address, which a non-nil Disk shows. No group may
-// mention another cluster, since only a host's own report lists its replica of another cluster as a
-// conflict.
+// includesReportOf reports whether r has all that a host's own report would add, so that the host
+// need not be asked for one.
 func (r *hostsReport) includesReportOf(host hostURL) bool {
 	h := r.host(host.id)
-	return h != nil && h.Disk != nil && h.Address == host.address && !slices.ContainsFunc(r.Groups, func(g groupVerdict) bool {
+	if h == nil || !h.hasAnswered() || h.Address != host.address {
+		return false
+	}
+	// If a group mentions another cluster, the host may belong to that one. Only its own report
+	// would list that as a conflict.
+	return !slices.ContainsFunc(r.Groups, func(g groupVerdict) bool {
 		return strings.Contains(g.Summary, belongsToOtherCluster) || strings.Contains(g.Summary, "not part of this cluster")
 	})
 }
 
 // mergeReports returns one report with the hosts and groups of all. It changes its arguments.
 func mergeReports(all []*hostsReport) *hostsReport {
-	// The advice of a host that is cut off blames the others, so the widest view comes first.
+	// The advice of a host that is cut off blames the others, so the report in which most hosts
+	// have answered comes first.
 	countAnswering := func(r *hostsReport) int { return len(r.Hosts) - len(r.silentHosts()) }
 	slices.SortStableFunc(all, func(a, b *hostsReport) int { return cmp.Compare(countAnswering(b), countAnswering(a)) })
 	r := all[0]
@@ -37,7 +41,6 @@ func mergeReports(all []*hostsReport) *hostsReport {
 				r.Advice = append(r.Advice, line)
 			}
 		}
-		// rate recomputes the overall health and the summary.
 		r.updateHealthAndSummary()
 	}
 	return r
@@ -50,9 +53,8 @@ func (r *hostsReport) mergeHosts(hosts []hostVerdict) {
 		switch existing := r.host(h.ID); {
 		case existing == nil:
 			r.Hosts = append(r.Hosts, h)
-		// Disk is nil in the entry of a host that has not answered.
-		case h.Disk == nil:
-		case existing.Disk == nil:
+		case !h.hasAnswered():
+		case !existing.hasAnswered():
 			// The host has answered only for the other report, so some hosts can't reach it.
 			h.Groups = max(h.Groups, existing.Groups)
 			if h.Level == Good {
@@ -94,8 +96,9 @@ func (r *hostsReport) mergeGroups(groups []groupVerdict) {
 	slices.SortFunc(r.Groups, func(a, b groupVerdict) int { return compareNatural(a.Name, b.Name) })
 }
 
-// isOtherClusterThan reports whether two groups of one name are different clusters. Without cluster IDs,
-// which the handlers of earlier releases omit, they are if they have no member in common.
+// isOtherClusterThan reports whether two groups of one name are different clusters. If a cluster ID
+// is missing, as in the reports of earlier releases, the groups differ if both have members, and
+// none in common.
 func (g *groupVerdict) isOtherClusterThan(other *groupVerdict) bool {
 	if g.Cluster != 0 && other.Cluster != 0 {
 		return g.Cluster != other.Cluster
@@ -104,6 +107,7 @@ func (g *groupVerdict) isOtherClusterThan(other *groupVerdict) bool {
 		!slices.ContainsFunc(g.Members, func(m memberVerdict) bool { return other.member(m.ID) != nil })
 }
 
+// memberNames returns the IDs of the group's members in the form "a, b and c".
 func (g *groupVerdict) memberNames() string {
 	var names []string
 	for _, m := range g.Members {

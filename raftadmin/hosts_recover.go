@@ -101,7 +101,7 @@ func (p *hostsRecovery) plan(group string, copies []recovery, fromNewest bool) e
 	for _, r := range copies {
 		switch {
 		case r.isDamaged():
-			p.notes = append(p.notes, fmt.Sprintf("The copy of %s in %s is damaged and is ignored. Keep it, because it may have later writes.", quote(group), r.path))
+			p.notes = append(p.notes, fmt.Sprintf("The copy of %s in %s is damaged and is ignored. Keep it, because it may have later writes.", shellQuote(group), r.path))
 		case r.plan.LastIndex == 0:
 		case slices.ContainsFunc(copies, func(later recovery) bool { return !later.isDamaged() && precedesRecovery(&r.plan, &later.plan) }):
 			outdated = append(outdated, r.path)
@@ -122,7 +122,7 @@ func (p *hostsRecovery) plan(group string, copies []recovery, fromNewest bool) e
 		if warning, err := best.checkState(all); err != nil {
 			return err
 		} else if warning != "" {
-			p.notes = append(p.notes, quote(group)+": "+warning)
+			p.notes = append(p.notes, shellQuote(group)+": "+warning)
 		}
 		p.chosen[group] = best
 		for _, r := range all {
@@ -168,7 +168,7 @@ func (c *command) describeOutdated(p *hostsRecovery, dirs []string) {
 		var groups []string
 		for _, group := range sortedKeys(p.outdated) {
 			if p.failures[group] == nil && slices.Contains(p.outdated[group], dir) {
-				groups = append(groups, quote(group))
+				groups = append(groups, shellQuote(group))
 			}
 		}
 		if len(groups) > 0 {

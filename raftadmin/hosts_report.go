@@ -93,6 +93,9 @@ type hostVerdict struct {
 	notices map[health.Conditions]string
 }
 
+// hasAnswered reports whether the host has answered the request for its status.
+func (h *hostVerdict) hasAnswered() bool { return h.Disk != nil }
+
 // groupVerdict is the part of a group's Report that the commands for hosts need.
 type groupVerdict struct {
 	Name string `json:"name"`
@@ -109,8 +112,8 @@ type groupVerdict struct {
 
 	Cluster raft.ClusterID `json:"cluster,omitempty"`
 
-	// Doubt says why the members' states are not proven. A faulty binary would damage other groups
-	// too, so that also keeps the hosts outside this group from restarting.
+	// Doubt says why the members' states are not confirmed. A faulty binary would damage other
+	// groups too, so that also keeps the hosts outside this group from restarting.
 	Doubt string `json:"doubt,omitempty"`
 
 	report Report
@@ -339,7 +342,7 @@ func (h *hostVerdict) count(s *Server, g *groupVerdict) {
 	if s.Level != Good {
 		h.troubled++
 		if h.troubled == 1 || s.Level == Bad && !h.isWorstBad {
-			h.worst, h.isWorstBad = quote(g.Name)+": "+s.State, s.Level == Bad
+			h.worst, h.isWorstBad = shellQuote(g.Name)+": "+s.State, s.Level == Bad
 		}
 	}
 }

@@ -30,7 +30,7 @@ func listFirstFew(groups []string) string {
 	const most = 5
 	var names []string
 	for _, name := range groups[:min(most, len(groups))] {
-		names = append(names, quote(name))
+		names = append(names, shellQuote(name))
 	}
 	if len(groups) > most {
 		names = append(names, fmt.Sprintf("%d more", len(groups)-most))
@@ -69,25 +69,25 @@ const usualHostRestart = 5 * time.Minute
 // advise returns sentences that tell the operator what to do about the hosts, the most urgent
 // first.
 func (r *hostsReport) advise() (advice []string) {
-	i := slices.IndexFunc(r.Hosts, func(h hostVerdict) bool { return h.Disk != nil })
+	i := slices.IndexFunc(r.Hosts, func(h hostVerdict) bool { return h.hasAnswered() })
 	if i < 0 {
 		return nil
 	}
-	address := quote(r.Hosts[i].Address)
+	address := shellQuote(r.Hosts[i].Address)
 	for _, h := range r.Hosts {
 		advice = append(advice, adviseCertificate(h.ID, orNone(h.Certificate))...)
 		switch other := r.occupantOf(&h); {
 		case h.Level == Unknown:
 			advice = append(advice, fmt.Sprintf("Upgrade %s. Until then, ask about one group at a time, with -group NAME.", h.ID))
-		case h.Disk == nil && h.hasBadDates:
+		case !h.hasAnswered() && h.hasBadDates:
 			advice = append(advice, adviseHandshake(h.ID, h.Error))
 		case h.distrust != "" && orNone(h.Certificate).Error == "":
 			advice = appendNew(advice, adviseCertificate(h.ID, raft.Certificate{Error: h.distrust}))
 		case other != "":
 			advice = append(advice, describeOccupant(other, h.ID, h.Address)+" "+adviseDisplaced(h.ID, address))
-		case h.Disk == nil && h.silence < usualHostRestart:
+		case !h.hasAnswered() && h.silence < usualHostRestart:
 			advice = append(advice, fmt.Sprintf("Start %s again, or wait for it if it is restarting.", h.ID))
-		case h.Disk == nil:
+		case !h.hasAnswered():
 			advice = append(advice, fmt.Sprintf(markCommands("Start %s again. If it is gone for good, replace it, or remove it: `raftctl remove %s %s`"), h.ID, operands(h.ID), address))
 		case h.Disk.Space != nil && (h.Disk.Space.Low || h.Disk.Space.Full):
 			advice = append(advice, spaceAdvice(h.ID, h.Disk.Space))
@@ -107,7 +107,7 @@ func (r *hostsReport) advise() (advice []string) {
 		}
 	}
 	if troubles := r.troubles(); len(troubles) > 0 {
-		advice = append(advice, fmt.Sprintf(markCommands("For the advice on one group: `raftctl status -group %s %s`"), quote(troubles[0].groups[0]), r.addressOf(troubles[0].groups[0], address)))
+		advice = append(advice, fmt.Sprintf(markCommands("For the advice on one group: `raftctl status -group %s %s`"), shellQuote(troubles[0].groups[0]), r.addressOf(troubles[0].groups[0], address)))
 	}
 	return advice
 }
@@ -115,7 +115,7 @@ func (r *hostsReport) advise() (advice []string) {
 // occupantOf returns the ID of the host that has answered at a silent host's address, or "".
 func (r *hostsReport) occupantOf(h *hostVerdict) raft.ServerID {
 	for _, other := range r.Hosts {
-		if h.Disk == nil && other.Disk != nil && other.Address == h.Address {
+		if !h.hasAnswered() && other.hasAnswered() && other.Address == h.Address {
 			return other.ID
 		}
 	}
@@ -126,7 +126,7 @@ func (r *hostsReport) occupantOf(h *hostVerdict) raft.ServerID {
 func (r *hostsReport) addressOf(group, fallback string) string {
 	for _, s := range r.group(group).report.Servers {
 		if s.Status != nil {
-			return quote(s.Address)
+			return shellQuote(s.Address)
 		}
 	}
 	return fallback
@@ -145,7 +145,7 @@ func adviseWithoutHosts(answers []hostcall.Answer) (advice []string) {
 
 // DiskText describes the host's disk for the table of hosts.
 func (h hostVerdict) DiskText() string {
-	if h.Disk == nil {
+	if !h.hasAnswered() {
 		return "-"
 	}
 	text := formatDuration(h.Disk.WriteTime.Round(100 * time.Microsecond))
@@ -168,7 +168,7 @@ func (r *hostsReport) Write(w io.Writer) error {
 		fmt.Fprintln(t, "\nHOST\tADDRESS\tGROUPS\tLEADS\tBEHIND\tDISK\tSTATE")
 		for _, h := range r.Hosts {
 			behind := "-"
-			if h.Disk != nil {
+			if h.hasAnswered() {
 				behind = fmt.Sprint(h.Behind)
 			}
 			fmt.Fprintln(t, cells(string(h.ID), string(h.Address), fmt.Sprint(h.Groups), fmt.Sprint(h.Leading), behind, h.DiskText(), h.State))

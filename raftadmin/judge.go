@@ -34,8 +34,8 @@ type answer struct {
 	// askedAfter, that peer was still alive after the first request was sent.
 	askedAfter time.Duration
 
-	// earlierVotersIndex is the last index in the server's first answer with the same voters; 0 if this
-	// is that answer.
+	// earlierVotersIndex is the last log index in the server's first answer with the same voters; 0
+	// if this is that answer.
 	earlierVotersIndex uint64
 
 	clock clockReading // zero in a report on hosts, which compares the clocks once for all groups
@@ -176,7 +176,7 @@ func (v *view) isSettled() bool {
 		if a.status == nil {
 			return false
 		}
-		return v.isRival(a.status) || v.hasDuplicateID(a) || beginsReplay(a.status) || v.mayListOtherVoters(a)
+		return v.isRival(a.status) || v.hasDuplicateID(a) || beginsReplay(a.status) || v.listsOtherVotersEarly(a)
 	}) {
 		return false
 	}
@@ -194,10 +194,10 @@ func beginsReplay(s *raft.Status) bool {
 	return p.Condition != "" && p.Lasted.Duration < time.Second
 }
 
-// mayHaveDiedUnnoticed reports whether a member may have died without its leader noticing yet. That is the
-// case if the leader still considers the member reachable, although nobody has heard from the
-// member since the collection of statuses began. r is the leader's view of the member, or nil. a is
-// the result of asking the member for its status.
+// mayHaveDiedUnnoticed reports whether a member may have died without its leader noticing yet. That
+// is the case if the leader still considers the member reachable, although nobody has heard from
+// the member since the collection of statuses began. r is the leader's view of the member, or nil.
+// a is the result of asking the member for its status.
 func (v *view) mayHaveDiedUnnoticed(r *raft.Replication, a answer) bool {
 	if r == nil || r.Phase == phaseUnreachable || a.isAlive() {
 		return false
@@ -214,9 +214,9 @@ func (v *view) nonmembers() []answer {
 	})
 }
 
-// answerOf returns the result of the status request to the member with the given ID. If the member has
-// reported no status, the result's error gives the reason. For example, a different server may have
-// answered at the member's address.
+// answerOf returns the result of the status request to the member with the given ID. If the member
+// has reported no status, the result's error gives the reason. For example, a different server may
+// have answered at the member's address.
 func (v *view) answerOf(id raft.ServerID, address raft.ServerAddress) answer {
 	found := answer{address: address, err: errNotAsked}
 	if v.otherClusterAt(address) != nil {
@@ -249,8 +249,8 @@ const (
 	phaseUnreachable = "unreachable"
 )
 
-// acknowledgesInTime reports whether a member is known to acknowledge entries in time, and so counts for
-// writes.
+// acknowledgesInTime reports whether a member is known to acknowledge entries in time, and so
+// counts toward the majority for writes.
 func (s *Server) acknowledgesInTime() bool {
 	return s.Level != Unknown && s.conditions.Allow(health.KeepUp)
 }
@@ -269,7 +269,7 @@ func (s *Server) hasLostData() bool { return s.State == stateLostData }
 // an unknown state.
 type quorum struct {
 	voters   int
-	majority int // size of a majority
+	majority int // the number of voters that form a majority
 	active   int // voters that currently take part in writes
 	unknown  int // voters whose state is not known
 

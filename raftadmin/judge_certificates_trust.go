@@ -17,33 +17,35 @@ import (
 // raftctlName is the name for raftctl's own end of a TLS connection, in descriptions and advice.
 const raftctlName = "raftctl"
 
-// raftctlHandshakeFails begins the description of a member that fails its handshake with the operator.
+// raftctlHandshakeFails begins the description of a member that fails its handshake with raftctl.
 const raftctlHandshakeFails = "its TLS handshake with " + raftctlName + " fails: "
 
-// distrustedByMost ends the description of a member whose certificate authority most members do not trust.
+// distrustedByMost ends the description of a member whose certificate authority most members do not
+// trust.
 const distrustedByMost = "; most members do not trust its authority"
 
 var (
 	unknownAuthorityError = x509.UnknownAuthorityError{}.Error()
 	unknownCAAlert        = tls.AlertError(48).Error() // unknown_ca in RFC 8446
 
-	// certificateRequiredAlert is certificate_required. A caller withholds its certificate if the other end
-	// does not list its authority.
+	// certificateRequiredAlert is certificate_required. A caller withholds its certificate if the
+	// other end does not list its authority.
 	certificateRequiredAlert = tls.AlertError(116).Error()
 
-	// peerHandshakeErrorPattern matches the Problem of a server that has tried a new connection to a peer.
+	// peerHandshakeErrorPattern matches the Problem of a server that has tried a new connection to
+	// a peer.
 	peerHandshakeErrorPattern = regexp.MustCompile(`^(.+?) and (.+?) do not accept each other's certificates: `)
 )
 
-// isUntrustedAuthorityError reports whether the text of a TLS error says that one end does not trust the
-// other's certificate authority.
+// isUntrustedAuthorityError reports whether the text of a TLS error says that one end does not
+// trust the other's certificate authority.
 func isUntrustedAuthorityError(text string) bool {
 	return strings.Contains(text, unknownAuthorityError) || strings.Contains(text, unknownCAAlert) || strings.Contains(text, certificateRequiredAlert)
 }
 
-// describeRaftctlHandshakeError describes a member whose TLS handshake with raftctl itself (the operator)
-// has failed with the error text. It keeps only the reason: a distrusted certificate authority, or
-// else the innermost cause.
+// describeRaftctlHandshakeError describes a member whose TLS handshake with raftctl has failed with
+// the error text. It keeps only the reason: a distrusted certificate authority, or else the
+// innermost cause.
 func describeRaftctlHandshakeError(text string) string {
 	for _, reason := range []string{unknownAuthorityError, unknownCAAlert, certificateRequiredAlert} {
 		if strings.Contains(text, reason) {
@@ -57,8 +59,8 @@ func describeRaftctlHandshakeError(text string) string {
 // replace its certificate. text is the TLS error of the member id, and must be about a distrusted
 // authority.
 func adviseAuthority(id raft.ServerID, text string) string {
-	// The caller is raftctl (operator), unless text names two servers. Any other error comes from
-	// the member's check of its own certificate.
+	// The caller is raftctl, unless text names two servers. Any other error comes from the member's
+	// check of its own certificate.
 	caller, called := raftctlName, string(id)
 	if m := peerHandshakeErrorPattern.FindStringSubmatch(text); m != nil {
 		caller, called = m[1], m[2]
@@ -71,9 +73,8 @@ func adviseAuthority(id raft.ServerID, text string) string {
 	if strings.Contains(text, unknownAuthorityError) {
 		distruster, holder = caller, called
 	}
-	// The member's certificate is at fault if most members distrust it (distrustedByMost), or if the member
-	// was the caller: a server reports a failed call as its own problem only if it reaches no
-	// majority.
+	// The member's certificate is at fault if most members distrust it, or if the member was the
+	// caller: a server reports a failed call as its own problem only if it reaches no majority.
 	if holder == string(id) && (caller == holder || strings.HasSuffix(text, distrustedByMost)) {
 		return fmt.Sprintf("Replace the certificate of %s, whose authority %s does not trust. If that is the cluster's new authority, make all servers trust it instead.", id, distruster)
 	}

@@ -15,7 +15,8 @@ import (
 // maxClockSkew is the largest difference between two clocks that gets no advice.
 const maxClockSkew = 3 * time.Second
 
-// clockReading is what a server's clock has shown at some moment between a request and its answer.
+// clockReading is the time on a server's wall clock at some moment between a request and its
+// answer.
 type clockReading struct {
 	server     raft.ServerID
 	serverTime time.Time // zero if the server has reported no time
@@ -24,14 +25,17 @@ type clockReading struct {
 	requestSent, answerReceived time.Time
 }
 
-// minAheadOf returns by how much the clock is certainly ahead of another, however slow the answers were.
+// minAheadOf returns the least time by which the clock c is ahead of another, however slow the
+// answers were. The result is negative if c may be behind.
 func (c clockReading) minAheadOf(other clockReading) time.Duration {
-	// The two clocks were read at most c.answered minus other.asked apart, so that much of the
-	// difference proves nothing.
-	return c.serverTime.Sub(other.serverTime.Add(c.answerReceived.Sub(other.requestSent)))
+	// The clock c was read at most maxReadGap later than the other, so that much of the difference
+	// proves nothing.
+	maxReadGap := c.answerReceived.Sub(other.requestSent)
+	return c.serverTime.Sub(other.serverTime.Add(maxReadGap))
 }
 
-// minSkewFrom returns by how much the clock certainly differs from another, in either direction.
+// minSkewFrom returns the least time by which the clock c differs from another, in either
+// direction.
 func (c clockReading) minSkewFrom(other clockReading) time.Duration {
 	return max(c.minAheadOf(other), other.minAheadOf(c))
 }
@@ -60,7 +64,6 @@ func clocksOfHosts(answers []hostcall.Answer) (clocks []clockReading) {
 func adviseClocks(clocks []clockReading) (advice []string) {
 	clocks = slices.DeleteFunc(clocks, func(c clockReading) bool { return c.serverTime.IsZero() })
 	for _, c := range clocks {
-		// disagreeing are the clocks that disagree with c.
 		disagreeing := slices.DeleteFunc(slices.Clone(clocks), func(other clockReading) bool { return c.minSkewFrom(other) <= maxClockSkew })
 		if 2*len(disagreeing) <= len(clocks) {
 			continue
@@ -73,7 +76,7 @@ func adviseClocks(clocks []clockReading) (advice []string) {
 		advice = append(advice, fmt.Sprintf("The clock of %s is %s %s the others. Check its time synchronization: timers and certificates depend on it.",
 			c.server, formatDuration(c.minSkewFrom(median).Round(time.Second)), direction))
 	}
-	// The blame is only credible if it falls on a minority of the clocks.
+	// Clocks can only be called wrong if they are a minority.
 	if len(advice) > 0 && 2*len(advice) < len(clocks) {
 		return advice
 	}

@@ -17,8 +17,8 @@ import (
 // internal/protocol/health says which abilities they take away.
 
 const (
-	// farBehindEntries is the number of waiting entries above which a server of an earlier release counts
-	// as behind. Later releases measure how long entries wait.
+	// farBehindEntries is the number of waiting entries above which a server of an earlier release
+	// counts as behind. Later releases measure how long entries wait.
 	farBehindEntries = 10_000
 
 	// minHungWriteAge is the minimum age of an unfinished write at which a disk counts as hung.
@@ -101,9 +101,9 @@ func (d diagnosis) addProblems(reporter *raft.Status, id raft.ServerID, wanted h
 	}
 }
 
-// level rates a server by its conditions: Bad if it can't acknowledge entries or has one of three
-// grave faults, Warning if it has any other condition that needs action, and else Good. Notices
-// need no action at once.
+// level rates a server by its conditions. The level is Bad if the server can't acknowledge entries,
+// or has a full disk, an unusable state machine or an unreadable log. It is Warning for any other
+// condition but a notice, which needs no action at once, and otherwise Good.
 func (d diagnosis) level() Level {
 	switch c := d.conditions(); {
 	case !c.Allow(health.Acknowledge), c.Has(health.DiskFull | health.NoState | health.LogUnreadable):
@@ -115,12 +115,12 @@ func (d diagnosis) level() Level {
 	}
 }
 
-// describeWorst describes the worst condition, or returns "" if there is none. Conditions that need no
-// action at once (health.Notices) are left out.
+// describeWorst describes the worst condition, or returns "" if there is none. Conditions that need
+// no action at once (health.Notices) are left out.
 func (d diagnosis) describeWorst() string { return d[(d.conditions() &^ health.Notices).Worst()] }
 
-// ownProblem returns the entry of a server's own status for one of its conditions, or the zero
-// value.
+// ownProblem returns the Problem that the status s lists for the condition c of its own server. It
+// returns the zero value if there is none, or if s is nil.
 func ownProblem(s *raft.Status, c health.Conditions) raft.Problem {
 	if s != nil {
 		if i := slices.IndexFunc(s.Problems, func(p raft.Problem) bool { return p.Server == s.ID && p.Condition == c.String() }); i >= 0 {
@@ -134,8 +134,8 @@ func ownProblem(s *raft.Status, c health.Conditions) raft.Problem {
 // releases always report a CompareInterval other than 0.
 func releaseListsProblems(s *raft.Status) bool { return s != nil && s.CompareInterval.Duration != 0 }
 
-// diagnoseOwnStatus returns the conditions that a server's own status shows. The other fields of the
-// status add details to Status.Problems, and are all that earlier releases report.
+// diagnoseOwnStatus returns the conditions that a server's own status shows. The other fields of
+// the status add details to Status.Problems, and are all that earlier releases report.
 func diagnoseOwnStatus(s *raft.Status) diagnosis {
 	d := diagnosis{}
 	d.addProblems(s, s.ID, health.All)
@@ -168,19 +168,20 @@ func diagnoseOwnStatus(s *raft.Status) diagnosis {
 	d.addIf(s.Diverged, health.Diverged, "")
 	d.addIf(certificateOf(s).Error != "", health.CertificateRefused, certificateOf(s).Error)
 	d.addIf(certificateOf(s).Warning != "", health.CertificateExpires, "")
-	// addApplyBacklog describes the backlog of the state machine.
 	d.addApplyBacklog(s)
 	return d
 }
 
-// addApplyBacklog adds details to the conditions of a state machine: how many committed entries it has
-// yet to apply, how long it has lagged, and after which entry it hangs.
+// addApplyBacklog adds details to the conditions of a server's state machine: how many committed
+// entries it has yet to apply, how long it has lagged, and after which entry it hangs.
 func (d diagnosis) addApplyBacklog(s *raft.Status) {
-	waiting := s.CommitIndex - min(s.CommitIndex, s.AppliedIndex)
-	text := fmt.Sprintf("its state machine has %d entries to apply", waiting)
+	backlog := s.CommitIndex - min(s.CommitIndex, s.AppliedIndex)
+	text := fmt.Sprintf("its state machine has %d entries to apply", backlog)
 	// An earlier release does not fill in Status.Problems, so only a large backlog shows that it is
 	// replaying its log.
-	d.addIf(waiting > farBehindEntries && !releaseListsProblems(s) || waiting > 1 && d[health.Replaying] != "", health.Replaying, text)
+	seemsReplaying := !releaseListsProblems(s) && backlog > farBehindEntries
+	reportsReplaying := d[health.Replaying] != ""
+	d.addIf(seemsReplaying || reportsReplaying && backlog > 1, health.Replaying, text)
 	for c := range (health.Replaying | health.FSMLags).Each() {
 		// Release 5 of this library reports the largest possible Duration for a condition that
 		// began with the process.
@@ -198,9 +199,9 @@ func isStaging(s *raft.Status) bool {
 	return slices.ContainsFunc(s.Members, func(m raft.Member) bool { return m.ID == s.ID && m.Staging })
 }
 
-// judgeMember builds the report's entry for one member: its conditions, their rating and description,
-// how far it is behind the leader, and its progress in catching up. states says whose state
-// machines differ.
+// judgeMember builds the report's entry for one member: its conditions, their rating and
+// description, how far it is behind the leader, and its progress in catching up. states says whose
+// state machines differ.
 func (v *view) judgeMember(m raft.Member, states stateDifferences) Server {
 	// a is the member's answer to the status request, and r is the leader's view of the member, or
 	// nil.
@@ -211,8 +212,8 @@ func (v *view) judgeMember(m raft.Member, states stateDifferences) Server {
 		_, s.isStarting = health.IsStarting(a.err)
 	}
 	switch {
-	// The leader's count is preferred. Otherwise the member's log is compared with v.last, the
-	// cluster's last index.
+	// The leader's count is preferred. Otherwise the member's log is compared with the cluster's
+	// last index.
 	case isReachedByLeader(r) && (r.Match > 0 || r.Behind > 0):
 		s.Behind = &r.Behind
 	case a.status != nil && v.lastIndex > 0:
@@ -222,7 +223,7 @@ func (v *view) judgeMember(m raft.Member, states stateDifferences) Server {
 	d := v.diagnose(&s, r, a)
 	states.addTo(d, s.ID)
 	s.conditions, s.Level, s.State = d.conditions(), d.level(), d.describeWorst()
-	// rateWithoutStatus rates a member that has reported no status. A known fault takes precedence.
+	// A known fault takes precedence over the rating of a member that has reported no status.
 	switch level, state := v.rateWithoutStatus(&s, r, a); {
 	case s.Level == Bad:
 	case level == Unknown:
@@ -249,20 +250,20 @@ func (v *view) judgeMember(m raft.Member, states stateDifferences) Server {
 	return s
 }
 
-// isReachedByLeader reports whether r, a leader's view of a member, exists and shows that the member
-// answers.
+// isReachedByLeader reports whether r, a leader's view of a member, exists and shows that the
+// member answers.
 func isReachedByLeader(r *raft.Replication) bool { return r != nil && r.Phase != phaseUnreachable }
 
-// rateWithoutStatus rates and describes a member that has reported no status and has no known fault.
-// The level is Unknown unless another server's status shows that the member is well. r is the
-// leader's view of the member, or nil, and a is the result of the status request.
+// rateWithoutStatus rates and describes a member that has reported no status and has no known
+// fault. The level is Unknown unless another server's status shows that the member is well. For a
+// member with a status, the result is Good and no text. r is the leader's view of the member, or
+// nil, and a is the result of the status request.
 func (v *view) rateWithoutStatus(s *Server, r *raft.Replication, a answer) (Level, string) {
 	isOldRelease := errors.Is(a.err, errors.ErrUnsupported)
 	switch {
 	case a.status != nil:
 		return Good, ""
-	// The member may have died without the leader noticing yet, so the leader's view proves
-	// nothing.
+	// The leader's view may be out of date, so the level is Unknown.
 	case v.mayHaveDiedUnnoticed(r, a):
 	case isReachedByLeader(r) && isOldRelease:
 		return Good, "up to date; its release does not report a status"
@@ -283,15 +284,16 @@ func (v *view) diagnose(s *Server, r *raft.Replication, a answer) diagnosis {
 	// answered, those are the ones that it may be unaware of (Observed).
 	d, own, fromLeader := diagnosis{}, a.status, health.All
 	if own != nil {
-		// A server that starts no comparisons does not report that it awaits one.
+		// A server that starts no comparisons of state machines (a negative CompareInterval) does
+		// not report that it awaits one.
 		d, fromLeader = diagnoseOwnStatus(own), health.Observed|health.If(own.CompareInterval.Duration < 0, health.Uncompared)
 		delete(d, health.Removed) // the most up-to-date configuration lists the server
 		// describeDown reports a member that lacks a leader which the others have.
 		delete(d, health.NoLeader)
-		delete(d, health.StatesDiffer) // stateDifferences says which servers differ
+		delete(d, health.StatesDiffer) // the caller adds this from all members' statuses
 	}
-	// The leader's findings follow from a fault that the server itself reports, which is then the
-	// better description.
+	// A grave fault that the member reports itself causes the symptoms that the leader sees, so it
+	// replaces their descriptions.
 	ownFault := ""
 	if d.level() == Bad {
 		ownFault = d.describeWorst()
@@ -301,7 +303,8 @@ func (v *view) diagnose(s *Server, r *raft.Replication, a answer) diagnosis {
 		v.addCatchingUp(d, s, r)
 		// A leader of an earlier release lists no problems, and only shows that it is still probing
 		// for a matching entry.
-		d.addIf(d[health.NoEntries] != "" || !releaseListsProblems(v.leaderStatus) && isProbing(r), health.NoEntries, cmp.Or(ownFault, describeNoEntries(r)))
+		takesNoEntries := d[health.NoEntries] != "" || !releaseListsProblems(v.leaderStatus) && isProbing(r)
+		d.addIf(takesNoEntries, health.NoEntries, cmp.Or(ownFault, describeNoEntries(r)))
 	}
 	if text := v.describeRefusedVersion(r, own); text != "" {
 		d[health.TooOld] = text
@@ -315,7 +318,7 @@ func (v *view) diagnose(s *Server, r *raft.Replication, a answer) diagnosis {
 	lacksLeadersView := r == nil && !releaseListsProblems(v.leaderStatus)
 	isFarBehind := s.Behind != nil && *s.Behind > farBehindEntries
 	d.addIf(own != nil && lacksLeadersView && isFarBehind, health.CatchingUp, describeCatchingUp(s))
-	// If v.last is at most 1, the cluster is still being bootstrapped, and an empty log is normal.
+	// Up to index 1, the cluster is still being bootstrapped, and an empty log is normal.
 	hasLostLog := own != nil && own.LastIndex == 0 && v.lastIndex > 1
 	d.addIf(s.Voter && hasLostLog && !v.hasLeader(), health.LostLog, stateLostData)
 	if text := v.describeDown(s, r, a); text != "" {
@@ -342,8 +345,7 @@ func (v *view) describeDown(s *Server, r *raft.Replication, a answer) string {
 	switch own := a.status; {
 	case s.isStarting:
 		return describeStarting(a.err)
-	// isReachedByLeader says that the member answers the leader, and isAlive that it has answered the
-	// status request, if only to reject it.
+	// A member that rejects the status request as unsupported is alive too.
 	case own == nil && (isReachedByLeader(r) || a.isAlive()):
 		return "" // only the status request has failed
 	case own == nil && v.leaderStatus == nil && v.hasLeader():
@@ -367,8 +369,8 @@ func describeStarting(err error) string {
 	return "has been loading its state for " + formatDuration(lasted)
 }
 
-// addCatchingUp records whether the leader is still bringing a member's log up to date. r is the
-// leader's view of the member, or nil.
+// addCatchingUp adds the condition CatchingUp to d if the leader is still bringing the log of the
+// member s up to date. r is the leader's view of the member, or nil.
 func (v *view) addCatchingUp(d diagnosis, s *Server, r *raft.Replication) {
 	switch {
 	case !isReachedByLeader(r):
@@ -379,14 +381,14 @@ func (v *view) addCatchingUp(d diagnosis, s *Server, r *raft.Replication) {
 	case r.Phase == phaseInstalling:
 		d[health.CatchingUp] = "waits for a snapshot"
 	// A leader of an earlier release does not list the condition, so the number of missing entries
-	// decides.
+	// decides. A member that is probed for a matching entry lags in any release.
 	case d[health.CatchingUp] != "", r.Behind > farBehindEntries && !releaseListsProblems(v.leaderStatus), isProbing(r):
 		d[health.CatchingUp] = describeCatchingUp(s)
 	}
 }
 
-// describeCatchingUp describes a member that is catching up, with the number of entries that it lacks if that
-// is known.
+// describeCatchingUp describes a member that is catching up, with the number of entries that it
+// lacks if that is known.
 func describeCatchingUp(s *Server) string {
 	if s.Behind == nil {
 		return descriptions[health.CatchingUp]
@@ -394,16 +396,15 @@ func describeCatchingUp(s *Server) string {
 	return fmt.Sprintf("is %d entries behind", *s.Behind)
 }
 
-// isProbing reports whether a member answers the leader, but has not acknowledged the entries that
-// it lacks.
+// isProbing reports whether the leader is still searching for the last entry that it shares with a
+// member that lacks entries. r is the leader's view of the member, or nil.
 func isProbing(r *raft.Replication) bool {
 	return r != nil && r.Phase == phaseProbing && r.Behind > 0
 }
 
-// describeNoEntries says why a member takes no entries, from the last error that the leader has
-// seen.
+// describeNoEntries says why a member takes no entries: the requests get no answer, or the member
+// rejects them. r is the leader's view of the member.
 func describeNoEntries(r *raft.Replication) string {
-	// isLost is true for a network error, and innermostCause returns the innermost cause of an error.
 	if isNetworkError(r.LastError) {
 		return stateEntriesUnanswered + innermostCause(r.LastError)
 	}
@@ -415,7 +416,8 @@ const (
 	stateRejecting         = "rejects the leader's entries"
 )
 
-// isNetworkError reports whether the text of an error is about the network, and not a server's answer.
+// isNetworkError reports whether the text of an error is about the network, and not a server's
+// answer.
 func isNetworkError(text string) bool {
 	return slices.ContainsFunc([]string{"timeout", "timed out", "deadline", "connection", "broken pipe", "EOF"},
 		func(word string) bool { return strings.Contains(text, word) })

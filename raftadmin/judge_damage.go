@@ -45,7 +45,8 @@ func (v *view) adviseDamage(s *Server) string {
 // othersHaveData is in the advice on damage only if a member's directory may be replaced.
 const othersHaveData = "A majority without it has its data"
 
-// lostLogFileError returns the error of a member whose log has lost a file, and "" for any other member.
+// lostLogFileError returns the text of the error with which a member reports that a file of its log
+// is gone, and "" for any other member.
 func (s *Server) lostLogFileError() string {
 	if text := ownProblem(s.Status, health.FileDamaged).Error; strings.HasPrefix(text, health.LostLogFile) {
 		return text
@@ -53,10 +54,10 @@ func (s *Server) lostLogFileError() string {
 	return ""
 }
 
-// adviseLostLogFile says what to do about a member whose log has lost a file. The advice begins with a
-// backup even if the other members look healthy, because the same cause may have hit them a moment
-// ago. risk is why the member must keep its directory for now, or "", and next is the step to take
-// first.
+// adviseLostLogFile says what to do about a member whose log has lost a file. The advice begins
+// with a backup even if the other members look healthy, because the same cause may have hit them a
+// moment ago. risk is why the member must keep its directory for now, or "", and next is the step
+// to take first.
 func (v *view) adviseLostLogFile(s *Server, risk, next string) string {
 	rescue := adviseBackupFirst(s.ID, s.lostLogFileError(), "FILE")
 	switch {
@@ -71,10 +72,10 @@ func (v *view) adviseLostLogFile(s *Server, risk, next string) string {
 	return rescue + othersHaveData + fmt.Sprintf(", so then stop %s, keep the rest of its old directory, and start it on a new directory.", s.ID)
 }
 
-// adviseBackupFirst says how to save the data of a server or host whose log has lost a file. cause is
-// the error that names the file, and target is the placeholder for the backup's destination, such
-// as FILE. A backup needs a leader, whose log must take entries, so the advice includes creating a
-// missing directory.
+// adviseBackupFirst says how to save the data of a server or host whose log has lost a file. cause
+// is the error that names the file, and target is the placeholder for the backup's destination,
+// such as FILE. A backup needs a leader, whose log must take entries, so the advice includes
+// creating a missing directory.
 func adviseBackupFirst(id raft.ServerID, cause, target string) string {
 	return fmt.Sprintf(markCommands("Keep %s running: %s. First take a backup: `raftctl backup %s URL`. "+
 		"Only if the backup fails and the directory of that file is gone, create the directory with mkdir -p as the service's user, and repeat the backup. "+
@@ -82,11 +83,12 @@ func adviseBackupFirst(id raft.ServerID, cause, target string) string {
 		"so follow \"Files that lose their names\" in docs/reference.md. "), id, cause, target)
 }
 
-// riskOfReplacing returns why s must keep its directory for now, and the step that follows the
-// backup. Both are empty if the cluster loses nothing with that directory.
+// riskOfReplacing returns why the damaged member s must keep its directory for now, and the step
+// that the operator takes after a backup. Both are empty if the cluster loses nothing with that
+// directory.
 func (v *view) riskOfReplacing(s *Server) (risk, next string) {
-	// Another undamaged voter is healthy if it keeps up with the log, and has a usable state that
-	// awaits no comparison. The remaining undamaged voters are awaited.
+	// Of the other voters without damage, a healthy one keeps up with the log, lists the right
+	// voters, and has a usable state that awaits no comparison.
 	var healthy int
 	var notYetHealthy []string
 	for _, o := range v.servers {

@@ -13,7 +13,7 @@ import (
 )
 
 // This file decides whether another member may be restarted, given what is known about the members'
-// state machines. A state is proven once a comparison of digests has confirmed it after the
+// state machines. A state is confirmed once its digest has been compared with the others' after the
 // server's start. A restart may be what damages a state, and each further one would replace a good
 // copy.
 
@@ -21,8 +21,8 @@ const (
 	// maxRestartTime is how long a silent member may be restarting. Afterwards it counts as dead.
 	maxRestartTime = 3 * time.Minute
 
-	// maxFirstContactDelay is how long a leader and a server that has started need at most to learn about
-	// each other.
+	// maxFirstContactDelay is how long a leader and a server that has started need at most to learn
+	// about each other.
 	maxFirstContactDelay = 10 * time.Second
 
 	// maxComparisonDelay is how long a server normally waits at most until its comparison begins.
@@ -35,9 +35,9 @@ const (
 	comparisonTimeout = time.Hour
 )
 
-// checkStatesConfirmed returns an error if s must not be restarted because its state machine may have
-// a good state, while that of another member is wrong or has not been compared. A restart may be
-// what damages a state, so a comparison of digests must confirm each restarted member before the
+// checkStatesConfirmed returns an error if s must not be restarted because its state machine may
+// have a good state, while that of another member is wrong or has not been compared. A restart may
+// be what damages a state, so a comparison of digests must confirm each restarted member before the
 // next.
 func (v *view) checkStatesConfirmed(s *Server) error {
 	// The state of s differs from the majority's, so no good copy is at stake.
@@ -61,10 +61,9 @@ func (v *view) checkStatesConfirmed(s *Server) error {
 	return nil
 }
 
-// hasSuspectState reports whether a member's state machine is wrong, or cannot be verified by comparing
-// digests. That is so in four cases: its state differs from the majority's; it is part of a
-// disagreement without a majority, and has not been confirmed since the member started; its digest
-// fails; or it is unusable or hangs, and so sends no digest before a restart.
+// hasSuspectState reports whether a member's state machine is wrong, or cannot be verified by
+// comparing its digest with the other members'. In a tie, the states differ and none has a
+// majority.
 func (s *Server) hasSuspectState() bool {
 	return s.conditions.Has(health.Diverged) || s.isUncomparedInTie() || s.digestError() != "" || s.needsRestartForDigest()
 }
@@ -75,20 +74,20 @@ func (s *Server) isUncomparedInTie() bool {
 	return s.conditions.Has(health.StatesDiffer) && s.conditions.Has(health.Uncompared)
 }
 
-// needsRestartForDigest reports whether a member will send no digest of its state machine until it is
-// restarted, because the state machine is unusable or has hung for longer than any command takes.
-// The comparison of the other members' states may need that digest.
+// needsRestartForDigest reports whether a member will send no digest of its state machine until it
+// is restarted, because the state machine is unusable or has hung for longer than any command
+// takes. The comparison of the other members' states may need that digest.
 func (s *Server) needsRestartForDigest() bool {
 	return s.conditions.Has(health.NoState) || ownProblem(s.Status, health.FSMHangs).Lasted.Duration >= maxApplyTime
 }
 
-// isRestartRefusedForStates reports whether the restart of some working member is refused only because
-// another member's state is wrong or has not been compared.
+// isRestartRefusedForStates reports whether some member that acknowledges entries in time may not
+// restart only because another member's state machine is wrong or has not been compared.
 func (v *view) isRestartRefusedForStates() bool {
 	return slices.ContainsFunc(v.servers, func(s Server) bool {
 		err := v.checkStatesConfirmed(&s)
-		// counts means that s acknowledges entries in time. checkStatesConfirmed is the last check
-		// before a restart, so its error is the refusal only if all others have passed.
+		// checkStatesConfirmed is the last check before a restart, so its error is the refusal only
+		// if all other checks have passed.
 		return s.acknowledgesInTime() && err != nil && err.Error() == s.RestartRefusal
 	})
 }
@@ -127,8 +126,8 @@ func (v *view) checkCompared(s, o *Server) error {
 	return fmt.Errorf("the state of %s has not been compared since it started. %s", o.ID, asPlainText(v.adviseUncompared(o)))
 }
 
-// missingFromComparison returns the members that the latest comparison of the state machines' digests has missed,
-// each with the reason.
+// missingFromComparison returns the members that were left out of the latest comparison of the
+// state machines, each with the reason.
 func (v *view) missingFromComparison() map[raft.ServerID]string {
 	if c := latestComparison(v.servers); c != nil {
 		return c.Missing
@@ -136,8 +135,9 @@ func (v *view) missingFromComparison() map[raft.ServerID]string {
 	return nil
 }
 
-// checkNotRestarting refuses the restart of s if the member o has reported no status of a running node,
-// and may be restarting. The state of o would then have to be compared first.
+// checkNotRestarting refuses the restart of s if another member, o, may be restarting, because it
+// has reported no status of a running node. The state machine of o must then be compared with the
+// others' first.
 func (v *view) checkNotRestarting(s, o *Server) error {
 	// a is the answer of o to the status request, and r is the leader's view of o, or nil.
 	a, r := v.answerOf(o.ID, o.Address), v.member(o.ID).Replication
@@ -155,10 +155,11 @@ func (v *view) checkNotRestarting(s, o *Server) error {
 		return nil
 	case v.hasStoppedNode(o):
 		return fmt.Errorf("%s %s. Wait if it is starting; otherwise find the cause, and start it", o.ID, stoppedWithData)
-	// Either o has been silent for longer than a restart takes and counts as dead, or the leader
-	// knows o well enough to report a missing comparison (leaderWouldReportUncompared).
-	case r != nil && !isReachedByLeader(r) && r.LastContact.Duration >= maxRestartTime, v.leaderWouldReportUncompared(r, a):
+	// o counts as dead once it has been silent for longer than a restart takes.
+	case r != nil && !isReachedByLeader(r) && r.LastContact.Duration >= maxRestartTime:
 		return nil
+	case v.leaderWouldReportUncompared(r, a):
+		return nil // checkCompared has judged o by the leader's status
 	case r != nil && !isReachedByLeader(r):
 		return fmt.Errorf("%s may be restarting, and its state must be compared first. Wait for %[1]s, or start it; in %s it counts as dead",
 			o.ID, formatDuration(maxRestartTime-r.LastContact.Duration))
@@ -170,24 +171,26 @@ func (v *view) checkNotRestarting(s, o *Server) error {
 
 const stoppedWithData = "has its data, but does not run, so its state can't be compared"
 
-// hasStoppedNode reports whether a member's process answers, while its node does not run.
+// hasStoppedNode reports whether a member's process answers, while its node does not run: the node
+// reports that it has stopped, or its host stores the replica without running it.
 func (v *view) hasStoppedNode(s *Server) bool {
-	// isStoppedReplica means that a host has answered that it stores the replica, and does not run it.
 	return s.Status != nil && !s.isRunning() || v.answerOf(s.ID, s.Address).isStoppedReplica
 }
 
-// leaderWouldReportUncompared reports whether the leader has been in contact with a member for long enough to know
-// if the member awaits a comparison of its state. r is the leader's view of the member, and a is
-// the member's own answer.
+// leaderWouldReportUncompared reports whether the leader has been in contact with a member for long
+// enough to know if the member's state machine has yet to be compared with the others'. r is the
+// leader's view of the member, or nil, and a is the member's answer to the status request.
 func (v *view) leaderWouldReportUncompared(r *raft.Replication, a answer) bool {
-	// The leader's release must report such conditions, the member must not have died unnoticed
-	// (mayHaveDiedUnnoticed), and neither the last error nor the election may be recent.
-	return releaseListsProblems(v.leaderStatus) && isReachedByLeader(r) && !v.mayHaveDiedUnnoticed(r, a) &&
-		min(v.now.Sub(r.LastErrorAt), v.now.Sub(v.leaderStatus.Leader.Since)) >= maxFirstContactDelay
+	if !releaseListsProblems(v.leaderStatus) || !isReachedByLeader(r) || v.mayHaveDiedUnnoticed(r, a) {
+		return false
+	}
+	sinceLastError, sinceElection := v.now.Sub(r.LastErrorAt), v.now.Sub(v.leaderStatus.Leader.Since)
+	return min(sinceLastError, sinceElection) >= maxFirstContactDelay
 }
 
-// isRunning reports whether a member's node is running, by its own status or else by its conditions.
-// Without a status, a member is taken to run unless it is down, or belongs to another cluster.
+// isRunning reports whether a member's node is running, by its own status or else by its
+// conditions. Without a status, a member is taken to run unless it is down, or belongs to another
+// cluster.
 func (s *Server) isRunning() bool {
 	if s.Status != nil {
 		return s.Status.Role != raft.RoleStopped
@@ -195,14 +198,14 @@ func (s *Server) isRunning() bool {
 	return !s.conditions.Has(health.Down | health.OtherCluster)
 }
 
-// leaderMayCompareStates reports whether the leader compares the digests of the members' state machines, or may
-// do so without saying it.
+// leaderMayCompareStates reports whether the leader compares the digests of the members' state
+// machines, or may do so without saying it.
 func (v *view) leaderMayCompareStates() bool {
 	switch l := v.latestStatus.Leader; {
 	// The leader has reported a status, and its release is new enough to have CompareInterval.
 	case releaseListsProblems(v.leaderStatus):
 		return v.leaderStatus.CompareInterval.Duration > 0
-	// There is no leader, or it is too old to report a status.
+	// There is no leader, or it is alive but too old to report a status.
 	case v.leaderStatus == nil && (!v.hasLeader() || v.answerOf(l.ID, l.Address).isAlive()):
 		return false
 	default:
@@ -213,11 +216,10 @@ func (v *view) leaderMayCompareStates() bool {
 	}
 }
 
-// leaderWillCompareState reports whether the leader is going to compare the state of the member with the given
-// status, which may be nil. A leader of an earlier release does not say so, and gets some time to
-// begin.
+// leaderWillCompareState reports whether the leader is going to compare a member's state machine
+// with the others'. own is the member's status, or nil. A leader of an earlier release does not say
+// whether it compares states, so it is expected to until the member has waited too long.
 func (v *view) leaderWillCompareState(own *raft.Status) bool {
-	// releaseListsProblems is true for a leader whose release says whether it compares states.
 	if !v.leaderMayCompareStates() || releaseListsProblems(v.leaderStatus) || own == nil {
 		return v.leaderMayCompareStates()
 	}
@@ -226,13 +228,15 @@ func (v *view) leaderWillCompareState(own *raft.Status) bool {
 	if v.latestStatus.Comparison != nil {
 		maxWait = maxComparisonDelay
 	}
+	waited := ownProblem(own, health.Uncompared).Lasted.Duration
 	// A member that still replays its log can't be compared yet, so its wait does not count.
-	return isComparisonRunning(own) || ownProblem(own, health.Replaying).Condition != "" || ownProblem(own, health.Uncompared).Lasted.Duration < maxWait
+	isReplaying := ownProblem(own, health.Replaying).Condition != ""
+	return isComparisonRunning(own) || isReplaying || waited < maxWait
 }
 
-// isComparisonRunning reports whether the status, which may be nil, shows a comparison of states that is
-// still running. A leader gives a comparison up after comparisonTimeout, so an older one does not
-// count.
+// isComparisonRunning reports whether the status, which may be nil, shows a comparison of states
+// that is still running. A leader gives a comparison up after comparisonTimeout, so an older one
+// does not count.
 func isComparisonRunning(s *raft.Status) bool {
 	return s != nil && s.ComparisonAge.Duration > 0 && s.ComparisonAge.Duration < comparisonTimeout
 }
@@ -241,12 +245,11 @@ func isComparisonRunning(s *raft.Status) bool {
 // machine, if that error has kept its state from being compared with the others', and else "".
 func (s *Server) digestError() string { return ownProblem(s.Status, health.Uncompared).Error }
 
-// isComparisonOverdue reports whether the first comparison of a member's state machine with the
-// others' since its start has failed, or has not begun for unusually long. A member that still
-// replays its log is not late.
+// isComparisonOverdue reports whether a member still awaits the first comparison of its state
+// machine with the others' since its start, because its digest has failed or the comparison has not
+// begun for unusually long. A member that still replays its log is not late.
 func (s *Server) isComparisonOverdue() bool {
 	isLate := ownProblem(s.Status, health.Uncompared).Lasted.Duration >= maxComparisonDelay && !s.conditions.Has(health.Replaying)
-	// digestError is the member's failure to compute the digest by which states are compared.
 	return s.conditions.Has(health.Uncompared) && !isComparisonRunning(s.Status) && (isLate || s.digestError() != "")
 }
 
@@ -281,9 +284,8 @@ func (v *view) adviseUncompared(s *Server) string {
 	}
 }
 
-// compareCommand returns the raftctl command that compares the members' states, for use in advice.
+// compareCommand returns the raftctl command that compares the members' state machines, marked as a
+// command for use in advice. Its operand is the server with the most up-to-date status.
 func (v *view) compareCommand() string {
-	// markCommands marks the text in backquotes as a command. The operand is the address of the
-	// server with the most up-to-date status.
-	return fmt.Sprintf(markCommands("`raftctl compare -timeout 1h %s`"), quote(addressof.Server(*v.latestStatus)))
+	return fmt.Sprintf(markCommands("`raftctl compare -timeout 1h %s`"), shellQuote(addressof.Server(*v.latestStatus)))
 }

@@ -26,7 +26,7 @@ func (v *view) checkRestart(r *Report, s *Server) error {
 	if s.conditions.Has(anyDamage) {
 		return fmt.Errorf("%s might not start again. %s", s.ID, asPlainText(v.adviseDamage(s)))
 	}
-	// Return is the ability to start again after a stop.
+	// Other conditions too can take away the ability to return after a stop.
 	if !s.conditions.Allow(health.Return) {
 		return fmt.Errorf("%s might not start again: %s. %s", s.ID, s.State, v.nextStep(s))
 	}
@@ -36,7 +36,8 @@ func (v *view) checkRestart(r *Report, s *Server) error {
 	if err := v.checkOthersServe(r, s); err != nil {
 		return err
 	}
-	// With other voters, a server may lead beside the leader, or block an election.
+	// A member whose configuration has other voters than the cluster's may lead beside the leader,
+	// or block an election.
 	if i := slices.IndexFunc(r.Servers, func(o Server) bool { return v.hasOtherVoters(&o) }); i >= 0 {
 		return fmt.Errorf("the members do not agree on the voters. %s", asPlainText(v.adviseVoters(&r.Servers[i])))
 	}
@@ -45,7 +46,7 @@ func (v *view) checkRestart(r *Report, s *Server) error {
 	return v.checkStatesConfirmed(s)
 }
 
-// wouldServeClients reports whether a member acknowledges entries in time (counts), and would serve clients
+// wouldServeClients reports whether a member acknowledges entries in time, and would serve clients
 // after a change of leader. It ignores a state machine that differs from the majority's or lags,
 // because checkStatesConfirmed and checkOthersServe judge those.
 func (s *Server) wouldServeClients() bool {
@@ -58,7 +59,8 @@ func (s *Server) wouldServeClients() bool {
 func (v *view) checkOthersServe(r *Report, s *Server) error {
 	majority, leader := quorumOf(r.Servers).majority, r.Find(v.latestStatus.Leader.ID)
 	others := slices.DeleteFunc(slices.Clone(r.Servers), func(o Server) bool { return !o.Voter || o.ID == s.ID })
-	// firstFailingVoter returns the first of the other voters that fails a test, if too few pass it.
+	// firstFailingVoter returns the first of the other voters that fails a test, if too few pass
+	// it.
 	firstFailingVoter := func(minPassing int, passes func(*Server) bool) *Server {
 		failing := slices.DeleteFunc(slices.Clone(others), func(o Server) bool { return passes(&o) })
 		if len(others)-len(failing) >= minPassing || len(failing) == 0 {
@@ -70,7 +72,7 @@ func (v *view) checkOthersServe(r *Report, s *Server) error {
 	if len(others) < majority {
 		return fmt.Errorf("writes would stop without %s: the cluster has too few voters. Add voters until there are three, or accept the pause", s.ID)
 	}
-	// Writes need a majority, and a leader, that acknowledge entries in time (counts).
+	// Writes need a majority, and a leader, that acknowledge entries in time.
 	o := firstFailingVoter(majority, (*Server).acknowledgesInTime)
 	if o == nil && leader != nil && leader != s && !leader.acknowledgesInTime() {
 		o = leader
@@ -82,7 +84,7 @@ func (v *view) checkOthersServe(r *Report, s *Server) error {
 	isServingVoter := s.Voter && s.wouldServeClients()
 	isHungFollower := s != leader && s.conditions.Has(health.FSMHangs)
 	if leaderServes && !isServingVoter || isHungFollower {
-		return nil // the clients lose nothing with s
+		return nil // the clients do not depend on s
 	}
 	// A majority must also be able to serve clients after a change of leader.
 	if o := firstFailingVoter(majority, (*Server).wouldServeClients); o != nil {
@@ -96,8 +98,8 @@ func (v *view) checkOthersServe(r *Report, s *Server) error {
 	return nil
 }
 
-// nextStep returns the advice on one member as plain text. The level Unknown means that no status
-// shows whether the member is well.
+// nextStep returns the advice on one member as plain text, for use in an error. The level Unknown
+// means that no status shows whether the member is well.
 func (v *view) nextStep(s *Server) string {
 	if s.Level == Unknown {
 		return fmt.Sprintf("Ask again in a moment. If %s can't report its status, check it in another way, and restart without this check.", s.ID)

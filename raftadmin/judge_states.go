@@ -78,7 +78,8 @@ func (v *view) compareStates() (f stateDifferences) {
 	return f
 }
 
-// listsAsDiverged reports whether the latest comparison lists the server with the given ID as diverged.
+// listsAsDiverged reports whether the latest comparison lists the server with the given ID as
+// diverged.
 func (f stateDifferences) listsAsDiverged(id raft.ServerID) bool {
 	return f.latest != nil && slices.Contains(f.latest.Diverged, id)
 }
@@ -132,7 +133,7 @@ func texts(ids []raft.ServerID) (names []string) {
 
 // adviseStates says what to do about states that differ.
 func (v *view) adviseStates(f stateDifferences) (advice []string) {
-	again := fmt.Sprintf(markCommands("`raftctl compare %s`"), quote(addressof.Server(*v.latestStatus)))
+	again := fmt.Sprintf(markCommands("`raftctl compare %s`"), shellQuote(addressof.Server(*v.latestStatus)))
 	for _, id := range f.diverged {
 		advice = append(advice, fmt.Sprintf("Keep a copy of the files of %[1]s, and find out why its state differs. The majority may be the wrong side, "+
 			"for instance if Restore loses a field and two servers have restarted. If %[1]s is wrong, treat its disk as lost: "+

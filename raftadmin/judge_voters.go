@@ -24,13 +24,12 @@ func votersIn(s *raft.Status) (ids []string) {
 	return ids
 }
 
-// votersSinceIndex returns the log index from which the server is known to have had its present voters:
-// the last index of the earliest answer with those voters (earlierVotersIndex), or else that of this
-// answer.
+// votersSinceIndex returns the log index since which the server is known to have had its present
+// voters: the last index in its earliest answer with those voters, which may be this answer.
 func (a answer) votersSinceIndex() uint64 { return cmp.Or(a.earlierVotersIndex, a.status.LastIndex) }
 
-// withVotersSince returns a, extended by what an earlier answer of the same server shows: if both have the
-// same voters, the server has had those voters since the earlier log index.
+// withVotersSince returns a copy of the answer. If an earlier answer of the same server lists the
+// same voters, the copy records since which log index the server has had them.
 func (a answer) withVotersSince(earlier answer) answer {
 	if earlier.status != nil && slices.Equal(votersIn(earlier.status), votersIn(a.status)) {
 		a.earlierVotersIndex = min(earlier.votersSinceIndex(), a.status.LastIndex)
@@ -38,9 +37,9 @@ func (a answer) withVotersSince(earlier answer) answer {
 	return a
 }
 
-// listsOtherVoters reports whether a member follows the cluster's leader, and lists other voters
-// than v.latest, the most up-to-date status of any server. That is normal while the member lacks a
-// membership change.
+// listsOtherVoters reports whether the status s, which may be nil, is that of a member that follows
+// the cluster's leader, but lists other voters than the most up-to-date status. That is normal
+// while the member lacks a membership change.
 func (v *view) listsOtherVoters(s *raft.Status) bool {
 	if s == nil || len(s.Members) == 0 || v.member(s.ID) == nil {
 		return false
@@ -49,20 +48,24 @@ func (v *view) listsOtherVoters(s *raft.Status) bool {
 	return followsLeader && !slices.Equal(votersIn(s), votersIn(v.latestStatus))
 }
 
-// mayListOtherVoters reports whether a member lists other voters than the cluster, in an answer
-// from the first half second of collecting statuses. That is too early to say that the difference
-// lasts, since a membership change may be on its way.
-func (v *view) mayListOtherVoters(a answer) bool {
+// listsOtherVotersEarly reports whether a member lists other voters than the cluster, in answer to
+// a request from the first half second of collecting statuses. That is too early to say that the
+// difference lasts, since a membership change may be on its way.
+func (v *view) listsOtherVotersEarly(a answer) bool {
 	return a.askedAfter < time.Second/2 && v.listsOtherVoters(a.status)
 }
 
-// describeOtherVoters describes a member that has listed other voters than the cluster at the same
-// index, and returns "" for any other.
+// describeOtherVoters describes a member that has listed other voters than the most up-to-date
+// server at the same log index, and returns "" for any other. a is the member's answer to the
+// status request.
 func (v *view) describeOtherVoters(a answer) string {
-	// latest is the answer of the most up-to-date server. Each of the two has had its voters from
-	// the index votersSinceIndex to its last index, and those ranges must overlap.
 	latest := v.answerOf(v.latestStatus.ID, v.latestStatus.Address)
-	if !v.listsOtherVoters(a.status) || latest.status == nil || a.status.LastIndex < latest.votersSinceIndex() || latest.status.LastIndex < a.votersSinceIndex() {
+	if !v.listsOtherVoters(a.status) || latest.status == nil {
+		return ""
+	}
+	// Each of the two servers has had its voters from votersSinceIndex to its last index. Only
+	// overlapping ranges show a difference at the same index.
+	if a.status.LastIndex < latest.votersSinceIndex() || latest.status.LastIndex < a.votersSinceIndex() {
 		return ""
 	}
 	return fmt.Sprintf("its voters are %s, but those of %s are %s", joinWithAnd(votersIn(a.status)), v.latestStatus.ID, joinWithAnd(votersIn(v.latestStatus)))
@@ -77,9 +80,12 @@ func listsItsLeader(s *raft.Status) bool {
 // needs a correction. If the member also has a worse condition, the two must differ at the same log
 // index, since a member that catches up may only be replaying an old configuration.
 func (v *view) hasOtherVoters(s *Server) bool {
-	// describeOtherVoters returns "" unless they differ at the same index. A Disputing member has
-	// entries that may be committed and that the leader lacks, so its indexes are not comparable.
-	return s.worst() == health.VotersDiffer || !s.conditions.Has(health.Disputing) && v.describeOtherVoters(v.answerOf(s.ID, s.Address)) != ""
+	if s.worstCondition() == health.VotersDiffer {
+		return true
+	}
+	// A disputing member has entries that may be committed and that the leader lacks, so its
+	// indexes are not comparable with the leader's.
+	return !s.conditions.Has(health.Disputing) && v.describeOtherVoters(v.answerOf(s.ID, s.Address)) != ""
 }
 
 // adviseVoters says how to correct a member whose configuration has other voters than the

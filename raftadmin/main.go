@@ -76,9 +76,9 @@ func (c *command) run(args []string) int {
 	}
 	s := findSubcommand(args[0])
 	if s == nil {
-		mistake := "there is no command " + quote(args[0])
+		mistake := "there is no command " + shellQuote(args[0])
 		if strings.HasPrefix(args[0], "-") {
-			mistake = "the command comes first, and " + quote(args[0]) + " after it"
+			mistake = "the command comes first, and " + shellQuote(args[0]) + " after it"
 		}
 		fmt.Fprintln(c.errors, "raftctl:", mistake)
 		c.printUsage()
@@ -137,7 +137,7 @@ func parse(f *flag.FlagSet, args []string) error {
 		return nil
 	}
 	if i := slices.IndexFunc(f.Args(), func(a string) bool { return strings.HasPrefix(a, "-") && a != "-" }); i >= 0 {
-		return fmt.Errorf("flags come first: put %s before %s. %s", quote(f.Arg(i)), quote(f.Arg(0)), dashed)
+		return fmt.Errorf("flags come first: put %s before %s. %s", shellQuote(f.Arg(i)), shellQuote(f.Arg(0)), dashed)
 	}
 	return nil
 }

@@ -16,13 +16,13 @@ import (
 // random and never leaves the process, so no quoted text can contain it.
 var commandDelimiter = rand.Text()
 
-// markCommands declares that the backquotes in a literal piece of advice enclose commands. It
-// replaces them with a random marker, which tells them from backquotes in the IDs and errors that
-// are inserted later. A command's arguments must come from the function quote.
+// markCommands replaces the backquotes around the commands in a literal piece of advice with a
+// random delimiter. That keeps them apart from backquotes in the IDs and errors that are inserted
+// later. A command's arguments must come from shellQuote.
 func markCommands(literal string) string { return strings.ReplaceAll(literal, "`", commandDelimiter) }
 
-// finishMarkup gives newly built advice the form that it has in a report: commands are in
-// backquotes, and all other backquotes are escaped.
+// finishMarkup gives newly built advice, in place, the form that it has in a report: backquotes
+// replace the delimiters around commands, and all other backquotes are escaped.
 func finishMarkup(advice []string) {
 	finished := strings.NewReplacer("`", escapedBackquote, commandDelimiter, "`")
 	for i, line := range advice {
@@ -32,13 +32,14 @@ func finishMarkup(advice []string) {
 
 const escapedBackquote = "\\`"
 
-// markupPattern matches an escaped backquote, or a command in backquotes. Earlier releases escape nothing;
-// in their advice, the \B keeps a backquote inside a server's ID from starting or ending a command.
+// markupPattern matches an escaped backquote, or a command in backquotes. Earlier releases escape
+// nothing; in their advice, the \B keeps a backquote inside a server's ID from starting or ending a
+// command.
 var markupPattern = regexp.MustCompile(regexp.QuoteMeta(escapedBackquote) + "|\\B`[^`\\s][^`]*`\\B")
 
-// editCommands replaces each match of pattern in the commands of a report's advice, which are in
-// backquotes, with the result of edit, which gets the submatches. The pattern sees a command with
-// its backquotes.
+// editCommands rewrites the commands in a report's advice, in place. It replaces each match of
+// pattern in a command with the result of edit, which gets the submatches. The text that is matched
+// includes the backquotes around the command.
 func editCommands(advice []string, pattern *regexp.Regexp, edit func(parts []string) string) {
 	for i, line := range advice {
 		advice[i] = markupPattern.ReplaceAllStringFunc(line, func(command string) string {

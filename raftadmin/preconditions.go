@@ -33,9 +33,9 @@ func (r *Report) checkMember(id raft.ServerID) error {
 		if string(s.Address) == string(id) {
 			return lineErrorf("%s is the address of %s: name the server by its ID", id, s.ID)
 		}
-		ids = append(ids, quote(s.ID))
+		ids = append(ids, shellQuote(s.ID))
 	}
-	return lineErrorf("no member has the ID %s: the members are %s", quote(id), joinWithAnd(ids))
+	return lineErrorf("no member has the ID %s: the members are %s", shellQuote(id), joinWithAnd(ids))
 }
 
 // checkChangeable returns an error if the group has no leader, or if the hosts disagree on its
@@ -76,7 +76,7 @@ func (r *hostsReport) mayRestart(id raft.ServerID) error {
 	if err != nil {
 		return err
 	}
-	if h.Disk == nil {
+	if !h.hasAnswered() {
 		step := "Start it if it is down, and ask again when it answers"
 		if h.Level == Unknown {
 			step = "Ask about each of its groups, with -group NAME"
@@ -95,7 +95,7 @@ func (r *hostsReport) mayRestart(id raft.ServerID) error {
 		// The members of the other cluster are not listed.
 		if g.Conflict != "" {
 			return lineErrorf("do not restart any server now: in the group %s, %s. Name only the hosts of one cluster, or shut the stray replica down; "+
-				"raftctl status -group says more", quote(g.Name), g.Conflict)
+				"raftctl status -group says more", shellQuote(g.Name), g.Conflict)
 		}
 		if m := g.member(id); m != nil && !m.Restart || g.Health == Stopped {
 			if step == "" {
@@ -131,7 +131,7 @@ func (r *hostsReport) checkOtherGroups(h *hostVerdict) error {
 		return m != nil && m.Suspect
 	})
 	if i := slices.IndexFunc(r.Groups, func(g groupVerdict) bool { return g.Doubt != "" && g.member(h.ID) == nil }); i >= 0 && !isSuspect {
-		return lineErrorf("in the group %s, %s", quote(r.Groups[i].Name), r.Groups[i].Doubt)
+		return lineErrorf("in the group %s, %s", shellQuote(r.Groups[i].Name), r.Groups[i].Doubt)
 	}
 	return nil
 }
@@ -160,7 +160,7 @@ func (r *hostsReport) checkComplete() error {
 // silentHosts returns the IDs of the members that have not answered.
 func (r *hostsReport) silentHosts() (ids []string) {
 	for _, h := range r.Hosts {
-		if h.Disk == nil {
+		if !h.hasAnswered() {
 			ids = append(ids, string(h.ID))
 		}
 	}

@@ -161,7 +161,7 @@ func (c *command) planRecovery(opts *options, paths []string, id raft.ServerID, 
 		case l.unsalvageable != nil:
 			row(path, l, "", damagedText+l.describeSalvage())
 			if errors.Is(l.unsalvageable, errLogIsComplete) {
-				complete = append(complete, quote(path))
+				complete = append(complete, shellQuote(path))
 			}
 		case l.isDamaged():
 			row(path, l, fmt.Sprint(l.plan.LastTerm), damagedText+l.describeSalvage())

@@ -34,7 +34,8 @@ func checkLinks(dirs []string) error {
 	return nil
 }
 
-// logAndSnapshotPaths returns the relative paths at which a directory may have its log or its snapshots.
+// logAndSnapshotPaths returns the paths, relative to a data directory, at which a server may have
+// its log or its snapshots.
 func logAndSnapshotPaths() (names []string) {
 	// Homes lists the places in a data directory where a server's files are usually kept.
 	for _, home := range layout.Homes(".") {

@@ -26,11 +26,11 @@ func (c *command) version(name string, args []string) (exit int, err error) {
 	return 0, nil
 }
 
-// idsByRelease lists the IDs of servers or hosts by the release that they report.
+// idsByRelease lists the IDs of servers or hosts by the release of the library that they report.
 type idsByRelease map[int][]string
 
-// Neither of these keys of releases proves that a server is old: the handler of an older release
-// drops the release from each status that it passes on.
+// Neither of these keys of idsByRelease proves that a server is old: the handler of an older
+// release drops the release from each status that it passes on.
 const (
 	releaseNotReported   = 0  // the server's status has no release
 	releaseWithoutStatus = -1 // the server has reported no status
@@ -49,13 +49,12 @@ func (r *Report) releases() idsByRelease {
 	return all
 }
 
-// releases groups the hosts' IDs by the release of the library that each reports. Disk is nil for a
-// host that has not answered.
+// releases groups the hosts' IDs by the release of the library that each reports.
 func (r *hostsReport) releases() idsByRelease {
 	all := idsByRelease{}
 	for _, h := range r.Hosts {
 		release := releaseWithoutStatus
-		if h.Disk != nil {
+		if h.hasAnswered() {
 			release = h.Release
 		}
 		all[release] = append(all[release], string(h.ID))

@@ -13,11 +13,11 @@ import (
 
 var shellSafe = regexp.MustCompile(`^[\w./:,@=+-]+$`)
 
-// quote formats an argument of a suggested command so that the operator can paste it into a shell.
-// The result contains no control character and no backquote, because a backquote ends a command in
-// advice. Such characters are escaped in the form $'…', which bash, zsh and POSIX.1-2024
+// shellQuote formats an argument of a suggested command so that the operator can paste it into a
+// shell. The result contains no control character and no backquote, because a backquote ends a
+// command in advice. Such characters are escaped in the form $'…', which bash, zsh and POSIX.1-2024
 // understand.
-func quote[S ~string](arg S) string {
+func shellQuote[S ~string](arg S) string {
 	switch text := string(arg); {
 	case shellSafe.MatchString(text):
 		return text
@@ -43,7 +43,7 @@ func operands[S ~string](args ...S) string {
 		quoted = append(quoted, "--")
 	}
 	for _, arg := range args {
-		quoted = append(quoted, quote(arg))
+		quoted = append(quoted, shellQuote(arg))
 	}
 	return strings.Join(quoted, " ")
 }
@@ -53,5 +53,5 @@ func flagText(name, value string) string {
 	if value == "" {
 		return ""
 	}
-	return " -" + name + " " + quote(value)
+	return " -" + name + " " + shellQuote(value)
 }

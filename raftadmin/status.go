@@ -74,10 +74,10 @@ func (c *command) printVerdict(r verdict) error {
 func (c *command) answerRestart(client client, opts *options, r verdict, id raft.ServerID) (exit int) {
 	err, scope := r.mayRestart(id), ""
 	if one, ok := r.(*Report); ok && one.Group != "" && err == nil {
-		if all, failure := client.hosts(); failure == nil && all.host(id) != nil && all.host(id).Disk != nil {
+		if all, failure := client.hosts(); failure == nil && all.host(id) != nil && all.host(id).hasAnswered() {
 			err = all.mayRestart(id)
 		} else {
-			scope = fmt.Sprintf(" That holds for the group %s alone: the other groups of its host could not be checked.", quote(one.Group))
+			scope = fmt.Sprintf(" That holds for the group %s alone: the other groups of its host could not be checked.", shellQuote(one.Group))
 		}
 	}
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 // on them. Such a server may have the only copy of acknowledged writes, so the advice is never to
 // delete its data.
 
-// belongsToOtherCluster is a substring of every error with which a server refuses a request from another
-// cluster.
+// belongsToOtherCluster is a substring of every error with which a server refuses a request from
+// another cluster.
 const belongsToOtherCluster = "belongs to another cluster"
 
 // finding is a reason why one or more servers must not be treated as members.
@@ -134,13 +134,14 @@ func adviseDisplaced(member raft.ServerID, operand string) string {
 	return fmt.Sprintf(markCommands("If %s is gone for good, remove it: `raftctl remove %s %s`"), member, operands(member), operand)
 }
 
-// isRefusedAsOtherCluster reports whether the leader and a member refuse each other because their cluster IDs
-// differ.
+// isRefusedAsOtherCluster reports whether the leader and a member refuse each other because their
+// cluster IDs differ.
 func isRefusedAsOtherCluster(r *raft.Replication) bool {
 	return r != nil && r.Phase == phaseUnreachable && strings.Contains(r.LastError, belongsToOtherCluster)
 }
 
-// describeAsOtherCluster describes a member at whose address a server of the other cluster s has answered.
+// describeAsOtherCluster describes a member at whose address a server of the other cluster s has
+// answered.
 func (s *side) describeAsOtherCluster() string {
 	return belongsToOtherCluster + inParentheses(s.cluster)
 }

@@ -28,7 +28,8 @@ func mayExist(path string) bool {
 }
 
 // checkReadable returns an error if a directory, or a file or directory directly in it, can't be
-// read. A search for the log skips those, so its failure proves nothing unless this check passes.
+// read. The search for a server's log skips unreadable files, so a log that it does not find may
+// still exist unless this check passes.
 func checkReadable(dir string) error {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
@@ -43,7 +44,7 @@ func checkReadable(dir string) error {
 	return nil
 }
 
-// tryReading lists a directory, or reads the first byte of a regular file.
+// tryReading lists a directory, or reads the first byte of a regular file, and returns the error.
 func tryReading(path string) error {
 	info, err := os.Stat(path)
 	switch {

@@ -24,8 +24,8 @@ func list(names []string, last string) string {
 	return strings.Join(names, "")
 }
 
-// joinWithVerb joins names with commas and "and", and appends the singular or plural verb, as in "a and
-// b are".
+// joinWithVerb joins names with commas and "and", and appends the singular or plural verb, as in "a
+// and b are".
 func joinWithVerb(names []string, singular, plural string) string {
 	if len(names) == 1 {
 		return names[0] + " " + singular
@@ -45,8 +45,8 @@ func cause(err error) string {
 	return innermostCause(err.Error())
 }
 
-// innermostCause shortens the text of an error to its innermost cause, which follows the last colon. It
-// rewords an error about a certificate's dates.
+// innermostCause shortens the text of an error to its innermost cause, which follows the last
+// colon. It rewords an error about a certificate's dates.
 func innermostCause(text string) string {
 	if words := explainDates(text); words != "" {
 		return words
