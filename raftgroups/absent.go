@@ -23,25 +23,27 @@ const (
 	maxAbsentGroups = 1 << 16
 )
 
-// absentGroup records that a leader keeps calling this host for a group that does not run here. The
-// host may have lost its replica of that group.
+// absentGroup describes a group that does not run on this host, although its leader keeps sending
+// the host requests (calls). The host may have lost its replica of that group.
 type absentGroup struct {
-	leader              peerKey   // the address is empty in the batched heartbeats of earlier releases
-	firstCall, lastCall time.Time // the times of the first and the latest call
-	isKnownNonvoter     bool      // the leader has said that this host is not a voter
+	leader              peerKey // the address is empty in the batched heartbeats of earlier releases
+	firstCall, lastCall time.Time
+	isKnownNonvoter     bool // the leader has said that this host is not a voter
 }
 
 // absentGroups holds the groups that do not run on this host, although their leaders have called it
 // recently. It is safe for concurrent use.
 type absentGroups struct {
-	maxCallGap time.Duration // after this time without a call, an absence is over; immutable
+	// maxCallGap is the longest expected time between two calls of a group's leaders. It allows for
+	// an election, and is immutable.
+	maxCallGap time.Duration
 
 	mu      sync.Mutex
 	byGroup map[string]absentGroup
 }
 
-// recordCall records a call from a leader, with the given ID and address, for a group that does not run
-// on this host.
+// recordCall records a call from a leader, with the given ID and address, for a group that does not
+// run on this host.
 func (g *absentGroups) recordCall(group, leader, address []byte) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -61,15 +63,14 @@ func (g *absentGroups) recordCall(group, leader, address []byte) {
 	g.byGroup[string(group)] = a
 }
 
-// haveCallsStopped reports whether the leaders of a group that does not run here have stopped calling this
-// host: their last call, which a records, is at least as.pause ago.
+// haveCallsStopped reports whether the leaders of the group a, which does not run here, have
+// stopped sending this host requests.
 func (g *absentGroups) haveCallsStopped(a absentGroup) bool {
 	return time.Since(a.lastCall) >= g.maxCallGap
 }
 
-// mayBeCalledAsVoter reports whether the leader of a group that does not run here still calls this host, and
-// may count on its vote. That is not so if the leader has said that this host is no voter
-// (isKnownNonvoter).
+// mayBeCalledAsVoter reports whether the leader of a group that does not run here still sends this
+// host requests, and has not said that the host is no voter.
 func (g *absentGroups) mayBeCalledAsVoter(group string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -77,8 +78,8 @@ func (g *absentGroups) mayBeCalledAsVoter(group string) bool {
 	return !g.haveCallsStopped(a) && !a.isKnownNonvoter
 }
 
-// setKnownNonvoter records whether a group's leader has said that this host is not a voter. The lack of
-// such a group does not make the host unready.
+// setKnownNonvoter records whether a group's leader has said that this host is not a voter. The
+// lack of such a group does not make the host unready.
 func (g *absentGroups) setKnownNonvoter(group string, isNonvoter bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -88,8 +89,8 @@ func (g *absentGroups) setKnownNonvoter(group string, isNonvoter bool) {
 	}
 }
 
-// pruneAndCopy forgets the groups whose leaders have stopped calling this host, and returns a copy of the
-// remaining records.
+// pruneAndCopy forgets the groups whose leaders have stopped calling this host, and returns a copy
+// of the remaining records.
 func (g *absentGroups) pruneAndCopy() map[string]absentGroup {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -97,8 +98,9 @@ func (g *absentGroups) pruneAndCopy() map[string]absentGroup {
 	return maps.Clone(g.byGroup)
 }
 
-// missingGroups returns the groups that this host does not store, although their leaders keep calling it.
-func (h *Host) missingGroups() map[string]absentGroup {
+// unstoredAbsentGroups returns the groups that this host does not store, although their leaders
+// keep calling it.
+func (h *Host) unstoredAbsentGroups() map[string]absentGroup {
 	all := h.absentGroups.pruneAndCopy()
 	if len(all) > 0 {
 		for _, group := range h.Groups() {
@@ -108,13 +110,12 @@ func (h *Host) missingGroups() map[string]absentGroup {
 	return all
 }
 
-// askWhetherVoter finds out whether this host is a voter in the groups that it does not store, but whose
-// leaders send it requests: leaders also contact non-voters and recently removed hosts. askWhetherVoter
-// asks those leaders in the background. A group in which this host is no voter is marked as
-// excused, so that its lack does not make the host unready.
+// askWhetherVoter asks, in the background, whether this host is a voter in the groups that it does
+// not store, but whose leaders send it requests. Leaders also contact non-voters and recently
+// removed hosts, and only the lack of a voter's replica makes the host unready.
 func (h *Host) askWhetherVoter(ctx context.Context) {
 	byLeader := map[raft.ServerAddress][]string{}
-	for group, a := range h.missingGroups() {
+	for group, a := range h.unstoredAbsentGroups() {
 		if at := a.leader.address; at != "" {
 			byLeader[at] = append(byLeader[at], group)
 		}

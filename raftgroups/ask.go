@@ -39,9 +39,9 @@ func (h *Host) AskReplica(ctx context.Context, group, address string) (ReplicaSt
 	return answer, nil
 }
 
-// findReplicas answers AskReplica. It describes this host's replicas of the given groups, whether they run,
-// are being opened or are only stored. It fails while the host closes, when a missing replica would
-// prove nothing.
+// findReplicas answers a call of AskReplica. It describes this host's replicas of the given groups,
+// whether they run, are being opened or are only stored. It fails while the host closes, when a
+// missing replica would prove nothing.
 func (d *hostCalls) findReplicas(groups [][]byte) (hostcall.Page, error) {
 	page := d.emptyPage()
 	for _, group := range groups {

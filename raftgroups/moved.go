@@ -17,8 +17,8 @@ import (
 // searchSilences is the time between two searches, in units of Config.Silence.
 const searchSilences = 5
 
-// keepSearchingLeaders keeps looking for the leaders of the groups whose local nodes know no leader (the
-// orphans), until ctx is done. Such a group may have moved to other hosts, and removed this one,
+// keepSearchingLeaders periodically looks for the leaders of the groups whose local nodes know no
+// leader, until ctx is done. Such a group may have moved to other hosts, and removed this one,
 // while this host was down. The pause between searches is a multiple of [Config.Silence], the time
 // after which an unresponsive host counts as failed.
 func (h *Host) keepSearchingLeaders(ctx context.Context) {
@@ -34,14 +34,16 @@ func (h *Host) keepSearchingLeaders(ctx context.Context) {
 	}
 }
 
-// leaderlessGroups returns the groups that have had no leader here for longer than an election takes. It
-// omits those without a cluster ID, which can't be told from another group of the same name.
+// leaderlessGroups returns the groups that have had no leader here for longer than an election
+// takes. It omits those without a cluster ID, which can't be told from another group of the same
+// name.
 func (h *Host) leaderlessGroups() (groups []string) {
 	for group, node := range h.allNodes() {
 		if _, leader := node.LeaderWithID(); leader != "" || !isRunning(node) {
 			continue
 		}
-		// absences.pause is the longest gap between a leader's calls, which allows for an election.
+		// maxCallGap, the longest gap between the requests of a group's leaders, allows for an
+		// election.
 		if s := node.Status(); s.Cluster != 0 && s.Role != raft.RoleRemoved && time.Since(s.Leader.Since) > h.absentGroups.maxCallGap {
 			groups = append(groups, group)
 		}
@@ -56,18 +58,16 @@ func (h *Host) searchLeaders(ctx context.Context, groups []string) {
 	next, asked := []raft.ServerAddress{h.network.LocalAddr()}, map[raft.ServerAddress]bool{}
 	for len(next) > 0 && ctx.Err() == nil {
 		// Silence is the time after which a host that does not respond counts as failed.
-		round, cancel := context.WithTimeout(ctx, h.config.Silence)
+		roundCtx, cancel := context.WithTimeout(ctx, h.config.Silence)
 		// Survey collects the descriptions of these hosts, and of the other members of their
 		// groups.
-		answers := hostcall.Survey(round, call, next)
+		answers := hostcall.Survey(roundCtx, call, next)
 		cancel()
 		var peers []Peer
 		for _, a := range answers {
 			var status Status
 			if !asked[a.Asked] && json.Unmarshal(a.Status, &status) == nil {
 				peers = append(peers, status.Peers...)
-				// If that host leads one of the groups without this host as a voter, the local node
-				// asks it whether it was removed.
 				h.askWhetherRemoved(ctx, &a, groups)
 			}
 			asked[a.Asked] = true
@@ -81,10 +81,10 @@ func (h *Host) searchLeaders(ctx context.Context, groups []string) {
 	}
 }
 
-// askWhetherRemoved checks whether groups have removed this host. other describes the replicas of the host
-// at the address other.Asked. If that host leads a group without this host as a voter, the local
-// node asks it for the configuration, and believes only a committed one that is newer than its own.
-// All requests share one timeout, [Config.Silence].
+// askWhetherRemoved asks another host whether the given groups have removed this host. other is
+// that host's description of its replicas, and other.Asked is its address. If it leads a group
+// without this host as a voter, the local node asks it for the configuration, and believes only a
+// committed one that is newer than its own. All requests share one timeout, [Config.Silence].
 func (h *Host) askWhetherRemoved(ctx context.Context, other *hostcall.Answer, groups []string) {
 	ctx, cancel := context.WithTimeout(ctx, h.config.Silence)
 	defer cancel()

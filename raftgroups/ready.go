@@ -11,7 +11,7 @@ import (
 )
 
 // This file chooses the groups on which a host's readiness depends. Hosts share their groups, so
-// waiting for one that is being founded or moved would take them all out of service at once.
+// waiting for one that is being created or moved would take them all out of service at once.
 
 // awaitedGroups returns the groups that must be able to serve before this host is ready: those that
 // it stores, apart from new replicas and groups that have removed it. It returns an error if the
@@ -20,13 +20,11 @@ import (
 func (h *Host) awaitedGroups() ([]string, error) {
 	stored := h.Groups()
 	var missing []string
-	// These groups are not stored here, although their leaders have sent this host requests (calls)
-	// between the times a.first and a.last. isKnownNonvoter means that this host is no voter there.
-	for group, a := range h.missingGroups() {
-		// A few calls are normal just after a group was moved or deleted. So calls count only if
-		// the host is empty or had just started, or if they have gone on for absences.pause, the
-		// longest expected gap between two calls.
-		if !a.isKnownNonvoter && (len(stored) == 0 || h.isSoonAfterStart(a.firstCall) || a.lastCall.Sub(a.firstCall) >= h.absentGroups.maxCallGap) {
+	for group, a := range h.unstoredAbsentGroups() {
+		// A leader's requests (calls) are normal for a moment after a group was moved or deleted.
+		// So they count only if the host is empty or had just started, or if they persist.
+		callsPersist := a.lastCall.Sub(a.firstCall) >= h.absentGroups.maxCallGap
+		if !a.isKnownNonvoter && (len(stored) == 0 || h.isSoonAfterStart(a.firstCall) || callsPersist) {
 			missing = append(missing, group)
 		}
 	}
@@ -37,24 +35,23 @@ func (h *Host) awaitedGroups() ([]string, error) {
 	case len(stored) == 0 && h.isSoonAfterStart(time.Now()):
 		return nil, errors.New("this host is empty and has just started: it waits to see whether a leader calls it")
 	}
-	// Readiness ignores a new replica (isNewReplica) only until that has begun to work.
+	// A replica counts as new only until it has begun to work.
 	h.unmarkWorkingReplicas()
 	return slices.DeleteFunc(stored, func(group string) bool { return h.isNewReplica(group) || h.isRemovedFrom(group) }), nil
 }
 
-// isSoonAfterStart reports whether the time t is so soon after the host's start that some leaders may
-// not have contacted the host yet. absences.pause is the longest expected gap between two calls of
-// a leader.
+// isSoonAfterStart reports whether the time t is so soon after the host's start that some leaders
+// may not have contacted the host yet.
 func (h *Host) isSoonAfterStart(t time.Time) bool {
 	return t.Sub(h.openedAt) < h.absentGroups.maxCallGap
 }
 
-// markNewReplica records that a group is being founded on this host or moved to it, so that the
+// markNewReplica records that a group is being created on this host or moved to it, so that the
 // host's readiness does not wait for the group. It does nothing if the host may be getting back a
 // replica that it has lost.
 func (h *Host) markNewReplica(group string) {
 	// The replica may have been lost if the host has just started, or if the group's leader already
-	// sends it requests and may count on its vote (mayBeCalledAsVoter).
+	// sends it requests and may count on its vote.
 	if h.isSoonAfterStart(time.Now()) || h.absentGroups.mayBeCalledAsVoter(group) {
 		return
 	}
@@ -63,8 +60,8 @@ func (h *Host) markNewReplica(group string) {
 	h.newReplicas[group] = true
 }
 
-// isNewReplica reports whether a group is being founded on this host or moved to it (h.arriving), and
-// its replica is being opened or runs. The host's readiness does not wait for such a group.
+// isNewReplica reports whether a group is being created on this host or moved to it, and its
+// replica is being opened or runs. The host's readiness does not wait for such a group.
 func (h *Host) isNewReplica(group string) bool {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
@@ -72,10 +69,10 @@ func (h *Host) isNewReplica(group string) bool {
 	return h.newReplicas[group] && (h.reserved[group] != nil || isRunning(h.nodes[group]))
 }
 
-// unmarkWorkingReplicas removes the replicas that have begun to work from h.arriving, the set of new replicas
-// that the host's readiness ignores. A replica has begun to work if it has applied a leader's
-// entries, and has since lost its leader, or become a voter whose call of Host.Join, if any, has
-// ended.
+// unmarkWorkingReplicas removes the replicas that have begun to work from h.newReplicas, so that
+// the host's readiness depends on them from now on. A replica has begun to work if it has applied a
+// leader's entries, and has since lost its leader, or become a voter whose call of Host.Join, if
+// any, has ended.
 func (h *Host) unmarkWorkingReplicas() {
 	h.mu.RLock()
 	groups := slices.Collect(maps.Keys(h.newReplicas))
@@ -86,7 +83,7 @@ func (h *Host) unmarkWorkingReplicas() {
 			continue
 		}
 		s := node.Status()
-		// Entry 1, the founding configuration, and a snapshot can be there without any leader.
+		// Entry 1, the initial configuration, and a snapshot can be there without any leader.
 		hasAppliedFromLeader := s.AppliedIndex > max(1, s.SnapshotIndex)
 		hasLostLeader := hasAppliedFromLeader && s.Leader.ID == ""
 		isWorkingVoter := s.Leader.ID != "" && s.AppliedIndex > 1 && h.isVoterIn(&s)

@@ -24,16 +24,17 @@ import (
 const (
 	defaultScrubInterval = 24 * time.Hour
 
-	// minPausePerPiece is the least pause after reading vfs.UncachedPiece bytes, which makes 4 MiB/s.
-	// Each read may delay a write, so more frequent ones show in the 99th percentile of writes.
+	// minPausePerPiece is the least pause after reading vfs.UncachedPiece bytes, which makes 4
+	// MiB/s. Each read may delay a write, so more frequent ones show in the 99th percentile of
+	// writes.
 	minPausePerPiece = 64 * time.Millisecond
 
 	// pauseFactor is how many times longer than a read, or a failed pass, the pause after it is. A
 	// slow or busy disk thus gets fewer reads.
 	pauseFactor = 10
 
-	// maxPauseHalvings is how many times a verification may halve its pauses to keep up with new snapshots.
-	// The pauses then allow 1 GiB/s.
+	// maxPauseHalvings is how many times a verification may halve its pauses to keep up with new
+	// snapshots. The pauses then allow 1 GiB/s.
 	maxPauseHalvings = 8
 
 	// retryPause is the least pause before a pass is repeated because it has failed.
@@ -74,16 +75,15 @@ func newScrubber(node *raft.Raft, stores Store, logger hclog.Logger) *scrubber {
 }
 
 // watchFiles makes the node report the health condition file_damaged if a file of its log is
-// deleted, moved or replaced, or if the scrubber finds damage. The scrubber runs unless
-// ScrubInterval is negative. It verifies the log and the snapshot (a pass) in each interval, and on
-// request (ask) at the start and after a failed read.
+// deleted, moved or replaced, or if the scrubber finds damage. Unless ScrubInterval is negative,
+// the scrubber makes a pass over the log and the snapshot at the start, in each interval, and after
+// a failed read.
 func (n *Node) watchFiles(config *Config, logger hclog.Logger) {
 	log := private.LogFilesOf(config.Store.Log)
 	if log == nil {
 		return
 	}
 	lostFiles := lostfiles.Start(log.CheckNames, n.Done(), logger)
-	// The node closes the watcher when it shuts down.
 	n.closeWithNode(lostFiles)
 	s := newScrubber(n.Raft, config.Store, logger)
 	if s == nil || config.ScrubInterval < 0 {
@@ -121,7 +121,7 @@ func (s *scrubber) knownDamage() error {
 	return nil
 }
 
-// requestPass requests a verification of the files before its regular time. It never blocks.
+// requestPass makes the scrubber verify the files before their regular time. It never blocks.
 func (s *scrubber) requestPass() {
 	select {
 	case s.passRequested <- struct{}{}:
@@ -129,8 +129,8 @@ func (s *scrubber) requestPass() {
 	}
 }
 
-// run verifies the files at the same random offset in each interval, and whenever ask requests it,
-// until the node stops. A failed verification is repeated.
+// run verifies the files at the same random offset in each interval, and after each call of
+// requestPass, until the scrubber or the node stops. A failed pass is repeated.
 func (s *scrubber) run(interval time.Duration) {
 	defer close(s.stopped)
 	due := time.Now().Add(rand.N(interval))
@@ -141,8 +141,8 @@ func (s *scrubber) run(interval time.Duration) {
 		if late := time.Since(due); late >= 0 {
 			due = due.Add(late.Truncate(interval)).Add(interval)
 		}
-		// Pause for as long as the verification took, and longer after a failure, so that requests
-		// cannot keep the disk busy.
+		// Pause for as long as the pass took, and longer after a failure, so that requests cannot
+		// keep the disk busy.
 		pause := max(time.Second, time.Since(began))
 		if err != nil {
 			pause = max(retryPause, pauseFactor*pause)
@@ -178,8 +178,8 @@ func (s *scrubber) isStopping() bool {
 
 // runPass verifies the snapshot and the log once, and returns nil if they are intact. It logs the
 // result, and sets or clears s.damage, which the node reports as the condition file_damaged. A pass
-// that can't read a file, or can't keep up with new snapshots (errSnapshotReplaced), leaves s.damage as it
-// is. sourceAt returns a throttled reader of files, whose pauses are halved haste times.
+// that can't read a file, or can't keep up with new snapshots, leaves s.damage as it is. newSource
+// returns a reader of files that pauses between reads, as throttledSource does.
 func (s *scrubber) runPass(newSource func(pauseHalvings int) vfs.Source) error {
 	damageBefore := s.damage.Load()
 	isDamage := func(err error) bool { return err != errSnapshotReplaced && vfs.ShowsDamage(err) }
@@ -208,16 +208,17 @@ func (s *scrubber) runPass(newSource func(pauseHalvings int) vfs.Source) error {
 	return err
 }
 
-// verifySnapshot verifies the snapshot that the log follows. A failure counts only if it recurs
-// after snapshotSwitchPause. If a newer snapshot replaces the one being read, verifySnapshot starts over on
-// that one, faster: sourceAt returns a file reader whose pauses between reads are halved haste
-// times. The result is errSnapshotReplaced if even maxPauseHalvings cannot keep up with new snapshots.
+// verifySnapshot verifies the snapshot that the log follows, with a reader from newSource that
+// pauses between reads. If a newer snapshot replaces the one being read, verifySnapshot starts over
+// on that one with pauses half as long. It returns errSnapshotReplaced if even the shortest pauses
+// cannot keep up.
 func (s *scrubber) verifySnapshot(newSource func(pauseHalvings int) vfs.Source) error {
 	// With halving, reads get only about as fast as snapshots are written, and all pauses together
 	// take less than twice as long as without a replacement.
 	for pauseHalvings := 0; ; pauseHalvings++ {
 		source := newSource(pauseHalvings)
 		err := s.verifySnapshotOnce(source)
+		// The node may be switching to a new snapshot, so a failure counts only if it recurs.
 		if err != nil && err != errSnapshotReplaced && s.wait(snapshotSwitchPause, nil) {
 			err = s.verifySnapshotOnce(source)
 		}
@@ -228,7 +229,8 @@ func (s *scrubber) verifySnapshot(newSource func(pauseHalvings int) vfs.Source) 
 }
 
 // verifySnapshotOnce reads the snapshot that the log follows, and verifies its checksum. It returns
-// errSnapshotReplaced as soon as the log follows another snapshot, whether the files were intact or not.
+// errSnapshotReplaced as soon as the log follows another snapshot, whether the files were intact or
+// not.
 func (s *scrubber) verifySnapshotOnce(source vfs.Source) error {
 	index := s.node.Status().SnapshotIndex
 	if index == 0 {
@@ -246,8 +248,9 @@ func (s *scrubber) verifySnapshotOnce(source vfs.Source) error {
 	return err
 }
 
-// failOnceReplaced wraps source, which opens files by name, so that reads fail with errSnapshotReplaced once
-// isReplaced reports that a newer snapshot has replaced the one being read.
+// failOnceReplaced wraps source, which opens files by name, so that reads fail with
+// errSnapshotReplaced once isReplaced reports that a newer snapshot has replaced the one being
+// read.
 func failOnceReplaced(source vfs.Source, isReplaced func() bool) vfs.Source {
 	return func(name string) io.ReaderAt {
 		file := source(name)
@@ -260,10 +263,9 @@ func failOnceReplaced(source vfs.Source, isReplaced func() bool) vfs.Source {
 	}
 }
 
-// throttledSource returns a reader of files that bypasses the page cache, and pauses after each read of
-// a piece (at most vfs.UncachedPiece bytes) to leave the disk to the node's writes. A pause is
-// minPausePerPiece for a full piece, or pauseFactor times the duration of the read if that is longer. The
-// pause is then halved haste times.
+// throttledSource returns a reader of files that bypasses the page cache, and pauses after each
+// read of at most vfs.UncachedPiece bytes, to leave the disk to the node's writes. Each pause is
+// halved pauseHalvings times.
 func (s *scrubber) throttledSource(pauseHalvings int) vfs.Source {
 	var disk vfs.Uncached
 	return func(name string) io.ReaderAt {
@@ -275,6 +277,7 @@ func (s *scrubber) throttledSource(pauseHalvings int) vfs.Source {
 				if err != nil {
 					return done, err
 				}
+				// The pause grows with the bytes read, and with the time that a busy disk takes.
 				pause := max(minPausePerPiece*time.Duration(n)/vfs.UncachedPiece, pauseFactor*time.Since(began))
 				if !s.wait(pause>>pauseHalvings, nil) {
 					return 0, raft.ErrRaftShutdown
@@ -288,4 +291,5 @@ func (s *scrubber) throttledSource(pauseHalvings int) vfs.Source {
 // readerAtFunc makes an io.ReaderAt of a function.
 type readerAtFunc func(b []byte, at int64) (int, error)
 
+// ReadAt implements io.ReaderAt by calling r.
 func (r readerAtFunc) ReadAt(b []byte, at int64) (int, error) { return r(b, at) }

@@ -331,12 +331,12 @@ func TestScrubGivesUpOnSnapshots(t *testing.T) {
 		scrub, earlier, hasReadLog := s.scrubber(), errors.New("earlier damage"), false
 		scrub.logger = hclog.New(&hclog.LoggerOptions{Output: &lines})
 		scrub.damage.Store(&earlier)
-		err := scrub.runPass(func(haste int) vfs.Source {
+		err := scrub.runPass(func(pauseHalvings int) vfs.Source {
 			return func(name string) io.ReaderAt {
 				if hasReadLog = hasReadLog || strings.HasSuffix(name, ".wal"); strings.HasSuffix(name, ".bin") {
 					s.replaceSnapshot()
 				}
-				return scrub.throttledSource(haste)(name)
+				return scrub.throttledSource(pauseHalvings)(name)
 			}
 		})
 		if err != errSnapshotReplaced || scrub.knownDamage() != earlier || !hasReadLog {

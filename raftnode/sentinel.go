@@ -22,10 +22,9 @@ import (
 const sentinelText = "The log of this server is in the directory log.\n"
 
 // updateSentinel maintains the sentinel file in dir, a marker which tells later starts that a log
-// must exist. It creates the file if the server uses the default log store (isUsed), and removes
-// the file otherwise. The caller must have written the server's ID to that store, because a later
-// start takes an empty store for a lost one. Errors are ignored, so that a server starts on a full
-// disk.
+// must exist. It creates the file if the server uses the default log store, and removes the file
+// otherwise. The caller must have written the server's ID to that store, because a later start
+// takes an empty store for a lost one. Errors are ignored, so that a server starts on a full disk.
 func updateSentinel(dir string, usesDefaultLog bool) {
 	sentinel := filepath.Join(dir, layout.OwnSentinelName)
 	if !usesDefaultLog {
@@ -45,8 +44,8 @@ func updateSentinel(dir string, usesDefaultLog bool) {
 }
 
 // expectsLog reports whether a missing or empty default log store must fail the start. That is so
-// if the sentinel file, a marker beside the log's directory, shows that there has been a log. A
-// server with Config.Join is exempt, because it would not found a new cluster.
+// if the sentinel file, a marker beside the log's directory, shows that there has been a log. The
+// check keeps a server from bootstrapping a new cluster of one, so it is not made with Config.Join.
 func (c *Config) expectsLog() bool {
 	sentinel, err := os.Stat(filepath.Join(c.Dir, layout.OwnSentinelName))
 	if err != nil || len(c.Join) > 0 {
@@ -59,9 +58,9 @@ func (c *Config) expectsLog() bool {
 	return sentinel.Size() > 0 || err != nil || len(snapshots) > 0
 }
 
-// checkLogHasFiles returns an error if the default log has no files. It runs before the log is opened,
-// which would create its directory or write into a bare mount point. That log is in the
-// subdirectory layout.OwnName of c.Dir, and the caller knows that it has existed.
+// checkLogHasFiles returns an error if the default log store, in the subdirectory layout.OwnName of
+// c.Dir, has no segment files. The caller knows that there has been a log. The check must precede
+// the opening of the log, which would create its directory or write into a bare mount point.
 func (c *Config) checkLogHasFiles() error {
 	entries, err := os.ReadDir(filepath.Join(c.Dir, layout.OwnName))
 	isSegment := func(e fs.DirEntry) bool { return filepath.Ext(e.Name()) == wal.Suffix }
@@ -74,8 +73,8 @@ func (c *Config) checkLogHasFiles() error {
 	return nil
 }
 
-// checkLogHasState returns an error if the open log has neither an ID, nor a term, nor an entry. The
-// caller knows that the directory has had a log, so an empty one means that it was lost.
+// checkLogHasState returns an error if the open log has neither an ID, nor a term, nor an entry.
+// The caller knows that the directory has had a log, so an empty one means that it was lost.
 func (c *Config) checkLogHasState() error {
 	if id, err := c.storedID(); err != nil || id != "" {
 		return err
