@@ -43,8 +43,10 @@ func newPauseLog(longest time.Duration, now time.Time) *pauseLog {
 // timeSpan is the period between two instants.
 type timeSpan struct{ from, to time.Time }
 
-// after returns the length of the part of the period that lies after t.
-func (s timeSpan) after(t time.Time) time.Duration { return max(0, min(s.to.Sub(s.from), s.to.Sub(t))) }
+// lengthAfter returns the length of the part of the period that lies after t.
+func (s timeSpan) lengthAfter(t time.Time) time.Duration {
+	return max(0, min(s.to.Sub(s.from), s.to.Sub(t)))
+}
 
 // current returns the ongoing pause of the process, if the next tick is overdue; otherwise ok is
 // false. This check is needed because, when the process resumes, a node's timer may fire before
@@ -73,34 +75,34 @@ func (l *pauseLog) close() {
 	l.lastTick = time.Time{}
 }
 
-// between returns the total time for which the process was paused between since and now.
-func (l *pauseLog) between(since, now time.Time) (sum time.Duration) {
+// totalBetween returns the total time for which the process was paused between since and now.
+func (l *pauseLog) totalBetween(since, now time.Time) (sum time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if p, ok := l.current(now); ok {
-		sum = p.after(since)
+		sum = p.lengthAfter(since)
 	}
 	for _, p := range slices.Backward(l.pauses) {
 		if !p.to.After(since) {
 			break
 		}
-		sum += p.after(since)
+		sum += p.lengthAfter(since)
 	}
 	return sum
 }
 
-// paused returns how long the process has been paused, in total, since the given time. Without a
-// Coordinator it returns 0.
-func (m *groupMember) paused(since time.Time) time.Duration {
+// pausedSince returns how long the process has been paused, in total, since the given time. Without
+// a Coordinator it returns 0.
+func (m *groupMember) pausedSince(since time.Time) time.Duration {
 	if m == nil {
 		return 0
 	}
-	return m.coordinator.pauses.between(since, m.env.now)
+	return m.coordinator.pauses.totalBetween(since, m.env.now)
 }
 
 // runningTime returns the time elapsed since the given time, without the pauses of the process.
 func (e *environment) runningTime(since time.Time) time.Duration {
-	return e.now.Sub(since) - e.group.paused(since)
+	return e.now.Sub(since) - e.group.pausedSince(since)
 }
 
 // hasRunFor reports whether the process has run for at least d since the given time. It takes no

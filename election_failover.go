@@ -76,7 +76,7 @@ type failureDetector struct {
 	// backed is the last pre-vote request that this node granted. Until backedUntil, this node
 	// grants another candidate's pre-vote only if that candidate has a newer log, because the first
 	// candidate may already have counted the grant.
-	backed      voteQuestion
+	backed      voteRequest
 	backedUntil time.Time
 }
 
@@ -112,7 +112,7 @@ func (n *node) suspectLeader(from ServerID) {
 		environment: &n.environment, candidacy: n, election: e,
 		leader: n.leader, term: n.hard.term, since: n.now, promisedUntil: n.promised.until,
 		addresses: addressesOf(n.leader, n.configs.latest().config, n.localAddr), poll: n.newCampaign(true), wait: firstQuestionWait,
-		loyal: map[ServerID]bool{}, hasDrawbacks: n.letsOthersGoFirst(),
+		loyal: map[ServerID]bool{}, hasDrawbacks: n.shouldDelayCampaign(),
 	}
 	e.failureDetector.ask()
 }
@@ -191,10 +191,10 @@ func (s *failureDetector) ask() {
 	}
 }
 
-// hear processes the result of a request by the failure detector: it decides whether the leader is
-// gone, or counts a voter's pre-vote. Only an explicit grant counts, since a closed connection may
-// come from a proxy in front of a dead server.
-func (s *failureDetector) hear(e preVoteAnsweredEvent) {
+// handleAnswer processes the result of a request by the failure detector: it decides whether the
+// leader is gone, or counts a voter's pre-vote. Only an explicit grant counts, since a closed
+// connection may come from a proxy in front of a dead server.
+func (s *failureDetector) handleAnswer(e preVoteAnsweredEvent) {
 	if s == nil || e.campaign != s.poll {
 		return
 	}
@@ -270,10 +270,10 @@ func (s *failureDetector) campaignIfBacked() bool {
 	return true
 }
 
-// backOrObject decides on an otherwise acceptable pre-vote. It returns the reason to reject it if
-// this node supports another candidate, or is about to campaign itself. Otherwise it records its
+// supportOrRefuse decides on an otherwise acceptable pre-vote. It returns the reason to reject it
+// if this node supports another candidate, or is about to campaign itself. Otherwise it records its
 // support for the candidate and returns "". last is this node's last log entry.
-func (s *failureDetector) backOrObject(q voteQuestion, last entryID) string {
+func (s *failureDetector) supportOrRefuse(q voteRequest, last entryID) string {
 	switch {
 	case s == nil || !s.isLeaderGone:
 		return ""
@@ -295,7 +295,7 @@ func (s *failureDetector) backOrObject(q voteQuestion, last entryID) string {
 // node campaigns early if it was that leader, before a restart or a step-down, and has the newer
 // log. In that case it will not vote for the follower, and the other voters are ready to vote. Any
 // other node waits for its timer, since the candidate that it voted for may be about to win.
-func (n *node) campaignIfFormerLeader(q voteQuestion) {
+func (n *node) campaignIfFormerLeader(q voteRequest) {
 	hasLed := n.state == Follower && n.leader == (serverRef{}) && n.hard.vote.is(serverRef{n.localID, n.localAddr})
 	soon := n.now.Add(firstQuestionWait)
 	if hasLed && n.election.gaveWayInTerm != n.hard.term && !q.last.atLeast(n.log.last) && soon.Before(n.election.at) {

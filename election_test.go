@@ -441,8 +441,8 @@ func TestLoyalVoterMayCampaign(t *testing.T) {
 	clear(failureDetector.poll.granted)
 	failureDetector.backedUntil = time.Time{}
 	failureDetector.loyal["n3"] = true
-	q := voteQuestion{from: serverRef{"n3", addrOf("n3")}, last: n2.log.last}
-	if objection := failureDetector.backOrObject(q, n2.log.last); objection != "" {
+	q := voteRequest{from: serverRef{"n3", addrOf("n3")}, last: n2.log.last}
+	if objection := failureDetector.supportOrRefuse(q, n2.log.last); objection != "" {
 		t.Errorf("n3 is refused: %s", objection)
 	}
 }
@@ -459,8 +459,8 @@ func TestVoterAwaitsItsOwnPreVotes(t *testing.T) {
 	n3 := s.node("n3").raft
 	failureDetector := n3.election.failureDetector
 	failureDetector.ask()
-	q := voteQuestion{from: serverRef{"n2", addrOf("n2")}, last: n3.log.last}
-	if failureDetector.backOrObject(q, n3.log.last) == "" {
+	q := voteRequest{from: serverRef{"n2", addrOf("n2")}, last: n3.log.last}
+	if failureDetector.supportOrRefuse(q, n3.log.last) == "" {
 		t.Error("n3 backs n2 while its own requests are unanswered")
 	}
 }
@@ -526,7 +526,7 @@ func TestOnlyAFormerLeaderHurries(t *testing.T) {
 		n.crash()
 		must(t, n.start())
 		due := n.raft.election.at
-		n.raft.campaignIfFormerLeader(voteQuestion{last: entryID{1, 1}})
+		n.raft.campaignIfFormerLeader(voteRequest{last: entryID{1, 1}})
 		if hurries := n.raft.election.at.Before(due); hurries != want {
 			t.Errorf("%s campaigns early: %t", id, hurries)
 		}

@@ -69,7 +69,7 @@ func (l *leadership) startTransfer(c transferCall) {
 		c.future.respond(ErrLeadershipTransferInProgress)
 		return
 	}
-	if l.restore.needsLeader(l.now) {
+	if l.restore.isMakingProgress(l.now) {
 		c.future.respond(refusal("cannot transfer leadership now, a snapshot is being restored"))
 		return
 	}
@@ -391,7 +391,7 @@ const withoutState = health.NoState | health.Diverged
 // withholdsState reports whether this leader cannot send snapshots, because its FSM has no usable
 // state or has diverged. If every majority includes a follower that needs a snapshot, nothing can
 // commit until another server leads.
-func (l *leadership) withholdsState() bool { return l.work.broken || l.isDiverged() }
+func (l *leadership) withholdsState() bool { return l.work.isStateUnknown || l.isDiverged() }
 
 // strandedTimeouts is the number of election timeouts for which a leader without a usable state
 // waits for a successor.
@@ -402,7 +402,7 @@ const strandedTimeouts = 20
 // new FSM, can rebuild the cluster's state.
 func (l *leadership) checkStranded() {
 	c := l.conf()
-	if !l.work.broken || !errors.Is(l.work.cause, errStranded) || l.now.Sub(l.autoTransfer.electedAt)/strandedTimeouts < c.ElectionTimeout {
+	if !l.work.isStateUnknown || !errors.Is(l.work.cause, errStranded) || l.now.Sub(l.autoTransfer.electedAt)/strandedTimeouts < c.ElectionTimeout {
 		return
 	}
 	isUsable := func(p *peer) bool {
@@ -416,7 +416,7 @@ func (l *leadership) checkStranded() {
 // ownDrawbacks returns this leader's own reasons not to lead, as a leader would see them in a
 // follower.
 func (l *leadership) ownDrawbacks() health.Conditions {
-	return (conditionsIn(l.reportedFlags(l.now)) | health.If(l.work.broken, health.NoState)).Against(health.Lead)
+	return (conditionsFromFlags(l.reportedFlags(l.now)) | health.If(l.work.isStateUnknown, health.NoState)).Against(health.Lead)
 }
 
 // trackProgress updates the record of a peer's progress, and reports whether the peer has kept up
@@ -435,7 +435,7 @@ func (l *leadership) wantsToYield() bool {
 	if c.AvoidLeadership || c.Coordinator.drains() {
 		return true
 	}
-	hasBadDisk := c.Coordinator.diskDrawback() != 0 || l.space.capabilities()&DiskLow != 0
+	hasBadDisk := c.Coordinator.diskDrawback() != 0 || l.space.spaceFlags()&DiskLow != 0
 	return hasBadDisk || l.withholdsState() || l.keepsClientsWaiting()
 }
 
@@ -448,10 +448,10 @@ const maxHang = time.Minute
 // end of its replay after a start. An FSM that only lags is no reason: the load would follow the
 // leadership.
 func (l *leadership) keepsClientsWaiting() bool {
-	f := l.self.findings
+	f := l.self.conditions
 	// The hang was noticed fsmWarnAfter after it began.
-	hasHung := f.set().Has(health.FSMHangs) && l.now.Sub(f.each[health.FSMHangs].at) >= maxHang-fsmWarnAfter
-	hasLongReplay := f.set().Has(health.Replaying) && f.set().Has(health.FSMLags)
+	hasHung := f.flags().Has(health.FSMHangs) && l.now.Sub(f.byCondition[health.FSMHangs].at) >= maxHang-fsmWarnAfter
+	hasLongReplay := f.flags().Has(health.Replaying) && f.flags().Has(health.FSMLags)
 	return hasHung || hasLongReplay && !l.autoTransfer.isChosen
 }
 
@@ -484,7 +484,7 @@ func (l *leadership) transferFromStalledDisk() {
 // a slow or full disk) than this leader, if there is one. The voter must have kept up with the log
 // for a while.
 func (l *leadership) transferToFitter() {
-	space := l.space.capabilities() & drawbackCapabilities
+	space := l.space.spaceFlags() & drawbackCapabilities
 	own, isStuck := l.ownDrawbacks(), l.keepsClientsWaiting()
 	ignored := health.If(!isStuck, own&health.Replaying) // a lag that would follow the leadership
 	better := l.votersWhere(func(p *peer) bool {
@@ -496,7 +496,7 @@ func (l *leadership) transferToFitter() {
 			// leader's.
 			return false
 		}
-		isBetter := its&^ignored < own&^ignored && !its.Has(withoutState) && (l.work.broken || !its.Has(health.DiskFull))
+		isBetter := its&^ignored < own&^ignored && !its.Has(withoutState) && (l.work.isStateUnknown || !its.Has(health.DiskFull))
 		return p.heartbeatRound > 0 && isBetter && (isUrgent || keepsUp)
 	})
 	best := bestSuccessor(better, l.conditionsOf)
@@ -514,7 +514,7 @@ func (l *leadership) transferToFitter() {
 		l.note.yields(best.server)
 	}
 	switch e := &l.election; {
-	case l.conf().Coordinator.drains() || l.work.broken:
+	case l.conf().Coordinator.drains() || l.work.isStateUnknown:
 		l.autoTransfer.drainAt = l.now.Add(2 * l.conf().ElectionTimeout)
 	case l.isDiverged():
 		// Pause longer, because each attempt blocks writes and there is no limit on the number of

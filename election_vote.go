@@ -18,17 +18,17 @@ import (
 
 // handleVote is the receiver's side of RequestVote (Figure 2, §5.2, §5.4.1).
 func (n *node) handleVote(rpc RPC, req *RequestVoteRequest) {
-	q := voteQuestionOf(req, n.sender(req.RPCHeader, req.Candidate))
+	q := voteRequestOf(req, n.sender(req.RPCHeader, req.Candidate))
 	// A candidate that has skipped the pre-vote may have been downgraded to a version without it.
 	n.preVoteUsers.noteVote(q, n.hard.term)
-	// The request may show that the candidate has moved to another address.
-	n.addressBook.hear(q.from, false)
-	// Rule 1 of Figure 2 rejects a stale term. Rule 2 allows one vote in a term, for a candidate
-	// whose log is up to date.
-	b := n.voter().vote(q) // decides by rules 1 and 2, below
-	if b.adopt {
+	// The candidate may have moved to another address.
+	n.addressBook.checkAdvertisedAddress(q.from, false)
+	// By Figure 2, a stale term is rejected, and a node votes once in a term, for a candidate whose
+	// log is up to date.
+	b := n.voter().vote(q)
+	if b.adoptsTerm {
 		// A newer term makes this node a follower, whether or not it grants the vote.
-		n.become(Follower, req.Term, n.challengedBy(q))
+		n.become(Follower, req.Term, n.leaderLossReason(q))
 	}
 	b = n.unlessStoreUnhealthy(b)
 	if !b.granted {
@@ -42,7 +42,7 @@ func (n *node) handleVote(rpc RPC, req *RequestVoteRequest) {
 		// responses could delay this node's campaign forever.
 		n.drawElectionTimeout()
 	}
-	n.election.hear(n.now)
+	n.election.noteContact(n.now)
 	n.replyVote(rpc, n.voteResponse(true)) // Respond once the vote is durable.
 }
 
@@ -50,14 +50,14 @@ func (n *node) handleVote(rpc RPC, req *RequestVoteRequest) {
 // dissertation). A candidate that is no voter in the local configuration gets the vote only if its
 // log is newer than the local one (R9). A repeated request gets the same checks as the first. A
 // candidate that already has the vote is therefore refused if its log is now too short (R1).
-func (v voter) vote(q voteQuestion) ballot {
+func (v voter) vote(q voteRequest) voteDecision {
 	if reason := v.ignores(q); reason != "" {
-		return ballot{reason: reason} // the request's term is not adopted either (R7)
+		return voteDecision{reason: reason} // the request's term is not adopted either (R7)
 	}
-	b := ballot{adopt: q.term > v.hard.term}
+	b := voteDecision{adoptsTerm: q.term > v.hard.term}
 	// Rule 2 of Figure 2: the node has voted for nobody else in this term, and the candidate's log
 	// is up to date.
-	if !b.adopt && v.hard.vote != (serverRef{}) && !v.hard.vote.is(q.from) {
+	if !b.adoptsTerm && v.hard.vote != (serverRef{}) && !v.hard.vote.is(q.from) {
 		b.reason = "already voted"
 		return b
 	}
@@ -68,9 +68,9 @@ func (v voter) vote(q voteQuestion) ballot {
 
 // ignores returns the reason to reject a request regardless of the candidate's log, or "" if there
 // is none.
-func (v voter) ignores(q voteQuestion) string {
+func (v voter) ignores(q voteRequest) string {
 	switch {
-	case q.term < v.hard.term: // rule 1
+	case q.term < v.hard.term: // Figure 2, rule 1
 		return "stale term"
 	case v.stranger != (serverRef{}) && q.from == v.stranger:
 		// The log comparison would not stop this candidate: the other cluster's log may be longer.
@@ -81,7 +81,7 @@ func (v voter) ignores(q voteQuestion) string {
 		return "the candidate has no address" // the address is needed to store the vote
 	// This node has promised a leader not to vote for a time, so that it can serve lease reads
 	// (R20).
-	case v.promising:
+	case v.hasLeasePromise:
 		return "a leader may read by our promise"
 	case v.sticksToLeader(q):
 		return "we have a leader"
@@ -91,26 +91,26 @@ func (v voter) ignores(q voteQuestion) string {
 }
 
 // isRecoveredOutsider reports whether a candidate has had a history of its own, and was then
-// recovered with the configuration of this node's running cluster (R38, rule 7). Such a candidate
-// must not get the vote. Its log may be mistaken for the newer one, and the jump that a recovery
-// adds to the term would make this node give up its state (R39).
+// recovered with the configuration of this node's running cluster (R38). Such a candidate must not
+// get the vote. Its log may be mistaken for the newer one, and the jump that a recovery adds to the
+// term would make this node give up its state (R39).
 //
 // The candidate's term deposes the leader, so the cluster still counts as running for the time that
 // the members need to elect another. A voter that has been without a leader for longer may be the
 // stale one, and the candidate a rightful survivor. A sole voter that has added the candidate in
 // vain is never the stale one.
-func (v voter) isRecoveredOutsider(q voteQuestion) bool {
+func (v voter) isRecoveredOutsider(q voteRequest) bool {
 	// A recovery raises the term by at least recoveryJump, and leaves a cluster ID that is not
 	// final (Bound) yet.
 	leap := v.last.term + recoveryJump
 	isRecovered := q.term >= leap && q.cluster.ID() != 0 && q.cluster.Bound() == 0
 	hasOwnHistory := q.cluster.ID() != v.cluster || q.last.term >= leap
-	return isRecovered && hasOwnHistory && v.cluster != 0 && v.isRunning
+	return isRecovered && hasOwnHistory && v.cluster != 0 && v.isClusterRunning
 }
 
 // objection returns the reason to reject a candidate because of its log or membership, or "" if
 // there is none.
-func (v voter) objection(q voteQuestion) string {
+func (v voter) objection(q voteRequest) string {
 	// The log with the later last term is more up to date. With equal terms, the longer log is.
 	if !q.last.atLeast(v.last) {
 		if q.last.term < v.last.term {
@@ -128,7 +128,7 @@ func (v voter) objection(q voteQuestion) string {
 
 // sticksToLeader reports whether the vote must be rejected because another server is a live leader.
 // A leadership transfer overrides this, if the candidate is a voter.
-func (v voter) sticksToLeader(q voteQuestion) bool {
+func (v voter) sticksToLeader(q voteRequest) bool {
 	return v.leader != (serverRef{}) && !v.leader.is(q.from) && !(q.transfer && v.isVoter(q.from))
 }
 
@@ -150,13 +150,13 @@ func (v voter) isVoter(c serverRef) bool {
 
 // voter holds the local state that determines whether this node grants a vote.
 type voter struct {
-	hard      hardState
-	leader    serverRef // the leader, if it is alive; zero if none is
-	promising bool      // a lease promise forbids voting (R20)
-	last      entryID   // the last log entry, durable or not
-	config    Configuration
-	cluster   clusterid.ID // the cluster ID; 0 unless it is final
-	isRunning bool         // this node has had a leader lately, or has led alone until it was deposed
+	hard             hardState
+	leader           serverRef // the leader, if it is alive; zero if none is
+	hasLeasePromise  bool      // a lease promise forbids voting (R20)
+	last             entryID   // the last log entry, durable or not
+	config           Configuration
+	cluster          clusterid.ID // the cluster ID; 0 unless it is final
+	isClusterRunning bool         // this node has had a leader lately, or has led alone until it was deposed
 
 	// stranger is a server of another cluster that uses a member's ID; zero if none is known.
 	stranger serverRef
@@ -167,27 +167,27 @@ type voter struct {
 // have followed another leader votes as if it had no configuration (R43).
 func (n *node) voter() voter {
 	last := n.log.last
-	if base := n.work.comingBase(); base.atLeast(last) {
+	if base := n.work.pendingBase(); base.atLeast(last) {
 		last = base
 	}
 	// While a leader's older snapshot replaces this node's unconfirmed one (a switchover), the node
 	// still votes with the last entry of its own.
-	if from := n.forks.record.from; n.forks.switchover != nil && from.atLeast(last) {
+	if from := n.forks.persistent.switchoverFrom; n.forks.switchover != nil && from.atLeast(last) {
 		last = from
 	}
 	config := n.configs.latest().config
-	if n.isFalselyAlone() || n.doubtsBeingAlone() {
-		config = Configuration{} // R43
+	if n.mustNotLeadAlone() || n.mayHaveFollowedLeader() {
+		config = Configuration{}
 	}
 	return voter{
-		hard: n.hard, leader: n.liveLeader(), promising: n.promising(),
+		hard: n.hard, leader: n.liveLeader(), hasLeasePromise: n.hasLeasePromise(),
 		last: last, config: config, stranger: n.addressBook.stranger,
-		cluster: n.cluster.record.Tag.Bound(), isRunning: n.hasHadLeaderLately() || n.election.wasAlone,
+		cluster: n.cluster.record.Tag.Bound(), isClusterRunning: n.hasHadLeaderLately() || n.election.wasAlone,
 	}
 }
 
-// voteQuestion holds the fields of a vote or pre-vote request that decide the voter's answer.
-type voteQuestion struct {
+// voteRequest holds the fields of a vote or pre-vote request that decide the voter's answer.
+type voteRequest struct {
 	term     uint64
 	from     serverRef
 	last     entryID
@@ -195,24 +195,24 @@ type voteQuestion struct {
 	transfer bool // the candidate is the target of a leadership transfer
 }
 
-// voteQuestionOf extracts the fields that decide the answer from a vote request by the server from.
-func voteQuestionOf(req *RequestVoteRequest, from serverRef) voteQuestion {
-	return voteQuestion{
+// voteRequestOf extracts the fields that decide the answer from a vote request by the server from.
+func voteRequestOf(req *RequestVoteRequest, from serverRef) voteRequest {
+	return voteRequest{
 		term: req.Term, from: from, last: entryID{req.LastLogIndex, req.LastLogTerm},
 		cluster: clusterid.Tag(req.Cluster), transfer: req.LeadershipTransfer,
 	}
 }
 
-// ballot is this node's decision on a vote or pre-vote request.
-type ballot struct {
-	granted bool
-	adopt   bool   // this node must adopt the request's newer term, even if it rejects the vote
-	reason  string // why the vote was refused
+// voteDecision is this node's decision on a vote or pre-vote request.
+type voteDecision struct {
+	granted    bool
+	adoptsTerm bool   // this node must adopt the request's newer term, even if it rejects the vote
+	reason     string // why the vote was refused
 }
 
-// challengedBy returns the text that tells operators why the previous leader has lost its
+// leaderLossReason returns the text that tells operators why the previous leader has lost its
 // leadership, when a candidate's vote request brings a newer term.
-func (n *node) challengedBy(q voteQuestion) string {
+func (n *node) leaderLossReason(q voteRequest) string {
 	if q.transfer {
 		return handedOver(n.leader, q.from)
 	}
@@ -222,7 +222,7 @@ func (n *node) challengedBy(q voteQuestion) string {
 // unlessStoreUnhealthy turns a granted vote into a refusal while this node must stay out of
 // elections: its stores fail or hang, its log has lost entries, or a Restore is replacing its state
 // (R16).
-func (n *node) unlessStoreUnhealthy(b ballot) ballot {
+func (n *node) unlessStoreUnhealthy(b voteDecision) voteDecision {
 	if b.granted && n.storeUnhealthy() {
 		b.granted, b.reason = false, "our stores do not keep up or fail"
 	}
@@ -247,7 +247,7 @@ func (n *node) replyVote(rpc RPC, resp *RequestVoteResponse) {
 		if n.hard.term != resp.Term {
 			resp.Term, resp.Granted = n.hard.term, false
 		} else if n.state == Follower {
-			n.election.hear(n.now) // restart the timeout: the candidate gets the vote only now
+			n.election.noteContact(n.now) // restart the timeout: the candidate gets the vote only now
 		}
 		rpc.Respond(resp, err)
 	})
@@ -256,7 +256,7 @@ func (n *node) replyVote(rpc RPC, resp *RequestVoteResponse) {
 // handlePreVote answers a pre-vote request without changing term or vote. If this node has found
 // its leader dead and grants the pre-vote, it refuses other candidates for a short time (R21).
 func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
-	q := voteQuestion{
+	q := voteRequest{
 		term:    req.Term,
 		from:    n.sender(req.RPCHeader, nil),
 		last:    entryID{req.LastLogIndex, req.LastLogTerm},
@@ -267,7 +267,7 @@ func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 		n.preVoteUsers.add(q.from.id, q.term)
 	}
 	// The request may show that the sender has moved to another address.
-	n.addressBook.hear(q.from, req.LeaderLost)
+	n.addressBook.checkAdvertisedAddress(q.from, req.LeaderLost)
 	// A Staging peer, which is not a voter yet, sends a pre-vote only to prove that it can reach
 	// this leader.
 	if n.leading != nil && n.leading.noteCallBack(q.from.id) {
@@ -277,7 +277,7 @@ func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 	b := n.unlessStoreUnhealthy(n.voter().preVote(q))
 	if b.granted {
 		// The node still refuses if it supports another candidate, or is about to campaign itself.
-		b.reason = n.election.failureDetector.backOrObject(q, n.log.last)
+		b.reason = n.election.failureDetector.supportOrRefuse(q, n.log.last)
 		b.granted = b.reason == ""
 	}
 	if !b.granted && !req.LeaderLost { // LeaderLost requests repeat often and would flood the log
@@ -287,13 +287,13 @@ func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 		// The sender has lost its leader. If that was this node, it may campaign early. A postponed
 		// check of whether this node's own leader is alive starts now.
 		n.campaignIfFormerLeader(q)
-		n.probeNow()
+		n.startPostponedProbe()
 	}
 	term := n.hard.term
 	if b.granted {
 		term = req.Term
 		// This node puts off its own campaign, to leave time for the candidate's election.
-		n.election.allowVotes(n.conf(), n.now, n.hard.term+1)
+		n.election.postponeOwnCampaign(n.conf(), n.now, n.hard.term+1)
 	}
 	// KeepsCluster tells a sender without a cluster ID that this server would not leave its own
 	// cluster for the sender's.
@@ -305,10 +305,10 @@ func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 
 // preVote decides whether to grant a pre-vote. It applies the rules for a real vote, but assumes
 // that this node has not voted in the proposed term yet. It never adopts that term.
-func (v voter) preVote(q voteQuestion) ballot {
+func (v voter) preVote(q voteRequest) voteDecision {
 	reason := v.ignores(q)
 	if reason == "" {
 		reason = v.objection(q)
 	}
-	return ballot{granted: reason == "", reason: reason}
+	return voteDecision{granted: reason == "", reason: reason}
 }

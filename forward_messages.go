@@ -10,7 +10,8 @@ import (
 
 // This file defines ForwardRequest and ForwardResponse. Several of their fields change their
 // meaning with the request's kind, and only this file knows how: other code uses the constructors
-// and accessors below. A constructor leaves the header empty, for shared.signed or ask to fill in.
+// and accessors below. A constructor leaves the header empty, for shared.withHeader or ask to fill
+// in.
 
 // ForwardKind is the operation that a [ForwardRequest] asks for.
 type ForwardKind uint64
@@ -279,12 +280,12 @@ func arrivedRequest(term, delivery uint64) *ForwardRequest {
 // transfer's InstallSnapshotRequest.Delivery.
 func (r *ForwardRequest) delivery() uint64 { return r.Number }
 
-// setArrived sets how many bytes of a snapshot the follower has received.
-func (r *ForwardResponse) setArrived(bytes int64) { r.setIndex(uint64(bytes)) }
+// setBytesArrived sets how many bytes of a snapshot the follower has received.
+func (r *ForwardResponse) setBytesArrived(bytes int64) { r.setIndex(uint64(bytes)) }
 
-// arrived returns how many bytes of a snapshot the follower has received. ok is false while the
-// follower still writes them.
-func (r *ForwardResponse) arrived() (bytes int64, ok bool) {
+// bytesArrived returns how many bytes of a snapshot the follower has received. ok is false while
+// the follower still writes them.
+func (r *ForwardResponse) bytesArrived() (bytes int64, ok bool) {
 	n, ok := r.index()
 	return int64(n), ok
 }
@@ -306,12 +307,12 @@ func (r *ForwardRequest) heartbeats() (timeout time.Duration, encoded []byte, ok
 	return time.Duration(r.Number), r.Commands[0], true
 }
 
-// setBeats sets the answers to a batch of heartbeats, one for each Raft group in the batch. Each is
-// one of the constants beatAbsent, beatDiffers and beatSame.
-func (r *ForwardResponse) setBeats(answers []uint64) { r.Indexes = answers }
+// setHeartbeatAnswers sets the answers to a batch of heartbeats, one for each Raft group in the
+// batch. Each is one of the constants beatAbsent, beatDiffers and beatSame.
+func (r *ForwardResponse) setHeartbeatAnswers(answers []uint64) { r.Indexes = answers }
 
-// beats returns the answers to a batch of heartbeats, one for each group.
-func (r *ForwardResponse) beats() []uint64 { return r.Indexes }
+// heartbeatAnswers returns the answers to a batch of heartbeats, one for each group.
+func (r *ForwardResponse) heartbeatAnswers() []uint64 { return r.Indexes }
 
 // ForwardVersion and ForwardCompare.
 
@@ -325,9 +326,9 @@ func leaderCallRequest(kind ForwardKind, version uint64) *ForwardRequest {
 // version returns the FSM version that a ForwardVersion request asks the leader to require.
 func (r *ForwardRequest) version() uint64 { return r.Number }
 
-// until stores in the request how much time is left until the deadline of ctx, if ctx has one, so
-// that the receiver works no longer than the caller waits. It returns the request.
-func (r *ForwardRequest) until(ctx context.Context) *ForwardRequest {
+// withDeadlineOf stores in the request how much time is left until the deadline of ctx, if ctx has
+// one, so that the receiver works no longer than the caller waits. It returns the request.
+func (r *ForwardRequest) withDeadlineOf(ctx context.Context) *ForwardRequest {
 	if deadline, ok := ctx.Deadline(); ok {
 		r.Session = uint64(max(time.Until(deadline), 1))
 	}

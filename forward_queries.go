@@ -315,7 +315,7 @@ func (e *repeatableError) Unwrap() error { return e.error }
 
 // tryLeader makes one attempt of callLeader.
 func (r *Raft) tryLeader(ctx context.Context, kind ForwardKind, version uint64) (*ForwardResponse, error) {
-	req := r.signed(leaderCallRequest(kind, version).forLeaderOnly())
+	req := r.withHeader(leaderCallRequest(kind, version).forLeaderOnly())
 	if r.State() == Leader {
 		resp := r.serveAsLeader(ctx, req)
 		return resp, resp.callError()
@@ -332,7 +332,7 @@ func (r *Raft) tryLeader(ctx context.Context, kind ForwardKind, version uint64) 
 		return nil, &repeatableError{withoutEffect(errNoLeaderKnown)}
 	}
 	to := r.locateLeader(serverRef{leader.ID, leader.Address})
-	switch err := r.forwarder.Forward(ctx, to.ID, to.Address, req.until(ctx), resp); {
+	switch err := r.forwarder.Forward(ctx, to.ID, to.Address, req.withDeadlineOf(ctx), resp); {
 	case err == nil:
 		return resp, resp.callError()
 	case isUnknownForward(err):

@@ -87,7 +87,7 @@ func (r *Raft) CompareStates(ctx context.Context) (c Comparison, err error) {
 // AskToCompare asks the member at target to call [Raft.CompareStates]. It is meant for operators'
 // tools, like [AskToAdd].
 func AskToCompare(ctx context.Context, trans Transport, target ServerAddress) (c Comparison, err error) {
-	resp, err := askAnyVersion(ctx, trans, "", "", target, leaderCallRequest(ForwardCompare, 0).until(ctx))
+	resp, err := askAnyVersion(ctx, trans, "", "", target, leaderCallRequest(ForwardCompare, 0).withDeadlineOf(ctx))
 	if err == nil {
 		err = json.Unmarshal(resp.result(), &c)
 	}
@@ -177,7 +177,7 @@ func (r *Raft) announce(ctx context.Context, members Configuration, v *judgement
 
 // askMember sends a digest request or a verdict to a member, which may be this server itself.
 func (r *Raft) askMember(ctx context.Context, s Server, req *ForwardRequest) (*ForwardResponse, error) {
-	r.signed(req)
+	r.withHeader(req)
 	if s.ID == r.localID {
 		return r.serveComparison(ctx, req)
 	}
@@ -281,15 +281,15 @@ type comparisons struct {
 	repeats again.Backoff
 	askers  []ServerID // the servers that had asked for the last automatic comparison
 
-	// isProven is true if the state has been compared since the start, and since the last restored
-	// snapshot.
-	isProven bool
+	// isStateCompared is true if the state has been compared since the start, and since the last
+	// restored snapshot.
+	isStateCompared bool
 
 	// isFromLog is true if the server has started empty, and has restored nothing. Such a state is
 	// in doubt only if its digest fails.
 	isFromLog bool
 
-	missed error // why the last comparison left this server out; nil if it did not
+	leftOutErr error // why the last comparison left this server out; nil if it did not
 }
 
 // judgement is the message by which the leader tells the members the result of a comparison.
@@ -339,7 +339,7 @@ func (n *node) loadComparisons() error {
 	}
 	c.storesVerdict = refusal == nil
 	if !c.storesVerdict {
-		n.self.refusedKeys = refusal
+		n.self.refusedKeyErr = refusal
 		n.logger.Warn("a restart will make this server forget that its state has diverged, until the next comparison", "error", refusal)
 	}
 	c.divergedBy.Store(verdict)
@@ -367,7 +367,7 @@ func (c *comparisons) conditions(e *environment, members Configuration) health.C
 // comparison has left the server out, or the state does not come from the log alone and its digest
 // has not been judged.
 func (c *comparisons) lacksVerdict(e *environment) bool {
-	return !c.isProven && (c.missed != nil || !c.isFromLog && e.fsm.digests.IsUnjudged())
+	return !c.isStateCompared && (c.leftOutErr != nil || !c.isFromLog && e.fsm.digests.IsUnjudged())
 }
 
 // differ reports whether the comparison found different states among the given members, and no
@@ -398,9 +398,9 @@ func (s *shared) compareInterval(conf *Config) time.Duration {
 // snapshot.
 var errDiverged = errors.New("this server's state differs from that of a majority of the voters")
 
-// stateCapabilities returns the flags by which a follower tells its leader that its state has
+// comparisonFlags returns the flags by which a follower tells its leader that its state has
 // diverged, or needs a comparison.
-func (s *shared) stateCapabilities() (c Capabilities) {
+func (s *shared) comparisonFlags() (c Capabilities) {
 	if s.isDiverged() {
 		c |= StateDiverged
 	}
@@ -463,12 +463,12 @@ func (c *comparisons) noteOwn(env *environment, j judgement) {
 	verdict, missing := compare.Verdict[ServerID]{Equal: j.Equal, Missing: j.Missing, HasMajority: j.HasMajority}, j.Missing[env.localID]
 	switch {
 	case missing == "" && verdict.IsConclusive(), compare.IsOtherScheme(missing):
-		c.isProven, c.missed = true, nil
+		c.isStateCompared, c.leftOutErr = true, nil
 		return
 	case compare.IsAboutDigest(missing):
-		c.missed = errors.New(missing)
-	case !c.isProven && !c.isFromLog || len(j.Equal) > 1:
-		c.missed = nil
+		c.leftOutErr = errors.New(missing)
+	case !c.isStateCompared && !c.isFromLog || len(j.Equal) > 1:
+		c.leftOutErr = nil
 		env.fsm.digests.AskAgain()
 	}
 	if missing != "" {
@@ -519,7 +519,7 @@ func (c *comparisons) askersOf(l *leadership) (askers []ServerID) {
 		askers = append(askers, l.localID)
 	}
 	for _, p := range l.peers {
-		if p.reported&StateUnjudged != 0 && !c.hasStaleRequest(p) && !l.conditionsOf(p).Has(health.Down|health.Replaying) && p.progress.Match >= l.termStart {
+		if p.reportedFlags&StateUnjudged != 0 && !c.hasStaleRequest(p) && !l.conditionsOf(p).Has(health.Down|health.Replaying) && p.progress.Match >= l.termStart {
 			askers = append(askers, p.server.ID)
 		}
 	}
@@ -533,7 +533,7 @@ func (c *comparisons) hasNewAsker(askers []ServerID) bool {
 // hasStaleRequest reports whether a peer asked for a comparison before the last comparison ended,
 // and has not reported since.
 func (c *comparisons) hasStaleRequest(p *peer) bool {
-	return p.reported&StateUnjudged != 0 && !p.reportedAt.After(*c.endedAt.Load())
+	return p.reportedFlags&StateUnjudged != 0 && !p.reportedAt.After(*c.endedAt.Load())
 }
 
 // isDue reports whether a leader should start a comparison.
@@ -581,6 +581,6 @@ func (c *comparisons) advance(l *leadership) {
 func (c *comparisons) withholdsSnapshot(l *leadership) bool {
 	verdict := c.divergedBy.Load()
 	return verdict != nil && len(verdict.Equal) > 0 && !l.forks.isTentative && len(l.votersWhere(func(p *peer) bool {
-		return slices.Contains(verdict.Equal[0], p.server.ID) && p.reported&StateDiverged == 0 && l.can(p, health.Vote)
+		return slices.Contains(verdict.Equal[0], p.server.ID) && p.reportedFlags&StateDiverged == 0 && l.can(p, health.Vote)
 	})) > 0
 }

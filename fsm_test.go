@@ -167,7 +167,7 @@ func TestBrokenFSMDoesNotLead(t *testing.T) {
 	do("heal")
 	// Restoring the leader's snapshot fails, and so does the rollback.
 	n3.raft.fsm.fsm = &flakyFSM{failures: 2}
-	for !n3.raft.work.broken {
+	for !n3.raft.work.isStateUnknown {
 		s.now = s.now.Add(1e7)
 		n1.step(timeoutEvent{})
 		s.run(nil)
@@ -182,7 +182,7 @@ func TestBrokenFSMDoesNotLead(t *testing.T) {
 		n3.step(timeoutEvent{})
 		s.run(nil)
 	}
-	if n3.raft.work.broken {
+	if n3.raft.work.isStateUnknown {
 		t.Error("10s after the change of leader the FSM is still not restored")
 	}
 	do("lead", "n3")
@@ -364,10 +364,10 @@ func TestDurableFSMAtStart(t *testing.T) {
 			if len(fsm.restored) > 0 {
 				got = "restored, " + got
 			}
-			if n.work.lost != nil {
+			if n.work.lostEntries != nil {
 				got += ", lost"
 			}
-			if n.applied() != n.work.applying || n.work.lost == nil && n.commit < n.applied() {
+			if n.applied() != n.work.applying || n.work.lostEntries == nil && n.commit < n.applied() {
 				t.Errorf("%s: applying %d, applied %d, commit %d", tt.name, n.work.applying, n.applied(), n.commit)
 			}
 		}
@@ -525,7 +525,7 @@ func TestLostLogIsBroughtBack(t *testing.T) {
 			must(t, n3.start())
 			r := n3.raft
 			if !r.storeUnhealthy() || r.checkEligibility() || r.status().storeErr == nil {
-				t.Fatalf("n3 has lost %v, and does not know it", r.work.lost)
+				t.Fatalf("n3 has lost %v, and does not know it", r.work.lostEntries)
 			}
 			s.do([]string{"timeout", "n2"})
 			s.run(nil)
@@ -538,7 +538,7 @@ func TestLostLogIsBroughtBack(t *testing.T) {
 			s.write("f")
 			s.same(fsm)
 			if r.storeUnhealthy() || r.status().storeErr != nil || len(fsm.restored) > 0 && by != "a newer snapshot" {
-				t.Errorf("n3 is still unhealthy or was needlessly restored: lost %v, restored %v", r.work.lost, fsm.restored)
+				t.Errorf("n3 is still unhealthy or was needlessly restored: lost %v, restored %v", r.work.lostEntries, fsm.restored)
 			}
 			if !r.hard.vote.is(r.leader) {
 				t.Errorf("n3 is free to vote in term %d, although it may have voted there before it lost data", r.hard.term)

@@ -38,9 +38,9 @@ var ErrOldVersion = errors.New("a server is older than the required version")
 // versions holds a server's own version and the version that its cluster requires (R42). Only the
 // main loop changes minimum, required and lacked.
 type versions struct {
-	minimum  atomic.Uint64 // the lowest Config.Version with which this server may start
-	required atomic.Uint64 // the version that receivers of entries must have; never above minimum
-	lacked   atomic.Uint64 // the version that the leader requires, if this server is too old for it
+	minimum          atomic.Uint64 // the lowest Config.Version with which this server may start
+	required         atomic.Uint64 // the version that receivers of entries must have; never above minimum
+	unmetRequirement atomic.Uint64 // the version that the leader requires, if this server is too old for it
 
 	// supported is the version to announce: Config.Version, or 0 if the StableStore cannot store
 	// the minimum.
@@ -103,7 +103,7 @@ func (v *versions) raise(w *writer, minimum, required uint64) {
 // drop forgets what the cluster that this server has left required.
 func (v *versions) drop(w *writer) {
 	v.satisfied.Store(0)
-	v.lacked.Store(0)
+	v.unmetRequirement.Store(0)
 	if v.minimum.Load() > 0 {
 		v.set(w, 0, 0)
 	}
@@ -115,12 +115,12 @@ func (v *versions) set(w *writer, minimum, required uint64) {
 	w.pending.version = &StableValue{Key: stablekeys.RequiredVersion, Bytes: encodeVersions(minimum, required)}
 }
 
-// hear stores two versions from a leader's request: the proposed minimum and the required version
-// (R42). It returns an error if this server is too old to receive entries.
-func (v *versions) hear(s *shared, w *writer, proposed, required uint64) error {
+// storeFromLeader stores two versions from a leader's request: the proposed minimum and the
+// required version (R42). It returns an error if this server is too old to receive entries.
+func (v *versions) storeFromLeader(s *shared, w *writer, proposed, required uint64) error {
 	if required > v.supported {
 		err := errTooOld(s.localID, v.supported, required)
-		if v.lacked.Swap(required) != required {
+		if v.unmetRequirement.Swap(required) != required {
 			s.logger.Error("this server gets no entries until it is upgraded", "error", err)
 		}
 		return err
@@ -140,7 +140,7 @@ func (v *versions) hear(s *shared, w *writer, proposed, required uint64) error {
 // older than the cluster's required version. The hint says that the server gets no entries until it
 // is upgraded.
 func (v *versions) explainWait(self ServerID, err error) error {
-	if required := v.lacked.Load(); err != nil && err != ErrRaftShutdown && required > 0 {
+	if required := v.unmetRequirement.Load(); err != nil && err != ErrRaftShutdown && required > 0 {
 		return fmt.Errorf("%w: this server gets no entries until it is upgraded: %v", err, errTooOld(self, v.supported, required))
 	}
 	return err

@@ -18,7 +18,7 @@ type versionCall struct {
 	version uint64
 	result  chan error // capacity 1
 
-	// round is the first heartbeat round of the current step of R42; 0 until a round has begun.
+	// round is the first heartbeat round of the current step; 0 until a round has begun.
 	round uint64
 
 	began     time.Time // when that round began
@@ -39,10 +39,10 @@ type versionGate struct {
 	checkAt time.Time // when the next awaited member counts as silent; zero if none is awaited
 }
 
-// proposed returns the version that the members must now store as the lowest Config.Version with
-// which they may start, or 0 if there is none. That is the second step of RequireVersion (R42),
-// after all members have announced that they support the version.
-func (g *versionGate) proposed() uint64 {
+// proposedMinimum returns the version that the members must now store as the lowest Config.Version
+// with which they may start, or 0 if there is none. That is the second step of RequireVersion
+// (R42), after all members have announced that they support the version.
+func (g *versionGate) proposedMinimum() uint64 {
 	if i := slices.IndexFunc(g.calls, func(c *versionCall) bool { return c.isStoring }); i >= 0 {
 		return g.calls[i].version
 	}
@@ -81,7 +81,7 @@ func (g *versionGate) end() {
 func (c *versionCall) advance(l *leadership) (isOver bool) {
 	v := &l.versions
 	// While any call has the members store a version, their answers wait for their disks.
-	c.awaitsDisks = c.awaitsDisks || l.gate.proposed() != 0
+	c.awaitsDisks = c.awaitsDisks || l.gate.proposedMinimum() != 0
 	switch {
 	case c.ctx.Err() != nil:
 		return true
@@ -92,7 +92,7 @@ func (c *versionCall) advance(l *leadership) (isOver bool) {
 	case c.round == 0:
 		c.beginRound(l)
 	}
-	awaitedUntil, err := c.poll(l)
+	awaitedUntil, err := c.checkAnswers(l)
 	switch {
 	case !awaitedUntil.IsZero():
 		l.gate.checkAt = sooner(l.gate.checkAt, awaitedUntil)
@@ -113,7 +113,7 @@ func (c *versionCall) advance(l *leadership) (isOver bool) {
 		// change.
 		v.raise(&l.writer, 0, c.version)
 	// A heartbeat proposes only one version, so this call waits for the other.
-	case l.gate.proposed() != 0:
+	case l.gate.proposedMinimum() != 0:
 		return false
 	default:
 		c.isStoring = true
@@ -129,19 +129,18 @@ func (c *versionCall) beginRound(l *leadership) {
 	c.round, c.began = l.reads.round+1, l.now
 	for _, p := range l.peers {
 		p.heartbeatAfter = time.Time{} // a silent member may just have returned
-		// This records how long such calls have been waiting for the peer.
 		p.versionWait.extend(l.now, l.conf())
 	}
 	l.sendHeartbeats()
 }
 
-// poll checks whether all members have announced support for the version, in answer to the call's
-// latest heartbeats (c.round) or later ones. While a member may still answer, poll returns when to
-// check again. After that, the error names the members that are too old or silent.
-func (c *versionCall) poll(l *leadership) (awaitedUntil time.Time, err error) {
+// checkAnswers checks whether all members have announced support for the version, in answer to the
+// call's latest round of heartbeats or a later one. While a member may still answer, checkAnswers
+// returns when to check again. After that, the error names the members that are too old or silent.
+func (c *versionCall) checkAnswers(l *leadership) (awaitedUntil time.Time, err error) {
 	var objections []string
 	if own := l.versions.supported; own < c.version {
-		objections = append(objections, hasVersion(l.localID, own))
+		objections = append(objections, describeOldServer(l.localID, own))
 	}
 	var awaited []*peer
 	for _, p := range l.peers {
@@ -150,44 +149,44 @@ func (c *versionCall) poll(l *leadership) (awaitedUntil time.Time, err error) {
 		case p.heartbeatRound < c.round || p.version == unannounced:
 			awaited = append(awaited, p)
 		case p.version.number < c.version:
-			objections = append(objections, hasVersion(p.server.ID, p.version.number))
+			objections = append(objections, describeOldServer(p.server.ID, p.version.number))
 		}
 	}
 	isRefused := len(objections) > 0
 	for _, p := range awaited {
-		if at := c.began.Add(c.patience(l, p, isRefused)); l.now.Before(at) {
+		if at := c.began.Add(c.answerTimeout(l, p, isRefused)); l.now.Before(at) {
 			return at, nil
 		}
 		objections = append(objections, fmt.Sprintf("%s does not answer", p.server.ID))
 	}
 	if len(objections) > 0 {
-		err = errNotYet(c.version, objections...)
+		err = errCannotRequire(c.version, objections...)
 	}
 	return time.Time{}, err
 }
 
-// patience returns how long a member may take to answer the heartbeats of this call of
+// answerTimeout returns how long a member may take to answer the heartbeats of this call of
 // RequireVersion. The time for which earlier calls have waited in vain is deducted, but the member
 // always has time to accept a new connection and answer. It gets no more than that if the call is
 // refused anyway.
-func (c *versionCall) patience(l *leadership, p *peer, isRefused bool) time.Duration {
+func (c *versionCall) answerTimeout(l *leadership, p *peer, isRefused bool) time.Duration {
 	const tripsToConnect = 5 // TCP, TLS, the transport's greeting and the heartbeat
 	// full is the usual time for a member's answer to an API call, and briefAnswerTime the least.
 	// pace.Network is the round trip to a distant majority, or 0.
 	full := l.conf().answerTime()
-	patience := min(full, briefAnswerTime+tripsToConnect*max(p.roundTrip, l.pace.Network))
+	timeout := min(full, briefAnswerTime+tripsToConnect*max(p.roundTrip, l.pace.Network))
 	switch {
 	case isRefused:
 	case c.awaitsDisks:
 		// The member may have to write a version to its disk before it answers.
-		patience = full + l.conf().hungAfter()
+		timeout = full + l.conf().hungAfter()
 	default:
-		patience = max(patience, full-p.versionWait.before(c.began))
+		timeout = max(timeout, full-p.versionWait.waitedUntil(c.began))
 	}
 	if end, ok := c.ctx.Deadline(); ok { // leave time to tell the caller which member is silent
-		patience = min(patience, end.Sub(c.began)/4*3)
+		timeout = min(timeout, end.Sub(c.began)/4*3)
 	}
-	return patience
+	return timeout
 }
 
 // briefAnswerTime is how long a nearby member may take to answer the heartbeat of a call of
@@ -209,17 +208,17 @@ func (w *versionWait) extend(now time.Time, conf *Config) {
 	w.last = now
 }
 
-// before returns how long calls of RequireVersion had waited for the peer at the time t.
-func (w *versionWait) before(t time.Time) time.Duration { return t.Sub(sooner(w.first, t)) }
+// waitedUntil returns how long calls of RequireVersion had waited for the peer at the time t.
+func (w *versionWait) waitedUntil(t time.Time) time.Duration { return t.Sub(sooner(w.first, t)) }
 
-// hasVersion returns the part of an error message that names a server that is too old.
-func hasVersion(id ServerID, version uint64) string {
+// describeOldServer returns the part of an error message that names a server that is too old.
+func describeOldServer(id ServerID, version uint64) string {
 	return fmt.Sprintf("%s has version %d", id, version)
 }
 
-// errNotYet returns the error of a refused RequireVersion, which matches ErrOldVersion. Each
+// errCannotRequire returns the error of a refused RequireVersion, which matches ErrOldVersion. Each
 // objection names a server that is too old or silent.
-func errNotYet(version uint64, objections ...string) error {
+func errCannotRequire(version uint64, objections ...string) error {
 	text := fmt.Sprintf("version %d cannot be required yet: %s; upgrade, start or remove these servers", version, strings.Join(objections, ", "))
 	return &matchingError{text, []error{ErrOldVersion}}
 }

@@ -20,7 +20,7 @@ import (
 // versionRequests holds a server's running requests that ask the leader to require an FSM version,
 // so that concurrent calls of RequireVersion can share one. It is safe for concurrent use.
 type versionRequests struct {
-	begun atomic.Uint64 // the number of the latest request
+	lastNumber atomic.Uint64 // the number of the latest request
 
 	mu      sync.Mutex
 	running []*versionRequest
@@ -41,20 +41,20 @@ type versionRequest struct {
 
 // versionCaller is a call of RequireVersion that looks for a request to share.
 type versionCaller struct {
-	after    uint64 // the number of the latest request when the call began
-	version  uint64
-	deadline time.Time
-	isUrgent bool // half of the call's time has passed
+	lastRequestAtStart uint64 // the number of the latest request when the call began
+	version            uint64
+	deadline           time.Time
+	isPastHalfTime     bool // half of the call's time has passed
 
-	// isInDoubt is true if the call has waited for a request that may have had an effect.
-	isInDoubt bool
+	// mayHaveHadEffect is true if the call has waited for a request that may have had an effect.
+	mayHaveHadEffect bool
 }
 
 // mayAwait reports whether a call of RequireVersion may wait for another call's request to the
 // leader, instead of making its own. The versions must be equal. A call that has used half of its
-// time (isUrgent) waits only for a request that began after it and ends by its deadline.
+// time waits only for a request that began after it and ends by its deadline.
 func (c *versionCaller) mayAwait(req *versionRequest) bool {
-	if req.version != c.version || c.isUrgent && (req.number <= c.after || req.deadline.After(c.deadline)) {
+	if req.version != c.version || c.isPastHalfTime && (req.number <= c.lastRequestAtStart || req.deadline.After(c.deadline)) {
 		return false
 	}
 	// With much less time, the leader may give up on a member that this call can wait for.
@@ -70,7 +70,7 @@ func (q *versionRequests) join(c *versionCaller) (req *versionRequest, isNew boo
 	if i := slices.IndexFunc(q.running, c.mayAwait); i >= 0 {
 		return q.running[i], false
 	}
-	req = &versionRequest{number: q.begun.Add(1), version: c.version, began: time.Now(), deadline: c.deadline, done: make(chan struct{})}
+	req = &versionRequest{number: q.lastNumber.Add(1), version: c.version, began: time.Now(), deadline: c.deadline, done: make(chan struct{})}
 	q.running = append(q.running, req)
 	return req, true
 }
@@ -90,10 +90,9 @@ func (q *versionRequests) finish(req *versionRequest, err error) {
 func (r *Raft) shareVersionRequest(ctx context.Context, version uint64) error {
 	deadline, _ := ctx.Deadline()
 	began, before := time.Now(), r.status()
-	// Requests are numbered, so after tells which of them began before this call.
-	c := &versionCaller{after: r.versions.requests.begun.Load(), version: version, deadline: sooner(deadline, began.Add(maxLeaderCall))}
+	c := &versionCaller{lastRequestAtStart: r.versions.requests.lastNumber.Load(), version: version, deadline: sooner(deadline, began.Add(maxLeaderCall))}
 	err := r.awaitVersionRequests(ctx, c)
-	if !c.isInDoubt || !errors.Is(err, ErrNoEffect) {
+	if !c.mayHaveHadEffect || !errors.Is(err, ErrNoEffect) {
 		return err
 	}
 	// A leader's refusal covers the earlier requests of its term. Without a leader none was sent.
@@ -105,9 +104,9 @@ func (r *Raft) shareVersionRequest(ctx context.Context, version uint64) error {
 }
 
 // awaitVersionRequests waits for other calls' requests to the leader until RequireVersion has
-// succeeded for the version, or a request that began after this call (c.after) is refused. If there
-// is no request to wait for, it makes one and returns its result. If c.isInDoubt is set, the caller
-// must not trust an ErrNoEffect in the result.
+// succeeded for the version, or a request that began after this call is refused. If there is no
+// request to wait for, it makes one and returns its result. If c.mayHaveHadEffect is set, the
+// caller must not trust an ErrNoEffect in the result.
 func (r *Raft) awaitVersionRequests(ctx context.Context, c *versionCaller) error {
 	q, version := &r.versions.requests, c.version
 	halfTime := time.After(time.Until(c.deadline) / 2)
@@ -120,17 +119,16 @@ func (r *Raft) awaitVersionRequests(ctx context.Context, c *versionCaller) error
 		}
 		select {
 		case <-req.done:
-			// isInDoubt records that an awaited request may have raised the version.
-			c.isInDoubt = c.isInDoubt || !errors.Is(req.err, ErrNoEffect)
-			if req.number > c.after && errors.Is(req.err, ErrOldVersion) {
+			c.mayHaveHadEffect = c.mayHaveHadEffect || !errors.Is(req.err, ErrNoEffect)
+			if req.number > c.lastRequestAtStart && errors.Is(req.err, ErrOldVersion) {
 				return req.err
 			}
-		// The call must keep time for a request of its own, so join becomes stricter (isUrgent).
-		// The request that the call leaves may still succeed.
+		// The call must keep time for a request of its own, so join becomes stricter. The request
+		// that the call leaves may still succeed.
 		case <-halfTime:
-			c.isUrgent, c.isInDoubt = true, true
+			c.isPastHalfTime, c.mayHaveHadEffect = true, true
 		case <-ctx.Done():
-			c.isInDoubt = true
+			c.mayHaveHadEffect = true
 			if r.status().leader.ID == "" {
 				return withoutEffect(r.explainTimeout(ctx.Err(), nil))
 			}
@@ -150,7 +148,7 @@ func (r *Raft) requestVersion(ctx context.Context, version uint64) error {
 	if r.isLedBy(slow) && slow.Version < version {
 		// The read shows that the term has not ended.
 		if _, err := r.ReadIndex(ctx); err == nil && r.isLedBy(slow) {
-			return withoutEffect(errNotYet(version, hasVersion(slow.ID, slow.Version)))
+			return withoutEffect(errCannotRequire(version, describeOldServer(slow.ID, slow.Version)))
 		}
 	}
 	// A refusal counts as slow if it takes over twice as long as a nearby member may take to

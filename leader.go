@@ -92,9 +92,9 @@ type peer struct {
 	server      Server
 	removal     removal
 
-	// lanes limits the bytes that all groups have in flight to the peer's host (R40); nil for a
-	// single group.
-	lanes *budget.Destination
+	// hostBudget limits the bytes that all groups have in flight to the peer's host (R40); nil for
+	// a single group.
+	hostBudget *budget.Destination
 
 	// The state of replication to the peer.
 	progress   progress.Progress
@@ -104,9 +104,9 @@ type peer struct {
 	// pipeline.
 	rpcsBeforePipeline int
 
-	heartbeats *heartbeatMailbox // nil until the first heartbeat is sent
-	sending    *outgoingSnapshot // the snapshot being sent; nil if none
-	installed  uint64            // the index of the snapshot that the peer has installed, until it takes the entries after it
+	heartbeats       *heartbeatMailbox // nil until the first heartbeat is sent
+	outgoingSnapshot *outgoingSnapshot // the snapshot being sent; nil if none
+	installed        uint64            // the index of the snapshot that the peer has installed, until it takes the entries after it
 
 	// canResumeSnapshot is true if the peer can report how many bytes of a snapshot it has
 	// received.
@@ -123,8 +123,8 @@ type peer struct {
 	awaitedIndex uint64
 
 	// Facts learned from the peer's responses.
-	answered bool      // at least one request to the peer has succeeded in this term
-	contact  time.Time // the send time of the last successful request
+	hasAnswered bool      // at least one request to the peer has succeeded in this term
+	contact     time.Time // the send time of the last successful request
 
 	// answeredRound is the latest read round that the peer confirmed, by any response.
 	answeredRound uint64
@@ -140,9 +140,9 @@ type peer struct {
 	// (timeAck).
 	overtookAt time.Time
 
-	cluster clusterid.Member // the peer's cluster ID
-	version announcedVersion // the version that the peer has announced (R42)
-	list    peerConfig       // the configuration that the peer has reported (R44)
+	cluster        clusterid.Member // the peer's cluster ID
+	version        announcedVersion // the version that the peer has announced (R42)
+	reportedConfig peerConfig       // the configuration that the peer has reported (R44)
 	peerHealth
 	ranking
 
@@ -154,8 +154,8 @@ type peer struct {
 
 	// Evidence for promoting the peer to voter or suspending it (R30).
 
-	// acknowledged is the highest index that the peer has ever acknowledged to this leader.
-	acknowledged uint64
+	// highestAcknowledged is the highest index that the peer has ever acknowledged to this leader.
+	highestAcknowledged uint64
 
 	// lostLog is true if the peer has lost entries that it had acknowledged, and not regained them
 	// yet.
@@ -165,8 +165,9 @@ type peer struct {
 
 	catchUp progress.CatchUp // tracks whether a Staging peer keeps up with the log
 
-	// callsBack is true if the peer has announced that it will prove that it can reach the leader.
-	callsBack bool
+	// announcedCallBack is true if the peer has announced that it will prove that it can reach the
+	// leader.
+	announcedCallBack bool
 
 	calledBack bool // a request from the peer has reached this leader
 
@@ -177,10 +178,10 @@ type peer struct {
 	// not help.
 	reconnectBackoff again.Backoff
 
-	retryAt        time.Time // only heartbeats are sent before this time
-	silent         bool      // the last heartbeat to the peer failed
-	missedAt       time.Time // when a heartbeat last failed
-	heartbeatAfter time.Time // after a failure, no heartbeat is sent before this time
+	retryAt             time.Time // only heartbeats are sent before this time
+	lastHeartbeatFailed bool
+	heartbeatFailedAt   time.Time // when a heartbeat last failed
+	heartbeatAfter      time.Time // after a failure, no heartbeat is sent before this time
 }
 
 // removal tracks a peer that is no longer in the latest configuration. For a limited time the
@@ -245,7 +246,7 @@ func (n *node) endLeadership(l *leadership) {
 		n.fsm.awaited.leave(f)
 	}
 	if n.state != Shutdown {
-		n.proposals.refuseSome(lossOfBarrier)
+		n.proposals.refuseSome(queuedBarrierError)
 		n.proposals.refuse(ErrNotLeader) // proposals still queued because the leader was saturated
 	}
 	l.reads.fail(ErrLeadershipLost)
@@ -263,7 +264,7 @@ func (n *node) endLeadership(l *leadership) {
 		}
 	}
 	l.gate.end()
-	l.endRestore(ErrLeadershipLost)
+	l.failRestore(ErrLeadershipLost)
 	n.leaveTransfer(l.transfer)
 	n.leaveStalled()
 }
@@ -318,10 +319,10 @@ func (l *leadership) flushLeader() {
 	l.dropRemoved()
 }
 
-// settle queues the futures of newly committed entries for the FSM. before is the previous commit
-// index. The future of a configuration entry need not wait for the FSM, unless that is a
-// ConfigurationStore, so it goes to completeChanges instead.
-func (l *leadership) settle(before uint64) {
+// queueCommittedFutures queues the futures of newly committed entries for the FSM. before is the
+// previous commit index. The future of a configuration entry need not wait for the FSM, unless that
+// is a ConfigurationStore, so it goes to completeChanges instead.
+func (l *leadership) queueCommittedFutures(before uint64) {
 	n := 0
 	for ; n < len(l.futures) && l.futures[n].log.Index <= l.commit; n++ {
 		f := l.futures[n]
@@ -362,7 +363,7 @@ func (l *leadership) updatePeers() {
 	latest := l.configs.latest()
 	l.voters = latest.config.voters()
 	for _, p := range l.peers {
-		p.list.forget()
+		p.reportedConfig.forget()
 		if _, ok := latest.config.find(p.server.ID); !ok && !p.removed() {
 			p.removal = removal{latest.index, l.now.Add(4 * l.conf().ElectionTimeout)}
 			l.note.peerRemoved(p.server, l.log.last.index)
@@ -383,7 +384,7 @@ func (l *leadership) updatePeers() {
 			server:             s,
 			progress:           progress.New(l.log.last.index, l.window),
 			rpcsBeforePipeline: 1,
-			lanes:              l.conf().Coordinator.lanesTo(s.ID),
+			hostBudget:         l.conf().Coordinator.hostBudgetFor(s.ID),
 			contact:            l.now,
 		})
 		l.note.peerAdded(s)
@@ -467,10 +468,10 @@ func (l *leadership) checkQuorum() {
 		if l.lacksMajority() {
 			l.leadWithoutMajority()
 		}
-	case l.silentSecondVoter() != nil:
+	case l.pendingSecondVoter() != nil:
 		if !l.hasWarnedInRole {
 			l.hasWarnedInRole = true
-			l.note.secondSilent(l.silentSecondVoter().server)
+			l.note.secondSilent(l.pendingSecondVoter().server)
 		}
 		l.failWaiting(LogCommand, LogNoop)
 		l.quorumCheckAt, l.quorumLostAt = l.now.Add(conf.LeaderLeaseTimeout), time.Time{}
@@ -498,9 +499,9 @@ func (l *leadership) noteRunning() {
 // lease runs out regardless (R20).
 func (l *leadership) stoodStill(since time.Time) time.Duration {
 	if l.group != nil {
-		return l.group.paused(since)
+		return l.group.pausedSince(since)
 	}
-	return l.stalls.between(since, l.now)
+	return l.stalls.totalBetween(since, l.now)
 }
 
 // lastQuorum returns when this leader last had contact with a majority of the voters.
@@ -511,10 +512,10 @@ func (l *leadership) lastContactWith(voters []ServerID) time.Time {
 	return quorumContact(voters, l.localID, l.now, func(id ServerID) time.Time {
 		if p := l.peer(id); p != nil {
 			if p.isSuspended() {
-				return p.contact // see vouchFor
+				return p.contact // see extendContactOfSuspended
 			}
 			trip := p.roundTrip
-			if !p.answered {
+			if !p.hasAnswered {
 				// No response yet: estimate the round trip from the election.
 				trip = l.election.voteTook
 			}
@@ -525,11 +526,11 @@ func (l *leadership) lastContactWith(voters []ServerID) time.Time {
 	})
 }
 
-// silentSecondVoter returns the voter that this leader added while it was the only voter, or nil if
-// the new voter has stored that change. Until it has, no server can be elected without this
+// pendingSecondVoter returns the voter that this leader added while it was the only voter, or nil
+// if the new voter has stored that change. Until it has, no server can be elected without this
 // leader's vote, and a new leader could not reach a quorum either. So this leader does not step
 // down, which lets an operator undo a mistyped address (R24).
-func (l *leadership) silentSecondVoter() *peer {
+func (l *leadership) pendingSecondVoter() *peer {
 	if l.soleVoterChange == 0 || l.soleVoterChange != l.configs.latest().index {
 		return nil
 	}
@@ -549,5 +550,5 @@ func (l *leadership) heardFrom(p *peer, sent time.Time, round uint64) {
 		p.contact = sent
 	}
 	p.answeredRound = max(p.answeredRound, round)
-	p.answered = true
+	p.hasAnswered = true
 }

@@ -25,7 +25,7 @@ import (
 // all, the quorum check is about to end the leadership instead.
 func (l *leadership) holdsProposals() bool {
 	// A former sole voter needs the voter that it has added, which has not stored that change yet.
-	if p := l.silentSecondVoter(); p != nil && (!p.answered || p.silent || l.isOverdue(p)) {
+	if p := l.pendingSecondVoter(); p != nil && (!p.hasAnswered || p.lastHeartbeatFailed || l.isAnswerOverdue(p)) {
 		return true
 	}
 	return l.isHeldUpBy(func(p *peer) bool { return l.isRefusing(p) || p.takesNoEntries() })
@@ -34,21 +34,21 @@ func (l *leadership) holdsProposals() bool {
 // isRefusing reports whether a peer is reachable but does not accept the entries that it lacks: a
 // request with entries has failed, and the peer has answered a heartbeat since.
 func (l *leadership) isRefusing(p *peer) bool {
-	return !p.refusedSince.IsZero() && p.reportedAt.After(p.refusedSince) && p.progress.Match < l.log.last.index
+	return !p.failingSince.IsZero() && p.reportedAt.After(p.failingSince) && p.progress.Match < l.log.last.index
 }
 
-// lacksMajority reports whether this leader cannot commit because voters that answer have a lasting
-// health problem that keeps them from acknowledging entries.
+// lacksMajority reports whether this leader cannot commit because voters that answer have a
+// persistent health problem that keeps them from acknowledging entries.
 func (l *leadership) lacksMajority() bool { return l.isHeldUpBy((*peer).takesNoEntries) }
 
-// takesNoEntries reports whether the leader has observed a lasting health problem that keeps the
+// takesNoEntries reports whether the leader has observed a persistent health problem that keeps the
 // peer from acknowledging entries.
-func (p *peer) takesNoEntries() bool { return !p.observed.Allow(health.Acknowledge) }
+func (p *peer) takesNoEntries() bool { return !p.observedConditions.Allow(health.Acknowledge) }
 
 // isHeldUpBy reports whether faulty peers keep the leader from committing: isFaulty holds for some
 // peer, and the voters that answer and are not faulty are no majority.
 func (l *leadership) isHeldUpBy(isFaulty func(*peer) bool) bool {
-	return slices.ContainsFunc(l.peers, isFaulty) && !l.isMajority(l.voters, func(p *peer) bool { return !isFaulty(p) && !l.isOverdue(p) })
+	return slices.ContainsFunc(l.peers, isFaulty) && !l.isMajority(l.voters, func(p *peer) bool { return !isFaulty(p) && !l.isAnswerOverdue(p) })
 }
 
 // leadWithoutMajority runs at each quorum check while too few voters accept the leader's entries
@@ -62,8 +62,8 @@ func (l *leadership) leadWithoutMajority() {
 		return
 	}
 	// Without a commit in its term, a leader can neither serve reads nor remove a voter. termStart
-	// is the term's first entry, and lastingAfter the time after which a failure counts as lasting.
-	isUseless := l.commit < l.termStart && l.now.Sub(l.autoTransfer.electedAt) >= l.conf().lastingAfter()
+	// is the index of the term's first entry.
+	isUseless := l.commit < l.termStart && l.now.Sub(l.autoTransfer.electedAt) >= l.conf().peerFailureTimeout()
 	isAtFault := l.wouldOthersCommit()
 	if !isUseless && !isAtFault {
 		l.failWaiting(LogCommand)
@@ -87,10 +87,10 @@ const slowDiskPatience = 6
 // and wait for a stalling disk, although the requests time out.
 func (l *leadership) awaitsSlowDisks() bool {
 	return l.isMajority(l.voters, func(p *peer) bool {
-		// The limit is slowDiskPatience times as long as a peer may otherwise fail to take entries.
-		isWriting := p.reportedLast > p.progress.Match && p.reported&DiskStalls != 0 &&
-			l.now.Sub(p.refusedSince)/slowDiskPatience < l.conf().lastingAfter()
-		return !l.isOverdue(p) && (isWriting || !p.takesNoEntries())
+		// A stalling disk gets slowDiskPatience times the usual timeout.
+		isWriting := p.reportedLastIndex > p.progress.Match && p.reportedFlags&DiskStalls != 0 &&
+			l.now.Sub(p.failingSince)/slowDiskPatience < l.conf().peerFailureTimeout()
+		return !l.isAnswerOverdue(p) && (isWriting || !p.takesNoEntries())
 	})
 }
 
@@ -99,20 +99,20 @@ func (l *leadership) awaitsSlowDisks() bool {
 // that gets the entries does not count: it would win with its longer log, and reach the others no
 // better. Without the committed entries, the others could not replace this leader at all.
 func (l *leadership) wouldOthersCommit() bool {
-	unreached := l.votersWhere(l.isUnreached)
-	hasCommitted := func(p *peer) bool { return p.reportedLast >= l.forks.knownCommit() }
+	unreached := l.votersWhere(l.areEntriesLostInTransit)
+	hasCommitted := func(p *peer) bool { return p.reportedLastIndex >= l.forks.knownCommit() }
 	return len(unreached) >= quorumSize(len(l.voters)) && slices.ContainsFunc(unreached, hasCommitted)
 }
 
-// isUnreached reports whether a peer's only fault is that the leader's entries get lost on the way
-// to it. A slow disk causes timeouts too, but then the peer's heartbeat responses show a longer
-// log. The responses of hashicorp/raft do not show that, so the result is false unless the peer is
-// known to run this library.
-func (l *leadership) isUnreached(p *peer) bool {
+// areEntriesLostInTransit reports whether a peer's only fault is that the leader's entries get lost
+// on the way to it. A slow disk causes timeouts too, but then the peer's heartbeat responses show a
+// longer log. The responses of hashicorp/raft do not show that, so the result is false unless the
+// peer is known to run this library.
+func (l *leadership) areEntriesLostInTransit(p *peer) bool {
 	err := p.failureLogs.last.err
-	runsThisLibrary := p.reported != 0 || p.callsBack || p.cluster.Last != clusterid.Absent
+	runsThisLibrary := p.reportedFlags != 0 || p.announcedCallBack || p.cluster.Last != clusterid.Absent
 	// Until the first acknowledgement, only an entry of this term shows that any has arrived.
-	hasNothingArrived := p.reportedLast <= p.progress.Match || p.progress.Match == 0 && p.reportedLast < l.termStart
+	hasNothingArrived := p.reportedLastIndex <= p.progress.Match || p.progress.Match == 0 && p.reportedLastIndex < l.termStart
 	areRequestsLost := runsThisLibrary && p.takesNoEntries() && (dial.IsTimeout(err) || dial.IsHangUp(err))
 	// Apart from taking no entries, the peer must have no problem that prevents acknowledgements.
 	return areRequestsLost && hasNothingArrived && (l.conditionsOf(p) &^ health.NoEntries).Allow(health.Acknowledge)
@@ -143,9 +143,9 @@ func (l *leadership) failWaiting(types ...LogType) {
 	l.proposals.refuseSome(failure)
 }
 
-// lossOfBarrier returns the error for a barrier that is still queued when the leadership ends, or
-// nil if f is no barrier. Services expect the same error as if the barrier had been appended.
-func lossOfBarrier(f *logFuture) error {
+// queuedBarrierError returns the error for a barrier that is still queued when the leadership ends,
+// or nil if f is no barrier. Services expect the same error as if the barrier had been appended.
+func queuedBarrierError(f *logFuture) error {
 	if f.log.Type != LogBarrier {
 		return nil
 	}

@@ -176,7 +176,7 @@ func (q *readQueue) close(err error) {
 // leadership for the reads that waited for it. If the only other voter has never answered, every
 // round counts as confirmed, because that voter cannot be elected without this leader's vote (R24).
 func (l *leadership) confirmReads() {
-	if l.silentSecondVoter() != nil {
+	if l.pendingSecondVoter() != nil {
 		l.reads.confirm(l.reads.round)
 		return
 	}
@@ -344,7 +344,7 @@ func (n *node) beginLoneRead(f *verifyFuture) *loneRead {
 		reads.waiting = slices.DeleteFunc(reads.waiting, isVerified)
 		reads.add(n.commit, f)
 	}
-	return &loneRead{loneReads: a, server: n.shared, index: n.commit, voter: p.server, had: p.leastReport(p.progress.Match), heartbeat: n.leading.heartbeatFor(p)}
+	return &loneRead{loneReads: a, server: n.shared, index: n.commit, voter: p.server, had: p.minExpectedLastIndex(p.progress.Match), heartbeat: n.leading.heartbeatFor(p)}
 }
 
 // isVerified reports whether a waiting read is a call of VerifyLeader that its own heartbeat has
@@ -504,8 +504,8 @@ func (n *node) promise(asked bool) time.Duration {
 	return length
 }
 
-// promising reports whether a lease promise currently forbids this node to vote or campaign.
-func (n *node) promising() bool { return n.now.Before(n.promised.until) }
+// hasLeasePromise reports whether a lease promise currently forbids this node to vote or campaign.
+func (n *node) hasLeasePromise() bool { return n.now.Before(n.promised.until) }
 
 // asksPromises reports whether this leader's heartbeats ask the voters to promise not to vote, as
 // lease reads require.

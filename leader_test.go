@@ -136,13 +136,13 @@ func TestSnapshotFollowsTheAddress(t *testing.T) {
 	s.do([]string{"lead", "n1"})
 	l := s.node("n1").raft.leading
 	p := l.peers[0]
-	p.sending = &outgoingSnapshot{over: make(chan struct{})}
-	if l.readdress(p, p.server); p.sending == nil {
+	p.outgoingSnapshot = &outgoingSnapshot{over: make(chan struct{})}
+	if l.readdress(p, p.server); p.outgoingSnapshot == nil {
 		t.Error("the transfer was cancelled although the address is the same")
 	}
 	moved := p.server
 	moved.Address = "elsewhere"
-	if l.readdress(p, moved); p.sending != nil {
+	if l.readdress(p, moved); p.outgoingSnapshot != nil {
 		t.Error("the snapshot goes on to the old address")
 	}
 }
@@ -156,11 +156,11 @@ func TestBestSuccessor(t *testing.T) {
 		return &peer{server: Server{Voter, id, "addr"}, progress: progress.Progress{Match: match}, contact: now}
 	}
 	silent, late := voter("s", 99), voter("l", 98)
-	silent.observed, late.observed = health.Down, health.Down
+	silent.observedConditions, late.observedConditions = health.Down, health.Down
 	nonvoter := voter("n", 99)
 	nonvoter.server.Suffrage = Nonvoter
 	bad, avoiding := voter("bad", 99), voter("avoiding", 98)
-	bad.reported, avoiding.reported = DiskStalls, AvoidsLeadership
+	bad.reportedFlags, avoiding.reportedFlags = DiskStalls, AvoidsLeadership
 	removed := voter("r", 99)
 	removed.removal.index = 1
 	for _, tt := range []struct {

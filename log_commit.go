@@ -9,22 +9,22 @@ package raft
 type commitment struct {
 	commit uint64
 
-	// stored is the LogStore's commit index at the start. Entries up to it must not be overwritten,
-	// although they are applied only once commit reaches them.
-	stored uint64
+	// storedAtStart is the LogStore's commit index at the start. Entries up to it must not be
+	// overwritten, although they are applied only once commit reaches them.
+	storedAtStart uint64
 
 	// isFromLeader is true once this server has committed as a leader, or has heard a leader's
 	// commit index. Until then the index comes from the server's own stores (R46).
 	isFromLeader bool
 
-	// firstHeard is the first commit index that this server has heard since its start, for as long
-	// as the server is writing the entries up to that index. Otherwise it is 0.
-	firstHeard uint64
+	// firstHeardCommit is the first commit index that this server has heard since its start, for as
+	// long as the server is writing the entries up to that index. Otherwise it is 0.
+	firstHeardCommit uint64
 }
 
 // protected returns the index of the last entry that no leader may overwrite. That is the commit
-// index or, if higher, the one that the LogStore had at the start (stored).
-func (c *commitment) protected() uint64 { return max(c.commit, c.stored) }
+// index or, if higher, the one that the LogStore had at the start.
+func (c *commitment) protected() uint64 { return max(c.commit, c.storedAtStart) }
 
 // raise records that the entries up to index are committed, and reports whether the commit index
 // has grown. Only node.commitTo calls it, because only a real commit may confirm a snapshot from a
@@ -37,13 +37,13 @@ func (c *commitment) raise(index uint64) bool {
 	return true
 }
 
-// hear notes a commit index that a leader has sent, before raise is called with it. The first such
-// index that is at least this server's own confirms the commit index with which the server started
-// (R46). An equal index counts, because an idle leader may have committed nothing beyond the
-// follower's snapshot.
-func (c *commitment) hear(index uint64) {
+// noteHeardCommit notes a commit index that a leader has sent, before raise is called with it. The
+// first such index that is at least this server's own confirms the commit index with which the
+// server started (R46). An equal index counts, because an idle leader may have committed nothing
+// beyond the follower's snapshot.
+func (c *commitment) noteHeardCommit(index uint64) {
 	if !c.isFromLeader && index > 0 && index >= c.commit {
-		c.isFromLeader, c.firstHeard = true, index
+		c.isFromLeader, c.firstHeardCommit = true, index
 	}
 }
 
@@ -53,7 +53,7 @@ func (c *commitment) load(index uint64) { c.commit = max(c.commit, index) }
 
 // protect notes the commit index that the LogStore has at the start, so that no leader may
 // overwrite the entries up to it.
-func (c *commitment) protect(index uint64) { c.stored = index }
+func (c *commitment) protect(index uint64) { c.storedAtStart = index }
 
 // adoptSnapshot raises the commit index to the last index of a snapshot from which the log now
 // continues. Unlike a commit, this does not confirm the snapshot, which may come from a Restore
@@ -66,9 +66,8 @@ func (c *commitment) adoptSnapshot(index uint64) { c.commit = max(c.commit, inde
 func (c *commitment) holdInDispute(index uint64) { c.commit = max(c.commit, index) }
 
 // abandonAfter forgets that the entries after index were committed, because their history is given
-// up. The commit index that the LogStore had at the start (stored) no longer protects any entry
-// either.
-func (c *commitment) abandonAfter(index uint64) { c.commit, c.stored = min(c.commit, index), 0 }
+// up. The commit index that the LogStore had at the start no longer protects any entry either.
+func (c *commitment) abandonAfter(index uint64) { c.commit, c.storedAtStart = min(c.commit, index), 0 }
 
 // commitTo raises the commit index to index, if that is higher. A leader also queues the futures of
 // the newly committed entries, and steps down if it is no longer a voter.
@@ -82,7 +81,7 @@ func (n *node) commitTo(index uint64) {
 	if n.leading == nil {
 		return
 	}
-	n.leading.settle(before)
+	n.leading.queueCommittedFutures(before)
 	n.leading.stepDownIfNoVoter()
 }
 
@@ -91,8 +90,9 @@ func (n *node) commitTo(index uint64) {
 // entries begin at l.termStart. The leader counts itself only if it is a voter, and only for
 // durable entries (R4).
 func (l *leadership) advanceCommit() {
-	// A membership change that this leader made as the only voter needs no majority.
-	l.commitSoleChange() // the only exception (R24)
+	// A membership change that this leader made as the only voter is the one exception: it needs no
+	// majority (R24).
+	l.commitSoleVoterChange()
 	// That commit may have ended the leadership.
 	if !l.isOver() {
 		l.commitTo(commitIndex(l.voters, l.matchOf, l.termStart, l.commit))
@@ -126,15 +126,15 @@ func (l *leadership) matchOf(id ServerID) uint64 {
 	return 0
 }
 
-// commitSoleChange commits a membership change that this leader made as the only voter, once its
-// own copy is durable (R24). A reachable new voter first gets time to respond, because the caller
-// of the change will assume that the new voter is active once the call returns.
-func (l *leadership) commitSoleChange() {
+// commitSoleVoterChange commits a membership change that this leader made as the only voter, once
+// its own copy is durable (R24). A reachable new voter first gets time to respond, because the
+// caller of the change will assume that the new voter is active once the call returns.
+func (l *leadership) commitSoleVoterChange() {
 	// settled is the index to commit: the change's own, or the one before it while the leader waits
 	// for a new voter that has not stored the change, and to which no request has failed.
 	settled := l.soleVoterChange
 	if settled > l.commit && l.now.Before(l.soleVoterWaitsUntil) {
-		if p := l.silentSecondVoter(); p != nil && p.failures == 0 {
+		if p := l.pendingSecondVoter(); p != nil && p.failures == 0 {
 			settled--
 		}
 	}

@@ -49,7 +49,7 @@ func (n *node) shownLast() entryID {
 // host.
 func (n *node) shownCommit() uint64 {
 	switch {
-	case !n.commitment.isFromLeader && !n.conf().RestoreCommittedLogs, n.writesFirstHeard():
+	case !n.commitment.isFromLeader && !n.conf().RestoreCommittedLogs, n.isWritingFirstHeardCommit():
 		return 0
 	case n.group != nil:
 		return n.commit
@@ -58,47 +58,47 @@ func (n *node) shownCommit() uint64 {
 	}
 }
 
-// writesFirstHeard reports whether this server is writing the entries up to the first commit index
-// that it has heard. The FSM waits meanwhile, because CommitIndex shows 0 until that write ends,
-// and must cover every entry that the FSM gets. The wait does not apply to one of a host's many
-// groups, or with RestoreCommittedLogs.
-func (n *node) writesFirstHeard() bool {
-	return n.commitment.firstHeard > 0 && n.group == nil && !n.conf().RestoreCommittedLogs
+// isWritingFirstHeardCommit reports whether this server is writing the entries up to the first
+// commit index that it has heard. The FSM waits meanwhile, because CommitIndex shows 0 until that
+// write ends, and must cover every entry that the FSM gets. The wait does not apply to one of a
+// host's many groups, or with RestoreCommittedLogs.
+func (n *node) isWritingFirstHeardCommit() bool {
+	return n.commitment.firstHeardCommit > 0 && n.group == nil && !n.conf().RestoreCommittedLogs
 }
 
-// endFirstHeard clears firstHeard, the first commit index that this server has heard, once the
-// write of the entries up to it has succeeded or failed. The FSM waits while firstHeard is set, and
+// expireFirstHeardCommit clears the first commit index that this server has heard, once the write
+// of the entries up to it has succeeded or failed. The FSM waits while firstHeardCommit is set, and
 // must go on after a failure too, since only a snapshot may free the disk.
-func (n *node) endFirstHeard() {
-	isWriting := n.log.durable < n.commitment.firstHeard && n.commitment.firstHeard <= n.log.last.index
+func (n *node) expireFirstHeardCommit() {
+	isWriting := n.log.durable < n.commitment.firstHeardCommit && n.commitment.firstHeardCommit <= n.log.last.index
 	if !isWriting {
-		n.commitment.firstHeard = 0
+		n.commitment.firstHeardCommit = 0
 	}
 }
 
-// toldCommit returns the commit index that a leader sends to followers. It does not exceed the
-// leader's CommitIndex, because services rely on no follower having applied more than that (R46).
-// The result is 0 while the commit index comes from a snapshot that no leader has confirmed.
-func (n *node) toldCommit() uint64 { return min(n.forks.knownCommit(), n.shownCommit()) }
+// commitForFollowers returns the commit index that a leader sends to followers. It does not exceed
+// the leader's CommitIndex, because services rely on no follower having applied more than that
+// (R46). The result is 0 while the commit index comes from a snapshot that no leader has confirmed.
+func (n *node) commitForFollowers() uint64 { return min(n.forks.knownCommit(), n.shownCommit()) }
 
 // commitFor returns the commit index for a peer's next request. It returns 0 if the request only
 // probes for the end of the matching log, without entries, at a point below the commit index.
 // Otherwise a restarted follower would commit its whole log, and look caught up. The exception is a
 // probe that is repeated after an error, since that follower may never get further.
 func (l *leadership) commitFor(p *peer) uint64 {
-	commit := l.toldCommit()
+	commit := l.commitForFollowers()
 	if p.progress.ProbesEmpty() && p.progress.Next <= commit && p.replicator.hasAnswered {
 		return 0
 	}
 	return commit
 }
 
-// publishToldCommit publishes the leader's status, which other goroutines read, if followers are
-// about to get a higher commit index than it shows. It must be called before a request leaves. A
-// follower can apply the request's commit index before this step ends, and CommitIndex and lease
-// reads (R20) must cover that.
-func (l *leadership) publishToldCommit() {
-	if l.toldCommit() > l.published.latest.shown.commitIndex {
+// publishCommitBeforeSending publishes the leader's status, which other goroutines read, if
+// followers are about to get a higher commit index than it shows. It must be called before a
+// request leaves. A follower can apply the request's commit index before this step ends, and
+// CommitIndex and lease reads (R20) must cover that.
+func (l *leadership) publishCommitBeforeSending() {
+	if l.commitForFollowers() > l.published.latest.shown.commitIndex {
 		l.publish()
 	}
 }
@@ -139,7 +139,6 @@ func (p *published) showLastWrite(b *batch) {
 	defer p.mu.Unlock()
 	if last := idOf(b.entries[len(b.entries)-1]); last.index > p.latest.shown.last.index {
 		p.latest.shown.last = last
-		// The cached copy of the status is out of date now.
-		p.frozen.Store(nil)
+		p.cachedCopy.Store(nil)
 	}
 }

@@ -610,7 +610,7 @@ func TestAppendWatchTellsNewEntries(t *testing.T) {
 	isNew := map[string]bool{}
 	for _, id := range []string{"n1", "n2", "n3"} {
 		note := func(entries []*Log, firstNew uint64) { isNew[id] = entries[0].Index >= firstNew }
-		s.node(id).raft.appendWatch.note.Store(&note)
+		s.node(id).raft.appendWatch.watcher.Store(&note)
 	}
 	play("cut n3", "apply n1 a", "run", "heal", "wait 1s n1")
 	if want := map[string]bool{"n1": true, "n2": true, "n3": false}; !maps.Equal(isNew, want) {

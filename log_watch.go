@@ -14,7 +14,7 @@ import (
 func init() {
 	private.WatchAppends = func(node, note any) {
 		f := note.(func([]*Log, uint64))
-		node.(*Raft).appendWatch.note.Store(&f)
+		node.(*Raft).appendWatch.watcher.Store(&f)
 	}
 	// Any event would do that a node may get at any time.
 	private.AwaitStep = func(node any) { node.(*Raft).report(callsEvent{}) }
@@ -23,15 +23,15 @@ func init() {
 // appendWatch holds the function by which package raftstate learns of entries that enter the log.
 // That package sets it through private.WatchAppends.
 type appendWatch struct {
-	note atomic.Pointer[func(entries []*Log, firstNew uint64)]
+	watcher atomic.Pointer[func(entries []*Log, firstNew uint64)]
 }
 
 // report passes entries that have just entered the log to the watching function, if there is one.
 // They come from the leader of term, which has the given commit index. The function also gets the
 // index from which entries are new, and not a replay of entries that may be committed already.
 func (w *appendWatch) report(entries []*Log, term, commit uint64) {
-	note := w.note.Load()
-	if note == nil {
+	watcher := w.watcher.Load()
+	if watcher == nil {
 		return
 	}
 	firstNew := commit + 1
@@ -40,5 +40,5 @@ func (w *appendWatch) report(entries []*Log, term, commit uint64) {
 			firstNew = max(firstNew, e.Index+1)
 		}
 	}
-	(*note)(entries, firstNew)
+	(*watcher)(entries, firstNew)
 }

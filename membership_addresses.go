@@ -51,7 +51,7 @@ type addressBook struct {
 	stranger serverRef // the last server seen with a member's ID but another cluster's log
 
 	// Rate limits for the log lines about duplicate IDs and unrecognized servers.
-	doubles, strangers failurelog.Log
+	duplicateIDLog, unknownServerLog failurelog.Log
 }
 
 // addressUser is the part of a node that its address book needs.
@@ -178,10 +178,10 @@ func (s *shared) canSearch() bool {
 	return s.preVoter != nil && s.forwarder != nil && s.protocol >= 3
 }
 
-// hear checks the address that a server advertises in a vote or pre-vote request, and starts a
-// search if the server may have moved. isLost is true if the server reports that no leader contacts
-// it.
-func (w *addressBook) hear(from serverRef, isLost bool) {
+// checkAdvertisedAddress checks the address that a server advertises in a vote or pre-vote request,
+// and starts a search if the server may have moved. isLost is true if the server reports that no
+// leader contacts it.
+func (w *addressBook) checkAdvertisedAddress(from serverRef, isLost bool) {
 	members := w.configs.latest().config
 	s, ok := members.find(from.id)
 	switch {
@@ -197,7 +197,7 @@ func (w *addressBook) hear(from serverRef, isLost bool) {
 	default:
 		q := &memberSearch{member: s, named: from.addr, configurations: slices.Clone(w.configs.list)}
 		w.searches[s.ID] = q
-		w.out.identify(s, w.signed(plainRequest(ForwardIdentity)), q)
+		w.out.identify(s, w.withHeader(plainRequest(ForwardIdentity)), q)
 	}
 }
 
@@ -212,7 +212,7 @@ func (w *addressBook) handleIdentified(e identifiedEvent) {
 	isFirst := e.asked == q.member.Address
 	if isFirst && e.err != nil && s.Address == q.member.Address && s.ID != w.localID {
 		q.firstErr = e.err
-		w.out.identify(Server{s.Suffrage, s.ID, q.named}, w.signed(plainRequest(ForwardHistory)), q)
+		w.out.identify(Server{s.Suffrage, s.ID, q.named}, w.withHeader(plainRequest(ForwardHistory)), q)
 		return
 	}
 	delete(w.searches, q.member.ID)
@@ -220,14 +220,14 @@ func (w *addressBook) handleIdentified(e identifiedEvent) {
 	case s.Address != q.member.Address:
 		// The configured address has changed meanwhile, so the result is stale.
 	case isFirst && e.err == nil && e.named != q.named:
-		w.doubles.Failed(w.now, w.logger.Error, "two servers have the same ID: the one at the address in the configuration stays a member, "+
+		w.duplicateIDLog.Failed(w.now, w.logger.Error, "two servers have the same ID: the one at the address in the configuration stays a member, "+
 			"and the other one must be stopped", "server-id", s.ID, "address", s.Address, "other-address", q.named)
 	case isFirst && e.err == nil:
 	case !isFirst && e.err != nil:
 		if errors.Is(e.err, landmark.ErrForeignLog) {
 			w.stranger = serverRef{s.ID, q.named}
 		}
-		w.strangers.Failed(w.now, w.logger.Error, "nobody answers at a member's address, and the server that names its ID at another one is not taken for it; "+
+		w.unknownServerLog.Failed(w.now, w.logger.Error, "nobody answers at a member's address, and the server that names its ID at another one is not taken for it; "+
 			"if it is the right one AddVoter gives it the address, and if it has lost its log call DemoteVoter before",
 			"server-id", s.ID, "address", q.named, "address-in-configuration", s.Address, "error", e.err, "error-in-configuration", q.firstErr,
 			"hint", "the member's configured address is unreachable or leads to another server, and the server that claims the member's ID "+
@@ -307,7 +307,7 @@ func (w *addressBook) tellLeader(member serverRef) {
 	if c.isSelf || !c.takesCalls || !w.canSearch() || contradictsLeader {
 		return
 	}
-	req := w.signed(requestAbout(ForwardMoved, member.id, member.addr))
+	req := w.withHeader(requestAbout(ForwardMoved, member.id, member.addr))
 	req.Term = c.term
 	w.out.identify(w.locateLeader(c.leader), req, nil)
 }
@@ -328,7 +328,7 @@ func (w *addressBook) remindLeader(leader serverRef) {
 // probes the old address.
 func (w *addressBook) handleMemberMoved(e memberMovedEvent) {
 	if w.node.leaderContact().isSelf && (e.member.id != w.localID || e.member.addr == w.advertised) {
-		w.hear(e.member, true)
+		w.checkAdvertisedAddress(e.member, true)
 	}
 }
 
@@ -347,7 +347,7 @@ func (w *addressBook) change(peerOf func(ServerID) *peer) (c membershipChange, w
 		if c.address == s.Address || isHostName(s.Address) && !isHostName(c.address) {
 			continue
 		}
-		hasAnsweredThere := p != nil && p.answered && p.contact.After(w.found[s.ID].since)
+		hasAnsweredThere := p != nil && p.hasAnswered && p.contact.After(w.found[s.ID].since)
 		if s.ID != w.localID && !hasAnsweredThere {
 			continue
 		}

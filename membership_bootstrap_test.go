@@ -812,7 +812,7 @@ func TestRecoverClusterWithoutFSMConditions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := (&unrestored{items: recordItems{unrestoredItem(list[0].ID)}}).save(d); err != nil {
+	if err := (&snapshotRecord{items: recordItems{unrestoredItem(list[0].ID)}}).save(d); err != nil {
 		t.Fatal(err)
 	}
 	before := d.whole(t)

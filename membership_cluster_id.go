@@ -252,10 +252,10 @@ func (c *clusterIdentity) follow(field, term uint64) {
 	c.set(c.record.Tag.Follow(clusterid.Tag(field)), term)
 }
 
-// patience returns how long a server waits for responses from its cluster's members before it
+// memberWaitTime returns how long a server waits for responses from its cluster's members before it
 // accepts an unknown sender. It is also how long a leader waits for a silent member before picking
 // a cluster ID. Waiting makes a wrong choice less likely, but safety does not depend on it.
-func (c *clusterIdentity) patience() time.Duration {
+func (c *clusterIdentity) memberWaitTime() time.Duration {
 	return 10 * min(c.conf().ElectionTimeout, time.Hour)
 }
 
@@ -324,7 +324,7 @@ func (c *clusterIdentity) screenUnknownSender(from serverRef, theirs clusterid.T
 		return false
 	}
 	if c.refusesUntil.IsZero() {
-		c.refusesUntil = c.now.Add(c.patience())
+		c.refusesUntil = c.now.Add(c.memberWaitTime())
 	}
 	return c.now.Before(c.refusesUntil)
 }
@@ -369,7 +369,7 @@ func (l *leadership) advanceAgreement() {
 		}
 		census.Count(tag, p.cluster, p.server.Suffrage == Voter)
 		if tag == clusterid.None && !p.cluster.HasReported() {
-			census.IsWaiting = census.IsWaiting || l.cluster.hasLostID || l.now.Sub(p.contact) < l.cluster.patience()
+			census.IsWaiting = census.IsWaiting || l.cluster.hasLostID || l.now.Sub(p.contact) < l.cluster.memberWaitTime()
 		}
 	}
 	l.agreement.Advance(census, l.cluster.draw)
@@ -436,7 +436,7 @@ func (r *recall) failed(err error) { *r = recall(!bool(*r) && isOtherCluster(err
 func (l *leadership) beginRecall(c membershipChange) {
 	p, record := l.peer(c.server), l.cluster.record
 	isAddition := c.command == AddVoter || c.command == AddNonvoter
-	if isAddition && p != nil && !p.answered && record.Recovery.Former != 0 {
+	if isAddition && p != nil && !p.hasAnswered && record.Recovery.Former != 0 {
 		l.setRecalled(append(record.Recalled.IDs(), string(c.server)))
 	}
 }

@@ -23,7 +23,7 @@ import (
 // successful call usually means that the new voter works (advanceCommit). Later entries need a
 // majority of the new voters. Until the second voter has stored the change, the first voter stays
 // leader, since nobody can be elected without it, and allows no membership change except one that
-// undoes the addition (silentSecondVoter).
+// undoes the addition (pendingSecondVoter).
 //
 // Suppose that servers A and B were each bootstrapped alone. If A has no commands, A starts over
 // and follows B in any term (see startOver). Otherwise A follows B only in their first term, and
@@ -53,7 +53,7 @@ type loneLeader struct {
 func (n *node) loneLeader() loneLeader {
 	v := loneLeader{shared: n.shared, hard: n.hard, leader: n.leader, log: &n.log, configs: &n.configs}
 	if l := n.leading; l != nil {
-		v.isLeader, v.changedAlone, v.silentVoter = true, l.soleVoterChange, l.silentSecondVoter()
+		v.isLeader, v.changedAlone, v.silentVoter = true, l.soleVoterChange, l.pendingSecondVoter()
 	}
 	return v
 }
@@ -205,7 +205,7 @@ func (n *node) tryStartOver(cmd any) bool {
 		_, isLeaders := tagOf(cmd)
 		return isLeaders
 	}
-	if !n.mayStartOverFor(cmd) || n.isOccupied() {
+	if !n.mayStartOverFor(cmd) || n.isFSMOrStoreBusy() {
 		return false
 	}
 	n.startOver(n.senderOf(cmd), requestedTerm(cmd))
@@ -309,10 +309,11 @@ func (n *node) hasDurableChanges() bool {
 	return f.durable != nil && (f.observing != nil || f.batching != nil) && f.configuration.Load() > n.firstEntry().index
 }
 
-// isOccupied reports whether the FSM or the stores are at work on a state that must stay as it is.
-func (n *node) isOccupied() bool {
+// isFSMOrStoreBusy reports whether the FSM or the stores are at work on a state that must stay as
+// it is.
+func (n *node) isFSMOrStoreBusy() bool {
 	w := &n.work
-	isFSMOccupied := w.busy || w.broken || w.lost != nil || w.comingBase() != entryID{}
+	isFSMOccupied := w.busy || w.isStateUnknown || w.lostEntries != nil || w.pendingBase() != entryID{}
 	hasSnapshotWork := n.taking.busy || n.receiving != nil || n.forks.switchover != nil
 	isRestoring := n.leading != nil && n.leading.restore != nil
 	return isFSMOccupied || hasSnapshotWork || n.checkWritable() != nil || isRestoring
@@ -329,7 +330,7 @@ func (n *node) startOver(sender serverRef, term uint64) {
 	n.rewindTo(first)
 	// The leader will step down, and must be elected again before this server is.
 	if term < n.hard.term && n.isAloneIn(n.configs.list) {
-		n.election.checkAt(n.now.Add(n.cluster.patience()))
+		n.election.checkAt(n.now.Add(n.cluster.memberWaitTime()))
 	}
 	n.cluster.isStartingOver = true
 	n.writer.whenSynced(func(err error) {

@@ -35,38 +35,40 @@ type followMark struct {
 	// snapshot does not. base is stored only if term is set.
 	base entryID
 
-	// isFresh is true if the snapshot at base was received since the last start. A custom
-	// SnapshotStore may list such a snapshot under another ID after a restart.
-	isFresh bool
+	// isBaseNewlyReceived is true if the snapshot at base was received since the last start. A
+	// custom SnapshotStore may list such a snapshot under another ID after a restart.
+	isBaseNewlyReceived bool
 }
 
 // followFormat is the text form in which a followMark is stored: the term, the index and term of
-// base, and isFresh. The text is one line of the value of the StableStore's key UnrestoredSnapshot.
+// base, and isBaseNewlyReceived. The text is one line of the value of the StableStore's key
+// UnrestoredSnapshot.
 const followFormat = "followed %d %d@%d %t"
 
 // String returns the mark as the line of text that is kept in the StableStore.
 func (m followMark) String() string {
-	return fmt.Sprintf(followFormat, m.term, m.base.index, m.base.term, m.isFresh)
+	return fmt.Sprintf(followFormat, m.term, m.base.index, m.base.term, m.isBaseNewlyReceived)
 }
 
 // parseFollowMark decodes a stored line in followFormat. ok is false for any other line. The line
 // is a follow mark, the record that a sole voter has followed another leader.
 func parseFollowMark(line string) (m followMark, ok bool) {
-	_, err := fmt.Sscanf(line, followFormat, &m.term, &m.base.index, &m.base.term, &m.isFresh)
+	_, err := fmt.Sscanf(line, followFormat, &m.term, &m.base.index, &m.base.term, &m.isBaseNewlyReceived)
 	return m, err == nil
 }
 
-// refutes reports whether the mark, the term of a leader that this server has followed, forbids the
-// server to lead as the sole voter of c. last is the log's last entry. The mark forbids that if
-// last is of an earlier term, or if last is of the mark's term and c comes from a bootstrap or a
-// recovery. An entry of a later term, from a recovery or another version's run, voids the mark.
-func (m followMark) refutes(c configEntry, last entryID) bool {
-	return last.term < m.term || last.term == m.term && c.isForced()
+// forbidsLeadingAlone reports whether the mark, the term of a leader that this server has followed,
+// forbids the server to lead as the sole voter of c. last is the log's last entry. The mark forbids
+// that if last is of an earlier term, or if last is of the mark's term and c comes from a bootstrap
+// or a recovery. An entry of a later term, from a recovery or another version's run, voids the
+// mark.
+func (m followMark) forbidsLeadingAlone(c configEntry, last entryID) bool {
+	return last.term < m.term || last.term == m.term && c.isFromBootstrapOrRecovery()
 }
 
-// isForced reports whether a configuration comes from a bootstrap or from a recovery's snapshot,
-// and not from a leader. Both give their configuration the index 1.
-func (c configEntry) isForced() bool { return c.index == 1 }
+// isFromBootstrapOrRecovery reports whether a configuration comes from a bootstrap or from a
+// recovery's snapshot, and not from a leader. Both give their configuration the index 1.
+func (c configEntry) isFromBootstrapOrRecovery() bool { return c.index == 1 }
 
 // isSoleVoterIn reports whether this server is the only voter of a configuration.
 func (s *shared) isSoleVoterIn(c configEntry) bool {
@@ -74,42 +76,42 @@ func (s *shared) isSoleVoterIn(c configEntry) bool {
 	return !slices.ContainsFunc(c.config.Servers, isOther) && c.config.isVoter(s.localID)
 }
 
-// isFalselyAlone reports whether this server is the only voter of its latest configuration, but
+// mustNotLeadAlone reports whether this server is the only voter of its latest configuration, but
 // must not lead, because its follow mark shows that it belongs to another leader's cluster (R43).
 // The mark is the stored term of a leader that this server has followed.
-func (n *node) isFalselyAlone() bool {
+func (n *node) mustNotLeadAlone() bool {
 	latest := n.configs.latest()
-	return n.forks.record.followed.refutes(latest, n.log.last) && n.isSoleVoterIn(latest)
+	return n.forks.persistent.followMark.forbidsLeadingAlone(latest, n.log.last) && n.isSoleVoterIn(latest)
 }
 
-// followEntries runs after this server has accepted the AppendEntries request that plan describes.
-// If a restart could leave the server as the only voter, followEntries sets the follow mark, the
-// durable record that keeps such a server from electing itself (R43).
+// markFollowingOnAppend sets the follow mark after this server has accepted the AppendEntries
+// request that plan describes, if a restart could leave the server as the only voter. The follow
+// mark is the durable record that keeps such a server from electing itself (R43).
 //
 // The request must match the whole log, because all logs start alike. If a leader has made the
 // configuration, the request must also bring new entries: a leader whose removal is not committed
 // may be elected again, so its requests alone do not show that the configuration is outdated.
-func (n *node) followEntries(plan appendPlan) {
-	isEvidence := plan.match >= n.log.last.index && (len(plan.entries) > 0 || n.configs.latest().isForced())
-	if isEvidence && n.mayRestartAlone() {
+func (n *node) markFollowingOnAppend(plan appendPlan) {
+	isEvidence := plan.match >= n.log.last.index && (len(plan.entries) > 0 || n.configs.latest().isFromBootstrapOrRecovery())
+	if isEvidence && n.mayRestartAsSoleVoter() {
 		n.setFollowMark()
 	}
 }
 
-// followSnapshot sets the follow mark before this server receives a leader's snapshot, if a restart
-// could leave the server as the only voter: by its present configuration, or by config, the
-// snapshot's. The follow mark is the durable record that keeps such a server from electing itself
-// (R43).
-func (n *node) followSnapshot(config configEntry) {
-	if n.mayRestartAlone() || n.isSoleVoterIn(config) {
+// markFollowingOnSnapshot sets the follow mark before this server receives a leader's snapshot, if
+// a restart could leave the server as the only voter: by its present configuration, or by config,
+// the snapshot's. The follow mark is the durable record that keeps such a server from electing
+// itself (R43).
+func (n *node) markFollowingOnSnapshot(config configEntry) {
+	if n.mayRestartAsSoleVoter() || n.isSoleVoterIn(config) {
 		n.setFollowMark()
 	}
 }
 
-// mayRestartAlone reports whether a crash could leave this server as the only voter. Any number of
-// the entries that are not durable yet may survive, so it checks the last durable configuration and
-// every later one.
-func (n *node) mayRestartAlone() bool {
+// mayRestartAsSoleVoter reports whether a crash could leave this server as the only voter. Any
+// number of the entries that are not durable yet may survive, so it checks the last durable
+// configuration and every later one.
+func (n *node) mayRestartAsSoleVoter() bool {
 	for _, c := range slices.Backward(n.configs.list) {
 		if isAlone := n.isSoleVoterIn(c); isAlone || c.index <= n.log.durable {
 			return isAlone
@@ -120,24 +122,21 @@ func (n *node) mayRestartAlone() bool {
 
 // setFollowMark records that this server follows the leader of the current term. If the server's
 // configuration wrongly lists only itself, that record, the follow mark, keeps it from electing
-// itself (R43). The mark is stored with the fork record, whose write is queued if the mark has
-// changed.
+// itself (R43). A write to the StableStore is queued if the mark has changed.
 func (n *node) setFollowMark() {
-	m := n.forks.record
-	m.followed.term = n.hard.term
-	n.forks.setRecord(m)
+	record := n.forks.persistent
+	record.followMark.term = n.hard.term
+	n.forks.setPersistent(record)
 }
 
 // recordBaseInFollowMark records in the follow mark which snapshot the log continues, if that
 // snapshot looks like the result of a recovery of this server alone. The next start then does not
-// mistake it for a new recovery, which would remove the mark. isFresh is true for a snapshot that
-// has just been received. The mark is the durable record that keeps a sole voter that has followed
-// a leader from electing itself (R43).
-func (n *node) recordBaseInFollowMark(isFresh bool) {
-	m, latest := &n.forks.record.followed, n.configs.latest()
-	// A forced configuration comes from a bootstrap or a recovery, and not from a leader.
-	if latest.isForced() && n.isSoleVoterIn(latest) {
-		m.base, m.isFresh = n.log.snap, isFresh
+// mistake it for a new recovery, which would remove the mark. The mark is the durable record that
+// keeps a sole voter that has followed a leader from electing itself (R43).
+func (n *node) recordBaseInFollowMark(isNewlyReceived bool) {
+	m, latest := &n.forks.persistent.followMark, n.configs.latest()
+	if latest.isFromBootstrapOrRecovery() && n.isSoleVoterIn(latest) {
+		m.base, m.isBaseNewlyReceived = n.log.snap, isNewlyReceived
 		if m.term > 0 {
 			n.saveSnapshotRecord()
 		}
@@ -155,10 +154,10 @@ func (n *node) recordBaseInFollowMark(isFresh bool) {
 func (n *node) keepMarkThroughCompaction() (trailing uint64) {
 	// The mark, the durable record that this server has followed a leader, matters only while it
 	// keeps this server from leading as the only voter (R43).
-	if !n.isFalselyAlone() {
+	if !n.mustNotLeadAlone() {
 		return 0
 	}
-	if isOwnStore(n.snaps) && n.forks.record.followed.base != n.log.snap {
+	if isBuiltinStore(n.snaps) && n.forks.persistent.followMark.base != n.log.snap {
 		n.recordBaseInFollowMark(false)
 	}
 	return n.log.last.index - n.log.durable + 1
@@ -170,22 +169,22 @@ func (n *node) keepMarkThroughCompaction() (trailing uint64) {
 //
 // base is the snapshot that the log continues, or nil. listed are the store's snapshots, and record
 // is the last run's record of them.
-func (n *node) loadFollowMark(base *SnapshotMeta, listed []*SnapshotMeta, record unrestored) error {
-	if base == nil || n.log.last != n.log.snap || !n.configs.latest().isForced() {
+func (n *node) loadFollowMark(base *SnapshotMeta, listed []*SnapshotMeta, record snapshotRecord) error {
+	if base == nil || n.log.last != n.log.snap || !n.configs.latest().isFromBootstrapOrRecovery() {
 		return nil
 	}
 	if hasEntry, err := endsWith(n.logs, n.log.last); hasEntry || err != nil {
 		return err
 	}
-	m := n.forks.record
-	// A custom store may list a snapshot that the last run received (isFresh) under another ID.
-	mayBeRenamed := m.followed.isFresh && !isOwnStore(n.snaps) && !hasID(listed, record.base)
-	isSame := m.followed.base == endOf(base) && (base.ID == record.base || mayBeRenamed)
+	m := n.forks.persistent
+	// A custom store may list a snapshot that the last run received under another ID.
+	mayBeRenamed := m.followMark.isBaseNewlyReceived && !isBuiltinStore(n.snaps) && !hasID(listed, record.base)
+	isSame := m.followMark.base == lastEntryOf(base) && (base.ID == record.base || mayBeRenamed)
 	// A snapshot in record is one that the last run had stored but not restored, and so is known
 	// too.
 	if !isSame && !record.has(base) {
-		m.followed = followMark{}
-		n.forks.setRecord(m)
+		m.followMark = followMark{}
+		n.forks.setPersistent(m)
 	}
 	n.recordBaseInFollowMark(false)
 	return nil

@@ -18,38 +18,37 @@ import (
 //   - A leader with the same cluster ID has the server's last command. The server has then taken no
 //     write of its own, and gives up the no-ops of the terms in which it has led.
 
-// unmarkedStart holds what a sole voter needs to find out whether it has followed a leader without
+// soleVoterDoubt holds what a sole voter needs to find out whether it has followed a leader without
 // storing a follow mark, the record that would keep it from electing itself (R43). The fields are
 // set at the start, and only if the configuration comes from a bootstrap or a recovery.
-type unmarkedStart struct {
-	delay time.Duration // how much later the server first campaigns
+type soleVoterDoubt struct {
+	campaignDelay time.Duration // how much later the server first campaigns
 
-	// command and appendedAt identify the last command in the log at the start, for comparison with
-	// a leader's entry at that index. The index is 0 once the server has another command, or has
-	// compared this one.
-	command    landmark.Mark
-	appendedAt time.Time
+	// lastCommand and appendedAt identify the last command in the log at the start by its index,
+	// term, checksum and time, for comparison with a leader's entry at that index. The index is 0
+	// once the server has another command, or has compared this one.
+	lastCommand landmark.Mark
+	appendedAt  time.Time
 }
 
 // maxTrailingNoops is how many entries a sole voter reads back from the end of its log, at the
 // start, to find its last command.
 const maxTrailingNoops = 256
 
-// inferFollowing runs at the start of a sole voter, and sets the follow mark if the stored vote
+// inferFollowMark runs at the start of a sole voter, and sets the follow mark if the stored vote
 // shows that another server has appended the last entry. storedTerm is the term that the
 // StableStore held.
 //
 // The server's own vote may also be missing because the StableStore was replaced: by a new one,
 // which has no cluster ID, or by an older copy, whose term is behind the log. In doubt the server
 // only delays its first campaign, to give a leader time to reach it.
-func (n *node) inferFollowing(storedTerm uint64) error {
-	// The follow mark is the durable record that keeps a sole voter from electing itself (R43). It
-	// is inferred only if the configuration comes from a bootstrap or a recovery (isForced), the
-	// log has more than the bootstrap entry, and no mark applies yet (isFalselyAlone).
+func (n *node) inferFollowMark(storedTerm uint64) error {
+	// The follow mark is the durable record that keeps a sole voter from electing itself (R43). The
+	// first entry is that of the bootstrap, and proves nothing.
 	last, latest := n.log.last, n.configs.latest()
 	hasEntries := last.index > max(1, n.log.floor.index)
-	isForcedAlone := latest.isForced() && n.isSoleVoterIn(latest)
-	if !hasEntries || !isForcedAlone || n.isFalselyAlone() {
+	wasSetUpAlone := latest.isFromBootstrapOrRecovery() && n.isSoleVoterIn(latest)
+	if !hasEntries || !wasSetUpAlone || n.mustNotLeadAlone() {
 		return nil
 	}
 	// The stored vote is no evidence if the StableStore has lost data, or if a recovery has left
@@ -67,11 +66,11 @@ func (n *node) inferFollowing(storedTerm uint64) error {
 	case votedIn == last.term && isVoteForOther, votedIn < last.term && !mayBeReplaced:
 		n.setFollowMark()
 	case votedIn < last.term:
-		n.unmarked.delay = n.cluster.patience()
+		n.soleVoterDoubt.campaignDelay = n.cluster.memberWaitTime()
 	default:
 		// The server may have voted for another while it was in doubt.
 		if votedIn > last.term && !n.hard.vote.is(serverRef{n.localID, n.localAddr}) {
-			n.unmarked.delay = n.cluster.patience()
+			n.soleVoterDoubt.campaignDelay = n.cluster.memberWaitTime()
 		}
 		// With a final cluster ID, a leader of the same cluster can later prove by the last command
 		// that this server is its follower.
@@ -82,13 +81,12 @@ func (n *node) inferFollowing(storedTerm uint64) error {
 	return nil
 }
 
-// doubtsBeingAlone reports whether this sole voter has started with signs, but no proof, that it
-// has followed a leader, and has neither got an entry nor led since. The server waits for that
+// mayHaveFollowedLeader reports whether this sole voter has started with signs, but no proof, that
+// it has followed a leader, and has neither got an entry nor led since. The server waits for that
 // leader's cluster, and so must vote for candidates that its own configuration does not list.
-func (n *node) doubtsBeingAlone() bool {
-	// The signs have made the server delay its first campaign. lastAtStart is the log's last index
-	// at the start.
-	return n.unmarked.delay > 0 && n.log.last.index == n.forks.lastAtStart
+func (n *node) mayHaveFollowedLeader() bool {
+	// Only such signs make a sole voter delay its first campaign.
+	return n.soleVoterDoubt.campaignDelay > 0 && n.log.last.index == n.forks.lastIndexAtStart
 }
 
 // findLastCommand searches the last maxTrailingNoops entries of the stored log for the last
@@ -102,19 +100,19 @@ func (n *node) findLastCommand() {
 			return
 		}
 		if e.Type == LogCommand {
-			n.unmarked.command, n.unmarked.appendedAt = landmarkOf(e), e.AppendedAt
+			n.soleVoterDoubt.lastCommand, n.soleVoterDoubt.appendedAt = landmarkOf(e), e.AppendedAt
 			return
 		}
 	}
 }
 
-// isCommand reports whether a leader's entry equals the last command that this server had at its
-// start. The times at which the two were appended need only be close, or missing, because some
-// stores round or drop the time.
-func (u *unmarkedStart) isCommand(e *Log) bool {
+// matchesLastCommand reports whether a leader's entry equals the last command that this server had
+// at its start. The times at which the two were appended need only be close, or missing, because
+// some stores round or drop the time.
+func (u *soleVoterDoubt) matchesLastCommand(e *Log) bool {
 	lacksTime := e.AppendedAt.IsZero() || u.appendedAt.IsZero()
 	// landmarkOf yields the index, the term and a checksum of the data.
-	return landmarkOf(e) == u.command && (lacksTime || e.AppendedAt.Sub(u.appendedAt).Abs() < time.Second)
+	return landmarkOf(e) == u.lastCommand && (lacksTime || e.AppendedAt.Sub(u.appendedAt).Abs() < time.Second)
 }
 
 // errLedAlone is a sole voter's answer to a leader of its cluster that has another command at the
@@ -128,9 +126,9 @@ var errLedAlone = errors.New("this server has taken writes as its own only voter
 // both servers may have led the same term. It reports whether it has answered the request; if not,
 // the caller handles the request as usual.
 func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
-	// unmarked.command identifies the last command that the log had at the start. Its index is 0 if
-	// there is nothing to compare.
-	index := n.unmarked.command.Index
+	// The index is that of the log's last command at the start, or 0 if there is nothing to
+	// compare.
+	index := n.soleVoterDoubt.lastCommand.Index
 	if index == 0 || !n.mayCompareLastCommand(req, from) {
 		return false
 	}
@@ -143,7 +141,7 @@ func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesR
 		// Such a conflict ends the comparison. The usual handling then refuses to overwrite entries
 		// that this server knows to be committed, which is called a dispute.
 		if isBefore && planAppend(&n.log, n.log.last.index, req).consistency != fits {
-			n.unmarked = unmarkedStart{} // a dispute follows (R39)
+			n.soleVoterDoubt = soleVoterDoubt{}
 			return false
 		}
 		resp := n.appendResponse(isBefore)
@@ -153,13 +151,13 @@ func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesR
 	}
 	switch theirs := req.Entries[index-req.PrevLogEntry-1]; {
 	// With another term it is an ordinary conflict, and the comparison is dropped.
-	case theirs.Term != n.unmarked.command.Term:
-		n.unmarked = unmarkedStart{}
-	case !n.unmarked.isCommand(theirs):
+	case theirs.Term != n.soleVoterDoubt.lastCommand.Term:
+		n.soleVoterDoubt = soleVoterDoubt{}
+	case !n.soleVoterDoubt.matchesLastCommand(theirs):
 		rpc.Respond(nil, errLedAlone)
 		return true
 	// The FSM or the stores are busy, so the log cannot be cut back now.
-	case n.isOccupied() || n.applied() < min(n.commit, index):
+	case n.isFSMOrStoreBusy() || n.applied() < min(n.commit, index):
 		rpc.Respond(nil, errCantStartOver)
 		return true
 	default:
@@ -172,9 +170,9 @@ func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesR
 // sole voter, is a member of the sender's cluster.
 func (n *node) mayCompareLastCommand(req *AppendEntriesRequest, from serverRef) bool {
 	isOfOwnCluster := req.Cluster == uint64(n.tag()) && from != (serverRef{})
-	// The proof is needed if the configuration comes from a bootstrap or a recovery (isForced).
-	// A server that has voted for the sender, or has the follow mark, follows without this proof.
-	needsProof := n.configs.latest().isForced() && !n.hard.vote.is(from) && !n.isFalselyAlone()
+	// A server that has voted for the sender, or already knows that it must not lead alone, follows
+	// without this proof.
+	needsProof := n.configs.latest().isFromBootstrapOrRecovery() && !n.hard.vote.is(from) && !n.mustNotLeadAlone()
 	return isOfOwnCluster && needsProof && !isHeartbeat(req) && checkAppend(req) == nil
 }
 
@@ -183,11 +181,11 @@ func (n *node) mayCompareLastCommand(req *AppendEntriesRequest, from serverRef) 
 // than the last command's date from when the server led alone, and are discarded. If a snapshot
 // already covers one of them, the server does not rejoin.
 func (n *node) rejoin(leader serverRef) {
-	kept := entryID{n.unmarked.command.Index, n.unmarked.command.Term}
+	kept := entryID{n.soleVoterDoubt.lastCommand.Index, n.soleVoterDoubt.lastCommand.Term}
 	for n.log.contains(entryID{kept.index + 1, kept.term}) {
 		kept.index++
 	}
-	n.unmarked = unmarkedStart{}
+	n.soleVoterDoubt = soleVoterDoubt{}
 	if kept.index < n.log.snap.index {
 		return
 	}

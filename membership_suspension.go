@@ -32,25 +32,25 @@ import (
 // voter counts again once the other voters have answered a later heartbeat, or stored a later
 // entry. The zero value is that of a voter that counts.
 type suspension struct {
-	round uint64    // the first round of heartbeats after the loss was noticed
-	last  uint64    // the leader's last index at that time
-	since time.Time // when the loss was noticed
+	firstRound      uint64    // the first round of heartbeats after the loss was noticed
+	leaderLastIndex uint64    // the leader's last index at that time
+	since           time.Time // when the loss was noticed
 }
 
 // isSuspended reports whether the peer is a voter that has lost its log, and that the leader
 // neither counts nor sends anything to for now (R30).
-func (p *peer) isSuspended() bool { return p.suspension.round > 0 }
+func (p *peer) isSuspended() bool { return p.suspension.firstRound > 0 }
 
-// noteLoss records that a peer has lost entries if last < had, and reports whether the loss is
-// news. A voter is also suspended: the leader neither counts it nor sends it anything for now
+// noteLostEntries records that a peer has lost entries if last < had, and reports whether the loss
+// is news. A voter is also suspended: the leader neither counts it nor sends it anything for now
 // (R30). last is the last log index in the peer's rejection of a request, or in its answer to a
 // heartbeat. had is the index that the peer had acknowledged before that request was sent.
-func (l *leadership) noteLoss(p *peer, had, last uint64) (lost bool) {
+func (l *leadership) noteLostEntries(p *peer, had, last uint64) (lost bool) {
 	// A leader that is configured for a legacy protocol version, below 3, tracks no such loss.
 	if last >= had || p.lostLog || l.protocol < 3 {
 		return false
 	}
-	// Any progress that the peer has made towards getting a vote (catchUp) is void.
+	// The peer must catch up anew before it can be promoted to a voter.
 	p.lostLog, p.catchUp = true, progress.CatchUp{}
 	if p.server.Suffrage == Voter {
 		l.note.voterLostLog(p, had, last)
@@ -59,22 +59,22 @@ func (l *leadership) noteLoss(p *peer, had, last uint64) (lost bool) {
 	return true
 }
 
-// leastReport returns the lowest last index with which a peer can answer a heartbeat if it still
-// has the entries up to match. A lower answer shows that the peer has lost entries. The result is 0
-// until the peer has answered some heartbeat with an index, because a transport may omit the index
-// there, even if it carries the one in acknowledgements.
-func (p *peer) leastReport(match uint64) uint64 {
-	if p.reportedLast == 0 {
+// minExpectedLastIndex returns the lowest last index with which a peer can answer a heartbeat if it
+// still has the entries up to match. A lower answer shows that the peer has lost entries. The
+// result is 0 until the peer has answered some heartbeat with an index, because a transport may
+// omit the index there, even if it carries the one in acknowledgements.
+func (p *peer) minExpectedLastIndex(match uint64) uint64 {
+	if p.reportedLastIndex == 0 {
 		return 0
 	}
 	return match
 }
 
-// noteMatch raises the highest index that the peer has ever acknowledged to its current match
-// index. A peer that had lost entries counts as recovered once it reaches that index again.
+// noteMatch raises highestAcknowledged to the peer's current match index. A peer that had lost
+// entries counts as recovered once it reaches that index again.
 func (p *peer) noteMatch() {
-	if p.progress.Match >= p.acknowledged {
-		p.acknowledged, p.lostLog = p.progress.Match, false
+	if p.progress.Match >= p.highestAcknowledged {
+		p.highestAcknowledged, p.lostLog = p.progress.Match, false
 	}
 }
 
@@ -83,12 +83,12 @@ func (p *peer) noteMatch() {
 // since the cluster would halt. A failed request to one of them is no reason to skip the
 // suspension: the voter that does not answer may be the next leader.
 func (l *leadership) suspend(p *peer) {
-	hasAnswered := func(o *peer) bool {
-		return o.answered && !o.isSuspended() && l.now.Sub(o.contact) < l.conf().HeartbeatTimeout
+	hasAnsweredLately := func(o *peer) bool {
+		return o.hasAnswered && !o.isSuspended() && l.now.Sub(o.contact) < l.conf().HeartbeatTimeout
 	}
-	if l.isMajority(l.votersWithout(p.server.ID), hasAnswered) {
+	if l.isMajority(l.votersWithout(p.server.ID), hasAnsweredLately) {
 		// Heartbeats are numbered in rounds, and the next round is the first after the loss.
-		p.suspension = suspension{round: l.reads.round + 1, last: l.log.last.index, since: l.now}
+		p.suspension = suspension{firstRound: l.reads.round + 1, leaderLastIndex: l.log.last.index, since: l.now}
 		l.sendHeartbeats()
 	}
 }
@@ -103,21 +103,21 @@ func (l *leadership) advanceSuspensions() {
 			continue
 		}
 		// The suspended voter is sent nothing, so its silence must not depose the leader.
-		l.vouchFor(p)
+		l.extendContactOfSuspended(p)
 		switch {
-		case l.mayCountAgain(p):
+		case l.mayEndSuspension(p):
 			p.suspension = suspension{}
-		case l.needsEntryFor(p):
+		case l.suspensionNeedsEntry(p):
 			l.appendLocal([]*logFuture{newLogFuture(Log{Type: LogNoop})})
 		}
 	}
 }
 
-// vouchFor advances the time of the last contact with p to that of a majority of the other voters.
-// p is a voter that has lost its log, and for now is sent nothing that it could answer (R30).
-// Without this, the quorum check could depose the leader, whose successor would not know of the
-// loss. The time of contact confirms no read, and commits nothing.
-func (l *leadership) vouchFor(p *peer) {
+// extendContactOfSuspended advances the time of the last contact with p to that of a majority of
+// the other voters. p is a voter that has lost its log, and for now is sent nothing that it could
+// answer (R30). Without this, the quorum check could depose the leader, whose successor would not
+// know of the loss. The time of contact confirms no read, and commits nothing.
+func (l *leadership) extendContactOfSuspended(p *peer) {
 	others := l.votersWithout(p.server.ID)
 	if len(others) == 0 {
 		return
@@ -127,44 +127,43 @@ func (l *leadership) vouchFor(p *peer) {
 	}
 }
 
-// mayCountAgain reports whether the suspension of a voter that has lost its log may end (R30). It
-// may if the peer is no longer a voter, if all other voters have answered a new heartbeat, or if a
-// majority of them has stored a new entry. If too few of them can store entries in time, the
+// mayEndSuspension reports whether the suspension of a voter that has lost its log may end (R30).
+// It may if the peer is no longer a voter, if all other voters have answered a new heartbeat, or if
+// a majority of them has stored a new entry. If too few of them can store entries in time, the
 // heartbeats of a majority suffice.
-func (l *leadership) mayCountAgain(p *peer) bool {
+func (l *leadership) mayEndSuspension(p *peer) bool {
 	others := l.votersWithout(p.server.ID)
-	if len(others) == len(l.voters) || len(l.unheardFor(p)) == 0 || quorumValue(others, l.matchOf) > p.suspension.last {
+	if len(others) == len(l.voters) || len(l.votersYetToConfirm(p)) == 0 || quorumValue(others, l.matchOf) > p.suspension.leaderLastIndex {
 		return true
 	}
-	// answeredRound numbers the latest heartbeats that a voter has answered, and suspension.round
-	// the first ones after the loss.
-	confirms := func(o *peer) bool { return o.answeredRound >= p.suspension.round && !l.isOverdue(o) }
+	// Heartbeats are numbered in rounds.
+	confirms := func(o *peer) bool { return o.answeredRound >= p.suspension.firstRound && !l.isAnswerOverdue(o) }
 	mayStore := func(o *peer) bool {
-		return !o.isSuspended() && !l.isOverdue(o) && !o.takesNoEntries() && l.now.Sub(p.suspension.since) < health.Late
+		return !o.isSuspended() && !l.isAnswerOverdue(o) && !o.takesNoEntries() && l.now.Sub(p.suspension.since) < health.Late
 	}
 	return l.isMajority(others, confirms) && !l.isMajority(others, mayStore)
 }
 
-// unheardFor returns the voters other than p that have answered no heartbeat sent since the leader
-// stopped counting p for the loss of its log. suspension.round numbers the first such heartbeats.
-func (l *leadership) unheardFor(p *peer) []*peer {
-	return l.votersWhere(func(o *peer) bool { return o != p && o.answeredRound < p.suspension.round })
+// votersYetToConfirm returns the voters other than p that have answered no heartbeat sent since the
+// leader stopped counting p for the loss of its log.
+func (l *leadership) votersYetToConfirm(p *peer) []*peer {
+	return l.votersWhere(func(o *peer) bool { return o != p && o.answeredRound < p.suspension.firstRound })
 }
 
-// needsEntryFor reports whether the leader must append an entry to end the suspension of a voter
-// that has lost its log (R30). That is so if a majority of the other voters has answered a new
-// heartbeat, but one of them is missing, and no entry has been appended since the suspension began.
-// A voter whose answer is half a LeaderLeaseTimeout late counts as missing.
-func (l *leadership) needsEntryFor(p *peer) bool {
+// suspensionNeedsEntry reports whether the leader must append an entry to end the suspension of a
+// voter that has lost its log (R30). That is so if a majority of the other voters has answered a
+// new heartbeat, but one of them is missing, and no entry has been appended since the suspension
+// began. A voter whose answer is half a LeaderLeaseTimeout late counts as missing.
+func (l *leadership) suspensionNeedsEntry(p *peer) bool {
 	s := p.suspension
 	// A leader appends nothing during a leadership transfer, or just before a Restore replaces the
 	// log.
-	if l.log.last.index > s.last || l.transfer != nil || l.restoreIsReady() {
+	if l.log.last.index > s.leaderLastIndex || l.transfer != nil || l.restoreIsReady() {
 		return false
 	}
 	isMissing := func(o *peer) bool {
-		return o.isSuspended() || l.isOverdue(o) || l.now.Sub(s.since)-o.roundTrip >= l.conf().LeaderLeaseTimeout/2
+		return o.isSuspended() || l.isAnswerOverdue(o) || l.now.Sub(s.since)-o.roundTrip >= l.conf().LeaderLeaseTimeout/2
 	}
-	return slices.ContainsFunc(l.unheardFor(p), isMissing) &&
-		l.isMajority(l.votersWithout(p.server.ID), func(o *peer) bool { return o.answeredRound >= s.round })
+	return slices.ContainsFunc(l.votersYetToConfirm(p), isMissing) &&
+		l.isMajority(l.votersWithout(p.server.ID), func(o *peer) bool { return o.answeredRound >= s.firstRound })
 }

@@ -136,7 +136,7 @@ func TestSilentSecondVoterIsTakenIn(t *testing.T) {
 		s.do(strings.Fields(line))
 	}
 	l := s.node("n1").raft.leading
-	if l.silentSecondVoter() == nil {
+	if l.pendingSecondVoter() == nil {
 		t.Fatal("bad setup: the leader does not wait for n2")
 	}
 	j := newJoinCall("n2", addrOf("n2"))
@@ -278,7 +278,7 @@ func TestNeededVoterKeepsItsVote(t *testing.T) {
 		if l.mayDemote(wiped) {
 			t.Error("n2 may lose its vote, although nothing commits without it")
 		}
-		l.noteLoss(wiped, 2, 0)
+		l.noteLostEntries(wiped, 2, 0)
 		other.contact = longAgo // a suspension must last until the leader steps down
 		if got := wiped.isSuspended(); got == isLongSilent {
 			t.Errorf("n3 has long been silent: %v; n2 is suspended: %v", isLongSilent, got)
@@ -308,7 +308,7 @@ func TestBlockedChangeSaysWhy(t *testing.T) {
 
 	s = staged(t, "cluster 3")
 	l := s.node("n1").raft.leading
-	l.welcomeBack(l.peer("n2"))
+	l.noteAnswersAgain(l.peer("n2"))
 	l.changes = []*membershipCall{{change: membershipChange{command: RemoveServer, server: "n3"}}}
 	if got := l.changesWaitFor(); !strings.Contains(got, "has not yet shown that it takes entries") {
 		t.Errorf("a removal that depends on a doubtful voter waits because %q", got)
@@ -390,8 +390,8 @@ func TestUnmarkedSoleVoterComparesItsLastCommand(t *testing.T) {
 			if !strings.Contains(got, tt.answer) {
 				t.Errorf("the answer is %q, want %q", got, tt.answer)
 			}
-			if asks := n.unmarked.command.Index > 0; asks != tt.keepsAsking || n.isFalselyAlone() != tt.rejoins || (n.log.last.index == 3) != tt.rejoins {
-				t.Errorf("the server keeps asking: %t, is marked: %t, and its log ends at %v", asks, n.isFalselyAlone(), n.log.last)
+			if asks := n.soleVoterDoubt.lastCommand.Index > 0; asks != tt.keepsAsking || n.mustNotLeadAlone() != tt.rejoins || (n.log.last.index == 3) != tt.rejoins {
+				t.Errorf("the server keeps asking: %t, is marked: %t, and its log ends at %v", asks, n.mustNotLeadAlone(), n.log.last)
 			}
 		})
 	}
@@ -400,11 +400,11 @@ func TestUnmarkedSoleVoterComparesItsLastCommand(t *testing.T) {
 func TestUnreadableStoreIsNoEvidenceOfFollowing(t *testing.T) {
 	n := staged(t, "cluster 1").perform("apply n1 a", "crash n1", "start n1").node("n1")
 	n.raft.stable = &stumblingDisk{n.disk, 1}
-	if err := n.raft.inferFollowing(n.raft.hard.term); !errors.Is(err, syscall.EIO) || n.raft.isFalselyAlone() {
-		t.Errorf("an unreadable vote gives %v, and the server is marked: %t", err, n.raft.isFalselyAlone())
+	if err := n.raft.inferFollowMark(n.raft.hard.term); !errors.Is(err, syscall.EIO) || n.raft.mustNotLeadAlone() {
+		t.Errorf("an unreadable vote gives %v, and the server is marked: %t", err, n.raft.mustNotLeadAlone())
 	}
 	n.raft.logs = &stumblingDisk{n.disk, 1}
-	if n.raft.findLastCommand(); n.raft.unmarked.command.Index != 0 {
+	if n.raft.findLastCommand(); n.raft.soleVoterDoubt.lastCommand.Index != 0 {
 		t.Error("an unreadable entry counts as the last command")
 	}
 }
@@ -445,7 +445,7 @@ func TestSuspensionEndsWithAProof(t *testing.T) {
 		s.do([]string{"lead", "n1"})
 		l := s.node("n1").raft.leading
 		wiped := l.peers[0]
-		l.noteLoss(wiped, 2, 0)
+		l.noteLostEntries(wiped, 2, 0)
 		if tt.others[0] == 's' {
 			l.appendLocal([]*logFuture{newLogFuture(Log{Type: LogCommand})})
 			l.log.durable = l.log.last.index
@@ -459,7 +459,7 @@ func TestSuspensionEndsWithAProof(t *testing.T) {
 			case 's':
 				p.progress.Match = l.log.last.index
 			case 'f':
-				p.observed = health.NoEntries
+				p.observedConditions = health.NoEntries
 			case 'c', 'd':
 				p.contact = l.now.Add(-2 * l.conf().LeaderLeaseTimeout)
 			}
@@ -474,10 +474,10 @@ func TestSuspensionEndsWithAProof(t *testing.T) {
 func TestSuspensionDoesNotComeBack(t *testing.T) {
 	l := staged(t, "cluster 3").node("n1").raft.leading
 	first, second := l.peers[0], l.peers[1]
-	l.noteLoss(first, 2, 0)
+	l.noteLostEntries(first, 2, 0)
 	l.heardFrom(second, l.now, l.reads.round)
 	l.advanceSuspensions()
-	l.noteLoss(second, 2, 0)
+	l.noteLostEntries(second, 2, 0)
 	if l.advanceSuspensions(); first.isSuspended() || !second.isSuspended() {
 		t.Errorf("the first voter is suspended: %t, and the second: %t", first.isSuspended(), second.isSuspended())
 	}
@@ -488,7 +488,7 @@ func TestHeartbeatOfWipedVoterConfirmsNoRead(t *testing.T) {
 		n := staged(t, "cluster 3").node("n1").raft
 		l, p := n.leading, n.leading.peers[0]
 		if omitsIndex {
-			p.reportedLast = 0
+			p.reportedLastIndex = 0
 		}
 		l.sendHeartbeats()
 		beat := p.heartbeats.take()
@@ -503,7 +503,7 @@ func TestHeartbeatOfWipedVoterConfirmsNoRead(t *testing.T) {
 func TestLeaderWithoutVoteDoesNotKeepTheLastVoterSuspended(t *testing.T) {
 	l := staged(t, "cluster 2").perform("hold n2", "change n1 remove n1").node("n1").raft.leading
 	p := l.peers[0]
-	p.suspension = suspension{round: l.reads.round + 1, last: l.log.last.index, since: l.now}
+	p.suspension = suspension{firstRound: l.reads.round + 1, leaderLastIndex: l.log.last.index, since: l.now}
 	if l.advanceSuspensions(); p.isSuspended() {
 		t.Error("the last voter stays suspended")
 	}
@@ -525,7 +525,7 @@ func TestOverlongConfigurationIsNotReported(t *testing.T) {
 func TestNonvoterInContactIsNotGone(t *testing.T) {
 	s := staged(t, "cluster 3").perform("add n4", "change n1 add-nonvoter n4")
 	l, listed := s.node("n1").raft.leading, Server{Voter, "n4", "elsewhere"}
-	l.unlisted = map[Server]*unlistedVoter{listed: {failures: goneAfter}}
+	l.unlisted = map[Server]*unlistedVoter{listed: {failures: goneAfterFailures}}
 	if l.probeUnlistedVoter(listed) {
 		t.Error("a non-voter that answers counts as gone")
 	}

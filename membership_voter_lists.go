@@ -33,28 +33,28 @@ const askConfigEvery = 10 * time.Second
 // peerConfig is the configuration that a peer has reported to its leader, which checks that both
 // have the same voters (R44).
 type peerConfig struct {
-	askAt   time.Time      // requests ask for the configuration from then on
-	config  Configuration  // empty if the peer has reported none
-	differs bool           // config has other voters than the leader's
-	logged  failurelog.Log // limits how often a difference is logged
+	askAt          time.Time      // requests ask for the configuration from then on
+	config         Configuration  // empty if the peer has reported none
+	hasOtherVoters bool           // config has other voters than the leader's
+	differenceLog  failurelog.Log // limits how often a difference is logged
 }
 
 // askAgain makes the next request ask for the peer's configuration, because the peer may have
 // restarted with another. Until the answer, the peer's voters do not count as different from the
 // leader's. config is kept, so that the leader overwrites no address that this peer needs (R44).
-func (k *peerConfig) askAgain() { k.askAt, k.differs = time.Time{}, false }
+func (k *peerConfig) askAgain() { k.askAt, k.hasOtherVoters = time.Time{}, false }
 
 // forget discards the configuration that the peer has reported, because the leader has appended a
 // new one, which replaces it.
-func (k *peerConfig) forget() { *k = peerConfig{logged: k.logged} }
+func (k *peerConfig) forget() { *k = peerConfig{differenceLog: k.differenceLog} }
 
 // isReported reports whether the peer has sent its configuration, and the leader has had no reason
 // to doubt that answer since. A reason for doubt, such as a possible restart, clears askAt.
 func (k *peerConfig) isReported() bool { return !k.askAt.IsZero() && len(k.config.Servers) > 0 }
 
-// question returns the flag by which an AppendEntries request asks for the peer's configuration, or
-// 0 if it is too early to ask again.
-func (k *peerConfig) question(now time.Time) Capabilities {
+// requestFlag returns the flag by which an AppendEntries request asks for the peer's configuration,
+// or 0 if it is too early to ask again.
+func (k *peerConfig) requestFlag(now time.Time) Capabilities {
 	if now.Before(k.askAt) {
 		return 0
 	}
@@ -80,19 +80,19 @@ func (n *node) configurationFor(req *AppendEntriesRequest) []byte {
 // differ from this leader's. It ignores the answer of a peer that lacks the leader's latest
 // configuration, or the first entry of its term. It also sets when to ask again.
 func (l *leadership) compareVoters(p *peer, e appendAnsweredEvent) {
-	latest, k := l.configs.latest(), &p.list
+	latest, k := l.configs.latest(), &p.reportedConfig
 	if e.req.req.Capabilities&AsksConfiguration == 0 || e.req.match() < max(l.termStart, latest.index) || p.removed() {
 		return
 	}
 	k.askAt = l.now.Add(askConfigEvery)
 	// Older versions and some transports send none.
 	k.config, _ = decodeConfiguration(e.resp.Configuration)
-	k.differs = k.isReported() && !haveSameVoters(k.config, latest.config)
-	if !k.differs {
-		k.logged.Over(l.now, l.logger.Info, "a follower lists the same voters as this leader again", "peer", p.server.ID)
+	k.hasOtherVoters = k.isReported() && !haveSameVoters(k.config, latest.config)
+	if !k.hasOtherVoters {
+		k.differenceLog.Over(l.now, l.logger.Info, "a follower lists the same voters as this leader again", "peer", p.server.ID)
 		return
 	}
-	k.logged.Failed(l.now, l.logger.Warn, "a follower lists other voters than this leader", "peer", p.server.ID,
+	k.differenceLog.Failed(l.now, l.logger.Warn, "a follower lists other voters than this leader", "peer", p.server.ID,
 		"its-voters", fmt.Sprintf("%q", k.config.voters()), "voters", fmt.Sprintf("%q", l.voters),
 		"hint", "the two were bootstrapped or recovered with different lists; if this lasts, raftctl status says what to do")
 }
@@ -106,32 +106,32 @@ func haveSameVoters(a, b Configuration) bool {
 }
 
 // reviewVoterLists reports whether the leader should now append its configuration again, to correct
-// a follower whose configuration has other voters (list.differs, R44). That takes three things: a
-// majority has reported the leader's voters, no peer needs an address that only its own
-// configuration has, and the voters that only followers know of have stopped answering.
-// reviewVoterLists starts the probes of those voters, whose results are in l.unlisted.
+// a follower whose configuration has other voters (R44). That takes three things: a majority has
+// reported the leader's voters, no peer needs an address that only its own configuration has, and
+// the voters that only followers know of have stopped answering. reviewVoterLists starts the probes
+// of those voters, whose results are in l.unlisted.
 func (l *leadership) reviewVoterLists() bool {
-	if !slices.ContainsFunc(l.peers, func(p *peer) bool { return p.list.differs }) {
+	if !slices.ContainsFunc(l.peers, func(p *peer) bool { return p.reportedConfig.hasOtherVoters }) {
 		l.unlisted = nil
 		return false
 	}
-	agrees := func(p *peer) bool { return p.list.isReported() && !p.list.differs }
+	agrees := func(p *peer) bool { return p.reportedConfig.isReported() && !p.reportedConfig.hasOtherVoters }
 	return l.isMajority(l.voters, agrees) && !slices.ContainsFunc(l.peers, l.mayNeedItsAddresses) && l.probeUnlistedVoters()
 }
 
 // mayNeedItsAddresses reports whether a peer has another address for some member than this leader
-// has, or has yet to report its configuration (p.list) and may do so soon. The leader must then not
-// append its own configuration to correct the followers' voters (R44), since that overwrites the
-// peer's address, which may be the only one that works from there. The peer's own address does not
-// matter, because the peer does not dial it.
+// has, or has yet to report its configuration and may do so soon. The leader must then not append
+// its own configuration to correct the followers' voters (R44), since that overwrites the peer's
+// address, which may be the only one that works from there. The peer's own address does not matter,
+// because the peer does not dial it.
 func (l *leadership) mayNeedItsAddresses(p *peer) bool {
 	// A peer that has been silent only briefly may be back soon.
-	mayBeRestarting := l.conditionsOf(p).Has(health.Down) && l.now.Sub(p.contact) < l.conf().lastingAfter()
+	mayBeRestarting := l.conditionsOf(p).Has(health.Down) && l.now.Sub(p.contact) < l.conf().peerFailureTimeout()
 	// A zero askAt means that the peer's answer is outstanding; a healthy peer will give it soon.
-	if !p.removed() && (mayBeRestarting || p.list.askAt.IsZero() && l.can(p, health.Acknowledge)) {
+	if !p.removed() && (mayBeRestarting || p.reportedConfig.askAt.IsZero() && l.can(p, health.Acknowledge)) {
 		return true
 	}
-	return slices.ContainsFunc(p.list.config.Servers, func(theirs Server) bool {
+	return slices.ContainsFunc(p.reportedConfig.config.Servers, func(theirs Server) bool {
 		ours, ok := l.configs.latest().config.find(theirs.ID)
 		return ok && theirs.ID != p.server.ID && theirs.Address != ours.Address
 	})
@@ -141,19 +141,19 @@ func (l *leadership) mayNeedItsAddresses(p *peer) bool {
 // configuration, but not in the leader's. While that server runs, the leader does not replace the
 // follower's configuration (R44).
 type unlistedVoter struct {
-	isAsked  bool      // a request is in flight
-	askAt    time.Time // the earliest time for the next request
-	failures int       // the requests that have failed in a row
+	isProbing   bool      // a request is in flight
+	nextProbeAt time.Time // the earliest time for the next request
+	failures    int       // the requests that have failed in a row
 }
 
-// goneAfter is how many probes must fail in a row, an ElectionTimeout apart, before a leader
-// concludes that a voter that only its followers know of is gone. A voter that merely restarts
-// answers one of them.
-const goneAfter = 10
+// goneAfterFailures is how many probes must fail in a row, an ElectionTimeout apart, before a
+// leader concludes that a voter that only its followers know of is gone. A voter that merely
+// restarts answers one of them.
+const goneAfterFailures = 10
 
-// unlistedAskedEvent tells the main loop the result of one probe of a server that is a voter in a
+// unlistedProbedEvent tells the main loop the result of one probe of a server that is a voter in a
 // follower's configuration, but not in the leader's.
-type unlistedAskedEvent struct {
+type unlistedProbedEvent struct {
 	voter       *unlistedVoter
 	hasAnswered bool
 }
@@ -163,7 +163,7 @@ type unlistedAskedEvent struct {
 func (l *leadership) probeUnlistedVoters() bool {
 	areGone := true
 	for _, p := range l.peers {
-		for _, s := range p.list.config.Servers {
+		for _, s := range p.reportedConfig.config.Servers {
 			if s.Suffrage == Voter && !slices.Contains(l.voters, s.ID) {
 				areGone = l.probeUnlistedVoter(s) && areGone
 			}
@@ -177,7 +177,7 @@ func (l *leadership) probeUnlistedVoters() bool {
 // needs no probe, and is not gone. s is a voter in a follower's configuration, but not in the
 // leader's.
 func (l *leadership) probeUnlistedVoter(s Server) bool {
-	if p := l.peer(s.ID); p != nil && !l.isOverdue(p) {
+	if p := l.peer(s.ID); p != nil && !l.isAnswerOverdue(p) {
 		return false
 	}
 	if l.unlisted == nil {
@@ -188,21 +188,21 @@ func (l *leadership) probeUnlistedVoter(s Server) bool {
 		v = new(unlistedVoter)
 		l.unlisted[s] = v
 	}
-	if !v.isAsked && !l.now.Before(v.askAt) {
-		v.isAsked = true
-		l.spawn(func() { l.deliver(unlistedAskedEvent{v, l.probeServer(s)}) })
+	if !v.isProbing && !l.now.Before(v.nextProbeAt) {
+		v.isProbing = true
+		l.spawn(func() { l.deliver(unlistedProbedEvent{v, l.probeServer(s)}) })
 	}
-	return v.failures >= goneAfter
+	return v.failures >= goneAfterFailures
 }
 
-// handleUnlistedAsked records the result of a probe of a voter that only followers know of, and
+// handleUnlistedProbed records the result of a probe of a voter that only followers know of, and
 // sets the time of the next probe.
-func (e *environment) handleUnlistedAsked(a unlistedAskedEvent) {
+func (e *environment) handleUnlistedProbed(a unlistedProbedEvent) {
 	v := a.voter
-	v.isAsked, v.askAt = false, e.now.Add(e.conf().ElectionTimeout)
+	v.isProbing, v.nextProbeAt = false, e.now.Add(e.conf().ElectionTimeout)
 	v.failures++
 	if a.hasAnswered {
-		v.failures, v.askAt = 0, e.now.Add(askConfigEvery)
+		v.failures, v.nextProbeAt = 0, e.now.Add(askConfigEvery)
 	}
 }
 

@@ -24,7 +24,7 @@ func (n *node) checkInvariants() error {
 		{"only entries of the log are durable", log.floor.index <= log.durable && log.durable <= log.last.index},
 		{"the commit index covers the snapshot", n.commit >= log.snap.index},
 		{"nothing is committed after a tentative snapshot", !n.forks.isTentative || n.commit == log.snap.index},
-		{"a disputed entry stays committed", n.forks.dispute == nil || n.work.lost != nil || n.commit >= n.forks.dispute.entry.index},
+		{"a disputed entry stays committed", n.forks.dispute == nil || n.work.lostEntries != nil || n.commit >= n.forks.dispute.entry.index},
 		{"the latest configuration is in the log", n.configs.latest().index <= log.last.index},
 		{"no entry is of a later term than the node", log.last.term <= n.hard.term},
 		{"exactly a candidate has a campaign", (n.campaign != nil) == (n.state == Candidate)},

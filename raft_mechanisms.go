@@ -25,9 +25,9 @@ type mechanism[T any] struct {
 	// leaves its heartbeats to the batches of its Coordinator (R36).
 	isAtRest func(*T) bool
 
-	// isNews reports whether a heartbeat would change the mechanism's state on a follower, so that
-	// the main loop must handle that heartbeat.
-	isNews func(*T, *AppendEntriesRequest) bool
+	// isChangedBy reports whether a heartbeat would change the mechanism's state on a follower, so
+	// that the main loop must handle that heartbeat.
+	isChangedBy func(*T, *AppendEntriesRequest) bool
 }
 
 // nodeMechanisms lists the parts of a node that have timed work or watch heartbeats in every role,
@@ -36,7 +36,7 @@ var nodeMechanisms = [...]mechanism[node]{
 	{
 		fields:   []string{"hard", "leader"},
 		isAtRest: func(n *node) bool { return n.leader != (serverRef{}) && n.writer.hardDurable() },
-		isNews: func(n *node, req *AppendEntriesRequest) bool {
+		isChangedBy: func(n *node, req *AppendEntriesRequest) bool {
 			return req.Term != n.hard.term || n.sender(req.RPCHeader, req.Leader) != n.leader
 		},
 	},
@@ -49,18 +49,18 @@ var nodeMechanisms = [...]mechanism[node]{
 			}
 			return n.election.at
 		},
-		isNews: func(n *node, req *AppendEntriesRequest) bool {
+		isChangedBy: func(n *node, req *AppendEntriesRequest) bool {
 			return n.election.transferAnnounced != (req.Capabilities&YieldsLeadership != 0)
 		},
 	},
 	{
-		fields:   []string{"promised"},
-		isAtRest: func(n *node) bool { return n.promised.released },
-		isNews:   func(_ *node, req *AppendEntriesRequest) bool { return req.Lease },
+		fields:      []string{"promised"},
+		isAtRest:    func(n *node) bool { return n.promised.released },
+		isChangedBy: func(_ *node, req *AppendEntriesRequest) bool { return req.Lease },
 	},
 	{
 		fields: []string{"versions"},
-		isNews: func(n *node, req *AppendEntriesRequest) bool {
+		isChangedBy: func(n *node, req *AppendEntriesRequest) bool {
 			return req.ProposedVersion != 0 || req.RequiredVersion > n.versions.required.Load()
 		},
 	},
@@ -70,7 +70,7 @@ var nodeMechanisms = [...]mechanism[node]{
 	},
 	{
 		fields:   []string{"gauges", "self"},
-		deadline: func(n *node) time.Time { return n.gauges.at },
+		deadline: func(n *node) time.Time { return n.gauges.dueAt },
 		runDue:   (*node).checkPeriodically,
 	},
 	{
@@ -260,12 +260,12 @@ func (n *node) isSettledFollower() bool { return areAtRest(nodeMechanisms[:], n)
 // heartbeats that a Coordinator sends for many Raft groups at once suffice.
 func (l *leadership) isIdle() bool { return areAtRest(leaderMechanisms[:], l) }
 
-// changesNothing reports whether a heartbeat leaves the protocol state unchanged. changesNothing
-// asks each mechanism, a part of the node such as its election timer. The node's role needs no
-// check: a candidate knows no leader, and a leader rejects requests from itself.
-func (n *node) changesNothing(req *AppendEntriesRequest) bool {
+// isRoutineHeartbeat reports whether a heartbeat leaves the protocol state unchanged.
+// isRoutineHeartbeat asks each mechanism, a part of the node such as its election timer. The node's
+// role needs no check: a candidate knows no leader, and a leader rejects requests from itself.
+func (n *node) isRoutineHeartbeat(req *AppendEntriesRequest) bool {
 	for i := range nodeMechanisms {
-		if isNews := nodeMechanisms[i].isNews; isNews != nil && isNews(n, req) {
+		if isNews := nodeMechanisms[i].isChangedBy; isNews != nil && isNews(n, req) {
 			return false
 		}
 	}

@@ -142,7 +142,7 @@ func (n *node) begin(now time.Time) {
 	n.addressBook.begin()
 	n.comparisons.noteEnd(now)
 	n.drawElectionTimeout()
-	n.election.restart(now.Add(n.unmarked.delay))
+	n.election.restart(now.Add(n.soleVoterDoubt.campaignDelay))
 	if n.promised.longest > 0 {
 		// This node may have made a lease promise just before it crashed. Assume that it made the
 		// longest possible one.
@@ -157,7 +157,7 @@ func (n *node) begin(now time.Time) {
 	n.taking.due = now.Add(n.random(interval))
 	n.taking.replaceSoon(now)
 	n.compactLog()
-	n.gauges = gauges{environment: &n.environment, at: now.Add(gaugeInterval)}
+	n.gauges = gauges{environment: &n.environment, dueAt: now.Add(gaugeInterval)}
 }
 
 // choosePreVote disables pre-vote, with a warning, if the transport does not support it.
@@ -192,7 +192,7 @@ func (n *node) load(fsm FSM) error {
 	if refusal != nil {
 		n.logger.Warn("using only the keys of hashicorp/raft in the StableStore until the next start", "error", refusal)
 	}
-	n.stable, n.self.refusedKeys = stable, refusal
+	n.stable, n.self.refusedKeyErr = stable, refusal
 	if err := n.versions.load(&n.environment); err != nil {
 		return err
 	}
@@ -234,7 +234,7 @@ func (n *node) load(fsm FSM) error {
 	if err := n.cluster.load(n.hard.term, n.log.last); err != nil {
 		return err
 	}
-	return n.inferFollowing(hard.term)
+	return n.inferFollowMark(hard.term)
 }
 
 // commitTracker returns the LogStore's interface for persisting the commit index. If
@@ -258,34 +258,34 @@ func (e *environment) commitTracker() (CommitTrackingLogStore, error) {
 // loadHistory makes the log continue from the newest usable snapshot, and loads the entries after
 // that snapshot. It also restores the FSM from the snapshot, unless the FSM already has that state.
 func (n *node) loadHistory(fsm FSM, snaps *watchedSnapshots, tracker CommitTrackingLogStore) error {
-	lacking, err := loadUnrestored(n.stable)
+	record, err := loadSnapshotRecord(n.stable)
 	if err != nil {
 		return err
 	}
 	list, err := listSnapshots(n.snaps)
-	if err != nil && len(lacking.items) > 0 { // the store may still be merging what it has received
-		list, err = awaitList(n.snaps, nil)
+	if err != nil && len(record.items) > 0 { // the store may still be merging what it has received
+		list, err = listWithRetries(n.snaps, nil)
 	}
 	if err != nil {
 		return fmt.Errorf("failed to list snapshots: %w", err)
 	}
-	recorded := slices.Clone(lacking.items)
-	lacking.allowForRecovery(list, n.logs)
-	n.forks = forks{environment: &n.environment, node: n, log: &n.log, commitment: &n.commitment, work: &n.work, note: n.note, record: lacking.forks}
+	recorded := slices.Clone(record.items)
+	record.dropItemsAfterRecovery(list, n.logs)
+	n.forks = forks{environment: &n.environment, node: n, log: &n.log, commitment: &n.commitment, work: &n.work, note: n.note, persistent: record.forks}
 	logs := n.logs
-	list, refused, isVoid := lacking.inForce(list, n.hard.term)
-	if err := lacking.checkRefused(list, logs); err != nil {
+	list, refused, isVoid := record.inForce(list, n.hard.term)
+	if err := record.checkRefused(list, logs); err != nil {
 		return err
 	}
 	n.unrestored = refused
-	n.fsm.unfinished.load(lacking, list)
+	n.fsm.unfinished.load(record, list)
 	n.taking.replaces = len(list) > 0 && n.fsm.unfinished.isFlagged(list[0])
 	n.taking.failsAtACost = len(list) > 0 && n.fsm.unfinished.hasFailed(list[0])
 	if n.fsm.durable != nil || !n.conf().NoSnapshotRestoreOnStart {
 		if n.taking.failsAtACost { // a search needs a complete snapshot as the base, if there is one
 			n.taking.lastFailed = list[0].ID
 		}
-		list = n.fsm.unfinished.withoutNeedless(n.fsm.unfinished.withBase(list, lacking.base), logs)
+		list = n.fsm.unfinished.withoutNeedless(n.fsm.unfinished.withBase(list, record.base), logs)
 	}
 	if isVoid {
 		logs, tracker = new(InmemStore), nil
@@ -293,9 +293,9 @@ func (n *node) loadHistory(fsm FSM, snaps *watchedSnapshots, tracker CommitTrack
 	}
 	var meta *SnapshotMeta
 	if n.fsm.durable != nil {
-		meta, err = n.resumeFSM(logs, snaps, list, lacking)
+		meta, err = n.resumeFSM(logs, snaps, list, record)
 	} else {
-		meta, err = n.chooseSnapshot(fsm, snaps, list, lacking)
+		meta, err = n.chooseSnapshot(fsm, snaps, list, record)
 	}
 	if err != nil {
 		return err
@@ -311,22 +311,22 @@ func (n *node) loadHistory(fsm FSM, snaps *watchedSnapshots, tracker CommitTrack
 	if !slices.Equal(slices.Concat(n.unrestored, n.fsm.unfinished.items()), recorded) {
 		n.saveSnapshotRecord()
 	}
-	if err := n.loadLog(logs, base, historyFromSnapshots(n.snaps, list, lacking), tracker); err != nil {
+	if err := n.loadLog(logs, base, historyFromSnapshots(n.snaps, list, record), tracker); err != nil {
 		return err
 	}
-	return n.loadFollowMark(meta, list, lacking)
+	return n.loadFollowMark(meta, list, record)
 }
 
 // restoreAtStart restores the FSM from a snapshot, and returns the metadata that SnapshotStore.Open
 // reported.
-func (s *shared) restoreAtStart(fsm FSM, snaps SnapshotStore, listed *SnapshotMeta, lacking unrestored) (*SnapshotMeta, error) {
+func (s *shared) restoreAtStart(fsm FSM, snaps SnapshotStore, listed *SnapshotMeta, record snapshotRecord) (*SnapshotMeta, error) {
 	if s.fsm.unfinished.hasFailed(listed) {
 		return nil, fmt.Errorf("failed to restore snapshot %v: %w; remove this server from the cluster and add it again empty, "+
 			"or, if no other server has the data, call RecoverCluster to accept the snapshot", listed.ID, errFailedPersist)
 	}
 	// A store may read the whole snapshot before Open returns.
 	withSnapshot(s.logger, listed).Info("opening snapshot to restore from it")
-	snaps = startingSnapshots{snaps, &s.fsm.unfinished, lacking, listed}
+	snaps = startingSnapshots{snaps, &s.fsm.unfinished, record, listed}
 	return useSnapshot(snaps, listed.ID, func(meta *SnapshotMeta, rc io.ReadCloser) error {
 		logger := withSnapshot(s.logger, meta)
 		logger.Info("starting restore from snapshot")
@@ -346,21 +346,21 @@ func (s *shared) restoreAtStart(fsm FSM, snaps SnapshotStore, listed *SnapshotMe
 // reset to it yet. The previous snapshot is then restored, also regardless of the setting, because
 // the FSM may have discarded its state in the failed attempt. Without a previous snapshot the FSM
 // waits for a snapshot from the leader.
-func (n *node) chooseSnapshot(fsm FSM, snaps SnapshotStore, list []*SnapshotMeta, lacking unrestored) (*SnapshotMeta, error) {
+func (n *node) chooseSnapshot(fsm FSM, snaps SnapshotStore, list []*SnapshotMeta, record snapshotRecord) (*SnapshotMeta, error) {
 	var refusal, stranding error
 	for _, listed := range list {
 		if err := n.checkTerm(listed); err != nil {
 			noteUnusable(n.logger, listed, err)
 			continue
 		}
-		lacked, keepsState := lacking.has(listed), n.conf().NoSnapshotRestoreOnStart
+		lacked, keepsState := record.has(listed), n.conf().NoSnapshotRestoreOnStart
 		if keepsState && !lacked && len(n.unrestored) == 0 {
 			return listed, nil // use the listed metadata: opening a snapshot may be expensive
 		}
-		meta, err := n.restoreAtStart(fsm, snaps, listed, lacking)
+		meta, err := n.restoreAtStart(fsm, snaps, listed, record)
 		if err == nil {
 			if lacked { // the caller stores the record, which has changed
-				n.forks.record.abandonedFrom = 0
+				n.forks.persistent.abandonedFrom = 0
 			}
 			return meta, nil
 		}
@@ -369,7 +369,7 @@ func (n *node) chooseSnapshot(fsm FSM, snaps SnapshotStore, list []*SnapshotMeta
 			n.unrestored = append(n.unrestored, refusalItems(listed)...)
 		}
 		switch {
-		case !lacked || lacking.base != "":
+		case !lacked || record.base != "":
 			refusal = cmp.Or(refusal, err)
 		case !keepsState:
 			stranding = err
@@ -445,13 +445,13 @@ type provenHistory struct {
 
 // historyFromSnapshots finds the newest snapshot among the listed and the damaged ones. It skips
 // snapshots that the FSM never restored, since the log need not reach those.
-func historyFromSnapshots(snaps SnapshotStore, listed []*SnapshotMeta, lacking unrestored) provenHistory {
-	p := provenHistory{base: lacking.base}
+func historyFromSnapshots(snaps SnapshotStore, listed []*SnapshotMeta, record snapshotRecord) provenHistory {
+	p := provenHistory{base: record.base}
 	if s, ok := snaps.(damageLister); ok {
 		listed = slices.Concat(listed, s.damaged())
 	}
 	for _, meta := range listed {
-		if !lacking.has(meta) && (p.newest == nil || newerSnapshot(meta, p.newest) > 0) {
+		if !record.has(meta) && (p.newest == nil || newerSnapshot(meta, p.newest) > 0) {
 			p.newest = meta
 		}
 	}

@@ -66,7 +66,7 @@ func TestSnapshotAtStart(t *testing.T) {
 			snaps.add(index, s)
 		}
 		if tt.unrestored > 0 {
-			must(t, (&unrestored{items: recordItems{closingItem(entryID{tt.unrestored, 1})}}).save(store))
+			must(t, (&snapshotRecord{items: recordItems{closingItem(entryID{tt.unrestored, 1})}}).save(store))
 		}
 		conf := DefaultConfig()
 		conf.LocalID, conf.Logger, conf.NoSnapshotRestoreOnStart = "a", hclog.NewNullLogger(), tt.keeps
@@ -95,7 +95,7 @@ func TestRefusedSnapshotAtStart(t *testing.T) {
 		for index := uint64(4); index <= 9; index++ {
 			must(t, store.StoreLog(&Log{Index: index, Term: 2}))
 		}
-		must(t, (&unrestored{base: "3", items: recordItems{unrestoredItem("7"), refusedItem("7")}}).save(store))
+		must(t, (&snapshotRecord{base: "3", items: recordItems{unrestoredItem("7"), refusedItem("7")}}).save(store))
 		r, err := newNode(testConfig(), fsm, store, store, snaps, addrTransport{})
 		got := fmt.Sprint(err)
 		if err == nil {
@@ -225,7 +225,7 @@ func TestLosses(t *testing.T) {
 			must(t, store.SetUint64(keyCurrentTerm, tt.term))
 		}
 		if tt.received {
-			must(t, (&unrestored{base: tt.snapshot}).save(store))
+			must(t, (&snapshotRecord{base: tt.snapshot}).save(store))
 		}
 		for i := range tt.log {
 			must(t, store.StoreLog(&Log{Index: i + 1, Term: 1}))

@@ -148,10 +148,10 @@ func parseCandidate(s string) serverRef {
 
 // parseQuestion parses a vote request of the form "candidate term last". A trailing "transfer"
 // means that the leader asked the candidate to campaign.
-func parseQuestion(t *testing.T, s string) voteQuestion {
+func parseQuestion(t *testing.T, s string) voteRequest {
 	t.Helper()
 	f := strings.Fields(s)
-	return voteQuestion{
+	return voteRequest{
 		term:     parseUint(t, f[1]),
 		from:     parseCandidate(f[0]),
 		last:     parseID(t, f[2]),
@@ -168,7 +168,7 @@ func TestVote(t *testing.T) {
 	votedFor := func(s string) voter { v := base; v.hard.vote = parseCandidate(s); return v }
 	leader := func(s string) voter { v := base; v.leader = parseCandidate(s); return v }
 	promising := leader("b")
-	promising.promising = true
+	promising.hasLeasePromise = true
 	unconfigured := base
 	unconfigured.config = Configuration{}
 
@@ -233,7 +233,7 @@ func TestVote(t *testing.T) {
 		{"promised", promising, "a 6 99@5", bound, bound},
 		{"promised, transfer", promising, "a 6 8@4 transfer", bound, bound},
 		{"promised, the leader asks", promising, "b 6 8@4", bound, bound},
-		{"promised before a restart", voter{hard: base.hard, last: base.last, promising: true}, "a 6 8@4", bound, bound},
+		{"promised before a restart", voter{hard: base.hard, last: base.last, hasLeasePromise: true}, "a 6 8@4", bound, bound},
 		{"promised, older term", promising, "a 4 8@4", "stale term", "stale term"},
 		{"transfer with a shorter log", leader("b"), "a 6 7@4 transfer", longer + ", term adopted", longer},
 
@@ -569,7 +569,7 @@ func TestPlanAppendIgnoresTermOfIndexZero(t *testing.T) {
 func TestVoteForNobody(t *testing.T) {
 	v := voter{hard: hardState{term: 5}, last: entryID{8, 4}, config: Configuration{[]Server{{Voter, "a", "addr-a"}}}}
 	for _, from := range []serverRef{{}, {id: "a"}} {
-		if b := v.vote(voteQuestion{term: 6, from: from, last: entryID{9, 4}}); b.granted || b.adopt {
+		if b := v.vote(voteRequest{term: 6, from: from, last: entryID{9, 4}}); b.granted || b.adoptsTerm {
 			t.Errorf("the candidate %+v got %v, want a refusal", from, b)
 		}
 	}
@@ -723,12 +723,12 @@ func (p appendPlan) String() string {
 	return s + fmt.Sprintf("match %d commit %d", p.match, p.commit)
 }
 
-func (b ballot) String() string {
+func (b voteDecision) String() string {
 	s := b.reason
 	if b.granted {
 		s = "granted"
 	}
-	if b.adopt {
+	if b.adoptsTerm {
 		s += ", term adopted"
 	}
 	return s
@@ -739,9 +739,9 @@ func (b ballot) String() string {
 func TestVoteForARecoveredServer(t *testing.T) {
 	own, other := clusterid.New(2), clusterid.New(4)
 	three := []Server{{Voter, "a", "addr-a"}, {Voter, "b", "addr-b"}, {Voter, "c", "addr-c"}}
-	running := voter{hard: hardState{term: 4}, last: entryID{8, 4}, config: Configuration{three}, cluster: own, isRunning: true}
+	running := voter{hard: hardState{term: 4}, last: entryID{8, 4}, config: Configuration{three}, cluster: own, isClusterRunning: true}
 	leaderless, unbound := running, running
-	leaderless.isRunning, unbound.cluster = false, 0
+	leaderless.isClusterRunning, unbound.cluster = false, 0
 	const recovered, ledAlone = 4 + 2*recoveryJump, 4 + recoveryJump
 	for _, tt := range []struct {
 		name           string
@@ -759,8 +759,8 @@ func TestVoteForARecoveredServer(t *testing.T) {
 		{"a voter without a leader", leaderless, other.Offer(), recovered, ledAlone, true},
 		{"a voter that was recovered too", unbound, other.Offer(), recovered, ledAlone, true},
 	} {
-		q := voteQuestion{term: tt.term, from: serverRef{"a", "addr-a"}, last: entryID{9, tt.lastTerm}, cluster: tt.tag}
-		if b, pre := tt.voter.vote(q), tt.voter.preVote(q); b.granted != tt.isGranted || b.adopt != tt.isGranted || pre.granted != tt.isGranted {
+		q := voteRequest{term: tt.term, from: serverRef{"a", "addr-a"}, last: entryID{9, tt.lastTerm}, cluster: tt.tag}
+		if b, pre := tt.voter.vote(q), tt.voter.preVote(q); b.granted != tt.isGranted || b.adoptsTerm != tt.isGranted || pre.granted != tt.isGranted {
 			t.Errorf("%s: the vote is %v, and the pre-vote %v", tt.name, b, pre)
 		}
 	}

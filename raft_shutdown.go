@@ -204,12 +204,12 @@ func (n *node) rememberCommit() {
 	isAllWritten := isHealthy && w.inFlightBatch == nil && w.pending.empty()
 	// An entry of a history that may yet be replaced must not be recorded as committed (R39).
 	isSettled := isAllWritten && !n.hidesState() && n.forks.switchover == nil && n.forks.firstUnproven == 0
-	isNews := last.index > max(n.commitment.stored, n.log.snap.index)
+	isNews := last.index > max(n.commitment.storedAtStart, n.log.snap.index)
 	if w.tracker == nil || !isSettled || !isNews {
 		return
 	}
 	n.spawn(func() {
-		if record, err := loadUnrestored(n.stable); err == nil {
+		if record, err := loadSnapshotRecord(n.stable); err == nil {
 			record.forks.confirmed = last
 			_ = record.save(n.stable) // best effort: the LogStore's older commit index stays valid
 		}

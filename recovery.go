@@ -150,7 +150,7 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 		return err
 	}
 	// A store that rejects the key has no such record.
-	if record, _ := loadUnrestored(stable); record.forks.abandonedFrom > 0 && conf.NoSnapshotRestoreOnStart {
+	if record, _ := loadSnapshotRecord(stable); record.forks.abandonedFrom > 0 && conf.NoSnapshotRestoreOnStart {
 		return errAbandonedState
 	}
 	own := *conf // copied, because Config.logger may set LogOutput
@@ -178,10 +178,10 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	if err := jumpTerm(stable, last.term); err != nil {
 		return err
 	}
-	if lacking, err := loadUnrestored(stable); err == nil {
-		lacking.base, lacking.forks = snapshot, forkRecord{}
+	if record, err := loadSnapshotRecord(stable); err == nil {
+		record.base, record.forks = snapshot, forkRecord{}
 		// Best effort: if this fails, the next start merely logs that entries were lost.
-		_ = lacking.save(stable)
+		_ = record.save(stable)
 	}
 	if err := admitWithoutLeader(stable); err != nil {
 		return err
@@ -220,12 +220,12 @@ func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps Snapsho
 	if stable, _, err = keysOf(stable).Check(); err != nil {
 		return err
 	}
-	lacking, err := loadUnrestored(stable)
+	record, err := loadSnapshotRecord(stable)
 	if err != nil {
 		return err
 	}
 	newest := &SnapshotMeta{ID: plan.SnapshotID, Index: plan.LastIndex, Term: plan.LastTerm}
-	if !isCurrent && (lacking.has(newest) || newest.ID != lacking.base && len(lacking.items.listedAt(endOf(newest))) > 0) {
+	if !isCurrent && (record.has(newest) || newest.ID != record.base && len(record.items.renamableIDsAt(lastEntryOf(newest))) > 0) {
 		return fmt.Errorf("the FSM has not restored snapshot %s yet, and might reject it: start the server, wait until the snapshot is restored, and stop the server", plan.SnapshotID)
 	}
 	entry, err := configurationLog(alone, conf.ProtocolVersion, trans)
@@ -251,9 +251,9 @@ func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps Snapsho
 	if err := logs.StoreLog(&entry); err != nil {
 		return fmt.Errorf("failed to append configuration entry to log: %w", err)
 	}
-	if settled := lacking.forks.settled(plan.SnapshotIndex); settled != lacking.forks {
-		lacking.forks = settled
-		if err := lacking.save(stable); err != nil {
+	if settled := record.forks.settled(plan.SnapshotIndex); settled != record.forks {
+		record.forks = settled
+		if err := record.save(stable); err != nil {
 			return err
 		}
 	}
@@ -377,9 +377,9 @@ func checkRecovered(stable StableStore, snaps SnapshotStore, last entryID) error
 		return fmt.Errorf("failed to list snapshots: %w", err)
 	}
 	// Ignore the error: a store that rejects the key lists no unrestored snapshots.
-	lacking, _ := loadUnrestored(stable)
-	list, _, _ = lacking.inForce(list, 0)
-	if newest := historyFromSnapshots(snaps, list, lacking).newest; newest != nil && !last.atLeast(entryID{newest.Index, newest.Term}) {
+	record, _ := loadSnapshotRecord(stable)
+	list, _, _ = record.inForce(list, 0)
+	if newest := historyFromSnapshots(snaps, list, record).newest; newest != nil && !last.atLeast(entryID{newest.Index, newest.Term}) {
 		return fmt.Errorf("snapshot %s %w: the log ends at %d; "+
 			"to recover without that data, remove the snapshot from the snapshot store", newest.ID, errOnlyCopy, last.index)
 	}
@@ -430,10 +430,10 @@ func jumpTerm(stable StableStore, last uint64) error {
 // writeRecovered stores a snapshot of fsm that ends at last and carries the new configuration. It
 // returns the snapshot's ID.
 func writeRecovered(fsm FSM, stable StableStore, snaps SnapshotStore, trans Transport, last entryID, configuration Configuration) (snapshot string, err error) {
-	record, _ := loadUnrestored(stable) // a store that rejects this key has no such record
+	record, _ := loadSnapshotRecord(stable) // a store that rejects this key has no such record
 	unfinished := &unfinishedSnapshots{store: snaps, failed: record.items.without(func(item recordItem) bool { return !item.isAboutPersist() })}
 	var before storeSurvey
-	if !isOwnStore(snaps) {
+	if !isBuiltinStore(snaps) {
 		before = unfinished.survey(record.base, last, nil)
 	}
 	state, err := fsm.Snapshot()
@@ -448,7 +448,7 @@ func writeRecovered(fsm FSM, stable StableStore, snaps SnapshotStore, trans Tran
 	}
 	assess := func() {
 		release()
-		failedAttempt{unfinished, before, last, sink}.assess(func() { unfinished.save(stable) }, nil)
+		failedAttempt{unfinished, before, last, sink}.checkStoreKept(func() { unfinished.save(stable) }, nil)
 		unfinished.save(stable)
 	}
 	if err := persistTo(sink, state, assess); err != nil {
@@ -457,7 +457,7 @@ func writeRecovered(fsm FSM, stable StableStore, snaps SnapshotStore, trans Tran
 	if err := sink.Close(); err != nil {
 		return "", fmt.Errorf("failed to finalize snapshot: %w", err)
 	}
-	editRecord(stable, func(items recordItems) recordItems {
+	editSnapshotRecord(stable, func(items recordItems) recordItems {
 		return items.withoutFailure(last, sink.ID()).withoutCopies(last, sink.ID())
 	})
 	return sink.ID(), nil
@@ -544,7 +544,7 @@ func (n *node) checkRecoveredApart(cmd any) error {
 		term = preVote.Term
 	}
 	switch {
-	case !n.isRecoveredApart(term) || n.isFalselyAlone() || !n.isAloneIn(n.loneLeader().configsBefore(n.senderOf(cmd))):
+	case !n.isRecoveredApart(term) || n.mustNotLeadAlone() || !n.isAloneIn(n.loneLeader().configsBefore(n.senderOf(cmd))):
 		return nil
 	case isPreVote && !n.log.hasCommands && !n.hasDurableChanges() && term >= n.log.snap.term+recoveryJump:
 		return errApartUntilAdded(n.tag().Bound())
@@ -571,7 +571,7 @@ func (n *node) nextTerm() uint64 {
 // hasTermOfOthersRecovery reports whether this server was not recovered, and has taken its term
 // from one that was, and not from an election. The upper limit is that of areDrawnApart.
 func (n *node) hasTermOfOthersRecovery() bool {
-	isRecovered := n.log.last == n.log.snap && n.configs.latest().isForced()
+	isRecovered := n.log.last == n.log.snap && n.configs.latest().isFromBootstrapOrRecovery()
 	return !isRecovered && n.hard.vote == serverRef{} && n.forks.isRecoveredSince(n.log.last) &&
 		n.hard.term-n.log.last.term < recoveryJump+recoverySpread*3/2
 }

@@ -52,14 +52,14 @@ type forks struct {
 	work       *fsmWork
 	note       *notes
 
-	record forkRecord
+	persistent forkRecord // the facts that the StableStore keeps across restarts
 
 	// isTentative is true if no leader has confirmed the log's base snapshot; the commit index is
 	// then the base's index.
 	isTentative bool
 
-	hasRestored bool   // the FSM has restored a snapshot since the start
-	lastAtStart uint64 // the log's last index at the start
+	hasRestored      bool   // the FSM has restored a snapshot since the start
+	lastIndexAtStart uint64 // the log's last index at the start
 
 	// replaceStateInTerm is the term in which this server agreed to give up its state for the
 	// leader's snapshot; 0 once a leader's log matches.
@@ -96,34 +96,34 @@ type forkRecord struct {
 
 	disputed entryID // the last committed entry, if a leader contradicts it
 
-	// During a switchover, the field from is the last entry of the old base snapshot, and the field
-	// to is that of the leader's older snapshot. While voidIn is not 0, the stored log is an
-	// unfinished copy of the log of the leader of term voidIn.
-	from, to entryID
-	voidIn   uint64
+	// During a switchover, switchoverFrom is the last entry of the old base snapshot, and
+	// switchoverTo is that of the leader's older snapshot. While voidIn is not 0, the stored log is
+	// an unfinished copy of the log of the leader of term voidIn.
+	switchoverFrom, switchoverTo entryID
+	voidIn                       uint64
 
 	// abandonedFrom is the first deleted entry that the FSM may have applied, or 0 (rule 8). The
 	// next restore clears it.
 	abandonedFrom uint64
 
-	// followed is the follow mark: this server has followed a leader while it was its own only
-	// voter (R43).
-	followed followMark
+	// followMark records that this server has followed a leader while it was its own only voter
+	// (R43).
+	followMark followMark
 }
 
 // settled returns the forkRecord to store after a recovery from the snapshot at index base. A
 // recovery ends any dispute with a leader, and any unfinished switch to a leader's snapshot.
 func (m forkRecord) settled(base uint64) forkRecord {
 	m.disputed = entryID{}
-	if m.voidIn != 0 || m.to.index != base {
-		m.from, m.to, m.voidIn = entryID{}, entryID{}, 0
+	if m.voidIn != 0 || m.switchoverTo.index != base {
+		m.switchoverFrom, m.switchoverTo, m.voidIn = entryID{}, entryID{}, 0
 	}
 	return m
 }
 
-func (f *forks) setRecord(m forkRecord) {
-	if m != f.record {
-		f.record = m
+func (f *forks) setPersistent(m forkRecord) {
+	if m != f.persistent {
+		f.persistent = m
 		f.node.saveSnapshotRecord()
 	}
 }
@@ -133,13 +133,13 @@ func (f *forks) setRecord(m forkRecord) {
 // entry. stored is the LogStore's commit index.
 func (f *forks) load(isJoined bool, stored uint64) {
 	base := f.log.snap
-	f.lastAtStart = f.log.last.index
-	if f.log.contains(f.record.confirmed) {
-		stored = max(stored, f.record.confirmed.index)
+	f.lastIndexAtStart = f.log.last.index
+	if f.log.contains(f.persistent.confirmed) {
+		stored = max(stored, f.persistent.confirmed.index)
 	}
 	f.commitment.protect(min(stored, f.log.last.index))
-	f.isTentative = !isJoined && f.record.confirmed != base && max(f.commitment.stored, f.fsm.last.index) <= base.index
-	if d := f.record.disputed; d.index > 0 && f.log.contains(d) {
+	f.isTentative = !isJoined && f.persistent.confirmed != base && max(f.commitment.storedAtStart, f.fsm.last.index) <= base.index
+	if d := f.persistent.disputed; d.index > 0 && f.log.contains(d) {
 		f.commitment.holdInDispute(d.index)
 		f.isTentative, f.dispute = false, &disputeError{d}
 	}
@@ -162,7 +162,7 @@ func (f *forks) knownCommit() uint64 {
 
 // hidesState reports whether the FSM may hold a state that no read must see.
 func (n *node) hidesState() bool {
-	return n.forks.mayBeAbandoned() || n.userRestoring || n.work.restore != nil || n.work.broken
+	return n.forks.mayBeAbandoned() || n.userRestoring || n.work.restore != nil || n.work.isStateUnknown
 }
 
 // mayBeAbandoned reports whether the FSM's state may belong to a history that the cluster gives up.
@@ -170,13 +170,13 @@ func (f *forks) mayBeAbandoned() bool {
 	if f.hasMissedRecovery() {
 		return true
 	}
-	return f.isTentative || f.replaceStateInTerm != 0 || f.dispute != nil || f.record.abandonedFrom > 0
+	return f.isTentative || f.replaceStateInTerm != 0 || f.dispute != nil || f.persistent.abandonedFrom > 0
 }
 
 // hasMissedRecovery reports whether the FSM's state is from before a recovery, and no leader has
 // continued or replaced it yet (rule 7).
 func (f *forks) hasMissedRecovery() bool {
-	return f.isRecoveredSince(f.log.last) || f.work.lost != nil && f.isRecoveredSince(f.work.lost.held)
+	return f.isRecoveredSince(f.log.last) || f.work.lostEntries != nil && f.isRecoveredSince(f.work.lostEntries.held)
 }
 
 var errAbandonedState = errors.New("this server's FSM may have applied entries that a recovery has given up, and needs a snapshot: " +
@@ -185,7 +185,7 @@ var errAbandonedState = errors.New("this server's FSM may have applied entries t
 // noteTruncation must be called before the given entry replaces the end of the log (rule 8).
 func (f *forks) noteTruncation(by entryID) {
 	last := f.log.last
-	mayHaveApplied := f.keepsUnknownState() && !f.hasRestored && f.log.hasCommands && by.index <= f.lastAtStart
+	mayHaveApplied := f.keepsUnknownState() && !f.hasRestored && f.log.hasCommands && by.index <= f.lastIndexAtStart
 	// A later leader from before the recovery had all committed entries.
 	wasUncommitted := last.term < by.term && by.term < last.term+recoveryJump
 	if mayHaveApplied && !wasUncommitted && f.isRecoveredSince(last) {
@@ -200,16 +200,16 @@ func (f *forks) keepsUnknownState() bool {
 }
 
 func (f *forks) recordAbandoned(from uint64) {
-	m := f.record
+	m := f.persistent
 	m.abandonedFrom = from
-	f.setRecord(m)
+	f.setPersistent(m)
 }
 
 // abandonStateIfDue keeps the FSM from applying entries, and asks the leader for a snapshot, once
 // an entry in place of the abandoned ones is committed.
 func (f *forks) abandonStateIfDue() {
-	if from := f.record.abandonedFrom; from > 0 && f.commitment.commit >= from && !f.work.broken {
-		f.work.broken, f.work.cause = true, errAbandonedState
+	if from := f.persistent.abandonedFrom; from > 0 && f.commitment.commit >= from && !f.work.isStateUnknown {
+		f.work.isStateUnknown, f.work.cause = true, errAbandonedState
 		f.logger.Warn("asking the leader for a snapshot", "error", errAbandonedState)
 	}
 }
@@ -234,7 +234,7 @@ func (f *forks) checkReadIndex(e forwardAnsweredEvent) forwardAnsweredEvent {
 // snapshot.
 func (f *forks) startOver() {
 	f.replaceStateInTerm, f.firstUnproven, f.dispute, f.isTentative = 0, 0, nil, f.log.snap.index > 0
-	f.setRecord(forkRecord{abandonedFrom: f.record.abandonedFrom, followed: f.record.followed})
+	f.setPersistent(forkRecord{abandonedFrom: f.persistent.abandonedFrom, followMark: f.persistent.followMark})
 }
 
 // awaitsReplacement reports whether this server is waiting to replace its state with a snapshot
@@ -245,7 +245,7 @@ func (f *forks) awaitsReplacement() bool {
 
 // needsSnapshot reports whether only a snapshot from the leader can give this server's FSM a usable
 // state.
-func (f *forks) needsSnapshot() bool { return f.awaitsReplacement() || f.work.broken }
+func (f *forks) needsSnapshot() bool { return f.awaitsReplacement() || f.work.isStateUnknown }
 
 var errTentative = errors.New("this server's state comes from a snapshot that no leader has confirmed yet")
 
@@ -256,12 +256,12 @@ func (f *forks) checkSnapshot(leader serverRef) (isBrief bool, err error) {
 	switch {
 	case f.isTentative && !f.hasRestored:
 		return false, ErrNothingNewToSnapshot
-	case f.isTentative, applied <= f.record.from.term && f.record.from.index > 0:
+	case f.isTentative, applied <= f.persistent.switchoverFrom.term && f.persistent.switchoverFrom.index > 0:
 		// A store would rank the new snapshot as older than the replaced base snapshot.
 		return leader != (serverRef{}) && f.replaceStateInTerm == 0, errTentative
-	case f.record.abandonedFrom > 0:
+	case f.persistent.abandonedFrom > 0:
 		return false, errAbandonedState
-	case f.record.followed.term > 0 && f.log.last == f.record.followed.base:
+	case f.persistent.followMark.term > 0 && f.log.last == f.persistent.followMark.base:
 		return false, ErrNothingNewToSnapshot // a second such snapshot would be mistaken for a recovery (R43)
 	default:
 		return false, nil
@@ -277,9 +277,9 @@ func (f *forks) confirm() {
 // recordConfirmed stores the fact that the base snapshot is committed, for the next start. It does
 // nothing for a tentative snapshot.
 func (f *forks) recordConfirmed() {
-	if m := f.record; !f.isTentative {
+	if m := f.persistent; !f.isTentative {
 		m.confirmed = f.log.snap
-		f.setRecord(m)
+		f.setPersistent(m)
 	}
 }
 
@@ -287,10 +287,10 @@ func (f *forks) recordConfirmed() {
 // here. That ends a dispute.
 func (f *forks) endDispute() {
 	f.replaceStateInTerm = 0
-	if m := f.record; f.dispute != nil {
+	if m := f.persistent; f.dispute != nil {
 		f.logger.Info("following the leader again: its log has the committed entry that it seemed to lack", "entry", f.dispute.entry.String())
 		f.dispute, m.disputed = nil, entryID{}
-		f.setRecord(m)
+		f.setPersistent(m)
 	}
 }
 
@@ -310,7 +310,7 @@ func (f *forks) noteCommit(isLeader bool) {
 // isUnforked reports whether this server's history is neither tentative, disputed, unproven nor
 // being replaced.
 func (f *forks) isUnforked() bool {
-	isInDoubt := f.isTentative || f.firstUnproven != 0 || f.dispute != nil || f.work.lost != nil
+	isInDoubt := f.isTentative || f.firstUnproven != 0 || f.dispute != nil || f.work.lostEntries != nil
 	isBeingReplaced := f.replaceStateInTerm != 0 || f.switchover != nil
 	return !isInDoubt && !isBeingReplaced
 }
@@ -319,7 +319,7 @@ func (f *forks) isUnforked() bool {
 // plan is the paper's decision. If revise returns an error, that error is sent to the leader.
 func (f *forks) revise(plan appendPlan, req *AppendEntriesRequest, leader serverRef, mayHaveLeftovers bool) (appendPlan, error) {
 	commit := f.commitment.protected()
-	if lost := f.work.lost; lost != nil && plan.consistency == fits && lost.held.isDeniedBy(plan.entries) && !f.isRecoveredSince(lost.held) {
+	if lost := f.work.lostEntries; lost != nil && plan.consistency == fits && lost.held.isDeniedBy(plan.entries) && !f.isRecoveredSince(lost.held) {
 		return plan, f.beginDispute(lost.held, leader)
 	}
 	if plan.consistency == fits {
@@ -339,7 +339,7 @@ func (f *forks) revise(plan appendPlan, req *AppendEntriesRequest, leader server
 			return plan, f.beginDispute(last, leader)
 		}
 		f.giveUpState()
-	case plan.consistency == fits && f.isTentative && f.switchover == nil && f.work.comingBase() != (entryID{}):
+	case plan.consistency == fits && f.isTentative && f.switchover == nil && f.work.pendingBase() != (entryID{}):
 		return plan, errTentative // a snapshot that is being installed may discard these entries
 	case plan.consistency == fits && plan.match >= min(commit, f.log.last.index) && (f.dispute == nil || plan.match >= f.dispute.entry.index):
 		f.endDispute()
@@ -392,7 +392,7 @@ func (f *forks) judgeSnapshot(id entryID) (wanted, isDecided bool) {
 		return false, id != base
 	case id == base:
 		return false, false
-	case f.record.from.index > 0 && !id.atLeast(f.record.from):
+	case f.persistent.switchoverFrom.index > 0 && !id.atLeast(f.persistent.switchoverFrom):
 		// A store would rank this snapshot as older than the replaced base snapshot.
 		return false, true
 	case f.awaitsReplacement():
@@ -465,13 +465,13 @@ func (f *forks) rebase(id entryID) {
 // Afterwards it clears the stored record of the switchover, once a restart can no longer choose the
 // replaced snapshot by mistake.
 func (f *forks) flush(leader serverRef, isStoreFailing bool) {
-	switch m := f.record; {
+	switch m := f.persistent; {
 	case f.switchover != nil:
 		f.switchover.advance(leader, isStoreFailing)
-	case m.from.index == 0:
-	case f.log.snap.atLeast(m.from):
-		m.from, m.to, m.voidIn = entryID{}, entryID{}, 0
-		f.setRecord(m)
+	case m.switchoverFrom.index == 0:
+	case f.log.snap.atLeast(m.switchoverFrom):
+		m.switchoverFrom, m.switchoverTo, m.voidIn = entryID{}, entryID{}, 0
+		f.setPersistent(m)
 	}
 }
 
@@ -487,9 +487,9 @@ func (d *disputeError) Error() string {
 // beginDispute records that a leader's log conflicts with a committed entry. It returns the error
 // with which to refuse the leader.
 func (f *forks) beginDispute(entry entryID, leader serverRef) error {
-	if m := f.record; f.dispute == nil {
+	if m := f.persistent; f.dispute == nil {
 		f.dispute, m.disputed = &disputeError{entry}, entry
-		f.setRecord(m)
+		f.setPersistent(m)
 		f.logger.Error("this server disputes its leader's log", "leader-id", leader.id, "error", f.dispute)
 	}
 	return f.dispute
@@ -567,7 +567,7 @@ func (f *forks) maySwitch() bool {
 		return false
 	}
 	isLaterLeader := f.node.currentTerm() > f.log.snap.term
-	isChangingBase := f.record.from.index != 0 || f.work.restore != nil || len(f.work.closing) > 0
+	isChangingBase := f.persistent.switchoverFrom.index != 0 || f.work.restore != nil || len(f.work.closing) > 0
 	return isLaterLeader && !isChangingBase
 }
 
@@ -591,9 +591,9 @@ func (n *node) beginSwitchover(id entryID, config configEntry, sink SnapshotSink
 		"snapshot", id.String(), "unconfirmed", f.log.snap.String(),
 		"hint", "this server's snapshot comes from a restore or recovery that no majority has confirmed")
 	f.switchover = &switchover{forks: f, node: n, writer: &n.writer, term: n.hard.term, former: n.configs.at(f.log.snap.index), config: config, sink: sink}
-	m := f.record
-	m.from, m.to, m.voidIn = f.log.snap, id, n.hard.term
-	f.setRecord(m)
+	m := f.persistent
+	m.switchoverFrom, m.switchoverTo, m.voidIn = f.log.snap, id, n.hard.term
+	f.setPersistent(m)
 	f.replaceStateInTerm = 0
 	n.startLogAt(id, config)
 }
@@ -610,14 +610,14 @@ func (n *node) startLogAt(id entryID, config configEntry) {
 
 // isComplete reports whether the log has an entry of a later term than the old base snapshot. If
 // so, the old base is no longer needed.
-func (s *switchover) isComplete() bool { return s.log.last.term > s.record.from.term }
+func (s *switchover) isComplete() bool { return s.log.last.term > s.persistent.switchoverFrom.term }
 
 // advance takes the next step of a switchover, at the end of a step of the main loop.
 func (s *switchover) advance(leader serverRef, isStoreFailing bool) {
 	if s.stage == copying {
 		durable, _ := s.log.term(s.log.durable)
 		switch {
-		case durable > s.record.from.term:
+		case durable > s.persistent.switchoverFrom.term:
 			s.restore()
 		case isStoreFailing, !s.isComplete() && (s.node.currentTerm() != s.term || leader == serverRef{} || s.replaceStateInTerm != 0):
 			s.giveUp()
@@ -637,15 +637,15 @@ func (s *switchover) advance(leader serverRef, isStoreFailing bool) {
 
 // restore stores the leader's snapshot and schedules the FSM's restore from it.
 func (s *switchover) restore() {
-	sink, m := s.sink, s.record
+	sink, m := s.sink, s.persistent
 	s.stage, s.sink, m.voidIn = restoring, nil, 0
-	s.setRecord(m)
-	s.node.closeUnrestored(sink, m.to, func(snapshot string, err error) {
+	s.setPersistent(m)
+	s.node.closeUnrestored(sink, m.switchoverTo, func(snapshot string, err error) {
 		if err != nil {
 			s.fail(err)
 			return
 		}
-		s.work.restoreFrom(&restoreJob{snapshot: snapshot, id: m.to, config: s.config, done: func(err error) {
+		s.work.restoreFrom(&restoreJob{snapshot: snapshot, id: m.switchoverTo, config: s.config, done: func(err error) {
 			s.endTrial(sink, err)
 			if err != nil {
 				s.fail(err)
@@ -665,7 +665,7 @@ func (n *node) finishSwitchover(s *switchover, snapshot string) {
 	// Take a new snapshot: it will sort as newer than the old base, and the forkRecord can then be
 	// cleared.
 	n.forks.switchover, n.taking.wanted = nil, true
-	n.rebase(s.record.to, snapshot, s.config)
+	n.rebase(s.persistent.switchoverTo, snapshot, s.config)
 	n.commitTo(s.leaderCommit)
 }
 
@@ -689,12 +689,12 @@ func (s *switchover) fail(err error) {
 	if s.node.isShutDown() {
 		return // the stored forkRecord make the next start return to the former base snapshot
 	}
-	s.logger.Warn("failed to switch to the leader's snapshot, going back to this server's own", "snapshot", s.record.from.String(), "error", err)
-	m := s.record
+	s.logger.Warn("failed to switch to the leader's snapshot, going back to this server's own", "snapshot", s.persistent.switchoverFrom.String(), "error", err)
+	m := s.persistent
 	m.voidIn = s.node.currentTerm()
-	s.setRecord(m)
+	s.setPersistent(m)
 	s.replaceStateInTerm = s.term
-	s.node.startLogAt(m.from, s.former)
+	s.node.startLogAt(m.switchoverFrom, s.former)
 }
 
 // isReturning reports whether a failed switchover has yet to discard the entries that it copied.
@@ -714,11 +714,11 @@ func (m forkRecord) atStart(listed []*SnapshotMeta, term uint64) (usable []*Snap
 	hasFormer, hasNew := false, false
 	for _, meta := range listed {
 		id := entryID{meta.Index, meta.Term}
-		if !m.from.atLeast(id) {
+		if !m.switchoverFrom.atLeast(id) {
 			return listed, false
 		}
-		hasFormer, hasNew = hasFormer || id == m.from, hasNew || id == m.to
-		if m.to.atLeast(id) {
+		hasFormer, hasNew = hasFormer || id == m.switchoverFrom, hasNew || id == m.switchoverTo
+		if m.switchoverTo.atLeast(id) {
 			usable = append(usable, meta)
 		}
 	}

@@ -34,28 +34,28 @@ import (
 // on. The FSM is restored before the log is reset, so the log is intact if the FSM refuses the
 // snapshot.
 type restoreCall struct {
-	meta   *SnapshotMeta
-	reader io.Reader
-	beyond uint64 // the restored snapshot gets an index above this value; see beyondBackup
-	future future // completes when this node has restored or refused the snapshot
-	noop   *logFuture
-	since  time.Time
-	id     entryID
-	config configEntry
+	meta       *SnapshotMeta
+	reader     io.Reader
+	aboveIndex uint64 // the restored snapshot gets an index above this value; see indexAboveBackup
+	future     future // completes when this node has restored or refused the snapshot
+	noop       *logFuture
+	since      time.Time
+	id         entryID
+	config     configEntry
 
-	// savesOld makes the leader take a snapshot to roll back to. It is false for Raft.Restore,
+	// savesOldState makes the leader take a snapshot to roll back to. It is false for Raft.Restore,
 	// which takes no snapshot in hashicorp/raft either: the caller may hold a lock that
 	// FSM.Snapshot needs.
-	savesOld bool
+	savesOldState bool
 
-	over   chan struct{} // closed when the restore is given up
-	heard  atomic.Int64  // when the reader last returned data, in nanoseconds since 1970
-	sink   SnapshotSink  // holds the whole snapshot; nil while it is being read
-	saving time.Time     // when the leader began to save the old state; zero before
+	abandoned           chan struct{} // closed when the restore is given up
+	lastReadUnixNano    atomic.Int64  // when the reader last returned data, in nanoseconds since 1970
+	sink                SnapshotSink  // holds the whole snapshot; nil while it is being read
+	savingOldStateSince time.Time     // when the leader began to save the old state; zero before
 
-	// closes is true if the node has begun to close the sink, so the sink can no longer be
+	// isClosingSink is true if the node has begun to close the sink, so the sink can no longer be
 	// cancelled.
-	closes bool
+	isClosingSink bool
 }
 
 // restoreWrittenEvent reports that the snapshot passed to Restore has been copied into a sink, or
@@ -74,13 +74,13 @@ var errUserRestoring = errors.New("a user's snapshot is being restored")
 // entries that a cluster can write while the snapshot is being read.
 const restoreJump = 1 << 32
 
-// beyondBackup returns an index above every index that the backup's original cluster can have used.
-// Services derive version numbers from indexes, so an index must never be reused. index is the
-// backup's last index, if known, but the cluster wrote an unknown number of entries afterwards. So
-// the result is also above the current time in microseconds since 1970. A cluster that averages
+// indexAboveBackup returns an index above every index that the backup's original cluster can have
+// used. Services derive version numbers from indexes, so an index must never be reused. index is
+// the backup's last index, if known, but the cluster wrote an unknown number of entries afterwards.
+// So the result is also above the current time in microseconds since 1970. A cluster that averages
 // less than a million entries per second never reaches that number, even if it began at the index
 // of an earlier Restore.
-func beyondBackup(index uint64, now time.Time) uint64 {
+func indexAboveBackup(index uint64, now time.Time) uint64 {
 	return max(index, uint64(max(now.UnixMicro(), 0))) + restoreJump
 }
 
@@ -92,17 +92,17 @@ func (l *leadership) beginRestore(u *restoreCall) {
 	switch {
 	case l.transfer != nil:
 		u.future.respond(ErrLeadershipTransferInProgress)
-	case l.restore.needsLeader(l.now):
+	case l.restore.isMakingProgress(l.now):
 		u.future.respond(refusal("cannot restore snapshot now, another one is being restored"))
 	case u.meta.Version < SnapshotVersionMin || u.meta.Version > SnapshotVersionMax:
 		u.future.respond(withoutEffect(fmt.Errorf("unsupported snapshot version %d", u.meta.Version)))
 	default:
-		l.endRestore(refusal("the reader of the snapshot has hung, and a later call of Restore has replaced this call"))
+		l.failRestore(refusal("the reader of the snapshot has hung, and a later call of Restore has replaced this call"))
 		u.since = l.now
-		u.heard.Store(l.now.UnixNano())
-		u.id = entryID{max(l.log.last.index, u.beyond) + 1, l.term}
+		u.lastReadUnixNano.Store(l.now.UnixNano())
+		u.id = entryID{max(l.log.last.index, u.aboveIndex) + 1, l.term}
 		u.config = l.configs.latest()
-		u.over = make(chan struct{})
+		u.abandoned = make(chan struct{})
 		l.restore = u
 		l.spawn(func() {
 			sink, err := l.writeRestore(u)
@@ -111,16 +111,16 @@ func (l *leadership) beginRestore(u *restoreCall) {
 	}
 }
 
-// endRestore fails the running call of Restore, if any. If the node has begun to close the
+// failRestore fails the running call of Restore, if any. If the node has begun to close the
 // snapshot's sink, it still finishes the restore or the rollback.
-func (l *leadership) endRestore(err error) {
+func (l *leadership) failRestore(err error) {
 	u := l.restore
 	if u == nil {
 		return
 	}
 	l.restore = nil
-	close(u.over)
-	if u.sink != nil && !u.closes {
+	close(u.abandoned)
+	if u.sink != nil && !u.isClosingSink {
 		// An error from Cancel is ignored, because the caller gets err.
 		l.spawn(func() { _ = u.sink.Cancel() })
 	}
@@ -131,11 +131,11 @@ func (l *leadership) endRestore(err error) {
 // longer holds up a leadership transfer or another Restore.
 const readerTimeout = 10 * time.Second
 
-// needsLeader reports whether a restore is running and making progress: its snapshot has been read
-// in full, or its reader has returned data within readerTimeout. A leadership transfer or another
-// Restore would waste that work.
-func (u *restoreCall) needsLeader(now time.Time) bool {
-	return u != nil && (u.sink != nil || now.Sub(time.Unix(0, u.heard.Load())) < readerTimeout)
+// isMakingProgress reports whether a restore is running and making progress: its snapshot has been
+// read in full, or its reader has returned data within readerTimeout. A leadership transfer or
+// another Restore would waste that work.
+func (u *restoreCall) isMakingProgress(now time.Time) bool {
+	return u != nil && (u.sink != nil || now.Sub(time.Unix(0, u.lastReadUnixNano.Load())) < readerTimeout)
 }
 
 // writeRestore copies the user's snapshot into a new sink, and returns the sink still open.
@@ -167,12 +167,12 @@ type userReader struct {
 // is given up or the node stops.
 func (r *userReader) Read(b []byte) (int, error) {
 	// A pause of 0 only checks whether either channel is closed.
-	if err := pause(0, r.over, r.stopping); err != nil {
+	if err := pause(0, r.abandoned, r.stopping); err != nil {
 		return 0, err
 	}
 	n, err := r.reader.Read(b)
 	if n > 0 {
-		r.heard.Store(time.Now().UnixNano())
+		r.lastReadUnixNano.Store(time.Now().UnixNano())
 	}
 	return n, err
 }
@@ -188,7 +188,7 @@ func (n *node) handleRestoreWritten(e restoreWrittenEvent) {
 			n.spawn(func() { _ = e.sink.Cancel() })
 		}
 	case e.err != nil:
-		l.endRestore(withoutEffect(e.err))
+		l.failRestore(withoutEffect(e.err))
 	default:
 		u.sink = e.sink
 	}
@@ -206,7 +206,7 @@ func (l *leadership) restoreIsReady() bool {
 // the snapshot. It does nothing until the old state is saved and no disk write is pending.
 func (l *leadership) advanceRestore() {
 	u := l.restore
-	if !l.restoreIsReady() || u.closes {
+	if !l.restoreIsReady() || u.isClosingSink {
 		return
 	}
 	mayProceed := l.saveOldState(u)
@@ -215,12 +215,12 @@ func (l *leadership) advanceRestore() {
 		return
 	}
 	if err := l.updateRestore(u); err != nil {
-		l.endRestore(withoutEffect(err))
+		l.failRestore(withoutEffect(err))
 		return
 	}
 	// From here on the node accepts no entries and grants no votes, because a restart could load
 	// the snapshot.
-	u.closes, l.userRestoring = true, true
+	u.isClosingSink, l.userRestoring = true, true
 	l.updateReadLease()
 	// The snapshot is durably recorded as not restored yet, then its sink is closed, and then the
 	// FSM tries to restore it.
@@ -240,7 +240,7 @@ func (l *leadership) updateRestore(u *restoreCall) error {
 	}
 	u.config = latest
 	// Only the sinks of this library's stores can change the configuration of an open snapshot.
-	s, ok := trialOf(u.sink)
+	s, ok := asTrialSink(u.sink)
 	if !ok {
 		return errors.New("the membership changed while the snapshot was being read, and this snapshot store can't update an open snapshot: call Restore again")
 	}
@@ -341,30 +341,30 @@ func (n *node) finishRestore(t *restoreTrial) {
 // hangs. A rollback then uses the previous snapshot and applies the log again.
 func (l *leadership) saveOldState(u *restoreCall) bool {
 	// A rollback needs a sink whose snapshot can be removed again.
-	if _, ok := trialOf(u.sink); !ok || !u.savesOld {
+	if _, ok := asTrialSink(u.sink); !ok || !u.savesOldState {
 		return true
 	}
 	// t is the state of this node's own snapshots: setting wanted requests one, and busy is true
 	// while one is being taken.
 	t, isSaved := &l.taking, l.log.snap.index == l.applied()
-	if u.saving.IsZero() {
+	if u.savingOldStateSince.IsZero() {
 		if l.applied() < l.commit {
 			return false
 		}
-		u.saving, t.wanted = l.now, true
+		u.savingOldStateSince, t.wanted = l.now, true
 		return false
 	}
 	// The wait ends when no snapshot is running or still needed, or after snapshotWarnAfter.
-	return !t.busy && (isSaved || !t.wanted) || l.now.Sub(u.saving) > snapshotWarnAfter
+	return !t.busy && (isSaved || !t.wanted) || l.now.Sub(u.savingOldStateSince) > snapshotWarnAfter
 }
 
 // pausesApplying reports whether committed entries must wait for the outcome of a restore. If they
 // were applied, a rollback would return the FSM to an older state than clients have already seen.
 func (n *node) pausesApplying() bool {
 	l := n.leading
-	// saving is set once the leader has begun to take a snapshot to roll back to. userRestoring is
-	// true from the closing of the user's snapshot until the restore or the rollback ends.
-	savesOldState := l != nil && l.restore != nil && !l.restore.saving.IsZero()
+	// userRestoring is true from the closing of the user's snapshot until the restore or the
+	// rollback ends.
+	savesOldState := l != nil && l.restore != nil && !l.restore.savingOldStateSince.IsZero()
 	// In a switchover, a leader's older snapshot replaces this node's unconfirmed one (R39).
 	return n.userRestoring || n.forks.switchover != nil || savesOldState
 }
@@ -379,14 +379,14 @@ type rolledBackEvent struct {
 // rollBack starts to undo a Restore whose snapshot the FSM has refused: the FSM gets its old state
 // back, and the snapshot is removed. If that is impossible the node stops.
 func (n *node) rollBack(t *restoreTrial) {
-	sink, canRemove := trialOf(t.call.sink)
+	sink, canRemove := asTrialSink(t.call.sink)
 	remove := func() {
 		n.spawn(func() { n.deliver(rolledBackEvent{t, sink.endTrial(false)}) })
 	}
 	switch {
-	// The sink cannot remove its snapshot, the node is stopping, or the FSM's state is unknown
-	// (broken) and there is no older snapshot to restore.
-	case !canRemove || n.state == Shutdown || n.work.broken && n.log.snap.index == 0:
+	// The sink cannot remove its snapshot, the node is stopping, or the FSM's state is unknown and
+	// there is no older snapshot to restore.
+	case !canRemove || n.state == Shutdown || n.work.isStateUnknown && n.log.snap.index == 0:
 		n.endTrial(t.call.sink, t.refusal)
 		if n.state == Shutdown {
 			n.stopAfterTrial(t, t.refusal)
@@ -394,7 +394,7 @@ func (n *node) rollBack(t *restoreTrial) {
 		}
 		// Stop only once the refusal is on disk, so that the next start sees it.
 		n.writer.whenHardSynced(func(error) { n.stopAfterTrial(t, t.refusal) })
-	case !n.work.broken:
+	case !n.work.isStateUnknown:
 		// The FSM is a DurableFSM and has kept its state, so nothing needs restoring.
 		remove()
 	default:
@@ -496,9 +496,9 @@ func (r *Raft) committedSnapshot(ctx context.Context) (*SnapshotMeta, io.ReadClo
 		if r.isDiverged() {
 			return nil, nil, withoutEffect(fmt.Errorf("%w: take the backup on another server", errDiverged))
 		}
-		meta, state, err := r.snapshotWithin(ctx)
+		meta, state, err := r.takeAndOpenSnapshot(ctx)
 		// Some snapshot stores return the FSM's live state, which may be uncommitted.
-		if err == nil && meta.Index > r.status().confirmed {
+		if err == nil && meta.Index > r.status().confirmedCommit {
 			// errTentative means that no leader has confirmed the state yet.
 			_, err = state.Close(), errTentative
 		}
@@ -508,9 +508,9 @@ func (r *Raft) committedSnapshot(ctx context.Context) (*SnapshotMeta, io.ReadClo
 	}
 }
 
-// snapshotWithin takes a snapshot and opens it. If the FSM has not changed, it opens the newest
-// committed snapshot instead.
-func (r *Raft) snapshotWithin(ctx context.Context) (*SnapshotMeta, io.ReadCloser, error) {
+// takeAndOpenSnapshot takes a snapshot and opens it. If the FSM has not changed, it opens the
+// newest committed snapshot instead.
+func (r *Raft) takeAndOpenSnapshot(ctx context.Context) (*SnapshotMeta, io.ReadCloser, error) {
 	f := r.Snapshot()
 	taken := make(chan error, 1)
 	go func() { taken <- f.Error() }()
@@ -525,7 +525,7 @@ func (r *Raft) snapshotWithin(ctx context.Context) (*SnapshotMeta, io.ReadCloser
 	case <-ctx.Done():
 		return nil, nil, ctx.Err()
 	}
-	all, err := awaitList(r.snaps, ctx.Done())
+	all, err := listWithRetries(r.snaps, ctx.Done())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -534,13 +534,13 @@ func (r *Raft) snapshotWithin(ctx context.Context) (*SnapshotMeta, io.ReadCloser
 	var needed uint64
 	for _, meta := range all {
 		switch {
-		// confirmed is the commit index, or 0 while that comes from a snapshot that no leader has
+		// confirmedCommit is 0 while the commit index comes from a snapshot that no leader has
 		// confirmed.
-		case meta.Index > r.status().confirmed || meta.Index < needed:
+		case meta.Index > r.status().confirmedCommit || meta.Index < needed:
 		case r.fsm.unfinished.has(meta):
 			needed = meta.Index
 		default:
-			return r.awaitOpen(endOf(meta), meta.ID)
+			return r.openWithRetries(lastEntryOf(meta), meta.ID)
 		}
 	}
 	return nil, nil, ErrNothingNewToSnapshot

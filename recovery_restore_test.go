@@ -98,7 +98,7 @@ func (s *rollbackStage) play(commands ...string) {
 }
 
 func (s *rollbackStage) restore(state string) *restoreCall {
-	u := &restoreCall{meta: &SnapshotMeta{Size: int64(len(state))}, reader: strings.NewReader(state), beyond: 1000, savesOld: true}
+	u := &restoreCall{meta: &SnapshotMeta{Size: int64(len(state))}, reader: strings.NewReader(state), aboveIndex: 1000, savesOldState: true}
 	u.future.init()
 	s.n1.step(u)
 	return u

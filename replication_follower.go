@@ -267,7 +267,7 @@ func (n *node) appendEntries(rpc transport.Responder, req *AppendEntriesRequest)
 		n.appendWatch.report(plan.entries, req.Term, req.LeaderCommitIndex)
 		n.accept(plan.entries)
 	}
-	n.followEntries(plan)
+	n.markFollowingOnAppend(plan)
 	// 5. Commit up to min(leader's commit index, last entry of the request).
 	n.followCommit(plan.commit)
 	n.noteLeaderCommit(req)
@@ -401,7 +401,7 @@ func (n *node) followCommit(index uint64) {
 	case f.isTentative:
 		f.hearCommit(index)
 	}
-	n.commitment.hear(index)
+	n.commitment.noteHeardCommit(index)
 	n.commitTo(index)
 }
 
@@ -450,7 +450,7 @@ func (n *node) hearExtensions(req *AppendEntriesRequest) error {
 	if req.Capabilities != 0 {
 		n.capabilitiesHeardIn = req.Term
 	}
-	return n.versions.hear(n.shared, &n.writer, req.ProposedVersion, req.RequiredVersion)
+	return n.versions.storeFromLeader(n.shared, &n.writer, req.ProposedVersion, req.RequiredVersion)
 }
 
 // replyHeartbeat answers a heartbeat with this server's lease promise and its fitness to lead.
@@ -470,7 +470,7 @@ func (n *node) checkCanStore(plan appendPlan) error {
 		return nil
 	}
 	err := n.checkWritable()
-	if err == nil && n.work.comingBase().isDeniedBy(plan.entries) {
+	if err == nil && n.work.pendingBase().isDeniedBy(plan.entries) {
 		err = errUserRestoring
 	}
 	return err
@@ -517,7 +517,7 @@ func (n *node) checkLeader(term uint64, from serverRef) error {
 		return errNoLeader
 	}
 	switch {
-	case term == n.hard.term && n.loneLeader().hasLed() && !n.isFalselyAlone():
+	case term == n.hard.term && n.loneLeader().hasLed() && !n.mustNotLeadAlone():
 		return fmt.Errorf("%v led a single-server cluster in term %d, and %v leads another; to merge them, keep a copy of the joining server's files, and then %s",
 			n.localID, term, from.id, n.conf().howToRenew())
 	case term != n.hard.term || n.leader == (serverRef{}) || n.leader.is(from):
@@ -550,7 +550,7 @@ func (n *node) follow(term uint64, from serverRef) {
 	if from.id != "" || !n.leader.is(from) {
 		n.setLeader(from)
 	}
-	n.election.hear(n.now)
+	n.election.noteContact(n.now)
 	n.election.trustLeader(n.now.Add(n.conf().HeartbeatTimeout))
 }
 

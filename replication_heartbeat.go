@@ -39,10 +39,10 @@ func (n *node) answerHeartbeat(rpc RPC, clock func() time.Time) bool {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if !n.changesNothing(req) {
+	if !n.isRoutineHeartbeat(req) {
 		return false
 	}
-	n.election.hear(clock())
+	n.election.noteContact(clock())
 	n.contact.set(n.election.heard)
 	resp := n.appendResponse(true)
 	resp.Capabilities = n.fitnessToLead(req, n.election.heard)
@@ -258,7 +258,7 @@ func (l *leadership) heartbeatFor(p *peer) *AppendEntriesRequest {
 	return &AppendEntriesRequest{
 		RPCHeader: l.header, Cluster: l.heartbeatTag(p), Term: l.term, Leader: l.header.Addr,
 		Lease: l.asksPromises(l.conf()), Capabilities: l.offers() | l.priorityOffers(),
-		RequiredVersion: l.versions.required.Load(), ProposedVersion: l.gate.proposed(),
+		RequiredVersion: l.versions.required.Load(), ProposedVersion: l.gate.proposedMinimum(),
 	}
 }
 
@@ -286,15 +286,15 @@ func (n *node) handleHeartbeatAnswered(e heartbeatAnsweredEvent) {
 		return
 	}
 	l.retrySnapshots(p, e.resp)
-	if p.silent {
-		p.silent, p.heartbeatAfter = false, time.Time{}
-		l.welcomeBack(p)
+	if p.lastHeartbeatFailed {
+		p.lastHeartbeatFailed, p.heartbeatAfter = false, time.Time{}
+		l.noteAnswersAgain(p)
 		n.note.heartbeatResumed(p)
 	}
 	if p.progress.State != progress.Installing {
 		p.retryAt = time.Time{}
 	}
-	hasLost := l.noteLoss(p, p.leastReport(e.heartbeat.match), e.resp.LastLog)
+	hasLost := l.noteLostEntries(p, p.minExpectedLastIndex(e.heartbeat.match), e.resp.LastLog)
 	if !p.isSuspended() {
 		l.heardFrom(p, e.heartbeat.sent, e.heartbeat.round)
 		l.promisedBy(p, e.heartbeat.sent, e.resp.Lease)
@@ -302,7 +302,7 @@ func (n *node) handleHeartbeatAnswered(e heartbeatAnsweredEvent) {
 	p.route.Measured(l.now, e.heartbeat.took)
 	l.hearHeartbeatTag(p, e.resp.Cluster)
 	p.roundTrip, p.ranking, p.version = e.heartbeat.took, rankingOf(e.resp.Capabilities), announcedVersion{e.resp.Version, true}
-	l.examinePeer(p, e.resp, e.heartbeat.sent)
+	l.updatePeerConditions(p, e.resp, e.heartbeat.sent)
 	if required := l.versions.required.Load(); e.resp.Version < required {
 		n.note.replicatorBroken(p, errTooOld(p.server.ID, e.resp.Version, required))
 	}
@@ -336,7 +336,7 @@ func (l *leadership) handleSilentPeer(p *peer, err error) {
 	if err == nil {
 		err = errHeartbeatRefused
 	}
-	p.silent, p.missedAt, p.catchUp, p.version = true, l.now, progress.CatchUp{}, unannounced
+	p.lastHeartbeatFailed, p.heartbeatFailedAt, p.catchUp, p.version = true, l.now, progress.CatchUp{}, unannounced
 	p.recall.failed(err)
 	p.heartbeatAfter = l.now.Add(min(l.now.Sub(p.contact)/4, l.maxHeartbeatPause()))
 	l.note.heartbeatFailed(p, err)

@@ -129,8 +129,8 @@ func newReplicator(p *peer, s *leaderTerm) *replicator {
 		reqs: make(chan *replicatorRequest, p.progress.Window+1),
 		done: make(chan struct{}),
 	}
-	if p.lanes != nil {
-		rep.current, rep.catchUp = p.lanes.Current.Open(), p.lanes.CatchUp.Open()
+	if p.hostBudget != nil {
+		rep.current, rep.catchUp = p.hostBudget.Current.Open(), p.hostBudget.CatchUp.Open()
 	}
 	return rep
 }

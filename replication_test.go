@@ -263,7 +263,7 @@ func TestRetriesAreNeverRare(t *testing.T) {
 		silent  bool
 		longest time.Duration
 	}{{false, l.conf().heartbeatInterval()}, {true, l.conf().HeartbeatTimeout}} {
-		p.silent, p.failures = tt.silent, 0
+		p.lastHeartbeatFailed, p.failures = tt.silent, 0
 		var waits []time.Duration
 		for range 20 {
 			p.replicator = newReplicator(p, l.leaderTerm)
@@ -658,13 +658,13 @@ func TestFailedSnapshotsBackOff(t *testing.T) {
 	l := staged(t, "cluster 3").node("n1").raft.leading
 	p := l.peers[0]
 	for _, least := range []time.Duration{0, time.Minute} {
-		p.sending = &outgoingSnapshot{peer: p, leaderTerm: l.leaderTerm, to: p.server, sent: l.now.Add(-time.Minute)}
-		l.handleSnapshotSent(snapshotSentEvent{outgoing: p.sending, err: io.ErrUnexpectedEOF})
+		p.outgoingSnapshot = &outgoingSnapshot{peer: p, leaderTerm: l.leaderTerm, to: p.server, sent: l.now.Add(-time.Minute)}
+		l.handleSnapshotSent(snapshotSentEvent{outgoing: p.outgoingSnapshot, err: io.ErrUnexpectedEOF})
 		if wait := p.retryAt.Sub(l.now); wait < least || wait > least+l.conf().HeartbeatTimeout {
 			t.Errorf("the leader waits %v before the next snapshot, want %v", wait, least)
 		}
 	}
-	p.silent, p.heartbeats = true, &heartbeatMailbox{peer: p, leaderTerm: l.leaderTerm}
+	p.lastHeartbeatFailed, p.heartbeats = true, &heartbeatMailbox{peer: p, leaderTerm: l.leaderTerm}
 	l.handleHeartbeatAnswered(heartbeatAnsweredEvent{mailbox: p.heartbeats, heartbeat: &heartbeat{sent: l.now},
 		resp: &AppendEntriesResponse{Term: l.term, Success: true, LastLog: l.log.last.index}})
 	if p.retryAt.After(l.now) {
@@ -678,10 +678,10 @@ func TestQueuedSnapshotForASilentPeerIsWithdrawn(t *testing.T) {
 	for _, isQueued := range []bool{true, false} {
 		l := staged(t, "cluster 3").node("n1").raft.leading
 		p := l.peer("n2")
-		p.sending = &outgoingSnapshot{over: make(chan struct{})}
-		p.sending.isQueued.Store(isQueued)
-		if l.handleSilentPeer(p, io.EOF); isQueued != (p.sending == nil) {
-			t.Errorf("the transfer is queued: %t, but it is withdrawn: %t", isQueued, p.sending == nil)
+		p.outgoingSnapshot = &outgoingSnapshot{over: make(chan struct{})}
+		p.outgoingSnapshot.isQueued.Store(isQueued)
+		if l.handleSilentPeer(p, io.EOF); isQueued != (p.outgoingSnapshot == nil) {
+			t.Errorf("the transfer is queued: %t, but it is withdrawn: %t", isQueued, p.outgoingSnapshot == nil)
 		}
 	}
 }

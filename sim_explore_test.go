@@ -720,7 +720,7 @@ func (h restoreHistory) play(t *testing.T) (out restoreOutcome, err error) {
 		}
 		s.after = func(n *simNode) {
 			s.afterStep(n)
-			if n.raft.forks.switchover != nil || n.raft.forks.record.from.index > 0 {
+			if n.raft.forks.switchover != nil || n.raft.forks.persistent.switchoverFrom.index > 0 {
 				if out.switchoverSteps++; out.switchoverSteps == h.crashAt {
 					s.crashSoon(s.server(n.id))
 				}

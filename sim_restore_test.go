@@ -31,7 +31,7 @@ func (s *sim) restoreWith(sv *simServer, gap uint64, isRefused, savesOld bool) {
 		state = []byte(name)
 	}
 	u := &restoreCall{meta: &SnapshotMeta{Size: int64(len(state))}, reader: bytes.NewReader(state),
-		beyond: sv.node.raft.log.last.index + gap, savesOld: savesOld}
+		aboveIndex: sv.node.raft.log.last.index + gap, savesOldState: savesOld}
 	u.future.init()
 	s.tracef("# %s: restore %s, refused: %t\n", sv.id, name, isRefused)
 	s.check.restoreNames[string(state)] = name
@@ -156,7 +156,7 @@ func (d *simDisk) usableSnapshot() (id entryID, isVoid bool) {
 	var meta *SnapshotMeta
 	if record := d.values[string(keyUnrestored)]; bytes.Contains(record, []byte("refused ")) ||
 		bytes.Contains(record, []byte("marks")) && !bytes.HasSuffix(record, []byte(" 0@0 0@0 0")) {
-		u, _ := loadUnrestored(d)
+		u, _ := loadSnapshotRecord(d)
 		listed, _ := d.List()
 		if listed, _, isVoid = u.inForce(listed, d.numbers[string(keyCurrentTerm)]); len(listed) > 0 {
 			meta = listed[0]

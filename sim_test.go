@@ -583,7 +583,7 @@ func (s *sim) afterStep(n *simNode) {
 		return
 	}
 	s.check.step(n.view())
-	if r.work.broken && r.work.cause == errAbandonedState {
+	if r.work.isStateUnknown && r.work.cause == errAbandonedState {
 		s.check.books[n.id].applied = 0 // The FSM may go back to an older snapshot (R39, rule 8).
 	}
 	leads := r.leading != nil
@@ -651,7 +651,7 @@ func (s *sim) checkOwnTransfer(sv *simServer, r *node) {
 		s.count("handover by a server that avoids leadership")
 		to := s.server(r.leading.transfer.target.ID)
 		isAlike := to.peer == nil && to.conf.AvoidLeadership && r.writer.drawbacks(sv.conf, r.now)&DiskStalls == 0
-		if !r.work.broken && !r.leading.keepsClientsWaiting() && (!sv.conf.AvoidLeadership || isAlike) {
+		if !r.work.isStateUnknown && !r.leading.keepsClientsWaiting() && (!sv.conf.AvoidLeadership || isAlike) {
 			breakf("%s transfers leadership to %s, which is no better", sv.id, to.id)
 		}
 	}

@@ -23,9 +23,9 @@ import (
 // because the store may free space as it writes, and the file system may compress. After a failure
 // the follower reports DiskLow until it has room, which ends the leader's pause.
 
-// unfitSnapshot is a leader's snapshot for which this server had no space. The zero value stands
-// for none.
-type unfitSnapshot struct {
+// oversizedSnapshot is a leader's snapshot for which this server had no space. The zero value
+// stands for none.
+type oversizedSnapshot struct {
 	last entryID
 	err  error
 
@@ -34,42 +34,44 @@ type unfitSnapshot struct {
 	needed int64
 }
 
-// isUnfit reports whether a snapshot has failed for lack of disk space.
-func isUnfit(err error) bool { return errors.Is(err, snapdir.ErrTooLarge) || vfs.IsFull(err) }
+// isNoSpaceError reports whether a snapshot has failed for lack of disk space.
+func isNoSpaceError(err error) bool { return errors.Is(err, snapdir.ErrTooLarge) || vfs.IsFull(err) }
 
-// noteUnfit records why a leader's snapshot was not stored, if the reason is a lack of space.
-func (n *node) noteUnfit(req *InstallSnapshotRequest, err error) {
-	if !isUnfit(err) {
+// noteOversizedSnapshot records why a leader's snapshot was not stored, if the reason is a lack of
+// space.
+func (n *node) noteOversizedSnapshot(req *InstallSnapshotRequest, err error) {
+	if !isNoSpaceError(err) {
 		return
 	}
 	// To free space, the log is compacted to its usual length, if it has been kept longer because
 	// the state is large (R47).
 	n.giveUpLongerLog()
 	w := &n.space
-	w.unfit = unfitSnapshot{last: entryID{req.LastLogIndex, req.LastLogTerm}, err: fmt.Errorf("failed to store %d bytes: %w", req.Size, err)}
-	// The snapshot needs its size plus the disk's reserve. w.last is the latest measurement, which
-	// explains the failure only if it shows less free space than that.
-	if needed := req.Size + w.last.margin(); w.last.Total > 0 && w.last.Free < needed {
-		w.unfit.needed = needed
+	w.oversized = oversizedSnapshot{last: entryID{req.LastLogIndex, req.LastLogTerm}, err: fmt.Errorf("failed to store %d bytes: %w", req.Size, err)}
+	// The snapshot needs its size plus the disk's reserve. The last measurement explains the
+	// failure only if it shows less free space than that.
+	if needed := req.Size + w.lastMeasurement.margin(); w.lastMeasurement.Total > 0 && w.lastMeasurement.Free < needed {
+		w.oversized.needed = needed
 	}
 }
 
-// reviewUnfit forgets a snapshot that did not fit once there is room for it, or this server has got
-// its entries in another way. A committed entry of a later term is proof of that even at a lower
-// index, because the snapshot then came from a Restore that the cluster has given up.
-func (n *node) reviewUnfit() {
-	u := &n.space.unfit
+// expireOversizedSnapshot forgets a snapshot that did not fit once there is room for it, or this
+// server has got its entries in another way. A committed entry of a later term is proof of that
+// even at a lower index, because the snapshot then came from a Restore that the cluster has given
+// up.
+func (n *node) expireOversizedSnapshot() {
+	u := &n.space.oversized
 	if u.err == nil {
 		return
 	}
-	hasRoom := u.needed > 0 && n.space.last.Free >= u.needed
+	hasRoom := u.needed > 0 && n.space.lastMeasurement.Free >= u.needed
 	if hasRoom || n.forks.lastCommitted().atLeast(u.last) {
-		n.space.forgetUnfit()
+		n.space.forgetOversizedSnapshot()
 	}
 }
 
-// forgetUnfit forgets that a leader's snapshot did not fit on this server's disk.
-func (w *spaceWatch) forgetUnfit() { w.unfit = unfitSnapshot{} }
+// forgetOversizedSnapshot forgets that a leader's snapshot did not fit on this server's disk.
+func (w *spaceWatch) forgetOversizedSnapshot() { w.oversized = oversizedSnapshot{} }
 
 // saysNoSpace reports whether a transfer has failed for lack of space on the follower. Only the
 // text of a follower's error reaches the leader.
@@ -87,29 +89,26 @@ const (
 	// least as long as the transfer took.
 	maxUnfitPause = 10 * time.Minute
 
-	// unfitCleanup is how long a follower may take to delete the part of a snapshot that did fit,
-	// and to measure its disk again.
-	unfitCleanup = 5 * spaceInterval
+	// failedTransferCleanupTime is how long a follower may take to delete the part of a snapshot
+	// that did fit, and to measure its disk again.
+	failedTransferCleanupTime = 5 * spaceInterval
 )
 
 // hasGainedSpace reports whether the flags of a peer's heartbeat response show new disk space. The
 // space that a failed transfer gives back is not new.
 func (l *leadership) hasGainedSpace(p *peer, flags Capabilities) bool {
-	// ended holds the flags that the peer's previous response had, and this one lacks. unfitAt is
-	// when a transfer last failed for lack of space.
-	ended := p.reported &^ flags
-	if p.unfitAt.IsZero() {
-		return ended&(DiskLow|DiskFull) != 0
+	clearedFlags := p.reportedFlags &^ flags
+	if p.noSpaceAt.IsZero() {
+		return clearedFlags&(DiskLow|DiskFull) != 0
 	}
-	return ended&DiskLow != 0 && p.sending == nil && l.now.Sub(p.unfitAt) >= unfitCleanup
+	return clearedFlags&DiskLow != 0 && p.outgoingSnapshot == nil && l.now.Sub(p.noSpaceAt) >= failedTransferCleanupTime
 }
 
 // awaitsSpace reports whether a peer can take no entries until it has space for a snapshot. That is
-// so if the last transfer has failed for lack of space (unfitAt), and the peer is still due a
-// snapshot. A peer that is restoring one, or needs one only to replace its FSM's state
-// (needsSnapshot), does not count.
+// so if the last transfer has failed for lack of space, and the peer is still due a snapshot. A
+// peer that is restoring one, or needs one only to replace its FSM's state, does not count.
 func (p *peer) awaitsSpace() bool {
-	return !p.unfitAt.IsZero() && p.progress.State == progress.Installing && !p.needsSnapshot && !p.restores
+	return !p.noSpaceAt.IsZero() && p.progress.State == progress.Installing && !p.needsSnapshot && !p.isRestoring
 }
 
 // --- One snapshot after another
@@ -122,22 +121,22 @@ type snapshotLoop struct {
 	repeats bool   // the peer has reached such an index, and is below a later one
 }
 
-// examineLoop updates the record of whether a peer needs one snapshot after another, because the
-// leader compacts its log too fast. It returns the condition SnapshotLoop from the time when the
-// peer needs its second snapshot in a row until it has caught up.
-func (l *leadership) examineLoop(p *peer) health.Conditions {
+// detectSnapshotLoop updates the record of whether a peer needs one snapshot after another, because
+// the leader compacts its log too fast. It returns the condition SnapshotLoop from the time when
+// the peer needs its second snapshot in a row until it has caught up.
+func (l *leadership) detectSnapshotLoop(p *peer) health.Conditions {
 	// floor is the leader's last compacted index. A peer below it needs a snapshot. The first such
 	// floor is remembered; a peer that reaches it, but is below a later one, needs a second
 	// snapshot.
 	switch floor := l.log.floor.index; {
 	case !p.lag.IsLate():
-		p.loop = snapshotLoop{}
-	case p.progress.State != progress.Installing || p.reportedLast >= floor:
-	case p.loop.floor == 0:
-		p.loop.floor = floor
-	case p.reportedLast >= p.loop.floor:
-		p.loop = snapshotLoop{floor: floor, repeats: true}
-		p.forgive() // the peer has taken the last snapshot, even if the request has timed out
+		p.snapshotLoop = snapshotLoop{}
+	case p.progress.State != progress.Installing || p.reportedLastIndex >= floor:
+	case p.snapshotLoop.floor == 0:
+		p.snapshotLoop.floor = floor
+	case p.reportedLastIndex >= p.snapshotLoop.floor:
+		p.snapshotLoop = snapshotLoop{floor: floor, repeats: true}
+		p.clearReplicationFailures() // the peer has taken the last snapshot, even if the request has timed out
 	}
-	return health.If(p.loop.repeats, health.SnapshotLoop)
+	return health.If(p.snapshotLoop.repeats, health.SnapshotLoop)
 }

@@ -13,10 +13,10 @@ import "github.com/hashicorp/go-hclog"
 // that a blocked logger cannot stop the main loop. The main loop owns it.
 type snapshotLog struct {
 	*environment
-	lines     []func() // each call writes one line
-	isWriting bool     // a goroutine writes the earlier lines
-	waiting   []func() // the functions that were passed to whenWritten
-	hasEnded  bool     // the node has stopped
+	lines          []func() // each call writes one line
+	isWriting      bool     // a goroutine writes the earlier lines
+	waiting        []func() // the functions that were passed to whenWritten
+	hasNodeStopped bool
 }
 
 // snapshotLoggedEvent reports that the logger has taken the lines that it was given.
@@ -43,8 +43,7 @@ func (s *snapshotLog) isBusy() bool { return s.isWriting || len(s.lines) > 0 }
 
 // whenWritten calls f in the main loop once all queued log lines are written, or the node ends.
 func (s *snapshotLog) whenWritten(f func()) {
-	// hasEnded means that the node has stopped.
-	if s.isBusy() && !s.hasEnded {
+	if s.isBusy() && !s.hasNodeStopped {
 		s.waiting = append(s.waiting, f)
 	} else {
 		f()
@@ -52,9 +51,9 @@ func (s *snapshotLog) whenWritten(f func()) {
 }
 
 // flush starts a goroutine that writes the queued log lines. It does nothing while earlier ones are
-// still being written, unless the node has stopped (hasEnded).
+// still being written, unless the node has stopped.
 func (s *snapshotLog) flush() {
-	if len(s.lines) == 0 || s.isWriting && !s.hasEnded {
+	if len(s.lines) == 0 || s.isWriting && !s.hasNodeStopped {
 		return
 	}
 	lines := s.lines
@@ -71,20 +70,20 @@ func (s *snapshotLog) flush() {
 // waited for that.
 func (s *snapshotLog) handleLogged() {
 	s.isWriting = false
-	s.resume()
+	s.runWaiting()
 }
 
 // end starts to write the remaining log lines when the node stops, and runs the waiting functions
 // at once.
 func (s *snapshotLog) end() {
-	s.hasEnded = true
+	s.hasNodeStopped = true
 	s.flush()
-	s.resume()
+	s.runWaiting()
 }
 
-// resume runs the functions that were passed to whenWritten, unless they must wait for further log
-// lines.
-func (s *snapshotLog) resume() {
+// runWaiting runs the functions that were passed to whenWritten, unless they must wait for further
+// log lines.
+func (s *snapshotLog) runWaiting() {
 	waiting := s.waiting
 	s.waiting = nil
 	for _, f := range waiting {

@@ -12,9 +12,9 @@ import (
 //
 // The last entry alone does not identify a snapshot, because other stores list the FSM's live
 // state. Their list shows a received snapshot's last entry only once the FSM has restored it. So
-// the node lists the store between closing the sink and the restore. If the entry shows already,
-// or the store does not answer, or it does not open the sink's ID, the unrestored record gets a
-// listedItem. Only then does another ID with that entry stand for the snapshot.
+// the node lists the store between closing the sink and the restore. If the entry shows already, or
+// the store does not answer, or it does not open the sink's ID, the unrestored record gets a
+// renamableItem. Only then does another ID with that entry stand for the snapshot.
 
 // hasID reports whether one of the listed snapshots has the given ID.
 func hasID(listed []*SnapshotMeta, snapshot string) bool {
@@ -23,17 +23,17 @@ func hasID(listed []*SnapshotMeta, snapshot string) bool {
 
 // endingAt returns those of the listed snapshots whose last entry is id.
 func endingAt(listed []*SnapshotMeta, id entryID) []*SnapshotMeta {
-	return slices.DeleteFunc(slices.Clone(listed), func(meta *SnapshotMeta) bool { return endOf(meta) != id })
+	return slices.DeleteFunc(slices.Clone(listed), func(meta *SnapshotMeta) bool { return lastEntryOf(meta) != id })
 }
 
 // followRenames updates the record of stored snapshots that the FSM has not restored, by adding the
 // new IDs of those that the store has renamed. A listed snapshot counts as renamed if the record
-// has a renamable snapshot with the same last entry (listedAt). The new ID inherits the FSM's
-// refusal only if the refused ID is no longer listed, since otherwise the two are different
-// snapshots, and the other may be a good one.
-func (u *unrestored) followRenames(listed []*SnapshotMeta) {
+// has a renamable snapshot with the same last entry. The new ID inherits the FSM's refusal only if
+// the refused ID is no longer listed, since otherwise the two are different snapshots, and the
+// other may be a good one.
+func (u *snapshotRecord) followRenames(listed []*SnapshotMeta) {
 	for _, meta := range listed {
-		former := slices.DeleteFunc(u.items.listedAt(endOf(meta)), func(old string) bool {
+		former := slices.DeleteFunc(u.items.renamableIDsAt(lastEntryOf(meta)), func(old string) bool {
 			return hasID(listed, old) && u.items.isRefused(old)
 		})
 		if len(former) == 0 || u.has(meta) {
@@ -46,14 +46,13 @@ func (u *unrestored) followRenames(listed []*SnapshotMeta) {
 	}
 }
 
-// allowForRecovery keeps a good snapshot from inheriting an FSM's refusal or a failure of Persist
-// that is recorded for another snapshot with the same last entry. It drops those items if the log
-// is empty, because the RecoverCluster of hashicorp/raft or of an older release writes such a
-// snapshot and empties the log, without updating this record.
-func (u *unrestored) allowForRecovery(listed []*SnapshotMeta, logs LogStore) {
-	// kindPartial says that Persist has failed for every snapshot with a given last entry.
+// dropItemsAfterRecovery keeps a good snapshot from inheriting an FSM's refusal or a failure of
+// Persist that is recorded for another snapshot with the same last entry. It drops those items if
+// the log is empty, because the RecoverCluster of hashicorp/raft or of an older release writes such
+// a snapshot and empties the log, without updating this record.
+func (u *snapshotRecord) dropItemsAfterRecovery(listed []*SnapshotMeta, logs LogStore) {
 	isInherited := func(item recordItem) bool {
-		return item.kind == kindRefused && !hasID(listed, item.snapshot) || item.kind == kindPartial
+		return item.kind == kindRefused && !hasID(listed, item.snapshot) || item.kind == kindFailedAtEntry
 	}
 	if !slices.ContainsFunc(u.items, isInherited) {
 		return
@@ -63,10 +62,10 @@ func (u *unrestored) allowForRecovery(listed []*SnapshotMeta, logs LogStore) {
 	}
 }
 
-// whileBusy repeats call for as long as call reports that the snapshot store may be busy, at most
-// maxReopens times. It blocks for a pause that doubles each time, and gives up when stopping is
-// closed.
-func whileBusy(stopping <-chan struct{}, call func() (isBusy bool)) {
+// retryWhileBusy repeats call for as long as call reports that the snapshot store may be busy, at
+// most maxReopens times. It blocks for a pause that doubles each time, and gives up when stopping
+// is closed.
+func retryWhileBusy(stopping <-chan struct{}, call func() (isBusy bool)) {
 	for i := 0; call() && i < maxReopens; i++ {
 		if pause(firstReopen<<i, nil, stopping) != nil {
 			return
@@ -74,10 +73,10 @@ func whileBusy(stopping <-chan struct{}, call func() (isBusy bool)) {
 	}
 }
 
-// awaitList lists a store's snapshots, and tries again for a while after an error, because a store
-// may fail while it merges snapshots.
-func awaitList(snaps SnapshotStore, stopping <-chan struct{}) (listed []*SnapshotMeta, err error) {
-	whileBusy(stopping, func() bool {
+// listWithRetries lists a store's snapshots, and tries again for a while after an error, because a
+// store may fail while it merges snapshots.
+func listWithRetries(snaps SnapshotStore, stopping <-chan struct{}) (listed []*SnapshotMeta, err error) {
+	retryWhileBusy(stopping, func() bool {
 		listed, err = listSnapshots(snaps)
 		return err != nil
 	})
@@ -87,10 +86,11 @@ func awaitList(snaps SnapshotStore, stopping <-chan struct{}) (listed []*Snapsho
 // openFunc opens the snapshot with the given ID in a store. It is openSnapshot or openStream.
 type openFunc func(SnapshotStore, string) (*SnapshotMeta, io.ReadCloser, error)
 
-// openRenamed opens the snapshot with the given ID, whose last entry is id. If the store no longer
-// lists that ID, it may have renamed the snapshot, so openRenamed opens another complete snapshot
-// with that last entry. The error is an unopenedError if the store may still have the snapshot.
-func (u *unfinishedSnapshots) openRenamed(open openFunc, snaps SnapshotStore, id entryID, snapshot string) (*SnapshotMeta, io.ReadCloser, error) {
+// openEvenIfRenamed opens the snapshot with the given ID, whose last entry is id. If the store no
+// longer lists that ID, it may have renamed the snapshot, so openEvenIfRenamed opens another
+// complete snapshot with that last entry. The error is an unopenedError if the store may still have
+// the snapshot.
+func (u *unfinishedSnapshots) openEvenIfRenamed(open openFunc, snaps SnapshotStore, id entryID, snapshot string) (*SnapshotMeta, io.ReadCloser, error) {
 	meta, state, err := open(snaps, snapshot)
 	if err == nil {
 		return meta, state, nil
@@ -109,24 +109,24 @@ func (u *unfinishedSnapshots) openRenamed(open openFunc, snaps SnapshotStore, id
 	return meta, state, nil
 }
 
-// awaitOpen opens the snapshot that ends at id for a caller of the API. It waits for a custom store
-// that may be busy. It finds the snapshot even if the store has given it a new ID.
-func (s *shared) awaitOpen(id entryID, snapshot string) (meta *SnapshotMeta, state io.ReadCloser, err error) {
-	whileBusy(s.stopping, func() bool {
-		meta, state, err = s.fsm.unfinished.openRenamed(openSnapshot, s.snaps, id, snapshot)
+// openWithRetries opens the snapshot that ends at id for a caller of the API. It waits for a custom
+// store that may be busy. It finds the snapshot even if the store has given it a new ID.
+func (s *shared) openWithRetries(id entryID, snapshot string) (meta *SnapshotMeta, state io.ReadCloser, err error) {
+	retryWhileBusy(s.stopping, func() bool {
+		meta, state, err = s.fsm.unfinished.openEvenIfRenamed(openSnapshot, s.snaps, id, snapshot)
 		// An unopenedError means that the store may still have the snapshot.
 		var unopened unopenedError
 		if !errors.As(err, &unopened) {
 			return false
 		}
 		err = unopened.error
-		return !isOwnStore(s.snaps)
+		return !isBuiltinStore(s.snaps)
 	})
 	return meta, state, err
 }
 
-// isOwnStore reports whether a store is one of this package, without a wrapper.
-func isOwnStore(snaps SnapshotStore) bool {
+// isBuiltinStore reports whether a store is one of this package, without a wrapper.
+func isBuiltinStore(snaps SnapshotStore) bool {
 	switch snaps.(type) {
 	case *FileSnapshotStore, *InmemSnapshotStore:
 		return true
@@ -135,11 +135,11 @@ func isOwnStore(snaps SnapshotStore) bool {
 	}
 }
 
-// checkEnd returns an error if a store has opened another snapshot than the one that ends at id.
-// Some stores give every snapshot the same ID.
-func checkEnd(opened *SnapshotMeta, id entryID) error {
+// checkLastEntry returns an error if a store has opened another snapshot than the one that ends at
+// id. Some stores give every snapshot the same ID.
+func checkLastEntry(opened *SnapshotMeta, id entryID) error {
 	if opened.Index != 0 && opened.Index != id.index {
-		return fmt.Errorf("the store has replaced the snapshot of entry %v with one of entry %v", id, endOf(opened))
+		return fmt.Errorf("the store has replaced the snapshot of entry %v with one of entry %v", id, lastEntryOf(opened))
 	}
 	return nil
 }
@@ -149,22 +149,21 @@ func checkEnd(opened *SnapshotMeta, id entryID) error {
 type startingSnapshots struct {
 	SnapshotStore
 	unfinished *unfinishedSnapshots
-	// lacking records the stored snapshots that the FSM has not restored.
-	lacking unrestored
-	listed  *SnapshotMeta
+	record     snapshotRecord // lists the stored snapshots that the FSM has not restored
+	listed     *SnapshotMeta
 }
 
 // Open opens a snapshot, under its new ID if the store has renamed it. If the FSM has not restored
 // the snapshot yet, Open retries as often as a running node does. It then also tries the other IDs
 // that are recorded for the same last entry, since a store need not list all that it has.
 func (s startingSnapshots) Open(snapshot string) (meta *SnapshotMeta, state io.ReadCloser, err error) {
-	id := endOf(s.listed)
-	whileBusy(nil, func() bool {
-		meta, state, err = s.unfinished.openRenamed(openSnapshot, s.SnapshotStore, id, snapshot)
-		if err == nil || !s.lacking.has(s.listed) {
+	id := lastEntryOf(s.listed)
+	retryWhileBusy(nil, func() bool {
+		meta, state, err = s.unfinished.openEvenIfRenamed(openSnapshot, s.SnapshotStore, id, snapshot)
+		if err == nil || !s.record.has(s.listed) {
 			return false
 		}
-		for _, recorded := range slices.DeleteFunc(s.lacking.items.listedAt(id), func(other string) bool { return other == snapshot }) {
+		for _, recorded := range slices.DeleteFunc(s.record.items.renamableIDsAt(id), func(other string) bool { return other == snapshot }) {
 			if m, rc, openErr := openSnapshot(s.SnapshotStore, recorded); openErr == nil {
 				meta, state, err = m, rc, nil
 				return false

@@ -46,8 +46,9 @@ type flaggingStore interface {
 
 // persistTo calls Persist, which may leave the sink open or closed. If Persist fails or panics,
 // persistTo cancels the sink and removes the snapshot. If the store may still have the snapshot
-// then, persistTo calls assess, which must check the store and record a kept snapshot as failed.
-func persistTo(sink SnapshotSink, state FSMSnapshot, assess func()) (err error) {
+// then, persistTo calls checkStore, which must check the store and record a kept snapshot as
+// failed.
+func persistTo(sink SnapshotSink, state FSMSnapshot, checkStore func()) (err error) {
 	// The sinks of this library's stores can take back a snapshot that Persist has closed.
 	own, isOwn := sink.(persistSink)
 	hasSucceeded := false
@@ -59,7 +60,7 @@ func persistTo(sink SnapshotSink, state FSMSnapshot, assess func()) (err error) 
 			err = errors.Join(err, cancelErr)
 		}
 		if !isOwn || own.endPersist(false) != nil {
-			assess()
+			checkStore()
 		}
 	}()
 	if isOwn {
@@ -75,14 +76,14 @@ func persistTo(sink SnapshotSink, state FSMSnapshot, assess func()) (err error) 
 	return nil
 }
 
-// endOf returns the index and term of a snapshot's last entry.
-func endOf(meta *SnapshotMeta) entryID { return entryID{meta.Index, meta.Term} }
+// lastEntryOf returns the index and term of a snapshot's last entry.
+func lastEntryOf(meta *SnapshotMeta) entryID { return entryID{meta.Index, meta.Term} }
 
-// editRecord changes the items in the StableStore's record of snapshots that the FSM has not
-// restored or whose Persist has failed, for a server that does not run. Errors are ignored, since
-// the store may accept only the keys of hashicorp/raft.
-func editRecord(stable StableStore, edit func(items recordItems) recordItems) {
-	record, err := loadUnrestored(stable)
+// editSnapshotRecord changes the items in the StableStore's record of snapshots that the FSM has
+// not restored or whose Persist has failed, for a server that does not run. Errors are ignored,
+// since the store may accept only the keys of hashicorp/raft.
+func editSnapshotRecord(stable StableStore, edit func(items recordItems) recordItems) {
+	record, err := loadSnapshotRecord(stable)
 	if items := edit(record.items); err == nil && !slices.Equal(items, record.items) {
 		record.items = items
 		_ = record.save(stable)
@@ -107,15 +108,15 @@ var errFailedPersist = errors.New("the FSM's Persist has failed for this snapsho
 type unfinishedSnapshots struct {
 	store SnapshotStore
 
-	mu      sync.Mutex
-	running entryID     // the last entry of the snapshot that is being persisted, or zero
-	twin    string      // the ID of a complete snapshot that also ends at running, or empty
-	failed  recordItems // the record's items about Persist; nil if there has never been one
+	mu                sync.Mutex
+	persisting        entryID     // the last entry of the snapshot that is being persisted, or zero
+	earlierCompleteID string      // a complete snapshot with the same last entry, or empty
+	failed            recordItems // the record's items about Persist; nil if there has never been one
 }
 
 // load takes the failures of Persist from the stored record, at a start. It leaves out those of
 // snapshots that the store no longer lists.
-func (u *unfinishedSnapshots) load(record unrestored, listed []*SnapshotMeta) {
+func (u *unfinishedSnapshots) load(record snapshotRecord, listed []*SnapshotMeta) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.failed = record.items.aboutPersistOf(listed)
@@ -125,7 +126,7 @@ func (u *unfinishedSnapshots) load(record unrestored, listed []*SnapshotMeta) {
 // those that are recorded there.
 func (u *unfinishedSnapshots) save(stable StableStore) {
 	if failures := u.items(); failures != nil {
-		editRecord(stable, func(items recordItems) recordItems {
+		editSnapshotRecord(stable, func(items recordItems) recordItems {
 			return append(items.without(recordItem.isAboutPersist), failures...)
 		})
 	}
@@ -138,8 +139,7 @@ func (u *unfinishedSnapshots) has(meta *SnapshotMeta) bool {
 		return false
 	}
 	u.mu.Lock()
-	// twin is an earlier, complete snapshot with the same last entry as the running one.
-	isRunning := u.running == endOf(meta) && u.twin != meta.ID
+	isRunning := u.persisting == lastEntryOf(meta) && u.earlierCompleteID != meta.ID
 	u.mu.Unlock()
 	return isRunning || u.hasFailed(meta) || u.isFlagged(meta)
 }
@@ -158,14 +158,14 @@ func (u *unfinishedSnapshots) withBase(listed []*SnapshotMeta, base string) []*S
 	if len(listed) == 0 || base == "" || hasID(listed, base) || len(u.complete(listed)) > 0 {
 		return listed
 	}
-	if meta, err := u.probe(base); err == nil && !u.has(meta) {
+	if meta, err := u.readMeta(base); err == nil && !u.has(meta) {
 		return append(slices.Clip(listed), meta)
 	}
 	return listed
 }
 
-// probe opens a snapshot, and returns its metadata.
-func (u *unfinishedSnapshots) probe(snapshot string) (*SnapshotMeta, error) {
+// readMeta opens a snapshot, closes it again, and returns its metadata.
+func (u *unfinishedSnapshots) readMeta(snapshot string) (*SnapshotMeta, error) {
 	meta, state, err := openSnapshot(u.store, snapshot)
 	if err == nil {
 		_ = state.Close() // nothing was read
@@ -173,9 +173,9 @@ func (u *unfinishedSnapshots) probe(snapshot string) (*SnapshotMeta, error) {
 	return meta, err
 }
 
-// opens reports whether the store can open the snapshot with this ID.
-func (u *unfinishedSnapshots) opens(snapshot string) bool {
-	_, err := u.probe(snapshot)
+// canOpen reports whether the store can open the snapshot with this ID.
+func (u *unfinishedSnapshots) canOpen(snapshot string) bool {
+	_, err := u.readMeta(snapshot)
 	return err == nil
 }
 
@@ -183,10 +183,8 @@ func (u *unfinishedSnapshots) opens(snapshot string) bool {
 // exempts the snapshot from it.
 func (u *unfinishedSnapshots) hasFailed(meta *SnapshotMeta) bool {
 	items := u.items()
-	// A failure is recorded for all snapshots with this last entry (partialItem), or for this ID.
-	// An exemption names a complete snapshot by its size or by its ID.
-	isSuspect := items.has(partialItem(endOf(meta))) || items.has(failedItem(endOf(meta), meta.ID))
-	return isSuspect && !items.has(completeSizeItem(meta)) && !items.has(completeItem(meta))
+	isSuspect := items.has(failedAtEntryItem(lastEntryOf(meta))) || items.has(failedByIDItem(lastEntryOf(meta), meta.ID))
+	return isSuspect && !items.has(exemptBySizeItem(meta)) && !items.has(exemptByIDItem(meta))
 }
 
 // isFlagged reports whether the store itself has flagged a snapshot as unfinished: its sink is
@@ -204,13 +202,13 @@ func (u *unfinishedSnapshots) items() recordItems {
 	return u.failed // never modified in place
 }
 
-// setRunning notes that Persist is running for a snapshot that ends at id, or for none if id is
+// setPersisting notes that Persist is running for a snapshot that ends at id, or for none if id is
 // zero. Stored snapshots with that last entry are unfinished meanwhile, except for the earlier,
-// complete one whose ID is twin.
-func (u *unfinishedSnapshots) setRunning(id entryID, twin string) {
+// complete one with the given ID.
+func (u *unfinishedSnapshots) setPersisting(id entryID, earlierCompleteID string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.running, u.twin = id, twin
+	u.persisting, u.earlierCompleteID = id, earlierCompleteID
 }
 
 // edit replaces the items about failures of Persist by the result of change, and reports whether
@@ -241,7 +239,7 @@ func (u *unfinishedSnapshots) withoutNeedless(listed []*SnapshotMeta, logs LogSt
 	for _, meta := range slices.Backward(listed) {
 		if !u.has(meta) {
 			previous = meta.Index
-		} else if meta.Index == previous || reaches(logs, previous, meta.Index) {
+		} else if meta.Index == previous || logCovers(logs, previous, meta.Index) {
 			continue
 		}
 		kept = append(kept, meta)
@@ -250,9 +248,9 @@ func (u *unfinishedSnapshots) withoutNeedless(listed []*SnapshotMeta, logs LogSt
 	return kept
 }
 
-// reaches reports whether a log begins right after the index from or earlier, and goes on to the
+// logCovers reports whether a log begins right after the index from or earlier, and goes on to the
 // index to.
-func reaches(logs LogStore, from, to uint64) bool {
+func logCovers(logs LogStore, from, to uint64) bool {
 	first, firstErr := logs.FirstIndex()
 	last, lastErr := logs.LastIndex()
 	return firstErr == nil && lastErr == nil && first <= from+1 && last >= to
@@ -275,40 +273,45 @@ func (u *unfinishedSnapshots) removeFlagged(base string) {
 //
 // Persist gets the store's own sink, so the node can't see whether Persist has closed or cancelled
 // it. The ID does not tell either: a store may use it again, or change it. This section compares a
-// custom store's snapshots from before and after the attempt instead. A twin is a complete snapshot
-// with the same last entry as the attempt.
+// custom store's snapshots from before and after the attempt instead.
 //
 // None of this may run between FSM.Snapshot and Release. The FSMSnapshot may hold back writes, or
 // hold a database that the store needs.
 
 // storeSurvey describes the snapshots that a custom store has before a call of Persist. If Persist
-// fails, a comparison with the survey shows what the store has kept. A twin is a complete snapshot
-// with the same last entry as the new one.
+// fails, a comparison with the survey shows what the store has kept.
 type storeSurvey struct {
-	complete   []*SnapshotMeta // the snapshots that are not unfinished
-	sums       []uint32        // the checksums of the twins that could be read
-	knowsTwins bool            // the store could be listed, so complete has every twin
-	hasPruned  bool            // failures were forgotten, because the store does not have their snapshots
+	complete []*SnapshotMeta // the snapshots whose Persist has succeeded
+
+	// sameEndChecksums are the checksums of the complete snapshots that have the same last entry as
+	// the new one, and could be read.
+	sameEndChecksums []uint32
+
+	// knowsAllSameEnd is true if complete lacks no snapshot with that last entry: the store could
+	// be listed, or the node knows of no such snapshot.
+	knowsAllSameEnd bool
+
+	hasPruned bool // failures were forgotten, because the store does not have their snapshots
 }
 
 // survey lists the store's complete snapshots before a call of Persist, and computes the checksums
-// of those that end at twinsAt, where the new snapshot will end. It also forgets the failures of
+// of those that end at newEnd, where the new snapshot will end. It also forgets the failures of
 // snapshots that the store no longer lists. base is the ID of the snapshot that the log continues.
 // If Persist then fails, a comparison with the result shows what the store has kept.
-func (u *unfinishedSnapshots) survey(base string, twinsAt entryID, stopping <-chan struct{}) (s storeSurvey) {
-	listed, err := awaitList(u.store, stopping)
+func (u *unfinishedSnapshots) survey(base string, newEnd entryID, stopping <-chan struct{}) (s storeSurvey) {
+	listed, err := listWithRetries(u.store, stopping)
 	if err != nil {
 		return s
 	}
-	s.knowsTwins = true
+	s.knowsAllSameEnd = true
 	for _, meta := range u.complete(u.withBase(listed, base)) {
 		own := *meta // the store may overwrite it
 		s.complete = append(s.complete, &own)
 	}
 	s.hasPruned = len(listed) > 0 && u.edit(func(items recordItems) recordItems { return items.aboutPersistOf(listed) })
-	for _, twin := range endingAt(s.complete, twinsAt) {
-		if sum, err := u.checksum(twin.ID, stopping); err == nil {
-			s.sums = append(s.sums, sum)
+	for _, older := range endingAt(s.complete, newEnd) {
+		if sum, err := u.checksum(older.ID, stopping); err == nil {
+			s.sameEndChecksums = append(s.sameEndChecksums, sum)
 		}
 	}
 	return s
@@ -346,39 +349,39 @@ type failedAttempt struct {
 	sink SnapshotSink
 }
 
-// assess reports whether a custom store has kept the snapshot whose Persist has failed, and notes
-// that in a.unfinished. isCostly is true if the store has kept that snapshot, or has removed a
-// complete one to make room. The process may be killed during a wait or a read, so assess first
-// notes the snapshot as kept, and calls record to make that note durable.
-func (a failedAttempt) assess(record func(), stopping <-chan struct{}) (isKept, isCostly bool) {
-	// The twins are the complete snapshots with the same last entry from before the attempt. A
-	// listed snapshot is recognized as one of them by ID and size or, in doubt, by checksum.
-	u, twins := a.unfinished, endingAt(a.before.complete, a.id)
+// checkStoreKept reports whether a custom store has kept the snapshot whose Persist has failed, and
+// records that in a.unfinished. isCostly is true if the store has kept that snapshot, or has
+// removed a complete one to make room. The process may be killed during a wait or a read, so the
+// snapshot is first recorded as kept, and saveRecord makes that durable.
+func (a failedAttempt) checkStoreKept(saveRecord func(), stopping <-chan struct{}) (isKept, isCostly bool) {
+	// A listed snapshot with the attempt's last entry may be an older, complete one. It is
+	// recognized by ID and size or, in doubt, by checksum.
+	u, olderSameEnd := a.unfinished, endingAt(a.before.complete, a.id)
 	earlier := u.items()
-	presume := sync.OnceFunc(func() {
-		a.note(earlier, []*SnapshotMeta{{ID: a.sink.ID()}}, nil)
-		record()
+	presumeKept := sync.OnceFunc(func() {
+		a.recordFailures(earlier, []*SnapshotMeta{{ID: a.sink.ID()}}, nil)
+		saveRecord()
 	})
 	listed, err := listSnapshots(u.store)
 	if err != nil {
-		presume()
-		if listed, err = awaitList(u.store, stopping); err != nil {
+		presumeKept()
+		if listed, err = listWithRetries(u.store, stopping); err != nil {
 			return true, true
 		}
 	}
 	var failed, complete []*SnapshotMeta
 	for _, meta := range endingAt(listed, a.id) {
 		// If the store could not be listed before the attempt, only the sink's own ID is suspect.
-		isPresumedOlder := !a.before.knowsTwins && meta.ID != a.sink.ID()
-		isComplete := isPresumedOlder || slices.ContainsFunc(twins, func(twin *SnapshotMeta) bool {
-			return twin.ID == meta.ID && twin.Size == meta.Size && (meta.ID != a.sink.ID() || meta.Size > 0)
+		isPresumedOlder := !a.before.knowsAllSameEnd && meta.ID != a.sink.ID()
+		isComplete := isPresumedOlder || slices.ContainsFunc(olderSameEnd, func(older *SnapshotMeta) bool {
+			return older.ID == meta.ID && older.Size == meta.Size && (meta.ID != a.sink.ID() || meta.Size > 0)
 		})
-		if len(a.before.sums) > 0 && (!isComplete || meta.ID == a.sink.ID()) {
-			presume()
-			whileBusy(stopping, func() bool {
+		if len(a.before.sameEndChecksums) > 0 && (!isComplete || meta.ID == a.sink.ID()) {
+			presumeKept()
+			retryWhileBusy(stopping, func() bool {
 				sum, err := u.checksum(meta.ID, nil) // a shutdown needs the result too
 				if err == nil {
-					isComplete = slices.Contains(a.before.sums, sum)
+					isComplete = slices.Contains(a.before.sameEndChecksums, sum)
 				}
 				return err != nil
 			})
@@ -389,49 +392,48 @@ func (a failedAttempt) assess(record func(), stopping <-chan struct{}) (isKept, 
 			failed = append(failed, meta)
 		}
 	}
-	a.note(earlier, failed, complete)
+	a.recordFailures(earlier, failed, complete)
 	return len(failed) > 0, len(failed) > 0 || len(listed) > 0 && len(listed) < len(a.before.complete)
 }
 
-// note sets the recorded failures of Persist to the earlier items, updated by this attempt's
-// result. failed and complete are the store's snapshots with the attempt's last entry. A store may
-// rename the failed ones, so the failure is also recorded for that entry as a whole, with an
-// exemption for each complete snapshot.
-func (a failedAttempt) note(earlier recordItems, failed, complete []*SnapshotMeta) {
-	// A twin is a complete snapshot with the attempt's last entry, and a.before is the store's
-	// content before the attempt. partialItem is the failure for the entry as a whole. completeItem
-	// and completeSizeItem exempt a snapshot by its ID and by its size.
+// recordFailures sets the recorded failures of Persist to the earlier items, updated by this
+// attempt's result. failed and complete are the store's snapshots with the attempt's last entry. A
+// store may rename the failed ones, so the failure is also recorded for that entry as a whole, with
+// an exemption for each complete snapshot.
+func (a failedAttempt) recordFailures(earlier recordItems, failed, complete []*SnapshotMeta) {
 	var items recordItems
-	isSurveyed := len(endingAt(a.before.complete, a.id)) > 0 // otherwise only the earlier items know a twin
+	// If the survey has no complete snapshot with this last entry, the earlier exemptions are the
+	// only record of one, and are kept.
+	isSurveyed := len(endingAt(a.before.complete, a.id)) > 0
 	for _, meta := range failed {
-		items = append(items, failedItem(a.id, meta.ID))
+		items = append(items, failedByIDItem(a.id, meta.ID))
 		earlier = earlier.without(func(item recordItem) bool {
-			return item == completeSizeItem(meta) || item == completeItem(meta) || isSurveyed && item.isExemptionAt(a.id)
+			return item == exemptBySizeItem(meta) || item == exemptByIDItem(meta) || isSurveyed && item.isExemptionAt(a.id)
 		})
 	}
-	if len(failed) > 0 && a.before.knowsTwins {
-		items = append(items, partialItem(a.id))
-		for _, twin := range append(endingAt(a.before.complete, a.id), complete...) {
-			if twin.Size > 0 && !slices.ContainsFunc(failed, func(meta *SnapshotMeta) bool { return meta.Size == twin.Size }) {
-				items = append(items, completeSizeItem(twin))
+	if len(failed) > 0 && a.before.knowsAllSameEnd {
+		items = append(items, failedAtEntryItem(a.id))
+		for _, good := range append(endingAt(a.before.complete, a.id), complete...) {
+			if good.Size > 0 && !slices.ContainsFunc(failed, func(meta *SnapshotMeta) bool { return meta.Size == good.Size }) {
+				items = append(items, exemptBySizeItem(good))
 			}
-			if !hasID(failed, twin.ID) {
-				items = append(items, completeItem(twin))
+			if !hasID(failed, good.ID) {
+				items = append(items, exemptByIDItem(good))
 			}
 		}
 	}
 	a.unfinished.edit(func(recordItems) recordItems { return earlier.with(items) })
 }
 
-// hasLostAll reports whether the store is known to have no complete snapshot that opens and from
-// which the log could continue. Such a snapshot ends between floor, the last compacted entry, and
-// index, the end of the snapshot base that the log continues now. hasLostAll waits for a store that
-// may be busy.
+// hasNoUsableSnapshot reports whether the store is known to have no complete snapshot that opens
+// and from which the log could continue. Such a snapshot ends between floor, the last compacted
+// entry, and index, the end of the snapshot base that the log continues now. hasNoUsableSnapshot
+// waits for a store that may be busy.
 //
 // Compaction can pass the last complete snapshot, because an FSM that keeps its state may start
 // with a failed snapshot as base.
-func (u *unfinishedSnapshots) hasLostAll(base string, floor, index uint64, stopping <-chan struct{}) (isLost bool) {
-	whileBusy(stopping, func() bool {
+func (u *unfinishedSnapshots) hasNoUsableSnapshot(base string, floor, index uint64, stopping <-chan struct{}) (isLost bool) {
+	retryWhileBusy(stopping, func() bool {
 		isLost = false
 		listed, err := listSnapshots(u.store)
 		if err != nil {
@@ -448,9 +450,9 @@ func (u *unfinishedSnapshots) hasLostAll(base string, floor, index uint64, stopp
 		}
 		// A failure to open a candidate proves a loss only if the store opens its newest snapshot
 		// or lists none (isProof), or if no candidate exists any more (areGone).
-		isProof, areGone := len(candidates) == 0 || len(listed) == 0 || u.opens(listed[0].ID), true
+		isProof, areGone := len(candidates) == 0 || len(listed) == 0 || u.canOpen(listed[0].ID), true
 		for _, snapshot := range candidates {
-			meta, err := u.probe(snapshot)
+			meta, err := u.readMeta(snapshot)
 			if err == nil && !u.hasFailed(meta) {
 				return false
 			}

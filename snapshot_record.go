@@ -17,12 +17,12 @@ import (
 // wrongly assume that a DurableFSM already has such a snapshot's state. The node could also fail to
 // start by trying to restore a snapshot that the FSM refuses.
 
-// unrestored is the record, kept in the StableStore, of the stored snapshots that the FSM has not
-// restored. It identifies snapshots by ID, not by index and term, because some stores also list the
-// FSM's live state as a snapshot, with the same index and term but another ID. A snapshot whose
-// sink is being closed has no final ID yet, and is recorded by a closingItem.
-// snapshot_lookup.go follows a snapshot whose ID changes.
-type unrestored struct {
+// snapshotRecord is the record, kept in the StableStore, of the stored snapshots that the FSM has
+// not restored. It identifies snapshots by ID, not by index and term, because some stores also list
+// the FSM's live state as a snapshot, with the same index and term but another ID. A snapshot whose
+// sink is being closed has no final ID yet, and is recorded by a closingItem. snapshot_lookup.go
+// follows a snapshot whose ID changes.
+type snapshotRecord struct {
 	base string // the ID of the log's base snapshot, or empty
 
 	// items says which snapshots are not restored yet, were refused, or have a failed Persist.
@@ -50,8 +50,8 @@ const (
 )
 
 // has reports whether a stored snapshot is among those that the FSM has not restored.
-func (u *unrestored) has(listed *SnapshotMeta) bool {
-	return u.items.has(unrestoredItem(listed.ID)) || u.items.has(closingItem(endOf(listed)))
+func (u *snapshotRecord) has(listed *SnapshotMeta) bool {
+	return u.items.has(unrestoredItem(listed.ID)) || u.items.has(closingItem(lastEntryOf(listed)))
 }
 
 // inForce filters the store's list of snapshots. The result usable holds the snapshots that may be
@@ -62,7 +62,7 @@ func (u *unrestored) has(listed *SnapshotMeta) bool {
 // After the FSM refuses a snapshot the node keeps appending to its old log. Restoring that snapshot
 // now would discard those acknowledged entries. So a refused snapshot is usable only if the store
 // has deleted the log's base snapshot and kept the refused one.
-func (u *unrestored) inForce(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, refused recordItems, isVoid bool) {
+func (u *snapshotRecord) inForce(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, refused recordItems, isVoid bool) {
 	u.followRenames(listed)
 	listed, isVoid = u.forks.atStart(listed, term)
 	hasBase := u.base == "" || slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return !u.has(meta) })
@@ -81,7 +81,7 @@ var errBaseRemoved = errors.New("the snapshot store has removed snapshot")
 
 // checkRefused handles a node that would start from a snapshot that the FSM has refused. It returns
 // an error if that snapshot conflicts with entries that were appended to the log after the refusal.
-func (u *unrestored) checkRefused(usable []*SnapshotMeta, logs LogStore) error {
+func (u *snapshotRecord) checkRefused(usable []*SnapshotMeta, logs LogStore) error {
 	for _, meta := range usable {
 		if !u.items.isRefused(meta.ID) {
 			continue
@@ -121,13 +121,13 @@ func (s snapshotsInForce) List() ([]*SnapshotMeta, error) {
 	}
 	unfinished := cmp.Or(s.unfinished, &unfinishedSnapshots{store: s.SnapshotStore})
 	if s.stable != nil {
-		lacking, _ := loadUnrestored(s.stable) // a store that rejects this key has no such record
+		record, _ := loadSnapshotRecord(s.stable) // a store that rejects this key has no such record
 		if s.logs != nil {
-			lacking.allowForRecovery(listed, s.logs)
+			record.dropItemsAfterRecovery(listed, s.logs)
 		}
-		unfinished.load(lacking, listed)
-		listed = unfinished.withBase(listed, lacking.base)
-		listed, _, _ = lacking.inForce(listed, 0)
+		unfinished.load(record, listed)
+		listed = unfinished.withBase(listed, record.base)
+		listed, _, _ = record.inForce(listed, 0)
 	}
 	if s.logs != nil {
 		listed = unfinished.withoutNeedless(listed, s.logs)
@@ -136,20 +136,20 @@ func (s snapshotsInForce) List() ([]*SnapshotMeta, error) {
 }
 
 // save writes the record to the StableStore as text, with one item per line.
-func (u *unrestored) save(s StableStore) error {
+func (u *snapshotRecord) save(s StableStore) error {
 	lines := []string{u.base}
 	for _, item := range u.items {
 		lines = append(lines, item.String())
 	}
 	if m := u.forks; m != (forkRecord{}) {
 		lines = append(lines, fmt.Sprintf(forkFormat, m.confirmed.index, m.confirmed.term, m.disputed.index, m.disputed.term,
-			m.from.index, m.from.term, m.to.index, m.to.term, m.voidIn))
+			m.switchoverFrom.index, m.switchoverFrom.term, m.switchoverTo.index, m.switchoverTo.term, m.voidIn))
 	}
 	if u.forks.abandonedFrom > 0 {
 		lines = append(lines, fmt.Sprintf(abandonedFormat, u.forks.abandonedFrom))
 	}
-	if u.forks.followed.term > 0 {
-		lines = append(lines, u.forks.followed.String())
+	if u.forks.followMark.term > 0 {
+		lines = append(lines, u.forks.followMark.String())
 	}
 	rec := strings.Join(lines, "\n")
 	if rec == "" {
@@ -161,23 +161,23 @@ func (u *unrestored) save(s StableStore) error {
 	return nil
 }
 
-// loadUnrestored reads from the StableStore which snapshots the FSM has not restored.
-func loadUnrestored(s StableStore) (unrestored, error) {
+// loadSnapshotRecord reads from the StableStore which snapshots the FSM has not restored.
+func loadSnapshotRecord(s StableStore) (snapshotRecord, error) {
 	rec, err := keysOf(s).Bytes(stablekeys.Unrestored)
 	if err != nil {
-		return unrestored{}, fmt.Errorf("failed to load the list of unrestored snapshots: %w", err)
+		return snapshotRecord{}, fmt.Errorf("failed to load the list of unrestored snapshots: %w", err)
 	}
 	lines := strings.Split(string(rec), "\n")
-	u := unrestored{base: lines[0]}
+	u := snapshotRecord{base: lines[0]}
 	for _, line := range lines[1:] {
 		var m forkRecord
 		if _, err := fmt.Sscanf(line, forkFormat, &m.confirmed.index, &m.confirmed.term, &m.disputed.index, &m.disputed.term,
-			&m.from.index, &m.from.term, &m.to.index, &m.to.term, &m.voidIn); err == nil {
+			&m.switchoverFrom.index, &m.switchoverFrom.term, &m.switchoverTo.index, &m.switchoverTo.term, &m.voidIn); err == nil {
 			u.forks = m
 		} else if _, err := fmt.Sscanf(line, abandonedFormat, &m.abandonedFrom); err == nil {
 			u.forks.abandonedFrom = m.abandonedFrom
 		} else if followed, ok := parseFollowMark(line); ok {
-			u.forks.followed = followed
+			u.forks.followMark = followed
 		} else if line != "" {
 			u.items = append(u.items, parseRecordItem(line))
 		}
@@ -204,7 +204,7 @@ func (n *node) replaceRecordItem(old, item recordItem) {
 // the FSM has not restored, and the forkRecord.
 func (n *node) saveSnapshotRecord() {
 	n.unrestored = n.unrestored[max(0, len(n.unrestored)-maxUnrestored):]
-	n.writer.setUnrestored(unrestored{n.base, slices.Concat(n.unrestored, n.fsm.unfinished.items()), n.forks.record})
+	n.writer.setSnapshotRecord(snapshotRecord{n.base, slices.Concat(n.unrestored, n.fsm.unfinished.items()), n.forks.persistent})
 }
 
 // snapshotClosedEvent reports the result of finalizing a snapshot from a leader or a user, which
@@ -254,18 +254,18 @@ func (n *node) closeUnrestored(sink SnapshotSink, id entryID, done func(snapshot
 // that say whether that succeeded, and whether the store may list the snapshot. known has an
 // unrestoredItem for each earlier snapshot, so that a new ID in the list can be recognized.
 func (s *shared) closeSink(sink SnapshotSink, known recordItems, e *snapshotClosedEvent) {
-	_, isOwn := trialOf(sink)
+	_, isOwn := asTrialSink(sink)
 	e.err = closeOnTrial(sink)
 	if e.err == nil && isOwn {
 		return
 	}
-	listed, listErr := awaitList(s.snaps, s.stopping)
+	listed, listErr := listWithRetries(s.snaps, s.stopping)
 	isListed := slices.ContainsFunc(endingAt(listed, e.id), func(meta *SnapshotMeta) bool {
 		return e.err == nil || meta.ID == sink.ID() || !isOwn && !known.has(unrestoredItem(meta.ID))
 	})
 	e.mayBeListed = !isOwn && (isListed || listErr != nil)
 	if e.err == nil && !e.mayBeListed { // a store may hide a snapshot while it merges it
-		e.mayBeListed = !s.fsm.unfinished.opens(sink.ID())
+		e.mayBeListed = !s.fsm.unfinished.canOpen(sink.ID())
 	}
 	if e.err == nil || !isListed {
 		return
@@ -296,7 +296,7 @@ func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 	}
 	// If the FSM is at that entry, the list may show its live state.
 	if e.mayBeListed && e.id.index != n.applied() && e.id != n.log.snap {
-		n.addRecordItem(listedItem(e.id, e.snapshot))
+		n.addRecordItem(renamableItem(e.id, e.snapshot))
 	}
 	if e.err != nil {
 		if e.mayBeListed && e.snapshot != n.base { // the node goes on without the snapshot
@@ -324,14 +324,14 @@ func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 type itemKind uint8
 
 const (
-	kindUnrestored   itemKind = iota // the FSM has not restored the snapshot with this ID
-	kindClosing                      // the same, for a snapshot that has no final ID yet
-	kindRefused                      // the FSM has refused the snapshot with this ID
-	kindListed                       // the store may give this unrestored snapshot a new ID
-	kindFailed                       // Persist has failed for the snapshot with this entry and ID
-	kindPartial                      // Persist has failed for every snapshot with this last entry
-	kindComplete                     // the snapshot with this entry, size and ID has not failed
-	kindCompleteSize                 // no snapshot with this last entry and size has failed
+	kindUnrestored    itemKind = iota // the FSM has not restored the snapshot with this ID
+	kindClosing                       // the same, for a snapshot that has no final ID yet
+	kindRefused                       // the FSM has refused the snapshot with this ID
+	kindRenamable                     // the store may give this unrestored snapshot a new ID
+	kindFailedByID                    // Persist has failed for the snapshot with this entry and ID
+	kindFailedAtEntry                 // Persist has failed for every snapshot with this last entry
+	kindExemptByID                    // the snapshot with this entry, size and ID has not failed
+	kindExemptBySize                  // no snapshot with this last entry and size has failed
 )
 
 // recordItem is one fact in the record of unrestored snapshots. Two items are equal exactly if
@@ -365,36 +365,37 @@ func refusedItem(snapshot string) recordItem {
 	return recordItem{kind: kindRefused, snapshot: snapshot}
 }
 
-// listedItem states the last entry of an unrestored snapshot that the store may rename, so that the
-// snapshot can be recognized under its new ID.
-func listedItem(id entryID, snapshot string) recordItem {
-	return recordItem{kind: kindListed, entry: id, snapshot: snapshot}
+// renamableItem states the last entry of an unrestored snapshot that the store may rename, so that
+// the snapshot can be recognized under its new ID.
+func renamableItem(id entryID, snapshot string) recordItem {
+	return recordItem{kind: kindRenamable, entry: id, snapshot: snapshot}
 }
 
-// failedItem states that a snapshot's Persist has failed. The item has the last entry too, because
-// some stores give every snapshot the same ID.
-func failedItem(id entryID, snapshot string) recordItem {
-	return recordItem{kind: kindFailed, entry: id, snapshot: snapshot}
+// failedByIDItem states that a snapshot's Persist has failed. The item has the last entry too,
+// because some stores give every snapshot the same ID.
+func failedByIDItem(id entryID, snapshot string) recordItem {
+	return recordItem{kind: kindFailedByID, entry: id, snapshot: snapshot}
 }
 
-// partialItem states that Persist has failed for every snapshot that ends at id. The item names no
-// ID or size, because a store that merges snapshots may change both.
-func partialItem(id entryID) recordItem { return recordItem{kind: kindPartial, entry: id} }
+// failedAtEntryItem states that Persist has failed for every snapshot that ends at id. The item
+// names no ID or size, because a store that merges snapshots may change both.
+func failedAtEntryItem(id entryID) recordItem { return recordItem{kind: kindFailedAtEntry, entry: id} }
 
-// completeItem states that a snapshot is complete, even if a failedItem or partialItem covers it.
-func completeItem(meta *SnapshotMeta) recordItem {
-	return recordItem{kind: kindComplete, entry: endOf(meta), size: meta.Size, snapshot: meta.ID}
+// exemptByIDItem states that a snapshot is complete, even if a failedByIDItem or failedAtEntryItem
+// covers it.
+func exemptByIDItem(meta *SnapshotMeta) recordItem {
+	return recordItem{kind: kindExemptByID, entry: lastEntryOf(meta), size: meta.Size, snapshot: meta.ID}
 }
 
-// completeSizeItem states that every snapshot with the last entry and size of meta is complete,
-// whatever its ID, even if a failedItem or partialItem covers it.
-func completeSizeItem(meta *SnapshotMeta) recordItem {
-	return recordItem{kind: kindCompleteSize, entry: endOf(meta), size: meta.Size}
+// exemptBySizeItem states that every snapshot with the last entry and size of meta is complete,
+// whatever its ID, even if a failedByIDItem or failedAtEntryItem covers it.
+func exemptBySizeItem(meta *SnapshotMeta) recordItem {
+	return recordItem{kind: kindExemptBySize, entry: lastEntryOf(meta), size: meta.Size}
 }
 
 // refusalItems returns all the items that record a snapshot that the FSM has refused.
 func refusalItems(meta *SnapshotMeta) recordItems {
-	return recordItems{unrestoredItem(meta.ID), refusedItem(meta.ID), listedItem(endOf(meta), meta.ID)}
+	return recordItems{unrestoredItem(meta.ID), refusedItem(meta.ID), renamableItem(lastEntryOf(meta), meta.ID)}
 }
 
 // String returns the item's line in the stored record.
@@ -407,15 +408,15 @@ func (i recordItem) String() string {
 		return fmt.Sprintf("closing %v", i.entry)
 	case kindRefused:
 		return "refused " + i.snapshot
-	case kindListed:
+	case kindRenamable:
 		return fmt.Sprintf("listed %v %s", i.entry, i.snapshot)
-	case kindFailed:
+	case kindFailedByID:
 		return fmt.Sprintf("failed %v %s", i.entry, i.snapshot)
-	case kindPartial:
+	case kindFailedAtEntry:
 		return fmt.Sprintf("partial %v any", i.entry)
-	case kindComplete:
+	case kindExemptByID:
 		return fmt.Sprintf("whole %v %d %s", i.entry, i.size, i.snapshot)
-	case kindCompleteSize:
+	case kindExemptBySize:
 		return fmt.Sprintf("whole %v %d", i.entry, i.size)
 	default:
 		return i.snapshot
@@ -438,17 +439,17 @@ func parseRecordItem(line string) recordItem {
 	case "refused":
 		item = refusedItem(rest)
 	case "listed":
-		item = listedItem(entry, tail)
+		item = renamableItem(entry, tail)
 	case "failed":
-		item = failedItem(entry, tail)
+		item = failedByIDItem(entry, tail)
 	case "partial":
-		item = partialItem(entry)
+		item = failedAtEntryItem(entry)
 	case "whole":
 		sizeText, snapshot, hasSnapshot := strings.Cut(tail, " ")
 		size, _ := strconv.ParseInt(sizeText, 10, 64) // the comparison below finds an error
-		item = recordItem{kind: kindCompleteSize, entry: entry, size: size, snapshot: snapshot}
+		item = recordItem{kind: kindExemptBySize, entry: entry, size: size, snapshot: snapshot}
 		if hasSnapshot {
-			item.kind = kindComplete
+			item.kind = kindExemptByID
 		}
 	default:
 		item = recordItem{snapshot: line}
@@ -469,7 +470,7 @@ func parseEntryID(text string) (id entryID) {
 }
 
 // isExemption reports whether the item exempts snapshots from a failure of Persist.
-func (i recordItem) isExemption() bool { return i.kind == kindComplete || i.kind == kindCompleteSize }
+func (i recordItem) isExemption() bool { return i.kind == kindExemptByID || i.kind == kindExemptBySize }
 
 // isExemptionAt reports whether the item exempts snapshots that end at id from a failure of
 // Persist.
@@ -479,13 +480,13 @@ func (i recordItem) isExemptionAt(id entryID) bool {
 
 // isAboutPersist reports whether the item states a failure of Persist, or an exemption from one.
 func (i recordItem) isAboutPersist() bool {
-	return i.kind == kindFailed || i.kind == kindPartial || i.isExemption()
+	return i.kind == kindFailedByID || i.kind == kindFailedAtEntry || i.isExemption()
 }
 
 // isAboutPersistOf reports whether the item states a failure of Persist that covers the given
 // snapshot, which ends at id, or an exemption for any snapshot that ends there.
 func (i recordItem) isAboutPersistOf(id entryID, snapshot string) bool {
-	return i == failedItem(id, snapshot) || i == partialItem(id) || i.isExemptionAt(id)
+	return i == failedByIDItem(id, snapshot) || i == failedAtEntryItem(id) || i.isExemptionAt(id)
 }
 
 // recordItems are the items of the record of unrestored snapshots, in their stored order. No method
@@ -527,10 +528,11 @@ func (r recordItems) replacing(old, item recordItem) recordItems {
 	return r
 }
 
-// listedAt returns the snapshot IDs of the listedItems for the given last entry, oldest first.
-func (r recordItems) listedAt(id entryID) (snapshots []string) {
+// renamableIDsAt returns the snapshot IDs of the renamableItems for the given last entry, oldest
+// first.
+func (r recordItems) renamableIDsAt(id entryID) (snapshots []string) {
 	for _, item := range r {
-		if item == listedItem(id, item.snapshot) {
+		if item == renamableItem(id, item.snapshot) {
 			snapshots = append(snapshots, item.snapshot)
 		}
 	}
@@ -542,8 +544,8 @@ func (r recordItems) listedAt(id entryID) (snapshots []string) {
 // count as unrestored. A refused one may be damaged, and stays recorded by its ID.
 func (r recordItems) withoutCopies(id entryID, snapshot string) recordItems {
 	var outdated recordItems
-	for _, other := range r.listedAt(id) {
-		outdated = append(outdated, listedItem(id, other))
+	for _, other := range r.renamableIDsAt(id) {
+		outdated = append(outdated, renamableItem(id, other))
 		if other == snapshot || !r.isRefused(other) {
 			outdated = append(outdated, unrestoredItem(other), refusedItem(other))
 		}
@@ -561,7 +563,7 @@ func (r recordItems) withoutFailure(id entryID, snapshot string) recordItems {
 // none.
 func (r recordItems) aboutPersistOf(listed []*SnapshotMeta) (kept recordItems) {
 	for _, item := range r {
-		if slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return item.isAboutPersistOf(endOf(meta), meta.ID) }) {
+		if slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return item.isAboutPersistOf(lastEntryOf(meta), meta.ID) }) {
 			kept = append(kept, item)
 		}
 	}
@@ -597,10 +599,10 @@ type trialSink interface {
 	self() SnapshotSink
 }
 
-// trialOf returns sink as a trialSink, which can keep older snapshots until the FSM accepts the new
-// one. ok is false if sink does not implement trialSink, or only inherits the methods from an
+// asTrialSink returns sink as a trialSink, which can keep older snapshots until the FSM accepts the
+// new one. ok is false if sink does not implement trialSink, or only inherits the methods from an
 // embedded sink.
-func trialOf(sink SnapshotSink) (trial trialSink, ok bool) {
+func asTrialSink(sink SnapshotSink) (trial trialSink, ok bool) {
 	trial, ok = sink.(trialSink)
 	if !ok || trial.self() != sink {
 		return nil, false
@@ -610,7 +612,7 @@ func trialOf(sink SnapshotSink) (trial trialSink, ok bool) {
 
 // closeOnTrial closes a sink, and keeps the older snapshots if the store supports that.
 func closeOnTrial(sink SnapshotSink) error {
-	if s, ok := trialOf(sink); ok {
+	if s, ok := asTrialSink(sink); ok {
 		return s.closeOnTrial()
 	}
 	return sink.Close()
@@ -620,7 +622,7 @@ func closeOnTrial(sink SnapshotSink) error {
 // snapshot, older snapshots are deleted. Otherwise the new snapshot is deleted. After a shutdown
 // the result is unknown, so all snapshots stay and the next start decides, as after a crash.
 func (e *environment) endTrial(sink SnapshotSink, err error) {
-	if s, ok := trialOf(sink); ok && err != ErrRaftShutdown {
+	if s, ok := asTrialSink(sink); ok && err != ErrRaftShutdown {
 		e.spawn(func() { _ = s.endTrial(err == nil) })
 	}
 }

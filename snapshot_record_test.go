@@ -224,7 +224,7 @@ func TestRefusedSnapshotIsTriedAgain(t *testing.T) {
 				for range 6 * restoreRetry / time.Second {
 					s.do([]string{"wait", "1s", "n3"})
 				}
-				if n3.raft.work.broken {
+				if n3.raft.work.isStateUnknown {
 					t.Error("n3 has not tried the refused snapshot again")
 				}
 				s.do([]string{"heal"})
@@ -509,15 +509,15 @@ func TestRecordItemLines(t *testing.T) {
 		"closing 7@2":       closingItem(at),
 		"refused a b":       refusedItem("a b"),
 		"refused refused a": refusedItem("refused a"),
-		"listed 7@2 a b":    listedItem(at, "a b"),
-		"failed 7@2 ":       failedItem(at, ""),
-		"partial 7@2 any":   partialItem(at),
-		"whole 7@2 30":      completeSizeItem(meta),
-		"whole 7@2 30 a b":  completeItem(meta),
-		"whole 7@2 30 ":     {kind: kindComplete, entry: at, size: 30},
-		"whole 7@2 big":     {kind: kindCompleteSize, entry: at, raw: "whole 7@2 big"},
-		"partial 7@2 30":    {kind: kindPartial, entry: at, raw: "partial 7@2 30"},
-		"listed 07@2 a":     {kind: kindListed, entry: at, raw: "listed 07@2 a", lacksEntry: true},
+		"listed 7@2 a b":    renamableItem(at, "a b"),
+		"failed 7@2 ":       failedByIDItem(at, ""),
+		"partial 7@2 any":   failedAtEntryItem(at),
+		"whole 7@2 30":      exemptBySizeItem(meta),
+		"whole 7@2 30 a b":  exemptByIDItem(meta),
+		"whole 7@2 30 ":     {kind: kindExemptByID, entry: at, size: 30},
+		"whole 7@2 big":     {kind: kindExemptBySize, entry: at, raw: "whole 7@2 big"},
+		"partial 7@2 30":    {kind: kindFailedAtEntry, entry: at, raw: "partial 7@2 30"},
+		"listed 07@2 a":     {kind: kindRenamable, entry: at, raw: "listed 07@2 a", lacksEntry: true},
 		"closing time":      {kind: kindClosing, raw: "closing time", lacksEntry: true},
 	} {
 		if got := parseRecordItem(line); got != want || want.String() != line {
@@ -536,7 +536,7 @@ func FuzzRecordItem(f *testing.F) {
 			t.Errorf("the line %q is stored again as %q", text, got)
 		}
 		meta, at := &SnapshotMeta{ID: text, Index: index, Term: term, Size: size}, entryID{index, term}
-		for _, item := range append(refusalItems(meta), closingItem(at), failedItem(at, text), partialItem(at), completeItem(meta), completeSizeItem(meta)) {
+		for _, item := range append(refusalItems(meta), closingItem(at), failedByIDItem(at, text), failedAtEntryItem(at), exemptByIDItem(meta), exemptBySizeItem(meta)) {
 			if got := parseRecordItem(item.String()); got != item {
 				t.Errorf("%#v is loaded as %#v", item, got)
 			}
@@ -548,7 +548,7 @@ func TestRecordKeepsUnknownLinesInOrder(t *testing.T) {
 	const stored = "base\nfuture 2\na\nlisted x\nrefused a\nfuture 1\nmarks 1@1 0@0 0@0 0@0 0"
 	store := NewInmemStore()
 	must(t, store.Set(keyUnrestored, []byte(stored)))
-	editRecord(store, func(items recordItems) recordItems {
+	editSnapshotRecord(store, func(items recordItems) recordItems {
 		return items.replacing(unrestoredItem("a"), closingItem(entryID{7, 2}))
 	})
 	const want = "base\nfuture 2\nlisted x\nfuture 1\nclosing 7@2\nmarks 1@1 0@0 0@0 0@0 0"

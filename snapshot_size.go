@@ -20,37 +20,35 @@ func init() {
 	private.SnapshotBySize = func(snapshots any, rule bysize.Rule) { snapshots.(*FileSnapshotStore).rule = rule }
 }
 
-// sizing holds the state for scheduling a server's snapshots and compactions by bytes, instead of
-// by counts of entries. If the FSM's state is large, the log then grows longer than
+// byteSchedule holds the state for scheduling a server's snapshots and compactions by bytes,
+// instead of by counts of entries. If the FSM's state is large, the log then grows longer than
 // SnapshotThreshold and TrailingLogs would allow (R47).
-type sizing struct {
+type byteSchedule struct {
 	rule     bysize.Rule // zero unless package raftnode has set one
 	baseSize int64       // the bytes of the snapshot that the log continues
 
-	isUnmeasured bool // the file system does not report its free space
-	isPutOff     bool // the last periodic check would have taken a snapshot if it had counted entries
-	isCramped    bool // the server has given up the longer log until its next snapshot
+	isUnmeasured        bool // the file system does not report its free space
+	isSnapshotPutOff    bool // the last periodic check would have taken a snapshot if it had counted entries
+	hasGivenUpLongerLog bool // the server has given up the longer log until its next snapshot
 }
 
-// isSized reports whether bytes, and not only counts of entries, decide when a snapshot is due and
-// how much log is kept. That needs a rule from package raftnode, default settings, and enough disk
-// space.
-func (w *spaceWatch) isSized() bool {
-	c, s := w.conf(), &w.sizing
+// schedulesByBytes reports whether bytes, and not only counts of entries, decide when a snapshot is
+// due and how much log is kept. That needs a rule from package raftnode, default settings, and
+// enough disk space.
+func (w *spaceWatch) schedulesByBytes() bool {
+	c, s := w.conf(), &w.byteSchedule
 	hasDefaults := c.SnapshotThreshold == s.rule.Threshold && c.TrailingLogs == s.rule.Trailing
-	// The free space is measured and not short, and the server has not gone back to counting
-	// entries for lack of space (isCramped).
-	hasSpace := !s.isUnmeasured && !s.isCramped && !w.tight
+	hasSpace := !s.isUnmeasured && !s.hasGivenUpLongerLog && !w.tight
 	return s.rule != bysize.Rule{} && hasDefaults && hasSpace
 }
 
-// isSnapshotDue reports whether the log has grown enough for a snapshot. The log's growth is
-// measured in entries or, if isSized, in bytes against the size of the last snapshot.
+// isSnapshotDue reports whether the log has grown enough for a snapshot. The growth is measured in
+// entries, or in bytes against the size of the last snapshot.
 func (w *spaceWatch) isSnapshotDue(log *raftLog) bool {
-	if !w.isSized() {
+	if !w.schedulesByBytes() {
 		return log.hasGrownBy(w.conf().SnapshotThreshold)
 	}
-	return w.sizing.rule.IsDue(&log.sizes, log.snap.index, w.sizing.baseSize)
+	return w.byteSchedule.rule.IsDue(&log.sizes, log.snap.index, w.byteSchedule.baseSize)
 }
 
 // checkDue reports whether the log has grown enough for a snapshot, at the start and at each
@@ -59,18 +57,18 @@ func (w *spaceWatch) isSnapshotDue(log *raftLog) bool {
 // runs short.
 func (w *spaceWatch) checkDue(log *raftLog) bool {
 	isDue := w.isSnapshotDue(log)
-	w.sizing.isPutOff = !isDue && log.hasGrownBy(w.conf().SnapshotThreshold)
+	w.byteSchedule.isSnapshotPutOff = !isDue && log.hasGrownBy(w.conf().SnapshotThreshold)
 	return isDue
 }
 
 // usualTrailing returns how many of the log's last entries compaction keeps on a disk with enough
-// space. That is TrailingLogs or, if isSized, a number that depends on the sizes of the entries and
-// of the last snapshot.
+// space. That is TrailingLogs or, under a schedule by bytes, a number that depends on the sizes of
+// the entries and of the last snapshot.
 func (w *spaceWatch) usualTrailing(log *raftLog) uint64 {
-	if !w.isSized() {
+	if !w.schedulesByBytes() {
 		return w.conf().TrailingLogs
 	}
-	return w.sizing.rule.Keep(&log.sizes, w.sizing.baseSize)
+	return w.byteSchedule.rule.Keep(&log.sizes, w.byteSchedule.baseSize)
 }
 
 // hasLongerLog reports whether the log is longer than SnapshotThreshold and TrailingLogs would make
@@ -78,9 +76,7 @@ func (w *spaceWatch) usualTrailing(log *raftLog) uint64 {
 func (w *spaceWatch) hasLongerLog(log *raftLog) bool {
 	// The log keeps more than TrailingLogs entries, and the snapshot covers some of them.
 	keepsMore := min(w.usualTrailing(log), log.last.index-log.floor.index) > w.conf().TrailingLogs && log.floor.index < log.snap.index
-	// isPutOff means that a count of entries would have made a snapshot due, and isSized that sizes
-	// in bytes decide instead.
-	return keepsMore || w.sizing.isPutOff && w.isSized()
+	return keepsMore || w.byteSchedule.isSnapshotPutOff && w.schedulesByBytes()
 }
 
 // giveUpLongerLog frees disk space if scheduling snapshots by bytes has let the log outgrow
@@ -90,10 +86,10 @@ func (n *node) giveUpLongerLog() {
 	if !n.space.hasLongerLog(&n.log) {
 		return
 	}
-	n.space.sizing.isCramped = true
+	n.space.byteSchedule.hasGivenUpLongerLog = true
 	// No snapshot is taken while a leader's snapshot arrives, which needs the space and will
 	// replace the log, or if another failed Persist could cost the store a complete snapshot.
-	if t := &n.taking; n.space.sizing.isPutOff && n.receiving == nil && !t.busy && t.mayRetryEarly() {
+	if t := &n.taking; n.space.byteSchedule.isSnapshotPutOff && n.receiving == nil && !t.busy && t.mayRetryEarly() {
 		t.wanted = true
 	}
 	n.compactLog()
@@ -103,8 +99,8 @@ func (n *node) giveUpLongerLog() {
 // the sizes of the entries that the log has kept below that snapshot. If those entries cannot be
 // read, the first compaction keeps only TrailingLogs entries.
 func (w *spaceWatch) loadSizes(log *raftLog, logs LogStore, base string) {
-	w.sizing.baseSize = w.sizeOf(base)
-	if !w.isSized() || log.floor.index == log.snap.index {
+	w.byteSchedule.baseSize = w.sizeOf(base)
+	if !w.schedulesByBytes() || log.floor.index == log.snap.index {
 		return
 	}
 	var kept bysize.Log
@@ -120,7 +116,7 @@ func (w *spaceWatch) loadSizes(log *raftLog, logs LogStore, base string) {
 // sizeOf reads the size of a stored snapshot from the disk. It returns 0 if no rule schedules
 // snapshots by bytes. Any goroutine may call it.
 func (w *spaceWatch) sizeOf(snapshot string) int64 {
-	if w.sizing.rule == (bysize.Rule{}) || snapshot == "" {
+	if w.byteSchedule.rule == (bysize.Rule{}) || snapshot == "" {
 		return 0
 	}
 	return w.store.SizeOf(snapshot)

@@ -20,27 +20,27 @@ import (
 // This section finds a server's own conditions, and keeps them for Status and the log. Package
 // internal/protocol/health has the list of conditions, and the abilities that each takes away.
 
-// selfCheck holds what a server records only in order to know its conditions, the flags for its
+// ownHealth holds what a server records only in order to know its conditions, the flags for its
 // health problems.
-type selfCheck struct {
-	findings   *findings // the present conditions, with their causes and ages
-	examinedAt time.Time // when findings was last brought up to date
+type ownHealth struct {
+	conditions *conditionRecord // the present conditions, with their causes and ages
+	updatedAt  time.Time        // when the field conditions was last updated
 
-	// replayTo is the leader's commit index after the start or the last restore; 0 until that is
-	// known.
-	replayTo uint64
+	// replayTarget is the leader's commit index after the start or the last restore; 0 until that
+	// is known.
+	replayTarget uint64
 
-	replayBegan   time.Time
-	fsmLag        health.Lag
+	replayBegan   time.Time  // when replayTarget was first set
+	fsmLag        health.Lag // times the wait of committed entries for the FSM
 	commitLag     health.Lag // times the wait for commits, across terms and roles
 	compactionErr error      // why the last compaction failed; nil if it succeeded
 
-	// refusedKeys is why the StableStore refuses a key that this library adds; nil if it accepts
+	// refusedKeyErr is why the StableStore refuses a key that this library adds; nil if it accepts
 	// all.
-	refusedKeys error
+	refusedKeyErr error
 
 	leaderLink leaderLink     // the test of whether this follower can connect to the leader
-	lasting    failurelog.Log // limits the one log line for all conditions without their own
+	problemLog failurelog.Log // limits the one log line for all conditions without their own
 }
 
 // conditions returns this server's conditions, a set of flags for its health problems, as far as
@@ -49,23 +49,23 @@ type selfCheck struct {
 func (n *node) conditions() health.Conditions {
 	return n.diskConditions() | n.fsmConditions() | n.memberConditions() | n.comparisons.conditions(&n.environment, n.configs.latest().config) |
 		health.If(n.forks.dispute != nil, health.Disputing) |
-		health.If(n.versions.lacked.Load() > n.versions.supported, health.TooOld)
+		health.If(n.versions.unmetRequirement.Load() > n.versions.supported, health.TooOld)
 }
 
 // diskConditions returns the health flags that concern this server's disk and stores: they are
 // slow, hung, failing, short of space or unreadable, or cannot hold this library's keys. The result
 // also has the flag for Config.AvoidLeadership.
 func (n *node) diskConditions() health.Conditions {
-	// drawbacks has the flags for a slow disk and AvoidLeadership, and capabilities those for disk
-	// space. The supported version is below the configured one if the StableStore cannot store it.
-	return conditionsIn(n.writer.drawbacks(n.conf(), n.now)|n.space.capabilities()) |
+	// The drawbacks are a slow disk and AvoidLeadership. The supported version is below the
+	// configured one if the StableStore cannot store it.
+	return conditionsFromFlags(n.writer.drawbacks(n.conf(), n.now)|n.space.spaceFlags()) |
 		health.If(n.writer.times.usual > health.SlowWrite && !n.writer.times.isOutdated(n.now), health.DiskSlow) |
-		health.If(n.space.unfit.err != nil, health.SnapshotTooLarge) |
+		health.If(n.space.oversized.err != nil, health.SnapshotTooLarge) |
 		health.If(n.writer.hangs(&n.environment), health.DiskHangs) |
 		health.If(n.storeOutage != nil, health.DiskFails) |
-		health.If(n.log.damage != nil || !n.work.unreadable.IsZero(), health.LogUnreadable) |
+		health.If(n.log.damage != nil || !n.work.logUnreadableSince.IsZero(), health.LogUnreadable) |
 		health.If(n.snapshotFailure() != nil, health.SnapshotsFail) |
-		health.If(n.self.refusedKeys != nil || n.versions.supported < n.conf().Version, health.LimitedStore)
+		health.If(n.self.refusedKeyErr != nil || n.versions.supported < n.conf().Version, health.LimitedStore)
 }
 
 // fsmConditions returns the health flags that concern the FSM: it replays the log, lags behind the
@@ -75,7 +75,7 @@ func (n *node) fsmConditions() health.Conditions {
 	return health.If(n.isReplaying(applied), health.Replaying) |
 		health.If(n.self.fsmLag.IsLate(), health.FSMLags) |
 		health.If(n.note.hungFSM.Lasts() && applied == w.watch.applied, health.FSMHangs) |
-		health.If(w.broken, health.NoState)
+		health.If(w.isStateUnknown, health.NoState)
 }
 
 // isReplaying reports whether the FSM is restoring a snapshot, or has not yet applied the entries
@@ -85,9 +85,8 @@ func (n *node) isReplaying(applied uint64) bool {
 	switch {
 	case n.work.restore != nil:
 		return true
-	// replayTo is the commit index that a leader has named.
-	case n.self.replayTo > 0:
-		return applied < min(n.self.replayTo, n.log.last.index)
+	case n.self.replayTarget > 0:
+		return applied < min(n.self.replayTarget, n.log.last.index)
 	default:
 		follows := n.leading == nil && n.leader != (serverRef{})
 		// A log with only the entries of the bootstrap has nothing to replay.
@@ -112,25 +111,27 @@ func (n *node) memberConditions() (c health.Conditions) {
 	default:
 		c = health.If(n.leading.lacksMajority(), health.NoMajority)
 	}
-	// A log counts as lost if it lacks entries that a DurableFSM has (work.lost), or if this voter
-	// may not vote until it has caught up. isFalselyAlone means that the server lists only itself
-	// as a voter, but has followed another leader. A stranger is a server that it keeps refusing.
+	// A log counts as lost if it lacks entries that a DurableFSM has, or if this voter may not vote
+	// until it has caught up. A server that must not lead alone lists only itself as a voter, but
+	// has followed another leader.
 	return c | health.If(self.Suffrage == Staging, health.Staging) |
-		health.If(n.work.lost != nil || latest.index > 0 && self.Suffrage == Voter && !n.admission.Load().MayVote(n.caughtUpTo()), health.LostLog) |
+		health.If(n.work.lostEntries != nil || latest.index > 0 && self.Suffrage == Voter && !n.admission.Load().MayVote(n.caughtUpTo()), health.LostLog) |
 		health.If(n.note.lateAnswers.Recurring(n.now) != nil, health.SlowNetwork) |
-		health.If(n.isFalselyAlone(), health.VotersDiffer) |
-		health.If(n.stranger() != nil, health.Stranger)
+		health.If(n.mustNotLeadAlone(), health.VotersDiffer) |
+		health.If(n.recurringRefusal() != nil, health.Stranger)
 }
 
-// stranger returns the reason why this server keeps refusing another server's requests, such as a
-// wrong cluster ID or server ID. It returns nil if the server refuses none.
-func (n *node) stranger() error {
-	// The three records are of requests from another cluster, of duplicate server IDs, and of
-	// unrecognized servers. Only a refusal that keeps recurring counts.
-	return cmp.Or(n.cluster.refusals.Recurring(n.now), n.addressBook.doubles.Recurring(n.now), n.addressBook.strangers.Recurring(n.now))
+// recurringRefusal returns the reason why this server keeps refusing another server's requests,
+// such as a wrong cluster ID or server ID. It returns nil if the server refuses none.
+func (n *node) recurringRefusal() error {
+	return cmp.Or(
+		n.cluster.refusals.Recurring(n.now), // requests from another cluster
+		n.addressBook.duplicateIDLog.Recurring(n.now),
+		n.addressBook.unknownServerLog.Recurring(n.now),
+	)
 }
 
-// snapshotFailure returns the lasting reason why snapshots do not shorten the log, or nil. Failed
+// snapshotFailure returns the reason why snapshots keep failing to shorten the log, or nil. Failed
 // snapshots are forgotten after a while if no snapshot is due, because nothing would try again.
 func (n *node) snapshotFailure() error {
 	t := &n.taking
@@ -145,7 +146,7 @@ func (n *node) snapshotFailure() error {
 		return err
 	}
 	// The log also stays long if the FSM's LastDurable fails, or the compaction itself.
-	if err := n.fsm.unknownDurable.Load(); err != nil {
+	if err := n.fsm.lastDurableErr.Load(); err != nil {
 		return *err
 	}
 	return n.self.compactionErr
@@ -153,9 +154,9 @@ func (n *node) snapshotFailure() error {
 
 var errSnapshotHangs = fmt.Errorf("a snapshot has been running for more than %v", snapshotWarnAfter)
 
-// cause returns the error behind one of this server's conditions, or nil if there is none. c is a
-// single health flag.
-func (n *node) cause(c health.Conditions) error {
+// causeOfCondition returns the error behind one of this server's conditions, or nil if there is
+// none. c is a single health flag.
+func (n *node) causeOfCondition(c health.Conditions) error {
 	switch {
 	case c == health.Down:
 		return n.failure
@@ -164,41 +165,41 @@ func (n *node) cause(c health.Conditions) error {
 	case c == health.DiskFails:
 		return n.storeOutage.err
 	case c == health.TooOld:
-		return errTooOld(n.localID, n.versions.supported, n.versions.lacked.Load())
+		return errTooOld(n.localID, n.versions.supported, n.versions.unmetRequirement.Load())
 	case c == health.SnapshotTooLarge:
-		return n.space.unfit.err
+		return n.space.oversized.err
 	case c == health.NoState:
 		return n.work.cause
 	case c == health.LogUnreadable && n.log.damage != nil:
 		return n.log.damage
-	case c == health.LostLog && n.work.lost != nil:
-		return n.work.lost
+	case c == health.LostLog && n.work.lostEntries != nil:
+		return n.work.lostEntries
 	case c == health.CannotForward:
 		return n.self.leaderLink.failure(n.hard.term)
 	case c == health.LimitedStore:
-		return n.self.refusedKeys
+		return n.self.refusedKeyErr
 	case c == health.SnapshotsFail:
 		return n.snapshotFailure()
 	case c == health.SlowNetwork:
 		return n.note.lateAnswers.Recurring(n.now)
 	case c == health.Stranger:
-		return n.stranger()
+		return n.recurringRefusal()
 	case c == health.Uncompared:
-		return n.comparisons.missed
+		return n.comparisons.leftOutErr
 	default:
 		return nil
 	}
 }
 
-// findings is an immutable record of a server's conditions, with the start and the cause of each.
-// The nil record is that of a healthy server.
-type findings struct {
-	conditions health.Conditions
-	each       map[health.Conditions]failure
+// conditionRecord is an immutable record of a server's conditions, with the start and the cause of
+// each. The nil record is that of a healthy server.
+type conditionRecord struct {
+	conditions  health.Conditions
+	byCondition map[health.Conditions]failure // the cause and the start of each single flag
 }
 
-// set returns the recorded conditions, which are none for a nil record.
-func (f *findings) set() health.Conditions {
+// flags returns the recorded conditions, which are none for a nil record.
+func (f *conditionRecord) flags() health.Conditions {
 	if f == nil {
 		return 0
 	}
@@ -208,32 +209,32 @@ func (f *findings) set() health.Conditions {
 // with returns a new record of the given conditions, a server's health problems, without modifying
 // f. cause returns the error behind one condition. A condition that f already has keeps its start
 // time.
-func (f *findings) with(conditions health.Conditions, now time.Time, cause func(health.Conditions) error) *findings {
+func (f *conditionRecord) with(conditions health.Conditions, now time.Time, cause func(health.Conditions) error) *conditionRecord {
 	if conditions == 0 {
 		return nil
 	}
-	next := &findings{conditions, map[health.Conditions]failure{}}
+	next := &conditionRecord{conditions, map[health.Conditions]failure{}}
 	for c := range conditions.Each() {
 		since := now
 		// Uncompared, the wait for a comparison of FSM states, counts from the end of a replay,
 		// since no comparison begins before that.
-		if f.set().Has(c) && !f.each[c].at.IsZero() && !(c == health.Uncompared && f.set().Has(health.Replaying)) {
-			since = f.each[c].at
+		if f.flags().Has(c) && !f.byCondition[c].at.IsZero() && !(c == health.Uncompared && f.flags().Has(health.Replaying)) {
+			since = f.byCondition[c].at
 		}
-		next.each[c] = failure{cause(c), since}
+		next.byCondition[c] = failure{cause(c), since}
 	}
 	return next
 }
 
 // problems returns the recorded health problems in the form that Status reports. The argument "of"
 // is the server that has them.
-func (f *findings) problems(of ServerID, now time.Time) (all []Problem) {
-	for c := range f.set().Each() {
+func (f *conditionRecord) problems(of ServerID, now time.Time) (all []Problem) {
+	for c := range f.flags().Each() {
 		p := Problem{Server: of, Condition: c.String()}
-		if since := f.each[c].at; !since.IsZero() {
+		if since := f.byCondition[c].at; !since.IsZero() {
 			p.Lasted.Duration = now.Sub(since)
 		}
-		if err := f.each[c].err; err != nil {
+		if err := f.byCondition[c].err; err != nil {
 			p.Error = err.Error()
 		}
 		all = append(all, p)
@@ -241,83 +242,80 @@ func (f *findings) problems(of ServerID, now time.Time) (all []Problem) {
 	return all
 }
 
-// examine updates the record of this server's conditions, its health problems, and the measurements
+// updateConditions records this server's current health problems, and updates the measurements
 // behind them: how far the FSM must replay, and how long entries wait to be committed and applied.
 // The causes are read again only if the conditions have changed or isDue is set, so that an
 // ordinary step allocates nothing. Preferences are left out, because those flags only rank the
 // servers that could lead, and are no problems.
-func (n *node) examine(isDue bool) {
+func (n *node) updateConditions(isDue bool) {
 	s := &n.self
 	if n.work.restore != nil {
 		// A restore replaces the FSM's state. The replay begins anew, and the new state has neither
 		// been compared with the other members' nor been built from the log alone.
-		s.replayTo, n.comparisons.isProven, n.comparisons.isFromLog = 0, false, false
+		s.replayTarget, n.comparisons.isStateCompared, n.comparisons.isFromLog = 0, false, false
 	} else if l := n.leading; l != nil && l.commit >= l.termStart {
-		s.hearCommit(n.now, l.commit, n.applied())
+		s.noteReplayTarget(n.now, l.commit, n.applied())
 	} else {
-		s.hearCommit(n.now, n.forwarding.commit, n.applied())
+		s.noteReplayTarget(n.now, n.forwarding.commit, n.applied())
 	}
 	if n.now.IsZero() {
 		// The node has no clock before its first step, which will date these conditions.
-		s.findings = s.findings.with(n.conditions()&^health.Preferences, n.now, n.cause)
+		s.conditions = s.conditions.with(n.conditions()&^health.Preferences, n.now, n.causeOfCondition)
 		return
 	}
-	isDue = isDue || s.examinedAt.IsZero()
-	// A leader's snapshot that did not fit on the disk may have ceased to be a problem.
-	n.reviewUnfit()
+	isDue = isDue || s.updatedAt.IsZero()
+	n.expireOversizedSnapshot()
 	s.fsmLag.Observe(n.now, n.applied(), min(n.commit, n.log.durable))
-	if !isDue && n.mayExamineLater() {
+	if !isDue && n.mayDeferConditionUpdate() {
 		return
 	}
-	s.examinedAt = n.now
+	s.updatedAt = n.now
 	s.commitLag.Observe(n.now, n.commit, n.log.last.index)
-	if c := n.conditions() &^ health.Preferences; isDue || c != s.findings.set() {
-		s.findings = s.findings.with(c, n.now, n.cause)
+	if c := n.conditions() &^ health.Preferences; isDue || c != s.conditions.flags() {
+		s.conditions = s.conditions.with(c, n.now, n.causeOfCondition)
 	}
 }
 
-// mayExamineLater reports whether this step of the main loop may save time by not updating the
-// server's health flags. That is so if the server was healthy a moment ago, and a write or a read
-// is under way. The step that ends that write or read, or else the next timer, updates the flags.
-func (n *node) mayExamineLater() bool {
+// mayDeferConditionUpdate reports whether this step of the main loop may save time by not updating
+// the server's health flags. That is so if the server was healthy a moment ago, and a write or a
+// read is under way. The step that ends that write or read, or else the next timer, updates the
+// flags.
+func (n *node) mayDeferConditionUpdate() bool {
 	s, applied := &n.self, n.applied()
 	isBusy := applied < n.log.last.index || n.leading != nil && n.leading.reads.underWay()
-	// replayTo is the commit index that the FSM must reach after a start or a restore, and findings
-	// is nil while the server has no health problem.
-	hasReplayed := s.replayTo > 0 && applied >= s.replayTo
-	isHealthy := s.findings == nil && hasReplayed && n.leader.id != "" && n.storeOutage == nil
-	return isBusy && isHealthy && n.now.Sub(s.examinedAt) < time.Millisecond
+	hasReplayed := s.replayTarget > 0 && applied >= s.replayTarget
+	isHealthy := s.conditions == nil && hasReplayed && n.leader.id != "" && n.storeOutage == nil
+	return isBusy && isHealthy && n.now.Sub(s.updatedAt) < time.Millisecond
 }
 
-// hearCommit notes a leader's commit index as the index up to which the FSM must apply entries
-// before this server stops counting as Replaying. A leader's first requests understate its commit
-// index, so the index may still rise for a second.
-func (s *selfCheck) hearCommit(now time.Time, commit, applied uint64) {
+// noteReplayTarget notes a leader's commit index as the index up to which the FSM must apply
+// entries before this server stops counting as Replaying. A leader's first requests understate its
+// commit index, so the index may still rise for a second.
+func (s *ownHealth) noteReplayTarget(now time.Time, commit, applied uint64) {
 	switch {
-	case s.replayTo == 0 && commit >= applied:
-		s.replayTo, s.replayBegan = commit, now
-	case applied < s.replayTo && now.Sub(s.replayBegan) < time.Second:
-		s.replayTo = max(s.replayTo, commit)
+	case s.replayTarget == 0 && commit >= applied:
+		s.replayTarget, s.replayBegan = commit, now
+	case applied < s.replayTarget && now.Sub(s.replayBegan) < time.Second:
+		s.replayTarget = max(s.replayTarget, commit)
 	}
 }
 
-// unlogged are the conditions that no event announces with a log line of its own.
-const unlogged = health.DiskSlow | health.CannotForward | health.FSMLags | health.Replaying | health.NoMajority
+// conditionsWithoutLogLine are the conditions that no event announces with a log line of its own.
+const conditionsWithoutLogLine = health.DiskSlow | health.CannotForward | health.FSMLags | health.Replaying | health.NoMajority
 
 // checkConditions refreshes the causes of this server's conditions, its health problems. It logs
-// those that last and have no log line of their own, and tests the link to the leader. It runs
-// periodically, when the gauges are emitted.
+// those that have lasted for failurelog.Lasting and have no log line of their own, and tests the
+// link to the leader. It runs periodically, when the gauges are emitted.
 func (n *node) checkConditions() {
-	n.examine(true)
-	var lasting health.Conditions
-	// unlogged is the set of conditions without a log line of their own.
-	for c := range (n.self.findings.set() & unlogged).Each() {
-		lasting |= health.If(n.now.Sub(n.self.findings.each[c].at) >= failurelog.Lasting, c)
+	n.updateConditions(true)
+	var longLived health.Conditions
+	for c := range (n.self.conditions.flags() & conditionsWithoutLogLine).Each() {
+		longLived |= health.If(n.now.Sub(n.self.conditions.byCondition[c].at) >= failurelog.Lasting, c)
 	}
-	if lasting == 0 {
-		n.self.lasting.Over(n.now, n.logger.Info, "this server's lasting problem is over")
+	if longLived == 0 {
+		n.self.problemLog.Over(n.now, n.logger.Info, "this server's lasting problem is over")
 	} else {
-		n.self.lasting.Failed(n.now, n.logger.Warn, "this server has a lasting problem", "conditions", lasting.String(),
+		n.self.problemLog.Failed(n.now, n.logger.Warn, "this server has a lasting problem", "conditions", longLived.String(),
 			"hint", "raftctl status says what to do")
 	}
 	if n.mayTestLink() {
@@ -325,10 +323,9 @@ func (n *node) checkConditions() {
 	}
 }
 
-// conditionsIn returns the conditions that the flags of a heartbeat response stand for. Conditions
-// are the flags of package health. The flag Replays does not say why entries wait for the FSM, so
-// it always becomes Replaying.
-func conditionsIn(flags Capabilities) health.Conditions {
+// conditionsFromFlags returns the health problems that the flags of a heartbeat response stand for.
+// The flag Replays does not say why entries wait for the FSM, so it always becomes Replaying.
+func conditionsFromFlags(flags Capabilities) health.Conditions {
 	return health.If(flags&AvoidsLeadership != 0, health.AvoidsLeadership) |
 		health.If(flags&DiskStalls != 0, health.DiskStalled) |
 		health.If(flags&DiskLow != 0, health.DiskLow) |
@@ -342,9 +339,8 @@ func conditionsIn(flags Capabilities) health.Conditions {
 // takes the time as an argument, because heartbeats are answered outside the main loop, where n.now
 // is stale. The flag Replays stands for every condition that keeps entries waiting for the FSM.
 func (n *node) reportedFlags(now time.Time) Capabilities {
-	// These are the flags for a slow disk or AvoidLeadership, for disk space, and for the result of
-	// comparing FSM states.
-	c := n.writer.drawbacks(n.conf(), now) | n.space.capabilities() | n.stateCapabilities()
+	// The drawbacks are a slow disk and AvoidLeadership. The comparison is that of the FSM states.
+	c := n.writer.drawbacks(n.conf(), now) | n.space.spaceFlags() | n.comparisonFlags()
 	// An FSM that is far behind the commit index is reported after a tenth of health.Late, so that
 	// the leader soon prefers another server for a leadership transfer.
 	isFallingBehind := n.commit >= n.applied()+farBehind && n.self.fsmLag.Waited(now) >= health.Late/10
@@ -358,9 +354,10 @@ func (n *node) reportedFlags(now time.Time) Capabilities {
 // are late. That is no problem yet, but the leader should prefer another successor.
 const farBehind = 256
 
-// letsOthersGoFirst reports whether this server would lead badly, and so delays its campaign (R25).
-// Low space causes no delay, because the disks of a cluster tend to fill together.
-func (n *node) letsOthersGoFirst() bool {
+// shouldDelayCampaign reports whether this server's health would make it a poor leader, so that the
+// other voters should campaign first (R25). Low space causes no delay, because the disks of a
+// cluster tend to fill together.
+func (n *node) shouldDelayCampaign() bool {
 	return !(n.conditions() &^ health.DiskLow).Allow(health.Lead) && len(n.otherVoters()) > 0
 }
 
@@ -371,8 +368,11 @@ func (n *node) letsOthersGoFirst() bool {
 // of a host do not use a leaderLink, because the host tests its connections for all of them.
 type leaderLink struct {
 	isTesting atomic.Bool
-	broken    atomic.Pointer[brokenLink]
-	soughtIn  uint64 // the last term in which findLeader has done its work; owned by the main loop
+	broken    atomic.Pointer[brokenLink] // nil unless the running test keeps failing
+
+	// addressCheckedInTerm is the last term whose leader's advertised address was compared with the
+	// configured one. The main loop owns it.
+	addressCheckedInTerm uint64
 }
 
 // mayTestLink reports whether this server should test its link to the leader: it is a follower that
@@ -381,17 +381,17 @@ func (n *node) mayTestLink() bool {
 	return n.leading == nil && n.group == nil && n.forwarding.offer == takesCalls
 }
 
-// findLeader tests at once whether this follower can reach a new leader that advertises another
-// address than the configuration has for it, so that forwarded calls soon go to the address that
-// works.
-func (n *node) findLeader() {
+// testNewLeaderAddress tests at once whether this follower can reach a new leader that advertises
+// another address than the configuration has for it, so that forwarded calls soon go to the address
+// that works.
+func (n *node) testNewLeaderAddress() {
 	k := &n.self.leaderLink
 	// The addresses are compared only once in each term.
-	if k.soughtIn == n.hard.term || !n.mayTestLink() || k.isTesting.Load() {
+	if k.addressCheckedInTerm == n.hard.term || !n.mayTestLink() || k.isTesting.Load() {
 		return
 	}
 	if s, ok := n.configs.latest().config.find(n.leader.id); ok {
-		k.soughtIn = n.hard.term
+		k.addressCheckedInTerm = n.hard.term
 		if s.Address != n.leader.addr {
 			n.out.testLink(k, n.leader, n.hard.term)
 		}
@@ -456,9 +456,8 @@ func (s *shared) checkLink(to Server, timeout time.Duration) error {
 	resp, err := ask(ctx, s.trans, s.localID, to.ID, to.Address, plainRequest(ForwardIdentity))
 	if err == nil && ServerID(resp.ID) == s.localID {
 		// Either this server has answered itself, or the transport echoes headers (R26). A request
-		// that no server takes from itself tells which. signed adds this server's header to the
-		// request.
-		resp, err = ask(ctx, s.trans, s.localID, to.ID, to.Address, s.signed(plainRequest(ForwardHistory)))
+		// that no server takes from itself tells which.
+		resp, err = ask(ctx, s.trans, s.localID, to.ID, to.Address, s.withHeader(plainRequest(ForwardHistory)))
 	}
 	if err != nil {
 		return err
@@ -476,35 +475,40 @@ func (s *shared) checkLink(to Server, timeout time.Duration) error {
 // peer's match index still for minutes.
 
 // peerHealth is the leader's evidence of a peer's conditions, the flags for its health problems.
-// observed holds those that the leader derives itself, from the peer's progress and failed
-// requests.
 type peerHealth struct {
-	reported     Capabilities // the flags of the peer's last heartbeat response
-	reportedAt   time.Time    // when that heartbeat was sent
-	reportedLast uint64       // the last index in that response, durable or not
-	observed     health.Conditions
-	lag          health.Lag
-	loop         snapshotLoop
+	reportedFlags     Capabilities // the flags of the peer's last heartbeat response
+	reportedAt        time.Time    // when that heartbeat was sent
+	reportedLastIndex uint64       // the last index in that response, durable or not
 
-	// refusedSince is when the first request failed since the peer last took entries; zero if none
+	// observedConditions are the problems that the leader derives itself, from the peer's progress
+	// and failed requests.
+	observedConditions health.Conditions
+
+	lag          health.Lag   // times how long the peer's match index stays behind the log
+	snapshotLoop snapshotLoop // detects that the peer needs one snapshot after another
+
+	// failingSince is when the first request failed since the peer last took entries; zero if none
 	// has.
-	refusedSince time.Time
+	failingSince time.Time
 
-	followsSince time.Time // the first heartbeat after the peer had an entry of this term
-	doubtedUntil time.Time // until then, only an acknowledgement shows that the peer takes entries
+	followsSince  time.Time // the first heartbeat after the peer had an entry of this term
+	needsAckUntil time.Time // until then, only an acknowledgement shows that the peer takes entries
 
-	// sent is how many bytes of the running snapshot transfer were sent at the last heartbeat.
-	sent int64
+	// snapshotBytesSent is how many bytes of the running snapshot transfer were sent at the last
+	// heartbeat.
+	snapshotBytesSent int64
 
-	movedAt time.Time // when that number last grew
+	snapshotProgressAt time.Time // when that number last grew
 }
 
 // conditions returns the peer's health flags that do not depend on the time since the last contact:
 // those that the leader has observed or the peer has reported, and those for a lost log, an
 // unusable FSM state, and a configuration with other voters than the leader's.
 func (p *peer) conditions() health.Conditions {
-	return p.observed | conditionsIn(p.reported) | health.If(p.lostLog, health.LostLog) | health.If(p.needsSnapshot, health.NoState) |
-		health.If(p.list.differs, health.VotersDiffer)
+	return p.observedConditions | conditionsFromFlags(p.reportedFlags) |
+		health.If(p.lostLog, health.LostLog) |
+		health.If(p.needsSnapshot, health.NoState) |
+		health.If(p.reportedConfig.hasOtherVoters, health.VotersDiffer)
 }
 
 // holdsUpFirstCommit reports whether the peer lacks the first entry of this leader's term
@@ -520,17 +524,17 @@ func (l *leadership) holdsUpFirstCommit(p *peer) bool {
 // has passed.
 func (l *leadership) conditionsOf(p *peer) health.Conditions {
 	// The last heartbeat has failed, and no request that was sent since has succeeded.
-	isStillSilent := p.silent && (!p.answered || p.contact.Before(p.missedAt))
-	hasOnlyFailed := !p.answered && p.failures > 0
-	return p.conditions() | health.If(isStillSilent || hasOnlyFailed || l.isOverdue(p), health.Down)
+	isStillSilent := p.lastHeartbeatFailed && (!p.hasAnswered || p.contact.Before(p.heartbeatFailedAt))
+	hasOnlyFailed := !p.hasAnswered && p.failures > 0
+	return p.conditions() | health.If(isStillSilent || hasOnlyFailed || l.isAnswerOverdue(p), health.Down)
 }
 
-// isOverdue reports whether a peer's last answer arrived more than a LeaderLeaseTimeout ago.
-func (l *leadership) isOverdue(p *peer) bool {
+// isAnswerOverdue reports whether a peer's last answer arrived more than a LeaderLeaseTimeout ago.
+func (l *leadership) isAnswerOverdue(p *peer) bool {
 	// contact is when the answered request was sent, so a round trip is added. Until the peer's
 	// first answer, the time that a vote took stands in for that.
 	trip := p.roundTrip
-	if !p.answered {
+	if !p.hasAnswered {
 		trip = l.election.voteTook
 	}
 	return l.now.Sub(p.contact)-trip >= l.conf().LeaderLeaseTimeout
@@ -540,19 +544,19 @@ func (l *leadership) isOverdue(p *peer) bool {
 // entries or leading.
 func (l *leadership) can(p *peer, a health.Abilities) bool { return l.conditionsOf(p).Allow(a) }
 
-// isInDoubt reports whether it is too early to tell if a peer takes entries: the peer has not
-// answered yet, is silent or has just come back, or its latest requests have failed. Callers put
-// off irreversible decisions meanwhile.
-func (l *leadership) isInDoubt(p *peer) bool {
-	// A request has failed since the peer last took entries, or the peer has only just come back.
-	hasFailed := !p.refusedSince.IsZero() || l.now.Before(p.doubtedUntil)
-	// The peer is being sent a snapshot, or has reported that it is restoring one.
-	getsSnapshot := p.sending != nil || p.restores
-	return !p.answered || p.silent || hasFailed && !getsSnapshot
+// isHealthUncertain reports whether it is too early to tell if a peer takes entries: the peer has
+// not answered yet, has missed its last heartbeat or has just come back, or its latest requests
+// have failed. The last two do not count while the peer receives or restores a snapshot. Callers
+// put off irreversible decisions meanwhile.
+func (l *leadership) isHealthUncertain(p *peer) bool {
+	hasFailed := !p.failingSince.IsZero() || l.now.Before(p.needsAckUntil)
+	getsSnapshot := p.outgoingSnapshot != nil || p.isRestoring
+	return !p.hasAnswered || p.lastHeartbeatFailed || hasFailed && !getsSnapshot
 }
 
-// lastingAfter is how long a peer must fail to take entries before it counts as down.
-func (c *Config) lastingAfter() time.Duration { return max(failurelog.Lasting, c.hungAfter()) }
+// peerFailureTimeout is how long a peer must fail to take entries before the leader treats that as
+// a health problem, and not as a passing fault.
+func (c *Config) peerFailureTimeout() time.Duration { return max(failurelog.Lasting, c.hungAfter()) }
 
 // isMajority reports whether this leader and the peers for which counts is true are a majority of
 // the given voters.
@@ -571,52 +575,51 @@ func (l *leadership) votersWithout(id ServerID) []ServerID {
 	return slices.DeleteFunc(slices.Clone(l.voters), func(voter ServerID) bool { return voter == id })
 }
 
-// noteRefusal records that a request with entries or a snapshot to a peer has failed. If such
-// failures go on for lastingAfter, the peer gets the health flag NoEntries. Until then
-// (doubtedUntil), only an acknowledgement shows that the peer takes entries.
-func (l *leadership) noteRefusal(p *peer) {
-	if p.refusedSince.IsZero() {
-		p.refusedSince, p.doubtedUntil = l.now, l.now.Add(l.conf().lastingAfter())
+// noteReplicationFailure records that a request with entries or a snapshot to a peer has failed. If
+// such failures go on for peerFailureTimeout, the peer gets the health flag NoEntries. Until then,
+// only an acknowledgement shows that the peer takes entries.
+func (l *leadership) noteReplicationFailure(p *peer) {
+	if p.failingSince.IsZero() {
+		p.failingSince, p.needsAckUntil = l.now, l.now.Add(l.conf().peerFailureTimeout())
 	}
 }
 
-// welcomeBack records that a silent peer answers again, and forgets the requests that failed while
-// the peer was away. Until doubtedUntil, only an acknowledgement shows that the peer takes entries.
-func (l *leadership) welcomeBack(p *peer) {
-	// reportedAt is when the last heartbeat that the peer has answered was sent. p.loop detects a
-	// peer that needs one snapshot after another.
+// noteAnswersAgain records that a silent peer answers again, and forgets the requests that failed
+// while the peer was away. Until needsAckUntil, only an acknowledgement shows that the peer takes
+// entries.
+func (l *leadership) noteAnswersAgain(p *peer) {
+	// reportedAt is when the last heartbeat that the peer has answered was sent.
 	if l.now.Sub(p.reportedAt) >= health.Late {
-		p.loop.floor = 0 // the absence explains why the peer needs another snapshot
+		p.snapshotLoop.floor = 0 // the absence explains why the peer needs another snapshot
 	}
-	p.refusedSince, p.doubtedUntil = time.Time{}, l.now.Add(l.conf().lastingAfter())
+	p.failingSince, p.needsAckUntil = time.Time{}, l.now.Add(l.conf().peerFailureTimeout())
 }
 
-// forgive forgets a peer's failed requests and the conditions that came from them, because the peer
-// has taken entries or needs none.
-func (p *peer) forgive() {
-	p.refusedSince, p.doubtedUntil, p.observed = time.Time{}, time.Time{}, p.observed&^(health.NoEntries|health.SnapshotTooLarge)
+// clearReplicationFailures forgets a peer's failed requests and the conditions that came from them,
+// because the peer has taken entries or needs none.
+func (p *peer) clearReplicationFailures() {
+	p.failingSince, p.needsAckUntil = time.Time{}, time.Time{}
+	p.observedConditions &^= health.NoEntries | health.SnapshotTooLarge
 }
 
-// examinePeer records a peer's response to the heartbeat sent at the given time, and derives from
-// it the peer's conditions, the flags for its health problems.
-func (l *leadership) examinePeer(p *peer, resp *AppendEntriesResponse, sent time.Time) {
-	p.reported, p.reportedAt, p.reportedLast = resp.Capabilities, sent, resp.LastLog
+// updatePeerConditions records a peer's response to the heartbeat sent at the given time, and
+// derives from it the peer's conditions, the flags for its health problems.
+func (l *leadership) updatePeerConditions(p *peer, resp *AppendEntriesResponse, sent time.Time) {
+	p.reportedFlags, p.reportedAt, p.reportedLastIndex = resp.Capabilities, sent, resp.LastLog
 	p.lag.Observe(l.now, p.progress.Match, l.log.last.index)
 	if p.progress.Match == l.log.last.index {
 		// The peer needs no entries, so its failed requests no longer count.
-		p.forgive()
+		p.clearReplicationFailures()
 	}
 	// termStart is the index of the first entry of this leader's term.
 	if p.followsSince.IsZero() && p.progress.Match >= l.termStart {
 		p.followsSince = sent
 	}
-	// loop is the flag for a peer that needs one snapshot after another. isRefusing means that
-	// requests with entries have failed for too long to be a passing fault.
-	loop := l.examineLoop(p)
-	isRefusing := !p.refusedSince.IsZero() && l.now.Sub(p.refusedSince) >= l.conf().lastingAfter()
+	loopCondition := l.detectSnapshotLoop(p)
+	keepsFailing := !p.failingSince.IsZero() && l.now.Sub(p.failingSince) >= l.conf().peerFailureTimeout()
 	takesSnapshot := l.trackSnapshot(p)
-	p.observed = health.If(!takesSnapshot && isRefusing, health.NoEntries) |
-		health.If(p.awaitsSpace() && isRefusing, health.SnapshotTooLarge) | loop |
+	p.observedConditions = health.If(!takesSnapshot && keepsFailing, health.NoEntries) |
+		health.If(p.awaitsSpace() && keepsFailing, health.SnapshotTooLarge) | loopCondition |
 		health.If(resp.Version < l.versions.required.Load(), health.TooOld) |
 		health.If(p.lag.IsLate(), health.CatchingUp) |
 		// A peer that waits to become a voter keeps failing to prove that it can reach this leader.
@@ -624,23 +627,23 @@ func (l *leadership) examinePeer(p *peer, resp *AppendEntriesResponse, sent time
 }
 
 // trackSnapshot notes the progress of a snapshot transfer to a peer, and reports whether the peer
-// is restoring a snapshot, or receiving one without a long stall (lastingAfter). The bytes that are
-// sent at the start of a transfer prove nothing, because they may only have filled a buffer.
+// is restoring a snapshot, or receiving one that has advanced within peerFailureTimeout. The bytes
+// that are sent at the start of a transfer prove nothing, because they may only have filled a
+// buffer.
 func (l *leadership) trackSnapshot(p *peer) bool {
-	if p.restores || p.sending == nil {
-		return p.restores
+	if p.isRestoring || p.outgoingSnapshot == nil {
+		return p.isRestoring
 	}
-	data := p.sending.data.Load()
+	data := p.outgoingSnapshot.data.Load()
 	if data == nil {
 		return true // the transfer waits for its turn
 	}
-	// p.sent is the number of bytes at the last heartbeat, and p.sending.sent the time at which the
-	// transfer began.
-	if sent := data.Count(); sent != p.sent {
-		p.sent = sent
-		if l.now.Sub(p.sending.sent) > l.conf().HeartbeatTimeout {
-			p.movedAt = l.now
+	// outgoingSnapshot.sent is the time at which the transfer began.
+	if sent := data.Count(); sent != p.snapshotBytesSent {
+		p.snapshotBytesSent = sent
+		if l.now.Sub(p.outgoingSnapshot.sent) > l.conf().HeartbeatTimeout {
+			p.snapshotProgressAt = l.now
 		}
 	}
-	return l.now.Sub(p.movedAt) < l.conf().lastingAfter()
+	return l.now.Sub(p.snapshotProgressAt) < l.conf().peerFailureTimeout()
 }

@@ -57,7 +57,7 @@ type notes struct {
 
 // peerFailureLogs rate-limits the leader's log lines about failures with one peer.
 type peerFailureLogs struct {
-	silence, replication failurelog.Log
+	heartbeats, replication failurelog.Log
 
 	// callBack rate-limits the warning that a Staging peer cannot reach the leader.
 	callBack failurelog.Log
@@ -163,7 +163,7 @@ func (n *notes) electionWon(term uint64, tally int) {
 	n.logger.Info("election won", "term", term, "tally", tally)
 }
 
-func (n *notes) voteRefused(kind string, q voteQuestion, reason string, leader serverRef, last entryID) {
+func (n *notes) voteRefused(kind string, q voteRequest, reason string, leader serverRef, last entryID) {
 	n.logger.Warn("rejecting "+kind+" request since "+reason, "from", q.from.addr, "candidate", q.from.addr,
 		"candidate-id", q.from.id, "term", q.term, "leader", leader.addr, "leader-id", leader.id,
 		"last-term", last.term, "last-candidate-term", q.last.term,
@@ -335,7 +335,7 @@ func (n *notes) refused(p *peer, q *replicatorRequest, resp *AppendEntriesRespon
 // the next RPC fails and is logged.
 func (n *notes) replicatorBroken(p *peer, err error) {
 	hungUp := p.failureLogs.pipelining && !dial.IsTimeout(err) && !errors.Is(err, ErrOldVersion)
-	if !p.silent && !hungUp {
+	if !p.lastHeartbeatFailed && !hungUp {
 		p.failureLogs.last = failure{err, n.env.now}
 		p.failureLogs.replication.Failed(n.env.now, n.logger.Error, "failed to appendEntries to", "peer", p.server.ID, "error", err)
 	}
@@ -370,13 +370,13 @@ func (n *notes) replicatorClosed(p *peer) {
 // observers.
 func (n *notes) heartbeatFailed(p *peer, err error) {
 	p.failureLogs.last = failure{err, n.env.now}
-	p.failureLogs.silence.Failed(n.env.now, n.logger.Error, "failed to heartbeat to", "peer", p.server.Address,
+	p.failureLogs.heartbeats.Failed(n.env.now, n.logger.Error, "failed to heartbeat to", "peer", p.server.Address,
 		"peer-id", p.server.ID, "backoff time", p.heartbeatAfter.Sub(n.env.now).String(), "error", err)
 	n.observe(FailedHeartbeatObservation{PeerID: p.server.ID, LastContact: p.contact})
 }
 
 func (n *notes) heartbeatResumed(p *peer) {
-	p.failureLogs.silence.Over(n.env.now, n.logger.Info, "heartbeats are answered again", "peer", p.server.Address, "peer-id", p.server.ID)
+	p.failureLogs.heartbeats.Over(n.env.now, n.logger.Info, "heartbeats are answered again", "peer", p.server.Address, "peer-id", p.server.ID)
 	n.observe(ResumedHeartbeatObservation{PeerID: p.server.ID})
 }
 
@@ -565,7 +565,7 @@ func (n *notes) received(in *incomingSnapshot, snapshot string) {
 
 // installFailed logs a failure to send a snapshot, unless heartbeats to the peer already fail.
 func (n *notes) installFailed(p *peer, err error) {
-	if !p.silent {
+	if !p.lastHeartbeatFailed {
 		p.failureLogs.last = failure{err, n.env.now}
 		if p.failureLogs.replication.Failed(n.env.now, n.logger.Error, "failed to send snapshot to", "peer", p.server.ID, "error", err) {
 			n.logger.Error("failed to install snapshot", "peer", p.server.ID, "error", err)

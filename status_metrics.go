@@ -27,42 +27,43 @@ const gaugeInterval = 10 * time.Second
 // example, a removed server does not appear to lag forever.
 type gauges struct {
 	*environment
-	at  time.Time // when the next emission is due
-	led bool      // this server was the leader, and its log age gauge has not been reset yet
+	dueAt     time.Time // when the next emission is due
+	wasLeader bool      // this server was the leader, and its log age gauge has not been reset yet
 }
 
 // gaugeWorkers ensures that at most two goroutines emit gauges. One emits the values in the
 // published status. The other emits the age of the oldest log entry, which requires reading the log
 // store. Because the two are separate, a hung store cannot block the gauge that reports the hang.
 type gaugeWorkers struct {
-	known  sync.Mutex
-	peers  []ServerID        // peers whose replication gauges were last emitted; guarded by known
-	raised health.Conditions // the conditions that the server has ever been in; guarded by known
+	// statusGaugesMu is held while the goroutine for the status runs, and guards the next two
+	// fields.
+	statusGaugesMu sync.Mutex
+	peers          []ServerID        // the peers whose replication gauges were last emitted
+	everRaised     health.Conditions // the health problems that the server has ever had
 
-	// aging is true while the goroutine for the log's age runs. The other one holds known.
-	aging atomic.Bool
+	isEmittingLogAge atomic.Bool // the goroutine for the log's age runs
 }
 
-// check starts the emission of the gauges if that is due, and reports whether it was due.
-func (g *gauges) check() bool {
-	if g.now.Before(g.at) {
+// emitIfDue starts the emission of the gauges if that is due, and reports whether it was due.
+func (g *gauges) emitIfDue() bool {
+	if g.now.Before(g.dueAt) {
 		return false
 	}
 	// Groups emit no gauges, since they would overwrite each other's values; their timer only
 	// triggers the eviction of cached entries.
 	if g.group != nil {
-		g.at = g.now.Add(g.random(3 * gaugeInterval))
+		g.dueAt = g.now.Add(g.random(3 * gaugeInterval))
 		return true
 	}
-	g.at = g.now.Add(gaugeInterval)
-	// The lock and the flag aging are held while the respective goroutine runs, so a blocked sink
-	// or store skips an emission.
-	if g.gaugers.known.TryLock() {
+	g.dueAt = g.now.Add(gaugeInterval)
+	// The lock and the flag are held while the respective goroutine runs, so a blocked sink or
+	// store skips an emission.
+	if g.gaugeWorkers.statusGaugesMu.TryLock() {
 		g.spawn(g.emitGauges)
 	}
 	// A former leader emits the age of its log once more, as 0.
-	if leads := g.status().state == Leader; (leads || g.led) && g.gaugers.aging.CompareAndSwap(false, true) {
-		g.led = leads
+	if leads := g.status().state == Leader; (leads || g.wasLeader) && g.gaugeWorkers.isEmittingLogAge.CompareAndSwap(false, true) {
+		g.wasLeader = leads
 		g.spawn(g.emitLogAge)
 	}
 	return true
@@ -76,24 +77,24 @@ func (g *gauges) end() {
 	}
 	g.spawn(func() {
 		// This waits for any emission that is running; emitGauges releases the lock.
-		g.gaugers.known.Lock()
+		g.gaugeWorkers.statusGaugesMu.Lock()
 		g.emitGauges()
 	})
 	// A former leader also resets the gauge for the age of its log.
-	if g.led {
+	if g.wasLeader {
 		g.spawn(g.emitLogAge)
 	}
 }
 
 // emitGauges emits the progress of the log, the disk and the FSM and, on the leader, of each
-// follower. The caller must lock gaugers.known; emitGauges unlocks it. It also adds the status to
+// follower. The caller must lock statusGaugesMu; emitGauges unlocks it. It also adds the status to
 // the history that Raft.Samples returns.
 func (s *shared) emitGauges() {
-	defer s.gaugers.known.Unlock()
+	defer s.gaugeWorkers.statusGaugesMu.Unlock()
 	// With 0, the status does not wait for the TLS certificate to be reread.
 	st := s.statusWithin(0)
 	s.samples.add(&st, time.Now())
-	for _, g := range s.gaugers.values(st) {
+	for _, g := range s.gaugeWorkers.values(st) {
 		metrics.SetGaugeWithLabels(g.name, g.value, g.labels)
 	}
 }
@@ -136,8 +137,8 @@ func (w *gaugeWorkers) values(st Status) []gauge {
 	// that could lead, and are no problems.
 	for c := range (health.All &^ health.Preferences).Each() {
 		has := slices.ContainsFunc(st.Problems, func(p Problem) bool { return p.Server == st.ID && p.Condition == c.String() })
-		if has || w.raised.Has(c) {
-			w.raised |= c
+		if has || w.everRaised.Has(c) {
+			w.everRaised |= c
 			all = append(all, gauge{[]string{"raft", "condition"}, alarm(has), []metrics.Label{{Name: "condition", Value: c.String()}}})
 		}
 	}
@@ -157,8 +158,7 @@ func (w *gaugeWorkers) values(st Status) []gauge {
 	replication := func(name []string, of ServerID, value float32) {
 		all = append(all, gauge{name, value, peerLabels(of)})
 	}
-	// over holds the peers of the last emission.
-	over := w.peers
+	previousPeers := w.peers
 	w.peers = nil
 	for _, m := range st.Members {
 		r := m.Replication
@@ -171,7 +171,7 @@ func (w *gaugeWorkers) values(st Status) []gauge {
 			replication(metricBehind, m.ID, float32(r.Behind))
 		}
 	}
-	for _, id := range over {
+	for _, id := range previousPeers {
 		if !slices.Contains(w.peers, id) {
 			replication(metricLastContact, id, 0)
 			replication(metricBehind, id, 0)
@@ -181,10 +181,9 @@ func (w *gaugeWorkers) values(st Status) []gauge {
 }
 
 // emitLogAge emits the age of the leader's oldest log entry, or 0 if this server is no longer the
-// leader. emitLogAge then clears the flag aging, which keeps a second emission from starting while
-// one runs.
+// leader. The caller must set isEmittingLogAge; emitLogAge clears it.
 func (s *shared) emitLogAge() {
-	defer s.gaugers.aging.Store(false)
+	defer s.gaugeWorkers.isEmittingLogAge.Store(false)
 	age := float32(0)
 	if s.status().state == Leader {
 		age = s.oldestLogAge()
@@ -251,7 +250,7 @@ func (s *samples) add(st *Status, now time.Time) {
 // checkPeriodically emits the gauges and examines this server's conditions, if that is due. An idle
 // node also frees its caches then.
 func (n *node) checkPeriodically() {
-	if !n.gauges.check() {
+	if !n.gauges.emitIfDue() {
 		return
 	}
 	n.checkConditions()
@@ -261,7 +260,7 @@ func (n *node) checkPeriodically() {
 		n.log.evictIfIdle()
 		n.proposals.copier.release()
 		// Free the cached copy of the status, so that an idle node does not keep it in memory.
-		n.published.frozen.Store(nil)
+		n.published.cachedCopy.Store(nil)
 	}
 }
 

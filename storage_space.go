@@ -49,12 +49,12 @@ type spaceWatch struct {
 	// the snapshot at startup.
 	appended int64
 
-	snapshot uint64 // the last index that the newest snapshot covers
-	sizing   sizing
+	snapshot     uint64 // the last index that the newest snapshot covers
+	byteSchedule byteSchedule
 
-	last      spaceMeasuredEvent
-	measuring bool
-	measureAt time.Time // when the free space must be measured again
+	lastMeasurement spaceMeasuredEvent
+	measuring       bool
+	measureAt       time.Time // when the free space must be measured again
 
 	taking bool // this server is taking a snapshot
 
@@ -71,7 +71,7 @@ type spaceWatch struct {
 
 	tight, low, full bool
 
-	unfit unfitSnapshot
+	oversized oversizedSnapshot
 
 	// spent is the value of appended that was last reported to the host of a shared disk.
 	spent int64
@@ -145,17 +145,19 @@ func (m *spaceMeasuredEvent) crowdsLog(logBytes int64) bool {
 func newSpaceWatch(e *environment, log *raftLog) spaceWatch {
 	w := spaceWatch{environment: e, snapshot: log.snap.index, appended: log.bytesAfterSnapshot()}
 	if s, ok := e.snaps.(*FileSnapshotStore); ok && s.files.Watch.Measure != nil && (e.conf().Coordinator == nil || s.files.Watch.Shared != nil) {
-		w.store, w.spent, w.sizing.rule = &s.files, w.appended, s.rule
+		w.store, w.spent, w.byteSchedule.rule = &s.files, w.appended, s.rule
 	}
 	return w
 }
 
 // free estimates the free space once all appended entries are written.
-func (w *spaceWatch) free() int64 { return w.last.Free - (w.appended - w.last.written) }
+func (w *spaceWatch) free() int64 {
+	return w.lastMeasurement.Free - (w.appended - w.lastMeasurement.written)
+}
 
 // limitsLog reports whether the free space is known, and the log's growth is limited by that same
 // space.
-func (w *spaceWatch) limitsLog() bool { return w.last.Total > 0 && w.store.Watch.LimitsLog }
+func (w *spaceWatch) limitsLog() bool { return w.lastMeasurement.Total > 0 && w.store.Watch.LimitsLog }
 
 // fits reports whether the local log has space for the given number of additional command bytes.
 // Commands may use up to half of the reserved margin. If they could use none of it, the free space
@@ -165,7 +167,7 @@ func (w *spaceWatch) fits(bytes int64) bool {
 	if disk := w.hostDisk(); disk != nil {
 		return disk.Fits(bytes)
 	}
-	return !w.full && (!w.limitsLog() || w.free()-bytes >= w.last.margin()/2)
+	return !w.full && (!w.limitsLog() || w.free()-bytes >= w.lastMeasurement.margin()/2)
 }
 
 // flush updates the disk space estimate at the end of a main loop step, and starts a measurement if
@@ -187,8 +189,8 @@ func (w *spaceWatch) flush(v storageView) {
 		w.toForward.refuse(ErrDiskFull)
 	}
 	w.setHeadroom(v)
-	hasGrown := w.appended-w.last.written >= w.last.margin()/2
-	if !w.measuring && (!w.now.Before(w.measureAt) || hasGrown && w.written(v) > w.last.written) {
+	hasGrown := w.appended-w.lastMeasurement.written >= w.lastMeasurement.margin()/2
+	if !w.measuring && (!w.now.Before(w.measureAt) || hasGrown && w.written(v) > w.lastMeasurement.written) {
 		w.measure(v)
 	}
 }
@@ -196,7 +198,7 @@ func (w *spaceWatch) flush(v storageView) {
 // trackBase notices a new snapshot at the base of the log.
 func (w *spaceWatch) trackBase(log *raftLog) {
 	if log.snap.index > w.snapshot {
-		w.sizing.isPutOff, w.sizing.isCramped = false, false
+		w.byteSchedule.isSnapshotPutOff, w.byteSchedule.hasGivenUpLongerLog = false, false
 		w.allowSnapshot()
 	}
 	w.snapshot = log.snap.index
@@ -211,7 +213,7 @@ func (w *spaceWatch) trackTaking(v storageView) {
 	w.taking, w.appendLimit = v.taking, 0
 	if !v.taking {
 		w.expire()
-	} else if w.free() >= w.last.needed() {
+	} else if w.free() >= w.lastMeasurement.needed() {
 		w.setSnapshotAside()
 	}
 }
@@ -219,7 +221,7 @@ func (w *spaceWatch) trackTaking(v storageView) {
 // setSnapshotAside reserves disk space for the snapshot being taken, by limiting how many more
 // bytes the log may grow.
 func (w *spaceWatch) setSnapshotAside() {
-	w.appendLimit = max(w.appendLimit, w.appended+w.free()-w.last.baseSize-w.last.headroom())
+	w.appendLimit = max(w.appendLimit, w.appended+w.free()-w.lastMeasurement.baseSize-w.lastMeasurement.headroom())
 }
 
 // setHeadroom tells the store how much free space snapshots must leave.
@@ -229,12 +231,12 @@ func (w *spaceWatch) setHeadroom(v storageView) {
 	case !w.limitsLog():
 	case !w.full && v.receiving:
 		// A smaller reserve suffices, because the log cannot grow until this snapshot is installed.
-		headroom = w.last.margin() / 2
+		headroom = w.lastMeasurement.margin() / 2
 	case !w.full:
-		headroom = w.last.headroom()
+		headroom = w.lastMeasurement.headroom()
 	case v.taking || v.receiving:
 		// Leave room for the entries that were accepted before the disk filled up.
-		headroom = min(w.store.Headroom.Load(), w.last.margin()/2)
+		headroom = min(w.store.Headroom.Load(), w.lastMeasurement.margin()/2)
 	default:
 		// The disk is full and accepts no commands, so a snapshot may use all the space; nothing
 		// else can free any.
@@ -246,7 +248,7 @@ func (w *spaceWatch) setHeadroom(v storageView) {
 
 // isExhausted reports whether the log has used up the disk space available to commands.
 func (w *spaceWatch) isExhausted() bool {
-	least := w.last.margin()
+	least := w.lastMeasurement.margin()
 	if w.full {
 		// A full disk needs extra space to count as usable again, so that the state does not flap.
 		least += least / 2
@@ -273,9 +275,9 @@ func (w *spaceWatch) written(v storageView) int64 {
 func (w *spaceWatch) measure(v storageView) {
 	w.measuring, w.measureAt = true, w.now.Add(spaceInterval)
 	store, logBytes := w.store, v.log.bytesAfterSnapshot()
-	e := spaceMeasuredEvent{base: v.base, baseSize: w.last.baseSize, written: w.written(v), settled: !v.taking && !v.receiving}
-	e.hasLongerLog = w.hasLongerLog(v.log) || w.sizing.isCramped && v.compacted < v.writer.compact.Load()
-	isNewBase := v.base != w.last.base
+	e := spaceMeasuredEvent{base: v.base, baseSize: w.lastMeasurement.baseSize, written: w.written(v), settled: !v.taking && !v.receiving}
+	e.hasLongerLog = w.hasLongerLog(v.log) || w.byteSchedule.hasGivenUpLongerLog && v.compacted < v.writer.compact.Load()
+	isNewBase := v.base != w.lastMeasurement.base
 	w.spawn(func() {
 		if isNewBase {
 			e.baseSize = store.SizeOf(e.base)
@@ -305,12 +307,12 @@ func (w *spaceWatch) handleMeasured(e spaceMeasuredEvent, v storageView) (takeSn
 	if w.followHost() {
 		return false
 	}
-	if e.settled && w.last.settled && e.Free > w.last.Free+e.margin() {
+	if e.settled && w.lastMeasurement.settled && e.Free > w.lastMeasurement.Free+e.margin() {
 		w.allowSnapshot() // a snapshot that has failed may fit now
 	}
-	w.last, w.measuring, w.sizing.isUnmeasured = e, false, e.Total == 0
+	w.lastMeasurement, w.measuring, w.byteSchedule.isUnmeasured = e, false, e.Total == 0
 	if e.base == v.base {
-		w.sizing.baseSize = e.baseSize
+		w.byteSchedule.baseSize = e.baseSize
 	}
 	defer w.updateReport()
 	if w.appendLimit > 0 {
@@ -346,10 +348,10 @@ func (w *spaceWatch) allowSnapshot() {
 func (w *spaceWatch) setLow(low bool) {
 	switch {
 	case low && !w.low:
-		w.logger.Warn("disk space is low: the next snapshot may not fit", "path", w.store.Dir, "free", w.last.Free, "needed", w.last.needed(),
-			"out-of-inodes", w.last.OutOfInodes)
+		w.logger.Warn("disk space is low: the next snapshot may not fit", "path", w.store.Dir, "free", w.lastMeasurement.Free, "needed", w.lastMeasurement.needed(),
+			"out-of-inodes", w.lastMeasurement.OutOfInodes)
 	case !low && w.low:
-		w.logger.Info("there is enough disk space again", "path", w.store.Dir, "free", w.last.Free)
+		w.logger.Info("there is enough disk space again", "path", w.store.Dir, "free", w.lastMeasurement.Free)
 	}
 	w.low = low
 }
@@ -361,11 +363,11 @@ func (w *spaceWatch) setFull(full bool) {
 	w.full = full
 	w.updateReport()
 	if !full {
-		w.logger.Info("the disk has space for the log again", "path", w.store.Dir, "free", w.last.Free)
+		w.logger.Info("the disk has space for the log again", "path", w.store.Dir, "free", w.lastMeasurement.Free)
 		return
 	}
-	w.logger.Error("the disk has no space left for the log", "path", w.store.Dir, "free", w.last.Free, "needed", w.last.needed())
-	if w.limitsLog() && w.last.settled && !w.taking {
+	w.logger.Error("the disk has no space left for the log", "path", w.store.Dir, "free", w.lastMeasurement.Free, "needed", w.lastMeasurement.needed())
+	if w.limitsLog() && w.lastMeasurement.settled && !w.taking {
 		// On a full disk a snapshot need not leave space for the log, so one that failed earlier
 		// may fit now.
 		w.allowSnapshot()
@@ -374,22 +376,22 @@ func (w *spaceWatch) setFull(full bool) {
 
 func (w *spaceWatch) updateReport() {
 	w.report = nil
-	if m := &w.last; m.Total > 0 {
-		w.report = &Space{Total: m.Total, Free: m.Free, Needed: max(m.needed(), w.unfit.needed),
+	if m := &w.lastMeasurement; m.Total > 0 {
+		w.report = &Space{Total: m.Total, Free: m.Free, Needed: max(m.needed(), w.oversized.needed),
 			Low: w.low || w.full || m.OutOfInodes, Full: w.full, OutOfInodes: m.OutOfInodes}
 	}
 }
 
-// capabilities returns the flags for heartbeat responses that say whether this server's disk space
-// is measured, low or full.
-func (w *spaceWatch) capabilities() Capabilities {
+// spaceFlags returns the flags for heartbeat responses that say whether this server's disk space is
+// measured, low or full.
+func (w *spaceWatch) spaceFlags() Capabilities {
 	w.followHost()
 	switch {
 	case w.full:
 		return WatchesDisk | DiskLow | DiskFull
-	case w.low || w.unfit.needed > 0:
+	case w.low || w.oversized.needed > 0:
 		return WatchesDisk | DiskLow
-	case w.last.Total > 0:
+	case w.lastMeasurement.Total > 0:
 		return WatchesDisk
 	default:
 		return 0
@@ -405,13 +407,13 @@ func (w *spaceWatch) trailing(log *raftLog, leading *leadership) uint64 {
 	}
 	var keep uint64
 	if !w.low && w.hostDisk() == nil { // on a shared disk, all groups together would exceed the margin
-		keep = log.newestWithin(w.last.margin() / 2)
+		keep = log.newestWithin(w.lastMeasurement.margin() / 2)
 	}
 	if leading == nil || w.low {
 		return min(keep, usual)
 	}
 	for _, p := range leading.peers {
-		if p.reported&DiskFull == 0 && leading.can(p, health.Acknowledge) {
+		if p.reportedFlags&DiskFull == 0 && leading.can(p, health.Acknowledge) {
 			keep = max(keep, log.last.index-p.progress.Match)
 		}
 	}
@@ -422,7 +424,7 @@ func (w *spaceWatch) trailing(log *raftLog, leading *leadership) uint64 {
 // would need a follower whose disk is full.
 func (l *leadership) lacksSpace() bool {
 	l.space.followHost()
-	isFull := func(p *peer) bool { return p.reported&DiskFull != 0 }
+	isFull := func(p *peer) bool { return p.reportedFlags&DiskFull != 0 }
 	if l.space.full || len(l.votersWhere(isFull)) == 0 {
 		return l.space.full
 	}
@@ -457,7 +459,7 @@ func (w *spaceWatch) followHost() bool {
 	}
 	if w.hostStage != nil {
 		s := w.hostStage.Load()
-		w.last.Space, w.tight, w.low, w.full = s.Space, s.Tight, s.Low, s.Full || w.refused
+		w.lastMeasurement.Space, w.tight, w.low, w.full = s.Space, s.Tight, s.Low, s.Full || w.refused
 	}
 	return w.hostStage != nil
 }
@@ -469,9 +471,9 @@ func (w *spaceWatch) flushShared(disk vfs.SharedDisk, v storageView) {
 		disk.Spend(w.appended - w.spent)
 		w.spent = w.appended
 	}
-	if v.base != w.last.base {
+	if v.base != w.lastMeasurement.base {
 		disk.SetBase(v.base)
-		w.last.base = v.base
+		w.lastMeasurement.base = v.base
 	}
 	w.refused = v.outage.isFull()
 	w.followHost()

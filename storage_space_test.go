@@ -204,7 +204,7 @@ func TestSpaceSetAsideForSnapshot(t *testing.T) {
 	if w.flush(v); w.store.Headroom.Load() != minMargin/2 {
 		t.Errorf("a leader's snapshot must leave %d bytes", w.store.Headroom.Load())
 	}
-	v.receiving, w.last.baseSize = false, 10<<20
+	v.receiving, w.lastMeasurement.baseSize = false, 10<<20
 	for i, step := range []struct {
 		taking   bool
 		appended int64

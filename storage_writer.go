@@ -121,7 +121,7 @@ type stableWrites struct {
 	longestPromise time.Duration // the longest lease promise that this node may make (leader_reads.go)
 
 	// unrestored holds the stored snapshots that the FSM has not restored (snapshot_record.go).
-	unrestored *unrestored
+	unrestored *snapshotRecord
 
 	// admission says whether this server may take part in the cluster (membership_bootstrap.go).
 	admission *admission
@@ -189,8 +189,8 @@ func (w *writer) setHard(h hardState) { w.pending.hard = &h }
 // vote.
 func (w *writer) setLongest(d time.Duration) { w.pending.longestPromise = d }
 
-// setUnrestored queues a write of the list of snapshots that the FSM has not restored.
-func (w *writer) setUnrestored(u unrestored) { w.pending.unrestored = &u }
+// setSnapshotRecord queues a write of the list of snapshots that the FSM has not restored.
+func (w *writer) setSnapshotRecord(u snapshotRecord) { w.pending.unrestored = &u }
 
 // setAdmission queues a write of the record that admits this server to its cluster.
 func (w *writer) setAdmission(a *admission) { w.pending.admission = a }
