@@ -9,163 +9,162 @@ import (
 // This file decides when a server considers a timer due. Local times are durations on the server's
 // monotonic clock.
 //
-// A timer (Tx.After) is replicated, and each server derives an alarm from it: its own deadline for
-// the timer. A server that has seen the timer's log entry arrive measures the full delay itself.
-// Any other server has inherited the timer, from a snapshot or a replay, and needs wall clocks:
+// A timer (Tx.After) is replicated, and each server derives its own deadline for it, in a
+// scheduledTimer. A server that has seen the timer's log entry arrive measures the full delay
+// itself. Any other server has the timer from a snapshot or a replay, and needs wall clocks:
 // measuring anew would let restarts postpone the timer for ever.
 
 const (
-	// distrustedDelay is the part of a timer's delay that a server always measures on its monotonic
-	// clock, whatever the wall clocks show.
-	distrustedDelay = time.Minute
+	// alwaysMeasuredDelay is the part of a timer's delay that a server always measures on its
+	// monotonic clock, whatever the wall clocks show.
+	alwaysMeasuredDelay = time.Minute
 
-	// maxSkew is how long a timer waits beyond its delay for the wall clock to reach its deadline.
-	// Without that wait, a job for 01:00 could see 00:59:59, and plan itself for 01:00 again.
-	maxSkew = 5 * time.Second
+	// maxClockSkew is how long a timer waits beyond its delay for the wall clock to reach its
+	// deadline. Without that wait, a job for 01:00 could see 00:59:59, and plan itself for 01:00
+	// again.
+	maxClockSkew = 5 * time.Second
 
-	// maxJitter is how long a long timer waits for one that has an earlier deadline, but whose
-	// entry was slower to arrive.
-	maxJitter = time.Second
+	// maxArrivalJitter is how long a long timer waits for one that has an earlier deadline, but
+	// whose entry was slower to arrive.
+	maxArrivalJitter = time.Second
 
-	// never is a delay of 146 years. Sums with it do not overflow.
-	never = time.Duration(1 << 62)
+	// maxTimerDelay caps delays at 146 years, so that sums with them do not overflow.
+	maxTimerDelay = time.Duration(1 << 62)
 )
 
-// A lane identifies one of the queues in which a server keeps its alarms, the local deadlines of
-// timers. An alarm that cannot fire yet delays only the later alarms of its own queue.
-type lane uint8
+// A queueID identifies one of the queues in which a server keeps its scheduled timers. A timer that
+// cannot fire yet delays only the later timers of its own queue.
+type queueID uint8
 
 const (
-	shortLane     lane = iota // Timers of up to distrustedDelay that are newer than the start.
-	longLane                  // Longer timers, whose entries were seen to arrive.
-	inheritedLane             // Other timers, as from a snapshot or a replay.
-	versionLane               // Due timers whose version the cluster cannot require yet.
-	panicLane                 // Due timers whose commands have panicked in a dry run.
-	keyLane                   // The timers that forget the keys of CallOnce.
-	laneCount
+	shortTimerQueue    queueID = iota // Timers of up to alwaysMeasuredDelay, set since the start.
+	longTimerQueue                    // Longer timers, whose entries were seen to arrive.
+	replayedTimerQueue                // Other timers, as from a snapshot or a replay.
+	versionWaitQueue                  // Due timers whose version the cluster cannot require yet.
+	panicRetryQueue                   // Due timers whose commands have panicked in a dry run.
+	keyExpiryQueue                    // The timers that forget the keys of CallOnce.
+	queueCount
 )
 
-// An alarm is one server's deadline for a replicated timer. Its times are local: durations on the
-// server's monotonic clock. The server keeps its alarms in several sorted queues, called lanes.
-type alarm struct {
+// A scheduledTimer is a replicated timer with this server's own deadline for it. Its times are on
+// the monotonic clock, counted from the creation of the server's schedule.
+type scheduledTimer struct {
 	name  string
 	timer *timer
 
-	earliest time.Duration // No wall clock makes the alarm go off before this time.
-	elapsed  time.Duration // By this time the full delay has certainly passed.
-	due      time.Duration // The lane is sorted by this time; the alarm never goes off before it.
+	notBefore   time.Duration // No wall clock makes the timer fire before this time.
+	delayEndsBy time.Duration // By this time the full delay has certainly passed.
+	dueAt       time.Duration // The queue's sort key. The timer never fires before this time.
 
-	trustsClock bool // The wall clock decides between earliest and elapsed.
-	lane        lane
-	place       int32 // The position in the lane, or taken.
+	usesWallClock bool // The wall clock picks the time between notBefore and delayEndsBy.
+	queue         queueID
+	heapIndex     int32 // The position in the queue, or notQueued.
 }
 
-// taken is the place of an alarm that is in no lane, because the leader is firing it.
-const taken = -1
+// notQueued is the heapIndex of a timer that the leader has removed from its queue to fire it.
+const notQueued = -1
 
-// newAlarm returns this server's deadline for a replicated timer of which it learns at the local
-// time now, and chooses the queue (the lane) for it. entry says whether the server has received the
-// timer's log entry soon after its creation, and by when.
-func newAlarm(name string, t *timer, now time.Duration, entry arrival) *alarm {
-	delay := min(t.Delay, never)
+// newScheduledTimer computes the bounds of this server's deadline for a replicated timer, and
+// chooses the timer's queue. now is the time on the monotonic clock. arrived has the arrival time
+// of the timer's log entry, if the server has received that entry soon after its creation.
+func newScheduledTimer(name string, t *timer, now time.Duration, arrived arrival) *scheduledTimer {
+	delay := min(t.Delay, maxTimerDelay)
 	// A timer from a snapshot or a replay may be old already. So the server measures at most
-	// distrustedDelay itself (earliest), and trusts the wall clock from then until the full delay
-	// has certainly passed (elapsed).
-	a := &alarm{name: name, timer: t, earliest: now + min(delay, distrustedDelay), elapsed: now + delay}
+	// alwaysMeasuredDelay itself, and trusts the wall clock for the rest of the delay.
+	st := &scheduledTimer{name: name, timer: t, notBefore: now + min(delay, alwaysMeasuredDelay), delayEndsBy: now + delay}
 	// The full delay can be counted from the entry's arrival, so no wall clock can shorten it.
-	if entry.isSeen {
-		a.earliest = max(a.earliest, min(now, entry.by)+delay)
-		a.elapsed = a.earliest
+	if arrived.isRecorded {
+		st.notBefore = max(st.notBefore, min(now, arrived.arrivedBy)+delay)
+		st.delayEndsBy = st.notBefore
 	}
-	a.trustsClock = a.earliest < a.elapsed
+	st.usesWallClock = st.notBefore < st.delayEndsBy
 	switch {
 	// The timer forgets a key of CallOnce.
-	case strings.HasPrefix(name, oncePrefix):
-		a.lane = keyLane
-	// The timer depends on the wall clock, or is from a snapshot or a replay: this server has seen
-	// neither its entry (isSeen) nor an earlier one (isMissed) arrive soon after its creation.
-	case a.trustsClock || !entry.isSeen && !entry.isMissed:
-		a.lane = inheritedLane
-	case delay > distrustedDelay:
-		a.lane = longLane
+	case strings.HasPrefix(name, keyExpiryPrefix):
+		st.queue = keyExpiryQueue
+	// The timer depends on the wall clock, or is from a snapshot or a replay: this server has
+	// recorded the arrival of neither its entry nor an earlier one.
+	case st.usesWallClock || !arrived.isRecorded && !arrived.hasEarlierRecord:
+		st.queue = replayedTimerQueue
+	case delay > alwaysMeasuredDelay:
+		st.queue = longTimerQueue
 	default:
-		a.lane = shortLane
+		st.queue = shortTimerQueue
 	}
-	return a
+	return st
 }
 
-// plan converts the timer's wall-clock deadline to a.due, the monotonic time by which the alarm is
-// sorted in its queue (lane). zero is what the wall clock showed at the monotonic time 0. An alarm
-// that is sorted before it may fire (a.earliest) holds up those behind it, which keeps their order.
-func (a *alarm) plan(zero time.Time) {
-	switch deadline := a.timer.deadline().Sub(zero); {
-	// These queues hold timers that were due, and that the leader has postponed.
-	case a.lane == versionLane || a.lane == panicLane: // The alarm has gone off already.
-	// The wall clock is more than maxSkew behind, too far to wait for. So the timer is due at
-	// a.elapsed, when its delay has certainly passed.
-	case deadline > a.elapsed+maxSkew:
-		a.due = a.elapsed
+// computeDueAt converts the timer's wall-clock deadline to st.dueAt, the monotonic time by which
+// its queue is sorted. wallAtEpoch is the wall-clock time at the monotonic time 0. If dueAt is
+// earlier than notBefore, the timer holds up those behind it, which keeps their order.
+func (st *scheduledTimer) computeDueAt(wallAtEpoch time.Time) {
+	switch deadline := st.timer.deadline().Sub(wallAtEpoch); {
+	// The timer was due already, and the leader has postponed it. Its dueAt stays.
+	case st.queue == versionWaitQueue || st.queue == panicRetryQueue:
+	// The wall clock is more than maxClockSkew behind, which is too far to wait for.
+	case deadline > st.delayEndsBy+maxClockSkew:
+		st.dueAt = st.delayEndsBy
 	// Timers from a snapshot or a replay keep the order of their deadlines. So do long timers,
-	// unless that would delay others by more than maxJitter.
-	case a.lane == inheritedLane || a.lane == longLane && deadline >= a.earliest-maxJitter:
-		a.due = deadline
+	// unless that would delay others by more than maxArrivalJitter.
+	case st.queue == replayedTimerQueue || st.queue == longTimerQueue && deadline >= st.notBefore-maxArrivalJitter:
+		st.dueAt = deadline
 	default:
-		a.due = max(deadline, a.earliest)
+		st.dueAt = max(deadline, st.notBefore)
 	}
 }
 
-// A reading holds the values of a server's monotonic clock and wall clock at one moment. now is the
-// local time: the monotonic time since the schedule of timers was created.
-type reading struct {
-	now  time.Duration
-	zero time.Time     // What the wall clock would have shown at the local time 0.
-	lag  time.Duration // How much the wall clock has fallen behind since deadlines were computed.
+// A clockReading holds the values of a server's monotonic clock and wall clock at one moment. The
+// epoch is the creation of the server's schedule of timers.
+type clockReading struct {
+	now          time.Duration // The monotonic time since the epoch.
+	wallAtEpoch  time.Time     // The wall-clock time at the epoch, as this reading implies.
+	wallClockLag time.Duration // How far the wall clock fell behind since deadlines were computed.
 }
 
-// goesOffAt returns the time on the monotonic clock from which the alarm's timer may fire, provided
-// that no other alarm is ahead of it in its queue. If the wall clock has fallen behind since a.due
-// was computed, the timer waits up to that much longer for its wall-clock deadline. The result is
-// never before a.earliest, which no wall clock can move.
-func (a *alarm) goesOffAt(r reading) time.Duration {
-	return max(a.earliest, a.due, min(a.timer.deadline().Sub(r.zero), a.due+r.lag))
+// firesAt returns the monotonic time from which the timer may fire, once it is first in its queue.
+// If the wall clock has fallen behind since st.dueAt was computed, the timer waits up to that much
+// longer for its wall-clock deadline.
+func (st *scheduledTimer) firesAt(clocks clockReading) time.Duration {
+	wallDeadline := st.timer.deadline().Sub(clocks.wallAtEpoch)
+	return max(st.notBefore, st.dueAt, min(wallDeadline, st.dueAt+clocks.wallClockLag))
 }
 
-// precedes reports whether the timer of a fires before that of b. The deadlines on this server's
-// monotonic clock decide. Ties go by the replicated wall-clock deadline, then by the log index that
-// has set the timer, and then by name.
-func (a *alarm) precedes(b *alarm) bool {
-	if a.due != b.due {
-		return a.due < b.due
+// firesBefore reports whether st fires before other. The deadlines on this server's monotonic clock
+// decide. Ties go by the replicated wall-clock deadline, then by the log index that has set the
+// timer, and then by name.
+func (st *scheduledTimer) firesBefore(other *scheduledTimer) bool {
+	if st.dueAt != other.dueAt {
+		return st.dueAt < other.dueAt
 	}
-	if a.timer.Set == b.timer.Set && a.timer.Delay == b.timer.Delay {
-		return a.name < b.name
+	if st.timer.Set == other.timer.Set && st.timer.Delay == other.timer.Delay {
+		return st.name < other.name
 	}
-	return cmp.Or(a.timer.deadline().Compare(b.timer.deadline()), cmp.Compare(a.timer.Set, b.timer.Set)) < 0
+	return cmp.Or(st.timer.deadline().Compare(other.timer.deadline()), cmp.Compare(st.timer.Set, other.timer.Set)) < 0
 }
 
-// An alarmQueue is a heap of the local deadlines of timers, with the earliest on top.
-type alarmQueue []*alarm
+// A timerHeap is a heap of scheduled timers, with the earliest deadline on top.
+type timerHeap []*scheduledTimer
 
-func (q alarmQueue) Len() int { return len(q) }
+func (q timerHeap) Len() int { return len(q) }
 
-func (q alarmQueue) Less(i, j int) bool { return q[i].precedes(q[j]) }
+func (q timerHeap) Less(i, j int) bool { return q[i].firesBefore(q[j]) }
 
-// Swap exchanges two alarms, and updates the position in the heap that each of them records.
-func (q alarmQueue) Swap(i, j int) {
+// Swap exchanges two timers, and updates their heap indexes.
+func (q timerHeap) Swap(i, j int) {
 	q[i], q[j] = q[j], q[i]
-	q[i].place, q[j].place = int32(i), int32(j)
+	q[i].heapIndex, q[j].heapIndex = int32(i), int32(j)
 }
 
-// Push appends an alarm for package heap, and records its position in the alarm.
-func (q *alarmQueue) Push(x any) {
-	x.(*alarm).place = int32(len(*q))
-	*q = append(*q, x.(*alarm))
+// Push appends a timer for package heap, and sets its heap index.
+func (q *timerHeap) Push(x any) {
+	x.(*scheduledTimer).heapIndex = int32(len(*q))
+	*q = append(*q, x.(*scheduledTimer))
 }
 
-// Pop removes the last alarm for package heap, and marks it as being in no queue (taken).
-func (q *alarmQueue) Pop() any {
+// Pop removes the last timer for package heap, and marks it as not queued.
+func (q *timerHeap) Pop() any {
 	last := len(*q) - 1
 	popped := (*q)[last]
-	(*q)[last], *q, popped.place = nil, (*q)[:last], taken
+	(*q)[last], *q, popped.heapIndex = nil, (*q)[:last], notQueued
 	return popped
 }

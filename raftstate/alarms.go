@@ -7,237 +7,231 @@ import (
 	"weak"
 )
 
-// alarms is one server's schedule of the replicated timers. It has an alarm, a deadline on the
-// monotonic clock (a local time), for each timer. Every server keeps the schedule, so that a
-// change of the leader delays no timer. The schedule has a goroutine only while a timer is due.
-type alarms struct {
-	epoch    time.Time                     // The local time 0.
-	wall     func(now time.Time) time.Time // The wall clock, without a monotonic reading.
-	changed  chan struct{}                 // The channel gets a token when the schedule changes.
-	arrivals arrivals                      // The times at which recent log entries were received.
+// A schedule holds one server's deadlines for the replicated timers, on its monotonic clock. Every
+// server keeps a schedule, so that a change of the leader delays no timer. The schedule has a
+// goroutine only while a timer is due.
+type schedule struct {
+	epoch     time.Time                     // Monotonic times count from this moment.
+	wallClock func(now time.Time) time.Time // The wall clock, without a monotonic reading.
+	changed   chan struct{}                 // The channel gets a token when the schedule changes.
+	arrivals  arrivalTimes                  // The times at which recent log entries were received.
 
-	mu        sync.Mutex
-	lanes     [laneCount]alarmQueue // One sorted queue for each class of timers.
-	byName    map[string]*alarm
-	zero      time.Time   // The wall clock at the local time 0, as all deadlines assume it.
-	trusting  int         // The number of alarms that a jump of the wall clock can make due.
-	clock     *time.Timer // The Go timer for the next alarm.
-	ring      func()      // The handler of due timers; nil before the node runs and after it stops.
-	isRinging bool        // A call of ring is running.
+	mu                sync.Mutex
+	queues            [queueCount]timerHeap // One sorted queue for each class of timers.
+	byName            map[string]*scheduledTimer
+	wallAtEpoch       time.Time   // The wall-clock time at the epoch, as all deadlines assume it.
+	numUsingWallClock int         // The timers that a jump of the wall clock can make due.
+	wakeup            *time.Timer // The Go timer for the next deadline.
+	dueHandler        func()      // The handler is nil before the node runs and after it stops.
+	isHandlerRunning  bool
 }
 
 const (
-	// maxDrift is how far the wall clock may move against the local time before all alarms are
-	// planned anew.
-	maxDrift = 100 * time.Millisecond
+	// maxClockDrift is how far the wall clock may move against the monotonic clock before all
+	// deadlines are computed anew.
+	maxClockDrift = 100 * time.Millisecond
 
-	// clockCheck is how soon a schedule notices that the wall clock was set forward.
-	clockCheck = 5 * time.Second
+	// wallClockCheckInterval is how soon a schedule notices that the wall clock was set forward.
+	wallClockCheckInterval = 5 * time.Second
 )
 
-// newAlarms returns an empty schedule of timers, whose monotonic times count from now.
-func newAlarms() *alarms {
-	return &alarms{epoch: time.Now(), wall: time.Time.UTC, changed: make(chan struct{}, 1), byName: map[string]*alarm{}}
+// newSchedule returns an empty schedule of timers, whose monotonic times count from now.
+func newSchedule() *schedule {
+	return &schedule{epoch: time.Now(), wallClock: time.Time.UTC, changed: make(chan struct{}, 1), byName: map[string]*scheduledTimer{}}
 }
 
-// setRing sets the function that is called when a timer may be due. A nil ring stops those calls.
-// Calls of ring do not overlap, and each should last until no timer is due.
-func (a *alarms) setRing(ring func()) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.ring = ring
-	// Start or stop the Go timer for the next deadline.
-	a.arm(a.read())
+// setDueHandler sets the function that is called when a timer may be due. A nil handler stops those
+// calls. The calls do not overlap, and each should last until no timer is due.
+func (s *schedule) setDueHandler(handler func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.dueHandler = handler
+	s.resetWakeup(s.readClocks())
 }
 
-// change updates the schedule for the timers that the log entry at index has set or cancelled. It
-// then resets the Go timer that waits for the next deadline.
-func (a *alarms) change(index uint64, changes []timerChange) {
+// applyChanges updates the schedule for the timers that the log entry at index has set or
+// cancelled. It then resets the Go timer that waits for the next deadline.
+func (s *schedule) applyChanges(index uint64, changes []timerChange) {
 	if len(changes) == 0 {
 		return
 	}
 	// A delay counts from the time at which this server has received the entry, if that is known.
-	entry := a.arrivals.of(index)
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	r := a.read()
+	arrived := s.arrivals.lookUp(index)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	clocks := s.readClocks()
 	for _, c := range changes {
-		if old := a.byName[c.name]; old != nil {
-			a.remove(old)
+		if old := s.byName[c.name]; old != nil {
+			s.remove(old)
 		}
 		if c.timer != nil {
-			a.add(newAlarm(c.name, c.timer, r.now, entry))
+			s.add(newScheduledTimer(c.name, c.timer, clocks.now, arrived))
 		}
 	}
-	a.arm(r)
+	s.resetWakeup(clocks)
 }
 
-// reset replaces this server's schedule with the timers of a snapshot, and resets the Go timer that
-// waits for the next deadline. The server has not seen these timers' log entries arrive, and so
-// cannot count their delays from then.
-func (a *alarms) reset(timers Map[string, timer]) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.lanes, a.byName, a.trusting = [laneCount]alarmQueue{}, make(map[string]*alarm, timers.Len()), 0
-	now := a.read().now
+// replaceAll replaces this server's schedule with the timers of a snapshot, and resets the Go timer
+// that waits for the next deadline. The server has not seen these timers' log entries arrive, and
+// so cannot count their delays from then.
+func (s *schedule) replaceAll(timers Map[string, timer]) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.queues, s.byName, s.numUsingWallClock = [queueCount]timerHeap{}, make(map[string]*scheduledTimer, timers.Len()), 0
+	now := s.readClocks().now
 	for name, t := range timers.tree.All {
-		a.add(newAlarm(name, t, now, arrival{}))
+		s.add(newScheduledTimer(name, t, now, arrival{}))
 	}
-	a.arm(a.read())
+	s.resetWakeup(s.readClocks())
 }
 
-// add puts a new alarm, the local deadline of a timer, into the schedule. The caller holds the
-// lock.
-func (a *alarms) add(added *alarm) {
-	a.byName[added.name] = added
-	// While any alarm depends on the wall clock, the schedule checks that clock regularly.
-	if added.trustsClock {
-		a.trusting++
+// add puts a new timer into the schedule. The caller holds the lock.
+func (s *schedule) add(added *scheduledTimer) {
+	s.byName[added.name] = added
+	// While any timer uses the wall clock, the schedule checks that clock regularly.
+	if added.usesWallClock {
+		s.numUsingWallClock++
 	}
-	a.enqueue(added)
+	s.enqueue(added)
 }
 
-// enqueue computes an alarm's local deadline, and inserts the alarm into its queue. The caller
-// holds the lock.
-func (a *alarms) enqueue(added *alarm) {
-	added.plan(a.zero)
-	heap.Push(&a.lanes[added.lane], added)
+// enqueue computes when a timer is due, and inserts it into its queue. The caller holds the lock.
+func (s *schedule) enqueue(added *scheduledTimer) {
+	added.computeDueAt(s.wallAtEpoch)
+	heap.Push(&s.queues[added.queue], added)
 }
 
-// remove deletes an alarm, the local deadline of a timer, from the schedule and from the count of
-// the alarms that depend on the wall clock. The caller holds the lock.
-func (a *alarms) remove(old *alarm) {
-	delete(a.byName, old.name)
-	if old.trustsClock {
-		a.trusting--
+// remove deletes a timer from the schedule. The caller holds the lock.
+func (s *schedule) remove(old *scheduledTimer) {
+	delete(s.byName, old.name)
+	if old.usesWallClock {
+		s.numUsingWallClock--
 	}
-	// An alarm that the leader has taken out to fire it is in no queue.
-	if old.place != taken {
-		heap.Remove(&a.lanes[old.lane], int(old.place))
+	// A timer is in no queue while the leader fires it.
+	if old.heapIndex != notQueued {
+		heap.Remove(&s.queues[old.queue], int(old.heapIndex))
 	}
 }
 
-// read reads the monotonic clock and the wall clock. If they have moved apart by more than
-// maxDrift, as when the wall clock is set, read first recomputes the local deadlines of all timers,
-// and sorts their queues again. The caller holds the lock.
-func (a *alarms) read() reading {
+// readClocks reads the monotonic clock and the wall clock. If they have moved apart by more than
+// maxClockDrift, as when the wall clock is set, readClocks first recomputes the deadlines of all
+// timers, and sorts their queues again. The caller holds the lock.
+func (s *schedule) readClocks() clockReading {
 	t := time.Now()
-	now := t.Sub(a.epoch)
-	// zero is the wall-clock time of the schedule's creation. It moves only if the clocks diverge.
-	zero := a.wall(t).Add(-now)
-	if zero.Sub(a.zero).Abs() > maxDrift {
-		a.zero = zero
-		for l := range a.lanes {
-			for _, planned := range a.lanes[l] {
-				planned.plan(zero)
+	now := t.Sub(s.epoch)
+	// The epoch is the schedule's creation. Its wall-clock time moves only if the clocks diverge.
+	wallAtEpoch := s.wallClock(t).Add(-now)
+	if wallAtEpoch.Sub(s.wallAtEpoch).Abs() > maxClockDrift {
+		s.wallAtEpoch = wallAtEpoch
+		for id := range s.queues {
+			for _, st := range s.queues[id] {
+				st.computeDueAt(wallAtEpoch)
 			}
-			heap.Init(&a.lanes[l])
+			heap.Init(&s.queues[id])
 		}
 	}
-	// The last value is how far the wall clock has fallen behind since the deadlines were computed.
-	return reading{now, zero, max(a.zero.Sub(zero), 0)}
+	return clockReading{now: now, wallAtEpoch: wallAtEpoch, wallClockLag: max(s.wallAtEpoch.Sub(wallAtEpoch), 0)}
 }
 
-// anyLane is the filter that accepts every queue of timers.
-func anyLane(lane) bool { return true }
+// anyQueue is the filter that accepts every queue of timers.
+func anyQueue(queueID) bool { return true }
 
-// first returns the alarm of the timer that fires next, and its time on the monotonic clock, given
-// the clock values r. It looks only at the queues (lanes) for which isOpen is true, and returns nil
-// if those are empty. The caller holds the lock.
-func (a *alarms) first(r reading, isOpen func(lane) bool) (first *alarm, at time.Duration) {
-	for l, queue := range a.lanes {
-		if len(queue) == 0 || !isOpen(lane(l)) {
+// nextToFire returns the timer that fires next among the included queues, and the monotonic time
+// from which it may fire. It returns nil if those queues are empty. The caller holds the lock.
+func (s *schedule) nextToFire(clocks clockReading, includesQueue func(queueID) bool) (next *scheduledTimer, at time.Duration) {
+	for id, timers := range s.queues {
+		if len(timers) == 0 || !includesQueue(queueID(id)) {
 			continue
 		}
-		if t := queue[0].goesOffAt(r); first == nil || t < at || t == at && queue[0].precedes(first) {
-			first, at = queue[0], t
+		if t := timers[0].firesAt(clocks); next == nil || t < at || t == at && timers[0].firesBefore(next) {
+			next, at = timers[0], t
 		}
 	}
-	return first, at
+	return next, at
 }
 
-// look reads the clocks, and reports whether a timer is due.
-func (a *alarms) look() (r reading, isDue bool) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	r = a.read()
-	first, at := a.first(r, anyLane)
-	return r, first != nil && at <= r.now
+// checkDue reads the clocks, and reports whether a timer is due.
+func (s *schedule) checkDue() (clocks clockReading, isDue bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	clocks = s.readClocks()
+	next, at := s.nextToFire(clocks, anyQueue)
+	return clocks, next != nil && at <= clocks.now
 }
 
-// take removes and returns the next alarm that was due at the reading r, among the queues for which
-// isOpen is true. It returns nil if none was due. The caller may change the alarm, and must pass it
-// to putBack.
-func (a *alarms) take(r reading, isOpen func(lane) bool) *alarm {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if first, at := a.first(r, isOpen); first != nil && at <= r.now {
-		return heap.Pop(&a.lanes[first.lane]).(*alarm)
+// popDue removes and returns the next timer of the included queues that was due when the clocks
+// were read, or nil if there is none. The caller may change the timer, and must pass it to requeue.
+func (s *schedule) popDue(clocks clockReading, includesQueue func(queueID) bool) *scheduledTimer {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if next, at := s.nextToFire(clocks, includesQueue); next != nil && at <= clocks.now {
+		return heap.Pop(&s.queues[next.queue]).(*scheduledTimer)
 	}
 	return nil
 }
 
-// putBack returns alarms that take has removed to their queues, unless their timers have since
-// fired, or were cancelled or replaced.
-func (a *alarms) putBack(returned []*alarm) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for _, r := range returned {
-		if a.byName[r.name] == r {
-			a.enqueue(r)
+// requeue returns timers that popDue has removed to their queues, unless they have since fired, or
+// were cancelled or replaced.
+func (s *schedule) requeue(popped []*scheduledTimer) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, st := range popped {
+		if s.byName[st.name] == st {
+			s.enqueue(st)
 		}
 	}
 }
 
-// arm sets the Go timer a.clock to the time of the next alarm. While the handler a.ring runs, arm
-// only tells it that the schedule has changed. The caller holds the lock.
-func (a *alarms) arm(r reading) {
-	if a.isRinging {
+// resetWakeup sets the Go timer s.wakeup to the next deadline, or stops it if there is no deadline
+// or no handler. While the handler of due timers runs, resetWakeup only tells it that the schedule
+// has changed. The caller holds the lock.
+func (s *schedule) resetWakeup(clocks clockReading) {
+	if s.isHandlerRunning {
 		select {
-		case a.changed <- struct{}{}:
+		case s.changed <- struct{}{}:
 		default:
 		}
 		return
 	}
-	first, at := a.first(r, anyLane)
-	wait := at - r.now
-	// If any alarm depends on the wall clock, wake up in time to notice that it was set forward.
-	if a.trusting > 0 {
-		wait = min(wait, clockCheck)
+	next, at := s.nextToFire(clocks, anyQueue)
+	wait := at - clocks.now
+	// If any timer uses the wall clock, wake up in time to notice that it was set forward.
+	if s.numUsingWallClock > 0 {
+		wait = min(wait, wallClockCheckInterval)
 	}
 	switch {
-	case a.ring == nil || first == nil:
-		if a.clock != nil {
-			a.clock.Stop()
+	case s.dueHandler == nil || next == nil:
+		if s.wakeup != nil {
+			s.wakeup.Stop()
 		}
-	case a.clock != nil:
-		a.clock.Reset(wait)
+	case s.wakeup != nil:
+		s.wakeup.Reset(wait)
 	default:
-		self := weak.Make(a) // The clock must not keep the state of a stopped node in memory.
-		a.clock = time.AfterFunc(wait, func() {
-			if a := self.Value(); a != nil {
-				a.goOff()
+		self := weak.Make(s) // The Go timer must not keep a stopped node's state in memory.
+		s.wakeup = time.AfterFunc(wait, func() {
+			if s := self.Value(); s != nil {
+				s.onWakeup()
 			}
 		})
 	}
 }
 
-// goOff runs when the Go timer a.clock expires. It calls the handler of due timers, unless that
-// runs already, and then sets a.clock to the next alarm.
-func (a *alarms) goOff() {
-	a.mu.Lock()
-	ring := a.ring
-	if ring == nil || a.isRinging {
-		a.mu.Unlock()
+// onWakeup runs when the Go timer s.wakeup expires. It calls the handler of due timers, unless that
+// runs already, and then sets s.wakeup to the next deadline.
+func (s *schedule) onWakeup() {
+	s.mu.Lock()
+	handler := s.dueHandler
+	if handler == nil || s.isHandlerRunning {
+		s.mu.Unlock()
 		return
 	}
-	a.isRinging = true
-	a.mu.Unlock()
+	s.isHandlerRunning = true
+	s.mu.Unlock()
 
-	ring()
+	handler()
 
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.isRinging = false
-	a.arm(a.read())
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.isHandlerRunning = false
+	s.resetWakeup(s.readClocks())
 }

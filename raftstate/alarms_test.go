@@ -12,7 +12,7 @@ import (
 
 func TestWrongClock(t *testing.T) {
 	const decade = 10 * 365 * 24 * time.Hour
-	seen := arrival{isSeen: true}
+	seen := arrival{isRecorded: true}
 	for name, c := range map[string]struct {
 		entry            arrival
 		age, delay, want time.Duration // The age of the entry is by the wall clocks.
@@ -26,14 +26,14 @@ func TestWrongClock(t *testing.T) {
 		"a seen timer from a fast clock":      {seen, -decade, time.Hour, time.Hour},
 		"a clock that is a little ahead":      {seen, -2 * time.Second, time.Hour, time.Hour + 2*time.Second},
 		"a clock that is a little behind":     {seen, time.Second / 2, time.Hour, time.Hour},
-		"a seen timer that is applied late":   {arrival{isSeen: true, by: -time.Hour}, decade, 2 * time.Hour, time.Hour},
-		"the longest delay does not overflow": {seen, 0, math.MaxInt64, never},
+		"a seen timer that is applied late":   {arrival{isRecorded: true, arrivedBy: -time.Hour}, decade, 2 * time.Hour, time.Hour},
+		"the longest delay does not overflow": {seen, 0, math.MaxInt64, maxTimerDelay},
 	} {
-		for _, prefix := range []string{afterPrefix, oncePrefix} {
-			r := reading{zero: time.Unix(1e9, 0)}
-			a := newAlarm(prefix, newTimer(1, r.zero.Add(-c.age), c.delay, nil), 0, c.entry)
-			if a.plan(r.zero); a.goesOffAt(r) != c.want {
-				t.Errorf("%s %s: the wait is %v, want %v", prefix, name, a.goesOffAt(r), c.want)
+		for _, prefix := range []string{userTimerPrefix, keyExpiryPrefix} {
+			r := clockReading{wallAtEpoch: time.Unix(1e9, 0)}
+			a := newScheduledTimer(prefix, newTimer(1, r.wallAtEpoch.Add(-c.age), c.delay, nil), 0, c.entry)
+			if a.computeDueAt(r.wallAtEpoch); a.firesAt(r) != c.want {
+				t.Errorf("%s %s: the wait is %v, want %v", prefix, name, a.firesAt(r), c.want)
 			}
 		}
 	}
@@ -41,16 +41,16 @@ func TestWrongClock(t *testing.T) {
 
 // A server starts with a wrong clock, which is then corrected.
 func TestInheritedTimerFollowsTheClock(t *testing.T) {
-	for _, wrongBy := range []time.Duration{-2 * time.Hour, maxDrift / 2, 2 * time.Hour} {
+	for _, wrongBy := range []time.Duration{-2 * time.Hour, maxClockDrift / 2, 2 * time.Hour} {
 		rafttest.Synctest(t, func(t *testing.T) {
 			var skew atomic.Int64
 			skew.Store(int64(wrongBy))
-			a, began, fired := newAlarms(), time.Now(), make(chan time.Time)
-			a.wall = func(now time.Time) time.Time { return now.Add(time.Duration(skew.Load())) }
-			a.change(1, []timerChange{{afterPrefix, newTimer(1, began.Add(-time.Hour), 2*time.Hour, nil)}})
-			a.setRing(func() {
-				if _, isDue := a.look(); isDue {
-					a.setRing(nil)
+			a, began, fired := newSchedule(), time.Now(), make(chan time.Time)
+			a.wallClock = func(now time.Time) time.Time { return now.Add(time.Duration(skew.Load())) }
+			a.applyChanges(1, []timerChange{{userTimerPrefix, newTimer(1, began.Add(-time.Hour), 2*time.Hour, nil)}})
+			a.setDueHandler(func() {
+				if _, isDue := a.checkDue(); isDue {
+					a.setDueHandler(nil)
 					fired <- time.Now()
 				}
 			})
@@ -63,28 +63,28 @@ func TestInheritedTimerFollowsTheClock(t *testing.T) {
 
 // The entry of the earlier timer has taken 300 ms to arrive, and that of the later one no time.
 func TestJitterDoesNotReorderLongTimers(t *testing.T) {
-	a := newAlarms()
-	a.zero = time.Unix(1e9, 0)
-	a.add(newAlarm("end", newTimer(1, a.zero, time.Hour+time.Millisecond, nil), 0, arrival{isSeen: true, by: time.Second}))
-	a.add(newAlarm("start", newTimer(2, a.zero, time.Hour, nil), 300*time.Millisecond, arrival{isSeen: true, by: time.Second}))
-	first, at := a.first(reading{zero: a.zero}, anyLane)
+	a := newSchedule()
+	a.wallAtEpoch = time.Unix(1e9, 0)
+	a.add(newScheduledTimer("end", newTimer(1, a.wallAtEpoch, time.Hour+time.Millisecond, nil), 0, arrival{isRecorded: true, arrivedBy: time.Second}))
+	a.add(newScheduledTimer("start", newTimer(2, a.wallAtEpoch, time.Hour, nil), 300*time.Millisecond, arrival{isRecorded: true, arrivedBy: time.Second}))
+	first, at := a.nextToFire(clockReading{wallAtEpoch: a.wallAtEpoch}, anyQueue)
 	same(t, []any{first.name, at}, []any{"start", time.Hour + 300*time.Millisecond})
 }
 
 func TestArrivalsTellNewEntriesFromOldOnes(t *testing.T) {
-	var r arrivals
+	var r arrivalTimes
 	// receive notes an entry with the given seconds on the leader's clock and on the local one.
 	receive := func(index, firstNew uint64, appendedAt, now int64) arrival {
-		r.note([]*raft.Log{{Index: index, AppendedAt: time.Unix(appendedAt, 0)}}, firstNew, 0, time.Duration(now)*time.Second)
-		return r.of(index)
+		r.recordAppend([]*raft.Log{{Index: index, AppendedAt: time.Unix(appendedAt, 0)}}, firstNew, 0, time.Duration(now)*time.Second)
+		return r.lookUp(index)
 	}
-	same(t, receive(1, 2, 1000, 0), arrival{})                                    // The server catches up after its start.
-	same(t, receive(2, 2, 1010, 10), arrival{isSeen: true, by: 11 * time.Second}) // The entry is not committed yet.
-	same(t, receive(3, 4, 1020, 22), arrival{isSeen: true, by: 23 * time.Second}) // The majority was quicker.
-	same(t, receive(4, 5, 1030, 90), arrival{isMissed: true})                     // The server was cut off.
-	same(t, receive(5, 5, 7, 100), arrival{isSeen: true, by: 101 * time.Second})  // The leader's clock was set back.
-	same(t, receive(5, 6, 1040, 200), arrival{isMissed: true})                    // Another leader has replaced the entry.
-	same(t, r.of(2), arrival{isSeen: true, by: 11 * time.Second})
-	r.note([]*raft.Log{{Index: 6}}, 6, 5, time.Hour)
-	same(t, len(r.spans), 1)
+	same(t, receive(1, 2, 1000, 0), arrival{})                                               // The server catches up after its start.
+	same(t, receive(2, 2, 1010, 10), arrival{isRecorded: true, arrivedBy: 11 * time.Second}) // The entry is not committed yet.
+	same(t, receive(3, 4, 1020, 22), arrival{isRecorded: true, arrivedBy: 23 * time.Second}) // The majority was quicker.
+	same(t, receive(4, 5, 1030, 90), arrival{hasEarlierRecord: true})                        // The server was cut off.
+	same(t, receive(5, 5, 7, 100), arrival{isRecorded: true, arrivedBy: 101 * time.Second})  // The leader's clock was set back.
+	same(t, receive(5, 6, 1040, 200), arrival{hasEarlierRecord: true})                       // Another leader has replaced the entry.
+	same(t, r.lookUp(2), arrival{isRecorded: true, arrivedBy: 11 * time.Second})
+	r.recordAppend([]*raft.Log{{Index: 6}}, 6, 5, time.Hour)
+	same(t, len(r.ranges), 1)
 }

@@ -24,7 +24,7 @@ import (
 // service. If the input is cut off, the error matches [io.ErrUnexpectedEOF].
 func (m *Machine[S]) ReadState(r io.Reader) (none S, err error) {
 	var img image[S]
-	err = unpack(r, func(snapshot io.Reader) (err error) {
+	err = withSnapshot(r, func(snapshot io.Reader) (err error) {
 		img, err = m.readImage(snapshot)
 		return err
 	})
@@ -37,8 +37,8 @@ func (m *Machine[S]) ReadState(r io.Reader) (none S, err error) {
 // gzipMagic begins every backup, and no snapshot.
 const gzipMagic = "\x1f\x8b"
 
-// unpack calls read with the snapshot in r, which is a backup or the snapshot itself.
-func unpack(r io.Reader, read func(snapshot io.Reader) error) error {
+// withSnapshot calls read with the snapshot in r, which is a backup or the snapshot itself.
+func withSnapshot(r io.Reader, read func(snapshot io.Reader) error) error {
 	if isDirectory(r) {
 		return errors.New("the input is a directory: open a snapshot's state.bin, or one group's archive in a backup of hosts")
 	}

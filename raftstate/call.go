@@ -70,10 +70,10 @@ func call[S, R any](ctx context.Context, r *Replica[S], command Command[S, R], e
 		return result, notProposedError{err}
 	}
 	input := copyAny(t.input, reflect.ValueOf(command))
-	if err := r.prepare(ctx, t, input, env.Key); err != nil {
+	if err := r.checkBeforePropose(ctx, t, input, env.Key); err != nil {
 		return result, notProposedError{err}
 	}
-	answer, err := r.propose(ctx, t.encode(input), env)
+	answer, err := r.propose(ctx, t.encodeBody(input), env)
 	if err != nil {
 		return result, err
 	}
@@ -86,23 +86,23 @@ func call[S, R any](ctx context.Context, r *Replica[S], command Command[S, R], e
 	return result, nil
 }
 
-// prepare returns nil if a command may be proposed: [raft.Raft.RequireVersion] has confirmed that
-// all servers support the command's version, and the command does not panic in a dry run on the
-// local state. key is the key of CallOnce, or empty.
-func (r *Replica[S]) prepare(ctx context.Context, t *commandType, input reflect.Value, key string) error {
+// checkBeforePropose returns nil if a command may be proposed: [raft.Raft.RequireVersion] has
+// confirmed that all servers support the command's version, and the command does not panic in a dry
+// run on the local state. key is the key of CallOnce, or empty.
+func (r *Replica[S]) checkBeforePropose(ctx context.Context, t *commandType, input reflect.Value, key string) error {
 	// Once a server has stored a required version, it cannot run an older binary. A command that
-	// would raise that version (isNew) must therefore first pass a dry run on the current state.
-	isNew := t.version > r.fsm.current.Load().Version && t.version > r.Node.Status().RequiredVersion
+	// would raise that version must therefore first pass a dry run on the current state.
+	raisesVersion := t.version > r.fsm.current.Load().Version && t.version > r.Node.Status().RequiredVersion
 	// A server that may lag catches up first. Its call could otherwise be refused as older than the
 	// records that detect duplicates, and if that refusal were lost, the outcome would be unknown.
-	if r.caller.mayLag() || isNew {
+	if r.calls.mayStateBeStale() || raisesVersion {
 		if _, err := r.Node.ReadIndex(ctx); err != nil {
 			return err
 		}
 	}
-	if isNew {
+	if raisesVersion {
 		if err := r.dryRun(ctx, t, input, key); err != nil {
-			return r.withOldServer(ctx, t.version, err)
+			return r.addErrOldVersion(ctx, t.version, err)
 		}
 	}
 	if err := r.Node.RequireVersion(ctx, t.version); err != nil {
@@ -111,10 +111,10 @@ func (r *Replica[S]) prepare(ctx context.Context, t *commandType, input reflect.
 	return r.dryRun(ctx, t, input, key)
 }
 
-// withOldServer makes the error of a failed dry run match raft.ErrOldVersion too, if the leader
+// addErrOldVersion makes the error of a failed dry run match raft.ErrOldVersion too, if the leader
 // knows of a server that is silent or lacks the version. A caller that falls back to an older
 // command then keeps working during the upgrade.
-func (r *Replica[S]) withOldServer(ctx context.Context, version uint64, failure error) error {
+func (r *Replica[S]) addErrOldVersion(ctx context.Context, version uint64, failure error) error {
 	_, id := r.Node.LeaderWithID()
 	leader, err := r.Node.MemberStatus(ctx, id)
 	isOld := func(m raft.Member) bool { return m.Replication != nil && m.Replication.Version < version }
@@ -148,7 +148,7 @@ func (r *Replica[S]) dryRunOnce(t *commandType, input reflect.Value, key string)
 	if img.Keys.tree.Get(key) != nil {
 		return nil // The command will not run again.
 	}
-	_, failure := r.fsm.machine.run(img, t, copyAny(t.input, input), img.Index+1, time.Now())
+	_, failure := r.fsm.machine.runOnCopy(img, t, copyAny(t.input, input), img.Index+1, time.Now())
 	return failure
 }
 
@@ -156,14 +156,14 @@ func (r *Replica[S]) dryRunOnce(t *commandType, input reflect.Value, key string)
 // or rejection. After an error the command may still take effect.
 func (r *Replica[S]) propose(ctx context.Context, body []byte, env envelope) (answer *outcome, err error) {
 	// Number the call, so that the servers detect duplicates.
-	r.caller.begin(&env)
-	defer func() { r.caller.end(&env, answer != nil) }()
+	r.calls.begin(&env)
+	defer func() { r.calls.end(&env, answer != nil) }()
 	for {
 		// The servers compare this index with the records of calls that they have evicted, to
 		// decide whether the call could be a duplicate.
 		env.At = r.fsm.current.Load().Index
 		node := countingNode{Node: r.Node}
-		response, _, err := raftonce.Propose(ctx, &node, r.fsm.machine.frame(body, env))
+		response, _, err := raftonce.Propose(ctx, &node, r.fsm.machine.encodeEntry(body, env))
 		if err != nil {
 			return nil, err
 		}

@@ -94,7 +94,7 @@ type watchedFSM struct {
 
 func (f watchedFSM) Apply(l *raft.Log) any {
 	l, s := f.lab.stamped(f.server, *l)
-	e, _ := f.machine.parse(l.Data)
+	e, _ := f.machine.decodeEntry(l.Data)
 	f.lab.checkEntry(l.Index, s, e.Timer, f.current.Load().Timers)
 	return f.fsm.Apply(l)
 }
@@ -110,7 +110,7 @@ func (c *clockLab) start(i int, m *Machine[bank]) error {
 	c.life(i, func(l *life) { l.restored, l.connected = time.Now(), time.Now() })
 	r, err := m.start(hclog.NewNullLogger(), func(f raft.FSM) (*raftnode.Node, error) {
 		watched := watchedFSM{f.(*fsm[bank]), c, i}
-		watched.alarms.wall = func(now time.Time) time.Time { return now.Add(c.life(i, nil).skew) }
+		watched.schedule.wallClock = func(now time.Time) time.Time { return now.Add(c.life(i, nil).skew) }
 		return raftnode.Open(raftnode.Config{
 			ID: c.addresses[i], Join: c.addresses, Transport: c.network.Join(c.address(i)), Store: c.stores[i], Raft: conf, Logger: discard,
 		}, watched)
@@ -123,7 +123,7 @@ func (c *clockLab) start(i int, m *Machine[bank]) error {
 		for j, e := range entries {
 			copies[j], _ = c.stamped(i, *e)
 		}
-		r.noteAppended(copies, firstNew)
+		r.recordArrivals(copies, firstNew)
 	})
 	c.replicas[i].Store(r)
 	return nil
@@ -158,7 +158,7 @@ func (c *clockLab) checkEntry(index uint64, now stamp, name string, pending Map[
 	}
 	c.fired[name] = index
 	isInherited := func(name string, t *timer) bool {
-		return strings.HasPrefix(name, afterPrefix) && c.committed[t.Set].at.Add(settling).Before(leader.restored)
+		return strings.HasPrefix(name, userTimerPrefix) && c.committed[t.Set].at.Add(settling).Before(leader.restored)
 	}
 	for otherName, other := range pending.tree.All {
 		if clocksAgree && isInherited(name, t) && isInherited(otherName, other) && other.deadline().Before(t.deadline()) {

@@ -19,12 +19,12 @@ import (
 // A codec describes the structure of a Go type that can be replicated. Copying, encoding and
 // decoding all follow it.
 type codec struct {
-	typ    reflect.Type
-	kind   kind
-	isFlat bool    // An assignment is a complete copy.
-	key    *codec  // The keys of a Map.
-	elem   *codec  // The elements of an array, a slice or a Map.
-	fields []field // The fields of a struct, sorted by name.
+	typ                reflect.Type
+	kind               kind
+	copiesByAssignment bool    // An assignment is a complete copy.
+	key                *codec  // The keys of a Map.
+	elem               *codec  // The elements of an array, a slice or a Map.
+	fields             []field // The fields of a struct, sorted by name.
 }
 
 // A kind is a class of types that share an encoding.
@@ -47,9 +47,9 @@ const (
 // index for reflect.Value.Field.
 type field struct {
 	*codec
-	name  string // The stored name.
-	label string // The encoded name, with its colon.
-	index int
+	name    string // The stored name.
+	jsonKey string // The encoded name, with its colon.
+	index   int
 }
 
 // holdsBytes reports whether the elements of an array or slice are bytes.
@@ -76,8 +76,8 @@ func codecOf(t reflect.Type) *codec {
 
 // compile builds the codec of t, or says why t cannot be replicated. path names t's place in
 // errors, such as "State.Items[]". outer lists the types that enclose t, to detect recursive types.
-// The codec's isFlat is set if an assignment is a complete copy. That is not so for floats and
-// times, whose copies normalize NaNs and time zones.
+// Floats and times are not copied by assignment, because their copies normalize NaNs and time
+// zones.
 func compile(t reflect.Type, path string, outer []reflect.Type) (_ *codec, err error) {
 	if err := checkType(t, outer); err != nil {
 		return nil, fmt.Errorf("%s has the type %s, which %w", path, t, err)
@@ -86,15 +86,15 @@ func compile(t reflect.Type, path string, outer []reflect.Type) (_ *codec, err e
 	outer = append(outer, t)
 	switch zero := reflect.Zero(t); {
 	case t.Kind() == reflect.Bool:
-		c.kind, c.isFlat = boolKind, true
+		c.kind, c.copiesByAssignment = boolKind, true
 	case zero.CanInt():
-		c.kind, c.isFlat = intKind, true
+		c.kind, c.copiesByAssignment = intKind, true
 	case zero.CanUint():
-		c.kind, c.isFlat = uintKind, true
+		c.kind, c.copiesByAssignment = uintKind, true
 	case zero.CanFloat():
 		c.kind = floatKind
 	case t.Kind() == reflect.String:
-		c.kind, c.isFlat = stringKind, true
+		c.kind, c.copiesByAssignment = stringKind, true
 	case t == reflect.TypeFor[time.Time]():
 		c.kind = timeKind
 	case t.Kind() == reflect.Slice:
@@ -103,7 +103,7 @@ func compile(t reflect.Type, path string, outer []reflect.Type) (_ *codec, err e
 	case t.Kind() == reflect.Array:
 		c.kind = arrayKind
 		c.elem, err = compile(t.Elem(), path+"[]", outer)
-		c.isFlat = err == nil && c.elem.isFlat
+		c.copiesByAssignment = err == nil && c.elem.copiesByAssignment
 	case isMap(t):
 		err = c.compileMap(path, outer)
 	default:
@@ -147,7 +147,7 @@ func isMap(t reflect.Type) bool {
 // arguments.
 func (c *codec) compileMap(path string, outer []reflect.Type) (err error) {
 	// An assignment is a complete copy of a Map, because its tree is immutable.
-	c.kind, c.isFlat = mapKind, true
+	c.kind, c.copiesByAssignment = mapKind, true
 	key, value := asMap(reflect.New(c.typ).Elem()).types()
 	c.key, err = compile(key, "the key of "+path, outer)
 	if err != nil {
@@ -163,8 +163,8 @@ func (c *codec) compileMap(path string, outer []reflect.Type) (err error) {
 // compileStruct completes the codec of a struct with those of its fields. See compile for the
 // arguments.
 func (c *codec) compileStruct(path string, outer []reflect.Type) error {
-	// An assignment is a complete copy of the struct (isFlat) if that holds for all its fields.
-	c.kind, c.isFlat = structKind, true
+	// An assignment is a complete copy of the struct if that holds for all its fields.
+	c.kind, c.copiesByAssignment = structKind, true
 	for i := range c.typ.NumField() {
 		f := c.typ.Field(i)
 		if !f.IsExported() {
@@ -183,7 +183,7 @@ func (c *codec) compileStruct(path string, outer []reflect.Type) error {
 			return err
 		}
 		c.fields = append(c.fields, field{part, name, string(appendString(nil, name)) + ":", i})
-		c.isFlat = c.isFlat && part.isFlat
+		c.copiesByAssignment = c.copiesByAssignment && part.copiesByAssignment
 	}
 	slices.SortFunc(c.fields, func(a, b field) int { return strings.Compare(a.name, b.name) })
 	return nil

@@ -84,7 +84,7 @@ func checkRoundTrip(t *testing.T, v everything) {
 	c, data := codecFor[everything](), encoded(v)
 	var got everything
 	d := decoder{scanner{src: iotest.OneByteReader(bytes.NewReader(data)), buf: make([]byte, 8)}}
-	if d.value(c, valueAt(&got)); d.end() != nil || !json.Valid(data) {
+	if d.value(c, valueAt(&got)); d.expectEnd() != nil || !json.Valid(data) {
 		t.Fatalf("%s is no valid encoding: %v", data, d.err)
 	}
 	copied := copyOf(c, v)

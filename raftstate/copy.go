@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// copyOf returns a deep copy of v, whose type is described by c. A type is flat (c.isFlat) if an
-// assignment already makes such a copy.
+// copyOf returns a deep copy of v, whose type is described by c.
 func copyOf[T any](c *codec, v T) T {
-	if c.isFlat {
+	if c.copiesByAssignment {
 		return v
 	}
-	copied := new(T) // The address of v would move v to the heap for flat types too.
+	// Taking the address of v instead would move v to the heap even if an assignment suffices.
+	copied := new(T)
 	*copied = v
-	c.detach(valueAt(copied))
+	c.deepCopyInPlace(valueAt(copied))
 	return *copied
 }
 
@@ -22,16 +22,15 @@ func copyOf[T any](c *codec, v T) T {
 func copyAny(c *codec, v reflect.Value) reflect.Value {
 	copied := reflect.New(c.typ).Elem()
 	copied.Set(v)
-	c.detach(copied)
+	c.deepCopyInPlace(copied)
 	return copied
 }
 
-// detach turns v, a shallow copy, into a deep copy in place. It replaces all memory that the
-// original could change, and drops all that the encoding lacks: time zones, monotonic clock
+// deepCopyInPlace turns v, a shallow copy, into a deep copy in place. It replaces all memory that
+// the original could change, and drops all that the encoding lacks: time zones, monotonic clock
 // readings, the bits of a NaN, and spare capacity.
-func (c *codec) detach(v reflect.Value) {
-	// For a flat type, the shallow copy is complete already.
-	if c.isFlat {
+func (c *codec) deepCopyInPlace(v reflect.Value) {
+	if c.copiesByAssignment {
 		return
 	}
 	switch c.kind {
@@ -44,7 +43,7 @@ func (c *codec) detach(v reflect.Value) {
 		*t = t.UTC()
 	case structKind:
 		for _, f := range c.fields {
-			f.detach(v.Field(f.index))
+			f.deepCopyInPlace(v.Field(f.index))
 		}
 	case sliceKind:
 		if v.Len() == 0 {
@@ -56,8 +55,8 @@ func (c *codec) detach(v reflect.Value) {
 		v.Set(fresh)
 		fallthrough
 	case arrayKind:
-		for i := 0; !c.elem.isFlat && i < v.Len(); i++ {
-			c.elem.detach(v.Index(i))
+		for i := 0; !c.elem.copiesByAssignment && i < v.Len(); i++ {
+			c.elem.deepCopyInPlace(v.Index(i))
 		}
 	}
 }

@@ -18,18 +18,18 @@ type decoder struct{ scanner }
 func decode(data []byte, c *codec, v reflect.Value) error {
 	d := decoder{scanner{unread: data}}
 	d.value(c, v)
-	return d.end()
+	return d.expectEnd()
 }
 
 // value reads the next value into v, which must be an addressable zero value.
 func (d *decoder) value(c *codec, v reflect.Value) {
 	switch c.kind {
 	case boolKind:
-		word := d.word()
-		v.SetBool(string(word) == "true")
-		d.check(v.Bool() || string(word) == "false", c, word)
+		token := d.unquoted()
+		v.SetBool(string(token) == "true")
+		d.check(v.Bool() || string(token) == "false", c, token)
 	case intKind, uintKind:
-		d.integer(c, v, d.word())
+		d.integer(c, v, d.unquoted())
 	case floatKind:
 		d.float(c, v)
 	case stringKind:
@@ -76,7 +76,7 @@ func (d *decoder) float(c *codec, v reflect.Value) {
 	if isQuoted {
 		token = d.quoted()
 	} else {
-		token = d.word()
+		token = d.unquoted()
 	}
 	f, err := strconv.ParseFloat(string(token), c.typ.Bits())
 	v.SetFloat(f)
@@ -135,19 +135,19 @@ func (d *decoder) list(c *codec, v reflect.Value) {
 func (d *decoder) fields(c *codec, v reflect.Value) {
 	d.expect('{')
 	// Both the input and c.fields are sorted by name, and the input omits fields that are zero.
-	later := c.fields
+	remaining := c.fields
 	for i := 0; d.nextItem(i, '}'); i++ {
 		name := d.quoted()
-		for len(later) > 0 && later[0].name != string(name) {
-			later = later[1:]
+		for len(remaining) > 0 && remaining[0].name != string(name) {
+			remaining = remaining[1:]
 		}
-		if len(later) == 0 {
+		if len(remaining) == 0 {
 			d.fail("the type %s has no field %.40q here: run a newer binary, or put back a field that was removed or renamed", c.typ, name)
 			return
 		}
 		d.expect(':')
-		d.value(later[0].codec, v.Field(later[0].index))
-		later = later[1:]
+		d.value(remaining[0].codec, v.Field(remaining[0].index))
+		remaining = remaining[1:]
 	}
 }
 

@@ -20,9 +20,9 @@ type encoder struct {
 	dst io.Writer // If dst is set, it receives the buffer whenever that is full.
 	err error     // The first error of dst.
 
-	// omitsReasons leaves out the texts and names of commands' errors, which may differ between
-	// binaries. It is set if the output is hashed to compare the servers' states.
-	omitsReasons bool
+	// omitsErrorDetails leaves out the texts and names of commands' errors, which may differ
+	// between binaries. It is set if the output is hashed to compare the servers' states.
+	omitsErrorDetails bool
 }
 
 // flushSize is the number of bytes that an encoder collects for one write.
@@ -92,18 +92,18 @@ func (e *encoder) list(c *codec, v reflect.Value) {
 }
 
 // fields encodes a struct. It omits zero fields, so that a new field changes no bytes until a
-// command sets it. For a digest (omitsReasons) it also omits the texts and names of commands'
-// errors, which may differ between binaries.
+// command sets it. For a digest it also omits the texts and names of commands' errors, which may
+// differ between binaries.
 func (e *encoder) fields(c *codec, v reflect.Value) {
 	e.byte('{')
 	written := 0
 	for _, f := range c.fields {
 		part := v.Field(f.index)
-		if f.isZero(part) || e.omitsReasons && f.typ == reflect.TypeFor[reason]() {
+		if f.isZero(part) || e.omitsErrorDetails && f.typ == reflect.TypeFor[reason]() {
 			continue
 		}
 		e.beginItem(written)
-		e.buf = append(e.buf, f.label...)
+		e.buf = append(e.buf, f.jsonKey...)
 		e.value(f.codec, part)
 		written++
 	}

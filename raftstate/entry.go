@@ -39,48 +39,48 @@ type entry struct {
 var (
 	envelopeCodec = codecFor[envelope]()
 
-	// forgetKey is the built-in command that ends the time for which CallOnce keeps a key. Its name
-	// is empty, and its input is the key.
-	forgetKey = &commandType{input: codecFor[string]()}
+	// expireKeyCommand is the built-in command that ends the time for which CallOnce keeps a key.
+	// Its name is empty, and its input is the key.
+	expireKeyCommand = &commandType{input: codecFor[string]()}
 )
 
 // entryPrefix returns the bytes with which each log entry of a service begins: the opening bracket
 // of a JSON array, the service's quoted name, and a comma.
 func entryPrefix(service string) []byte { return append(appendString([]byte{'['}, service), ',') }
 
-// encode returns the command's name and its value input as JSON, separated by a comma. These bytes
-// are the body of the command's log entry. The input must be addressable.
-func (t *commandType) encode(input reflect.Value) []byte {
+// encodeBody returns the command's name and its value input as JSON, separated by a comma. These
+// bytes are the body of the command's log entry. The input must be addressable.
+func (t *commandType) encodeBody(input reflect.Value) []byte {
 	e := encoder{buf: appendString(make([]byte, 0, 128), t.name)}
 	e.byte(',')
 	e.value(t.input, input)
 	return e.buf
 }
 
-// frame returns the data of a log entry, ["service","command",input,envelope]. body is the encoded
-// name and input of the command, and env identifies the call or timer behind the entry.
-func (c *catalog) frame(body []byte, env envelope) []byte {
+// encodeEntry returns the data of a log entry, ["service","command",input,envelope]. body is the
+// encoded name and input of the command, and env identifies the call or timer behind the entry.
+func (c *catalog) encodeEntry(body []byte, env envelope) []byte {
 	const envelopeSize = 80 // The size is typical, and only saves allocations.
-	e := encoder{buf: make([]byte, 0, len(c.prefix)+len(body)+envelopeSize)}
-	e.buf = append(append(e.buf, c.prefix...), body...)
+	e := encoder{buf: make([]byte, 0, len(c.entryPrefix)+len(body)+envelopeSize)}
+	e.buf = append(append(e.buf, c.entryPrefix...), body...)
 	e.byte(',')
 	e.value(envelopeCodec, valueAt(&env))
 	e.byte(']')
 	return e.buf
 }
 
-// parse decodes a log entry, ["service","command",input,envelope], whose beginning with the
+// decodeEntry decodes a log entry, ["service","command",input,envelope], whose beginning with the
 // service's name the caller has checked. The envelope identifies the call or timer behind the
 // entry.
-func (c *catalog) parse(data []byte) (*entry, error) {
-	data = data[len(c.prefix):]
+func (c *catalog) decodeEntry(data []byte) (*entry, error) {
+	data = data[len(c.entryPrefix):]
 	d, e := decoder{scanner{unread: data}}, new(entry)
 	name := d.quoted()
 	e.command = c.byName[string(name)]
 	// The empty name is that of the built-in command that forgets a key of CallOnce. Only a timer
 	// may run it.
 	if len(name) == 0 {
-		e.command = forgetKey
+		e.command = expireKeyCommand
 	}
 	if e.command == nil {
 		d.fail("this binary has no command %.40q: run a binary that has it", name)
@@ -93,8 +93,8 @@ func (c *catalog) parse(data []byte) (*entry, error) {
 	d.expect(',')
 	d.value(envelopeCodec, valueAt(&e.envelope))
 	d.expect(']')
-	if e.command == forgetKey && e.Timer == "" {
+	if e.command == expireKeyCommand && e.Timer == "" {
 		d.fail("the command has no name")
 	}
-	return e, d.end()
+	return e, d.expectEnd()
 }

@@ -147,7 +147,7 @@ func emptyFSM[S any](m *Machine[S]) *fsm[S] { return newFSM(m, hclog.NewNullLogg
 
 func (c *catalog) entryOf(command any, env envelope) []byte {
 	t := c.byType[reflect.TypeOf(command)]
-	return c.frame(t.encode(copyAny(t.input, reflect.ValueOf(command))), env)
+	return c.encodeEntry(t.encodeBody(copyAny(t.input, reflect.ValueOf(command))), env)
 }
 
 // applyNext applies data at the next index.

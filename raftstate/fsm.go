@@ -20,9 +20,10 @@ type fsm[S any] struct {
 	machine *Machine[S]
 	logger  hclog.Logger
 	current atomic.Pointer[view[S]]
-	// alarms holds this server's deadlines for the timers, and watchers wakes the callers of Wait.
-	alarms   *alarms
-	watchers watchers
+	// schedule holds this server's deadlines for the timers, and notifier wakes the callers of
+	// Wait.
+	schedule *schedule
+	notifier changeNotifier
 
 	// afterRestore is called after each Restore, to start waiting for the snapshot's commit.
 	afterRestore atomic.Pointer[func()] // The function is nil before the node runs.
@@ -31,13 +32,14 @@ type fsm[S any] struct {
 // A view is the replicated data as readers see it at one moment. It never changes.
 type view[S any] struct {
 	image[S]
-	// restoration tracks whether the snapshot of the last FSM.Restore is committed.
-	restoration *restoration[S] // The last restore before the view; nil if there was none.
+	// lastRestore tracks whether the snapshot of the last FSM.Restore is committed. It is nil if
+	// there was no restore before the view.
+	lastRestore *restoreStatus[S]
 }
 
 // newFSM returns a state machine with an empty state and no timers.
 func newFSM[S any](m *Machine[S], logger hclog.Logger) *fsm[S] {
-	f := &fsm[S]{machine: m, logger: logger, alarms: newAlarms()}
+	f := &fsm[S]{machine: m, logger: logger, schedule: newSchedule()}
 	f.current.Store(new(view[S]))
 	return f
 }
@@ -47,29 +49,29 @@ func newFSM[S any](m *Machine[S], logger hclog.Logger) *fsm[S] {
 // panic of the command halts the node.
 func (f *fsm[S]) Apply(l *raft.Log) any {
 	// A restored snapshot is hidden from Replica.Local until it is known to be committed.
-	f.current.Load().restoration.commit() // A committed entry commits its snapshot too.
-	if !bytes.HasPrefix(l.Data, f.machine.prefix) {
+	f.current.Load().lastRestore.markCommitted() // A committed entry commits its snapshot too.
+	if !bytes.HasPrefix(l.Data, f.machine.entryPrefix) {
 		return f.applyForeign(l)
 	}
-	e, err := f.machine.parse(l.Data)
+	e, err := f.machine.decodeEntry(l.Data)
 	if err != nil {
 		return raft.Halt(fmt.Errorf("raftstate: %w", err))
 	}
 	next := *f.current.Load()
-	s := step[S]{machine: f.machine, image: &next.image, entry: e, index: l.Index, time: l.AppendedAt}
-	response, failure := s.apply()
+	a := entryApplier[S]{machine: f.machine, image: &next.image, entry: e, index: l.Index, time: l.AppendedAt}
+	response, failure := a.apply()
 	if failure != nil {
 		f.logger.Error("a committed command has panicked", "index", l.Index, "error", failure, "stack", string(failure.stack),
 			"hint", "start a binary that mends the panic; it continues with this command")
 		return raft.Halt(failure)
 	}
 	if result, ok := response.(*outcome); ok && result.Rejected && e.Timer != "" {
-		f.logger.Warn("the command of a timer was rejected", "index", l.Index, "timer", strings.TrimPrefix(e.Timer, afterPrefix),
+		f.logger.Warn("the command of a timer was rejected", "index", l.Index, "timer", strings.TrimPrefix(e.Timer, userTimerPrefix),
 			"command", e.command.name, "error", result.Reason.Text)
 	}
 	f.current.Store(&next)
-	f.alarms.change(l.Index, s.timers)
-	f.watchers.notify()
+	f.schedule.applyChanges(l.Index, a.timerChanges)
+	f.notifier.notify()
 	return response
 }
 
@@ -115,14 +117,14 @@ func (f *fsm[S]) Restore(r io.ReadCloser) error {
 	}
 	// The snapshot may be a backup that is not committed yet. Until it is, Replica.Local returns
 	// the last committed state, so keep that. afterRestore starts the wait for the commit.
-	restored, before := new(restoration[S]), *f.current.Load().committed()
-	restored.before.Store(&before)
-	f.current.Store(&view[S]{img, restored})
+	restore, previous := new(restoreStatus[S]), *f.current.Load().committedState()
+	restore.previousState.Store(&previous)
+	f.current.Store(&view[S]{img, restore})
 	if after := f.afterRestore.Load(); after != nil {
 		(*after)()
 	}
-	f.alarms.reset(img.Timers)
-	f.watchers.notify()
+	f.schedule.replaceAll(img.Timers)
+	f.notifier.notify()
 	return nil
 }
 

@@ -76,7 +76,7 @@ func TestRestoreLeavesNothing(t *testing.T) {
 	must(t, f.restore(goldenSnapshot))
 	must(t, f.restore(empty))
 	same(t, f.snapshot(), empty)
-	same(t, f.alarms.lanes, [laneCount]alarmQueue{})
+	same(t, f.schedule.queues, [queueCount]timerHeap{})
 }
 
 func TestRejectedCommandChangesNothing(t *testing.T) {

@@ -26,7 +26,7 @@ type image[S any] struct {
 	// Calls records the outcomes of recent calls, so that a repeated proposal runs only once.
 	Calls  sessions
 	Keys   Map[string, keyRecord] // The calls of CallOnce, by key.
-	Timers Map[string, timer]     // The pending timers, by afterPrefix+name or oncePrefix+key.
+	Timers Map[string, timer]     // The pending timers, by kind and name, as in "after:lease".
 }
 
 // A keyRecord holds the command's hash and the outcome of the first call of CallOnce with a key.
@@ -38,8 +38,8 @@ type keyRecord struct {
 
 // These prefixes keep the timers of Tx.After apart from those that forget the keys of CallOnce.
 const (
-	afterPrefix = "after:"
-	oncePrefix  = "once:"
+	userTimerPrefix = "after:"
+	keyExpiryPrefix = "once:"
 )
 
 // A timer is a command that is due after a delay.
@@ -73,7 +73,7 @@ func (c *catalog) snapshotPrefix() []byte {
 // writeImage writes the replicated data img as a snapshot, or as the input of a digest. The latter
 // lacks the texts and names of commands' errors, which may differ between binaries.
 func (m *Machine[S]) writeImage(w io.Writer, img *image[S], isDigest bool) error {
-	e := encoder{buf: m.snapshotPrefix(), dst: w, omitsReasons: isDigest}
+	e := encoder{buf: m.snapshotPrefix(), dst: w, omitsErrorDetails: isDigest}
 	e.value(codecFor[image[S]](), valueAt(img))
 	e.byte(']')
 	return e.flush()
@@ -89,52 +89,53 @@ func (m *Machine[S]) readImage(r io.Reader) (img image[S], err error) {
 		return img, err
 	}
 	if len(start) > 0 && bytes.HasPrefix(prefix, start) {
-		return img, errCutOff
+		return img, errTruncated
 	}
 	if !bytes.HasPrefix(start, prefix) {
 		return img, fmt.Errorf("the snapshot is not of the service %q in the format %s, but begins with %#q: "+
 			"use a directory or backup of this service", m.service, format, start)
 	}
 	_, _ = src.Discard(len(prefix)) // The prefix is buffered, so Discard cannot fail.
-	// unfinishedReader turns the end of the input into errCutOff.
-	d := decoder{scanner{src: unfinishedReader{src}, buf: make([]byte, 16<<10)}}
+	// A noEOFReader turns the end of the input into errTruncated.
+	d := decoder{scanner{src: noEOFReader{src}, buf: make([]byte, 16<<10)}}
 	d.value(codecFor[image[S]](), valueAt(&img))
 	d.expect(']')
-	if errors.Is(d.err, errCutOff) {
+	if errors.Is(d.err, errTruncated) {
 		return img, d.err
 	}
 	d.src = src // The input may end here.
-	if err := d.end(); err != nil {
+	if err := d.expectEnd(); err != nil {
 		return img, fmt.Errorf("the snapshot is unreadable, damaged or of another version: %w", err)
 	}
 	if img.Version > m.version {
 		return img, fmt.Errorf("the snapshot needs version %d of the service, and this binary has version %d: run a newer binary", img.Version, m.version)
 	}
 	for name, t := range img.Timers.tree.All {
-		if !strings.HasPrefix(name, afterPrefix) && !strings.HasPrefix(name, oncePrefix) {
+		if !strings.HasPrefix(name, userTimerPrefix) && !strings.HasPrefix(name, keyExpiryPrefix) {
 			return img, fmt.Errorf("the timer %.40q is of an unknown kind", name)
 		}
-		if _, err := m.parse(m.timerEntry(name, t)); err != nil {
+		if _, err := m.decodeEntry(m.timerEntry(name, t)); err != nil {
 			return img, fmt.Errorf("the timer %.40q cannot fire: %w", name, err)
 		}
 	}
 	return img, nil
 }
 
-var errCutOff = fmt.Errorf("the snapshot is cut off: %w", io.ErrUnexpectedEOF)
+var errTruncated = fmt.Errorf("the snapshot is cut off: %w", io.ErrUnexpectedEOF)
 
-// An unfinishedReader reads a part of a snapshot in which the input must not end, and turns io.EOF
-// into errCutOff. A truncated value would otherwise be mistaken for an invalid one.
-type unfinishedReader struct{ src *bufio.Reader }
+// A noEOFReader reads a part of a snapshot in which the input must not end, and turns io.EOF into
+// errTruncated. A truncated value would otherwise be mistaken for an invalid one.
+type noEOFReader struct{ src *bufio.Reader }
 
-// Read reads from a snapshot that must have more bytes, and returns errCutOff in place of io.EOF.
-func (r unfinishedReader) Read(p []byte) (int, error) {
+// Read reads from a snapshot that must have more bytes, and returns errTruncated in place of
+// io.EOF.
+func (r noEOFReader) Read(p []byte) (int, error) {
 	n, err := r.src.Read(p)
 	switch {
 	case err != io.EOF:
 		return n, err
 	case n == 0:
-		return 0, errCutOff
+		return 0, errTruncated
 	}
 	return n, nil
 }
@@ -142,5 +143,5 @@ func (r unfinishedReader) Read(p []byte) (int, error) {
 // timerEntry returns the data of the log entry that fires the timer t. The entry carries t.Set, the
 // log index that has set the timer, so that it cannot fire a later timer of the same name.
 func (c *catalog) timerEntry(name string, t *timer) []byte {
-	return c.frame([]byte(t.Body), envelope{Timer: name, Set: t.Set})
+	return c.encodeEntry([]byte(t.Body), envelope{Timer: name, Set: t.Set})
 }

@@ -65,7 +65,7 @@ func (f insideFSM[S]) Call(command any, seq uint64) (string, []byte, error) {
 	const inFlight = 64 // A call that this many others have overtaken counts as returned.
 	// Done lets the state machine drop the recorded outcomes of the calls with lower numbers.
 	env := envelope{From: "test", Seq: seq, Done: seq - min(seq, inFlight)}
-	return t.name, f.machine.frame(t.encode(copyAny(t.input, reflect.ValueOf(command))), env), nil
+	return t.name, f.machine.encodeEntry(t.encodeBody(copyAny(t.input, reflect.ValueOf(command))), env), nil
 }
 
 // Timer returns the name of a pending timer's command, and the log entry that fires the timer.
@@ -88,12 +88,12 @@ func (f insideFSM[S]) Timer(choice int) (string, []byte) {
 // if that wraps no error of NewRejection, so that callers could not identify it. In all other
 // cases, even for a panic or an unreadable entry, it returns nil.
 func (f insideFSM[S]) Try(data []byte) error {
-	e, err := f.machine.parse(data)
+	e, err := f.machine.decodeEntry(data)
 	if err != nil {
 		return nil
 	}
 	img := &f.current.Load().image
-	t, failure := f.machine.run(img, e.command, e.input, img.Index+1, time.Now())
+	t, failure := f.machine.runOnCopy(img, e.command, e.input, img.Index+1, time.Now())
 	if failure != nil || t.err == nil || len(t.rejection.Reason.Names) > 0 {
 		return nil
 	}

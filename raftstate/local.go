@@ -13,63 +13,66 @@ import (
 // that of a restore which is not committed: Local then returns the state from before the restore.
 func (r *Replica[S]) Local() S {
 	v := r.fsm.current.Load()
-	// A fallback, the state from before the last restore, exists until that restore is known to be
-	// committed. Check again, with a cancelled context so as not to wait.
-	if v.restoration.fallback() != nil {
-		ended, cancel := context.WithCancel(context.Background())
+	// The last restore may have been committed by now. Check, with a cancelled context so as not to
+	// wait.
+	if v.lastRestore.previousStateIfUncommitted() != nil {
+		cancelled, cancel := context.WithCancel(context.Background())
 		cancel()
-		r.confirm(ended, v.restoration)
+		r.awaitRestoreCommit(cancelled, v.lastRestore)
 	}
-	return copyOf(r.fsm.machine.state, *v.committed())
+	return copyOf(r.fsm.machine.state, *v.committedState())
 }
 
-// A restoration tracks whether the snapshot of one call of FSM.Restore is committed. The snapshot
+// A restoreStatus tracks whether the snapshot of one call of FSM.Restore is committed. The snapshot
 // may be a backup that no majority has yet, and Local must not show it until then.
-type restoration[S any] struct {
-	// before is the last committed state; nil once the snapshot is known to be committed.
-	before atomic.Pointer[S]
+type restoreStatus[S any] struct {
+	// previousState is the last committed state. It becomes nil once the snapshot is known to be
+	// committed.
+	previousState atomic.Pointer[S]
 }
 
-// fallback returns the state from before the restore while the restored snapshot is not known to be
-// committed. Afterwards, and for a nil receiver, it returns nil.
-func (r *restoration[S]) fallback() *S {
+// previousStateIfUncommitted returns the state from before the restore while the restored snapshot
+// is not known to be committed. Afterwards, and for a nil receiver, it returns nil.
+func (r *restoreStatus[S]) previousStateIfUncommitted() *S {
 	if r == nil {
 		return nil
 	}
-	return r.before.Load()
+	return r.previousState.Load()
 }
 
-// commit records that the restored snapshot is committed, and frees the state from before the
-// restore. The receiver may be nil.
-func (r *restoration[S]) commit() {
-	if r.fallback() != nil {
-		r.before.Store(nil)
+// markCommitted records that the restored snapshot is committed, and frees the state from before
+// the restore. The receiver may be nil.
+func (r *restoreStatus[S]) markCommitted() {
+	if r.previousStateIfUncommitted() != nil {
+		r.previousState.Store(nil)
 	}
 }
 
-// committed returns the state in v, unless that comes from a restored snapshot which is not yet
-// known to be committed. It then returns the state from before the restore.
-func (v *view[S]) committed() *S { return cmp.Or(v.restoration.fallback(), &v.State) }
+// committedState returns the state in v, unless that comes from a restored snapshot which is not
+// yet known to be committed. It then returns the state from before the restore.
+func (v *view[S]) committedState() *S {
+	return cmp.Or(v.lastRestore.previousStateIfUncommitted(), &v.State)
+}
 
-// confirm waits until the snapshot that FSM.Restore has loaded is committed, or ctx is done. If it
-// is committed, and no other restore has followed, Local returns the restored state from then on,
-// in place of the state from before the restore.
-func (r *Replica[S]) confirm(ctx context.Context, restored *restoration[S]) {
+// awaitRestoreCommit waits until the snapshot that FSM.Restore has loaded is committed, or ctx is
+// done. If it is committed, and no other restore has followed, Local returns the restored state
+// from then on, in place of the state from before the restore.
+func (r *Replica[S]) awaitRestoreCommit(ctx context.Context, restore *restoreStatus[S]) {
 	// WaitApplied blocks, whatever the index, while the FSM may hold an uncommitted state.
-	if r.Node.WaitApplied(ctx, 1) == nil && r.fsm.current.Load().restoration == restored {
-		restored.commit()
+	if r.Node.WaitApplied(ctx, 1) == nil && r.fsm.current.Load().lastRestore == restore {
+		restore.markCommitted()
 	}
 }
 
-// confirmRestores starts a goroutine after each FSM.Restore, including one that has happened
+// watchRestoreCommits starts a goroutine after each FSM.Restore, including one that has happened
 // already, to wait until the snapshot is committed. The state from before the restore, which Local
 // shows meanwhile, is thus freed as soon as possible.
-func (r *Replica[S]) confirmRestores() {
-	confirmLast := func() {
-		if restored := r.fsm.current.Load().restoration; restored.fallback() != nil {
-			go r.confirm(context.Background(), restored)
+func (r *Replica[S]) watchRestoreCommits() {
+	watchLast := func() {
+		if restore := r.fsm.current.Load().lastRestore; restore.previousStateIfUncommitted() != nil {
+			go r.awaitRestoreCommit(context.Background(), restore)
 		}
 	}
-	r.fsm.afterRestore.Store(&confirmLast)
-	confirmLast()
+	r.fsm.afterRestore.Store(&watchLast)
+	watchLast()
 }

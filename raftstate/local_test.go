@@ -43,7 +43,7 @@ func TestLocalHidesAnUncommittedRestore(t *testing.T) {
 		must(t, c.restore(leader, snapshotWith(2)))
 		time.Sleep(time.Second)
 		same(t, c.at(leader+1).Local().N, int64(2))
-		if c.at(leader).fsm.current.Load().restoration.fallback() != nil {
+		if c.at(leader).fsm.current.Load().lastRestore.previousStateIfUncommitted() != nil {
 			t.Error("the state from before a committed restore is still in memory")
 		}
 		must(t, c.at(leader).Node.Snapshot().Error())

@@ -40,11 +40,11 @@ type Machine[S any] struct {
 // A catalog holds a service's name, its newest version and its commands. It is the part of a
 // Machine that does not depend on the type of the state.
 type catalog struct {
-	service string
-	prefix  []byte // Every entry of the service begins with these bytes.
-	version uint64
-	byName  map[string]*commandType
-	byType  map[reflect.Type]*commandType
+	service     string
+	entryPrefix []byte // Every entry of the service begins with these bytes.
+	version     uint64
+	byName      map[string]*commandType
+	byType      map[reflect.Type]*commandType
 }
 
 // A commandType describes one of a service's commands.
@@ -79,20 +79,20 @@ func define[S any](service string, versions []Commands) (*Machine[S], error) {
 		return nil, errors.New("the name of the service is empty")
 	}
 	stateType := reflect.TypeFor[S]()
-	state, err := compile(stateType, pathOf(stateType, "the state"), nil)
+	state, err := compile(stateType, nameInErrors(stateType, "the state"), nil)
 	if err != nil {
 		return nil, err
 	}
 	m := &Machine[S]{state: state, catalog: catalog{
-		service: service,
-		prefix:  entryPrefix(service),
-		byName:  map[string]*commandType{},
-		byType:  map[reflect.Type]*commandType{},
+		service:     service,
+		entryPrefix: entryPrefix(service),
+		byName:      map[string]*commandType{},
+		byType:      map[reflect.Type]*commandType{},
 	}}
 	for version, commands := range versions {
 		m.version = uint64(version)
 		for _, name := range slices.Sorted(maps.Keys(commands)) {
-			if err := m.add(name, reflect.TypeOf(commands[name]), stateType); err != nil {
+			if err := m.addCommand(name, reflect.TypeOf(commands[name]), stateType); err != nil {
 				return nil, err
 			}
 		}
@@ -100,8 +100,9 @@ func define[S any](service string, versions []Commands) (*Machine[S], error) {
 	return m, nil
 }
 
-// add checks the command type t, and registers it under a name as part of the newest version.
-func (c *catalog) add(name string, t, state reflect.Type) error {
+// addCommand checks the command type t, and registers it under a name as part of the newest
+// version.
+func (c *catalog) addCommand(name string, t, state reflect.Type) error {
 	switch {
 	case name == "":
 		return fmt.Errorf("the name of the command %v is empty", t)
@@ -137,9 +138,9 @@ func isApply(f, state reflect.Type) bool {
 	return takesStateAndTx && f.NumOut() == 2 && f.Out(1) == reflect.TypeFor[error]()
 }
 
-// pathOf returns the name by which errors refer to t: the type's own name if t is a named struct
-// other than a Map, and otherwise role, a description such as "the state".
-func pathOf(t reflect.Type, role string) string {
+// nameInErrors returns the name by which errors refer to t: the type's own name if t is a named
+// struct other than a Map, and otherwise role, a description such as "the state".
+func nameInErrors(t reflect.Type, role string) string {
 	if t.Kind() != reflect.Struct || t.Name() == "" || isMap(t) {
 		return role
 	}

@@ -40,8 +40,8 @@ func (m Map[K, V]) Get(key K) (value V, ok bool) {
 // contains a pointer, a Go map or an int. The section "Values" of the package comment has the
 // rules.
 func (m *Map[K, V]) Set(key K, value V) {
-	codecFor[V]().detach(valueAt(&value))
-	m.put(key, &value)
+	codecFor[V]().deepCopyInPlace(valueAt(&value))
+	m.setWithoutCopy(key, &value)
 }
 
 // Delete removes the key, if m has it.
@@ -50,22 +50,22 @@ func (m *Map[K, V]) Delete(key K) { m.tree = m.tree.Without(key) }
 // All yields the keys in ascending order, with copies of their values. The loop may change m, and
 // does not see those changes.
 func (m Map[K, V]) All() iter.Seq2[K, V] {
-	return func(yield func(K, V) bool) { m.tree.All(copying(yield)) }
+	return func(yield func(K, V) bool) { m.tree.All(withValueCopies(yield)) }
 }
 
 // From is like [Map.All], and starts at the first key that is not below the given key.
 func (m Map[K, V]) From(key K) iter.Seq2[K, V] {
-	return func(yield func(K, V) bool) { m.tree.From(key, copying(yield)) }
+	return func(yield func(K, V) bool) { m.tree.From(key, withValueCopies(yield)) }
 }
 
 // Backward is like [Map.All], in descending order.
 func (m Map[K, V]) Backward() iter.Seq2[K, V] {
-	return func(yield func(K, V) bool) { m.tree.Backward(nil, copying(yield)) }
+	return func(yield func(K, V) bool) { m.tree.Backward(nil, withValueCopies(yield)) }
 }
 
 // BackwardFrom is like [Map.Backward], and starts at the last key that is not above the given key.
 func (m Map[K, V]) BackwardFrom(key K) iter.Seq2[K, V] {
-	return func(yield func(K, V) bool) { m.tree.Backward(&key, copying(yield)) }
+	return func(yield func(K, V) bool) { m.tree.Backward(&key, withValueCopies(yield)) }
 }
 
 // String formats m as package fmt formats a Go map.
@@ -87,11 +87,12 @@ func (m *Map[K, V]) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-// put stores a value without copying it. The value must never change afterwards.
-func (m *Map[K, V]) put(key K, value *V) { m.tree = m.tree.With(key, value) }
+// setWithoutCopy stores a value without copying it. The value must never change afterwards.
+func (m *Map[K, V]) setWithoutCopy(key K, value *V) { m.tree = m.tree.With(key, value) }
 
-// copying wraps yield, so that it gets a deep copy of each value that a Map stores by pointer.
-func copying[K, V any](yield func(K, V) bool) func(K, *V) bool {
+// withValueCopies wraps yield, so that it gets a deep copy of each value that a Map stores by
+// pointer.
+func withValueCopies[K, V any](yield func(K, V) bool) func(K, *V) bool {
 	c := codecFor[V]()
 	return func(key K, value *V) bool { return yield(key, copyOf(c, *value)) }
 }

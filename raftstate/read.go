@@ -32,15 +32,15 @@ func (r *Replica[S]) Read(ctx context.Context) (state S, err error) {
 // returns its error and no state. A long poll can then call Read with a new context, to tell an
 // unchanged state from a lost leader.
 func (r *Replica[S]) Wait(ctx context.Context, done func(S) bool) (none S, err error) {
-	watchers := &r.fsm.watchers
-	watchers.count.Add(1)
-	defer watchers.count.Add(-1)
+	notifier := &r.fsm.notifier
+	notifier.numWaiters.Add(1)
+	defer notifier.numWaiters.Add(-1)
 	index, err := r.Node.ReadIndex(ctx)
 	if err != nil {
 		return none, err
 	}
 	for {
-		changed := watchers.next()
+		changed := notifier.nextChange()
 		if state, err := r.stateAfter(ctx, index); err != nil || done(state) {
 			return state, err
 		}
@@ -61,60 +61,60 @@ func (r *Replica[S]) Wait(ctx context.Context, done func(S) bool) (none S, err e
 // restore has happened meanwhile.
 func (r *Replica[S]) stateAfter(ctx context.Context, index uint64) (none S, err error) {
 	for {
-		restored := r.fsm.current.Load().restoration
+		restore := r.fsm.current.Load().lastRestore
 		if err := r.Node.WaitApplied(ctx, index); err != nil {
 			return none, err
 		}
-		if v := r.fsm.current.Load(); v.restoration == restored {
+		if v := r.fsm.current.Load(); v.lastRestore == restore {
 			return copyOf(r.fsm.machine.state, v.State), nil
 		}
 	}
 }
 
-// Wakeups are delayed in proportion to the number of watchers. That bounds the share of the CPU
-// that watchers take from writes.
+// Wakeups are delayed in proportion to the number of waiters. That bounds the share of the CPU that
+// waiters take from writes.
 const (
-	delayPerWatcher = 20 * time.Microsecond
-	maxWatcherDelay = time.Second
+	delayPerWaiter = 20 * time.Microsecond
+	maxWakeupDelay = time.Second
 )
 
-// watchers wakes the callers of Wait, on a goroutine other than that of Apply.
-type watchers struct {
-	// count is the number of running calls of Wait. The delay of a wakeup grows with it.
-	count atomic.Int64
+// A changeNotifier wakes the callers of Wait, on a goroutine other than that of Apply.
+type changeNotifier struct {
+	// numWaiters is the number of running calls of Wait. The delay of a wakeup grows with it.
+	numWaiters atomic.Int64
 
-	mu        sync.Mutex
-	changed   chan struct{} // The channel is nil if no watcher has asked since the last wakeup.
-	isPending bool          // A wakeup is scheduled.
+	mu                sync.Mutex
+	changed           chan struct{} // The channel is nil from a wakeup until a waiter asks.
+	isWakeupScheduled bool
 }
 
-// next returns a channel that is closed soon after the next change of the state. A wakeup that is
-// still pending for an earlier change closes it too.
-func (w *watchers) next() <-chan struct{} {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.changed == nil {
-		w.changed = make(chan struct{})
+// nextChange returns a channel that is closed soon after the next change of the state. A wakeup
+// that is still pending for an earlier change closes it too.
+func (n *changeNotifier) nextChange() <-chan struct{} {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.changed == nil {
+		n.changed = make(chan struct{})
 	}
-	return w.changed
+	return n.changed
 }
 
 // notify schedules a wakeup for a change that has been published. The delay grows with the number
 // of callers of Wait, which bounds the CPU time that they take from writes.
-func (w *watchers) notify() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.changed != nil && !w.isPending {
-		w.isPending = true
-		time.AfterFunc(min(time.Duration(w.count.Load())*delayPerWatcher, maxWatcherDelay), w.wake)
+func (n *changeNotifier) notify() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.changed != nil && !n.isWakeupScheduled {
+		n.isWakeupScheduled = true
+		time.AfterFunc(min(time.Duration(n.numWaiters.Load())*delayPerWaiter, maxWakeupDelay), n.wake)
 	}
 }
 
 // wake wakes all callers of Wait that wait for a change.
-func (w *watchers) wake() {
-	w.mu.Lock()
-	changed := w.changed
-	w.changed, w.isPending = nil, false
-	w.mu.Unlock()
+func (n *changeNotifier) wake() {
+	n.mu.Lock()
+	changed := n.changed
+	n.changed, n.isWakeupScheduled = nil, false
+	n.mu.Unlock()
 	close(changed)
 }

@@ -74,22 +74,22 @@ type reason struct {
 // rejectionOf returns the stored form of a command's error: its text, and the sorted names that
 // [NewRejection] has given to the error and to those that it wraps.
 func rejectionOf(err error) *outcome {
-	names := namesOf(err)
+	names := rejectionNames(err)
 	slices.Sort(names)
 	return &outcome{Rejected: true, Reason: reason{slices.Compact(names), err.Error()}}
 }
 
-// namesOf returns, in a new slice, the names that [NewRejection] has given to err and to all errors
-// that err wraps.
-func namesOf(err error) (names []string) {
+// rejectionNames returns, in a new slice, the names that [NewRejection] has given to err and to all
+// errors that err wraps.
+func rejectionNames(err error) (names []string) {
 	switch err := err.(type) {
 	case *rejection:
 		return slices.Clone(err.names)
 	case interface{ Unwrap() error }:
-		return namesOf(err.Unwrap())
+		return rejectionNames(err.Unwrap())
 	case interface{ Unwrap() []error }:
 		for _, wrapped := range err.Unwrap() {
-			names = append(names, namesOf(wrapped)...)
+			names = append(names, rejectionNames(wrapped)...)
 		}
 	}
 	return names

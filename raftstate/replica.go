@@ -20,8 +20,8 @@ type Replica[S any] struct {
 	// command, but halt if it is the first in their log.
 	Node *raftnode.Node
 
-	fsm    *fsm[S]
-	caller *caller
+	fsm   *fsm[S]
+	calls *callTracker
 }
 
 // Open starts a server, as [raftnode.Open] does, and returns without waiting for a leader. The
@@ -76,9 +76,9 @@ func (m *Machine[S]) start(logger hclog.Logger, open func(raft.FSM) (*raftnode.N
 			"set raft.Config.Version to Machine.Version, for a group in raftgroups.Config.Tune", version, m.version)
 		return nil, errors.Join(err, node.Shutdown(context.Background()))
 	}
-	r := &Replica[S]{Node: node, fsm: f, caller: newCaller()}
+	r := &Replica[S]{Node: node, fsm: f, calls: newCallTracker()}
 	// A restored backup can be rolled back until it is committed, so Replica.Local waits for that.
-	r.confirmRestores()
+	r.watchRestoreCommits()
 	r.startTimers()
 	return r, nil
 }

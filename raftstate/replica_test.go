@@ -252,7 +252,7 @@ func TestTentativeRestore(t *testing.T) {
 	})
 }
 
-// Idle watchers cost nothing, and a stream of writes wakes 5,000 of them only every 100 ms.
+// Idle waiters cost nothing, and a stream of writes wakes 5,000 of them only every 100 ms.
 func TestManyWatchers(t *testing.T) {
 	const watchers, writes = 5000, 500
 	runCluster(t, bankMachine, 1, func(t *testing.T, c *cluster[bank]) {

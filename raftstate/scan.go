@@ -8,7 +8,7 @@ import (
 )
 
 // A scanner reads the tokens that an encoder writes, from memory or from a stream. After its first
-// error it behaves as if the input had ended, so callers check the error only once, with end.
+// error it behaves as if the input had ended, so callers check the error only once, with expectEnd.
 type scanner struct {
 	unread []byte
 	src    io.Reader // If src is set, it refills unread through buf.
@@ -25,8 +25,8 @@ func (s *scanner) fail(format string, args ...any) {
 	s.unread, s.src = nil, nil
 }
 
-// end returns the first error, or an error if any input is left.
-func (s *scanner) end() error {
+// expectEnd returns the first error, or an error if any input is left.
+func (s *scanner) expectEnd() error {
 	if s.fill() {
 		s.fail("found %.20q after the end", s.unread)
 	}
@@ -87,13 +87,13 @@ func (s *scanner) nextItem(i int, closing byte) bool {
 	return s.err == nil
 }
 
-// word reads a number or a boolean. The result is valid until the scanner's next call.
-func (s *scanner) word() []byte {
+// unquoted reads a number or a boolean. The result is valid until the scanner's next call.
+func (s *scanner) unquoted() []byte {
 	s.token = s.token[:0]
 	for s.fill() {
 		for i, b := range s.unread {
 			if b == ',' || b == ']' || b == '}' {
-				return s.finish(i, i)
+				return s.finishToken(i, i)
 			}
 		}
 		s.token, s.unread = append(s.token, s.unread...), nil
@@ -111,7 +111,7 @@ func (s *scanner) quoted() []byte {
 			i++
 		}
 		if i < len(s.unread) && s.unread[i] == '"' {
-			return s.finish(i, i+1)
+			return s.finishToken(i, i+1)
 		}
 		s.token, s.unread = append(s.token, s.unread[:i]...), s.unread[i:]
 		if bytes.HasPrefix(s.unread, []byte{'\\'}) {
@@ -121,10 +121,10 @@ func (s *scanner) quoted() []byte {
 	return nil
 }
 
-// finish completes a token with the first size bytes of s.unread, and returns it. It advances the
-// input by consumed bytes, which may include a closing quote. The token is copied only if an
+// finishToken completes a token with the first size bytes of s.unread, and returns it. It advances
+// the input by consumed bytes, which may include a closing quote. The token is copied only if an
 // earlier part of it is in s.token.
-func (s *scanner) finish(size, consumed int) []byte {
+func (s *scanner) finishToken(size, consumed int) []byte {
 	last := s.unread[:size]
 	s.unread = s.unread[consumed:]
 	if len(s.token) == 0 {

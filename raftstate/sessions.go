@@ -44,22 +44,22 @@ const (
 // *outcome, or a refusal if the call may have been applied before. It returns nil if the call is
 // new. A session is the record of one Replica's calls.
 func (s *sessions) lookUp(call *envelope, index uint64) any {
-	// Records of the calls that were applied up to the index horizon may have been evicted.
-	horizon := s.Horizon
-	if known := s.Sessions.tree.Get(call.From); known != nil {
-		horizon = known.Horizon
-		if recorded := known.Outcomes.tree.Get(call.Seq); recorded != nil {
+	// Horizon is the log index up to which the records of calls may have been evicted.
+	evictedUpTo := s.Horizon
+	if stored := s.Sessions.tree.Get(call.From); stored != nil {
+		evictedUpTo = stored.Horizon
+		if recorded := stored.Outcomes.tree.Get(call.Seq); recorded != nil {
 			return recorded
 		}
 		// The calls below Done have returned, and their outcomes were dropped.
-		if call.Seq < known.Done {
+		if call.Seq < stored.Done {
 			return refusedLate
 		}
 	}
 	// call.At is the last index that the caller had applied when the call began. Any entry of the
 	// call has a higher index.
 	switch {
-	case call.At < horizon:
+	case call.At < evictedUpTo:
 		return refusedEvicted
 	case call.At >= index:
 		return refusedAhead
@@ -74,10 +74,10 @@ func (s *sessions) record(call *envelope, index uint64, result *outcome) {
 	// A new session may have been evicted before, so its calls up to the log index s.Horizon may be
 	// unrecorded.
 	next := session{Horizon: s.Horizon}
-	if known := s.Sessions.tree.Get(call.From); known != nil {
-		next = *known
+	if stored := s.Sessions.tree.Get(call.From); stored != nil {
+		next = *stored
 	} else if s.Sessions.Len() >= maxSessions {
-		s.evict()
+		s.evictOldest()
 	}
 	next.Last, next.Done = index, max(next.Done, call.Done)
 	for seq := range next.Outcomes.tree.All {
@@ -86,31 +86,31 @@ func (s *sessions) record(call *envelope, index uint64, result *outcome) {
 		}
 		next.Outcomes.Delete(seq)
 	}
-	next.Outcomes.put(call.Seq, result)
-	s.Sessions.put(call.From, &next)
+	next.Outcomes.setWithoutCopy(call.Seq, result)
+	s.Sessions.setWithoutCopy(call.From, &next)
 }
 
-// evict drops the least recently used session. Of equally old sessions it takes the first by name.
-// It raises s.Horizon, the log index up to which the records of calls may be lost.
-func (s *sessions) evict() {
+// evictOldest drops the least recently used session. Of equally old sessions it takes the first by
+// name. It raises s.Horizon, the log index up to which the records of calls may be lost.
+func (s *sessions) evictOldest() {
 	var oldest *session
 	var oldestName string
-	for name, known := range s.Sessions.tree.All {
-		if oldest == nil || known.Last < oldest.Last {
-			oldest, oldestName = known, name
+	for name, stored := range s.Sessions.tree.All {
+		if oldest == nil || stored.Last < oldest.Last {
+			oldest, oldestName = stored, name
 		}
 	}
 	s.Sessions.Delete(oldestName)
 	s.Horizon = max(s.Horizon, oldest.Last)
 }
 
-// rewind lowers the log indexes in the records of calls to at most index. It is needed if the log
-// continues below the indexes that a restored snapshot has recorded. Every call would otherwise be
-// refused, because it began below Horizon, the index up to which records may have been evicted.
-func (s *sessions) rewind(index uint64) {
+// capIndexes lowers the log indexes in the records of calls to at most index. It is needed if the
+// log continues below the indexes that a restored snapshot has recorded. Every call would otherwise
+// be refused, because it began below Horizon, the index up to which records may have been evicted.
+func (s *sessions) capIndexes(index uint64) {
 	s.Horizon = min(s.Horizon, index)
-	for name, known := range s.Sessions.All() {
-		known.Last, known.Horizon = min(known.Last, index), min(known.Horizon, index)
-		s.Sessions.Set(name, known)
+	for name, stored := range s.Sessions.All() {
+		stored.Last, stored.Horizon = min(stored.Last, index), min(stored.Horizon, index)
+		s.Sessions.Set(name, stored)
 	}
 }

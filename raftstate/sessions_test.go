@@ -164,7 +164,7 @@ func TestLostAnswer(t *testing.T) {
 
 // A call whose only entry is refused begins anew, and a server that may lag catches up first.
 func TestCallOnLaggingServer(t *testing.T) {
-	for pause, wantEntries := range map[time.Duration]uint64{0: 2, 2 * currentFor: 1} {
+	for pause, wantEntries := range map[time.Duration]uint64{0: 2, 2 * assumeCurrentFor: 1} {
 		runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
 			leader := c.leader(0)
 			mustCall(c, leader+1, add{0})
@@ -241,7 +241,7 @@ func (m *model) judge(l *raft.Log, response any, count int64) {
 		return
 	}
 	m.index = l.Index
-	e, err := bankMachine.parse(l.Data)
+	e, err := bankMachine.decodeEntry(l.Data)
 	must(m.t, err)
 	first, isRepeated := m.first[e.envelope]
 	result, _ := response.(*outcome)

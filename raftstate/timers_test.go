@@ -52,7 +52,7 @@ func TestTimersAcrossFailover(t *testing.T) {
 	// The second cut hits entries in flight.
 	for _, cutAfter := range []time.Duration{10 * time.Second, 20*time.Second + 3*time.Millisecond} {
 		runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
-			const timers = 2 * fireBatch
+			const timers = 2 * timersPerBatch
 			leader, began := c.leader(0), time.Now()
 			for i := range timers {
 				mustCall(c, leader, plan{Name: fmt.Sprint(i), Delay: 20 * time.Second, Add: add{1}})
@@ -107,7 +107,7 @@ func checkLease(c *cluster[bank], leader int) {
 	c.t.Helper()
 	mustCall(c, leader, plan{Name: "lease", Delay: time.Second, Add: add{1}})
 	time.Sleep(time.Second + 300*time.Millisecond)
-	if c.at(leader).fsm.current.Load().Timers.tree.Get(afterPrefix+"lease") != nil {
+	if c.at(leader).fsm.current.Load().Timers.tree.Get(userTimerPrefix+"lease") != nil {
 		c.t.Error("a timer for a second is still pending after 1.3s")
 	}
 }
@@ -232,7 +232,7 @@ func TestPanickingTimer(t *testing.T) {
 		same(t, c.read(0), bank{Notes: []string{"b"}})
 		same(t, strings.Count(c.log.String(), "panicked in its trial"), 1)
 		mustCall(c, 0, add{5})
-		time.Sleep(panicPause)
+		time.Sleep(panicRetryInterval)
 		same(t, c.read(0).N, int64(20))
 	})
 }

@@ -27,10 +27,10 @@ type Tx struct {
 	// backup brings back the backup's version.
 	Version uint64
 
-	catalog *catalog
-	version uint64 // A copy of Version, which the command cannot change.
-	timers  []timerChange
-	err     error // If err is set, a call of After has failed, and the command is rejected.
+	catalog      *catalog
+	version      uint64 // A copy of Version, which the command cannot change.
+	timerChanges []timerChange
+	err          error // If err is set, a call of After has failed, and the command is rejected.
 }
 
 // maxTimerSize limits a timer's name and encoded command, so that its entry always fits in the log.
@@ -65,19 +65,19 @@ func (tx *Tx) After(name string, d time.Duration, command any) {
 	if t.version > tx.version {
 		panic(fmt.Errorf("raftstate: a command of an older version has set a timer for %q, which needs version %d", t.name, t.version))
 	}
-	body := t.encode(copyAny(t.input, reflect.ValueOf(command)))
+	body := t.encodeBody(copyAny(t.input, reflect.ValueOf(command)))
 	if size := len(name) + len(body); size > maxTimerSize {
 		tx.err = fmt.Errorf("raftstate: the timer %.40q has %d bytes, and may have %d: keep the data in the state, and pass its key", name, size, maxTimerSize)
 		return
 	}
-	tx.timers = append(tx.timers, timerChange{afterPrefix + name, newTimer(tx.Index, tx.Time, d, body)})
+	tx.timerChanges = append(tx.timerChanges, timerChange{userTimerPrefix + name, newTimer(tx.Index, tx.Time, d, body)})
 }
 
 // Cancel stops the timer with the given name, if that timer is pending.
 func (tx *Tx) Cancel(name string) {
 	// A test's own Tx belongs to no service, and has no catalog of commands.
 	if tx.catalog != nil {
-		tx.timers = append(tx.timers, timerChange{name: afterPrefix + name})
+		tx.timerChanges = append(tx.timerChanges, timerChange{name: userTimerPrefix + name})
 	}
 }
 
@@ -103,10 +103,10 @@ func (e *panicError) Error() string {
 	return fmt.Sprintf("raftstate: the command %q has panicked: %v", e.command, e.value)
 }
 
-// run runs a command on a copy of the state in img, as the log entry with the given index and time.
-// It returns the changed copy with the result or error, or else the command's panic, and stores
-// nothing. The command may change input.
-func (m *Machine[S]) run(img *image[S], command *commandType, input reflect.Value, index uint64, now time.Time) (t *transaction[S], failure *panicError) {
+// runOnCopy runs a command on a copy of the state in img, as the log entry with the given index and
+// time. It returns the changed copy with the result or error, or else the command's panic, and
+// stores nothing. The command may change input.
+func (m *Machine[S]) runOnCopy(img *image[S], command *commandType, input reflect.Value, index uint64, now time.Time) (t *transaction[S], failure *panicError) {
 	defer func() {
 		if value := recover(); value != nil {
 			t, failure = nil, &panicError{command.name, value, debug.Stack()}
