@@ -69,7 +69,7 @@ func (f *Fleet[S]) Mount(mux *http.ServeMux, token string) {
 		"POST /fleet/discard/{group}": func(ctx context.Context, r *http.Request) error {
 			force, err := strconv.ParseBool(cmp.Or(r.FormValue("force"), "false"))
 			if err != nil {
-				return invalid("force must be true or false")
+				return errBadArgument("force must be true or false")
 			}
 			return f.Discard(ctx, r.PathValue("group"), force)
 		},
@@ -79,7 +79,8 @@ func (f *Fleet[S]) Mount(mux *http.ServeMux, token string) {
 
 	report := f.sharedReports()
 	mux.HandleFunc("GET /fleet/{$}", func(w http.ResponseWriter, r *http.Request) {
-		_ = page.Execute(w, pageData{report(), f.directory, r.URL.Query().Has("paused")}) // An error means that the client is gone.
+		// An error means that the client is gone.
+		_ = page.Execute(w, pageData{report(), f.directoryGroup, r.URL.Query().Has("paused")})
 	})
 	mux.HandleFunc("GET /fleet/report", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")

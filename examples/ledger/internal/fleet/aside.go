@@ -10,42 +10,43 @@ import (
 	"strings"
 )
 
-// This file sets a replica aside, that is, stops it and keeps it for an operator, if it may have
-// writes that its group lacks. An aside file keeps the replica stopped across restarts, because the
-// evidence fades as the group's log grows. The file has the replica's term and the reason.
+// This file quarantines a replica, that is, stops it and keeps it for an operator, if it may have
+// writes that its group lacks. A quarantine file, GROUP.aside, keeps the replica stopped across
+// restarts, because the evidence fades as the group's log grows. The file has the replica's term
+// and the reason.
 
-// asideFileOf returns the path of the file that keeps this host's replica of a group stopped.
-func (f *Fleet[S]) asideFileOf(group string) string {
+// quarantineFile returns the path of the file that keeps this host's replica of a group stopped.
+func (f *Fleet[S]) quarantineFile(group string) string {
 	return filepath.Join(f.config.Host.Dir, group+".aside")
 }
 
-// errAside returns the error of a replica that is kept stopped for an operator, with the way to run
-// it again.
-func (f *Fleet[S]) errAside(group, reason string) error {
-	return kept(fmt.Errorf("%s (to run it again, delete %s and restart the host)", reason, f.asideFileOf(group)))
+// errQuarantined returns the error of a replica that is kept stopped for an operator, with the way
+// to run it again.
+func (f *Fleet[S]) errQuarantined(group, reason string) error {
+	return markNeedsOperator(fmt.Errorf("%s (to run it again, delete %s and restart the host)", reason, f.quarantineFile(group)))
 }
 
-// setAside stops a replica that may have writes which its group lacks. It writes the aside file, a
-// marker with the term and the reason, which keeps the replica stopped across restarts until an
-// operator decides. It always returns an error with the reason. If the file cannot be written,
-// unsavedAside makes the next pass over the groups try again.
-func (f *Fleet[S]) setAside(group, reason string) error {
+// quarantine stops a replica that may have writes which its group lacks. It writes a file with the
+// term and the reason, which keeps the replica stopped across restarts until an operator decides.
+// It always returns an error with the reason. If the file cannot be written,
+// unsavedQuarantineReason makes the next pass over the groups try again.
+func (f *Fleet[S]) quarantine(group, reason string) error {
 	r := f.replicas.get(group)
-	r.err, r.unsavedAside = f.errAside(group, reason), ""
-	err := writeDurably(f.asideFileOf(group), fmt.Sprint(r.status().Term, " ", reason))
+	r.err, r.unsavedQuarantineReason = f.errQuarantined(group, reason), ""
+	err := writeDurably(f.quarantineFile(group), fmt.Sprint(r.status().Term, " ", reason))
 	if err != nil {
-		r.unsavedAside = reason
+		r.unsavedQuarantineReason = reason
 	}
 	f.replicas.set(group, r)
 	return errors.Join(r.err, err, r.stop())
 }
 
-// applyAsideFile returns an error if a replica that has just started has an aside file, the marker
-// that keeps a replica stopped for an operator. An obsolete file is deleted instead: either the
+// checkQuarantineFile returns an error if a replica that has just started has a quarantine file,
+// which keeps a replica stopped for an operator. An obsolete file is deleted instead: either the
 // replica replaces a discarded one (isNew), or term, its current term, shows that an operator has
 // since recovered the group from this replica.
-func (f *Fleet[S]) applyAsideFile(group string, isNew bool, term uint64) error {
-	content, err := os.ReadFile(f.asideFileOf(group))
+func (f *Fleet[S]) checkQuarantineFile(group string, isNew bool, term uint64) error {
+	content, err := os.ReadFile(f.quarantineFile(group))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {
@@ -53,10 +54,10 @@ func (f *Fleet[S]) applyAsideFile(group string, isNew bool, term uint64) error {
 	}
 	// The file has the replica's term at the time of writing, a space, and the reason.
 	number, reason, _ := strings.Cut(string(content), " ")
-	if then, err := strconv.ParseUint(number, 10, 64); isNew || err == nil && wasRecoveredSince(term, then) {
-		return os.Remove(f.asideFileOf(group))
+	if quarantineTerm, err := strconv.ParseUint(number, 10, 64); isNew || err == nil && wasRecoveredSince(term, quarantineTerm) {
+		return os.Remove(f.quarantineFile(group))
 	}
-	return f.errAside(group, reason)
+	return f.errQuarantined(group, reason)
 }
 
 // writeDurably writes a file, and syncs it and its directory.

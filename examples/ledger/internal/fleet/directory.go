@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/raft/raftstate"
 )
 
-// directories defines the raftstate service that replicates the directory.
-var directories = raftstate.New[directory]("fleet", raftstate.Commands{"register": register{}, "retire": retire{}, "record": record{}})
+// directoryMachine defines the raftstate service that replicates the directory.
+var directoryMachine = raftstate.New[directory]("fleet", raftstate.Commands{"register": register{}, "retire": retire{}, "record": record{}})
 
 // A directory is the replicated list of the fleet's hosts and shards. Every host has a replica.
 // Clusters has the cluster ID of each shard that has been bootstrapped, by the shard's name.
@@ -22,7 +22,7 @@ var directories = raftstate.New[directory]("fleet", raftstate.Commands{"register
 // never calls the original.
 type directory struct {
 	Hosts    raftstate.Map[raft.ServerID, hostRecord]
-	Clusters raftstate.Map[string, raft.ClusterID] // The founded shards.
+	Clusters raftstate.Map[string, raft.ClusterID]
 }
 
 // A hostRecord is one host's entry in the directory, the fleet's replicated list of hosts and
@@ -31,12 +31,12 @@ type directory struct {
 // have a different host with the same ID.
 type hostRecord struct {
 	Zone, Endpoint string
-	AddressHash    uint32 // The Raft address's hash tells the host from a namesake in a backup.
+	AddressHash    uint32
 	Retired        bool
 }
 
-// hashOf returns the hash that the fleet's list of hosts stores in place of a Raft address.
-func hashOf(address raft.ServerAddress) uint32 { return crc32.ChecksumIEEE([]byte(address)) }
+// hashAddress returns the hash that the fleet's list of hosts stores in place of a Raft address.
+func hashAddress(address raft.ServerAddress) uint32 { return crc32.ChecksumIEEE([]byte(address)) }
 
 // host returns the record of a host, or the zero record if there is none.
 func (d *directory) host(id raft.ServerID) hostRecord {
@@ -44,12 +44,14 @@ func (d *directory) host(id raft.ServerID) hostRecord {
 	return h
 }
 
-// cluster returns the cluster ID that is recorded for a shard, or 0 if there is none.
-func (d *directory) cluster(shard string) raft.ClusterID {
+// clusterID returns the cluster ID that is recorded for a shard, or 0 if there is none.
+func (d *directory) clusterID(shard string) raft.ClusterID {
 	c, _ := d.Clusters.Get(shard)
 	return c
 }
 
+// none is the result of a command that has no result, and the element of a channel that only
+// signals.
 type none = struct{}
 
 // register is the command that stores a host's zone, its URL for clients and the hash of its Raft
@@ -94,59 +96,59 @@ func (c record) Apply(d *directory, _ *raftstate.Tx) (none, error) {
 	return none{}, nil
 }
 
-// A view is a copy of the directory (the fleet's list of hosts and shards), with the members of the
-// Raft group that replicates it.
-type view struct {
+// A directoryView is a copy of the directory (the fleet's list of hosts and shards), with the
+// members of the Raft group that replicates it.
+type directoryView struct {
 	directory
-	members map[raft.ServerID]raft.Member // The hosts that do not count as dead.
+	liveHosts map[raft.ServerID]raft.Member // The group's members. A dead host is removed from it.
 }
 
-// newView pairs a copy of the directory (the fleet's replicated list of hosts and shards) with the
-// members in s, the status of the directory's Raft group.
-func newView(d directory, s raft.Status) *view {
-	v := &view{d, map[raft.ServerID]raft.Member{}}
+// newDirectoryView pairs a copy of the directory (the fleet's replicated list of hosts and shards)
+// with the members in s, the status of the directory's Raft group.
+func newDirectoryView(d directory, s raft.Status) *directoryView {
+	v := &directoryView{d, map[raft.ServerID]raft.Member{}}
 	for _, m := range s.Members {
-		v.members[m.ID] = m
+		v.liveHosts[m.ID] = m
 	}
 	return v
 }
 
-// isMember reports whether a host is in the Raft group that replicates the fleet's list of hosts.
+// isLiveHost reports whether a host is in the Raft group that replicates the fleet's list of hosts.
 // That group removes a host that has been silent for Config.DeadAfter, which then counts as dead.
-func (v *view) isMember(id raft.ServerID) bool { return v.members[id].ID != "" }
+func (v *directoryView) isLiveHost(id raft.ServerID) bool { return v.liveHosts[id].ID != "" }
 
 var errNoDirectory = errors.New("this host has no working replica of the directory")
 
-// currentView reads the directory, the fleet's replicated list of hosts and shards, linearizably.
+// readDirectory reads the directory, the fleet's replicated list of hosts and shards, linearizably.
 // The result also has the members of the directory's Raft group.
-func (f *Fleet[S]) currentView(ctx context.Context) (*view, error) {
-	r := f.replicas.get(f.directory)
+func (f *Fleet[S]) readDirectory(ctx context.Context) (*directoryView, error) {
+	r := f.replicas.get(f.directoryGroup)
 	if r.directory == nil {
 		return nil, errNoDirectory
 	}
-	ctx, cancel := context.WithTimeout(ctx, f.tick)
+	ctx, cancel := context.WithTimeout(ctx, f.passInterval)
 	defer cancel()
 	d, err := r.directory.Read(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("reading the directory: %w", err)
 	}
-	return newView(d, r.status()), nil
+	return newDirectoryView(d, r.status()), nil
 }
 
-// localView returns this host's copy of the directory, the fleet's replicated list of hosts and
-// shards. It needs no majority, and may be stale or empty, so no replica is created, moved or
+// localDirectory returns this host's copy of the directory, the fleet's replicated list of hosts
+// and shards. It needs no majority, and may be stale or empty, so no replica is created, moved or
 // erased because of it.
-func (f *Fleet[S]) localView() *view {
-	if r := f.replicas.get(f.directory); r.directory != nil {
-		return newView(r.directory.Local(), r.status())
+func (f *Fleet[S]) localDirectory() *directoryView {
+	if r := f.replicas.get(f.directoryGroup); r.directory != nil {
+		return newDirectoryView(r.directory.Local(), r.status())
 	}
-	return new(view)
+	return new(directoryView)
 }
 
 // changeDirectory applies a command to the directory, the fleet's replicated list of hosts and
 // shards, and waits for the result.
 func (f *Fleet[S]) changeDirectory(ctx context.Context, c raftstate.Command[directory, none]) error {
-	r := f.replicas.get(f.directory)
+	r := f.replicas.get(f.directoryGroup)
 	if r.directory == nil {
 		return errNoDirectory
 	}

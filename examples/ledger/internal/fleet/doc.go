@@ -2,8 +2,8 @@
 // uses only the library's public API: copy it, and change its policy.
 //
 // Every host is a member of one more group, the directory, which knows the hosts. A shard's place
-// is a pure function of that knowledge. There is no controller and no stored plan: in rounds, each
-// host compares what is with what should be, and takes one step for each shard.
+// is a pure function of that knowledge. There is no controller and no stored plan: in repeated
+// passes, each host compares what is with what should be, and takes one step for each shard.
 //
 // The code keeps five invariants, which the README of the ledger explains with their limits:
 //

@@ -20,18 +20,18 @@ import (
 	"github.com/hashicorp/raft/raftstate"
 )
 
-// copies is the number of replicas of a shard.
-const copies = 3
+// replicasPerShard is the number of replicas of a shard.
+const replicasPerShard = 3
 
 // Config configures one host of a fleet. Shards, Seeds and DeadAfter are the same on all hosts. A
 // fleet is a set of hosts that share the replicas of a service's shards, each of which is a Raft
-// group. A new host finds the fleet through the Seeds. To found a group is to bootstrap it.
+// group. A new host finds the fleet through the Seeds.
 type Config struct {
 	Host      raftgroups.Config
 	Zone      string        // A shard's replicas are spread over zones.
 	Endpoint  string        // The URL at which clients reach this host, without a path.
 	Shards    int           // The number of shards, which never changes.
-	Seeds     []string      // The Raft addresses of some hosts. Only the first founds groups.
+	Seeds     []string      // Some hosts' Raft addresses. Only the first bootstraps groups.
 	DeadAfter time.Duration // The silence after which a host is replaced.
 }
 
@@ -64,25 +64,26 @@ type Fleet[S any] struct {
 	id       raft.ServerID
 	openedAt time.Time
 
-	// A round is one pass of the background loop over all groups. The directory is one more Raft
-	// group, which replicates the list of hosts and shards.
-	tick      time.Duration // The time between two rounds at rest.
-	directory string        // The name of the directory's group.
-	shards    []string      // The names of the shards' groups, in order.
+	// A background loop makes passes over all groups. The directory is one more Raft group besides
+	// the shards, which replicates the list of hosts and shards.
+	passInterval   time.Duration // The time between two passes at rest.
+	directoryGroup string        // The name of the directory's group.
+	shards         []string      // The names of the shards' groups, in order.
 
-	// These tables hold this host's replicas by group, the cached results of searches for leaders
-	// by shard, and the hosts' URLs for clients.
-	replicas  table[string, replica[S]]
-	routes    table[string, route]
-	endpoints table[hostAt, string]
-	last      atomic.Pointer[outcome] // The outcome of the last round.
+	// These maps hold this host's replicas by group, the cached results of searches for leaders by
+	// shard, and the hosts' URLs for clients.
+	replicas       syncMap[string, replica[S]]
+	leaderByShard  syncMap[string, cachedLeader]
+	endpointByHost syncMap[hostKey, string]
+	lastPass       atomic.Pointer[passResult]
 
-	// turn is a lock that a round or an operator's call holds to start and erase replicas, so that
-	// a host never joins a group while it erases its replica. It also guards the fields below.
-	turn       chan struct{}
-	placement  placement
-	savedHosts string // The hosts in the directory's last snapshot.
-	successor  string // The address at which a recovered directory was found.
+	// The background loop or an operator's call holds replicaLock to start and erase replicas, so
+	// that a host never joins a group while it erases its replica. The lock also guards the fields
+	// below.
+	replicaLock               chan struct{}
+	placement                 placement // The hosts that should have each shard.
+	hostsInSnapshot           string    // The hosts in the directory's last snapshot.
+	recoveredDirectoryAddress string    // The address at which a recovered directory was found.
 }
 
 // Open starts a host and its stored replicas. It waits for no other host.
@@ -96,12 +97,12 @@ func open[S any](c Config, m *raftstate.Machine[S], openHost func(raftgroups.Con
 	if err := c.check(); err != nil {
 		return nil, err
 	}
-	// The names include the number of shards, so a host with another number joins nothing. The tick
-	// is the pause between two passes of the background loop. It equals Host.Silence, the time
-	// after which the groups of a silent host elect other leaders.
+	// The names include the number of shards, so a host with another number joins nothing. The
+	// background loop pauses for Host.Silence, the time after which the groups of a silent host
+	// elect other leaders.
 	f = &Fleet[S]{
-		config: c, machine: m, id: raft.ServerID(c.Host.ID), openedAt: time.Now(), tick: c.Host.Silence,
-		directory: fmt.Sprint("directory-of-", c.Shards), turn: make(chan struct{}, 1),
+		config: c, machine: m, id: raft.ServerID(c.Host.ID), openedAt: time.Now(), passInterval: c.Host.Silence,
+		directoryGroup: fmt.Sprint("directory-of-", c.Shards), replicaLock: make(chan struct{}, 1),
 	}
 	for i := range c.Shards {
 		f.shards = append(f.shards, fmt.Sprint(i, "-of-", c.Shards))
@@ -111,23 +112,23 @@ func open[S any](c Config, m *raftstate.Machine[S], openHost func(raftgroups.Con
 	if err != nil {
 		return nil, err
 	}
-	if err := f.checkNames(f.Host.Groups()); err != nil {
+	if err := f.checkGroupNames(f.Host.Groups()); err != nil {
 		return nil, errors.Join(fmt.Errorf("fleet: %s: %w", c.Host.Dir, err), f.Host.Close(context.Background()))
 	}
-	// A stored replica that fails to start does not fail open. publish records its error, which the
-	// background loop, run, then deals with.
-	failed := each(f.Host.Groups(), func(group string) error { return f.start(group, f.Host.Open) })
-	f.last.Store(new(outcome))
-	f.publish(failed, false)
-	go f.run()
+	// A stored replica that fails to start does not fail open. Its error is published, and the
+	// background loop then deals with it.
+	failed := forEachGroup(f.Host.Groups(), func(group string) error { return f.startReplica(group, f.Host.Open) })
+	f.lastPass.Store(new(passResult))
+	f.publishPassResult(failed, false)
+	go f.reconcileLoop()
 	return f, nil
 }
 
 // tune adjusts the Raft configuration of a group before its replica starts. The service's own Tune
 // applies only to shards.
 func (f *Fleet[S]) tune(group string, conf *raft.Config) {
-	// The group f.directory replicates the fleet's list of hosts. All others are shards.
-	if group != f.directory {
+	// The directory group replicates the fleet's list of hosts. All others are shards.
+	if group != f.directoryGroup {
 		conf.Version = f.machine.Version()
 		if f.config.Host.Tune != nil {
 			f.config.Host.Tune(group, conf)
@@ -136,12 +137,12 @@ func (f *Fleet[S]) tune(group string, conf *raft.Config) {
 	conf.ShutdownOnRemove = false // Other hosts can then tell a removed replica from a failed one.
 }
 
-// checkNames returns an error if one of the names is neither a shard of this fleet nor the group
-// that lists its hosts. The names include the number of shards, as in "3-of-16", so the check
+// checkGroupNames returns an error if one of the names is neither a shard of this fleet nor the
+// group that lists its hosts. The names include the number of shards, as in "3-of-16", so the check
 // detects a fleet with another Config.Shards.
-func (f *Fleet[S]) checkNames(groups []string) error {
+func (f *Fleet[S]) checkGroupNames(groups []string) error {
 	for _, group := range groups {
-		if group != f.directory && !slices.Contains(f.shards, group) {
+		if group != f.directoryGroup && !slices.Contains(f.shards, group) {
 			return fmt.Errorf("the group %q exists, so the fleet does not have %d shards: use its first number of shards", group, len(f.shards))
 		}
 	}
@@ -154,13 +155,13 @@ func (f *Fleet[S]) shardOf(key string) string {
 	return f.shards[crc32.ChecksumIEEE([]byte(key))%uint32(len(f.shards))]
 }
 
-// A table is a map for concurrent use. A missing key has the zero value.
-type table[K comparable, V any] struct{ m sync.Map }
+// A syncMap is a map for concurrent use. A missing key has the zero value.
+type syncMap[K comparable, V any] struct{ m sync.Map }
 
-func (t *table[K, V]) set(key K, value V) { t.m.Store(key, value) }
+func (s *syncMap[K, V]) set(key K, value V) { s.m.Store(key, value) }
 
-func (t *table[K, V]) get(key K) V {
-	stored, _ := t.m.Load(key)
+func (s *syncMap[K, V]) get(key K) V {
+	stored, _ := s.m.Load(key)
 	value, _ := stored.(V)
 	return value
 }

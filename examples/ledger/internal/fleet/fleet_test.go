@@ -31,7 +31,7 @@ func (w *world) retire(machines ...*machine) {
 func (w *world) checkKept(m *machine, shard string) {
 	w.Helper()
 	f, report := m.fleet(), w.report()
-	if !slices.Contains(f.Host.Groups(), shard) || f.local(shard) != nil || !errors.Is(f.last.Load().pending[shard], errKept) ||
+	if !slices.Contains(f.Host.Groups(), shard) || f.servingReplica(shard) != nil || !errors.Is(f.lastPass.Load().pendingByGroup[shard], errNeedsOperator) ||
 		!slices.ContainsFunc(report.Troubles, func(t Trouble) bool { return t.Host == m.id && t.Group == shard }) || w.mayStop(m) {
 		w.Fatalf("%s has erased its copy, serves it or does not report it: %+v", m.id, report)
 	}
@@ -80,7 +80,7 @@ func TestHostReturnsWithANewDiskAndAddress(t *testing.T) {
 		moved.address = "elsewhere"
 		w.start(moved)
 		time.Sleep(30 * time.Second)
-		w.mustFail(moved.fleet().last.Load().pending[w.directory], "its old address, or a new ID")
+		w.mustFail(moved.fleet().lastPass.Load().pendingByGroup[w.directory], "its old address, or a new ID")
 		w.verify()
 	})
 }
@@ -101,7 +101,7 @@ func TestEveryHostRoutesAfterASwapOfAddresses(t *testing.T) {
 				w.await(func() error {
 					return w.onLeader(shard, func(n *raftnode.Node) error {
 						if s := n.Status(); s.ID != hosts[3].id {
-							return n.LeadershipTransferToServer(hosts[3].id, member(s, hosts[3].id).Address).Error()
+							return n.LeadershipTransferToServer(hosts[3].id, findMember(s, hosts[3].id).Address).Error()
 						}
 						return nil
 					})
@@ -128,7 +128,7 @@ func TestNewHostsAtAllSeedsJoinThroughAFurtherSeed(t *testing.T) {
 			w.add(old.address)
 		}
 		time.Sleep(10 * time.Second)
-		w.mustFail(w.seed().last.Load().pending[w.directory], "as a further seed")
+		w.mustFail(w.seed().lastPass.Load().pendingByGroup[w.directory], "as a further seed")
 		if w.seed().Report(w.Context()).HasFleet {
 			w.Error("the report claims that the new seed knows a fleet")
 		}
@@ -156,14 +156,14 @@ func TestRetirementNeverCostsTheDirectoryItsMajority(t *testing.T) {
 		leader := w.seed().Host.Node(w.directory).Status().Leader.ID
 		others := slices.DeleteFunc(w.machines(), func(m *machine) bool { return m.id == leader })
 		f := w.machines()[slices.IndexFunc(w.machines(), func(m *machine) bool { return m.id == leader })].fleet()
-		w.must(f.takeTurn(w.Context()))
-		defer f.endTurn()
+		w.must(f.lockReplicas(w.Context()))
+		defer f.unlockReplicas()
 		w.retire(others[0])
 		w.kill(others[1:3]...)
-		v, err := f.currentView(w.Context())
+		v, err := f.readDirectory(w.Context())
 		w.must(err)
-		w.must((&round[tally]{Fleet: f, view: v}).tendMembers(w.Context(), f.replicas.get(w.directory)))
-		_, err = f.currentView(w.Context())
+		w.must((&reconcilePass[tally]{Fleet: f, directory: v}).reconcileDirectoryMembers(w.Context(), f.replicas.get(w.directory)))
+		_, err = f.readDirectory(w.Context())
 		w.must(err)
 	})
 }
@@ -173,9 +173,9 @@ func TestClientsAreNeverSentToAnotherFleet(t *testing.T) {
 	inWorld(t, 4, 1, func(w *world) {
 		with, without := w.holders(w.shards[0])
 		for _, m := range with {
-			w.must(m.fleet().takeTurn(w.Context())) // The host cannot correct its record.
-			defer m.fleet().endTurn()
-			w.must(m.fleet().changeDirectory(w.Context(), register{m.id, m.zone, "http://production", hashOf("production")}))
+			w.must(m.fleet().lockReplicas(w.Context())) // The host cannot correct its record.
+			defer m.fleet().unlockReplicas()
+			w.must(m.fleet().changeDirectory(w.Context(), register{m.id, m.zone, "http://production", hashAddress("production")}))
 		}
 		time.Sleep(10 * time.Second)
 		w.must(w.write(without[0], w.shards[0]))
@@ -183,14 +183,14 @@ func TestClientsAreNeverSentToAnotherFleet(t *testing.T) {
 }
 
 func TestPlacementSpreadsAndMovesLittle(t *testing.T) {
-	var hosts []candidate
+	var hosts []eligibleHost
 	for i := range 6 {
-		hosts = append(hosts, candidate{raft.ServerID(fmt.Sprint("h", i)), fmt.Sprint(i % 3)})
+		hosts = append(hosts, eligibleHost{raft.ServerID(fmt.Sprint("h", i)), fmt.Sprint(i % 3)})
 	}
 	load := map[raft.ServerID]int{}
 	for i := range 256 {
-		before := place(fmt.Sprint(i), hosts[:5])
-		for _, id := range place(fmt.Sprint(i), hosts) {
+		before := chooseTargets(fmt.Sprint(i), hosts[:5])
+		for _, id := range chooseTargets(fmt.Sprint(i), hosts) {
 			if load[id]++; id != "h5" && !slices.Contains(before, id) {
 				t.Errorf("a new host has moved the shard %d to the old host %s", i, id)
 			}
@@ -258,7 +258,7 @@ func TestLostShardAwaitsTheOperator(t *testing.T) {
 // withEarlyBackup founds a fleet, and passes on a backup of its directory without any shard.
 func withEarlyBackup(t *testing.T, hosts int, test func(w *world, archive []byte)) {
 	inEmptyWorld(t, hosts, 1, func(w *world) {
-		w.must(w.seed().foundDirectory(w.Context()))
+		w.must(w.seed().bootstrapDirectory(w.Context()))
 		time.Sleep(20 * time.Second)
 		w.retire(w.machines()[0]) // The first seed keeps no shard.
 		archive, err := w.backUp(w.directory)
@@ -318,7 +318,7 @@ func TestCopiesStayUntilThreeOthersAreSound(t *testing.T) {
 		retired := w.machines()[2]
 		w.retire(retired)
 		time.Sleep(deadAfter)
-		if s := w.seed().Host.Node(w.shards[0]).Status(); voters(s) != 3 {
+		if s := w.seed().Host.Node(w.shards[0]).Status(); countVoters(s) != 3 {
 			w.Fatalf("the members are %v", s.Members)
 		}
 		w.must(w.onLeader(w.shards[0], func(n *raftnode.Node) error { return n.HaveServerRemoved(w.Context(), retired.id) }))
@@ -515,16 +515,16 @@ func TestCutLeaderRejoinsByItself(t *testing.T) {
 	})
 }
 
-// Invariant 4: a host whose round has decided to erase finds that its replica is in use again.
+// Invariant 4: a host whose pass has decided to erase finds that its replica is in use again.
 func TestReplicaThatWasAddedAgainIsNotErased(t *testing.T) {
 	inWorld(t, 3, 1, func(w *world) {
 		f, shard := w.seed(), w.shards[0]
-		w.must(f.takeTurn(w.Context()))
+		w.must(f.lockReplicas(w.Context()))
 		seen := f.replicas.get(shard).status()
 		w.writeEverywhere()
 		w.mustFail(f.Discard(w.within(time.Second), shard, true), "deadline")
-		w.mustFail(f.eraseUnchanged(shard, seen, "it has moved"), "is not erased")
-		f.endTurn()
+		w.mustFail(f.eraseIfUnchanged(shard, seen, "it has moved"), "is not erased")
+		f.unlockReplicas()
 		w.verify()
 	})
 }
@@ -536,8 +536,8 @@ func TestShardsServeAndStayWithoutTheDirectory(t *testing.T) {
 		with, without := w.holders(shard)
 		w.retire(with[0])
 		time.Sleep(10 * time.Second)
-		wanted := place(shard, w.seed().localView().candidates())
-		next := without[slices.IndexFunc(without, func(m *machine) bool { return slices.Contains(wanted, m.id) })]
+		targets := chooseTargets(shard, w.seed().localDirectory().eligibleHosts())
+		next := without[slices.IndexFunc(without, func(m *machine) bool { return slices.Contains(targets, m.id) })]
 		w.kill(w.machines()...)
 		changes := w.count("change")
 		w.start(append(with, next)...)
@@ -576,7 +576,7 @@ func TestRecoveredGroupsRegrow(t *testing.T) {
 // No seed and no shard leads to the host from which the directory is recovered.
 func TestHostsFindARecoveredDirectory(t *testing.T) {
 	inEmptyWorld(t, 4, 1, func(w *world) {
-		w.must(w.seed().foundDirectory(w.Context()))
+		w.must(w.seed().bootstrapDirectory(w.Context()))
 		time.Sleep(20 * time.Second)
 		hosts := w.machines()
 		w.kill(hosts...)

@@ -32,7 +32,7 @@ func (c mark) Apply(t *tally, tx *raftstate.Tx) (uint64, error) {
 // A history has the acknowledged writes.
 type history struct {
 	writing sync.Mutex
-	acks    table[string, []ack]
+	acks    syncMap[string, []ack]
 }
 
 type ack struct{ id, index uint64 }
@@ -43,13 +43,13 @@ func (w *world) reach(entrance *machine, shard string) (*raftstate.Replica[tally
 	if f == nil {
 		return nil, fmt.Errorf("%s is down", entrance.id)
 	}
-	if r := f.local(shard); r != nil {
+	if r := f.servingReplica(shard); r != nil {
 		return r, nil
 	}
-	endpoint := f.locate(shard)
+	endpoint := f.findLeaderEndpoint(shard)
 	for _, m := range w.running() {
 		if f := m.fleet(); f != nil && f.config.Endpoint == endpoint {
-			if r := f.local(shard); r != nil {
+			if r := f.servingReplica(shard); r != nil {
 				return r, nil
 			}
 		}
@@ -101,10 +101,10 @@ func (w *world) load() (stop func()) {
 func (w *world) unrest() error {
 	zoneOf, zones := map[raft.ServerID]string{}, map[string]bool{}
 	for _, m := range w.running() {
-		if last := m.fleet().last.Load(); len(last.pending) > 0 || !last.isSettled {
-			return fmt.Errorf("%s is not at rest: %v", m.id, last.pending)
+		if last := m.fleet().lastPass.Load(); len(last.pendingByGroup) > 0 || !last.hasStableHosts {
+			return fmt.Errorf("%s is not at rest: %v", m.id, last.pendingByGroup)
 		}
-		if !m.fleet().localView().host(m.id).Retired {
+		if !m.fleet().localDirectory().host(m.id).Retired {
 			zoneOf[m.id], zones[m.zone] = m.zone, true
 		}
 	}
@@ -114,7 +114,7 @@ func (w *world) unrest() error {
 			for _, m := range s.Members {
 				used[zoneOf[m.ID]] = true
 			}
-			if with, _ := w.holders(shard); len(with) != 3 || len(s.Members) != 3 || voters(s) != 3 || used[""] || len(used) != len(zones) {
+			if with, _ := w.holders(shard); len(with) != 3 || len(s.Members) != 3 || countVoters(s) != 3 || used[""] || len(used) != len(zones) {
 				return fmt.Errorf("%d hosts store it, and its members are %v", len(with), s.Members)
 			}
 			return nil
@@ -126,7 +126,7 @@ func (w *world) unrest() error {
 	return nil
 }
 
-// settle waits until the fleet has been at rest for two rounds.
+// settle waits until the fleet has been at rest for two passes.
 func (w *world) settle() {
 	w.Helper()
 	w.await(func() (err error) {

@@ -14,8 +14,8 @@ import (
 // A network adds partitions and delays to a StreamNetwork.
 type network struct {
 	rafttest.StreamNetwork
-	sides table[string, int] // The sides -1 and 1 cannot reach each other. The side 0 reaches both.
-	links sync.Map           // The set of open links.
+	sides syncMap[string, int] // The sides -1 and 1 cannot reach each other. The side 0 reaches both.
+	links sync.Map             // The set of open links.
 }
 
 func (n *network) listen(address string) raft.StreamLayer { return port{n.Listen(address), n} }

@@ -10,59 +10,61 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A candidate is a host on which replicas may be placed: it has registered itself, and is neither
-// dead nor retired.
-type candidate struct {
+// An eligibleHost is a host on which replicas may be placed: it has registered itself, and is
+// neither dead nor retired.
+type eligibleHost struct {
 	id   raft.ServerID
 	zone string
 }
 
-// candidates returns the hosts that are neither dead nor retired, in order.
-func (v *view) candidates() (all []candidate) {
+// eligibleHosts returns the hosts on which replicas may be placed, sorted by ID: those that are
+// neither dead nor retired.
+func (v *directoryView) eligibleHosts() (all []eligibleHost) {
 	for id, h := range v.Hosts.All() {
-		// A dead host is no member, and a host without an endpoint has not registered itself yet.
-		if v.isMember(id) && !h.Retired && h.Endpoint != "" {
-			all = append(all, candidate{id, h.Zone})
+		// A host without an endpoint has not registered itself yet.
+		if v.isLiveHost(id) && !h.Retired && h.Endpoint != "" {
+			all = append(all, eligibleHost{id, h.Zone})
 		}
 	}
 	return all
 }
 
-// place chooses three hosts for a shard, or all candidates if there are fewer. Each comes from a
-// zone with the fewest chosen hosts, and rendezvous hashing breaks ties. The result does not depend
-// on where the replicas are, so no move can cause another. All hosts must compute the same result,
-// also during an upgrade.
-func place(shard string, candidates []candidate) (chosen []raft.ServerID) {
-	ranks, used := map[raft.ServerID][]byte{}, map[string]int{}
-	for _, c := range candidates {
-		rank := sha256.Sum256([]byte(string(c.id) + "\x00" + shard))
-		ranks[c.id] = rank[:]
+// chooseTargets chooses the three hosts that should have a shard, or all eligible hosts if there
+// are fewer. Each comes from a zone with the fewest chosen hosts, and rendezvous hashing breaks
+// ties. The result does not depend on where the replicas are, so no move can cause another. All
+// hosts must compute the same result, also during an upgrade.
+func chooseTargets(shard string, eligible []eligibleHost) (chosen []raft.ServerID) {
+	ranks, chosenByZone := map[raft.ServerID][]byte{}, map[string]int{}
+	for _, h := range eligible {
+		rank := sha256.Sum256([]byte(string(h.id) + "\x00" + shard))
+		ranks[h.id] = rank[:]
 	}
-	for left := slices.Clone(candidates); len(chosen) < copies && len(left) > 0; {
-		best := slices.MinFunc(left, func(a, b candidate) int {
-			return cmp.Or(used[a.zone]-used[b.zone], bytes.Compare(ranks[a.id], ranks[b.id]))
+	for left := slices.Clone(eligible); len(chosen) < replicasPerShard && len(left) > 0; {
+		best := slices.MinFunc(left, func(a, b eligibleHost) int {
+			return cmp.Or(chosenByZone[a.zone]-chosenByZone[b.zone], bytes.Compare(ranks[a.id], ranks[b.id]))
 		})
-		chosen, left = append(chosen, best.id), slices.DeleteFunc(left, func(c candidate) bool { return c == best })
-		used[best.zone]++
+		chosen, left = append(chosen, best.id), slices.DeleteFunc(left, func(h eligibleHost) bool { return h == best })
+		chosenByZone[best.zone]++
 	}
 	return chosen
 }
 
-// A placement caches which hosts should have the replicas of each shard. wanted has those hosts by
-// shard, chosen from candidates, the hosts that are neither dead nor retired.
+// A placement caches the targets of each shard: the hosts that should have its replicas. They are
+// chosen from the eligible hosts, which are neither dead nor retired.
 type placement struct {
-	candidates []candidate
-	since      time.Time // When the candidates last changed.
-	wanted     map[string][]raft.ServerID
+	eligible       []eligibleHost
+	changedAt      time.Time // The time of the last change of the eligible hosts.
+	targetsByShard map[string][]raft.ServerID
 }
 
-// update recomputes the hosts of all shards if the candidates have changed.
-func (p *placement) update(shards []string, candidates []candidate) {
-	if p.wanted != nil && slices.Equal(p.candidates, candidates) {
+// update recomputes which hosts should have each shard, if the hosts that are eligible for replicas
+// have changed.
+func (p *placement) update(shards []string, eligible []eligibleHost) {
+	if p.targetsByShard != nil && slices.Equal(p.eligible, eligible) {
 		return
 	}
-	*p = placement{candidates, time.Now(), map[string][]raft.ServerID{}}
+	*p = placement{eligible, time.Now(), map[string][]raft.ServerID{}}
 	for _, shard := range shards {
-		p.wanted[shard] = place(shard, candidates)
+		p.targetsByShard[shard] = chooseTargets(shard, eligible)
 	}
 }

@@ -23,7 +23,7 @@ func TestRandomHistories(t *testing.T) {
 				n := &nemesis{world: w, rng: rng, repairAt: map[*machine]time.Time{}}
 				stop := w.load()
 				defer stop()
-				w.must(w.seed().foundDirectory(w.Context()))
+				w.must(w.seed().bootstrapDirectory(w.Context()))
 				time.Sleep(15 * time.Second)
 				n.saveDirectory() // This backup has no shard.
 				n.callInit()      // The faults begin during the founding.
@@ -173,7 +173,7 @@ func (n *nemesis) mayLose(lost *machine) bool {
 		all := n.copiesOf(group)
 		var newest raft.Status
 		for _, s := range all {
-			if isForeign(s, newest) {
+			if isOtherCluster(s, newest) {
 				return false // A recovery is under way.
 			} else if s.CommitIndex >= newest.CommitIndex {
 				newest = s
@@ -182,11 +182,11 @@ func (n *nemesis) mayLose(lost *machine) bool {
 		for _, s := range all {
 			left := 0
 			for _, other := range all {
-				if other.ID != lost.id && member(s, other.ID).Voter {
+				if other.ID != lost.id && findMember(s, other.ID).Voter {
 					left++
 				}
 			}
-			if 2*left <= voters(s) && (s.LastIndex >= newest.CommitIndex || member(newest, s.ID).Voter) {
+			if 2*left <= countVoters(s) && (s.LastIndex >= newest.CommitIndex || findMember(newest, s.ID).Voter) {
 				return false
 			}
 		}
@@ -202,7 +202,7 @@ func (n *nemesis) finish() {
 	}
 	time.Sleep(time.Minute)
 	for _, m := range n.machines() {
-		for group, err := range m.fleet().last.Load().pending {
+		for group, err := range m.fleet().lastPass.Load().pendingByGroup {
 			if errors.As(err, new(*raftgroups.HalfRemovedError)) { // A kill has ended an erasure on a full disk.
 				n.await(func() error { return m.fleet().Discard(n.Context(), group, false) })
 			}
@@ -210,7 +210,7 @@ func (n *nemesis) finish() {
 	}
 	n.await(func() error {
 		f := n.seed()
-		for _, id := range f.knownHosts(f.localView()) {
+		for _, id := range f.knownHosts(f.localDirectory()) {
 			isGone := !slices.ContainsFunc(n.machines(), func(m *machine) bool { return m.id == id })
 			if err := f.SetRetired(n.within(10*time.Second), id, isGone || id == n.retired); err != nil {
 				return err

@@ -77,70 +77,70 @@ func (r *Report) IsAtRest() bool {
 // Standstill.
 func (f *Fleet[S]) Report(ctx context.Context) *Report {
 	report := &Report{By: f.id, Shards: len(f.shards), Pending: map[string]string{}}
-	for group, err := range f.last.Load().pending {
+	for group, err := range f.lastPass.Load().pendingByGroup {
 		report.Pending[group] = err.Error()
 	}
-	v, err := f.currentView(ctx)
+	v, err := f.readDirectory(ctx)
 	if err != nil {
-		v, report.Standstill = f.localView(), err.Error()
+		v, report.Standstill = f.localDirectory(), err.Error()
 	}
 	// Every host should have the directory, so the answers about it show which hosts are up.
-	roll := f.survey(f.directory, f.addresses(v), 0)
-	report.HasFleet = len(roll.holders()) > 0
+	directorySurvey := f.surveyGroup(f.directoryGroup, f.knownAddresses(v), waitForAllHosts)
+	report.HasFleet = len(directorySurvey.hostsWithCopy()) > 0
 	// This host cannot join the directory while another member has its address.
-	if err := f.checkAddress(roll.leader); err != nil {
+	if err := f.checkAddressIsFree(directorySurvey.leader); err != nil {
 		report.Standstill, report.IsShutOut = err.Error(), true
 	}
 	for _, id := range f.knownHosts(v) {
-		report.addHost(id, v, roll, f.config.Seeds)
-		report.addTrouble(f.directory, roll.answers[id], roll.leader)
+		report.addHost(id, v, directorySurvey, f.config.Seeds)
+		report.addTrouble(f.directoryGroup, directorySurvey.answers[id], directorySurvey.leader)
 	}
 	slices.SortStableFunc(report.Hosts, func(a, b HostReport) int { return cmp.Compare(a.Zone, b.Zone) })
 
 	// Silent hosts are not asked again, since each shard would wait for them.
-	answering := slices.DeleteFunc(f.addresses(v), func(address string) bool { return slices.Contains(roll.silent, address) })
-	var surveys table[string, *survey]
-	each(f.shards, func(shard string) error {
-		surveys.set(shard, f.survey(shard, answering, 0))
+	isSilent := func(address string) bool { return slices.Contains(directorySurvey.silentAddresses, address) }
+	answering := slices.DeleteFunc(f.knownAddresses(v), isSilent)
+	var surveys syncMap[string, *groupSurvey]
+	forEachGroup(f.shards, func(shard string) error {
+		surveys.set(shard, f.surveyGroup(shard, answering, waitForAllHosts))
 		return nil
 	})
-	candidates := v.candidates()
+	eligible := v.eligibleHosts()
 	for _, shard := range f.shards {
-		// place computes the hosts that should have the shard.
-		report.addShard(shard, surveys.get(shard), place(shard, candidates))
+		report.addShard(shard, surveys.get(shard), chooseTargets(shard, eligible))
 	}
 	return report
 }
 
-// addHost adds a host to the report. v is the directory, the fleet's list of hosts. roll has the
-// hosts' answers about the directory's Raft group, and so shows which are up.
-func (r *Report) addHost(id raft.ServerID, v *view, roll *survey, seeds []string) {
+// addHost adds a host to the report. v is the directory, the fleet's list of hosts. directorySurvey
+// has the hosts' answers about the directory's Raft group, and so shows which are up.
+func (r *Report) addHost(id raft.ServerID, v *directoryView, directorySurvey *groupSurvey, seeds []string) {
 	record := v.host(id)
 	h := HostReport{ID: id, Zone: record.Zone, Endpoint: record.Endpoint, State: "dead", Retired: record.Retired}
-	if answer, hasAnswered := roll.answers[id]; hasAnswered {
+	if answer, hasAnswered := directorySurvey.answers[id]; hasAnswered {
 		h.State, h.LowDisk = "up", answer.Status != nil && isOnLowDisk(*answer.Status)
-	} else if v.isMember(id) || r.Standstill != "" {
+	} else if v.isLiveHost(id) || r.Standstill != "" {
 		// A host is dead once that group has removed it. That is unknown while the directory cannot
 		// be read, which r.Standstill reports.
 		h.State = "silent"
 	}
-	h.Seed = slices.ContainsFunc(seeds, func(seed string) bool { return hashOf(raft.ServerAddress(seed)) == record.AddressHash })
+	h.Seed = slices.ContainsFunc(seeds, func(seed string) bool { return hashAddress(raft.ServerAddress(seed)) == record.AddressHash })
 	// addShard clears MayStop if a shard may still need the host.
-	h.MayStop = h.Retired && r.Standstill == "" && !v.members[id].Voter
+	h.MayStop = h.Retired && r.Standstill == "" && !v.liveHosts[id].Voter
 	r.Hosts = append(r.Hosts, h)
 }
 
-// addShard adds the hosts' answers about one shard to the report: who stores and leads it, and
-// whether it lacks a copy, lacks a leader, or has yet to move to the wanted hosts.
-func (r *Report) addShard(shard string, s *survey, wanted []raft.ServerID) {
-	// newest is the leader's status, or else that of the replica with the longest log.
-	move, newest := Move{Shard: shard}, s.newest()
+// addShard adds the hosts' answers about one shard to the report: which hosts store and lead it,
+// and whether it lacks a copy, lacks a leader, or has yet to move to the targets, the hosts that
+// should have it.
+func (r *Report) addShard(shard string, s *groupSurvey, targets []raft.ServerID) {
+	move, newest := Move{Shard: shard}, s.newestStatus()
 	for i := range r.Hosts {
 		h := &r.Hosts[i]
 		answer, hasAnswered := s.answers[h.ID]
-		// addTrouble lists the replica if it is stopped, damaged, or of another cluster.
+		// addTrouble lists the replica only if it is stopped, damaged, or of another cluster.
 		r.addTrouble(shard, answer, s.leader)
-		isInvolved := answer.Stored || lists(newest, h.ID)
+		isInvolved := answer.Stored || hasMember(newest, h.ID)
 		if answer.Stored || !hasAnswered && isInvolved {
 			h.Replicas = append(h.Replicas, shard)
 		}
@@ -155,19 +155,19 @@ func (r *Report) addShard(shard string, s *survey, wanted []raft.ServerID) {
 		if hasHealthy {
 			move.Sound++
 		}
-		if isWanted := slices.Contains(wanted, h.ID); isWanted && !hasHealthy {
+		if isTarget := slices.Contains(targets, h.ID); isTarget && !hasHealthy {
 			move.To = append(move.To, h.ID)
-		} else if !isWanted && isInvolved {
+		} else if !isTarget && isInvolved {
 			move.From = append(move.From, h.ID)
 		}
 	}
 	switch {
-	case len(s.holders()) == 0:
+	case len(s.hostsWithCopy()) == 0:
 		r.NoCopy = append(r.NoCopy, shard)
 	case s.leader.ID == "":
 		r.NoMajority = append(r.NoMajority, shard)
-	// Standstill is set if the list of hosts cannot be read, and wanted may then be stale.
-	case r.Standstill == "" && (len(move.From)+len(move.To) > 0 || len(wanted) < copies):
+	// Standstill is set if the list of hosts cannot be read, and the targets may then be stale.
+	case r.Standstill == "" && (len(move.From)+len(move.To) > 0 || len(targets) < replicasPerShard):
 		r.Moves = append(r.Moves, move)
 	}
 }
@@ -177,13 +177,13 @@ func (r *Report) addShard(shard string, s *survey, wanted []raft.ServerID) {
 func (r *Report) addTrouble(group string, answer raftgroups.ReplicaStatus, leader raft.Status) {
 	reason := ""
 	switch {
-	case !hasCopy(answer):
+	case !mayHaveCopy(answer):
 	case answer.Status == nil:
 		reason = "stored, but not running"
-	case isForeign(*answer.Status, leader):
+	case isOtherCluster(*answer.Status, leader):
 		reason = "of another cluster than the leader"
 	default:
-		reason = suspicion(*answer.Status, answer.Host)
+		reason = integrityProblem(*answer.Status, answer.Host)
 	}
 	if reason != "" {
 		r.Troubles = append(r.Troubles, Trouble{answer.Host, group, reason})

@@ -16,10 +16,10 @@ import (
 // while it fails its readiness probe.
 func (f *Fleet[S]) Route(w http.ResponseWriter, req *http.Request, key string) *raftstate.Replica[S] {
 	shard := f.shardOf(key)
-	if local := f.local(shard); local != nil {
+	if local := f.servingReplica(shard); local != nil {
 		return local
 	}
-	if endpoint := f.locate(shard); endpoint != "" {
+	if endpoint := f.findLeaderEndpoint(shard); endpoint != "" {
 		http.Redirect(w, req, endpoint+req.URL.RequestURI(), http.StatusTemporaryRedirect)
 	} else {
 		w.Header().Set("Retry-After", "1")
@@ -28,50 +28,50 @@ func (f *Fleet[S]) Route(w http.ResponseWriter, req *http.Request, key string) *
 	return nil
 }
 
-// local returns this host's replica of a shard if that can serve now.
-func (f *Fleet[S]) local(shard string) *raftstate.Replica[S] {
+// servingReplica returns this host's replica of a shard if that can serve now.
+func (f *Fleet[S]) servingReplica(shard string) *raftstate.Replica[S] {
 	r := f.replicas.get(shard)
 	switch own := r.status(); {
 	// The replica knows no leader, or its state differs from the majority's.
-	case !isLed(own) || own.Diverged:
+	case !knowsLeader(own) || own.Diverged:
 		return nil
 	// A sole voter serves only after a recovery, or if the fleet has recorded its cluster ID.
-	case voters(own) == 1 && !wasRecovered(own) && own.Cluster != f.localView().cluster(shard):
-		return nil // The shard is being founded, and a write would be on one disk only.
+	case countVoters(own) == 1 && !wasRecovered(own) && own.Cluster != f.localDirectory().clusterID(shard):
+		return nil // The shard is being bootstrapped, and a write would be on one disk only.
 	case own.Role == raft.RoleLeader || isHealthy(own, f.id):
 		return r.shard
 	}
 	return nil
 }
 
-// A route is the result of a search for a shard's leader. endpoint is the URL for clients of the
-// leader's host, or "" if no other host was found to lead.
-type route struct {
+// A cachedLeader is the result of a search for a shard's leader. endpoint is the URL for clients of
+// the leader's host, or "" if no other host was found to lead.
+type cachedLeader struct {
 	endpoint string
 	foundAt  time.Time
 }
 
-// locate returns the client URL of another host that has just led the shard, or else "". It asks
-// all known hosts, and caches the result, even an empty one, for a fraction of Config.Host.Silence
-// (f.tick).
-func (f *Fleet[S]) locate(shard string) string {
-	if known := f.routes.get(shard); time.Since(known.foundAt) < f.tick/hurry {
-		return known.endpoint
+// findLeaderEndpoint returns the client URL of another host that has just led the shard, or else
+// "". It asks all known hosts, and caches the result, even an empty one, for a fraction of the
+// pause between the background loop's passes.
+func (f *Fleet[S]) findLeaderEndpoint(shard string) string {
+	if cached := f.leaderByShard.get(shard); time.Since(cached.foundAt) < f.passInterval/pollsPerInterval {
+		return cached.endpoint
 	}
-	v, endpoint := f.localView(), ""
-	if leader := f.survey(shard, f.addresses(v), v.cluster(shard)).leader; leader.ID != f.id {
+	v, endpoint := f.localDirectory(), ""
+	if leader := f.surveyGroup(shard, f.knownAddresses(v), v.clusterID(shard)).leader; leader.ID != f.id {
 		// URLs are recorded by ID and Raft address. If the leader could not yet record a new
-		// address, its address in the Raft group of all hosts (v.members) finds the URL.
-		endpoint = cmp.Or(f.endpointOf(leader.ID, leader.Address), f.endpointOf(leader.ID, v.members[leader.ID].Address))
+		// address, its address in the Raft group of all hosts (v.liveHosts) finds the URL.
+		endpoint = cmp.Or(f.endpointOf(leader.ID, leader.Address), f.endpointOf(leader.ID, v.liveHosts[leader.ID].Address))
 	}
-	f.routes.set(shard, route{endpoint, time.Now()})
+	f.leaderByShard.set(shard, cachedLeader{endpoint, time.Now()})
 	return endpoint
 }
 
-// A hostAt is a host's ID with the hash of its Raft address. The ID alone is ambiguous: after a
+// A hostKey is a host's ID with the hash of its Raft address. The ID alone is ambiguous: after a
 // restore of another fleet's backup, the list of hosts may have that fleet's host under the same
 // ID.
-type hostAt struct {
+type hostKey struct {
 	id          raft.ServerID
 	addressHash uint32
 }
@@ -79,5 +79,5 @@ type hostAt struct {
 // endpointOf returns the URL for clients that a host has recorded in the fleet's list of hosts
 // while it was at a Raft address, or "".
 func (f *Fleet[S]) endpointOf(id raft.ServerID, address raft.ServerAddress) string {
-	return f.endpoints.get(hostAt{id, hashOf(address)})
+	return f.endpointByHost.get(hostKey{id, hashAddress(address)})
 }

@@ -9,53 +9,54 @@ import (
 // This file judges a replica by its raft.Status.
 
 var (
-	// harmless lists the conditions in which a replica keeps up and serves.
-	harmless = []string{
+	// harmlessConditions lists the conditions in which a replica keeps up and serves.
+	harmlessConditions = []string{
 		"not_compared", "disk_low", "disk_slow", "slow_network", "disk_damaged", "sheds_connections", "stranger",
 		"limited_store", "snapshots_fail", "misconfigured", "certificate_expires",
 	}
 
-	// suspect lists the conditions in which a replica is damaged, or may have the only true state.
-	suspect = []string{"disputing", "diverged", "states_differ", "log_unreadable", "file_damaged", "no_state"}
+	// integrityConditions lists the conditions in which a replica is damaged, or may have the only
+	// true state.
+	integrityConditions = []string{"disputing", "diverged", "states_differ", "log_unreadable", "file_damaged", "no_state"}
 )
 
-// recoveryLeap is the least that a recovery adds to the term, and more than elections ever do. A
-// recovery adds a random amount below twice as much, so two recoveries from one term end less than
-// recoveryLeap apart. With a smaller value, one of them could be mistaken for the successor of the
-// other.
-const recoveryLeap = 1 << 23
+// minRecoveryTermJump is the least that a recovery adds to the term, and more than elections ever
+// do. A recovery adds a random amount below twice as much, so two recoveries from one term end less
+// than minRecoveryTermJump apart. With a smaller value, one of them could be mistaken for the
+// successor of the other.
+const minRecoveryTermJump = 1 << 23
 
 // wasRecoveredSince reports whether a group has gone through a recovery from a lost majority
-// between the terms earlier and term. A recovery adds at least recoveryLeap to the term, which is
-// more than elections ever do.
-func wasRecoveredSince(term, earlier uint64) bool { return term >= earlier+recoveryLeap }
+// between the terms earlier and term. A recovery adds at least minRecoveryTermJump to the term,
+// which is more than elections ever do.
+func wasRecoveredSince(term, earlier uint64) bool { return term >= earlier+minRecoveryTermJump }
 
 // wasRecovered reports whether a replica's group has ever been recovered from a lost majority. A
-// recovery shows as a huge leap in the term.
+// recovery shows as a huge jump in the term.
 func wasRecovered(s raft.Status) bool { return wasRecoveredSince(s.Term, 0) }
 
-// isLed reports whether a replica runs and knows a leader.
-func isLed(s raft.Status) bool { return s.Leader.ID != "" && s.Role != raft.RoleStopped }
+// knowsLeader reports whether a replica runs and knows a leader.
+func knowsLeader(s raft.Status) bool { return s.Leader.ID != "" && s.Role != raft.RoleStopped }
 
-// isForeign reports whether a replica, whose status is s, and the leader of a group with the same
-// name have different cluster IDs. The result is false if either ID is 0, which means unknown.
-func isForeign(s, leader raft.Status) bool {
+// isOtherCluster reports whether a replica, whose status is s, and the leader of a group with the
+// same name have different cluster IDs. The result is false if either ID is 0, which means unknown.
+func isOtherCluster(s, leader raft.Status) bool {
 	return s.Cluster != 0 && leader.Cluster != 0 && s.Cluster != leader.Cluster
 }
 
-// member returns a host's entry in the configuration of s, or the zero Member if there is none.
-func member(s raft.Status, id raft.ServerID) raft.Member {
+// findMember returns a host's entry in the configuration of s, or the zero Member if there is none.
+func findMember(s raft.Status, id raft.ServerID) raft.Member {
 	if i := slices.IndexFunc(s.Members, func(m raft.Member) bool { return m.ID == id }); i >= 0 {
 		return s.Members[i]
 	}
 	return raft.Member{}
 }
 
-// lists reports whether the configuration of s includes a host.
-func lists(s raft.Status, id raft.ServerID) bool { return member(s, id).ID != "" }
+// hasMember reports whether the configuration of s includes a host.
+func hasMember(s raft.Status, id raft.ServerID) bool { return findMember(s, id).ID != "" }
 
-// voters returns the number of voters in the configuration of s.
-func voters(s raft.Status) (n int) {
+// countVoters returns the number of voters in the configuration of s.
+func countVoters(s raft.Status) (n int) {
 	for _, m := range s.Members {
 		if m.Voter {
 			n++
@@ -71,10 +72,10 @@ func isOnLowDisk(s raft.Status) bool {
 	})
 }
 
-// suspicion returns the name of a condition, such as "diverged", if the status s shows that the
-// replica on the host id is damaged or may have data that the others lack. Otherwise the result is
-// "".
-func suspicion(s raft.Status, id raft.ServerID) string {
+// integrityProblem returns the name of a condition, such as "diverged", if the status s shows that
+// the replica on the host id is damaged or may have data that the others lack. Otherwise the result
+// is "".
+func integrityProblem(s raft.Status, id raft.ServerID) string {
 	switch {
 	// The replica may have the last copy of committed entries that the leader lacks.
 	case id == s.ID && s.DisputedIndex > 0:
@@ -83,7 +84,7 @@ func suspicion(s raft.Status, id raft.ServerID) string {
 		return "diverged"
 	}
 	for _, p := range s.Problems {
-		if p.Server == id && slices.Contains(suspect, p.Condition) {
+		if p.Server == id && slices.Contains(integrityConditions, p.Condition) {
 			return p.Condition
 		}
 	}
@@ -94,16 +95,16 @@ func suspicion(s raft.Status, id raft.ServerID) string {
 // log, and has no entry in s.Problems other than the harmless ones, with which it still keeps up
 // and serves.
 func isHealthy(s raft.Status, id raft.ServerID) bool {
-	m := member(s, id)
-	isTrouble := func(p raft.Problem) bool { return p.Server == id && !slices.Contains(harmless, p.Condition) }
+	m := findMember(s, id)
+	isTrouble := func(p raft.Problem) bool { return p.Server == id && !slices.Contains(harmlessConditions, p.Condition) }
 	// Only a leader reports on replication, and only for the other members.
 	hasLog := m.Replication == nil || m.Replication.Phase == "streaming" && m.Replication.Match > 0
 	return m.Voter && hasLog && !slices.ContainsFunc(s.Problems, isTrouble)
 }
 
-// isComplete reports whether the status is a leader's, and shows a healthy replica on each of the
-// three wanted hosts.
-func isComplete(leader raft.Status, wanted []raft.ServerID) bool {
-	return leader.Role == raft.RoleLeader && len(wanted) == copies &&
-		!slices.ContainsFunc(wanted, func(id raft.ServerID) bool { return !isHealthy(leader, id) })
+// areTargetsHealthy reports whether the status is a leader's, and shows a healthy replica on each
+// of the three targets, the hosts that should have the shard.
+func areTargetsHealthy(leader raft.Status, targets []raft.ServerID) bool {
+	return leader.Role == raft.RoleLeader && len(targets) == replicasPerShard &&
+		!slices.ContainsFunc(targets, func(id raft.ServerID) bool { return !isHealthy(leader, id) })
 }

@@ -8,24 +8,24 @@ import (
 	"github.com/hashicorp/raft/raftgroups"
 )
 
-// A survey holds the answers of the hosts that were asked about their replicas of one group.
-type survey struct {
-	answers map[raft.ServerID]raftgroups.ReplicaStatus
-	silent  []string    // The addresses without an answer.
-	leader  raft.Status // The leader with the highest term; zero if none has answered.
+// A groupSurvey holds the answers of the hosts that were asked about their replicas of one group.
+type groupSurvey struct {
+	answers         map[raft.ServerID]raftgroups.ReplicaStatus
+	silentAddresses []string    // The addresses without an answer.
+	leader          raft.Status // The leader with the highest term; zero if none has answered.
 }
 
-// hasCopy reports whether a host's answer shows that it may have data of the group. A stored
+// mayHaveCopy reports whether a host's answer shows that it may have data of the group. A stored
 // replica that does not run counts, because its log is unknown.
-func hasCopy(r raftgroups.ReplicaStatus) bool {
+func mayHaveCopy(r raftgroups.ReplicaStatus) bool {
 	return r.Stored && (r.Status == nil || r.Status.LastIndex > 0)
 }
 
-// holders returns the answering hosts that may have data of the group (see [hasCopy]), sorted by
-// ID.
-func (s *survey) holders() (ids []raft.ServerID) {
+// hostsWithCopy returns the answering hosts that may have data of the group (see [mayHaveCopy]),
+// sorted by ID.
+func (s *groupSurvey) hostsWithCopy() (ids []raft.ServerID) {
 	for id, r := range s.answers {
-		if hasCopy(r) {
+		if mayHaveCopy(r) {
 			ids = append(ids, id)
 		}
 	}
@@ -33,19 +33,20 @@ func (s *survey) holders() (ids []raft.ServerID) {
 	return ids
 }
 
-// hasRival reports whether an answering host runs a replica of this group with another cluster ID
-// than own.
-func (s *survey) hasRival(own raft.Status) bool {
+// hasOtherCluster reports whether an answering host runs a replica of this group with another
+// cluster ID than own.
+func (s *groupSurvey) hasOtherCluster(own raft.Status) bool {
 	for _, r := range s.answers {
-		if r.Status != nil && isForeign(*r.Status, own) {
+		if r.Status != nil && isOtherCluster(*r.Status, own) {
 			return true
 		}
 	}
 	return false
 }
 
-// newest returns the leader's status, or else that of the running replica with the longest log.
-func (s *survey) newest() raft.Status {
+// newestStatus returns the leader's status, or else that of the running replica with the longest
+// log.
+func (s *groupSurvey) newestStatus() raft.Status {
 	newest := s.leader
 	for _, r := range s.answers {
 		if s.leader.ID == "" && r.Status != nil && r.Status.LastIndex > newest.LastIndex {
@@ -55,33 +56,36 @@ func (s *survey) newest() raft.Status {
 	return newest
 }
 
-// addresses returns the Raft addresses of all hosts that this one knows of. They come from the
+// knownAddresses returns the Raft addresses of all hosts that this one knows of. They come from the
 // configured seeds, from v, a copy of the fleet's list of hosts, and from this host's peers in its
 // groups.
-func (f *Fleet[S]) addresses(v *view) []string {
+func (f *Fleet[S]) knownAddresses(v *directoryView) []string {
 	all := append(slices.Clone(f.config.Seeds), f.Host.Address())
-	for _, m := range v.members {
+	for _, m := range v.liveHosts {
 		all = append(all, string(m.Address))
 	}
-	for _, p := range f.last.Load().peers {
+	for _, p := range f.lastPass.Load().peers {
 		all = append(all, string(p.Address))
 	}
 	slices.Sort(all)
 	return slices.Compact(all)
 }
 
-// ask asks the host at an address about its replica of a group. It waits for half of
-// Config.Host.Silence at most.
-func (f *Fleet[S]) ask(group, address string) (raftgroups.ReplicaStatus, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), f.tick/2)
+// askReplica asks the host at an address about its replica of a group. It waits at most for half of
+// the pause between the background loop's passes.
+func (f *Fleet[S]) askReplica(group, address string) (raftgroups.ReplicaStatus, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), f.passInterval/2)
 	defer cancel()
 	return f.Host.AskReplica(ctx, group, address)
 }
 
-// survey asks the hosts at the given addresses about a group, all at once, and also the leaders
-// that they name. The survey ends early once the leader with the highest term so far has the
-// cluster ID enough. If enough is 0, the survey waits for every host.
-func (f *Fleet[S]) survey(group string, hosts []string, enough raft.ClusterID) *survey {
+// waitForAllHosts is the cluster ID that makes surveyGroup wait for every host. No cluster has it.
+const waitForAllHosts raft.ClusterID = 0
+
+// surveyGroup asks the hosts at the given addresses about a group, all at once, and also the
+// leaders that they name. The survey ends early once the leader with the highest term so far has
+// the cluster ID stopAtCluster, unless that is waitForAllHosts.
+func (f *Fleet[S]) surveyGroup(group string, hosts []string, stopAtCluster raft.ClusterID) *groupSurvey {
 	type answer struct {
 		raftgroups.ReplicaStatus
 		address string
@@ -95,7 +99,7 @@ func (f *Fleet[S]) survey(group string, hosts []string, enough raft.ClusterID) *
 		}
 		asked[address] = true
 		go func() {
-			r, err := f.ask(group, address)
+			r, err := f.askReplica(group, address)
 			select {
 			case answers <- answer{r, address, err}:
 			case <-done:
@@ -105,12 +109,12 @@ func (f *Fleet[S]) survey(group string, hosts []string, enough raft.ClusterID) *
 	for _, address := range hosts {
 		ask(address)
 	}
-	s := &survey{answers: map[raft.ServerID]raftgroups.ReplicaStatus{}}
+	s := &groupSurvey{answers: map[raft.ServerID]raftgroups.ReplicaStatus{}}
 	// asked grows while the loop runs, as answers name further leaders.
-	for n := 0; n < len(asked) && (enough == 0 || s.leader.Cluster != enough); n++ {
+	for n := 0; n < len(asked) && (stopAtCluster == waitForAllHosts || s.leader.Cluster != stopAtCluster); n++ {
 		a := <-answers
 		if a.err != nil {
-			s.silent = append(s.silent, a.address)
+			s.silentAddresses = append(s.silentAddresses, a.address)
 			continue
 		}
 		s.answers[a.Host] = a.ReplicaStatus

@@ -68,7 +68,7 @@ func inEmptyWorld(t *testing.T, hosts, shards int, test func(*world)) {
 			time.Sleep(2 * time.Minute) // Dials and calls run out.
 		}()
 		first := w.add("").fleet()
-		w.shards, w.directory = first.shards, first.directory
+		w.shards, w.directory = first.shards, first.directoryGroup
 		for range hosts - 1 {
 			w.add("")
 		}
@@ -275,7 +275,7 @@ func (w *world) dump() {
 	w.mu.Unlock()
 	troubled := map[string]bool{}
 	for _, m := range w.running() {
-		for group, err := range m.fleet().last.Load().pending {
+		for group, err := range m.fleet().lastPass.Load().pendingByGroup {
 			troubled[group] = true
 			w.Logf("pending on %s: %s: %v %v", m.id, group, err, m.fleet().Host.Status().Joining)
 		}
