@@ -11,23 +11,23 @@ import (
 )
 
 const (
-	accounts = 1000
-	patience = 10 * time.Second // How long a client repeats a request.
+	numAccounts  = 1000
+	retryTimeout = 10 * time.Second // How long a client repeats a request.
 )
 
 // clients pay into random accounts, and record the balances that the service should then have. mu
-// guards the fields below it. slowest is the longest time that a payment has taken, including
-// retries, and failure is the error of the last payment that was given up.
+// guards the fields below it. slowestPayment includes the time of retries, and lastFailure is the
+// error of the last payment that was given up.
 type clients struct {
 	site      *site
 	running   sync.WaitGroup
 	isStopped atomic.Bool
 
-	mu       sync.Mutex
-	balances [accounts]int
-	payments int
-	slowest  time.Duration
-	failure  error
+	mu             sync.Mutex
+	wantBalances   [numAccounts]int
+	payments       int
+	slowestPayment time.Duration
+	lastFailure    error
 }
 
 // startClients starts eight goroutines that pay into random accounts until they are stopped.
@@ -35,8 +35,8 @@ func startClients(ctx context.Context, s *site) *clients {
 	c := &clients{site: s}
 	for range 8 {
 		c.running.Go(func() {
-			for !c.isStopped.Load() && pause(ctx, 40*time.Millisecond) {
-				c.pay(ctx, rand.N(accounts), 1+rand.N(100))
+			for !c.isStopped.Load() && sleep(ctx, 40*time.Millisecond) {
+				c.pay(ctx, rand.N(numAccounts), 1+rand.N(100))
 			}
 		})
 	}
@@ -54,21 +54,21 @@ func (c *clients) pay(ctx context.Context, account, amount int) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.balances[account] += amount
-	c.payments, c.slowest = c.payments+1, max(c.slowest, took)
+	c.wantBalances[account] += amount
+	c.payments, c.slowestPayment = c.payments+1, max(c.slowestPayment, took)
 	if err != nil {
-		c.failure = err
+		c.lastFailure = err
 	}
 }
 
 // retry sends a request to random hosts, also to dead ones, until one succeeds. It returns the body
-// of the response, or the last error once the time limit, patience, has passed.
+// of the response, or the last error once retryTimeout has passed.
 func (c *clients) retry(ctx context.Context, method, path string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, retryTimeout)
 	defer cancel()
 	for {
 		body, err := request(ctx, method, c.site.hosts[rand.N(len(c.site.hosts))].url()+path, "")
-		if err == nil || !pause(ctx, 20*time.Millisecond) {
+		if err == nil || !sleep(ctx, 20*time.Millisecond) {
 			return body, err
 		}
 	}
@@ -79,10 +79,10 @@ func (c *clients) retry(ctx context.Context, method, path string) (string, error
 func (c *clients) stopAndCheck(ctx context.Context) error {
 	c.isStopped.Store(true)
 	c.running.Wait()
-	if c.failure != nil {
-		return fmt.Errorf("a payment has failed for %v: %w", patience, c.failure)
+	if c.lastFailure != nil {
+		return fmt.Errorf("a payment has failed for %v: %w", retryTimeout, c.lastFailure)
 	}
-	for account, want := range c.balances {
+	for account, want := range c.wantBalances {
 		if got, err := c.retry(ctx, "GET", fmt.Sprint("/accounts/", account)); err != nil {
 			return err
 		} else if got != fmt.Sprint(want) {
@@ -90,6 +90,6 @@ func (c *clients) stopAndCheck(ctx context.Context) error {
 		}
 	}
 	log.Printf("All %d balances are right. None of %d payments has failed, and the slowest took %v.",
-		accounts, c.payments, c.slowest.Round(time.Millisecond))
+		numAccounts, c.payments, c.slowestPayment.Round(time.Millisecond))
 	return nil
 }

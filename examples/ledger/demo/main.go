@@ -20,9 +20,9 @@ import (
 )
 
 var (
-	shards  = flag.Int("shards", 16, "the number of shards")
-	silence = flag.Duration("silence", time.Second, "the hosts' flag -silence; a host is dead after five times as long")
-	idle    = flag.Duration("idle", 0, "how long to leave the fleet idle at the end; on Linux its CPU time is measured")
+	shardsFlag  = flag.Int("shards", 16, "the number of shards")
+	silenceFlag = flag.Duration("silence", time.Second, "the hosts' flag -silence; a host is dead after five times as long")
+	idleFlag    = flag.Duration("idle", 0, "how long to leave the fleet idle at the end; on Linux its CPU time is measured")
 )
 
 func main() {
@@ -35,7 +35,7 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	err = play(ctx, s)
+	err = runScenario(ctx, s)
 	for _, h := range s.hosts {
 		h.kill()
 	}
@@ -47,16 +47,14 @@ func main() {
 	}
 }
 
-// play runs the demo's scenario, and returns an error if the fleet does not recover or a balance is
-// wrong.
-func play(ctx context.Context, s *site) error {
-	log.Printf("Starting five hosts in three zones, and founding %d shards. Watch %s/fleet/", *shards, s.hosts[0].url())
-	if err := errors.Join(s.start(s.hosts[:5]...), s.init(ctx)); err != nil {
+// runScenario runs the demo's scenario, and returns an error if the fleet does not recover or a
+// balance is wrong.
+func runScenario(ctx context.Context, s *site) error {
+	log.Printf("Starting five hosts in three zones, and founding %d shards. Watch %s/fleet/", *shardsFlag, s.hosts[0].url())
+	if err := errors.Join(s.start(s.hosts[:5]...), s.initFleet(ctx)); err != nil {
 		return err
 	}
-	// watch waits until that many hosts are alive and no replica has to move, and returns the
-	// report.
-	five, err := watch(ctx, s, 5)
+	withFiveHosts, err := awaitFleetAtRest(ctx, s, 5)
 	if err != nil {
 		return err
 	}
@@ -65,33 +63,33 @@ func play(ctx context.Context, s *site) error {
 	if err := s.start(s.hosts[5]); err != nil {
 		return err
 	}
-	six, err := watch(ctx, s, 6)
+	withSixHosts, err := awaitFleetAtRest(ctx, s, 6)
 	if err != nil {
 		return err
 	}
-	log.Printf("%d of %d replicas have moved. Killing h2 with SIGKILL.", arrivals(five, six), 3*six.Shards)
+	log.Printf("%d of %d replicas have moved. Killing h2 with SIGKILL.", countNewReplicas(withFiveHosts, withSixHosts), 3*withSixHosts.Shards)
 	s.hosts[1].kill()
-	healed, err := watch(ctx, s, 5)
+	afterKill, err := awaitFleetAtRest(ctx, s, 5)
 	if err != nil {
 		return err
 	}
-	log.Printf("%d replicas were rebuilt.", arrivals(six, healed))
+	log.Printf("%d replicas were rebuilt.", countNewReplicas(withSixHosts, afterKill))
 	if err := c.stopAndCheck(ctx); err != nil {
 		return err
 	}
-	if *idle > 0 {
+	if *idleFlag > 0 {
 		measureIdle(ctx, s)
 	}
 	return nil
 }
 
-// watch prints the changes of the fleet until the given number of hosts are alive and no replica
-// has to move. It returns the last report.
-func watch(ctx context.Context, s *site, hosts int) (*fleet.Report, error) {
+// awaitFleetAtRest prints the changes of the fleet until the given number of hosts are alive and no
+// replica has to move. It returns the last report.
+func awaitFleetAtRest(ctx context.Context, s *site, hosts int) (*fleet.Report, error) {
 	// The flag -silence is the time after which the shards of a silent host elect other leaders.
-	ctx, cancel := context.WithTimeout(ctx, 100**silence)
+	ctx, cancel := context.WithTimeout(ctx, 100**silenceFlag)
 	defer cancel()
-	for shown := ""; pause(ctx, *silence/2); {
+	for shown := ""; sleep(ctx, *silenceFlag/2); {
 		r, err := s.report(ctx)
 		if err != nil {
 			return nil, err
@@ -116,8 +114,8 @@ func watch(ctx context.Context, s *site, hosts int) (*fleet.Report, error) {
 	return nil, fmt.Errorf("the fleet has not come to rest: %w", ctx.Err())
 }
 
-// arrivals counts the replicas that are on a host that did not have them before.
-func arrivals(before, after *fleet.Report) (n int) {
+// countNewReplicas counts the replicas that are on a host that did not have them before.
+func countNewReplicas(before, after *fleet.Report) (n int) {
 	for _, h := range after.Hosts {
 		i := slices.IndexFunc(before.Hosts, func(old fleet.HostReport) bool { return old.ID == h.ID })
 		for _, shard := range h.Replicas {
@@ -136,16 +134,16 @@ func measureIdle(ctx context.Context, s *site) {
 	for _, h := range s.hosts {
 		before[h] = h.cpuTime()
 	}
-	pause(ctx, *idle)
+	sleep(ctx, *idleFlag)
 	for _, h := range s.hosts {
 		if used := h.cpuTime() - before[h]; used > 0 {
-			log.Printf("The idle host %s uses %.3f cores.", h.id, used.Seconds()/idle.Seconds())
+			log.Printf("The idle host %s uses %.3f cores.", h.id, used.Seconds()/idleFlag.Seconds())
 		}
 	}
 }
 
-// pause waits for d or until ctx ends, and returns false if ctx has ended.
-func pause(ctx context.Context, d time.Duration) bool {
+// sleep waits for d or until ctx ends, and returns false if ctx has ended.
+func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
 	case <-ctx.Done():

@@ -74,7 +74,7 @@ func (s *site) start(hosts ...*host) error {
 			return err
 		}
 		p := exec.Command(s.binary(), "-id", h.id, "-zone", h.zone, "-dir", h.id, "-raft", h.raft, "-http", h.http,
-			"-shards", fmt.Sprint(*shards), "-silence", silence.String(), "-dead-after", (5 * *silence).String(),
+			"-shards", fmt.Sprint(*shardsFlag), "-silence", silenceFlag.String(), "-dead-after", (5 * *silenceFlag).String(),
 			s.hosts[0].raft, s.hosts[1].raft, s.hosts[2].raft)
 		p.Dir, p.Stderr = s.dir, output
 		if err := errors.Join(p.Start(), output.Close()); err != nil {
@@ -85,12 +85,12 @@ func (s *site) start(hosts ...*host) error {
 	return nil
 }
 
-// init bootstraps the fleet's Raft groups with the operator's call /fleet/init, which it repeats
-// for up to 30 seconds while the hosts start.
-func (s *site) init(ctx context.Context) error {
+// initFleet bootstraps the fleet's Raft groups with the operator's call /fleet/init, which it
+// repeats for up to 30 seconds while the hosts start.
+func (s *site) initFleet(ctx context.Context) error {
 	for began := time.Now(); ; {
 		_, err := request(ctx, "POST", s.hosts[0].url()+"/fleet/init", s.token)
-		if err == nil || time.Since(began) > 30*time.Second || !pause(ctx, 200*time.Millisecond) {
+		if err == nil || time.Since(began) > 30*time.Second || !sleep(ctx, 200*time.Millisecond) {
 			return err
 		}
 	}
