@@ -8,37 +8,36 @@ import (
 // An entryApplier applies one log entry to a private copy of the replicated data. It is
 // deterministic, and touches nothing but that copy.
 type entryApplier[S any] struct {
-	machine *Machine[S]
-	image   *image[S] // An unpublished copy.
-	entry   *entry
-	index   uint64
-	time    time.Time
+	machine    *Machine[S]
+	replicated *image[S] // The private copy, which no reader sees yet.
+	entry      *entry
+	index      uint64    // The entry's log index.
+	appendedAt time.Time // The time at which the leader appended the entry.
 
-	timerChanges []timerChange // The changes that the entry has made to image.Timers, in order.
+	timerChanges []timerChange // The entry's changes to replicated.Timers, in order.
 }
 
-// apply applies the log entry of a timer or a call to a.image, a private copy of the replicated
-// data. It returns the entry's response: an *outcome, a refusal of a call that may be a duplicate,
-// or nil for a timer that ran no command of the service. After a panic the image must be dropped.
+// apply applies the log entry of a timer or a call to a.replicated, a private copy that must be
+// dropped after a panic. The response is the command's *outcome, a refusal to run a call that may
+// be a duplicate, or nil for a timer that ran no command of the service.
 func (a *entryApplier[S]) apply() (response any, _ *panicError) {
 	// After a restore, the log may continue below the indexes that the snapshot records for past
 	// calls. Lower those indexes, or else new calls would be refused as possible duplicates.
-	if a.index <= a.image.Index {
-		a.image.Calls.capIndexes(a.index)
+	if a.index <= a.replicated.Index {
+		a.replicated.Calls.capIndexes(a.index)
 	}
-	a.image.Index = a.index
+	a.replicated.Index = a.index
 	if a.entry.Timer != "" {
 		return a.fireTimer()
 	}
-	// A duplicate gets the recorded outcome or a refusal, and does not run.
-	if response := a.image.Calls.lookUp(&a.entry.envelope, a.index); response != nil {
+	if response := a.replicated.Calls.responseIfDuplicate(&a.entry.envelope, a.index); response != nil {
 		return response, nil
 	}
-	result, failure := a.applyCall()
-	if failure == nil {
-		a.image.Calls.record(&a.entry.envelope, a.index, result)
+	result, panicErr := a.applyCall()
+	if panicErr == nil {
+		a.replicated.Calls.recordOutcome(&a.entry.envelope, a.index, result)
 	}
-	return result, failure
+	return result, panicErr
 }
 
 // fireTimer removes the timer that the entry fires, and runs its command. It ignores the entry
@@ -46,22 +45,22 @@ func (a *entryApplier[S]) apply() (response any, _ *panicError) {
 // may have replaced or cancelled the timer since.
 func (a *entryApplier[S]) fireTimer() (response any, _ *panicError) {
 	e := a.entry
-	// Set, the log index that has set the timer, and the encoded command identify the timer.
-	if t := a.image.Timers.tree.Get(e.Timer); t == nil || t.Set != e.Set || t.Body != string(e.body) {
+	// A timer is identified by Set, the index of the entry that set it, and by its encoded command.
+	if t := a.replicated.Timers.tree.Get(e.Timer); t == nil || t.Set != e.Set || t.Body != string(e.body) {
 		return nil, nil
 	}
 	a.changeTimer(timerChange{name: e.Timer})
 	// This built-in command deletes an expired key of CallOnce.
 	if e.command == expireKeyCommand {
-		a.image.Keys.Delete(e.input.String())
+		a.replicated.Keys.Delete(e.input.String())
 		return nil, nil
 	}
 	return a.runCommand()
 }
 
-// applyCall runs the command of a call that the servers have not seen before. If the call has a key
-// of CallOnce that is known, it returns the first call's outcome instead, or ErrKeyReused for
-// another command. A new key is recorded, with a timer that forgets it.
+// applyCall runs the command of a new call, unless the call repeats an idempotency key of CallOnce.
+// A repeated key gets the first call's outcome, or ErrKeyReused if the commands differ. A new key
+// is stored with the outcome, and with a timer that deletes the key after e.Keep.
 func (a *entryApplier[S]) applyCall() (*outcome, *panicError) {
 	e := a.entry
 	if e.Key == "" {
@@ -69,49 +68,49 @@ func (a *entryApplier[S]) applyCall() (*outcome, *panicError) {
 	}
 	sum := sha256.Sum256(e.body)
 	hash := [16]byte(sum[:])
-	if first := a.image.Keys.tree.Get(e.Key); first != nil {
+	if first := a.replicated.Keys.tree.Get(e.Key); first != nil {
 		if first.Hash != hash {
-			return rejectionOf(ErrKeyReused), nil
+			return newRejectedOutcome(ErrKeyReused), nil
 		}
 		return &first.Outcome, nil
 	}
-	result, failure := a.runCommand()
-	if failure == nil {
-		a.image.Keys.setWithoutCopy(e.Key, &keyRecord{hash, *result})
-		body := expireKeyCommand.encodeBody(valueAt(&e.Key))
-		a.changeTimer(timerChange{keyExpiryPrefix + e.Key, newTimer(a.index, a.time, e.Keep, body)})
+	result, panicErr := a.runCommand()
+	if panicErr == nil {
+		a.replicated.Keys.setWithoutCopy(e.Key, &keyRecord{hash, *result})
+		body := expireKeyCommand.encodeBody(addressableValue(&e.Key))
+		a.changeTimer(timerChange{keyExpiryPrefix + e.Key, newTimer(a.index, a.appendedAt, e.Keep, body)})
 	}
-	return result, failure
+	return result, panicErr
 }
 
-// runCommand runs the entry's command as a transaction. If the command succeeds, runCommand stores
-// the new state, version and timers in a.image, the replicated data, and returns the encoded
-// result. Otherwise it stores nothing, and returns the command's error as an outcome, or its panic.
+// runCommand runs the entry's command as a transaction. On success it stores the new state, version
+// and timers in a.replicated, and returns the encoded result. Otherwise it stores nothing, and
+// returns the command's error as a rejected outcome, or the command's panic.
 func (a *entryApplier[S]) runCommand() (*outcome, *panicError) {
 	command := a.entry.command
-	t, failure := a.machine.runOnCopy(a.image, command, a.entry.input, a.index, a.time)
-	if failure != nil {
-		return nil, failure
+	run, panicErr := a.machine.runOnCopy(a.replicated, command, a.entry.input, a.index, a.appendedAt)
+	if panicErr != nil {
+		return nil, panicErr
 	}
-	if t.rejection != nil {
-		return t.rejection, nil
+	if run.rejectedOutcome != nil {
+		return run.rejectedOutcome, nil
 	}
-	a.image.State, a.image.Version = copyOf(a.machine.state, t.state), t.tx.version
-	for _, change := range t.tx.timerChanges {
+	a.replicated.State, a.replicated.Version = deepCopy(a.machine.stateCodec, run.state), run.tx.privateVersion
+	for _, change := range run.tx.timerChanges {
 		a.changeTimer(change)
 	}
 	var e encoder
-	e.value(command.result, copyAny(command.result, t.result))
+	e.writeValue(command.resultCodec, deepCopyReflected(command.resultCodec, run.result))
 	return &outcome{Value: string(e.buf)}, nil
 }
 
-// changeTimer sets or cancels a replicated timer, and records the change for this server's
-// schedule.
+// changeTimer sets a replicated timer, or cancels it if change.timer is nil. The change is also
+// kept in a.timerChanges, from which the server later updates its own deadlines.
 func (a *entryApplier[S]) changeTimer(change timerChange) {
 	if change.timer == nil {
-		a.image.Timers.Delete(change.name)
+		a.replicated.Timers.Delete(change.name)
 	} else {
-		a.image.Timers.setWithoutCopy(change.name, change.timer)
+		a.replicated.Timers.setWithoutCopy(change.name, change.timer)
 	}
 	a.timerChanges = append(a.timerChanges, change)
 }

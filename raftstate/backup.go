@@ -23,22 +23,23 @@ import (
 // ReadState fails if the input is damaged, is of another service, or needs a newer version of this
 // service. If the input is cut off, the error matches [io.ErrUnexpectedEOF].
 func (m *Machine[S]) ReadState(r io.Reader) (none S, err error) {
-	var img image[S]
-	err = withSnapshot(r, func(snapshot io.Reader) (err error) {
-		img, err = m.readImage(snapshot)
+	var replicated image[S]
+	err = withUnpackedSnapshot(r, func(snapshot io.Reader) (err error) {
+		replicated, err = m.readSnapshot(snapshot)
 		return err
 	})
 	if err != nil {
 		return none, fmt.Errorf("raftstate: reading a state: %w", err)
 	}
-	return img.State, nil
+	return replicated.State, nil
 }
 
 // gzipMagic begins every backup, and no snapshot.
 const gzipMagic = "\x1f\x8b"
 
-// withSnapshot calls read with the snapshot in r, which is a backup or the snapshot itself.
-func withSnapshot(r io.Reader, read func(snapshot io.Reader) error) error {
+// withUnpackedSnapshot calls read with the snapshot in r, which holds either a backup archive or a
+// bare snapshot. It verifies an archive's checksums.
+func withUnpackedSnapshot(r io.Reader, read func(snapshot io.Reader) error) error {
 	if isDirectory(r) {
 		return errors.New("the input is a directory: open a snapshot's state.bin, or one group's archive in a backup of hosts")
 	}
@@ -57,9 +58,10 @@ func withSnapshot(r io.Reader, read func(snapshot io.Reader) error) error {
 	}
 	defer snapshot.Close()
 	err = read(snapshot)
-	// Damage can look like another service or version, so the checksums at the end come first.
-	_, damage := io.Copy(io.Discard, snapshot)
-	return cmp.Or(damage, err)
+	// Read on to the checksums at the end. Their error takes precedence, because damage can make
+	// read report another service or version.
+	_, archiveErr := io.Copy(io.Discard, snapshot)
+	return cmp.Or(archiveErr, err)
 }
 
 // isDirectory reports whether r is an open directory.

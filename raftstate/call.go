@@ -34,7 +34,7 @@ import (
 // A restore undoes the commands that the backup lacks. A call that is still retrying may then take
 // effect in the restored state.
 func Call[S, R any](ctx context.Context, r *Replica[S], command Command[S, R]) (R, error) {
-	return call(ctx, r, command, envelope{})
+	return callWithEnvelope(ctx, r, command, envelope{})
 }
 
 // maxKeySize limits the key of CallOnce, which usually comes from a client.
@@ -59,119 +59,122 @@ func CallOnce[S, R any](ctx context.Context, r *Replica[S], key string, keep tim
 	case keep <= 0:
 		return result, notProposedError{fmt.Errorf("raftstate: CallOnce cannot keep a key for %v: pass the time for which clients retry", keep)}
 	}
-	return call(ctx, r, command, envelope{Key: key, Keep: keep})
+	return callWithEnvelope(ctx, r, command, envelope{Key: key, Keep: keep})
 }
 
-// call implements Call and CallOnce. It checks the command's version, tries the command in a dry
-// run, proposes it, and decodes its result or rejection. env has the key of CallOnce, if any.
-func call[S, R any](ctx context.Context, r *Replica[S], command Command[S, R], env envelope) (result R, err error) {
-	t, err := r.fsm.machine.typeOf(command)
+// callWithEnvelope implements Call and CallOnce. It checks that a command is safe to propose,
+// proposes it, and decodes its result or rejection. env, the metadata of the call's log entry, has
+// the idempotency key of CallOnce, if any.
+func callWithEnvelope[S, R any](ctx context.Context, r *Replica[S], command Command[S, R], env envelope) (result R, err error) {
+	cmdType, err := r.fsm.machine.commandTypeOf(command)
 	if err != nil {
 		return result, notProposedError{err}
 	}
-	input := copyAny(t.input, reflect.ValueOf(command))
-	if err := r.checkBeforePropose(ctx, t, input, env.Key); err != nil {
+	input := deepCopyReflected(cmdType.inputCodec, reflect.ValueOf(command))
+	if err := r.checkBeforePropose(ctx, cmdType, input, env.Key); err != nil {
 		return result, notProposedError{err}
 	}
-	answer, err := r.propose(ctx, t.encodeBody(input), env)
+	callOutcome, err := r.proposeCall(ctx, cmdType.encodeBody(input), env)
 	if err != nil {
 		return result, err
 	}
-	if answer.Rejected {
-		return result, &rejection{answer.Reason.Names, answer.Reason.Text}
+	if callOutcome.Rejected {
+		return result, &rejection{callOutcome.Reason.Names, callOutcome.Reason.Text}
 	}
-	if err := decode([]byte(answer.Value), t.result, valueAt(&result)); err != nil {
-		return *new(R), fmt.Errorf("raftstate: the command %q was applied, but its recorded result is unreadable: %w", t.name, err)
+	if err := decode([]byte(callOutcome.Value), cmdType.resultCodec, addressableValue(&result)); err != nil {
+		return *new(R), fmt.Errorf("raftstate: the command %q was applied, but its recorded result is unreadable: %w", cmdType.name, err)
 	}
 	return result, nil
 }
 
-// checkBeforePropose returns nil if a command may be proposed: [raft.Raft.RequireVersion] has
-// confirmed that all servers support the command's version, and the command does not panic in a dry
-// run on the local state. key is the key of CallOnce, or empty.
-func (r *Replica[S]) checkBeforePropose(ctx context.Context, t *commandType, input reflect.Value, key string) error {
-	// Once a server has stored a required version, it cannot run an older binary. A command that
-	// would raise that version must therefore first pass a dry run on the current state.
-	raisesVersion := t.version > r.fsm.current.Load().Version && t.version > r.Node.Status().RequiredVersion
-	// A server that may lag catches up first. Its call could otherwise be refused as older than the
-	// records that detect duplicates, and if that refusal were lost, the outcome would be unknown.
-	if r.calls.mayStateBeStale() || raisesVersion {
+// checkBeforePropose returns nil if a command may be proposed: all servers support the command's
+// version, and the command does not panic in a dry run. key is the idempotency key of CallOnce, or
+// empty.
+func (r *Replica[S]) checkBeforePropose(ctx context.Context, cmdType *commandType, input reflect.Value, key string) error {
+	// RequireVersion rules out a return to older binaries. A command that raises the required
+	// version must therefore pass a dry run on an up-to-date state before that step.
+	raisesVersion := cmdType.version > r.fsm.published.Load().Version && cmdType.version > r.Node.Status().RequiredVersion
+	// A server that may lag catches up too. The servers could otherwise refuse its call as too old
+	// to check for duplicates, and the loss of that refusal would leave the outcome unknown.
+	if r.callTracker.mayStateBeStale() || raisesVersion {
 		if _, err := r.Node.ReadIndex(ctx); err != nil {
 			return err
 		}
 	}
 	if raisesVersion {
-		if err := r.dryRun(ctx, t, input, key); err != nil {
-			return r.addErrOldVersion(ctx, t.version, err)
+		if err := r.checkForPanic(ctx, cmdType, input, key); err != nil {
+			return r.addErrOldVersion(ctx, cmdType.version, err)
 		}
 	}
-	if err := r.Node.RequireVersion(ctx, t.version); err != nil {
+	if err := r.Node.RequireVersion(ctx, cmdType.version); err != nil {
 		return err
 	}
-	return r.dryRun(ctx, t, input, key)
+	return r.checkForPanic(ctx, cmdType, input, key)
 }
 
 // addErrOldVersion makes the error of a failed dry run match raft.ErrOldVersion too, if the leader
 // knows of a server that is silent or lacks the version. A caller that falls back to an older
 // command then keeps working during the upgrade.
-func (r *Replica[S]) addErrOldVersion(ctx context.Context, version uint64, failure error) error {
+func (r *Replica[S]) addErrOldVersion(ctx context.Context, version uint64, dryRunErr error) error {
 	_, id := r.Node.LeaderWithID()
 	leader, err := r.Node.MemberStatus(ctx, id)
 	isOld := func(m raft.Member) bool { return m.Replication != nil && m.Replication.Version < version }
 	if err == nil && (leader.Version < version || slices.ContainsFunc(leader.Members, isOld)) {
-		return fmt.Errorf("%w; also, %w", failure, raft.ErrOldVersion)
+		return fmt.Errorf("%w; also, %w", dryRunErr, raft.ErrOldVersion)
 	}
-	return failure
+	return dryRunErr
 }
 
-// dryRun runs a command on a copy of the local state, and fails if the command panics. A command
-// that would halt or hang all servers thus usually stays out of the log. The check is not certain,
-// because other commands may change the state first. key is the key of CallOnce, or empty.
-func (r *Replica[S]) dryRun(ctx context.Context, t *commandType, input reflect.Value, key string) error {
-	if r.dryRunOnce(t, input, key) == nil {
+// checkForPanic fails if a command panics in a dry run, and again after this server has caught up.
+// A command that would halt or hang all servers thus usually stays out of the log. The check is not
+// certain, because other commands may change the state first. key is the idempotency key of
+// CallOnce, or empty.
+func (r *Replica[S]) checkForPanic(ctx context.Context, cmdType *commandType, input reflect.Value, key string) error {
+	if r.dryRunOnLocalState(cmdType, input, key) == nil {
 		return nil
 	}
 	if _, err := r.Node.ReadIndex(ctx); err != nil { // The panic may be due to an outdated state.
 		return err
 	}
-	if failure := r.dryRunOnce(t, input, key); failure != nil {
-		r.fsm.logger.Error("a command has panicked in its trial, and was not proposed", "error", failure, "stack", string(failure.stack))
-		return failure
+	if panicErr := r.dryRunOnLocalState(cmdType, input, key); panicErr != nil {
+		r.fsm.logger.Error("a command has panicked in its trial, and was not proposed", "error", panicErr, "stack", string(panicErr.stack))
+		return panicErr
 	}
 	return nil
 }
 
-// dryRunOnce runs a command on a copy of the local state, and returns its panic, if any. key is the
-// key of CallOnce, or empty. The command is skipped if an outcome is already recorded for key.
-func (r *Replica[S]) dryRunOnce(t *commandType, input reflect.Value, key string) *panicError {
-	img := &r.fsm.current.Load().image
-	if img.Keys.tree.Get(key) != nil {
+// dryRunOnLocalState runs a command on a copy of the local state, and returns its panic, if any. It
+// skips the command if key, the idempotency key of CallOnce, already has a recorded outcome.
+func (r *Replica[S]) dryRunOnLocalState(cmdType *commandType, input reflect.Value, key string) *panicError {
+	replicated := &r.fsm.published.Load().image
+	if replicated.Keys.tree.Get(key) != nil {
 		return nil // The command will not run again.
 	}
-	_, failure := r.fsm.machine.runOnCopy(img, t, copyAny(t.input, input), img.Index+1, time.Now())
-	return failure
+	_, panicErr := r.fsm.machine.runOnCopy(replicated, cmdType, deepCopyReflected(cmdType.inputCodec, input), replicated.Index+1, time.Now())
+	return panicErr
 }
 
-// propose proposes the log entry of a call, repeatedly if need be, and returns the command's result
-// or rejection. After an error the command may still take effect.
-func (r *Replica[S]) propose(ctx context.Context, body []byte, env envelope) (answer *outcome, err error) {
+// proposeCall proposes the log entry of a call, repeatedly if need be, and returns the command's
+// result or rejection. After an error the command may still take effect.
+func (r *Replica[S]) proposeCall(ctx context.Context, body []byte, env envelope) (callOutcome *outcome, err error) {
 	// Number the call, so that the servers detect duplicates.
-	r.calls.begin(&env)
-	defer func() { r.calls.end(&env, answer != nil) }()
+	r.callTracker.begin(&env)
+	defer func() { r.callTracker.end(&env, callOutcome != nil) }()
 	for {
-		// The servers compare this index with the records of calls that they have evicted, to
-		// decide whether the call could be a duplicate.
-		env.At = r.fsm.current.Load().Index
-		node := countingNode{Node: r.Node}
+		// At is the index at which the call begins. The servers refuse an unrecorded call if they
+		// may have evicted its record since that index, because the call could then be a duplicate.
+		env.At = r.fsm.published.Load().Index
+		node := proposalCountingNode{Node: r.Node}
 		response, _, err := raftonce.Propose(ctx, &node, r.fsm.machine.encodeEntry(body, env))
 		if err != nil {
 			return nil, err
 		}
-		// A response without an outcome is a refusal: this entry has not run the command.
-		if answer, ok := response.(*outcome); ok {
-			return answer, nil
+		if callOutcome, ok := response.(*outcome); ok {
+			return callOutcome, nil
 		}
-		if node.proposals > 1 {
+		// Any other response is a refusal: this entry has not run the command, but an earlier
+		// proposal of the call may have.
+		if node.numProposals > 1 {
 			return nil, fmt.Errorf("raftstate: the outcome of the call is unknown: an answer was lost, and %v", response)
 		}
 		// The call's only entry was refused, so the call can begin anew on the state after that
@@ -179,15 +182,15 @@ func (r *Replica[S]) propose(ctx context.Context, body []byte, env envelope) (an
 	}
 }
 
-// A countingNode counts the proposals that raftonce.Propose makes for a call. After more than one,
-// a refused entry does not prove that the command has never run.
-type countingNode struct {
+// A proposalCountingNode counts how often raftonce.Propose proposes a call's entry. If the servers
+// refuse the only proposal, the command has certainly not run. After several, it may have.
+type proposalCountingNode struct {
 	raftonce.Node
-	proposals int
+	numProposals int
 }
 
-func (n *countingNode) Propose(ctx context.Context, data []byte) (any, uint64, error) {
-	n.proposals++
+func (n *proposalCountingNode) Propose(ctx context.Context, data []byte) (any, uint64, error) {
+	n.numProposals++
 	return n.Node.Propose(ctx, data)
 }
 
@@ -196,4 +199,5 @@ type notProposedError struct{ cause error }
 
 func (e notProposedError) Error() string { return e.cause.Error() }
 
+// Unwrap adds raft.ErrNoEffect to the cause, because a command that was not proposed never runs.
 func (e notProposedError) Unwrap() []error { return []error{e.cause, raft.ErrNoEffect} }

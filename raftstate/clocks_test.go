@@ -95,7 +95,7 @@ type watchedFSM struct {
 func (f watchedFSM) Apply(l *raft.Log) any {
 	l, s := f.lab.stamped(f.server, *l)
 	e, _ := f.machine.decodeEntry(l.Data)
-	f.lab.checkEntry(l.Index, s, e.Timer, f.current.Load().Timers)
+	f.lab.checkEntry(l.Index, s, e.Timer, f.published.Load().Timers)
 	return f.fsm.Apply(l)
 }
 
@@ -142,7 +142,7 @@ func (c *clockLab) checkEntry(index uint64, now stamp, name string, pending Map[
 	fail := func(problem string) {
 		c.t.Errorf("%s of %v has fired %s: set %+v, fired %+v", name, t.Delay, problem, set, now)
 	}
-	took, isBeforeDeadline := now.at.Sub(set.at), now.at.Add(leader.skew).Before(t.deadline())
+	took, isBeforeDeadline := now.at.Sub(set.at), now.at.Add(leader.skew).Before(t.wallClockDeadline())
 	clocksAgree := isSmall(set.server.skew) && isSmall(leader.skew)
 	switch {
 	case c.fired[name] != 0:
@@ -161,7 +161,7 @@ func (c *clockLab) checkEntry(index uint64, now stamp, name string, pending Map[
 		return strings.HasPrefix(name, userTimerPrefix) && c.committed[t.Set].at.Add(settling).Before(leader.restored)
 	}
 	for otherName, other := range pending.tree.All {
-		if clocksAgree && isInherited(name, t) && isInherited(otherName, other) && other.deadline().Before(t.deadline()) {
+		if clocksAgree && isInherited(name, t) && isInherited(otherName, other) && other.wallClockDeadline().Before(t.wallClockDeadline()) {
 			fail("before " + otherName)
 		}
 	}
@@ -174,11 +174,11 @@ func (c *clockLab) checkPending(server int) {
 	const slack = 8 * time.Second
 	leader := c.lives[server]
 	caughtUpFor := time.Since(leader.connected) - settling
-	for name, t := range c.at(server).fsm.current.Load().Timers.tree.All {
+	for name, t := range c.at(server).fsm.published.Load().Timers.tree.All {
 		set := c.committed[t.Set]
 		late := time.Since(set.at) - t.Delay
 		if !leader.hasSeen(set.at) { // The server may have seen the entry all the same.
-			byWallClocks := time.Since(t.deadline()) + leader.skew
+			byWallClocks := time.Since(t.wallClockDeadline()) + leader.skew
 			late = min(caughtUpFor-time.Minute, max(caughtUpFor-t.Delay, min(late, byWallClocks)))
 		}
 		if late > slack {
@@ -195,7 +195,7 @@ func (c *clockLab) work(server int, d time.Duration) {
 			return 1 + time.Duration(c.rng.Int64N(int64(limit)))
 		}
 		r, command := c.at(server), plan{Name: fmt.Sprint(c.rng.Uint64()), Delay: delay(), Add: add{1}}
-		if r.fsm.current.Load().Version > 0 && c.rng.IntN(2) == 0 {
+		if r.fsm.published.Load().Version > 0 && c.rng.IntN(2) == 0 {
 			command.Add, command.Note = add{}, note{"timer"}
 		}
 		_, err := CallOnce(c.context(), r, command.Name, delay(), command)

@@ -21,10 +21,10 @@ import (
 type codec struct {
 	typ                reflect.Type
 	kind               kind
-	copiesByAssignment bool    // An assignment is a complete copy.
-	key                *codec  // The keys of a Map.
-	elem               *codec  // The elements of an array, a slice or a Map.
-	fields             []field // The fields of a struct, sorted by name.
+	copiesByAssignment bool          // An assignment makes a deep copy.
+	key                *codec        // The codec of a Map's keys.
+	elem               *codec        // The codec of the elements of an array, slice or Map.
+	fields             []structField // The fields of a struct, sorted by name.
 }
 
 // A kind is a class of types that share an encoding.
@@ -43,9 +43,9 @@ const (
 	structKind
 )
 
-// A field describes one field of a struct: its type's codec, its name in the encoding, and its
-// index for reflect.Value.Field.
-type field struct {
+// A structField describes one field of a struct: its type's codec, its name in the encoding, and
+// its index for reflect.Value.Field.
+type structField struct {
 	*codec
 	name    string // The stored name.
 	jsonKey string // The encoded name, with its colon.
@@ -55,35 +55,34 @@ type field struct {
 // holdsBytes reports whether the elements of an array or slice are bytes.
 func (c *codec) holdsBytes() bool { return c.elem.typ.Kind() == reflect.Uint8 }
 
-// codecs caches the results of codecOf by reflect.Type.
-var codecs sync.Map
+// codecsByType caches the results of codecOf by reflect.Type.
+var codecsByType sync.Map
 
 // codecFor returns the codec of T. It panics if T cannot be replicated.
 func codecFor[T any]() *codec { return codecOf(reflect.TypeFor[T]()) }
 
 // codecOf returns the codec of a type. It panics if the type cannot be replicated.
 func codecOf(t reflect.Type) *codec {
-	if c, ok := codecs.Load(t); ok {
+	if c, ok := codecsByType.Load(t); ok {
 		return c.(*codec)
 	}
-	c, err := compile(t, t.String(), nil)
+	c, err := buildCodec(t, t.String(), nil)
 	if err != nil {
 		panic(fmt.Errorf("raftstate: %w", err))
 	}
-	codecs.Store(t, c)
+	codecsByType.Store(t, c)
 	return c
 }
 
-// compile builds the codec of t, or says why t cannot be replicated. path names t's place in
-// errors, such as "State.Items[]". outer lists the types that enclose t, to detect recursive types.
-// Floats and times are not copied by assignment, because their copies normalize NaNs and time
-// zones.
-func compile(t reflect.Type, path string, outer []reflect.Type) (_ *codec, err error) {
-	if err := checkType(t, outer); err != nil {
+// buildCodec returns the codec of t, or an error that says why t cannot be replicated. path is t's
+// name in errors, such as "State.Items[]". enclosing lists the types that contain t, to detect
+// recursive types.
+func buildCodec(t reflect.Type, path string, enclosing []reflect.Type) (_ *codec, err error) {
+	if err := checkReplicable(t, enclosing); err != nil {
 		return nil, fmt.Errorf("%s has the type %s, which %w", path, t, err)
 	}
 	c := &codec{typ: t}
-	outer = append(outer, t)
+	enclosing = append(enclosing, t)
 	switch zero := reflect.Zero(t); {
 	case t.Kind() == reflect.Bool:
 		c.kind, c.copiesByAssignment = boolKind, true
@@ -92,30 +91,30 @@ func compile(t reflect.Type, path string, outer []reflect.Type) (_ *codec, err e
 	case zero.CanUint():
 		c.kind, c.copiesByAssignment = uintKind, true
 	case zero.CanFloat():
-		c.kind = floatKind
+		c.kind = floatKind // An assignment is not enough: a copy must normalize NaNs.
 	case t.Kind() == reflect.String:
 		c.kind, c.copiesByAssignment = stringKind, true
 	case t == reflect.TypeFor[time.Time]():
-		c.kind = timeKind
+		c.kind = timeKind // An assignment is not enough: a copy must be in UTC.
 	case t.Kind() == reflect.Slice:
 		c.kind = sliceKind
-		c.elem, err = compile(t.Elem(), path+"[]", outer)
+		c.elem, err = buildCodec(t.Elem(), path+"[]", enclosing)
 	case t.Kind() == reflect.Array:
 		c.kind = arrayKind
-		c.elem, err = compile(t.Elem(), path+"[]", outer)
+		c.elem, err = buildCodec(t.Elem(), path+"[]", enclosing)
 		c.copiesByAssignment = err == nil && c.elem.copiesByAssignment
 	case isMap(t):
-		err = c.compileMap(path, outer)
+		err = c.initMapCodec(path, enclosing)
 	default:
-		err = c.compileStruct(path, outer)
+		err = c.initStructCodec(path, enclosing)
 	}
 	return c, err
 }
 
-// checkType returns an error that says why t cannot be replicated, and what to use instead, or else
-// nil. It does not check t's fields or elements. outer lists the types that enclose t.
-func checkType(t reflect.Type, outer []reflect.Type) error {
-	if slices.Contains(outer, t) {
+// checkReplicable returns an error if t cannot be replicated, with advice on what to use instead.
+// It does not check t's fields or elements. enclosing lists the types that contain t.
+func checkReplicable(t reflect.Type, enclosing []reflect.Type) error {
+	if slices.Contains(enclosing, t) {
 		return errors.New("contains itself: keep the parts in a raftstate.Map, and refer to them by key")
 	}
 	switch t.Kind() {
@@ -137,33 +136,33 @@ func checkType(t reflect.Type, outer []reflect.Type) error {
 	return nil
 }
 
-// isMap reports whether t is an instance of Map. Its methods cannot tell, because a struct that
-// embeds a Map has them too.
+// isMap reports whether t is an instance of the generic type Map. It compares the package and the
+// name, because a struct that embeds a Map has the same methods.
 func isMap(t reflect.Type) bool {
 	return t.PkgPath() == reflect.TypeFor[Tx]().PkgPath() && strings.HasPrefix(t.Name(), "Map[")
 }
 
-// compileMap completes the codec of a Map with those of its keys and values. See compile for the
-// arguments.
-func (c *codec) compileMap(path string, outer []reflect.Type) (err error) {
-	// An assignment is a complete copy of a Map, because its tree is immutable.
+// initMapCodec makes c the codec of a Map, and builds the codecs of its keys and values. path is
+// the Map's name in errors, and enclosing is the chain of types that lead to the keys and values.
+func (c *codec) initMapCodec(path string, enclosing []reflect.Type) (err error) {
+	// An assignment makes a deep copy of a Map, because its tree is immutable.
 	c.kind, c.copiesByAssignment = mapKind, true
-	key, value := asMap(reflect.New(c.typ).Elem()).types()
-	c.key, err = compile(key, "the key of "+path, outer)
+	key, value := asMap(reflect.New(c.typ).Elem()).keyAndValueTypes()
+	c.key, err = buildCodec(key, "the key of "+path, enclosing)
 	if err != nil {
 		return err
 	}
 	if c.key.kind == floatKind {
 		return fmt.Errorf("the key of %s has the type %s, in which NaN has no order: use a string or int64", path, key)
 	}
-	c.elem, err = compile(value, path+"[]", outer)
+	c.elem, err = buildCodec(value, path+"[]", enclosing)
 	return err
 }
 
-// compileStruct completes the codec of a struct with those of its fields. See compile for the
-// arguments.
-func (c *codec) compileStruct(path string, outer []reflect.Type) error {
-	// An assignment is a complete copy of the struct if that holds for all its fields.
+// initStructCodec makes c the codec of a struct, and builds the codecs of its fields. path is the
+// struct's name in errors, and enclosing is the chain of types that lead to the fields.
+func (c *codec) initStructCodec(path string, enclosing []reflect.Type) error {
+	// An assignment makes a deep copy of the struct if that holds for all its fields.
 	c.kind, c.copiesByAssignment = structKind, true
 	for i := range c.typ.NumField() {
 		f := c.typ.Field(i)
@@ -175,17 +174,17 @@ func (c *codec) compileStruct(path string, outer []reflect.Type) error {
 		if name == "-" || strings.Contains(name, ",") {
 			return fmt.Errorf("%s.%s has the tag %q, but every field is stored, and a tag has no options: give only the former name", path, f.Name, name)
 		}
-		if slices.ContainsFunc(c.fields, func(other field) bool { return other.name == name }) {
+		if slices.ContainsFunc(c.fields, func(other structField) bool { return other.name == name }) {
 			return fmt.Errorf("%s has two fields that are stored as %s: rename the newer one", path, name)
 		}
-		part, err := compile(f.Type, path+"."+f.Name, outer)
+		fieldCodec, err := buildCodec(f.Type, path+"."+f.Name, enclosing)
 		if err != nil {
 			return err
 		}
-		c.fields = append(c.fields, field{part, name, string(appendString(nil, name)) + ":", i})
-		c.copiesByAssignment = c.copiesByAssignment && part.copiesByAssignment
+		c.fields = append(c.fields, structField{fieldCodec, name, string(appendString(nil, name)) + ":", i})
+		c.copiesByAssignment = c.copiesByAssignment && fieldCodec.copiesByAssignment
 	}
-	slices.SortFunc(c.fields, func(a, b field) int { return strings.Compare(a.name, b.name) })
+	slices.SortFunc(c.fields, func(a, b structField) int { return strings.Compare(a.name, b.name) })
 	return nil
 }
 

@@ -44,7 +44,7 @@ type everything struct {
 
 func encoded[T any](v T) []byte {
 	var e encoder
-	e.value(codecFor[T](), valueAt(&v))
+	e.writeValue(codecFor[T](), addressableValue(&v))
 	return e.buf
 }
 
@@ -83,11 +83,11 @@ func sample(s string, f float64, n, seconds int64) everything {
 func checkRoundTrip(t *testing.T, v everything) {
 	c, data := codecFor[everything](), encoded(v)
 	var got everything
-	d := decoder{scanner{src: iotest.OneByteReader(bytes.NewReader(data)), buf: make([]byte, 8)}}
-	if d.value(c, valueAt(&got)); d.expectEnd() != nil || !json.Valid(data) {
+	d := decoder{scanner{src: iotest.OneByteReader(bytes.NewReader(data)), readBuf: make([]byte, 8)}}
+	if d.readValue(c, addressableValue(&got)); d.expectEnd() != nil || !json.Valid(data) {
 		t.Fatalf("%s is no valid encoding: %v", data, d.err)
 	}
-	copied := copyOf(c, v)
+	copied := deepCopy(c, v)
 	if describe(got) != describe(copied) {
 		t.Fatalf("the decoded value and the copy differ:\n%s\n%s", describe(got), describe(copied))
 	}
@@ -103,7 +103,7 @@ func FuzzCodec(f *testing.F) {
 		f.Add("\xc8\xed\xb3\x88\"\\\x00é\ufffd\\udc80", x, int64(math.MinInt64), int64(1.8e12))
 		f.Add(string(encoded(sample("a\n", x, 7, 1e9))), x, int64(0), int64(math.MaxInt64))
 	}
-	for _, seconds := range []int64{firstDatedSecond - 1, firstDatedSecond, lastDatedSecond, lastDatedSecond + 1, time.Time{}.Unix()} {
+	for _, seconds := range []int64{minRFC3339Second - 1, minRFC3339Second, maxRFC3339Second, maxRFC3339Second + 1, time.Time{}.Unix()} {
 		f.Add("", 1.0, int64(0), seconds)
 	}
 	f.Add(`{"Rows":[`+strings.Repeat("{},", 300)+"{}]}", 0.0, int64(0), int64(0))
@@ -115,11 +115,11 @@ func FuzzCodec(f *testing.F) {
 
 		var v everything
 		var err error
-		if used := allocatedBy(func() { err = decode([]byte(s), codecFor[everything](), valueAt(&v)) }); used > 1<<20+200*uint64(len(s)) {
+		if used := allocatedBy(func() { err = decode([]byte(s), codecFor[everything](), addressableValue(&v)) }); used > 1<<20+200*uint64(len(s)) {
 			t.Fatalf("decoding %d bytes has allocated %d bytes", len(s), used)
 		}
 		if err == nil {
-			same(t, describe(v), describe(copyOf(codecFor[everything](), v)))
+			same(t, describe(v), describe(deepCopy(codecFor[everything](), v)))
 			checkRoundTrip(t, v)
 		}
 		if machine := emptyFSM(bankMachine); machine.restore(s) == nil {
@@ -150,7 +150,7 @@ func TestValueFormat(t *testing.T) {
 			`"Small":-2,"Text":"é\"\u000a\udcff","Time":"2001-09-09T01:46:39.999999998Z"}`)
 	same(t, string(encoded([]float64{math.NaN(), math.Inf(1), math.Inf(-1), math.Copysign(0, -1), 1e17, 1e-5})),
 		`["NaN","+Inf","-Inf",-0,1e+17,1.0000000000000001e-05]`)
-	same(t, string(encoded(time.Unix(lastDatedSecond+1, 5))), "[253402300800,5]")
+	same(t, string(encoded(time.Unix(maxRFC3339Second+1, 5))), "[253402300800,5]")
 }
 
 func TestBadInput(t *testing.T) {
@@ -173,7 +173,7 @@ func TestBadInput(t *testing.T) {
 		`{"Nested":{"1":{},"300":{}}}`:   "int8",
 		`{"Lists":[[[[[[[[[[[[[[[[[[[[[`: "in place of",
 	} {
-		mentions(t, decode([]byte(input), codecFor[everything](), valueAt(new(everything))), want)
+		mentions(t, decode([]byte(input), codecFor[everything](), addressableValue(new(everything))), want)
 	}
 }
 
@@ -190,7 +190,7 @@ func TestBrokenSnapshot(t *testing.T) {
 		}
 	}
 	mentions(t, f.restore(strings.Replace(goldenSnapshot, "after:t", "", 1)), "unknown kind")
-	if !reflect.DeepEqual(f.current.Load(), new(view[bank])) {
+	if !reflect.DeepEqual(f.published.Load(), new(view[bank])) {
 		t.Errorf("the state has changed to %s", f.snapshot())
 	}
 }

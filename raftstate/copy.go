@@ -6,28 +6,28 @@ import (
 	"time"
 )
 
-// copyOf returns a deep copy of v, whose type is described by c.
-func copyOf[T any](c *codec, v T) T {
+// deepCopy returns a deep copy of v, whose type is described by c.
+func deepCopy[T any](c *codec, v T) T {
 	if c.copiesByAssignment {
 		return v
 	}
 	// Taking the address of v instead would move v to the heap even if an assignment suffices.
 	copied := new(T)
 	*copied = v
-	c.deepCopyInPlace(valueAt(copied))
+	c.deepCopyInPlace(addressableValue(copied))
 	return *copied
 }
 
-// copyAny returns an addressable deep copy of v, whose dynamic type is described by c.
-func copyAny(c *codec, v reflect.Value) reflect.Value {
+// deepCopyReflected returns an addressable deep copy of v, whose dynamic type is described by c.
+func deepCopyReflected(c *codec, v reflect.Value) reflect.Value {
 	copied := reflect.New(c.typ).Elem()
 	copied.Set(v)
 	c.deepCopyInPlace(copied)
 	return copied
 }
 
-// deepCopyInPlace turns v, a shallow copy, into a deep copy in place. It replaces all memory that
-// the original could change, and drops all that the encoding lacks: time zones, monotonic clock
+// deepCopyInPlace turns v, a shallow copy, into a deep copy that shares no mutable memory with the
+// original. It also drops the details that a snapshot would lose: time zones, monotonic clock
 // readings, the bits of a NaN, and spare capacity.
 func (c *codec) deepCopyInPlace(v reflect.Value) {
 	if c.copiesByAssignment {
@@ -61,8 +61,8 @@ func (c *codec) deepCopyInPlace(v reflect.Value) {
 	}
 }
 
-// valueAt returns *p in the addressable form that codecs need.
-func valueAt[T any](p *T) reflect.Value { return reflect.ValueOf(p).Elem() }
+// addressableValue returns *p as an addressable reflect.Value.
+func addressableValue[T any](p *T) reflect.Value { return reflect.ValueOf(p).Elem() }
 
 // asTime returns a pointer to v, which must be an addressable time.Time.
 func asTime(v reflect.Value) *time.Time { return v.Addr().Interface().(*time.Time) }

@@ -118,7 +118,7 @@ func TestSnapshotPause(t *testing.T) {
 
 	f = emptyFSM(tableMachine)
 	logTime("restore", func() { must(t, f.Restore(io.NopCloser(io.NewSectionReader(file, 0, size)))) })
-	same(t, int64(f.current.Load().State.Rows.Len()), *rows)
+	same(t, int64(f.published.Load().State.Rows.Len()), *rows)
 	same(t, f.digest(), fmt.Sprintf("%x", digest))
 }
 

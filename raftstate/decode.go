@@ -14,94 +14,96 @@ import (
 // length: the input states no sizes, and each allocated element has consumed a byte.
 type decoder struct{ scanner }
 
-// decode reads data into v, which must be an addressable zero value.
+// decode parses data, the JSON of one value of c's type, into v, which must be an addressable zero
+// value.
 func decode(data []byte, c *codec, v reflect.Value) error {
 	d := decoder{scanner{unread: data}}
-	d.value(c, v)
+	d.readValue(c, v)
 	return d.expectEnd()
 }
 
-// value reads the next value into v, which must be an addressable zero value.
-func (d *decoder) value(c *codec, v reflect.Value) {
+// readValue reads the next value into v, which must be an addressable zero value.
+func (d *decoder) readValue(c *codec, v reflect.Value) {
 	switch c.kind {
 	case boolKind:
-		token := d.unquoted()
+		token := d.readUnquoted()
 		v.SetBool(string(token) == "true")
-		d.check(v.Bool() || string(token) == "false", c, token)
+		d.failUnless(v.Bool() || string(token) == "false", c, token)
 	case intKind, uintKind:
-		d.integer(c, v, d.unquoted())
+		d.parseInteger(c, v, d.readUnquoted())
 	case floatKind:
-		d.float(c, v)
+		d.readFloat(c, v)
 	case stringKind:
-		v.SetString(string(d.quoted()))
+		v.SetString(string(d.readString()))
 	case timeKind:
-		d.time(c, asTime(v))
+		d.readTime(c, asTime(v))
 	case sliceKind, arrayKind:
 		if c.holdsBytes() {
-			d.bytes(c, v)
+			d.readBytes(c, v)
 		} else {
-			d.list(c, v)
+			d.readList(c, v)
 		}
 	case mapKind:
 		asMap(v).decode(d, c)
 	case structKind:
-		d.fields(c, v)
+		d.readStruct(c, v)
 	}
 }
 
-// check records an error about a token that does not fit the type c, unless isValid is true.
-func (d *decoder) check(isValid bool, c *codec, token []byte) {
+// failUnless records the error that token is not a value of c's type, unless isValid is true.
+func (d *decoder) failUnless(isValid bool, c *codec, token []byte) {
 	if !isValid {
 		d.fail("found %.40q in place of a value of the type %s", token, c.typ)
 	}
 }
 
-// integer parses a token into the signed or unsigned integer v.
-func (d *decoder) integer(c *codec, v reflect.Value, token []byte) {
+// parseInteger parses a token into the signed or unsigned integer v.
+func (d *decoder) parseInteger(c *codec, v reflect.Value, token []byte) {
 	if c.kind == intKind {
 		n, err := strconv.ParseInt(string(token), 10, c.typ.Bits())
 		v.SetInt(n)
-		d.check(err == nil, c, token)
+		d.failUnless(err == nil, c, token)
 	} else {
 		n, err := strconv.ParseUint(string(token), 10, c.typ.Bits())
 		v.SetUint(n)
-		d.check(err == nil, c, token)
+		d.failUnless(err == nil, c, token)
 	}
 }
 
-// float reads a float into v. NaN and the infinities must be in quotes, and other values must not.
-func (d *decoder) float(c *codec, v reflect.Value) {
+// readFloat reads a float into v. NaN and the infinities must be in quotes, and other values must
+// not.
+func (d *decoder) readFloat(c *codec, v reflect.Value) {
 	var token []byte
 	isQuoted := d.peek() == '"'
 	if isQuoted {
-		token = d.quoted()
+		token = d.readString()
 	} else {
-		token = d.unquoted()
+		token = d.readUnquoted()
 	}
 	f, err := strconv.ParseFloat(string(token), c.typ.Bits())
 	v.SetFloat(f)
-	d.check(err == nil && isQuoted == (math.IsNaN(f) || math.IsInf(f, 0)), c, token)
+	d.failUnless(err == nil && isQuoted == (math.IsNaN(f) || math.IsInf(f, 0)), c, token)
 }
 
-// time reads a time, which is a string of RFC 3339, or else an array of Unix seconds and
+// readTime reads a time, which is a string of RFC 3339, or else an array of Unix seconds and
 // nanoseconds.
-func (d *decoder) time(c *codec, t *time.Time) {
+func (d *decoder) readTime(c *codec, t *time.Time) {
 	if d.peek() == '[' {
 		var unix [2]int64
-		d.value(codecFor[[2]int64](), valueAt(&unix))
+		d.readValue(codecFor[[2]int64](), addressableValue(&unix))
 		*t = time.Unix(unix[0], unix[1])
 	} else {
-		token := d.quoted()
-		d.check(t.UnmarshalText(token) == nil, c, token)
+		token := d.readString()
+		d.failUnless(t.UnmarshalText(token) == nil, c, token)
 	}
 	*t = t.UTC()
 }
 
-// bytes reads a string of base64 into a slice or an array of bytes.
-func (d *decoder) bytes(c *codec, v reflect.Value) {
-	token := d.quoted()
+// readBytes reads a string of base64 into a slice or an array of bytes.
+func (d *decoder) readBytes(c *codec, v reflect.Value) {
+	token := d.readString()
 	data, err := base64.StdEncoding.AppendDecode(nil, token)
-	d.check(err == nil && (c.kind == sliceKind || len(data) == v.Len()), c, token)
+	d.failUnless(err == nil && (c.kind == sliceKind || len(data) == v.Len()), c, token)
 	if c.kind == arrayKind {
 		copy(v.Bytes(), data)
 	} else if len(data) > 0 {
@@ -109,8 +111,8 @@ func (d *decoder) bytes(c *codec, v reflect.Value) {
 	}
 }
 
-// list reads a JSON array into the slice or array v.
-func (d *decoder) list(c *codec, v reflect.Value) {
+// readList reads a JSON array into the slice or array v.
+func (d *decoder) readList(c *codec, v reflect.Value) {
 	d.expect('[')
 	n := 0
 	for ; d.nextItem(n, ']'); n++ {
@@ -121,7 +123,7 @@ func (d *decoder) list(c *codec, v reflect.Value) {
 			d.fail("found too many elements for the type %s", c.typ)
 			return
 		}
-		d.value(c.elem, v.Index(n))
+		d.readValue(c.elem, v.Index(n))
 	}
 	if c.kind == sliceKind {
 		v.SetCap(n)
@@ -130,14 +132,14 @@ func (d *decoder) list(c *codec, v reflect.Value) {
 	}
 }
 
-// fields reads a struct. An unknown field is an error, because dropping it would make this server
-// differ from those that know the field.
-func (d *decoder) fields(c *codec, v reflect.Value) {
+// readStruct reads a struct. An unknown field is an error, because dropping it would make this
+// server differ from those that know the field.
+func (d *decoder) readStruct(c *codec, v reflect.Value) {
 	d.expect('{')
 	// Both the input and c.fields are sorted by name, and the input omits fields that are zero.
 	remaining := c.fields
 	for i := 0; d.nextItem(i, '}'); i++ {
-		name := d.quoted()
+		name := d.readString()
 		for len(remaining) > 0 && remaining[0].name != string(name) {
 			remaining = remaining[1:]
 		}
@@ -146,17 +148,17 @@ func (d *decoder) fields(c *codec, v reflect.Value) {
 			return
 		}
 		d.expect(':')
-		d.value(remaining[0].codec, v.Field(remaining[0].index))
+		d.readValue(remaining[0].codec, v.Field(remaining[0].index))
 		remaining = remaining[1:]
 	}
 }
 
-// key reads a key of a Map, with its colon. An integer key is in quotes, as JSON demands.
-func (d *decoder) key(c *codec, v reflect.Value) {
+// readMapKey reads a key of a Map, with its colon. An integer key is in quotes, as JSON demands.
+func (d *decoder) readMapKey(c *codec, v reflect.Value) {
 	if c.kind == stringKind {
-		d.value(c, v)
+		d.readValue(c, v)
 	} else {
-		d.integer(c, v, d.quoted())
+		d.parseInteger(c, v, d.readString())
 	}
 	d.expect(':')
 }

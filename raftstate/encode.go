@@ -14,7 +14,7 @@ import (
 // This file writes values as canonical JSON: equal values have equal bytes, on every platform and
 // in every release. docs/formats.md specifies the bytes, which must never change.
 
-// An encoder appends values to its buffer.
+// An encoder appends values to its buffer as canonical JSON: equal values have equal bytes.
 type encoder struct {
 	buf []byte
 	dst io.Writer // If dst is set, it receives the buffer whenever that is full.
@@ -44,15 +44,15 @@ func (e *encoder) beginItem(i int) bool {
 		e.err = e.flush()
 	}
 	if i > 0 {
-		e.byte(',')
+		e.writeByte(',')
 	}
 	return e.err == nil
 }
 
-func (e *encoder) byte(b byte) { e.buf = append(e.buf, b) }
+func (e *encoder) writeByte(b byte) { e.buf = append(e.buf, b) }
 
-// value encodes v, which must be addressable.
-func (e *encoder) value(c *codec, v reflect.Value) {
+// writeValue writes v as JSON. v has c's type, and must be addressable.
+func (e *encoder) writeValue(c *codec, v reflect.Value) {
 	switch c.kind {
 	case boolKind:
 		e.buf = strconv.AppendBool(e.buf, v.Bool())
@@ -67,59 +67,60 @@ func (e *encoder) value(c *codec, v reflect.Value) {
 	case timeKind:
 		e.buf = appendTime(e.buf, *asTime(v))
 	case sliceKind, arrayKind:
-		e.list(c, v)
+		e.writeList(c, v)
 	case mapKind:
 		asMap(v).encode(e, c)
 	case structKind:
-		e.fields(c, v)
+		e.writeStruct(c, v)
 	}
 }
 
-// list encodes a slice or an array: bytes as a string of base64, and other elements as a JSON
+// writeList writes a slice or an array: bytes as a string of base64, and other elements as a JSON
 // array.
-func (e *encoder) list(c *codec, v reflect.Value) {
+func (e *encoder) writeList(c *codec, v reflect.Value) {
 	if c.holdsBytes() {
-		e.byte('"')
+		e.writeByte('"')
 		e.buf = base64.StdEncoding.AppendEncode(e.buf, v.Bytes())
-		e.byte('"')
+		e.writeByte('"')
 		return
 	}
-	e.byte('[')
+	e.writeByte('[')
 	for i := 0; i < v.Len() && e.beginItem(i); i++ {
-		e.value(c.elem, v.Index(i))
+		e.writeValue(c.elem, v.Index(i))
 	}
-	e.byte(']')
+	e.writeByte(']')
 }
 
-// fields encodes a struct. It omits zero fields, so that a new field changes no bytes until a
-// command sets it. For a digest it also omits the texts and names of commands' errors, which may
-// differ between binaries.
-func (e *encoder) fields(c *codec, v reflect.Value) {
-	e.byte('{')
+// writeStruct writes a struct as a JSON object. It omits zero fields, so that a new field changes
+// no bytes until a command sets it. With e.omitsErrorDetails it also omits a command's stored
+// error, whose text and names may differ between binaries.
+func (e *encoder) writeStruct(c *codec, v reflect.Value) {
+	e.writeByte('{')
 	written := 0
 	for _, f := range c.fields {
-		part := v.Field(f.index)
-		if f.isZero(part) || e.omitsErrorDetails && f.typ == reflect.TypeFor[reason]() {
+		fieldValue := v.Field(f.index)
+		isOmittedError := e.omitsErrorDetails && f.typ == reflect.TypeFor[reason]()
+		if f.isZero(fieldValue) || isOmittedError {
 			continue
 		}
 		e.beginItem(written)
 		e.buf = append(e.buf, f.jsonKey...)
-		e.value(f.codec, part)
+		e.writeValue(f.codec, fieldValue)
 		written++
 	}
-	e.byte('}')
+	e.writeByte('}')
 }
 
-// key encodes a key of a Map, with its colon. An integer key gets quotes, as JSON demands.
-func (e *encoder) key(c *codec, v reflect.Value) {
+// writeMapKey writes a key of a Map, with its colon. An integer key gets quotes, as JSON demands.
+func (e *encoder) writeMapKey(c *codec, v reflect.Value) {
 	if c.kind == stringKind {
-		e.value(c, v)
+		e.writeValue(c, v)
 	} else {
-		e.byte('"')
-		e.value(c, v)
-		e.byte('"')
+		e.writeByte('"')
+		e.writeValue(c, v)
+		e.writeByte('"')
 	}
-	e.byte(':')
+	e.writeByte(':')
 }
 
 // isZero reports whether v is the zero value of its type once it is stored. An empty slice or Map
@@ -169,14 +170,14 @@ func appendFloat(b []byte, f float64) []byte {
 
 // RFC 3339 covers the years 0 to 9999. These are its bounds in seconds since 1970.
 const (
-	firstDatedSecond = -62167219200
-	lastDatedSecond  = 253402300799
+	minRFC3339Second = -62167219200
+	maxRFC3339Second = 253402300799
 )
 
 // appendTime appends t as a string of RFC 3339 in UTC. A time outside of that format's years
 // becomes an array of Unix seconds and nanoseconds.
 func appendTime(b []byte, t time.Time) []byte {
-	if seconds := t.Unix(); seconds < firstDatedSecond || seconds > lastDatedSecond {
+	if seconds := t.Unix(); seconds < minRFC3339Second || seconds > maxRFC3339Second {
 		return fmt.Appendf(b, "[%d,%d]", seconds, t.Nanosecond())
 	}
 	return append(t.UTC().AppendFormat(append(b, '"'), time.RFC3339Nano), '"')
@@ -187,7 +188,7 @@ func appendTime(b []byte, t time.Time) []byte {
 // different.
 func appendString(b []byte, s string) []byte {
 	b = append(b, '"')
-	copied := 0
+	writtenUpTo := 0
 	for i := 0; i < len(s); i++ {
 		c := s[i]
 		if c >= ' ' && c < utf8.RuneSelf && c != '"' && c != '\\' {
@@ -197,7 +198,7 @@ func appendString(b []byte, s string) []byte {
 			i += size - 1
 			continue
 		}
-		b, copied = append(b, s[copied:i]...), i+1
+		b, writtenUpTo = append(b, s[writtenUpTo:i]...), i+1
 		const hex = "0123456789abcdef"
 		switch {
 		case c >= utf8.RuneSelf:
@@ -208,5 +209,5 @@ func appendString(b []byte, s string) []byte {
 			b = append(b, '\\', c)
 		}
 	}
-	return append(append(b, s[copied:]...), '"')
+	return append(append(b, s[writtenUpTo:]...), '"')
 }

@@ -36,7 +36,7 @@ type (
 	note   struct{ Text string }
 	fail   struct{ Text string } // The command changes everything, and is rejected.
 	divide struct{}              // The command panics while N is 0.
-	flawed struct{}              // The command panics while isFlawed is set, except in a trial.
+	flawed struct{}              // The command panics while isFlawed is set, except in a dry run.
 	cancel struct{ Name string }
 
 	// plan sets a timer for each command that is not zero.
@@ -76,7 +76,7 @@ func (c fail) Apply(s *bank, tx *Tx) (int64, error) {
 func (divide) Apply(s *bank, _ *Tx) (int64, error) { s.N = 100 / s.N; return s.N, nil }
 
 func (flawed) Apply(s *bank, tx *Tx) (int64, error) {
-	if s.N++; isFlawed.Load() && tx.Index > 1 { // A trial on the empty state has the index 1.
+	if s.N++; isFlawed.Load() && tx.Index > 1 { // A dry run on the empty state has the index 1.
 		panic("a bug")
 	}
 	return s.N, nil
@@ -146,24 +146,24 @@ func haltOf(response any) error {
 func emptyFSM[S any](m *Machine[S]) *fsm[S] { return newFSM(m, hclog.NewNullLogger()) }
 
 func (c *catalog) entryOf(command any, env envelope) []byte {
-	t := c.byType[reflect.TypeOf(command)]
-	return c.encodeEntry(t.encodeBody(copyAny(t.input, reflect.ValueOf(command))), env)
+	t := c.commandsByType[reflect.TypeOf(command)]
+	return c.encodeEntry(t.encodeBody(deepCopyReflected(t.inputCodec, reflect.ValueOf(command))), env)
 }
 
 // applyNext applies data at the next index.
 func (f *fsm[S]) applyNext(data []byte) any {
-	return f.Apply(&raft.Log{Index: f.current.Load().Index + 1, AppendedAt: time.Unix(1e9, 0), Data: data})
+	return f.Apply(&raft.Log{Index: f.published.Load().Index + 1, AppendedAt: time.Unix(1e9, 0), Data: data})
 }
 
 // call applies a new call.
 func (f *fsm[S]) call(command any) any {
-	at := f.current.Load().Index
+	at := f.published.Load().Index
 	return f.applyNext(f.machine.entryOf(command, envelope{From: "test", Seq: at, Done: at, At: at}))
 }
 
 func (f *fsm[S]) snapshot() string {
 	var b strings.Builder
-	_ = f.machine.writeImage(&b, &f.current.Load().image, false) // A Builder cannot fail.
+	_ = f.machine.writeSnapshot(&b, &f.published.Load().image, false) // A Builder cannot fail.
 	return b.String()
 }
 

@@ -17,13 +17,11 @@ import (
 // An fsm is one server's [raft.ComparableFSM]. After each entry it publishes a new immutable copy
 // of the replicated data, which readers use without a lock.
 type fsm[S any] struct {
-	machine *Machine[S]
-	logger  hclog.Logger
-	current atomic.Pointer[view[S]]
-	// schedule holds this server's deadlines for the timers, and notifier wakes the callers of
-	// Wait.
-	schedule *schedule
-	notifier changeNotifier
+	machine   *Machine[S]
+	logger    hclog.Logger
+	published atomic.Pointer[view[S]]
+	schedule  *schedule      // This server's deadlines for the replicated timers.
+	notifier  changeNotifier // The notifier wakes the callers of Replica.Wait.
 
 	// afterRestore is called after each Restore, to start waiting for the snapshot's commit.
 	afterRestore atomic.Pointer[func()] // The function is nil before the node runs.
@@ -40,7 +38,7 @@ type view[S any] struct {
 // newFSM returns a state machine with an empty state and no timers.
 func newFSM[S any](m *Machine[S], logger hclog.Logger) *fsm[S] {
 	f := &fsm[S]{machine: m, logger: logger, schedule: newSchedule()}
-	f.current.Store(new(view[S]))
+	f.published.Store(new(view[S]))
 	return f
 }
 
@@ -48,40 +46,41 @@ func newFSM[S any](m *Machine[S], logger hclog.Logger) *fsm[S] {
 // updates this server's schedule of timers, and wakes the callers of Wait. An unreadable entry or a
 // panic of the command halts the node.
 func (f *fsm[S]) Apply(l *raft.Log) any {
-	// A restored snapshot is hidden from Replica.Local until it is known to be committed.
-	f.current.Load().lastRestore.markCommitted() // A committed entry commits its snapshot too.
+	// This entry is committed, so a snapshot that was restored before it is committed too, and
+	// Replica.Local may show it.
+	f.published.Load().lastRestore.markCommitted()
 	if !bytes.HasPrefix(l.Data, f.machine.entryPrefix) {
-		return f.applyForeign(l)
+		return f.handleForeignEntry(l)
 	}
 	e, err := f.machine.decodeEntry(l.Data)
 	if err != nil {
 		return raft.Halt(fmt.Errorf("raftstate: %w", err))
 	}
-	next := *f.current.Load()
-	a := entryApplier[S]{machine: f.machine, image: &next.image, entry: e, index: l.Index, time: l.AppendedAt}
-	response, failure := a.apply()
-	if failure != nil {
-		f.logger.Error("a committed command has panicked", "index", l.Index, "error", failure, "stack", string(failure.stack),
+	next := *f.published.Load()
+	applier := entryApplier[S]{machine: f.machine, replicated: &next.image, entry: e, index: l.Index, appendedAt: l.AppendedAt}
+	response, panicErr := applier.apply()
+	if panicErr != nil {
+		f.logger.Error("a committed command has panicked", "index", l.Index, "error", panicErr, "stack", string(panicErr.stack),
 			"hint", "start a binary that mends the panic; it continues with this command")
-		return raft.Halt(failure)
+		return raft.Halt(panicErr)
 	}
 	if result, ok := response.(*outcome); ok && result.Rejected && e.Timer != "" {
 		f.logger.Warn("the command of a timer was rejected", "index", l.Index, "timer", strings.TrimPrefix(e.Timer, userTimerPrefix),
 			"command", e.command.name, "error", result.Reason.Text)
 	}
-	f.current.Store(&next)
-	f.schedule.applyChanges(l.Index, a.timerChanges)
+	f.published.Store(&next)
+	f.schedule.applyChanges(l.Index, applier.timerChanges)
 	f.notifier.notify()
 	return response
 }
 
-// applyForeign handles an entry that this package has not written for this service. If no entry of
-// the service came before, it halts the node: the log belongs to another state machine, and a
-// snapshot of the empty state would destroy that data. Otherwise it logs the entry and returns an
-// error as the response, because a stray proposal must not stop the service.
-func (f *fsm[S]) applyForeign(l *raft.Log) any {
+// handleForeignEntry handles a log entry that is not of this service. If no entry of the service
+// came before, it halts the node: the log belongs to another state machine, and a snapshot of the
+// empty state would destroy that data. Otherwise it logs the entry and returns an error as the
+// response, because a stray proposal must not stop the service.
+func (f *fsm[S]) handleForeignEntry(l *raft.Log) any {
 	err := fmt.Errorf("raftstate: the entry is not of the service %q, but begins with %#.40q", f.machine.service, l.Data)
-	if f.current.Load().Index == 0 {
+	if f.published.Load().Index == 0 {
 		return raft.Halt(fmt.Errorf("%w: use a directory and a cluster of this service", err))
 	}
 	f.logger.Warn("ignoring an entry that is not of this service", "index", l.Index, "error", err)
@@ -90,17 +89,19 @@ func (f *fsm[S]) applyForeign(l *raft.Log) any {
 
 // Snapshot captures the current replicated data, which is immutable, and so needs no copy.
 func (f *fsm[S]) Snapshot() (raft.FSMSnapshot, error) {
-	v := f.current.Load()
-	return raft.SnapshotFunc(func(w io.Writer) error { return f.machine.writeImage(w, &v.image, false) }), nil
+	v := f.published.Load()
+	const isDigest = false
+	return raft.SnapshotFunc(func(w io.Writer) error { return f.machine.writeSnapshot(w, &v.image, isDigest) }), nil
 }
 
 // Digest returns the name of the snapshot format, and a function that hashes the current replicated
 // data. The hash omits the texts and names of commands' errors, which may differ between binaries.
 func (f *fsm[S]) Digest() (scheme string, sum func(context.Context) ([]byte, error)) {
-	v := f.current.Load()
-	return format, func(ctx context.Context) ([]byte, error) {
+	v := f.published.Load()
+	return snapshotFormat, func(ctx context.Context) ([]byte, error) {
 		hash := sha256.New()
-		if err := f.machine.writeImage(contextWriter{ctx, hash}, &v.image, true); err != nil {
+		const isDigest = true
+		if err := f.machine.writeSnapshot(contextWriter{ctx, hash}, &v.image, isDigest); err != nil {
 			return nil, err
 		}
 		return hash.Sum(nil), nil
@@ -111,19 +112,19 @@ func (f *fsm[S]) Digest() (scheme string, sum func(context.Context) ([]byte, err
 // callers of Wait. It leaves the state unchanged if it fails.
 func (f *fsm[S]) Restore(r io.ReadCloser) error {
 	defer r.Close()
-	img, err := f.machine.readImage(r)
+	replicated, err := f.machine.readSnapshot(r)
 	if err != nil {
 		return fmt.Errorf("raftstate: %w", err)
 	}
-	// The snapshot may be a backup that is not committed yet. Until it is, Replica.Local returns
-	// the last committed state, so keep that. afterRestore starts the wait for the commit.
-	restore, previous := new(restoreStatus[S]), *f.current.Load().committedState()
+	// The snapshot may be a backup that is not committed yet. Keep the last committed state, which
+	// Replica.Local returns until then.
+	restore, previous := new(restoreStatus[S]), *f.published.Load().committedState()
 	restore.previousState.Store(&previous)
-	f.current.Store(&view[S]{img, restore})
-	if after := f.afterRestore.Load(); after != nil {
-		(*after)()
+	f.published.Store(&view[S]{replicated, restore})
+	if watchCommit := f.afterRestore.Load(); watchCommit != nil {
+		(*watchCommit)()
 	}
-	f.schedule.replaceAll(img.Timers)
+	f.schedule.replaceAll(replicated.Timers)
 	f.notifier.notify()
 	return nil
 }

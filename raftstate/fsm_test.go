@@ -41,8 +41,8 @@ func TestFormat(t *testing.T) {
 	same(t, f.digest(), fmt.Sprintf("%x", sha256.Sum256([]byte(withoutReasons))))
 
 	var entries []string
-	for name, timer := range f.current.Load().Timers.All() {
-		entries = append(entries, string(bankMachine.timerEntry(name, &timer)))
+	for name, timer := range f.published.Load().Timers.All() {
+		entries = append(entries, string(bankMachine.encodeTimerEntry(name, &timer)))
 	}
 	same(t, entries, []string{`["bank","add",{"N":1},{"Set":2,"Timer":"after:t"}]`, `["bank","","k",{"Set":1,"Timer":"once:k"}]`})
 }
@@ -65,7 +65,7 @@ func TestTimeCanGoBack(t *testing.T) {
 	for i, year := range []int{2100, 2020} {
 		at := time.Date(year, time.May, 1, 0, 0, 0, 0, time.FixedZone("east", 3600))
 		f.Apply(&raft.Log{Index: uint64(i + 1), AppendedAt: at, Data: f.machine.entryOf(readClock{}, envelope{Seq: uint64(i)})})
-		same(t, f.current.Load().State, at.UTC())
+		same(t, f.published.Load().State, at.UTC())
 	}
 }
 
@@ -83,8 +83,8 @@ func TestRejectedCommandChangesNothing(t *testing.T) {
 	f := emptyFSM(bankMachine)
 	f.call(note{"kept"})
 	f.call(fail{"x"})
-	same(t, f.current.Load().State, bank{Notes: []string{"kept"}})
-	same(t, f.current.Load().Timers.Len(), 0)
+	same(t, f.published.Load().State, bank{Notes: []string{"kept"}})
+	same(t, f.published.Load().Timers.Len(), 0)
 }
 
 type leak struct{}
@@ -99,7 +99,7 @@ func TestCommandCannotKeepTheState(t *testing.T) {
 	f.call(note{"kept"})
 	f.call(leak{})
 	clear(leaked)
-	same(t, f.current.Load().State.Notes, []string{"kept"})
+	same(t, f.published.Load().State.Notes, []string{"kept"})
 }
 
 func TestRejectionMatchesByName(t *testing.T) {
@@ -112,7 +112,7 @@ func TestRejectionMatchesByName(t *testing.T) {
 		}
 	})
 	joined := errors.Join(lookalike, fmt.Errorf("%w", reworded), errNoPayee, errors.New("plain"))
-	same(t, rejectionOf(joined).Reason.Names, []string{"no-payee", "other"})
+	same(t, newRejectedOutcome(joined).Reason.Names, []string{"no-payee", "other"})
 	matches(t, ErrRejected, []error{raft.ErrNoEffect}, errNoPayee)
 }
 
@@ -131,13 +131,13 @@ func TestDigestEndsWithItsContext(t *testing.T) {
 	same(t, err, context.Canceled)
 }
 
-func TestPanicInTrial(t *testing.T) {
+func TestPanicInDryRun(t *testing.T) {
 	runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
 		leader := c.leader(0)
 		_, err := Call(c.context(), c.at(leader+1), divide{})
 		matches(t, err, []error{raft.ErrNoEffect}, ErrRejected)
 		mentions(t, &c.log, "panicked in its trial", "divide by zero", "fixtures_test.go")
-		same(t, c.at(leader).fsm.current.Load().Index, uint64(0))
+		same(t, c.at(leader).fsm.published.Load().Index, uint64(0))
 
 		// A panic on a follower's outdated state does not fail the call.
 		mustCall(c, leader+1, add{0})
@@ -148,7 +148,7 @@ func TestPanicInTrial(t *testing.T) {
 	})
 }
 
-// A panic that the trial has missed halts the servers, and a mended binary applies the command.
+// A panic that the dry run has missed halts the servers, and a mended binary applies the command.
 func TestPanicHalts(t *testing.T) {
 	runCluster(t, bankMachine, 1, func(t *testing.T, c *cluster[bank]) {
 		isFlawed.Store(true)

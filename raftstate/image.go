@@ -14,25 +14,25 @@ import (
 //
 //	["raftstate/1","service",image]
 
-// format names the format of snapshots, and the scheme of digests.
-const format = "raftstate/1"
+// snapshotFormat names the format of snapshots, and the scheme of digests.
+const snapshotFormat = "raftstate/1"
 
-// An image is all that the servers of a service agree on. An assignment copies it, and a published
-// image never changes, so readers and snapshots need no lock.
+// An image is the replicated data of a service: the contents of a snapshot. An assignment copies an
+// image, and a published one never changes, so readers and snapshots need no lock.
 type image[S any] struct {
 	Index   uint64 // The log index of the service's last applied entry.
 	Version uint64 // The newest version of which a command has succeeded.
 	State   S
 	// Calls records the outcomes of recent calls, so that a repeated proposal runs only once.
 	Calls  sessions
-	Keys   Map[string, keyRecord] // The calls of CallOnce, by key.
+	Keys   Map[string, keyRecord] // The outcomes of CallOnce, by idempotency key.
 	Timers Map[string, timer]     // The pending timers, by kind and name, as in "after:lease".
 }
 
-// A keyRecord holds the command's hash and the outcome of the first call of CallOnce with a key.
-// Later calls with the key are answered from it.
+// A keyRecord is the stored record of the first call of CallOnce with an idempotency key. A later
+// call with that key and the same command gets the same outcome.
 type keyRecord struct {
-	Hash    [16]byte // The start of the SHA-256 of the entry's body.
+	Hash    [16]byte // The start of the SHA-256 of the command's encoded name and value.
 	Outcome outcome
 }
 
@@ -56,7 +56,9 @@ func newTimer(index uint64, now time.Time, delay time.Duration, body []byte) *ti
 	return &timer{Set: index, At: now.UTC(), Delay: max(delay, 0), Body: string(body)}
 }
 
-func (t *timer) deadline() time.Time { return t.At.Add(t.Delay) }
+// wallClockDeadline returns the end of the timer's delay, by the clock of the leader that appended
+// the entry which set the timer.
+func (t *timer) wallClockDeadline() time.Time { return t.At.Add(t.Delay) }
 
 // A timerChange sets a timer, or cancels it if timer is nil.
 type timerChange struct {
@@ -67,58 +69,59 @@ type timerChange struct {
 // snapshotPrefix returns the bytes with which each snapshot of the service begins: the start of a
 // JSON array with the names of the format and the service. The replicated data follows them.
 func (c *catalog) snapshotPrefix() []byte {
-	return append(appendString([]byte(`["`+format+`",`), c.service), ',')
+	return append(appendString([]byte(`["`+snapshotFormat+`",`), c.service), ',')
 }
 
-// writeImage writes the replicated data img as a snapshot, or as the input of a digest. The latter
-// lacks the texts and names of commands' errors, which may differ between binaries.
-func (m *Machine[S]) writeImage(w io.Writer, img *image[S], isDigest bool) error {
+// writeSnapshot writes the replicated data to w. If isDigest is true, the output is for a hash that
+// compares servers, and omits the texts and names of commands' errors, which may differ between
+// binaries.
+func (m *Machine[S]) writeSnapshot(w io.Writer, replicated *image[S], isDigest bool) error {
 	e := encoder{buf: m.snapshotPrefix(), dst: w, omitsErrorDetails: isDigest}
-	e.value(codecFor[image[S]](), valueAt(img))
-	e.byte(']')
+	e.writeValue(codecFor[image[S]](), addressableValue(replicated))
+	e.writeByte(']')
 	return e.flush()
 }
 
-// readImage reads a snapshot, and checks that this binary can continue from it.
-func (m *Machine[S]) readImage(r io.Reader) (img image[S], err error) {
+// readSnapshot reads a snapshot, and checks that this binary can continue from it.
+func (m *Machine[S]) readSnapshot(r io.Reader) (replicated image[S], err error) {
 	prefix := m.snapshotPrefix()
-	// The 64 further bytes are for the error about a wrong prefix, which quotes them.
-	src := bufio.NewReaderSize(r, len(prefix)+64)
+	const extraBytesInError = 64 // The error about a wrong prefix quotes this many further bytes.
+	src := bufio.NewReaderSize(r, len(prefix)+extraBytesInError)
 	start, err := src.Peek(src.Size())
 	if err != nil && err != io.EOF {
-		return img, err
+		return replicated, err
 	}
 	if len(start) > 0 && bytes.HasPrefix(prefix, start) {
-		return img, errTruncated
+		return replicated, errTruncated
 	}
 	if !bytes.HasPrefix(start, prefix) {
-		return img, fmt.Errorf("the snapshot is not of the service %q in the format %s, but begins with %#q: "+
-			"use a directory or backup of this service", m.service, format, start)
+		return replicated, fmt.Errorf("the snapshot is not of the service %q in the format %s, but begins with %#q: "+
+			"use a directory or backup of this service", m.service, snapshotFormat, start)
 	}
 	_, _ = src.Discard(len(prefix)) // The prefix is buffered, so Discard cannot fail.
 	// A noEOFReader turns the end of the input into errTruncated.
-	d := decoder{scanner{src: noEOFReader{src}, buf: make([]byte, 16<<10)}}
-	d.value(codecFor[image[S]](), valueAt(&img))
+	d := decoder{scanner{src: noEOFReader{src}, readBuf: make([]byte, 16<<10)}}
+	d.readValue(codecFor[image[S]](), addressableValue(&replicated))
 	d.expect(']')
 	if errors.Is(d.err, errTruncated) {
-		return img, d.err
+		return replicated, d.err
 	}
 	d.src = src // The input may end here.
 	if err := d.expectEnd(); err != nil {
-		return img, fmt.Errorf("the snapshot is unreadable, damaged or of another version: %w", err)
+		return replicated, fmt.Errorf("the snapshot is unreadable, damaged or of another version: %w", err)
 	}
-	if img.Version > m.version {
-		return img, fmt.Errorf("the snapshot needs version %d of the service, and this binary has version %d: run a newer binary", img.Version, m.version)
+	if replicated.Version > m.newestVersion {
+		return replicated, fmt.Errorf("the snapshot needs version %d of the service, and this binary has version %d: run a newer binary", replicated.Version, m.newestVersion)
 	}
-	for name, t := range img.Timers.tree.All {
+	for name, t := range replicated.Timers.tree.All {
 		if !strings.HasPrefix(name, userTimerPrefix) && !strings.HasPrefix(name, keyExpiryPrefix) {
-			return img, fmt.Errorf("the timer %.40q is of an unknown kind", name)
+			return replicated, fmt.Errorf("the timer %.40q is of an unknown kind", name)
 		}
-		if _, err := m.decodeEntry(m.timerEntry(name, t)); err != nil {
-			return img, fmt.Errorf("the timer %.40q cannot fire: %w", name, err)
+		if _, err := m.decodeEntry(m.encodeTimerEntry(name, t)); err != nil {
+			return replicated, fmt.Errorf("the timer %.40q cannot fire: %w", name, err)
 		}
 	}
-	return img, nil
+	return replicated, nil
 }
 
 var errTruncated = fmt.Errorf("the snapshot is cut off: %w", io.ErrUnexpectedEOF)
@@ -140,8 +143,9 @@ func (r noEOFReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// timerEntry returns the data of the log entry that fires the timer t. The entry carries t.Set, the
-// log index that has set the timer, so that it cannot fire a later timer of the same name.
-func (c *catalog) timerEntry(name string, t *timer) []byte {
+// encodeTimerEntry returns the data of the log entry that fires the timer t. The entry carries
+// t.Set, the log index that has set the timer, so that it cannot fire a later timer of the same
+// name.
+func (c *catalog) encodeTimerEntry(name string, t *timer) []byte {
 	return c.encodeEntry([]byte(t.Body), envelope{Timer: name, Set: t.Set})
 }

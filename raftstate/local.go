@@ -12,7 +12,7 @@ import (
 // The state may be stale, and after a start it may be empty until a leader is known. It is never
 // that of a restore which is not committed: Local then returns the state from before the restore.
 func (r *Replica[S]) Local() S {
-	v := r.fsm.current.Load()
+	v := r.fsm.published.Load()
 	// The last restore may have been committed by now. Check, with a cancelled context so as not to
 	// wait.
 	if v.lastRestore.previousStateIfUncommitted() != nil {
@@ -20,7 +20,7 @@ func (r *Replica[S]) Local() S {
 		cancel()
 		r.awaitRestoreCommit(cancelled, v.lastRestore)
 	}
-	return copyOf(r.fsm.machine.state, *v.committedState())
+	return deepCopy(r.fsm.machine.stateCodec, *v.committedState())
 }
 
 // A restoreStatus tracks whether the snapshot of one call of FSM.Restore is committed. The snapshot
@@ -59,20 +59,21 @@ func (v *view[S]) committedState() *S {
 // from then on, in place of the state from before the restore.
 func (r *Replica[S]) awaitRestoreCommit(ctx context.Context, restore *restoreStatus[S]) {
 	// WaitApplied blocks, whatever the index, while the FSM may hold an uncommitted state.
-	if r.Node.WaitApplied(ctx, 1) == nil && r.fsm.current.Load().lastRestore == restore {
+	const anyIndex = 1
+	if r.Node.WaitApplied(ctx, anyIndex) == nil && r.fsm.published.Load().lastRestore == restore {
 		restore.markCommitted()
 	}
 }
 
 // watchRestoreCommits starts a goroutine after each FSM.Restore, including one that has happened
-// already, to wait until the snapshot is committed. The state from before the restore, which Local
-// shows meanwhile, is thus freed as soon as possible.
+// already, to wait until the snapshot is committed. Until then the state from before the restore
+// stays in memory for Replica.Local, and the goroutine frees it as soon as possible.
 func (r *Replica[S]) watchRestoreCommits() {
-	watchLast := func() {
-		if restore := r.fsm.current.Load().lastRestore; restore.previousStateIfUncommitted() != nil {
+	watchLastRestore := func() {
+		if restore := r.fsm.published.Load().lastRestore; restore.previousStateIfUncommitted() != nil {
 			go r.awaitRestoreCommit(context.Background(), restore)
 		}
 	}
-	r.fsm.afterRestore.Store(&watchLast)
-	watchLast()
+	r.fsm.afterRestore.Store(&watchLastRestore)
+	watchLastRestore()
 }

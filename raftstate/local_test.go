@@ -43,7 +43,7 @@ func TestLocalHidesAnUncommittedRestore(t *testing.T) {
 		must(t, c.restore(leader, snapshotWith(2)))
 		time.Sleep(time.Second)
 		same(t, c.at(leader+1).Local().N, int64(2))
-		if c.at(leader).fsm.current.Load().lastRestore.previousStateIfUncommitted() != nil {
+		if c.at(leader).fsm.published.Load().lastRestore.previousStateIfUncommitted() != nil {
 			t.Error("the state from before a committed restore is still in memory")
 		}
 		must(t, c.at(leader).Node.Snapshot().Error())
@@ -56,7 +56,7 @@ func TestLocalHidesAnUncommittedRestore(t *testing.T) {
 		same(t, c.at(leader).Local().N, int64(2))
 		c.start(leader)
 		time.Sleep(10 * time.Second)
-		same(t, c.at(leader).fsm.current.Load().State.N, int64(666))
+		same(t, c.at(leader).fsm.published.Load().State.N, int64(666))
 		same(t, c.at(leader).Local().N, int64(0))
 
 		mustCall(c, leader+1, add{1})

@@ -34,25 +34,25 @@ type Commands map[string]any
 // start any number of servers.
 type Machine[S any] struct {
 	catalog
-	state *codec
+	stateCodec *codec
 }
 
 // A catalog holds a service's name, its newest version and its commands. It is the part of a
 // Machine that does not depend on the type of the state.
 type catalog struct {
-	service     string
-	entryPrefix []byte // Every entry of the service begins with these bytes.
-	version     uint64
-	byName      map[string]*commandType
-	byType      map[reflect.Type]*commandType
+	service        string
+	entryPrefix    []byte // Every entry of the service begins with these bytes.
+	newestVersion  uint64
+	commandsByName map[string]*commandType
+	commandsByType map[reflect.Type]*commandType
 }
 
 // A commandType describes one of a service's commands.
 type commandType struct {
-	name          string
-	version       uint64 // The version that has added the command.
-	input, result *codec
-	apply         reflect.Value // The method Apply, as a function of receiver, state and Tx.
+	name                    string
+	version                 uint64 // The version that has added the command.
+	inputCodec, resultCodec *codec
+	applyMethod             reflect.Value // Apply, as a function of receiver, state and Tx.
 }
 
 // New defines a service by its name and by the commands that its versions 0, 1, and so on have
@@ -62,7 +62,7 @@ type commandType struct {
 // New panics if a command lacks the method of [Command], or if the state, a command or a result
 // breaks the rules in the package comment. The message names the field, and says what to use.
 func New[S any](name string, versions ...Commands) *Machine[S] {
-	m, err := define[S](name, versions)
+	m, err := newMachine[S](name, versions)
 	if err != nil {
 		panic(fmt.Errorf("raftstate: %w", err))
 	}
@@ -71,26 +71,27 @@ func New[S any](name string, versions ...Commands) *Machine[S] {
 
 // Version returns the service's newest version: 0 for one list of [Commands], 1 for two, and so on.
 // It is the value for [raft.Config.Version].
-func (m *Machine[S]) Version() uint64 { return m.version }
+func (m *Machine[S]) Version() uint64 { return m.newestVersion }
 
-// define does the work of New, and returns an error where New panics.
-func define[S any](service string, versions []Commands) (*Machine[S], error) {
+// newMachine checks the state type S and each version's commands, and returns the service's
+// Machine.
+func newMachine[S any](service string, versions []Commands) (*Machine[S], error) {
 	if service == "" {
 		return nil, errors.New("the name of the service is empty")
 	}
 	stateType := reflect.TypeFor[S]()
-	state, err := compile(stateType, nameInErrors(stateType, "the state"), nil)
+	state, err := buildCodec(stateType, nameInErrors(stateType, "the state"), nil)
 	if err != nil {
 		return nil, err
 	}
-	m := &Machine[S]{state: state, catalog: catalog{
-		service:     service,
-		entryPrefix: entryPrefix(service),
-		byName:      map[string]*commandType{},
-		byType:      map[reflect.Type]*commandType{},
+	m := &Machine[S]{stateCodec: state, catalog: catalog{
+		service:        service,
+		entryPrefix:    entryPrefix(service),
+		commandsByName: map[string]*commandType{},
+		commandsByType: map[reflect.Type]*commandType{},
 	}}
 	for version, commands := range versions {
-		m.version = uint64(version)
+		m.newestVersion = uint64(version)
 		for _, name := range slices.Sorted(maps.Keys(commands)) {
 			if err := m.addCommand(name, reflect.TypeOf(commands[name]), stateType); err != nil {
 				return nil, err
@@ -100,40 +101,40 @@ func define[S any](service string, versions []Commands) (*Machine[S], error) {
 	return m, nil
 }
 
-// addCommand checks the command type t, and registers it under a name as part of the newest
-// version.
+// addCommand registers the command type t under a name, as part of the newest version. state is the
+// type of the service's state, to which t's method Apply must take a pointer.
 func (c *catalog) addCommand(name string, t, state reflect.Type) error {
 	switch {
 	case name == "":
 		return fmt.Errorf("the name of the command %v is empty", t)
 	case t == nil:
 		return fmt.Errorf("the command %q is nil: pass a value of its type", name)
-	case c.byName[name] != nil:
+	case c.commandsByName[name] != nil:
 		return fmt.Errorf("two versions have a command %q: list only new commands in a new version, under new names", name)
-	case c.byType[t] != nil:
-		return fmt.Errorf("the commands %q and %q both have the type %s: give each its own type", c.byType[t].name, name, t)
+	case c.commandsByType[t] != nil:
+		return fmt.Errorf("the commands %q and %q both have the type %s: give each its own type", c.commandsByType[t].name, name, t)
 	case t.Kind() == reflect.Pointer:
 		return fmt.Errorf("the command %q is a pointer: pass a %s, and give its method Apply a value receiver", name, t.Elem())
 	}
 	method, ok := t.MethodByName("Apply")
-	if !ok || !isApply(method.Type, state) {
+	if !ok || !isApplyMethod(method.Type, state) {
 		return fmt.Errorf("the command %q needs the method func (%s) Apply(*%s, *raftstate.Tx) (Result, error), with a value receiver", name, t, state)
 	}
-	input, err := compile(t, t.String(), nil)
+	input, err := buildCodec(t, t.String(), nil)
 	if err != nil {
 		return err
 	}
-	result, err := compile(method.Type.Out(0), "the result of "+t.String(), nil)
+	result, err := buildCodec(method.Type.Out(0), "the result of "+t.String(), nil)
 	if err != nil {
 		return err
 	}
-	command := &commandType{name: name, version: c.version, input: input, result: result, apply: method.Func}
-	c.byName[name], c.byType[t] = command, command
+	command := &commandType{name: name, version: c.newestVersion, inputCodec: input, resultCodec: result, applyMethod: method.Func}
+	c.commandsByName[name], c.commandsByType[t] = command, command
 	return nil
 }
 
-// isApply reports whether f is the type of the method of a Command, with the receiver first.
-func isApply(f, state reflect.Type) bool {
+// isApplyMethod reports whether f has the form func(receiver, *state, *Tx) (result, error).
+func isApplyMethod(f, state reflect.Type) bool {
 	takesStateAndTx := f.NumIn() == 3 && f.In(1) == reflect.PointerTo(state) && f.In(2) == reflect.TypeFor[*Tx]()
 	return takesStateAndTx && f.NumOut() == 2 && f.Out(1) == reflect.TypeFor[error]()
 }
@@ -147,10 +148,11 @@ func nameInErrors(t reflect.Type, role string) string {
 	return t.String()
 }
 
-// typeOf returns the description of a command that the service has passed to Call or Tx.After.
-func (c *catalog) typeOf(command any) (*commandType, error) {
+// commandTypeOf returns the description of a command that the service has passed to Call or
+// Tx.After.
+func (c *catalog) commandTypeOf(command any) (*commandType, error) {
 	t := reflect.TypeOf(command)
-	switch found := c.byType[t]; {
+	switch found := c.commandsByType[t]; {
 	case found != nil:
 		return found, nil
 	case t != nil && t.Kind() == reflect.Pointer:

@@ -17,7 +17,7 @@ import (
 // avoids New and Map, because each instance of these takes the compiler most of a second.
 func defineState[T any]() func() {
 	return func() {
-		if _, err := compile(reflect.TypeFor[struct{ Rows [][]struct{ Field T } }](), "the state", nil); err != nil {
+		if _, err := buildCodec(reflect.TypeFor[struct{ Rows [][]struct{ Field T } }](), "the state", nil); err != nil {
 			panic(fmt.Errorf("raftstate: %w", err))
 		}
 	}

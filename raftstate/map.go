@@ -31,7 +31,7 @@ func (m Map[K, V]) Len() int { return m.tree.Len() }
 // Get returns a copy of the key's value, or the zero value and false if m lacks the key.
 func (m Map[K, V]) Get(key K) (value V, ok bool) {
 	if stored := m.tree.Get(key); stored != nil {
-		return copyOf(codecFor[V](), *stored), true
+		return deepCopy(codecFor[V](), *stored), true
 	}
 	return value, false
 }
@@ -40,7 +40,7 @@ func (m Map[K, V]) Get(key K) (value V, ok bool) {
 // contains a pointer, a Go map or an int. The section "Values" of the package comment has the
 // rules.
 func (m *Map[K, V]) Set(key K, value V) {
-	codecFor[V]().deepCopyInPlace(valueAt(&value))
+	codecFor[V]().deepCopyInPlace(addressableValue(&value))
 	m.setWithoutCopy(key, &value)
 }
 
@@ -94,34 +94,34 @@ func (m *Map[K, V]) setWithoutCopy(key K, value *V) { m.tree = m.tree.With(key, 
 // pointer.
 func withValueCopies[K, V any](yield func(K, V) bool) func(K, *V) bool {
 	c := codecFor[V]()
-	return func(key K, value *V) bool { return yield(key, copyOf(c, *value)) }
+	return func(key K, value *V) bool { return yield(key, deepCopy(c, *value)) }
 }
 
 // An anyMap is a pointer to a Map of any type. Codecs reach a Map's contents through it.
 type anyMap interface {
 	Len() int
-	types() (key, value reflect.Type)
+	keyAndValueTypes() (key, value reflect.Type)
 	encode(*encoder, *codec)
 	decode(*decoder, *codec)
 }
 
-func (*Map[K, V]) types() (key, value reflect.Type) {
+func (*Map[K, V]) keyAndValueTypes() (key, value reflect.Type) {
 	return reflect.TypeFor[K](), reflect.TypeFor[V]()
 }
 
 // encode writes m, whose type c describes, as a JSON object with ascending keys.
 func (m *Map[K, V]) encode(e *encoder, c *codec) {
-	e.byte('{')
+	e.writeByte('{')
 	i, key := 0, new(K)
 	for k, value := range m.tree.All {
 		if !e.beginItem(i) {
 			break
 		}
 		i, *key = i+1, k
-		e.key(c.key, valueAt(key))
-		e.value(c.elem, valueAt(value))
+		e.writeMapKey(c.key, addressableValue(key))
+		e.writeValue(c.elem, addressableValue(value))
 	}
-	e.byte('}')
+	e.writeByte('}')
 }
 
 // decode replaces m with the next JSON object, whose keys must ascend. Errors are recorded in d.
@@ -131,11 +131,11 @@ func (m *Map[K, V]) decode(d *decoder, c *codec) {
 	d.expect('{')
 	for i := 0; d.nextItem(i, '}'); i++ {
 		keys, values = append(keys, *new(K)), append(values, new(V))
-		d.key(c.key, valueAt(&keys[i]))
+		d.readMapKey(c.key, addressableValue(&keys[i]))
 		if i > 0 && keys[i] <= keys[i-1] {
 			d.fail("the keys of a Map are out of order")
 		}
-		d.value(c.elem, valueAt(values[i]))
+		d.readValue(c.elem, addressableValue(values[i]))
 	}
 	m.tree = btree.FromSorted(keys, values)
 }

@@ -9,24 +9,25 @@ import (
 // store these names, so they must never change.
 
 const (
-	statePath  = "state"
-	resultPath = "result of " // The name of a command follows.
+	statePath        = "state"
+	resultPathPrefix = "result of " // The name of a command follows.
 )
 
-// paths lists the parts of a type, each as its path and its kind, such as "state.Items[].Price
-// int64". path is the path of the type itself.
-func (c *codec) paths(path string) []string {
+// fieldPaths lists c's type and all fields nested in it, each as its path and its kind, such as
+// "state.Items[].Price int64". path is the path of the type itself.
+func (c *codec) fieldPaths(path string) []string {
 	if c.elem != nil {
-		return c.elem.paths(c.elemPath(path))
+		return c.elem.fieldPaths(c.elemPath(path))
 	}
-	paths := []string{c.withKind(path)}
+	paths := []string{c.pathWithKind(path)}
 	for _, f := range c.fields {
-		paths = append(paths, f.paths(path+"."+f.name)...)
+		paths = append(paths, f.fieldPaths(path+"."+f.name)...)
 	}
 	return paths
 }
 
-// elemPath returns the path of the elements of a Map, an array or a slice.
+// elemPath returns the path of the elements of the Map, array or slice at path, such as
+// "state.Items[string]", "state.Items[3]" or "state.Items[]".
 func (c *codec) elemPath(path string) string {
 	switch c.kind {
 	case mapKind:
@@ -38,12 +39,12 @@ func (c *codec) elemPath(path string) string {
 	}
 }
 
-// withKind returns path followed by the type's kind, such as "state.Count int64". For a Map, an
+// pathWithKind returns path followed by the type's kind, such as "state.Count int64". For a Map, an
 // array or a slice it describes the elements.
-func (c *codec) withKind(path string) string {
+func (c *codec) pathWithKind(path string) string {
 	switch {
 	case c.elem != nil:
-		return c.elem.withKind(c.elemPath(path))
+		return c.elem.pathWithKind(c.elemPath(path))
 	case c.kind == timeKind:
 		return path + " time"
 	default:
@@ -51,30 +52,30 @@ func (c *codec) withKind(path string) string {
 	}
 }
 
-// A pathSet lists the fields that are not zero in a state or a command's result. Package statetest
-// uses it to find new fields that are set too early for an upgrade. A key is a field's path and
-// kind, such as "state.Count int64".
-type pathSet map[string]bool
+// A nonZeroFieldSet lists the fields that are not zero in a state or a command's result. Package
+// statetest uses it to find new fields that are set too early for an upgrade. A key is a field's
+// path and kind, such as "state.Count int64".
+type nonZeroFieldSet map[string]bool
 
 // addEncoded adds the paths of the fields that are present in data, the JSON of a value of the type
 // c at path. The encoding omits the fields that are zero.
-func (s pathSet) addEncoded(c *codec, path string, data []byte) error {
+func (s nonZeroFieldSet) addEncoded(c *codec, path string, data []byte) error {
 	var value any
 	if err := json.Unmarshal(data, &value); err != nil {
 		return err
 	}
-	s.add(c, path, value)
+	s.addDecoded(c, path, value)
 	return nil
 }
 
-// add adds the fields that are present in value, the result of json.Unmarshal for a value of the
-// type c at path.
-func (s pathSet) add(c *codec, path string, value any) {
+// addDecoded adds the paths of the fields that are present in value, at any depth. value is the
+// result of json.Unmarshal into an any. c describes the encoded type, and path is that type's path.
+func (s nonZeroFieldSet) addDecoded(c *codec, path string, value any) {
 	object, _ := value.(map[string]any)
 	for _, f := range c.fields {
-		if part, ok := object[f.name]; ok {
-			s[f.withKind(path+"."+f.name)] = true
-			s.add(f.codec, path+"."+f.name, part)
+		if fieldValue, ok := object[f.name]; ok {
+			s[f.pathWithKind(path+"."+f.name)] = true
+			s.addDecoded(f.codec, path+"."+f.name, fieldValue)
 		}
 	}
 	// Only a Map, an array or a slice has elements. A Map is a JSON object, and the others are
@@ -84,10 +85,10 @@ func (s pathSet) add(c *codec, path string, value any) {
 	}
 	path = c.elemPath(path)
 	for _, elem := range object {
-		s.add(c.elem, path, elem)
+		s.addDecoded(c.elem, path, elem)
 	}
 	list, _ := value.([]any)
 	for _, elem := range list {
-		s.add(c.elem, path, elem)
+		s.addDecoded(c.elem, path, elem)
 	}
 }

@@ -20,7 +20,7 @@ func (r *Replica[S]) Read(ctx context.Context) (state S, err error) {
 	if err != nil {
 		return state, err
 	}
-	return r.stateAfter(ctx, index)
+	return r.awaitCommittedState(ctx, index)
 }
 
 // Wait is like [Replica.Read], but blocks until done returns true for a state, and returns that
@@ -41,7 +41,7 @@ func (r *Replica[S]) Wait(ctx context.Context, done func(S) bool) (none S, err e
 	}
 	for {
 		changed := notifier.nextChange()
-		if state, err := r.stateAfter(ctx, index); err != nil || done(state) {
+		if state, err := r.awaitCommittedState(ctx, index); err != nil || done(state) {
 			return state, err
 		}
 		select {
@@ -54,19 +54,18 @@ func (r *Replica[S]) Wait(ctx context.Context, done func(S) bool) (none S, err e
 	}
 }
 
-// stateAfter returns a copy of a committed state that includes the entry at index.
-//
-// A restored backup is in the FSM before it is committed. WaitApplied blocks during that time,
-// but a restore can begin just after WaitApplied has returned. The loop therefore starts over if a
-// restore has happened meanwhile.
-func (r *Replica[S]) stateAfter(ctx context.Context, index uint64) (none S, err error) {
+// awaitCommittedState waits until the entry at index is applied, and returns a copy of the state.
+// It never returns a restored backup that is not committed yet.
+func (r *Replica[S]) awaitCommittedState(ctx context.Context, index uint64) (none S, err error) {
 	for {
-		restore := r.fsm.current.Load().lastRestore
+		restore := r.fsm.published.Load().lastRestore
 		if err := r.Node.WaitApplied(ctx, index); err != nil {
 			return none, err
 		}
-		if v := r.fsm.current.Load(); v.lastRestore == restore {
-			return copyOf(r.fsm.machine.state, v.State), nil
+		// WaitApplied blocks while a restore is uncommitted, but one can begin just after it has
+		// returned. Start over in that case.
+		if v := r.fsm.published.Load(); v.lastRestore == restore {
+			return deepCopy(r.fsm.machine.stateCodec, v.State), nil
 		}
 	}
 }
@@ -84,7 +83,7 @@ type changeNotifier struct {
 	numWaiters atomic.Int64
 
 	mu                sync.Mutex
-	changed           chan struct{} // The channel is nil from a wakeup until a waiter asks.
+	changed           chan struct{} // A wakeup closes the channel, and nextChange makes a new one.
 	isWakeupScheduled bool
 }
 

@@ -45,9 +45,9 @@ type rejection struct {
 
 func (r *rejection) Error() string { return r.text }
 
-// Is reports whether r has all names of target. A name is the identifier that was passed to
-// [NewRejection], and r has one for each such error that it stands for. ErrRejected has no names,
-// and so always matches. So does raft.ErrNoEffect, because a rejected command changes nothing.
+// Is reports whether r has all names of target, which are the identifiers passed to [NewRejection].
+// ErrRejected has no names, and so always matches. raft.ErrNoEffect matches too, because a rejected
+// command changes nothing.
 func (r *rejection) Is(target error) bool {
 	other, ok := target.(*rejection)
 	if !ok {
@@ -56,11 +56,11 @@ func (r *rejection) Is(target error) bool {
 	return !slices.ContainsFunc(other.names, func(name string) bool { return !slices.Contains(r.names, name) })
 }
 
-// An outcome is the stored result of a command, or its rejection.
+// An outcome is the stored form of a command's result, or of the error with which it was rejected.
 type outcome struct {
 	Value    string // The encoded result.
 	Rejected bool
-	Reason   reason
+	Reason   reason // The error, if Rejected is true.
 }
 
 // A reason is the stored form of a command's error. The hashes by which servers compare their
@@ -71,9 +71,9 @@ type reason struct {
 	Text  string
 }
 
-// rejectionOf returns the stored form of a command's error: its text, and the sorted names that
-// [NewRejection] has given to the error and to those that it wraps.
-func rejectionOf(err error) *outcome {
+// newRejectedOutcome returns the stored form of a command's error: its text, and the sorted names
+// that [NewRejection] has given to the error and to those that it wraps.
+func newRejectedOutcome(err error) *outcome {
 	names := rejectionNames(err)
 	slices.Sort(names)
 	return &outcome{Rejected: true, Reason: reason{slices.Compact(names), err.Error()}}

@@ -20,8 +20,8 @@ type Replica[S any] struct {
 	// command, but halt if it is the first in their log.
 	Node *raftnode.Node
 
-	fsm   *fsm[S]
-	calls *callTracker
+	fsm         *fsm[S]
+	callTracker *callTracker
 }
 
 // Open starts a server, as [raftnode.Open] does, and returns without waiting for a leader. The
@@ -35,7 +35,7 @@ func (m *Machine[S]) Open(config raftnode.Config) (*Replica[S], error) {
 	if config.Raft != nil {
 		*conf = *config.Raft
 	}
-	conf.Version, conf.NoSnapshotRestoreOnStart = m.version, false
+	conf.Version, conf.NoSnapshotRestoreOnStart = m.newestVersion, false
 	conf.Logger = loggerOf(config.Logger, conf)
 	config.Raft = conf
 	return m.start(conf.Logger, func(fsm raft.FSM) (*raftnode.Node, error) { return raftnode.Open(config, fsm) })
@@ -63,20 +63,20 @@ func (m *Machine[S]) Start(logger *slog.Logger, open func(raft.FSM) (*raftnode.N
 	return m.start(raft.SlogLogger(cmp.Or(logger, slog.Default())), open)
 }
 
-// start creates the state machine, has open start a node with it, and starts the timers. If the
-// node's version is not the service's, start shuts the node down and fails.
+// start creates the FSM, passes it to open to start a node, and starts the timers. If the node's
+// version is not the service's, start shuts the node down and fails.
 func (m *Machine[S]) start(logger hclog.Logger, open func(raft.FSM) (*raftnode.Node, error)) (*Replica[S], error) {
 	f := newFSM(m, logger)
 	node, err := open(f)
 	if err != nil {
 		return nil, err
 	}
-	if version := node.Status().Version; version != m.version {
+	if version := node.Status().Version; version != m.newestVersion {
 		err := fmt.Errorf("raftstate: the node has version %d, and the service has version %d: "+
-			"set raft.Config.Version to Machine.Version, for a group in raftgroups.Config.Tune", version, m.version)
+			"set raft.Config.Version to Machine.Version, for a group in raftgroups.Config.Tune", version, m.newestVersion)
 		return nil, errors.Join(err, node.Shutdown(context.Background()))
 	}
-	r := &Replica[S]{Node: node, fsm: f, calls: newCallTracker()}
+	r := &Replica[S]{Node: node, fsm: f, callTracker: newCallTracker()}
 	// A restored backup can be rolled back until it is committed, so Replica.Local waits for that.
 	r.watchRestoreCommits()
 	r.startTimers()

@@ -228,7 +228,7 @@ func TestWaitEnds(t *testing.T) {
 }
 
 // Wait never sees the state of a restore that is not committed.
-func TestTentativeRestore(t *testing.T) {
+func TestWaitHidesAnUncommittedRestore(t *testing.T) {
 	runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
 		leader := c.leader(0)
 		mustCall(c, leader, add{1})
@@ -245,7 +245,7 @@ func TestTentativeRestore(t *testing.T) {
 		c.network.Isolate(c.address(leader))
 		go c.restore(leader, backup.snapshot())
 		time.Sleep(300 * time.Millisecond)
-		same(t, c.at(leader).fsm.current.Load().State.N, int64(666))
+		same(t, c.at(leader).fsm.published.Load().State.N, int64(666))
 		mustCall(c, leader+1, add{1})
 		c.network.Heal()
 		same(t, <-seen, int64(2))

@@ -10,14 +10,14 @@ import (
 // A scanner reads the tokens that an encoder writes, from memory or from a stream. After its first
 // error it behaves as if the input had ended, so callers check the error only once, with expectEnd.
 type scanner struct {
-	unread []byte
-	src    io.Reader // If src is set, it refills unread through buf.
-	buf    []byte
-	token  []byte // The storage of a token that cannot be a part of unread.
-	err    error
+	unread   []byte    // The input that is in memory and not consumed yet.
+	src      io.Reader // If src is set, it refills unread through readBuf.
+	readBuf  []byte
+	tokenBuf []byte // The copy of a token that has an escape or spans two reads.
+	err      error
 }
 
-// fail records the scanner's first error.
+// fail records an error unless the scanner has one already, and discards the rest of the input.
 func (s *scanner) fail(format string, args ...any) {
 	if s.err == nil {
 		s.err = fmt.Errorf(format, args...)
@@ -27,18 +27,18 @@ func (s *scanner) fail(format string, args ...any) {
 
 // expectEnd returns the first error, or an error if any input is left.
 func (s *scanner) expectEnd() error {
-	if s.fill() {
+	if s.refill() {
 		s.fail("found %.20q after the end", s.unread)
 	}
 	return s.err
 }
 
-// fill reads from the stream if no unread bytes are left. It returns false at the end of the input,
-// and after an error.
-func (s *scanner) fill() bool {
+// refill reads from the stream if no unread bytes are left. It returns false at the end of the
+// input, and after an error.
+func (s *scanner) refill() bool {
 	for len(s.unread) == 0 && s.src != nil {
-		n, err := s.src.Read(s.buf)
-		s.unread = s.buf[:n]
+		n, err := s.src.Read(s.readBuf)
+		s.unread = s.readBuf[:n]
 		if err == io.EOF {
 			s.src = nil
 		} else if err != nil {
@@ -50,15 +50,15 @@ func (s *scanner) fill() bool {
 
 // peek returns the next byte without consuming it. At the end of the input it fails, and returns 0.
 func (s *scanner) peek() byte {
-	if len(s.unread) == 0 && !s.fill() {
+	if len(s.unread) == 0 && !s.refill() {
 		s.fail("%w", io.ErrUnexpectedEOF)
 		return 0
 	}
 	return s.unread[0]
 }
 
-// next consumes and returns the next byte. At the end of the input it fails, and returns 0.
-func (s *scanner) next() byte {
+// readByte consumes and returns the next byte. At the end of the input it fails, and returns 0.
+func (s *scanner) readByte() byte {
 	b := s.peek()
 	if s.err == nil {
 		s.unread = s.unread[1:]
@@ -68,7 +68,7 @@ func (s *scanner) next() byte {
 
 // expect consumes the next byte, and fails unless that is the wanted one.
 func (s *scanner) expect(want byte) {
-	if got := s.next(); got != want {
+	if got := s.readByte(); got != want {
 		s.fail("found %q in place of %q", got, want)
 	}
 }
@@ -78,7 +78,7 @@ func (s *scanner) expect(want byte) {
 // after an error.
 func (s *scanner) nextItem(i int, closing byte) bool {
 	if s.peek() == closing {
-		s.next()
+		s.readByte()
 		return false
 	}
 	if i > 0 {
@@ -87,24 +87,25 @@ func (s *scanner) nextItem(i int, closing byte) bool {
 	return s.err == nil
 }
 
-// unquoted reads a number or a boolean. The result is valid until the scanner's next call.
-func (s *scanner) unquoted() []byte {
-	s.token = s.token[:0]
-	for s.fill() {
+// readUnquoted reads a number or a boolean. The result is valid until the scanner's next call.
+func (s *scanner) readUnquoted() []byte {
+	s.tokenBuf = s.tokenBuf[:0]
+	for s.refill() {
 		for i, b := range s.unread {
 			if b == ',' || b == ']' || b == '}' {
 				return s.finishToken(i, i)
 			}
 		}
-		s.token, s.unread = append(s.token, s.unread...), nil
+		s.tokenBuf, s.unread = append(s.tokenBuf, s.unread...), nil
 	}
-	return s.token
+	return s.tokenBuf
 }
 
-// quoted reads a string. The result is valid until the scanner's next call.
-func (s *scanner) quoted() []byte {
+// readString reads a JSON string, and returns its unescaped contents. The result is valid until the
+// scanner's next call.
+func (s *scanner) readString() []byte {
 	s.expect('"')
-	s.token = s.token[:0]
+	s.tokenBuf = s.tokenBuf[:0]
 	for s.peek(); s.err == nil; s.peek() {
 		i := 0
 		for i < len(s.unread) && s.unread[i] != '"' && s.unread[i] != '\\' {
@@ -113,35 +114,35 @@ func (s *scanner) quoted() []byte {
 		if i < len(s.unread) && s.unread[i] == '"' {
 			return s.finishToken(i, i+1)
 		}
-		s.token, s.unread = append(s.token, s.unread[:i]...), s.unread[i:]
+		s.tokenBuf, s.unread = append(s.tokenBuf, s.unread[:i]...), s.unread[i:]
 		if bytes.HasPrefix(s.unread, []byte{'\\'}) {
-			s.token = append(s.token, s.escape())
+			s.tokenBuf = append(s.tokenBuf, s.readEscape())
 		}
 	}
 	return nil
 }
 
-// finishToken completes a token with the first size bytes of s.unread, and returns it. It advances
-// the input by consumed bytes, which may include a closing quote. The token is copied only if an
-// earlier part of it is in s.token.
+// finishToken returns the token that consists of s.tokenBuf and the next size unread bytes. It
+// advances the input by consumed bytes, which may include a closing quote. If s.tokenBuf is empty,
+// the token is a slice of the input, and nothing is copied.
 func (s *scanner) finishToken(size, consumed int) []byte {
 	last := s.unread[:size]
 	s.unread = s.unread[consumed:]
-	if len(s.token) == 0 {
+	if len(s.tokenBuf) == 0 {
 		return last
 	}
-	s.token = append(s.token, last...)
-	return s.token
+	s.tokenBuf = append(s.tokenBuf, last...)
+	return s.tokenBuf
 }
 
-// escape reads one escape sequence of appendString, and returns the byte that it stands for.
-func (s *scanner) escape() byte {
+// readEscape reads one escape sequence in a JSON string, and returns the byte that it stands for.
+func (s *scanner) readEscape() byte {
 	s.expect('\\')
-	b := s.next()
+	b := s.readByte()
 	if b == '"' || b == '\\' {
 		return b
 	}
-	digits := string([]byte{s.next(), s.next(), s.next(), s.next()})
+	digits := string([]byte{s.readByte(), s.readByte(), s.readByte(), s.readByte()})
 	code, err := strconv.ParseUint(digits, 16, 16)
 	// appendString escapes only control characters, and bytes that are not valid UTF-8.
 	// Such a byte XX is written as \udcXX.

@@ -18,14 +18,14 @@ const maxSessions = 64
 // session holds the calls of one Replica, and the least recently used sessions are evicted.
 type sessions struct {
 	Sessions Map[string, session]
-	Horizon  uint64 // The log index up to which records of calls may be evicted.
+	Horizon  uint64 // Records of calls up to this log index may have been evicted.
 }
 
 // A session is the replicated record of one Replica's recent calls, by which a call that is
 // proposed twice is applied once.
 type session struct {
 	Last     uint64               // The log index of the session's last applied call.
-	Horizon  uint64               // Calls up to this log index may have been evicted earlier.
+	Horizon  uint64               // Records up to this log index may have been evicted.
 	Done     uint64               // All calls with lower numbers have returned.
 	Outcomes Map[uint64, outcome] // The applied calls from Done on, by number.
 }
@@ -35,17 +35,18 @@ type session struct {
 type refusal string
 
 const (
-	refusedLate    refusal = "the call has already returned"
-	refusedEvicted refusal = "the record of the call may have been evicted"
-	refusedAhead   refusal = "the call began in a longer history, such as that before a recovery"
+	refusedAlreadyReturned   refusal = "the call has already returned"
+	refusedMaybeEvicted      refusal = "the record of the call may have been evicted"
+	refusedFromLongerHistory refusal = "the call began in a longer history, such as that before a recovery"
 )
 
-// lookUp detects duplicates. It returns the response to a call's log entry at index: the recorded
-// *outcome, or a refusal if the call may have been applied before. It returns nil if the call is
-// new. A session is the record of one Replica's calls.
-func (s *sessions) lookUp(call *envelope, index uint64) any {
-	// Horizon is the log index up to which the records of calls may have been evicted.
+// responseIfDuplicate returns nil if the call in the log entry at index is certainly new, and may
+// run. Otherwise it returns the entry's response: the call's recorded *outcome, or a refusal if the
+// call may have run before but has no record.
+func (s *sessions) responseIfDuplicate(call *envelope, index uint64) any {
+	// The records of calls up to this log index may have been evicted.
 	evictedUpTo := s.Horizon
+	// A session holds the records of one Replica's calls.
 	if stored := s.Sessions.tree.Get(call.From); stored != nil {
 		evictedUpTo = stored.Horizon
 		if recorded := stored.Outcomes.tree.Get(call.Seq); recorded != nil {
@@ -53,26 +54,26 @@ func (s *sessions) lookUp(call *envelope, index uint64) any {
 		}
 		// The calls below Done have returned, and their outcomes were dropped.
 		if call.Seq < stored.Done {
-			return refusedLate
+			return refusedAlreadyReturned
 		}
 	}
-	// call.At is the last index that the caller had applied when the call began. Any entry of the
-	// call has a higher index.
+	// The caller had applied this index when the call began, so the call's entries come after it.
+	beganAtIndex := call.At
 	switch {
-	case call.At < evictedUpTo:
-		return refusedEvicted
-	case call.At >= index:
-		return refusedAhead
+	case beganAtIndex < evictedUpTo:
+		return refusedMaybeEvicted
+	case beganAtIndex >= index:
+		return refusedFromLongerHistory
 	}
 	return nil
 }
 
-// record stores the outcome of a new call in its session, the record of one Replica's calls, and
-// drops the outcomes numbered below call.Done, whose calls have returned. A new session may evict
-// the least recently used one.
-func (s *sessions) record(call *envelope, index uint64, result *outcome) {
-	// A new session may have been evicted before, so its calls up to the log index s.Horizon may be
-	// unrecorded.
+// recordOutcome stores the outcome of a new call, applied at index, in the session of the calling
+// Replica. It drops the outcomes numbered below call.Done, because those calls have returned. A new
+// session may evict the least recently used one.
+func (s *sessions) recordOutcome(call *envelope, index uint64, result *outcome) {
+	// A session that looks new may have been evicted before. It therefore inherits Horizon, the log
+	// index up to which records may be missing.
 	next := session{Horizon: s.Horizon}
 	if stored := s.Sessions.tree.Get(call.From); stored != nil {
 		next = *stored
@@ -90,8 +91,9 @@ func (s *sessions) record(call *envelope, index uint64, result *outcome) {
 	s.Sessions.setWithoutCopy(call.From, &next)
 }
 
-// evictOldest drops the least recently used session. Of equally old sessions it takes the first by
-// name. It raises s.Horizon, the log index up to which the records of calls may be lost.
+// evictOldest drops the least recently used session, or the first by name among equally old ones.
+// It raises s.Horizon, the log index up to which records of calls may be missing, to the index of
+// that session's last call.
 func (s *sessions) evictOldest() {
 	var oldest *session
 	var oldestName string
@@ -104,9 +106,9 @@ func (s *sessions) evictOldest() {
 	s.Horizon = max(s.Horizon, oldest.Last)
 }
 
-// capIndexes lowers the log indexes in the records of calls to at most index. It is needed if the
-// log continues below the indexes that a restored snapshot has recorded. Every call would otherwise
-// be refused, because it began below Horizon, the index up to which records may have been evicted.
+// capIndexes lowers the log indexes in the records of calls to at most index, for a log that
+// continues below the indexes of a restored snapshot. New calls would otherwise be refused as
+// possible duplicates, for beginning below Horizon, the index up to which records may be missing.
 func (s *sessions) capIndexes(index uint64) {
 	s.Horizon = min(s.Horizon, index)
 	for name, stored := range s.Sessions.All() {

@@ -31,7 +31,7 @@ func addOne(f *fsm[bank], env envelope) any {
 // addSessions applies a call that changes nothing for each of n new sessions.
 func addSessions(f *fsm[bank], n int) {
 	for range n {
-		at := f.current.Load().Index
+		at := f.published.Load().Index
 		f.applyNext(bankMachine.entryOf(add{0}, envelope{From: fmt.Sprint(at), At: at}))
 	}
 }
@@ -42,9 +42,9 @@ func TestRepeatedCall(t *testing.T) {
 	must(t, f.restore(f.snapshot()))
 	same(t, addOne(f, first), "1")
 	same(t, addOne(f, envelope{From: "a", Seq: 2, Done: 2}), "2")
-	same(t, addOne(f, first), refusedLate)
-	same(t, addOne(f, envelope{From: "a", Seq: 1}), refusedLate)
-	same(t, f.current.Load().Calls.Sessions.tree.Get("a").Outcomes.Len(), 1)
+	same(t, addOne(f, first), refusedAlreadyReturned)
+	same(t, addOne(f, envelope{From: "a", Seq: 1}), refusedAlreadyReturned)
+	same(t, f.published.Load().Calls.Sessions.tree.Get("a").Outcomes.Len(), 1)
 }
 
 func TestEvictedSession(t *testing.T) {
@@ -53,10 +53,10 @@ func TestEvictedSession(t *testing.T) {
 	addSessions(f, maxSessions-1)
 	same(t, addOne(f, first), "1")
 	addSessions(f, 1)
-	same(t, addOne(f, first), refusedEvicted)
+	same(t, addOne(f, first), refusedMaybeEvicted)
 	same(t, addOne(f, envelope{From: "a", Seq: 1, At: 1}), "2")
-	same(t, addOne(f, first), refusedEvicted) // The session is back, but its old record is not.
-	same(t, f.current.Load().Calls.Sessions.Len(), maxSessions)
+	same(t, addOne(f, first), refusedMaybeEvicted) // The session is back, without its old record.
+	same(t, f.published.Load().Calls.Sessions.Len(), maxSessions)
 }
 
 func TestEvictionSparesOtherSessions(t *testing.T) {
@@ -71,11 +71,11 @@ func TestEvictionSparesOtherSessions(t *testing.T) {
 // would leave Horizon below At, and a repetition would be applied again.
 func TestCallFromLongerHistory(t *testing.T) {
 	f, call := emptyFSM(bankMachine), envelope{From: "a", At: 2}
-	same(t, addOne(f, call), refusedAhead)
-	same(t, addOne(f, call), refusedAhead)
+	same(t, addOne(f, call), refusedFromLongerHistory)
+	same(t, addOne(f, call), refusedFromLongerHistory)
 	same(t, addOne(f, call), "1")
 	addSessions(f, maxSessions)
-	same(t, addOne(f, call), refusedEvicted)
+	same(t, addOne(f, call), refusedMaybeEvicted)
 }
 
 // Calls work after the restore of a backup whose indexes are beyond those of the new log.
@@ -111,7 +111,7 @@ func loseAnswer(c *cluster[bank], leader int) (wait func() (int64, error)) {
 // proposeSessions adds n sessions on server i, and compacts the logs of servers i and i+2.
 func proposeSessions(c *cluster[bank], i, n int) {
 	for range n {
-		at := c.at(i).fsm.current.Load().Index
+		at := c.at(i).fsm.published.Load().Index
 		_, _, err := c.at(i).Node.Propose(c.context(), bankMachine.entryOf(add{0}, envelope{From: fmt.Sprint(at), At: at}))
 		must(c.t, err)
 	}
@@ -164,7 +164,7 @@ func TestLostAnswer(t *testing.T) {
 
 // A call whose only entry is refused begins anew, and a server that may lag catches up first.
 func TestCallOnLaggingServer(t *testing.T) {
-	for pause, wantEntries := range map[time.Duration]uint64{0: 2, 2 * assumeCurrentFor: 1} {
+	for pause, wantEntries := range map[time.Duration]uint64{0: 2, 2 * assumeStateCurrentFor: 1} {
 		runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
 			leader := c.leader(0)
 			mustCall(c, leader+1, add{0})
@@ -176,7 +176,7 @@ func TestCallOnLaggingServer(t *testing.T) {
 				return nil
 			})
 			for range maxSessions + 1 {
-				at := c.at(leader).fsm.current.Load().Index
+				at := c.at(leader).fsm.published.Load().Index
 				must(t, c.at(leader).Node.Apply(bankMachine.entryOf(add{0}, envelope{From: fmt.Sprint(at), At: at}), 0).Error())
 			}
 			last := c.at(leader).Node.LastIndex()
@@ -252,11 +252,11 @@ func (m *model) judge(l *raft.Log, response any, count int64) {
 	case result != nil:
 		m.first[e.envelope], m.done[e.From], m.lastUse[e.From] = result.Value, max(m.done[e.From], e.Done), l.Index
 		isRight, response = e.At < l.Index && result.Value == fmt.Sprint(len(m.first)), "applied"
-	case response == refusedLate:
+	case response == refusedAlreadyReturned:
 		isRight = e.Seq < m.done[e.From]
-	case response == refusedAhead:
+	case response == refusedFromLongerHistory:
 		isRight = e.At >= l.Index && !isRepeated
-	case response == refusedEvicted:
+	case response == refusedMaybeEvicted:
 		active := 0
 		for _, last := range m.lastUse {
 			if last > e.At {
@@ -278,7 +278,7 @@ type judgedFSM struct {
 
 func (f judgedFSM) Apply(l *raft.Log) any {
 	response := f.fsm.Apply(l)
-	f.model.judge(l, response, f.current.Load().State.N)
+	f.model.judge(l, response, f.published.Load().State.N)
 	return response
 }
 

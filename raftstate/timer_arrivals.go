@@ -25,15 +25,17 @@ const (
 	arrivalResolution = time.Second
 )
 
-// An arrival says by when a server had received a log entry. That time is recorded only for an
-// entry received soon after its creation, and not in a replay or while catching up.
+// An arrival is the time by which this server had received a log entry. The delays of the entry's
+// timers count from that time. Only an entry that is received soon after its creation has a
+// recorded arrival: one from a replay or from catching up has none.
 type arrival struct {
 	isRecorded bool
 	arrivedBy  time.Duration // The time is on the monotonic clock.
 
-	// hasEarlierRecord is true if this entry's arrival is not recorded, but an earlier entry's was.
-	// The entry's short timers are then queued with the recent ones, not with those of a replay.
-	hasEarlierRecord bool
+	// followsRecordedEntry is true if this entry's arrival is not recorded, but an earlier entry's
+	// was. This entry is then newer than that one, so its short timers need not queue behind the
+	// timers from a snapshot or a replay.
+	followsRecordedEntry bool
 }
 
 // An arrivalRange is a range of log indexes whose entries had all arrived by the same time on this
@@ -50,28 +52,27 @@ type arrivalTimes struct {
 	ranges             []arrivalRange // The arrival times of ranges of entries, by ascending index.
 	firstRecordedIndex uint64         // The index of the first entry that was ever recorded, or 0.
 
-	// leaderWallAtEpoch estimates the leader's wall clock at this server's monotonic time 0. It is
-	// the AppendedAt of the last entry that arrived uncommitted, less the monotonic time of its
+	// leaderWallClockAtZero estimates the leader's wall clock at this server's monotonic time 0. It
+	// is the AppendedAt of the last entry that arrived uncommitted, less the monotonic time of its
 	// arrival.
-	leaderWallAtEpoch time.Time
+	leaderWallClockAtZero time.Time
 }
 
-// recordAppend records the arrival of entries that the node appends at the monotonic time now.
-// Uncommitted entries are recent, and always recorded. Committed ones are recorded only if they are
-// at most maxEntryAge old. Ranges that end before the index applied are dropped.
+// recordAppend records the monotonic time now as the arrival time of the recent ones among entries.
+// An entry is recent if it is uncommitted, or at most maxEntryAge old by the leader's clock.
+// recordAppend also drops the ranges of entries that end before the index applied.
 func (a *arrivalTimes) recordAppend(entries []*raft.Log, firstUncommitted, applied uint64, now time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	// The new entries replace any earlier ones at their indexes.
 	a.trimTo(applied, entries[0].Index-1)
-	// An uncommitted entry was just created, so its time gives the offset between the leader's wall
-	// clock and the monotonic clock. The loop uses that offset to estimate the age of committed
-	// entries.
+	// An uncommitted entry was just created, so its AppendedAt is a reading of the leader's clock.
 	if last := entries[len(entries)-1]; last.Index >= firstUncommitted {
-		a.leaderWallAtEpoch = last.AppendedAt.Round(0).Add(-now)
+		a.leaderWallClockAtZero = last.AppendedAt.Round(0).Add(-now)
 	}
+	leaderNow := a.leaderWallClockAtZero.Add(now)
 	for _, e := range entries {
-		if e.Index >= firstUncommitted || a.leaderWallAtEpoch.Add(now).Sub(e.AppendedAt).Abs() <= maxEntryAge {
+		if e.Index >= firstUncommitted || leaderNow.Sub(e.AppendedAt).Abs() <= maxEntryAge {
 			a.recordEntry(e.Index, now)
 		}
 	}
@@ -103,15 +104,14 @@ func (a *arrivalTimes) recordEntry(index uint64, now time.Duration) {
 	}
 }
 
-// lookUp returns the monotonic time by which the log entry at index had arrived. That time is
-// recorded only for entries received soon after their creation. For any other entry, the result
-// says whether an earlier entry was recorded.
-func (a *arrivalTimes) lookUp(index uint64) arrival {
+// arrivalOf returns the monotonic time by which the log entry at index had arrived, if that time is
+// recorded. Otherwise the result only says whether an earlier entry's arrival was recorded.
+func (a *arrivalTimes) arrivalOf(index uint64) arrival {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	i := slices.IndexFunc(a.ranges, func(r arrivalRange) bool { return index <= r.last })
 	if i < 0 || index < a.ranges[i].first {
-		return arrival{hasEarlierRecord: a.firstRecordedIndex > 0 && index > a.firstRecordedIndex}
+		return arrival{followsRecordedEntry: a.firstRecordedIndex > 0 && index > a.firstRecordedIndex}
 	}
 	return arrival{isRecorded: true, arrivedBy: a.ranges[i].arrivedBy}
 }

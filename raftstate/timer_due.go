@@ -65,40 +65,41 @@ type scheduledTimer struct {
 const notQueued = -1
 
 // newScheduledTimer computes the bounds of this server's deadline for a replicated timer, and
-// chooses the timer's queue. now is the time on the monotonic clock. arrived has the arrival time
-// of the timer's log entry, if the server has received that entry soon after its creation.
+// chooses the timer's queue. now is the time on the monotonic clock. arrived says when the server
+// received the log entry that set the timer, if that is known.
 func newScheduledTimer(name string, t *timer, now time.Duration, arrived arrival) *scheduledTimer {
 	delay := min(t.Delay, maxTimerDelay)
-	// A timer from a snapshot or a replay may be old already. So the server measures at most
-	// alwaysMeasuredDelay itself, and trusts the wall clock for the rest of the delay.
-	st := &scheduledTimer{name: name, timer: t, notBefore: now + min(delay, alwaysMeasuredDelay), delayEndsBy: now + delay}
-	// The full delay can be counted from the entry's arrival, so no wall clock can shorten it.
+	// A timer from a snapshot or a replay may be old already. The server therefore waits only for
+	// alwaysMeasuredDelay on its monotonic clock, and trusts the wall clock for the rest.
+	scheduled := &scheduledTimer{name: name, timer: t, notBefore: now + min(delay, alwaysMeasuredDelay), delayEndsBy: now + delay}
+	// With a known arrival, the whole delay counts from then, and no wall clock can shorten it.
 	if arrived.isRecorded {
-		st.notBefore = max(st.notBefore, min(now, arrived.arrivedBy)+delay)
-		st.delayEndsBy = st.notBefore
+		scheduled.notBefore = max(scheduled.notBefore, min(now, arrived.arrivedBy)+delay)
+		scheduled.delayEndsBy = scheduled.notBefore
 	}
-	st.usesWallClock = st.notBefore < st.delayEndsBy
+	scheduled.usesWallClock = scheduled.notBefore < scheduled.delayEndsBy
+	isFromSnapshotOrReplay := !arrived.isRecorded && !arrived.followsRecordedEntry
 	switch {
-	// The timer forgets a key of CallOnce.
+	// The timer deletes an expired idempotency key of CallOnce.
 	case strings.HasPrefix(name, keyExpiryPrefix):
-		st.queue = keyExpiryQueue
-	// The timer depends on the wall clock, or is from a snapshot or a replay: this server has
-	// recorded the arrival of neither its entry nor an earlier one.
-	case st.usesWallClock || !arrived.isRecorded && !arrived.hasEarlierRecord:
-		st.queue = replayedTimerQueue
+		scheduled.queue = keyExpiryQueue
+	case scheduled.usesWallClock || isFromSnapshotOrReplay:
+		scheduled.queue = replayedTimerQueue
 	case delay > alwaysMeasuredDelay:
-		st.queue = longTimerQueue
+		scheduled.queue = longTimerQueue
 	default:
-		st.queue = shortTimerQueue
+		scheduled.queue = shortTimerQueue
 	}
-	return st
+	return scheduled
 }
 
-// computeDueAt converts the timer's wall-clock deadline to st.dueAt, the monotonic time by which
-// its queue is sorted. wallAtEpoch is the wall-clock time at the monotonic time 0. If dueAt is
-// earlier than notBefore, the timer holds up those behind it, which keeps their order.
-func (st *scheduledTimer) computeDueAt(wallAtEpoch time.Time) {
-	switch deadline := st.timer.deadline().Sub(wallAtEpoch); {
+// computeDueAt sets st.dueAt, the monotonic time by which the timer's queue is sorted, from the
+// timer's wall-clock deadline. wallClockAtZero is the wall-clock time at the monotonic time 0.
+//
+// dueAt may be earlier than st.notBefore, before which the timer must not fire. The timer then
+// holds up the rest of its queue, which keeps the timers in order.
+func (st *scheduledTimer) computeDueAt(wallClockAtZero time.Time) {
+	switch deadline := st.timer.wallClockDeadline().Sub(wallClockAtZero); {
 	// The timer was due already, and the leader has postponed it. Its dueAt stays.
 	case st.queue == versionWaitQueue || st.queue == panicRetryQueue:
 	// The wall clock is more than maxClockSkew behind, which is too far to wait for.
@@ -113,20 +114,21 @@ func (st *scheduledTimer) computeDueAt(wallAtEpoch time.Time) {
 	}
 }
 
-// A clockReading holds the values of a server's monotonic clock and wall clock at one moment. The
-// epoch is the creation of the server's schedule of timers.
+// A clockReading holds the values of a server's monotonic clock and wall clock at one moment.
+// Monotonic times count from the creation of the server's schedule of timers.
 type clockReading struct {
-	now          time.Duration // The monotonic time since the epoch.
-	wallAtEpoch  time.Time     // The wall-clock time at the epoch, as this reading implies.
-	wallClockLag time.Duration // How far the wall clock fell behind since deadlines were computed.
+	now             time.Duration // The monotonic time.
+	wallClockAtZero time.Time     // The wall-clock time at the monotonic time 0.
+	wallClockLag    time.Duration // How far the wall clock fell back since deadlines were set.
 }
 
-// firesAt returns the monotonic time from which the timer may fire, once it is first in its queue.
-// If the wall clock has fallen behind since st.dueAt was computed, the timer waits up to that much
-// longer for its wall-clock deadline.
-func (st *scheduledTimer) firesAt(clocks clockReading) time.Duration {
-	wallDeadline := st.timer.deadline().Sub(clocks.wallAtEpoch)
-	return max(st.notBefore, st.dueAt, min(wallDeadline, st.dueAt+clocks.wallClockLag))
+// earliestFireTime returns the monotonic time from which the timer may fire, once it is first in
+// its queue. If the wall clock has fallen behind since st.dueAt was computed, the timer waits up to
+// that much longer for its wall-clock deadline.
+func (st *scheduledTimer) earliestFireTime(clocks clockReading) time.Duration {
+	wallDeadline := st.timer.wallClockDeadline().Sub(clocks.wallClockAtZero)
+	dueAtAfterLag := min(wallDeadline, st.dueAt+clocks.wallClockLag)
+	return max(st.notBefore, st.dueAt, dueAtAfterLag)
 }
 
 // firesBefore reports whether st fires before other. The deadlines on this server's monotonic clock
@@ -136,10 +138,11 @@ func (st *scheduledTimer) firesBefore(other *scheduledTimer) bool {
 	if st.dueAt != other.dueAt {
 		return st.dueAt < other.dueAt
 	}
+	// Timers that one entry has set with the same delay have the same wall-clock deadline.
 	if st.timer.Set == other.timer.Set && st.timer.Delay == other.timer.Delay {
 		return st.name < other.name
 	}
-	return cmp.Or(st.timer.deadline().Compare(other.timer.deadline()), cmp.Compare(st.timer.Set, other.timer.Set)) < 0
+	return cmp.Or(st.timer.wallClockDeadline().Compare(other.timer.wallClockDeadline()), cmp.Compare(st.timer.Set, other.timer.Set)) < 0
 }
 
 // A timerHeap is a heap of scheduled timers, with the earliest deadline on top.

@@ -44,19 +44,19 @@ type timerProposer[S any] struct {
 // are measured, and installs the handler that fires due timers.
 func (r *Replica[S]) startTimers() {
 	private.WatchAppends(r.Node.Raft, r.recordArrivals)
-	r.fsm.schedule.setDueHandler((&timerProposer[S]{Replica: r}).handleDue)
+	r.fsm.schedule.setDueHandler((&timerProposer[S]{Replica: r}).handleDueTimers)
 }
 
 // recordArrivals records when the node has appended entries to its log, because the delays of their
 // timers count from then. The entries from the index firstUncommitted on are not committed yet.
 func (r *Replica[S]) recordArrivals(entries []*raft.Log, firstUncommitted uint64) {
 	s := r.fsm.schedule
-	s.arrivals.recordAppend(entries, firstUncommitted, r.Node.AppliedIndex(), time.Since(s.epoch))
+	s.arrivals.recordAppend(entries, firstUncommitted, r.Node.AppliedIndex(), time.Since(s.monotonicZero))
 }
 
-// handleDue is called by the schedule when a timer may be due. It fires the due timers, or stops
-// the schedule if the node has shut down.
-func (p *timerProposer[S]) handleDue() {
+// handleDueTimers fires the due timers. The schedule calls it whenever a timer may be due. If the
+// node has shut down, handleDueTimers ends those calls instead.
+func (p *timerProposer[S]) handleDueTimers() {
 	if p.Node.State() == raft.Shutdown {
 		p.fsm.schedule.setDueHandler(nil)
 	} else if p.hasDueTimer() {
@@ -77,7 +77,7 @@ func (p *timerProposer[S]) hasDueTimer() bool {
 func (p *timerProposer[S]) fireDueTimers() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	leaders := p.Node.WatchLeader(ctx)
+	leaderChanges := p.Node.WatchLeader(ctx)
 	for pause := minRetryPause; p.hasDueTimer(); {
 		changed, retry := p.fsm.schedule.changed, (<-chan time.Time)(nil)
 		if p.Node.State() == raft.Leader {
@@ -89,12 +89,14 @@ func (p *timerProposer[S]) fireDueTimers() {
 			if pause == maxRetryPause { // Shorter failures are normal while the leader changes.
 				p.fsm.logger.Warn("timers are due, but cannot fire", "error", err)
 			}
-			changed, retry, pause = nil, time.After(pause), min(2*pause, maxRetryPause)
+			changed = nil // A change of the schedule does not end the pause.
+			retry = time.After(pause)
+			pause = min(2*pause, maxRetryPause)
 		}
 		select {
 		case <-changed:
 		case <-retry:
-		case _, isRunning := <-leaders:
+		case _, isRunning := <-leaderChanges:
 			if !isRunning {
 				p.fsm.schedule.setDueHandler(nil)
 				return
@@ -103,51 +105,50 @@ func (p *timerProposer[S]) fireDueTimers() {
 	}
 }
 
-// fireOneBatch proposes one batch of log entries for due timers: first those of Tx.After, and then
-// those that forget expired keys of CallOnce. It waits until they are applied, returns the timers
-// that are still pending to the schedule, and returns the first error.
+// fireOneBatch proposes one batch of log entries for due timers, and waits until they are applied.
+// The timers of Tx.After come first, and then those that delete expired keys of CallOnce. Timers
+// that have not fired go back into the schedule. The result is the first error.
 func (p *timerProposer[S]) fireOneBatch(ctx context.Context) (err error) {
 	if term := p.Node.CurrentTerm(); term != p.caughtUpTerm {
-		// The rest of the log may have timers with earlier deadlines.
+		// A new leader first applies the rest of its log, which may set timers that are due
+		// earlier.
 		if _, err := p.Node.ReadIndex(ctx); err != nil {
 			return err
 		}
 		p.caughtUpTerm = term
 	}
-	// The batch checks at most once that all servers support the state's version.
 	b := timerBatch[S]{
-		timerProposer:      p,
-		isPanicLogged:      map[*commandType]bool{},
-		requireVersionOnce: sync.OnceValue(func() error { return p.requireVersion(ctx) }),
+		timerProposer:        p,
+		isPanicLogged:        map[*commandType]bool{},
+		requireVersionCached: sync.OnceValue(func() error { return p.requireVersion(ctx) }),
 	}
 	b.clockReading, _ = p.fsm.schedule.checkDue()
-	// No entry of the batch may get a time before the reading of the clocks. The node stamps an
-	// entry with the time at which it began to handle its current event, so wait for the end of
-	// that event.
+	// The node stamps an entry with the time at which its main loop began the current step. Wait
+	// for the end of that step, so that no entry of the batch gets a time before the clock reading.
 	private.AwaitStep(p.Node.Raft)
 	if err := p.Node.WaitApplied(ctx, p.Node.Status().CommitIndex); err != nil {
 		return err // A dry run on an outdated state could hold a healthy timer back.
 	}
 	// The dry runs of the timers' commands start from the applied state.
-	b.appliedImage = p.fsm.current.Load().image
-	b.dryRunImage = b.appliedImage
-	if err = b.proposeTimers(); err == nil {
+	b.dataAtStart = p.fsm.published.Load().image
+	b.dataAfterDryRuns = b.dataAtStart
+	if err = b.proposeUserTimers(); err == nil {
 		b.proposeKeyExpiries()
 	}
 	for _, future := range b.futures {
 		err = cmp.Or(err, future.Error())
 	}
-	p.fsm.schedule.requeue(b.popped)
+	p.fsm.schedule.requeue(b.poppedTimers)
 	return err
 }
 
-// requireVersion returns nil once [raft.Raft.RequireVersion] has confirmed that every server
-// supports the state's version, and so can apply a timer's command. If the servers have not stored
-// that version, as after a restore, an unreachable one could delay the answer. requireVersion then
-// leaves the request to the goroutine retryRequireVersion, and returns raft.ErrOldVersion while
-// that runs.
+// requireVersion returns nil if every server is confirmed to support the state's version, and so
+// can apply a timer's command. While the confirmation is outstanding, requireVersion returns
+// raft.ErrOldVersion, and a goroutine retries the request.
 func (p *timerProposer[S]) requireVersion(ctx context.Context) error {
-	version := p.fsm.current.Load().Version
+	version := p.fsm.published.Load().Version
+	// If the servers have not stored the version, as after a restore, an unreachable one could
+	// delay the answer. Only the goroutine asks in that case.
 	if p.Node.Status().RequiredVersion >= version && !p.isRetryingVersion.Load() {
 		if err := p.Node.RequireVersion(ctx, version); !errors.Is(err, raft.ErrOldVersion) {
 			return err
@@ -164,7 +165,7 @@ func (p *timerProposer[S]) requireVersion(ctx context.Context) error {
 func (p *timerProposer[S]) retryRequireVersion() {
 	defer p.isRetryingVersion.Store(false)
 	for warnedAt := (time.Time{}); p.Node.State() == raft.Leader; {
-		err := p.Node.RequireVersion(context.Background(), p.fsm.current.Load().Version)
+		err := p.Node.RequireVersion(context.Background(), p.fsm.published.Load().Version)
 		if err == nil {
 			return
 		}
@@ -184,42 +185,46 @@ type timerBatch[S any] struct {
 	*timerProposer[S]
 	// The clock values at the start of the batch decide which timers are due.
 	clockReading
-	requireVersionOnce func() error // The cached check that all servers support the version.
+	// requireVersionCached checks once per batch that all servers support the state's version.
+	requireVersionCached func() error
 
-	appliedImage image[S] // The replicated data at the start of the batch.
-	dryRunImage  image[S] // The same data after the dry runs of the proposed timers.
+	dataAtStart      image[S] // The replicated data at the start of the batch.
+	dataAfterDryRuns image[S] // The same data after the dry runs of the proposed timers.
 
 	quotaUsedByQueue [queueCount]int   // The timers counted against each queue's quota.
-	popped           []*scheduledTimer // The timers that this batch has taken from their queues.
+	poppedTimers     []*scheduledTimer // The timers that this batch has taken from their queues.
 	futures          []raft.ApplyFuture
 	isPanicLogged    map[*commandType]bool // The commands whose panics were logged.
 }
 
-// quotaUsed returns the counter of the timers that this batch has taken from a queue. Each queue
-// has a quota, so that its backlog delays no other. Short and long timers have one counter
-// together, so that they fire in order.
-func (b *timerBatch[S]) quotaUsed(queue queueID) *int {
+// quotaCounter returns the counter of the timers that this batch has charged to a queue's quota.
+// The quotas keep a backlog in one queue from delaying the others. Short and long timers share a
+// counter, so that they fire in order.
+func (b *timerBatch[S]) quotaCounter(queue queueID) *int {
 	if queue == shortTimerQueue {
 		queue = longTimerQueue
 	}
 	return &b.quotaUsedByQueue[queue]
 }
 
-// popDue removes the next due timer from the included queues. It remembers the timer, which returns
-// to its queue after this batch unless it has fired. popDue returns nil if no timer was due when
-// the batch began.
+// skipRestOfQueue uses up the quota of one of Tx.After's queues, so that this batch takes no more
+// timers from that queue.
+func (b *timerBatch[S]) skipRestOfQueue(queue queueID) { *b.quotaCounter(queue) = timersPerBatch }
+
+// popDue removes and returns the next timer of the included queues that was due when the batch
+// began, or nil. The timer is kept in b.poppedTimers, to be queued again if it does not fire.
 func (b *timerBatch[S]) popDue(includesQueue func(queueID) bool) *scheduledTimer {
-	st := b.fsm.schedule.popDue(b.clockReading, includesQueue)
-	if st != nil {
-		b.popped = append(b.popped, st)
+	scheduled := b.fsm.schedule.popDue(b.clockReading, includesQueue)
+	if scheduled != nil {
+		b.poppedTimers = append(b.poppedTimers, scheduled)
 	}
-	return st
+	return scheduled
 }
 
-// propose proposes data, the log entry that fires a timer, and counts it against the quota of the
-// timer's queue.
-func (b *timerBatch[S]) propose(st *scheduledTimer, data []byte) {
-	*b.quotaUsed(st.queue)++
+// proposeEntry proposes data, the log entry that fires a timer, and counts it against the quota of
+// the timer's queue.
+func (b *timerBatch[S]) proposeEntry(scheduled *scheduledTimer, data []byte) {
+	*b.quotaCounter(scheduled.queue)++
 	b.futures = append(b.futures, b.Node.Apply(data, 0))
 }
 
@@ -227,80 +232,80 @@ func (b *timerBatch[S]) propose(st *scheduledTimer, data []byte) {
 // keyExpiriesPerBatch of them.
 func (b *timerBatch[S]) proposeKeyExpiries() {
 	includesQueue := func(queue queueID) bool {
-		return queue == keyExpiryQueue && *b.quotaUsed(queue) < keyExpiriesPerBatch
+		return queue == keyExpiryQueue && *b.quotaCounter(queue) < keyExpiriesPerBatch
 	}
-	for st := b.popDue(includesQueue); st != nil; st = b.popDue(includesQueue) {
-		b.propose(st, b.fsm.machine.timerEntry(st.name, st.timer))
+	for scheduled := b.popDue(includesQueue); scheduled != nil; scheduled = b.popDue(includesQueue) {
+		b.proposeEntry(scheduled, b.fsm.machine.encodeTimerEntry(scheduled.name, scheduled.timer))
 	}
 }
 
-// proposeTimers proposes the entries of the due timers of Tx.After, until their queues have used up
-// their quotas. A timer is postponed if its command panics in a dry run, or needs a version that
-// some server may lack.
-func (b *timerBatch[S]) proposeTimers() error {
+// proposeUserTimers proposes the entries of the due timers of Tx.After, until their queues have
+// used up their quotas. A timer is postponed if its command panics in a dry run, or needs a version
+// that some server may lack.
+func (b *timerBatch[S]) proposeUserTimers() error {
 	includesQueue := func(queue queueID) bool {
-		return queue != keyExpiryQueue && *b.quotaUsed(queue) < timersPerBatch
+		return queue != keyExpiryQueue && *b.quotaCounter(queue) < timersPerBatch
 	}
-	for st := b.popDue(includesQueue); st != nil; st = b.popDue(includesQueue) {
-		data := b.fsm.machine.timerEntry(st.name, st.timer)
-		// Tx.After has encoded the command, or Restore has checked it.
+	for scheduled := b.popDue(includesQueue); scheduled != nil; scheduled = b.popDue(includesQueue) {
+		data := b.fsm.machine.encodeTimerEntry(scheduled.name, scheduled.timer)
+		// Decoding cannot fail: Tx.After has encoded the command, or Restore has checked it.
 		e, _ := b.fsm.machine.decodeEntry(data)
-		// Every server has the commands of version 0.
-		if e.command.version > 0 && b.requireVersionOnce() != nil {
-			if !errors.Is(b.requireVersionOnce(), raft.ErrOldVersion) {
-				return b.requireVersionOnce()
+		if e.command.version > 0 { // Every server has the commands of version 0.
+			switch err := b.requireVersionCached(); {
+			case errors.Is(err, raft.ErrOldVersion):
+				scheduled.queue, scheduled.notBefore = versionWaitQueue, b.now+versionRetryInterval
+				b.skipRestOfQueue(versionWaitQueue)
+				continue
+			case err != nil:
+				return err
 			}
-			// Move the timer to the queue of those that wait for a version, and use up that queue's
-			// quota, so that this batch takes no more from it.
-			st.queue, st.notBefore = versionWaitQueue, b.now+versionRetryInterval
-			*b.quotaUsed(versionWaitQueue) = timersPerBatch
-			continue
 		}
-		if b.dryRunTimer(st, e) {
-			b.propose(st, data)
+		if b.dryRunTimer(scheduled, e) {
+			b.proposeEntry(scheduled, data)
 		}
 	}
 	return nil
 }
 
 // dryRunTimer applies a timer's entry to a copy of the replicated data, and reports whether the
-// entry may be proposed. If so, b.dryRunImage keeps the changes for the batch's next dry run. A
-// timer whose command panics is postponed.
-func (b *timerBatch[S]) dryRunTimer(st *scheduledTimer, e *entry) bool {
-	if b.appliedImage.Timers.tree.Get(st.name) != st.timer {
+// entry may be proposed. If so, b.dataAfterDryRuns keeps the changes for the batch's next dry run.
+// A timer whose command panics is postponed.
+func (b *timerBatch[S]) dryRunTimer(scheduled *scheduledTimer, e *entry) bool {
+	if b.dataAtStart.Timers.tree.Get(scheduled.name) != scheduled.timer {
 		return false // The timer was set or replaced after the batch began.
 	}
-	m, next := b.fsm.machine, b.dryRunImage
-	a := entryApplier[S]{machine: m, image: &next, entry: e, index: next.Index + 1, time: time.Now()}
-	input := copyAny(e.command.input, e.input) // The command may change its input.
-	if _, failure := a.apply(); failure != nil {
-		b.postponeAfterPanic(st, e.command, failure)
+	m, next := b.fsm.machine, b.dataAfterDryRuns
+	applier := entryApplier[S]{machine: m, replicated: &next, entry: e, index: next.Index + 1, appendedAt: time.Now()}
+	input := deepCopyReflected(e.command.inputCodec, e.input) // The command may change its input.
+	if _, panicErr := applier.apply(); panicErr != nil {
+		b.postponeAfterPanic(scheduled, e.command, panicErr)
 		return false
 	}
-	// An earlier timer may yet be cancelled, or fail to be appended. So a timer that would panic
-	// without the earlier ones waits for the next batch, and its queue stays in order behind it.
-	if len(b.futures) > 0 && e.command != expireKeyCommand {
-		if _, failure := m.runOnCopy(&b.appliedImage, e.command, input, a.index, a.time); failure != nil {
-			// Use up the quota of the timer's queue, so that the batch takes no more from it.
-			*b.quotaUsed(st.queue) = timersPerBatch
+	// The batch's earlier timers may yet be cancelled, or fail to be appended, so try the command
+	// without their changes too. After a panic there, the timer and the rest of its queue wait for
+	// the next batch, which keeps their order.
+	hasEarlierProposals := len(b.futures) > 0
+	if hasEarlierProposals && e.command != expireKeyCommand {
+		if _, panicErr := m.runOnCopy(&b.dataAtStart, e.command, input, applier.index, applier.appendedAt); panicErr != nil {
+			b.skipRestOfQueue(scheduled.queue)
 			return false
 		}
 	}
-	b.dryRunImage = next
+	b.dataAfterDryRuns = next
 	return true
 }
 
 // postponeAfterPanic moves a timer whose command has panicked in a dry run to the queue for such
 // timers, where it is due after panicRetryInterval. The panic is logged once per command and batch.
-func (b *timerBatch[S]) postponeAfterPanic(st *scheduledTimer, command *commandType, failure *panicError) {
+func (b *timerBatch[S]) postponeAfterPanic(scheduled *scheduledTimer, command *commandType, panicErr *panicError) {
 	// A timer's first panic counts against no queue's quota, so that many panics cannot push the
 	// healthy timers behind them into the next batch.
-	if st.queue == panicRetryQueue {
-		*b.quotaUsed(panicRetryQueue)++
+	if scheduled.queue == panicRetryQueue {
+		*b.quotaCounter(panicRetryQueue)++
 	}
-	st.queue, st.dueAt = panicRetryQueue, b.now+panicRetryInterval
+	scheduled.queue, scheduled.dueAt = panicRetryQueue, b.now+panicRetryInterval
 	if !b.isPanicLogged[command] {
 		b.isPanicLogged[command] = true
-		b.fsm.logger.Error("a command has panicked in its trial, and was not proposed", "error", failure, "stack", string(failure.stack))
+		b.fsm.logger.Error("a command has panicked in its trial, and was not proposed", "error", panicErr, "stack", string(panicErr.stack))
 	}
 }

@@ -11,16 +11,16 @@ import (
 // server keeps a schedule, so that a change of the leader delays no timer. The schedule has a
 // goroutine only while a timer is due.
 type schedule struct {
-	epoch     time.Time                     // Monotonic times count from this moment.
-	wallClock func(now time.Time) time.Time // The wall clock, without a monotonic reading.
-	changed   chan struct{}                 // The channel gets a token when the schedule changes.
-	arrivals  arrivalTimes                  // The times at which recent log entries were received.
+	monotonicZero time.Time                     // Monotonic times count from this moment.
+	wallClock     func(now time.Time) time.Time // The wall clock, without a monotonic reading.
+	changed       chan struct{}                 // A change is signalled to a running dueHandler.
+	arrivals      arrivalTimes                  // The arrival times of recent log entries.
 
 	mu                sync.Mutex
 	queues            [queueCount]timerHeap // One sorted queue for each class of timers.
 	byName            map[string]*scheduledTimer
-	wallAtEpoch       time.Time   // The wall-clock time at the epoch, as all deadlines assume it.
-	numUsingWallClock int         // The timers that a jump of the wall clock can make due.
+	wallClockAtZero   time.Time   // The wall clock at monotonicZero, as the deadlines assume it.
+	numUsingWallClock int         // How many timers a jump of the wall clock can make due.
 	wakeup            *time.Timer // The Go timer for the next deadline.
 	dueHandler        func()      // The handler is nil before the node runs and after it stops.
 	isHandlerRunning  bool
@@ -37,7 +37,7 @@ const (
 
 // newSchedule returns an empty schedule of timers, whose monotonic times count from now.
 func newSchedule() *schedule {
-	return &schedule{epoch: time.Now(), wallClock: time.Time.UTC, changed: make(chan struct{}, 1), byName: map[string]*scheduledTimer{}}
+	return &schedule{monotonicZero: time.Now(), wallClock: time.Time.UTC, changed: make(chan struct{}, 1), byName: map[string]*scheduledTimer{}}
 }
 
 // setDueHandler sets the function that is called when a timer may be due. A nil handler stops those
@@ -56,7 +56,7 @@ func (s *schedule) applyChanges(index uint64, changes []timerChange) {
 		return
 	}
 	// A delay counts from the time at which this server has received the entry, if that is known.
-	arrived := s.arrivals.lookUp(index)
+	arrived := s.arrivals.arrivalOf(index)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	clocks := s.readClocks()
@@ -77,7 +77,9 @@ func (s *schedule) applyChanges(index uint64, changes []timerChange) {
 func (s *schedule) replaceAll(timers Map[string, timer]) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.queues, s.byName, s.numUsingWallClock = [queueCount]timerHeap{}, make(map[string]*scheduledTimer, timers.Len()), 0
+	s.queues = [queueCount]timerHeap{}
+	s.byName = make(map[string]*scheduledTimer, timers.Len())
+	s.numUsingWallClock = 0
 	now := s.readClocks().now
 	for name, t := range timers.tree.All {
 		s.add(newScheduledTimer(name, t, now, arrival{}))
@@ -97,7 +99,7 @@ func (s *schedule) add(added *scheduledTimer) {
 
 // enqueue computes when a timer is due, and inserts it into its queue. The caller holds the lock.
 func (s *schedule) enqueue(added *scheduledTimer) {
-	added.computeDueAt(s.wallAtEpoch)
+	added.computeDueAt(s.wallClockAtZero)
 	heap.Push(&s.queues[added.queue], added)
 }
 
@@ -118,19 +120,19 @@ func (s *schedule) remove(old *scheduledTimer) {
 // timers, and sorts their queues again. The caller holds the lock.
 func (s *schedule) readClocks() clockReading {
 	t := time.Now()
-	now := t.Sub(s.epoch)
-	// The epoch is the schedule's creation. Its wall-clock time moves only if the clocks diverge.
-	wallAtEpoch := s.wallClock(t).Add(-now)
-	if wallAtEpoch.Sub(s.wallAtEpoch).Abs() > maxClockDrift {
-		s.wallAtEpoch = wallAtEpoch
+	now := t.Sub(s.monotonicZero)
+	// The wall-clock time at the monotonic time 0 stays the same unless the two clocks diverge.
+	wallClockAtZero := s.wallClock(t).Add(-now)
+	if wallClockAtZero.Sub(s.wallClockAtZero).Abs() > maxClockDrift {
+		s.wallClockAtZero = wallClockAtZero
 		for id := range s.queues {
-			for _, st := range s.queues[id] {
-				st.computeDueAt(wallAtEpoch)
+			for _, scheduled := range s.queues[id] {
+				scheduled.computeDueAt(wallClockAtZero)
 			}
 			heap.Init(&s.queues[id])
 		}
 	}
-	return clockReading{now: now, wallAtEpoch: wallAtEpoch, wallClockLag: max(s.wallAtEpoch.Sub(wallAtEpoch), 0)}
+	return clockReading{now: now, wallClockAtZero: wallClockAtZero, wallClockLag: max(s.wallClockAtZero.Sub(wallClockAtZero), 0)}
 }
 
 // anyQueue is the filter that accepts every queue of timers.
@@ -143,8 +145,10 @@ func (s *schedule) nextToFire(clocks clockReading, includesQueue func(queueID) b
 		if len(timers) == 0 || !includesQueue(queueID(id)) {
 			continue
 		}
-		if t := timers[0].firesAt(clocks); next == nil || t < at || t == at && timers[0].firesBefore(next) {
-			next, at = timers[0], t
+		head := timers[0]
+		headAt := head.earliestFireTime(clocks)
+		if next == nil || headAt < at || headAt == at && head.firesBefore(next) {
+			next, at = head, headAt
 		}
 	}
 	return next, at
@@ -170,14 +174,14 @@ func (s *schedule) popDue(clocks clockReading, includesQueue func(queueID) bool)
 	return nil
 }
 
-// requeue returns timers that popDue has removed to their queues, unless they have since fired, or
-// were cancelled or replaced.
+// requeue puts timers back into the queues from which popDue has taken them. It skips the timers
+// that have since fired, or were cancelled or replaced.
 func (s *schedule) requeue(popped []*scheduledTimer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, st := range popped {
-		if s.byName[st.name] == st {
-			s.enqueue(st)
+	for _, scheduled := range popped {
+		if s.byName[scheduled.name] == scheduled {
+			s.enqueue(scheduled)
 		}
 	}
 }
@@ -207,9 +211,9 @@ func (s *schedule) resetWakeup(clocks clockReading) {
 	case s.wakeup != nil:
 		s.wakeup.Reset(wait)
 	default:
-		self := weak.Make(s) // The Go timer must not keep a stopped node's state in memory.
+		weakSchedule := weak.Make(s) // The Go timer must not keep a stopped node's state in memory.
 		s.wakeup = time.AfterFunc(wait, func() {
-			if s := self.Value(); s != nil {
+			if s := weakSchedule.Value(); s != nil {
 				s.onWakeup()
 			}
 		})

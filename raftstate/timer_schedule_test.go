@@ -30,10 +30,10 @@ func TestWrongClock(t *testing.T) {
 		"the longest delay does not overflow": {seen, 0, math.MaxInt64, maxTimerDelay},
 	} {
 		for _, prefix := range []string{userTimerPrefix, keyExpiryPrefix} {
-			r := clockReading{wallAtEpoch: time.Unix(1e9, 0)}
-			a := newScheduledTimer(prefix, newTimer(1, r.wallAtEpoch.Add(-c.age), c.delay, nil), 0, c.entry)
-			if a.computeDueAt(r.wallAtEpoch); a.firesAt(r) != c.want {
-				t.Errorf("%s %s: the wait is %v, want %v", prefix, name, a.firesAt(r), c.want)
+			r := clockReading{wallClockAtZero: time.Unix(1e9, 0)}
+			a := newScheduledTimer(prefix, newTimer(1, r.wallClockAtZero.Add(-c.age), c.delay, nil), 0, c.entry)
+			if a.computeDueAt(r.wallClockAtZero); a.earliestFireTime(r) != c.want {
+				t.Errorf("%s %s: the wait is %v, want %v", prefix, name, a.earliestFireTime(r), c.want)
 			}
 		}
 	}
@@ -64,10 +64,10 @@ func TestInheritedTimerFollowsTheClock(t *testing.T) {
 // The entry of the earlier timer has taken 300 ms to arrive, and that of the later one no time.
 func TestJitterDoesNotReorderLongTimers(t *testing.T) {
 	a := newSchedule()
-	a.wallAtEpoch = time.Unix(1e9, 0)
-	a.add(newScheduledTimer("end", newTimer(1, a.wallAtEpoch, time.Hour+time.Millisecond, nil), 0, arrival{isRecorded: true, arrivedBy: time.Second}))
-	a.add(newScheduledTimer("start", newTimer(2, a.wallAtEpoch, time.Hour, nil), 300*time.Millisecond, arrival{isRecorded: true, arrivedBy: time.Second}))
-	first, at := a.nextToFire(clockReading{wallAtEpoch: a.wallAtEpoch}, anyQueue)
+	a.wallClockAtZero = time.Unix(1e9, 0)
+	a.add(newScheduledTimer("end", newTimer(1, a.wallClockAtZero, time.Hour+time.Millisecond, nil), 0, arrival{isRecorded: true, arrivedBy: time.Second}))
+	a.add(newScheduledTimer("start", newTimer(2, a.wallClockAtZero, time.Hour, nil), 300*time.Millisecond, arrival{isRecorded: true, arrivedBy: time.Second}))
+	first, at := a.nextToFire(clockReading{wallClockAtZero: a.wallClockAtZero}, anyQueue)
 	same(t, []any{first.name, at}, []any{"start", time.Hour + 300*time.Millisecond})
 }
 
@@ -76,15 +76,15 @@ func TestArrivalsTellNewEntriesFromOldOnes(t *testing.T) {
 	// receive notes an entry with the given seconds on the leader's clock and on the local one.
 	receive := func(index, firstNew uint64, appendedAt, now int64) arrival {
 		r.recordAppend([]*raft.Log{{Index: index, AppendedAt: time.Unix(appendedAt, 0)}}, firstNew, 0, time.Duration(now)*time.Second)
-		return r.lookUp(index)
+		return r.arrivalOf(index)
 	}
 	same(t, receive(1, 2, 1000, 0), arrival{})                                               // The server catches up after its start.
 	same(t, receive(2, 2, 1010, 10), arrival{isRecorded: true, arrivedBy: 11 * time.Second}) // The entry is not committed yet.
 	same(t, receive(3, 4, 1020, 22), arrival{isRecorded: true, arrivedBy: 23 * time.Second}) // The majority was quicker.
-	same(t, receive(4, 5, 1030, 90), arrival{hasEarlierRecord: true})                        // The server was cut off.
+	same(t, receive(4, 5, 1030, 90), arrival{followsRecordedEntry: true})                    // The server was cut off.
 	same(t, receive(5, 5, 7, 100), arrival{isRecorded: true, arrivedBy: 101 * time.Second})  // The leader's clock was set back.
-	same(t, receive(5, 6, 1040, 200), arrival{hasEarlierRecord: true})                       // Another leader has replaced the entry.
-	same(t, r.lookUp(2), arrival{isRecorded: true, arrivedBy: 11 * time.Second})
+	same(t, receive(5, 6, 1040, 200), arrival{followsRecordedEntry: true})                   // Another leader has replaced the entry.
+	same(t, r.arrivalOf(2), arrival{isRecorded: true, arrivedBy: 11 * time.Second})
 	r.recordAppend([]*raft.Log{{Index: 6}}, 6, 5, time.Hour)
 	same(t, len(r.ranges), 1)
 }

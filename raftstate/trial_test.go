@@ -20,7 +20,7 @@ func TestPanicOfNewCommandKeepsTheWayBack(t *testing.T) {
 		c.restart(2)
 		c.read(2)
 
-		// The command would pass a trial on the follower's outdated state.
+		// The command would pass a dry run on the follower's outdated state.
 		leader := c.leader(0)
 		mustCall(c, leader+1, add{1})
 		c.network.Stall(c.address(leader + 1))

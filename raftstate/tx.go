@@ -27,10 +27,10 @@ type Tx struct {
 	// backup brings back the backup's version.
 	Version uint64
 
-	catalog      *catalog
-	version      uint64 // A copy of Version, which the command cannot change.
-	timerChanges []timerChange
-	err          error // If err is set, a call of After has failed, and the command is rejected.
+	catalog        *catalog
+	privateVersion uint64 // A copy of Version, which the command cannot change.
+	timerChanges   []timerChange
+	timerErr       error // The error of a failed call of After, which rejects the command.
 }
 
 // maxTimerSize limits a timer's name and encoded command, so that its entry always fits in the log.
@@ -54,20 +54,20 @@ const maxTimerSize = 64 << 10
 // After panics if the command was not passed to [New], or belongs to a version that is not yet in
 // use. If the name and the encoded command exceed 64 KiB, the running command is rejected.
 func (tx *Tx) After(name string, d time.Duration, command any) {
-	// A test's own Tx belongs to no service.
+	// A test's own Tx belongs to no service, and has no catalog of commands.
 	if tx.catalog == nil {
 		return
 	}
-	t, err := tx.catalog.typeOf(command)
+	cmdType, err := tx.catalog.commandTypeOf(command)
 	if err != nil {
 		panic(err)
 	}
-	if t.version > tx.version {
-		panic(fmt.Errorf("raftstate: a command of an older version has set a timer for %q, which needs version %d", t.name, t.version))
+	if cmdType.version > tx.privateVersion {
+		panic(fmt.Errorf("raftstate: a command of an older version has set a timer for %q, which needs version %d", cmdType.name, cmdType.version))
 	}
-	body := t.encodeBody(copyAny(t.input, reflect.ValueOf(command)))
+	body := cmdType.encodeBody(deepCopyReflected(cmdType.inputCodec, reflect.ValueOf(command)))
 	if size := len(name) + len(body); size > maxTimerSize {
-		tx.err = fmt.Errorf("raftstate: the timer %.40q has %d bytes, and may have %d: keep the data in the state, and pass its key", name, size, maxTimerSize)
+		tx.timerErr = fmt.Errorf("raftstate: the timer %.40q has %d bytes, and may have %d: keep the data in the state, and pass its key", name, size, maxTimerSize)
 		return
 	}
 	tx.timerChanges = append(tx.timerChanges, timerChange{userTimerPrefix + name, newTimer(tx.Index, tx.Time, d, body)})
@@ -81,15 +81,15 @@ func (tx *Tx) Cancel(name string) {
 	}
 }
 
-// A transaction is one run of a command, before anything has been stored.
-type transaction[S any] struct {
+// A commandRun holds the effects of one run of a command, before any of them is stored.
+type commandRun[S any] struct {
 	tx     Tx
-	state  S
+	state  S // The private copy of the state that the command has changed.
 	result reflect.Value
 
-	// If the command is rejected, err is its error, and rejection is the stored form of err.
-	err       error
-	rejection *outcome
+	// If the command is rejected, err is its error, and rejectedOutcome is err's stored form.
+	err             error
+	rejectedOutcome *outcome
 }
 
 // A panicError reports that a command has panicked.
@@ -103,28 +103,29 @@ func (e *panicError) Error() string {
 	return fmt.Sprintf("raftstate: the command %q has panicked: %v", e.command, e.value)
 }
 
-// runOnCopy runs a command on a copy of the state in img, as the log entry with the given index and
+// runOnCopy runs a command on a copy of replicated.State, as the log entry with the given index and
 // time. It returns the changed copy with the result or error, or else the command's panic, and
-// stores nothing. The command may change input.
-func (m *Machine[S]) runOnCopy(img *image[S], command *commandType, input reflect.Value, index uint64, now time.Time) (t *transaction[S], failure *panicError) {
+// stores nothing. input is the command's value, which the command may change.
+func (m *Machine[S]) runOnCopy(replicated *image[S], command *commandType, input reflect.Value, index uint64, now time.Time) (run *commandRun[S], panicErr *panicError) {
 	defer func() {
 		if value := recover(); value != nil {
-			t, failure = nil, &panicError{command.name, value, debug.Stack()}
+			run, panicErr = nil, &panicError{command.name, value, debug.Stack()}
 		}
 	}()
-	version := max(img.Version, command.version)
-	t = &transaction[S]{
-		tx:    Tx{Index: index, Time: now.UTC(), Version: version, catalog: &m.catalog, version: version},
-		state: copyOf(m.state, img.State),
+	version := max(replicated.Version, command.version)
+	run = &commandRun[S]{
+		tx:    Tx{Index: index, Time: now.UTC(), Version: version, catalog: &m.catalog, privateVersion: version},
+		state: deepCopy(m.stateCodec, replicated.State),
 	}
-	returned := command.apply.Call([]reflect.Value{input, reflect.ValueOf(&t.state), reflect.ValueOf(&t.tx)})
-	t.result, t.err = returned[0], t.tx.err
+	returned := command.applyMethod.Call([]reflect.Value{input, reflect.ValueOf(&run.state), reflect.ValueOf(&run.tx)})
+	run.result, run.err = returned[0], run.tx.timerErr
 	if !returned[1].IsNil() {
-		t.err = returned[1].Interface().(error)
+		run.err = returned[1].Interface().(error)
 	}
-	if t.err != nil {
-		// The error's methods are the service's code, and may panic.
-		t.rejection = rejectionOf(t.err)
+	if run.err != nil {
+		// The error's methods are the service's code, so call them here, where a panic is
+		// recovered.
+		run.rejectedOutcome = newRejectedOutcome(run.err)
 	}
-	return t, nil
+	return run, nil
 }
