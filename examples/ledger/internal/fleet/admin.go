@@ -24,20 +24,20 @@ var pageSource string
 //go:embed procedures.html
 var proceduresSource string
 
-var page = template.Must(template.New("page").Funcs(template.FuncMap{
+var statusPageTemplate = template.Must(template.New("page").Funcs(template.FuncMap{
 	"number": func(shard string) string { number, _, _ := strings.Cut(shard, "-"); return number },
 }).Parse(pageSource + proceduresSource))
 
-// pageData is the input of the template of the operator's status page, /fleet/. Directory names the
-// Raft group that replicates the fleet's list of hosts and shards.
-type pageData struct {
+// statusPageData is the input of the template of the operator's status page, /fleet/. Directory
+// names the Raft group that replicates the fleet's list of hosts and shards.
+type statusPageData struct {
 	*Report
 	Directory string // The name of the directory's group.
 	IsPaused  bool   // The page does not reload itself, so that commands can be copied from it.
 }
 
-// callTimeout ends an operator's call that waits in vain.
-const callTimeout = 5 * time.Minute
+// operatorCallTimeout ends an operator's call that waits in vain.
+const operatorCallTimeout = 5 * time.Minute
 
 // Mount adds the operator's routes to mux. All that change something or reveal data need the header
 // "Authorization: Bearer TOKEN". An empty token allows none of these.
@@ -69,18 +69,18 @@ func (f *Fleet[S]) Mount(mux *http.ServeMux, token string) {
 		"POST /fleet/discard/{group}": func(ctx context.Context, r *http.Request) error {
 			force, err := strconv.ParseBool(cmp.Or(r.FormValue("force"), "false"))
 			if err != nil {
-				return errBadArgument("force must be true or false")
+				return badArgumentErrorf("force must be true or false")
 			}
 			return f.Discard(ctx, r.PathValue("group"), force)
 		},
 	} {
-		mux.Handle(pattern, call.guardedBy(authorize))
+		mux.Handle(pattern, call.authorizedHandler(authorize))
 	}
 
-	report := f.sharedReports()
+	report := f.newSharedReporter()
 	mux.HandleFunc("GET /fleet/{$}", func(w http.ResponseWriter, r *http.Request) {
 		// An error means that the client is gone.
-		_ = page.Execute(w, pageData{report(), f.directoryGroup, r.URL.Query().Has("paused")})
+		_ = statusPageTemplate.Execute(w, statusPageData{report(), f.directoryGroup, r.URL.Query().Has("paused")})
 	})
 	mux.HandleFunc("GET /fleet/report", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
@@ -88,10 +88,9 @@ func (f *Fleet[S]) Mount(mux *http.ServeMux, token string) {
 	})
 }
 
-// sharedReports returns a function that calls Fleet.Report, with one call running at a time.
-// Concurrent callers share a report, but only one that began after their own calls, so none is
-// stale.
-func (f *Fleet[S]) sharedReports() func() *Report {
+// newSharedReporter returns a function that calls Fleet.Report, one call at a time. Concurrent
+// callers share a report only if it began after their own calls, so no report is stale.
+func (f *Fleet[S]) newSharedReporter() func() *Report {
 	var last *Report
 	var began time.Time
 	lock := make(chan none, 1)
@@ -109,21 +108,21 @@ func (f *Fleet[S]) sharedReports() func() *Report {
 // An operatorCall carries out an operator's HTTP request that changes the fleet.
 type operatorCall func(context.Context, *http.Request) error
 
-// guardedBy returns a handler that makes the call if authorize accepts the request, and turns the
-// call's error into an HTTP status.
-func (call operatorCall) guardedBy(authorize func(*http.Request) error) http.HandlerFunc {
+// authorizedHandler returns a handler that makes the call if authorize accepts the request, and
+// turns the call's error into an HTTP status.
+func (call operatorCall) authorizedHandler(authorize func(*http.Request) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if err := authorize(r); err != nil {
 			w.Header().Set("WWW-Authenticate", "Bearer")
 			http.Error(w, err.Error(), http.StatusUnauthorized)
 			return
 		}
-		ctx, cancel := context.WithTimeout(r.Context(), callTimeout)
+		ctx, cancel := context.WithTimeout(r.Context(), operatorCallTimeout)
 		defer cancel()
-		var refusal *callError
+		var callErr *operatorCallError
 		switch err := call(ctx, r); {
-		case errors.As(err, &refusal):
-			http.Error(w, err.Error(), refusal.status)
+		case errors.As(err, &callErr):
+			http.Error(w, err.Error(), callErr.httpStatus)
 		case err != nil:
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		default:

@@ -28,7 +28,7 @@ func (f *Fleet[S]) Init(ctx context.Context) error {
 	// Up to replicasPerShard/2 retired, dead hosts may be silent: so few cannot hold a majority of
 	// a shard's replicas. The shards to create are those without a recorded cluster ID.
 	return f.bootstrapShards(ctx, replicasPerShard/2, func(v *directoryView) []string {
-		return slices.DeleteFunc(slices.Clone(f.shards), func(shard string) bool { return v.clusterID(shard) != 0 })
+		return slices.DeleteFunc(slices.Clone(f.shards), func(shard string) bool { return v.recordedClusterID(shard) != 0 })
 	})
 }
 
@@ -36,10 +36,10 @@ func (f *Fleet[S]) Init(ctx context.Context) error {
 // and restore its backup next: the restore undoes all writes in between.
 func (f *Fleet[S]) Refound(ctx context.Context, shard string) error {
 	if !slices.Contains(f.shards, shard) {
-		return f.errNoShard(shard)
+		return f.unknownShardError(shard)
 	}
 	if holders := f.surveyGroup(shard, f.knownAddresses(f.localDirectory()), waitForAllHosts).hostsWithCopy(); len(holders) > 0 {
-		return errRefused("the hosts %q have a copy of %s: if it has no majority, recover it as the page /fleet/ says", holders, shard)
+		return refusalErrorf("the hosts %q have a copy of %s: if it has no majority, recover it as the page /fleet/ says", holders, shard)
 	}
 	// Any number of retired, dead hosts may be silent, since the operator has declared the copies
 	// lost.
@@ -50,7 +50,7 @@ func (f *Fleet[S]) Refound(ctx context.Context, shard string) error {
 // may bootstrap groups, so that two hosts never create the same one.
 func (f *Fleet[S]) checkIsFirstSeed() error {
 	if f.Host.Address() != f.config.Seeds[0] {
-		return errRefused("only the first seed founds groups: call the host with the Raft address %s", f.config.Seeds[0])
+		return refusalErrorf("only the first seed founds groups: call the host with the Raft address %s", f.config.Seeds[0])
 	}
 	return nil
 }
@@ -63,30 +63,30 @@ func (f *Fleet[S]) bootstrapDirectory(ctx context.Context) error {
 		return err
 	}
 	// The leaders of an existing fleet need time to call a seed that has lost its disk.
-	if !sleep(ctx, 3*f.passInterval-time.Since(f.openedAt)) {
+	if !sleep(ctx, 3*f.reconcileInterval-time.Since(f.openedAt)) {
 		return ctx.Err()
 	}
 	if err := f.lockReplicas(ctx); err != nil {
 		return err
 	}
 	defer f.unlockReplicas()
-	s := f.surveyDirectory(ctx)
-	for _, r := range s.answers {
+	survey := f.surveyDirectory(ctx)
+	for _, r := range survey.answersByHost {
 		if r.Stored { // Even an empty replica shows that its host has seen a fleet.
 			return nil
 		}
 	}
-	if len(s.silentAddresses) > 0 {
-		return errRefused("the hosts %q do not answer, and may have a fleet: start them", s.silentAddresses)
+	if len(survey.silentAddresses) > 0 {
+		return refusalErrorf("the hosts %q do not answer, and may have a fleet: start them", survey.silentAddresses)
 	}
 	// No host that was asked has a replica, but they may know of groups elsewhere, or of a fleet
 	// with another number of shards.
 	groups, err := f.Host.FoundedGroups(ctx, f.config.Seeds...)
 	if err := cmp.Or(f.checkGroupNames(groups), err); err != nil {
-		return errRefused("%v", err)
+		return refusalErrorf("%v", err)
 	}
 	if slices.Contains(groups, f.directoryGroup) {
-		return errRefused("other hosts have the fleet already: name one of them as a seed")
+		return refusalErrorf("other hosts have the fleet already: name one of them as a seed")
 	}
 	return f.bootstrapAsSoleMember(f.directoryGroup)
 }
@@ -111,8 +111,8 @@ func (f *Fleet[S]) bootstrapShards(ctx context.Context, maxSilentRetired int, ch
 	}
 	for _, shard := range shards {
 		// A shard's leader records the new cluster ID once the shard has three voters.
-		for f.localDirectory().clusterID(shard) == v.clusterID(shard) {
-			if !sleep(ctx, f.passInterval/pollsPerInterval) {
+		for f.localDirectory().recordedClusterID(shard) == v.recordedClusterID(shard) {
+			if !sleep(ctx, f.pollInterval()) {
 				return fmt.Errorf("%s does not have three replicas yet: %w", shard, ctx.Err())
 			}
 		}
@@ -125,19 +125,19 @@ func (f *Fleet[S]) bootstrapShards(ctx context.Context, maxSilentRetired int, ch
 // once this host has been unable to read the directory for as long as a join may take.
 func (f *Fleet[S]) awaitStableHosts(ctx context.Context) error {
 	for readAt := time.Now(); ; {
-		last := f.lastPass.Load()
+		last := f.lastReconcile.Load()
 		switch reason := last.pendingByGroup[f.directoryGroup]; {
 		case last.hasStableHosts:
 			return nil
 		case errors.Is(reason, errHostsChanging):
 			// The directory can be read, but its hosts have changed recently.
 			readAt = time.Now()
-		case time.Since(readAt) > joinTimeoutIntervals*f.passInterval:
+		case time.Since(readAt) > f.joinTimeout():
 			// The leader's configuration may show why: another member may have this host's address.
-			leader := f.surveyGroup(f.directoryGroup, f.knownAddresses(f.localDirectory()), waitForAllHosts).leader
-			return fmt.Errorf("%s cannot read the directory: %w", f.id, cmp.Or(f.checkAddressIsFree(leader), reason, errNoDirectory))
+			leaderStatus := f.surveyGroup(f.directoryGroup, f.knownAddresses(f.localDirectory()), waitForAllHosts).leaderStatus
+			return fmt.Errorf("%s cannot read the directory: %w", f.hostID, cmp.Or(f.checkAddressIsFree(leaderStatus), reason, errNoDirectory))
 		}
-		if !sleep(ctx, f.passInterval/pollsPerInterval) {
+		if !sleep(ctx, f.pollInterval()) {
 			return errors.Join(ctx.Err(), last.pendingByGroup[f.directoryGroup])
 		}
 	}
@@ -149,7 +149,7 @@ func (f *Fleet[S]) awaitStableHosts(ctx context.Context) error {
 func (f *Fleet[S]) bootstrapMissingShards(ctx context.Context, v *directoryView, shards []string, maxSilentRetired int) error {
 	// Eligible hosts are neither dead nor retired.
 	if n := len(v.eligibleHosts()); n < replicasPerShard {
-		return errRefused("the fleet needs %d hosts, and has %d: start more, and repeat the call", replicasPerShard, n)
+		return refusalErrorf("the fleet needs %d hosts, and has %d: start more, and repeat the call", replicasPerShard, n)
 	}
 	if err := f.lockReplicas(ctx); err != nil {
 		return err
@@ -159,19 +159,19 @@ func (f *Fleet[S]) bootstrapMissingShards(ctx context.Context, v *directoryView,
 	// forEachGroup handles the shards concurrently and yields only failures, of which one is
 	// returned.
 	for _, err := range forEachGroup(shards, func(shard string) error {
-		s := f.surveyGroup(shard, f.knownAddresses(v), waitForAllHosts)
-		if len(s.hostsWithCopy()) > 0 {
+		survey := f.surveyGroup(shard, f.knownAddresses(v), waitForAllHosts)
+		if len(survey.hostsWithCopy()) > 0 {
 			return nil
 		}
-		silent := slices.DeleteFunc(slices.Clone(hosts), func(id raft.ServerID) bool { return s.answers[id].Host == id })
+		silent := slices.DeleteFunc(slices.Clone(hosts), func(id raft.ServerID) bool { return survey.answersByHost[id].Host == id })
 		for _, id := range silent {
 			// A host counts as dead once it is no member of the directory's Raft group.
-			if v.isLiveHost(id) || !v.host(id).Retired {
-				return errRefused("%s does not answer, and may have %s: start that host; if its disk is lost for good, retire it and wait until it counts as dead", id, shard)
+			if v.isLiveHost(id) || !v.recordOfHost(id).Retired {
+				return refusalErrorf("%s does not answer, and may have %s: start that host; if its disk is lost for good, retire it and wait until it counts as dead", id, shard)
 			}
 		}
 		if len(silent) > maxSilentRetired {
-			return errRefused("the retired hosts %q may have %s: start them; if their disks are lost for good, call refound for the shard", silent, shard)
+			return refusalErrorf("the retired hosts %q may have %s: start them; if their disks are lost for good, call refound for the shard", silent, shard)
 		}
 		return f.bootstrapAsSoleMember(shard)
 	}) {
@@ -183,11 +183,11 @@ func (f *Fleet[S]) bootstrapMissingShards(ctx context.Context, v *directoryView,
 // knownHosts returns the sorted IDs of this host, of its peers in any group, and of all hosts in v,
 // a copy of the fleet's list of hosts.
 func (f *Fleet[S]) knownHosts(v *directoryView) []raft.ServerID {
-	ids := append(slices.Collect(maps.Keys(v.liveHosts)), f.id)
+	ids := append(slices.Collect(maps.Keys(v.liveHosts)), f.hostID)
 	for id := range v.Hosts.All() {
 		ids = append(ids, id)
 	}
-	for _, p := range f.lastPass.Load().peers {
+	for _, p := range f.lastReconcile.Load().peers {
 		ids = append(ids, p.ID)
 	}
 	slices.Sort(ids)

@@ -38,14 +38,14 @@ type hostRecord struct {
 // hashAddress returns the hash that the fleet's list of hosts stores in place of a Raft address.
 func hashAddress(address raft.ServerAddress) uint32 { return crc32.ChecksumIEEE([]byte(address)) }
 
-// host returns the record of a host, or the zero record if there is none.
-func (d *directory) host(id raft.ServerID) hostRecord {
+// recordOfHost returns the record of a host, or the zero record if there is none.
+func (d *directory) recordOfHost(id raft.ServerID) hostRecord {
 	h, _ := d.Hosts.Get(id)
 	return h
 }
 
-// clusterID returns the cluster ID that is recorded for a shard, or 0 if there is none.
-func (d *directory) clusterID(shard string) raft.ClusterID {
+// recordedClusterID returns the cluster ID that is recorded for a shard, or 0 if there is none.
+func (d *directory) recordedClusterID(shard string) raft.ClusterID {
 	c, _ := d.Clusters.Get(shard)
 	return c
 }
@@ -65,7 +65,7 @@ type register struct {
 
 // Apply stores the host's record. A retired host stays retired.
 func (c register) Apply(d *directory, _ *raftstate.Tx) (none, error) {
-	d.Hosts.Set(c.ID, hostRecord{c.Zone, c.Endpoint, c.AddressHash, d.host(c.ID).Retired})
+	d.Hosts.Set(c.ID, hostRecord{c.Zone, c.Endpoint, c.AddressHash, d.recordOfHost(c.ID).Retired})
 	return none{}, nil
 }
 
@@ -77,7 +77,7 @@ type retire struct {
 }
 
 func (c retire) Apply(d *directory, _ *raftstate.Tx) (none, error) {
-	h := d.host(c.ID)
+	h := d.recordOfHost(c.ID)
 	h.Retired = c.Retired
 	d.Hosts.Set(c.ID, h)
 	return none{}, nil
@@ -123,12 +123,12 @@ var errNoDirectory = errors.New("this host has no working replica of the directo
 // The result also has the members of the directory's Raft group.
 func (f *Fleet[S]) readDirectory(ctx context.Context) (*directoryView, error) {
 	r := f.replicas.get(f.directoryGroup)
-	if r.directory == nil {
+	if r.directoryState == nil {
 		return nil, errNoDirectory
 	}
-	ctx, cancel := context.WithTimeout(ctx, f.passInterval)
+	ctx, cancel := context.WithTimeout(ctx, f.reconcileInterval)
 	defer cancel()
-	d, err := r.directory.Read(ctx)
+	d, err := r.directoryState.Read(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("reading the directory: %w", err)
 	}
@@ -139,19 +139,19 @@ func (f *Fleet[S]) readDirectory(ctx context.Context) (*directoryView, error) {
 // and shards. It needs no majority, and may be stale or empty, so no replica is created, moved or
 // erased because of it.
 func (f *Fleet[S]) localDirectory() *directoryView {
-	if r := f.replicas.get(f.directoryGroup); r.directory != nil {
-		return newDirectoryView(r.directory.Local(), r.status())
+	if r := f.replicas.get(f.directoryGroup); r.directoryState != nil {
+		return newDirectoryView(r.directoryState.Local(), r.status())
 	}
 	return new(directoryView)
 }
 
-// changeDirectory applies a command to the directory, the fleet's replicated list of hosts and
-// shards, and waits for the result.
-func (f *Fleet[S]) changeDirectory(ctx context.Context, c raftstate.Command[directory, none]) error {
+// applyDirectoryCommand applies a command to the directory, the fleet's replicated list of hosts
+// and shards, and waits for the result.
+func (f *Fleet[S]) applyDirectoryCommand(ctx context.Context, c raftstate.Command[directory, none]) error {
 	r := f.replicas.get(f.directoryGroup)
-	if r.directory == nil {
+	if r.directoryState == nil {
 		return errNoDirectory
 	}
-	_, err := raftstate.Call(ctx, r.directory, c)
+	_, err := raftstate.Call(ctx, r.directoryState, c)
 	return err
 }

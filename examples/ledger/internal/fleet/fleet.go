@@ -35,8 +35,8 @@ type Config struct {
 	DeadAfter time.Duration // The silence after which a host is replaced.
 }
 
-// check returns an error if a setting is invalid.
-func (c *Config) check() error {
+// validate returns an error if a setting is invalid.
+func (c *Config) validate() error {
 	switch u, err := url.Parse(c.Endpoint); {
 	// A seed that has lost its disk needs another one to find the fleet.
 	case len(c.Seeds) < 2:
@@ -61,21 +61,19 @@ type Fleet[S any] struct {
 
 	config   Config
 	machine  *raftstate.Machine[S]
-	id       raft.ServerID
+	hostID   raft.ServerID
 	openedAt time.Time
 
 	// A background loop makes passes over all groups. The directory is one more Raft group besides
 	// the shards, which replicates the list of hosts and shards.
-	passInterval   time.Duration // The time between two passes at rest.
-	directoryGroup string        // The name of the directory's group.
-	shards         []string      // The names of the shards' groups, in order.
+	reconcileInterval time.Duration // The time between two passes at rest.
+	directoryGroup    string        // The name of the directory's group.
+	shards            []string      // The names of the shards' groups, in order.
 
-	// These maps hold this host's replicas by group, the cached results of searches for leaders by
-	// shard, and the hosts' URLs for clients.
-	replicas       syncMap[string, replica[S]]
-	leaderByShard  syncMap[string, cachedLeader]
-	endpointByHost syncMap[hostKey, string]
-	lastPass       atomic.Pointer[passResult]
+	replicas       syncMap[string, replica[S]]     // This host's replicas, by group.
+	leaderByShard  syncMap[string, cachedLeader]   // The results of recent searches for leaders.
+	endpointByHost syncMap[hostKey, string]        // The hosts' URLs for clients.
+	lastReconcile  atomic.Pointer[reconcileResult] // The result of the loop's last pass.
 
 	// The background loop or an operator's call holds replicaLock to start and erase replicas, so
 	// that a host never joins a group while it erases its replica. The lock also guards the fields
@@ -94,20 +92,19 @@ func Open[S any](c Config, m *raftstate.Machine[S]) (*Fleet[S], error) {
 // open is like Open, and starts the host with openHost, which tests replace.
 func open[S any](c Config, m *raftstate.Machine[S], openHost func(raftgroups.Config) (*raftgroups.Host, error)) (f *Fleet[S], err error) {
 	c.Host.Logger, c.Host.Silence = cmp.Or(c.Host.Logger, slog.Default()), cmp.Or(c.Host.Silence, 3*time.Second)
-	if err := c.check(); err != nil {
+	if err := c.validate(); err != nil {
 		return nil, err
 	}
-	// The names include the number of shards, so a host with another number joins nothing. The
-	// background loop pauses for Host.Silence, the time after which the groups of a silent host
-	// elect other leaders.
+	// The groups' names include the number of shards, so a host with another number joins nothing.
+	// Host.Silence is the time after which the groups of a silent host elect other leaders.
 	f = &Fleet[S]{
-		config: c, machine: m, id: raft.ServerID(c.Host.ID), openedAt: time.Now(), passInterval: c.Host.Silence,
+		config: c, machine: m, hostID: raft.ServerID(c.Host.ID), openedAt: time.Now(), reconcileInterval: c.Host.Silence,
 		directoryGroup: fmt.Sprint("directory-of-", c.Shards), replicaLock: make(chan struct{}, 1),
 	}
 	for i := range c.Shards {
 		f.shards = append(f.shards, fmt.Sprint(i, "-of-", c.Shards))
 	}
-	c.Host.Tune = f.tune
+	c.Host.Tune = f.tuneRaftConfig
 	f.Host, err = openHost(c.Host)
 	if err != nil {
 		return nil, err
@@ -115,18 +112,18 @@ func open[S any](c Config, m *raftstate.Machine[S], openHost func(raftgroups.Con
 	if err := f.checkGroupNames(f.Host.Groups()); err != nil {
 		return nil, errors.Join(fmt.Errorf("fleet: %s: %w", c.Host.Dir, err), f.Host.Close(context.Background()))
 	}
-	// A stored replica that fails to start does not fail open. Its error is published, and the
+	// A stored replica that fails to start does not make open fail. Its error is published, and the
 	// background loop then deals with it.
 	failed := forEachGroup(f.Host.Groups(), func(group string) error { return f.startReplica(group, f.Host.Open) })
-	f.lastPass.Store(new(passResult))
-	f.publishPassResult(failed, false)
+	f.lastReconcile.Store(new(reconcileResult))
+	f.publishReconcileResult(failed, false)
 	go f.reconcileLoop()
 	return f, nil
 }
 
-// tune adjusts the Raft configuration of a group before its replica starts. The service's own Tune
-// applies only to shards.
-func (f *Fleet[S]) tune(group string, conf *raft.Config) {
+// tuneRaftConfig adjusts the Raft configuration of a group before its replica starts. The service's
+// own Tune applies only to shards.
+func (f *Fleet[S]) tuneRaftConfig(group string, conf *raft.Config) {
 	// The directory group replicates the fleet's list of hosts. All others are shards.
 	if group != f.directoryGroup {
 		conf.Version = f.machine.Version()

@@ -31,7 +31,7 @@ func (w *world) retire(machines ...*machine) {
 func (w *world) checkKept(m *machine, shard string) {
 	w.Helper()
 	f, report := m.fleet(), w.report()
-	if !slices.Contains(f.Host.Groups(), shard) || f.servingReplica(shard) != nil || !errors.Is(f.lastPass.Load().pendingByGroup[shard], errNeedsOperator) ||
+	if !slices.Contains(f.Host.Groups(), shard) || f.servingReplica(shard) != nil || !errors.Is(f.lastReconcile.Load().pendingByGroup[shard], errNeedsOperator) ||
 		!slices.ContainsFunc(report.Troubles, func(t Trouble) bool { return t.Host == m.id && t.Group == shard }) || w.mayStop(m) {
 		w.Fatalf("%s has erased its copy, serves it or does not report it: %+v", m.id, report)
 	}
@@ -80,7 +80,7 @@ func TestHostReturnsWithANewDiskAndAddress(t *testing.T) {
 		moved.address = "elsewhere"
 		w.start(moved)
 		time.Sleep(30 * time.Second)
-		w.mustFail(moved.fleet().lastPass.Load().pendingByGroup[w.directory], "its old address, or a new ID")
+		w.mustFail(moved.fleet().lastReconcile.Load().pendingByGroup[w.directory], "its old address, or a new ID")
 		w.verify()
 	})
 }
@@ -128,7 +128,7 @@ func TestNewHostsAtAllSeedsJoinThroughAFurtherSeed(t *testing.T) {
 			w.add(old.address)
 		}
 		time.Sleep(10 * time.Second)
-		w.mustFail(w.seed().lastPass.Load().pendingByGroup[w.directory], "as a further seed")
+		w.mustFail(w.seed().lastReconcile.Load().pendingByGroup[w.directory], "as a further seed")
 		if w.seed().Report(w.Context()).HasFleet {
 			w.Error("the report claims that the new seed knows a fleet")
 		}
@@ -145,7 +145,7 @@ func TestReplicaOnALowDiskIsSound(t *testing.T) {
 	for _, id := range []raft.ServerID{"a", "b", "c"} {
 		leader.Members = append(leader.Members, raft.Member{ID: id, Voter: true})
 	}
-	if !isHealthy(leader, "a") {
+	if !isHealthyVoter(leader, "a") {
 		t.Error("a replica on a low disk is not healthy")
 	}
 }
@@ -175,7 +175,7 @@ func TestClientsAreNeverSentToAnotherFleet(t *testing.T) {
 		for _, m := range with {
 			w.must(m.fleet().lockReplicas(w.Context())) // The host cannot correct its record.
 			defer m.fleet().unlockReplicas()
-			w.must(m.fleet().changeDirectory(w.Context(), register{m.id, m.zone, "http://production", hashAddress("production")}))
+			w.must(m.fleet().applyDirectoryCommand(w.Context(), register{m.id, m.zone, "http://production", hashAddress("production")}))
 		}
 		time.Sleep(10 * time.Second)
 		w.must(w.write(without[0], w.shards[0]))
@@ -189,8 +189,8 @@ func TestPlacementSpreadsAndMovesLittle(t *testing.T) {
 	}
 	load := map[raft.ServerID]int{}
 	for i := range 256 {
-		before := chooseTargets(fmt.Sprint(i), hosts[:5])
-		for _, id := range chooseTargets(fmt.Sprint(i), hosts) {
+		before := chooseDesiredHosts(fmt.Sprint(i), hosts[:5])
+		for _, id := range chooseDesiredHosts(fmt.Sprint(i), hosts) {
 			if load[id]++; id != "h5" && !slices.Contains(before, id) {
 				t.Errorf("a new host has moved the shard %d to the old host %s", i, id)
 			}
@@ -536,7 +536,7 @@ func TestShardsServeAndStayWithoutTheDirectory(t *testing.T) {
 		with, without := w.holders(shard)
 		w.retire(with[0])
 		time.Sleep(10 * time.Second)
-		targets := chooseTargets(shard, w.seed().localDirectory().eligibleHosts())
+		targets := chooseDesiredHosts(shard, w.seed().localDirectory().eligibleHosts())
 		next := without[slices.IndexFunc(without, func(m *machine) bool { return slices.Contains(targets, m.id) })]
 		w.kill(w.machines()...)
 		changes := w.count("change")

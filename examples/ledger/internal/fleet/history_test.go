@@ -101,10 +101,10 @@ func (w *world) load() (stop func()) {
 func (w *world) unrest() error {
 	zoneOf, zones := map[raft.ServerID]string{}, map[string]bool{}
 	for _, m := range w.running() {
-		if last := m.fleet().lastPass.Load(); len(last.pendingByGroup) > 0 || !last.hasStableHosts {
+		if last := m.fleet().lastReconcile.Load(); len(last.pendingByGroup) > 0 || !last.hasStableHosts {
 			return fmt.Errorf("%s is not at rest: %v", m.id, last.pendingByGroup)
 		}
-		if !m.fleet().localDirectory().host(m.id).Retired {
+		if !m.fleet().localDirectory().recordOfHost(m.id).Retired {
 			zoneOf[m.id], zones[m.zone] = m.zone, true
 		}
 	}

@@ -23,7 +23,7 @@ func TestHostWhoseLogHasLostItsFiles(t *testing.T) {
 			if !slices.ContainsFunc(report.Troubles, func(t Trouble) bool { return t.Host == m.id }) || w.mayStop(m) {
 				w.Fatalf("%s is not reported, or may stop: %+v", m.id, report)
 			}
-			w.mustFail(m.fleet().lastPass.Load().pendingByGroup[w.shards[0]], "give the whole host a new directory")
+			w.mustFail(m.fleet().lastReconcile.Load().pendingByGroup[w.shards[0]], "give the whole host a new directory")
 			if now := m.fleet().Host.Groups(); !slices.Equal(now, groups) {
 				w.Fatalf("%s has had the replicas %v, and now has %v", m.id, groups, now)
 			}

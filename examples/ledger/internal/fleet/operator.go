@@ -10,26 +10,27 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A callError says why an operator's call is wrong, or unsafe now.
-type callError struct {
-	status int
-	text   string
+// An operatorCallError says why an operator's call is wrong, or unsafe now.
+type operatorCallError struct {
+	httpStatus int
+	text       string
 }
 
-func (e *callError) Error() string { return e.text }
+func (e *operatorCallError) Error() string { return e.text }
 
-// errBadArgument returns the error for an operator's call with a wrong argument (HTTP status 400).
-func errBadArgument(format string, args ...any) error {
-	return &callError{http.StatusBadRequest, fmt.Sprintf(format, args...)}
+// badArgumentErrorf returns the error for an operator's call with a wrong argument (HTTP status
+// 400).
+func badArgumentErrorf(format string, args ...any) error {
+	return &operatorCallError{http.StatusBadRequest, fmt.Sprintf(format, args...)}
 }
 
-// errRefused returns the error for an operator's call that is unsafe now (HTTP status 409).
-func errRefused(format string, args ...any) error {
-	return &callError{http.StatusConflict, fmt.Sprintf(format, args...)}
+// refusalErrorf returns the error for an operator's call that is unsafe now (HTTP status 409).
+func refusalErrorf(format string, args ...any) error {
+	return &operatorCallError{http.StatusConflict, fmt.Sprintf(format, args...)}
 }
 
-func (f *Fleet[S]) errNoShard(name string) error {
-	return errBadArgument("there is no shard %q: the shards are %s to %s", name, f.shards[0], f.shards[len(f.shards)-1])
+func (f *Fleet[S]) unknownShardError(name string) error {
+	return badArgumentErrorf("there is no shard %q: the shards are %s to %s", name, f.shards[0], f.shards[len(f.shards)-1])
 }
 
 // SetRetired has all replicas moved off a host, or undoes that. The [Report] says when the host may
@@ -40,9 +41,9 @@ func (f *Fleet[S]) SetRetired(ctx context.Context, id raft.ServerID, isRetired b
 		return err
 	}
 	if hosts := f.knownHosts(v); !slices.Contains(hosts, id) {
-		return errBadArgument("there is no host %q: the hosts are %q", id, hosts)
+		return badArgumentErrorf("there is no host %q: the hosts are %q", id, hosts)
 	}
-	return f.changeDirectory(ctx, retire{id, isRetired})
+	return f.applyDirectoryCommand(ctx, retire{id, isRetired})
 }
 
 // Discard erases this host's replica of a group, if that replica is reported as needing an operator
@@ -52,30 +53,31 @@ func (f *Fleet[S]) SetRetired(ctx context.Context, id raft.ServerID, isRetired b
 // If the host should have the group, it then gets a new replica.
 func (f *Fleet[S]) Discard(ctx context.Context, group string, force bool) error {
 	if f.checkGroupNames([]string{group}) != nil {
-		return f.errNoShard(group)
+		return f.unknownShardError(group)
 	}
 	if err := f.lockReplicas(ctx); err != nil {
 		return err
 	}
 	defer f.unlockReplicas()
 	r := f.replicas.get(group)
-	own, s := r.status(), f.surveyGroup(group, f.knownAddresses(f.localDirectory()), waitForAllHosts)
-	needsOperator := errors.Is(f.lastPass.Load().pendingByGroup[group], errNeedsOperator)
-	switch leader := s.leader; {
+	ownStatus := r.status()
+	survey := f.surveyGroup(group, f.knownAddresses(f.localDirectory()), waitForAllHosts)
+	needsOperator := errors.Is(f.lastReconcile.Load().pendingByGroup[group], errNeedsOperator)
+	switch leaderStatus := survey.leaderStatus; {
 	case !r.isStored:
-		return errRefused("%s has no replica of %s: call the host that has it", f.id, group)
+		return refusalErrorf("%s has no replica of %s: call the host that has it", f.hostID, group)
 	// The replica serves, and no host runs another cluster with this name, so even force is
 	// refused.
-	case !needsOperator && knowsLeader(own) && !s.hasOtherCluster(own):
-		return errRefused("the replica of %s on %s is not reported as damaged or disputing", group, f.id)
+	case !needsOperator && knowsLeader(ownStatus) && !survey.hasOtherClusterID(ownStatus):
+		return refusalErrorf("the replica of %s on %s is not reported as damaged or disputing", group, f.hostID)
 	case !needsOperator && !force:
-		return errRefused("the replica of %s on %s is not reported as damaged or disputing: force=true erases it anyway, "+
-			"even if it is the last copy or has writes that the others lack, so read this host's page and save the files first", group, f.id)
-	case !force && (leader.ID == "" || leader.ID == f.id):
-		return errRefused("no other host leads %s, so this may be the last copy: start the other hosts, or save the files and pass force=true", group)
+		return refusalErrorf("the replica of %s on %s is not reported as damaged or disputing: force=true erases it anyway, "+
+			"even if it is the last copy or has writes that the others lack, so read this host's page and save the files first", group, f.hostID)
+	case !force && (leaderStatus.ID == "" || leaderStatus.ID == f.hostID):
+		return refusalErrorf("no other host leads %s, so this may be the last copy: start the other hosts, or save the files and pass force=true", group)
 	// The leader's cluster is clearly the right one only if it alone comes from a recovery.
-	case !force && isOtherCluster(own, leader) && (wasRecovered(own) || !wasRecovered(leader)):
-		return errRefused("%s leads another group named %s, and either may be the right one: back both up, and pass force=true for the wrong one", leader.ID, group)
+	case !force && haveDifferentClusterIDs(ownStatus, leaderStatus) && (wasRecovered(ownStatus) || !wasRecovered(leaderStatus)):
+		return refusalErrorf("%s leads another group named %s, and either may be the right one: back both up, and pass force=true for the wrong one", leaderStatus.ID, group)
 	}
 	// If the group is the fleet's list of hosts, its next replica needs a new snapshot.
 	f.hostsInSnapshot = ""

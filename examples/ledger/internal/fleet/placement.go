@@ -29,42 +29,41 @@ func (v *directoryView) eligibleHosts() (all []eligibleHost) {
 	return all
 }
 
-// chooseTargets chooses the three hosts that should have a shard, or all eligible hosts if there
-// are fewer. Each comes from a zone with the fewest chosen hosts, and rendezvous hashing breaks
-// ties. The result does not depend on where the replicas are, so no move can cause another. All
-// hosts must compute the same result, also during an upgrade.
-func chooseTargets(shard string, eligible []eligibleHost) (chosen []raft.ServerID) {
+// chooseDesiredHosts chooses the three hosts that should have a shard, or all eligible hosts if
+// there are fewer. Each comes from a zone with the fewest chosen hosts, and rendezvous hashing
+// breaks ties. The result does not depend on where the replicas are, so no move can cause another.
+// All hosts must compute the same result, also during an upgrade.
+func chooseDesiredHosts(shard string, eligible []eligibleHost) (chosen []raft.ServerID) {
 	ranks, chosenByZone := map[raft.ServerID][]byte{}, map[string]int{}
 	for _, h := range eligible {
 		rank := sha256.Sum256([]byte(string(h.id) + "\x00" + shard))
 		ranks[h.id] = rank[:]
 	}
-	for left := slices.Clone(eligible); len(chosen) < replicasPerShard && len(left) > 0; {
-		best := slices.MinFunc(left, func(a, b eligibleHost) int {
+	for candidates := slices.Clone(eligible); len(chosen) < replicasPerShard && len(candidates) > 0; {
+		best := slices.MinFunc(candidates, func(a, b eligibleHost) int {
 			return cmp.Or(chosenByZone[a.zone]-chosenByZone[b.zone], bytes.Compare(ranks[a.id], ranks[b.id]))
 		})
-		chosen, left = append(chosen, best.id), slices.DeleteFunc(left, func(h eligibleHost) bool { return h == best })
+		chosen, candidates = append(chosen, best.id), slices.DeleteFunc(candidates, func(h eligibleHost) bool { return h == best })
 		chosenByZone[best.zone]++
 	}
 	return chosen
 }
 
-// A placement caches the targets of each shard: the hosts that should have its replicas. They are
+// A placement caches the desired hosts of each shard, which should have its replicas. They are
 // chosen from the eligible hosts, which are neither dead nor retired.
 type placement struct {
-	eligible       []eligibleHost
-	changedAt      time.Time // The time of the last change of the eligible hosts.
-	targetsByShard map[string][]raft.ServerID
+	eligibleHosts       []eligibleHost
+	hostsChangedAt      time.Time // The time of the last change of the eligible hosts.
+	desiredHostsByShard map[string][]raft.ServerID
 }
 
-// update recomputes which hosts should have each shard, if the hosts that are eligible for replicas
-// have changed.
+// update recomputes the desired hosts of each shard if the eligible hosts have changed.
 func (p *placement) update(shards []string, eligible []eligibleHost) {
-	if p.targetsByShard != nil && slices.Equal(p.eligible, eligible) {
+	if p.desiredHostsByShard != nil && slices.Equal(p.eligibleHosts, eligible) {
 		return
 	}
 	*p = placement{eligible, time.Now(), map[string][]raft.ServerID{}}
 	for _, shard := range shards {
-		p.targetsByShard[shard] = chooseTargets(shard, eligible)
+		p.desiredHostsByShard[shard] = chooseDesiredHosts(shard, eligible)
 	}
 }

@@ -20,19 +20,18 @@ func (f *Fleet[S]) quarantineFile(group string) string {
 	return filepath.Join(f.config.Host.Dir, group+".aside")
 }
 
-// errQuarantined returns the error of a replica that is kept stopped for an operator, with the way
-// to run it again.
-func (f *Fleet[S]) errQuarantined(group, reason string) error {
+// quarantinedError returns the error of a replica that is kept stopped for an operator, with the
+// way to run it again.
+func (f *Fleet[S]) quarantinedError(group, reason string) error {
 	return markNeedsOperator(fmt.Errorf("%s (to run it again, delete %s and restart the host)", reason, f.quarantineFile(group)))
 }
 
-// quarantine stops a replica that may have writes which its group lacks. It writes a file with the
-// term and the reason, which keeps the replica stopped across restarts until an operator decides.
-// It always returns an error with the reason. If the file cannot be written,
-// unsavedQuarantineReason makes the next pass over the groups try again.
-func (f *Fleet[S]) quarantine(group, reason string) error {
+// quarantineReplica stops a replica that may have writes which its group lacks, and writes a file
+// that keeps the replica stopped across restarts until an operator decides. The result is always an
+// error with the reason. If the file cannot be written, the next pass over the groups tries again.
+func (f *Fleet[S]) quarantineReplica(group, reason string) error {
 	r := f.replicas.get(group)
-	r.err, r.unsavedQuarantineReason = f.errQuarantined(group, reason), ""
+	r.err, r.unsavedQuarantineReason = f.quarantinedError(group, reason), ""
 	err := writeDurably(f.quarantineFile(group), fmt.Sprint(r.status().Term, " ", reason))
 	if err != nil {
 		r.unsavedQuarantineReason = reason
@@ -41,10 +40,10 @@ func (f *Fleet[S]) quarantine(group, reason string) error {
 	return errors.Join(r.err, err, r.stop())
 }
 
-// checkQuarantineFile returns an error if a replica that has just started has a quarantine file,
-// which keeps a replica stopped for an operator. An obsolete file is deleted instead: either the
-// replica replaces a discarded one (isNew), or term, its current term, shows that an operator has
-// since recovered the group from this replica.
+// checkQuarantineFile returns an error if a replica that has just started has a file that keeps it
+// stopped for an operator. An obsolete file is deleted instead. The file is obsolete if the replica
+// replaces a discarded one (isNew), or if the replica's current term shows that an operator has
+// since recovered the group from it.
 func (f *Fleet[S]) checkQuarantineFile(group string, isNew bool, term uint64) error {
 	content, err := os.ReadFile(f.quarantineFile(group))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -57,7 +56,7 @@ func (f *Fleet[S]) checkQuarantineFile(group string, isNew bool, term uint64) er
 	if quarantineTerm, err := strconv.ParseUint(number, 10, 64); isNew || err == nil && wasRecoveredSince(term, quarantineTerm) {
 		return os.Remove(f.quarantineFile(group))
 	}
-	return f.errQuarantined(group, reason)
+	return f.quarantinedError(group, reason)
 }
 
 // writeDurably writes a file, and syncs it and its directory.

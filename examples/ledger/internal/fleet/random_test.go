@@ -173,7 +173,7 @@ func (n *nemesis) mayLose(lost *machine) bool {
 		all := n.copiesOf(group)
 		var newest raft.Status
 		for _, s := range all {
-			if isOtherCluster(s, newest) {
+			if haveDifferentClusterIDs(s, newest) {
 				return false // A recovery is under way.
 			} else if s.CommitIndex >= newest.CommitIndex {
 				newest = s
@@ -202,7 +202,7 @@ func (n *nemesis) finish() {
 	}
 	time.Sleep(time.Minute)
 	for _, m := range n.machines() {
-		for group, err := range m.fleet().lastPass.Load().pendingByGroup {
+		for group, err := range m.fleet().lastReconcile.Load().pendingByGroup {
 			if errors.As(err, new(*raftgroups.HalfRemovedError)) { // A kill has ended an erasure on a full disk.
 				n.await(func() error { return m.fleet().Discard(n.Context(), group, false) })
 			}

@@ -14,42 +14,49 @@ const (
 	// maxConcurrentJoins is the number of shards in which a host catches up at a time.
 	maxConcurrentJoins = 16
 
-	// No replica moves until the hosts have been the same for this many times Fleet.passInterval.
+	// No replica moves until the hosts have been the same for this many times
+	// Fleet.reconcileInterval.
 	stableHostsIntervals = 5
 
-	// A join begins anew after this many times Fleet.passInterval without a leader.
+	// A join begins anew after this many times Fleet.reconcileInterval without a leader.
 	joinTimeoutIntervals = 10
 
-	// A host that expects a change looks for it this many times per Fleet.passInterval.
+	// A host that expects a change looks for it this many times per Fleet.reconcileInterval.
 	pollsPerInterval = 6
 )
 
+// pollInterval returns the short pause after which a host that expects a change looks again.
+func (f *Fleet[S]) pollInterval() time.Duration { return f.reconcileInterval / pollsPerInterval }
+
+// joinTimeout returns how long a joining replica may know no leader before its join begins anew.
+func (f *Fleet[S]) joinTimeout() time.Duration { return joinTimeoutIntervals * f.reconcileInterval }
+
 var errHostsChanging = errors.New("the set of hosts has just changed")
 
-// A reconcilePass is one pass over all groups, in which this host takes its next action in each. No
-// plan outlasts a pass, so a crash at any point leaves nothing to clean up. A group is one Raft
-// cluster: a shard, or the fleet's list of hosts and shards.
+// A reconcilePass is one pass of the background loop, in which this host takes its next action in
+// each shard and in the group that lists the hosts. No plan outlasts a pass, so a crash at any
+// point leaves nothing to clean up.
 type reconcilePass[S any] struct {
 	*Fleet[S]
-	directory     *directoryView // The list of hosts and shards, as read in this pass, or nil.
-	numJoining    atomic.Int32   // The number of shards that this host is joining.
-	hasProgressed atomic.Bool    // An action has succeeded, so the next pass comes sooner.
+	directory          *directoryView // The list of hosts and shards, as read in this pass, or nil.
+	numJoiningShards   atomic.Int32   // The number of shards that this host is joining.
+	hasActionSucceeded atomic.Bool    // An action has succeeded, so the next pass comes sooner.
 }
 
-// noteProgress returns err, the result of an action, if the action has failed. Otherwise
-// noteProgress makes the next pass over the groups come sooner, and returns stillPending: nil, or
-// an error such as errJoining that says what the group still waits for.
-func (p *reconcilePass[S]) noteProgress(err, stillPending error) error {
+// recordActionResult returns err if an action has failed. After a success it makes the next pass
+// over the groups come sooner, and returns stillPending, which says what the group still waits for,
+// or is nil.
+func (p *reconcilePass[S]) recordActionResult(err, stillPending error) error {
 	if err != nil {
 		return err
 	}
-	p.hasProgressed.Store(true)
+	p.hasActionSucceeded.Store(true)
 	return stillPending
 }
 
-// A passResult is the result of one pass over all groups, for reports and operators' calls to read.
-// It never changes.
-type passResult struct {
+// A reconcileResult is the result of one pass over all groups, for reports and operators' calls to
+// read. It never changes.
+type reconcileResult struct {
 	// pendingByGroup has an error for each group in which this host's work is under way or has
 	// failed.
 	pendingByGroup map[string]error
@@ -61,22 +68,22 @@ type passResult struct {
 	peers []raftgroups.Peer // The hosts with which this one shares a group.
 }
 
-// reconcileLoop repeats passes over all groups until the host closes. In each pass this host takes
-// its next action in every group. The pause between passes is f.passInterval, and a fraction of
-// that just after an action has succeeded.
+// reconcileLoop makes passes over all groups until the host closes. In each pass this host takes
+// its next action in every group. The pauses between passes are shorter for a while after an action
+// has succeeded.
 func (f *Fleet[S]) reconcileLoop() {
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() { <-f.Host.Done(); cancel() }()
 	for progressedAt := time.Now(); f.lockReplicas(ctx) == nil; {
 		p := &reconcilePass[S]{Fleet: f}
-		f.publishPassResult(p.reconcileAll(ctx))
+		f.publishReconcileResult(p.reconcileAll(ctx))
 		f.unlockReplicas()
-		pause := f.passInterval
-		if p.hasProgressed.Load() {
+		pause := f.reconcileInterval
+		if p.hasActionSucceeded.Load() {
 			progressedAt = time.Now()
 		}
-		if time.Since(progressedAt) < f.passInterval {
-			pause /= pollsPerInterval
+		if time.Since(progressedAt) < f.reconcileInterval {
+			pause = f.pollInterval()
 		}
 		if !sleep(ctx, pause) {
 			return
@@ -85,14 +92,15 @@ func (f *Fleet[S]) reconcileLoop() {
 }
 
 // reconcileAll takes this host's next action in the directory (the group that lists the fleet's
-// hosts and shards), and then in each shard. It returns, by group, what is still under way or has
-// failed, and whether the set of hosts has been stable for long enough to move replicas.
+// hosts and shards), and then in each shard. pending has an error for each group in which work is
+// under way or has failed. hasStableHosts says that the hosts have been the same for long enough to
+// move replicas.
 func (p *reconcilePass[S]) reconcileAll(ctx context.Context) (pending map[string]error, hasStableHosts bool) {
 	err := p.reconcileDirectory(ctx)
 	// reconcileDirectory has set p.directory if it could read the directory.
 	if p.directory != nil {
 		p.placement.update(p.shards, p.directory.eligibleHosts())
-		hasStableHosts = time.Since(p.placement.changedAt) >= stableHostsIntervals*p.passInterval
+		hasStableHosts = time.Since(p.placement.hostsChangedAt) >= stableHostsIntervals*p.reconcileInterval
 		if !hasStableHosts {
 			err = errHostsChanging
 		}
@@ -104,17 +112,17 @@ func (p *reconcilePass[S]) reconcileAll(ctx context.Context) (pending map[string
 	return pending, hasStableHosts
 }
 
-// publishPassResult stores the result of a pass over all groups, and logs the replicas that newly
-// need an operator. pending has, by group, what is under way or has failed. publishPassResult also
-// caches the hosts' URLs from the directory, the fleet's list of hosts.
-func (f *Fleet[S]) publishPassResult(pending map[string]error, hasStableHosts bool) {
+// publishReconcileResult stores the result of a pass over all groups, logs the replicas that newly
+// need an operator, and caches the hosts' URLs for clients. pending has an error for each group in
+// which work is under way or has failed.
+func (f *Fleet[S]) publishReconcileResult(pending map[string]error, hasStableHosts bool) {
 	for id, h := range f.localDirectory().Hosts.All() {
 		if h.Endpoint != "" {
 			// With this cache, routing goes on if the directory forgets the host.
 			f.endpointByHost.set(hostKey{id, h.AddressHash}, h.Endpoint)
 		}
 	}
-	before := f.lastPass.Swap(&passResult{pending, hasStableHosts, f.Host.Status().Peers})
+	before := f.lastReconcile.Swap(&reconcileResult{pending, hasStableHosts, f.Host.Status().Peers})
 	for group, err := range pending {
 		if errors.Is(err, errNeedsOperator) && !errors.Is(before.pendingByGroup[group], errNeedsOperator) {
 			f.config.Host.Logger.Error("a replica needs an operator", "group", group, "error", err)

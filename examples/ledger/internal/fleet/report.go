@@ -37,8 +37,7 @@ type Report struct {
 
 // A HostReport describes one host. A host that does not answer is silent, and becomes dead when the
 // fleet gives it up after Config.DeadAfter. Endpoint is the host's URL for clients. Retired says
-// that an operator has asked to move all replicas off the host. Replicas names the shards that the
-// host stores or, if the host does not answer, those that have it as a member.
+// that an operator has asked to move all replicas off the host.
 type HostReport struct {
 	ID             raft.ServerID
 	Zone, Endpoint string
@@ -47,7 +46,7 @@ type HostReport struct {
 	LowDisk        bool   // The host is short of disk space. Placement ignores that.
 	Retired        bool
 	MayStop        bool     // The host is retired, has said that it has no copy, and no group needs it.
-	Replicas       []string // The shards that the host stores, or that list a silent host.
+	Replicas       []string // The shards that the host stores or, if it does not answer, is a member of.
 	Leads          int      // The number of shards that the host leads.
 }
 
@@ -76,8 +75,8 @@ func (r *Report) IsAtRest() bool {
 // list of hosts and shards, cannot be read: it then uses the local copy, and gives the reason in
 // Standstill.
 func (f *Fleet[S]) Report(ctx context.Context) *Report {
-	report := &Report{By: f.id, Shards: len(f.shards), Pending: map[string]string{}}
-	for group, err := range f.lastPass.Load().pendingByGroup {
+	report := &Report{By: f.hostID, Shards: len(f.shards), Pending: map[string]string{}}
+	for group, err := range f.lastReconcile.Load().pendingByGroup {
 		report.Pending[group] = err.Error()
 	}
 	v, err := f.readDirectory(ctx)
@@ -88,12 +87,12 @@ func (f *Fleet[S]) Report(ctx context.Context) *Report {
 	directorySurvey := f.surveyGroup(f.directoryGroup, f.knownAddresses(v), waitForAllHosts)
 	report.HasFleet = len(directorySurvey.hostsWithCopy()) > 0
 	// This host cannot join the directory while another member has its address.
-	if err := f.checkAddressIsFree(directorySurvey.leader); err != nil {
+	if err := f.checkAddressIsFree(directorySurvey.leaderStatus); err != nil {
 		report.Standstill, report.IsShutOut = err.Error(), true
 	}
 	for _, id := range f.knownHosts(v) {
 		report.addHost(id, v, directorySurvey, f.config.Seeds)
-		report.addTrouble(f.directoryGroup, directorySurvey.answers[id], directorySurvey.leader)
+		report.addTroubleIfAny(f.directoryGroup, directorySurvey.answersByHost[id], directorySurvey.leaderStatus)
 	}
 	slices.SortStableFunc(report.Hosts, func(a, b HostReport) int { return cmp.Compare(a.Zone, b.Zone) })
 
@@ -107,7 +106,7 @@ func (f *Fleet[S]) Report(ctx context.Context) *Report {
 	})
 	eligible := v.eligibleHosts()
 	for _, shard := range f.shards {
-		report.addShard(shard, surveys.get(shard), chooseTargets(shard, eligible))
+		report.addShard(shard, surveys.get(shard), chooseDesiredHosts(shard, eligible))
 	}
 	return report
 }
@@ -115,13 +114,13 @@ func (f *Fleet[S]) Report(ctx context.Context) *Report {
 // addHost adds a host to the report. v is the directory, the fleet's list of hosts. directorySurvey
 // has the hosts' answers about the directory's Raft group, and so shows which are up.
 func (r *Report) addHost(id raft.ServerID, v *directoryView, directorySurvey *groupSurvey, seeds []string) {
-	record := v.host(id)
+	record := v.recordOfHost(id)
 	h := HostReport{ID: id, Zone: record.Zone, Endpoint: record.Endpoint, State: "dead", Retired: record.Retired}
-	if answer, hasAnswered := directorySurvey.answers[id]; hasAnswered {
-		h.State, h.LowDisk = "up", answer.Status != nil && isOnLowDisk(*answer.Status)
+	if answer, hasAnswered := directorySurvey.answersByHost[id]; hasAnswered {
+		h.State, h.LowDisk = "up", answer.Status != nil && reportsLowDisk(*answer.Status)
 	} else if v.isLiveHost(id) || r.Standstill != "" {
-		// A host is dead once that group has removed it. That is unknown while the directory cannot
-		// be read, which r.Standstill reports.
+		// A host is dead once the directory's Raft group has removed it. That is unknown while the
+		// directory cannot be read, which r.Standstill reports.
 		h.State = "silent"
 	}
 	h.Seed = slices.ContainsFunc(seeds, func(seed string) bool { return hashAddress(raft.ServerAddress(seed)) == record.AddressHash })
@@ -130,16 +129,14 @@ func (r *Report) addHost(id raft.ServerID, v *directoryView, directorySurvey *gr
 	r.Hosts = append(r.Hosts, h)
 }
 
-// addShard adds the hosts' answers about one shard to the report: which hosts store and lead it,
-// and whether it lacks a copy, lacks a leader, or has yet to move to the targets, the hosts that
-// should have it.
-func (r *Report) addShard(shard string, s *groupSurvey, targets []raft.ServerID) {
-	move, newest := Move{Shard: shard}, s.newestStatus()
+// addShard adds the hosts' answers about one shard to the report: which hosts store and lead the
+// shard, and whether it lacks a copy, lacks a leader, or has yet to move to its desired hosts.
+func (r *Report) addShard(shard string, survey *groupSurvey, desiredHosts []raft.ServerID) {
+	move, newest := Move{Shard: shard}, survey.newestStatus()
 	for i := range r.Hosts {
 		h := &r.Hosts[i]
-		answer, hasAnswered := s.answers[h.ID]
-		// addTrouble lists the replica only if it is stopped, damaged, or of another cluster.
-		r.addTrouble(shard, answer, s.leader)
+		answer, hasAnswered := survey.answersByHost[h.ID]
+		r.addTroubleIfAny(shard, answer, survey.leaderStatus)
 		isInvolved := answer.Stored || hasMember(newest, h.ID)
 		if answer.Stored || !hasAnswered && isInvolved {
 			h.Replicas = append(h.Replicas, shard)
@@ -148,39 +145,40 @@ func (r *Report) addShard(shard string, s *groupSurvey, targets []raft.ServerID)
 			// A host must stay while the shard uses it, or may do so.
 			h.MayStop = false
 		}
-		if h.ID == s.leader.ID {
+		if h.ID == survey.leaderStatus.ID {
 			h.Leads++
 		}
-		hasHealthy := answer.Stored && isHealthy(s.leader, h.ID)
-		if hasHealthy {
+		hasHealthyReplica := answer.Stored && isHealthyVoter(survey.leaderStatus, h.ID)
+		if hasHealthyReplica {
 			move.Sound++
 		}
-		if isTarget := slices.Contains(targets, h.ID); isTarget && !hasHealthy {
+		if isDesired := slices.Contains(desiredHosts, h.ID); isDesired && !hasHealthyReplica {
 			move.To = append(move.To, h.ID)
-		} else if !isTarget && isInvolved {
+		} else if !isDesired && isInvolved {
 			move.From = append(move.From, h.ID)
 		}
 	}
 	switch {
-	case len(s.hostsWithCopy()) == 0:
+	case len(survey.hostsWithCopy()) == 0:
 		r.NoCopy = append(r.NoCopy, shard)
-	case s.leader.ID == "":
+	case survey.leaderStatus.ID == "":
 		r.NoMajority = append(r.NoMajority, shard)
-	// Standstill is set if the list of hosts cannot be read, and the targets may then be stale.
-	case r.Standstill == "" && (len(move.From)+len(move.To) > 0 || len(targets) < replicasPerShard):
+	// Standstill is set if the list of hosts cannot be read, and the desired hosts may then be
+	// stale.
+	case r.Standstill == "" && (len(move.From)+len(move.To) > 0 || len(desiredHosts) < replicasPerShard):
 		r.Moves = append(r.Moves, move)
 	}
 }
 
-// addTrouble adds a host's replica to the report if it is stopped, damaged, or of another cluster
-// than the leader.
-func (r *Report) addTrouble(group string, answer raftgroups.ReplicaStatus, leader raft.Status) {
+// addTroubleIfAny adds a host's replica to the report if it is stopped, damaged, or of another
+// cluster than the leader.
+func (r *Report) addTroubleIfAny(group string, answer raftgroups.ReplicaStatus, leaderStatus raft.Status) {
 	reason := ""
 	switch {
 	case !mayHaveCopy(answer):
 	case answer.Status == nil:
 		reason = "stored, but not running"
-	case isOtherCluster(*answer.Status, leader):
+	case haveDifferentClusterIDs(*answer.Status, leaderStatus):
 		reason = "of another cluster than the leader"
 	default:
 		reason = integrityProblem(*answer.Status, answer.Host)

@@ -23,7 +23,7 @@ func (f *Fleet[S]) Route(w http.ResponseWriter, req *http.Request, key string) *
 		http.Redirect(w, req, endpoint+req.URL.RequestURI(), http.StatusTemporaryRedirect)
 	} else {
 		w.Header().Set("Retry-After", "1")
-		http.Error(w, fmt.Sprintf("%s finds no leader of the shard %s: retry, or see /fleet/", f.id, shard), http.StatusServiceUnavailable)
+		http.Error(w, fmt.Sprintf("%s finds no leader of the shard %s: retry, or see /fleet/", f.hostID, shard), http.StatusServiceUnavailable)
 	}
 	return nil
 }
@@ -31,15 +31,15 @@ func (f *Fleet[S]) Route(w http.ResponseWriter, req *http.Request, key string) *
 // servingReplica returns this host's replica of a shard if that can serve now.
 func (f *Fleet[S]) servingReplica(shard string) *raftstate.Replica[S] {
 	r := f.replicas.get(shard)
-	switch own := r.status(); {
+	switch ownStatus := r.status(); {
 	// The replica knows no leader, or its state differs from the majority's.
-	case !knowsLeader(own) || own.Diverged:
+	case !knowsLeader(ownStatus) || ownStatus.Diverged:
 		return nil
 	// A sole voter serves only after a recovery, or if the fleet has recorded its cluster ID.
-	case countVoters(own) == 1 && !wasRecovered(own) && own.Cluster != f.localDirectory().clusterID(shard):
+	case countVoters(ownStatus) == 1 && !wasRecovered(ownStatus) && ownStatus.Cluster != f.localDirectory().recordedClusterID(shard):
 		return nil // The shard is being bootstrapped, and a write would be on one disk only.
-	case own.Role == raft.RoleLeader || isHealthy(own, f.id):
-		return r.shard
+	case ownStatus.Role == raft.RoleLeader || isHealthyVoter(ownStatus, f.hostID):
+		return r.shardState
 	}
 	return nil
 }
@@ -51,18 +51,17 @@ type cachedLeader struct {
 	foundAt  time.Time
 }
 
-// findLeaderEndpoint returns the client URL of another host that has just led the shard, or else
-// "". It asks all known hosts, and caches the result, even an empty one, for a fraction of the
-// pause between the background loop's passes.
+// findLeaderEndpoint asks all known hosts who leads a shard, and returns the leader's URL for
+// clients, or "" unless another host leads. The result, even an empty one, is cached briefly.
 func (f *Fleet[S]) findLeaderEndpoint(shard string) string {
-	if cached := f.leaderByShard.get(shard); time.Since(cached.foundAt) < f.passInterval/pollsPerInterval {
+	if cached := f.leaderByShard.get(shard); time.Since(cached.foundAt) < f.pollInterval() {
 		return cached.endpoint
 	}
 	v, endpoint := f.localDirectory(), ""
-	if leader := f.surveyGroup(shard, f.knownAddresses(v), v.clusterID(shard)).leader; leader.ID != f.id {
+	if leaderStatus := f.surveyGroup(shard, f.knownAddresses(v), v.recordedClusterID(shard)).leaderStatus; leaderStatus.ID != f.hostID {
 		// URLs are recorded by ID and Raft address. If the leader could not yet record a new
 		// address, its address in the Raft group of all hosts (v.liveHosts) finds the URL.
-		endpoint = cmp.Or(f.endpointOf(leader.ID, leader.Address), f.endpointOf(leader.ID, v.liveHosts[leader.ID].Address))
+		endpoint = cmp.Or(f.endpointOf(leaderStatus.ID, leaderStatus.Address), f.endpointOf(leaderStatus.ID, v.liveHosts[leaderStatus.ID].Address))
 	}
 	f.leaderByShard.set(shard, cachedLeader{endpoint, time.Now()})
 	return endpoint

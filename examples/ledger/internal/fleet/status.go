@@ -26,10 +26,10 @@ var (
 // successor of the other.
 const minRecoveryTermJump = 1 << 23
 
-// wasRecoveredSince reports whether a group has gone through a recovery from a lost majority
-// between the terms earlier and term. A recovery adds at least minRecoveryTermJump to the term,
-// which is more than elections ever do.
-func wasRecoveredSince(term, earlier uint64) bool { return term >= earlier+minRecoveryTermJump }
+// wasRecoveredSince reports whether a group was recovered from a lost majority between earlierTerm
+// and term. A recovery adds at least minRecoveryTermJump to the term, which is more than elections
+// ever do.
+func wasRecoveredSince(term, earlierTerm uint64) bool { return term >= earlierTerm+minRecoveryTermJump }
 
 // wasRecovered reports whether a replica's group has ever been recovered from a lost majority. A
 // recovery shows as a huge jump in the term.
@@ -38,10 +38,10 @@ func wasRecovered(s raft.Status) bool { return wasRecoveredSince(s.Term, 0) }
 // knowsLeader reports whether a replica runs and knows a leader.
 func knowsLeader(s raft.Status) bool { return s.Leader.ID != "" && s.Role != raft.RoleStopped }
 
-// isOtherCluster reports whether a replica, whose status is s, and the leader of a group with the
-// same name have different cluster IDs. The result is false if either ID is 0, which means unknown.
-func isOtherCluster(s, leader raft.Status) bool {
-	return s.Cluster != 0 && leader.Cluster != 0 && s.Cluster != leader.Cluster
+// haveDifferentClusterIDs reports whether two replicas of groups with one name belong to different
+// clusters. The result is false if either ID is 0, which means unknown.
+func haveDifferentClusterIDs(a, b raft.Status) bool {
+	return a.Cluster != 0 && b.Cluster != 0 && a.Cluster != b.Cluster
 }
 
 // findMember returns a host's entry in the configuration of s, or the zero Member if there is none.
@@ -65,8 +65,8 @@ func countVoters(s raft.Status) (n int) {
 	return n
 }
 
-// isOnLowDisk reports whether a replica says that its host is short of disk space.
-func isOnLowDisk(s raft.Status) bool {
+// reportsLowDisk reports whether a replica says that its host is short of disk space.
+func reportsLowDisk(s raft.Status) bool {
 	return slices.ContainsFunc(s.Problems, func(p raft.Problem) bool {
 		return p.Server == s.ID && (p.Condition == "disk_low" || p.Condition == "disk_full")
 	})
@@ -91,20 +91,19 @@ func integrityProblem(s raft.Status, id raft.ServerID) string {
 	return ""
 }
 
-// isHealthy reports whether, according to the status s, a host's replica is a voter, receives the
-// log, and has no entry in s.Problems other than the harmless ones, with which it still keeps up
-// and serves.
-func isHealthy(s raft.Status, id raft.ServerID) bool {
+// isHealthyVoter reports whether the status s shows that a host's replica is a voter, receives the
+// log, and has only harmless conditions, with which it still keeps up and serves.
+func isHealthyVoter(s raft.Status, id raft.ServerID) bool {
 	m := findMember(s, id)
-	isTrouble := func(p raft.Problem) bool { return p.Server == id && !slices.Contains(harmlessConditions, p.Condition) }
+	isHarmful := func(p raft.Problem) bool { return p.Server == id && !slices.Contains(harmlessConditions, p.Condition) }
 	// Only a leader reports on replication, and only for the other members.
-	hasLog := m.Replication == nil || m.Replication.Phase == "streaming" && m.Replication.Match > 0
-	return m.Voter && hasLog && !slices.ContainsFunc(s.Problems, isTrouble)
+	receivesLog := m.Replication == nil || m.Replication.Phase == "streaming" && m.Replication.Match > 0
+	return m.Voter && receivesLog && !slices.ContainsFunc(s.Problems, isHarmful)
 }
 
-// areTargetsHealthy reports whether the status is a leader's, and shows a healthy replica on each
-// of the three targets, the hosts that should have the shard.
-func areTargetsHealthy(leader raft.Status, targets []raft.ServerID) bool {
-	return leader.Role == raft.RoleLeader && len(targets) == replicasPerShard &&
-		!slices.ContainsFunc(targets, func(id raft.ServerID) bool { return !isHealthy(leader, id) })
+// areDesiredHostsHealthy reports whether leaderStatus is really a leader's, and shows a healthy
+// voter on each of a shard's three desired hosts.
+func areDesiredHostsHealthy(leaderStatus raft.Status, desiredHosts []raft.ServerID) bool {
+	return leaderStatus.Role == raft.RoleLeader && len(desiredHosts) == replicasPerShard &&
+		!slices.ContainsFunc(desiredHosts, func(id raft.ServerID) bool { return !isHealthyVoter(leaderStatus, id) })
 }

@@ -10,9 +10,9 @@ import (
 
 // A groupSurvey holds the answers of the hosts that were asked about their replicas of one group.
 type groupSurvey struct {
-	answers         map[raft.ServerID]raftgroups.ReplicaStatus
+	answersByHost   map[raft.ServerID]raftgroups.ReplicaStatus
 	silentAddresses []string    // The addresses without an answer.
-	leader          raft.Status // The leader with the highest term; zero if none has answered.
+	leaderStatus    raft.Status // The leader with the highest term; zero if none has answered.
 }
 
 // mayHaveCopy reports whether a host's answer shows that it may have data of the group. A stored
@@ -24,7 +24,7 @@ func mayHaveCopy(r raftgroups.ReplicaStatus) bool {
 // hostsWithCopy returns the answering hosts that may have data of the group (see [mayHaveCopy]),
 // sorted by ID.
 func (s *groupSurvey) hostsWithCopy() (ids []raft.ServerID) {
-	for id, r := range s.answers {
+	for id, r := range s.answersByHost {
 		if mayHaveCopy(r) {
 			ids = append(ids, id)
 		}
@@ -33,11 +33,11 @@ func (s *groupSurvey) hostsWithCopy() (ids []raft.ServerID) {
 	return ids
 }
 
-// hasOtherCluster reports whether an answering host runs a replica of this group with another
-// cluster ID than own.
-func (s *groupSurvey) hasOtherCluster(own raft.Status) bool {
-	for _, r := range s.answers {
-		if r.Status != nil && isOtherCluster(*r.Status, own) {
+// hasOtherClusterID reports whether an answering host runs a replica of this group with another
+// cluster ID than that in ownStatus.
+func (s *groupSurvey) hasOtherClusterID(ownStatus raft.Status) bool {
+	for _, r := range s.answersByHost {
+		if r.Status != nil && haveDifferentClusterIDs(*r.Status, ownStatus) {
 			return true
 		}
 	}
@@ -47,9 +47,9 @@ func (s *groupSurvey) hasOtherCluster(own raft.Status) bool {
 // newestStatus returns the leader's status, or else that of the running replica with the longest
 // log.
 func (s *groupSurvey) newestStatus() raft.Status {
-	newest := s.leader
-	for _, r := range s.answers {
-		if s.leader.ID == "" && r.Status != nil && r.Status.LastIndex > newest.LastIndex {
+	newest := s.leaderStatus
+	for _, r := range s.answersByHost {
+		if s.leaderStatus.ID == "" && r.Status != nil && r.Status.LastIndex > newest.LastIndex {
 			newest = *r.Status
 		}
 	}
@@ -64,17 +64,16 @@ func (f *Fleet[S]) knownAddresses(v *directoryView) []string {
 	for _, m := range v.liveHosts {
 		all = append(all, string(m.Address))
 	}
-	for _, p := range f.lastPass.Load().peers {
+	for _, p := range f.lastReconcile.Load().peers {
 		all = append(all, string(p.Address))
 	}
 	slices.Sort(all)
 	return slices.Compact(all)
 }
 
-// askReplica asks the host at an address about its replica of a group. It waits at most for half of
-// the pause between the background loop's passes.
+// askReplica asks the host at an address about its replica of a group, with a timeout.
 func (f *Fleet[S]) askReplica(group, address string) (raftgroups.ReplicaStatus, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), f.passInterval/2)
+	ctx, cancel := context.WithTimeout(context.Background(), f.reconcileInterval/2)
 	defer cancel()
 	return f.Host.AskReplica(ctx, group, address)
 }
@@ -85,7 +84,7 @@ const waitForAllHosts raft.ClusterID = 0
 // surveyGroup asks the hosts at the given addresses about a group, all at once, and also the
 // leaders that they name. The survey ends early once the leader with the highest term so far has
 // the cluster ID stopAtCluster, unless that is waitForAllHosts.
-func (f *Fleet[S]) surveyGroup(group string, hosts []string, stopAtCluster raft.ClusterID) *groupSurvey {
+func (f *Fleet[S]) surveyGroup(group string, addresses []string, stopAtCluster raft.ClusterID) *groupSurvey {
 	type answer struct {
 		raftgroups.ReplicaStatus
 		address string
@@ -106,24 +105,24 @@ func (f *Fleet[S]) surveyGroup(group string, hosts []string, stopAtCluster raft.
 			}
 		}()
 	}
-	for _, address := range hosts {
+	for _, address := range addresses {
 		ask(address)
 	}
-	s := &groupSurvey{answers: map[raft.ServerID]raftgroups.ReplicaStatus{}}
+	s := &groupSurvey{answersByHost: map[raft.ServerID]raftgroups.ReplicaStatus{}}
 	// asked grows while the loop runs, as answers name further leaders.
-	for n := 0; n < len(asked) && (stopAtCluster == waitForAllHosts || s.leader.Cluster != stopAtCluster); n++ {
+	for n := 0; n < len(asked) && (stopAtCluster == waitForAllHosts || s.leaderStatus.Cluster != stopAtCluster); n++ {
 		a := <-answers
 		if a.err != nil {
 			s.silentAddresses = append(s.silentAddresses, a.address)
 			continue
 		}
-		s.answers[a.Host] = a.ReplicaStatus
+		s.answersByHost[a.Host] = a.ReplicaStatus
 		if a.Status == nil {
 			continue
 		}
 		ask(string(a.Status.Leader.Address))
-		if a.Status.Role == raft.RoleLeader && a.Status.Term > s.leader.Term {
-			s.leader = *a.Status
+		if a.Status.Role == raft.RoleLeader && a.Status.Term > s.leaderStatus.Term {
+			s.leaderStatus = *a.Status
 		}
 	}
 	return s

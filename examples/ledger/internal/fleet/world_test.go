@@ -275,7 +275,7 @@ func (w *world) dump() {
 	w.mu.Unlock()
 	troubled := map[string]bool{}
 	for _, m := range w.running() {
-		for group, err := range m.fleet().lastPass.Load().pendingByGroup {
+		for group, err := range m.fleet().lastReconcile.Load().pendingByGroup {
 			troubled[group] = true
 			w.Logf("pending on %s: %s: %v %v", m.id, group, err, m.fleet().Host.Status().Joining)
 		}
