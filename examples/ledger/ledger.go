@@ -42,21 +42,21 @@ func (c Post) Apply(l *Ledger, _ *raftstate.Tx) (int64, error) {
 	return balance, nil
 }
 
-var accountName = regexp.MustCompile(`^[\w.@-]{1,64}$`)
+var accountNamePattern = regexp.MustCompile(`^[\w.@-]{1,64}$`)
 
-// routes returns the service's HTTP handler: the accounts for clients, and the routes for the
+// newHandler returns the service's HTTP handler: the accounts for clients, and the routes for the
 // operator, who has the token.
-func routes(f *fleet.Fleet[Ledger], token string) http.Handler {
+func newHandler(f *fleet.Fleet[Ledger], token string) http.Handler {
 	// serve runs do on this host's replica of the account's shard. If that replica cannot serve,
 	// Route has answered the request, with a redirect or an error.
 	serve := func(w http.ResponseWriter, r *http.Request, do func(context.Context, *raftstate.Replica[Ledger]) (int64, error)) {
-		if !accountName.MatchString(r.PathValue("name")) {
+		if !accountNamePattern.MatchString(r.PathValue("name")) {
 			http.Error(w, "the name of an account has 1 to 64 of the characters A-Z a-z 0-9 _ . @ -", http.StatusBadRequest)
 		} else if shard := f.Route(w, r, r.PathValue("name")); shard != nil {
 			ctx, cancel := context.WithTimeout(r.Context(), 2*time.Second) // The client may find a better host.
 			defer cancel()
 			balance, err := do(ctx, shard)
-			reply(w, balance, err)
+			writeBalanceOrError(w, balance, err)
 		}
 	}
 	mux := http.NewServeMux()
@@ -84,8 +84,9 @@ func routes(f *fleet.Fleet[Ledger], token string) http.Handler {
 	return mux
 }
 
-// reply answers a client with a balance, or with an error whose status says whether to retry.
-func reply(w http.ResponseWriter, balance int64, err error) {
+// writeBalanceOrError answers a client with a balance, or with an error whose status says whether
+// to retry.
+func writeBalanceOrError(w http.ResponseWriter, balance int64, err error) {
 	switch {
 	case errors.Is(err, raftstate.ErrRejected):
 		http.Error(w, err.Error(), http.StatusConflict)

@@ -70,7 +70,7 @@ func (h *host) start(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	web := routes(f, "secret")
+	web := newHandler(f, "secret")
 	h.web.Store(&web)
 	h.fleet.Store(f)
 }

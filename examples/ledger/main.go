@@ -28,10 +28,10 @@ func main() {
 	flag.IntVar(&c.Shards, "shards", 16, "the `number` of shards, which never changes")
 	flag.DurationVar(&c.DeadAfter, "dead-after", 10*time.Minute, "the silence after which a host's replicas are rebuilt elsewhere")
 	flag.DurationVar(&c.Host.Silence, "silence", 3*time.Second, "the silence after which a host's shards elect other leaders")
-	web := flag.String("http", "127.0.0.1:8001", "its `address` for clients")
+	httpAddress := flag.String("http", "127.0.0.1:8001", "its `address` for clients")
 	tokenFile := flag.String("token-file", "token", "the `file` with the operator's token")
 	flag.Parse()
-	c.Seeds, c.Endpoint = flag.Args(), cmp.Or(c.Endpoint, "http://"+*web)
+	c.Seeds, c.Endpoint = flag.Args(), cmp.Or(c.Endpoint, "http://"+*httpAddress)
 
 	content, err := os.ReadFile(*tokenFile)
 	token := strings.TrimSpace(strings.TrimPrefix(string(content), "\uFEFF"))
@@ -42,7 +42,7 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	server := &http.Server{Addr: *web, Handler: routes(f, token), ReadHeaderTimeout: 10 * time.Second}
+	server := &http.Server{Addr: *httpAddress, Handler: newHandler(f, token), ReadHeaderTimeout: 10 * time.Second}
 	go func() { log.Fatal(server.ListenAndServe()) }()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()

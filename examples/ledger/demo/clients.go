@@ -15,26 +15,26 @@ const (
 	retryTimeout = 10 * time.Second // How long a client repeats a request.
 )
 
-// clients pay into random accounts, and record the balances that the service should then have. mu
-// guards the fields below it. slowestPayment includes the time of retries, and lastFailure is the
-// error of the last payment that was given up.
-type clients struct {
-	site      *site
-	running   sync.WaitGroup
-	isStopped atomic.Bool
+// paymentClients pay into random accounts, and record the balances that the service should then
+// have. mu guards the fields below it. slowestPayment includes the time of retries, and lastFailure
+// is the error of the last payment that was given up.
+type paymentClients struct {
+	deployment *deployment
+	goroutines sync.WaitGroup
+	isStopped  atomic.Bool
 
 	mu             sync.Mutex
 	wantBalances   [numAccounts]int
-	payments       int
+	numPayments    int
 	slowestPayment time.Duration
 	lastFailure    error
 }
 
 // startClients starts eight goroutines that pay into random accounts until they are stopped.
-func startClients(ctx context.Context, s *site) *clients {
-	c := &clients{site: s}
+func startClients(ctx context.Context, d *deployment) *paymentClients {
+	c := &paymentClients{deployment: d}
 	for range 8 {
-		c.running.Go(func() {
+		c.goroutines.Go(func() {
 			for !c.isStopped.Load() && sleep(ctx, 40*time.Millisecond) {
 				c.pay(ctx, rand.N(numAccounts), 1+rand.N(100))
 			}
@@ -43,53 +43,53 @@ func startClients(ctx context.Context, s *site) *clients {
 	return c
 }
 
-// pay posts an amount to an account, and records it in the clients' own books. It sends one payment
-// in ten twice, with the same idempotency key, as a client does that has lost the answer.
-func (c *clients) pay(ctx context.Context, account, amount int) {
+// pay posts an amount to an account, and adds it to the expected balance. One payment in ten is
+// sent twice with the same idempotency key, as by a client that has lost the answer.
+func (c *paymentClients) pay(ctx context.Context, account, amount int) {
 	path, began := fmt.Sprintf("/accounts/%d?amount=%d&key=%x", account, amount, rand.Uint64()), time.Now()
-	_, err := c.retry(ctx, "POST", path)
+	_, err := c.requestWithRetries(ctx, "POST", path)
 	took := time.Since(began)
 	if err == nil && rand.N(10) == 0 {
-		_, err = c.retry(ctx, "POST", path)
+		_, err = c.requestWithRetries(ctx, "POST", path)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.wantBalances[account] += amount
-	c.payments, c.slowestPayment = c.payments+1, max(c.slowestPayment, took)
+	c.numPayments, c.slowestPayment = c.numPayments+1, max(c.slowestPayment, took)
 	if err != nil {
 		c.lastFailure = err
 	}
 }
 
-// retry sends a request to random hosts, also to dead ones, until one succeeds. It returns the body
-// of the response, or the last error once retryTimeout has passed.
-func (c *clients) retry(ctx context.Context, method, path string) (string, error) {
+// requestWithRetries sends a request to random hosts, also to dead ones, until one succeeds. It
+// returns the body of the response, or the last error once retryTimeout has passed.
+func (c *paymentClients) requestWithRetries(ctx context.Context, method, path string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, retryTimeout)
 	defer cancel()
 	for {
-		body, err := request(ctx, method, c.site.hosts[rand.N(len(c.site.hosts))].url()+path, "")
+		body, err := sendRequest(ctx, method, c.deployment.hosts[rand.N(len(c.deployment.hosts))].url()+path, "")
 		if err == nil || !sleep(ctx, 20*time.Millisecond) {
 			return body, err
 		}
 	}
 }
 
-// stopAndCheck stops the clients, and returns an error if a payment has failed or a balance differs
-// from their books.
-func (c *clients) stopAndCheck(ctx context.Context) error {
+// stopAndCheckBalances stops the clients, and returns an error if a payment has failed or a balance
+// is not the expected one.
+func (c *paymentClients) stopAndCheckBalances(ctx context.Context) error {
 	c.isStopped.Store(true)
-	c.running.Wait()
+	c.goroutines.Wait()
 	if c.lastFailure != nil {
 		return fmt.Errorf("a payment has failed for %v: %w", retryTimeout, c.lastFailure)
 	}
 	for account, want := range c.wantBalances {
-		if got, err := c.retry(ctx, "GET", fmt.Sprint("/accounts/", account)); err != nil {
+		if got, err := c.requestWithRetries(ctx, "GET", fmt.Sprint("/accounts/", account)); err != nil {
 			return err
 		} else if got != fmt.Sprint(want) {
 			return fmt.Errorf("the account %d has %s, and should have %d", account, got, want)
 		}
 	}
 	log.Printf("All %d balances are right. None of %d payments has failed, and the slowest took %v.",
-		numAccounts, c.payments, c.slowestPayment.Round(time.Millisecond))
+		numAccounts, c.numPayments, c.slowestPayment.Round(time.Millisecond))
 	return nil
 }

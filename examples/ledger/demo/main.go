@@ -31,83 +31,83 @@ func main() {
 	log.SetOutput(os.Stdout)
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	s, err := newSite()
+	d, err := newDeployment()
 	if err != nil {
 		log.Fatal(err)
 	}
-	err = runScenario(ctx, s)
-	for _, h := range s.hosts {
+	err = runScenario(ctx, d)
+	for _, h := range d.hosts {
 		h.kill()
 	}
 	if err != nil && ctx.Err() == nil {
-		log.Fatalf("%v\nThe hosts' logs are in %s.", err, s.dir)
+		log.Fatalf("%v\nThe hosts' logs are in %s.", err, d.dir)
 	}
-	if err := errors.Join(ctx.Err(), os.RemoveAll(s.dir)); err != nil {
+	if err := errors.Join(ctx.Err(), os.RemoveAll(d.dir)); err != nil {
 		log.Fatal(err)
 	}
 }
 
-// runScenario runs the demo's scenario, and returns an error if the fleet does not recover or a
-// balance is wrong.
-func runScenario(ctx context.Context, s *site) error {
-	log.Printf("Starting five hosts in three zones, and founding %d shards. Watch %s/fleet/", *shardsFlag, s.hosts[0].url())
-	if err := errors.Join(s.start(s.hosts[:5]...), s.initFleet(ctx)); err != nil {
+// runScenario starts five hosts, adds a sixth and kills one while clients make payments. It returns
+// an error if the fleet does not recover or a balance is wrong.
+func runScenario(ctx context.Context, d *deployment) error {
+	log.Printf("Starting five hosts in three zones, and founding %d shards. Watch %s/fleet/", *shardsFlag, d.hosts[0].url())
+	if err := errors.Join(d.startHosts(d.hosts[:5]...), d.initFleet(ctx)); err != nil {
 		return err
 	}
-	withFiveHosts, err := awaitFleetAtRest(ctx, s, 5)
+	withFiveHosts, err := awaitFleetAtRest(ctx, d, 5)
 	if err != nil {
 		return err
 	}
 	log.Print("Clients now write through random hosts. Starting a sixth host.")
-	c := startClients(ctx, s)
-	if err := s.start(s.hosts[5]); err != nil {
+	clients := startClients(ctx, d)
+	if err := d.startHosts(d.hosts[5]); err != nil {
 		return err
 	}
-	withSixHosts, err := awaitFleetAtRest(ctx, s, 6)
+	withSixHosts, err := awaitFleetAtRest(ctx, d, 6)
 	if err != nil {
 		return err
 	}
 	log.Printf("%d of %d replicas have moved. Killing h2 with SIGKILL.", countNewReplicas(withFiveHosts, withSixHosts), 3*withSixHosts.Shards)
-	s.hosts[1].kill()
-	afterKill, err := awaitFleetAtRest(ctx, s, 5)
+	d.hosts[1].kill()
+	afterKill, err := awaitFleetAtRest(ctx, d, 5)
 	if err != nil {
 		return err
 	}
 	log.Printf("%d replicas were rebuilt.", countNewReplicas(withSixHosts, afterKill))
-	if err := c.stopAndCheck(ctx); err != nil {
+	if err := clients.stopAndCheckBalances(ctx); err != nil {
 		return err
 	}
 	if *idleFlag > 0 {
-		measureIdle(ctx, s)
+		printIdleCPUUse(ctx, d)
 	}
 	return nil
 }
 
 // awaitFleetAtRest prints the changes of the fleet until the given number of hosts are alive and no
 // replica has to move. It returns the last report.
-func awaitFleetAtRest(ctx context.Context, s *site, hosts int) (*fleet.Report, error) {
+func awaitFleetAtRest(ctx context.Context, d *deployment, wantLiveHosts int) (*fleet.Report, error) {
 	// The flag -silence is the time after which the shards of a silent host elect other leaders.
 	ctx, cancel := context.WithTimeout(ctx, 100**silenceFlag)
 	defer cancel()
-	for shown := ""; sleep(ctx, *silenceFlag/2); {
-		r, err := s.report(ctx)
+	for lastLine := ""; sleep(ctx, *silenceFlag/2); {
+		r, err := d.fetchReport(ctx)
 		if err != nil {
 			return nil, err
 		}
-		line, living := "", 0
+		line, liveHosts := "", 0
 		for _, h := range r.Hosts {
 			line += fmt.Sprintf("%s/%s %3d %-7s", h.Zone, h.ID, len(h.Replicas), h.State)
 			// A host has no zone in the report until it has registered itself.
 			if h.State != "dead" && h.Zone != "" {
-				living++
+				liveHosts++
 			}
 		}
 		line += fmt.Sprintf("| %d shards pending", len(r.Moves)+len(r.NoMajority))
-		if line != shown {
+		if line != lastLine {
 			log.Print("    ", line)
-			shown = line
+			lastLine = line
 		}
-		if r.IsAtRest() && living == hosts {
+		if r.IsAtRest() && liveHosts == wantLiveHosts {
 			return r, nil
 		}
 	}
@@ -127,15 +127,15 @@ func countNewReplicas(before, after *fleet.Report) (n int) {
 	return n
 }
 
-// measureIdle waits for the time of the flag -idle, and prints the CPU use of each host during that
-// time.
-func measureIdle(ctx context.Context, s *site) {
+// printIdleCPUUse waits for the time of the flag -idle, and prints the CPU use of each host during
+// that time.
+func printIdleCPUUse(ctx context.Context, d *deployment) {
 	before := map[*host]time.Duration{}
-	for _, h := range s.hosts {
+	for _, h := range d.hosts {
 		before[h] = h.cpuTime()
 	}
 	sleep(ctx, *idleFlag)
-	for _, h := range s.hosts {
+	for _, h := range d.hosts {
 		if used := h.cpuTime() - before[h]; used > 0 {
 			log.Printf("The idle host %s uses %.3f cores.", h.id, used.Seconds()/idleFlag.Seconds())
 		}

@@ -21,62 +21,61 @@ import (
 	"github.com/hashicorp/raft/examples/ledger/internal/fleet"
 )
 
-// A site is the demo's installation: a temporary directory with the ledger's binary and the data of
-// six hosts, and the token for the operator's routes.
-type site struct {
-	dir, token string
-	hosts      []*host
+// A deployment is a temporary directory with the ledger's binary and the data of six hosts.
+type deployment struct {
+	dir, operatorToken string
+	hosts              []*host
 }
 
 // A host is one process of the ledger, with its addresses. process is nil unless it runs.
 type host struct {
-	id, zone, raft, http string
-	process              *exec.Cmd
+	id, zone, raftAddress, httpAddress string
+	process                            *exec.Cmd
 }
 
-// newSite builds the ledger in a temporary directory, and chooses the ports of six hosts. It starts
-// none.
-func newSite() (*site, error) {
+// newDeployment builds the ledger in a temporary directory, and chooses the ports of six hosts. It
+// starts none.
+func newDeployment() (*deployment, error) {
 	dir, err := os.MkdirTemp("", "ledger-demo-")
 	if err != nil {
 		return nil, err
 	}
-	s := &site{dir: dir, token: rand.Text()}
-	self, _ := debug.ReadBuildInfo()
-	if output, err := exec.Command("go", "build", "-o", s.binary(), path.Dir(self.Path)).CombinedOutput(); err != nil {
+	d := &deployment{dir: dir, operatorToken: rand.Text()}
+	buildInfo, _ := debug.ReadBuildInfo()
+	if output, err := exec.Command("go", "build", "-o", d.binaryPath(), path.Dir(buildInfo.Path)).CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("building the service: %w\n%s", err, output)
 	}
 	// The ports are below the ephemeral range, so that no outgoing connection takes one.
-	var free []string
+	var freeAddresses []string
 	// The first port depends on the process ID, so that concurrent demos rarely collide.
-	for port := 20000 + os.Getpid()%500*20; len(free) < 12; port++ {
+	for port := 20000 + os.Getpid()%500*20; len(freeAddresses) < 12; port++ {
 		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
-			free = append(free, l.Addr().String())
+			freeAddresses = append(freeAddresses, l.Addr().String())
 			l.Close()
 		} else if port > 32000 {
 			return nil, err
 		}
 	}
 	for i := range 6 {
-		s.hosts = append(s.hosts, &host{id: fmt.Sprint("h", i+1), zone: string("abc"[i%3]), raft: free[2*i], http: free[2*i+1]})
+		d.hosts = append(d.hosts, &host{id: fmt.Sprint("h", i+1), zone: string("abc"[i%3]), raftAddress: freeAddresses[2*i], httpAddress: freeAddresses[2*i+1]})
 	}
-	return s, os.WriteFile(filepath.Join(dir, "token"), []byte(s.token), 0o600)
+	return d, os.WriteFile(filepath.Join(dir, "token"), []byte(d.operatorToken), 0o600)
 }
 
-func (s *site) binary() string { return filepath.Join(s.dir, "ledger.exe") } // Windows needs the suffix.
+func (d *deployment) binaryPath() string { return filepath.Join(d.dir, "ledger.exe") } // Windows needs the suffix.
 
-// start runs a process of the ledger for each of the hosts, with its log in a file. The site's
-// first three hosts are the seeds, through which all find each other.
-func (s *site) start(hosts ...*host) error {
+// startHosts runs a process of the ledger for each of the hosts, with its log in a file. The first
+// three hosts are the seeds, through which all find each other.
+func (d *deployment) startHosts(hosts ...*host) error {
 	for _, h := range hosts {
-		output, err := os.Create(filepath.Join(s.dir, h.id+".log"))
+		output, err := os.Create(filepath.Join(d.dir, h.id+".log"))
 		if err != nil {
 			return err
 		}
-		p := exec.Command(s.binary(), "-id", h.id, "-zone", h.zone, "-dir", h.id, "-raft", h.raft, "-http", h.http,
+		p := exec.Command(d.binaryPath(), "-id", h.id, "-zone", h.zone, "-dir", h.id, "-raft", h.raftAddress, "-http", h.httpAddress,
 			"-shards", fmt.Sprint(*shardsFlag), "-silence", silenceFlag.String(), "-dead-after", (5 * *silenceFlag).String(),
-			s.hosts[0].raft, s.hosts[1].raft, s.hosts[2].raft)
-		p.Dir, p.Stderr = s.dir, output
+			d.hosts[0].raftAddress, d.hosts[1].raftAddress, d.hosts[2].raftAddress)
+		p.Dir, p.Stderr = d.dir, output
 		if err := errors.Join(p.Start(), output.Close()); err != nil {
 			return err
 		}
@@ -87,17 +86,17 @@ func (s *site) start(hosts ...*host) error {
 
 // initFleet bootstraps the fleet's Raft groups with the operator's call /fleet/init, which it
 // repeats for up to 30 seconds while the hosts start.
-func (s *site) initFleet(ctx context.Context) error {
+func (d *deployment) initFleet(ctx context.Context) error {
 	for began := time.Now(); ; {
-		_, err := request(ctx, "POST", s.hosts[0].url()+"/fleet/init", s.token)
+		_, err := sendRequest(ctx, "POST", d.hosts[0].url()+"/fleet/init", d.operatorToken)
 		if err == nil || time.Since(began) > 30*time.Second || !sleep(ctx, 200*time.Millisecond) {
 			return err
 		}
 	}
 }
 
-func (s *site) report(ctx context.Context) (*fleet.Report, error) {
-	text, err := request(ctx, "GET", s.hosts[0].url()+"/fleet/report", "")
+func (d *deployment) fetchReport(ctx context.Context) (*fleet.Report, error) {
+	text, err := sendRequest(ctx, "GET", d.hosts[0].url()+"/fleet/report", "")
 	if err != nil {
 		return nil, err
 	}
@@ -105,7 +104,7 @@ func (s *site) report(ctx context.Context) (*fleet.Report, error) {
 	return r, json.Unmarshal([]byte(text), r)
 }
 
-func (h *host) url() string { return "http://" + h.http }
+func (h *host) url() string { return "http://" + h.httpAddress }
 
 func (h *host) kill() {
 	if h.process != nil {
@@ -131,8 +130,9 @@ func (h *host) cpuTime() (sum time.Duration) {
 	return sum
 }
 
-// request follows redirects, and returns the body of a successful response.
-func request(ctx context.Context, method, url, token string) (string, error) {
+// sendRequest makes an HTTP request, with the bearer token unless that is empty, and follows
+// redirects. It returns the body of the response, and an error unless the status is 200.
+func sendRequest(ctx context.Context, method, url, token string) (string, error) {
 	req, err := http.NewRequestWithContext(ctx, method, url, nil)
 	if err != nil {
 		return "", err
