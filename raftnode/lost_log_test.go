@@ -87,7 +87,7 @@ func TestRelativeDirFollowsARenamedWorkingDirectory(t *testing.T) {
 }
 
 // A start may read good bytes from the page cache, so a pass follows it.
-func TestStartIsFollowedByAPass(t *testing.T) {
+func TestStartIsFollowedByAScrub(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		s := newScrubbed(t, 1e6*time.Hour)
 		check(t, s.Shutdown(t.Context()))

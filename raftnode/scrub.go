@@ -29,16 +29,16 @@ const (
 	// writes.
 	minPausePerPiece = 64 * time.Millisecond
 
-	// pauseFactor is how many times longer than a read, or a failed pass, the pause after it is. A
-	// slow or busy disk thus gets fewer reads.
-	pauseFactor = 10
+	// pauseToWorkRatio is how many times longer than a read, or a failed scrub, the pause after it
+	// is. A slow or busy disk thus gets fewer reads.
+	pauseToWorkRatio = 10
 
 	// maxPauseHalvings is how many times a verification may halve its pauses to keep up with new
 	// snapshots. The pauses then allow 1 GiB/s.
 	maxPauseHalvings = 8
 
-	// retryPause is the least pause before a pass is repeated because it has failed.
-	retryPause = time.Minute
+	// minRetryPause is the least pause before a scrub is repeated because it has failed.
+	minRetryPause = time.Minute
 
 	// snapshotSwitchPause is the time that the node gets to begin using a new snapshot.
 	snapshotSwitchPause = 100 * time.Millisecond
@@ -47,17 +47,18 @@ const (
 var errSnapshotReplaced = errors.New("the snapshot was replaced while it was read")
 
 // scrubber reads a node's log and snapshot from the disk in the background, to find damage before a
-// restart needs those files. One verification of all files is a pass.
+// restart needs those files. One verification of all files is a scrub.
 type scrubber struct {
 	node      *raft.Raft
 	log       private.LogFiles
 	snapshots *snapdir.Store
 	logger    hclog.Logger
 
-	damage        atomic.Pointer[error] // nil unless damage is known
-	passRequested chan struct{}         // has a value if a pass is due before its regular time
+	lastDamage     atomic.Pointer[error] // nil unless damage is known
+	scrubRequested chan struct{}         // has a value if a scrub is due before its regular time
 
-	stopping, stopped chan struct{}
+	closeCalled chan struct{} // closed by Close
+	runReturned chan struct{} // closed when the method run returns
 }
 
 // newScrubber returns a background verifier of the log and snapshot files, which does not run yet.
@@ -70,14 +71,14 @@ func newScrubber(node *raft.Raft, stores Store, logger hclog.Logger) *scrubber {
 	}
 	return &scrubber{
 		node: node, log: log, snapshots: private.SnapshotFilesOf(snapshots), logger: logger,
-		passRequested: make(chan struct{}, 1), stopping: make(chan struct{}), stopped: make(chan struct{}),
+		scrubRequested: make(chan struct{}, 1), closeCalled: make(chan struct{}), runReturned: make(chan struct{}),
 	}
 }
 
 // watchFiles makes the node report the health condition file_damaged if a file of its log is
 // deleted, moved or replaced, or if the scrubber finds damage. Unless ScrubInterval is negative,
-// the scrubber makes a pass over the log and the snapshot at the start, in each interval, and after
-// a failed read.
+// the scrubber verifies the log and the snapshot at the start, in each interval, and after a failed
+// read.
 func (n *Node) watchFiles(config *Config, logger hclog.Logger) {
 	log := private.LogFilesOf(config.Store.Log)
 	if log == nil {
@@ -91,74 +92,74 @@ func (n *Node) watchFiles(config *Config, logger hclog.Logger) {
 		return
 	}
 	private.WatchCondition(n.Raft, health.FileDamaged, func() error { return cmp.Or(lostFiles.Err(), s.knownDamage()) })
-	s.snapshots.WatchReads(s.requestPass)
+	s.snapshots.WatchReads(s.requestScrub)
 	s.log.WatchReads(func(err error) {
-		// A wrong checksum counts at once, because a restart must not be allowed during the pass.
+		// A wrong checksum counts at once, because a restart must not be allowed during the scrub.
 		if errors.Is(err, raftwal.ErrCorrupt) {
-			s.damage.Store(&err)
+			s.lastDamage.Store(&err)
 		}
-		s.requestPass()
+		s.requestScrub()
 	})
 	// The start may have read good bytes from the page cache, while the disk has damage that the
 	// previous process knew.
-	s.requestPass()
+	s.requestScrub()
 	n.closeWithNode(s)
 	go s.run(cmp.Or(config.ScrubInterval, defaultScrubInterval))
 }
 
 // Close interrupts the verification of the files, and waits until no file is read any more.
 func (s *scrubber) Close() error {
-	close(s.stopping)
-	<-s.stopped
+	close(s.closeCalled)
+	<-s.runReturned
 	return nil
 }
 
 // knownDamage returns the damage that was last found in the files, or nil if they count as intact.
 func (s *scrubber) knownDamage() error {
-	if err := s.damage.Load(); err != nil {
+	if err := s.lastDamage.Load(); err != nil {
 		return *err
 	}
 	return nil
 }
 
-// requestPass makes the scrubber verify the files before their regular time. It never blocks.
-func (s *scrubber) requestPass() {
+// requestScrub makes the scrubber verify the files before their regular time. It never blocks.
+func (s *scrubber) requestScrub() {
 	select {
-	case s.passRequested <- struct{}{}:
+	case s.scrubRequested <- struct{}{}:
 	default:
 	}
 }
 
 // run verifies the files at the same random offset in each interval, and after each call of
-// requestPass, until the scrubber or the node stops. A failed pass is repeated.
+// requestScrub, until the scrubber or the node stops. A failed scrub is repeated.
 func (s *scrubber) run(interval time.Duration) {
-	defer close(s.stopped)
-	due := time.Now().Add(rand.N(interval))
-	for s.wait(time.Until(due), s.passRequested) {
+	defer close(s.runReturned)
+	nextScheduled := time.Now().Add(rand.N(interval))
+	for s.sleepUnlessStopping(time.Until(nextScheduled), s.scrubRequested) {
 		began := time.Now()
-		err := s.runPass(s.throttledSource)
+		err := s.scrubOnce(s.throttledSource)
 		// Advance the regular time past any intervals that were missed.
-		if late := time.Since(due); late >= 0 {
-			due = due.Add(late.Truncate(interval)).Add(interval)
+		if late := time.Since(nextScheduled); late >= 0 {
+			nextScheduled = nextScheduled.Add(late.Truncate(interval)).Add(interval)
 		}
-		// Pause for as long as the pass took, and longer after a failure, so that requests cannot
+		// Pause for as long as the scrub took, and longer after a failure, so that requests cannot
 		// keep the disk busy.
 		pause := max(time.Second, time.Since(began))
 		if err != nil {
-			pause = max(retryPause, pauseFactor*pause)
-			s.requestPass()
+			pause = max(minRetryPause, pauseToWorkRatio*pause)
+			s.requestScrub()
 		}
-		s.wait(min(pause, time.Until(due)), nil)
+		s.sleepUnlessStopping(min(pause, time.Until(nextScheduled)), nil)
 	}
 }
 
-// wait returns true after the time d or a value from wake. It returns false as soon as Close is
-// called or the node has stopped.
-func (s *scrubber) wait(d time.Duration, wake <-chan struct{}) bool {
+// sleepUnlessStopping waits for the time d or a value from wake, and returns true. It returns false
+// as soon as Close is called or the node has stopped.
+func (s *scrubber) sleepUnlessStopping(d time.Duration, wake <-chan struct{}) bool {
 	select {
 	case <-time.After(d):
 	case <-wake:
-	case <-s.stopping:
+	case <-s.closeCalled:
 	case <-s.node.Done():
 	}
 	return !s.isStopping()
@@ -167,7 +168,7 @@ func (s *scrubber) wait(d time.Duration, wake <-chan struct{}) bool {
 // isStopping reports whether Close was called or the node has stopped.
 func (s *scrubber) isStopping() bool {
 	select {
-	case <-s.stopping:
+	case <-s.closeCalled:
 		return true
 	case <-s.node.Done():
 		return true
@@ -176,12 +177,11 @@ func (s *scrubber) isStopping() bool {
 	}
 }
 
-// runPass verifies the snapshot and the log once, and returns nil if they are intact. It logs the
-// result, and sets or clears s.damage, which the node reports as the condition file_damaged. A pass
-// that can't read a file, or can't keep up with new snapshots, leaves s.damage as it is. newSource
-// returns a reader of files that pauses between reads, as throttledSource does.
-func (s *scrubber) runPass(newSource func(pauseHalvings int) vfs.Source) error {
-	damageBefore := s.damage.Load()
+// scrubOnce verifies the snapshot and the log, logs the result, and returns nil if both are intact.
+// It sets or clears s.lastDamage, unless a file can't be read or new snapshots come too fast to
+// verify. newSource returns a reader of files that pauses between reads.
+func (s *scrubber) scrubOnce(newSource func(pauseHalvings int) vfs.Source) error {
+	damageBefore := s.lastDamage.Load()
 	isDamage := func(err error) bool { return err != errSnapshotReplaced && vfs.ShowsDamage(err) }
 	err := s.verifySnapshot(newSource)
 	if !isDamage(err) {
@@ -198,11 +198,11 @@ func (s *scrubber) runPass(newSource func(pauseHalvings int) vfs.Source) error {
 		s.logger.Warn("failed to verify the files that the next start needs", "error", err,
 			"hint", "the log is intact, but snapshots follow each other faster than the disk reads them: raise SnapshotInterval")
 	case isDamage(err):
-		s.damage.Store(&err)
+		s.lastDamage.Store(&err)
 		s.logger.Error("a file that the next start needs is damaged", "error", err, "hint", "keep this server running; raftctl status says what to do")
 	case err != nil:
 		s.logger.Warn("failed to verify the files that the next start needs", "error", err, "hint", vfs.UnreadableAdvice(err))
-	case damageBefore != nil && s.damage.CompareAndSwap(damageBefore, nil): // unless a read has found more
+	case damageBefore != nil && s.lastDamage.CompareAndSwap(damageBefore, nil): // unless a read has found more
 		s.logger.Info("the files that the next start needs are intact again")
 	}
 	return err
@@ -219,7 +219,7 @@ func (s *scrubber) verifySnapshot(newSource func(pauseHalvings int) vfs.Source) 
 		source := newSource(pauseHalvings)
 		err := s.verifySnapshotOnce(source)
 		// The node may be switching to a new snapshot, so a failure counts only if it recurs.
-		if err != nil && err != errSnapshotReplaced && s.wait(snapshotSwitchPause, nil) {
+		if err != nil && err != errSnapshotReplaced && s.sleepUnlessStopping(snapshotSwitchPause, nil) {
 			err = s.verifySnapshotOnce(source)
 		}
 		if err != errSnapshotReplaced || pauseHalvings == maxPauseHalvings || s.isStopping() {
@@ -242,7 +242,7 @@ func (s *scrubber) verifySnapshotOnce(source vfs.Source) error {
 	if err == nil {
 		err = s.snapshots.VerifyFrom(failOnceReplaced(source, isReplaced), id)
 	}
-	if now, _ := s.snapshots.Covering(index); now != id || isReplaced() {
+	if currentID, _ := s.snapshots.Covering(index); currentID != id || isReplaced() {
 		return errSnapshotReplaced
 	}
 	return err
@@ -254,11 +254,11 @@ func (s *scrubber) verifySnapshotOnce(source vfs.Source) error {
 func failOnceReplaced(source vfs.Source, isReplaced func() bool) vfs.Source {
 	return func(name string) io.ReaderAt {
 		file := source(name)
-		return readerAtFunc(func(b []byte, at int64) (int, error) {
+		return readerAtFunc(func(b []byte, offset int64) (int, error) {
 			if isReplaced() {
 				return 0, errSnapshotReplaced
 			}
-			return file.ReadAt(b, at)
+			return file.ReadAt(b, offset)
 		})
 	}
 }
@@ -269,21 +269,21 @@ func failOnceReplaced(source vfs.Source, isReplaced func() bool) vfs.Source {
 func (s *scrubber) throttledSource(pauseHalvings int) vfs.Source {
 	var disk vfs.Uncached
 	return func(name string) io.ReaderAt {
-		return readerAtFunc(func(b []byte, at int64) (done int, _ error) {
-			for done < len(b) {
+		return readerAtFunc(func(b []byte, offset int64) (total int, _ error) {
+			for total < len(b) {
 				began := time.Now()
-				n, err := disk.ReadPiece(name, b[done:], at+int64(done))
-				done += n
+				n, err := disk.ReadPiece(name, b[total:], offset+int64(total))
+				total += n
 				if err != nil {
-					return done, err
+					return total, err
 				}
 				// The pause grows with the bytes read, and with the time that a busy disk takes.
-				pause := max(minPausePerPiece*time.Duration(n)/vfs.UncachedPiece, pauseFactor*time.Since(began))
-				if !s.wait(pause>>pauseHalvings, nil) {
+				pause := max(minPausePerPiece*time.Duration(n)/vfs.UncachedPiece, pauseToWorkRatio*time.Since(began))
+				if !s.sleepUnlessStopping(pause>>pauseHalvings, nil) {
 					return 0, raft.ErrRaftShutdown
 				}
 			}
-			return done, nil
+			return total, nil
 		})
 	}
 }

@@ -211,7 +211,7 @@ func TestScrubFollowsAFailedRead(t *testing.T) {
 			t.Helper()
 			s.write([]byte("x"), 3)
 			check(t, s.Snapshot().Error())
-			time.Sleep(2 * retryPause)
+			time.Sleep(2 * minRetryPause)
 			s.expectDamage(name)
 		}
 		name := s.file(segments, 1)
@@ -233,7 +233,7 @@ func TestScrubFollowsAFailedRead(t *testing.T) {
 	})
 }
 
-// fixedSource makes a pass use one source throughout.
+// fixedSource makes a scrub use one source throughout.
 func fixedSource(source vfs.Source) func(int) vfs.Source {
 	return func(int) vfs.Source { return source }
 }
@@ -247,7 +247,7 @@ func TestScrubJudgesErrorsOfReads(t *testing.T) {
 				times     int
 				isDamaged bool
 			}{{syscall.EMFILE, 9, false}, {syscall.EIO, 1, false}, {syscall.EIO, 9, true}, {syscall.EMFILE, 9, true}, {nil, 0, false}} {
-				err := s.runPass(fixedSource(func(name string) io.ReaderAt {
+				err := s.scrubOnce(fixedSource(func(name string) io.ReaderAt {
 					if !strings.HasSuffix(name, suffix) || step.times == 0 {
 						return s.throttledSource(0)(name)
 					}
@@ -280,7 +280,7 @@ func (s *scrubbed) replaceSnapshot() string {
 	return filepath.Join(s.dir, "snapshots", list[0].ID, "state.bin")
 }
 
-// A pass ends with a verdict on the log and on the snapshot that is in use by then.
+// A scrub ends with a verdict on the log and on the snapshot that is in use by then.
 func TestScrubOvertakesSnapshots(t *testing.T) {
 	const life, most = 200 * time.Millisecond, 8
 	for _, tt := range []struct {
@@ -301,8 +301,8 @@ func TestScrubOvertakesSnapshots(t *testing.T) {
 					check(t, flip("<first>")(damaged))
 				}
 				scrub, ended, earlier := s.scrubber(), make(chan error, 1), errors.New("earlier damage")
-				scrub.damage.Store(&earlier)
-				go func() { ended <- scrub.runPass(scrub.throttledSource) }()
+				scrub.lastDamage.Store(&earlier)
+				go func() { ended <- scrub.scrubOnce(scrub.throttledSource) }()
 				taken := 0
 				for time.Sleep(life); len(ended) == 0 && taken < tt.snapshots; time.Sleep(life) {
 					name := s.replaceSnapshot()
@@ -323,15 +323,15 @@ func TestScrubOvertakesSnapshots(t *testing.T) {
 	}
 }
 
-// A pass that is never fast enough ends too. It verifies the log, and says what it has left out.
+// A scrub that is never fast enough ends too. It verifies the log, and says what it has left out.
 func TestScrubGivesUpOnSnapshots(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		s := newOutrun(t)
 		var lines strings.Builder
 		scrub, earlier, hasReadLog := s.scrubber(), errors.New("earlier damage"), false
 		scrub.logger = hclog.New(&hclog.LoggerOptions{Output: &lines})
-		scrub.damage.Store(&earlier)
-		err := scrub.runPass(func(pauseHalvings int) vfs.Source {
+		scrub.lastDamage.Store(&earlier)
+		err := scrub.scrubOnce(func(pauseHalvings int) vfs.Source {
 			return func(name string) io.ReaderAt {
 				if hasReadLog = hasReadLog || strings.HasSuffix(name, ".wal"); strings.HasSuffix(name, ".bin") {
 					s.replaceSnapshot()
@@ -356,7 +356,7 @@ func passesBeside(t *testing.T, s *scrubber, change func(i int)) {
 	isOver := func() bool { return passes.Load() >= int64(*scrubPasses) || t.Failed() }
 	running.Go(func() {
 		for ; !isOver(); passes.Add(1) {
-			if err := s.runPass(fixedSource(s.throttledSource(rand.N(8)))); err != nil && err != errSnapshotReplaced {
+			if err := s.scrubOnce(fixedSource(s.throttledSource(rand.N(8)))); err != nil && err != errSnapshotReplaced {
 				t.Errorf("a false alarm: %v", err)
 			}
 		}
@@ -436,9 +436,9 @@ func TestScrubRaisesNoFalseAlarm(t *testing.T) {
 	})
 }
 
-// BenchmarkWritesBesideScrub times writes in short rounds, and holds a pass still in every other
-// round. Half of the files are a snapshot, and half are log. It ends with the pass, or 80 s after
-// its start; MiB-read says how far the pass got.
+// BenchmarkWritesBesideScrub times writes in short rounds, and holds a scrub still in every other
+// round. Half of the files are a snapshot, and half are log. It ends with the scrub, or 80 s after
+// its start; MiB-read says how far the scrub got.
 func BenchmarkWritesBesideScrub(b *testing.B) {
 	const round = 250 * time.Millisecond
 	deadline := time.Now().Add(80 * time.Second)
@@ -454,7 +454,7 @@ func BenchmarkWritesBesideScrub(b *testing.B) {
 	scrub, ended := s.scrubber(), make(chan error, 1)
 	source := scrub.throttledSource(0)
 	go func() {
-		ended <- scrub.runPass(fixedSource(func(name string) io.ReaderAt {
+		ended <- scrub.scrubOnce(fixedSource(func(name string) io.ReaderAt {
 			return readerAtFunc(func(p []byte, at int64) (int, error) {
 				held.Lock()
 				defer held.Unlock()
@@ -478,7 +478,7 @@ func BenchmarkWritesBesideScrub(b *testing.B) {
 		held.Unlock()
 		with = measure(with)
 	}
-	close(scrub.stopping)
+	close(scrub.closeCalled)
 	if err := <-ended; !errors.Is(err, raft.ErrRaftShutdown) {
 		check(b, err)
 	}

@@ -21,11 +21,11 @@ import (
 // and earlier write an empty file, before the ID.
 const sentinelText = "The log of this server is in the directory log.\n"
 
-// updateSentinel maintains the sentinel file in dir, a marker which tells later starts that a log
-// must exist. It creates the file if the server uses the default log store, and removes the file
-// otherwise. The caller must have written the server's ID to that store, because a later start
+// updateSentinelFile maintains the sentinel file in dir, a marker which tells later starts that a
+// log must exist. It creates the file if the server uses the default log store, and removes the
+// file otherwise. The caller must have written the server's ID to that store, because a later start
 // takes an empty store for a lost one. Errors are ignored, so that a server starts on a full disk.
-func updateSentinel(dir string, usesDefaultLog bool) {
+func updateSentinelFile(dir string, usesDefaultLog bool) {
 	sentinel := filepath.Join(dir, layout.OwnSentinelName)
 	if !usesDefaultLog {
 		if dir != "" {
