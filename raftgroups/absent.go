@@ -11,71 +11,70 @@ import (
 	"github.com/hashicorp/raft/internal/transport/hostcall"
 )
 
-// This file records the calls of leaders for groups that do not run on this host. Such calls are
-// the only difference between a host that has lost its disk and a spare one.
+// This file records the requests of leaders for groups that do not run on this host. Such requests
+// are the only difference between a host that has lost its disk and a spare one.
 
 const (
-	// callSilences is the longest pause between a leader's calls to a member, in units of
-	// Config.Silence. It allows for an election.
-	callSilences = 2
+	// maxRequestGapInSilences is the longest pause between a leader's requests to a member, in
+	// units of Config.Silence. It allows for an election.
+	maxRequestGapInSilences = 2
 
 	// maxAbsentGroups bounds the memory that other hosts can fill with the names of groups.
 	maxAbsentGroups = 1 << 16
 )
 
 // absentGroup describes a group that does not run on this host, although its leader keeps sending
-// the host requests (calls). The host may have lost its replica of that group.
+// the host requests. The host may have lost its replica of that group.
 type absentGroup struct {
-	leader              peerKey // the address is empty in the batched heartbeats of earlier releases
-	firstCall, lastCall time.Time
-	isKnownNonvoter     bool // the leader has said that this host is not a voter
+	leader                        peerKey // the address is empty in the batched heartbeats of earlier releases
+	firstRequestAt, lastRequestAt time.Time
+	isKnownNonvoter               bool // the leader has said that this host is not a voter
 }
 
-// absentGroups holds the groups that do not run on this host, although their leaders have called it
-// recently. It is safe for concurrent use.
+// absentGroups holds the groups that do not run on this host, although their leaders have sent it
+// requests recently. It is safe for concurrent use.
 type absentGroups struct {
-	// maxCallGap is the longest expected time between two calls of a group's leaders. It allows for
-	// an election, and is immutable.
-	maxCallGap time.Duration
+	// maxRequestGap is the longest expected time between two requests of a group's leaders. It
+	// allows for an election, and is immutable.
+	maxRequestGap time.Duration
 
 	mu      sync.Mutex
 	byGroup map[string]absentGroup
 }
 
-// recordCall records a call from a leader, with the given ID and address, for a group that does not
-// run on this host.
-func (g *absentGroups) recordCall(group, leader, address []byte) {
+// recordLeaderRequest records a leader's request for a group that does not run on this host.
+func (g *absentGroups) recordLeaderRequest(group, leaderID, leaderAddress []byte) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	a, isKnown := g.byGroup[string(group)]
 	if !isKnown && len(g.byGroup) >= maxAbsentGroups {
 		return
 	}
-	// An unknown group, or one whose calls had stopped, gets a fresh record.
-	if g.haveCallsStopped(a) {
-		a = absentGroup{firstCall: time.Now()}
+	// An unknown group, or one whose requests had stopped, gets a fresh record.
+	if g.haveRequestsStopped(a) {
+		a = absentGroup{firstRequestAt: time.Now()}
 	}
 	// The batched heartbeats of earlier releases have no address, and must not erase a known one.
-	if len(address) > 0 || string(a.leader.id) != string(leader) {
-		a.leader = peerKey{raft.ServerID(leader), raft.ServerAddress(address)}
+	if len(leaderAddress) > 0 || string(a.leader.id) != string(leaderID) {
+		a.leader = peerKey{raft.ServerID(leaderID), raft.ServerAddress(leaderAddress)}
 	}
-	a.lastCall = time.Now()
+	a.lastRequestAt = time.Now()
 	g.byGroup[string(group)] = a
 }
 
-// haveCallsStopped reports whether the leaders of the group a, which does not run here, have
+// haveRequestsStopped reports whether the leaders of the group a, which does not run here, have
 // stopped sending this host requests.
-func (g *absentGroups) haveCallsStopped(a absentGroup) bool {
-	return time.Since(a.lastCall) >= g.maxCallGap
+func (g *absentGroups) haveRequestsStopped(a absentGroup) bool {
+	return time.Since(a.lastRequestAt) >= g.maxRequestGap
 }
 
-// mayBeCalledAsVoter reports whether the leader of a group that does not run here still sends this
-// host requests, and has not said that the host is no voter.
-func (g *absentGroups) mayBeCalledAsVoter(group string) bool {
+// mayLeaderExpectVote reports whether the leader of a group that does not run here may count on
+// this host's vote: the leader still sends requests, and has not said that the host is no voter.
+func (g *absentGroups) mayLeaderExpectVote(group string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	a := g.byGroup[group]
-	return !g.haveCallsStopped(a) && !a.isKnownNonvoter
+	return !g.haveRequestsStopped(a) && !a.isKnownNonvoter
 }
 
 // setKnownNonvoter records whether a group's leader has said that this host is not a voter. The
@@ -89,18 +88,18 @@ func (g *absentGroups) setKnownNonvoter(group string, isNonvoter bool) {
 	}
 }
 
-// pruneAndCopy forgets the groups whose leaders have stopped calling this host, and returns a copy
-// of the remaining records.
+// pruneAndCopy forgets the groups whose leaders have stopped sending this host requests, and
+// returns a copy of the remaining records.
 func (g *absentGroups) pruneAndCopy() map[string]absentGroup {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	maps.DeleteFunc(g.byGroup, func(_ string, a absentGroup) bool { return g.haveCallsStopped(a) })
+	maps.DeleteFunc(g.byGroup, func(_ string, a absentGroup) bool { return g.haveRequestsStopped(a) })
 	return maps.Clone(g.byGroup)
 }
 
-// unstoredAbsentGroups returns the groups that this host does not store, although their leaders
-// keep calling it.
-func (h *Host) unstoredAbsentGroups() map[string]absentGroup {
+// missingGroups returns the groups that this host does not store, although their leaders keep
+// sending it requests.
+func (h *Host) missingGroups() map[string]absentGroup {
 	all := h.absentGroups.pruneAndCopy()
 	if len(all) > 0 {
 		for _, group := range h.Groups() {
@@ -110,17 +109,17 @@ func (h *Host) unstoredAbsentGroups() map[string]absentGroup {
 	return all
 }
 
-// askWhetherVoter asks, in the background, whether this host is a voter in the groups that it does
-// not store, but whose leaders send it requests. Leaders also contact non-voters and recently
-// removed hosts, and only the lack of a voter's replica makes the host unready.
-func (h *Host) askWhetherVoter(ctx context.Context) {
-	byLeader := map[raft.ServerAddress][]string{}
-	for group, a := range h.unstoredAbsentGroups() {
-		if at := a.leader.address; at != "" {
-			byLeader[at] = append(byLeader[at], group)
+// askLeadersWhetherVoter asks, in the background, whether this host is a voter in the groups that
+// it does not store, but whose leaders send it requests. Leaders also contact non-voters and
+// recently removed hosts, and only the lack of a voter's replica makes the host unready.
+func (h *Host) askLeadersWhetherVoter(ctx context.Context) {
+	groupsByLeader := map[raft.ServerAddress][]string{}
+	for group, a := range h.missingGroups() {
+		if address := a.leader.address; address != "" {
+			groupsByLeader[address] = append(groupsByLeader[address], group)
 		}
 	}
-	for address, groups := range byLeader {
+	for address, groups := range groupsByLeader {
 		h.goroutines.Go(func() {
 			// Silence is the time after which a host that does not respond counts as failed.
 			ctx, cancel := context.WithTimeout(ctx, h.config.Silence)

@@ -8,6 +8,6 @@ import (
 
 func init() {
 	private.OpenHost = func(config any, disk vfs.FS) (any, error) { return open(config.(Config), disk) }
-	private.AwaitedGroups = func(host any) ([]string, error) { return host.(*Host).awaitedGroups() }
+	private.AwaitedGroups = func(host any) ([]string, error) { return host.(*Host).groupsRequiredForReadiness() }
 	private.BudgetOfHost = func(host any) *budget.Host { return private.BudgetOfCoordinator(host.(*Host).coordinator) }
 }

@@ -95,7 +95,7 @@ func (h *Host) surveyInTime(ctx context.Context, addresses []raft.ServerAddress)
 func (h *Host) addCallers(ctx context.Context, answers []hostcall.Answer) []hostcall.Answer {
 	var addresses []raft.ServerAddress
 	callers := map[peerKey]string{}
-	for group, a := range h.unstoredAbsentGroups() {
+	for group, a := range h.missingGroups() {
 		callers[a.leader] = group
 	}
 	for leader, group := range callers {

@@ -14,19 +14,19 @@ import (
 // asks the members in its configuration whether it was removed, but those may all have left the
 // group too. So the host searches for the group's leader among all hosts.
 
-// searchSilences is the time between two searches, in units of Config.Silence.
-const searchSilences = 5
+// searchIntervalInSilences is the time between two searches, in units of Config.Silence.
+const searchIntervalInSilences = 5
 
-// keepSearchingLeaders periodically looks for the leaders of the groups whose local nodes know no
+// searchLeadersLoop periodically looks for the leaders of the groups whose local nodes know no
 // leader, until ctx is done. Such a group may have moved to other hosts, and removed this one,
 // while this host was down. The pause between searches is a multiple of [Config.Silence], the time
 // after which an unresponsive host counts as failed.
-func (h *Host) keepSearchingLeaders(ctx context.Context) {
+func (h *Host) searchLeadersLoop(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(searchSilences * h.config.Silence):
+		case <-time.After(searchIntervalInSilences * h.config.Silence):
 		}
 		if groups := h.leaderlessGroups(); len(groups) > 0 {
 			h.searchLeaders(ctx, groups)
@@ -42,9 +42,8 @@ func (h *Host) leaderlessGroups() (groups []string) {
 		if _, leader := node.LeaderWithID(); leader != "" || !isRunning(node) {
 			continue
 		}
-		// maxCallGap, the longest gap between the requests of a group's leaders, allows for an
-		// election.
-		if s := node.Status(); s.Cluster != 0 && s.Role != raft.RoleRemoved && time.Since(s.Leader.Since) > h.absentGroups.maxCallGap {
+		// maxRequestGap is long enough for an election.
+		if s := node.Status(); s.Cluster != 0 && s.Role != raft.RoleRemoved && time.Since(s.Leader.Since) > h.absentGroups.maxRequestGap {
 			groups = append(groups, group)
 		}
 	}

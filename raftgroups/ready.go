@@ -13,25 +13,25 @@ import (
 // This file chooses the groups on which a host's readiness depends. Hosts share their groups, so
 // waiting for one that is being created or moved would take them all out of service at once.
 
-// awaitedGroups returns the groups that must be able to serve before this host is ready: those that
-// it stores, apart from new replicas and groups that have removed it. It returns an error if the
-// host lacks a group in which it is a voter, or cannot know that yet. It implements
+// groupsRequiredForReadiness returns the groups that must be able to serve before this host is
+// ready: those that it stores, apart from new replicas and groups that have removed it. It returns
+// an error if the host lacks a group in which it is a voter, or cannot know that yet. It implements
 // private.AwaitedGroups.
-func (h *Host) awaitedGroups() ([]string, error) {
+func (h *Host) groupsRequiredForReadiness() ([]string, error) {
 	stored := h.Groups()
-	var missing []string
-	for group, a := range h.unstoredAbsentGroups() {
-		// A leader's requests (calls) are normal for a moment after a group was moved or deleted.
-		// So they count only if the host is empty or had just started, or if they persist.
-		callsPersist := a.lastCall.Sub(a.firstCall) >= h.absentGroups.maxCallGap
-		if !a.isKnownNonvoter && (len(stored) == 0 || h.isSoonAfterStart(a.firstCall) || callsPersist) {
-			missing = append(missing, group)
+	var missingAsVoter []string
+	for group, a := range h.missingGroups() {
+		// A leader's requests are normal for a moment after a group was moved or deleted. So they
+		// count only if the host is empty or had just started, or if they persist.
+		requestsPersist := a.lastRequestAt.Sub(a.firstRequestAt) >= h.absentGroups.maxRequestGap
+		if !a.isKnownNonvoter && (len(stored) == 0 || h.isSoonAfterStart(a.firstRequestAt) || requestsPersist) {
+			missingAsVoter = append(missingAsVoter, group)
 		}
 	}
 	switch {
-	case len(missing) > 0:
+	case len(missingAsVoter) > 0:
 		return nil, fmt.Errorf("this host lacks %d of the groups whose leaders call it as a voter, such as %q: "+
-			"have the service call Host.Join, or take this host out of those groups", len(missing), slices.Min(missing))
+			"have the service call Host.Join, or take this host out of those groups", len(missingAsVoter), slices.Min(missingAsVoter))
 	case len(stored) == 0 && h.isSoonAfterStart(time.Now()):
 		return nil, errors.New("this host is empty and has just started: it waits to see whether a leader calls it")
 	}
@@ -43,7 +43,7 @@ func (h *Host) awaitedGroups() ([]string, error) {
 // isSoonAfterStart reports whether the time t is so soon after the host's start that some leaders
 // may not have contacted the host yet.
 func (h *Host) isSoonAfterStart(t time.Time) bool {
-	return t.Sub(h.openedAt) < h.absentGroups.maxCallGap
+	return t.Sub(h.openedAt) < h.absentGroups.maxRequestGap
 }
 
 // markNewReplica records that a group is being created on this host or moved to it, so that the
@@ -52,7 +52,7 @@ func (h *Host) isSoonAfterStart(t time.Time) bool {
 func (h *Host) markNewReplica(group string) {
 	// The replica may have been lost if the host has just started, or if the group's leader already
 	// sends it requests and may count on its vote.
-	if h.isSoonAfterStart(time.Now()) || h.absentGroups.mayBeCalledAsVoter(group) {
+	if h.isSoonAfterStart(time.Now()) || h.absentGroups.mayLeaderExpectVote(group) {
 		return
 	}
 	h.mu.Lock()
@@ -65,8 +65,7 @@ func (h *Host) markNewReplica(group string) {
 func (h *Host) isNewReplica(group string) bool {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
-	// A group's name is reserved while its replica is being opened.
-	return h.newReplicas[group] && (h.reserved[group] != nil || isRunning(h.nodes[group]))
+	return h.newReplicas[group] && (h.openingOrRemoving[group] != nil || isRunning(h.nodes[group]))
 }
 
 // unmarkWorkingReplicas removes the replicas that have begun to work from h.newReplicas, so that
@@ -99,8 +98,8 @@ func (h *Host) unmarkWorkingReplicas() {
 
 // isJoining reports whether a call of Host.Join for the group is still in progress.
 func (h *Host) isJoining(group string) bool {
-	j := h.joinProgressOf(group)
-	return j != nil && !j.Load().hasEnded
+	progress := h.joinProgressOf(group)
+	return progress != nil && !progress.Load().hasEnded
 }
 
 // isRemovedFrom reports whether a group has removed this host, and so has no clients here.

@@ -39,12 +39,12 @@ func (h *Host) watch() {
 	calls := time.Tick(h.config.Silence)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	h.goroutines.Go(func() { h.keepSearchingLeaders(ctx) })
+	h.goroutines.Go(func() { h.searchLeadersLoop(ctx) })
 	for seen := (activity{}); ; {
 		select {
 		case <-calls:
 			h.callPeers(ctx)
-			h.askWhetherVoter(ctx)
+			h.askLeadersWhetherVoter(ctx)
 			h.unmarkWorkingReplicas()
 		case <-looks:
 			if stats := h.log.Stats(); stats.Err != nil {
