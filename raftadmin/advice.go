@@ -24,10 +24,10 @@ var recoveryAdvice = markCommands("stop all servers, and run `raftctl recover DI
 
 // advise returns sentences that tell the operator what to do about the members, the most urgent
 // first.
-func (v *view) advise(servers []Server, q quorum) (advice []string) {
+func (v *clusterView) advise(servers []Server, q quorum) (advice []string) {
 	advice = adviseDisputes(servers)
 	for _, s := range servers {
-		if s.conditions.Has(anyDamage) {
+		if s.conditions.Has(damageConditions) {
 			advice = append(advice, v.adviseDamage(&s))
 		}
 	}
@@ -50,8 +50,8 @@ func (v *view) advise(servers []Server, q quorum) (advice []string) {
 		if s := &servers[i]; s.needsOwnAdvice() {
 			advice = append(advice, v.adviseServer(s))
 		}
-		if s := &servers[i]; s.worstCondition() != health.VotersDiffer && v.hasOtherVoters(s) {
-			advice = append(advice, v.adviseVoters(s))
+		if s := &servers[i]; s.worstCondition() != health.VotersDiffer && v.needsVoterCorrection(s) {
+			advice = append(advice, v.adviseVoterCorrection(s))
 		}
 	}
 	return advice
@@ -63,7 +63,7 @@ func (s *Server) worstCondition() health.Conditions { return (s.conditions &^ he
 // needsOwnAdvice reports whether a member needs attention for a reason that the advice on disputes,
 // damage, space, versions, states and certificates does not cover.
 func (s *Server) needsOwnAdvice() bool {
-	const covered = anyDamage | health.Disputing | health.TooOld | health.Diverged | health.StatesDiffer
+	const covered = damageConditions | health.Disputing | health.TooOld | health.Diverged | health.StatesDiffer
 	return s.worstCondition()&^covered != 0 && s.Level != Unknown && s.State != s.certificate.Error &&
 		!(s.lacksSpace() && (s.isFull() || s.worstCondition() == health.DiskLow))
 }
@@ -89,7 +89,7 @@ var remedies = map[health.Conditions]string{
 }
 
 // adviseServer says what to do about a member's worst condition. It returns "" if there is none.
-func (v *view) adviseServer(s *Server) string {
+func (v *clusterView) adviseServer(s *Server) string {
 	switch c := s.worstCondition(); {
 	case c == 0 || s.Level == Unknown:
 		return ""
@@ -97,9 +97,9 @@ func (v *view) adviseServer(s *Server) string {
 		return v.adviseForeignMember(s)
 	case c == health.Disputing:
 		return adviseDisputes([]Server{*s})[0]
-	case c.Has(anyDamage):
+	case c.Has(damageConditions):
 		return v.adviseDamage(s)
-	case c.Has(health.FSMHangs|health.Diverged) && s.conditions.Has(anyDamage): // their remedies end the process
+	case c.Has(health.FSMHangs|health.Diverged) && s.conditions.Has(damageConditions): // their remedies end the process
 		return fmt.Sprintf("Check %s, but keep it running: %s.", s.ID, s.State)
 	case c == health.TooOld:
 		return adviseUpgrade(s.ID, v.latestStatus.RequiredVersion)
@@ -107,14 +107,14 @@ func (v *view) adviseServer(s *Server) string {
 		return spaceAdvice(s.ID, s.Status.Space)
 	case c == health.Down:
 		return v.adviseDown(s)
-	case c == health.NoEntries && strings.HasPrefix(s.State, stateEntriesUnanswered):
+	case c == health.NoEntries && strings.HasPrefix(s.State, entriesUnansweredPrefix):
 		return fmt.Sprintf("Check the network between %s and %s, where a wrong MTU or a firewall may drop large packets, and the disk of %[2]s: %s.",
 			v.latestStatus.Leader.ID, s.ID, s.State)
-	case c == health.NoEntries && strings.HasPrefix(s.State, stateRejecting):
+	case c == health.NoEntries && strings.HasPrefix(s.State, rejectsEntriesText):
 		return fmt.Sprintf("%s at %s rejects the leader's entries, and its log messages say why. If they name no other cause, its history differs from the cluster's: "+
 			"%s, and keep its files, which may be the only copy of some writes.", s.ID, s.Address, stopAt(v.latestStatus, "there"))
 	case c == health.VotersDiffer:
-		return v.adviseVoters(s)
+		return v.adviseVoterCorrection(s)
 	case remedies[c] != "":
 		return fmt.Sprintf(remedies[c], s.ID, s.State)
 	case s.Level == Bad && s.Status != nil && s.Restart:
@@ -127,7 +127,7 @@ func (v *view) adviseServer(s *Server) string {
 }
 
 // adviseDown says what to do about a member that the leader does not reach.
-func (v *view) adviseDown(s *Server) string {
+func (v *clusterView) adviseDown(s *Server) string {
 	switch alone := ownProblem(s.Status, health.NoLeader); {
 	case s.isStarting:
 		return fmt.Sprintf("Wait for %s, which %s. A restart would begin that anew.", s.ID, s.State)
@@ -150,10 +150,10 @@ func (v *view) adviseDown(s *Server) string {
 }
 
 // adviseNotices returns advice on the conditions that do not lower the cluster's health.
-func (v *view) adviseNotices(servers []Server) (advice []string) {
+func (v *clusterView) adviseNotices(servers []Server) (advice []string) {
 	for _, s := range servers {
 		if s.isComparisonOverdue() {
-			advice = append(advice, v.adviseUncompared(&s))
+			advice = append(advice, v.adviseStateNotCompared(&s))
 		}
 		for c := range s.plainNotices().Each() {
 			advice = append(advice, s.adviseNotice(c))
@@ -190,7 +190,7 @@ func adviseDisputes(servers []Server) (advice []string) {
 
 // adviseForeignMember returns advice on replacing a member whose address is now used by a server of
 // another cluster.
-func (v *view) adviseForeignMember(s *Server) string {
+func (v *clusterView) adviseForeignMember(s *Server) string {
 	advice := fmt.Sprintf(markCommands("Start the real %s on its own files, or on a new directory. If it is gone for good: `raftctl remove %s %s`"),
 		s.ID, operands(s.ID), shellQuote(addressof.Leader(*v.latestStatus)))
 	// adviseOtherCluster gives the advice on the other cluster's server.
@@ -198,7 +198,7 @@ func (v *view) adviseForeignMember(s *Server) string {
 		return advice
 	}
 	return fmt.Sprintf("The server at %s %s: keep its files, which may be the only copy of that cluster's writes. %s %s",
-		s.Address, belongsToOtherCluster, adviseLockOut(s.ID), advice)
+		s.Address, otherClusterText, adviseLockOut(s.ID), advice)
 }
 
 var suggestedCommand = regexp.MustCompile("`raftctl \\w+")
@@ -237,7 +237,7 @@ func spaceAdvice(id raft.ServerID, space *raft.Space) string {
 // adviseWithoutMajority returns the advice for a cluster with too few active voters. Because
 // raftctl recover loses data, the advice mentions that command only if the running voters can't
 // become a majority.
-func (v *view) adviseWithoutMajority(servers []Server, q quorum) (advice []string) {
+func (v *clusterView) adviseWithoutMajority(servers []Server, q quorum) (advice []string) {
 	var down []string
 	hasStranger := false
 	for _, s := range servers {
@@ -277,7 +277,7 @@ func (v *view) adviseWithoutMajority(servers []Server, q quorum) (advice []strin
 }
 
 // adviseRestart returns a sentence that lists the servers that may be restarted, the leader last.
-func (v *view) adviseRestart(servers []Server) string {
+func (v *clusterView) adviseRestart(servers []Server) string {
 	var may []string
 	last := ""
 	for _, s := range servers {
@@ -292,7 +292,7 @@ func (v *view) adviseRestart(servers []Server) string {
 	switch {
 	case len(may) == 0 && last == "" && hasCertificateError(servers):
 		return "Restart no server now: because of a certificate error, a restarted server could not reconnect."
-	case len(may) == 0 && last == "" && v.isRestartRefusedForStates():
+	case len(may) == 0 && last == "" && v.doesStateCheckBlockRestart():
 		return "Restart no server now: the states must be shown to be equal first."
 	case len(may) == 0 && last == "" && len(idsAt(servers, Unknown)) > 0:
 		return "Restart no server now: writes might stop."
@@ -309,9 +309,9 @@ func (v *view) adviseRestart(servers []Server) string {
 
 // adviseWithoutStatus returns the reason why each server has not reported its status, and what to
 // try next.
-func adviseWithoutStatus(answers []answer) (advice []string) {
+func adviseWithoutStatus(answers []statusAnswer) (advice []string) {
 	for _, a := range answers {
-		why := cause(a.err)
+		why := innermostErrorMessage(a.err)
 		if a.isAlive() {
 			why = "runs, but is of an older version or of hashicorp/raft"
 		} else if errors.Is(a.err, transport.ErrGroupAbsent) {
@@ -319,14 +319,14 @@ func adviseWithoutStatus(answers []answer) (advice []string) {
 		}
 		advice = append(advice, fmt.Sprintf("%s: %s", a.address, why))
 	}
-	if slices.ContainsFunc(answers, func(a answer) bool { _, is := health.IsStarting(a.err); return is }) {
+	if slices.ContainsFunc(answers, func(a statusAnswer) bool { _, is := health.IsStarting(a.err); return is }) {
 		return append(advice, "Wait until the state is loaded, or ask another member.")
 	}
-	if slices.ContainsFunc(answers, func(a answer) bool { return isAboutDates(a.err.Error()) }) {
+	if slices.ContainsFunc(answers, func(a statusAnswer) bool { return isAboutDates(a.err.Error()) }) {
 		return append(advice, datesAdvice)
 	}
-	if i := slices.IndexFunc(answers, func(a answer) bool { return isUntrustedAuthorityError(a.err.Error()) }); i >= 0 {
-		return append(advice, adviseAuthority(raft.ServerID(answers[i].address), describeRaftctlHandshakeError(answers[i].err.Error())))
+	if i := slices.IndexFunc(answers, func(a statusAnswer) bool { return isUntrustedAuthorityError(a.err.Error()) }); i >= 0 {
+		return append(advice, adviseUntrustedAuthority(raft.ServerID(answers[i].address), describeRaftctlHandshakeError(answers[i].err.Error())))
 	}
 	return append(advice, "Check that this is a member's Raft address, not its address for clients. If it is, ask another member.",
 		markCommands("Servers with TLS need `-tls`. With `-group NAME`, a host answers only for a group that it runs."))
@@ -334,7 +334,7 @@ func adviseWithoutStatus(answers []answer) (advice []string) {
 
 // adviseNonmembers returns advice on the servers that were removed from the cluster but are still
 // running.
-func (v *view) adviseNonmembers() (advice []string) {
+func (v *clusterView) adviseNonmembers() (advice []string) {
 	for _, a := range v.nonmembers() {
 		advice = append(advice, fmt.Sprintf("%s at %s is not a member of this cluster: %s, or add it again.", a.status.ID, a.address, stopAt(a.status, "there")))
 	}

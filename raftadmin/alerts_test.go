@@ -213,7 +213,7 @@ func TestManualConditions(t *testing.T) {
 			}
 		}
 		want = append(want, fmt.Sprintf("%v: %s; notice: %t", c, strings.Join(lost, ", "), c.Has(health.Notices)))
-		if descriptions[c] == "" {
+		if conditionDescriptions[c] == "" {
 			t.Errorf("the condition %v has no description", c)
 		}
 	}

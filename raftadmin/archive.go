@@ -33,7 +33,7 @@ func isArchive(path string) bool {
 func (c *command) inspectArchive(path string) (isIntact bool, err error) {
 	meta, err := readArchive(path)
 	if vfs.IsUnreadable(err) {
-		return false, explainUnreadable(err)
+		return false, withUnreadableAdvice(err)
 	} else if err != nil {
 		printLine(c.out, "%s IS DAMAGED: %v", path, err)
 		return false, nil

@@ -98,7 +98,7 @@ func TestAddressesDoNotBreak(t *testing.T) {
 	mux.HandleFunc("/{$}", func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, measureAddresses) })
 	mux.HandleFunc("/cluster", func(w http.ResponseWriter, _ *http.Request) { servePage(w, clusterTemplate, newPage(report)) })
 	mux.HandleFunc("/host", func(w http.ResponseWriter, _ *http.Request) {
-		servePage(w, hostTemplate, hostPage{hostsReport: hosts, Advice: phrasesOf(report.Advice)})
+		servePage(w, hostTemplate, hostPage{hostsReport: hosts, Advice: splitAdvice(report.Advice)})
 	})
 	server := httptest.NewServer(mux)
 	defer server.Close()

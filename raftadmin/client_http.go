@@ -148,11 +148,11 @@ func (c *httpClient) adviseByURL(advice []string) {
 
 // answersIn extracts the servers' answers from the reports of several handlers. No single handler
 // can tell whether all the handlers belong to the same cluster, but the combined answers show it.
-func answersIn(reports []Report) (all []answer) {
-	add := func(a answer) {
+func answersIn(reports []Report) (all []statusAnswer) {
+	add := func(a statusAnswer) {
 		// Each handler has already waited for the servers' answers to agree.
 		a.askedAfter = statusTimeout
-		i := slices.IndexFunc(all, func(b answer) bool {
+		i := slices.IndexFunc(all, func(b statusAnswer) bool {
 			if a.status == nil || b.status == nil {
 				return false
 			}
@@ -169,15 +169,15 @@ func answersIn(reports []Report) (all []answer) {
 		isOfStranger := false
 		for _, s := range r.Strangers {
 			if s.Status != nil {
-				add(answer{address: s.Address, status: s.Status, isNamed: s.Named})
+				add(statusAnswer{address: s.Address, status: s.Status, isNamed: s.Named})
 				isOfStranger = isOfStranger || s.Named
 			}
 		}
 		for _, s := range r.Servers {
 			if s.Status != nil {
-				add(answer{address: s.Address, status: s.Status, isNamed: !isOfStranger})
+				add(statusAnswer{address: s.Address, status: s.Status, isNamed: !isOfStranger})
 			} else {
-				add(answer{address: s.Address, err: errors.New(s.Error)})
+				add(statusAnswer{address: s.Address, err: errors.New(s.Error)})
 			}
 		}
 	}

@@ -27,10 +27,10 @@ const (
 
 // compare runs raftctl compare. The exit status is 1 if states differ or a member was not compared.
 func (c *command) compare(name string, args []string) (exit int, err error) {
-	f := c.flagsOf(name)
+	f := c.newFlagSet(name)
 	opts := clientFlags(f)
 	timeout := f.Duration("timeout", compareTimeout, "how long a cluster or group may take; slower members count as not compared")
-	if err := parse(f, args); err != nil {
+	if err := parseFlags(f, args); err != nil {
 		return 2, err
 	}
 	if *timeout <= 0 {
@@ -98,7 +98,7 @@ func (c *command) compareGroups(client client, r *hostsReport, timeout time.Dura
 	for _, name := range sortedKeys(findings) {
 		printLine(c.out, "%s: %s", shellQuote(name), strings.Join(findings[name], " "))
 	}
-	printLine(c.out, "All members have the same state in %d of %s.", len(names)-len(findings)-len(failures), countGroups(len(names)))
+	printLine(c.out, "All members have the same state in %d of %s.", len(names)-len(findings)-len(failures), formatGroupCount(len(names)))
 	return min(1, len(findings)), errors.Join(c.reportFailures(failures), r.checkComplete())
 }
 

@@ -32,13 +32,13 @@ func (h *Handler) ready(w http.ResponseWriter, r *http.Request) {
 // leader's commit index may lag until that leader has committed an entry of its own term.
 func checkReady(ctx context.Context, r *raft.Raft) error {
 	own := r.Status()
-	if err := checkServes(&own, shownByRead|health.Staging); err != nil {
+	if err := checkCanServe(&own, shownByRead|health.Staging); err != nil {
 		return err
 	}
 	index, err := r.ReadIndex(ctx)
 	if err == nil { // a server learns that it is Staging only while it catches up
 		own = r.Status()
-		return checkServes(&own, shownByRead)
+		return checkCanServe(&own, shownByRead)
 	}
 	// The leader or the transport does not support forwarding.
 	if errors.Is(err, raft.ErrNotLeader) {
@@ -60,10 +60,10 @@ func checkReady(ctx context.Context, r *raft.Raft) error {
 // shownByRead are the conditions whose effect on clients the read of checkReady measures directly.
 const shownByRead = health.OfFSM | health.DiskHangs | health.CannotForward | health.NoMajority
 
-// checkServes returns an error if a server's conditions, other than the ignored ones, keep it from
-// serving clients. That includes a server that is not a voter yet: an orchestrator would count on
-// its vote, and might stop another server.
-func checkServes(own *raft.Status, ignored health.Conditions) error {
+// checkCanServe returns an error if a server's conditions, other than the ignored ones, keep it
+// from serving clients. That includes a server that is not a voter yet: an orchestrator would count
+// on its vote, and might stop another server.
+func checkCanServe(own *raft.Status, ignored health.Conditions) error {
 	d := diagnoseOwnStatus(own)
 	switch c := (d.conditions() &^ ignored).Against(health.Serve).Worst(); {
 	case c == 0:

@@ -68,7 +68,7 @@ func (h *HostHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "status":
 		serveJSON(w, h.Host.Status())
 	case "ready":
-		h.ready(w)
+		h.serveReadiness(w)
 	case "metrics":
 		status := h.Host.Status()
 		serveMetrics(w, hostMetricsText(&status, faultsOf(h.Host)))

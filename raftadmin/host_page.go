@@ -6,7 +6,7 @@ import "github.com/hashicorp/raft"
 type hostPage struct {
 	*hostsReport
 	ID       raft.ServerID
-	Advice   [][]phrase
+	Advice   [][]adviceSegment
 	Lists    []groupList
 	Releases string
 }
@@ -27,7 +27,7 @@ type link struct{ Name, Path string }
 const maxLinks = 200
 
 func (h *HostHandler) newPage(r *hostsReport) hostPage {
-	p := hostPage{hostsReport: r, ID: h.Host.Status().ID, Advice: phrasesOf(r.Advice), Releases: r.releases().String()}
+	p := hostPage{hostsReport: r, ID: h.Host.Status().ID, Advice: splitAdvice(r.Advice), Releases: r.collectReleases().String()}
 	troubles := r.troubles()
 	for _, t := range troubles[:min(maxTroubles, len(troubles))] {
 		p.Lists = append(p.Lists, h.newList(t.summary, t.groups))

@@ -11,9 +11,9 @@ import (
 	"github.com/hashicorp/raft/raftgroups"
 )
 
-// ready answers a readiness probe: with 200 if the host can serve clients, and else with 503 and
-// the reason.
-func (h *HostHandler) ready(w http.ResponseWriter) {
+// serveReadiness answers a readiness probe: with 200 if the host can serve clients, and else with
+// 503 and the reason.
+func (h *HostHandler) serveReadiness(w http.ResponseWriter) {
 	if err := checkHostReady(h.Host); err != nil {
 		serveError(w, err, http.StatusServiceUnavailable)
 		return
@@ -36,19 +36,19 @@ func checkHostReady(host *raftgroups.Host) error {
 		return err
 	}
 	var unready []string
-	var first error
+	var firstErr error
 	for _, group := range groups {
 		if err := checkReplicaReady(host, group); err != nil {
 			unready = append(unready, group)
-			if first == nil {
-				first = err
+			if firstErr == nil {
+				firstErr = err
 			}
 		}
 	}
-	if first == nil {
+	if firstErr == nil {
 		return nil
 	}
-	return fmt.Errorf("this host is not ready in %s (%s); in %s, %w", countGroups(len(unready)), listFirstFew(unready), shellQuote(unready[0]), first)
+	return fmt.Errorf("this host is not ready in %s (%s); in %s, %w", formatGroupCount(len(unready)), listFirstFew(unready), shellQuote(unready[0]), firstErr)
 }
 
 // checkReplicaReady returns nil if a host's replica of a group runs, can serve clients, and has the
@@ -58,16 +58,16 @@ func checkReplicaReady(host *raftgroups.Host, group string) error {
 	if node == nil {
 		return errors.New("no server runs on this host")
 	}
-	own := node.Status()
+	ownStatus := node.Status()
 	// Under load, a group's state machines lag on all of its hosts at once. If that made them
-	// unready, none would serve, so checkServes is told to ignore FSMLags.
-	fsmLags := ownProblem(&own, health.FSMLags).Condition != ""
-	if err := checkServes(&own, health.FSMLags); err != nil {
+	// unready, none would serve, so checkCanServe is told to ignore FSMLags.
+	fsmLags := ownProblem(&ownStatus, health.FSMLags).Condition != ""
+	if err := checkCanServe(&ownStatus, health.FSMLags); err != nil {
 		return err
 	}
 	// LeaderCommitIndex is 0 until a leader has sent its commit index.
-	if own.Role != raft.RoleLeader && !fsmLags && (own.LeaderCommitIndex == 0 || own.LeaderCommitIndex > own.LastIndex) {
-		return fmt.Errorf("this server has yet to receive the committed entries of its leader, %s", own.Leader.ID)
+	if ownStatus.Role != raft.RoleLeader && !fsmLags && (ownStatus.LeaderCommitIndex == 0 || ownStatus.LeaderCommitIndex > ownStatus.LastIndex) {
+		return fmt.Errorf("this server has yet to receive the committed entries of its leader, %s", ownStatus.Leader.ID)
 	}
 	return nil
 }

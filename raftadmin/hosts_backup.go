@@ -57,7 +57,7 @@ func (j *archiveJob) backUpHosts(ctx context.Context) error {
 		return err
 	})
 	endProgress()
-	printLine(j.out, "%s has the backups of %d of %s.", j.path, len(groups)-len(failures), countGroups(len(groups)))
+	printLine(j.out, "%s has the backups of %d of %s.", j.path, len(groups)-len(failures), formatGroupCount(len(groups)))
 	return errors.Join(j.reportFailures(failures), j.hosts.checkComplete())
 }
 
@@ -87,9 +87,9 @@ func (j *archiveJob) restoreHosts(isConfirmed bool) (exit int, err error) {
 	}
 	done, err := len(archives)-len(failures), j.reportFailures(failures)
 	if !isConfirmed {
-		return 2, errors.Join(err, fmt.Errorf("nothing was changed yet: %s would replace the state of %s. %s", j.path, countGroups(done), confirmRestore))
+		return 2, errors.Join(err, fmt.Errorf("nothing was changed yet: %s would replace the state of %s. %s", j.path, formatGroupCount(done), confirmRestore))
 	}
-	printLine(j.out, "Restored %d of %s.", done, countGroups(len(archives)))
+	printLine(j.out, "Restored %d of %s.", done, formatGroupCount(len(archives)))
 	return exit, err
 }
 
@@ -101,7 +101,7 @@ func (j *archiveJob) checkGroup(group, path string) (meta backupMeta, err error)
 		return meta, errors.New("no host that answers has this group: create the group, then restore it")
 	}
 	if meta, err = readArchive(path); vfs.IsUnreadable(err) {
-		return meta, explainUnreadable(err)
+		return meta, withUnreadableAdvice(err)
 	} else if err != nil {
 		return meta, fmt.Errorf("%s is damaged: %w", path, err)
 	}

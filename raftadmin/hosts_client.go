@@ -168,7 +168,7 @@ func (c *httpClient) fetchHosts(handler *url.URL) (*hostsReport, error) {
 	defer cancel()
 	r := new(hostsReport)
 	if err := c.fetch(ctx, handler.JoinPath("hosts"), r); hasStatusCode(err, http.StatusNotFound) {
-		return nil, lineErrorf("the host at %s is too old for commands on whole hosts: upgrade it, or use -group NAME", handler.Redacted())
+		return nil, printableErrorf("the host at %s is too old for commands on whole hosts: upgrade it, or use -group NAME", handler.Redacted())
 	} else if err != nil {
 		return nil, err
 	}
@@ -192,7 +192,7 @@ func (c *httpClient) hostOf(g *groupVerdict) (hostURL, error) {
 		i = slices.IndexFunc(c.hostURLs, func(h hostURL) bool { m := g.member(h.id); return m != nil && m.Runs && m.Voter })
 	}
 	if i < 0 {
-		return hostURL{}, lineErrorf("no host that you have named runs this group as a voter: add the URL of %s", g.Leader)
+		return hostURL{}, printableErrorf("no host that you have named runs this group as a voter: add the URL of %s", g.Leader)
 	}
 	return c.hostURLs[i], nil
 }

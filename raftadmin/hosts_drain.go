@@ -13,10 +13,10 @@ import (
 
 // drain runs raftctl drain.
 func (c *command) drain(name string, args []string) (exit int, err error) {
-	f := c.flagsOf(name)
+	f := c.newFlagSet(name)
 	opts := clientFlags(f)
 	undo := f.Bool("undo", false, "let the host lead again")
-	if err := parse(f, args); err != nil {
+	if err := parseFlags(f, args); err != nil {
 		return 2, err
 	}
 	if f.NArg() < 2 {
@@ -32,7 +32,7 @@ func (c *command) drain(name string, args []string) (exit int, err error) {
 		return 2, err
 	}
 	if !h.hasAnswered() {
-		return 2, lineErrorf("%s does not answer: %s", h.ID, h.Error)
+		return 2, printableErrorf("%s does not answer: %s", h.ID, h.Error)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), drainPatience)
 	defer cancel()
@@ -51,7 +51,7 @@ func (c *command) drain(name string, args []string) (exit int, err error) {
 // ends with the text in `instead`, which tells the operator which command to use.
 func connectToHosts(opts *options, servers []string, instead string) (client, *hostsReport, error) {
 	if opts.hasGroup {
-		return nil, nil, lineErrorf("this command is for whole hosts, and does not accept -group: %s", instead)
+		return nil, nil, printableErrorf("this command is for whole hosts, and does not accept -group: %s", instead)
 	}
 	client, err := newClient(opts, servers)
 	if err != nil {
@@ -66,7 +66,7 @@ func connectToHosts(opts *options, servers []string, instead string) (client, *h
 	case len(single.Servers) == 0:
 		err = errors.New("no host answers: raftctl status says why")
 	default:
-		err = lineErrorf("this command is for hosts of many groups, but the servers form a single cluster: %s", instead)
+		err = printableErrorf("this command is for hosts of many groups, but the servers form a single cluster: %s", instead)
 	}
 	if err != nil {
 		client.close()
@@ -89,7 +89,7 @@ func (c *command) awaitDrained(client client, id raft.ServerID) error {
 			return err
 		}
 		if h := r.host(id); h == nil || !h.Draining {
-			return lineErrorf("%s has stopped or restarted, or its drain was undone: see raftctl status", id)
+			return printableErrorf("%s has stopped or restarted, or its drain was undone: see raftctl status", id)
 		}
 		led, canMove := r.ledBy(id)
 		if len(led) == 0 {
@@ -98,10 +98,10 @@ func (c *command) awaitDrained(client client, id raft.ServerID) error {
 		}
 		if fewest < 0 || len(led) < fewest {
 			fewest, moved = len(led), time.Now()
-			printLine(c.errors, "%s still leads %s", id, countGroups(len(led)))
+			printLine(c.errors, "%s still leads %s", id, formatGroupCount(len(led)))
 		}
 		if !canMove || time.Since(moved) > drainPatience {
-			return lineErrorf("%s stays drained, but no other voter has taken over the leadership of %s: %s", id, countGroups(len(led)), listFirstFew(led))
+			return printableErrorf("%s stays drained, but no other voter has taken over the leadership of %s: %s", id, formatGroupCount(len(led)), listFirstFew(led))
 		}
 		time.Sleep(refreshInterval)
 	}

@@ -35,7 +35,7 @@ func (c *command) forEach(groups []string, atOnce int, do func(group string) err
 			}
 			if done++; done == len(groups) || time.Since(printed) >= progressInterval {
 				printed = time.Now()
-				printLine(c.errors, "%d of %s done, %d failed", done, countGroups(len(groups)), len(failures))
+				printLine(c.errors, "%d of %s done, %d failed", done, formatGroupCount(len(groups)), len(failures))
 			}
 		})
 	}
@@ -50,7 +50,7 @@ func (c *command) reportFailures(failures map[string]error) error {
 		fmt.Fprintf(c.errors, "group %s: %s\n", shellQuote(group), indented(failures[group]))
 	}
 	if len(failures) > 0 {
-		return fmt.Errorf("%s failed: see above", countGroups(len(failures)))
+		return fmt.Errorf("%s failed: see above", formatGroupCount(len(failures)))
 	}
 	return nil
 }

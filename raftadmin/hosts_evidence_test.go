@@ -37,10 +37,10 @@ func TestFleetKeepsNamesakesApart(t *testing.T) {
 	onBothRoutes(t, func(f *virtualFleet) {
 		f.found("g", "abc")
 		f.found("g", "def")
-		expectRefusal(f.T, f.backUp("abcdef", ""), belongsToOtherCluster)
-		expectRefusal(f.T, f.report("abcdef").mayRestart("d"), belongsToOtherCluster)
+		expectRefusal(f.T, f.backUp("abcdef", ""), otherClusterText)
+		expectRefusal(f.T, f.report("abcdef").checkMayRestart("d"), otherClusterText)
 		f.found("bridge", "bcd")
-		expectRefusal(f.T, f.backUp("abcdef", ""), belongsToOtherCluster)
+		expectRefusal(f.T, f.backUp("abcdef", ""), otherClusterText)
 	})
 }
 
@@ -52,7 +52,7 @@ func TestFleetWithSilentHosts(t *testing.T) {
 		time.Sleep(usualHostRestart + time.Minute)
 		must(f.T, f.backUp("dabcef", "abcef"))
 		r := f.report("dabcef")
-		expectRefusal(f.T, r.mayRestart("e"), "west", "Start d again")
+		expectRefusal(f.T, r.checkMayRestart("e"), "west", "Start d again")
 		if !strings.Contains(fmt.Sprint(r.Advice), "raftctl remove") {
 			f.Errorf("d has been dead for long, and the advice is %q", r.Advice)
 		}
@@ -77,9 +77,9 @@ func TestFleetMayRestartWhereAGroupHasHalted(t *testing.T) {
 			must(f.T, err)
 		}
 		time.Sleep(time.Minute)
-		expectRefusal(f.T, f.report("abc").mayRestart("a"), "has stopped on b and c", "restart there first")
+		expectRefusal(f.T, f.report("abc").checkMayRestart("a"), "has stopped on b and c", "restart there first")
 		for _, id := range []string{"b", "c", "a"} {
-			must(f.T, f.report("abc").mayRestart(raft.ServerID(id)))
+			must(f.T, f.report("abc").checkMayRestart(raft.ServerID(id)))
 			f.stop(id)
 			f.start(id)
 			time.Sleep(time.Minute)

@@ -49,7 +49,7 @@ func (r *hostsReport) adviseLostLogFile(h *hostVerdict) string {
 		if s != nil {
 			cause = cmp.Or(cause, s.lostLogFileError())
 		}
-		if g.Health == Stopped || s != nil && s.Status != nil && !strings.Contains(s.RestartRefusal, othersHaveData) {
+		if g.Health == Stopped || s != nil && s.Status != nil && !strings.Contains(s.RestartRefusal, othersHaveDataText) {
 			dependent = append(dependent, g.Name)
 		}
 	}
@@ -97,7 +97,7 @@ func (h *hostVerdict) hasFailedIn(g *groupVerdict) bool {
 // unwell the group is: the restart is the remedy, and the group can spare the host.
 func (h *hostVerdict) canMendByRestart(g *groupVerdict) bool {
 	m := g.member(h.ID)
-	return len(h.Failed) > 0 && (m == nil || !m.Runs || strings.Contains(m.RestartRefusal, stoppedWithData))
+	return len(h.Failed) > 0 && (m == nil || !m.Runs || strings.Contains(m.RestartRefusal, stoppedWithDataText))
 }
 
 // stepFor returns what to do about a group that forbids a restart because it does not run on hosts

@@ -23,7 +23,7 @@ func (f *virtualFleet) expectOneMayRestart(ids string) {
 	r := f.report(ids)
 	var refusals []error
 	for _, id := range spell("%c", ids) {
-		err := r.mayRestart(raft.ServerID(id))
+		err := r.checkMayRestart(raft.ServerID(id))
 		if err == nil {
 			return
 		}
@@ -85,7 +85,7 @@ func TestHostGateEndsAHealthyRolloutQuietly(t *testing.T) {
 			start := time.Now()
 			for ; ; time.Sleep(2 * time.Second) {
 				r := f.report("abcde")
-				err := r.mayRestart(raft.ServerID(id))
+				err := r.checkMayRestart(raft.ServerID(id))
 				if err == nil {
 					break
 				}

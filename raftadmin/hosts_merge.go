@@ -20,7 +20,7 @@ func (r *hostsReport) includesReportOf(host hostURL) bool {
 	// If a group mentions another cluster, the host may belong to that one. Only its own report
 	// would list that as a conflict.
 	return !slices.ContainsFunc(r.Groups, func(g groupVerdict) bool {
-		return strings.Contains(g.Summary, belongsToOtherCluster) || strings.Contains(g.Summary, "not part of this cluster")
+		return strings.Contains(g.Summary, otherClusterText) || strings.Contains(g.Summary, "not part of this cluster")
 	})
 }
 
@@ -79,7 +79,7 @@ func (r *hostsReport) mergeGroups(groups []groupVerdict) {
 			added = append(added, g)
 		case existing.Conflict != "":
 		case g.isOtherClusterThan(existing):
-			existing.Conflict = fmt.Sprintf("the group of this name on %s %s than that on %s", g.memberNames(), belongsToOtherCluster, existing.memberNames())
+			existing.Conflict = fmt.Sprintf("the group of this name on %s %s than that on %s", g.memberNames(), otherClusterText, existing.memberNames())
 			existing.Summary = "Name the hosts of one cluster at a time: " + existing.Conflict + "."
 			if g.Health == Stopped {
 				existing.Health = Stopped

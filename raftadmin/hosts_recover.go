@@ -77,14 +77,14 @@ func readCopies(dirs []string) (map[string][]recovery, error) {
 	copies := map[string][]recovery{}
 	for _, dir := range dirs {
 		if !isHostDir(dir) {
-			return nil, cmp.Or(explainUnreadable(checkReadable(dir)), lineErrorf("%s is not the directory of a host: name only directories of hosts", dir))
+			return nil, cmp.Or(withUnreadableAdvice(checkReadable(dir)), printableErrorf("%s is not the directory of a host: name only directories of hosts", dir))
 		}
 		host, groups, err := confirmHost(dir)
 		if err != nil {
 			return nil, err
 		}
 		if host.isDamaged() && len(groups) == 0 {
-			return nil, lineErrorf("the log in %s can't be read: %s. Keep that directory, and name only the others", dir, host.problems[0])
+			return nil, printableErrorf("the log in %s can't be read: %s. Keep that directory, and name only the others", dir, host.problems[0])
 		}
 		for _, g := range groups {
 			copies[g.group] = append(copies[g.group], recovery{inspection: g, path: dir})
@@ -151,11 +151,11 @@ func (c *command) describePlan(p *hostsRecovery, dirs []string) {
 	}
 	if p.skipped > 0 {
 		printLine(c.out, "Skipping %s in which most voters have their data: such groups need no recovery. "+
-			"If the directories are copies from different moments, such as images of volumes, pass -newest.", countGroups(p.skipped))
+			"If the directories are copies from different moments, such as images of volumes, pass -newest.", formatGroupCount(p.skipped))
 	}
 	for _, dir := range dirs {
 		if groups := p.groupsIn(dir); len(groups) > 0 {
-			printLine(c.out, "%s has the most complete log in %s: %s. Writes that only the lost hosts had are lost, even if they were acknowledged.", dir, countGroups(len(groups)), listFirstFew(groups))
+			printLine(c.out, "%s has the most complete log in %s: %s. Writes that only the lost hosts had are lost, even if they were acknowledged.", dir, formatGroupCount(len(groups)), listFirstFew(groups))
 		}
 	}
 }
@@ -201,7 +201,7 @@ func (c *command) carryOut(p *hostsRecovery, opts *options) (err error) {
 		}
 		log, err := sharedlog.Open(layout.SharedLog(r.path), sharedlog.Options{})
 		if vfs.IsUnreadable(err) {
-			return fmt.Errorf("nothing was changed: %w", explainUnreadable(err))
+			return fmt.Errorf("nothing was changed: %w", withUnreadableAdvice(err))
 		} else if err != nil {
 			return fmt.Errorf("nothing was changed: if a host is still running on %s, stop that host: %w", r.path, err)
 		}
@@ -221,7 +221,7 @@ func (c *command) carryOut(p *hostsRecovery, opts *options) (err error) {
 	maps.Copy(p.failures, failures)
 	if n := len(p.chosen) - len(failures); n > 0 {
 		printLine(c.out, "Recovered %s: in each, the host with the most complete log becomes the only member at its next start. "+
-			"Start the survivors on their own directories. A lost host may return only on a new directory; keep its old directory.", countGroups(n))
+			"Start the survivors on their own directories. A lost host may return only on a new directory; keep its old directory.", formatGroupCount(n))
 	}
 	return nil
 }

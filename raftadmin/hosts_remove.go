@@ -35,10 +35,10 @@ func (c *command) removeHost(client client, id raft.ServerID, isConfirmed bool) 
 		return err
 	}
 	if !isConfirmed {
-		return lineErrorf("nothing was changed yet: %s is a member of %s, and leads %d of them. %s Drain the host first if it leads any. "+
-			"Add -yes to remove it from all groups, or -group NAME to remove it from one", id, countGroups(h.Groups), h.Leading, r.forecastRemoval(id))
+		return printableErrorf("nothing was changed yet: %s is a member of %s, and leads %d of them. %s Drain the host first if it leads any. "+
+			"Add -yes to remove it from all groups, or -group NAME to remove it from one", id, formatGroupCount(h.Groups), h.Leading, r.describeRiskAfterRemoval(id))
 	}
-	printLine(c.out, "%s", r.forecastRemoval(id))
+	printLine(c.out, "%s", r.describeRiskAfterRemoval(id))
 	failures := c.removeFrom(client, r, id)
 	if len(failures) > 0 {
 		if again, err := client.hosts(); err == nil && len(again.Hosts) > 0 {

@@ -169,7 +169,7 @@ func collectHosts(ctx context.Context, call hostcall.Caller, named []raft.Server
 		asked = slices.Concat(named, joins)
 		hosts = surveyInTime(ctx, withoutSilent(call, hosts), asked)
 	}
-	names, groups := sortedNames(hostcall.Groups(hosts)), map[string][]answer{}
+	names, groups := sortedNames(hostcall.Groups(hosts)), map[string][]statusAnswer{}
 	for _, name := range names {
 		groups[name] = answersOn(name, hosts, named)
 	}
@@ -177,7 +177,7 @@ func collectHosts(ctx context.Context, call hostcall.Caller, named []raft.Server
 	defer cancel()
 	unsettled := slices.Clone(names)
 	for range maxRefreshes {
-		unsettled = slices.DeleteFunc(unsettled, func(name string) bool { return newView(groups[name], time.Now()).isSettled() })
+		unsettled = slices.DeleteFunc(unsettled, func(name string) bool { return newClusterView(groups[name], time.Now()).isSettled() })
 		if len(unsettled) == 0 {
 			break
 		}
@@ -259,10 +259,10 @@ func errorAt(hosts []hostcall.Answer, address raft.ServerAddress) error {
 var errNotRunning = errors.New("the group does not run on that host")
 
 // answersOn returns what each host has said about one group.
-func answersOn(group string, hosts []hostcall.Answer, named []raft.ServerAddress) (answers []answer) {
+func answersOn(group string, hosts []hostcall.Answer, named []raft.ServerAddress) (answers []statusAnswer) {
 	for i := range hosts {
 		h := &hosts[i]
-		a := answer{address: h.Asked, err: cmp.Or(h.Err, errNotRunning), isNamed: slices.Contains(named, h.Asked)}
+		a := statusAnswer{address: h.Asked, err: cmp.Or(h.Err, errNotRunning), isNamed: slices.Contains(named, h.Asked)}
 		if r := h.Find(group); r != nil && r.Status != nil {
 			a.status, a.err = r.Status, nil
 		} else if r != nil && r.Opening != nil {
@@ -278,10 +278,10 @@ func answersOn(group string, hosts []hostcall.Answer, named []raft.ServerAddress
 }
 
 // judgeGroup rates one group by the hosts' answers about it.
-func judgeGroup(name string, answers []answer, now time.Time) groupVerdict {
+func judgeGroup(name string, answers []statusAnswer, now time.Time) groupVerdict {
 	r := judge(answers, now)
 	g := groupVerdict{Name: name, Path: groupPath(name), Health: r.Health, Summary: r.Summary, Conflict: r.Conflict, Cluster: r.Cluster, Doubt: r.doubt, report: r}
-	if !slices.ContainsFunc(answers, func(a answer) bool { return a.status != nil }) {
+	if !slices.ContainsFunc(answers, func(a statusAnswer) bool { return a.status != nil }) {
 		g.Summary = "The group is stored, but does not run on any host that answers."
 	}
 	if leader := r.leader(); leader != nil {
@@ -312,7 +312,7 @@ func (r *hostsReport) addHosts(answers []hostcall.Answer) {
 	}
 	for i := range r.Hosts {
 		if h := &r.Hosts[i]; h.Level == Good && h.troubled > 0 {
-			h.Level, h.State = Warning, "needs attention in "+countGroups(h.troubled)+"; in "+h.worst
+			h.Level, h.State = Warning, "needs attention in "+formatGroupCount(h.troubled)+"; in "+h.worst
 		}
 	}
 	slices.SortFunc(r.Hosts, func(a, b hostVerdict) int { return compareNatural(a.ID, b.ID) })
@@ -387,7 +387,7 @@ func answeringHost(a *hostcall.Answer, all []hostcall.Answer) hostVerdict {
 func silentHost(s *Server, err error) hostVerdict {
 	h := hostVerdict{ID: s.ID, Address: s.Address, Level: Bad, Error: "another host has its address"}
 	if err != nil {
-		h.Error, h.hasBadDates = cause(err), isAboutDates(err.Error())
+		h.Error, h.hasBadDates = innermostErrorMessage(err), isAboutDates(err.Error())
 	}
 	h.State = "does not answer: " + h.Error
 	if errors.Is(err, hostcall.ErrTooOld) {
@@ -405,11 +405,11 @@ func judgeHost(s *raftgroups.Status) (Level, string) {
 	case space != nil && space.Full:
 		return Bad, "its disk is full"
 	case len(s.Damaged) > 0:
-		return Bad, "its data is damaged in " + countGroups(len(s.Damaged))
+		return Bad, "its data is damaged in " + formatGroupCount(len(s.Damaged))
 	case orNone(s.Certificate).Error != "":
 		return Warning, s.Certificate.Error
 	case len(s.Failed) > 0:
-		return Bad, "has failed in " + countGroups(len(s.Failed))
+		return Bad, "has failed in " + formatGroupCount(len(s.Failed))
 	case s.Disk.Stalled:
 		return Warning, "its disk hangs, or did so within the last minute"
 	case foreign >= 0:
@@ -434,7 +434,7 @@ func (r *hostsReport) summarize(answers []hostcall.Answer) {
 	if len(r.Hosts) == 0 {
 		r.Advice = adviseWithoutHosts(answers)
 	}
-	finishMarkup(r.Advice)
+	convertToBackquotes(r.Advice)
 }
 
 // updateHealthAndSummary sets the report's overall health and its summary.
@@ -455,7 +455,7 @@ func (r *hostsReport) updateHealthAndSummary() {
 	case len(r.Hosts) == 0:
 		r.Health, r.Summary = Stopped, "It is not known whether writes work: no host reports its status."
 	case groups[Stopped] > 0:
-		r.Health, r.Summary = Stopped, fmt.Sprintf("Nothing can be written in %d of %s.", groups[Stopped], countGroups(len(r.Groups)))
+		r.Health, r.Summary = Stopped, fmt.Sprintf("Nothing can be written in %d of %s.", groups[Stopped], formatGroupCount(len(r.Groups)))
 	case len(r.Groups) == 0:
 		r.Summary = "The hosts that answer have no groups."
 	case len(unwell) > 0:
@@ -469,7 +469,7 @@ func (r *hostsReport) updateHealthAndSummary() {
 		r.Summary += " " + joinWithVerb(unwell, "needs", "need") + " attention."
 	}
 	if r.AtRisk > 0 {
-		r.Summary += " One more failure would stop " + countGroups(r.AtRisk) + "."
+		r.Summary += " One more failure would stop " + formatGroupCount(r.AtRisk) + "."
 	}
 }
 

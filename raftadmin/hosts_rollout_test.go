@@ -78,7 +78,7 @@ func TestFaultyRestoreDamagesOneHostOfASparseFleet(t *testing.T) {
 		f.foundWithRows("west", "bce")
 		var damaged []string
 		for _, id := range spell("%c", "abce") {
-			if f.report("abce").mayRestart(raft.ServerID(id)) != nil {
+			if f.report("abce").checkMayRestart(raft.ServerID(id)) != nil {
 				break
 			}
 			f.upgrade(id, rowCounter{losesRows: true})
@@ -106,7 +106,7 @@ func TestFleetAwaitsAHostThatStillOpensItsGroups(t *testing.T) {
 		}()
 		for pause := 100 * time.Millisecond; time.Since(start) < 6*time.Minute; pause = min(2*pause, 20*time.Second) {
 			time.Sleep(pause)
-			if r := f.report("bcdea"); r.mayRestart("b") == nil {
+			if r := f.report("bcdea"); r.checkMayRestart("b") == nil {
 				f.Errorf("after %v, b may restart while a loads its snapshot; a: %q; advice: %q", time.Since(start), r.host("a").State, r.Advice)
 				break
 			}
@@ -211,7 +211,7 @@ func TestGateNamesNoCircleOfRestarts(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		r := f.report("abc")
-		a, b := fmt.Sprint(r.mayRestart("a")), fmt.Sprint(r.mayRestart("b"))
+		a, b := fmt.Sprint(r.checkMayRestart("a")), fmt.Sprint(r.checkMayRestart("b"))
 		if step := []string{"restart there first"}; hasAll(a, step) && hasAll(b, step) {
 			f.Errorf("each host is to restart before the other:\n%s\n%s", a, b)
 		}
@@ -239,7 +239,7 @@ func TestGateStaysShutAfterAFaultyRestoreHasHaltedAReplica(t *testing.T) {
 		_, err := f.machine("a").Open("g", &strictCounter{rowCounter{losesRows: true}})
 		must(f.T, err)
 		time.Sleep(maxRestartTime + time.Minute)
-		if r := f.report("abcde"); r.mayRestart("b") == nil {
+		if r := f.report("abcde"); r.checkMayRestart("b") == nil {
 			f.Errorf("b may restart, although a reports %v", r.host("a").Failed)
 		}
 	})

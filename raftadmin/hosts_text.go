@@ -18,7 +18,7 @@ import (
 
 // This file formats the report on hosts as text, and builds its advice.
 
-func countGroups(n int) string {
+func formatGroupCount(n int) string {
 	if n == 1 {
 		return "1 group"
 	}
@@ -135,7 +135,7 @@ func (r *hostsReport) addressOf(group, fallback string) string {
 // adviseWithoutHosts explains why no host has reported its status.
 func adviseWithoutHosts(answers []hostcall.Answer) (advice []string) {
 	for _, a := range answers {
-		advice = append(advice, fmt.Sprintf("%s: %s", a.Asked, cause(a.Err)))
+		advice = append(advice, fmt.Sprintf("%s: %s", a.Asked, innermostErrorMessage(a.Err)))
 	}
 	if slices.ContainsFunc(answers, func(a hostcall.Answer) bool { return errors.Is(a.Err, hostcall.ErrTooOld) }) {
 		advice = append(advice, "Upgrade the hosts. Until then, ask about one group at a time, with -group NAME.")
@@ -180,7 +180,7 @@ func (r *hostsReport) Write(w io.Writer) error {
 		fmt.Fprintln(&b)
 	}
 	for _, t := range troubles[:min(maxTroubles, len(troubles))] {
-		fmt.Fprintf(&b, "%s (%s): %s\n", countGroups(len(t.groups)), listFirstFew(t.groups), printable.Line(t.summary))
+		fmt.Fprintf(&b, "%s (%s): %s\n", formatGroupCount(len(t.groups)), listFirstFew(t.groups), printable.Line(t.summary))
 	}
 	if len(troubles) > maxTroubles {
 		fmt.Fprintln(&b, "More groups need attention: -json lists all.")

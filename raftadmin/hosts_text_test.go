@@ -14,7 +14,7 @@ func TestAdviceOnAHostWhoseAddressIsTaken(t *testing.T) {
 		{ID: "new", Address: "b:7000", Level: Good, Disk: new(raftgroups.Disk)},
 	}}
 	advice := r.advise()
-	finishMarkup(advice)
+	convertToBackquotes(advice)
 	if got := strings.Join(advice, " "); strings.Contains(got, "Start b") || !strings.Contains(got, "new answers at b:7000, the address of b") ||
 		!strings.Contains(got, "raftctl remove b a:7000") {
 		t.Error(got)

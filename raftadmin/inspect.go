@@ -18,11 +18,11 @@ import (
 // inspect runs raftctl inspect, which verifies and describes servers' directories and backups. The
 // exit status is 1 if any path is damaged and 2 if any can't be read in full.
 func (c *command) inspect(name string, args []string) (exit int, err error) {
-	f := c.flagsOf(name)
+	f := c.newFlagSet(name)
 	var opts options
 	opts.addGroupFlag(f)
 	entries := f.Bool("log", false, "print the entries of the log, too")
-	if err := parse(f, args); err != nil {
+	if err := parseFlags(f, args); err != nil {
 		return 2, err
 	}
 	if f.NArg() == 0 {

@@ -71,7 +71,7 @@ func (l *inspection) compareWithDisk(disk diskComparer, files []string) {
 		case errors.Is(err, vfs.ErrCacheDiffers), vfs.IsBroken(err):
 			l.problems = append(l.problems, name+": "+err.Error())
 		default:
-			l.noteUnchecked("the copy of %s on the disk: %v", name, err)
+			l.recordUnchecked("the copy of %s on the disk: %v", name, err)
 		}
 	}
 	l.isOnlyCacheIntact = wasIntact && l.isDamaged()

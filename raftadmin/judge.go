@@ -15,8 +15,8 @@ import (
 // This file turns the servers' answers into a Report. The verdict, the advice and the exit status
 // of raftctl and of the status page all come from judge.
 
-// answer is the result of asking one server for its status.
-type answer struct {
+// statusAnswer is the result of asking one server for its status.
+type statusAnswer struct {
 	address raft.ServerAddress // the address that was asked
 	status  *raft.Status       // nil if the request failed
 
@@ -34,18 +34,18 @@ type answer struct {
 	// askedAfter, that peer was still alive after the first request was sent.
 	askedAfter time.Duration
 
-	// earlierVotersIndex is the last log index in the server's first answer with the same voters; 0
-	// if this is that answer.
-	earlierVotersIndex uint64
+	// firstIndexWithSameVoters is the last log index in the server's first answer with the same
+	// voters; 0 if this is that answer.
+	firstIndexWithSameVoters uint64
 
 	clock clockReading // zero in a report on hosts, which compares the clocks once for all groups
 }
 
-// view holds the statuses collected from a cluster's servers. It also records which status is the
-// leader's, and which is the most up to date.
-type view struct {
+// clusterView holds the statuses collected from a cluster's servers. It also records which status
+// is the leader's, and which is the most up to date.
+type clusterView struct {
 	now     time.Time
-	answers []answer       // the answers, except those from servers of other clusters
+	answers []statusAnswer // the answers, except those from servers of other clusters
 	others  []*side        // the other clusters that have answered
 	cluster raft.ClusterID // the cluster ID; 0 if no server has reported it
 
@@ -55,9 +55,9 @@ type view struct {
 	// leaderStatus is the leader's status; nil if there is no leader or it has not reported one.
 	leaderStatus *raft.Status
 
-	// lastIndex is the leader's last log index; if the leader's status is missing, the highest last
-	// index of any server.
-	lastIndex uint64
+	// lastLogIndex is the leader's last log index; if the leader's status is missing, the highest
+	// last index of any server.
+	lastLogIndex uint64
 
 	servers []Server // the report's members, once judge has diagnosed them
 }
@@ -65,10 +65,10 @@ type view struct {
 // judge builds a report from the servers' answers. While there is a leader, a server counts as dead
 // only if the leader can't reach it either: a server that is behind a firewall or runs an older
 // version may work perfectly.
-func judge(answers []answer, now time.Time) (r Report) {
-	v := newView(answers, now)
+func judge(answers []statusAnswer, now time.Time) (r Report) {
+	v := newClusterView(answers, now)
 	r = Report{At: now, Cluster: v.cluster}
-	defer func() { finishMarkup(r.Advice) }()
+	defer func() { convertToBackquotes(r.Advice) }()
 	if v.latestStatus == nil {
 		r.Health, r.Summary = Stopped, "It is not known whether writes work: no server reports its status."
 		r.Advice = adviseWithoutStatus(answers)
@@ -105,7 +105,7 @@ func judge(answers []answer, now time.Time) (r Report) {
 		r.doubt = err.Error()
 	}
 	r.Advice = slices.Concat(v.adviseStates(states), v.adviseNonmembers(), adviseSpace(r.Servers), adviseVersions(r.Servers),
-		v.advise(r.Servers, q), adviseCertificates(r.Servers), v.adviseNotices(r.Servers), adviseClocks(v.clocks()))
+		v.advise(r.Servers, q), adviseCertificates(r.Servers), v.adviseNotices(r.Servers), adviseClocks(v.memberClocks()))
 	if !q.isLost() && v.hasLeader() && r.Conflict == "" && r.Group == "" {
 		r.Advice = append(r.Advice, v.adviseRestart(r.Servers))
 	}
@@ -113,15 +113,15 @@ func judge(answers []answer, now time.Time) (r Report) {
 	return r
 }
 
-func newView(answers []answer, now time.Time) *view {
-	v := &view{now: now}
+func newClusterView(answers []statusAnswer, now time.Time) *clusterView {
+	v := &clusterView{now: now}
 	v.answers, v.others = splitByCluster(answers)
 	for _, a := range v.answers {
 		s := a.status
 		if s == nil {
 			continue
 		}
-		v.lastIndex, v.cluster = max(v.lastIndex, s.LastIndex), max(v.cluster, s.Cluster)
+		v.lastLogIndex, v.cluster = max(v.lastLogIndex, s.LastIndex), max(v.cluster, s.Cluster)
 		if s.Role == raft.RoleLeader && (v.leaderStatus == nil || s.Term > v.leaderStatus.Term) {
 			v.leaderStatus = s
 		}
@@ -133,7 +133,7 @@ func newView(answers []answer, now time.Time) *view {
 		v.leaderStatus = nil // a deposed leader that has not noticed yet
 	}
 	if v.leaderStatus != nil {
-		v.latestStatus, v.lastIndex = v.leaderStatus, v.leaderStatus.LastIndex
+		v.latestStatus, v.lastLogIndex = v.leaderStatus, v.leaderStatus.LastIndex
 	}
 	return v
 }
@@ -152,16 +152,16 @@ func isNewer(a, b *raft.Status) bool {
 // hasLeader reports whether the cluster has a live leader: the leader has answered, if only with a
 // certificate that was refused, or a follower has heard from the leader while the statuses were
 // being collected.
-func (v *view) hasLeader() bool {
+func (v *clusterView) hasLeader() bool {
 	l := v.latestStatus.Leader
 	if v.leaderStatus != nil || l.ID == "" {
 		return v.leaderStatus != nil
 	}
-	a := v.answerOf(l.ID, l.Address)
+	a := v.statusAnswerOf(l.ID, l.Address)
 	if _, isStarting := health.IsStarting(a.err); isStarting || a.status != nil && a.status.Term >= l.Term {
 		return false // the leader has stepped down, and its followers have not noticed yet
 	}
-	return a.isAlive() || attest.IsRefusal(a.err.Error()) || slices.ContainsFunc(v.answers, func(a answer) bool {
+	return a.isAlive() || attest.IsRefusal(a.err.Error()) || slices.ContainsFunc(v.answers, func(a statusAnswer) bool {
 		return a.status != nil && a.status.Leader.ID == l.ID && a.status.LastContact.Duration < a.askedAfter
 	})
 }
@@ -171,12 +171,12 @@ func (v *view) hasLeader() bool {
 // other servers notice. isSettled is also false if there is a second leader, if the leader still
 // probes a follower, if a server has just begun to replay its log, or if the configurations differ.
 // These are normal for a moment, so the caller asks the servers again before it reports a problem.
-func (v *view) isSettled() bool {
-	if slices.ContainsFunc(v.answers, func(a answer) bool {
+func (v *clusterView) isSettled() bool {
+	if slices.ContainsFunc(v.answers, func(a statusAnswer) bool {
 		if a.status == nil {
 			return false
 		}
-		return v.isRival(a.status) || v.hasDuplicateID(a) || beginsReplay(a.status) || v.listsOtherVotersEarly(a)
+		return v.isRival(a.status) || v.hasDuplicateID(a) || beginsReplay(a.status) || v.listsDifferentVotersEarly(a)
 	}) {
 		return false
 	}
@@ -184,7 +184,7 @@ func (v *view) isSettled() bool {
 		return v.latestStatus == nil || len(v.latestStatus.Members) == 0 || v.hasLeader()
 	}
 	return !slices.ContainsFunc(v.leaderStatus.Members, func(m raft.Member) bool {
-		return v.mayHaveDiedUnnoticed(m.Replication, v.answerOf(m.ID, m.Address)) || isProbing(m.Replication)
+		return v.mayHaveDiedUnnoticed(m.Replication, v.statusAnswerOf(m.ID, m.Address)) || isProbing(m.Replication)
 	})
 }
 
@@ -198,29 +198,29 @@ func beginsReplay(s *raft.Status) bool {
 // is the case if the leader still considers the member reachable, although nobody has heard from
 // the member since the collection of statuses began. r is the leader's view of the member, or nil.
 // a is the result of asking the member for its status.
-func (v *view) mayHaveDiedUnnoticed(r *raft.Replication, a answer) bool {
+func (v *clusterView) mayHaveDiedUnnoticed(r *raft.Replication, a statusAnswer) bool {
 	if r == nil || r.Phase == phaseUnreachable || a.isAlive() {
 		return false
 	}
-	return r.Match == 0 || r.LastContact.Duration >= v.answerOf(v.latestStatus.ID, v.latestStatus.Address).askedAfter
+	return r.Match == 0 || r.LastContact.Duration >= v.statusAnswerOf(v.latestStatus.ID, v.latestStatus.Address).askedAfter
 }
 
 // nonmembers returns the answers of servers that were removed from the cluster and still run.
-func (v *view) nonmembers() []answer {
-	return slices.DeleteFunc(slices.Clone(v.answers), func(a answer) bool {
+func (v *clusterView) nonmembers() []statusAnswer {
+	return slices.DeleteFunc(slices.Clone(v.answers), func(a statusAnswer) bool {
 		s := a.status
 		hasLog := s != nil && s.LastIndex > 0
 		return !hasLog || v.member(s.ID) != nil || !v.wasRemoved(s) || v.isRival(s)
 	})
 }
 
-// answerOf returns the result of the status request to the member with the given ID. If the member
-// has reported no status, the result's error gives the reason. For example, a different server may
-// have answered at the member's address.
-func (v *view) answerOf(id raft.ServerID, address raft.ServerAddress) answer {
-	found := answer{address: address, err: errNotAsked}
+// statusAnswerOf returns the result of the status request to the member with the given ID. If the
+// member has reported no status, the result's error gives the reason. For example, a different
+// server may have answered at the member's address.
+func (v *clusterView) statusAnswerOf(id raft.ServerID, address raft.ServerAddress) statusAnswer {
+	found := statusAnswer{address: address, err: errNotAsked}
 	if v.otherClusterAt(address) != nil {
-		found.err = errors.New("the server there " + belongsToOtherCluster)
+		found.err = errors.New("the server there " + otherClusterText)
 	}
 	for _, a := range v.answers {
 		switch {
@@ -239,7 +239,9 @@ func (v *view) answerOf(id raft.ServerID, address raft.ServerAddress) answer {
 var errNotAsked = errors.New("the server was not asked")
 
 // isAlive reports whether the server has answered, even if only by rejecting the request.
-func (a answer) isAlive() bool { return a.status != nil || errors.Is(a.err, errors.ErrUnsupported) }
+func (a statusAnswer) isAlive() bool {
+	return a.status != nil || errors.Is(a.err, errors.ErrUnsupported)
+}
 
 // These constants are values of raft.Replication.Phase.
 const (
@@ -263,7 +265,7 @@ func (s *Server) lacksSpace() bool {
 func (s *Server) isFull() bool { return s.conditions.Has(health.DiskFull) }
 
 // hasLostData reports whether a voter has lost its data, and there is no leader to resend the data.
-func (s *Server) hasLostData() bool { return s.State == stateLostData }
+func (s *Server) hasLostData() bool { return s.State == lostDataText }
 
 // quorum holds the number of voters, the size of a majority, and how many voters are active or in
 // an unknown state.
@@ -296,7 +298,7 @@ func quorumOf(servers []Server) (q quorum) {
 
 // describeLeader returns a sentence that names the leader and the reason for the last change of
 // leadership.
-func (v *view) describeLeader() string {
+func (v *clusterView) describeLeader() string {
 	l := v.latestStatus.Leader
 	since := ""
 	if !l.Since.IsZero() {
@@ -317,7 +319,7 @@ func (v *view) describeLeader() string {
 
 // summarize returns the overall health of the cluster, and one or two sentences on whether writes
 // work.
-func (v *view) summarize(servers []Server, q quorum) (Health, string) {
+func (v *clusterView) summarize(servers []Server, q quorum) (Health, string) {
 	var out, trouble, full []string
 	for _, s := range servers {
 		if s.Level == Bad && !s.acknowledgesInTime() {
@@ -372,7 +374,7 @@ func (v *view) summarize(servers []Server, q quorum) (Health, string) {
 }
 
 // onlyLags reports whether a member takes entries steadily, but fewer than the leader appends.
-func (v *view) onlyLags(s *Server) bool {
+func (v *clusterView) onlyLags(s *Server) bool {
 	r := v.member(s.ID).Replication
 	return releaseListsProblems(v.leaderStatus) && s.conditions.Against(health.KeepUp) == health.CatchingUp && r != nil && r.Phase == phaseStreaming
 }
@@ -380,7 +382,7 @@ func (v *view) onlyLags(s *Server) bool {
 // usesReserve reports whether writes succeed in time only because voters with a full disk store
 // them in their reserve. A leader accepts commands while the other voters that acknowledge entries
 // at all are a majority, and then commits with the fastest voters (R35).
-func (v *view) usesReserve(servers []Server, q quorum) bool {
+func (v *clusterView) usesReserve(servers []Server, q quorum) bool {
 	withSpace, inTime := q.unknown, q.unknown
 	for _, s := range servers {
 		if s.ID == v.latestStatus.Leader.ID && s.isFull() {

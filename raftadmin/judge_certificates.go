@@ -38,7 +38,7 @@ func orNone(c *raft.Certificate) raft.Certificate {
 // certificateAt returns what is known about a member's certificate. A server checks its certificate
 // against its own authorities, so a failed handshake of another server, or of raftctl, may say
 // more.
-func (v *view) certificateAt(m raft.Member, a answer) raft.Certificate {
+func (v *clusterView) certificateAt(m raft.Member, a statusAnswer) raft.Certificate {
 	c := certificateOf(a.status)
 	if c.Error != "" {
 		return c
@@ -65,7 +65,7 @@ func (v *view) certificateAt(m raft.Member, a answer) raft.Certificate {
 		}
 	}
 	if len(distrusters) > len(v.latestStatus.Members)/2 {
-		c.Error += distrustedByMost
+		c.Error += distrustedByMostSuffix
 	}
 	return c
 }
@@ -111,7 +111,7 @@ func hasCertificateError(servers []Server) bool {
 func adviseCertificate(id raft.ServerID, c raft.Certificate) []string {
 	switch {
 	case isUntrustedAuthorityError(c.Error):
-		return []string{adviseAuthority(id, c.Error)}
+		return []string{adviseUntrustedAuthority(id, c.Error)}
 	case c.Error != "":
 		return []string{fmt.Sprintf("Replace the certificate of %s before it restarts or loses a connection: %s.", id, c.Error)}
 	case strings.Contains(c.Warning, pemfile.Unusable):

@@ -63,7 +63,7 @@ func TestJudgeCertificates(t *testing.T) {
 		if r.Health != tt.health || strings.Join(restart, " ") != tt.restart || !strings.Contains(text.String(), tt.want) || isHarmful {
 			t.Errorf("%s: %s, and %q may restart; want %s, %q and %q in\n%s", tt.name, r.Health, restart, tt.health, tt.restart, tt.want, &text)
 		}
-		if err := r.mayRestart("n3"); (err == nil) != (tt.refusal == "") || err != nil && !strings.Contains(err.Error(), tt.refusal) {
+		if err := r.checkMayRestart("n3"); (err == nil) != (tt.refusal == "") || err != nil && !strings.Contains(err.Error(), tt.refusal) {
 			t.Errorf("%s: -restart n3: %v, want %q", tt.name, err, tt.refusal)
 		}
 	}

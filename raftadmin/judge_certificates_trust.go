@@ -17,12 +17,13 @@ import (
 // raftctlName is the name for raftctl's own end of a TLS connection, in descriptions and advice.
 const raftctlName = "raftctl"
 
-// raftctlHandshakeFails begins the description of a member that fails its handshake with raftctl.
-const raftctlHandshakeFails = "its TLS handshake with " + raftctlName + " fails: "
+// raftctlHandshakeErrorPrefix begins the description of a member that fails its handshake with
+// raftctl.
+const raftctlHandshakeErrorPrefix = "its TLS handshake with " + raftctlName + " fails: "
 
-// distrustedByMost ends the description of a member whose certificate authority most members do not
-// trust.
-const distrustedByMost = "; most members do not trust its authority"
+// distrustedByMostSuffix ends the description of a member whose certificate authority most members
+// do not trust.
+const distrustedByMostSuffix = "; most members do not trust its authority"
 
 var (
 	unknownAuthorityError = x509.UnknownAuthorityError{}.Error()
@@ -49,22 +50,22 @@ func isUntrustedAuthorityError(text string) bool {
 func describeRaftctlHandshakeError(text string) string {
 	for _, reason := range []string{unknownAuthorityError, unknownCAAlert, certificateRequiredAlert} {
 		if strings.Contains(text, reason) {
-			return raftctlHandshakeFails + reason
+			return raftctlHandshakeErrorPrefix + reason
 		}
 	}
-	return raftctlHandshakeFails + innermostCause(text)
+	return raftctlHandshakeErrorPrefix + innermostCause(text)
 }
 
-// adviseAuthority says which end of a TLS connection must trust which certificate authority, or
-// replace its certificate. text is the TLS error of the member id, and must be about a distrusted
-// authority.
-func adviseAuthority(id raft.ServerID, text string) string {
+// adviseUntrustedAuthority says which end of a TLS connection must trust which certificate
+// authority, or replace its certificate. text is the TLS error of the member id, and must be about
+// an untrusted authority.
+func adviseUntrustedAuthority(id raft.ServerID, text string) string {
 	// The caller is raftctl, unless text names two servers. Any other error comes from the member's
 	// check of its own certificate.
 	caller, called := raftctlName, string(id)
 	if m := peerHandshakeErrorPattern.FindStringSubmatch(text); m != nil {
 		caller, called = m[1], m[2]
-	} else if !strings.HasPrefix(text, raftctlHandshakeFails) {
+	} else if !strings.HasPrefix(text, raftctlHandshakeErrorPrefix) {
 		return fmt.Sprintf("Add the authority of its own certificate to those that %s trusts, or replace the certificate if that authority is retired or foreign: %s.", id, text)
 	}
 	// distruster is the end that does not trust the certificate of holder. The caller gets an x509
@@ -75,7 +76,7 @@ func adviseAuthority(id raft.ServerID, text string) string {
 	}
 	// The member's certificate is at fault if most members distrust it, or if the member was the
 	// caller: a server reports a failed call as its own problem only if it reaches no majority.
-	if holder == string(id) && (caller == holder || strings.HasSuffix(text, distrustedByMost)) {
+	if holder == string(id) && (caller == holder || strings.HasSuffix(text, distrustedByMostSuffix)) {
 		return fmt.Sprintf("Replace the certificate of %s, whose authority %s does not trust. If that is the cluster's new authority, make all servers trust it instead.", id, distruster)
 	}
 	where := "those that " + distruster + " trusts"

@@ -72,7 +72,7 @@ func TestAdviceNamesWhoLacksTheAuthority(t *testing.T) {
 				if advice := strings.Join(r.Advice, "\n"); strings.Count(advice, tt.want) != 1 || strings.Contains(advice, "Replace") {
 					t.Errorf("want %q once, and no replacement, in:\n%s", tt.want, advice)
 				}
-				if slices.Contains(strings.Fields(tt.renewed), "n2") && r.mayRestart("n2") == nil && r.mayRestart("n3") == nil {
+				if slices.Contains(strings.Fields(tt.renewed), "n2") && r.checkMayRestart("n2") == nil && r.checkMayRestart("n3") == nil {
 					t.Error("the gate is open")
 				}
 			})

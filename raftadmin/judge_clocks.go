@@ -40,11 +40,11 @@ func (c clockReading) minSkewFrom(other clockReading) time.Duration {
 	return max(c.minAheadOf(other), other.minAheadOf(c))
 }
 
-// clocks returns one reading of each member's wall clock, taken from its answer to the status
+// memberClocks returns one reading of each member's wall clock, taken from its answer to the status
 // request.
-func (v *view) clocks() (clocks []clockReading) {
+func (v *clusterView) memberClocks() (clocks []clockReading) {
 	for _, m := range v.latestStatus.Members {
-		clocks = append(clocks, v.answerOf(m.ID, m.Address).clock)
+		clocks = append(clocks, v.statusAnswerOf(m.ID, m.Address).clock)
 	}
 	return clocks
 }
@@ -80,18 +80,18 @@ func adviseClocks(clocks []clockReading) (advice []string) {
 	if len(advice) > 0 && 2*len(advice) < len(clocks) {
 		return advice
 	}
-	return adviseFarthestClocks(clocks)
+	return adviseLargestClockSkew(clocks)
 }
 
-// adviseFarthestClocks names the two clocks that differ most, if they differ by more than
+// adviseLargestClockSkew names the two clocks that differ most, if they differ by more than
 // maxClockSkew.
-func adviseFarthestClocks(clocks []clockReading) (advice []string) {
-	most := maxClockSkew
+func adviseLargestClockSkew(clocks []clockReading) (advice []string) {
+	largestSkew := maxClockSkew
 	for _, a := range clocks {
 		for _, b := range clocks {
-			if lead := a.minAheadOf(b); lead > most {
-				most, advice = lead, []string{fmt.Sprintf("The clocks of %s and %s differ by %s, and it is not known which is right. Check the time synchronization of all servers.",
-					a.server, b.server, formatDuration(lead.Round(time.Second)))}
+			if skew := a.minAheadOf(b); skew > largestSkew {
+				largestSkew, advice = skew, []string{fmt.Sprintf("The clocks of %s and %s differ by %s, and it is not known which is right. Check the time synchronization of all servers.",
+					a.server, b.server, formatDuration(skew.Round(time.Second)))}
 			}
 		}
 	}

@@ -52,7 +52,7 @@ func TestClocks(t *testing.T) {
 			if got := aboutClocks(r.Advice); !slices.EqualFunc(got, tt.want, strings.Contains) {
 				t.Errorf("%s: the advice is %q, want %q", tt.about, got, tt.want)
 			}
-			if err := r.mayRestart("n2"); err != nil || r.ExitStatus() != 0 {
+			if err := r.checkMayRestart("n2"); err != nil || r.ExitStatus() != 0 {
 				t.Errorf("%s: the exit status is %d, and the check of a restart returns %v", tt.about, r.ExitStatus(), err)
 			}
 		})

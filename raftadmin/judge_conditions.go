@@ -28,8 +28,8 @@ const (
 	storeErrorConditions = health.Down | health.Disputing | health.DiskFails | health.NoState | health.LogUnreadable | health.LostLog
 )
 
-// descriptions has the words for the conditions that servers report in Status.Problems.
-var descriptions = map[health.Conditions]string{
+// conditionDescriptions has the words for the conditions that servers report in Status.Problems.
+var conditionDescriptions = map[health.Conditions]string{
 	health.Uncompared:         "its state has not been compared since it started",
 	health.CertificateExpires: "its certificate expires soon",
 	health.Misconfigured:      "its settings or its directory need a correction",
@@ -67,7 +67,7 @@ var descriptions = map[health.Conditions]string{
 	health.Disputing:          "disputes the leader's log",
 	health.Removed:            "was removed from the cluster",
 	health.Down:               "does not answer",
-	health.OtherCluster:       belongsToOtherCluster,
+	health.OtherCluster:       otherClusterText,
 }
 
 // diagnosis holds a server's conditions (its faults and notable states, such as a full disk), each
@@ -86,7 +86,7 @@ func (d diagnosis) conditions() (all health.Conditions) {
 // for the condition's standard description.
 func (d diagnosis) addIf(holds bool, c health.Conditions, text string) {
 	if holds {
-		d[c] = cmp.Or(text, descriptions[c])
+		d[c] = cmp.Or(text, conditionDescriptions[c])
 	}
 }
 
@@ -96,7 +96,7 @@ func (d diagnosis) addIf(holds bool, c health.Conditions, text string) {
 func (d diagnosis) addProblems(reporter *raft.Status, id raft.ServerID, wanted health.Conditions) {
 	for _, p := range reporter.Problems {
 		if c := health.Named(p.Condition) & wanted; p.Server == id && c != 0 && d[c] == "" {
-			d[c] = strings.TrimSuffix(descriptions[c]+": "+p.Error, ": ")
+			d[c] = strings.TrimSuffix(conditionDescriptions[c]+": "+p.Error, ": ")
 		}
 	}
 }
@@ -160,7 +160,7 @@ func diagnoseOwnStatus(s *raft.Status) diagnosis {
 		d.addIf(s.Space.Low, health.DiskLow, "")
 		d.addIf(s.Space.Full, health.DiskFull, "")
 		// On a full disk, the lack of space is the better description of failing writes.
-		d.addIf(s.Space.Full && d[health.DiskFails] != "", health.DiskFails, descriptions[health.DiskFull])
+		d.addIf(s.Space.Full && d[health.DiskFails] != "", health.DiskFails, conditionDescriptions[health.DiskFull])
 	}
 	if s.Version < s.RequiredVersion {
 		d[health.TooOld] = describeTooOld(s.Version, s.RequiredVersion)
@@ -202,91 +202,93 @@ func isStaging(s *raft.Status) bool {
 // judgeMember builds the report's entry for one member: its conditions, their rating and
 // description, how far it is behind the leader, and its progress in catching up. states says whose
 // state machines differ.
-func (v *view) judgeMember(m raft.Member, states stateDifferences) Server {
-	// a is the member's answer to the status request, and r is the leader's view of the member, or
-	// nil.
-	a, r := v.answerOf(m.ID, m.Address), m.Replication
-	s := Server{ID: m.ID, Address: m.Address, Voter: m.Voter, Staging: m.Staging, Status: a.status, certificate: v.certificateAt(m, a)}
-	if a.status == nil {
-		s.Error = a.err.Error()
-		_, s.isStarting = health.IsStarting(a.err)
+func (v *clusterView) judgeMember(m raft.Member, states stateDifferences) Server {
+	// replication is the leader's view of the member, or nil.
+	answer, replication := v.statusAnswerOf(m.ID, m.Address), m.Replication
+	s := Server{ID: m.ID, Address: m.Address, Voter: m.Voter, Staging: m.Staging, Status: answer.status, certificate: v.certificateAt(m, answer)}
+	if answer.status == nil {
+		s.Error = answer.err.Error()
+		_, s.isStarting = health.IsStarting(answer.err)
 	}
 	switch {
 	// The leader's count is preferred. Otherwise the member's log is compared with the cluster's
 	// last index.
-	case isReachedByLeader(r) && (r.Match > 0 || r.Behind > 0):
-		s.Behind = &r.Behind
-	case a.status != nil && v.lastIndex > 0:
-		behind := v.lastIndex - min(v.lastIndex, a.status.DurableIndex)
+	case isReachedByLeader(replication) && (replication.Match > 0 || replication.Behind > 0):
+		s.Behind = &replication.Behind
+	case answer.status != nil && v.lastLogIndex > 0:
+		behind := v.lastLogIndex - min(v.lastLogIndex, answer.status.DurableIndex)
 		s.Behind = &behind
 	}
-	d := v.diagnose(&s, r, a)
+	d := v.diagnose(&s, replication, answer)
 	states.addTo(d, s.ID)
 	s.conditions, s.Level, s.State = d.conditions(), d.level(), d.describeWorst()
 	// A known fault takes precedence over the rating of a member that has reported no status.
-	switch level, state := v.rateWithoutStatus(&s, r, a); {
+	switch level, state := v.rateWithoutStatus(&s, replication, answer); {
 	case s.Level == Bad:
 	case level == Unknown:
 		s.Level, s.State = level, state
 	case s.Level == Warning:
 		// Lost entries are grave if no leader can send them again, or the member can't store them.
-		if s.conditions.Has(health.LostLog) && a.status != nil && (!v.hasLeader() || a.status.StoreError != "") {
+		if s.conditions.Has(health.LostLog) && answer.status != nil && (!v.hasLeader() || answer.status.StoreError != "") {
 			s.Level = Bad
 		}
-	case a.status == nil:
+	case answer.status == nil:
 		s.State = state
 	case !v.hasLeader():
-		s.State = fmt.Sprintf("has %d entries, waits for a majority", a.status.LastIndex)
+		s.State = fmt.Sprintf("has %d entries, waits for a majority", answer.status.LastIndex)
 	case s.conditions.Has(health.Uncompared):
-		s.State = "up to date; " + s.describeUncompared()
+		s.State = "up to date; " + s.describeStateNotCompared()
 	default:
 		s.State = "up to date"
 	}
-	if r != nil && r.SnapshotSize > 0 {
-		s.Progress = float64(r.SnapshotSent) / float64(r.SnapshotSize)
+	if replication != nil && replication.SnapshotSize > 0 {
+		s.Progress = float64(replication.SnapshotSent) / float64(replication.SnapshotSize)
 	} else if s.conditions.Has(health.CatchingUp) && s.Behind != nil && *s.Behind > 0 {
-		s.Progress = 1 - float64(*s.Behind)/float64(max(v.lastIndex, *s.Behind))
+		s.Progress = 1 - float64(*s.Behind)/float64(max(v.lastLogIndex, *s.Behind))
 	}
 	return s
 }
 
-// isReachedByLeader reports whether r, a leader's view of a member, exists and shows that the
-// member answers.
-func isReachedByLeader(r *raft.Replication) bool { return r != nil && r.Phase != phaseUnreachable }
+// isReachedByLeader reports whether replication, a leader's view of a member, exists and shows that
+// the member answers.
+func isReachedByLeader(replication *raft.Replication) bool {
+	return replication != nil && replication.Phase != phaseUnreachable
+}
 
 // rateWithoutStatus rates and describes a member that has reported no status and has no known
 // fault. The level is Unknown unless another server's status shows that the member is well. For a
-// member with a status, the result is Good and no text. r is the leader's view of the member, or
-// nil, and a is the result of the status request.
-func (v *view) rateWithoutStatus(s *Server, r *raft.Replication, a answer) (Level, string) {
-	isOldRelease := errors.Is(a.err, errors.ErrUnsupported)
+// member with a status, the result is Good and no text. replication is the leader's view of the
+// member, or nil.
+func (v *clusterView) rateWithoutStatus(s *Server, replication *raft.Replication, answer statusAnswer) (Level, string) {
+	isOldRelease := errors.Is(answer.err, errors.ErrUnsupported)
 	switch {
-	case a.status != nil:
+	case answer.status != nil:
 		return Good, ""
 	// The leader's view may be out of date, so the level is Unknown.
-	case v.mayHaveDiedUnnoticed(r, a):
-	case isReachedByLeader(r) && isOldRelease:
+	case v.mayHaveDiedUnnoticed(replication, answer):
+	case isReachedByLeader(replication) && isOldRelease:
 		return Good, "up to date; its release does not report a status"
-	case isReachedByLeader(r):
-		return Good, "up to date; the status request failed: " + cause(a.err)
+	case isReachedByLeader(replication):
+		return Good, "up to date; the status request failed: " + innermostErrorMessage(answer.err)
 	case v.leaderStatus == nil && s.ID == v.latestStatus.Leader.ID && v.hasLeader():
 		return Good, "is the leader, according to its followers"
 	case isOldRelease:
 		return Unknown, "unknown: its release does not report a status"
 	}
-	return Unknown, "unknown: the status request failed: " + cause(a.err)
+	return Unknown, "unknown: the status request failed: " + innermostErrorMessage(answer.err)
 }
 
-// diagnose returns the conditions of a member. a is its answer to the status request. r is the
-// leader's view of the member, or nil if the leader's status is not available.
-func (v *view) diagnose(s *Server, r *raft.Replication, a answer) diagnosis {
-	// fromLeader selects the conditions for which the leader is believed. If the member has
-	// answered, those are the ones that it may be unaware of (Observed).
-	d, own, fromLeader := diagnosis{}, a.status, health.All
-	if own != nil {
-		// A server that starts no comparisons of state machines (a negative CompareInterval) does
-		// not report that it awaits one.
-		d, fromLeader = diagnoseOwnStatus(own), health.Observed|health.If(own.CompareInterval.Duration < 0, health.Uncompared)
+// diagnose returns the conditions of a member, from its answer to the status request and from the
+// leader's view of it. replication is that view, or nil if the leader's status is not available.
+func (v *clusterView) diagnose(s *Server, replication *raft.Replication, answer statusAnswer) diagnosis {
+	d, ownStatus, trustedFromLeader := diagnosis{}, answer.status, health.All
+	if ownStatus != nil {
+		d = diagnoseOwnStatus(ownStatus)
+		// With the member's own status, the leader is believed only about conditions that the
+		// member may be unaware of. A member that starts no comparisons of state machines does not
+		// report that it awaits one.
+		startsNoComparisons := ownStatus.CompareInterval.Duration < 0
+		trustedFromLeader = health.Observed | health.If(startsNoComparisons, health.Uncompared)
 		delete(d, health.Removed) // the most up-to-date configuration lists the server
 		// describeDown reports a member that lacks a leader which the others have.
 		delete(d, health.NoLeader)
@@ -298,65 +300,65 @@ func (v *view) diagnose(s *Server, r *raft.Replication, a answer) diagnosis {
 	if d.level() == Bad {
 		ownFault = d.describeWorst()
 	}
-	if v.leaderStatus != nil && r != nil {
-		d.addProblems(v.leaderStatus, s.ID, fromLeader&^(health.Down|health.OtherCluster))
-		v.addCatchingUp(d, s, r)
+	if v.leaderStatus != nil && replication != nil {
+		d.addProblems(v.leaderStatus, s.ID, trustedFromLeader&^(health.Down|health.OtherCluster))
+		v.addCatchingUp(d, s, replication)
 		// A leader of an earlier release lists no problems, and only shows that it is still probing
 		// for a matching entry.
-		takesNoEntries := d[health.NoEntries] != "" || !releaseListsProblems(v.leaderStatus) && isProbing(r)
-		d.addIf(takesNoEntries, health.NoEntries, cmp.Or(ownFault, describeNoEntries(r)))
+		takesNoEntries := d[health.NoEntries] != "" || !releaseListsProblems(v.leaderStatus) && isProbing(replication)
+		d.addIf(takesNoEntries, health.NoEntries, cmp.Or(ownFault, describeWhyNoEntries(replication)))
 	}
-	if text := v.describeRefusedVersion(r, own); text != "" {
+	if text := v.describeRefusedVersion(replication, ownStatus); text != "" {
 		d[health.TooOld] = text
 	}
-	if text := v.describeOtherVoters(a); text != "" {
+	if text := v.describeDifferentVoters(answer); text != "" {
 		d[health.VotersDiffer] = text
 	}
 	d.addIf(s.Staging, health.Staging, "")
 	d.addIf(s.certificate.Error != "", health.CertificateRefused, s.certificate.Error)
 	// Without the leader's judgement, only the length of the member's own log shows that it lags.
-	lacksLeadersView := r == nil && !releaseListsProblems(v.leaderStatus)
+	lacksLeadersView := replication == nil && !releaseListsProblems(v.leaderStatus)
 	isFarBehind := s.Behind != nil && *s.Behind > farBehindEntries
-	d.addIf(own != nil && lacksLeadersView && isFarBehind, health.CatchingUp, describeCatchingUp(s))
+	d.addIf(ownStatus != nil && lacksLeadersView && isFarBehind, health.CatchingUp, describeCatchingUp(s))
 	// Up to index 1, the cluster is still being bootstrapped, and an empty log is normal.
-	hasLostLog := own != nil && own.LastIndex == 0 && v.lastIndex > 1
-	d.addIf(s.Voter && hasLostLog && !v.hasLeader(), health.LostLog, stateLostData)
-	if text := v.describeDown(s, r, a); text != "" {
+	hasLostLog := ownStatus != nil && ownStatus.LastIndex == 0 && v.lastLogIndex > 1
+	d.addIf(s.Voter && hasLostLog && !v.hasLeader(), health.LostLog, lostDataText)
+	if text := v.describeDown(s, replication, answer); text != "" {
 		d[health.Down] = cmp.Or(ownFault, text)
 	}
 	// A server of another cluster may answer at the member's address, or refuse the leader.
-	if cluster := v.otherClusterAt(s.Address); own == nil && cluster != nil {
+	if cluster := v.otherClusterAt(s.Address); ownStatus == nil && cluster != nil {
 		d[health.OtherCluster] = cluster.describeAsOtherCluster()
 	} else {
-		d.addIf(isRefusedAsOtherCluster(r), health.OtherCluster, belongsToOtherCluster+", according to the leader")
+		d.addIf(isRefusedAsOtherCluster(replication), health.OtherCluster, otherClusterText+", according to the leader")
 	}
 	// A missing comparison of the member's state with the others' matters only if one will follow.
-	if !v.leaderWillCompareState(own) {
+	if !v.leaderWillCompareState(ownStatus) {
 		delete(d, health.Uncompared)
 	}
 	return d
 }
 
-const stateLostData = "has lost its data, and with it its vote"
+const lostDataText = "has lost its data, and with it its vote"
 
-// describeDown describes a member that is down or cut off, and returns "" for any other. r is the
-// leader's view of the member, or nil, and a is the member's answer to the status request.
-func (v *view) describeDown(s *Server, r *raft.Replication, a answer) string {
-	switch own := a.status; {
+// describeDown describes a member that is down or cut off, and returns "" for any other.
+// replication is the leader's view of the member, or nil.
+func (v *clusterView) describeDown(s *Server, replication *raft.Replication, answer statusAnswer) string {
+	switch ownStatus := answer.status; {
 	case s.isStarting:
-		return describeStarting(a.err)
+		return describeStarting(answer.err)
 	// A member that rejects the status request as unsupported is alive too.
-	case own == nil && (isReachedByLeader(r) || a.isAlive()):
+	case ownStatus == nil && (isReachedByLeader(replication) || answer.isAlive()):
 		return "" // only the status request has failed
-	case own == nil && v.leaderStatus == nil && v.hasLeader():
+	case ownStatus == nil && v.leaderStatus == nil && v.hasLeader():
 		return "" // the leader, whose status is missing too, may reach the member
-	case own == nil:
-		return "does not answer: " + cause(a.err)
-	case r != nil && !isReachedByLeader(r) && s.certificate.Refused:
+	case ownStatus == nil:
+		return "does not answer: " + innermostErrorMessage(answer.err)
+	case replication != nil && !isReachedByLeader(replication) && s.certificate.Refused:
 		return s.certificate.Error
-	case r != nil && !isReachedByLeader(r):
-		return "does not answer the leader: " + cmp.Or(innermostCause(r.LastError), "no connection")
-	case own.Leader.ID == "" && v.hasLeader() && !s.Staging:
+	case replication != nil && !isReachedByLeader(replication):
+		return "does not answer the leader: " + cmp.Or(innermostCause(replication.LastError), "no connection")
+	case ownStatus.Leader.ID == "" && v.hasLeader() && !s.Staging:
 		return "has no contact with a leader"
 	default:
 		return ""
@@ -370,19 +372,19 @@ func describeStarting(err error) string {
 }
 
 // addCatchingUp adds the condition CatchingUp to d if the leader is still bringing the log of the
-// member s up to date. r is the leader's view of the member, or nil.
-func (v *view) addCatchingUp(d diagnosis, s *Server, r *raft.Replication) {
+// member s up to date. replication is the leader's view of the member, or nil.
+func (v *clusterView) addCatchingUp(d diagnosis, s *Server, replication *raft.Replication) {
 	switch {
-	case !isReachedByLeader(r):
-	case r.SnapshotSent < r.SnapshotSize:
-		d[health.CatchingUp] = fmt.Sprintf("is catching up: has received %s of a %s snapshot", formatBytes(r.SnapshotSent), formatBytes(r.SnapshotSize))
-	case r.SnapshotSize > 0:
-		d[health.CatchingUp] = "is catching up: restoring a snapshot of " + formatBytes(r.SnapshotSize)
-	case r.Phase == phaseInstalling:
+	case !isReachedByLeader(replication):
+	case replication.SnapshotSent < replication.SnapshotSize:
+		d[health.CatchingUp] = fmt.Sprintf("is catching up: has received %s of a %s snapshot", formatBytes(replication.SnapshotSent), formatBytes(replication.SnapshotSize))
+	case replication.SnapshotSize > 0:
+		d[health.CatchingUp] = "is catching up: restoring a snapshot of " + formatBytes(replication.SnapshotSize)
+	case replication.Phase == phaseInstalling:
 		d[health.CatchingUp] = "waits for a snapshot"
 	// A leader of an earlier release does not list the condition, so the number of missing entries
 	// decides. A member that is probed for a matching entry lags in any release.
-	case d[health.CatchingUp] != "", r.Behind > farBehindEntries && !releaseListsProblems(v.leaderStatus), isProbing(r):
+	case d[health.CatchingUp] != "", replication.Behind > farBehindEntries && !releaseListsProblems(v.leaderStatus), isProbing(replication):
 		d[health.CatchingUp] = describeCatchingUp(s)
 	}
 }
@@ -391,29 +393,29 @@ func (v *view) addCatchingUp(d diagnosis, s *Server, r *raft.Replication) {
 // lacks if that is known.
 func describeCatchingUp(s *Server) string {
 	if s.Behind == nil {
-		return descriptions[health.CatchingUp]
+		return conditionDescriptions[health.CatchingUp]
 	}
 	return fmt.Sprintf("is %d entries behind", *s.Behind)
 }
 
 // isProbing reports whether the leader is still searching for the last entry that it shares with a
-// member that lacks entries. r is the leader's view of the member, or nil.
-func isProbing(r *raft.Replication) bool {
-	return r != nil && r.Phase == phaseProbing && r.Behind > 0
+// member that lacks entries. replication is the leader's view of the member, or nil.
+func isProbing(replication *raft.Replication) bool {
+	return replication != nil && replication.Phase == phaseProbing && replication.Behind > 0
 }
 
-// describeNoEntries says why a member takes no entries: the requests get no answer, or the member
-// rejects them. r is the leader's view of the member.
-func describeNoEntries(r *raft.Replication) string {
-	if isNetworkError(r.LastError) {
-		return stateEntriesUnanswered + innermostCause(r.LastError)
+// describeWhyNoEntries says why a member takes no entries: the requests get no answer, or the
+// member rejects them. replication is the leader's view of the member.
+func describeWhyNoEntries(replication *raft.Replication) string {
+	if isNetworkError(replication.LastError) {
+		return entriesUnansweredPrefix + innermostCause(replication.LastError)
 	}
-	return strings.TrimSuffix(stateRejecting+": "+r.LastError, ": ")
+	return strings.TrimSuffix(rejectsEntriesText+": "+replication.LastError, ": ")
 }
 
 const (
-	stateEntriesUnanswered = "answers heartbeats, but the requests with entries get no answer: "
-	stateRejecting         = "rejects the leader's entries"
+	entriesUnansweredPrefix = "answers heartbeats, but the requests with entries get no answer: "
+	rejectsEntriesText      = "rejects the leader's entries"
 )
 
 // isNetworkError reports whether the text of an error is about the network, and not a server's

@@ -12,24 +12,24 @@ import (
 
 // This file says what to do about a member with a damaged file.
 
-// anyDamage holds the conditions of a member that has a damaged or unreadable file.
-const anyDamage = health.FileDamaged | health.LogUnreadable
+// damageConditions holds the conditions of a member that has a damaged or unreadable file.
+const damageConditions = health.FileDamaged | health.LogUnreadable
 
 // adviseDamage says what to do about a member s with a damaged file. It advises a new directory
 // only if the other members are known to have all that s has. Otherwise the memory of s may be the
 // last good copy, so a backup comes first.
-func (v *view) adviseDamage(s *Server) string {
-	c := (s.conditions & anyDamage).Worst()
-	check := fmt.Sprintf("Check the disk of %s: %s. ", s.ID, cmp.Or(ownProblem(s.Status, c).Error, descriptions[c]))
-	// risk is why s must keep its directory for now, or "", and next is the step after the backup.
-	risk, next := v.riskOfReplacing(s)
+func (v *clusterView) adviseDamage(s *Server) string {
+	c := (s.conditions & damageConditions).Worst()
+	diskAdvice := fmt.Sprintf("Check the disk of %s: %s. ", s.ID, cmp.Or(ownProblem(s.Status, c).Error, conditionDescriptions[c]))
+	// risk says why s must keep its directory for now, and is empty if s need not.
+	risk, nextStep := v.riskOfReplacingDirectory(s)
 	switch {
 	case s.lostLogFileError() != "":
-		return v.adviseLostLogFile(s, risk, next)
+		return v.adviseLostLogFile(s, risk, nextStep)
 	case risk != "" && s.isRunning():
-		return check + fmt.Sprintf(markCommands("Keep %s running, because %s, and take a backup now: `raftctl backup FILE URL`. Then %s."), s.ID, risk, next)
+		return diskAdvice + fmt.Sprintf(markCommands("Keep %s running, because %s, and take a backup now: `raftctl backup FILE URL`. Then %s."), s.ID, risk, nextStep)
 	case risk != "":
-		return check + fmt.Sprintf("Keep the files of %s, because %s, and take a backup on a server that still runs, if any. Then %s.", s.ID, risk, next)
+		return diskAdvice + fmt.Sprintf("Keep the files of %s, because %s, and take a backup on a server that still runs, if any. Then %s.", s.ID, risk, nextStep)
 	}
 	step := fmt.Sprintf("stop %s, keep its old directory, and start it on a new directory.", s.ID)
 	if v.latestStatus.Group != "" { // nothing is known here about the host's other groups
@@ -37,13 +37,13 @@ func (v *view) adviseDamage(s *Server) string {
 	}
 	// The log is only known to be unreadable, which need not be damage.
 	if !s.conditions.Has(health.FileDamaged) {
-		return check + "If the log is damaged, " + step
+		return diskAdvice + "If the log is damaged, " + step
 	}
-	return check + othersHaveData + ", so " + step
+	return diskAdvice + othersHaveDataText + ", so " + step
 }
 
-// othersHaveData is in the advice on damage only if a member's directory may be replaced.
-const othersHaveData = "A majority without it has its data"
+// othersHaveDataText is in the advice on damage only if a member's directory may be replaced.
+const othersHaveDataText = "A majority without it has its data"
 
 // lostLogFileError returns the text of the error with which a member reports that a file of its log
 // is gone, and "" for any other member.
@@ -56,20 +56,20 @@ func (s *Server) lostLogFileError() string {
 
 // adviseLostLogFile says what to do about a member whose log has lost a file. The advice begins
 // with a backup even if the other members look healthy, because the same cause may have hit them a
-// moment ago. risk is why the member must keep its directory for now, or "", and next is the step
-// to take first.
-func (v *view) adviseLostLogFile(s *Server, risk, next string) string {
-	rescue := adviseBackupFirst(s.ID, s.lostLogFileError(), "FILE")
+// moment ago. risk is why the member must keep its directory for now, or "", and nextStep is the
+// step to take first.
+func (v *clusterView) adviseLostLogFile(s *Server, risk, nextStep string) string {
+	backupAdvice := adviseBackupFirst(s.ID, s.lostLogFileError(), "FILE")
 	switch {
 	// A member of a named group runs on a host whose groups all share one log.
 	case v.latestStatus.Group != "" && risk != "":
-		return rescue + fmt.Sprintf("The whole host needs a new directory, but not yet, because %s: first %s.", risk, next)
+		return backupAdvice + fmt.Sprintf("The whole host needs a new directory, but not yet, because %s: first %s.", risk, nextStep)
 	case v.latestStatus.Group != "":
-		return rescue + othersHaveData + " in this group. The whole host needs a new directory, so ask raftctl status about all groups first."
+		return backupAdvice + othersHaveDataText + " in this group. The whole host needs a new directory, so ask raftctl status about all groups first."
 	case risk != "":
-		return rescue + fmt.Sprintf("Do not stop it yet, because %s: first %s.", risk, next)
+		return backupAdvice + fmt.Sprintf("Do not stop it yet, because %s: first %s.", risk, nextStep)
 	}
-	return rescue + othersHaveData + fmt.Sprintf(", so then stop %s, keep the rest of its old directory, and start it on a new directory.", s.ID)
+	return backupAdvice + othersHaveDataText + fmt.Sprintf(", so then stop %s, keep the rest of its old directory, and start it on a new directory.", s.ID)
 }
 
 // adviseBackupFirst says how to save the data of a server or host whose log has lost a file. cause
@@ -83,25 +83,25 @@ func adviseBackupFirst(id raft.ServerID, cause, target string) string {
 		"so follow \"Files that lose their names\" in docs/reference.md. "), id, cause, target)
 }
 
-// riskOfReplacing returns why the damaged member s must keep its directory for now, and the step
-// that the operator takes after a backup. Both are empty if the cluster loses nothing with that
-// directory.
-func (v *view) riskOfReplacing(s *Server) (risk, next string) {
+// riskOfReplacingDirectory returns why the damaged member s must keep its data directory for now,
+// and the step that the operator takes after a backup. Both are empty if the cluster can do without
+// that directory.
+func (v *clusterView) riskOfReplacingDirectory(s *Server) (risk, nextStep string) {
 	// Of the other voters without damage, a healthy one keeps up with the log, lists the right
 	// voters, and has a usable state that awaits no comparison.
 	var healthy int
 	var notYetHealthy []string
-	for _, o := range v.servers {
+	for _, other := range v.servers {
 		switch {
-		case !o.Voter || o.ID == s.ID || o.conditions.Has(anyDamage):
-		case o.Status != nil && o.acknowledgesInTime() && !o.conditions.Has(health.NoState|health.Uncompared|health.VotersDiffer):
+		case !other.Voter || other.ID == s.ID || other.conditions.Has(damageConditions):
+		case other.Status != nil && other.acknowledgesInTime() && !other.conditions.Has(health.NoState|health.Uncompared|health.VotersDiffer):
 			healthy++
 		default:
-			notYetHealthy = append(notYetHealthy, string(o.ID))
+			notYetHealthy = append(notYetHealthy, string(other.ID))
 		}
 	}
 	// differs reports whether a member's state machine differs from another member's.
-	differs := func(o Server) bool { return o.conditions.Has(health.Diverged | health.StatesDiffer) }
+	differs := func(other Server) bool { return other.conditions.Has(health.Diverged | health.StatesDiffer) }
 	switch majority := quorumOf(v.servers).majority; {
 	// A disputing member has entries that may be committed, and that the leader lacks.
 	case s.conditions.Has(health.Disputing):

@@ -13,7 +13,7 @@ import (
 func TestAdviceOnDamage(t *testing.T) {
 	const replace, hour = "keep its old directory, and start it on a new directory", time.Hour
 	alone := func(s *raft.Status) { s.Members = s.Members[1:2] }
-	for c := range anyDamage.Each() {
+	for c := range damageConditions.Each() {
 		for _, tt := range []struct {
 			about   string
 			cluster cluster

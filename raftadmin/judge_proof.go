@@ -39,20 +39,20 @@ const (
 // have a good state, while that of another member is wrong or has not been compared. A restart may
 // be what damages a state, so a comparison of digests must confirm each restarted member before the
 // next.
-func (v *view) checkStatesConfirmed(s *Server) error {
+func (v *clusterView) checkStatesConfirmed(s *Server) error {
 	// The state of s differs from the majority's, so no good copy is at stake.
 	if s.conditions.Has(health.Diverged) {
 		return nil
 	}
-	checks := []func(s, other *Server) error{v.checkNotDiverged, v.checkNoTie}
+	checks := []func(s, other *Server) error{v.checkStateNotDiverged, v.checkNoStateTie}
 	// If s can send no digest until it restarts, waiting for a comparison might never end.
 	if !s.needsRestartForDigest() {
-		checks = append(checks, v.checkCompared, v.checkNotRestarting)
+		checks = append(checks, v.checkStateCompared, v.checkNotRestarting)
 	}
 	for _, check := range checks {
 		for i := range v.servers {
-			if o := &v.servers[i]; o.ID != s.ID {
-				if err := check(s, o); err != nil {
+			if other := &v.servers[i]; other.ID != s.ID {
+				if err := check(s, other); err != nil {
 					return err
 				}
 			}
@@ -65,12 +65,12 @@ func (v *view) checkStatesConfirmed(s *Server) error {
 // comparing its digest with the other members'. In a tie, the states differ and none has a
 // majority.
 func (s *Server) hasSuspectState() bool {
-	return s.conditions.Has(health.Diverged) || s.isUncomparedInTie() || s.digestError() != "" || s.needsRestartForDigest()
+	return s.conditions.Has(health.Diverged) || s.isUnconfirmedInStateTie() || s.digestError() != "" || s.needsRestartForDigest()
 }
 
-// isUncomparedInTie reports whether a member's state differs from another's without a majority for
-// either, and no comparison has confirmed it since the member started.
-func (s *Server) isUncomparedInTie() bool {
+// isUnconfirmedInStateTie reports whether a member's state differs from another's without a
+// majority for either, and no comparison has confirmed it since the member started.
+func (s *Server) isUnconfirmedInStateTie() bool {
 	return s.conditions.Has(health.StatesDiffer) && s.conditions.Has(health.Uncompared)
 }
 
@@ -81,9 +81,9 @@ func (s *Server) needsRestartForDigest() bool {
 	return s.conditions.Has(health.NoState) || ownProblem(s.Status, health.FSMHangs).Lasted.Duration >= maxApplyTime
 }
 
-// isRestartRefusedForStates reports whether some member that acknowledges entries in time may not
+// doesStateCheckBlockRestart reports whether some member that acknowledges entries in time may not
 // restart only because another member's state machine is wrong or has not been compared.
-func (v *view) isRestartRefusedForStates() bool {
+func (v *clusterView) doesStateCheckBlockRestart() bool {
 	return slices.ContainsFunc(v.servers, func(s Server) bool {
 		err := v.checkStatesConfirmed(&s)
 		// checkStatesConfirmed is the last check before a restart, so its error is the refusal only
@@ -92,99 +92,99 @@ func (v *view) isRestartRefusedForStates() bool {
 	})
 }
 
-// checkNotDiverged refuses the restart of s if the state machine of another member, o, differs from
-// the majority's. A restart may have caused that, and would do the same to s.
-func (v *view) checkNotDiverged(s, o *Server) error {
-	if !o.conditions.Has(health.Diverged) {
+// checkStateNotDiverged refuses the restart of s if the state machine of the other member differs
+// from the majority's. A restart may have caused that, and would do the same to s.
+func (v *clusterView) checkStateNotDiverged(s, other *Server) error {
+	if !other.conditions.Has(health.Diverged) {
 		return nil
 	}
 	return fmt.Errorf("the state of %s differs from the majority's, and a restart of %s may spread the fault. "+
-		"End any rollout and find the cause, then stop %[1]s and start it on a new directory, or remove it; raftctl status says more", o.ID, s.ID)
+		"End any rollout and find the cause, then stop %[1]s and start it on a new directory, or remove it; raftctl status says more", other.ID, s.ID)
 }
 
-// checkNoTie refuses the restart of s if another member, o, is in a tie: the members' state
-// machines differ, and no state has a majority, so s may have the right one. The restart is allowed
-// if s is in the tie too, and no comparison has confirmed its state since its start.
-func (v *view) checkNoTie(s, o *Server) error {
-	if !o.conditions.Has(health.StatesDiffer) || s.isUncomparedInTie() {
+// checkNoStateTie refuses the restart of s if the other member reports a tie, in which the state
+// machines differ and no state has a majority, because s may have the right state. The restart is
+// allowed if s is in the tie too, and no comparison has confirmed its state since its start.
+func (v *clusterView) checkNoStateTie(s, other *Server) error {
+	if !other.conditions.Has(health.StatesDiffer) || s.isUnconfirmedInStateTie() {
 		return nil
 	}
 	return fmt.Errorf("the states differ, and %s may have the right one. Start any voter that is down, and run %s. "+
-		"If no state has a majority even then, find out which are wrong, and restart those servers without this check", s.ID, asPlainText(v.compareCommand()))
+		"If no state has a majority even then, find out which are wrong, and restart those servers without this check", s.ID, stripCommandMarkers(v.compareCommandMarkup()))
 }
 
-// checkCompared refuses the restart of s while the state machine of the running member o has not
-// been compared with the others' since o started. If s cannot compute its own digest, s may restart
-// once that comparison is overdue, since no wait would help.
-func (v *view) checkCompared(s, o *Server) error {
+// checkStateCompared refuses the restart of s while the other member runs, and its state machine
+// has not been compared with the rest since its start. If s cannot compute its own digest, s may
+// restart once that comparison is overdue, since no wait would help.
+func (v *clusterView) checkStateCompared(s, other *Server) error {
 	// s itself may report that its digest fails, or the latest comparison may have left s out for
 	// that reason.
-	ownDigestFails := s.digestError() != "" || compare.IsAboutDigest(v.missingFromComparison()[s.ID])
-	if !o.conditions.Has(health.Uncompared) || !o.isRunning() || ownDigestFails && o.isComparisonOverdue() {
+	ownDigestFails := s.digestError() != "" || compare.IsAboutDigest(v.membersLeftOutOfComparison()[s.ID])
+	if !other.conditions.Has(health.Uncompared) || !other.isRunning() || ownDigestFails && other.isComparisonOverdue() {
 		return nil
 	}
-	return fmt.Errorf("the state of %s has not been compared since it started. %s", o.ID, asPlainText(v.adviseUncompared(o)))
+	return fmt.Errorf("the state of %s has not been compared since it started. %s", other.ID, stripCommandMarkers(v.adviseStateNotCompared(other)))
 }
 
-// missingFromComparison returns the members that were left out of the latest comparison of the
+// membersLeftOutOfComparison returns the members that were left out of the latest comparison of the
 // state machines, each with the reason.
-func (v *view) missingFromComparison() map[raft.ServerID]string {
+func (v *clusterView) membersLeftOutOfComparison() map[raft.ServerID]string {
 	if c := latestComparison(v.servers); c != nil {
 		return c.Missing
 	}
 	return nil
 }
 
-// checkNotRestarting refuses the restart of s if another member, o, may be restarting, because it
-// has reported no status of a running node. The state machine of o must then be compared with the
-// others' first.
-func (v *view) checkNotRestarting(s, o *Server) error {
-	// a is the answer of o to the status request, and r is the leader's view of o, or nil.
-	a, r := v.answerOf(o.ID, o.Address), v.member(o.ID).Replication
+// checkNotRestarting refuses the restart of s if the other member has reported no status of a
+// running node, and so may be restarting. That member's state machine must be compared with the
+// rest first.
+func (v *clusterView) checkNotRestarting(s, other *Server) error {
+	// replication is the leader's view of the other member, or nil.
+	answer, replication := v.statusAnswerOf(other.ID, other.Address), v.member(other.ID).Replication
 	switch {
-	case !v.leaderMayCompareStates() || o.conditions.Has(health.OtherCluster):
-		return nil // no comparison will include o
-	case o.Status != nil && o.isRunning():
-		return nil // checkCompared has judged o by its status
-	case o.Status == nil && a.isAlive():
-		return nil // o answers without a status, so waiting would not help
-	case o.isStarting:
-		return fmt.Errorf("%s %s, and that state must be compared first. Wait for %[1]s", o.ID, o.State)
+	case !v.leaderMayCompareStates() || other.conditions.Has(health.OtherCluster):
+		return nil // no comparison will include that member
+	case other.Status != nil && other.isRunning():
+		return nil // checkStateCompared has judged the member by its status
+	case other.Status == nil && answer.isAlive():
+		return nil // the member answers without a status, so waiting would not help
+	case other.isStarting:
+		return fmt.Errorf("%s %s, and that state must be compared first. Wait for %[1]s", other.ID, other.State)
 	// The node of s does not run either, so its restart loses no state.
-	case v.hasStoppedNode(o) && v.hasStoppedNode(s):
+	case v.hasStoppedNode(other) && v.hasStoppedNode(s):
 		return nil
-	case v.hasStoppedNode(o):
-		return fmt.Errorf("%s %s. Wait if it is starting; otherwise find the cause, and start it", o.ID, stoppedWithData)
-	// o counts as dead once it has been silent for longer than a restart takes.
-	case r != nil && !isReachedByLeader(r) && r.LastContact.Duration >= maxRestartTime:
+	case v.hasStoppedNode(other):
+		return fmt.Errorf("%s %s. Wait if it is starting; otherwise find the cause, and start it", other.ID, stoppedWithDataText)
+	// A member counts as dead once it has been silent for longer than a restart takes.
+	case replication != nil && !isReachedByLeader(replication) && replication.LastContact.Duration >= maxRestartTime:
 		return nil
-	case v.leaderWouldReportUncompared(r, a):
-		return nil // checkCompared has judged o by the leader's status
-	case r != nil && !isReachedByLeader(r):
+	case v.leaderKnowsWhetherCompared(replication, answer):
+		return nil // checkStateCompared has judged the member by the leader's status
+	case replication != nil && !isReachedByLeader(replication):
 		return fmt.Errorf("%s may be restarting, and its state must be compared first. Wait for %[1]s, or start it; in %s it counts as dead",
-			o.ID, formatDuration(maxRestartTime-r.LastContact.Duration))
+			other.ID, formatDuration(maxRestartTime-replication.LastContact.Duration))
 	default:
 		return fmt.Errorf("%s has not reported whether its state is compared. Ask again in a moment; "+
-			"if raftctl can't reach %[1]s from here, give it the URL of a member's handler", o.ID)
+			"if raftctl can't reach %[1]s from here, give it the URL of a member's handler", other.ID)
 	}
 }
 
-const stoppedWithData = "has its data, but does not run, so its state can't be compared"
+const stoppedWithDataText = "has its data, but does not run, so its state can't be compared"
 
 // hasStoppedNode reports whether a member's process answers, while its node does not run: the node
 // reports that it has stopped, or its host stores the replica without running it.
-func (v *view) hasStoppedNode(s *Server) bool {
-	return s.Status != nil && !s.isRunning() || v.answerOf(s.ID, s.Address).isStoppedReplica
+func (v *clusterView) hasStoppedNode(s *Server) bool {
+	return s.Status != nil && !s.isRunning() || v.statusAnswerOf(s.ID, s.Address).isStoppedReplica
 }
 
-// leaderWouldReportUncompared reports whether the leader has been in contact with a member for long
-// enough to know if the member's state machine has yet to be compared with the others'. r is the
-// leader's view of the member, or nil, and a is the member's answer to the status request.
-func (v *view) leaderWouldReportUncompared(r *raft.Replication, a answer) bool {
-	if !releaseListsProblems(v.leaderStatus) || !isReachedByLeader(r) || v.mayHaveDiedUnnoticed(r, a) {
+// leaderKnowsWhetherCompared reports whether the leader has been in contact with a member for long
+// enough to know if the member's state machine has been compared with the others'. replication is
+// the leader's view of the member, or nil.
+func (v *clusterView) leaderKnowsWhetherCompared(replication *raft.Replication, answer statusAnswer) bool {
+	if !releaseListsProblems(v.leaderStatus) || !isReachedByLeader(replication) || v.mayHaveDiedUnnoticed(replication, answer) {
 		return false
 	}
-	sinceLastError, sinceElection := v.now.Sub(r.LastErrorAt), v.now.Sub(v.leaderStatus.Leader.Since)
+	sinceLastError, sinceElection := v.now.Sub(replication.LastErrorAt), v.now.Sub(v.leaderStatus.Leader.Since)
 	return min(sinceLastError, sinceElection) >= maxFirstContactDelay
 }
 
@@ -200,27 +200,27 @@ func (s *Server) isRunning() bool {
 
 // leaderMayCompareStates reports whether the leader compares the digests of the members' state
 // machines, or may do so without saying it.
-func (v *view) leaderMayCompareStates() bool {
-	switch l := v.latestStatus.Leader; {
+func (v *clusterView) leaderMayCompareStates() bool {
+	switch leader := v.latestStatus.Leader; {
 	// The leader has reported a status, and its release is new enough to have CompareInterval.
 	case releaseListsProblems(v.leaderStatus):
 		return v.leaderStatus.CompareInterval.Duration > 0
 	// There is no leader, or it is alive but too old to report a status.
-	case v.leaderStatus == nil && (!v.hasLeader() || v.answerOf(l.ID, l.Address).isAlive()):
+	case v.leaderStatus == nil && (!v.hasLeader() || v.statusAnswerOf(leader.ID, leader.Address).isAlive()):
 		return false
 	default:
 		// The leader does not say, so any member's sign of comparisons counts.
-		return slices.ContainsFunc(v.answers, func(a answer) bool {
-			return a.status != nil && (a.status.Comparison != nil || a.status.CompareInterval.Duration > 0)
+		return slices.ContainsFunc(v.answers, func(answer statusAnswer) bool {
+			return answer.status != nil && (answer.status.Comparison != nil || answer.status.CompareInterval.Duration > 0)
 		})
 	}
 }
 
 // leaderWillCompareState reports whether the leader is going to compare a member's state machine
-// with the others'. own is the member's status, or nil. A leader of an earlier release does not say
-// whether it compares states, so it is expected to until the member has waited too long.
-func (v *view) leaderWillCompareState(own *raft.Status) bool {
-	if !v.leaderMayCompareStates() || releaseListsProblems(v.leaderStatus) || own == nil {
+// with the others'. ownStatus is the member's status, or nil. A leader of an earlier release does
+// not say whether it compares states, so it is expected to until the member has waited too long.
+func (v *clusterView) leaderWillCompareState(ownStatus *raft.Status) bool {
+	if !v.leaderMayCompareStates() || releaseListsProblems(v.leaderStatus) || ownStatus == nil {
 		return v.leaderMayCompareStates()
 	}
 	// The wait is longer if an earlier comparison shows that this cluster makes them.
@@ -228,10 +228,10 @@ func (v *view) leaderWillCompareState(own *raft.Status) bool {
 	if v.latestStatus.Comparison != nil {
 		maxWait = maxComparisonDelay
 	}
-	waited := ownProblem(own, health.Uncompared).Lasted.Duration
+	waited := ownProblem(ownStatus, health.Uncompared).Lasted.Duration
 	// A member that still replays its log can't be compared yet, so its wait does not count.
-	isReplaying := ownProblem(own, health.Replaying).Condition != ""
-	return isComparisonRunning(own) || isReplaying || waited < maxWait
+	isReplaying := ownProblem(ownStatus, health.Replaying).Condition != ""
+	return isComparisonRunning(ownStatus) || isReplaying || waited < maxWait
 }
 
 // isComparisonRunning reports whether the status, which may be nil, shows a comparison of states
@@ -253,18 +253,18 @@ func (s *Server) isComparisonOverdue() bool {
 	return s.conditions.Has(health.Uncompared) && !isComparisonRunning(s.Status) && (isLate || s.digestError() != "")
 }
 
-// describeUncompared describes a member whose state machine has not been compared with the others'
-// since it started.
-func (s *Server) describeUncompared() string {
+// describeStateNotCompared describes a member whose state machine has not been compared with the
+// others' since it started.
+func (s *Server) describeStateNotCompared() string {
 	if isComparisonRunning(s.Status) {
 		return "the comparison of its state has been running for " + formatDuration(s.Status.ComparisonAge.Duration)
 	}
-	return descriptions[health.Uncompared]
+	return conditionDescriptions[health.Uncompared]
 }
 
-// adviseUncompared says what to do about a member whose state machine has not been compared with
-// the others' since it started.
-func (v *view) adviseUncompared(s *Server) string {
+// adviseStateNotCompared says what to do about a member whose state machine has not been compared
+// with the others' since it started.
+func (v *clusterView) adviseStateNotCompared(s *Server) string {
 	switch {
 	case isComparisonRunning(s.Status):
 		return fmt.Sprintf("Wait for the comparison, which has been running for %s, and ends within an hour.", formatDuration(s.Status.ComparisonAge.Duration))
@@ -273,19 +273,19 @@ func (v *view) adviseUncompared(s *Server) string {
 	// The comparison is overdue, although the member's own digest has not failed.
 	case s.digestError() == "":
 		missing := ""
-		for _, id := range slices.Sorted(maps.Keys(v.missingFromComparison())) {
-			missing += fmt.Sprintf(" The last one left %s out: %s.", id, v.missingFromComparison()[id])
+		for _, id := range slices.Sorted(maps.Keys(v.membersLeftOutOfComparison())) {
+			missing += fmt.Sprintf(" The last one left %s out: %s.", id, v.membersLeftOutOfComparison()[id])
 		}
 		return fmt.Sprintf("The comparison of %s has not finished.%s Let a majority take part, and run %s. "+
-			"To do without it, restart without this check.", s.ID, missing, v.compareCommand())
+			"To do without it, restart without this check.", s.ID, missing, v.compareCommandMarkup())
 	default:
 		return fmt.Sprintf("The comparison of %[1]s has not finished: %[2]s. Mend that, and run %[3]s. "+
-			"To do without it, start %[1]s with a negative CompareInterval.", s.ID, s.digestError(), v.compareCommand())
+			"To do without it, start %[1]s with a negative CompareInterval.", s.ID, s.digestError(), v.compareCommandMarkup())
 	}
 }
 
-// compareCommand returns the raftctl command that compares the members' state machines, marked as a
-// command for use in advice. Its operand is the server with the most up-to-date status.
-func (v *view) compareCommand() string {
+// compareCommandMarkup returns the raftctl command that compares the members' state machines,
+// marked as a command for use in advice. Its operand is the server with the most up-to-date status.
+func (v *clusterView) compareCommandMarkup() string {
 	return fmt.Sprintf(markCommands("`raftctl compare -timeout 1h %s`"), shellQuote(addressof.Server(*v.latestStatus)))
 }

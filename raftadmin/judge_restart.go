@@ -14,7 +14,7 @@ import (
 
 // checkRestart returns nil if the other members will serve clients while s is down, and s can come
 // back. Otherwise the error gives the reason and the next step.
-func (v *view) checkRestart(r *Report, s *Server) error {
+func (v *clusterView) checkRestart(r *Report, s *Server) error {
 	// In a conflict, two servers claim to lead, or the operator has named one that is no member.
 	if r.Conflict != "" {
 		return fmt.Errorf("do not restart any server now: %s", r.Conflict)
@@ -23,23 +23,23 @@ func (v *view) checkRestart(r *Report, s *Server) error {
 	if err := checkReconnect(r.Servers, s); err != nil {
 		return fmt.Errorf("%w. Correct the certificates or their authorities first", err)
 	}
-	if s.conditions.Has(anyDamage) {
-		return fmt.Errorf("%s might not start again. %s", s.ID, asPlainText(v.adviseDamage(s)))
+	if s.conditions.Has(damageConditions) {
+		return fmt.Errorf("%s might not start again. %s", s.ID, stripCommandMarkers(v.adviseDamage(s)))
 	}
 	// Other conditions too can take away the ability to return after a stop.
 	if !s.conditions.Allow(health.Return) {
-		return fmt.Errorf("%s might not start again: %s. %s", s.ID, s.State, v.nextStep(s))
+		return fmt.Errorf("%s might not start again: %s. %s", s.ID, s.State, v.plainAdviceFor(s))
 	}
 	if !v.hasLeader() {
 		return fmt.Errorf("writes would stop without %s. Current state of the cluster: %s Ask again when there is a leader; raftctl status says more", s.ID, r.Summary)
 	}
-	if err := v.checkOthersServe(r, s); err != nil {
+	if err := v.checkServiceWithout(r, s); err != nil {
 		return err
 	}
 	// A member whose configuration has other voters than the cluster's may lead beside the leader,
 	// or block an election.
-	if i := slices.IndexFunc(r.Servers, func(o Server) bool { return v.hasOtherVoters(&o) }); i >= 0 {
-		return fmt.Errorf("the members do not agree on the voters. %s", asPlainText(v.adviseVoters(&r.Servers[i])))
+	if i := slices.IndexFunc(r.Servers, func(other Server) bool { return v.needsVoterCorrection(&other) }); i >= 0 {
+		return fmt.Errorf("the members do not agree on the voters. %s", stripCommandMarkers(v.adviseVoterCorrection(&r.Servers[i])))
 	}
 	// Last, s must keep its state while that of another member is wrong or has not been compared
 	// with the rest.
@@ -48,21 +48,21 @@ func (v *view) checkRestart(r *Report, s *Server) error {
 
 // wouldServeClients reports whether a member acknowledges entries in time, and would serve clients
 // after a change of leader. It ignores a state machine that differs from the majority's or lags,
-// because checkStatesConfirmed and checkOthersServe judge those.
+// because checkStatesConfirmed and checkServiceWithout judge those.
 func (s *Server) wouldServeClients() bool {
 	// CannotForward and NoMajority depend on which server leads now.
 	const ignored = health.Diverged | health.FSMLags | health.CannotForward | health.NoMajority
 	return s.acknowledgesInTime() && (s.conditions &^ ignored).Allow(health.Serve)
 }
 
-// checkOthersServe returns an error unless clients would be served without s.
-func (v *view) checkOthersServe(r *Report, s *Server) error {
+// checkServiceWithout returns an error unless the cluster would serve clients while s is down.
+func (v *clusterView) checkServiceWithout(r *Report, s *Server) error {
 	majority, leader := quorumOf(r.Servers).majority, r.Find(v.latestStatus.Leader.ID)
-	others := slices.DeleteFunc(slices.Clone(r.Servers), func(o Server) bool { return !o.Voter || o.ID == s.ID })
+	others := slices.DeleteFunc(slices.Clone(r.Servers), func(other Server) bool { return !other.Voter || other.ID == s.ID })
 	// firstFailingVoter returns the first of the other voters that fails a test, if too few pass
 	// it.
 	firstFailingVoter := func(minPassing int, passes func(*Server) bool) *Server {
-		failing := slices.DeleteFunc(slices.Clone(others), func(o Server) bool { return passes(&o) })
+		failing := slices.DeleteFunc(slices.Clone(others), func(other Server) bool { return passes(&other) })
 		if len(others)-len(failing) >= minPassing || len(failing) == 0 {
 			return nil
 		}
@@ -73,12 +73,12 @@ func (v *view) checkOthersServe(r *Report, s *Server) error {
 		return fmt.Errorf("writes would stop without %s: the cluster has too few voters. Add voters until there are three, or accept the pause", s.ID)
 	}
 	// Writes need a majority, and a leader, that acknowledge entries in time.
-	o := firstFailingVoter(majority, (*Server).acknowledgesInTime)
-	if o == nil && leader != nil && leader != s && !leader.acknowledgesInTime() {
-		o = leader
+	other := firstFailingVoter(majority, (*Server).acknowledgesInTime)
+	if other == nil && leader != nil && leader != s && !leader.acknowledgesInTime() {
+		other = leader
 	}
-	if o != nil {
-		return fmt.Errorf("writes would stop without %s, because of %s: %s. %s", s.ID, o.ID, o.State, v.nextStep(o))
+	if other != nil {
+		return fmt.Errorf("writes would stop without %s, because of %s: %s. %s", s.ID, other.ID, other.State, v.plainAdviceFor(other))
 	}
 	leaderServes := leader != nil && leader.wouldServeClients()
 	isServingVoter := s.Voter && s.wouldServeClients()
@@ -87,36 +87,35 @@ func (v *view) checkOthersServe(r *Report, s *Server) error {
 		return nil // the clients do not depend on s
 	}
 	// A majority must also be able to serve clients after a change of leader.
-	if o := firstFailingVoter(majority, (*Server).wouldServeClients); o != nil {
-		return fmt.Errorf(clientsWouldWait, s.ID, o.ID, o.State, v.nextStep(o))
+	if other := firstFailingVoter(majority, (*Server).wouldServeClients); other != nil {
+		return fmt.Errorf(clientsWouldWait, s.ID, other.ID, other.State, v.plainAdviceFor(other))
 	}
 	// If the state machine of s keeps up, that of at least one other voter must too.
-	appliesInTime := func(o *Server) bool { return o.wouldServeClients() && !o.conditions.Has(health.FSMLags) }
-	if o := firstFailingVoter(1, appliesInTime); o != nil && appliesInTime(s) {
-		return fmt.Errorf(clientsWouldWait, s.ID, o.ID, o.State, v.nextStep(o))
+	appliesInTime := func(other *Server) bool { return other.wouldServeClients() && !other.conditions.Has(health.FSMLags) }
+	if other := firstFailingVoter(1, appliesInTime); other != nil && appliesInTime(s) {
+		return fmt.Errorf(clientsWouldWait, s.ID, other.ID, other.State, v.plainAdviceFor(other))
 	}
 	return nil
 }
 
-// nextStep returns the advice on one member as plain text, for use in an error. The level Unknown
-// means that no status shows whether the member is well.
-func (v *view) nextStep(s *Server) string {
+// plainAdviceFor returns the advice on one member without markup, for use in an error.
+func (v *clusterView) plainAdviceFor(s *Server) string {
 	if s.Level == Unknown {
 		return fmt.Sprintf("Ask again in a moment. If %s can't report its status, check it in another way, and restart without this check.", s.ID)
 	}
-	return asPlainText(cmp.Or(v.adviseServer(s), "raftctl status says what to do."))
+	return stripCommandMarkers(cmp.Or(v.adviseServer(s), "raftctl status says what to do."))
 }
 
-// asPlainText returns a line of advice without the markers that markCommands has put around its
-// commands, for use in an error.
-func asPlainText(line string) string {
+// stripCommandMarkers returns a line of advice without the markers that markCommands has put around
+// its commands, for use in an error.
+func stripCommandMarkers(line string) string {
 	advice := []string{line}
-	finishMarkup(advice)
+	convertToBackquotes(advice)
 	return plainAdvice(advice)[0]
 }
 
-// mayRestart returns nil if the server may be restarted now, or else the reason why not.
-func (r *Report) mayRestart(id raft.ServerID) error {
+// checkMayRestart returns nil if the server may be restarted now, or else the reason why not.
+func (r *Report) checkMayRestart(id raft.ServerID) error {
 	// In a conflict, two servers claim to lead, or the operator has named one that is no member.
 	if r.Conflict != "" {
 		return fmt.Errorf("do not restart any server now: %s", r.Conflict)

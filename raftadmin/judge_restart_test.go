@@ -89,7 +89,7 @@ func TestRestartGate(t *testing.T) {
 				may = append(may, string(s.ID))
 			}
 		}
-		err := r.mayRestart("n2")
+		err := r.checkMayRestart("n2")
 		if r.Health != tt.health || strings.Join(may, " ") != tt.may || (err == nil) != (tt.refusal == "") || err != nil && !strings.Contains(err.Error(), tt.refusal) {
 			t.Errorf("%s: %s, %q may restart, and n2 gets %v; want %s, %q and %q", tt.about, r.Health, may, err, tt.health, tt.may, tt.refusal)
 		}

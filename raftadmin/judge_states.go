@@ -63,12 +63,12 @@ type stateDifferences struct {
 // compareStates summarizes the state comparisons that the servers report. A member counts as
 // diverged if either its own status or the latest comparison says so. The member's own status is
 // not enough, because the member may have missed the result of that comparison.
-func (v *view) compareStates() (f stateDifferences) {
+func (v *clusterView) compareStates() (f stateDifferences) {
 	for _, m := range v.latestStatus.Members {
-		f.latest = newerComparison(f.latest, v.answerOf(m.ID, m.Address).status)
+		f.latest = newerComparison(f.latest, v.statusAnswerOf(m.ID, m.Address).status)
 	}
 	for _, m := range v.latestStatus.Members {
-		if own := v.answerOf(m.ID, m.Address).status; f.listsAsDiverged(m.ID) || own != nil && own.Diverged {
+		if own := v.statusAnswerOf(m.ID, m.Address).status; f.listsAsDiverged(m.ID) || own != nil && own.Diverged {
 			f.diverged = append(f.diverged, m.ID)
 		}
 	}
@@ -132,7 +132,7 @@ func texts(ids []raft.ServerID) (names []string) {
 }
 
 // adviseStates says what to do about states that differ.
-func (v *view) adviseStates(f stateDifferences) (advice []string) {
+func (v *clusterView) adviseStates(f stateDifferences) (advice []string) {
 	again := fmt.Sprintf(markCommands("`raftctl compare %s`"), shellQuote(addressof.Server(*v.latestStatus)))
 	for _, id := range f.diverged {
 		advice = append(advice, fmt.Sprintf("Keep a copy of the files of %[1]s, and find out why its state differs. The majority may be the wrong side, "+

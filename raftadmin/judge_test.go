@@ -19,7 +19,7 @@ var (
 
 // cluster holds the answers of the servers n1, n2, … to a status request. Its methods change the
 // answers to simulate faults.
-type cluster []answer
+type cluster []statusAnswer
 
 // healthy returns the answers of a healthy cluster whose leader is n2.
 func healthy(size int) cluster {
@@ -37,7 +37,7 @@ func healthy(size int) cluster {
 			}
 			s.Members = append(s.Members, m)
 		}
-		c[i] = answer{address: s.Address, status: s}
+		c[i] = statusAnswer{address: s.Address, status: s}
 	}
 	if size > 1 {
 		c[1].status.Role = raft.RoleLeader

@@ -58,7 +58,7 @@ func TestAdviceSavesAServerWhoseDirectoryWasDeleted(t *testing.T) {
 		must(t, os.RemoveAll(dir))
 		writeUntilStuck(t, node)
 		status := node.Status()
-		r := judge([]answer{{address: "a", status: &status, isNamed: true}}, time.Now())
+		r := judge([]statusAnswer{{address: "a", status: &status, isNamed: true}}, time.Now())
 		advice := strings.Join(r.Advice, "\n")
 		if !hasAll(advice, []string{"Keep a running", "raftctl backup FILE", "mkdir", "Do not stop it yet"}) || r.Find("a").Restart {
 			t.Errorf("the advice is %s", advice)
@@ -91,7 +91,7 @@ func TestAdviceSavesHostsWhoseDirectoriesWereDeleted(t *testing.T) {
 			time.Sleep(time.Minute)
 			r := collectHosts(t.Context(), private.CallerOf(hosts["a"]).(hostcall.Caller), []raft.ServerAddress{"a", "b", "c"})
 			text := r.Summary + strings.Join(r.Advice, "\n")
-			if err := r.mayRestart("c"); !hasAll(text, parts) || (err == nil) != (r.Health == Well) || strings.Contains(text, "Host.Remove") {
+			if err := r.checkMayRestart("c"); !hasAll(text, parts) || (err == nil) != (r.Health == Well) || strings.Contains(text, "Host.Remove") {
 				t.Errorf("want %q in %s\nthe restart check returns %v", parts, text, err)
 			}
 		}

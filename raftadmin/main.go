@@ -109,22 +109,22 @@ func (c *command) printUsage() {
 	fmt.Fprintln(c.errors, "On hosts of many groups, a command applies to all groups unless -group NAME selects one. raftctl COMMAND -h lists all flags.")
 }
 
-// helpRequest is the error that the function parse returns if the flag -h was given.
+// helpRequest is the error that parseFlags returns if the flag -h was given.
 type helpRequest struct{ flags *flag.FlagSet }
 
 func (*helpRequest) Error() string { return flag.ErrHelp.Error() }
 
-// flagsOf returns an empty flag set for a subcommand.
-func (c *command) flagsOf(name string) *flag.FlagSet {
+// newFlagSet returns an empty flag set for a subcommand.
+func (c *command) newFlagSet(name string) *flag.FlagSet {
 	f := flag.NewFlagSet("raftctl "+name, flag.ContinueOnError)
 	// Silence package flag: the method run prints the errors and the help text.
 	f.SetOutput(io.Discard)
 	return f
 }
 
-// parse parses the flags. It rejects a flag that follows an argument, because package flag would
-// silently treat it as another argument. After --, arguments may begin with a dash.
-func parse(f *flag.FlagSet, args []string) error {
+// parseFlags parses the flags. It rejects a flag that follows an argument, because package flag
+// would silently treat it as another argument. After --, arguments may begin with a dash.
+func parseFlags(f *flag.FlagSet, args []string) error {
 	const dashed = "If this is an ID or a path, put -- before the first argument"
 	if err := f.Parse(args); err == flag.ErrHelp {
 		return &helpRequest{f}

@@ -21,52 +21,54 @@ var commandDelimiter = rand.Text()
 // later. A command's arguments must come from shellQuote.
 func markCommands(literal string) string { return strings.ReplaceAll(literal, "`", commandDelimiter) }
 
-// finishMarkup gives newly built advice, in place, the form that it has in a report: backquotes
-// replace the delimiters around commands, and all other backquotes are escaped.
-func finishMarkup(advice []string) {
-	finished := strings.NewReplacer("`", escapedBackquote, commandDelimiter, "`")
+// convertToBackquotes gives newly built advice, in place, the form that it has in a report:
+// backquotes replace the delimiters around commands, and all other backquotes are escaped.
+func convertToBackquotes(advice []string) {
+	replacer := strings.NewReplacer("`", escapedBackquote, commandDelimiter, "`")
 	for i, line := range advice {
-		advice[i] = finished.Replace(line)
+		advice[i] = replacer.Replace(line)
 	}
 }
 
 const escapedBackquote = "\\`"
 
-// markupPattern matches an escaped backquote, or a command in backquotes. Earlier releases escape
-// nothing; in their advice, the \B keeps a backquote inside a server's ID from starting or ending a
-// command.
-var markupPattern = regexp.MustCompile(regexp.QuoteMeta(escapedBackquote) + "|\\B`[^`\\s][^`]*`\\B")
+// commandOrEscapePattern matches an escaped backquote, or a command in backquotes. Earlier releases
+// escape nothing; in their advice, the \B keeps a backquote inside a server's ID from starting or
+// ending a command.
+var commandOrEscapePattern = regexp.MustCompile(regexp.QuoteMeta(escapedBackquote) + "|\\B`[^`\\s][^`]*`\\B")
 
 // editCommands rewrites the commands in a report's advice, in place. It replaces each match of
 // pattern in a command with the result of edit, which gets the submatches. The text that is matched
 // includes the backquotes around the command.
 func editCommands(advice []string, pattern *regexp.Regexp, edit func(parts []string) string) {
 	for i, line := range advice {
-		advice[i] = markupPattern.ReplaceAllStringFunc(line, func(command string) string {
+		advice[i] = commandOrEscapePattern.ReplaceAllStringFunc(line, func(command string) string {
 			return pattern.ReplaceAllStringFunc(command, func(match string) string { return edit(pattern.FindStringSubmatch(match)) })
 		})
 	}
 }
 
-// phrase is a piece of one line of advice: either prose or a command.
-type phrase struct {
+// adviceSegment is a piece of one line of advice: either prose or a command.
+type adviceSegment struct {
 	Text      string
 	IsCommand bool
 }
 
-// phrasesOf splits each line of a report's advice into prose and commands. In a line, a command is
-// in backquotes, and any other backquote is escaped; the phrases have neither markup.
-func phrasesOf(advice []string) (lines [][]phrase) {
-	prose := func(text string) phrase { return phrase{Text: strings.ReplaceAll(text, escapedBackquote, "`")} }
+// splitAdvice splits each line of a report's advice into prose and commands. In a line, a command
+// is in backquotes, and any other backquote is escaped. The segments have neither markup.
+func splitAdvice(advice []string) (lines [][]adviceSegment) {
+	prose := func(text string) adviceSegment {
+		return adviceSegment{Text: strings.ReplaceAll(text, escapedBackquote, "`")}
+	}
 	for _, line := range advice {
-		var phrases []phrase
-		done := 0
-		for _, at := range markupPattern.FindAllStringIndex(line, -1) {
-			if line[at[0]:at[1]] != escapedBackquote {
-				phrases, done = append(phrases, prose(line[done:at[0]]), phrase{line[at[0]+1 : at[1]-1], true}), at[1]
+		var segments []adviceSegment
+		consumed := 0
+		for _, match := range commandOrEscapePattern.FindAllStringIndex(line, -1) {
+			if line[match[0]:match[1]] != escapedBackquote {
+				segments, consumed = append(segments, prose(line[consumed:match[0]]), adviceSegment{line[match[0]+1 : match[1]-1], true}), match[1]
 			}
 		}
-		lines = append(lines, append(phrases, prose(line[done:])))
+		lines = append(lines, append(segments, prose(line[consumed:])))
 	}
 	return lines
 }

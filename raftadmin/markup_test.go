@@ -20,7 +20,7 @@ func TestQuotedTextIsNoCommand(t *testing.T) {
 		must(t, json.Unmarshal(bytes.ReplaceAll(text, []byte(`"n3"`), escaped), &renamed))
 		report := judge(answersIn([]Report{renamed}), now)
 		report.addFlags(" -group g")
-		line := phrasesOf(report.Advice)[0]
+		line := splitAdvice(report.Advice)[0]
 		if len(line) != 3 || !strings.HasPrefix(line[0].Text, "Start "+id+" again.") ||
 			!line[1].IsCommand || !strings.HasPrefix(line[1].Text, "raftctl remove -group g "+shellQuote(id)) {
 			t.Errorf("the ID %q gives %+v", id, line)

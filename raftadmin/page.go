@@ -56,7 +56,7 @@ type page struct {
 	GroupFact string
 
 	Rows     []row
-	Advice   [][]phrase
+	Advice   [][]adviceSegment
 	Past     history
 	Facts    []string
 	Releases string
@@ -73,7 +73,7 @@ type row struct {
 }
 
 func newPage(r Report) page {
-	p := page{Report: r, Facts: r.facts(), Releases: r.releases().String()}
+	p := page{Report: r, Facts: r.facts(), Releases: r.collectReleases().String()}
 	if r.Group != "" {
 		p.GroupFact, p.Facts = p.Facts[0], p.Facts[1:]
 	}
@@ -98,7 +98,7 @@ func newPage(r Report) page {
 		}
 		p.Rows = append(p.Rows, next)
 	}
-	p.Advice = phrasesOf(r.Advice)
+	p.Advice = splitAdvice(r.Advice)
 	return p
 }
 

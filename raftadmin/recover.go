@@ -24,20 +24,20 @@ import (
 func (c *command) recover(name string, args []string) (exit int, err error) {
 	var id string
 	var opts options
-	f := c.flagsOf(name)
+	f := c.newFlagSet(name)
 	opts.addRaftFlags(f)
 	yes := f.Bool("yes", false, "carry out the recovery: the server with the most complete log becomes the only member")
 	fromNewest := f.Bool("newest", false, "recover although a majority has its data: the directories are copies from different moments, such as images of volumes")
 	ignoresHangUps := f.Bool("ignore-hangups", false, "take a member for gone if its address only closes connections, as a proxy does for a dead server")
 	f.StringVar(&id, "id", "", "the `ID` of the server with the most complete log, if its files do not record the ID")
-	if err := parse(f, args); err != nil {
+	if err := parseFlags(f, args); err != nil {
 		return 2, err
 	}
 	if f.NArg() == 0 {
 		return 2, errors.New("DIR is missing: name the directories of all surviving servers")
 	}
 	if i := slices.IndexFunc(f.Args(), isArchive); i >= 0 {
-		return 2, lineErrorf("%s is a backup, but this command takes the directories of servers: start a new cluster, and run raftctl restore", f.Arg(i))
+		return 2, printableErrorf("%s is a backup, but this command takes the directories of servers: start a new cluster, and run raftctl restore", f.Arg(i))
 	}
 	if err := checkLinks(f.Args()); err != nil {
 		return 2, err
@@ -56,7 +56,7 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 		return 2, err
 	}
 	if r.logKind == layout.HashiWAL {
-		return 2, lineErrorf("nothing was changed: raftctl can't write to %s, a log of hashicorp/raft-wal. Recover %s with the service's own means, "+
+		return 2, printableErrorf("nothing was changed: raftctl can't write to %s, a log of hashicorp/raft-wal. Recover %s with the service's own means, "+
 			"such as a file peers.json, or convert the log with raftwal.Move first", r.logPath, r.self.ID)
 	}
 	if f.NArg() == 1 && len(r.plan.Configuration.Servers) > 1 {
@@ -115,7 +115,7 @@ func newestFlag(isSet bool) string {
 // recovery can neither use nor ignore such a directory, because it may be damaged, or may have the
 // most complete log.
 func refuseUnchecked(path, parts string) error {
-	return lineErrorf("nothing was changed: %s was not checked in full (%s), so raftctl can't tell which server has the most complete log. "+
+	return printableErrorf("nothing was changed: %s was not checked in full (%s), so raftctl can't tell which server has the most complete log. "+
 		"Recover with the service's own means, which call raft.RecoverCluster on its stores", path, parts)
 }
 
@@ -175,7 +175,7 @@ func (c *command) planRecovery(opts *options, paths []string, id raft.ServerID, 
 	}
 	t.Flush() // there is nowhere to report a failure of the output
 	if len(complete) > 0 {
-		return nil, lineErrorf("nothing was changed: a complete log in %s may have writes that the others lack. "+
+		return nil, printableErrorf("nothing was changed: a complete log in %s may have writes that the others lack. "+
 			"Move the damaged snapshots out of each such directory, and repeat this command", joinWithAnd(complete))
 	}
 	if len(all) == 0 {
@@ -187,7 +187,7 @@ func (c *command) planRecovery(opts *options, paths []string, id raft.ServerID, 
 	}
 	lost, left, voters := countSurvivors(best, all)
 	if left > voters/2 && !fromNewest {
-		return nil, lineErrorf("%d of %d voters have their data: start them as they are, and nothing is lost. "+
+		return nil, printableErrorf("%d of %d voters have their data: start them as they are, and nothing is lost. "+
 			"If the directories are copies from different moments, such as images of volumes, start from the newest instead: raftctl recover -newest%s %s",
 			left, voters, opts.raftFlags()+best.idFlag(), operands(paths...))
 	}
@@ -236,14 +236,14 @@ func (r *recovery) explainFormer(all []recovery, refusal error) error {
 	if r.standing() > 0 || len(paths) == 0 {
 		return refusal
 	}
-	return lineErrorf("%v. Yet it has the most complete log, up to entry %d, which may have acknowledged writes that the members lack. "+
+	return printableErrorf("%v. Yet it has the most complete log, up to entry %d, which may have acknowledged writes that the members lack. "+
 		"Keep that directory. To go on without those entries: raftctl recover%s %s", refusal, r.plan.LastIndex, flagText("group", r.group), operands(paths...))
 }
 
 // identify sets r.self to the member that owns the directory. id is the value of the -id flag.
 func (r *recovery) identify(id raft.ServerID) error {
 	if r.id != "" && id != "" && r.id != id {
-		return lineErrorf("%s is the directory of %s, not of %s", r.path, r.id, id)
+		return printableErrorf("%s is the directory of %s, not of %s", r.path, r.id, id)
 	}
 	var members []string
 	for _, s := range r.plan.Configuration.Servers {
@@ -254,9 +254,9 @@ func (r *recovery) identify(id raft.ServerID) error {
 		members = append(members, string(s.ID))
 	}
 	if cmp.Or(r.id, id) == "" {
-		return lineErrorf("%s has the most complete log, but does not record its server's ID. Pass -id with one of %s", r.path, strings.Join(members, ", "))
+		return printableErrorf("%s has the most complete log, but does not record its server's ID. Pass -id with one of %s", r.path, strings.Join(members, ", "))
 	}
-	return lineErrorf("%s is not a member of the cluster in %s, whose members are %s", cmp.Or(r.id, id), r.path, strings.Join(members, ", "))
+	return printableErrorf("%s is not a member of the cluster in %s, whose members are %s", cmp.Or(r.id, id), r.path, strings.Join(members, ", "))
 }
 
 // countSurvivors returns the sorted IDs of the members whose data is lost, the number of voters

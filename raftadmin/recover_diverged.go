@@ -45,6 +45,6 @@ func (r *recovery) checkState(all []recovery) (warning string, err error) {
 	if !slices.ContainsFunc(all, func(other recovery) bool { return other.divergedAt == 0 }) {
 		return fmt.Sprintf("The state in %s, and a recovery copies that state to all servers. Consider restoring a backup afterwards.", finding), nil
 	}
-	return "", lineErrorf("the state in %s, so choose: leave that directory out, and lose its later writes, "+
+	return "", printableErrorf("the state in %s, so choose: leave that directory out, and lose its later writes, "+
 		"or keep them and its state with: raftctl recover%s %s", finding, flagText("group", r.group), operands(r.path))
 }

@@ -26,19 +26,19 @@ func checkOneHistory(all []recovery, best *recovery) error {
 		}
 	}
 	if len(before) > 0 {
-		return lineErrorf("nothing was changed: %s from before a recovery, and %s from after it. Name only the directories from after the recovery. "+
+		return printableErrorf("nothing was changed: %s from before a recovery, and %s from after it. Name only the directories from after the recovery. "+
 			"Start no server on the older directories, but keep them: they may have the only copy of writes that the recovery has lost",
 			joinWithVerb(before, "is", "are"), joinWithAnd(after))
 	}
 	for i, a := range all {
 		for _, b := range all[:i] {
 			if areApart(&a.plan, &b.plan) {
-				return lineErrorf("nothing was changed: %s%s and %s%s belong to different clusters, or were recovered separately. "+
+				return printableErrorf("nothing was changed: %s%s and %s%s belong to different clusters, or were recovered separately. "+
 					"Name the directories of one cluster, and keep the others", b.path, inParentheses(b.plan.Cluster), a.path, inParentheses(a.plan.Cluster))
 			}
 		}
 		if hasForcedMembers(&a.plan, &best.plan) || hasForcedMembers(&best.plan, &a.plan) {
-			return lineErrorf("nothing was changed: %s and %s disagree on the members, so one is from before a recovery and one from after it. "+
+			return printableErrorf("nothing was changed: %s and %s disagree on the members, so one is from before a recovery and one from after it. "+
 				"Name only the directories from before the recovery or only those from after it, and keep the others; raftctl inspect shows the members", a.path, best.path)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 // This file finds directories that were copied with a link in place of their log or their
 // snapshots. Such a copy lacks the data of its server, which a recovery would lose.
 
-const copyWithLinks = "copy each directory with the targets of its links, as cp -aL does"
+const copyLinkTargetsAdvice = "copy each directory with the targets of its links, as cp -aL does"
 
 // checkLinks returns an error if, in one of the servers' data directories, the log or the snapshots
 // are a dangling link, or the same files as in another directory. Such a directory was probably
@@ -21,12 +21,12 @@ func checkLinks(dirs []string) error {
 		for _, name := range logAndSnapshotPaths() {
 			path := filepath.Join(dir, name)
 			if target, err := os.Readlink(path); err == nil && !mayExist(path) {
-				return lineErrorf("nothing was changed: %s is a link to %s, which does not exist. Mount its volume, or %s. "+
-					"If those files are lost or unused, remove the link, and repeat this command", path, target, copyWithLinks)
+				return printableErrorf("nothing was changed: %s is a link to %s, which does not exist. Mount its volume, or %s. "+
+					"If those files are lost or unused, remove the link, and repeat this command", path, target, copyLinkTargetsAdvice)
 			}
 			for _, other := range dirs[:i] {
 				if otherPath := filepath.Join(other, name); vfs.IsSameFile(path, otherPath) && !vfs.IsSameFile(dir, other) {
-					return lineErrorf("nothing was changed: %s and %s are the same file: %s", otherPath, path, copyWithLinks)
+					return printableErrorf("nothing was changed: %s and %s are the same file: %s", otherPath, path, copyLinkTargetsAdvice)
 				}
 			}
 		}

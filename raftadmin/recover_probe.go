@@ -25,11 +25,11 @@ const hangsUp = "hangs up"
 // describes each of them.
 func refuseForAlive(alive []string) error {
 	if !slices.ContainsFunc(alive, func(life string) bool { return !strings.HasSuffix(life, hangsUp) }) {
-		return lineErrorf("nothing was changed: %s. That may be a running server that needs -tls, or a proxy in front of a dead one. "+
+		return printableErrorf("nothing was changed: %s. That may be a running server that needs -tls, or a proxy in front of a dead one. "+
 			"A recovery beside a running server would create two clusters from the same data. "+
 			"Check on each such machine that the server's process has ended, and then add -ignore-hangups", strings.Join(alive, "; "))
 	}
-	return lineErrorf("nothing was changed: %s. A recovery now would create two clusters from the same data. "+
+	return printableErrorf("nothing was changed: %s. A recovery now would create two clusters from the same data. "+
 		"If a majority of the servers can run again, start them; otherwise stop the servers that still run", strings.Join(alive, "; "))
 }
 
@@ -99,7 +99,7 @@ func probeListener(address raft.ServerAddress, failure error, ignoresHangUps boo
 	case !isListening(address):
 		return ""
 	case !isHangUp(failure):
-		return "does not answer (" + cause(failure) + ")"
+		return "does not answer (" + innermostErrorMessage(failure) + ")"
 	case !hangsUpWithoutTLS(address):
 		return "does not answer (check -tls and -group)"
 	case ignoresHangUps:

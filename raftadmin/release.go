@@ -14,9 +14,9 @@ import (
 
 // version implements raftctl version, which prints the release of the library in this binary.
 func (c *command) version(name string, args []string) (exit int, err error) {
-	f := c.flagsOf(name)
+	f := c.newFlagSet(name)
 	f.String("group", "", "has no effect; a script may pass a group's `NAME` to every command")
-	if err := parse(f, args); err != nil {
+	if err := parseFlags(f, args); err != nil {
 		return 2, err
 	}
 	if f.NArg() > 0 {
@@ -36,8 +36,8 @@ const (
 	releaseWithoutStatus = -1 // the server has reported no status
 )
 
-// releases groups the servers' IDs by the release of the library that each reports.
-func (r *Report) releases() idsByRelease {
+// collectReleases groups the servers' IDs by the release of the library that each reports.
+func (r *Report) collectReleases() idsByRelease {
 	all := idsByRelease{}
 	for _, s := range r.Servers {
 		release := releaseWithoutStatus
@@ -49,8 +49,8 @@ func (r *Report) releases() idsByRelease {
 	return all
 }
 
-// releases groups the hosts' IDs by the release of the library that each reports.
-func (r *hostsReport) releases() idsByRelease {
+// collectReleases groups the hosts' IDs by the release of the library that each reports.
+func (r *hostsReport) collectReleases() idsByRelease {
 	all := idsByRelease{}
 	for _, h := range r.Hosts {
 		release := releaseWithoutStatus

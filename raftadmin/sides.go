@@ -12,7 +12,7 @@ import (
 // side holds the answers of the servers of one cluster.
 type side struct {
 	cluster raft.ClusterID // the cluster ID; 0 if none of the servers reports one
-	answers []answer       // only successful answers, so no status is nil
+	answers []statusAnswer // only successful answers, so no status is nil
 }
 
 // splitByCluster separates the answers of the cluster that the operator means from the answers of
@@ -21,8 +21,8 @@ type side struct {
 //
 // The order of the answers is deliberately ignored: even the first address that the operator has
 // named may belong to another cluster.
-func splitByCluster(answers []answer) (own []answer, others []*side) {
-	var placed []answer
+func splitByCluster(answers []statusAnswer) (own []statusAnswer, others []*side) {
+	var placed []statusAnswer
 	for _, a := range answers {
 		if a.status == nil || a.status.Cluster == 0 && len(a.status.Members) == 0 {
 			own = append(own, a)
@@ -41,8 +41,8 @@ func splitByCluster(answers []answer) (own []answer, others []*side) {
 // sidesOf groups answers by cluster ID. A server without a cluster ID is assigned to a cluster with
 // which it has a member in common. If there are several such clusters, a cluster with the same
 // leader is preferred.
-func sidesOf(answers []answer) (sides []*side) {
-	slices.SortStableFunc(answers, func(a, b answer) int { // servers with a cluster ID come first
+func sidesOf(answers []statusAnswer) (sides []*side) {
+	slices.SortStableFunc(answers, func(a, b statusAnswer) int { // servers with a cluster ID come first
 		return cmp.Or(cmp.Compare(b.status.Cluster, a.status.Cluster), cmp.Compare(a.address, b.address))
 	})
 	for _, a := range answers {
@@ -63,7 +63,7 @@ func (s *side) admits(status *raft.Status) bool {
 	if status.Cluster != 0 {
 		return status.Cluster == s.cluster
 	}
-	return slices.ContainsFunc(s.answers, func(a answer) bool {
+	return slices.ContainsFunc(s.answers, func(a statusAnswer) bool {
 		return slices.ContainsFunc(status.Members, func(m raft.Member) bool { return lists(a.status, m.ID, m.Address) })
 	})
 }
@@ -79,23 +79,23 @@ func hasSameLeader(a, b *raft.Status) bool {
 
 // rank returns scores that measure how likely it is that s is the cluster the operator means.
 // Callers compare the scores in order; the first is the most important.
-func (s *side) rank(all []answer) []int {
+func (s *side) rank(all []statusAnswer) []int {
 	number := map[bool]int{true: 1}
 	return []int{number[s.isNamed() || s.isListed(all)], number[s.works()], len(s.answers), number[s.isNamed()]}
 }
 
 // isNamed reports whether the operator has named a server of the cluster s on the command line.
 func (s *side) isNamed() bool {
-	return slices.ContainsFunc(s.answers, func(a answer) bool { return a.isNamed })
+	return slices.ContainsFunc(s.answers, func(a statusAnswer) bool { return a.isNamed })
 }
 
 // isListed reports whether most of the member addresses of cluster s appear in the configurations
 // of the servers that the operator named. An unrelated cluster that has merely taken over one
 // member's address fails this test, however large that cluster is.
-func (s *side) isListed(all []answer) bool {
+func (s *side) isListed(all []statusAnswer) bool {
 	members, listed := s.latest().Members, 0
 	for _, m := range members {
-		if slices.ContainsFunc(all, func(a answer) bool {
+		if slices.ContainsFunc(all, func(a statusAnswer) bool {
 			return a.isNamed && slices.ContainsFunc(a.status.Members, func(n raft.Member) bool { return n.Address == m.Address })
 		}) {
 			listed++
@@ -110,7 +110,7 @@ func (s *side) works() bool {
 	for _, m := range s.latest().Members {
 		if m.Voter {
 			voters++
-			if slices.ContainsFunc(s.answers, func(a answer) bool { return a.status.ID == m.ID }) {
+			if slices.ContainsFunc(s.answers, func(a statusAnswer) bool { return a.status.ID == m.ID }) {
 				present++
 			}
 		}

@@ -22,14 +22,14 @@ const statusPatience = statusTimeout + 300*time.Millisecond
 
 func (c *command) status(name string, args []string) (exit int, err error) {
 	var restart *string
-	f := c.flagsOf(name)
+	f := c.newFlagSet(name)
 	opts := clientFlags(f)
 	asJSON := f.Bool("json", false, "print the report as JSON")
 	f.Func("restart", "print nothing but whether the server `ID` may be restarted now; exit with 0 if so, else with 1", func(id string) error {
 		restart = &id
 		return nil
 	})
-	if err := parse(f, args); err != nil {
+	if err := parseFlags(f, args); err != nil {
 		return 2, err
 	}
 	if restart != nil && *restart == "" {
@@ -62,7 +62,7 @@ func (c *command) printVerdict(r verdict) error {
 	if err := r.Write(c.out); err != nil {
 		return err
 	}
-	if all := r.releases(); len(all) > 0 {
+	if all := r.collectReleases(); len(all) > 0 {
 		fmt.Fprintln(c.out)
 		printLine(c.out, "%s", all.String())
 	}
@@ -72,10 +72,10 @@ func (c *command) printVerdict(r verdict) error {
 // answerRestart prints whether a server may be restarted now, and returns the exit status. A
 // restart stops all groups of a host, so the verdict on one group gives way to that on the hosts.
 func (c *command) answerRestart(client client, opts *options, r verdict, id raft.ServerID) (exit int) {
-	err, scope := r.mayRestart(id), ""
+	err, scope := r.checkMayRestart(id), ""
 	if one, ok := r.(*Report); ok && one.Group != "" && err == nil {
 		if all, failure := client.hosts(); failure == nil && all.host(id) != nil && all.host(id).hasAnswered() {
-			err = all.mayRestart(id)
+			err = all.checkMayRestart(id)
 		} else {
 			scope = fmt.Sprintf(" That holds for the group %s alone: the other groups of its host could not be checked.", shellQuote(one.Group))
 		}
@@ -95,8 +95,8 @@ var commandInRefusal = regexp.MustCompile(`raftctl (compare|remove|backup)\b`)
 type verdict interface {
 	ExitStatus() int
 	Write(io.Writer) error
-	mayRestart(raft.ServerID) error
-	releases() idsByRelease
+	checkMayRestart(raft.ServerID) error
+	collectReleases() idsByRelease
 }
 
 // statusOf returns the report on a cluster, or that on all hosts if the servers are hosts of

@@ -12,13 +12,13 @@ import (
 // on them. Such a server may have the only copy of acknowledged writes, so the advice is never to
 // delete its data.
 
-// belongsToOtherCluster is a substring of every error with which a server refuses a request from
+// otherClusterText is a substring of every error with which a server refuses a request from
 // another cluster.
-const belongsToOtherCluster = "belongs to another cluster"
+const otherClusterText = "belongs to another cluster"
 
 // finding is a reason why one or more servers must not be treated as members.
 type finding struct {
-	answers []answer
+	answers []statusAnswer
 
 	// state is the reason in a few words, such as "is not a member", printed after the server's ID.
 	state string
@@ -29,12 +29,12 @@ type finding struct {
 
 // findStrangers looks for four kinds of servers: servers of other clusters, second leaders, servers
 // that duplicate a member's ID, and non-members that seem to date from before a recovery.
-func (v *view) findStrangers() (found []finding) {
+func (v *clusterView) findStrangers() (found []finding) {
 	for _, s := range v.others {
 		found = append(found, finding{answers: s.answers, state: s.describeAsOtherCluster(), advice: v.adviseOtherCluster(s)})
 	}
 	for _, a := range v.answers {
-		s, f := a.status, finding{answers: []answer{a}}
+		s, f := a.status, finding{answers: []statusAnswer{a}}
 		switch {
 		case s == nil:
 			continue
@@ -60,7 +60,7 @@ func (v *view) findStrangers() (found []finding) {
 }
 
 // member returns the member with the given ID, or nil.
-func (v *view) member(id raft.ServerID) *raft.Member {
+func (v *clusterView) member(id raft.ServerID) *raft.Member {
 	if i := slices.IndexFunc(v.latestStatus.Members, func(m raft.Member) bool { return m.ID == id }); i >= 0 {
 		return &v.latestStatus.Members[i]
 	}
@@ -69,7 +69,7 @@ func (v *view) member(id raft.ServerID) *raft.Member {
 
 // isRival reports whether the server with status s claims to be the leader, although the cluster
 // has a different leader.
-func (v *view) isRival(s *raft.Status) bool {
+func (v *clusterView) isRival(s *raft.Status) bool {
 	l := v.latestStatus
 	return s.Role == raft.RoleLeader && (!hasSameLeader(s, l) || l.Role == raft.RoleLeader && !s.Leader.Since.Equal(l.Leader.Since))
 }
@@ -77,7 +77,7 @@ func (v *view) isRival(s *raft.Status) bool {
 // hasDuplicateID reports whether two running servers use the same ID: the server that gave the
 // answer a, and a member at its configured address. The result is false if the member has only
 // moved, or if it advertises an address that differs from the configured one.
-func (v *view) hasDuplicateID(a answer) bool {
+func (v *clusterView) hasDuplicateID(a statusAnswer) bool {
 	s := a.status
 	m := v.member(s.ID)
 	if m == nil || m.Address == s.Address || m.Address == a.address {
@@ -95,7 +95,7 @@ func (v *view) hasDuplicateID(a answer) bool {
 
 // wasRemoved reports whether a server outside the configuration is a former member. A server counts
 // as a former member if it has the same cluster ID or the same leader as the cluster.
-func (v *view) wasRemoved(s *raft.Status) bool {
+func (v *clusterView) wasRemoved(s *raft.Status) bool {
 	if s.Cluster == v.cluster && (s.Cluster != 0 || s.Role == raft.RoleRemoved) {
 		return true
 	}
@@ -103,9 +103,9 @@ func (v *view) wasRemoved(s *raft.Status) bool {
 }
 
 // otherClusterAt returns the other cluster that has answered at an address, or nil.
-func (v *view) otherClusterAt(address raft.ServerAddress) *side {
+func (v *clusterView) otherClusterAt(address raft.ServerAddress) *side {
 	for _, s := range v.others {
-		if slices.ContainsFunc(s.answers, func(a answer) bool { return a.address == address }) {
+		if slices.ContainsFunc(s.answers, func(a statusAnswer) bool { return a.address == address }) {
 			return s
 		}
 	}
@@ -113,7 +113,7 @@ func (v *view) otherClusterAt(address raft.ServerAddress) *side {
 }
 
 // occupantOf returns the ID of another server that has answered at a member's address, or "".
-func (v *view) occupantOf(s *Server) raft.ServerID {
+func (v *clusterView) occupantOf(s *Server) raft.ServerID {
 	for _, a := range v.answers {
 		if a.address == s.Address && a.status != nil && a.status.ID != s.ID {
 			return a.status.ID
@@ -137,13 +137,13 @@ func adviseDisplaced(member raft.ServerID, operand string) string {
 // isRefusedAsOtherCluster reports whether the leader and a member refuse each other because their
 // cluster IDs differ.
 func isRefusedAsOtherCluster(r *raft.Replication) bool {
-	return r != nil && r.Phase == phaseUnreachable && strings.Contains(r.LastError, belongsToOtherCluster)
+	return r != nil && r.Phase == phaseUnreachable && strings.Contains(r.LastError, otherClusterText)
 }
 
 // describeAsOtherCluster describes a member at whose address a server of the other cluster s has
 // answered.
 func (s *side) describeAsOtherCluster() string {
-	return belongsToOtherCluster + inParentheses(s.cluster)
+	return otherClusterText + inParentheses(s.cluster)
 }
 
 func inParentheses(id raft.ClusterID) string {
@@ -154,7 +154,7 @@ func inParentheses(id raft.ClusterID) string {
 }
 
 // locate returns "ID at ADDRESS" for each server, without duplicates.
-func locate(answers []answer) (names []string) {
+func locate(answers []statusAnswer) (names []string) {
 	for _, a := range answers {
 		names = append(names, fmt.Sprintf("%s at %s", a.status.ID, a.address))
 	}
@@ -171,7 +171,7 @@ func stopAt(s *raft.Status, place string) string {
 }
 
 // adviseOtherCluster returns the advice on the servers of another cluster.
-func (v *view) adviseOtherCluster(s *side) string {
+func (v *clusterView) adviseOtherCluster(s *side) string {
 	advice := joinWithVerb(locate(s.answers), "belongs", "belong") + " to another cluster" + inParentheses(s.cluster)
 	if s.works() {
 		return advice + ", which is also running. Check the addresses. If one of the two clusters is a recovery of the other, stop the servers from before the recovery. " +
@@ -197,7 +197,7 @@ func adviseLockOut(id raft.ServerID) string {
 // addFindings adds the findings to a report on the members.
 func (r *Report) addFindings(found []finding) {
 	var advice []string
-	var all []answer
+	var all []statusAnswer
 	for _, f := range found {
 		advice, all = append(advice, f.advice), append(all, f.answers...)
 		for _, a := range f.answers {

@@ -52,7 +52,7 @@ func (c cluster) named(positions ...int) cluster {
 
 // alone returns the answer of server i after a recovery has made it the only member of a cluster
 // with the given ID.
-func alone(i int, id raft.ClusterID) answer {
+func alone(i int, id raft.ClusterID) statusAnswer {
 	a := healthy(3)[i-1]
 	s := a.status
 	s.Cluster, s.Role, s.Term, s.Members = id, raft.RoleLeader, 1<<23+uint64(i), []raft.Member{{ID: s.ID, Address: s.Address, Voter: true}}
@@ -139,7 +139,7 @@ func TestJudgeStrangers(t *testing.T) {
 						t.Errorf("%q is missing:\n%s", part, &text)
 					}
 				}
-				if strings.Contains(text.String(), "empty") || tt.conflict && r.mayRestart(r.Servers[0].ID) == nil {
+				if strings.Contains(text.String(), "empty") || tt.conflict && r.checkMayRestart(r.Servers[0].ID) == nil {
 					t.Errorf("the advice is harmful:\n%s", &text)
 				}
 			}

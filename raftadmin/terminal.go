@@ -80,8 +80,8 @@ func printLine(w io.Writer, format string, args ...any) {
 	fmt.Fprintln(w, printable.Line(fmt.Sprintf(format, args...)))
 }
 
-// lineErrorf returns an error whose text is escaped like a line of printLine. It is for errors that
-// quote IDs and wrap no other error.
-func lineErrorf(format string, args ...any) error {
+// printableErrorf returns an error whose text is escaped like a line of printLine. It is for errors
+// that quote IDs and wrap no other error.
+func printableErrorf(format string, args ...any) error {
 	return errors.New(printable.Line(fmt.Sprintf(format, args...)))
 }

@@ -63,9 +63,9 @@ func writeAdvice(b *strings.Builder, advice []string) {
 
 // plainAdvice returns the lines of advice without markup, and with control characters escaped.
 func plainAdvice(advice []string) (lines []string) {
-	for _, phrases := range phrasesOf(advice) {
+	for _, segments := range splitAdvice(advice) {
 		line := ""
-		for _, p := range phrases {
+		for _, p := range segments {
 			line += printable.Line(p.Text)
 		}
 		lines = append(lines, line)
@@ -77,7 +77,7 @@ func plainAdvice(advice []string) (lines []string) {
 // condition. If no server has reported its status, the error includes the report's advice, which
 // says why each request failed.
 func (r *Report) explain(reason string) error {
-	lines := []error{lineErrorf("%s. %s", reason, strings.TrimSpace(r.Summary+" "+r.Leader))}
+	lines := []error{printableErrorf("%s. %s", reason, strings.TrimSpace(r.Summary+" "+r.Leader))}
 	if len(r.Servers) == 0 {
 		for _, line := range plainAdvice(r.Advice) {
 			lines = append(lines, errors.New(line))

@@ -82,7 +82,7 @@ type inspection struct {
 func verify(path, group string) (*inspection, error) {
 	s, err := findStored(path, group)
 	if err != nil {
-		return nil, explainUnreadable(err)
+		return nil, withUnreadableAdvice(err)
 	}
 	l, err := confirm(func() (*inspection, error) {
 		l := &inspection{storePaths: s}
@@ -93,7 +93,7 @@ func verify(path, group string) (*inspection, error) {
 	}
 	l.unsalvageable = l.planSalvage()
 	if err := cmp.Or(l.failure, l.unsalvageable); vfs.IsUnreadable(err) {
-		return nil, explainUnreadable(err)
+		return nil, withUnreadableAdvice(err)
 	}
 	return l, nil
 }
@@ -108,7 +108,7 @@ func confirm(read func() (*inspection, error)) (*inspection, error) {
 	for range attempts {
 		l, err := read()
 		if err != nil {
-			return nil, explainUnreadable(err)
+			return nil, withUnreadableAdvice(err)
 		}
 		if l.changed {
 			continue
@@ -126,8 +126,8 @@ func (l *inspection) isDamaged() bool { return len(l.problems) > 0 }
 // isChecked reports whether every part of the files could be checked.
 func (l *inspection) isChecked() bool { return len(l.unchecked) == 0 }
 
-// noteUnchecked records a part of the files that could not be checked.
-func (l *inspection) noteUnchecked(format string, args ...any) {
+// recordUnchecked records a part of the files that could not be checked.
+func (l *inspection) recordUnchecked(format string, args ...any) {
 	l.unchecked = append(l.unchecked, fmt.Sprintf(format, args...))
 }
 
@@ -154,7 +154,7 @@ func (l *inspection) read(openLog func() (logStore, error)) error {
 	case errors.Is(logErr, errInUse), errors.Is(logErr, errNoGroup), vfs.IsUnreadable(logErr):
 		return logErr
 	case isUnknownLog(logErr):
-		l.noteUnchecked("the log: %v", logErr)
+		l.recordUnchecked("the log: %v", logErr)
 	case logErr != nil:
 		l.addProblem("%w", logErr)
 	default:
@@ -172,7 +172,7 @@ func (l *inspection) read(openLog func() (logStore, error)) error {
 	l.checkLog(store)
 	l.checkSnapshotAgainstLog(store)
 	if l.keepsValuesElsewhere() {
-		l.noteUnchecked("term and vote: %s contains neither, so the service seems to keep them in a separate store", l.logPath)
+		l.recordUnchecked("term and vote: %s contains neither, so the service seems to keep them in a separate store", l.logPath)
 	}
 	if l.isDamaged() || l.failure != nil {
 		return l.failure
@@ -193,7 +193,7 @@ func (l *inspection) checkSnapshots(snaps raft.SnapshotStore) error {
 		return err
 	}
 	if place := l.foreignSnapshots(); place != "" {
-		l.noteUnchecked("the snapshots: the service keeps its state in a format of its own, in %s", place)
+		l.recordUnchecked("the snapshots: the service keeps its state in a format of its own, in %s", place)
 		l.hasForeignSnapshots = true
 	}
 	for _, name := range names {
@@ -202,7 +202,7 @@ func (l *inspection) checkSnapshots(snaps raft.SnapshotStore) error {
 			return err
 		}
 		if err != nil && !l.isFileSnapshot(name) {
-			l.noteUnchecked("snapshot %s: it is not in the format of FileSnapshotStore", name)
+			l.recordUnchecked("snapshot %s: it is not in the format of FileSnapshotStore", name)
 			l.hasForeignSnapshots = true
 			continue
 		}
@@ -313,7 +313,7 @@ func (l *inspection) checkLog(store raft.LogStore) {
 	switch {
 	case damaged.count == 0:
 	case isUnknownLog(damaged.err), before.Index == 0 && l.mayHaveOtherEncoding():
-		l.noteUnchecked("the log: %s can't be read: %v", &damaged, damaged.err)
+		l.recordUnchecked("the log: %s can't be read: %v", &damaged, damaged.err)
 	default:
 		l.addProblem("%s can't be read: %w", &damaged, damaged.err)
 	}
@@ -386,12 +386,12 @@ func (l *inspection) checkSnapshotAgainstLog(store raft.LogStore) {
 		case begins > 1 && l.isPart:
 			l.notes = append(l.notes, fmt.Sprintf("the snapshots were not checked: the state before entry %d is in a snapshot that is not stored next to this log", begins))
 		case begins > 1 && l.mayHaveOtherSnapshots():
-			l.noteUnchecked("the snapshots: the log begins with entry %d, and %s has no snapshot of FileSnapshotStore. "+
+			l.recordUnchecked("the snapshots: the log begins with entry %d, and %s has no snapshot of FileSnapshotStore. "+
 				"Unless the service keeps its state in another way, the earlier entries are lost", begins, l.home)
 		case begins > 1:
 			l.addProblem("the log begins with entry %d, but no usable snapshot covers the earlier entries", begins)
 		case l.last == 0 && l.term > 0 && !l.isPart && l.mayHaveOtherSnapshots():
-			l.noteUnchecked("the snapshots: the log is empty, and %s has no snapshot of FileSnapshotStore", l.home)
+			l.recordUnchecked("the snapshots: the log is empty, and %s has no snapshot of FileSnapshotStore", l.home)
 		}
 		return
 	}

@@ -33,9 +33,9 @@ func joinWithVerb(names []string, singular, plural string) string {
 	return joinWithAnd(names) + " " + plural
 }
 
-// cause returns the message of the innermost wrapped error. The wrapping errors only repeat
-// addresses that the report already shows.
-func cause(err error) string {
+// innermostErrorMessage returns the message of the innermost wrapped error. The wrapping errors
+// only repeat addresses that the report already shows.
+func innermostErrorMessage(err error) string {
 	if err == nil {
 		return "no answer"
 	}
