@@ -48,10 +48,10 @@ func (s timeSpan) lengthAfter(t time.Time) time.Duration {
 	return max(0, min(s.to.Sub(s.from), s.to.Sub(t)))
 }
 
-// current returns the ongoing pause of the process, if the next tick is overdue; otherwise ok is
+// ongoingPause returns the ongoing pause of the process, if the next tick is overdue; otherwise ok is
 // false. This check is needed because, when the process resumes, a node's timer may fire before
 // tick has recorded the pause.
-func (l *pauseLog) current(now time.Time) (p timeSpan, ok bool) {
+func (l *pauseLog) ongoingPause(now time.Time) (p timeSpan, ok bool) {
 	// The pause began when the tick was due, and counts once the tick is a whole interval late.
 	return timeSpan{l.lastTick.Add(l.interval), now}, !l.lastTick.IsZero() && now.Sub(l.lastTick) > 2*l.interval
 }
@@ -61,7 +61,7 @@ func (l *pauseLog) current(now time.Time) (p timeSpan, ok bool) {
 func (l *pauseLog) tick(now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if p, ok := l.current(now); ok {
+	if p, ok := l.ongoingPause(now); ok {
 		l.pauses = append(l.pauses[max(0, len(l.pauses)+1-maxPauses):], p)
 	}
 	l.lastTick = now
@@ -79,7 +79,7 @@ func (l *pauseLog) close() {
 func (l *pauseLog) totalBetween(since, now time.Time) (sum time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if p, ok := l.current(now); ok {
+	if p, ok := l.ongoingPause(now); ok {
 		sum = p.lengthAfter(since)
 	}
 	for _, p := range slices.Backward(l.pauses) {

@@ -110,7 +110,7 @@ func (n *node) suspectLeader(from ServerID) {
 	n.logger.Debug("no connection from the leader is left, asking whether it still leads", "leader", n.leader.id)
 	e.failureDetector = &failureDetector{
 		environment: &n.environment, candidacy: n, election: e,
-		leader: n.leader, term: n.hard.term, since: n.now, promisedUntil: n.promised.until,
+		leader: n.leader, term: n.hardState.term, since: n.now, promisedUntil: n.leasePromise.until,
 		addresses: addressesOf(n.leader, n.configs.latest().config, n.localAddr), poll: n.newCampaign(true), wait: firstQuestionWait,
 		loyal: map[ServerID]bool{}, hasDrawbacks: n.shouldDelayCampaign(),
 	}
@@ -173,7 +173,7 @@ func (s *failureDetector) ask() {
 	req := s.preVoteRequest(s.term + 1)
 	req.LeaderLost = true
 	if !s.isLeaderGone {
-		s.out.preVote(Server{ID: s.leader.id, Address: s.addresses[0]}, req, s.poll)
+		s.outbound.preVote(Server{ID: s.leader.id, Address: s.addresses[0]}, req, s.poll)
 		return
 	}
 	// A node that may not campaign keeps its detector running, so that it can vote.
@@ -183,7 +183,7 @@ func (s *failureDetector) ask() {
 	s.unanswered = 0
 	for _, o := range s.otherVoters() {
 		if !s.poll.granted[o.ID] && !s.loyal[o.ID] && o.ID != s.leader.id {
-			s.out.preVote(o, req, s.poll)
+			s.outbound.preVote(o, req, s.poll)
 			if isFirst {
 				s.unanswered++
 			}
@@ -296,9 +296,9 @@ func (s *failureDetector) supportOrRefuse(q voteRequest, last entryID) string {
 // log. In that case it will not vote for the follower, and the other voters are ready to vote. Any
 // other node waits for its timer, since the candidate that it voted for may be about to win.
 func (n *node) campaignIfFormerLeader(q voteRequest) {
-	hasLed := n.state == Follower && n.leader == (serverRef{}) && n.hard.vote.is(serverRef{n.localID, n.localAddr})
+	hasLed := n.state == Follower && n.leader == (serverRef{}) && n.hardState.vote.is(serverRef{n.localID, n.localAddr})
 	soon := n.now.Add(firstQuestionWait)
-	if hasLed && n.election.gaveWayInTerm != n.hard.term && !q.last.atLeast(n.log.last) && soon.Before(n.election.at) {
+	if hasLed && n.election.steppedAsideInTerm != n.hardState.term && !q.last.atLeast(n.log.last) && soon.Before(n.election.at) {
 		n.election.expire(soon)
 	}
 }

@@ -27,13 +27,13 @@ func TestVoteOfAnEarlierCampaign(t *testing.T) {
 		return n.raft.campaign
 	}
 	first := startCampaign()
-	term := n.raft.hard.term
-	if second := startCampaign(); second == first || n.raft.hard.term != term+1 {
-		t.Fatalf("bad setup: no new campaign has begun, or its term %d does not follow %d", n.raft.hard.term, term)
+	term := n.raft.hardState.term
+	if second := startCampaign(); second == first || n.raft.hardState.term != term+1 {
+		t.Fatalf("bad setup: no new campaign has begun, or its term %d does not follow %d", n.raft.hardState.term, term)
 	}
 	n.step(voteAnsweredEvent{first, "n2", &RequestVoteResponse{Term: term, Granted: true}, nil})
 	if n.raft.state != Candidate {
-		t.Fatalf("the node became %v of term %d by a vote of term %d", n.raft.state, n.raft.hard.term, term)
+		t.Fatalf("the node became %v of term %d by a vote of term %d", n.raft.state, n.raft.hardState.term, term)
 	}
 	if n.raft.campaign.granted["n2"] {
 		t.Error("the vote counts in the later campaign")
@@ -68,8 +68,8 @@ func TestVoteIsContact(t *testing.T) {
 	check := func(when string) {
 		t.Helper()
 		s.run(nil)
-		if r.hard.vote.id != "n1" || !r.api.LastContact().Equal(s.now) {
-			t.Errorf("%s: voted for %q, last contact %v before", when, r.hard.vote.id, s.now.Sub(r.api.LastContact()))
+		if r.hardState.vote.id != "n1" || !r.api.LastContact().Equal(s.now) {
+			t.Errorf("%s: voted for %q, last contact %v before", when, r.hardState.vote.id, s.now.Sub(r.api.LastContact()))
 		}
 	}
 	do("hold", "n2")
@@ -201,7 +201,7 @@ func TestTermOverflow(t *testing.T) {
 			s.now = s.now.Add(1e11)
 			s.timeout(s.node("n1"))
 			s.run(nil)
-			if term := s.node("n1").raft.hard.term; term > math.MaxUint64/2 {
+			if term := s.node("n1").raft.hardState.term; term > math.MaxUint64/2 {
 				t.Errorf("the node adopted the absurd term %d", term)
 			}
 		})
@@ -258,17 +258,17 @@ func replaceDeadLeader(t *testing.T, size int, seed uint64) (took time.Duration,
 		w.pass(10 * time.Millisecond)
 	}
 	clear(w.cut)
-	term, died := first.raft.hard.term, w.now
+	term, died := first.raft.hardState.term, w.now
 	first.crash()
 	for _, id := range ids {
 		if n := w.nodes[id]; n != first {
-			n.raft.out = &staleConnection{simOutbound: n.raft.out.(simOutbound), to: first.id, hasEnded: w.rng.IntN(2) == 0}
+			n.raft.outbound = &staleConnection{simOutbound: n.raft.outbound.(simOutbound), to: first.id, hasEnded: w.rng.IntN(2) == 0}
 			busy := 10 * time.Millisecond * time.Duration(w.rng.IntN(2))
 			w.in(2*time.Millisecond+busy+upTo(2*time.Millisecond), func() { n.step(connectionsLostEvent{first.id}) })
 		}
 	}
 	next := w.awaitLeader()
-	return w.now.Sub(died), next.raft.hard.term - term
+	return w.now.Sub(died), next.raft.hardState.term - term
 }
 
 // Closed connections never depose a leader that is alive and reachable, even if messages are lost
@@ -291,7 +291,7 @@ func TestLivingLeaderStays(t *testing.T) {
 		must(t, w.nodes[id].start())
 	}
 	leader := w.awaitLeader()
-	term, lost := leader.raft.hard.term, 0
+	term, lost := leader.raft.hardState.term, 0
 	for end := w.now.Add(time.Duration(*leaderHours * float64(time.Hour))); w.now.Before(end); {
 		w.pass(time.Duration(w.rng.Int64N(int64(2 * time.Second))))
 		restarts := w.rng.IntN(10) == 0
@@ -309,7 +309,7 @@ func TestLivingLeaderStays(t *testing.T) {
 				lost++
 			}
 		}
-		if leader.raft.leading == nil || leader.raft.hard.term != term {
+		if leader.raft.leadership == nil || leader.raft.hardState.term != term {
 			t.Fatalf("after %v and %d closed connections, %s is no longer the leader", w.now.Sub(simEpoch), lost, leader.id)
 		}
 	}
@@ -322,7 +322,7 @@ var leaderHours = flag.Float64("leader.hours", 0.1, "how many hours of its time 
 func (w *world) awaitLeader() *simNode {
 	for {
 		for _, id := range w.ids {
-			if n := w.nodes[id]; n.raft != nil && n.raft.leading != nil && n.raft.commit >= n.raft.leading.termStart {
+			if n := w.nodes[id]; n.raft != nil && n.raft.leadership != nil && n.raft.commit >= n.raft.leadership.firstIndexOfTerm {
 				return n
 			}
 		}
@@ -383,7 +383,7 @@ func TestMovedLeaderIsNotGone(t *testing.T) {
 	s.do([]string{"start", "n1"})
 	s.do([]string{"lead", "n1"})
 	n2 := s.node("n2")
-	n2.raft.out = deserted{n2.raft.out.(simOutbound), addrOf("n1")}
+	n2.raft.outbound = deserted{n2.raft.outbound.(simOutbound), addrOf("n1")}
 	s.do([]string{"lost", "n2", "n1"})
 	s.do([]string{"run"})
 	if e := n2.raft.election; n2.raft.leader.id != "n1" || e.failureDetector != nil || e.trustedUntil.IsZero() {
@@ -479,8 +479,8 @@ func TestRefusedVoteDelaysNoCampaign(t *testing.T) {
 		s.run(nil)
 		s.now = s.now.Add(50 * time.Millisecond)
 	}
-	if r.hard.term != 5 || !r.election.at.Equal(due) {
-		t.Errorf("the voter is in term %d and its campaign was delayed by %v, want term 5 and no delay", r.hard.term, r.election.at.Sub(due))
+	if r.hardState.term != 5 || !r.election.at.Equal(due) {
+		t.Errorf("the voter is in term %d and its campaign was delayed by %v, want term 5 and no delay", r.hardState.term, r.election.at.Sub(due))
 	}
 }
 
@@ -498,7 +498,7 @@ func TestDistantServers(t *testing.T) {
 			must(t, w.nodes[id].start())
 		}
 		leads := func() *leadership {
-			return cmp.Or(w.nodes["n1"].raft.leading, w.nodes["n2"].raft.leading, w.nodes["n3"].raft.leading)
+			return cmp.Or(w.nodes["n1"].raft.leadership, w.nodes["n2"].raft.leadership, w.nodes["n3"].raft.leadership)
 		}
 		w.pass(time.Minute)
 		l := leads()
@@ -545,13 +545,13 @@ func TestEndlessPreVotesDoNotPreventAnElection(t *testing.T) {
 	var ask func()
 	ask = func() {
 		for _, n := range []*simNode{n1, n2} {
-			req := n.raft.preVoteRequest(n.raft.hard.term + 1)
+			req := n.raft.preVoteRequest(n.raft.hardState.term + 1)
 			req.ID, req.Addr = []byte("n3"), []byte(w.nodes["n3"].addr)
 			n.receive(req, nil, func(any, error) {})
 		}
 		w.in(500*time.Millisecond, ask)
 	}
-	n1.raft.election.voteTook, n2.raft.election.voteTook = time.Second, time.Second
+	n1.raft.election.voteDuration, n2.raft.election.voteDuration = time.Second, time.Second
 	for ask(); n1.raft.state != Leader && n2.raft.state != Leader; w.tick() {
 		if w.now.Sub(simEpoch) > 10*time.Second {
 			t.Fatal("two of three servers elect no leader")
@@ -571,8 +571,8 @@ func TestVoteDrawsANewTimeout(t *testing.T) {
 	voter.raft.election.timeout = longest
 	s.timeout(s.node("n1"))
 	s.run(nil)
-	if r := voter.raft; r.hard.vote.id != "n1" || r.election.timeout == longest {
-		t.Errorf("n2 has voted for %q, and its timeout is %v", r.hard.vote.id, r.election.timeout)
+	if r := voter.raft; r.hardState.vote.id != "n1" || r.election.timeout == longest {
+		t.Errorf("n2 has voted for %q, and its timeout is %v", r.hardState.vote.id, r.election.timeout)
 	}
 }
 

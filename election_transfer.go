@@ -50,7 +50,7 @@ func (t *transfer) expectsNewerTerm() bool { return t != nil && t.automatic && t
 
 var (
 	errTransferTimeout = errors.New("leadership transfer timeout")
-	errTransferSelf    = refusal("cannot transfer leadership to itself")
+	errTransferSelf    = newRefusalError("cannot transfer leadership to itself")
 	errNoTransferPeer  = errors.New("cannot find peer")
 )
 
@@ -70,7 +70,7 @@ func (l *leadership) startTransfer(c transferCall) {
 		return
 	}
 	if l.restore.isMakingProgress(l.now) {
-		c.future.respond(refusal("cannot transfer leadership now, a snapshot is being restored"))
+		c.future.respond(newRefusalError("cannot transfer leadership now, a snapshot is being restored"))
 		return
 	}
 	target, err := l.transferTarget(c)
@@ -117,7 +117,7 @@ func (l *leadership) transferTarget(c transferCall) (Server, error) {
 func bestSuccessor(among []*peer, conditionsOf func(*peer) health.Conditions) (best *peer) {
 	objections := func(p *peer) health.Conditions { return conditionsOf(p).Against(health.Lead) }
 	for _, p := range among {
-		if p.server.Suffrage == Voter && !p.removed() && (best == nil || cmp.Or(cmp.Compare(objections(best), objections(p)),
+		if p.server.Suffrage == Voter && !p.isRemoved() && (best == nil || cmp.Or(cmp.Compare(objections(best), objections(p)),
 			cmp.Compare(p.progress.Match, best.progress.Match), cmp.Compare(p.priority, best.priority)) > 0) {
 			best = p
 		}
@@ -141,7 +141,7 @@ func (l *leadership) advanceTransfer() {
 		return
 	}
 	t.timeoutNow = &TimeoutNowRequest{RPCHeader: l.header}
-	l.out.timeoutNow(t.target, t.timeoutNow)
+	l.outbound.timeoutNow(t.target, t.timeoutNow)
 }
 
 // timeoutNowAnsweredEvent reports the result of asking the target of a leadership transfer to start
@@ -332,7 +332,7 @@ func (l *leadership) checkDisk() {
 	l.autoTransfer.probedAt, l.autoTransfer.probeIndex = l.now, 0
 	inTime := l.writer.since.Add(l.writer.age(l.now) / 2)
 	faster := l.votersWhere(func(p *peer) bool {
-		return l.can(p, health.Acknowledge|health.Vote) && l.hasOvertaken(p) && !p.overtookAt.After(inTime)
+		return l.isPeerAbleTo(p, health.Acknowledge|health.Vote) && l.hasOvertaken(p) && !p.overtookAt.After(inTime)
 	})
 	if l.restore == nil && len(faster) >= quorumSize(len(l.voters)) {
 		l.autoTransfer.probeIndex = l.log.last.index
@@ -357,7 +357,7 @@ func (l *leadership) timeAck(p *peer) {
 // votersWhere returns the voters, other than the leader, that satisfy the given predicate.
 func (l *leadership) votersWhere(is func(*peer) bool) (found []*peer) {
 	for _, p := range l.peers {
-		if p.server.Suffrage == Voter && !p.removed() && is(p) {
+		if p.server.Suffrage == Voter && !p.isRemoved() && is(p) {
 			found = append(found, p)
 		}
 	}
@@ -371,7 +371,7 @@ func (l *leadership) advanceAutoTransfer() {
 	case l.transfer != nil || l.restore != nil:
 	case l.autoTransfer.probeIndex > 0:
 		l.transferFromStalledDisk()
-	case l.commit < l.termStart && !l.withholdsState():
+	case l.commit < l.firstIndexOfTerm && !l.withholdsState():
 	case l.conf().Coordinator.drains() || l.withholdsState():
 		if !l.now.Before(l.autoTransfer.drainAt) {
 			l.transferToFitter()
@@ -391,7 +391,7 @@ const withoutState = health.NoState | health.Diverged
 // withholdsState reports whether this leader cannot send snapshots, because its FSM has no usable
 // state or has diverged. If every majority includes a follower that needs a snapshot, nothing can
 // commit until another server leads.
-func (l *leadership) withholdsState() bool { return l.work.isStateUnknown || l.isDiverged() }
+func (l *leadership) withholdsState() bool { return l.fsmWork.isStateUnknown || l.isDiverged() }
 
 // strandedTimeouts is the number of election timeouts for which a leader without a usable state
 // waits for a successor.
@@ -402,28 +402,28 @@ const strandedTimeouts = 20
 // new FSM, can rebuild the cluster's state.
 func (l *leadership) checkStranded() {
 	c := l.conf()
-	if !l.work.isStateUnknown || !errors.Is(l.work.cause, errStranded) || l.now.Sub(l.autoTransfer.electedAt)/strandedTimeouts < c.ElectionTimeout {
+	if !l.fsmWork.isStateUnknown || !errors.Is(l.fsmWork.unusableErr, errStranded) || l.now.Sub(l.autoTransfer.electedAt)/strandedTimeouts < c.ElectionTimeout {
 		return
 	}
 	isUsable := func(p *peer) bool {
 		return !l.conditionsOf(p).Has(health.Down | withoutState)
 	}
 	if len(l.votersWhere(isUsable)) == 0 {
-		l.stopWith(fmt.Errorf("no reachable voter has a usable FSM state; start this server again to rebuild its state from the log: %w", l.work.firstErr))
+		l.stopWith(fmt.Errorf("no reachable voter has a usable FSM state; start this server again to rebuild its state from the log: %w", l.fsmWork.firstErr))
 	}
 }
 
 // ownDrawbacks returns this leader's own reasons not to lead, as a leader would see them in a
 // follower.
 func (l *leadership) ownDrawbacks() health.Conditions {
-	return (conditionsFromFlags(l.reportedFlags(l.now)) | health.If(l.work.isStateUnknown, health.NoState)).Against(health.Lead)
+	return (conditionsFromFlags(l.reportedFlags(l.now)) | health.If(l.fsmWork.isStateUnknown, health.NoState)).Against(health.Lead)
 }
 
 // trackProgress updates the record of a peer's progress, and reports whether the peer has kept up
 // with the log for a HeartbeatTimeout.
 func (l *leadership) trackProgress(p *peer) bool {
 	timeout := l.conf().HeartbeatTimeout
-	p.catchUp.Observe(l.now, timeout, p.progress.Match, l.log.last.index, l.can(p, health.Acknowledge))
+	p.catchUp.Observe(l.now, timeout, p.progress.Match, l.log.last.index, l.isPeerAbleTo(p, health.Acknowledge))
 	return p.catchUp.HasKeptUp(l.now, timeout)
 }
 
@@ -435,7 +435,7 @@ func (l *leadership) wantsToYield() bool {
 	if c.AvoidLeadership || c.Coordinator.drains() {
 		return true
 	}
-	hasBadDisk := c.Coordinator.diskDrawback() != 0 || l.space.spaceFlags()&DiskLow != 0
+	hasBadDisk := c.Coordinator.diskDrawback() != 0 || l.diskSpace.spaceFlags()&DiskLow != 0
 	return hasBadDisk || l.withholdsState() || l.keepsClientsWaiting()
 }
 
@@ -448,7 +448,7 @@ const maxHang = time.Minute
 // end of its replay after a start. An FSM that only lags is no reason: the load would follow the
 // leadership.
 func (l *leadership) keepsClientsWaiting() bool {
-	f := l.self.conditions
+	f := l.ownHealth.conditions
 	// The hang was noticed fsmWarnAfter after it began.
 	hasHung := f.flags().Has(health.FSMHangs) && l.now.Sub(f.byCondition[health.FSMHangs].at) >= maxHang-fsmWarnAfter
 	hasLongReplay := f.flags().Has(health.Replaying) && f.flags().Has(health.FSMLags)
@@ -476,7 +476,7 @@ func (l *leadership) transferFromStalledDisk() {
 	}
 	l.autoTransfer.tried = append(l.autoTransfer.tried, best.server.ID)
 	l.writer.times.hasCausedTransfer = true
-	l.note.leavesDisk(l.writer.age(l.now), best.server)
+	l.telemetry.leavesDisk(l.writer.age(l.now), best.server)
 	l.beginTransfer(&transfer{target: best.server, future: newFuture(), automatic: true}, age)
 }
 
@@ -484,7 +484,7 @@ func (l *leadership) transferFromStalledDisk() {
 // a slow or full disk) than this leader, if there is one. The voter must have kept up with the log
 // for a while.
 func (l *leadership) transferToFitter() {
-	space := l.space.spaceFlags() & drawbackCapabilities
+	space := l.diskSpace.spaceFlags() & drawbackCapabilities
 	own, isStuck := l.ownDrawbacks(), l.keepsClientsWaiting()
 	ignored := health.If(!isStuck, own&health.Replaying) // a lag that would follow the leadership
 	better := l.votersWhere(func(p *peer) bool {
@@ -496,7 +496,7 @@ func (l *leadership) transferToFitter() {
 			// leader's.
 			return false
 		}
-		isBetter := its&^ignored < own&^ignored && !its.Has(withoutState) && (l.work.isStateUnknown || !its.Has(health.DiskFull))
+		isBetter := its&^ignored < own&^ignored && !its.Has(withoutState) && (l.fsmWork.isStateUnknown || !its.Has(health.DiskFull))
 		return p.heartbeatRound > 0 && isBetter && (isUrgent || keepsUp)
 	})
 	best := bestSuccessor(better, l.conditionsOf)
@@ -511,10 +511,10 @@ func (l *leadership) transferToFitter() {
 	case space != 0:
 		l.logger.Warn("this server is short of disk space, transferring leadership", "to", best.server.ID)
 	default:
-		l.note.yields(best.server)
+		l.telemetry.yields(best.server)
 	}
 	switch e := &l.election; {
-	case l.conf().Coordinator.drains() || l.work.isStateUnknown:
+	case l.conf().Coordinator.drains() || l.fsmWork.isStateUnknown:
 		l.autoTransfer.drainAt = l.now.Add(2 * l.conf().ElectionTimeout)
 	case l.isDiverged():
 		// Pause longer, because each attempt blocks writes and there is no limit on the number of
@@ -608,14 +608,14 @@ func (w *writer) stallsAt(c *Config) time.Time {
 	return w.since.Add(w.times.limit(c))
 }
 
-// drawbacks returns, as flags, the reasons why this server should lead only if no better server
+// leadershipDrawbacks returns, as flags, the reasons why this server should lead only if no better server
 // can: AvoidLeadership is set, or its disk is slow.
-func (w *writer) drawbacks(conf *Config, now time.Time) (c Capabilities) {
+func (w *writer) leadershipDrawbacks(conf *Config, now time.Time) (c Capabilities) {
 	if conf.AvoidLeadership {
 		c |= AvoidsLeadership
 	}
 	if conf.Coordinator != nil {
-		return c | conf.Coordinator.drawbacks()
+		return c | conf.Coordinator.leadershipDrawbacks()
 	}
 	stallsAt := w.stallsAt(conf)
 	isStalled := !stallsAt.IsZero() && !now.Before(stallsAt)
@@ -690,8 +690,8 @@ func (l *leadership) outranks(p *peer) bool {
 	if !hasHigherPriority || l.autoTransfer.isChosen {
 		return false
 	}
-	isVoter := p.server.Suffrage == Voter && !p.removed()
-	return isVoter && l.can(p, health.Serve) && p.conditions().Against(health.Lead) <= l.ownDrawbacks()
+	isVoter := p.server.Suffrage == Voter && !p.isRemoved()
+	return isVoter && l.isPeerAbleTo(p, health.Serve) && p.conditions().Against(health.Lead) <= l.ownDrawbacks()
 }
 
 // settleTimeouts is the number of heartbeat timeouts for which a new leader ignores priorities. The

@@ -18,26 +18,26 @@ import (
 
 // handleVote is the receiver's side of RequestVote (Figure 2, §5.2, §5.4.1).
 func (n *node) handleVote(rpc RPC, req *RequestVoteRequest) {
-	q := voteRequestOf(req, n.sender(req.RPCHeader, req.Candidate))
+	request := voteRequestOf(req, n.sender(req.RPCHeader, req.Candidate))
 	// A candidate that has skipped the pre-vote may have been downgraded to a version without it.
-	n.preVoteUsers.noteVote(q, n.hard.term)
+	n.preVoteUsers.noteVote(request, n.hardState.term)
 	// The candidate may have moved to another address.
-	n.addressBook.checkAdvertisedAddress(q.from, false)
+	n.addressBook.checkAdvertisedAddress(request.from, false)
 	// By Figure 2, a stale term is rejected, and a node votes once in a term, for a candidate whose
 	// log is up to date.
-	b := n.voter().vote(q)
-	if b.adoptsTerm {
+	decision := n.voterState().decideVote(request)
+	if decision.adoptsTerm {
 		// A newer term makes this node a follower, whether or not it grants the vote.
-		n.become(Follower, req.Term, n.leaderLossReason(q))
+		n.become(Follower, req.Term, n.leaderLossReason(request))
 	}
-	b = n.unlessStoreUnhealthy(b)
-	if !b.granted {
-		n.note.voteRefused("vote", q, b.reason, n.leader, n.log.last)
+	decision = n.refuseIfStoreUnhealthy(decision)
+	if !decision.granted {
+		n.telemetry.voteRefused("vote", request, decision.reason, n.leader, n.log.last)
 		rpc.Respond(n.voteResponse(false), nil)
 		return
 	}
-	if !n.hard.vote.is(q.from) {
-		n.setVote(q.from)
+	if !n.hardState.vote.is(request.from) {
+		n.setVote(request.from)
 		// Pick a new random timeout: if a long one were kept, a candidate that never receives
 		// responses could delay this node's campaign forever.
 		n.drawElectionTimeout()
@@ -46,44 +46,44 @@ func (n *node) handleVote(rpc RPC, req *RequestVoteRequest) {
 	n.replyVote(rpc, n.voteResponse(true)) // Respond once the vote is durable.
 }
 
-// vote decides whether to grant a vote, following §5.2, §5.4.1 and leader stickiness (§4.2.3 of the
+// decideVote decides whether to grant a vote, following §5.2, §5.4.1 and leader stickiness (§4.2.3 of the
 // dissertation). A candidate that is no voter in the local configuration gets the vote only if its
 // log is newer than the local one (R9). A repeated request gets the same checks as the first. A
 // candidate that already has the vote is therefore refused if its log is now too short (R1).
-func (v voter) vote(q voteRequest) voteDecision {
-	if reason := v.ignores(q); reason != "" {
+func (v voterState) decideVote(request voteRequest) voteDecision {
+	if reason := v.reasonToIgnore(request); reason != "" {
 		return voteDecision{reason: reason} // the request's term is not adopted either (R7)
 	}
-	b := voteDecision{adoptsTerm: q.term > v.hard.term}
+	decision := voteDecision{adoptsTerm: request.term > v.hardState.term}
 	// Rule 2 of Figure 2: the node has voted for nobody else in this term, and the candidate's log
 	// is up to date.
-	if !b.adoptsTerm && v.hard.vote != (serverRef{}) && !v.hard.vote.is(q.from) {
-		b.reason = "already voted"
-		return b
+	if !decision.adoptsTerm && v.hardState.vote != (serverRef{}) && !v.hardState.vote.is(request.from) {
+		decision.reason = "already voted"
+		return decision
 	}
-	b.reason = v.objection(q)
-	b.granted = b.reason == ""
-	return b
+	decision.reason = v.reasonToRejectLog(request)
+	decision.granted = decision.reason == ""
+	return decision
 }
 
-// ignores returns the reason to reject a request regardless of the candidate's log, or "" if there
+// reasonToIgnore returns the reason to reject a request regardless of the candidate's log, or "" if there
 // is none.
-func (v voter) ignores(q voteRequest) string {
+func (v voterState) reasonToIgnore(request voteRequest) string {
 	switch {
-	case q.term < v.hard.term: // Figure 2, rule 1
+	case request.term < v.hardState.term: // Figure 2, rule 1
 		return "stale term"
-	case v.stranger != (serverRef{}) && q.from == v.stranger:
+	case v.foreignServer != (serverRef{}) && request.from == v.foreignServer:
 		// The log comparison would not stop this candidate: the other cluster's log may be longer.
 		return "it is of another cluster"
-	case v.isRecoveredOutsider(q):
+	case v.isRecoveredOutsider(request):
 		return "it was recovered with another history while this cluster was running"
-	case q.from.addr == "":
+	case request.from.addr == "":
 		return "the candidate has no address" // the address is needed to store the vote
 	// This node has promised a leader not to vote for a time, so that it can serve lease reads
 	// (R20).
 	case v.hasLeasePromise:
 		return "a leader may read by our promise"
-	case v.sticksToLeader(q):
+	case v.sticksToLeader(request):
 		return "we have a leader"
 	default:
 		return ""
@@ -99,28 +99,28 @@ func (v voter) ignores(q voteRequest) string {
 // the members need to elect another. A voter that has been without a leader for longer may be the
 // stale one, and the candidate a rightful survivor. A sole voter that has added the candidate in
 // vain is never the stale one.
-func (v voter) isRecoveredOutsider(q voteRequest) bool {
-	// A recovery raises the term by at least recoveryJump, and leaves a cluster ID that is not
+func (v voterState) isRecoveredOutsider(request voteRequest) bool {
+	// A recovery raises the term by at least recoveryTermJump, and leaves a cluster ID that is not
 	// final (Bound) yet.
-	leap := v.last.term + recoveryJump
-	isRecovered := q.term >= leap && q.cluster.ID() != 0 && q.cluster.Bound() == 0
-	hasOwnHistory := q.cluster.ID() != v.cluster || q.last.term >= leap
+	minRecoveredTerm := v.last.term + recoveryTermJump
+	isRecovered := request.term >= minRecoveredTerm && request.cluster.ID() != 0 && request.cluster.Bound() == 0
+	hasOwnHistory := request.cluster.ID() != v.cluster || request.last.term >= minRecoveredTerm
 	return isRecovered && hasOwnHistory && v.cluster != 0 && v.isClusterRunning
 }
 
-// objection returns the reason to reject a candidate because of its log or membership, or "" if
+// reasonToRejectLog returns the reason to reject a candidate because of its log or membership, or "" if
 // there is none.
-func (v voter) objection(q voteRequest) string {
+func (v voterState) reasonToRejectLog(request voteRequest) string {
 	// The log with the later last term is more up to date. With equal terms, the longer log is.
-	if !q.last.atLeast(v.last) {
-		if q.last.term < v.last.term {
+	if !request.last.atLeast(v.last) {
+		if request.last.term < v.last.term {
 			return "our last term is greater"
 		}
 		return "our last index is greater"
 	}
 	// A candidate that is not a voter in the local configuration was removed, unless its log is
 	// newer than the local one. In that case it may know a newer configuration (R9).
-	if !v.isVoter(q.from) && q.last == v.last {
+	if !v.isVoter(request.from) && request.last == v.last {
 		return "node is not a voter"
 	}
 	return ""
@@ -128,13 +128,13 @@ func (v voter) objection(q voteRequest) string {
 
 // sticksToLeader reports whether the vote must be rejected because another server is a live leader.
 // A leadership transfer overrides this, if the candidate is a voter.
-func (v voter) sticksToLeader(q voteRequest) bool {
-	return v.leader != (serverRef{}) && !v.leader.is(q.from) && !(q.transfer && v.isVoter(q.from))
+func (v voterState) sticksToLeader(request voteRequest) bool {
+	return v.leader != (serverRef{}) && !v.leader.is(request.from) && !(request.isTransfer && v.isVoter(request.from))
 }
 
 // isVoter reports whether a candidate is a voter in this node's configuration. Without a
 // configuration, every server counts as one.
-func (v voter) isVoter(c serverRef) bool {
+func (v voterState) isVoter(c serverRef) bool {
 	if len(v.config.Servers) == 0 {
 		return true
 	}
@@ -148,9 +148,9 @@ func (v voter) isVoter(c serverRef) bool {
 	return ok && s.Suffrage == Voter
 }
 
-// voter holds the local state that determines whether this node grants a vote.
-type voter struct {
-	hard             hardState
+// voterState holds the local state that determines whether this node grants a vote.
+type voterState struct {
+	hardState        hardState
 	leader           serverRef // the leader, if it is alive; zero if none is
 	hasLeasePromise  bool      // a lease promise forbids voting (R20)
 	last             entryID   // the last log entry, durable or not
@@ -158,48 +158,48 @@ type voter struct {
 	cluster          clusterid.ID // the cluster ID; 0 unless it is final
 	isClusterRunning bool         // this node has had a leader lately, or has led alone until it was deposed
 
-	// stranger is a server of another cluster that uses a member's ID; zero if none is known.
-	stranger serverRef
+	// foreignServer is a server of another cluster that uses a member's ID; zero if none is known.
+	foreignServer serverRef
 }
 
-// voter collects the state by which this node decides on a vote or pre-vote. A snapshot that is
+// voterState collects the state by which this node decides on a vote or pre-vote. A snapshot that is
 // about to replace the log counts as the log's end, if it is newer. A sole voter that has or may
 // have followed another leader votes as if it had no configuration (R43).
-func (n *node) voter() voter {
+func (n *node) voterState() voterState {
 	last := n.log.last
-	if base := n.work.pendingBase(); base.atLeast(last) {
+	if base := n.fsmWork.pendingSnapshotEnd(); base.atLeast(last) {
 		last = base
 	}
-	// While a leader's older snapshot replaces this node's unconfirmed one (a switchover), the node
+	// While a leader's older snapshot replaces this node's unconfirmed one (a state replacement), the node
 	// still votes with the last entry of its own.
-	if from := n.forks.persistent.switchoverFrom; n.forks.switchover != nil && from.atLeast(last) {
+	if from := n.historyGuard.persistent.replacedSnapshot; n.historyGuard.stateReplacement != nil && from.atLeast(last) {
 		last = from
 	}
 	config := n.configs.latest().config
 	if n.mustNotLeadAlone() || n.mayHaveFollowedLeader() {
 		config = Configuration{}
 	}
-	return voter{
-		hard: n.hard, leader: n.liveLeader(), hasLeasePromise: n.hasLeasePromise(),
-		last: last, config: config, stranger: n.addressBook.stranger,
-		cluster: n.cluster.record.Tag.Bound(), isClusterRunning: n.hasHadLeaderLately() || n.election.wasAlone,
+	return voterState{
+		hardState: n.hardState, leader: n.liveLeader(), hasLeasePromise: n.hasLeasePromise(),
+		last: last, config: config, foreignServer: n.addressBook.foreignServer,
+		cluster: n.cluster.record.Tag.Bound(), isClusterRunning: n.hasHadLeaderLately() || n.election.wasLeadingAlone,
 	}
 }
 
 // voteRequest holds the fields of a vote or pre-vote request that decide the voter's answer.
 type voteRequest struct {
-	term     uint64
-	from     serverRef
-	last     entryID
-	cluster  clusterid.Tag
-	transfer bool // the candidate is the target of a leadership transfer
+	term       uint64
+	from       serverRef
+	last       entryID
+	cluster    clusterid.Tag
+	isTransfer bool // the candidate is the target of a leadership transfer
 }
 
 // voteRequestOf extracts the fields that decide the answer from a vote request by the server from.
 func voteRequestOf(req *RequestVoteRequest, from serverRef) voteRequest {
 	return voteRequest{
 		term: req.Term, from: from, last: entryID{req.LastLogIndex, req.LastLogTerm},
-		cluster: clusterid.Tag(req.Cluster), transfer: req.LeadershipTransfer,
+		cluster: clusterid.Tag(req.Cluster), isTransfer: req.LeadershipTransfer,
 	}
 }
 
@@ -212,27 +212,27 @@ type voteDecision struct {
 
 // leaderLossReason returns the text that tells operators why the previous leader has lost its
 // leadership, when a candidate's vote request brings a newer term.
-func (n *node) leaderLossReason(q voteRequest) string {
-	if q.transfer {
-		return handedOver(n.leader, q.from)
+func (n *node) leaderLossReason(request voteRequest) string {
+	if request.isTransfer {
+		return describeTransfer(n.leader, request.from)
 	}
-	return n.replacedAs(fmt.Sprintf("%s stands for election in term %d", q.from, q.term))
+	return n.describeLeaderReplacement(fmt.Sprintf("%s stands for election in term %d", request.from, request.term))
 }
 
-// unlessStoreUnhealthy turns a granted vote into a refusal while this node must stay out of
+// refuseIfStoreUnhealthy turns a granted vote into a refusal while this node must stay out of
 // elections: its stores fail or hang, its log has lost entries, or a Restore is replacing its state
 // (R16).
-func (n *node) unlessStoreUnhealthy(b voteDecision) voteDecision {
-	if b.granted && n.storeUnhealthy() {
-		b.granted, b.reason = false, "our stores do not keep up or fail"
+func (n *node) refuseIfStoreUnhealthy(decision voteDecision) voteDecision {
+	if decision.granted && n.isStoreUnhealthy() {
+		decision.granted, decision.reason = false, "our stores do not keep up or fail"
 	}
-	return b
+	return decision
 }
 
 // voteResponse returns the answer to a vote request, with this node's current term. Protocol
 // versions before 2 also expect the voters' addresses in it.
 func (n *node) voteResponse(granted bool) *RequestVoteResponse {
-	resp := &RequestVoteResponse{RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: n.hard.term, Granted: granted}
+	resp := &RequestVoteResponse{RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: n.hardState.term, Granted: granted}
 	if n.protocol < 2 {
 		resp.Peers, _ = encodePeers(n.configs.latest().config, n.trans)
 	}
@@ -243,9 +243,9 @@ func (n *node) voteResponse(granted bool) *RequestVoteResponse {
 // the meantime, the vote may never have been written, so the response is a rejection with the newer
 // term.
 func (n *node) replyVote(rpc RPC, resp *RequestVoteResponse) {
-	n.writer.whenHardSynced(func(err error) {
-		if n.hard.term != resp.Term {
-			resp.Term, resp.Granted = n.hard.term, false
+	n.writer.whenStableStoreSynced(func(err error) {
+		if n.hardState.term != resp.Term {
+			resp.Term, resp.Granted = n.hardState.term, false
 		} else if n.state == Follower {
 			n.election.noteContact(n.now) // restart the timeout: the candidate gets the vote only now
 		}
@@ -256,59 +256,59 @@ func (n *node) replyVote(rpc RPC, resp *RequestVoteResponse) {
 // handlePreVote answers a pre-vote request without changing term or vote. If this node has found
 // its leader dead and grants the pre-vote, it refuses other candidates for a short time (R21).
 func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
-	q := voteRequest{
+	request := voteRequest{
 		term:    req.Term,
 		from:    n.sender(req.RPCHeader, nil),
 		last:    entryID{req.LastLogIndex, req.LastLogTerm},
 		cluster: clusterid.Tag(req.Cluster),
 	}
 	// Record only members, so that the map stays bounded.
-	if _, ok := n.configs.latest().config.find(q.from.id); ok {
-		n.preVoteUsers.add(q.from.id, q.term)
+	if _, ok := n.configs.latest().config.find(request.from.id); ok {
+		n.preVoteUsers.add(request.from.id, request.term)
 	}
 	// The request may show that the sender has moved to another address.
-	n.addressBook.checkAdvertisedAddress(q.from, req.LeaderLost)
+	n.addressBook.checkAdvertisedAddress(request.from, req.LeaderLost)
 	// A Staging peer, which is not a voter yet, sends a pre-vote only to prove that it can reach
 	// this leader.
-	if n.leading != nil && n.leading.noteCallBack(q.from.id) {
-		rpc.Respond(&RequestPreVoteResponse{RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: n.hard.term}, nil)
+	if n.leadership != nil && n.leadership.noteStagingPeerReachesLeader(request.from.id) {
+		rpc.Respond(&RequestPreVoteResponse{RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: n.hardState.term}, nil)
 		return
 	}
-	b := n.unlessStoreUnhealthy(n.voter().preVote(q))
-	if b.granted {
+	decision := n.refuseIfStoreUnhealthy(n.voterState().decidePreVote(request))
+	if decision.granted {
 		// The node still refuses if it supports another candidate, or is about to campaign itself.
-		b.reason = n.election.failureDetector.supportOrRefuse(q, n.log.last)
-		b.granted = b.reason == ""
+		decision.reason = n.election.failureDetector.supportOrRefuse(request, n.log.last)
+		decision.granted = decision.reason == ""
 	}
-	if !b.granted && !req.LeaderLost { // LeaderLost requests repeat often and would flood the log
-		n.note.voteRefused("pre-vote", q, b.reason, n.leader, n.log.last)
+	if !decision.granted && !req.LeaderLost { // LeaderLost requests repeat often and would flood the log
+		n.telemetry.voteRefused("pre-vote", request, decision.reason, n.leader, n.log.last)
 	}
 	if req.LeaderLost {
 		// The sender has lost its leader. If that was this node, it may campaign early. A postponed
 		// check of whether this node's own leader is alive starts now.
-		n.campaignIfFormerLeader(q)
+		n.campaignIfFormerLeader(request)
 		n.startPostponedProbe()
 	}
-	term := n.hard.term
-	if b.granted {
+	term := n.hardState.term
+	if decision.granted {
 		term = req.Term
 		// This node puts off its own campaign, to leave time for the candidate's election.
-		n.election.postponeOwnCampaign(n.conf(), n.now, n.hard.term+1)
+		n.election.postponeOwnCampaign(n.conf(), n.now, n.hardState.term+1)
 	}
 	// KeepsCluster tells a sender without a cluster ID that this server would not leave its own
 	// cluster for the sender's.
 	rpc.Respond(&RequestPreVoteResponse{
-		RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: term, Granted: b.granted, NotLeading: req.LeaderLost && n.state != Leader,
-		KeepsCluster: q.cluster == clusterid.Absent && n.keepsClusterFrom(q.from),
+		RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: term, Granted: decision.granted, NotLeading: req.LeaderLost && n.state != Leader,
+		KeepsCluster: request.cluster == clusterid.Absent && n.keepsClusterFrom(request.from),
 	}, nil)
 }
 
-// preVote decides whether to grant a pre-vote. It applies the rules for a real vote, but assumes
+// decidePreVote decides whether to grant a pre-vote. It applies the rules for a real vote, but assumes
 // that this node has not voted in the proposed term yet. It never adopts that term.
-func (v voter) preVote(q voteRequest) voteDecision {
-	reason := v.ignores(q)
+func (v voterState) decidePreVote(request voteRequest) voteDecision {
+	reason := v.reasonToIgnore(request)
 	if reason == "" {
-		reason = v.objection(q)
+		reason = v.reasonToRejectLog(request)
 	}
 	return voteDecision{granted: reason == "", reason: reason}
 }

@@ -44,7 +44,7 @@ import (
 //
 // command is copied, so the caller may reuse it.
 func (r *Raft) Propose(ctx context.Context, command []byte) (response any, index uint64, err error) {
-	r.count(callOfApply)
+	r.countCall(callOfApply)
 	if len(command) > MaxEntrySize {
 		return nil, 0, withoutEffect(ErrEntryTooLarge)
 	}
@@ -120,9 +120,9 @@ func (f *logFuture) take() bool {
 	return f.claim.Load() == 0 || f.claim.CompareAndSwap(claimable, taken)
 }
 
-// isProposed reports whether the future belongs to a Propose call, which keeps waiting after a loss
+// isFromPropose reports whether the future belongs to a Propose call, which keeps waiting after a loss
 // of leadership.
-func (f *logFuture) isProposed() bool { return f.claim.Load() != 0 }
+func (f *logFuture) isFromPropose() bool { return f.claim.Load() != 0 }
 
 // giveUp fails a Propose call whose context is done. If the command can still be withdrawn, the
 // call's error wraps the argument `untaken` and matches ErrNoEffect. Otherwise the call's error
@@ -316,7 +316,7 @@ func (w *awaitedEntries) applied(e appliedEntry) {
 // leave handles the future of a pending entry after this node has lost leadership. A Propose call
 // keeps waiting for the local FSM; any other call fails with ErrLeadershipLost.
 func (w *awaitedEntries) leave(f *logFuture) {
-	if f.isProposed() {
+	if f.isFromPropose() {
 		w.await(f)
 	} else {
 		f.respond(ErrLeadershipLost)

@@ -87,7 +87,7 @@ func TestWhoseCommandsALeaderTakes(t *testing.T) {
 	for _, line := range []string{"cluster 2", "lead n1"} {
 		s.do(strings.Fields(line))
 	}
-	l := s.node("n1").raft.leading
+	l := s.node("n1").raft.leadership
 	for _, tt := range []struct {
 		from ServerID
 		term uint64
@@ -145,7 +145,7 @@ func TestRepeatedForwardIsNotKept(t *testing.T) {
 	r := s.node("n1").raft
 	var again weak.Pointer[ForwardRequest]
 	for range 2 {
-		req := forwarded("n2", r.hard.term, 1)
+		req := forwarded("n2", r.hardState.term, 1)
 		again = weak.Make(req)
 		r.received.admit(r.shared, RPC{Command: req, RespChan: make(chan RPCResponse, 1)}, req)
 	}
@@ -161,7 +161,7 @@ func TestStrangersAreNotRemembered(t *testing.T) {
 	s := staged(t, "cluster 2")
 	r := s.node("n1").raft
 	for i := range 100 {
-		req := forwarded(fmt.Sprint("stranger", i), r.hard.term, 1)
+		req := forwarded(fmt.Sprint("stranger", i), r.hardState.term, 1)
 		r.received.admit(r.shared, RPC{Command: req, RespChan: make(chan RPCResponse, 1)}, req)
 	}
 	if n := len(r.received.last); n > 0 {

@@ -167,9 +167,9 @@ func requestAbout(kind ForwardKind, id ServerID, address ServerAddress) *Forward
 	return req
 }
 
-// subject returns the ID and address of the server that the request concerns, such as the one to be
+// subjectServer returns the ID and address of the server that the request concerns, such as the one to be
 // added or removed.
-func (r *ForwardRequest) subject() (ServerID, ServerAddress) {
+func (r *ForwardRequest) subjectServer() (ServerID, ServerAddress) {
 	return ServerID(r.Server), ServerAddress(r.Address)
 }
 
@@ -226,9 +226,9 @@ func (r *ForwardRequest) batch() (id batchID, commands [][]byte) {
 // be.
 func (r *ForwardResponse) setAppended(indexes []uint64) { r.Indexes = indexes }
 
-// appended returns each forwarded command's log index, or 0 for a command that is not appended and
+// appendedIndexes returns each forwarded command's log index, or 0 for a command that is not appended and
 // never will be. The result is empty if the server that answered does not know the outcome.
-func (r *ForwardResponse) appended() []uint64 { return r.Indexes }
+func (r *ForwardResponse) appendedIndexes() []uint64 { return r.Indexes }
 
 // setLastBatch sets the number of the last batch that the leader has seen from the sender.
 func (r *ForwardResponse) setLastBatch(number uint64) { r.Number = number }
@@ -270,15 +270,15 @@ func (r *ForwardResponse) relayAdmission(leaders *ForwardResponse) {
 
 // ForwardArrived.
 
-// arrivedRequest returns a request by which the leader of term asks a follower how many bytes of a
+// bytesArrivedRequest returns a request by which the leader of term asks a follower how many bytes of a
 // snapshot it has received. delivery is the InstallSnapshotRequest.Delivery of that transfer.
-func arrivedRequest(term, delivery uint64) *ForwardRequest {
+func bytesArrivedRequest(term, delivery uint64) *ForwardRequest {
 	return &ForwardRequest{Kind: ForwardArrived, Term: term, Number: delivery}
 }
 
-// delivery identifies the snapshot transfer whose progress the leader asks about. It returns that
+// deliveryID identifies the snapshot transfer whose progress the leader asks about. It returns that
 // transfer's InstallSnapshotRequest.Delivery.
-func (r *ForwardRequest) delivery() uint64 { return r.Number }
+func (r *ForwardRequest) deliveryID() uint64 { return r.Number }
 
 // setBytesArrived sets how many bytes of a snapshot the follower has received.
 func (r *ForwardResponse) setBytesArrived(bytes int64) { r.setIndex(uint64(bytes)) }
@@ -351,9 +351,9 @@ func (r *ForwardResponse) setFailure(err error, how callFailure) {
 	r.Reason, r.Number = []byte(err.Error()), uint64(how)
 }
 
-// failure returns the flags that classify the error of a ForwardVersion or ForwardCompare request.
+// failureFlags returns the flags that classify the error of a ForwardVersion or ForwardCompare request.
 // The field Number carries them.
-func (r *ForwardResponse) failure() callFailure { return callFailure(r.Number) }
+func (r *ForwardResponse) failureFlags() callFailure { return callFailure(r.Number) }
 
 // ForwardDigest and ForwardVerdict.
 

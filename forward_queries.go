@@ -43,7 +43,7 @@ var errNoForwarding = withoutEffect(errors.New("the transport does not implement
 // ctx is done. self is the caller's server ID. A hashicorp/raft server closes the connection
 // instead of responding.
 func AskIdentity(ctx context.Context, trans Transport, self ServerID, target ServerAddress) (ServerIdentity, error) {
-	resp, err := ask(ctx, trans, self, "", target, plainRequest(ForwardIdentity))
+	resp, err := sendForwardRequest(ctx, trans, self, "", target, plainRequest(ForwardIdentity))
 	if err != nil {
 		return ServerIdentity{}, err
 	}
@@ -57,7 +57,7 @@ func AskIdentity(ctx context.Context, trans Transport, self ServerID, target Ser
 // be any member. The call returns when the server has become a voter. After an error the server may
 // have been partly added; it is safe to retry, with any member.
 func AskToBeAdded(ctx context.Context, trans Transport, target ServerAddress, id ServerID, address ServerAddress) error {
-	_, err := ask(ctx, trans, id, "", target, requestAbout(ForwardAddServer, id, address))
+	_, err := sendForwardRequest(ctx, trans, id, "", target, requestAbout(ForwardAddServer, id, address))
 	return err
 }
 
@@ -132,7 +132,7 @@ func (r *Raft) askLeader(ctx context.Context, req *ForwardRequest) error {
 	st := r.status()
 	switch {
 	case st.state == Leader && req.Kind == ForwardAddServer:
-		id, address := req.subject()
+		id, address := req.subjectServer()
 		return r.AddServer(ctx, id, address)
 	case st.state == Leader:
 		done := make(chan error, 1)
@@ -150,14 +150,14 @@ func (r *Raft) askLeader(ctx context.Context, req *ForwardRequest) error {
 	}
 	req.Cluster = r.wireClusterID.Load()
 	to := r.locateLeader(serverRef{st.leader.ID, st.leader.Address})
-	_, err := ask(ctx, r.trans, r.localID, to.ID, to.Address, req)
+	_, err := sendForwardRequest(ctx, r.trans, r.localID, to.ID, to.Address, req)
 	return err
 }
 
 // operate sends an operator's request to the server at target, and returns the failure or refusal,
 // if any.
 func operate(ctx context.Context, trans Transport, target ServerAddress, req *ForwardRequest) error {
-	_, err := ask(ctx, trans, "", "", target, req)
+	_, err := sendForwardRequest(ctx, trans, "", "", target, req)
 	return err
 }
 
@@ -192,7 +192,7 @@ func isUnknownForward(err error) bool { return strings.Contains(err.Error(), unk
 // of a dead server. Only the proxy turns a ping away too.
 func askAnyVersion(ctx context.Context, trans Transport, self, id ServerID, target ServerAddress, req *ForwardRequest) (*ForwardResponse, error) {
 	again := *req // a transport may modify a request
-	resp, err := ask(ctx, trans, self, id, target, req)
+	resp, err := sendForwardRequest(ctx, trans, self, id, target, req)
 	if hangUp := err; dial.IsHangUp(hangUp) {
 		limited, cancel := context.WithCancel(ctx)
 		defer cancel()
@@ -207,7 +207,7 @@ func askAnyVersion(ctx context.Context, trans Transport, self, id ServerID, targ
 			return nil, hangUp
 		}
 		// The server may have started only after the hang-up.
-		if resp, err = ask(limited, trans, self, id, target, &again); err != nil && limited.Err() != nil && ctx.Err() == nil {
+		if resp, err = sendForwardRequest(limited, trans, self, id, target, &again); err != nil && limited.Err() != nil && ctx.Err() == nil {
 			err = hangUp
 		}
 	}
@@ -234,9 +234,9 @@ func headerFor(trans Transport, self ServerID) RPCHeader {
 	return RPCHeader{ProtocolVersionMax, []byte(self), trans.EncodePeer(self, trans.LocalAddr())}
 }
 
-// ask sends a ForwardRequest from the server self to the server id at target, and returns the
+// sendForwardRequest sends a ForwardRequest from the server self to the server id at target, and returns the
 // response. A refusal is returned as an error. Either ID may be empty.
-func ask(ctx context.Context, trans Transport, self, id ServerID, target ServerAddress, req *ForwardRequest) (*ForwardResponse, error) {
+func sendForwardRequest(ctx context.Context, trans Transport, self, id ServerID, target ServerAddress, req *ForwardRequest) (*ForwardResponse, error) {
 	forwarder, ok := trans.(WithForwarding)
 	if !ok {
 		return nil, errNoForwarding
@@ -294,7 +294,7 @@ func (r *Raft) callLeader(ctx context.Context, kind ForwardKind, version uint64)
 		}
 		hadEffect = hadEffect || !errors.Is(err, ErrNoEffect)
 		var repeatable *repeatableError
-		if errors.As(err, &repeatable) && pause(r.config.Load().heartbeatInterval(), ctx.Done(), nil) == nil {
+		if errors.As(err, &repeatable) && sleepUnlessClosed(r.config.Load().heartbeatInterval(), ctx.Done(), nil) == nil {
 			continue
 		}
 		if ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
@@ -352,7 +352,7 @@ func errOldLeader(id ServerID) error {
 // serveAsLeader executes a RequireVersion or CompareStates request on the leader. A follower
 // rejects such requests, with one exception: it forwards a request from AskToCompare to the leader.
 func (r *Raft) serveAsLeader(ctx context.Context, req *ForwardRequest) *ForwardResponse {
-	ctx, cancel := r.whileRunning(ctx, req.timeout(maxLeaderCall))
+	ctx, cancel := r.contextUntilStop(ctx, req.timeout(maxLeaderCall))
 	defer cancel()
 	resp := r.forwardResponse()
 	var result []byte
@@ -391,7 +391,7 @@ func (r *ForwardResponse) callError() (err error) {
 	if len(r.Reason) == 0 {
 		return nil
 	}
-	how, failure := r.failure(), &matchingError{text: string(r.Reason)}
+	how, failure := r.failureFlags(), &matchingError{text: string(r.Reason)}
 	if how&failedByOldMember != 0 {
 		failure.matches = append(failure.matches, ErrOldVersion)
 	}
@@ -404,9 +404,9 @@ func (r *ForwardResponse) callError() (err error) {
 	return failure
 }
 
-// whileRunning derives a context from ctx that is canceled when the timeout expires or the node
+// contextUntilStop derives a context from ctx that is canceled when the timeout expires or the node
 // stops.
-func (s *shared) whileRunning(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+func (s *shared) contextUntilStop(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	go func() {
 		select {

@@ -117,7 +117,7 @@ func (r *Raft) runComparison(ctx context.Context) (*Comparison, error) {
 	defer r.comparisons.endRun()
 	// Skip the no-op entry, which could keep this server from merging into another cluster (R24).
 	if len(r.status().latest.config.Servers) == 1 {
-		c := &Comparison{Index: r.applied(), Time: time.Now(), Equal: [][]ServerID{{r.localID}}}
+		c := &Comparison{Index: r.appliedIndex(), Time: time.Now(), Equal: [][]ServerID{{r.localID}}}
 		if r.fsm.digests == nil {
 			c.Equal, c.Missing = nil, map[ServerID]string{r.localID: compare.NotComparable}
 		}
@@ -181,7 +181,7 @@ func (r *Raft) askMember(ctx context.Context, s Server, req *ForwardRequest) (*F
 	if s.ID == r.localID {
 		return r.serveComparison(ctx, req)
 	}
-	ctx, cancel := context.WithTimeout(ctx, 5*r.config.Load().answerTime())
+	ctx, cancel := context.WithTimeout(ctx, 5*r.config.Load().answerTimeout())
 	defer cancel()
 	resp, err := askAnyVersion(ctx, r.trans, r.localID, s.ID, r.locateMember(s).Address, req)
 	if err == nil {
@@ -190,9 +190,9 @@ func (r *Raft) askMember(ctx context.Context, s Server, req *ForwardRequest) (*F
 	return resp, err
 }
 
-// answerTime returns how long the leader waits for a member's response when it queries the member
+// answerTimeout returns how long the leader waits for a member's response when it queries the member
 // on behalf of an API call.
-func (c *Config) answerTime() time.Duration {
+func (c *Config) answerTimeout() time.Duration {
 	return min(max(c.ElectionTimeout, time.Second), time.Minute)
 }
 
@@ -202,7 +202,7 @@ func (r *Raft) serveComparison(ctx context.Context, req *ForwardRequest) (resp *
 	if !ok {
 		return nil, errors.New("a digest or verdict request must have exactly one command")
 	}
-	ctx, cancel := context.WithTimeout(ctx, r.config.Load().answerTime())
+	ctx, cancel := context.WithTimeout(ctx, r.config.Load().answerTimeout())
 	defer cancel()
 	resp = r.forwardResponse()
 	if req.Kind == ForwardVerdict {
@@ -212,7 +212,7 @@ func (r *Raft) serveComparison(ctx context.Context, req *ForwardRequest) (resp *
 	switch {
 	case r.fsm.digests == nil:
 	case r.WaitApplied(ctx, index) != nil:
-		a = compare.Answer{Missing: fmt.Sprintf("the server's FSM is at entry %d, and has not reached %d", r.applied(), index), Wait: compare.ForEntry}
+		a = compare.Answer{Missing: fmt.Sprintf("the server's FSM is at entry %d, and has not reached %d", r.appliedIndex(), index), Wait: compare.ForEntry}
 	default:
 		a = r.fsm.digests.Answer(ctx, data)
 	}
@@ -339,7 +339,7 @@ func (n *node) loadComparisons() error {
 	}
 	c.storesVerdict = refusal == nil
 	if !c.storesVerdict {
-		n.self.refusedKeyErr = refusal
+		n.ownHealth.refusedKeyErr = refusal
 		n.logger.Warn("a restart will make this server forget that its state has diverged, until the next comparison", "error", refusal)
 	}
 	c.divergedBy.Store(verdict)
@@ -453,7 +453,7 @@ func (c *comparisons) handleVerdict(env *environment, w *writer, e verdictEvent)
 	case slices.Contains(e.Equal[0], env.localID):
 		c.setDiverged(env.logger, w, nil)
 	}
-	w.whenHardSynced(func(err error) { e.stored <- err })
+	w.whenStableStoreSynced(func(err error) { e.stored <- err })
 }
 
 // noteOwn records what a comparison has shown about this server's digest, and asks for another
@@ -500,7 +500,7 @@ func (c *comparisons) dueAfter(l *leadership) time.Duration {
 	if interval < 0 {
 		return longestInterval
 	}
-	askers, least := c.askersOf(l), min(2*l.conf().answerTime(), interval)
+	askers, least := c.askersOf(l), min(2*l.conf().answerTimeout(), interval)
 	switch {
 	case c.hasNewAsker(askers):
 		return least
@@ -519,7 +519,7 @@ func (c *comparisons) askersOf(l *leadership) (askers []ServerID) {
 		askers = append(askers, l.localID)
 	}
 	for _, p := range l.peers {
-		if p.reportedFlags&StateUnjudged != 0 && !c.hasStaleRequest(p) && !l.conditionsOf(p).Has(health.Down|health.Replaying) && p.progress.Match >= l.termStart {
+		if p.reportedFlags&StateUnjudged != 0 && !c.hasStaleRequest(p) && !l.conditionsOf(p).Has(health.Down|health.Replaying) && p.progress.Match >= l.firstIndexOfTerm {
 			askers = append(askers, p.server.ID)
 		}
 	}
@@ -539,7 +539,7 @@ func (c *comparisons) hasStaleRequest(p *peer) bool {
 // isDue reports whether a leader should start a comparison.
 func (c *comparisons) isDue(l *leadership) bool {
 	canCompare := l.fsm.digests != nil && len(l.peers) > 0
-	leadsSteadily := l.commit >= l.termStart && l.transfer == nil
+	leadsSteadily := l.commit >= l.firstIndexOfTerm && l.transfer == nil
 	return canCompare && leadsSteadily && len(c.running) == 0 && l.now.Sub(*c.endedAt.Load()) >= c.dueAfter(l)
 }
 
@@ -558,14 +558,14 @@ func (c *comparisons) advance(l *leadership) {
 		return // a call of CompareStates has just started a comparison
 	}
 	askers := c.askersOf(l)
-	if c.hasNewAsker(askers) || l.now.Sub(*c.endedAt.Load())/2 >= c.repeats.Delay(2*l.conf().answerTime(), defaultCompareInterval) {
+	if c.hasNewAsker(askers) || l.now.Sub(*c.endedAt.Load())/2 >= c.repeats.Delay(2*l.conf().answerTimeout(), defaultCompareInterval) {
 		c.repeats.Reset()
 	} else {
 		c.repeats.Fail()
 	}
 	c.askers = askers
 	r := l.api
-	ctx, cancel := r.whileRunning(context.Background(), maxLeaderCall)
+	ctx, cancel := r.contextUntilStop(context.Background(), maxLeaderCall)
 	c.cancelAutomatic.Store(&cancel)
 	l.spawn(func() {
 		defer cancel()
@@ -580,7 +580,7 @@ func (c *comparisons) advance(l *leadership) {
 // snapshot from Restore does not come from the leader's FSM, so it is still sent.
 func (c *comparisons) withholdsSnapshot(l *leadership) bool {
 	verdict := c.divergedBy.Load()
-	return verdict != nil && len(verdict.Equal) > 0 && !l.forks.isTentative && len(l.votersWhere(func(p *peer) bool {
-		return slices.Contains(verdict.Equal[0], p.server.ID) && p.reportedFlags&StateDiverged == 0 && l.can(p, health.Vote)
+	return verdict != nil && len(verdict.Equal) > 0 && !l.historyGuard.isSnapshotUnconfirmed && len(l.votersWhere(func(p *peer) bool {
+		return slices.Contains(verdict.Equal[0], p.server.ID) && p.reportedFlags&StateDiverged == 0 && l.isPeerAbleTo(p, health.Vote)
 	})) > 0
 }

@@ -156,7 +156,7 @@ func TestBrokenFSMDoesNotLead(t *testing.T) {
 	s.wait([]string{"100ms", "n1"})
 	n3.snapshot() // The FSM will roll back to this snapshot after it fails to restore the leader's.
 	s.run(nil)
-	own := n3.raft.log.snap
+	own := n3.raft.log.snapshotEnd
 	do("cut", "n3")
 	for range 4 {
 		n1.apply("x")
@@ -167,13 +167,13 @@ func TestBrokenFSMDoesNotLead(t *testing.T) {
 	do("heal")
 	// Restoring the leader's snapshot fails, and so does the rollback.
 	n3.raft.fsm.fsm = &flakyFSM{failures: 2}
-	for !n3.raft.work.isStateUnknown {
+	for !n3.raft.fsmWork.isStateUnknown {
 		s.now = s.now.Add(1e7)
 		n1.step(timeoutEvent{})
 		s.run(nil)
 	}
-	if n3.raft.log.snap != own {
-		t.Fatalf("the log is based on the snapshot %v, which the FSM has refused", n3.raft.log.snap)
+	if n3.raft.log.snapshotEnd != own {
+		t.Fatalf("the log is based on the snapshot %v, which the FSM has refused", n3.raft.log.snapshotEnd)
 	}
 	do("lead", "n2") // The leader changes before n1 can retry its snapshot.
 	for range 100 {
@@ -182,7 +182,7 @@ func TestBrokenFSMDoesNotLead(t *testing.T) {
 		n3.step(timeoutEvent{})
 		s.run(nil)
 	}
-	if n3.raft.work.isStateUnknown {
+	if n3.raft.fsmWork.isStateUnknown {
 		t.Error("10s after the change of leader the FSM is still not restored")
 	}
 	do("lead", "n3")
@@ -360,15 +360,15 @@ func TestDurableFSMAtStart(t *testing.T) {
 		n, err := newNode(conf, fsm, disk, disk, disk, addrTransport{})
 		got := fmt.Sprint(err)
 		if err == nil {
-			got = fmt.Sprintf("at %d", n.work.applying)
+			got = fmt.Sprintf("at %d", n.fsmWork.applying)
 			if len(fsm.restored) > 0 {
 				got = "restored, " + got
 			}
-			if n.work.lostEntries != nil {
+			if n.fsmWork.lostEntries != nil {
 				got += ", lost"
 			}
-			if n.applied() != n.work.applying || n.work.lostEntries == nil && n.commit < n.applied() {
-				t.Errorf("%s: applying %d, applied %d, commit %d", tt.name, n.work.applying, n.applied(), n.commit)
+			if n.appliedIndex() != n.fsmWork.applying || n.fsmWork.lostEntries == nil && n.commit < n.appliedIndex() {
+				t.Errorf("%s: applying %d, applied %d, commit %d", tt.name, n.fsmWork.applying, n.appliedIndex(), n.commit)
 			}
 		}
 		if got != tt.start && (err == nil || !strings.Contains(got, tt.start)) {
@@ -444,7 +444,7 @@ func (s *stage) write(cmds ...string) {
 // leadAgain makes n1 the leader of a new term, which appends a no-op entry.
 func (s *stage) leadAgain() {
 	n1 := s.node("n1").raft
-	for term := n1.hard.term; n1.state != Leader || n1.hard.term == term; {
+	for term := n1.hardState.term; n1.state != Leader || n1.hardState.term == term; {
 		s.do([]string{"lead", "n2"})
 		s.do([]string{"lead", "n1"})
 	}
@@ -524,8 +524,8 @@ func TestLostLogIsBroughtBack(t *testing.T) {
 			s.do([]string{"crash", "n1"})
 			must(t, n3.start())
 			r := n3.raft
-			if !r.storeUnhealthy() || r.checkEligibility() || r.status().storeErr == nil {
-				t.Fatalf("n3 has lost %v, and does not know it", r.work.lostEntries)
+			if !r.isStoreUnhealthy() || r.checkEligibility() || r.status().storeErr == nil {
+				t.Fatalf("n3 has lost %v, and does not know it", r.fsmWork.lostEntries)
 			}
 			s.do([]string{"timeout", "n2"})
 			s.run(nil)
@@ -537,11 +537,11 @@ func TestLostLogIsBroughtBack(t *testing.T) {
 			s.do([]string{"wait", "1s", "n1"})
 			s.write("f")
 			s.same(fsm)
-			if r.storeUnhealthy() || r.status().storeErr != nil || len(fsm.restored) > 0 && by != "a newer snapshot" {
-				t.Errorf("n3 is still unhealthy or was needlessly restored: lost %v, restored %v", r.work.lostEntries, fsm.restored)
+			if r.isStoreUnhealthy() || r.status().storeErr != nil || len(fsm.restored) > 0 && by != "a newer snapshot" {
+				t.Errorf("n3 is still unhealthy or was needlessly restored: lost %v, restored %v", r.fsmWork.lostEntries, fsm.restored)
 			}
-			if !r.hard.vote.is(r.leader) {
-				t.Errorf("n3 is free to vote in term %d, although it may have voted there before it lost data", r.hard.term)
+			if !r.hardState.vote.is(r.leader) {
+				t.Errorf("n3 is free to vote in term %d, although it may have voted there before it lost data", r.hardState.term)
 			}
 		})
 	}
@@ -562,7 +562,7 @@ func TestStateBeyondTheLogIsDisputed(t *testing.T) {
 	s.leadAgain()
 	s.write("b", "c", "d", "e")
 	s.do([]string{"wait", "1s", "n1"})
-	if d := n3.raft.forks.dispute; d == nil || d.entry != held || !slices.Equal(fsm.cmds, []string{"the last copy"}) {
+	if d := n3.raft.historyGuard.dispute; d == nil || d.entry != held || !slices.Equal(fsm.cmds, []string{"the last copy"}) {
 		t.Errorf("the dispute is %v, and n3 has %q", d, fsm.cmds)
 	}
 }
@@ -674,7 +674,7 @@ func TestRecoverClusterWithDurableFSM(t *testing.T) {
 		}
 		if err == nil {
 			n, err := newNode(conf, fsm, disk, disk, disk, addrTransport{})
-			if err != nil || n.log.last != n.log.snap || n.applied() != n.log.snap.index {
+			if err != nil || n.log.last != n.log.snapshotEnd || n.appliedIndex() != n.log.snapshotEnd.index {
 				t.Errorf("%s: the recovered server does not start: %v", tt.name, err)
 			}
 		}
@@ -735,7 +735,7 @@ func TestBrokenFSMKeepsItsFirstError(t *testing.T) {
 	var w fsmWork
 	first, later := errors.New("first"), errors.New("later")
 	w.setBroken(first)
-	if w.setBroken(later); !errors.Is(w.cause, first) || !errors.Is(w.cause, later) {
-		t.Errorf("the cause is %q", w.cause)
+	if w.setBroken(later); !errors.Is(w.unusableErr, first) || !errors.Is(w.unusableErr, later) {
+		t.Errorf("the cause is %q", w.unusableErr)
 	}
 }

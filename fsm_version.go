@@ -46,8 +46,8 @@ type versions struct {
 	// the minimum.
 	supported uint64
 
-	satisfied atomic.Uint64 // the highest version for which RequireVersion has succeeded here
-	requests  versionRequests
+	highestSucceeded atomic.Uint64 // the highest version for which RequireVersion has succeeded here
+	requests         versionRequests
 }
 
 func encodeVersions(minimum, required uint64) []byte {
@@ -102,7 +102,7 @@ func (v *versions) raise(w *writer, minimum, required uint64) {
 
 // drop forgets what the cluster that this server has left required.
 func (v *versions) drop(w *writer) {
-	v.satisfied.Store(0)
+	v.highestSucceeded.Store(0)
 	v.unmetRequirement.Store(0)
 	if v.minimum.Load() > 0 {
 		v.set(w, 0, 0)
@@ -126,8 +126,8 @@ func (v *versions) storeFromLeader(s *shared, w *writer, proposed, required uint
 		return err
 	}
 	// RequireVersion may have succeeded in another cluster, or before a recovery.
-	if required < v.satisfied.Load() {
-		v.satisfied.Store(required)
+	if required < v.highestSucceeded.Load() {
+		v.highestSucceeded.Store(required)
 	}
 	if proposed > v.supported {
 		proposed = 0
@@ -166,7 +166,7 @@ func errTooOld(id ServerID, has, needs uint64) error {
 // silent member has one ElectionTimeout to answer, and at least a second. While the calls continue,
 // each further attempt waits only 100 ms and a few round trips.
 func (r *Raft) RequireVersion(ctx context.Context, version uint64) error {
-	if version == 0 || r.shared != nil && version <= r.versions.satisfied.Load() {
+	if version == 0 || r.shared != nil && version <= r.versions.highestSucceeded.Load() {
 		return nil
 	}
 	if r.shared == nil {
@@ -176,7 +176,7 @@ func (r *Raft) RequireVersion(ctx context.Context, version uint64) error {
 		return withoutEffect(errTooOld(r.localID, r.versions.supported, version))
 	}
 	switch err := r.shareVersionRequest(ctx, version); {
-	case err == nil || version <= r.versions.satisfied.Load():
+	case err == nil || version <= r.versions.highestSucceeded.Load():
 		return nil
 	case version <= r.versions.minimum.Load():
 		return withEffect(err)
@@ -185,16 +185,16 @@ func (r *Raft) RequireVersion(ctx context.Context, version uint64) error {
 	}
 }
 
-func (v *versions) satisfy(version uint64) {
-	for old := v.satisfied.Load(); old < version && !v.satisfied.CompareAndSwap(old, version); {
-		old = v.satisfied.Load()
+func (v *versions) noteSucceeded(version uint64) {
+	for old := v.highestSucceeded.Load(); old < version && !v.highestSucceeded.CompareAndSwap(old, version); {
+		old = v.highestSucceeded.Load()
 	}
 }
 
 // requireAsLeader executes RequireVersion on the leader. The main loop makes all members store the
 // version (steps 1 to 3 of R42), and then this function commits a no-op (step 4).
 func (r *Raft) requireAsLeader(ctx context.Context, version uint64) error {
-	if version <= r.versions.satisfied.Load() {
+	if version <= r.versions.highestSucceeded.Load() {
 		return nil
 	}
 	c := &versionCall{ctx: ctx, version: version, result: make(chan error, 1)}
@@ -213,7 +213,7 @@ func (r *Raft) requireAsLeader(ctx context.Context, version uint64) error {
 		}
 	}
 	if err == nil {
-		r.versions.satisfy(version)
+		r.versions.noteSucceeded(version)
 	}
 	return err
 }
@@ -243,7 +243,7 @@ func (s *shared) checkJoinerVersion(ctx context.Context, id ServerID, address Se
 	if _, isMember := st.latest.config.find(id); minimum == 0 || isMember || st.state != Leader {
 		return 0, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, 5*s.config.Load().answerTime())
+	ctx, cancel := context.WithTimeout(ctx, 5*s.config.Load().answerTimeout())
 	defer cancel()
 	switch joiner, err := askStatus(ctx, s.trans, s.localID, id, address); {
 	case err != nil:

@@ -31,40 +31,40 @@ type versionCall struct {
 
 func (c *versionCall) respond(err error) { c.result <- err }
 
-// versionGate holds a leader's running calls of RequireVersion (R42). Any number of calls may wait
+// versionCalls holds a leader's running calls of RequireVersion (R42). Any number of calls may wait
 // for the members to announce a version. Only one at a time may have the members store its version,
 // because a heartbeat proposes only one.
-type versionGate struct {
-	calls   []*versionCall
+type versionCalls struct {
+	running []*versionCall
 	checkAt time.Time // when the next awaited member counts as silent; zero if none is awaited
 }
 
 // proposedMinimum returns the version that the members must now store as the lowest Config.Version
 // with which they may start, or 0 if there is none. That is the second step of RequireVersion
 // (R42), after all members have announced that they support the version.
-func (g *versionGate) proposedMinimum() uint64 {
-	if i := slices.IndexFunc(g.calls, func(c *versionCall) bool { return c.isStoring }); i >= 0 {
-		return g.calls[i].version
+func (g *versionCalls) proposedMinimum() uint64 {
+	if i := slices.IndexFunc(g.running, func(c *versionCall) bool { return c.isStoring }); i >= 0 {
+		return g.running[i].version
 	}
 	return 0
 }
 
 // advance takes the next step of each running call of RequireVersion, and drops the calls that are
 // over.
-func (g *versionGate) advance(l *leadership) {
+func (g *versionCalls) advance(l *leadership) {
 	g.checkAt = time.Time{}
-	for i := 0; i < len(g.calls); {
-		if g.calls[i].advance(l) {
-			g.calls = slices.Delete(g.calls, i, i+1)
+	for i := 0; i < len(g.running); {
+		if g.running[i].advance(l) {
+			g.running = slices.Delete(g.running, i, i+1)
 		} else {
 			i++
 		}
 	}
 }
 
-// end fails the pending RequireVersion calls when the leader steps down.
-func (g *versionGate) end() {
-	for _, c := range g.calls {
+// failAll fails the pending RequireVersion calls when the leader steps down.
+func (g *versionCalls) failAll() {
+	for _, c := range g.running {
 		// Once the members have begun to store the version, the call may have had an effect.
 		if c.isStoring {
 			c.respond(ErrLeadershipLost)
@@ -81,13 +81,13 @@ func (g *versionGate) end() {
 func (c *versionCall) advance(l *leadership) (isOver bool) {
 	v := &l.versions
 	// While any call has the members store a version, their answers wait for their disks.
-	c.awaitsDisks = c.awaitsDisks || l.gate.proposedMinimum() != 0
+	c.awaitsDisks = c.awaitsDisks || l.versionCalls.proposedMinimum() != 0
 	switch {
 	case c.ctx.Err() != nil:
 		return true
 	case c.version <= v.required.Load():
 		// The call succeeds once the required version is durable.
-		l.writer.whenHardSynced(c.respond)
+		l.writer.whenStableStoreSynced(c.respond)
 		return true
 	case c.round == 0:
 		c.beginRound(l)
@@ -95,7 +95,7 @@ func (c *versionCall) advance(l *leadership) (isOver bool) {
 	awaitedUntil, err := c.checkAnswers(l)
 	switch {
 	case !awaitedUntil.IsZero():
-		l.gate.checkAt = sooner(l.gate.checkAt, awaitedUntil)
+		l.versionCalls.checkAt = earlierDeadline(l.versionCalls.checkAt, awaitedUntil)
 		return false
 	// The leader has not stored the version as its minimum, so the call has changed nothing.
 	case err != nil && c.version > v.minimum.Load():
@@ -104,7 +104,7 @@ func (c *versionCall) advance(l *leadership) (isOver bool) {
 	case err != nil:
 		c.respond(err)
 		return true
-	case l.commit < l.termStart || l.configs.latest().index > l.commit:
+	case l.commit < l.firstIndexOfTerm || l.configs.latest().index > l.commit:
 		// An uncommitted removal of an old server could still be undone.
 		return false
 	case c.isStoring:
@@ -113,7 +113,7 @@ func (c *versionCall) advance(l *leadership) (isOver bool) {
 		// change.
 		v.raise(&l.writer, 0, c.version)
 	// A heartbeat proposes only one version, so this call waits for the other.
-	case l.gate.proposedMinimum() != 0:
+	case l.versionCalls.proposedMinimum() != 0:
 		return false
 	default:
 		c.isStoring = true
@@ -129,7 +129,7 @@ func (c *versionCall) beginRound(l *leadership) {
 	c.round, c.began = l.reads.round+1, l.now
 	for _, p := range l.peers {
 		p.heartbeatAfter = time.Time{} // a silent member may just have returned
-		p.versionWait.extend(l.now, l.conf())
+		p.versionWait.noteHeartbeat(l.now, l.conf())
 	}
 	l.sendHeartbeats()
 }
@@ -145,7 +145,7 @@ func (c *versionCall) checkAnswers(l *leadership) (awaitedUntil time.Time, err e
 	var awaited []*peer
 	for _, p := range l.peers {
 		switch {
-		case p.removed():
+		case p.isRemoved():
 		case p.heartbeatRound < c.round || p.version == unannounced:
 			awaited = append(awaited, p)
 		case p.version.number < c.version:
@@ -171,17 +171,17 @@ func (c *versionCall) checkAnswers(l *leadership) (awaitedUntil time.Time, err e
 // refused anyway.
 func (c *versionCall) answerTimeout(l *leadership, p *peer, isRefused bool) time.Duration {
 	const tripsToConnect = 5 // TCP, TLS, the transport's greeting and the heartbeat
-	// full is the usual time for a member's answer to an API call, and briefAnswerTime the least.
+	// full is the usual time for a member's answer to an API call, and minAnswerTimeout the least.
 	// pace.Network is the round trip to a distant majority, or 0.
-	full := l.conf().answerTime()
-	timeout := min(full, briefAnswerTime+tripsToConnect*max(p.roundTrip, l.pace.Network))
+	full := l.conf().answerTimeout()
+	timeout := min(full, minAnswerTimeout+tripsToConnect*max(p.roundTrip, l.pace.Network))
 	switch {
 	case isRefused:
 	case c.awaitsDisks:
 		// The member may have to write a version to its disk before it answers.
-		timeout = full + l.conf().hungAfter()
+		timeout = full + l.conf().hungWriteTimeout()
 	default:
-		timeout = max(timeout, full-p.versionWait.waitedUntil(c.began))
+		timeout = max(timeout, full-p.versionWait.elapsedAt(c.began))
 	}
 	if end, ok := c.ctx.Deadline(); ok { // leave time to tell the caller which member is silent
 		timeout = min(timeout, end.Sub(c.began)/4*3)
@@ -189,27 +189,27 @@ func (c *versionCall) answerTimeout(l *leadership, p *peer, isRefused bool) time
 	return timeout
 }
 
-// briefAnswerTime is how long a nearby member may take to answer the heartbeat of a call of
+// minAnswerTimeout is how long a nearby member may take to answer the heartbeat of a call of
 // RequireVersion that is likely to fail.
-const briefAnswerTime = 100 * time.Millisecond
+const minAnswerTimeout = 100 * time.Millisecond
 
 // versionWait records how long calls of RequireVersion have waited for a silent peer. It holds the
 // times of the first and the last heartbeat round in a series that such calls have begun since the
 // peer's last answer. It is zero if there was no such round.
 type versionWait struct{ first, last time.Time }
 
-// extend notes that a call of RequireVersion sends the peer a heartbeat now, one more in a series
+// noteHeartbeat notes that a call of RequireVersion sends the peer a heartbeat now, one more in a series
 // that the peer has not answered. A pause of more than five times the time allowed for an answer
 // begins a new series, so that an occasional call gives a starting server the full time.
-func (w *versionWait) extend(now time.Time, conf *Config) {
-	if now.Sub(w.last) > 5*conf.answerTime() {
+func (w *versionWait) noteHeartbeat(now time.Time, conf *Config) {
+	if now.Sub(w.last) > 5*conf.answerTimeout() {
 		w.first = now
 	}
 	w.last = now
 }
 
-// waitedUntil returns how long calls of RequireVersion had waited for the peer at the time t.
-func (w *versionWait) waitedUntil(t time.Time) time.Duration { return t.Sub(sooner(w.first, t)) }
+// elapsedAt returns how long calls of RequireVersion had waited for the peer at the time t.
+func (w *versionWait) elapsedAt(t time.Time) time.Duration { return t.Sub(earlierDeadline(w.first, t)) }
 
 // describeOldServer returns the part of an error message that names a server that is too old.
 func describeOldServer(id ServerID, version uint64) string {

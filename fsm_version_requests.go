@@ -62,9 +62,9 @@ func (c *versionCaller) mayAwait(req *versionRequest) bool {
 	return req.deadline.Sub(req.began) >= time.Until(c.deadline)/8*7
 }
 
-// join returns a running request to the leader that a call of RequireVersion may wait for, or else
+// findOrAdd returns a running request to the leader that a call of RequireVersion may wait for, or else
 // a new one, which the call must make and finish.
-func (q *versionRequests) join(c *versionCaller) (req *versionRequest, isNew bool) {
+func (q *versionRequests) findOrAdd(c *versionCaller) (req *versionRequest, isNew bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if i := slices.IndexFunc(q.running, c.mayAwait); i >= 0 {
@@ -90,7 +90,7 @@ func (q *versionRequests) finish(req *versionRequest, err error) {
 func (r *Raft) shareVersionRequest(ctx context.Context, version uint64) error {
 	deadline, _ := ctx.Deadline()
 	began, before := time.Now(), r.status()
-	c := &versionCaller{lastRequestAtStart: r.versions.requests.lastNumber.Load(), version: version, deadline: sooner(deadline, began.Add(maxLeaderCall))}
+	c := &versionCaller{lastRequestAtStart: r.versions.requests.lastNumber.Load(), version: version, deadline: earlierDeadline(deadline, began.Add(maxLeaderCall))}
 	err := r.awaitVersionRequests(ctx, c)
 	if !c.mayHaveHadEffect || !errors.Is(err, ErrNoEffect) {
 		return err
@@ -111,8 +111,8 @@ func (r *Raft) awaitVersionRequests(ctx context.Context, c *versionCaller) error
 	q, version := &r.versions.requests, c.version
 	halfTime := time.After(time.Until(c.deadline) / 2)
 	// satisfied is the highest version for which RequireVersion has succeeded on this server.
-	for version > r.versions.satisfied.Load() {
-		req, isNew := q.join(c)
+	for version > r.versions.highestSucceeded.Load() {
+		req, isNew := q.findOrAdd(c)
 		if isNew {
 			q.finish(req, r.requestVersion(ctx, version))
 			return req.err
@@ -156,8 +156,8 @@ func (r *Raft) requestVersion(ctx context.Context, version uint64) error {
 	began := time.Now()
 	_, err := r.callLeader(ctx, ForwardVersion, version)
 	if err == nil {
-		r.versions.satisfy(version)
-	} else if errors.Is(err, ErrOldVersion) && time.Since(began) > 2*briefAnswerTime && !r.isLedBy(slow) {
+		r.versions.noteSucceeded(version)
+	} else if errors.Is(err, ErrOldVersion) && time.Since(began) > 2*minAnswerTimeout && !r.isLedBy(slow) {
 		go r.noteSlowLeader()
 	}
 	return err
@@ -173,7 +173,7 @@ func (r *Raft) isLedBy(leader *Status) bool {
 // noteSlowLeader fetches and keeps the status of a leader that was slow to refuse a version. If
 // that leader is too old itself, this server can then refuse later calls without asking it.
 func (r *Raft) noteSlowLeader() {
-	ctx, cancel := r.whileRunning(context.Background(), r.config.Load().answerTime())
+	ctx, cancel := r.contextUntilStop(context.Background(), r.config.Load().answerTimeout())
 	defer cancel()
 	if status, err := r.MemberStatus(ctx, r.status().leader.ID); err == nil && status.Role == RoleLeader {
 		r.versions.requests.slowLeader.Store(&status)

@@ -26,9 +26,9 @@ type leadership struct {
 	*node
 	*leaderTerm
 
-	termStart uint64     // the index of the first entry of this term
-	voters    []ServerID // the voters in the latest configuration
-	peers     []*peer    // the other servers, in the order of the configuration
+	firstIndexOfTerm uint64     // the index of the first entry of this term
+	voters           []ServerID // the voters in the latest configuration
+	peers            []*peer    // the other servers, in the order of the configuration
 
 	pinnedAt logEnds // when the current pause of compaction began; see logPin
 
@@ -50,16 +50,16 @@ type leadership struct {
 	// none.
 	releaseRound uint64
 
-	changes  []*membershipCall // queued membership changes, which run one at a time (R8)
-	joins    joins             // AddServer calls waiting for their server to become a voter
-	gate     versionGate       // RequireVersion calls waiting for the members' answers
-	transfer *transfer         // the leadership transfer in progress; nil if none
-	restore  *restoreCall      // the Raft.Restore call in progress; nil if none
+	changes      []*membershipCall // queued membership changes, which run one at a time (R8)
+	joins        joins             // AddServer calls waiting for their server to become a voter
+	versionCalls versionCalls      // RequireVersion calls waiting for the members' answers
+	transfer     *transfer         // the leadership transfer in progress; nil if none
+	restore      *restoreCall      // the Raft.Restore call in progress; nil if none
 
 	autoTransfer autoTransfer
 
-	// unlisted holds the voters that only peers list, while their lists await a correction (R44).
-	unlisted map[Server]*unlistedVoter
+	// unlistedVoters holds the voters that only peers list, while their lists await a correction (R44).
+	unlistedVoters map[Server]*unlistedVoter
 
 	// soleVoterChange is the index of the last membership change that this leader made as the only
 	// voter, or 0. The leader's own durable copy is enough to commit that change (R24). Before
@@ -124,7 +124,7 @@ type peer struct {
 
 	// Facts learned from the peer's responses.
 	hasAnswered bool      // at least one request to the peer has succeeded in this term
-	contact     time.Time // the send time of the last successful request
+	lastContact time.Time // the send time of the last successful request
 
 	// answeredRound is the latest read round that the peer confirmed, by any response.
 	answeredRound uint64
@@ -132,9 +132,9 @@ type peer struct {
 	heartbeatRound uint64        // the latest round whose heartbeat the peer answered
 	roundTrip      time.Duration // the round-trip time of the last successful heartbeat
 
-	// promised is when the peer's lease promise ends, less a margin for clock drift
+	// promiseEndsAt is when the peer's lease promise ends, less a margin for clock drift
 	// (leader_reads.go).
-	promised time.Time
+	promiseEndsAt time.Time
 
 	// overtookAt is when the peer stored the entries that the leader is writing, if it has
 	// (timeAck).
@@ -157,9 +157,9 @@ type peer struct {
 	// highestAcknowledged is the highest index that the peer has ever acknowledged to this leader.
 	highestAcknowledged uint64
 
-	// lostLog is true if the peer has lost entries that it had acknowledged, and not regained them
+	// hasLostLog is true if the peer has lost entries that it had acknowledged, and not regained them
 	// yet.
-	lostLog bool
+	hasLostLog bool
 
 	suspension suspension
 
@@ -192,9 +192,9 @@ type removal struct {
 	until time.Time // when the leader drops the peer, whether or not it has been informed
 }
 
-// removed reports whether the peer has left the configuration, and is only kept until it has
+// isRemoved reports whether the peer has left the configuration, and is only kept until it has
 // learned that.
-func (p *peer) removed() bool { return p.removal.index > 0 }
+func (p *peer) isRemoved() bool { return p.removal.index > 0 }
 
 // outbound sends the main loop's messages to other servers. Every method returns at once, and
 // responses arrive as events. Tests that step nodes manually substitute their own implementation.
@@ -215,13 +215,13 @@ type outbound interface {
 // heartbeats.
 func (n *node) beginLeadership() {
 	l := &leadership{
-		node:          n,
-		leaderTerm:    &leaderTerm{n.hard.term, make(chan struct{})},
-		termStart:     n.log.last.index + 1,
-		quorumCheckAt: n.now.Add(n.conf().LeaderLeaseTimeout),
+		node:             n,
+		leaderTerm:       &leaderTerm{n.hardState.term, make(chan struct{})},
+		firstIndexOfTerm: n.log.last.index + 1,
+		quorumCheckAt:    n.now.Add(n.conf().LeaderLeaseTimeout),
 	}
 	l.joins = joins{environment: &n.environment, term: l.term, probe: n.preVoteRequest}
-	n.leading = l
+	n.leadership = l
 	l.autoTransfer = autoTransfer{isChosen: n.election.chosenInTerm == l.term, electedAt: n.now}
 	l.backlog.share = n.conf().Coordinator.proposalShare()
 	n.received.lead(l.term)
@@ -246,7 +246,7 @@ func (n *node) endLeadership(l *leadership) {
 		n.fsm.awaited.leave(f)
 	}
 	if n.state != Shutdown {
-		n.proposals.refuseSome(queuedBarrierError)
+		n.proposals.failMatching(queuedBarrierError)
 		n.proposals.refuse(ErrNotLeader) // proposals still queued because the leader was saturated
 	}
 	l.reads.fail(ErrLeadershipLost)
@@ -263,7 +263,7 @@ func (n *node) endLeadership(l *leadership) {
 			j.respond(ErrLeadershipLost)
 		}
 	}
-	l.gate.end()
+	l.versionCalls.failAll()
 	l.failRestore(ErrLeadershipLost)
 	n.leaveTransfer(l.transfer)
 	n.leaveStalled()
@@ -271,19 +271,19 @@ func (n *node) endLeadership(l *leadership) {
 
 // isOver reports whether this leadership has ended. Every call of become ends the current
 // leadership.
-func (l *leadership) isOver() bool { return l.leading != l }
+func (l *leadership) isOver() bool { return l.leadership != l }
 
 // leadershipOf returns the leader state for the term of a worker's event, or nil if this node no
 // longer leads in that term. A response counts only in the term of its request (R6).
 func (n *node) leadershipOf(s *leaderTerm) *leadership {
-	if n.leading == nil || n.leading.leaderTerm != s {
+	if n.leadership == nil || n.leadership.leaderTerm != s {
 		return nil
 	}
-	return n.leading
+	return n.leadership
 }
 
 func (l *leadership) peer(id ServerID) *peer {
-	i := slices.IndexFunc(l.peers, func(p *peer) bool { return p.server.ID == id && !p.removed() })
+	i := slices.IndexFunc(l.peers, func(p *peer) bool { return p.server.ID == id && !p.isRemoved() })
 	if i < 0 {
 		return nil
 	}
@@ -299,7 +299,7 @@ func (l *leadership) flushLeader() {
 		return // the leader has committed its own removal and stepped down
 	}
 	l.advanceAgreement()
-	l.gate.advance(l)
+	l.versionCalls.advance(l)
 	l.comparisons.advance(l)
 	l.pace.Network = l.majorityTrip()
 	l.takeCalls()
@@ -311,7 +311,7 @@ func (l *leadership) flushLeader() {
 	l.confirmReads()
 	if l.state != Shutdown {
 		// Start the disk write first, so that it overlaps with sending to the peers.
-		l.writer.flush(l.now, l.forks.knownCommit())
+		l.writer.flush(l.now, l.historyGuard.confirmedCommit())
 	}
 	for _, p := range l.peers {
 		l.flushPeer(p)
@@ -321,7 +321,7 @@ func (l *leadership) flushLeader() {
 
 // queueCommittedFutures queues the futures of newly committed entries for the FSM. before is the
 // previous commit index. The future of a configuration entry need not wait for the FSM, unless that
-// is a ConfigurationStore, so it goes to completeChanges instead.
+// is a ConfigurationStore, so it goes to completeMembershipCalls instead.
 func (l *leadership) queueCommittedFutures(before uint64) {
 	n := 0
 	for ; n < len(l.futures) && l.futures[n].log.Index <= l.commit; n++ {
@@ -332,7 +332,7 @@ func (l *leadership) queueCommittedFutures(before uint64) {
 			l.committedFutures = append(l.committedFutures, f)
 		}
 	}
-	l.note.commitBatch(l.commit - before)
+	l.telemetry.commitBatch(l.commit - before)
 	if n > 0 {
 		l.callCounts.recordCommit(l.futures[:n], l.now)
 		l.pace.Committed(l.now, l.now.Sub(l.futures[n-1].log.AppendedAt), n, l.uncommitted(), l.proposals.len())
@@ -349,12 +349,12 @@ func (l *leadership) stepDownIfNoVoter() {
 		return
 	}
 	if _, ok := latest.config.find(l.localID); !ok && l.conf().ShutdownOnRemove {
-		l.note.removed(true)
+		l.telemetry.removed(true)
 		l.shutdownAtIndex = l.commit
 	} else {
-		l.note.removed(false)
+		l.telemetry.removed(false)
 	}
-	l.become(Follower, l.hard.term, fmt.Sprintf("%s is no longer a voter", l.localID))
+	l.become(Follower, l.hardState.term, fmt.Sprintf("%s is no longer a voter", l.localID))
 }
 
 // updatePeers brings voters and peers in line with the latest
@@ -364,9 +364,9 @@ func (l *leadership) updatePeers() {
 	l.voters = latest.config.voters()
 	for _, p := range l.peers {
 		p.reportedConfig.forget()
-		if _, ok := latest.config.find(p.server.ID); !ok && !p.removed() {
+		if _, ok := latest.config.find(p.server.ID); !ok && !p.isRemoved() {
 			p.removal = removal{latest.index, l.now.Add(4 * l.conf().ElectionTimeout)}
-			l.note.peerRemoved(p.server, l.log.last.index)
+			l.telemetry.peerRemoved(p.server, l.log.last.index)
 		}
 	}
 	for _, s := range latest.config.Servers {
@@ -380,16 +380,16 @@ func (l *leadership) updatePeers() {
 		}
 		l.forget(s.ID)
 		l.peers = append(l.peers, &peer{
-			metrics:            l.note.peerMetrics(s.ID),
+			metrics:            l.telemetry.peerMetrics(s.ID),
 			server:             s,
 			progress:           progress.New(l.log.last.index, l.window),
 			rpcsBeforePipeline: 1,
 			hostBudget:         l.conf().Coordinator.hostBudgetFor(s.ID),
-			contact:            l.now,
+			lastContact:        l.now,
 		})
-		l.note.peerAdded(s)
+		l.telemetry.peerAdded(s)
 	}
-	l.note.peers(len(latest.config.Servers))
+	l.telemetry.peers(len(latest.config.Servers))
 	l.updateReadLease()
 }
 
@@ -440,7 +440,7 @@ func (l *leadership) closePeer(p *peer) {
 func (l *leadership) dropRemoved() {
 	l.peers = slices.DeleteFunc(l.peers, func(p *peer) bool {
 		told := p.progress.Inflight == 0 && min(p.progress.SentCommit, p.progress.Match) >= p.removal.index
-		if !p.removed() || !told && l.now.Before(p.removal.until) {
+		if !p.isRemoved() || !told && l.now.Before(p.removal.until) {
 			return false
 		}
 		l.closePeer(p)
@@ -457,8 +457,8 @@ func (l *leadership) checkQuorum() {
 	l.countConfirmations()
 	heard := l.lastQuorum()
 	for _, p := range l.peers {
-		if p.server.Suffrage == Voter && !p.removed() {
-			l.note.contact(p, l.now.Sub(p.contact), conf.LeaderLeaseTimeout)
+		if p.server.Suffrage == Voter && !p.isRemoved() {
+			l.telemetry.contact(p, l.now.Sub(p.lastContact), conf.LeaderLeaseTimeout)
 		}
 	}
 	end := heard.Add(conf.LeaderLeaseTimeout).Add(l.stoodStill(heard))
@@ -471,16 +471,16 @@ func (l *leadership) checkQuorum() {
 	case l.pendingSecondVoter() != nil:
 		if !l.hasWarnedInRole {
 			l.hasWarnedInRole = true
-			l.note.secondSilent(l.pendingSecondVoter().server)
+			l.telemetry.secondSilent(l.pendingSecondVoter().server)
 		}
-		l.failWaiting(LogCommand, LogNoop)
+		l.failWaitingCalls(LogCommand, LogNoop)
 		l.quorumCheckAt, l.quorumLostAt = l.now.Add(conf.LeaderLeaseTimeout), time.Time{}
 	case l.quorumLostAt.IsZero():
 		l.quorumLostAt = l.now
 		l.quorumCheckAt = l.now.Add(min(10*time.Millisecond, conf.LeaderLeaseTimeout/5))
 	default:
-		l.note.quorumLost(l.term)
-		l.become(Follower, l.hard.term, fmt.Sprintf("%s could not reach a majority of the voters for %v", l.localID, conf.LeaderLeaseTimeout))
+		l.telemetry.quorumLost(l.term)
+		l.become(Follower, l.hardState.term, fmt.Sprintf("%s could not reach a majority of the voters for %v", l.localID, conf.LeaderLeaseTimeout))
 	}
 }
 
@@ -512,15 +512,15 @@ func (l *leadership) lastContactWith(voters []ServerID) time.Time {
 	return quorumContact(voters, l.localID, l.now, func(id ServerID) time.Time {
 		if p := l.peer(id); p != nil {
 			if p.isSuspended() {
-				return p.contact // see extendContactOfSuspended
+				return p.lastContact // see extendContactOfSuspended
 			}
 			trip := p.roundTrip
 			if !p.hasAnswered {
 				// No response yet: estimate the round trip from the election.
-				trip = l.election.voteTook
+				trip = l.election.voteDuration
 			}
 			// Roughly when the response arrived.
-			return p.contact.Add(min(trip, l.conf().LeaderLeaseTimeout))
+			return p.lastContact.Add(min(trip, l.conf().LeaderLeaseTimeout))
 		}
 		return time.Time{}
 	})
@@ -535,7 +535,7 @@ func (l *leadership) pendingSecondVoter() *peer {
 		return nil
 	}
 	i := slices.IndexFunc(l.peers, func(p *peer) bool {
-		return p.server.Suffrage == Voter && !p.removed() && p.progress.Match < l.soleVoterChange
+		return p.server.Suffrage == Voter && !p.isRemoved() && p.progress.Match < l.soleVoterChange
 	})
 	if i < 0 {
 		return nil
@@ -546,8 +546,8 @@ func (l *leadership) pendingSecondVoter() *peer {
 // heardFrom records a successful response from a peer: the request's send time becomes the last
 // contact (R6), and the request's read round counts as confirmed by the peer (R14).
 func (l *leadership) heardFrom(p *peer, sent time.Time, round uint64) {
-	if sent.After(p.contact) {
-		p.contact = sent
+	if sent.After(p.lastContact) {
+		p.lastContact = sent
 	}
 	p.answeredRound = max(p.answeredRound, round)
 	p.hasAnswered = true

@@ -323,10 +323,10 @@ func (q *proposalQueue) takeWithin(limit *overload.Limit, applied *atomic.Uint64
 func (q *proposalQueue) advance(forwarded bool) {
 	var others []*logFuture
 	local := slices.DeleteFunc(q.items, func(f *logFuture) bool {
-		if f.forwardedIn != nil {
+		if f.forwardedBatch != nil {
 			others = append(others, f)
 		}
-		return f.forwardedIn != nil
+		return f.forwardedBatch != nil
 	})
 	q.isMixed = len(others) > 0
 	if forwarded {
@@ -407,8 +407,8 @@ func (q *proposalQueue) refuse(err error) {
 	}
 }
 
-// refuseSome fails those queued and waiting proposals for which refusal returns an error.
-func (q *proposalQueue) refuseSome(refusal func(*logFuture) error) {
+// failMatching fails those queued and waiting proposals for which refusal returns an error.
+func (q *proposalQueue) failMatching(refusal func(*logFuture) error) {
 	var refused []*logFuture
 	q.mu.Lock()
 	q.items = slices.DeleteFunc(q.items, func(f *logFuture) bool {
@@ -465,12 +465,12 @@ func (l *leadership) enoughProposals() int {
 	switch {
 	case l.transfer.refusesCalls():
 		return 1
-	case l.transfer != nil || l.restoreIsReady():
+	case l.transfer != nil || l.isRestoreReady():
 		return never
 	case l.lacksSpace():
 		// The disk is full: reject each command at once, even if earlier entries cannot commit.
 		return 1
-	case l.backlog.isFull() || l.holdsProposals():
+	case l.backlog.isFull() || l.shouldHoldProposals():
 		return never
 	default:
 		return l.pace.Enough(l.now, l.uncommitted(), l.writer.inFlightBatch != nil)
@@ -486,7 +486,7 @@ func (l *leadership) takeProposals() {
 		l.proposals.refuse(ErrLeadershipTransferInProgress)
 		return
 	}
-	l.backlog.dropApplied(l.applied())
+	l.backlog.dropApplied(l.appliedIndex())
 	if batch := l.claimProposals(l.nextProposals()); len(batch) > 0 {
 		l.pace.Took(len(batch))
 		l.appendLocal(batch)
@@ -499,12 +499,12 @@ func (l *leadership) takeProposals() {
 // nextProposals dequeues the next batch, if it is due, and tells the queue how many more proposals
 // to admit.
 func (l *leadership) nextProposals() []*logFuture {
-	l.overload.Observe(l.now, overload.Log{Last: l.log.last.index, Durable: l.log.durable, Commit: l.commit, Applied: l.applied()}, l.conf().MaxAppendEntries)
+	l.overload.Observe(l.now, overload.Log{Last: l.log.last.index, Durable: l.log.durable, Commit: l.commit, Applied: l.appliedIndex()}, l.conf().MaxAppendEntries)
 	if l.lacksSpace() { // commands are refused at once
 		l.proposals.liftQuota()
 		return l.proposals.take(l.enoughProposals(), l.backlog.room())
 	}
-	if l.writer.hangs(&l.environment) { // callers give up, and their retries would pile up (R45)
+	if l.writer.isHung(&l.environment) { // callers give up, and their retries would pile up (R45)
 		l.proposals.useUpQuota(&l.fsm.applied)
 		return l.proposals.take(l.enoughProposals(), l.backlog.room())
 	}
@@ -522,13 +522,13 @@ func (l *leadership) claimProposals(batch []*logFuture) []*logFuture {
 	lacksSpace, bytes := len(batch) > 0 && l.lacksSpace(), int64(0)
 	return slices.DeleteFunc(batch, func(f *logFuture) bool {
 		var err error
-		if f.forwardedIn != nil {
-			err = l.checkForwarder(f.forwardedIn)
+		if f.forwardedBatch != nil {
+			err = l.checkForwarder(f.forwardedBatch)
 		} else if !f.take() {
 			return true
 		}
 		if err == nil && f.log.Type == LogCommand {
-			if sum := bytes + int64(logSize(f.log)); lacksSpace || !l.space.fits(sum) {
+			if sum := bytes + int64(logSize(f.log)); lacksSpace || !l.diskSpace.fits(sum) {
 				err = ErrDiskFull
 			} else {
 				bytes = sum
@@ -550,8 +550,8 @@ func (l *leadership) appendLocal(batch []*logFuture) {
 		e.Index, e.Term, e.AppendedAt = l.log.last.index+1+uint64(i), l.term, l.now
 		entries[i] = e
 		bytes += logSize(e)
-		if f.forwardedIn != nil {
-			l.tellSoon(f.forwardedIn.from, e.Index)
+		if f.forwardedBatch != nil {
+			l.tellSoon(f.forwardedBatch.from, e.Index)
 			// Answer with the entry's index now; the forwarding server then waits for its own FSM
 			// to apply the entry.
 			f.respond(nil)
@@ -559,8 +559,8 @@ func (l *leadership) appendLocal(batch []*logFuture) {
 	}
 	l.futures = append(l.futures, batch...)
 	l.backlog.add(entries[len(entries)-1].Index, bytes)
-	l.note.dispatched(len(entries))
-	l.appendWatch.report(entries, l.term, l.commit)
+	l.telemetry.dispatched(len(entries))
+	l.appendWatch.notify(entries, l.term, l.commit)
 	l.accept(entries)
 }
 

@@ -335,7 +335,7 @@ func TestSaturatedLeaderDeposed(t *testing.T) {
 		futures = append(futures, lead.apply(cmd))
 	}
 	lead.receive(&AppendEntriesRequest{
-		RPCHeader: RPCHeader{3, []byte("nx"), []byte("addr-nx")}, Term: lead.raft.hard.term + 1, Leader: []byte("addr-nx"),
+		RPCHeader: RPCHeader{3, []byte("nx"), []byte("addr-nx")}, Term: lead.raft.hardState.term + 1, Leader: []byte("addr-nx"),
 	}, nil, func(any, error) {})
 	if lead.raft.state != Follower {
 		t.Fatalf("the old leader is still %v", lead.raft.state)
@@ -421,7 +421,7 @@ func crowdedQueue() (q *proposalQueue, forward func(count int) []*logFuture) {
 		batch.unsettled.Store(int32(count + 1)) // there is nobody to respond to
 		for i := range count {
 			futures = append(futures, newLogFuture(Log{Data: data}))
-			futures[i].forwardedIn = batch
+			futures[i].forwardedBatch = batch
 		}
 		go q.putForwarded("follower", futures)
 		synctest.Wait()
@@ -439,7 +439,7 @@ func TestServersShareACrowdedQueue(t *testing.T) {
 		limit.Observe(time.Now(), overload.Log{}, 0)
 		forwarded := 0
 		for range 20 {
-			if q.takeWithin(&limit, new(atomic.Uint64), 1, 1)[0].forwardedIn != nil {
+			if q.takeWithin(&limit, new(atomic.Uint64), 1, 1)[0].forwardedBatch != nil {
 				forwarded++
 			}
 		}

@@ -20,34 +20,34 @@ import (
 // stepped down. A barrier only ends by its timeout, because services take ErrLeadershipLost from it
 // for the end of the leadership.
 
-// holdsProposals reports whether the leader should leave new proposals in the queue, because no
+// shouldHoldProposals reports whether the leader should leave new proposals in the queue, because no
 // entry can be committed until some faulty voter works again (R45). If the voters do not answer at
 // all, the quorum check is about to end the leadership instead.
-func (l *leadership) holdsProposals() bool {
+func (l *leadership) shouldHoldProposals() bool {
 	// A former sole voter needs the voter that it has added, which has not stored that change yet.
 	if p := l.pendingSecondVoter(); p != nil && (!p.hasAnswered || p.lastHeartbeatFailed || l.isAnswerOverdue(p)) {
 		return true
 	}
-	return l.isHeldUpBy(func(p *peer) bool { return l.isRefusing(p) || p.takesNoEntries() })
+	return l.isCommitBlockedBy(func(p *peer) bool { return l.isRefusingEntries(p) || p.takesNoEntries() })
 }
 
-// isRefusing reports whether a peer is reachable but does not accept the entries that it lacks: a
+// isRefusingEntries reports whether a peer is reachable but does not accept the entries that it lacks: a
 // request with entries has failed, and the peer has answered a heartbeat since.
-func (l *leadership) isRefusing(p *peer) bool {
+func (l *leadership) isRefusingEntries(p *peer) bool {
 	return !p.failingSince.IsZero() && p.reportedAt.After(p.failingSince) && p.progress.Match < l.log.last.index
 }
 
 // lacksMajority reports whether this leader cannot commit because voters that answer have a
 // persistent health problem that keeps them from acknowledging entries.
-func (l *leadership) lacksMajority() bool { return l.isHeldUpBy((*peer).takesNoEntries) }
+func (l *leadership) lacksMajority() bool { return l.isCommitBlockedBy((*peer).takesNoEntries) }
 
 // takesNoEntries reports whether the leader has observed a persistent health problem that keeps the
 // peer from acknowledging entries.
 func (p *peer) takesNoEntries() bool { return !p.observedConditions.Allow(health.Acknowledge) }
 
-// isHeldUpBy reports whether faulty peers keep the leader from committing: isFaulty holds for some
+// isCommitBlockedBy reports whether faulty peers keep the leader from committing: isFaulty holds for some
 // peer, and the voters that answer and are not faulty are no majority.
-func (l *leadership) isHeldUpBy(isFaulty func(*peer) bool) bool {
+func (l *leadership) isCommitBlockedBy(isFaulty func(*peer) bool) bool {
 	return slices.ContainsFunc(l.peers, isFaulty) && !l.isMajority(l.voters, func(p *peer) bool { return !isFaulty(p) && !l.isAnswerOverdue(p) })
 }
 
@@ -58,22 +58,22 @@ func (l *leadership) isHeldUpBy(isFaulty func(*peer) bool) bool {
 func (l *leadership) leadWithoutMajority() {
 	if l.awaitsSlowDisks() {
 		// Without entry types, only expired barriers and forwarded commands fail.
-		l.failWaiting()
+		l.failWaitingCalls()
 		return
 	}
-	// Without a commit in its term, a leader can neither serve reads nor remove a voter. termStart
+	// Without a commit in its term, a leader can neither serve reads nor remove a voter. firstIndexOfTerm
 	// is the index of the term's first entry.
-	isUseless := l.commit < l.termStart && l.now.Sub(l.autoTransfer.electedAt) >= l.conf().peerFailureTimeout()
-	isAtFault := l.wouldOthersCommit()
-	if !isUseless && !isAtFault {
-		l.failWaiting(LogCommand)
+	isFirstCommitOverdue := l.commit < l.firstIndexOfTerm && l.now.Sub(l.autoTransfer.electedAt) >= l.conf().peerFailureTimeout()
+	wouldOthersCommit := l.wouldOthersCommit()
+	if !isFirstCommitOverdue && !wouldOthersCommit {
+		l.failWaitingCalls(LogCommand)
 		return
 	}
 	l.logger.Warn("too few voters take this leader's entries, stepping down", "term", l.term)
-	l.become(Follower, l.hard.term, fmt.Sprintf("too few voters took the entries of %s", l.localID))
-	if isAtFault {
+	l.become(Follower, l.hardState.term, fmt.Sprintf("too few voters took the entries of %s", l.localID))
+	if wouldOthersCommit {
 		// The others' timeouts end first. This server has the longest log, and would win again.
-		l.election.gaveWayInTerm = l.term
+		l.election.steppedAsideInTerm = l.term
 		l.election.restart(l.now.Add(2 * l.conf().HeartbeatTimeout))
 	}
 }
@@ -100,7 +100,7 @@ func (l *leadership) awaitsSlowDisks() bool {
 // better. Without the committed entries, the others could not replace this leader at all.
 func (l *leadership) wouldOthersCommit() bool {
 	unreached := l.votersWhere(l.areEntriesLostInTransit)
-	hasCommitted := func(p *peer) bool { return p.reportedLastIndex >= l.forks.knownCommit() }
+	hasCommitted := func(p *peer) bool { return p.reportedLastIndex >= l.historyGuard.confirmedCommit() }
 	return len(unreached) >= quorumSize(len(l.voters)) && slices.ContainsFunc(unreached, hasCommitted)
 }
 
@@ -112,24 +112,24 @@ func (l *leadership) areEntriesLostInTransit(p *peer) bool {
 	err := p.failureLogs.last.err
 	runsThisLibrary := p.reportedFlags != 0 || p.announcedCallBack || p.cluster.Last != clusterid.Absent
 	// Until the first acknowledgement, only an entry of this term shows that any has arrived.
-	hasNothingArrived := p.reportedLastIndex <= p.progress.Match || p.progress.Match == 0 && p.reportedLastIndex < l.termStart
+	hasNothingArrived := p.reportedLastIndex <= p.progress.Match || p.progress.Match == 0 && p.reportedLastIndex < l.firstIndexOfTerm
 	areRequestsLost := runsThisLibrary && p.takesNoEntries() && (dial.IsTimeout(err) || dial.IsHangUp(err))
 	// Apart from taking no entries, the peer must have no problem that prevents acknowledgements.
 	return areRequestsLost && hasNothingArrived && (l.conditionsOf(p) &^ health.NoEntries).Allow(health.Acknowledge)
 }
 
-// failWaiting fails the calls that wait for entries of the given types, appended or not, and the
+// failWaitingCalls fails the calls that wait for entries of the given types, appended or not, and the
 // barriers whose timeout is over. It returns forwarded commands to their followers with
 // ErrNotLeader. It leaves local calls of Propose alone, which wait until their context ends.
-func (l *leadership) failWaiting(types ...LogType) {
+func (l *leadership) failWaitingCalls(types ...LogType) {
 	failure := func(f *logFuture) error {
 		switch {
 		case f.deadline != nil && !l.now.Before(*f.deadline):
 			return ErrEnqueueTimeout
-		// forwardedIn is set for a command that a follower has forwarded.
-		case f.forwardedIn != nil:
+		// forwardedBatch is set for a command that a follower has forwarded.
+		case f.forwardedBatch != nil:
 			return ErrNotLeader // the follower keeps the command for as long as its caller waits
-		case !f.isProposed() && slices.Contains(types, f.log.Type):
+		case !f.isFromPropose() && slices.Contains(types, f.log.Type):
 			return ErrLeadershipLost
 		default:
 			return nil
@@ -140,7 +140,7 @@ func (l *leadership) failWaiting(types ...LogType) {
 			f.respond(err)
 		}
 	}
-	l.proposals.refuseSome(failure)
+	l.proposals.failMatching(failure)
 }
 
 // queuedBarrierError returns the error for a barrier that is still queued when the leadership ends,

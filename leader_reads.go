@@ -52,8 +52,8 @@ func (s *reads) add(index uint64, r reader) {
 	s.waiting = append(s.waiting, read{s.round + 1, index, r})
 }
 
-// underWay reports whether a majority has yet to answer the current round.
-func (s *reads) underWay() bool { return s.round > s.confirmed }
+// isRoundPending reports whether a majority has yet to answer the current round.
+func (s *reads) isRoundPending() bool { return s.round > s.confirmed }
 
 // confirm records the latest round of heartbeats that a majority of the voters has answered.
 func (s *reads) confirm(round uint64) { s.confirmed = max(s.confirmed, round) }
@@ -200,7 +200,7 @@ func (l *leadership) answerReads() {
 		l.overlapRound()
 		return
 	}
-	if !l.reads.underWay() && !l.readers.waiting() {
+	if !l.reads.isRoundPending() && !l.readers.waiting() {
 		return
 	}
 	if answered > 1 {
@@ -251,13 +251,13 @@ func (l *leadership) overlapRound() {
 // FSM's state could still be rolled back (R39). It returns how many reads it dequeued.
 func (l *leadership) completeReads() int {
 	switch {
-	case l.forks.isTentative:
+	case l.historyGuard.isSnapshotUnconfirmed:
 		// Hold back forwarded reads too: their read index might never be committed.
 		return l.reads.complete(0, 0)
 	case l.hidesState():
 		return l.reads.complete(l.reads.confirmed, 0)
 	default:
-		return l.reads.complete(l.reads.confirmed, l.applied())
+		return l.reads.complete(l.reads.confirmed, l.appliedIndex())
 	}
 }
 
@@ -335,16 +335,16 @@ func (n *node) beginLoneRead(f *verifyFuture) *loneRead {
 		return nil
 	}
 	defer n.mu.Unlock()
-	a, p := &n.readers.lone, n.leading.loneConfirmer()
+	a, p := &n.readers.lone, n.leadership.loneConfirmer()
 	if p == nil || a.isBarred.Swap(true) {
 		return nil
 	}
 	if f != nil {
-		reads := &n.leading.reads
+		reads := &n.leadership.reads
 		reads.waiting = slices.DeleteFunc(reads.waiting, isVerified)
 		reads.add(n.commit, f)
 	}
-	return &loneRead{loneReads: a, server: n.shared, index: n.commit, voter: p.server, had: p.minExpectedLastIndex(p.progress.Match), heartbeat: n.leading.heartbeatFor(p)}
+	return &loneRead{loneReads: a, server: n.shared, index: n.commit, voter: p.server, had: p.minExpectedLastIndex(p.progress.Match), heartbeat: n.leadership.heartbeatFor(p)}
 }
 
 // isVerified reports whether a waiting read is a call of VerifyLeader that its own heartbeat has
@@ -362,13 +362,13 @@ func (l *leadership) loneConfirmer() (nearest *peer) {
 	}
 	needsOneAnswer := quorumSize(len(l.voters)) == 2 && l.isVoter()
 	// Before the first commit of its term, a leader does not know the cluster's commit index.
-	isStateCurrent := l.commit >= l.termStart && l.applied() >= l.commit
+	isStateCurrent := l.commit >= l.firstIndexOfTerm && l.appliedIndex() >= l.commit
 	if !needsOneAnswer || !isStateCurrent || l.asksPromises(l.conf()) {
 		return nil
 	}
 	for _, p := range l.peers {
 		isPrompt := p.heartbeatRound == l.reads.round && p.roundTrip < loneReadPatience/5
-		isVoter := p.server.Suffrage == Voter && !p.removed()
+		isVoter := p.server.Suffrage == Voter && !p.isRemoved()
 		if isPrompt && isVoter && (nearest == nil || p.roundTrip < nearest.roundTrip) {
 			nearest = p
 		}
@@ -389,7 +389,7 @@ func (r *loneRead) confirm() bool {
 	isAccepted := r.answer.Success && r.answer.Term == r.heartbeat.Term && s.checkSender(r.voter, &r.answer) == nil
 	hasKeptLog := r.answer.LastLog >= r.had // a voter that has lost entries does not count (R30)
 	// shown is 0 while the FSM's state may be uncommitted (R39).
-	isConfirmed := isAccepted && hasKeptLog && s.fsm.waiters.shown.Load() >= r.index && !s.isStopping()
+	isConfirmed := isAccepted && hasKeptLog && s.fsm.waiters.visibleIndex.Load() >= r.index && !s.isStopping()
 	if isConfirmed {
 		r.isBarred.Store(false)
 	}
@@ -490,22 +490,22 @@ func (n *node) promise(asked bool) time.Duration {
 	length := n.conf().HeartbeatTimeout
 	switch {
 	case !asked:
-		n.promised.released, n.promised.until = true, time.Time{}
+		n.leasePromise.released, n.leasePromise.until = true, time.Time{}
 		return 0
-	case n.promised.released || !n.conf().LeaseReads:
+	case n.leasePromise.released || !n.conf().LeaseReads:
 		return 0
-	case length > n.promised.longest, length < n.promised.longest && !n.promised.until.After(n.now.Add(length)):
-		n.promised.longest = length // safe to lower: no earlier promise outlasts this one
+	case length > n.leasePromise.longest, length < n.leasePromise.longest && !n.leasePromise.until.After(n.now.Add(length)):
+		n.leasePromise.longest = length // safe to lower: no earlier promise outlasts this one
 		n.writer.setLongest(length)
 	}
-	if end := n.now.Add(length); end.After(n.promised.until) {
-		n.promised.until = end
+	if end := n.now.Add(length); end.After(n.leasePromise.until) {
+		n.leasePromise.until = end
 	}
 	return length
 }
 
 // hasLeasePromise reports whether a lease promise currently forbids this node to vote or campaign.
-func (n *node) hasLeasePromise() bool { return n.now.Before(n.promised.until) }
+func (n *node) hasLeasePromise() bool { return n.now.Before(n.leasePromise.until) }
 
 // asksPromises reports whether this leader's heartbeats ask the voters to promise not to vote, as
 // lease reads require.
@@ -519,8 +519,8 @@ func (l *leadership) promisedBy(p *peer, sent time.Time, length time.Duration) {
 	if length <= 0 {
 		return
 	}
-	if end := sent.Add(length - length/clockMargin); end.After(p.promised) {
-		p.promised = end
+	if end := sent.Add(length - length/clockMargin); end.After(p.promiseEndsAt) {
+		p.promiseEndsAt = end
 	}
 	l.updateReadLease()
 }
@@ -530,7 +530,7 @@ func (l *leadership) promisedBy(p *peer, sent time.Time, length time.Duration) {
 // because the commit index may be stale before that (R5).
 func (l *leadership) updateReadLease() {
 	l.readLease = time.Time{}
-	if !l.asksPromises(l.conf()) || l.commit < l.termStart || l.userRestoring || l.forks.isTentative {
+	if !l.asksPromises(l.conf()) || l.commit < l.firstIndexOfTerm || l.isRestoringUserSnapshot || l.historyGuard.isSnapshotUnconfirmed {
 		return
 	}
 	left := quorumValue(l.voters, func(id ServerID) time.Duration {
@@ -538,7 +538,7 @@ func (l *leadership) updateReadLease() {
 			return unlimited // the leader votes for nobody else while it leads
 		}
 		if p := l.peer(id); p != nil {
-			return p.promised.Sub(l.now)
+			return p.promiseEndsAt.Sub(l.now)
 		}
 		return math.MinInt64
 	})

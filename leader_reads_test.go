@@ -47,7 +47,7 @@ func (s *reads) do(t *testing.T, event string, done *[]string, applied *uint64) 
 	}
 	got := strings.Join(*done, " ")
 	*done = nil
-	if n := len(s.waiting); n > 0 && s.waiting[n-1].round > s.round && !s.underWay() {
+	if n := len(s.waiting); n > 0 && s.waiting[n-1].round > s.round && !s.isRoundPending() {
 		got = strings.TrimSpace(got + " start a round")
 	}
 	return got
@@ -227,9 +227,9 @@ func TestPromiseOfAPeerIsBounded(t *testing.T) {
 		s.now = s.now.Add(5 * time.Second)
 		r := s.node("n1").raft
 		r.beginStep(s.now)
-		r.leading.promisedBy(r.leading.peer("n2"), s.now, tt.claimed)
-		r.leading.updateReadLease()
-		got := max(0, r.leading.readLease.Sub(s.now))
+		r.leadership.promisedBy(r.leadership.peer("n2"), s.now, tt.claimed)
+		r.leadership.updateReadLease()
+		got := max(0, r.leadership.readLease.Sub(s.now))
 		if got != tt.want {
 			t.Errorf("%v claimed: a lease of %v, want %v", tt.claimed, got, tt.want)
 		}
@@ -242,12 +242,12 @@ func TestPromiseCountsFromTheHeartbeat(t *testing.T) {
 	s := newLeaseStage(t, "3")
 	r := s.node("n1").raft
 	r.beginStep(s.now.Add(5 * time.Second))
-	p, sent := r.leading.peer("n2"), r.now.Add(-300*time.Millisecond)
+	p, sent := r.leadership.peer("n2"), r.now.Add(-300*time.Millisecond)
 	r.handleHeartbeatAnswered(heartbeatAnsweredEvent{p.heartbeats, &heartbeat{sent: sent}, &AppendEntriesResponse{
-		Term: r.hard.term, LastLog: r.log.last.index, Success: true, Lease: time.Second,
+		Term: r.hardState.term, LastLog: r.log.last.index, Success: true, Lease: time.Second,
 	}, nil})
-	if want := sent.Add(900 * time.Millisecond); !p.promised.Equal(want) {
-		t.Errorf("promised until %v after it was asked, want 900ms", p.promised.Sub(sent))
+	if want := sent.Add(900 * time.Millisecond); !p.promiseEndsAt.Equal(want) {
+		t.Errorf("promised until %v after it was asked, want 900ms", p.promiseEndsAt.Sub(sent))
 	}
 }
 
@@ -257,11 +257,11 @@ func TestNoLeaseBeforeOwnEntry(t *testing.T) {
 	s := newLeaseStage(t, "3")
 	r := s.node("n1").raft
 	r.beginStep(s.now)
-	if r.leading.updateReadLease(); r.leading.readLease.IsZero() {
+	if r.leadership.updateReadLease(); r.leadership.readLease.IsZero() {
 		t.Fatal("bad setup: the leader has no lease")
 	}
-	r.leading.termStart = r.commit + 1
-	if r.leading.updateReadLease(); !r.leading.readLease.IsZero() {
+	r.leadership.firstIndexOfTerm = r.commit + 1
+	if r.leadership.updateReadLease(); !r.leadership.readLease.IsZero() {
 		t.Error("the leader has a lease before the first entry of the term is committed")
 	}
 }
@@ -292,8 +292,8 @@ func TestPromiseIsKept(t *testing.T) {
 	c.HeartbeatTimeout /= 10
 	r.config.Store(&c)
 	r.beginStep(s.now)
-	if got := r.promise(true); got != c.HeartbeatTimeout || !r.promised.until.Equal(end) {
-		t.Errorf("the new promise lasts %v and the voter is bound until %v, want until %v", got, r.promised.until, end)
+	if got := r.promise(true); got != c.HeartbeatTimeout || !r.leasePromise.until.Equal(end) {
+		t.Errorf("the new promise lasts %v and the voter is bound until %v, want until %v", got, r.leasePromise.until, end)
 	}
 }
 
@@ -305,9 +305,9 @@ func TestCommitIsPublishedBeforeFollowersLearnIt(t *testing.T) {
 	n1.apply("x")
 	r := n1.raft
 	// The leader and a follower have the entry, and a caller on the follower waits for it.
-	p := r.leading.peer("n2")
+	p := r.leadership.peer("n2")
 	r.log.durable, p.progress.Match, p.awaitedIndex = 3, 3, 3
-	r.leading.flushLeader()
+	r.leadership.flushLeader()
 	if index, ok := r.leasedIndex(n1.clock); !ok || index != 3 || r.api.CommitIndex() != 3 || p.progress.SentCommit != 3 {
 		t.Errorf("a lease read gets index %d (has lease: %v) and CommitIndex is %d, when the follower was told %d",
 			index, ok, r.api.CommitIndex(), p.progress.SentCommit)
@@ -420,10 +420,10 @@ func TestLoneConfirmer(t *testing.T) {
 		{"n2 has no vote", "cluster 3", func(l *leadership) { l.peer("n2").server.Suffrage = Nonvoter }, "n3"},
 		{"n2 is removed", "cluster 3", func(l *leadership) { l.peer("n2").removal.index = 1 }, "n3"},
 		{"the leader has no vote", "cluster 3", func(l *leadership) { l.localID = "n9" }, ""},
-		{"no entry of the term is committed", "cluster 3", func(l *leadership) { l.termStart = l.commit + 1 }, ""},
+		{"no entry of the term is committed", "cluster 3", func(l *leadership) { l.firstIndexOfTerm = l.commit + 1 }, ""},
 		{"the FSM is behind", "cluster 3", func(l *leadership) { l.commit++ }, ""},
 	} {
-		l := staged(t, tt.cluster).node("n1").raft.leading
+		l := staged(t, tt.cluster).node("n1").raft.leadership
 		tt.change(l)
 		var got ServerID
 		if p := l.loneConfirmer(); p != nil {
@@ -460,13 +460,13 @@ func TestLoneRead(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			n, own, voter := staged(t, "cluster 3").node("n1").raft, listen(), listen()
-			n.trans, n.leading.peer("n2").server.Address = own, voter.LocalAddr()
+			n.trans, n.leadership.peer("n2").server.Address = own, voter.LocalAddr()
 			n.readers.lone.enable(n, n.trans)
 			n.wakeups.signal = func() { // the round of heartbeats fails
 				n.wakeups.take()
-				n.leading.reads.fail(ErrLeadershipLost)
+				n.leadership.reads.fail(ErrLeadershipLost)
 			}
-			term, last := n.hard.term, n.log.last.index
+			term, last := n.hardState.term, n.log.last.index
 			voter.SetHeartbeatHandler(func(rpc RPC) {
 				resp := &AppendEntriesResponse{RPCHeader: RPCHeader{ID: []byte("n2")}, Term: term, LastLog: last, Success: true}
 				if rpc.Command.(*AppendEntriesRequest).Term != term || tt.answer(n, resp) {
@@ -503,7 +503,7 @@ func TestLoneReadBelongsToItsLeadership(t *testing.T) {
 	for want, meanwhile := range map[error]func(n *node){
 		ErrLeadershipLost: func(*node) {},
 		nil: func(n *node) {
-			l := n.leading
+			l := n.leadership
 			l.sendHeartbeats()
 			l.heardFrom(l.peer("n2"), l.now, l.reads.round)
 			l.confirmReads()
@@ -517,7 +517,7 @@ func TestLoneReadBelongsToItsLeadership(t *testing.T) {
 			t.Fatal("the read has not gone alone")
 		}
 		meanwhile(n)
-		n.become(Follower, n.hard.term, "")
+		n.become(Follower, n.hardState.term, "")
 		if err := f.Error(); err != want {
 			t.Errorf("VerifyLeader returns %v, want %v", err, want)
 		}
@@ -574,13 +574,13 @@ func TestLoneReadsWaitForNoStepAndDoNotPileUp(t *testing.T) {
 			f.respond(nil)
 		}
 	}
-	if got := len(n.leading.reads.waiting); got != 2 {
+	if got := len(n.leadership.reads.waiting); got != 2 {
 		t.Errorf("%d reads wait, want the two unconfirmed ones", got)
 	}
 }
 
 func TestVotersWithoutPeersCountForNothing(t *testing.T) {
-	l := newStage(t).perform("option leases=on", "cluster 3", "lead n1", "beat n1").node("n1").raft.leading
+	l := newStage(t).perform("option leases=on", "cluster 3", "lead n1", "beat n1").node("n1").raft.leadership
 	l.voters = []ServerID{"n1", "x", "y"}
 	if got := l.matchOf("x"); got != 0 {
 		t.Errorf("they have stored entry %d", got)
@@ -592,7 +592,7 @@ func TestVotersWithoutPeersCountForNothing(t *testing.T) {
 		t.Error("they count as released")
 	}
 	l.reads.round++
-	if l.confirmReads(); !l.reads.underWay() {
+	if l.confirmReads(); !l.reads.isRoundPending() {
 		t.Error("they confirm a read")
 	}
 }

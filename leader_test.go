@@ -33,11 +33,11 @@ func TestDeadPeerDoesNotPinTheLog(t *testing.T) {
 		}
 		n1.snapshot()
 		s.run(nil)
-		if round > 2 && n1.raft.log.floor.index+20 < n1.raft.log.snap.index {
-			t.Fatalf("snapshot %v, but the log is kept from %v on for a peer that is down", n1.raft.log.snap, n1.raft.log.floor)
+		if round > 2 && n1.raft.log.lastCompacted.index+20 < n1.raft.log.snapshotEnd.index {
+			t.Fatalf("snapshot %v, but the log is kept from %v on for a peer that is down", n1.raft.log.snapshotEnd, n1.raft.log.lastCompacted)
 		}
 	}
-	if p := n1.raft.leading.peer("n3"); p.pinned {
+	if p := n1.raft.leadership.peer("n3"); p.pinned {
 		t.Error("the failed transfers still pin the log")
 	}
 }
@@ -58,7 +58,7 @@ func TestLeaseLooksTwice(t *testing.T) {
 		// The process pauses while n2's answer waits in the socket.
 		s.now = s.now.Add(2 * time.Second)
 		// The leader does not notice, as with a short pause near the end of its lease.
-		n1.raft.leading.stalls.close()
+		n1.raft.leadership.stalls.close()
 		if n1.step(timeoutEvent{}); n1.raft.state != Leader {
 			t.Fatalf("the leader stepped down at its first lease check after pause %d, although answers were waiting", pause+1)
 		}
@@ -75,7 +75,7 @@ func TestRefusedBeatIsNoContact(t *testing.T) {
 	s.do([]string{"cluster", "3"})
 	s.do([]string{"lead", "n1"})
 	n1 := s.node("n1")
-	lead := n1.raft.leading
+	lead := n1.raft.leadership
 	for _, resp := range []*AppendEntriesResponse{
 		{Term: lead.term, Success: false},
 		{Term: lead.term - 1, Success: true},
@@ -84,9 +84,9 @@ func TestRefusedBeatIsNoContact(t *testing.T) {
 		for _, p := range lead.peers {
 			before := *p
 			n1.step(heartbeatAnsweredEvent{p.heartbeats, &heartbeat{to: p.server, round: lead.reads.round + 1, sent: s.now}, resp, nil})
-			if p.contact != before.contact || p.answeredRound != before.answeredRound {
+			if p.lastContact != before.lastContact || p.answeredRound != before.answeredRound {
 				t.Errorf("the answer %+v counts: contact moved by %v, round from %d to %d",
-					*resp, p.contact.Sub(before.contact), before.answeredRound, p.answeredRound)
+					*resp, p.lastContact.Sub(before.lastContact), before.answeredRound, p.answeredRound)
 			}
 		}
 	}
@@ -102,17 +102,17 @@ func TestSettlesWhatIsCommitted(t *testing.T) {
 	n.applyAll("x", "y")
 	s.run(nil)
 	r := n.raft
-	if len(r.leading.futures) != 2 {
-		t.Fatalf("%d futures wait, want 2", len(r.leading.futures))
+	if len(r.leadership.futures) != 2 {
+		t.Fatalf("%d futures wait, want 2", len(r.leadership.futures))
 	}
 	r.beginStep(s.now)
-	array := r.leading.futures
-	r.commitTo(r.leading.futures[0].log.Index)
+	array := r.leadership.futures
+	r.commitTo(r.leadership.futures[0].log.Index)
 	if array[0] != nil || array[1] == nil {
 		t.Error("the array of pending futures still references the completed one")
 	}
-	if len(r.leading.futures) != 1 || string(r.leading.futures[0].log.Data) != "y" || len(r.committedFutures) != 1 {
-		t.Errorf("%d futures wait and %d are settled, want one each", len(r.leading.futures), len(r.committedFutures))
+	if len(r.leadership.futures) != 1 || string(r.leadership.futures[0].log.Data) != "y" || len(r.committedFutures) != 1 {
+		t.Errorf("%d futures wait and %d are settled, want one each", len(r.leadership.futures), len(r.committedFutures))
 	}
 }
 
@@ -134,7 +134,7 @@ func TestSnapshotFollowsTheAddress(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
 	s.do([]string{"lead", "n1"})
-	l := s.node("n1").raft.leading
+	l := s.node("n1").raft.leadership
 	p := l.peers[0]
 	p.outgoingSnapshot = &outgoingSnapshot{over: make(chan struct{})}
 	if l.readdress(p, p.server); p.outgoingSnapshot == nil {
@@ -153,7 +153,7 @@ func TestSnapshotFollowsTheAddress(t *testing.T) {
 func TestBestSuccessor(t *testing.T) {
 	now := time.Unix(1000, 0)
 	voter := func(id ServerID, match uint64) *peer {
-		return &peer{server: Server{Voter, id, "addr"}, progress: progress.Progress{Match: match}, contact: now}
+		return &peer{server: Server{Voter, id, "addr"}, progress: progress.Progress{Match: match}, lastContact: now}
 	}
 	silent, late := voter("s", 99), voter("l", 98)
 	silent.observedConditions, late.observedConditions = health.Down, health.Down
@@ -205,7 +205,7 @@ func TestNextSuccessor(t *testing.T) {
 	do("hold", "n1")
 	do("apply", "n1", "x")
 	do("wait", "550ms", "n1")
-	if n1 := s.node("n1").raft; n1.state != Leader || n1.leading.transfer == nil {
+	if n1 := s.node("n1").raft; n1.state != Leader || n1.leadership.transfer == nil {
 		t.Fatal("the leader has not asked n2 to take over")
 	}
 	do("wait", "200ms", "n1")
@@ -226,7 +226,7 @@ func TestCallsWaitOutOwnTransfer(t *testing.T) {
 	}
 	s.do([]string{"lead", "n1"})
 	n1 := s.node("n1")
-	for n1.raft.leading.transfer == nil {
+	for n1.raft.leadership.transfer == nil {
 		s.do([]string{"wait", "50ms", "n1"})
 	}
 	s.do([]string{"apply", "n1", "x"})
@@ -284,13 +284,13 @@ func TestAvoidingServerCampaignsLast(t *testing.T) {
 		s.now = s.now.Add(2 * timeout)
 		n1.step(timeoutEvent{})
 		if got := n.state == Candidate; got != wantsToStand {
-			t.Errorf("in term %d n1 has the unexpected role %v", n.hard.term, n.state)
+			t.Errorf("in term %d n1 has the unexpected role %v", n.hardState.term, n.state)
 		}
 	}
 	// The first round runs on a new cluster, and the second after n2 has been the leader.
 	for range 2 {
 		silence(false)
-		s.do([]string{"deliver", "n2", "n1", "vote", fmt.Sprintf("term=%d", n.hard.term+1), "last=0@0"})
+		s.do([]string{"deliver", "n2", "n1", "vote", fmt.Sprintf("term=%d", n.hardState.term+1), "last=0@0"})
 		s.run(nil) // n1 refuses the vote.
 		silence(true)
 		s.run(nil)
@@ -309,7 +309,7 @@ func TestHandingOverStaysPrompt(t *testing.T) {
 	for range 3 {
 		s.do([]string{"lead", "n1"})
 		s.do([]string{"wait", "2s", "n1"})
-		if n.leading != nil || n.election.yieldBackoff != (again.Backoff{}) {
+		if n.leadership != nil || n.election.yieldBackoff != (again.Backoff{}) {
 			t.Fatalf("n1 is %v, and its transfer backoff is %v; want a follower without backoff", n.state, n.election.yieldBackoff)
 		}
 		s.now = s.now.Add(24 * time.Hour)
@@ -318,7 +318,7 @@ func TestHandingOverStaysPrompt(t *testing.T) {
 
 // A late TimeoutNow error from an earlier leadership transfer does not end the current transfer.
 func TestLateAnswerOfEarlierTransfer(t *testing.T) {
-	l := staged(t, "cluster 2").node("n1").raft.leading
+	l := staged(t, "cluster 2").node("n1").raft.leadership
 	l.transfer = &transfer{target: l.peer("n2").server, future: newFuture(), timeoutNow: new(TimeoutNowRequest)}
 	l.handleTimeoutNowAnswered(timeoutNowAnsweredEvent{new(TimeoutNowRequest), errors.New("timeout")})
 	if l.transfer == nil {
@@ -333,7 +333,7 @@ func TestTransferJoinsTheLeadersOwn(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
 	s.do([]string{"lead", "n1"})
-	l := s.node("n1").raft.leading
+	l := s.node("n1").raft.leadership
 	l.beginTransfer(&transfer{target: l.peers[0].server, future: newFuture(), automatic: true}, time.Second)
 	other, f, late := l.peers[1].server.ID, newFuture(), newFuture()
 	l.startTransfer(transferCall{id: &other, future: late})
@@ -412,7 +412,7 @@ func (d *disks) live(long time.Duration) (moves int, pause time.Duration) {
 		d.in(50*time.Millisecond, func() {})
 		for _, id := range d.ids {
 			n := d.nodes[id]
-			if n.raft.leading == nil || len(calls) > 10 {
+			if n.raft.leadership == nil || len(calls) > 10 {
 				continue
 			}
 			if d.led != id {
@@ -504,7 +504,7 @@ func TestSlowDisksElect(t *testing.T) {
 			w.delay = func(_, _ ServerID) time.Duration { return time.Millisecond / 2 }
 			w.diskTime = func(id ServerID) time.Duration {
 				took := 400 * time.Millisecond
-				if b := w.nodes[id].batch; b.hard != nil && b.hard.vote != (serverRef{}) {
+				if b := w.nodes[id].batch; b.hardState != nil && b.hardState.vote != (serverRef{}) {
 					took *= 4
 				}
 				return took
@@ -524,7 +524,7 @@ func TestSlowDisksElect(t *testing.T) {
 					t.Errorf("%d servers, seed %d: leader %d came after %v", size, seed, i+1, took)
 				}
 				w.pass(5 * time.Second)
-				if l.raft.leading == nil {
+				if l.raft.leadership == nil {
 					t.Errorf("%d servers, seed %d: the leader has not lasted", size, seed)
 				}
 				l.crash()
@@ -550,7 +550,7 @@ func TestLeaderDoesNotBlameFollowersForItsStall(t *testing.T) {
 		}
 		lead := w.awaitLeader()
 		w.pass(time.Second)
-		lease, term := lead.raft.conf().LeaderLeaseTimeout, lead.raft.hard.term
+		lease, term := lead.raft.conf().LeaderLeaseTimeout, lead.raft.hardState.term
 		lead.pause()
 		w.pass(lease * 3 / 2)
 		for id := range w.nodes {
@@ -558,8 +558,8 @@ func TestLeaderDoesNotBlameFollowersForItsStall(t *testing.T) {
 		}
 		lead.resume()
 		w.pass(lease + 20*time.Millisecond)
-		if leads := lead.raft.state == Leader && lead.raft.hard.term == term; leads == isCutOff {
-			t.Errorf("after its stall the leader (cut off: %v) is %v of term %d", isCutOff, lead.raft.state, lead.raft.hard.term)
+		if leads := lead.raft.state == Leader && lead.raft.hardState.term == term; leads == isCutOff {
+			t.Errorf("after its stall the leader (cut off: %v) is %v of term %d", isCutOff, lead.raft.state, lead.raft.hardState.term)
 		}
 	}
 }

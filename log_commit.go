@@ -22,9 +22,9 @@ type commitment struct {
 	firstHeardCommit uint64
 }
 
-// protected returns the index of the last entry that no leader may overwrite. That is the commit
+// lastProtectedIndex returns the index of the last entry that no leader may overwrite. That is the commit
 // index or, if higher, the one that the LogStore had at the start.
-func (c *commitment) protected() uint64 { return max(c.commit, c.storedAtStart) }
+func (c *commitment) lastProtectedIndex() uint64 { return max(c.commit, c.storedAtStart) }
 
 // raise records that the entries up to index are committed, and reports whether the commit index
 // has grown. Only node.commitTo calls it, because only a real commit may confirm a snapshot from a
@@ -47,23 +47,23 @@ func (c *commitment) noteHeardCommit(index uint64) {
 	}
 }
 
-// load raises the commit index to an index that no leader needs to confirm: one that was stored
+// raiseAtStart raises the commit index to an index that no leader needs to confirm: one that was stored
 // before this server's start, or that of the bootstrap entry.
-func (c *commitment) load(index uint64) { c.commit = max(c.commit, index) }
+func (c *commitment) raiseAtStart(index uint64) { c.commit = max(c.commit, index) }
 
-// protect notes the commit index that the LogStore has at the start, so that no leader may
+// protectStoredCommit notes the commit index that the LogStore has at the start, so that no leader may
 // overwrite the entries up to it.
-func (c *commitment) protect(index uint64) { c.storedAtStart = index }
+func (c *commitment) protectStoredCommit(index uint64) { c.storedAtStart = index }
 
-// adoptSnapshot raises the commit index to the last index of a snapshot from which the log now
+// raiseToSnapshot raises the commit index to the last index of a snapshot from which the log now
 // continues. Unlike a commit, this does not confirm the snapshot, which may come from a Restore
 // that the cluster will give up (R39).
-func (c *commitment) adoptSnapshot(index uint64) { c.commit = max(c.commit, index) }
+func (c *commitment) raiseToSnapshot(index uint64) { c.commit = max(c.commit, index) }
 
-// holdInDispute raises the commit index to index during a dispute, in which a leader's log
+// raiseInDispute raises the commit index to index during a dispute, in which a leader's log
 // contradicts entries that this server knows to be committed. That leader then cannot overwrite the
 // entries up to index.
-func (c *commitment) holdInDispute(index uint64) { c.commit = max(c.commit, index) }
+func (c *commitment) raiseInDispute(index uint64) { c.commit = max(c.commit, index) }
 
 // abandonAfter forgets that the entries after index were committed, because their history is given
 // up. The commit index that the LogStore had at the start no longer protects any entry either.
@@ -77,17 +77,17 @@ func (n *node) commitTo(index uint64) {
 		return
 	}
 	// The commit also confirms the snapshot that the log continues, if no leader has done so yet.
-	n.forks.noteCommit(n.state == Leader)
-	if n.leading == nil {
+	n.historyGuard.confirmSnapshotOnCommit(n.state == Leader)
+	if n.leadership == nil {
 		return
 	}
-	n.leading.queueCommittedFutures(before)
-	n.leading.stepDownIfNoVoter()
+	n.leadership.queueCommittedFutures(before)
+	n.leadership.stepDownIfNoVoter()
 }
 
 // advanceCommit is the leader's commit rule (Figure 2, §5.3, §5.4.2): it commits the highest index
 // that a majority of the voters has stored, if the entry there is of the leader's term. Those
-// entries begin at l.termStart. The leader counts itself only if it is a voter, and only for
+// entries begin at l.firstIndexOfTerm. The leader counts itself only if it is a voter, and only for
 // durable entries (R4).
 func (l *leadership) advanceCommit() {
 	// A membership change that this leader made as the only voter is the one exception: it needs no
@@ -95,7 +95,7 @@ func (l *leadership) advanceCommit() {
 	l.commitSoleVoterChange()
 	// That commit may have ended the leadership.
 	if !l.isOver() {
-		l.commitTo(commitIndex(l.voters, l.matchOf, l.termStart, l.commit))
+		l.commitTo(commitIndex(l.voters, l.matchOf, l.firstIndexOfTerm, l.commit))
 	}
 }
 
@@ -132,13 +132,13 @@ func (l *leadership) matchOf(id ServerID) uint64 {
 func (l *leadership) commitSoleVoterChange() {
 	// settled is the index to commit: the change's own, or the one before it while the leader waits
 	// for a new voter that has not stored the change, and to which no request has failed.
-	settled := l.soleVoterChange
-	if settled > l.commit && l.now.Before(l.soleVoterWaitsUntil) {
+	indexToCommit := l.soleVoterChange
+	if indexToCommit > l.commit && l.now.Before(l.soleVoterWaitsUntil) {
 		if p := l.pendingSecondVoter(); p != nil && p.failures == 0 {
-			settled--
+			indexToCommit--
 		}
 	}
-	if l.log.durable >= settled {
-		l.commitTo(settled)
+	if l.log.durable >= indexToCommit {
+		l.commitTo(indexToCommit)
 	}
 }

@@ -20,41 +20,41 @@ import "slices"
 // The groups of a host show their indexes without regard to the store. A host takes seconds to
 // leave a hung disk, and the followers of all its groups would wait that long.
 
-// shownIndexes are the last entry and the commit index that LastIndex, CommitIndex and Stats report
+// visibleIndexes are the last entry and the commit index that LastIndex, CommitIndex and Stats report
 // to a service. They may be behind the node's own, so that the LogStore has the entries (R46).
-type shownIndexes struct {
+type visibleIndexes struct {
 	last        entryID
 	commitIndex uint64
 }
 
-// shown returns the last entry and the commit index that this server reports to a service (R46).
+// visibleIndexes returns the last entry and the commit index that this server reports to a service (R46).
 // They may be behind the node's own, because a service expects to find these entries in the
 // LogStore.
-func (n *node) shown() shownIndexes {
-	return shownIndexes{n.shownLast(), n.shownCommit()}
+func (n *node) visibleIndexes() visibleIndexes {
+	return visibleIndexes{n.visibleLastEntry(), n.visibleCommitIndex()}
 }
 
-// shownLast returns the last entry that a service sees: the last stored one (R46). A node that is
+// visibleLastEntry returns the last entry that a service sees: the last stored one (R46). A node that is
 // one of many Raft groups on a host shows the last appended one.
-func (n *node) shownLast() entryID {
+func (n *node) visibleLastEntry() entryID {
 	if n.group != nil {
 		return n.log.last
 	}
 	return n.log.lastStored()
 }
 
-// shownCommit returns the commit index that a service sees (R46). After a start it is 0 until a
+// visibleCommitIndex returns the commit index that a service sees (R46). After a start it is 0 until a
 // leader has confirmed it and the entries up to it are written, unless RestoreCommittedLogs is set.
 // It does not exceed the stored entries, except on a node that is one of many Raft groups on a
 // host.
-func (n *node) shownCommit() uint64 {
+func (n *node) visibleCommitIndex() uint64 {
 	switch {
 	case !n.commitment.isFromLeader && !n.conf().RestoreCommittedLogs, n.isWritingFirstHeardCommit():
 		return 0
 	case n.group != nil:
 		return n.commit
 	default:
-		return min(n.commit, max(n.log.durable, n.log.snap.index))
+		return min(n.commit, max(n.log.durable, n.log.snapshotEnd.index))
 	}
 }
 
@@ -79,7 +79,9 @@ func (n *node) expireFirstHeardCommit() {
 // commitForFollowers returns the commit index that a leader sends to followers. It does not exceed
 // the leader's CommitIndex, because services rely on no follower having applied more than that
 // (R46). The result is 0 while the commit index comes from a snapshot that no leader has confirmed.
-func (n *node) commitForFollowers() uint64 { return min(n.forks.knownCommit(), n.shownCommit()) }
+func (n *node) commitForFollowers() uint64 {
+	return min(n.historyGuard.confirmedCommit(), n.visibleCommitIndex())
+}
 
 // commitFor returns the commit index for a peer's next request. It returns 0 if the request only
 // probes for the end of the matching log, without entries, at a point below the commit index.
@@ -98,7 +100,7 @@ func (l *leadership) commitFor(p *peer) uint64 {
 // request leaves. A follower can apply the request's commit index before this step ends, and
 // CommitIndex and lease reads (R20) must cover that.
 func (l *leadership) publishCommitBeforeSending() {
-	if l.commitForFollowers() > l.published.latest.shown.commitIndex {
+	if l.commitForFollowers() > l.published.latest.visible.commitIndex {
 		l.publish()
 	}
 }
@@ -110,17 +112,17 @@ type committedChange struct {
 	respond func(error)
 }
 
-// completeChanges answers the membership calls whose entries are committed. A call succeeds once
+// completeMembershipCalls answers the membership calls whose entries are committed. A call succeeds once
 // this server has stored its entry. It fails if that write has failed, or hangs on a former leader.
 // Such a call waits longer than a command, because an operator may be removing this very server for
 // its slow disk. The status must have been published, because the callers read it next.
-func (n *node) completeChanges() {
+func (n *node) completeMembershipCalls() {
 	n.committedChanges = slices.DeleteFunc(n.committedChanges, func(c committedChange) bool {
 		switch {
-		case c.index <= n.shownCommit():
+		case c.index <= n.visibleCommitIndex():
 			c.respond(nil)
 		// A failed write has taken the entry out of the log, or a former leader's write hangs.
-		case c.index > n.log.last.index, n.leading == nil && n.writer.hangs(&n.environment):
+		case c.index > n.log.last.index, n.leadership == nil && n.writer.isHung(&n.environment):
 			c.respond(ErrLeadershipLost)
 		default:
 			return false
@@ -129,16 +131,16 @@ func (n *node) completeChanges() {
 	})
 }
 
-// showLastWrite raises the index that LastIndex reports, for a write that has outlasted the main
+// publishLastWrite raises the index that LastIndex reports, for a write that has outlasted the main
 // loop, so that a stopped node agrees with its LogStore.
-func (p *published) showLastWrite(b *batch) {
+func (p *published) publishLastWrite(b *batch) {
 	if b.err != nil || len(b.entries) == 0 {
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if last := idOf(b.entries[len(b.entries)-1]); last.index > p.latest.shown.last.index {
-		p.latest.shown.last = last
+	if last := idOf(b.entries[len(b.entries)-1]); last.index > p.latest.visible.last.index {
+		p.latest.visible.last = last
 		p.cachedCopy.Store(nil)
 	}
 }

@@ -16,21 +16,21 @@ import (
 // not, and never reads the disk. Terms never decrease along a log, so the first index of each term
 // suffices to find the term of any entry.
 //
-//	        floor          snap            durable       last
+//	    lastCompacted   snapshotEnd        durable       last
 //	──────────●──────────────●────────────────●────────────●
 //	unusable  │ term known   │ may be compacted            │
 //	          └─ runs ───────┴──────────────── tail ───────┘
 //
-// Invariants, by index: floor ≤ snap ≤ last and floor ≤ durable ≤ last. Also snap ≤ durable, except
+// Invariants, by index: lastCompacted ≤ snapshotEnd ≤ last and lastCompacted ≤ durable ≤ last. Also snapshotEnd ≤ durable, except
 // while a new snapshot covers entries that are still being written. runs is ordered by index and
 // term. tail, if not empty, ends with last. If the store has lost entries that the snapshot covers,
 // the log consists of the snapshot alone.
 type raftLog struct {
-	snap    entryID   // the last entry covered by the newest snapshot
-	floor   entryID   // the lowest entry whose term is known; the entries above floor can be read
-	runs    []termRun // where each term starts above floor
-	last    entryID
-	durable uint64 // everything up to here is on disk: in a snapshot, or synced in the store
+	snapshotEnd   entryID   // the last entry covered by the newest snapshot
+	lastCompacted entryID   // the lowest entry whose term is known; the entries above it can be read
+	runs          []termRun // where each term starts above lastCompacted
+	last          entryID
+	durable       uint64 // everything up to here is on disk: in a snapshot, or synced in the store
 
 	// sizes has the bytes of the entries. After a start it may lack those up to the snapshot.
 	sizes bysize.Log
@@ -39,7 +39,7 @@ type raftLog struct {
 	// from when it was opened or last reset.
 	hasCommands bool
 
-	// damage is set if an entry above floor could not be read for sending to a follower.
+	// damage is set if an entry above lastCompacted could not be read for sending to a follower.
 	damage *StoreError
 
 	tail      []*Log // the newest entries, cached in memory
@@ -64,15 +64,15 @@ type termRun struct{ first, term uint64 }
 // also means more garbage collections.
 const tailBudget = 12 << 20
 
-// term returns the term of the entry at index, or false if index is below the floor or beyond the
+// term returns the term of the entry at index, or false if index is below lastCompacted or beyond the
 // last entry.
 func (l *raftLog) term(index uint64) (uint64, bool) {
-	if index < l.floor.index || index > l.last.index {
+	if index < l.lastCompacted.index || index > l.last.index {
 		return 0, false
 	}
 	i := sort.Search(len(l.runs), func(i int) bool { return l.runs[i].first > index })
 	if i == 0 {
-		return l.floor.term, true
+		return l.lastCompacted.term, true
 	}
 	return l.runs[i-1].term, true
 }
@@ -86,8 +86,8 @@ func (l *raftLog) contains(id entryID) bool {
 
 // lastStored returns the last entry that is in the LogStore, or that the snapshot covers.
 func (l *raftLog) lastStored() entryID {
-	if l.durable <= l.snap.index {
-		return l.snap
+	if l.durable <= l.snapshotEnd.index {
+		return l.snapshotEnd
 	}
 	term, _ := l.term(l.durable)
 	return entryID{l.durable, term}
@@ -200,7 +200,7 @@ func (l *raftLog) giveAway(lo, hi uint64) bool {
 // store is not changed. Slices held by requests in flight are unaffected, because the next append
 // allocates a new array.
 func (l *raftLog) truncate(from uint64) {
-	assert(from > l.floor.index, "truncating from %d at or below the floor %v", from, l.floor)
+	assert(from > l.lastCompacted.index, "truncating from %d at or below lastCompacted %v", from, l.lastCompacted)
 	if from > l.last.index {
 		return
 	}
@@ -236,17 +236,17 @@ func (l *raftLog) replace(entries []*Log) {
 // reset empties the in-memory log, so that its next entry follows the given snapshot. The store is
 // not changed.
 func (l *raftLog) reset(snap entryID) {
-	*l = raftLog{snap: snap, floor: snap, last: snap, durable: snap.index}
+	*l = raftLog{snapshotEnd: snap, lastCompacted: snap, last: snap, durable: snap.index}
 }
 
 // hasGrownBy reports whether the log has at least threshold entries after the snapshot. A threshold
 // of 0 counts as 1.
 func (l *raftLog) hasGrownBy(threshold uint64) bool {
-	return l.last.index > l.snap.index && l.last.index-l.snap.index >= threshold
+	return l.last.index > l.snapshotEnd.index && l.last.index-l.snapshotEnd.index >= threshold
 }
 
 // bytesAfterSnapshot returns the size of the entries that the snapshot does not cover.
-func (l *raftLog) bytesAfterSnapshot() int64 { return l.sizes.BytesAfter(l.snap.index) }
+func (l *raftLog) bytesAfterSnapshot() int64 { return l.sizes.BytesAfter(l.snapshotEnd.index) }
 
 // newestWithin returns how many of the newest entries have at most the given bytes together.
 func (l *raftLog) newestWithin(bytes int64) uint64 {
@@ -261,12 +261,12 @@ func (l *raftLog) newestWithin(bytes int64) uint64 {
 // beyond the snapshot's index. The term of the last compacted entry stays known. The store is not
 // changed.
 func (l *raftLog) compact(to uint64) {
-	to = min(to, l.snap.index)
+	to = min(to, l.snapshotEnd.index)
 	term, ok := l.term(to)
-	if !ok || to <= l.floor.index {
+	if !ok || to <= l.lastCompacted.index {
 		return
 	}
-	l.floor = entryID{to, term}
+	l.lastCompacted = entryID{to, term}
 	l.sizes.DropThrough(to)
 	if l.damage != nil && l.damage.Index <= to {
 		l.damage = nil
@@ -374,8 +374,8 @@ func (l *loadedLog) findRuns(store LogStore, first uint64, snap entryID) error {
 	if err != nil {
 		return err
 	}
-	l.floor = idOf(e)
-	return l.bisect(store, l.floor, snap)
+	l.lastCompacted = idOf(e)
+	return l.bisect(store, l.lastCompacted, snap)
 }
 
 // bisect finds, by binary search in the stored log, the first index of each term that starts after
@@ -390,7 +390,7 @@ func (l *loadedLog) bisect(store LogStore, lo, hi entryID) error {
 	}
 	e, err := getLog(store, lo.index+(hi.index-lo.index)/2)
 	if isNotFound(err) { // the log has a gap, so the entries before it are unusable
-		l.floor, l.runs = hi, nil
+		l.lastCompacted, l.runs = hi, nil
 		return nil
 	}
 	if err != nil {
@@ -408,7 +408,7 @@ func (l *loadedLog) bisect(store LogStore, lo, hi entryID) error {
 // again when they are applied or sent. If the store lacks the entry at the snapshot's index, the
 // later entries are accepted only if their terms are at least the snapshot's term.
 func (l *loadedLog) joinAbove(store LogStore, last uint64, trans Transport) error {
-	err := readAbove(store, l.snap, last, func(e *Log) error {
+	err := readEntriesAfter(store, l.snapshotEnd, last, func(e *Log) error {
 		c, ok, err := entryConfiguration(e, trans)
 		if ok {
 			l.configs = append(l.configs, configEntry{e.Index, c})
@@ -421,12 +421,12 @@ func (l *loadedLog) joinAbove(store LogStore, last uint64, trans Transport) erro
 		return err
 	})
 	switch {
-	case errors.Is(err, errTermWentBack) && !l.joined && l.last == l.snap:
+	case errors.Is(err, errTermWentBack) && !l.joined && l.last == l.snapshotEnd:
 		l.stale = true
 		return nil
 	case isNotFound(err):
 		return fmt.Errorf("%w: entry %d is missing between the snapshot at %d and the last entry %d; "+
-			"%s", errLogGap, l.last.index+1, l.snap.index, last, remedy)
+			"%s", errLogGap, l.last.index+1, l.snapshotEnd.index, last, remedy)
 	default:
 		return err
 	}
@@ -435,9 +435,9 @@ func (l *loadedLog) joinAbove(store LogStore, last uint64, trans Transport) erro
 // errTermWentBack means that the terms in a stored log decrease, which no leader can have caused.
 var errTermWentBack = errors.New("the log is damaged: terms never decrease in a valid log")
 
-// readAbove calls visit with the entries after base up to last, in order. visit must not retain an
+// readEntriesAfter calls visit with the entries after base up to last, in order. visit must not retain an
 // entry. A missing entry or a decreasing term is an error.
-func readAbove(logs LogStore, base entryID, last uint64, visit func(*Log) error) error {
+func readEntriesAfter(logs LogStore, base entryID, last uint64, visit func(*Log) error) error {
 	var refused error
 	err := ReadLogs(logs, base.index+1, last, func(e *Log) bool {
 		switch {

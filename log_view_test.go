@@ -74,9 +74,9 @@ func TestRaftLogAgainstNaive(t *testing.T) {
 			case 5:
 				model.snap += rng.Uint64N(model.durable - model.snap + 1)
 				term, _ := model.term(model.snap)
-				log.snap = entryID{model.snap, term}
+				log.snapshotEnd = entryID{model.snap, term}
 				to := model.base + rng.Uint64N(10)
-				fmt.Fprintf(&trace, " snapshot(%v) compact(%d)", log.snap, to)
+				fmt.Fprintf(&trace, " snapshot(%v) compact(%d)", log.snapshotEnd, to)
 				log.compact(to)
 				model.base = max(model.base, min(to, model.snap))
 			case 6:
@@ -103,7 +103,7 @@ func TestRaftLogAgainstNaive(t *testing.T) {
 }
 
 func compareLogs(log *raftLog, model *naiveLog, rng *rand.Rand) error {
-	if log.last.index != model.last() || log.durable != model.durable || log.snap.index != model.snap || log.floor.index != model.base {
+	if log.last.index != model.last() || log.durable != model.durable || log.snapshotEnd.index != model.snap || log.lastCompacted.index != model.base {
 		return fmt.Errorf("log %+v, model %+v", *log, *model)
 	}
 	for i := range model.last() + 3 {
@@ -295,7 +295,7 @@ func storeWith(t *testing.T, entries []*Log) *countingStore {
 // describeLog formats the important fields of an opened log.
 func describeLog(l *loadedLog) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "floor %v", l.floor)
+	fmt.Fprintf(&b, "floor %v", l.lastCompacted)
 	for _, r := range l.runs {
 		fmt.Fprintf(&b, " run %d@%d", r.first, r.term)
 	}

@@ -17,7 +17,7 @@ func init() {
 		node.(*Raft).appendWatch.watcher.Store(&f)
 	}
 	// Any event would do that a node may get at any time.
-	private.AwaitStep = func(node any) { node.(*Raft).report(callsEvent{}) }
+	private.AwaitStep = func(node any) { node.(*Raft).sendToMainLoop(callsEvent{}) }
 }
 
 // appendWatch holds the function by which package raftstate learns of entries that enter the log.
@@ -26,10 +26,10 @@ type appendWatch struct {
 	watcher atomic.Pointer[func(entries []*Log, firstNew uint64)]
 }
 
-// report passes entries that have just entered the log to the watching function, if there is one.
+// notify passes entries that have just entered the log to the watching function, if there is one.
 // They come from the leader of term, which has the given commit index. The function also gets the
 // index from which entries are new, and not a replay of entries that may be committed already.
-func (w *appendWatch) report(entries []*Log, term, commit uint64) {
+func (w *appendWatch) notify(entries []*Log, term, commit uint64) {
 	watcher := w.watcher.Load()
 	if watcher == nil {
 		return

@@ -46,9 +46,9 @@ type addressBook struct {
 	// askAt is when this server next announces its address; zero while there is no need.
 	askAt time.Time
 
-	searches map[ServerID]*memberSearch
-	found    map[ServerID]location
-	stranger serverRef // the last server seen with a member's ID but another cluster's log
+	searches      map[ServerID]*memberSearch
+	found         map[ServerID]location
+	foreignServer serverRef // the last server seen with a member's ID but another cluster's log
 
 	// Rate limits for the log lines about duplicate IDs and unrecognized servers.
 	duplicateIDLog, unknownServerLog failurelog.Log
@@ -71,12 +71,12 @@ type leaderContact struct {
 }
 
 func (n *node) leaderContact() leaderContact {
-	return leaderContact{n.hard.term, n.leader, n.state == Leader, n.election.heard, n.forwarding.offer == takesCalls}
+	return leaderContact{n.hardState.term, n.leader, n.state == Leader, n.election.heard, n.forwarding.offer == takesCalls}
 }
 
 // readdressPeer redirects replication to a member's given address, if this node is the leader.
 func (n *node) readdressPeer(s Server) {
-	if l := n.leading; l != nil {
+	if l := n.leadership; l != nil {
 		if p := l.peer(s.ID); p != nil {
 			l.readdress(p, s)
 		}
@@ -158,7 +158,7 @@ func (w *addressBook) ask() {
 	req.LeaderLost = true
 	for _, s := range w.configs.latest().config.Servers {
 		if s.ID != w.localID {
-			w.out.ask(w.locate(s), req, nil)
+			w.outbound.ask(w.locate(s), req, nil)
 		}
 	}
 }
@@ -197,7 +197,7 @@ func (w *addressBook) checkAdvertisedAddress(from serverRef, isLost bool) {
 	default:
 		q := &memberSearch{member: s, named: from.addr, configurations: slices.Clone(w.configs.list)}
 		w.searches[s.ID] = q
-		w.out.identify(s, w.withHeader(plainRequest(ForwardIdentity)), q)
+		w.outbound.identify(s, w.withHeader(plainRequest(ForwardIdentity)), q)
 	}
 }
 
@@ -212,7 +212,7 @@ func (w *addressBook) handleIdentified(e identifiedEvent) {
 	isFirst := e.asked == q.member.Address
 	if isFirst && e.err != nil && s.Address == q.member.Address && s.ID != w.localID {
 		q.firstErr = e.err
-		w.out.identify(Server{s.Suffrage, s.ID, q.named}, w.withHeader(plainRequest(ForwardHistory)), q)
+		w.outbound.identify(Server{s.Suffrage, s.ID, q.named}, w.withHeader(plainRequest(ForwardHistory)), q)
 		return
 	}
 	delete(w.searches, q.member.ID)
@@ -225,7 +225,7 @@ func (w *addressBook) handleIdentified(e identifiedEvent) {
 	case isFirst && e.err == nil:
 	case !isFirst && e.err != nil:
 		if errors.Is(e.err, landmark.ErrForeignLog) {
-			w.stranger = serverRef{s.ID, q.named}
+			w.foreignServer = serverRef{s.ID, q.named}
 		}
 		w.unknownServerLog.Failed(w.now, w.logger.Error, "nobody answers at a member's address, and the server that names its ID at another one is not taken for it; "+
 			"if it is the right one AddVoter gives it the address, and if it has lost its log call DemoteVoter before",
@@ -235,8 +235,8 @@ func (w *addressBook) handleIdentified(e identifiedEvent) {
 	default:
 		w.logger.Info("a member is reached at another address", "server-id", s.ID, "address", q.named, "address-in-configuration", s.Address)
 		w.found[s.ID] = location{s.Address, q.named, w.now}
-		if w.stranger.id == s.ID {
-			w.stranger = serverRef{}
+		if w.foreignServer.id == s.ID {
+			w.foreignServer = serverRef{}
 		}
 		w.readdress(s)
 		w.tellLeader(serverRef{s.ID, q.named})
@@ -287,7 +287,7 @@ type route struct {
 // configured address.
 func (w *addressBook) lose(p *peer) {
 	l, ok := w.found[p.server.ID]
-	if timeout := w.conf().HeartbeatTimeout; ok && w.now.Sub(l.since) > timeout && w.now.Sub(p.contact) > timeout {
+	if timeout := w.conf().HeartbeatTimeout; ok && w.now.Sub(l.since) > timeout && w.now.Sub(p.lastContact) > timeout {
 		delete(w.found, p.server.ID)
 		if s, ok := w.configs.latest().config.find(p.server.ID); ok {
 			w.readdress(s)
@@ -309,7 +309,7 @@ func (w *addressBook) tellLeader(member serverRef) {
 	}
 	req := w.withHeader(requestAbout(ForwardMoved, member.id, member.addr))
 	req.Term = c.term
-	w.out.identify(w.locateLeader(c.leader), req, nil)
+	w.outbound.identify(w.locateLeader(c.leader), req, nil)
 }
 
 // remindLeader tells the leader that its configured address has failed and that this follower uses
@@ -347,7 +347,7 @@ func (w *addressBook) change(peerOf func(ServerID) *peer) (c membershipChange, w
 		if c.address == s.Address || isHostName(s.Address) && !isHostName(c.address) {
 			continue
 		}
-		hasAnsweredThere := p != nil && p.hasAnswered && p.contact.After(w.found[s.ID].since)
+		hasAnsweredThere := p != nil && p.hasAnswered && p.lastContact.After(w.found[s.ID].since)
 		if s.ID != w.localID && !hasAnsweredThere {
 			continue
 		}
@@ -379,7 +379,7 @@ func (d dialer) identify(to Server, req *ForwardRequest, q *memberSearch) {
 		defer cancel()
 		resp := new(ForwardResponse)
 		err := d.forwarder.Forward(ctx, to.ID, to.Address, req, resp)
-		d.report(d.identified(to, q, resp, err))
+		d.sendToMainLoop(d.identified(to, q, resp, err))
 	})
 }
 
@@ -412,7 +412,7 @@ func (s *shared) recognize(resp *ForwardResponse, configurations []configEntry) 
 	for _, c := range configurations {
 		known = append(known, landmarkOfConfiguration(c))
 	}
-	landmarks, own := landmark.Parse(resp.History), s.tag().Bound()
+	landmarks, own := landmark.Parse(resp.History), s.clusterTag().Bound()
 	// A recovered member only offers the ID.
 	hasSameID := own != 0 && clusterid.Tag(resp.Cluster).ID() == own && !resp.Empty
 	if hasSameID { // a member keeps the list with which it was bootstrapped on a new disk

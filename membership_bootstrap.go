@@ -207,7 +207,7 @@ func readLog(logs LogStore, base entryID, logger hclog.Logger, visit func(*Log) 
 		return base, nil
 	}
 	last := base
-	err = readAbove(logs, base, lastIndex, func(e *Log) error {
+	err = readEntriesAfter(logs, base, lastIndex, func(e *Log) error {
 		last = idOf(e)
 		return visit(e)
 	})
@@ -258,7 +258,7 @@ func (n *node) bootstrap(c *bootstrapCall) {
 		c.future.respond(withoutEffect(err))
 		return
 	}
-	if n.hard.term > bootstrapTerm || n.log.last.index > 0 {
+	if n.hardState.term > bootstrapTerm || n.log.last.index > 0 {
 		c.future.respond(ErrCantBootstrap)
 		return
 	}
@@ -453,12 +453,12 @@ var (
 // part in that history.
 func (n *node) caughtUpTo() uint64 {
 	switch a := n.admission.Load(); {
-	case a != nil && a.Term > 0 && n.log.last.term >= a.Term+recoveryJump:
+	case a != nil && a.Term > 0 && n.log.last.term >= a.Term+recoveryTermJump:
 		return a.Since
-	case n.forks.isTentative:
+	case n.historyGuard.isSnapshotUnconfirmed:
 		return n.configs.latest().index
 	default:
-		return max(n.configs.latest().index, n.log.snap.index)
+		return max(n.configs.latest().index, n.log.snapshotEnd.index)
 	}
 }
 
@@ -495,7 +495,7 @@ type admittedEvent struct {
 // admit queues a write of the record of whether this server may take part in the cluster, and puts
 // the record into effect once it is durable. It calls done with the result of the write.
 func (n *node) admit(a *admission, done func(error)) {
-	n.cluster.set(cmp.Or(a.Cluster.Binding(), clusterid.None), n.hard.term)
+	n.cluster.set(cmp.Or(a.Cluster.Binding(), clusterid.None), n.hardState.term)
 	n.writer.setAdmission(a)
 	n.writer.whenSynced(func(err error) {
 		if err == nil {
@@ -579,7 +579,7 @@ func (c *joiner) askAll(ctx context.Context, a *admission) []founding.Introducti
 			continue
 		}
 		answered.Go(func() {
-			all[i] = introductionOf(ask(ctx, c.trans, c.localID, "", ServerAddress(addr), plainRequest(ForwardIdentity)))
+			all[i] = introductionOf(sendForwardRequest(ctx, c.trans, c.localID, "", ServerAddress(addr), plainRequest(ForwardIdentity)))
 		})
 	}
 	answered.Wait()
@@ -614,7 +614,7 @@ func (c *joiner) take(ctx context.Context, a *admission, step founding.Step, now
 			first.Servers = append(first.Servers, Server{Voter, ServerID(s.ID), ServerAddress(a.Servers[i])})
 		}
 		// Reuse the ID of an interrupted founding, since other servers may have it.
-		next.Cluster = cmp.Or(c.tag().Bound(), drawClusterID())
+		next.Cluster = cmp.Or(c.clusterTag().Bound(), drawClusterID())
 		if slices.ContainsFunc(now, func(s founding.Introduction) bool { return s.Tag == clusterid.Absent }) {
 			// Some server uses no cluster ID, so the first leader decides on the ID.
 			next.Cluster = 0
@@ -630,7 +630,7 @@ func (c *joiner) take(ctx context.Context, a *admission, step founding.Step, now
 		ctx, cancel := context.WithTimeout(ctx, admissionTimeout+foundingTimeout)
 		defer cancel()
 		req := requestAbout(ForwardAdmission, c.localID, c.localAddr)
-		resp, err := ask(ctx, c.trans, c.localID, "", ServerAddress(step.Ask), req)
+		resp, err := sendForwardRequest(ctx, c.trans, c.localID, "", ServerAddress(step.Ask), req)
 		if err != nil {
 			return fmt.Errorf("the leader to admit this server: the admission request failed: %w", err)
 		}

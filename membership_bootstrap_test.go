@@ -534,7 +534,7 @@ func (d *offline) checkRecovered(t *testing.T, name, plan, lines string) {
 	t.Helper()
 	words := strings.Split(plan, ", ")
 	last, lastTerm, _ := strings.Cut(strings.TrimPrefix(words[1], "last "), "@")
-	term := max(parseUint(t, strings.TrimPrefix(words[0], "term ")), parseUint(t, lastTerm)) + recoveryJump
+	term := max(parseUint(t, strings.TrimPrefix(words[0], "term ")), parseUint(t, lastTerm)) + recoveryTermJump
 	want := fmt.Sprintf("term %d, %s, snapshot %s, 0 entries, (r s-) of 1", term, words[1], last)
 	if got := withoutDraw(t, d.mustPlan(t), term); got != want {
 		t.Errorf("%s: recovered to %s, want %s", name, got, want)
@@ -556,7 +556,7 @@ func TestRecoverClusterOfATerm(t *testing.T) {
 	if err := RecoverCluster(testConfig(), &linesFSM{}, d, d, d.snaps(t), addrTransport{}, members("r s-")); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := withoutDraw(t, d.mustPlan(t), 3+recoveryJump), fmt.Sprintf("term %d, last 1@1, snapshot 1, 0 entries, (r s-) of 1", 3+recoveryJump); got != want {
+	if got, want := withoutDraw(t, d.mustPlan(t), 3+recoveryTermJump), fmt.Sprintf("term %d, last 1@1, snapshot 1, 0 entries, (r s-) of 1", 3+recoveryTermJump); got != want {
 		t.Errorf("recovered to %s, want %s", got, want)
 	}
 }
@@ -624,7 +624,7 @@ func TestRecoverClusterCrash(t *testing.T) {
 	const lines = "x y"
 	old := "term 3, last 9@3, snapshot 7, 2 entries, (a c) of 9"
 	stored := "term 3, last 9@3, snapshot 9, 0 entries, (r s-) of 1"
-	recovered := strings.Replace(stored, "3", fmt.Sprint(3+recoveryJump), 1)
+	recovered := strings.Replace(stored, "3", fmt.Sprint(3+recoveryTermJump), 1)
 	seen := make(map[string]bool)
 	for limit, finished := 0, false; !finished; limit++ {
 		for i, keep := range []crashtest.Choose{crashtest.Nothing, crashtest.Everything, crashtest.Some(1, 1), crashtest.Some(2, 2), nil} {
@@ -650,7 +650,7 @@ func TestRecoverClusterCrash(t *testing.T) {
 			}
 			d.restart(files)
 			drawn := d.mustPlan(t)
-			plan := withoutDraw(t, drawn, 3+recoveryJump)
+			plan := withoutDraw(t, drawn, 3+recoveryTermJump)
 			seen[plan] = true
 			if plan != old && plan != stored && plan != recovered || err == nil && plan != recovered {
 				t.Fatalf("stopped at %d (%d) with %v: %s", limit, i, err, plan)
@@ -749,7 +749,7 @@ func TestRecoverClusterWithoutFSM(t *testing.T) {
 			if got.LastIndex <= plan.LastIndex || got.ConfigurationIndex != got.LastIndex || memberText(got.Configuration) != "a" {
 				t.Errorf("%s, stopped at %d: %+v, was %+v", tt.name, limit, got, plan)
 			}
-			if hard.term != got.LastTerm || hard.vote.id != "a" || hard.term < max(plan.CurrentTerm, plan.LastTerm)+recoveryJump {
+			if hard.term != got.LastTerm || hard.vote.id != "a" || hard.term < max(plan.CurrentTerm, plan.LastTerm)+recoveryTermJump {
 				t.Errorf("%s, stopped at %d: %s, and the last entry is of term %d", tt.name, limit, stateText(hard), got.LastTerm)
 			}
 		}

@@ -75,9 +75,9 @@ type publishedCluster struct {
 	recalled atomic.Pointer[clusterid.Servers] // the members that may still have formerID (rule 7)
 }
 
-// tag returns this server's cluster ID as its messages carry it, which also says whether the ID is
+// clusterTag returns this server's cluster ID as its messages carry it, which also says whether the ID is
 // final.
-func (s *shared) tag() clusterid.Tag { return clusterid.Tag(s.wireClusterID.Load()) }
+func (s *shared) clusterTag() clusterid.Tag { return clusterid.Tag(s.wireClusterID.Load()) }
 
 // tagOf returns the cluster ID tag in a message's Cluster field, and whether only a leader sends
 // such a message.
@@ -125,7 +125,7 @@ func errOtherCluster(receiver ServerAddress, its clusterid.ID, sender ServerID, 
 
 // checkCluster returns an error for a request from another cluster.
 func (s *shared) checkCluster(req WithRPCHeader) error {
-	own := s.tag()
+	own := s.clusterTag()
 	if theirs, isLeaders := tagOf(req); own.Refuses(theirs, isLeaders) {
 		return errOtherCluster(s.localAddr, own.ID(), ServerID(req.GetRPCHeader().ID), theirs.ID())
 	}
@@ -135,7 +135,7 @@ func (s *shared) checkCluster(req WithRPCHeader) error {
 // checkAnswerCluster returns an error for a response from another cluster. A server whose own
 // cluster ID is not final yet records the response's cluster ID instead.
 func (s *shared) checkAnswerCluster(asked Server, resp WithRPCHeader) error {
-	own := s.tag()
+	own := s.clusterTag()
 	theirs, _ := tagOf(resp)
 	if own.Refuses(theirs, false) && theirs != s.formerTagOf(asked.ID) {
 		return errOtherCluster(asked.Address, theirs.ID(), s.localID, own.ID())
@@ -359,17 +359,17 @@ func (l *leadership) announceTag() {
 func (l *leadership) advanceAgreement() {
 	l.endRecalls()
 	tag := l.agreement.Tag
-	census := clusterid.Census{IsCommitted: l.commit >= l.termStart}
+	census := clusterid.Census{IsCommitted: l.commit >= l.firstIndexOfTerm}
 	if slices.Contains(l.voters, l.localID) {
 		census.CountLeader(l.writer.clusterDurable())
 	}
 	for _, p := range l.peers {
-		if p.removed() {
+		if p.isRemoved() {
 			continue
 		}
 		census.Count(tag, p.cluster, p.server.Suffrage == Voter)
 		if tag == clusterid.None && !p.cluster.HasReported() {
-			census.IsWaiting = census.IsWaiting || l.cluster.hasLostID || l.now.Sub(p.contact) < l.cluster.memberWaitTime()
+			census.IsWaiting = census.IsWaiting || l.cluster.hasLostID || l.now.Sub(p.lastContact) < l.cluster.memberWaitTime()
 		}
 	}
 	l.agreement.Advance(census, l.cluster.draw)
@@ -382,7 +382,7 @@ func (l *leadership) advanceAgreement() {
 func (l *leadership) hearAcknowledgedTag(p *peer, e appendAnsweredEvent) {
 	tag := clusterid.Tag(e.resp.Cluster)
 	p.cluster.Hear(tag)
-	if e.req.match() >= l.termStart {
+	if e.req.match() >= l.firstIndexOfTerm {
 		l.agreement.Acknowledged(&p.cluster, clusterid.Tag(e.req.req.Cluster), tag)
 	}
 }
@@ -446,7 +446,7 @@ func (l *leadership) endRecalls() {
 	if recalled := l.cluster.record.Recalled; recalled != "" {
 		l.setRecalled(slices.DeleteFunc(recalled.IDs(), func(id string) bool {
 			p := l.peer(ServerID(id))
-			return p == nil || p.progress.Match >= l.termStart
+			return p == nil || p.progress.Match >= l.firstIndexOfTerm
 		}))
 	}
 }

@@ -34,10 +34,10 @@ import (
 // bootstrapped as a cluster of one can merge into one cluster. The checks change nothing.
 type loneLeader struct {
 	*shared
-	hard    hardState
-	leader  serverRef
-	log     *raftLog
-	configs *configurations
+	hardState hardState
+	leader    serverRef
+	log       *raftLog
+	configs   *configurations
 
 	isLeader bool
 
@@ -51,8 +51,8 @@ type loneLeader struct {
 // loneLeader collects the state that decides whether this server, which may have led alone, can
 // join another leader's cluster.
 func (n *node) loneLeader() loneLeader {
-	v := loneLeader{shared: n.shared, hard: n.hard, leader: n.leader, log: &n.log, configs: &n.configs}
-	if l := n.leading; l != nil {
+	v := loneLeader{shared: n.shared, hardState: n.hardState, leader: n.leader, log: &n.log, configs: &n.configs}
+	if l := n.leadership; l != nil {
 		v.isLeader, v.changedAlone, v.silentVoter = true, l.soleVoterChange, l.pendingSecondVoter()
 	}
 	return v
@@ -72,24 +72,24 @@ const (
 // it, and has since stopped leading. No other server of its cluster can lead that term. A server
 // that already follows a leader has started over, and its entries of this term are that leader's.
 func (n loneLeader) hasLed() bool {
-	hasEntriesOfTerm := n.log.last.index > bootstrapEntries && n.log.last.term == n.hard.term
+	hasEntriesOfTerm := n.log.last.index > bootstrapEntries && n.log.last.term == n.hardState.term
 	return n.leader == (serverRef{}) && hasEntriesOfTerm &&
-		n.hard.vote.is(serverRef{n.localID, n.localAddr}) && slices.Equal(n.configs.latest().config.voters(), []ServerID{n.localID})
+		n.hardState.vote.is(serverRef{n.localID, n.localAddr}) && slices.Equal(n.configs.latest().config.voters(), []ServerID{n.localID})
 }
 
-// isNew reports whether this server leads its first term, has at most one other member in its
+// isNewWithShortLog reports whether this server leads its first term, has at most one other member in its
 // configuration, and has a short log. A log this short is entirely in memory, so it can be compared
 // with another leader's log.
-func (n loneLeader) isNew() bool {
-	leadsFirstTerm := n.isLeader && n.hard.term == bootstrapTerm+1
-	isLogShort := n.log.floor.index == 0 && n.log.last.index <= bootstrapEntries+maxMergeEntries && n.log.tailBytes <= requestBytes
+func (n loneLeader) isNewWithShortLog() bool {
+	leadsFirstTerm := n.isLeader && n.hardState.term == bootstrapTerm+1
+	isLogShort := n.log.lastCompacted.index == 0 && n.log.last.index <= bootstrapEntries+maxMergeEntries && n.log.tailBytes <= requestBytes
 	return leadsFirstTerm && isLogShort && len(n.configs.latest().config.Servers) <= 2
 }
 
 // mayJoin reports whether this newly bootstrapped leader may follow another leader of the same
 // term. If each has added the other, the one with the lower ID stays leader.
 func (n loneLeader) mayJoin(from serverRef) bool {
-	if !n.isNew() || from == (serverRef{}) {
+	if !n.isNewWithShortLog() || from == (serverRef{}) {
 		return false
 	}
 	switch latest := n.configs.latest().config; len(latest.Servers) {
@@ -105,7 +105,7 @@ func (n loneLeader) mayJoin(from serverRef) bool {
 // mayMerge reports whether this server may follow a leader that has a different cluster ID, and
 // keep its log. The leader must then show that it has this server's commands too (see joins).
 func (n loneLeader) mayMerge(term uint64, from serverRef) bool {
-	return term == n.hard.term && n.mayJoin(from)
+	return term == n.hardState.term && n.mayJoin(from)
 }
 
 // givesWayTo reports whether this server has been alone, and gives way to the given leader if it
@@ -116,7 +116,7 @@ func (n loneLeader) givesWayTo(term uint64, from serverRef) bool {
 	if !n.isAloneIn(configs) {
 		return false
 	}
-	if len(configs) == len(n.configs.list) || term > n.hard.term || term == n.hard.term && from.id < n.localID {
+	if len(configs) == len(n.configs.list) || term > n.hardState.term || term == n.hardState.term && from.id < n.localID {
 		return true
 	}
 	refusal := n.silentVoter.failureLogs.last.err
@@ -137,7 +137,7 @@ func (n loneLeader) configsBefore(added serverRef) []configEntry {
 // entries right after the bootstrap, which it needs in order to compare the two logs.
 func (n loneLeader) asksForMore(req *AppendEntriesRequest, from serverRef) bool {
 	lacksFirstEntries := req.PrevLogEntry > bootstrapEntries || req.PrevLogEntry == bootstrapEntries && len(req.Entries) == 0
-	return req.Term == n.hard.term && n.mayJoin(from) && lacksFirstEntries
+	return req.Term == n.hardState.term && n.mayJoin(from) && lacksFirstEntries
 }
 
 // joins reports whether this newly bootstrapped leader can follow a rival leader without losing
@@ -186,7 +186,7 @@ func (n loneLeader) isEquivalent(a, b *Log, isReplaced bool) bool {
 //     lost their stores, and have been bootstrapped again. If their leader is gone too, it does the
 //     same for a listed candidate that has nothing to protect either; see inviteVoter.
 //   - It was recovered alone with an FSM, and the leader comes from another recovery. It keeps its
-//     snapshot, which is tentative again (R39), and with it the cluster ID and the required
+//     snapshot, which is unconfirmed again (R39), and with it the cluster ID and the required
 //     version.
 //
 // The server starts over: it deletes all entries after the first one or the snapshot. Entries of
@@ -195,7 +195,7 @@ func (n loneLeader) isEquivalent(a, b *Log, isReplaced bool) bool {
 // For that reason the server gives up its ID, and reveals its term, only when the entries are gone
 // from its disk. The leader's requests wait until then.
 
-var errCantStartOver = errors.New("this server will join the sender's cluster when its FSM and its stores are idle: retry later")
+var errTooBusyToJoin = errors.New("this server will join the sender's cluster when its FSM and its stores are idle: retry later")
 
 // tryStartOver makes this server give up its log and cluster ID, if a request calls for that. It
 // reports whether the request must wait until the server has started over, because of this request
@@ -238,10 +238,10 @@ func (n *node) mayStartOverFor(cmd any) bool {
 	switch lone := n.loneLeader(); {
 	case from == serverRef{} || n.hasDurableChanges():
 		return false
-	case n.log.snap.index > 0:
-		return n.isRecoveredApart(term) && term >= n.log.snap.term+recoveryJump && !own.Tag.Refuses(theirs, true) && lone.givesWayTo(term, from)
+	case n.log.snapshotEnd.index > 0:
+		return n.isRecoveredApart(term) && term >= n.log.snapshotEnd.term+recoveryTermJump && !own.Tag.Refuses(theirs, true) && lone.givesWayTo(term, from)
 	case isLeaders && lone.givesWayTo(term, from):
-		isOther := own.Tag.ID() != 0 && own.Tag.ID() != theirs.ID() || n.leading != nil && term >= n.hard.term
+		isOther := own.Tag.ID() != 0 && own.Tag.ID() != theirs.ID() || n.leadership != nil && term >= n.hardState.term
 		return isOther && own.Recovery.Index == 0
 	default:
 		// An ID that is only offered may come from a deposed leader of this cluster.
@@ -257,7 +257,7 @@ func (n *node) keepsClusterFrom(leader serverRef) bool {
 	switch {
 	case own.Tag.Bound() == 0:
 		return false
-	case n.log.hasCommands || n.log.last.index == 0 || n.log.snap.index > 0 || n.hasDurableChanges():
+	case n.log.hasCommands || n.log.last.index == 0 || n.log.snapshotEnd.index > 0 || n.hasDurableChanges():
 		return true
 	case lone.isAloneIn(lone.configsBefore(leader)):
 		return own.Recovery.Index != 0
@@ -271,12 +271,12 @@ func (n *node) keepsClusterFrom(leader serverRef) bool {
 // pre-vote with an empty log. No server with a log grants that pre-vote.
 func (n *node) inviteVoter(id ServerID, err error) {
 	isRefused := err != nil && isOtherCluster(err)
-	hasState := n.log.hasCommands || n.log.snap.index > 0
+	hasState := n.log.hasCommands || n.log.snapshotEnd.index > 0
 	if !isRefused || hasState || n.admission.Load() != nil || n.preVoter == nil {
 		return
 	}
 	if voter, ok := n.configs.latest().config.find(id); ok {
-		n.out.ask(voter, &RequestPreVoteRequest{RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: n.hard.term + 1}, nil)
+		n.outbound.ask(voter, &RequestPreVoteRequest{RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: n.hardState.term + 1}, nil)
 	}
 }
 
@@ -300,7 +300,7 @@ func isInvitation(cmd any) bool {
 }
 
 // firstEntry returns the last entry that a server keeps when it starts over.
-func (n *node) firstEntry() entryID { return cmp.Or(n.log.snap, entryID{1, bootstrapTerm}) }
+func (n *node) firstEntry() entryID { return cmp.Or(n.log.snapshotEnd, entryID{1, bootstrapTerm}) }
 
 // hasDurableChanges reports whether a DurableFSM may have recorded the index of a configuration
 // that the server would delete. After a restart the FSM would skip the entries up to that index.
@@ -312,10 +312,10 @@ func (n *node) hasDurableChanges() bool {
 // isFSMOrStoreBusy reports whether the FSM or the stores are at work on a state that must stay as
 // it is.
 func (n *node) isFSMOrStoreBusy() bool {
-	w := &n.work
-	isFSMOccupied := w.busy || w.isStateUnknown || w.lostEntries != nil || w.pendingBase() != entryID{}
-	hasSnapshotWork := n.taking.busy || n.receiving != nil || n.forks.switchover != nil
-	isRestoring := n.leading != nil && n.leading.restore != nil
+	w := &n.fsmWork
+	isFSMOccupied := w.busy || w.isStateUnknown || w.lostEntries != nil || w.pendingSnapshotEnd() != entryID{}
+	hasSnapshotWork := n.snapshotSchedule.isTaking || n.incomingSnapshot != nil || n.historyGuard.stateReplacement != nil
+	isRestoring := n.leadership != nil && n.leadership.restore != nil
 	return isFSMOccupied || hasSnapshotWork || n.checkWritable() != nil || isRestoring
 }
 
@@ -325,18 +325,18 @@ func (n *node) startOver(sender serverRef, term uint64) {
 	first := n.firstEntry()
 	n.logger.Info("this server has no commands, and gives up its log for another cluster",
 		"server-id", sender.id, "address", sender.addr, "last-index", n.log.last.index)
-	n.become(Follower, n.hard.term, string(n.localID)+" joins the cluster of "+sender.String())
-	n.forks.startOver()
+	n.become(Follower, n.hardState.term, string(n.localID)+" joins the cluster of "+sender.String())
+	n.historyGuard.startOver()
 	n.rewindTo(first)
 	// The leader will step down, and must be elected again before this server is.
-	if term < n.hard.term && n.isAloneIn(n.configs.list) {
+	if term < n.hardState.term && n.isAloneIn(n.configs.list) {
 		n.election.checkAt(n.now.Add(n.cluster.memberWaitTime()))
 	}
 	n.cluster.isStartingOver = true
 	n.writer.whenSynced(func(err error) {
 		n.cluster.isStartingOver = false
-		if err == nil && n.log.snap.index == 0 {
-			n.cluster.giveUp(n.hard.term)
+		if err == nil && n.log.snapshotEnd.index == 0 {
+			n.cluster.giveUp(n.hardState.term)
 			n.versions.drop(&n.writer)
 		}
 	})
@@ -361,10 +361,10 @@ func (n *node) rewindFSM(to entryID) {
 	// The new log says nothing about commands that were sent to the old leader.
 	f.awaited.Restored(math.MaxUint64, 0)
 	f.awaited.Restored(to.index, to.term)
-	if n.work.applying <= to.index {
+	if n.fsmWork.applying <= to.index {
 		return
 	}
-	f.last, n.work.applying = to, to.index
+	f.last, n.fsmWork.applying = to, to.index
 	f.configuration.Store(n.configs.at(to.index).index)
 	f.applied.Store(to.index)
 	f.waiters.advance(to.index)

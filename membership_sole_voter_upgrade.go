@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft/internal/transport"
 )
 
-// This file recognizes a sole voter that has followed a leader without setting the follow mark
+// This file recognizes a sole voter that has followed a leader without setting the followed-leader record
 // (R43), because it ran hashicorp/raft or an earlier release. There are two kinds of evidence:
 //
 //   - A real sole voter has voted for itself in the term of each of its entries. The stored vote
@@ -18,10 +18,10 @@ import (
 //   - A leader with the same cluster ID has the server's last command. The server has then taken no
 //     write of its own, and gives up the no-ops of the terms in which it has led.
 
-// soleVoterDoubt holds what a sole voter needs to find out whether it has followed a leader without
-// storing a follow mark, the record that would keep it from electing itself (R43). The fields are
+// soleVoterEvidence holds what a sole voter needs to find out whether it has followed a leader without
+// storing a followed-leader record, the record that would keep it from electing itself (R43). The fields are
 // set at the start, and only if the configuration comes from a bootstrap or a recovery.
-type soleVoterDoubt struct {
+type soleVoterEvidence struct {
 	campaignDelay time.Duration // how much later the server first campaigns
 
 	// lastCommand and appendedAt identify the last command in the log at the start by its index,
@@ -35,46 +35,46 @@ type soleVoterDoubt struct {
 // start, to find its last command.
 const maxTrailingNoops = 256
 
-// inferFollowMark runs at the start of a sole voter, and sets the follow mark if the stored vote
+// inferFollowedLeader runs at the start of a sole voter, and sets the followed-leader record if the stored vote
 // shows that another server has appended the last entry. storedTerm is the term that the
 // StableStore held.
 //
 // The server's own vote may also be missing because the StableStore was replaced: by a new one,
 // which has no cluster ID, or by an older copy, whose term is behind the log. In doubt the server
 // only delays its first campaign, to give a leader time to reach it.
-func (n *node) inferFollowMark(storedTerm uint64) error {
-	// The follow mark is the durable record that keeps a sole voter from electing itself (R43). The
+func (n *node) inferFollowedLeader(storedTerm uint64) error {
+	// The followed-leader record is the durable record that keeps a sole voter from electing itself (R43). The
 	// first entry is that of the bootstrap, and proves nothing.
 	last, latest := n.log.last, n.configs.latest()
-	hasEntries := last.index > max(1, n.log.floor.index)
+	hasEntries := last.index > max(1, n.log.lastCompacted.index)
 	wasSetUpAlone := latest.isFromBootstrapOrRecovery() && n.isSoleVoterIn(latest)
 	if !hasEntries || !wasSetUpAlone || n.mustNotLeadAlone() {
 		return nil
 	}
 	// The stored vote is no evidence if the StableStore has lost data, or if a recovery has left
 	// this server alone since the last entry.
-	if n.cluster.hasLostID || n.forks.isRecoveredSince(last) {
+	if n.cluster.hasLostID || n.historyGuard.isRecoveredSince(last) {
 		return nil
 	}
 	votedIn, err := keysOf(n.stable).Uint64(stablekeys.LastVoteTerm)
 	if err != nil {
 		return fmt.Errorf("failed to load last vote term: %w", err)
 	}
-	isVoteForOther := n.hard.vote.id != "" && n.hard.vote.id != n.localID
-	mayBeReplaced := n.tag().ID() == 0 || storedTerm < last.term
+	isVoteForOther := n.hardState.vote.id != "" && n.hardState.vote.id != n.localID
+	mayBeReplaced := n.clusterTag().ID() == 0 || storedTerm < last.term
 	switch {
 	case votedIn == last.term && isVoteForOther, votedIn < last.term && !mayBeReplaced:
-		n.setFollowMark()
+		n.recordFollowedLeader()
 	case votedIn < last.term:
-		n.soleVoterDoubt.campaignDelay = n.cluster.memberWaitTime()
+		n.soleVoterEvidence.campaignDelay = n.cluster.memberWaitTime()
 	default:
 		// The server may have voted for another while it was in doubt.
-		if votedIn > last.term && !n.hard.vote.is(serverRef{n.localID, n.localAddr}) {
-			n.soleVoterDoubt.campaignDelay = n.cluster.memberWaitTime()
+		if votedIn > last.term && !n.hardState.vote.is(serverRef{n.localID, n.localAddr}) {
+			n.soleVoterEvidence.campaignDelay = n.cluster.memberWaitTime()
 		}
 		// With a final cluster ID, a leader of the same cluster can later prove by the last command
 		// that this server is its follower.
-		if n.tag().Bound() != 0 {
+		if n.clusterTag().Bound() != 0 {
 			n.findLastCommand()
 		}
 	}
@@ -86,7 +86,7 @@ func (n *node) inferFollowMark(storedTerm uint64) error {
 // leader's cluster, and so must vote for candidates that its own configuration does not list.
 func (n *node) mayHaveFollowedLeader() bool {
 	// Only such signs make a sole voter delay its first campaign.
-	return n.soleVoterDoubt.campaignDelay > 0 && n.log.last.index == n.forks.lastIndexAtStart
+	return n.soleVoterEvidence.campaignDelay > 0 && n.log.last.index == n.historyGuard.lastIndexAtStart
 }
 
 // findLastCommand searches the last maxTrailingNoops entries of the stored log for the last
@@ -94,13 +94,13 @@ func (n *node) mayHaveFollowedLeader() bool {
 // taken no write alone, and may rejoin that leader. After an unreadable entry nothing is
 // remembered, so the server does not rejoin.
 func (n *node) findLastCommand() {
-	for index := n.log.last.index; index > n.log.floor.index && n.log.last.index-index < maxTrailingNoops; index-- {
+	for index := n.log.last.index; index > n.log.lastCompacted.index && n.log.last.index-index < maxTrailingNoops; index-- {
 		e, err := getLog(n.logs, index)
-		if err != nil || e.Term < n.log.snap.term {
+		if err != nil || e.Term < n.log.snapshotEnd.term {
 			return
 		}
 		if e.Type == LogCommand {
-			n.soleVoterDoubt.lastCommand, n.soleVoterDoubt.appendedAt = landmarkOf(e), e.AppendedAt
+			n.soleVoterEvidence.lastCommand, n.soleVoterEvidence.appendedAt = landmarkOf(e), e.AppendedAt
 			return
 		}
 	}
@@ -109,7 +109,7 @@ func (n *node) findLastCommand() {
 // matchesLastCommand reports whether a leader's entry equals the last command that this server had
 // at its start. The times at which the two were appended need only be close, or missing, because
 // some stores round or drop the time.
-func (u *soleVoterDoubt) matchesLastCommand(e *Log) bool {
+func (u *soleVoterEvidence) matchesLastCommand(e *Log) bool {
 	lacksTime := e.AppendedAt.IsZero() || u.appendedAt.IsZero()
 	// landmarkOf yields the index, the term and a checksum of the data.
 	return landmarkOf(e) == u.lastCommand && (lacksTime || e.AppendedAt.Sub(u.appendedAt).Abs() < time.Second)
@@ -128,11 +128,11 @@ var errLedAlone = errors.New("this server has taken writes as its own only voter
 func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
 	// The index is that of the log's last command at the start, or 0 if there is nothing to
 	// compare.
-	index := n.soleVoterDoubt.lastCommand.Index
+	index := n.soleVoterEvidence.lastCommand.Index
 	if index == 0 || !n.mayCompareLastCommand(req, from) {
 		return false
 	}
-	if req.Term > n.hard.term {
+	if req.Term > n.hardState.term {
 		n.follow(req.Term, from)
 	}
 	// The request ends before the command or begins after it. The response points the leader to the
@@ -141,7 +141,7 @@ func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesR
 		// Such a conflict ends the comparison. The usual handling then refuses to overwrite entries
 		// that this server knows to be committed, which is called a dispute.
 		if isBefore && planAppend(&n.log, n.log.last.index, req).consistency != fits {
-			n.soleVoterDoubt = soleVoterDoubt{}
+			n.soleVoterEvidence = soleVoterEvidence{}
 			return false
 		}
 		resp := n.appendResponse(isBefore)
@@ -151,17 +151,17 @@ func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesR
 	}
 	switch theirs := req.Entries[index-req.PrevLogEntry-1]; {
 	// With another term it is an ordinary conflict, and the comparison is dropped.
-	case theirs.Term != n.soleVoterDoubt.lastCommand.Term:
-		n.soleVoterDoubt = soleVoterDoubt{}
-	case !n.soleVoterDoubt.matchesLastCommand(theirs):
+	case theirs.Term != n.soleVoterEvidence.lastCommand.Term:
+		n.soleVoterEvidence = soleVoterEvidence{}
+	case !n.soleVoterEvidence.matchesLastCommand(theirs):
 		rpc.Respond(nil, errLedAlone)
 		return true
 	// The FSM or the stores are busy, so the log cannot be cut back now.
-	case n.isFSMOrStoreBusy() || n.applied() < min(n.commit, index):
-		rpc.Respond(nil, errCantStartOver)
+	case n.isFSMOrStoreBusy() || n.appliedIndex() < min(n.commit, index):
+		rpc.Respond(nil, errTooBusyToJoin)
 		return true
 	default:
-		n.rejoin(from)
+		n.rejoinLeader(from)
 	}
 	return false
 }
@@ -169,32 +169,32 @@ func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesR
 // mayCompareLastCommand reports whether a request can show that this server, which seems to be a
 // sole voter, is a member of the sender's cluster.
 func (n *node) mayCompareLastCommand(req *AppendEntriesRequest, from serverRef) bool {
-	isOfOwnCluster := req.Cluster == uint64(n.tag()) && from != (serverRef{})
+	isOfOwnCluster := req.Cluster == uint64(n.clusterTag()) && from != (serverRef{})
 	// A server that has voted for the sender, or already knows that it must not lead alone, follows
 	// without this proof.
-	needsProof := n.configs.latest().isFromBootstrapOrRecovery() && !n.hard.vote.is(from) && !n.mustNotLeadAlone()
+	needsProof := n.configs.latest().isFromBootstrapOrRecovery() && !n.hardState.vote.is(from) && !n.mustNotLeadAlone()
 	return isOfOwnCluster && needsProof && !isHeartbeat(req) && checkAppend(req) == nil
 }
 
-// rejoin makes this sole voter a follower of a leader that has all of its commands, and records
+// rejoinLeader makes this sole voter a follower of a leader that has all of its commands, and records
 // that durably, so that the server does not elect itself again (R43). The entries of later terms
 // than the last command's date from when the server led alone, and are discarded. If a snapshot
 // already covers one of them, the server does not rejoin.
-func (n *node) rejoin(leader serverRef) {
-	kept := entryID{n.soleVoterDoubt.lastCommand.Index, n.soleVoterDoubt.lastCommand.Term}
+func (n *node) rejoinLeader(leader serverRef) {
+	kept := entryID{n.soleVoterEvidence.lastCommand.Index, n.soleVoterEvidence.lastCommand.Term}
 	for n.log.contains(entryID{kept.index + 1, kept.term}) {
 		kept.index++
 	}
-	n.soleVoterDoubt = soleVoterDoubt{}
-	if kept.index < n.log.snap.index {
+	n.soleVoterEvidence = soleVoterEvidence{}
+	if kept.index < n.log.snapshotEnd.index {
 		return
 	}
 	n.logger.Info("this server lists no other voter, but a leader of its cluster has all of its commands, and it follows that leader",
 		"server-id", leader.id, "address", leader.addr)
-	n.become(Follower, n.hard.term, string(n.localID)+" joins the cluster of "+leader.String())
+	n.become(Follower, n.hardState.term, string(n.localID)+" joins the cluster of "+leader.String())
 	// Any conflict between this server's log and the leader's ends with the discarded entries.
-	n.forks.endDispute()
-	n.forks.recordConfirmed() // replaces the commit index of the last shutdown
+	n.historyGuard.endDispute()
+	n.historyGuard.recordSnapshotConfirmed() // replaces the commit index of the last shutdown
 	n.rewindTo(kept)
-	n.setFollowMark()
+	n.recordFollowedLeader()
 }

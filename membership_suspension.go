@@ -47,13 +47,13 @@ func (p *peer) isSuspended() bool { return p.suspension.firstRound > 0 }
 // heartbeat. had is the index that the peer had acknowledged before that request was sent.
 func (l *leadership) noteLostEntries(p *peer, had, last uint64) (lost bool) {
 	// A leader that is configured for a legacy protocol version, below 3, tracks no such loss.
-	if last >= had || p.lostLog || l.protocol < 3 {
+	if last >= had || p.hasLostLog || l.protocol < 3 {
 		return false
 	}
 	// The peer must catch up anew before it can be promoted to a voter.
-	p.lostLog, p.catchUp = true, progress.CatchUp{}
+	p.hasLostLog, p.catchUp = true, progress.CatchUp{}
 	if p.server.Suffrage == Voter {
-		l.note.voterLostLog(p, had, last)
+		l.telemetry.voterLostLog(p, had, last)
 		l.suspend(p)
 	}
 	return true
@@ -74,7 +74,7 @@ func (p *peer) minExpectedLastIndex(match uint64) uint64 {
 // entries counts as recovered once it reaches that index again.
 func (p *peer) noteMatch() {
 	if p.progress.Match >= p.highestAcknowledged {
-		p.highestAcknowledged, p.lostLog = p.progress.Match, false
+		p.highestAcknowledged, p.hasLostLog = p.progress.Match, false
 	}
 }
 
@@ -84,7 +84,7 @@ func (p *peer) noteMatch() {
 // suspension: the voter that does not answer may be the next leader.
 func (l *leadership) suspend(p *peer) {
 	hasAnsweredLately := func(o *peer) bool {
-		return o.hasAnswered && !o.isSuspended() && l.now.Sub(o.contact) < l.conf().HeartbeatTimeout
+		return o.hasAnswered && !o.isSuspended() && l.now.Sub(o.lastContact) < l.conf().HeartbeatTimeout
 	}
 	if l.isMajority(l.votersWithout(p.server.ID), hasAnsweredLately) {
 		// Heartbeats are numbered in rounds, and the next round is the first after the loss.
@@ -122,8 +122,8 @@ func (l *leadership) extendContactOfSuspended(p *peer) {
 	if len(others) == 0 {
 		return
 	}
-	if at := l.lastContactWith(others); at.After(p.contact) {
-		p.contact = sooner(at, l.now)
+	if at := l.lastContactWith(others); at.After(p.lastContact) {
+		p.lastContact = earlierDeadline(at, l.now)
 	}
 }
 
@@ -158,7 +158,7 @@ func (l *leadership) suspensionNeedsEntry(p *peer) bool {
 	s := p.suspension
 	// A leader appends nothing during a leadership transfer, or just before a Restore replaces the
 	// log.
-	if l.log.last.index > s.leaderLastIndex || l.transfer != nil || l.restoreIsReady() {
+	if l.log.last.index > s.leaderLastIndex || l.transfer != nil || l.isRestoreReady() {
 		return false
 	}
 	isMissing := func(o *peer) bool {

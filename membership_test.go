@@ -135,7 +135,7 @@ func TestSilentSecondVoterIsTakenIn(t *testing.T) {
 	for _, line := range []string{"cluster 1", "lead n1", "add n2 stopped", "change n1 add n2", "run"} {
 		s.do(strings.Fields(line))
 	}
-	l := s.node("n1").raft.leading
+	l := s.node("n1").raft.leadership
 	if l.pendingSecondVoter() == nil {
 		t.Fatal("bad setup: the leader does not wait for n2")
 	}
@@ -257,8 +257,8 @@ func TestLoneLeaderIsCareful(t *testing.T) {
 	s.do([]string{"lead", "n1"})
 	n1 := s.node("n1")
 	n1.receive(&AppendEntriesRequest{RPCHeader: named, Term: 3, Leader: named.Addr, PrevLogEntry: 4, PrevLogTerm: 3}, nil, func(any, error) {})
-	if s.run(nil); n1.raft.state != Follower || n1.raft.hard.term != 3 {
-		t.Errorf("n1 is %v in term %d", n1.raft.state, n1.raft.hard.term)
+	if s.run(nil); n1.raft.state != Follower || n1.raft.hardState.term != 3 {
+		t.Errorf("n1 is %v in term %d", n1.raft.state, n1.raft.hardState.term)
 	}
 }
 
@@ -269,17 +269,17 @@ func TestNeededVoterKeepsItsVote(t *testing.T) {
 		s := newStage(t)
 		s.do([]string{"cluster", "3"})
 		s.do([]string{"lead", "n1"})
-		l := s.node("n1").raft.leading
+		l := s.node("n1").raft.leadership
 		wiped, other, longAgo := l.peer("n2"), l.peer("n3"), l.now.Add(-l.conf().HeartbeatTimeout)
 		l.handleSilentPeer(other, nil)
 		if isLongSilent {
-			other.contact = longAgo
+			other.lastContact = longAgo
 		}
 		if l.mayDemote(wiped) {
 			t.Error("n2 may lose its vote, although nothing commits without it")
 		}
 		l.noteLostEntries(wiped, 2, 0)
-		other.contact = longAgo // a suspension must last until the leader steps down
+		other.lastContact = longAgo // a suspension must last until the leader steps down
 		if got := wiped.isSuspended(); got == isLongSilent {
 			t.Errorf("n3 has long been silent: %v; n2 is suspended: %v", isLongSilent, got)
 		}
@@ -307,7 +307,7 @@ func TestBlockedChangeSaysWhy(t *testing.T) {
 	s.expect("the second voter, n2 at addr-n2, has never answered", "wait 11s n1", "results")
 
 	s = staged(t, "cluster 3")
-	l := s.node("n1").raft.leading
+	l := s.node("n1").raft.leadership
 	l.noteAnswersAgain(l.peer("n2"))
 	l.changes = []*membershipCall{{change: membershipChange{command: RemoveServer, server: "n3"}}}
 	if got := l.changesWaitFor(); !strings.Contains(got, "has not yet shown that it takes entries") {
@@ -379,18 +379,18 @@ func TestUnmarkedSoleVoterComparesItsLastCommand(t *testing.T) {
 		{"earlier conflict", nil, entryID{2, 9}, nil, "contradicts committed entries", false, false},
 		{"other term", nil, entryID{2, 2}, command(9, "a"), "contradicts committed entries", false, false},
 		{"other command", nil, entryID{2, 2}, command(2, "b"), errLedAlone.Error(), true, false},
-		{"busy FSM", []string{"holdfsm n1", "snapshot n1"}, entryID{2, 2}, command(2, "a"), errCantStartOver.Error(), true, false},
+		{"busy FSM", []string{"holdfsm n1", "snapshot n1"}, entryID{2, 2}, command(2, "a"), errTooBusyToJoin.Error(), true, false},
 		{"snapshot of a later term", []string{"snapshot n1"}, entryID{2, 2}, command(2, "a"), "ok term=9 last=4", false, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := newStage(t).perform("option clusterid=on", "cluster 1", "lead n1", "apply n1 a", "crash n1", "start n1", "lead n1")
 			n := s.perform(tt.before...).node("n1").raft
-			got := s.answerOf("n1", &AppendEntriesRequest{RPCHeader: headerFrom("n2"), Cluster: uint64(n.tag()), Term: 9,
+			got := s.answerOf("n1", &AppendEntriesRequest{RPCHeader: headerFrom("n2"), Cluster: uint64(n.clusterTag()), Term: 9,
 				PrevLogEntry: tt.prev.index, PrevLogTerm: tt.prev.term, Entries: tt.entries})
 			if !strings.Contains(got, tt.answer) {
 				t.Errorf("the answer is %q, want %q", got, tt.answer)
 			}
-			if asks := n.soleVoterDoubt.lastCommand.Index > 0; asks != tt.keepsAsking || n.mustNotLeadAlone() != tt.rejoins || (n.log.last.index == 3) != tt.rejoins {
+			if asks := n.soleVoterEvidence.lastCommand.Index > 0; asks != tt.keepsAsking || n.mustNotLeadAlone() != tt.rejoins || (n.log.last.index == 3) != tt.rejoins {
 				t.Errorf("the server keeps asking: %t, is marked: %t, and its log ends at %v", asks, n.mustNotLeadAlone(), n.log.last)
 			}
 		})
@@ -400,11 +400,11 @@ func TestUnmarkedSoleVoterComparesItsLastCommand(t *testing.T) {
 func TestUnreadableStoreIsNoEvidenceOfFollowing(t *testing.T) {
 	n := staged(t, "cluster 1").perform("apply n1 a", "crash n1", "start n1").node("n1")
 	n.raft.stable = &stumblingDisk{n.disk, 1}
-	if err := n.raft.inferFollowMark(n.raft.hard.term); !errors.Is(err, syscall.EIO) || n.raft.mustNotLeadAlone() {
+	if err := n.raft.inferFollowedLeader(n.raft.hardState.term); !errors.Is(err, syscall.EIO) || n.raft.mustNotLeadAlone() {
 		t.Errorf("an unreadable vote gives %v, and the server is marked: %t", err, n.raft.mustNotLeadAlone())
 	}
 	n.raft.logs = &stumblingDisk{n.disk, 1}
-	if n.raft.findLastCommand(); n.raft.soleVoterDoubt.lastCommand.Index != 0 {
+	if n.raft.findLastCommand(); n.raft.soleVoterEvidence.lastCommand.Index != 0 {
 		t.Error("an unreadable entry counts as the last command")
 	}
 }
@@ -414,7 +414,7 @@ func TestRejoinKeepsTheWholeTermOfTheLastCommand(t *testing.T) {
 	s := newStage(t).perform("option clusterid=on", "cluster 1", "lead n1", "apply n1 a", "crash n1")
 	must(t, s.node("n1").disk.StoreLog(&Log{Index: 4, Term: 2, Type: LogBarrier}))
 	n := s.perform("start n1", "lead n1").node("n1").raft
-	if n.rejoin(serverRef{"n2", addrOf("n2")}); n.log.last != (entryID{4, 2}) {
+	if n.rejoinLeader(serverRef{"n2", addrOf("n2")}); n.log.last != (entryID{4, 2}) {
 		t.Errorf("the log ends at %v, want 4@2", n.log.last)
 	}
 }
@@ -443,7 +443,7 @@ func TestSuspensionEndsWithAProof(t *testing.T) {
 		s := newStage(t)
 		s.do([]string{"cluster", string(rune('2' + len(tt.others)))})
 		s.do([]string{"lead", "n1"})
-		l := s.node("n1").raft.leading
+		l := s.node("n1").raft.leadership
 		wiped := l.peers[0]
 		l.noteLostEntries(wiped, 2, 0)
 		if tt.others[0] == 's' {
@@ -461,7 +461,7 @@ func TestSuspensionEndsWithAProof(t *testing.T) {
 			case 'f':
 				p.observedConditions = health.NoEntries
 			case 'c', 'd':
-				p.contact = l.now.Add(-2 * l.conf().LeaderLeaseTimeout)
+				p.lastContact = l.now.Add(-2 * l.conf().LeaderLeaseTimeout)
 			}
 		}
 		last := l.log.last
@@ -472,7 +472,7 @@ func TestSuspensionEndsWithAProof(t *testing.T) {
 }
 
 func TestSuspensionDoesNotComeBack(t *testing.T) {
-	l := staged(t, "cluster 3").node("n1").raft.leading
+	l := staged(t, "cluster 3").node("n1").raft.leadership
 	first, second := l.peers[0], l.peers[1]
 	l.noteLostEntries(first, 2, 0)
 	l.heardFrom(second, l.now, l.reads.round)
@@ -486,7 +486,7 @@ func TestSuspensionDoesNotComeBack(t *testing.T) {
 func TestHeartbeatOfWipedVoterConfirmsNoRead(t *testing.T) {
 	for _, omitsIndex := range []bool{false, true} {
 		n := staged(t, "cluster 3").node("n1").raft
-		l, p := n.leading, n.leading.peers[0]
+		l, p := n.leadership, n.leadership.peers[0]
 		if omitsIndex {
 			p.reportedLastIndex = 0
 		}
@@ -501,7 +501,7 @@ func TestHeartbeatOfWipedVoterConfirmsNoRead(t *testing.T) {
 }
 
 func TestLeaderWithoutVoteDoesNotKeepTheLastVoterSuspended(t *testing.T) {
-	l := staged(t, "cluster 2").perform("hold n2", "change n1 remove n1").node("n1").raft.leading
+	l := staged(t, "cluster 2").perform("hold n2", "change n1 remove n1").node("n1").raft.leadership
 	p := l.peers[0]
 	p.suspension = suspension{firstRound: l.reads.round + 1, leaderLastIndex: l.log.last.index, since: l.now}
 	if l.advanceSuspensions(); p.isSuspended() {
@@ -524,8 +524,8 @@ func TestOverlongConfigurationIsNotReported(t *testing.T) {
 // A follower may list the non-voter as a voter, at an address where nobody answers (R44).
 func TestNonvoterInContactIsNotGone(t *testing.T) {
 	s := staged(t, "cluster 3").perform("add n4", "change n1 add-nonvoter n4")
-	l, listed := s.node("n1").raft.leading, Server{Voter, "n4", "elsewhere"}
-	l.unlisted = map[Server]*unlistedVoter{listed: {failures: goneAfterFailures}}
+	l, listed := s.node("n1").raft.leadership, Server{Voter, "n4", "elsewhere"}
+	l.unlistedVoters = map[Server]*unlistedVoter{listed: {failures: goneAfterFailures}}
 	if l.probeUnlistedVoter(listed) {
 		t.Error("a non-voter that answers counts as gone")
 	}

@@ -25,15 +25,15 @@ import (
 //     only one that works from there; and
 //   - no server answers that is a voter for some member, but not for the leader.
 
-// askConfigEvery is how often a leader asks each follower for its configuration, on requests that
+// configQueryInterval is how often a leader asks each follower for its configuration, on requests that
 // it sends anyway (R44). Once is not enough, because a follower can be recovered between two
 // requests.
-const askConfigEvery = 10 * time.Second
+const configQueryInterval = 10 * time.Second
 
 // peerConfig is the configuration that a peer has reported to its leader, which checks that both
 // have the same voters (R44).
 type peerConfig struct {
-	askAt          time.Time      // requests ask for the configuration from then on
+	nextQueryAt    time.Time      // requests ask for the configuration from then on
 	config         Configuration  // empty if the peer has reported none
 	hasOtherVoters bool           // config has other voters than the leader's
 	differenceLog  failurelog.Log // limits how often a difference is logged
@@ -42,7 +42,7 @@ type peerConfig struct {
 // askAgain makes the next request ask for the peer's configuration, because the peer may have
 // restarted with another. Until the answer, the peer's voters do not count as different from the
 // leader's. config is kept, so that the leader overwrites no address that this peer needs (R44).
-func (k *peerConfig) askAgain() { k.askAt, k.hasOtherVoters = time.Time{}, false }
+func (k *peerConfig) askAgain() { k.nextQueryAt, k.hasOtherVoters = time.Time{}, false }
 
 // forget discards the configuration that the peer has reported, because the leader has appended a
 // new one, which replaces it.
@@ -50,12 +50,12 @@ func (k *peerConfig) forget() { *k = peerConfig{differenceLog: k.differenceLog} 
 
 // isReported reports whether the peer has sent its configuration, and the leader has had no reason
 // to doubt that answer since. A reason for doubt, such as a possible restart, clears askAt.
-func (k *peerConfig) isReported() bool { return !k.askAt.IsZero() && len(k.config.Servers) > 0 }
+func (k *peerConfig) isReported() bool { return !k.nextQueryAt.IsZero() && len(k.config.Servers) > 0 }
 
 // requestFlag returns the flag by which an AppendEntries request asks for the peer's configuration,
 // or 0 if it is too early to ask again.
 func (k *peerConfig) requestFlag(now time.Time) Capabilities {
-	if now.Before(k.askAt) {
+	if now.Before(k.nextQueryAt) {
 		return 0
 	}
 	return AsksConfiguration
@@ -80,20 +80,20 @@ func (n *node) configurationFor(req *AppendEntriesRequest) []byte {
 // differ from this leader's. It ignores the answer of a peer that lacks the leader's latest
 // configuration, or the first entry of its term. It also sets when to ask again.
 func (l *leadership) compareVoters(p *peer, e appendAnsweredEvent) {
-	latest, k := l.configs.latest(), &p.reportedConfig
-	if e.req.req.Capabilities&AsksConfiguration == 0 || e.req.match() < max(l.termStart, latest.index) || p.removed() {
+	latest, reported := l.configs.latest(), &p.reportedConfig
+	if e.req.req.Capabilities&AsksConfiguration == 0 || e.req.match() < max(l.firstIndexOfTerm, latest.index) || p.isRemoved() {
 		return
 	}
-	k.askAt = l.now.Add(askConfigEvery)
+	reported.nextQueryAt = l.now.Add(configQueryInterval)
 	// Older versions and some transports send none.
-	k.config, _ = decodeConfiguration(e.resp.Configuration)
-	k.hasOtherVoters = k.isReported() && !haveSameVoters(k.config, latest.config)
-	if !k.hasOtherVoters {
-		k.differenceLog.Over(l.now, l.logger.Info, "a follower lists the same voters as this leader again", "peer", p.server.ID)
+	reported.config, _ = decodeConfiguration(e.resp.Configuration)
+	reported.hasOtherVoters = reported.isReported() && !haveSameVoters(reported.config, latest.config)
+	if !reported.hasOtherVoters {
+		reported.differenceLog.Over(l.now, l.logger.Info, "a follower lists the same voters as this leader again", "peer", p.server.ID)
 		return
 	}
-	k.differenceLog.Failed(l.now, l.logger.Warn, "a follower lists other voters than this leader", "peer", p.server.ID,
-		"its-voters", fmt.Sprintf("%q", k.config.voters()), "voters", fmt.Sprintf("%q", l.voters),
+	reported.differenceLog.Failed(l.now, l.logger.Warn, "a follower lists other voters than this leader", "peer", p.server.ID,
+		"its-voters", fmt.Sprintf("%q", reported.config.voters()), "voters", fmt.Sprintf("%q", l.voters),
 		"hint", "the two were bootstrapped or recovered with different lists; if this lasts, raftctl status says what to do")
 }
 
@@ -112,23 +112,23 @@ func haveSameVoters(a, b Configuration) bool {
 // of those voters, whose results are in l.unlisted.
 func (l *leadership) reviewVoterLists() bool {
 	if !slices.ContainsFunc(l.peers, func(p *peer) bool { return p.reportedConfig.hasOtherVoters }) {
-		l.unlisted = nil
+		l.unlistedVoters = nil
 		return false
 	}
 	agrees := func(p *peer) bool { return p.reportedConfig.isReported() && !p.reportedConfig.hasOtherVoters }
-	return l.isMajority(l.voters, agrees) && !slices.ContainsFunc(l.peers, l.mayNeedItsAddresses) && l.probeUnlistedVoters()
+	return l.isMajority(l.voters, agrees) && !slices.ContainsFunc(l.peers, l.mayNeedPeerAddresses) && l.probeUnlistedVoters()
 }
 
-// mayNeedItsAddresses reports whether a peer has another address for some member than this leader
+// mayNeedPeerAddresses reports whether a peer has another address for some member than this leader
 // has, or has yet to report its configuration and may do so soon. The leader must then not append
 // its own configuration to correct the followers' voters (R44), since that overwrites the peer's
 // address, which may be the only one that works from there. The peer's own address does not matter,
 // because the peer does not dial it.
-func (l *leadership) mayNeedItsAddresses(p *peer) bool {
+func (l *leadership) mayNeedPeerAddresses(p *peer) bool {
 	// A peer that has been silent only briefly may be back soon.
-	mayBeRestarting := l.conditionsOf(p).Has(health.Down) && l.now.Sub(p.contact) < l.conf().peerFailureTimeout()
+	mayBeRestarting := l.conditionsOf(p).Has(health.Down) && l.now.Sub(p.lastContact) < l.conf().peerFailureTimeout()
 	// A zero askAt means that the peer's answer is outstanding; a healthy peer will give it soon.
-	if !p.removed() && (mayBeRestarting || p.reportedConfig.askAt.IsZero() && l.can(p, health.Acknowledge)) {
+	if !p.isRemoved() && (mayBeRestarting || p.reportedConfig.nextQueryAt.IsZero() && l.isPeerAbleTo(p, health.Acknowledge)) {
 		return true
 	}
 	return slices.ContainsFunc(p.reportedConfig.config.Servers, func(theirs Server) bool {
@@ -180,13 +180,13 @@ func (l *leadership) probeUnlistedVoter(s Server) bool {
 	if p := l.peer(s.ID); p != nil && !l.isAnswerOverdue(p) {
 		return false
 	}
-	if l.unlisted == nil {
-		l.unlisted = map[Server]*unlistedVoter{}
+	if l.unlistedVoters == nil {
+		l.unlistedVoters = map[Server]*unlistedVoter{}
 	}
-	v := l.unlisted[s]
+	v := l.unlistedVoters[s]
 	if v == nil {
 		v = new(unlistedVoter)
-		l.unlisted[s] = v
+		l.unlistedVoters[s] = v
 	}
 	if !v.isProbing && !l.now.Before(v.nextProbeAt) {
 		v.isProbing = true
@@ -197,12 +197,12 @@ func (l *leadership) probeUnlistedVoter(s Server) bool {
 
 // handleUnlistedProbed records the result of a probe of a voter that only followers know of, and
 // sets the time of the next probe.
-func (e *environment) handleUnlistedProbed(a unlistedProbedEvent) {
-	v := a.voter
+func (e *environment) handleUnlistedProbed(result unlistedProbedEvent) {
+	v := result.voter
 	v.isProbing, v.nextProbeAt = false, e.now.Add(e.conf().ElectionTimeout)
 	v.failures++
-	if a.hasAnswered {
-		v.failures, v.nextProbeAt = 0, e.now.Add(askConfigEvery)
+	if result.hasAnswered {
+		v.failures, v.nextProbeAt = 0, e.now.Add(configQueryInterval)
 	}
 }
 

@@ -15,24 +15,24 @@ type invariant struct {
 // checkInvariants returns an error that names the first invariant that does not hold.
 func (n *node) checkInvariants() error {
 	// The log's floor is its last compacted entry, and hard is the term and vote. A snapshot is
-	// tentative until a leader has confirmed it. An entry is disputed if this server must keep it
+	// unconfirmed until a leader has confirmed it. An entry is disputed if this server must keep it
 	// although the leader's log contradicts it.
-	log, l := &n.log, n.leading
+	log, l := &n.log, n.leadership
 	isSelf := func(s serverRef) bool { return s.id == n.localID }
 	for _, i := range [...]invariant{
-		{"the snapshot lies within the log", log.floor.index <= log.snap.index && log.snap.index <= log.last.index},
-		{"only entries of the log are durable", log.floor.index <= log.durable && log.durable <= log.last.index},
-		{"the commit index covers the snapshot", n.commit >= log.snap.index},
-		{"nothing is committed after a tentative snapshot", !n.forks.isTentative || n.commit == log.snap.index},
-		{"a disputed entry stays committed", n.forks.dispute == nil || n.work.lostEntries != nil || n.commit >= n.forks.dispute.entry.index},
+		{"the snapshot lies within the log", log.lastCompacted.index <= log.snapshotEnd.index && log.snapshotEnd.index <= log.last.index},
+		{"only entries of the log are durable", log.lastCompacted.index <= log.durable && log.durable <= log.last.index},
+		{"the commit index covers the snapshot", n.commit >= log.snapshotEnd.index},
+		{"nothing is committed after a tentative snapshot", !n.historyGuard.isSnapshotUnconfirmed || n.commit == log.snapshotEnd.index},
+		{"a disputed entry stays committed", n.historyGuard.dispute == nil || n.fsmWork.lostEntries != nil || n.commit >= n.historyGuard.dispute.entry.index},
 		{"the latest configuration is in the log", n.configs.latest().index <= log.last.index},
-		{"no entry is of a later term than the node", log.last.term <= n.hard.term},
+		{"no entry is of a later term than the node", log.last.term <= n.hardState.term},
 		{"exactly a candidate has a campaign", (n.campaign != nil) == (n.state == Candidate)},
 		{"a candidate knows no leader", n.state != Candidate || n.leader == serverRef{}},
-		{"a candidate past its pre-vote has voted for itself", n.campaign == nil || n.campaign.isPreVote || isSelf(n.hard.vote)},
+		{"a candidate past its pre-vote has voted for itself", n.campaign == nil || n.campaign.isPreVote || isSelf(n.hardState.vote)},
 		{"exactly a leader has a leadership", (l != nil) == (n.state == Leader)},
 		{"exactly a leader is its own leader", isSelf(n.leader) == (n.state == Leader)},
-		{"a leader has voted for itself in its term", l == nil || l.term == n.hard.term && isSelf(n.hard.vote)},
+		{"a leader has voted for itself in its term", l == nil || l.term == n.hardState.term && isSelf(n.hardState.vote)},
 		{"a leader's log ends in its term", l == nil || log.last.term == l.term},
 		// A follower's log may end earlier after a failed write.
 		{"a leader has all committed entries", l == nil || n.commit <= log.last.index},
@@ -40,7 +40,7 @@ func (n *node) checkInvariants() error {
 	} {
 		if !i.holds {
 			return fmt.Errorf("%s breaks the invariant %q: %v in term %d, snapshot %v, durable %d, commit %d, last %v",
-				n.localID, i.name, n.state, n.hard.term, log.snap, log.durable, n.commit, log.last)
+				n.localID, i.name, n.state, n.hardState.term, log.snapshotEnd, log.durable, n.commit, log.last)
 		}
 	}
 	return nil

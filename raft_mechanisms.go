@@ -20,69 +20,69 @@ type mechanism[T any] struct {
 	deadline func(*T) time.Time // when the mechanism next has timed work; zero if it has none
 	runDue   func(*T)           // does the timed work that is due; called at every timeout
 
-	// isAtRest reports whether the mechanism lets heartbeats bypass the main loop. If all
+	// allowsHeartbeatBypass reports whether the mechanism lets heartbeats bypass the main loop. If all
 	// mechanisms do, a follower answers heartbeats between two steps of the loop (R2), and a leader
 	// leaves its heartbeats to the batches of its Coordinator (R36).
-	isAtRest func(*T) bool
+	allowsHeartbeatBypass func(*T) bool
 
-	// isChangedBy reports whether a heartbeat would change the mechanism's state on a follower, so
+	// isChangedByHeartbeat reports whether a heartbeat would change the mechanism's state on a follower, so
 	// that the main loop must handle that heartbeat.
-	isChangedBy func(*T, *AppendEntriesRequest) bool
+	isChangedByHeartbeat func(*T, *AppendEntriesRequest) bool
 }
 
 // nodeMechanisms lists the parts of a node that have timed work or watch heartbeats in every role,
 // in the order in which their timed work runs.
 var nodeMechanisms = [...]mechanism[node]{
 	{
-		fields:   []string{"hard", "leader"},
-		isAtRest: func(n *node) bool { return n.leader != (serverRef{}) && n.writer.hardDurable() },
-		isChangedBy: func(n *node, req *AppendEntriesRequest) bool {
-			return req.Term != n.hard.term || n.sender(req.RPCHeader, req.Leader) != n.leader
+		fields:                []string{"hardState", "leader"},
+		allowsHeartbeatBypass: func(n *node) bool { return n.leader != (serverRef{}) && n.writer.isHardStateDurable() },
+		isChangedByHeartbeat: func(n *node, req *AppendEntriesRequest) bool {
+			return req.Term != n.hardState.term || n.sender(req.RPCHeader, req.Leader) != n.leader
 		},
 	},
 	{
-		fields: []string{"election", "leading"},
+		fields: []string{"election", "leadership"},
 		deadline: func(n *node) time.Time {
 			// The step of each role does this work, after all the rest.
-			if n.leading != nil {
-				return n.leading.deadline()
+			if n.leadership != nil {
+				return n.leadership.deadline()
 			}
 			return n.election.at
 		},
-		isChangedBy: func(n *node, req *AppendEntriesRequest) bool {
+		isChangedByHeartbeat: func(n *node, req *AppendEntriesRequest) bool {
 			return n.election.transferAnnounced != (req.Capabilities&YieldsLeadership != 0)
 		},
 	},
 	{
-		fields:      []string{"promised"},
-		isAtRest:    func(n *node) bool { return n.promised.released },
-		isChangedBy: func(_ *node, req *AppendEntriesRequest) bool { return req.Lease },
+		fields:                []string{"leasePromise"},
+		allowsHeartbeatBypass: func(n *node) bool { return n.leasePromise.released },
+		isChangedByHeartbeat:  func(_ *node, req *AppendEntriesRequest) bool { return req.Lease },
 	},
 	{
 		fields: []string{"versions"},
-		isChangedBy: func(n *node, req *AppendEntriesRequest) bool {
+		isChangedByHeartbeat: func(n *node, req *AppendEntriesRequest) bool {
 			return req.ProposedVersion != 0 || req.RequiredVersion > n.versions.required.Load()
 		},
 	},
 	{
-		fields:   []string{"forks"},
-		isAtRest: func(n *node) bool { return !n.forks.needsSnapshot() },
+		fields:                []string{"historyGuard"},
+		allowsHeartbeatBypass: func(n *node) bool { return !n.historyGuard.needsSnapshot() },
 	},
 	{
-		fields:   []string{"gauges", "self"},
+		fields:   []string{"gauges", "ownHealth"},
 		deadline: func(n *node) time.Time { return n.gauges.dueAt },
 		runDue:   (*node).checkPeriodically,
 	},
 	{
-		fields:   []string{"taking"},
-		deadline: func(n *node) time.Time { return n.taking.due },
+		fields:   []string{"snapshotSchedule"},
+		deadline: func(n *node) time.Time { return n.snapshotSchedule.checkAt },
 		runDue:   (*node).checkSnapshotDue,
 	},
 	{
-		fields:   []string{"election"},
-		deadline: func(n *node) time.Time { return n.election.failureDetector.deadline() },
-		runDue:   func(n *node) { n.election.failureDetector.check() },
-		isAtRest: func(n *node) bool { return n.election.failureDetector == nil },
+		fields:                []string{"election"},
+		deadline:              func(n *node) time.Time { return n.election.failureDetector.deadline() },
+		runDue:                func(n *node) { n.election.failureDetector.check() },
+		allowsHeartbeatBypass: func(n *node) bool { return n.election.failureDetector == nil },
 	},
 	{
 		fields:   []string{"writer", "storeOutage"},
@@ -90,19 +90,21 @@ var nodeMechanisms = [...]mechanism[node]{
 		runDue:   (*node).checkStore,
 	},
 	{
-		fields:   []string{"work"},
-		deadline: func(n *node) time.Time { return sooner(n.fsmDeadline(), sooner(n.work.retryAt, n.work.resumeAt)) },
+		fields: []string{"fsmWork"},
+		deadline: func(n *node) time.Time {
+			return earlierDeadline(n.fsmDeadline(), earlierDeadline(n.fsmWork.retryAt, n.fsmWork.resumeAt))
+		},
 		runDue: func(n *node) {
 			n.checkFSM()
 			n.retryRestore()
-			n.work.resumeApplying(n.now)
+			n.fsmWork.resumeApplying(n.now)
 		},
 	},
 	{
-		fields:   []string{"forwarding"},
-		deadline: func(n *node) time.Time { return n.forwarding.deadline() },
-		runDue:   func(n *node) { n.forwarding.check() },
-		isAtRest: func(n *node) bool { return n.forwarding.offer != unheard },
+		fields:                []string{"forwarding"},
+		deadline:              func(n *node) time.Time { return n.forwarding.deadline() },
+		runDue:                func(n *node) { n.forwarding.check() },
+		allowsHeartbeatBypass: func(n *node) bool { return n.forwarding.offer != unheard },
 	},
 	{
 		fields:   []string{"addressBook"},
@@ -154,9 +156,9 @@ var leaderMechanisms = [...]mechanism[leadership]{
 		},
 	},
 	{
-		fields:   []string{"reads", "readLease", "releaseRound"},
-		deadline: (*leadership).overlapDeadline,
-		isAtRest: func(l *leadership) bool { return !l.reads.underWay() && !l.asksPromises(l.conf()) },
+		fields:                []string{"reads", "readLease", "releaseRound"},
+		deadline:              (*leadership).overlapDeadline,
+		allowsHeartbeatBypass: func(l *leadership) bool { return !l.reads.isRoundPending() && !l.asksPromises(l.conf()) },
 	},
 	{
 		fields:   []string{"pace"},
@@ -175,7 +177,7 @@ var leaderMechanisms = [...]mechanism[leadership]{
 				l.endTransfer(errTransferTimeout)
 			}
 		},
-		isAtRest: func(l *leadership) bool { return l.transfer == nil },
+		allowsHeartbeatBypass: func(l *leadership) bool { return l.transfer == nil },
 	},
 	{
 		fields: []string{"changes", "joins", "soleVoterChange", "soleVoterWaitsUntil"},
@@ -184,14 +186,14 @@ var leaderMechanisms = [...]mechanism[leadership]{
 				at = l.soleVoterWaitsUntil
 			}
 			for _, c := range l.changes {
-				if at = sooner(at, c.deadline); l.now.Before(c.heldUntil) {
-					at = sooner(at, c.heldUntil)
+				if at = earlierDeadline(at, c.deadline); l.now.Before(c.heldUntil) {
+					at = earlierDeadline(at, c.heldUntil)
 				}
 			}
 			return at
 		},
-		runDue:   (*leadership).expireChanges,
-		isAtRest: func(l *leadership) bool { return len(l.changes)+len(l.joins.calls)+len(l.addressBook.found) == 0 },
+		runDue:                (*leadership).expireChanges,
+		allowsHeartbeatBypass: func(l *leadership) bool { return len(l.changes)+len(l.joins.calls)+len(l.addressBook.found) == 0 },
 	},
 	{
 		fields:   []string{"autoTransfer"},
@@ -200,30 +202,30 @@ var leaderMechanisms = [...]mechanism[leadership]{
 			l.checkDisk()
 			l.checkStranded()
 		},
-		isAtRest: func(l *leadership) bool { return !l.wantsToYield() && !l.wantsToBalance() },
+		allowsHeartbeatBypass: func(l *leadership) bool { return !l.wantsToYield() && !l.wantsToBalance() },
 	},
 	{
-		fields:   []string{"gate"},
-		deadline: func(l *leadership) time.Time { return l.gate.checkAt },
-		isAtRest: func(l *leadership) bool { return len(l.gate.calls) == 0 },
+		fields:                []string{"versionCalls"},
+		deadline:              func(l *leadership) time.Time { return l.versionCalls.checkAt },
+		allowsHeartbeatBypass: func(l *leadership) bool { return len(l.versionCalls.running) == 0 },
 	},
 	{
-		fields:   []string{"restore"},
-		isAtRest: func(l *leadership) bool { return l.restore == nil },
+		fields:                []string{"restore"},
+		allowsHeartbeatBypass: func(l *leadership) bool { return l.restore == nil },
 	},
 	{
-		fields:   []string{"comparisons"},
-		isAtRest: func(l *leadership) bool { return !l.comparisons.isDue(l) },
+		fields:                []string{"comparisons"},
+		allowsHeartbeatBypass: func(l *leadership) bool { return !l.comparisons.isDue(l) },
 	},
 	{
-		fields: []string{"peers", "agreement", "unlisted"},
+		fields: []string{"peers", "agreement", "unlistedVoters"},
 		deadline: func(l *leadership) (at time.Time) {
 			for _, p := range l.peers {
-				at = sooner(at, sooner(p.deadline(l.now), p.removal.until))
+				at = earlierDeadline(at, earlierDeadline(p.deadline(l.now), p.removal.until))
 			}
 			return at
 		},
-		isAtRest: func(l *leadership) bool { return !slices.ContainsFunc(l.peers, l.needsOwnHeartbeat) },
+		allowsHeartbeatBypass: func(l *leadership) bool { return !slices.ContainsFunc(l.peers, l.needsOwnHeartbeat) },
 	},
 }
 
@@ -254,18 +256,18 @@ func (l *leadership) handleLeaderDeadlines() {
 
 // isSettledFollower reports whether this node knows its leader, and a routine heartbeat would
 // require no action from it.
-func (n *node) isSettledFollower() bool { return areAtRest(nodeMechanisms[:], n) }
+func (n *node) isSettledFollower() bool { return allAllowHeartbeatBypass(nodeMechanisms[:], n) }
 
 // isIdle reports whether the leader has nothing to do but replicate and keep contact, so that the
 // heartbeats that a Coordinator sends for many Raft groups at once suffice.
-func (l *leadership) isIdle() bool { return areAtRest(leaderMechanisms[:], l) }
+func (l *leadership) isIdle() bool { return allAllowHeartbeatBypass(leaderMechanisms[:], l) }
 
 // isRoutineHeartbeat reports whether a heartbeat leaves the protocol state unchanged.
 // isRoutineHeartbeat asks each mechanism, a part of the node such as its election timer. The node's
 // role needs no check: a candidate knows no leader, and a leader rejects requests from itself.
 func (n *node) isRoutineHeartbeat(req *AppendEntriesRequest) bool {
 	for i := range nodeMechanisms {
-		if isNews := nodeMechanisms[i].isChangedBy; isNews != nil && isNews(n, req) {
+		if isChanged := nodeMechanisms[i].isChangedByHeartbeat; isChanged != nil && isChanged(n, req) {
 			return false
 		}
 	}
@@ -278,26 +280,26 @@ func (n *node) isRoutineHeartbeat(req *AppendEntriesRequest) bool {
 func firstDeadline[T any](table []mechanism[T], owner *T) (at time.Time) {
 	for i := range table {
 		if deadline := table[i].deadline; deadline != nil {
-			at = sooner(at, deadline(owner))
+			at = earlierDeadline(at, deadline(owner))
 		}
 	}
 	return at
 }
 
-// areAtRest reports whether every mechanism in a table lets heartbeats bypass the main loop. A
+// allAllowHeartbeatBypass reports whether every mechanism in a table lets heartbeats bypass the main loop. A
 // mechanism is a part of a node, such as a leadership transfer. It is at rest if a routine
 // heartbeat gives it nothing to do.
-func areAtRest[T any](table []mechanism[T], owner *T) bool {
+func allAllowHeartbeatBypass[T any](table []mechanism[T], owner *T) bool {
 	for i := range table {
-		if isAtRest := table[i].isAtRest; isAtRest != nil && !isAtRest(owner) {
+		if allows := table[i].allowsHeartbeatBypass; allows != nil && !allows(owner) {
 			return false
 		}
 	}
 	return true
 }
 
-// sooner returns the earlier of two deadlines. The zero time means no deadline.
-func sooner(a, b time.Time) time.Time {
+// earlierDeadline returns the earlier of two deadlines. The zero time means no deadline.
+func earlierDeadline(a, b time.Time) time.Time {
 	if a.IsZero() || !b.IsZero() && b.Before(a) {
 		return b
 	}

@@ -19,9 +19,9 @@ import (
 // start launches the goroutines of a node built by newNode, and registers its handlers with the
 // transport.
 func (n *node) start() {
-	n.spawn, n.out = n.workers.Go, dialer{n.shared}
+	n.spawn, n.outbound = n.workers.Go, dialer{n.shared}
 	n.deliver = func(e any) {
-		if n.report(e) {
+		if n.sendToMainLoop(e) {
 			return
 		}
 		// The main loop has exited and can't handle the event, so discard the event's snapshot sink
@@ -54,7 +54,7 @@ func (n *node) start() {
 	n.requests = n.trans.Consumer()
 	n.trans.SetHeartbeatHandler(n.handleHeartbeat)
 	if t, ok := n.trans.(WithConnectionLoss); ok {
-		t.SetConnectionLossHandler(func(from ServerID) { n.report(connectionsLostEvent{from}) })
+		t.SetConnectionLossHandler(func(from ServerID) { n.sendToMainLoop(connectionsLostEvent{from}) })
 	}
 	if n.forwarder != nil {
 		n.forwarder.SetForwardHandler(n.api.handleForward)
@@ -113,9 +113,9 @@ func newNode(conf *Config, fsm FSM, logs LogStore, stable StableStore, snaps Sna
 		window:      pipelineWindow(trans), sharesEntries: sharesEntries(trans),
 		preVoteUsers: preVoteUsers{},
 	}
-	n.snapshotLog.environment = &n.environment
-	n.note = &notes{
-		env: &n.environment, api: n.api, logger: logger, snapshotLogger: queuingLogger{logger, &n.snapshotLog},
+	n.snapshotLogQueue.environment = &n.environment
+	n.telemetry = &telemetry{
+		env: &n.environment, api: n.api, logger: logger, snapshotLogger: queuingLogger{logger, &n.snapshotLogQueue},
 		notifier: n.notifier, legacy: !own.NoLegacyTelemetry, votes: map[ServerID]*failurelog.Log{},
 	}
 	n.config.Store(&own)
@@ -142,20 +142,20 @@ func (n *node) begin(now time.Time) {
 	n.addressBook.begin()
 	n.comparisons.noteEnd(now)
 	n.drawElectionTimeout()
-	n.election.restart(now.Add(n.soleVoterDoubt.campaignDelay))
-	if n.promised.longest > 0 {
+	n.election.restart(now.Add(n.soleVoterEvidence.campaignDelay))
+	if n.leasePromise.longest > 0 {
 		// This node may have made a lease promise just before it crashed. Assume that it made the
 		// longest possible one.
-		n.promised.until = now.Add(n.promised.longest)
+		n.leasePromise.until = now.Add(n.leasePromise.longest)
 	}
 	// Check for a snapshot early if the log is already long. Otherwise a server that restarts more
 	// often than SnapshotInterval would never take a snapshot or compact its log.
 	interval := n.conf().SnapshotInterval
-	if n.space.checkDue(&n.log) && n.taking.mayRetryEarly() {
+	if n.diskSpace.checkSnapshotDue(&n.log) && n.snapshotSchedule.mayRetryEarly() {
 		interval /= 16
 	}
-	n.taking.due = now.Add(n.random(interval))
-	n.taking.replaceSoon(now)
+	n.snapshotSchedule.checkAt = now.Add(n.randomDuration(interval))
+	n.snapshotSchedule.replaceSoon(now)
 	n.compactLog()
 	n.gauges = gauges{environment: &n.environment, dueAt: now.Add(gaugeInterval)}
 }
@@ -192,7 +192,7 @@ func (n *node) load(fsm FSM) error {
 	if refusal != nil {
 		n.logger.Warn("using only the keys of hashicorp/raft in the StableStore until the next start", "error", refusal)
 	}
-	n.stable, n.self.refusedKeyErr = stable, refusal
+	n.stable, n.ownHealth.refusedKeyErr = stable, refusal
 	if err := n.versions.load(&n.environment); err != nil {
 		return err
 	}
@@ -200,8 +200,8 @@ func (n *node) load(fsm FSM) error {
 	if err != nil {
 		return err
 	}
-	n.hard = hard
-	n.promised.longest, err = loadPromise(n.stable)
+	n.hardState = hard
+	n.leasePromise.longest, err = loadPromise(n.stable)
 	if err != nil {
 		return err
 	}
@@ -231,10 +231,10 @@ func (n *node) load(fsm FSM) error {
 	}
 	n.cluster = clusterIdentity{environment: &n.environment, writer: &n.writer, draw: drawClusterID}
 	n.cluster.hasLostID = hard.term == 0 && n.log.last.index > 0
-	if err := n.cluster.load(n.hard.term, n.log.last); err != nil {
+	if err := n.cluster.load(n.hardState.term, n.log.last); err != nil {
 		return err
 	}
-	return n.inferFollowMark(hard.term)
+	return n.inferFollowedLeader(hard.term)
 }
 
 // commitTracker returns the LogStore's interface for persisting the commit index. If
@@ -271,25 +271,25 @@ func (n *node) loadHistory(fsm FSM, snaps *watchedSnapshots, tracker CommitTrack
 	}
 	recorded := slices.Clone(record.items)
 	record.dropItemsAfterRecovery(list, n.logs)
-	n.forks = forks{environment: &n.environment, node: n, log: &n.log, commitment: &n.commitment, work: &n.work, note: n.note, persistent: record.forks}
+	n.historyGuard = historyGuard{environment: &n.environment, node: n, log: &n.log, commitment: &n.commitment, fsmWork: &n.fsmWork, telemetry: n.telemetry, persistent: record.history}
 	logs := n.logs
-	list, refused, isVoid := record.inForce(list, n.hard.term)
+	list, refused, isVoid := record.inForce(list, n.hardState.term)
 	if err := record.checkRefused(list, logs); err != nil {
 		return err
 	}
 	n.unrestored = refused
-	n.fsm.unfinished.load(record, list)
-	n.taking.replaces = len(list) > 0 && n.fsm.unfinished.isFlagged(list[0])
-	n.taking.failsAtACost = len(list) > 0 && n.fsm.unfinished.hasFailed(list[0])
+	n.fsm.unfinishedSnapshots.load(record, list)
+	n.snapshotSchedule.replaces = len(list) > 0 && n.fsm.unfinishedSnapshots.isFlagged(list[0])
+	n.snapshotSchedule.failsAtACost = len(list) > 0 && n.fsm.unfinishedSnapshots.hasFailed(list[0])
 	if n.fsm.durable != nil || !n.conf().NoSnapshotRestoreOnStart {
-		if n.taking.failsAtACost { // a search needs a complete snapshot as the base, if there is one
-			n.taking.lastFailed = list[0].ID
+		if n.snapshotSchedule.failsAtACost { // a search needs a complete snapshot as the base, if there is one
+			n.snapshotSchedule.lastFailed = list[0].ID
 		}
-		list = n.fsm.unfinished.withoutNeedless(n.fsm.unfinished.withBase(list, record.base), logs)
+		list = n.fsm.unfinishedSnapshots.withoutRedundant(n.fsm.unfinishedSnapshots.withBaseIfNoneComplete(list, record.base), logs)
 	}
 	if isVoid {
 		logs, tracker = new(InmemStore), nil
-		n.forks.switchover = &switchover{forks: &n.forks, node: n, writer: &n.writer, stage: returning}
+		n.historyGuard.stateReplacement = &stateReplacement{historyGuard: &n.historyGuard, node: n, writer: &n.writer, stage: returning}
 	}
 	var meta *SnapshotMeta
 	if n.fsm.durable != nil {
@@ -308,25 +308,25 @@ func (n *node) loadHistory(fsm FSM, snaps *watchedSnapshots, tracker CommitTrack
 		n.log.reset(entryID{meta.Index, meta.Term})
 		n.base = meta.ID
 	}
-	if !slices.Equal(slices.Concat(n.unrestored, n.fsm.unfinished.items()), recorded) {
+	if !slices.Equal(slices.Concat(n.unrestored, n.fsm.unfinishedSnapshots.failureItems()), recorded) {
 		n.saveSnapshotRecord()
 	}
 	if err := n.loadLog(logs, base, historyFromSnapshots(n.snaps, list, record), tracker); err != nil {
 		return err
 	}
-	return n.loadFollowMark(meta, list, record)
+	return n.forgetLeaderIfRecovered(meta, list, record)
 }
 
 // restoreAtStart restores the FSM from a snapshot, and returns the metadata that SnapshotStore.Open
 // reported.
 func (s *shared) restoreAtStart(fsm FSM, snaps SnapshotStore, listed *SnapshotMeta, record snapshotRecord) (*SnapshotMeta, error) {
-	if s.fsm.unfinished.hasFailed(listed) {
+	if s.fsm.unfinishedSnapshots.hasFailed(listed) {
 		return nil, fmt.Errorf("failed to restore snapshot %v: %w; remove this server from the cluster and add it again empty, "+
 			"or, if no other server has the data, call RecoverCluster to accept the snapshot", listed.ID, errFailedPersist)
 	}
 	// A store may read the whole snapshot before Open returns.
 	withSnapshot(s.logger, listed).Info("opening snapshot to restore from it")
-	snaps = startingSnapshots{snaps, &s.fsm.unfinished, record, listed}
+	snaps = startupSnapshotStore{snaps, &s.fsm.unfinishedSnapshots, record, listed}
 	return useSnapshot(snaps, listed.ID, func(meta *SnapshotMeta, rc io.ReadCloser) error {
 		logger := withSnapshot(s.logger, meta)
 		logger.Info("starting restore from snapshot")
@@ -360,7 +360,7 @@ func (n *node) chooseSnapshot(fsm FSM, snaps SnapshotStore, list []*SnapshotMeta
 		meta, err := n.restoreAtStart(fsm, snaps, listed, record)
 		if err == nil {
 			if lacked { // the caller stores the record, which has changed
-				n.forks.persistent.abandonedFrom = 0
+				n.historyGuard.persistent.abandonedFrom = 0
 			}
 			return meta, nil
 		}
@@ -379,8 +379,8 @@ func (n *node) chooseSnapshot(fsm FSM, snaps SnapshotStore, list []*SnapshotMeta
 		return nil, fmt.Errorf("%w: %w", errNoUsableSnapshot, refusal)
 	}
 	if stranding != nil {
-		n.work.setBroken(stranding)
-		n.work.setStranded(n.logger)
+		n.fsmWork.setBroken(stranding)
+		n.fsmWork.setStranded(n.logger)
 	}
 	return nil, nil
 }
@@ -388,7 +388,7 @@ func (n *node) chooseSnapshot(fsm FSM, snaps SnapshotStore, list []*SnapshotMeta
 // loadLog loads the log after the snapshot, with its configurations, and sets the initial commit
 // index.
 func (n *node) loadLog(logs LogStore, base configEntry, p provenHistory, tracker CommitTrackingLogStore) error {
-	snap := n.log.snap
+	snap := n.log.snapshotEnd
 	loaded, err := openLog(logs, snap, n.trans)
 	if err != nil {
 		return err
@@ -397,8 +397,8 @@ func (n *node) loadLog(logs LogStore, base configEntry, p provenHistory, tracker
 		return err
 	}
 	n.log = loaded.raftLog
-	n.space = newSpaceWatch(&n.environment, &n.log)
-	n.space.loadSizes(&n.log, logs, n.base)
+	n.diskSpace = newSpaceWatch(&n.environment, &n.log)
+	n.diskSpace.loadSizes(&n.log, logs, n.base)
 	n.configs = newConfigurations(base)
 	for _, c := range loaded.configs {
 		n.configs.append(c)
@@ -407,11 +407,11 @@ func (n *node) loadLog(logs LogStore, base configEntry, p provenHistory, tracker
 		n.logger.Warn("the log store holds entries that do not belong to the snapshot; they will be deleted", "snapshot", snap.String())
 		n.writer.resetTo(snap)
 	}
-	if n.log.last.term > n.hard.term {
+	if n.log.last.term > n.hardState.term {
 		// The stored term is behind the log only if an older version crashed between two writes.
-		n.setHard(hardState{term: n.log.last.term})
+		n.setHardState(hardState{term: n.log.last.term})
 	}
-	n.commitment.adoptSnapshot(snap.index)
+	n.commitment.raiseToSnapshot(snap.index)
 	var stored uint64
 	if tracker != nil {
 		if stored, err = tracker.GetCommitIndex(); err != nil {
@@ -419,9 +419,9 @@ func (n *node) loadLog(logs LogStore, base configEntry, p provenHistory, tracker
 		}
 	}
 	if n.conf().RestoreCommittedLogs {
-		n.commitment.load(min(stored, n.log.last.index))
+		n.commitment.raiseAtStart(min(stored, n.log.last.index))
 	}
-	n.forks.load(loaded.joined, stored)
+	n.historyGuard.load(loaded.joined, stored)
 	return n.beginApplying()
 }
 
@@ -462,11 +462,11 @@ func historyFromSnapshots(snaps SnapshotStore, listed []*SnapshotMeta, record sn
 // If the StableStore is empty (term 0), the server's real term is unknown, so checkTerm accepts any
 // snapshot.
 func (n *node) checkTerm(meta *SnapshotMeta) error {
-	if n.hard.term == 0 || meta.Term <= n.hard.term {
+	if n.hardState.term == 0 || meta.Term <= n.hardState.term {
 		return nil
 	}
 	return fmt.Errorf("the snapshot has term %d, but this server's current term is only %d: "+
-		"the snapshot has damaged metadata, or belongs to another server", meta.Term, n.hard.term)
+		"the snapshot has damaged metadata, or belongs to another server", meta.Term, n.hardState.term)
 }
 
 // remedy is appended to every error about lost data. It tells the operator how to repair the
@@ -499,7 +499,7 @@ func (p provenHistory) adviceOnLoss(log *loadedLog) string {
 // services deliberately keep those stores in memory.
 func (n *node) checkLosses(p provenHistory, log *loadedLog) error {
 	switch {
-	case n.hard.term == 0 && log.last.index > 0:
+	case n.hardState.term == 0 && log.last.index > 0:
 		n.logger.Error("the StableStore has forgotten this server's term and vote, and perhaps entries: there are snapshots or entries "+
 			"of an earlier life; unless the store is in memory on purpose, "+p.adviceOnLoss(log), "last-index", log.last.index, "last-term", log.last.term,
 			"hint", "the StableStore is empty although the log or the snapshot store is not, so this server could vote twice in one term")
@@ -507,7 +507,7 @@ func (n *node) checkLosses(p provenHistory, log *loadedLog) error {
 		n.logger.Error("the SnapshotStore has lost the snapshot that stood for this server's log; unless the store is in memory on purpose, "+p.adviceOnLoss(log),
 			"snapshot", p.base)
 	case p.newest == nil:
-	case !log.last.atLeast(entryID{p.newest.Index, min(p.newest.Term, n.hard.term)}):
+	case !log.last.atLeast(entryID{p.newest.Index, min(p.newest.Term, n.hardState.term)}):
 		return fmt.Errorf("snapshot %s %w: the log ends at %d; %s", p.newest.ID, errOnlyCopy, log.last.index, remedy)
 	case log.stored < p.newest.Index && p.newest.ID != p.base && n.conf().TrailingLogs > 0:
 		n.logger.Error("the LogStore has lost entries: it ends before the newest snapshot; unless the store is in memory on purpose, "+

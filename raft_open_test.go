@@ -73,7 +73,7 @@ func TestSnapshotAtStart(t *testing.T) {
 		r, err := newNode(conf, fsm, store, store, snaps, addrTransport{})
 		got := "failed"
 		if err == nil {
-			got = fmt.Sprintf("%d from %v", r.log.snap.index, fsm.from)
+			got = fmt.Sprintf("%d from %v", r.log.snapshotEnd.index, fsm.from)
 		}
 		if got != tt.want {
 			t.Errorf("%s: the start gave %s, want %s (%v)", tt.name, got, tt.want, err)
@@ -243,8 +243,8 @@ func TestLosses(t *testing.T) {
 		if refuses := tt.want == nowhere; refuses != (err != nil) {
 			t.Errorf("%s: the start had the unexpected result %v", tt.name, err)
 		}
-		if err == nil && (r.log.snap.index != tt.base || r.hard.term < r.log.last.term) {
-			t.Errorf("%s: in term %d with log %v on %v", tt.name, r.hard.term, r.log.last, r.log.snap)
+		if err == nil && (r.log.snapshotEnd.index != tt.base || r.hardState.term < r.log.last.term) {
+			t.Errorf("%s: in term %d with log %v on %v", tt.name, r.hardState.term, r.log.last, r.log.snapshotEnd)
 		}
 	}
 }

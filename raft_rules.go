@@ -82,7 +82,7 @@ func checkVouched(had, last, start, end uint64) error {
 // contradicts reports whether no valid log could hold both the given entry and the local entries up
 // to commit.
 func contradicts(log *raftLog, commit uint64, id entryID) bool {
-	at := min(max(id.index, log.floor.index), commit, log.last.index)
+	at := min(max(id.index, log.lastCompacted.index), commit, log.last.index)
 	term, _ := log.term(at)
 	return id.index <= at && id.term > term || id.index >= at && id.term < term
 }

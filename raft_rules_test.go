@@ -152,21 +152,21 @@ func parseQuestion(t *testing.T, s string) voteRequest {
 	t.Helper()
 	f := strings.Fields(s)
 	return voteRequest{
-		term:     parseUint(t, f[1]),
-		from:     parseCandidate(f[0]),
-		last:     parseID(t, f[2]),
-		transfer: len(f) > 3 && f[3] == "transfer",
+		term:       parseUint(t, f[1]),
+		from:       parseCandidate(f[0]),
+		last:       parseID(t, f[2]),
+		isTransfer: len(f) > 3 && f[3] == "transfer",
 	}
 }
 
 func TestVote(t *testing.T) {
 	// The voter is in term 5, and its log ends with entry 8 of term 4. Servers a, b and c are
 	// voters, n is a non-voter, and x is not in the configuration.
-	base := voter{hard: hardState{term: 5}, last: entryID{8, 4}, config: Configuration{[]Server{
+	base := voterState{hardState: hardState{term: 5}, last: entryID{8, 4}, config: Configuration{[]Server{
 		{Voter, "a", "addr-a"}, {Voter, "b", "addr-b"}, {Voter, "c", "addr-c"}, {Nonvoter, "n", "addr-n"},
 	}}}
-	votedFor := func(s string) voter { v := base; v.hard.vote = parseCandidate(s); return v }
-	leader := func(s string) voter { v := base; v.leader = parseCandidate(s); return v }
+	votedFor := func(s string) voterState { v := base; v.hardState.vote = parseCandidate(s); return v }
+	leader := func(s string) voterState { v := base; v.leader = parseCandidate(s); return v }
 	promising := leader("b")
 	promising.hasLeasePromise = true
 	unconfigured := base
@@ -184,7 +184,7 @@ func TestVote(t *testing.T) {
 	)
 	for _, tt := range []struct {
 		name     string
-		voter    voter
+		voter    voterState
 		question string
 		vote     string
 		preVote  string
@@ -233,7 +233,7 @@ func TestVote(t *testing.T) {
 		{"promised", promising, "a 6 99@5", bound, bound},
 		{"promised, transfer", promising, "a 6 8@4 transfer", bound, bound},
 		{"promised, the leader asks", promising, "b 6 8@4", bound, bound},
-		{"promised before a restart", voter{hard: base.hard, last: base.last, hasLeasePromise: true}, "a 6 8@4", bound, bound},
+		{"promised before a restart", voterState{hardState: base.hardState, last: base.last, hasLeasePromise: true}, "a 6 8@4", bound, bound},
 		{"promised, older term", promising, "a 4 8@4", "stale term", "stale term"},
 		{"transfer with a shorter log", leader("b"), "a 6 7@4 transfer", longer + ", term adopted", longer},
 
@@ -254,10 +254,10 @@ func TestVote(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			q := parseQuestion(t, tt.question)
-			if got := tt.voter.vote(q).String(); got != tt.vote {
+			if got := tt.voter.decideVote(q).String(); got != tt.vote {
 				t.Errorf("vote: %s, want %s", got, tt.vote)
 			}
-			if got := tt.voter.preVote(q).String(); got != tt.preVote {
+			if got := tt.voter.decidePreVote(q).String(); got != tt.preVote {
 				t.Errorf("pre-vote: %s, want %s", got, tt.preVote)
 			}
 		})
@@ -358,7 +358,7 @@ func TestPlanAppendProperty(t *testing.T) {
 		to := from + rng.IntN(len(leader)-from+1)
 
 		log := logOf(entriesOf(ours))
-		log.snap = entryID{commit, termAt(ours, commit)}
+		log.snapshotEnd = entryID{commit, termAt(ours, commit)}
 		log.compact(floor)
 		req := appendRequest(entriesOf(leader[:to]), from, rng.Uint64N(12))
 		plan := planAppend(log, commit, req)
@@ -476,7 +476,7 @@ func logWithTerms(t *testing.T, s string) *raftLog {
 	if compacted {
 		floor := uint64(len(strings.Fields(below)))
 		term, _ := log.term(floor)
-		log.snap = entryID{floor, term}
+		log.snapshotEnd = entryID{floor, term}
 		log.compact(floor)
 	}
 	return log
@@ -567,9 +567,9 @@ func TestPlanAppendIgnoresTermOfIndexZero(t *testing.T) {
 // A candidate without an address gets no vote, because a stored vote identifies the candidate by
 // its address.
 func TestVoteForNobody(t *testing.T) {
-	v := voter{hard: hardState{term: 5}, last: entryID{8, 4}, config: Configuration{[]Server{{Voter, "a", "addr-a"}}}}
+	v := voterState{hardState: hardState{term: 5}, last: entryID{8, 4}, config: Configuration{[]Server{{Voter, "a", "addr-a"}}}}
 	for _, from := range []serverRef{{}, {id: "a"}} {
-		if b := v.vote(voteRequest{term: 6, from: from, last: entryID{9, 4}}); b.granted || b.adoptsTerm {
+		if b := v.decideVote(voteRequest{term: 6, from: from, last: entryID{9, 4}}); b.granted || b.adoptsTerm {
 			t.Errorf("the candidate %+v got %v, want a refusal", from, b)
 		}
 	}
@@ -691,7 +691,7 @@ func TestTermOfAnAnswer(t *testing.T) {
 	s.do([]string{"cluster", "3"})
 	r := s.node("n1").raft
 	if r.adoptTerm(math.MaxUint64) || !r.adoptTerm(maxAnswered) || !r.adoptTerm(maxAnswered+termJump) {
-		t.Errorf("the node adopted or rejected the wrong term, and is in term %d", r.hard.term)
+		t.Errorf("the node adopted or rejected the wrong term, and is in term %d", r.hardState.term)
 	}
 }
 
@@ -734,18 +734,18 @@ func (b voteDecision) String() string {
 	return s
 }
 
-// The voter's log ends in term 4. A recovery raises the term by recoveryJump, and leaves the
+// The voter's log ends in term 4. A recovery raises the term by recoveryTermJump, and leaves the
 // cluster ID only offered.
 func TestVoteForARecoveredServer(t *testing.T) {
 	own, other := clusterid.New(2), clusterid.New(4)
 	three := []Server{{Voter, "a", "addr-a"}, {Voter, "b", "addr-b"}, {Voter, "c", "addr-c"}}
-	running := voter{hard: hardState{term: 4}, last: entryID{8, 4}, config: Configuration{three}, cluster: own, isClusterRunning: true}
+	running := voterState{hardState: hardState{term: 4}, last: entryID{8, 4}, config: Configuration{three}, cluster: own, isClusterRunning: true}
 	leaderless, unbound := running, running
 	leaderless.isClusterRunning, unbound.cluster = false, 0
-	const recovered, ledAlone = 4 + 2*recoveryJump, 4 + recoveryJump
+	const recovered, ledAlone = 4 + 2*recoveryTermJump, 4 + recoveryTermJump
 	for _, tt := range []struct {
 		name           string
-		voter          voter
+		voter          voterState
 		tag            clusterid.Tag
 		term, lastTerm uint64
 		isGranted      bool
@@ -760,7 +760,7 @@ func TestVoteForARecoveredServer(t *testing.T) {
 		{"a voter that was recovered too", unbound, other.Offer(), recovered, ledAlone, true},
 	} {
 		q := voteRequest{term: tt.term, from: serverRef{"a", "addr-a"}, last: entryID{9, tt.lastTerm}, cluster: tt.tag}
-		if b, pre := tt.voter.vote(q), tt.voter.preVote(q); b.granted != tt.isGranted || b.adoptsTerm != tt.isGranted || pre.granted != tt.isGranted {
+		if b, pre := tt.voter.decideVote(q), tt.voter.decidePreVote(q); b.granted != tt.isGranted || b.adoptsTerm != tt.isGranted || pre.granted != tt.isGranted {
 			t.Errorf("%s: the vote is %v, and the pre-vote %v", tt.name, b, pre)
 		}
 	}

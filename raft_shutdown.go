@@ -20,8 +20,8 @@ func (n *node) stopWith(err error) {
 		return
 	}
 	n.failure = err
-	n.note.stopped(err)
-	n.become(Shutdown, n.hard.term, fmt.Sprintf("%s has stopped: %v", n.localID, err))
+	n.telemetry.stopped(err)
+	n.become(Shutdown, n.hardState.term, fmt.Sprintf("%s has stopped: %v", n.localID, err))
 }
 
 // end runs after the main loop has exited. It stops the workers and completes all pending futures
@@ -30,7 +30,7 @@ func (n *node) end() {
 	n.publish()
 	n.group.unregister()
 	n.leaderWatch.End()
-	n.atEnd.write.wasRunning, n.atEnd.fsm.wasRunning, n.atEnd.snapshot.wasRunning = n.writer.inFlightBatch != nil, n.work.busy, n.taking.busy
+	n.atEnd.write.wasRunning, n.atEnd.fsm.wasRunning, n.atEnd.snapshot.wasRunning = n.writer.inFlightBatch != nil, n.fsmWork.busy, n.snapshotSchedule.isTaking
 	n.stop()
 	n.rememberCommit()
 	close(n.ended)
@@ -52,20 +52,20 @@ func (n *node) end() {
 	if n.handover != nil {
 		n.expireHandover(ErrRaftShutdown)
 	}
-	if n.work.restore != nil {
-		n.work.restore.done(ErrRaftShutdown)
+	if n.fsmWork.restore != nil {
+		n.fsmWork.restore.done(ErrRaftShutdown)
 	}
-	if s := n.forks.switchover; s != nil {
+	if s := n.historyGuard.stateReplacement; s != nil {
 		s.fail(ErrRaftShutdown)
 	}
-	for _, c := range append(n.taking.served, n.taking.waiting...) {
+	for _, c := range append(n.snapshotSchedule.served, n.snapshotSchedule.waiting...) {
 		c.future.respond(ErrRaftShutdown)
 	}
 	// Let the futures of stored snapshots succeed without waiting for the logger or compaction.
-	n.snapshotLog.end()
-	n.taking.compacted = math.MaxUint64
-	n.taking.complete(n.shared)
-	if in := n.receiving; in != nil && in.isStored {
+	n.snapshotLogQueue.end()
+	n.snapshotSchedule.compacted = math.MaxUint64
+	n.snapshotSchedule.complete(n.shared)
+	if in := n.incomingSnapshot; in != nil && in.isStored {
 		n.answerInstall(in, ErrRaftShutdown)
 	} else if in != nil {
 		// No response here: deliver first discards the partial snapshot, and then responds to the
@@ -73,7 +73,7 @@ func (n *node) end() {
 		in.cancel()
 	}
 	n.spawn(n.partialSnapshot.Drop)
-	n.gauges.end()
+	n.gauges.emitFinal()
 	n.fsm.digests.Close()
 	n.fsm.waiters.close(ErrRaftShutdown)
 	time.AfterFunc(shutdownTimeout/2, n.fsm.abandon)
@@ -167,7 +167,7 @@ func (c *lastCall) hangs() bool { return c.wasRunning && !c.hasReturned.Load() }
 func (s *shared) noteReturn(e any) {
 	switch e := e.(type) {
 	case *batch:
-		s.published.showLastWrite(e)
+		s.published.publishLastWrite(e)
 		s.atEnd.write.hasReturned.Store(true)
 	case fsmDoneEvent, fsmSnapshotEvent:
 		s.atEnd.fsm.hasReturned.Store(true)
@@ -199,18 +199,18 @@ func (s *shared) hanging() error {
 // saves the commit index only with the next append. Without this record, a leader could overwrite
 // the last acknowledged writes after a restart.
 func (n *node) rememberCommit() {
-	w, last := &n.writer, n.forks.lastCommitted()
+	w, last := &n.writer, n.historyGuard.lastCommitted()
 	isHealthy := n.failure == nil && n.storeOutage == nil
 	isAllWritten := isHealthy && w.inFlightBatch == nil && w.pending.empty()
 	// An entry of a history that may yet be replaced must not be recorded as committed (R39).
-	isSettled := isAllWritten && !n.hidesState() && n.forks.switchover == nil && n.forks.firstUnproven == 0
-	isNews := last.index > max(n.commitment.storedAtStart, n.log.snap.index)
+	isSettled := isAllWritten && !n.hidesState() && n.historyGuard.stateReplacement == nil && n.historyGuard.firstUnproven == 0
+	isNews := last.index > max(n.commitment.storedAtStart, n.log.snapshotEnd.index)
 	if w.tracker == nil || !isSettled || !isNews {
 		return
 	}
 	n.spawn(func() {
 		if record, err := loadSnapshotRecord(n.stable); err == nil {
-			record.forks.confirmed = last
+			record.history.confirmed = last
 			_ = record.save(n.stable) // best effort: the LogStore's older commit index stays valid
 		}
 	})

@@ -79,9 +79,9 @@ func (s *shared) post(e any) {
 	}
 }
 
-// report passes an event to the main loop, and waits until a step has taken it. It returns false if
+// sendToMainLoop passes an event to the main loop, and waits until a step has taken it. It returns false if
 // the node has ended.
-func (s *shared) report(e any) (taken bool) {
+func (s *shared) sendToMainLoop(e any) (taken bool) {
 	if s.events.Hand(e, nil) == mailbox.Taken {
 		return true
 	}
@@ -204,12 +204,12 @@ func (n *node) stepNow(e any) {
 // prepareWait tells the queues and the timer when the node needs its next step.
 func (n *node) prepareWait() {
 	enough := 1
-	if n.leading != nil {
-		enough = n.leading.enoughProposals()
+	if n.leadership != nil {
+		enough = n.leadership.enoughProposals()
 	}
 	n.proposals.wakeAt(enough)
 	// New reads wait for the next round.
-	n.readers.gather(n.leading != nil && n.leading.reads.underWay() && !n.leading.mayOverlap())
+	n.readers.gather(n.leadership != nil && n.leadership.reads.isRoundPending() && !n.leadership.mayOverlap())
 	n.armTimer(n.now, n.nextDeadline())
 	n.busy.Wait()
 }

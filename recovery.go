@@ -150,7 +150,7 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 		return err
 	}
 	// A store that rejects the key has no such record.
-	if record, _ := loadSnapshotRecord(stable); record.forks.abandonedFrom > 0 && conf.NoSnapshotRestoreOnStart {
+	if record, _ := loadSnapshotRecord(stable); record.history.abandonedFrom > 0 && conf.NoSnapshotRestoreOnStart {
 		return errAbandonedState
 	}
 	own := *conf // copied, because Config.logger may set LogOutput
@@ -179,7 +179,7 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 		return err
 	}
 	if record, err := loadSnapshotRecord(stable); err == nil {
-		record.base, record.forks = snapshot, forkRecord{}
+		record.base, record.history = snapshot, historyRecord{}
 		// Best effort: if this fails, the next start merely logs that entries were lost.
 		_ = record.save(stable)
 	}
@@ -194,9 +194,9 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	return deleteLog(logs)
 }
 
-// recoveryJump is the minimum amount by which a recovery raises the term. It is more than the lost
+// recoveryTermJump is the minimum amount by which a recovery raises the term. It is more than the lost
 // servers' terms can have grown, but small enough that a new server accepts the jump (R28).
-const recoveryJump = termJump / 2
+const recoveryTermJump = termJump / 2
 
 // recoverInLog makes this server the only member of its cluster by appending a configuration entry.
 //
@@ -213,7 +213,7 @@ func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps Snapsho
 	if err != nil {
 		return err
 	}
-	isCurrent, err := endsWith(logs, entryID{plan.LastIndex, plan.LastTerm})
+	isCurrent, err := logStoreEndsWith(logs, entryID{plan.LastIndex, plan.LastTerm})
 	if err != nil {
 		return err
 	}
@@ -232,7 +232,7 @@ func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps Snapsho
 	if err != nil {
 		return err
 	}
-	entry.Index, entry.Term = plan.LastIndex+1, max(plan.CurrentTerm, plan.LastTerm)+recoveryJump+rand.Uint64N(recoveryJump)
+	entry.Index, entry.Term = plan.LastIndex+1, max(plan.CurrentTerm, plan.LastTerm)+recoveryTermJump+rand.Uint64N(recoveryTermJump)
 	values, err := renewedClusterID(stable, plan, idOf(&entry))
 	if err != nil {
 		return err
@@ -251,8 +251,8 @@ func recoverInLog(conf *Config, logs LogStore, stable StableStore, snaps Snapsho
 	if err := logs.StoreLog(&entry); err != nil {
 		return fmt.Errorf("failed to append configuration entry to log: %w", err)
 	}
-	if settled := record.forks.settled(plan.SnapshotIndex); settled != record.forks {
-		record.forks = settled
+	if settled := record.history.settled(plan.SnapshotIndex); settled != record.history {
+		record.history = settled
 		if err := record.save(stable); err != nil {
 			return err
 		}
@@ -283,9 +283,9 @@ func unbindCluster(stable StableStore) error {
 	return setAll(stable, []StableValue{{Key: stablekeys.Cluster, Bytes: clusterid.Record{Tag: r.Tag.ID().Offer()}.Encode()}})
 }
 
-// endsWith reports whether id is the last entry in the LogStore. The result is false if only a
+// logStoreEndsWith reports whether id is the last entry in the LogStore. The result is false if only a
 // snapshot contains that entry. An empty store ends with the zero ID.
-func endsWith(logs LogStore, id entryID) (bool, error) {
+func logStoreEndsWith(logs LogStore, id entryID) (bool, error) {
 	last, err := logs.LastIndex()
 	if err != nil || last != id.index {
 		return false, err
@@ -434,7 +434,7 @@ func writeRecovered(fsm FSM, stable StableStore, snaps SnapshotStore, trans Tran
 	unfinished := &unfinishedSnapshots{store: snaps, failed: record.items.without(func(item recordItem) bool { return !item.isAboutPersist() })}
 	var before storeSurvey
 	if !isBuiltinStore(snaps) {
-		before = unfinished.survey(record.base, last, nil)
+		before = unfinished.surveyStore(record.base, last, nil)
 	}
 	state, err := fsm.Snapshot()
 	if err := checkReturned(state, err, "FSM.Snapshot"); err != nil {
@@ -448,7 +448,7 @@ func writeRecovered(fsm FSM, stable StableStore, snaps SnapshotStore, trans Tran
 	}
 	assess := func() {
 		release()
-		failedAttempt{unfinished, before, last, sink}.checkStoreKept(func() { unfinished.save(stable) }, nil)
+		failedPersist{unfinished, before, last, sink}.checkStoreKept(func() { unfinished.save(stable) }, nil)
 		unfinished.save(stable)
 	}
 	if err := persistTo(sink, state, assess); err != nil {
@@ -497,9 +497,9 @@ func deleteLog(logs LogStore) error {
 
 const (
 	// recoverySpread is the range from which a recovery with an FSM draws its term. It is well
-	// below recoveryJump, so that the distance between two draws is never taken for a later
+	// below recoveryTermJump, so that the distance between two draws is never taken for a later
 	// recovery (R39).
-	recoverySpread = recoveryJump / 4
+	recoverySpread = recoveryTermJump / 4
 
 	// electionSpread is the range from which a candidate draws its term after a leap.
 	electionSpread = 1 << 16
@@ -511,14 +511,14 @@ const (
 // drawRecoveryTerm returns the term for a recovery with an FSM of a server that has seen the given
 // term.
 func drawRecoveryTerm(known uint64) uint64 {
-	return known + recoveryJump + rand.Uint64N(recoverySpread)
+	return known + recoveryTermJump + rand.Uint64N(recoverySpread)
 }
 
 // areDrawnApart reports whether two terms look like separate draws for the recovery of one cluster.
 // The upper limit also bounds how far a candidate that keeps failing can raise its term by rule 3.
 func areDrawnApart(a, b uint64) bool {
 	distance := max(a, b) - min(a, b)
-	return min(a, b) >= recoveryJump && distance >= minLeap && distance < recoverySpread*3/2
+	return min(a, b) >= recoveryTermJump && distance >= minLeap && distance < recoverySpread*3/2
 }
 
 var errRecoveredApart = errors.New("this server " + otherCluster + ": it and the sender were recovered separately, and it has taken writes since. " +
@@ -546,8 +546,8 @@ func (n *node) checkRecoveredApart(cmd any) error {
 	switch {
 	case !n.isRecoveredApart(term) || n.mustNotLeadAlone() || !n.isAloneIn(n.loneLeader().configsBefore(n.senderOf(cmd))):
 		return nil
-	case isPreVote && !n.log.hasCommands && !n.hasDurableChanges() && term >= n.log.snap.term+recoveryJump:
-		return errApartUntilAdded(n.tag().Bound())
+	case isPreVote && !n.log.hasCommands && !n.hasDurableChanges() && term >= n.log.snapshotEnd.term+recoveryTermJump:
+		return errApartUntilAdded(n.clusterTag().Bound())
 	default:
 		return errRecoveredApart
 	}
@@ -557,23 +557,23 @@ func (n *node) checkRecoveredApart(cmd any) error {
 // after a recovery a later one (item 3 at the head of this section).
 func (n *node) nextTerm() uint64 {
 	switch {
-	case areDrawnApart(n.log.last.term, n.hard.term):
-		return n.hard.term + 1 + n.rng.Uint64N(electionSpread)
+	case areDrawnApart(n.log.last.term, n.hardState.term):
+		return n.hardState.term + 1 + n.rng.Uint64N(electionSpread)
 	case n.hasTermOfOthersRecovery():
 		// A drawn term would be mistaken for a second recovery, to which the first may yield its
 		// state. The skip covers only three more elections of the recovered server.
-		return n.hard.term + minLeap/4
+		return n.hardState.term + minLeap/4
 	default:
-		return n.hard.term + 1
+		return n.hardState.term + 1
 	}
 }
 
 // hasTermOfOthersRecovery reports whether this server was not recovered, and has taken its term
 // from one that was, and not from an election. The upper limit is that of areDrawnApart.
 func (n *node) hasTermOfOthersRecovery() bool {
-	isRecovered := n.log.last == n.log.snap && n.configs.latest().isFromBootstrapOrRecovery()
-	return !isRecovered && n.hard.vote == serverRef{} && n.forks.isRecoveredSince(n.log.last) &&
-		n.hard.term-n.log.last.term < recoveryJump+recoverySpread*3/2
+	isRecovered := n.log.last == n.log.snapshotEnd && n.configs.latest().isFromBootstrapOrRecovery()
+	return !isRecovered && n.hardState.vote == serverRef{} && n.historyGuard.isRecoveredSince(n.log.last) &&
+		n.hardState.term-n.log.last.term < recoveryTermJump+recoverySpread*3/2
 }
 
 // --- Configuration files

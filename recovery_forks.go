@@ -16,18 +16,18 @@ import (
 //
 // R39: A server shows only committed state, and gives up only state that is not committed.
 //
-//  1. A base snapshot whose last entry was never in this server's log is tentative. It may come
+//  1. A base snapshot whose last entry was never in this server's log is unconfirmed. It may come
 //     from a Restore or a recovery that no majority has, and counts in elections like an
 //     uncommitted entry.
 //  2. A leader's commit index confirms the base if it exceeds the base's index, or equals it and no
-//     entry follows the base. A leader with a tentative base announces the commit index 0.
+//     entry follows the base. A leader with an unconfirmed base announces the commit index 0.
 //  3. Until the base is confirmed, no read completes, and no snapshot is taken.
-//  4. A tentative base gives way to the snapshot of a leader that contradicts it. Committed entries
+//  4. An unconfirmed base gives way to the snapshot of a leader that contradicts it. Committed entries
 //     give way only by an operator's choice: either none of them is a command (R24), or the
 //     leader's term shows that RecoverCluster has run since.
 //  5. If the leader's snapshot is older than the base, installing it would drop entries that this
 //     server has acknowledged. So the server first copies the leader's log, and votes with its base
-//     until that log has an entry of a later term. See switchover.
+//     until that log has an entry of a later term. See stateReplacement.
 //  6. Any other contradiction is a dispute. The server keeps its log, snapshots and FSM, takes no
 //     entries and serves no reads, also after a restart. It still votes, since a vote overwrites
 //     nothing. The dispute ends when a leader proves that its log has the disputed entry. The
@@ -43,20 +43,20 @@ import (
 // entry above the base is committed therefore has the base. Conversely, a leader without the base
 // proves that the base was never committed.
 
-// forks tracks, in the main loop, whether a server's state is tentative or disputed (R39).
-type forks struct {
+// historyGuard tracks, in the main loop, whether a server's state is unconfirmed or disputed (R39).
+type historyGuard struct {
 	*environment
-	node       forkOwner
+	node       historyGuardOwner
 	log        *raftLog
 	commitment *commitment
-	work       *fsmWork
-	note       *notes
+	fsmWork    *fsmWork
+	telemetry  *telemetry
 
-	persistent forkRecord // the facts that the StableStore keeps across restarts
+	persistent historyRecord // the facts that the StableStore keeps across restarts
 
-	// isTentative is true if no leader has confirmed the log's base snapshot; the commit index is
+	// isSnapshotUnconfirmed is true if no leader has confirmed the log's base snapshot; the commit index is
 	// then the base's index.
-	isTentative bool
+	isSnapshotUnconfirmed bool
 
 	hasRestored      bool   // the FSM has restored a snapshot since the start
 	lastIndexAtStart uint64 // the log's last index at the start
@@ -73,75 +73,75 @@ type forks struct {
 	// there is none.
 	firstUnproven uint64
 
-	dispute    *disputeError
-	switchover *switchover
+	dispute          *disputeError
+	stateReplacement *stateReplacement
 }
 
-// forkOwner is the part of a node that forks needs besides the log, the commit index and the FSM's
+// historyGuardOwner is the part of a node that the historyGuard needs besides the log, the commit index and the FSM's
 // work.
-type forkOwner interface {
+type historyGuardOwner interface {
 	currentTerm() uint64
 	saveSnapshotRecord()
 }
 
-func (n *node) currentTerm() uint64 { return n.hard.term }
+func (n *node) currentTerm() uint64 { return n.hardState.term }
 
-// forkRecord are the facts about a forked history that must survive a restart (R39). The
+// historyRecord are the facts about a forked history that must survive a restart (R39). The
 // StableStore holds them in the same record as the list of snapshots that the FSM has not restored
 // yet.
-type forkRecord struct {
+type historyRecord struct {
 	// confirmed is an entry known to be committed even if the LogStore's commit index is lower: the
 	// base's last entry, or the last one committed at shutdown.
 	confirmed entryID
 
 	disputed entryID // the last committed entry, if a leader contradicts it
 
-	// During a switchover, switchoverFrom is the last entry of the old base snapshot, and
-	// switchoverTo is that of the leader's older snapshot. While voidIn is not 0, the stored log is
+	// During a state replacement, replacedSnapshot is the last entry of the old base snapshot, and
+	// replacingSnapshot is that of the leader's older snapshot. While voidIn is not 0, the stored log is
 	// an unfinished copy of the log of the leader of term voidIn.
-	switchoverFrom, switchoverTo entryID
-	voidIn                       uint64
+	replacedSnapshot, replacingSnapshot entryID
+	voidIn                              uint64
 
 	// abandonedFrom is the first deleted entry that the FSM may have applied, or 0 (rule 8). The
 	// next restore clears it.
 	abandonedFrom uint64
 
-	// followMark records that this server has followed a leader while it was its own only voter
+	// followedLeader records that this server has followed a leader while it was its own only voter
 	// (R43).
-	followMark followMark
+	followedLeader followedLeader
 }
 
-// settled returns the forkRecord to store after a recovery from the snapshot at index base. A
+// settled returns the historyRecord to store after a recovery from the snapshot at index base. A
 // recovery ends any dispute with a leader, and any unfinished switch to a leader's snapshot.
-func (m forkRecord) settled(base uint64) forkRecord {
+func (m historyRecord) settled(base uint64) historyRecord {
 	m.disputed = entryID{}
-	if m.voidIn != 0 || m.switchoverTo.index != base {
-		m.switchoverFrom, m.switchoverTo, m.voidIn = entryID{}, entryID{}, 0
+	if m.voidIn != 0 || m.replacingSnapshot.index != base {
+		m.replacedSnapshot, m.replacingSnapshot, m.voidIn = entryID{}, entryID{}, 0
 	}
 	return m
 }
 
-func (f *forks) setPersistent(m forkRecord) {
+func (f *historyGuard) setPersistent(m historyRecord) {
 	if m != f.persistent {
 		f.persistent = m
 		f.node.saveSnapshotRecord()
 	}
 }
 
-// load determines at startup whether the log's base snapshot is unconfirmed (tentative) or
+// load determines at startup whether the log's base snapshot is unconfirmed (unconfirmed) or
 // contradicted by a leader (disputed). isJoined is true if the LogStore has the snapshot's last
 // entry. stored is the LogStore's commit index.
-func (f *forks) load(isJoined bool, stored uint64) {
-	base := f.log.snap
+func (f *historyGuard) load(isJoined bool, stored uint64) {
+	base := f.log.snapshotEnd
 	f.lastIndexAtStart = f.log.last.index
 	if f.log.contains(f.persistent.confirmed) {
 		stored = max(stored, f.persistent.confirmed.index)
 	}
-	f.commitment.protect(min(stored, f.log.last.index))
-	f.isTentative = !isJoined && f.persistent.confirmed != base && max(f.commitment.storedAtStart, f.fsm.last.index) <= base.index
+	f.commitment.protectStoredCommit(min(stored, f.log.last.index))
+	f.isSnapshotUnconfirmed = !isJoined && f.persistent.confirmed != base && max(f.commitment.storedAtStart, f.fsm.last.index) <= base.index
 	if d := f.persistent.disputed; d.index > 0 && f.log.contains(d) {
-		f.commitment.holdInDispute(d.index)
-		f.isTentative, f.dispute = false, &disputeError{d}
+		f.commitment.raiseInDispute(d.index)
+		f.isSnapshotUnconfirmed, f.dispute = false, &disputeError{d}
 	}
 	if !f.keepsUnknownState() {
 		f.recordAbandoned(0)
@@ -150,11 +150,11 @@ func (f *forks) load(isJoined bool, stored uint64) {
 }
 
 // storedCommit returns the commit index to tell the LogStore.
-func (f *forks) storedCommit() uint64 { return f.proven(f.knownCommit()) }
+func (f *historyGuard) storedCommit() uint64 { return f.proven(f.confirmedCommit()) }
 
-// knownCommit returns the commit index, or 0 while it is that of a tentative snapshot.
-func (f *forks) knownCommit() uint64 {
-	if f.isTentative {
+// confirmedCommit returns the commit index, or 0 while it is that of an unconfirmed snapshot.
+func (f *historyGuard) confirmedCommit() uint64 {
+	if f.isSnapshotUnconfirmed {
 		return 0
 	}
 	return f.commitment.commit
@@ -162,32 +162,32 @@ func (f *forks) knownCommit() uint64 {
 
 // hidesState reports whether the FSM may hold a state that no read must see.
 func (n *node) hidesState() bool {
-	return n.forks.mayBeAbandoned() || n.userRestoring || n.work.restore != nil || n.work.isStateUnknown
+	return n.historyGuard.mayBeAbandoned() || n.isRestoringUserSnapshot || n.fsmWork.restore != nil || n.fsmWork.isStateUnknown
 }
 
 // mayBeAbandoned reports whether the FSM's state may belong to a history that the cluster gives up.
-func (f *forks) mayBeAbandoned() bool {
+func (f *historyGuard) mayBeAbandoned() bool {
 	if f.hasMissedRecovery() {
 		return true
 	}
-	return f.isTentative || f.replaceStateInTerm != 0 || f.dispute != nil || f.persistent.abandonedFrom > 0
+	return f.isSnapshotUnconfirmed || f.replaceStateInTerm != 0 || f.dispute != nil || f.persistent.abandonedFrom > 0
 }
 
 // hasMissedRecovery reports whether the FSM's state is from before a recovery, and no leader has
 // continued or replaced it yet (rule 7).
-func (f *forks) hasMissedRecovery() bool {
-	return f.isRecoveredSince(f.log.last) || f.work.lostEntries != nil && f.isRecoveredSince(f.work.lostEntries.held)
+func (f *historyGuard) hasMissedRecovery() bool {
+	return f.isRecoveredSince(f.log.last) || f.fsmWork.lostEntries != nil && f.isRecoveredSince(f.fsmWork.lostEntries.held)
 }
 
 var errAbandonedState = errors.New("this server's FSM may have applied entries that a recovery has given up, and needs a snapshot: " +
 	"if no leader sends one, keep a copy of this server's files, empty the FSM's state, and start once without NoSnapshotRestoreOnStart")
 
 // noteTruncation must be called before the given entry replaces the end of the log (rule 8).
-func (f *forks) noteTruncation(by entryID) {
+func (f *historyGuard) noteTruncation(by entryID) {
 	last := f.log.last
 	mayHaveApplied := f.keepsUnknownState() && !f.hasRestored && f.log.hasCommands && by.index <= f.lastIndexAtStart
 	// A later leader from before the recovery had all committed entries.
-	wasUncommitted := last.term < by.term && by.term < last.term+recoveryJump
+	wasUncommitted := last.term < by.term && by.term < last.term+recoveryTermJump
 	if mayHaveApplied && !wasUncommitted && f.isRecoveredSince(last) {
 		f.recordAbandoned(by.index)
 	}
@@ -195,11 +195,11 @@ func (f *forks) noteTruncation(by entryID) {
 
 // keepsUnknownState reports whether the FSM starts with a state of its own, and does not say which
 // entries that state has.
-func (f *forks) keepsUnknownState() bool {
+func (f *historyGuard) keepsUnknownState() bool {
 	return f.conf().NoSnapshotRestoreOnStart && f.fsm.durable == nil
 }
 
-func (f *forks) recordAbandoned(from uint64) {
+func (f *historyGuard) recordAbandoned(from uint64) {
 	m := f.persistent
 	m.abandonedFrom = from
 	f.setPersistent(m)
@@ -207,9 +207,9 @@ func (f *forks) recordAbandoned(from uint64) {
 
 // abandonStateIfDue keeps the FSM from applying entries, and asks the leader for a snapshot, once
 // an entry in place of the abandoned ones is committed.
-func (f *forks) abandonStateIfDue() {
-	if from := f.persistent.abandonedFrom; from > 0 && f.commitment.commit >= from && !f.work.isStateUnknown {
-		f.work.isStateUnknown, f.work.cause = true, errAbandonedState
+func (f *historyGuard) abandonStateIfDue() {
+	if from := f.persistent.abandonedFrom; from > 0 && f.commitment.commit >= from && !f.fsmWork.isStateUnknown {
+		f.fsmWork.isStateUnknown, f.fsmWork.unusableErr = true, errAbandonedState
 		f.logger.Warn("asking the leader for a snapshot", "error", errAbandonedState)
 	}
 }
@@ -219,49 +219,49 @@ var errUnmatched = errors.New("this server's log has not matched the leader's ye
 // checkReadIndex makes the leader's answer to a read a failure, so that the read is repeated, if
 // the read index would be met by entries of another history (rule 7). In the leader's history the
 // entry at a read index is of the leader's term. During a dispute the read just waits.
-func (f *forks) checkReadIndex(e forwardAnsweredEvent) forwardAnsweredEvent {
+func (f *historyGuard) checkReadIndex(e forwardAnsweredEvent) forwardAnsweredEvent {
 	index, isRead := e.readIndex()
 	if !isRead || f.dispute != nil {
 		return e
 	}
-	if f.log.last.term < e.call.req.Term && index <= max(f.commitment.protected(), f.applied()) {
+	if f.log.last.term < e.call.req.Term && index <= max(f.commitment.lastProtectedIndex(), f.appliedIndex()) {
 		e.err = errUnmatched
 	}
 	return e
 }
 
-// startOver forgets what was committed after the log's base, which is tentative again if it is a
+// startOver forgets what was committed after the log's base, which is unconfirmed again if it is a
 // snapshot.
-func (f *forks) startOver() {
-	f.replaceStateInTerm, f.firstUnproven, f.dispute, f.isTentative = 0, 0, nil, f.log.snap.index > 0
-	f.setPersistent(forkRecord{abandonedFrom: f.persistent.abandonedFrom, followMark: f.persistent.followMark})
+func (f *historyGuard) startOver() {
+	f.replaceStateInTerm, f.firstUnproven, f.dispute, f.isSnapshotUnconfirmed = 0, 0, nil, f.log.snapshotEnd.index > 0
+	f.setPersistent(historyRecord{abandonedFrom: f.persistent.abandonedFrom, followedLeader: f.persistent.followedLeader})
 }
 
 // awaitsReplacement reports whether this server is waiting to replace its state with a snapshot
 // from the current leader.
-func (f *forks) awaitsReplacement() bool {
+func (f *historyGuard) awaitsReplacement() bool {
 	return f.replaceStateInTerm != 0 && f.replaceStateInTerm == f.node.currentTerm()
 }
 
 // needsSnapshot reports whether only a snapshot from the leader can give this server's FSM a usable
 // state.
-func (f *forks) needsSnapshot() bool { return f.awaitsReplacement() || f.work.isStateUnknown }
+func (f *historyGuard) needsSnapshot() bool { return f.awaitsReplacement() || f.fsmWork.isStateUnknown }
 
-var errTentative = errors.New("this server's state comes from a snapshot that no leader has confirmed yet")
+var errUnconfirmedState = errors.New("this server's state comes from a snapshot that no leader has confirmed yet")
 
 // checkSnapshot returns an error if no snapshot of the FSM may be taken now. isBrief is true if a
 // snapshot will soon be possible, because a leader is about to confirm that the state is committed.
-func (f *forks) checkSnapshot(leader serverRef) (isBrief bool, err error) {
-	applied, _ := f.log.term(f.applied())
+func (f *historyGuard) checkSnapshot(leader serverRef) (isBrief bool, err error) {
+	applied, _ := f.log.term(f.appliedIndex())
 	switch {
-	case f.isTentative && !f.hasRestored:
+	case f.isSnapshotUnconfirmed && !f.hasRestored:
 		return false, ErrNothingNewToSnapshot
-	case f.isTentative, applied <= f.persistent.switchoverFrom.term && f.persistent.switchoverFrom.index > 0:
+	case f.isSnapshotUnconfirmed, applied <= f.persistent.replacedSnapshot.term && f.persistent.replacedSnapshot.index > 0:
 		// A store would rank the new snapshot as older than the replaced base snapshot.
-		return leader != (serverRef{}) && f.replaceStateInTerm == 0, errTentative
+		return leader != (serverRef{}) && f.replaceStateInTerm == 0, errUnconfirmedState
 	case f.persistent.abandonedFrom > 0:
 		return false, errAbandonedState
-	case f.persistent.followMark.term > 0 && f.log.last == f.persistent.followMark.base:
+	case f.persistent.followedLeader.term > 0 && f.log.last == f.persistent.followedLeader.knownSnapshot:
 		return false, ErrNothingNewToSnapshot // a second such snapshot would be mistaken for a recovery (R43)
 	default:
 		return false, nil
@@ -269,23 +269,23 @@ func (f *forks) checkSnapshot(leader serverRef) (isBrief bool, err error) {
 }
 
 // confirm records that the log's base snapshot is committed.
-func (f *forks) confirm() {
-	f.isTentative = false
-	f.recordConfirmed()
+func (f *historyGuard) confirm() {
+	f.isSnapshotUnconfirmed = false
+	f.recordSnapshotConfirmed()
 }
 
-// recordConfirmed stores the fact that the base snapshot is committed, for the next start. It does
-// nothing for a tentative snapshot.
-func (f *forks) recordConfirmed() {
-	if m := f.persistent; !f.isTentative {
-		m.confirmed = f.log.snap
+// recordSnapshotConfirmed stores the fact that the base snapshot is committed, for the next start. It does
+// nothing for an unconfirmed snapshot.
+func (f *historyGuard) recordSnapshotConfirmed() {
+	if m := f.persistent; !f.isSnapshotUnconfirmed {
+		m.confirmed = f.log.snapshotEnd
 		f.setPersistent(m)
 	}
 }
 
 // endDispute records that the leader, which may be this server, has every entry that is committed
 // here. That ends a dispute.
-func (f *forks) endDispute() {
+func (f *historyGuard) endDispute() {
 	f.replaceStateInTerm = 0
 	if m := f.persistent; f.dispute != nil {
 		f.logger.Info("following the leader again: its log has the committed entry that it seemed to lack", "entry", f.dispute.entry.String())
@@ -294,10 +294,10 @@ func (f *forks) endDispute() {
 	}
 }
 
-// noteCommit confirms a tentative base snapshot when the commit index rises: a committed later
+// confirmSnapshotOnCommit confirms an unconfirmed base snapshot when the commit index rises: a committed later
 // entry commits the snapshot too. A restore that has waited for this commit is now due (rule 8).
-func (f *forks) noteCommit(isLeader bool) {
-	if f.isTentative {
+func (f *historyGuard) confirmSnapshotOnCommit(isLeader bool) {
+	if f.isSnapshotUnconfirmed {
 		f.confirm()
 	}
 	f.abandonStateIfDue()
@@ -307,19 +307,19 @@ func (f *forks) noteCommit(isLeader bool) {
 	}
 }
 
-// isUnforked reports whether this server's history is neither tentative, disputed, unproven nor
+// isUnforked reports whether this server's history is neither unconfirmed, disputed, unproven nor
 // being replaced.
-func (f *forks) isUnforked() bool {
-	isInDoubt := f.isTentative || f.firstUnproven != 0 || f.dispute != nil || f.work.lostEntries != nil
-	isBeingReplaced := f.replaceStateInTerm != 0 || f.switchover != nil
+func (f *historyGuard) isUnforked() bool {
+	isInDoubt := f.isSnapshotUnconfirmed || f.firstUnproven != 0 || f.dispute != nil || f.fsmWork.lostEntries != nil
+	isBeingReplaced := f.replaceStateInTerm != 0 || f.stateReplacement != nil
 	return !isInDoubt && !isBeingReplaced
 }
 
 // revise decides how a follower handles an AppendEntries request that may concern a forked history.
 // plan is the paper's decision. If revise returns an error, that error is sent to the leader.
-func (f *forks) revise(plan appendPlan, req *AppendEntriesRequest, leader serverRef, mayHaveLeftovers bool) (appendPlan, error) {
-	commit := f.commitment.protected()
-	if lost := f.work.lostEntries; lost != nil && plan.consistency == fits && lost.held.isDeniedBy(plan.entries) && !f.isRecoveredSince(lost.held) {
+func (f *historyGuard) revise(plan appendPlan, req *AppendEntriesRequest, leader serverRef, mayHaveLeftovers bool) (appendPlan, error) {
+	commit := f.commitment.lastProtectedIndex()
+	if lost := f.fsmWork.lostEntries; lost != nil && plan.consistency == fits && lost.held.isDeniedBy(plan.entries) && !f.isRecoveredSince(lost.held) {
 		return plan, f.beginDispute(lost.held, leader)
 	}
 	if plan.consistency == fits {
@@ -332,15 +332,15 @@ func (f *forks) revise(plan appendPlan, req *AppendEntriesRequest, leader server
 	switch {
 	case plan.consistency == contradiction:
 		if !f.awaitsReplacement() && f.dispute == nil {
-			f.note.contradicted(leader, req, f.log.snap, commit)
+			f.telemetry.contradicted(leader, req, f.log.snapshotEnd, commit)
 		}
 		if last := f.lastCommitted(); !f.mayGiveUpState() {
-			f.commitment.holdInDispute(last.index)
+			f.commitment.raiseInDispute(last.index)
 			return plan, f.beginDispute(last, leader)
 		}
 		f.giveUpState()
-	case plan.consistency == fits && f.isTentative && f.switchover == nil && f.work.pendingBase() != (entryID{}):
-		return plan, errTentative // a snapshot that is being installed may discard these entries
+	case plan.consistency == fits && f.isSnapshotUnconfirmed && f.stateReplacement == nil && f.fsmWork.pendingSnapshotEnd() != (entryID{}):
+		return plan, errUnconfirmedState // a snapshot that is being installed may discard these entries
 	case plan.consistency == fits && plan.match >= min(commit, f.log.last.index) && (f.dispute == nil || plan.match >= f.dispute.entry.index):
 		f.endDispute()
 	case f.awaitsReplacement():
@@ -350,55 +350,55 @@ func (f *forks) revise(plan appendPlan, req *AppendEntriesRequest, leader server
 	return plan, nil
 }
 
-// hearCommit confirms a tentative base if the leader's commit index is the base's index (rule 2).
+// hearCommit confirms an unconfirmed base if the leader's commit index is the base's index (rule 2).
 // No entry may follow the base, because older releases report a Restore as committed too early, but
 // add an entry.
-func (f *forks) hearCommit(index uint64) {
-	if index == f.commitment.commit && f.log.last == f.log.snap {
+func (f *historyGuard) hearCommit(index uint64) {
+	if index == f.commitment.commit && f.log.last == f.log.snapshotEnd {
 		f.confirm()
 	}
 }
 
 // lastCommitted returns the last durable entry that this server knows to be committed.
-func (f *forks) lastCommitted() entryID {
-	index := max(min(f.commitment.protected(), f.log.durable), f.log.snap.index)
+func (f *historyGuard) lastCommitted() entryID {
+	index := max(min(f.commitment.lastProtectedIndex(), f.log.durable), f.log.snapshotEnd.index)
 	term, _ := f.log.term(index)
 	return entryID{index, term}
 }
 
 // mayGiveUpState reports whether this server's state may be replaced by the current leader's state
 // (R39, rule 4).
-func (f *forks) mayGiveUpState() bool {
-	return f.isTentative || f.log.snap.index == 0 && !f.log.hasCommands || f.isRecoveredSince(f.lastCommitted())
+func (f *historyGuard) mayGiveUpState() bool {
+	return f.isSnapshotUnconfirmed || f.log.snapshotEnd.index == 0 && !f.log.hasCommands || f.isRecoveredSince(f.lastCommitted())
 }
 
 // isRecoveredSince reports whether RecoverCluster has run since the given entry was appended. The
-// current term shows this, because only a recovery raises the term by as much as recoveryJump.
-func (f *forks) isRecoveredSince(id entryID) bool {
-	return f.node.currentTerm() >= id.term+recoveryJump
+// current term shows this, because only a recovery raises the term by as much as recoveryTermJump.
+func (f *historyGuard) isRecoveredSince(id entryID) bool {
+	return f.node.currentTerm() >= id.term+recoveryTermJump
 }
 
-func (f *forks) giveUpState() {
+func (f *historyGuard) giveUpState() {
 	f.endDispute() // giving up this server's state also ends any dispute
 	f.replaceStateInTerm = f.node.currentTerm()
 }
 
 // judgeSnapshot decides whether to install a leader's snapshot that ends at id, if the history has
 // forked (rules 4 to 6). If isDecided is false, the ordinary rule for snapshots applies (R11).
-func (f *forks) judgeSnapshot(id entryID) (wanted, isDecided bool) {
-	base := f.log.snap
+func (f *historyGuard) judgeSnapshot(id entryID) (wanted, isDecided bool) {
+	base := f.log.snapshotEnd
 	switch {
-	case f.switchover != nil:
+	case f.stateReplacement != nil:
 		return false, id != base
 	case id == base:
 		return false, false
-	case f.persistent.switchoverFrom.index > 0 && !id.atLeast(f.persistent.switchoverFrom):
+	case f.persistent.replacedSnapshot.index > 0 && !id.atLeast(f.persistent.replacedSnapshot):
 		// A store would rank this snapshot as older than the replaced base snapshot.
 		return false, true
 	case f.awaitsReplacement():
 		return id.atLeast(base) || f.maySwitch(), true
 	default:
-		return false, f.dispute != nil || contradicts(f.log, f.commitment.protected(), id)
+		return false, f.dispute != nil || contradicts(f.log, f.commitment.lastProtectedIndex(), id)
 	}
 }
 
@@ -407,19 +407,19 @@ func (f *forks) judgeSnapshot(id entryID) (wanted, isDecided bool) {
 //
 // A snapshot alone never starts a dispute, because a hashicorp/raft leader may send a snapshot from
 // a history that it has abandoned.
-func (f *forks) hearSnapshot(id entryID) error {
+func (f *historyGuard) hearSnapshot(id entryID) error {
 	switch d := f.dispute; {
-	case f.switchover != nil:
-		if id != f.log.snap {
-			f.switchover.giveUp()
+	case f.stateReplacement != nil:
+		if id != f.log.snapshotEnd {
+			f.stateReplacement.giveUp()
 		}
-	case (d != nil || contradicts(f.log, f.commitment.protected(), id)) && f.mayGiveUpState():
+	case (d != nil || contradicts(f.log, f.commitment.lastProtectedIndex(), id)) && f.mayGiveUpState():
 		f.giveUpState()
-	case d == nil && contradicts(f.log, f.commitment.protected(), id) && !contradicts(f.log, f.proven(f.commitment.protected()), id):
+	case d == nil && contradicts(f.log, f.commitment.lastProtectedIndex(), id) && !contradicts(f.log, f.proven(f.commitment.lastProtectedIndex()), id):
 		f.giveUpState()
 	case d != nil && (id.term != d.entry.term || id.index < d.entry.index):
 		return d
-	case d != nil, id == f.log.snap:
+	case d != nil, id == f.log.snapshotEnd:
 		f.endDispute()
 	}
 	return nil
@@ -429,48 +429,48 @@ func (f *forks) hearSnapshot(id entryID) error {
 // snapshot is stored. Otherwise a restart could load the new snapshot and find entries above it
 // that belong to the abandoned history.
 func (n *node) leaveBase() {
-	if n.forks.awaitsReplacement() && n.forks.isTentative {
+	if n.historyGuard.awaitsReplacement() && n.historyGuard.isSnapshotUnconfirmed {
 		n.discardLog()
 	}
 }
 
 // discardLog deletes all stored entries, and keeps the base snapshot.
 func (n *node) discardLog() {
-	n.log.reset(n.log.snap)
-	n.configs.truncate(n.log.snap.index + 1)
+	n.log.reset(n.log.snapshotEnd)
+	n.configs.truncate(n.log.snapshotEnd.index + 1)
 	n.writer.resetTo(entryID{})
 }
 
 // rebase sets the commit index for a snapshot that the FSM has restored, before that snapshot
 // becomes the log's base.
-func (f *forks) rebase(id entryID) {
+func (f *historyGuard) rebase(id entryID) {
 	isKnown := f.log.contains(id)
 	// The old commit index belongs to the abandoned history.
-	if f.replaceStateInTerm != 0 || f.isTentative && !isKnown {
+	if f.replaceStateInTerm != 0 || f.isSnapshotUnconfirmed && !isKnown {
 		f.commitment.abandonAfter(0)
 	}
 	if isKnown {
-		f.isTentative = f.isTentative && id == f.log.snap
+		f.isSnapshotUnconfirmed = f.isSnapshotUnconfirmed && id == f.log.snapshotEnd
 	} else {
-		f.isTentative = id.index > f.commitment.commit
+		f.isSnapshotUnconfirmed = id.index > f.commitment.commit
 		f.firstUnproven = 0
 	}
-	f.commitment.adoptSnapshot(id.index)
+	f.commitment.raiseToSnapshot(id.index)
 	f.hasRestored = true
 	f.recordAbandoned(0)
 	f.endDispute()
 }
 
-// flush advances a running switchover (the replacement of the base by a leader's older snapshot).
-// Afterwards it clears the stored record of the switchover, once a restart can no longer choose the
+// flush advances a running state replacement (the replacement of the base by a leader's older snapshot).
+// Afterwards it clears the stored record of the state replacement, once a restart can no longer choose the
 // replaced snapshot by mistake.
-func (f *forks) flush(leader serverRef, isStoreFailing bool) {
+func (f *historyGuard) flush(leader serverRef, isStoreFailing bool) {
 	switch m := f.persistent; {
-	case f.switchover != nil:
-		f.switchover.advance(leader, isStoreFailing)
-	case m.switchoverFrom.index == 0:
-	case f.log.snap.atLeast(m.switchoverFrom):
-		m.switchoverFrom, m.switchoverTo, m.voidIn = entryID{}, entryID{}, 0
+	case f.stateReplacement != nil:
+		f.stateReplacement.advance(leader, isStoreFailing)
+	case m.replacedSnapshot.index == 0:
+	case f.log.snapshotEnd.atLeast(m.replacedSnapshot):
+		m.replacedSnapshot, m.replacingSnapshot, m.voidIn = entryID{}, entryID{}, 0
 		f.setPersistent(m)
 	}
 }
@@ -486,7 +486,7 @@ func (d *disputeError) Error() string {
 
 // beginDispute records that a leader's log conflicts with a committed entry. It returns the error
 // with which to refuse the leader.
-func (f *forks) beginDispute(entry entryID, leader serverRef) error {
+func (f *historyGuard) beginDispute(entry entryID, leader serverRef) error {
 	if m := f.persistent; f.dispute == nil {
 		f.dispute, m.disputed = &disputeError{entry}, entry
 		f.setPersistent(m)
@@ -495,13 +495,13 @@ func (f *forks) beginDispute(entry entryID, leader serverRef) error {
 	return f.dispute
 }
 
-// --- Switchovers
+// --- State replacements
 
-// switchover replaces the log's unconfirmed base snapshot by a leader's snapshot that is older by
+// stateReplacement replaces the log's unconfirmed base snapshot by a leader's snapshot that is older by
 // term and index (R39, rule 5).
 //
 // A leader that can commit without this server takes a new snapshot in its own term, and then no
-// switchover is needed. Otherwise the leader has only its older snapshot, which lacks entries that
+// state replacement is needed. Otherwise the leader has only its older snapshot, which lacks entries that
 // this server has acknowledged. This server must then keep voting with its base until its log has
 // an entry of a later term. The log is therefore replaced before the base:
 //
@@ -514,15 +514,15 @@ func (f *forks) beginDispute(entry entryID, leader serverRef) error {
 // for entries of older terms (R5). The first acknowledgement of a later term waits until the FSM
 // has the snapshot.
 //
-// The store need not remove the base: the stored forkRecord make a restart skip it. A store that
+// The store need not remove the base: the stored historyRecord make a restart skip it. A store that
 // keeps only the snapshots that sort highest drops the leader's snapshot at once. With such a store
-// the switchover fails, and the leader needs another voter.
-type switchover struct {
-	*forks
-	node   switchoverOwner
+// the state replacement fails, and the leader needs another voter.
+type stateReplacement struct {
+	*historyGuard
+	node   replacementOwner
 	writer *writer
 
-	stage switchoverStage
+	stage replacementStage
 	term  uint64
 
 	former configEntry // the configuration of the base snapshot that is being replaced
@@ -536,63 +536,63 @@ type switchover struct {
 	waiting []func(error) // acknowledgements that wait for the restore
 }
 
-// switchoverOwner is the part of a node that a switchover changes.
-type switchoverOwner interface {
+// replacementOwner is the part of a node that a state replacement changes.
+type replacementOwner interface {
 	currentTerm() uint64
 	isShutDown() bool
 	startLogAt(id entryID, config configEntry)
 	discardLog()
-	closeUnrestored(sink SnapshotSink, id entryID, done func(snapshot string, err error))
-	finishSwitchover(s *switchover, snapshot string)
+	recordAndCloseSink(sink SnapshotSink, id entryID, done func(snapshot string, err error))
+	finishStateReplacement(s *stateReplacement, snapshot string)
 }
 
 func (n *node) isShutDown() bool { return n.state == Shutdown }
 
-type switchoverStage int
+type replacementStage int
 
 const (
-	copying switchoverStage = iota
+	copying replacementStage = iota
 	restoring
 	returning  // the stored log must be discarded
 	discarding // the write that discards it is under way
 )
 
-var errSwitchover = errors.New("this server is returning to its own snapshot, because it could not switch to the leader's older snapshot")
+var errReplacementFailed = errors.New("this server is returning to its own snapshot, because it could not switch to the leader's older snapshot")
 
 // maySwitch reports whether this server can install a snapshot from the current leader even though
 // that snapshot is older than the log's base snapshot.
-func (f *forks) maySwitch() bool {
-	// A switchover survives a crash only through the fork record, so the store must keep that.
-	if !f.isTentative || stablekeys.DiscardsAdded(f.stable) {
+func (f *historyGuard) maySwitch() bool {
+	// A state replacement survives a crash only through the historyRecord, so the store must keep that.
+	if !f.isSnapshotUnconfirmed || stablekeys.DiscardsAdded(f.stable) {
 		return false
 	}
-	isLaterLeader := f.node.currentTerm() > f.log.snap.term
-	isChangingBase := f.persistent.switchoverFrom.index != 0 || f.work.restore != nil || len(f.work.closing) > 0
+	isLaterLeader := f.node.currentTerm() > f.log.snapshotEnd.term
+	isChangingBase := f.persistent.replacedSnapshot.index != 0 || f.fsmWork.restore != nil || len(f.fsmWork.closing) > 0
 	return isLaterLeader && !isChangingBase
 }
 
 // askForNewer decides whether to refuse a leader's snapshot that is older than the log's base, and
 // returns true if the caller must refuse it. The refusal makes the leader take a new snapshot,
-// which needs no switchover. askForNewer notes the term, so that a server refuses only once in
+// which needs no state replacement. askForNewer notes the term, so that a server refuses only once in
 // each.
-func (f *forks) askForNewer(id entryID) bool {
-	if !f.awaitsReplacement() || id.atLeast(f.log.snap) || f.askedNewerInTerm == f.node.currentTerm() {
+func (f *historyGuard) askForNewer(id entryID) bool {
+	if !f.awaitsReplacement() || id.atLeast(f.log.snapshotEnd) || f.askedNewerInTerm == f.node.currentTerm() {
 		return false
 	}
 	f.askedNewerInTerm = f.node.currentTerm()
 	return true
 }
 
-// beginSwitchover makes a received snapshot the base of the log. The snapshot's sink stays open, so
+// beginStateReplacement makes a received snapshot the base of the log. The snapshot's sink stays open, so
 // the snapshot is not stored yet.
-func (n *node) beginSwitchover(id entryID, config configEntry, sink SnapshotSink) {
-	f := &n.forks
+func (n *node) beginStateReplacement(id entryID, config configEntry, sink SnapshotSink) {
+	f := &n.historyGuard
 	f.logger.Info("copying the leader's log before its older snapshot replaces the unconfirmed one",
-		"snapshot", id.String(), "unconfirmed", f.log.snap.String(),
+		"snapshot", id.String(), "unconfirmed", f.log.snapshotEnd.String(),
 		"hint", "this server's snapshot comes from a restore or recovery that no majority has confirmed")
-	f.switchover = &switchover{forks: f, node: n, writer: &n.writer, term: n.hard.term, former: n.configs.at(f.log.snap.index), config: config, sink: sink}
+	f.stateReplacement = &stateReplacement{historyGuard: f, node: n, writer: &n.writer, term: n.hardState.term, former: n.configs.at(f.log.snapshotEnd.index), config: config, sink: sink}
 	m := f.persistent
-	m.switchoverFrom, m.switchoverTo, m.voidIn = f.log.snap, id, n.hard.term
+	m.replacedSnapshot, m.replacingSnapshot, m.voidIn = f.log.snapshotEnd, id, n.hardState.term
 	f.setPersistent(m)
 	f.replaceStateInTerm = 0
 	n.startLogAt(id, config)
@@ -603,21 +603,23 @@ func (n *node) beginSwitchover(id entryID, config configEntry, sink SnapshotSink
 func (n *node) startLogAt(id entryID, config configEntry) {
 	n.log.reset(id)
 	n.commitment.abandonAfter(0)
-	n.commitment.adoptSnapshot(id.index)
+	n.commitment.raiseToSnapshot(id.index)
 	n.configs = newConfigurations(config)
 	n.discardLog()
 }
 
 // isComplete reports whether the log has an entry of a later term than the old base snapshot. If
 // so, the old base is no longer needed.
-func (s *switchover) isComplete() bool { return s.log.last.term > s.persistent.switchoverFrom.term }
+func (s *stateReplacement) isComplete() bool {
+	return s.log.last.term > s.persistent.replacedSnapshot.term
+}
 
-// advance takes the next step of a switchover, at the end of a step of the main loop.
-func (s *switchover) advance(leader serverRef, isStoreFailing bool) {
+// advance takes the next step of a state replacement, at the end of a step of the main loop.
+func (s *stateReplacement) advance(leader serverRef, isStoreFailing bool) {
 	if s.stage == copying {
 		durable, _ := s.log.term(s.log.durable)
 		switch {
-		case durable > s.persistent.switchoverFrom.term:
+		case durable > s.persistent.replacedSnapshot.term:
 			s.restore()
 		case isStoreFailing, !s.isComplete() && (s.node.currentTerm() != s.term || leader == serverRef{} || s.replaceStateInTerm != 0):
 			s.giveUp()
@@ -629,29 +631,29 @@ func (s *switchover) advance(leader serverRef, isStoreFailing bool) {
 		s.writer.whenSynced(func(err error) {
 			s.stage = returning
 			if err == nil {
-				s.switchover = nil
+				s.stateReplacement = nil
 			}
 		})
 	}
 }
 
 // restore stores the leader's snapshot and schedules the FSM's restore from it.
-func (s *switchover) restore() {
+func (s *stateReplacement) restore() {
 	sink, m := s.sink, s.persistent
 	s.stage, s.sink, m.voidIn = restoring, nil, 0
 	s.setPersistent(m)
-	s.node.closeUnrestored(sink, m.switchoverTo, func(snapshot string, err error) {
+	s.node.recordAndCloseSink(sink, m.replacingSnapshot, func(snapshot string, err error) {
 		if err != nil {
 			s.fail(err)
 			return
 		}
-		s.work.restoreFrom(&restoreJob{snapshot: snapshot, id: m.switchoverTo, config: s.config, done: func(err error) {
-			s.endTrial(sink, err)
+		s.fsmWork.queueRestore(&restoreJob{snapshot: snapshot, id: m.replacingSnapshot, config: s.config, done: func(err error) {
+			s.pruneAfterRestore(sink, err)
 			if err != nil {
 				s.fail(err)
 				return
 			}
-			s.node.finishSwitchover(s, snapshot)
+			s.node.finishStateReplacement(s, snapshot)
 			for _, acknowledge := range s.waiting {
 				s.writer.whenSynced(acknowledge)
 			}
@@ -659,26 +661,26 @@ func (s *switchover) restore() {
 	})
 }
 
-// finishSwitchover makes the leader's snapshot, which the FSM has restored, the log's base for
+// finishStateReplacement makes the leader's snapshot, which the FSM has restored, the log's base for
 // good.
-func (n *node) finishSwitchover(s *switchover, snapshot string) {
-	// Take a new snapshot: it will sort as newer than the old base, and the forkRecord can then be
+func (n *node) finishStateReplacement(s *stateReplacement, snapshot string) {
+	// Take a new snapshot: it will sort as newer than the old base, and the historyRecord can then be
 	// cleared.
-	n.forks.switchover, n.taking.wanted = nil, true
-	n.rebase(s.persistent.switchoverTo, snapshot, s.config)
+	n.historyGuard.stateReplacement, n.snapshotSchedule.isRequested = nil, true
+	n.continueLogFromSnapshot(s.persistent.replacingSnapshot, snapshot, s.config)
 	n.commitTo(s.leaderCommit)
 }
 
 // giveUp returns to this server's former base snapshot, unless the leader's snapshot is being
 // restored already.
-func (s *switchover) giveUp() {
+func (s *stateReplacement) giveUp() {
 	if s.stage == copying {
-		s.fail(errSwitchover)
+		s.fail(errReplacementFailed)
 	}
 }
 
 // fail returns to this server's former base snapshot, and fails the waiting acknowledgements.
-func (s *switchover) fail(err error) {
+func (s *stateReplacement) fail(err error) {
 	if sink := s.sink; sink != nil {
 		s.spawn(func() { discard(sink) })
 	}
@@ -687,38 +689,38 @@ func (s *switchover) fail(err error) {
 	}
 	s.stage, s.sink, s.waiting = returning, nil, nil
 	if s.node.isShutDown() {
-		return // the stored forkRecord make the next start return to the former base snapshot
+		return // the stored historyRecord make the next start return to the former base snapshot
 	}
-	s.logger.Warn("failed to switch to the leader's snapshot, going back to this server's own", "snapshot", s.persistent.switchoverFrom.String(), "error", err)
+	s.logger.Warn("failed to switch to the leader's snapshot, going back to this server's own", "snapshot", s.persistent.replacedSnapshot.String(), "error", err)
 	m := s.persistent
 	m.voidIn = s.node.currentTerm()
 	s.setPersistent(m)
 	s.replaceStateInTerm = s.term
-	s.node.startLogAt(m.switchoverFrom, s.former)
+	s.node.startLogAt(m.replacedSnapshot, s.former)
 }
 
-// isReturning reports whether a failed switchover has yet to discard the entries that it copied.
+// isReturning reports whether a failed state replacement has yet to discard the entries that it copied.
 // Until then nothing may be appended.
-func (s *switchover) isReturning() bool { return s != nil && s.stage >= returning }
+func (s *stateReplacement) isReturning() bool { return s != nil && s.stage >= returning }
 
 // holdsAcknowledgements reports whether the accepted entries would survive a restart only once the
 // FSM has restored the leader's snapshot.
-func (s *switchover) holdsAcknowledgements() bool {
+func (s *stateReplacement) holdsAcknowledgements() bool {
 	return s != nil && (s.stage == restoring || s.stage == copying && s.isComplete())
 }
 
 // atStart returns those of the listed snapshots that the server may use at startup. term is the
-// stored term. isVoid reports that the stored log is left over from an unfinished switchover, and
+// stored term. isVoid reports that the stored log is left over from an unfinished state replacement, and
 // must be discarded.
-func (m forkRecord) atStart(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, isVoid bool) {
+func (m historyRecord) atStart(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, isVoid bool) {
 	hasFormer, hasNew := false, false
 	for _, meta := range listed {
 		id := entryID{meta.Index, meta.Term}
-		if !m.switchoverFrom.atLeast(id) {
+		if !m.replacedSnapshot.atLeast(id) {
 			return listed, false
 		}
-		hasFormer, hasNew = hasFormer || id == m.switchoverFrom, hasNew || id == m.switchoverTo
-		if m.switchoverTo.atLeast(id) {
+		hasFormer, hasNew = hasFormer || id == m.replacedSnapshot, hasNew || id == m.replacingSnapshot
+		if m.replacingSnapshot.atLeast(id) {
 			usable = append(usable, meta)
 		}
 	}
@@ -750,7 +752,7 @@ func (n *node) mayHaveLeftovers(req *AppendEntriesRequest) bool {
 }
 
 // proven limits a commit index to the entries that cannot be leftovers.
-func (f *forks) proven(commit uint64) uint64 {
+func (f *historyGuard) proven(commit uint64) uint64 {
 	if f.firstUnproven > 0 {
 		return min(commit, f.firstUnproven-1)
 	}
@@ -758,7 +760,7 @@ func (f *forks) proven(commit uint64) uint64 {
 }
 
 // noteProof records which entries are unproven after a request that fits this server's log.
-func (f *forks) noteProof(req *AppendEntriesRequest, plan appendPlan, mayHaveLeftovers bool) {
+func (f *historyGuard) noteProof(req *AppendEntriesRequest, plan appendPlan, mayHaveLeftovers bool) {
 	switch {
 	case !mayHaveLeftovers || lastTerm(req) == req.Term:
 		if len(plan.entries) > 0 || plan.match >= f.log.last.index {
@@ -771,11 +773,11 @@ func (f *forks) noteProof(req *AppendEntriesRequest, plan appendPlan, mayHaveLef
 
 // allowForLeftovers revises the plan for a request that does not fit this server's log, in case
 // the request or the log has leftovers. It returns false if the plan stands.
-func (f *forks) allowForLeftovers(req *AppendEntriesRequest, plan appendPlan, mayHaveLeftovers bool) (appendPlan, bool) {
+func (f *historyGuard) allowForLeftovers(req *AppendEntriesRequest, plan appendPlan, mayHaveLeftovers bool) (appendPlan, bool) {
 	if f.dispute != nil || f.mayGiveUpState() {
 		return plan, false
 	}
-	commit := f.commitment.protected()
+	commit := f.commitment.lastProtectedIndex()
 	proven := f.proven(commit)
 	if plan.consistency == contradiction && proven < commit {
 		switch planAppend(f.log, proven, req).consistency {

@@ -28,7 +28,7 @@ import (
 // is in a sink. Only then does the leader stop taking proposals.
 //
 // Once the sink is closed, a restart of this node would load the user's snapshot, so the sink is
-// closed only while the node is still leader. userRestoring is then set until the snapshot is the
+// closed only while the node is still leader. isRestoringUserSnapshot is then set until the snapshot is the
 // log's base or has been removed. Meanwhile the node accepts no entries, grants no votes and does
 // not campaign, because a restart from the snapshot would discard the log that these actions rely
 // on. The FSM is restored before the log is reset, so the log is intact if the FSM refuses the
@@ -39,8 +39,8 @@ type restoreCall struct {
 	aboveIndex uint64 // the restored snapshot gets an index above this value; see indexAboveBackup
 	future     future // completes when this node has restored or refused the snapshot
 	noop       *logFuture
-	since      time.Time
-	id         entryID
+	startedAt  time.Time
+	lastEntry  entryID
 	config     configEntry
 
 	// savesOldState makes the leader take a snapshot to roll back to. It is false for Raft.Restore,
@@ -70,9 +70,9 @@ type restoreWrittenEvent struct {
 // replacing the log.
 var errUserRestoring = errors.New("a user's snapshot is being restored")
 
-// restoreJump is the gap in log indexes left below a user's snapshot. It exceeds the number of
+// restoreIndexGap is the gap in log indexes left below a user's snapshot. It exceeds the number of
 // entries that a cluster can write while the snapshot is being read.
-const restoreJump = 1 << 32
+const restoreIndexGap = 1 << 32
 
 // indexAboveBackup returns an index above every index that the backup's original cluster can have
 // used. Services derive version numbers from indexes, so an index must never be reused. index is
@@ -81,32 +81,32 @@ const restoreJump = 1 << 32
 // less than a million entries per second never reaches that number, even if it began at the index
 // of an earlier Restore.
 func indexAboveBackup(index uint64, now time.Time) uint64 {
-	return max(index, uint64(max(now.UnixMicro(), 0))) + restoreJump
+	return max(index, uint64(max(now.UnixMicro(), 0))) + restoreIndexGap
 }
 
 // beginRestore starts to read a user's snapshot, unless a leadership transfer or another restore is
 // running. The snapshot gets a higher index than any entry that the cluster writes during the read,
 // so that no old entry can be mistaken for an entry written after the restore. A running restore
 // whose reader has hung is failed and replaced.
-func (l *leadership) beginRestore(u *restoreCall) {
+func (l *leadership) beginRestore(call *restoreCall) {
 	switch {
 	case l.transfer != nil:
-		u.future.respond(ErrLeadershipTransferInProgress)
+		call.future.respond(ErrLeadershipTransferInProgress)
 	case l.restore.isMakingProgress(l.now):
-		u.future.respond(refusal("cannot restore snapshot now, another one is being restored"))
-	case u.meta.Version < SnapshotVersionMin || u.meta.Version > SnapshotVersionMax:
-		u.future.respond(withoutEffect(fmt.Errorf("unsupported snapshot version %d", u.meta.Version)))
+		call.future.respond(newRefusalError("cannot restore snapshot now, another one is being restored"))
+	case call.meta.Version < SnapshotVersionMin || call.meta.Version > SnapshotVersionMax:
+		call.future.respond(withoutEffect(fmt.Errorf("unsupported snapshot version %d", call.meta.Version)))
 	default:
-		l.failRestore(refusal("the reader of the snapshot has hung, and a later call of Restore has replaced this call"))
-		u.since = l.now
-		u.lastReadUnixNano.Store(l.now.UnixNano())
-		u.id = entryID{max(l.log.last.index, u.aboveIndex) + 1, l.term}
-		u.config = l.configs.latest()
-		u.abandoned = make(chan struct{})
-		l.restore = u
+		l.failRestore(newRefusalError("the reader of the snapshot has hung, and a later call of Restore has replaced this call"))
+		call.startedAt = l.now
+		call.lastReadUnixNano.Store(l.now.UnixNano())
+		call.lastEntry = entryID{max(l.log.last.index, call.aboveIndex) + 1, l.term}
+		call.config = l.configs.latest()
+		call.abandoned = make(chan struct{})
+		l.restore = call
 		l.spawn(func() {
-			sink, err := l.writeRestore(u)
-			l.deliver(restoreWrittenEvent{u, sink, err})
+			sink, err := l.writeRestore(call)
+			l.deliver(restoreWrittenEvent{call, sink, err})
 		})
 	}
 }
@@ -114,17 +114,17 @@ func (l *leadership) beginRestore(u *restoreCall) {
 // failRestore fails the running call of Restore, if any. If the node has begun to close the
 // snapshot's sink, it still finishes the restore or the rollback.
 func (l *leadership) failRestore(err error) {
-	u := l.restore
-	if u == nil {
+	call := l.restore
+	if call == nil {
 		return
 	}
 	l.restore = nil
-	close(u.abandoned)
-	if u.sink != nil && !u.isClosingSink {
+	close(call.abandoned)
+	if call.sink != nil && !call.isClosingSink {
 		// An error from Cancel is ignored, because the caller gets err.
-		l.spawn(func() { _ = u.sink.Cancel() })
+		l.spawn(func() { _ = call.sink.Cancel() })
 	}
-	u.future.respond(err)
+	call.future.respond(err)
 }
 
 // readerTimeout is how long the reader passed to Restore may stall. After that time, the restore no
@@ -134,21 +134,21 @@ const readerTimeout = 10 * time.Second
 // isMakingProgress reports whether a restore is running and making progress: its snapshot has been
 // read in full, or its reader has returned data within readerTimeout. A leadership transfer or
 // another Restore would waste that work.
-func (u *restoreCall) isMakingProgress(now time.Time) bool {
-	return u != nil && (u.sink != nil || now.Sub(time.Unix(0, u.lastReadUnixNano.Load())) < readerTimeout)
+func (call *restoreCall) isMakingProgress(now time.Time) bool {
+	return call != nil && (call.sink != nil || now.Sub(time.Unix(0, call.lastReadUnixNano.Load())) < readerTimeout)
 }
 
 // writeRestore copies the user's snapshot into a new sink, and returns the sink still open.
-func (s *shared) writeRestore(u *restoreCall) (SnapshotSink, error) {
-	sink, err := createSnapshot(s.snaps, u.id, u.config, s.trans)
+func (s *shared) writeRestore(call *restoreCall) (SnapshotSink, error) {
+	sink, err := createSnapshot(s.snaps, call.lastEntry, call.config, s.trans)
 	if err != nil {
 		return nil, err
 	}
-	n, err := copyState(sink, &userReader{u, s.stopping})
+	n, err := copyState(sink, &userReader{call, s.stopping})
 	if err != nil {
 		err = fmt.Errorf("failed to write snapshot: %w", err)
-	} else if n != u.meta.Size {
-		err = fmt.Errorf("failed to write snapshot, size didn't match (%d != %d)", n, u.meta.Size)
+	} else if n != call.meta.Size {
+		err = fmt.Errorf("failed to write snapshot, size didn't match (%d != %d)", n, call.meta.Size)
 	}
 	if err != nil {
 		_ = sink.Cancel() // the first error is the one to report
@@ -167,7 +167,7 @@ type userReader struct {
 // is given up or the node stops.
 func (r *userReader) Read(b []byte) (int, error) {
 	// A pause of 0 only checks whether either channel is closed.
-	if err := pause(0, r.abandoned, r.stopping); err != nil {
+	if err := sleepUnlessClosed(0, r.abandoned, r.stopping); err != nil {
 		return 0, err
 	}
 	n, err := r.reader.Read(b)
@@ -181,66 +181,68 @@ func (r *userReader) Read(b []byte) (int, error) {
 // sink for the next phase of the restore. If the restore has been abandoned, it cancels the sink
 // instead.
 func (n *node) handleRestoreWritten(e restoreWrittenEvent) {
-	l, u := n.leading, e.restore
+	l, call := n.leadership, e.restore
 	switch {
-	case l == nil || l.restore != u: // the restore was given up, and its future has already failed
+	case l == nil || l.restore != call: // the restore was given up, and its future has already failed
 		if e.sink != nil {
 			n.spawn(func() { _ = e.sink.Cancel() })
 		}
 	case e.err != nil:
 		l.failRestore(withoutEffect(e.err))
 	default:
-		u.sink = e.sink
+		call.sink = e.sink
 	}
 }
 
-// restoreIsReady reports whether a user's snapshot is ready to replace the log, in which case the
+// isRestoreReady reports whether a user's snapshot is ready to replace the log, in which case the
 // leader appends nothing more. The latest configuration and an entry of this term must be committed
 // first. Otherwise the snapshot's index, which counts as committed, would allow a membership change
 // before both are committed (R8).
-func (l *leadership) restoreIsReady() bool {
-	return l.restore != nil && l.restore.sink != nil && l.commit >= l.termStart && l.configs.latest().index <= l.commit
+func (l *leadership) isRestoreReady() bool {
+	return l.restore != nil && l.restore.sink != nil && l.commit >= l.firstIndexOfTerm && l.configs.latest().index <= l.commit
 }
 
 // advanceRestore starts to close the sink that holds the user's snapshot, so that the FSM can load
 // the snapshot. It does nothing until the old state is saved and no disk write is pending.
 func (l *leadership) advanceRestore() {
-	u := l.restore
-	if !l.restoreIsReady() || u.isClosingSink {
+	call := l.restore
+	if !l.isRestoreReady() || call.isClosingSink {
 		return
 	}
-	mayProceed := l.saveOldState(u)
+	mayProceed := l.saveOldState(call)
 	isWriting := l.writer.inFlightBatch != nil || !l.writer.pending.empty()
 	if !mayProceed || isWriting {
 		return
 	}
-	if err := l.updateRestore(u); err != nil {
+	if err := l.refreshRestoreSnapshot(call); err != nil {
 		l.failRestore(withoutEffect(err))
 		return
 	}
 	// From here on the node accepts no entries and grants no votes, because a restart could load
 	// the snapshot.
-	u.isClosingSink, l.userRestoring = true, true
+	call.isClosingSink, l.isRestoringUserSnapshot = true, true
 	l.updateReadLease()
 	// The snapshot is durably recorded as not restored yet, then its sink is closed, and then the
 	// FSM tries to restore it.
-	l.closeUnrestored(u.sink, u.id, func(snapshot string, err error) { l.beginTrial(&restoreTrial{call: u, snapshot: snapshot}, err) })
+	l.recordAndCloseSink(call.sink, call.lastEntry, func(snapshot string, err error) {
+		l.restoreUserSnapshot(&restoreAttempt{call: call, snapshot: snapshot}, err)
+	})
 }
 
-// updateRestore checks that the index of the user's snapshot is still beyond the end of the log. If
-// the membership changed while the snapshot was being read, updateRestore also updates the
+// refreshRestoreSnapshot checks that the index of the user's snapshot is still beyond the end of the log. If
+// the membership changed while the snapshot was being read, refreshRestoreSnapshot also updates the
 // snapshot's configuration.
-func (l *leadership) updateRestore(u *restoreCall) error {
-	if l.log.last.index >= u.id.index {
-		return fmt.Errorf("the cluster has written more than %d entries while the snapshot was read", uint64(restoreJump))
+func (l *leadership) refreshRestoreSnapshot(call *restoreCall) error {
+	if l.log.last.index >= call.lastEntry.index {
+		return fmt.Errorf("the cluster has written more than %d entries while the snapshot was read", uint64(restoreIndexGap))
 	}
 	latest := l.configs.latest()
-	if latest.index == u.config.index {
+	if latest.index == call.config.index {
 		return nil
 	}
-	u.config = latest
+	call.config = latest
 	// Only the sinks of this library's stores can change the configuration of an open snapshot.
-	s, ok := asTrialSink(u.sink)
+	s, ok := asRevocableSink(call.sink)
 	if !ok {
 		return errors.New("the membership changed while the snapshot was being read, and this snapshot store can't update an open snapshot: call Restore again")
 	}
@@ -248,71 +250,71 @@ func (l *leadership) updateRestore(u *restoreCall) error {
 	return nil
 }
 
-// restoreTrial is the final phase of Raft.Restore. The FSM either loads the user's snapshot or is
+// restoreAttempt is the final phase of Raft.Restore. The FSM either loads the user's snapshot or is
 // rolled back, and meanwhile the node rejects vote requests and entries. The node may lose
 // leadership during this phase, but cannot be elected again until the phase ends.
-type restoreTrial struct {
+type restoreAttempt struct {
 	call     *restoreCall
 	snapshot string // the ID of the user's snapshot in the store
 	refusal  error  // why the FSM did not restore the snapshot
 }
 
-// beginTrial schedules the FSM's restore from the user's snapshot, or fails the Restore call if the
+// restoreUserSnapshot schedules the FSM's restore from the user's snapshot, or fails the Restore call if the
 // snapshot could not be stored. The restore is a trial: if the FSM refuses the snapshot, the node
 // rolls back to its old state.
-func (n *node) beginTrial(t *restoreTrial, err error) {
+func (n *node) restoreUserSnapshot(attempt *restoreAttempt, err error) {
 	if err != nil {
-		n.resumeAfterTrial(t, err)
+		n.resumeAfterRestore(attempt, err)
 		return
 	}
-	n.work.restoreFrom(&restoreJob{snapshot: t.snapshot, id: t.call.id, config: t.call.config, done: func(err error) {
-		t.refusal = err
+	n.fsmWork.queueRestore(&restoreJob{snapshot: attempt.snapshot, id: attempt.call.lastEntry, config: attempt.call.config, done: func(err error) {
+		attempt.refusal = err
 		if err != nil {
-			n.rollBack(t)
+			n.rollBack(attempt)
 			return
 		}
-		n.finishRestore(t)
+		n.finishRestore(attempt)
 	}})
 }
 
-// resumeAfterTrial ends a Restore: the node grants votes and accepts entries again, and the caller
+// resumeAfterRestore ends a Restore: the node grants votes and accepts entries again, and the caller
 // gets err.
-func (n *node) resumeAfterTrial(t *restoreTrial, err error) {
-	n.userRestoring = false
-	if n.leading != nil {
-		n.leading.restore = nil
+func (n *node) resumeAfterRestore(attempt *restoreAttempt, err error) {
+	n.isRestoringUserSnapshot = false
+	if n.leadership != nil {
+		n.leadership.restore = nil
 	}
-	t.call.future.respond(err)
+	attempt.call.future.respond(err)
 }
 
 // finishRestore completes a Restore after the FSM has loaded the user's snapshot: the log restarts
 // from the snapshot, pending commands fail, and every peer is scheduled to receive the snapshot. A
 // no-op entry begins the new history. Once that entry is committed, a majority has the restored
 // state.
-func (n *node) finishRestore(t *restoreTrial) {
-	l, u := n.leading, t.call
+func (n *node) finishRestore(attempt *restoreAttempt) {
+	l, call := n.leadership, attempt.call
 	// The FSM has accepted the snapshot, so the store may delete older ones.
-	n.endTrial(u.sink, nil)
+	n.pruneAfterRestore(call.sink, nil)
 	if l == nil {
 		// This node has lost the leadership meanwhile. Its log must still continue from the
 		// snapshot.
-		n.rebase(u.id, t.snapshot, u.config) // the next leader's state will replace this snapshot
-		n.resumeAfterTrial(t, ErrLeadershipLost)
+		n.continueLogFromSnapshot(call.lastEntry, attempt.snapshot, call.config) // the next leader's state will replace this snapshot
+		n.resumeAfterRestore(attempt, ErrLeadershipLost)
 		return
 	}
 	for _, f := range slices.Concat(l.committedFutures, l.futures) {
 		f.respond(ErrAbortedByRestore)
 	}
 	l.committedFutures, l.futures = nil, nil
-	l.backlog.dropApplied(u.id.index)
-	l.rebase(u.id, t.snapshot, u.config)
+	l.backlog.dropApplied(call.lastEntry.index)
+	l.continueLogFromSnapshot(call.lastEntry, attempt.snapshot, call.config)
 	for _, p := range l.peers {
 		p.progress.Install()
 	}
-	u.noop = newLogFuture(Log{Type: LogNoop})
-	l.appendLocal([]*logFuture{u.noop})
-	l.note.userRestored(l.log.snap.index, u.since)
-	n.resumeAfterTrial(t, nil)
+	call.noop = newLogFuture(Log{Type: LogNoop})
+	l.appendLocal([]*logFuture{call.noop})
+	l.telemetry.userRestored(l.log.snapshotEnd.index, call.startedAt)
+	n.resumeAfterRestore(attempt, nil)
 }
 
 // --- Rolling back
@@ -332,82 +334,82 @@ func (n *node) finishRestore(t *restoreTrial) {
 //     index is beyond the whole log. If the snapshot stayed, a restart with an older version whose
 //     FSM accepts it would drop those entries.
 //
-// A snapshot can be removed only if the store's sinks implement trialSink. With any other store, or
+// A snapshot can be removed only if the store's sinks implement revocableSink. With any other store, or
 // if a step fails, the node stops.
 
 // saveOldState is polled before a restore, and reports whether the restore may proceed. If the
 // caller wants to be able to roll back, saveOldState requests a snapshot and returns false until it
 // is taken. Restore is meant for disasters, so the restore also proceeds if that snapshot fails or
 // hangs. A rollback then uses the previous snapshot and applies the log again.
-func (l *leadership) saveOldState(u *restoreCall) bool {
+func (l *leadership) saveOldState(call *restoreCall) bool {
 	// A rollback needs a sink whose snapshot can be removed again.
-	if _, ok := asTrialSink(u.sink); !ok || !u.savesOldState {
+	if _, ok := asRevocableSink(call.sink); !ok || !call.savesOldState {
 		return true
 	}
 	// t is the state of this node's own snapshots: setting wanted requests one, and busy is true
 	// while one is being taken.
-	t, isSaved := &l.taking, l.log.snap.index == l.applied()
-	if u.savingOldStateSince.IsZero() {
-		if l.applied() < l.commit {
+	schedule, isSaved := &l.snapshotSchedule, l.log.snapshotEnd.index == l.appliedIndex()
+	if call.savingOldStateSince.IsZero() {
+		if l.appliedIndex() < l.commit {
 			return false
 		}
-		u.savingOldStateSince, t.wanted = l.now, true
+		call.savingOldStateSince, schedule.isRequested = l.now, true
 		return false
 	}
 	// The wait ends when no snapshot is running or still needed, or after snapshotWarnAfter.
-	return !t.busy && (isSaved || !t.wanted) || l.now.Sub(u.savingOldStateSince) > snapshotWarnAfter
+	return !schedule.isTaking && (isSaved || !schedule.isRequested) || l.now.Sub(call.savingOldStateSince) > snapshotWarnAfter
 }
 
 // pausesApplying reports whether committed entries must wait for the outcome of a restore. If they
 // were applied, a rollback would return the FSM to an older state than clients have already seen.
 func (n *node) pausesApplying() bool {
-	l := n.leading
-	// userRestoring is true from the closing of the user's snapshot until the restore or the
+	l := n.leadership
+	// isRestoringUserSnapshot is true from the closing of the user's snapshot until the restore or the
 	// rollback ends.
 	savesOldState := l != nil && l.restore != nil && !l.restore.savingOldStateSince.IsZero()
-	// In a switchover, a leader's older snapshot replaces this node's unconfirmed one (R39).
-	return n.userRestoring || n.forks.switchover != nil || savesOldState
+	// In a state replacement, a leader's older snapshot replaces this node's unconfirmed one (R39).
+	return n.isRestoringUserSnapshot || n.historyGuard.stateReplacement != nil || savesOldState
 }
 
 // rolledBackEvent reports the result of deleting a user's snapshot that the FSM refused, the last
 // step of undoing a Restore.
 type rolledBackEvent struct {
-	trial *restoreTrial
-	err   error
+	attempt *restoreAttempt
+	err     error
 }
 
 // rollBack starts to undo a Restore whose snapshot the FSM has refused: the FSM gets its old state
 // back, and the snapshot is removed. If that is impossible the node stops.
-func (n *node) rollBack(t *restoreTrial) {
-	sink, canRemove := asTrialSink(t.call.sink)
+func (n *node) rollBack(attempt *restoreAttempt) {
+	sink, canRemove := asRevocableSink(attempt.call.sink)
 	remove := func() {
-		n.spawn(func() { n.deliver(rolledBackEvent{t, sink.endTrial(false)}) })
+		n.spawn(func() { n.deliver(rolledBackEvent{attempt, sink.keepOrRevoke(false)}) })
 	}
 	switch {
 	// The sink cannot remove its snapshot, the node is stopping, or the FSM's state is unknown and
 	// there is no older snapshot to restore.
-	case !canRemove || n.state == Shutdown || n.work.isStateUnknown && n.log.snap.index == 0:
-		n.endTrial(t.call.sink, t.refusal)
+	case !canRemove || n.state == Shutdown || n.fsmWork.isStateUnknown && n.log.snapshotEnd.index == 0:
+		n.pruneAfterRestore(attempt.call.sink, attempt.refusal)
 		if n.state == Shutdown {
-			n.stopAfterTrial(t, t.refusal)
+			n.stopAfterFailedRollback(attempt, attempt.refusal)
 			return
 		}
 		// Stop only once the refusal is on disk, so that the next start sees it.
-		n.writer.whenHardSynced(func(error) { n.stopAfterTrial(t, t.refusal) })
-	case !n.work.isStateUnknown:
+		n.writer.whenStableStoreSynced(func(error) { n.stopAfterFailedRollback(attempt, attempt.refusal) })
+	case !n.fsmWork.isStateUnknown:
 		// The FSM is a DurableFSM and has kept its state, so nothing needs restoring.
 		remove()
 	default:
 		// The old state comes from the snapshot that the log continues.
-		job := n.restoreBase()
+		job := n.baseRestoreJob()
 		job.done = func(err error) {
 			if err != nil {
-				n.stopAfterTrial(t, fmt.Errorf("%w; restoring the previous state failed too: %w", t.refusal, err))
+				n.stopAfterFailedRollback(attempt, fmt.Errorf("%w; restoring the previous state failed too: %w", attempt.refusal, err))
 				return
 			}
 			remove()
 		}
-		n.work.restoreFrom(job)
+		n.fsmWork.queueRestore(job)
 	}
 }
 
@@ -415,23 +417,23 @@ func (n *node) rollBack(t *restoreTrial) {
 // and resumes normal operation. If the refused snapshot could not be removed, it stops the node
 // instead.
 func (n *node) handleRolledBack(e rolledBackEvent) {
-	t := e.trial
+	attempt := e.attempt
 	if e.err != nil {
-		n.stopAfterTrial(t, fmt.Errorf("%w; and the snapshot could not be removed: %w", t.refusal, e.err))
+		n.stopAfterFailedRollback(attempt, fmt.Errorf("%w; and the snapshot could not be removed: %w", attempt.refusal, e.err))
 		return
 	}
 	// The snapshot is gone, so the StableStore need no longer list it as one that the FSM has not
 	// restored.
-	n.removeRecordItem(unrestoredItem(t.snapshot))
-	n.note.restored()
-	n.resumeAfterTrial(t, withoutEffect(fmt.Errorf(
-		"the FSM refused the snapshot and is back in its previous state; check that the snapshot is from this service: %w", t.refusal)))
+	n.removeRecordItem(unrestoredItem(attempt.snapshot))
+	n.telemetry.fsmRestored()
+	n.resumeAfterRestore(attempt, withoutEffect(fmt.Errorf(
+		"the FSM refused the snapshot and is back in its previous state; check that the snapshot is from this service: %w", attempt.refusal)))
 }
 
-// stopAfterTrial fails a call of Restore and stops the node, whose FSM has refused the user's
+// stopAfterFailedRollback fails a call of Restore and stops the node, whose FSM has refused the user's
 // snapshot and cannot return to its old state.
-func (n *node) stopAfterTrial(t *restoreTrial, err error) {
-	t.call.future.respond(err)
+func (n *node) stopAfterFailedRollback(attempt *restoreAttempt, err error) {
+	attempt.call.future.respond(err)
 	n.stopWith(fmt.Errorf("the FSM refused a user's snapshot and could not get its previous state back; restart the server to continue from the log: %w", err))
 }
 
@@ -499,10 +501,10 @@ func (r *Raft) committedSnapshot(ctx context.Context) (*SnapshotMeta, io.ReadClo
 		meta, state, err := r.takeAndOpenSnapshot(ctx)
 		// Some snapshot stores return the FSM's live state, which may be uncommitted.
 		if err == nil && meta.Index > r.status().confirmedCommit {
-			// errTentative means that no leader has confirmed the state yet.
-			_, err = state.Close(), errTentative
+			// errUnconfirmedState means that no leader has confirmed the state yet.
+			_, err = state.Close(), errUnconfirmedState
 		}
-		if !errors.Is(err, errTentative) {
+		if !errors.Is(err, errUnconfirmedState) {
 			return meta, state, err
 		}
 	}
@@ -537,7 +539,7 @@ func (r *Raft) takeAndOpenSnapshot(ctx context.Context) (*SnapshotMeta, io.ReadC
 		// confirmedCommit is 0 while the commit index comes from a snapshot that no leader has
 		// confirmed.
 		case meta.Index > r.status().confirmedCommit || meta.Index < needed:
-		case r.fsm.unfinished.has(meta):
+		case r.fsm.unfinishedSnapshots.has(meta):
 			needed = meta.Index
 		default:
 			return r.openWithRetries(lastEntryOf(meta), meta.ID)
@@ -608,7 +610,7 @@ func (r *Raft) restoreBackup(ctx context.Context, backup io.Reader, isStillWante
 	}
 	// The cluster must require the archive's FSM version before it gets the state. If that raises
 	// the version above floor, even a failed restore has had an effect.
-	floor := r.Status().RequiredVersion
+	requiredBefore := r.Status().RequiredVersion
 	source := snapio.NewCounter(snapio.CheckAtEnd(state, func() error {
 		if !isStillWanted() {
 			return ctx.Err()
@@ -616,7 +618,7 @@ func (r *Raft) restoreBackup(ctx context.Context, backup io.Reader, isStillWante
 		return r.RequireVersion(ctx, origin.RequiredVersion)
 	}))
 	defer snapio.LogProgress(r.logger, "backup restore progress", source, meta.Size)()
-	if err = r.restore(meta, source, timeout, true); err != nil && r.Status().RequiredVersion > floor {
+	if err = r.restore(meta, source, timeout, true); err != nil && r.Status().RequiredVersion > requiredBefore {
 		return withEffect(err)
 	}
 	return err
@@ -630,13 +632,13 @@ var errUnverified = errors.New("the Raft port carries backups only with TLS, a c
 func (r *Raft) serveBackup(rpc RPC, req *ForwardRequest) (resp *ForwardResponse, err error) {
 	// A transport of this library sets this marker once it has verified the sender's certificate.
 	if rpc.Reader != attest.Verified {
-		return r.refusal(errUnverified), nil
+		return r.refusalResponse(errUnverified), nil
 	}
 	resp = r.forwardResponse()
 	result, err := r.backups.Serve(r, r.stopping, req.backupStep())
 	resp.setResult(result)
 	if errors.Is(err, ErrNoEffect) {
-		return r.refusal(err), nil
+		return r.refusalResponse(err), nil
 	}
 	return resp, err
 }

@@ -69,7 +69,7 @@ var choosyKinds = []string{"memory", "NoSnapshotRestoreOnStart", "durable", "dur
 func newRollbackStage(t *testing.T, servers int, kind string) *rollbackStage {
 	s := &rollbackStage{stage: newStage(t), fsm: &choosyFSM{refuses: "foreign", discards: kind != "durable and atomic"}}
 	s.newFSM = func(n *simNode) FSM {
-		n.disk.trials = true
+		n.disk.hasRevocableSinks = true
 		switch {
 		case n.id != "n1":
 			return n.fsm
@@ -128,12 +128,12 @@ func TestRollback(t *testing.T) {
 				u, want, r := s.restore("foreign"), []string{"a"}, s.n1.raft
 				var writes []*logFuture
 				reads := 0
-				for applied := r.applied(); !u.future.set.Load() && len(writes) < 1000; applied = r.applied() {
+				for applied := r.appliedIndex(); !u.future.set.Load() && len(writes) < 1000; applied = r.appliedIndex() {
 					want = append(want, fmt.Sprint(len(want)))
 					writes = append(writes, s.n1.apply(want[len(want)-1]))
 					s.tick()
-					if r.applied() < applied {
-						t.Fatalf("the applied index went from %d to %d", applied, r.applied())
+					if r.appliedIndex() < applied {
+						t.Fatalf("the applied index went from %d to %d", applied, r.appliedIndex())
 					}
 					s.n1.read(func(_ uint64, err error) { must(t, err); reads++ })
 				}
@@ -163,9 +163,9 @@ func TestRollbackKeepsLateCommit(t *testing.T) {
 		s.play(fmt.Sprint("run ", steps))
 		more = len(s.queue) > 0
 		s.play("release n2", "release n3")
-		for applied := r.applied(); s.tick(); applied = r.applied() {
-			if r.applied() < applied {
-				t.Fatalf("with a commit after %d steps, the applied index went from %d to %d", steps, applied, r.applied())
+		for applied := r.appliedIndex(); s.tick(); applied = r.appliedIndex() {
+			if r.appliedIndex() < applied {
+				t.Fatalf("with a commit after %d steps, the applied index went from %d to %d", steps, applied, r.appliedIndex())
 			}
 		}
 		s.expectRefused(u, true)
@@ -186,7 +186,7 @@ func TestRollbackHidesTheEmptyFSM(t *testing.T) {
 	var read []string
 	s.n1.read(func(uint64, error) { read = s.fsm.cmds })
 	snapshot := s.n1.snapshot()
-	if s.n1.raft.taking.busy {
+	if s.n1.raft.snapshotSchedule.isTaking {
 		t.Error("a snapshot has begun")
 	}
 	s.play("run")
@@ -234,7 +234,7 @@ func TestRollbackWithoutFreshSnapshot(t *testing.T) {
 	for _, fault := range []string{"fails", "hangs"} {
 		s := newRollbackStage(t, 1, "memory")
 		s.play("snapshot n1", "run", "apply n1 b", "run")
-		s.n1.raft.taking.busy = fault == "hangs"
+		s.n1.raft.snapshotSchedule.isTaking = fault == "hangs"
 		u := s.restore("foreign")
 		s.play("run 1", "fail n1 create enospc", "run", "wait 11m", "tick n1", "run")
 		s.expectRefused(u, true)
@@ -246,8 +246,8 @@ func TestRollbackWithoutFreshSnapshot(t *testing.T) {
 // recovers at its next start.
 func TestRollbackFails(t *testing.T) {
 	for name, fault := range map[string]func(*rollbackStage){
-		"third-party store":    func(s *rollbackStage) { s.n1.disk.trials = false },
-		"removal fails":        func(s *rollbackStage) { s.tick(); s.n1.disk.trials = false },
+		"third-party store":    func(s *rollbackStage) { s.n1.disk.hasRevocableSinks = false },
+		"removal fails":        func(s *rollbackStage) { s.tick(); s.n1.disk.hasRevocableSinks = false },
 		"no snapshot":          func(s *rollbackStage) { s.play("run 1", "fail n1 create enospc") },
 		"own state is refused": func(s *rollbackStage) { s.fsm.refuses = "" },
 	} {

@@ -305,8 +305,8 @@ func TestRecoverySurvivesEachFailedCall(t *testing.T) {
 			}
 			must(t, n.start())
 			s.perform("lead n1", "apply n1 c")
-			if !slices.Equal(n.fsm.cmds, []string{"a", "b", "c"}) || n.raft.hard.term < recoveryJump {
-				t.Errorf("%s, call %d (%v): the server has applied %v in term %d", tt.name, call, err, n.fsm.cmds, n.raft.hard.term)
+			if !slices.Equal(n.fsm.cmds, []string{"a", "b", "c"}) || n.raft.hardState.term < recoveryTermJump {
+				t.Errorf("%s, call %d (%v): the server has applied %v in term %d", tt.name, call, err, n.fsm.cmds, n.raft.hardState.term)
 			}
 		}
 	}
@@ -325,28 +325,28 @@ func (j pickyJournal) Restore(rc io.ReadCloser) error {
 	return j.journal.Restore(rc)
 }
 
-// beginSwitchover gives n2 the tentative base 9@3, and then the older snapshot of the next leader.
-func (s *stage) beginSwitchover() *stage {
+// beginStateReplacement gives n2 the unconfirmed base 9@3, and then the older snapshot of the next leader.
+func (s *stage) beginStateReplacement() *stage {
 	const older = "deliver n3 n2 snapshot term=4 last=5@2 older"
 	s.perform("cluster 3", "deliver n1 n2 snapshot term=3 last=9@3 own", "deliver n3 n2 append term=4 prev=9@4", older, older)
-	if s.node("n2").raft.forks.switchover == nil {
+	if s.node("n2").raft.historyGuard.stateReplacement == nil {
 		s.t.Fatalf("no switchover has begun:\n%s", &s.log)
 	}
 	return s
 }
 
-const completeSwitchover = "deliver n3 n2 append term=4 prev=5@2 6@4"
+const completeReplacement = "deliver n3 n2 append term=4 prev=5@2 6@4"
 
-func TestFailedSwitchoverReturnsToTheFormerBase(t *testing.T) {
+func TestFailedStateReplacementReturnsToTheFormerBase(t *testing.T) {
 	for _, fault := range []string{"fail n2 close enospc", "fail n2 set eio", "fail n2 store enospc", "FSM"} {
 		t.Run(fault, func(t *testing.T) {
 			s, isRefusing := newStage(t), false
 			s.newFSM = func(n *simNode) FSM { return pickyJournal{n.fsm, &isRefusing} }
-			s.beginSwitchover()
+			s.beginStateReplacement()
 			if isRefusing = fault == "FSM"; !isRefusing {
 				s.perform(fault)
 			}
-			s.expect("n2→n3 error: ", completeSwitchover)
+			s.expect("n2→n3 error: ", completeReplacement)
 			if n := s.node("n2").raft; n != nil && n.log.last != (entryID{9, 3}) {
 				t.Errorf("the log ends at %v, want the former base", n.log.last)
 			}
@@ -357,21 +357,21 @@ func TestFailedSwitchoverReturnsToTheFormerBase(t *testing.T) {
 }
 
 func TestSnapshotOlderThanReplacedBaseIsRefused(t *testing.T) {
-	s := newStage(t).beginSwitchover()
-	s.expect("ok term=4 last=6", completeSwitchover)
+	s := newStage(t).beginStateReplacement()
+	s.expect("ok term=4 last=6", completeReplacement)
 	s.expect("last=6@4 durable=6 commit=5 applied=[older]", "deliver n1 n2 snapshot term=5 last=8@2 x", "status n2")
 	s.expect("applied=[y]", "deliver n1 n2 snapshot term=5 last=12@5 y", "status n2")
 }
 
 // At the next start a second such snapshot would be mistaken for a recovery (R43).
-func TestSoleVoterWithFollowMarkDoesNotRepeatItsSnapshot(t *testing.T) {
+func TestSoleVoterThatFollowedDoesNotRepeatItsSnapshot(t *testing.T) {
 	s := newStage(t).perform("cluster 1", "deliver n2 n1 snapshot term=3 last=9@3 a", "deliver n2 n1 append term=3 prev=9@3 commit=9")
 	s.expect(ErrNothingNewToSnapshot.Error(), "snapshot n1", "results")
 	s.expect("n1 Follower  term=3", "crash n1", "start n1", "timeout n1", "status n1")
 }
 
-func TestOnlyAnotherSnapshotEndsASwitchover(t *testing.T) {
-	s := newStage(t).beginSwitchover()
+func TestOnlyAnotherSnapshotEndsAStateReplacement(t *testing.T) {
+	s := newStage(t).beginStateReplacement()
 	s.expect("last=5@2", "deliver n3 n2 snapshot term=4 last=5@2 older", "status n2")
 	s.expect("last=9@3 durable=9 commit=9 applied=[own]", "deliver n3 n2 snapshot term=4 last=7@4 newer", "status n2")
 	s.expect("applied=[newer]", "deliver n3 n2 snapshot term=4 last=7@4 newer", "status n2")

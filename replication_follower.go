@@ -38,7 +38,7 @@ func (n *node) handleRPC(rpc RPC) {
 	}
 	err := n.checkRequest(rpc.Command)
 	if err == nil || isOtherCluster(err) { // services watch vote requests to find a split cluster
-		n.note.observeVoteRequest(rpc.Command)
+		n.telemetry.observeVoteRequest(rpc.Command)
 	}
 	if err != nil {
 		n.refuse(rpc, err)
@@ -115,7 +115,7 @@ func (c responseChan) Respond(resp any, err error) { (&RPC{RespChan: c}).Respond
 func (n *node) checkRequest(cmd any) error {
 	err := n.checkHeader(RPC{Command: cmd})
 	if err == nil && n.mayStartOverFor(cmd) {
-		err = errCantStartOver
+		err = errTooBusyToJoin
 	}
 	if err == nil {
 		err = n.cluster.checkRequest(cmd.(WithRPCHeader), standing{n.configs.latest(), n.liveLeader(), n.log.last.index},
@@ -135,14 +135,14 @@ func (n *node) checkRequest(cmd any) error {
 
 // checkLeap returns an error if a request's term is implausibly far above this node's (R28).
 func (n *node) checkLeap(term uint64) error {
-	known := n.hard.term
+	known := n.hardState.term
 	if n.liveLeader() == (serverRef{}) {
 		known = max(known, maxPlausible)
 	}
 	if n.termLimit.admit(known, term, termJump) {
 		return nil
 	}
-	return fmt.Errorf("term %d is too far above term %d of this server to be accepted in one step", term, n.hard.term)
+	return fmt.Errorf("term %d is too far above term %d of this server to be accepted in one step", term, n.hardState.term)
 }
 
 // requestedTerm returns the term that a request would make this node adopt, or 0 for a request that
@@ -221,7 +221,7 @@ func (e *environment) drain(rpc RPC, resp any, err error) {
 // handleAppend is the receiver's side of AppendEntries (Figure 2, §5.3).
 func (n *node) handleAppend(rpc transport.Responder, req *AppendEntriesRequest) {
 	from := n.sender(req.RPCHeader, req.Leader)
-	if req.Term < n.hard.term { // 1. Refuse a leader of an earlier term.
+	if req.Term < n.hardState.term { // 1. Refuse a leader of an earlier term.
 		n.refuseAppend(rpc, req)
 		return
 	}
@@ -246,7 +246,7 @@ func (n *node) appendEntries(rpc transport.Responder, req *AppendEntriesRequest)
 	plan, err := n.decideAppend(req)
 	// 2. Refuse if the log lacks the entry before the new ones.
 	if err == nil && plan.consistency != fits {
-		n.note.mismatch(req, &n.log)
+		n.telemetry.mismatch(req, &n.log)
 		n.refuseAppend(rpc, req)
 		return
 	}
@@ -260,14 +260,14 @@ func (n *node) appendEntries(rpc transport.Responder, req *AppendEntriesRequest)
 	}
 	n.adoptClusterID(req, plan.entries)
 	if plan.truncate > 0 { // 3. Delete the first conflicting entry, and all that follow it.
-		n.forks.noteTruncation(idOf(plan.entries[0]))
+		n.historyGuard.noteTruncation(idOf(plan.entries[0]))
 		n.truncate(plan.truncate)
 	}
 	if len(plan.entries) > 0 { // 4. Append the entries that the log lacks.
-		n.appendWatch.report(plan.entries, req.Term, req.LeaderCommitIndex)
+		n.appendWatch.notify(plan.entries, req.Term, req.LeaderCommitIndex)
 		n.accept(plan.entries)
 	}
-	n.markFollowingOnAppend(plan)
+	n.recordLeaderOnAppend(plan)
 	// 5. Commit up to min(leader's commit index, last entry of the request).
 	n.followCommit(plan.commit)
 	n.noteLeaderCommit(req)
@@ -275,14 +275,14 @@ func (n *node) appendEntries(rpc transport.Responder, req *AppendEntriesRequest)
 }
 
 // decideAppend compares a request with the log. A request that fits an unforked log needs nothing
-// more. For any other, forks has the last word (R39).
+// more. For any other, the historyGuard has the last word (R39).
 func (n *node) decideAppend(req *AppendEntriesRequest) (appendPlan, error) {
-	plan := planAppend(&n.log, n.commitment.protected(), req)
+	plan := planAppend(&n.log, n.commitment.lastProtectedIndex(), req)
 	mayHaveLeftovers := n.mayHaveLeftovers(req)
-	if plan.consistency == fits && n.forks.isUnforked() && (!mayHaveLeftovers || lastTerm(req) == req.Term) {
+	if plan.consistency == fits && n.historyGuard.isUnforked() && (!mayHaveLeftovers || lastTerm(req) == req.Term) {
 		return plan, nil
 	}
-	return n.forks.revise(plan, req, n.leader, mayHaveLeftovers)
+	return n.historyGuard.revise(plan, req, n.leader, mayHaveLeftovers)
 }
 
 // planAppend decides whether a follower accepts an AppendEntries request, and which entries it
@@ -293,16 +293,16 @@ func planAppend(log *raftLog, commit uint64, req *AppendEntriesRequest) appendPl
 	match := prev.index + uint64(len(entries))
 	plan := appendPlan{match: match, commit: min(req.LeaderCommitIndex, match)} // rule 5
 
-	// Entries below the floor were compacted, so they are committed and every leader has them.
-	if prev.index < log.floor.index {
-		if match < log.floor.index {
-			if lastTerm(req) > log.floor.term {
-				// An entry before the floor cannot have a higher term than the floor.
+	// Entries below lastCompacted are committed, and every leader has them.
+	if prev.index < log.lastCompacted.index {
+		if match < log.lastCompacted.index {
+			if lastTerm(req) > log.lastCompacted.term {
+				// An entry before lastCompacted cannot have a higher term than that entry.
 				return appendPlan{consistency: contradiction}
 			}
 			return plan
 		}
-		skip := log.floor.index - prev.index
+		skip := log.lastCompacted.index - prev.index
 		prev, entries = idOf(entries[skip-1]), entries[skip:]
 	}
 	if term, ok := log.term(prev.index); !ok || term != prev.term { // rule 2
@@ -394,11 +394,11 @@ func checkAppend(req *AppendEntriesRequest) error {
 
 // followCommit raises a follower's commit index as far as a leader's request allows.
 func (n *node) followCommit(index uint64) {
-	switch f := &n.forks; {
-	case f.switchover != nil:
-		f.switchover.leaderCommit = max(f.switchover.leaderCommit, index)
+	switch f := &n.historyGuard; {
+	case f.stateReplacement != nil:
+		f.stateReplacement.leaderCommit = max(f.stateReplacement.leaderCommit, index)
 		return
-	case f.isTentative:
+	case f.isSnapshotUnconfirmed:
 		f.hearCommit(index)
 	}
 	n.commitment.noteHeardCommit(index)
@@ -409,7 +409,7 @@ func (n *node) followCommit(index uint64) {
 // store keeps this server from taking the new ones. A server that has restarted needs that commit
 // to apply its log, and only then can it free its disk by a snapshot.
 func (n *node) followCommitInOutage(plan appendPlan) {
-	if n.storeOutage != nil && len(plan.entries) > 0 && n.forks.isUnforked() {
+	if n.storeOutage != nil && len(plan.entries) > 0 && n.historyGuard.isUnforked() {
 		n.followCommit(min(plan.commit, plan.entries[0].Index-1))
 	}
 }
@@ -424,7 +424,7 @@ func (n *node) tryAskLoneLeaderForMore(rpc transport.Responder, req *AppendEntri
 		resp.LastLog, resp.NoRetryBackoff = bootstrapEntries, true
 		// Send the cluster ID as not final: the other leader would ignore a response with a
 		// different final ID.
-		resp.Cluster = uint64(n.tag().ID().Offer())
+		resp.Cluster = uint64(n.clusterTag().ID().Offer())
 		rpc.Respond(resp, nil)
 		return true
 	}
@@ -436,7 +436,7 @@ func (n *node) tryAskLoneLeaderForMore(rpc transport.Responder, req *AppendEntri
 func (n *node) tryRejectAppend(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
 	err := n.checkAppend(req, from)
 	if err != nil {
-		n.note.badRequest("AppendEntries", from, err)
+		n.telemetry.badRequest("AppendEntries", from, err)
 		rpc.Respond(n.appendResponse(false), err)
 	}
 	return err != nil
@@ -457,7 +457,7 @@ func (n *node) hearExtensions(req *AppendEntriesRequest) error {
 func (n *node) replyHeartbeat(rpc transport.Responder, req *AppendEntriesRequest) {
 	n.forwarding.offer = offerOf(req.Capabilities)
 	resp := n.appendResponse(true)
-	resp.Lease, resp.NoRetryBackoff = n.promise(req.Lease), n.forks.needsSnapshot()
+	resp.Lease, resp.NoRetryBackoff = n.promise(req.Lease), n.historyGuard.needsSnapshot()
 	resp.Capabilities = n.introduction(req) | n.fitnessToLead(req, n.now)
 	n.election.transferAnnounced = req.Capabilities&YieldsLeadership != 0
 	n.replyHardSynced(rpc, resp)
@@ -470,7 +470,7 @@ func (n *node) checkCanStore(plan appendPlan) error {
 		return nil
 	}
 	err := n.checkWritable()
-	if err == nil && n.work.pendingBase().isDeniedBy(plan.entries) {
+	if err == nil && n.fsmWork.pendingSnapshotEnd().isDeniedBy(plan.entries) {
 		err = errUserRestoring
 	}
 	return err
@@ -517,12 +517,12 @@ func (n *node) checkLeader(term uint64, from serverRef) error {
 		return errNoLeader
 	}
 	switch {
-	case term == n.hard.term && n.loneLeader().hasLed() && !n.mustNotLeadAlone():
+	case term == n.hardState.term && n.loneLeader().hasLed() && !n.mustNotLeadAlone():
 		return fmt.Errorf("%v led a single-server cluster in term %d, and %v leads another; to merge them, keep a copy of the joining server's files, and then %s",
 			n.localID, term, from.id, n.conf().howToRenew())
-	case term != n.hard.term || n.leader == (serverRef{}) || n.leader.is(from):
+	case term != n.hardState.term || n.leader == (serverRef{}) || n.leader.is(from):
 		return nil
-	case n.leading != nil:
+	case n.leadership != nil:
 		return fmt.Errorf("%v and %v both lead a cluster in term %d: keep a copy of the files of the server that should join the other, and then %s", n.leader.id, from.id, term, n.conf().howToRenew())
 	default:
 		return fmt.Errorf("%v and %v both claim to lead term %d", n.leader.id, from.id, term)
@@ -543,8 +543,8 @@ func (c *Config) howToRenew() string {
 // with a leader to now.
 func (n *node) follow(term uint64, from serverRef) {
 	n.election.campaignDeferred = false
-	if term > n.hard.term || n.state != Follower {
-		n.become(Follower, term, n.replacedAs(fmt.Sprintf("%s leads term %d", from, term)))
+	if term > n.hardState.term || n.state != Follower {
+		n.become(Follower, term, n.describeLeaderReplacement(fmt.Sprintf("%s leads term %d", from, term)))
 	}
 	// A request without an ID must not erase the leader's known ID.
 	if from.id != "" || !n.leader.is(from) {
@@ -556,7 +556,7 @@ func (n *node) follow(term uint64, from serverRef) {
 
 func (n *node) appendResponse(success bool) *AppendEntriesResponse {
 	return &AppendEntriesResponse{
-		RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: n.hard.term, LastLog: n.log.last.index, Success: success, Version: n.versions.supported,
+		RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: n.hardState.term, LastLog: n.log.last.index, Success: success, Version: n.versions.supported,
 	}
 }
 
@@ -592,9 +592,9 @@ func (n *node) replyAppended(rpc transport.Responder, req *AppendEntriesRequest)
 	term, tag := req.Term, n.wireClusterID.Load()
 	capabilities, config := n.introduction(req), n.configurationFor(req)
 	n.whenKept(func(err error) {
-		resp := n.appendResponse(err == nil && n.hard.term == term)
+		resp := n.appendResponse(err == nil && n.hardState.term == term)
 		resp.Capabilities, resp.Cluster, resp.Configuration = capabilities, tag, config
-		if n.space.full && n.capabilitiesHeardIn == term {
+		if n.diskSpace.isFull && n.capabilitiesHeardIn == term {
 			// Report the full disk now: the reserved space may run out before the next heartbeat
 			// (R35).
 			resp.Capabilities |= DiskFull
@@ -605,7 +605,7 @@ func (n *node) replyAppended(rpc transport.Responder, req *AppendEntriesRequest)
 
 // whenKept calls acknowledge once the accepted entries would survive a restart.
 func (n *node) whenKept(acknowledge func(error)) {
-	if s := n.forks.switchover; s.holdsAcknowledgements() {
+	if s := n.historyGuard.stateReplacement; s.holdsAcknowledgements() {
 		s.waiting = append(s.waiting, acknowledge)
 		return
 	}
@@ -616,5 +616,5 @@ func (n *node) whenKept(acknowledge func(error)) {
 // promise are durable. It does not wait for log entries, so a heartbeat nearly always gets its
 // response at once.
 func (n *node) replyHardSynced(rpc transport.Responder, resp any) {
-	n.writer.whenHardSynced(func(err error) { rpc.Respond(resp, err) })
+	n.writer.whenStableStoreSynced(func(err error) { rpc.Respond(resp, err) })
 }

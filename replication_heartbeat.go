@@ -54,7 +54,7 @@ func (n *node) answerHeartbeat(rpc RPC, clock func() time.Time) bool {
 // server is as its successor.
 func (n *node) fitnessToLead(req *AppendEntriesRequest, now time.Time) Capabilities {
 	// A leader that forwards no calls announces nothing.
-	c := n.conf().announcePriority(req.Capabilities) | n.work.restoreCapability()
+	c := n.conf().announcePriority(req.Capabilities) | n.fsmWork.restoreCapability()
 	if req.Capabilities != 0 {
 		c |= n.reportedFlags(now)
 	}
@@ -223,7 +223,7 @@ func (s *shared) sendHeartbeat(b *heartbeatMailbox, bt *heartbeat) {
 func (l *leadership) beginRound() {
 	readers := l.readers.take()
 	for _, reader := range readers {
-		index := max(l.commit, l.termStart)
+		index := max(l.commit, l.firstIndexOfTerm)
 		l.reads.add(index, reader)
 		l.tellSoon(reader.asker(), index)
 	}
@@ -248,7 +248,7 @@ func (l *leadership) sendHeartbeats() {
 			p.heartbeats = &heartbeatMailbox{peer: p, leaderTerm: l.leaderTerm}
 		}
 		if p.heartbeats.put(&heartbeat{to: p.server, req: l.heartbeatFor(p), round: l.reads.round, sent: l.now, match: p.progress.Match}) {
-			l.out.heartbeats(p.heartbeats)
+			l.outbound.heartbeats(p.heartbeats)
 		}
 	}
 	l.updateReadLease() // a sole voter renews its lease without any response
@@ -258,7 +258,7 @@ func (l *leadership) heartbeatFor(p *peer) *AppendEntriesRequest {
 	return &AppendEntriesRequest{
 		RPCHeader: l.header, Cluster: l.heartbeatTag(p), Term: l.term, Leader: l.header.Addr,
 		Lease: l.asksPromises(l.conf()), Capabilities: l.offers() | l.priorityOffers(),
-		RequiredVersion: l.versions.required.Load(), ProposedVersion: l.gate.proposedMinimum(),
+		RequiredVersion: l.versions.required.Load(), ProposedVersion: l.versionCalls.proposedMinimum(),
 	}
 }
 
@@ -270,7 +270,7 @@ func (c *Config) heartbeatInterval() time.Duration {
 
 // handleHeartbeatAnswered updates the leader's view of a peer from a heartbeat response or failure.
 func (n *node) handleHeartbeatAnswered(e heartbeatAnsweredEvent) {
-	n.note.lateHeartbeat(e)
+	n.telemetry.lateHeartbeat(e)
 	if e.err == nil && n.adoptTerm(e.resp.Term) {
 		return
 	}
@@ -280,7 +280,7 @@ func (n *node) handleHeartbeatAnswered(e heartbeatAnsweredEvent) {
 	}
 	if e.err != nil || !e.resp.Success || e.resp.Term != l.term {
 		// Ignore the failure if a later request has succeeded.
-		if e.heartbeat.sent.After(p.contact) {
+		if e.heartbeat.sent.After(p.lastContact) {
 			l.handleSilentPeer(p, e.err)
 		}
 		return
@@ -289,7 +289,7 @@ func (n *node) handleHeartbeatAnswered(e heartbeatAnsweredEvent) {
 	if p.lastHeartbeatFailed {
 		p.lastHeartbeatFailed, p.heartbeatAfter = false, time.Time{}
 		l.noteAnswersAgain(p)
-		n.note.heartbeatResumed(p)
+		n.telemetry.heartbeatResumed(p)
 	}
 	if p.progress.State != progress.Installing {
 		p.retryAt = time.Time{}
@@ -304,7 +304,7 @@ func (n *node) handleHeartbeatAnswered(e heartbeatAnsweredEvent) {
 	p.roundTrip, p.ranking, p.version = e.heartbeat.took, rankingOf(e.resp.Capabilities), announcedVersion{e.resp.Version, true}
 	l.updatePeerConditions(p, e.resp, e.heartbeat.sent)
 	if required := l.versions.required.Load(); e.resp.Version < required {
-		n.note.replicatorBroken(p, errTooOld(p.server.ID, e.resp.Version, required))
+		n.telemetry.replicatorBroken(p, errTooOld(p.server.ID, e.resp.Version, required))
 	}
 	p.heartbeatRound = max(p.heartbeatRound, e.heartbeat.round)
 	p.versionWait = versionWait{}
@@ -313,7 +313,7 @@ func (n *node) handleHeartbeatAnswered(e heartbeatAnsweredEvent) {
 		p.progress.SentCommit = 0 // resend the commit index: the peer forgets it if it restarts
 	}
 	if err := l.checkLastLog(e.heartbeat.match, e.resp.LastLog); err != nil && p.progress.Match >= e.heartbeat.match {
-		n.note.replicatorBroken(p, err)
+		n.telemetry.replicatorBroken(p, err)
 		p.progress.Distrust(e.heartbeat.match)
 	}
 	if hasLost && p.replicator != nil {
@@ -326,7 +326,7 @@ func (n *node) handleHeartbeatAnswered(e heartbeatAnsweredEvent) {
 // reported index, and had is the index that the follower is known to have reached. The end of this
 // leader's log is also considered; see checkVouched.
 func (l *leadership) checkLastLog(had, last uint64) error {
-	return checkVouched(had, last, l.termStart, l.log.last.index)
+	return checkVouched(had, last, l.firstIndexOfTerm, l.log.last.index)
 }
 
 // handleSilentPeer backs off heartbeats to an unresponsive peer, as each attempt may open a
@@ -338,8 +338,8 @@ func (l *leadership) handleSilentPeer(p *peer, err error) {
 	}
 	p.lastHeartbeatFailed, p.heartbeatFailedAt, p.catchUp, p.version = true, l.now, progress.CatchUp{}, unannounced
 	p.recall.failed(err)
-	p.heartbeatAfter = l.now.Add(min(l.now.Sub(p.contact)/4, l.maxHeartbeatPause()))
-	l.note.heartbeatFailed(p, err)
+	p.heartbeatAfter = l.now.Add(min(l.now.Sub(p.lastContact)/4, l.maxHeartbeatPause()))
+	l.telemetry.heartbeatFailed(p, err)
 	l.addressBook.lose(p)
 	l.withdrawInstall(p)
 }

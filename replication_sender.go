@@ -446,7 +446,7 @@ func (d dialer) preVote(to Server, req *RequestPreVoteRequest, c *campaign) {
 		if err == nil {
 			err = d.checkSender(to, resp)
 		}
-		d.report(preVoteAnsweredEvent{c, to.ID, req.Term, resp, err})
+		d.sendToMainLoop(preVoteAnsweredEvent{c, to.ID, req.Term, resp, err})
 	})
 }
 
@@ -459,7 +459,7 @@ func (d dialer) ask(to Server, req *RequestPreVoteRequest, j *joinCall) {
 		if err == nil {
 			err = d.checkSender(to, resp)
 		}
-		d.report(askedEvent{j, resp, err})
+		d.sendToMainLoop(askedEvent{j, resp, err})
 	})
 }
 
@@ -510,7 +510,7 @@ func (d dialer) vote(to Server, req *RequestVoteRequest, c *campaign) {
 		if err == nil {
 			err = d.checkSender(to, resp)
 		}
-		d.report(voteAnsweredEvent{c, to.ID, resp, err})
+		d.sendToMainLoop(voteAnsweredEvent{c, to.ID, resp, err})
 	})
 }
 
@@ -525,7 +525,7 @@ func (d dialer) timeoutNow(to Server, req *TimeoutNowRequest) {
 		if err == nil {
 			err = d.checkSender(to, resp)
 		}
-		d.report(timeoutNowAnsweredEvent{req, err})
+		d.sendToMainLoop(timeoutNowAnsweredEvent{req, err})
 	})
 }
 

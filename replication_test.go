@@ -83,16 +83,16 @@ func TestNothingIsDueBeforeASlowFollowerAnswers(t *testing.T) {
 	s.run(nil)
 	n1.apply("y")
 	s.run(nil)
-	p := r.leading.peer("n2")
+	p := r.leadership.peer("n2")
 	p.progress.SentCommit = 0 // The follower has not been told that its entries are committed.
 	r.beginStep(s.now)
-	r.leading.flushPeer(p)
+	r.leadership.flushPeer(p)
 	if p.commitAt.IsZero() || p.progress.Inflight == 0 {
 		t.Fatalf("bad setup: the follower needs no commit index, or has no request in flight: %v", &p.progress)
 	}
-	r.log.floor.index = p.progress.Next // This simulates compaction after a snapshot.
+	r.log.lastCompacted.index = p.progress.Next // This simulates compaction after a snapshot.
 	r.beginStep(s.now.Add(time.Second))
-	r.leading.flushPeer(p)
+	r.leadership.flushPeer(p)
 	if at := p.deadline(r.now); !at.IsZero() {
 		t.Errorf("the peer's deadline passed %v ago and stays due, so the main loop would spin", r.now.Sub(at))
 	}
@@ -197,7 +197,7 @@ func TestHungBeatsDoNotMutePeer(t *testing.T) {
 		r := withoutMainLoop()
 		r.trans = trans
 		r.config.Store(DefaultConfig())
-		b := &heartbeatMailbox{peer: &peer{metrics: new(notes).newPeerMetrics("p")}}
+		b := &heartbeatMailbox{peer: &peer{metrics: new(telemetry).newPeerMetrics("p")}}
 		start := time.Now()
 		for range 30 { // The loop covers three seconds.
 			if b.put(&heartbeat{req: &AppendEntriesRequest{Term: 1}}) {
@@ -241,7 +241,7 @@ func (p closingPipeline) Close() error {
 func TestPipelineIsClosedLast(t *testing.T) {
 	r := withoutMainLoop()
 	for range 1000 {
-		ln := &replicator{peer: &peer{metrics: new(notes).newPeerMetrics("p")}, reqs: make(chan *replicatorRequest, 1), done: make(chan struct{})}
+		ln := &replicator{peer: &peer{metrics: new(telemetry).newPeerMetrics("p")}, reqs: make(chan *replicatorRequest, 1), done: make(chan struct{})}
 		r.workers.Go(func() { r.runPipeline(ln, closingPipeline{make(chan AppendFuture)}) })
 		close(ln.done)
 		r.workers.Wait()
@@ -257,7 +257,7 @@ func TestRetriesAreNeverRare(t *testing.T) {
 	s := newStage(t)
 	s.do([]string{"cluster", "3"})
 	s.do([]string{"lead", "n1"})
-	l := s.node("n1").raft.leading
+	l := s.node("n1").raft.leadership
 	p := l.peers[0]
 	for _, tt := range []struct {
 		silent  bool
@@ -280,7 +280,7 @@ func TestRetriesAreNeverRare(t *testing.T) {
 // get through a slow network.
 func TestRequestsAreSmallAfterABreak(t *testing.T) {
 	s := staged(t, "cluster 2")
-	l := s.node("n1").raft.leading
+	l := s.node("n1").raft.leadership
 	p := l.peer("n2")
 	s.node("n1").applyAll(slices.Repeat([]string{"x"}, 20)...)
 	for broken, want := range map[bool]int{false: 20, true: l.conf().MaxAppendEntries} {
@@ -317,9 +317,9 @@ func TestAnswerHeartbeat(t *testing.T) {
 			req.ProtocolVersion = ProtocolVersionMax + 1
 		}, false},
 		{"that asks for a promise", "n2", func(_ *stage, _ *node, req *AppendEntriesRequest) { req.Lease = true }, false},
-		{"that ends a promise", "n2", func(_ *stage, r *node, _ *AppendEntriesRequest) { r.promised.released = false }, false},
+		{"that ends a promise", "n2", func(_ *stage, r *node, _ *AppendEntriesRequest) { r.leasePromise.released = false }, false},
 		{"with entries", "n2", func(_ *stage, _ *node, req *AppendEntriesRequest) { req.Entries = []*Log{{}} }, false},
-		{"when the term is not on disk", "n2", func(_ *stage, r *node, _ *AppendEntriesRequest) { r.writer.setHard(r.hard) }, false},
+		{"when the term is not on disk", "n2", func(_ *stage, r *node, _ *AppendEntriesRequest) { r.writer.setHardState(r.hardState) }, false},
 		{"of a leader that is doubted", "n2", func(_ *stage, r *node, _ *AppendEntriesRequest) {
 			r.election.failureDetector = new(failureDetector)
 		}, false},
@@ -336,16 +336,16 @@ func TestAnswerHeartbeat(t *testing.T) {
 		{"to a candidate", "n2", func(s *stage, r *node, req *AppendEntriesRequest) {
 			s.connect([]string{"cut", "n2"})
 			s.timeout(s.node("n2"))
-			req.Term = r.hard.term
+			req.Term = r.hardState.term
 		}, false},
-		{"to the leader", "n1", func(_ *stage, r *node, _ *AppendEntriesRequest) { r.promised.released = true }, false},
+		{"to the leader", "n1", func(_ *stage, r *node, _ *AppendEntriesRequest) { r.leasePromise.released = true }, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := newStage(t)
 			s.do([]string{"cluster", "3"})
 			s.do([]string{"lead", "n1"})
 			n := s.node(tt.node)
-			req := &AppendEntriesRequest{RPCHeader: s.node("n1").raft.header, Term: n.raft.hard.term, Leader: []byte(addrOf("n1"))}
+			req := &AppendEntriesRequest{RPCHeader: s.node("n1").raft.header, Term: n.raft.hardState.term, Leader: []byte(addrOf("n1"))}
 			if tt.change != nil {
 				tt.change(s, n.raft, req)
 			}
@@ -568,7 +568,7 @@ func (a *oneAnswer) Response() *AppendEntriesResponse { return a.resp }
 func TestPipelineAnswersBelongToTheirRequests(t *testing.T) {
 	for _, order := range [][]int{{0, 1}, {1, 0}} {
 		r := withoutMainLoop()
-		ln := &replicator{peer: &peer{metrics: new(notes).newPeerMetrics("p")}, done: make(chan struct{})}
+		ln := &replicator{peer: &peer{metrics: new(telemetry).newPeerMetrics("p")}, done: make(chan struct{})}
 		answers, sent := make(chan AppendFuture, 2), make(chan *replicatorRequest, 2)
 		requests := []*replicatorRequest{
 			{req: &AppendEntriesRequest{PrevLogEntry: 10, Entries: make([]*Log, 2)}, entries: 2},
@@ -629,7 +629,7 @@ func TestEntriesLeaveADeadConnection(t *testing.T) {
 			d.pass(time.Second)
 			l := d.nodes[d.led]
 			opened := 0
-			l.raft.out = silentReplicators{l.raft.out.(simOutbound), &tt.dead, &opened}
+			l.raft.outbound = silentReplicators{l.raft.outbound.(simOutbound), &tt.dead, &opened}
 			if tt.dead >= 0 {
 				l.replicators = nil // Requests on the existing connections are dropped from now on.
 			}
@@ -655,7 +655,7 @@ func TestEntriesLeaveADeadConnection(t *testing.T) {
 // After two slow snapshot transfers have failed, the leader waits before it starts the next one. If
 // the follower was unreachable, the wait ends as soon as the follower answers a heartbeat.
 func TestFailedSnapshotsBackOff(t *testing.T) {
-	l := staged(t, "cluster 3").node("n1").raft.leading
+	l := staged(t, "cluster 3").node("n1").raft.leadership
 	p := l.peers[0]
 	for _, least := range []time.Duration{0, time.Minute} {
 		p.outgoingSnapshot = &outgoingSnapshot{peer: p, leaderTerm: l.leaderTerm, to: p.server, sent: l.now.Add(-time.Minute)}
@@ -676,7 +676,7 @@ func TestFailedSnapshotsBackOff(t *testing.T) {
 // hold up other groups. A transfer that has begun goes on.
 func TestQueuedSnapshotForASilentPeerIsWithdrawn(t *testing.T) {
 	for _, isQueued := range []bool{true, false} {
-		l := staged(t, "cluster 3").node("n1").raft.leading
+		l := staged(t, "cluster 3").node("n1").raft.leadership
 		p := l.peer("n2")
 		p.outgoingSnapshot = &outgoingSnapshot{over: make(chan struct{})}
 		p.outgoingSnapshot.isQueued.Store(isQueued)
@@ -716,7 +716,7 @@ func TestRequestWaitsUntilLoneLeaderHasStartedOver(t *testing.T) {
 		{"run", "ok term=3 last=2"},
 		{"fail n1 delete enospc", syscall.ENOSPC.Error()},
 		{"fail n1 delete eio", "error: "},
-		{"busy", errCantStartOver.Error()},
+		{"busy", errTooBusyToJoin.Error()},
 	} {
 		for _, isDirect := range []bool{false, true} {
 			s := staged(t, "cluster 1")

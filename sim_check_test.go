@@ -210,7 +210,7 @@ type view struct {
 	refused bool
 
 	// The server's snapshot may come from a Restore call that is not committed yet.
-	isTentative bool
+	isSnapshotUnconfirmed bool
 
 	shown uint64 // the highest index for which WaitApplied returns without waiting
 }
@@ -219,15 +219,15 @@ type view struct {
 func (n *simNode) view() *view {
 	r := n.raft
 	v := &view{
-		id: n.id, state: r.state, term: r.hard.term, vote: r.hard.vote,
-		log: &r.log, last: r.log.last.index, durable: max(r.log.durable, r.log.snap.index), snap: r.log.snap,
-		commit: r.commit, applied: r.applied(), sum: stateOf(r.fsm.fsm).sum, holds: stateOf(r.fsm.fsm).last, config: r.configs.latest(),
-		before: r.configs.at(r.configs.latest().index - 1).config, refused: stateOf(r.fsm.fsm).refused || r.userRestoring,
+		id: n.id, state: r.state, term: r.hardState.term, vote: r.hardState.vote,
+		log: &r.log, last: r.log.last.index, durable: max(r.log.durable, r.log.snapshotEnd.index), snap: r.log.snapshotEnd,
+		commit: r.commit, applied: r.appliedIndex(), sum: stateOf(r.fsm.fsm).sum, holds: stateOf(r.fsm.fsm).last, config: r.configs.latest(),
+		before: r.configs.at(r.configs.latest().index - 1).config, refused: stateOf(r.fsm.fsm).refused || r.isRestoringUserSnapshot,
 	}
-	if r.leading != nil {
-		v.start = r.leading.termStart
+	if r.leadership != nil {
+		v.start = r.leadership.firstIndexOfTerm
 	}
-	v.isTentative, v.shown = r.forks.isTentative || r.forks.switchover != nil, r.fsm.waiters.shown.Load()
+	v.isSnapshotUnconfirmed, v.shown = r.historyGuard.isSnapshotUnconfirmed || r.historyGuard.stateReplacement != nil, r.fsm.waiters.visibleIndex.Load()
 	return v
 }
 
@@ -255,8 +255,8 @@ func (b *book) boot(v *view) {
 // step checks a server after each of its steps.
 func (c *checker) step(v *view) {
 	b := c.books[v.id]
-	if v.isTentative {
-		c.stepTentative(v, b)
+	if v.isSnapshotUnconfirmed {
+		c.stepUnconfirmed(v, b)
 	} else {
 		c.stepConfirmed(v, b)
 	}
@@ -294,9 +294,9 @@ func (c *checker) stepConfirmed(v *view, b *book) {
 	b.proceeds = b.commit
 }
 
-// stepTentative checks a server whose snapshot may come from a Restore call that is not committed
+// stepUnconfirmed checks a server whose snapshot may come from a Restore call that is not committed
 // yet. It does not check the server's commit index or FSM state.
-func (c *checker) stepTentative(v *view, b *book) {
+func (c *checker) stepUnconfirmed(v *view, b *book) {
 	if _, isRestore := c.restores[v.snap]; !isRestore && !c.isCommitted(v.snap) {
 		breakf("%s has a snapshot at %v, which is neither committed (last %d) nor a restore", v.id, v.snap, c.last())
 	}

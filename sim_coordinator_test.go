@@ -95,7 +95,7 @@ func (c *coordinated) sendBatch(n *simNode, sender *Coordinator, b *heartbeatBat
 	if !arrives || to == nil || to.raft == nil || to.addr != b.to.addr {
 		return
 	}
-	receiver, term := to.raft.group.coordinator, n.raft.hard.term
+	receiver, term := to.raft.group.coordinator, n.raft.hardState.term
 	c.on(to, receiver, there, func() {
 		resp, err := receiver.answerBatch(b.request(sender), to.clock)
 		if err == nil && resp.Indexes[0] == beatSame {

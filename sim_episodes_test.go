@@ -56,7 +56,7 @@ func (s *sim) retire(sv *simServer) {
 func (s *sim) voters() []*simServer {
 	lead := s.leader()
 	all := []*simServer{lead}
-	for _, id := range lead.node.raft.leading.votersWithout(lead.id) {
+	for _, id := range lead.node.raft.leadership.votersWithout(lead.id) {
 		all = slices.Insert(all, 1+s.rng.IntN(len(all)), s.server(id))
 	}
 	return all
@@ -143,7 +143,7 @@ func (s *sim) writeWithin(d time.Duration) (isWritten bool) {
 func (s *sim) readOften(sv *simServer) {
 	for i := 0; i < 6 && s.up(sv); i++ {
 		s.read(sv)
-		if l := sv.node.raft.leading; l != nil && l.reads.round > l.reads.heartbeatRound {
+		if l := sv.node.raft.leadership; l != nil && l.reads.round > l.reads.heartbeatRound {
 			s.count("overlapping read")
 		}
 		s.runFor(s.around(s.plan.latency / 2))
@@ -380,7 +380,7 @@ func (s *sim) recoverWith(sv *simServer, c Configuration) {
 	s.tracef("# recover %s with %v\n", sv.id, c)
 	s.offline(sv, func(d *simDisk) error {
 		key := string(keyCurrentTerm)
-		term := d.numbers[key] + recoveryJump + s.rng.Uint64N(recoverySpread)
+		term := d.numbers[key] + recoveryTermJump + s.rng.Uint64N(recoverySpread)
 		fsm := s.makeFSM(sv.node)
 		if err := RecoverCluster(sv.conf, fsm, sv.node.logs, sv.node.stable, d, simTransport{sv.node}, c); err != nil {
 			return err

@@ -287,8 +287,8 @@ func unhurried(n *simNode) {
 		n.raft.config.Store(&c)
 	}
 	n.raft.writer.since = n.w.now // No disk write ever counts as stalled.
-	if n.raft.leading != nil {
-		n.raft.leading.pace = pace.Pace{}
+	if n.raft.leadership != nil {
+		n.raft.leadership.pace = pace.Pace{}
 	}
 }
 
@@ -297,7 +297,7 @@ func unhurried(n *simNode) {
 func (n *simNode) settle() {
 	for n.w.tick() {
 	}
-	for n.raft != nil && n.raft.leading != nil && slices.ContainsFunc(n.raft.leading.peers, func(p *peer) bool { return p.retryAt.After(n.w.now) }) {
+	for n.raft != nil && n.raft.leadership != nil && slices.ContainsFunc(n.raft.leadership.peers, func(p *peer) bool { return p.retryAt.After(n.w.now) }) {
 		n.step(proposalsEvent{})
 		for n.w.tick() {
 		}
@@ -341,7 +341,7 @@ func (x *explorer) boot(i int) *exploredNode {
 
 func (n *exploredNode) start() {
 	must(n.x.t, n.simNode.start())
-	n.raft.out, n.holdDisk = n, true
+	n.raft.outbound, n.holdDisk = n, true
 	n.book.boot(n.view())
 }
 
@@ -533,8 +533,8 @@ type walker struct {
 var immaterial = func() map[reflect.Type]bool {
 	all := map[reflect.Type]bool{reflect.TypeFor[hclog.Logger](): true, reflect.TypeFor[pauseLog](): true}
 	for _, v := range []any{
-		time.Time{}, time.Duration(0), &rand.Rand{}, pace.Pace{}, metrics.Saturation{}, contactTime{}, fsmWatch{}, overload.Limit{}, quota{},
-		&notes{}, &notifier{}, &peerMetrics{}, peerFailureLogs{}, &Config{}, &status{},
+		time.Time{}, time.Duration(0), &rand.Rand{}, pace.Pace{}, metrics.Saturation{}, contactTime{}, fsmHangCheck{}, overload.Limit{}, quota{},
+		&telemetry{}, &notifier{}, &peerMetrics{}, peerFailureLogs{}, &Config{}, &status{},
 		&checker{}, &exploredNode{}, simTransport{}, leaderWatch{}, published{}, comparisons{}, forwarding{}, goneBytes(0),
 	} {
 		all[reflect.TypeOf(v)] = true

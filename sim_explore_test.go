@@ -650,7 +650,7 @@ func (s *sim) takeOver(commits bool) {
 	}
 	s.tickUntil(func() bool {
 		sv := s.leader()
-		return sv != nil && sv.id != "n1" && (!commits || sv.node.raft.commit >= sv.node.raft.leading.termStart)
+		return sv != nil && sv.id != "n1" && (!commits || sv.node.raft.commit >= sv.node.raft.leadership.firstIndexOfTerm)
 	})
 	clear(s.cut)
 }
@@ -682,7 +682,7 @@ func exploreRestore(t *testing.T, h restoreHistory, counts map[string]int) {
 		for h.fault = range restoreFaults {
 			for h.absent = range 3 {
 				h.crashAt = 0
-				switching := play(h).switchoverSteps
+				switching := play(h).replacementSteps
 				counts["switchover"] += min(switching, 1)
 				for h.crashAt = 1; h.crashAt <= switching; h.crashAt += stride {
 					play(h)
@@ -693,9 +693,9 @@ func exploreRestore(t *testing.T, h restoreHistory, counts map[string]int) {
 }
 
 // restoreOutcome holds two counts of simulation steps. steps is the length of the restore.
-// switchoverSteps is how long a server took to undo the restore by installing the leader's older
+// replacementSteps is how long a server took to undo the restore by installing the leader's older
 // snapshot.
-type restoreOutcome struct{ steps, switchoverSteps int }
+type restoreOutcome struct{ steps, replacementSteps int }
 
 func (h restoreHistory) play(t *testing.T) (out restoreOutcome, err error) {
 	defer catchBreach(&err)
@@ -720,8 +720,8 @@ func (h restoreHistory) play(t *testing.T) (out restoreOutcome, err error) {
 		}
 		s.after = func(n *simNode) {
 			s.afterStep(n)
-			if n.raft.forks.switchover != nil || n.raft.forks.persistent.switchoverFrom.index > 0 {
-				if out.switchoverSteps++; out.switchoverSteps == h.crashAt {
+			if n.raft.historyGuard.stateReplacement != nil || n.raft.historyGuard.persistent.replacedSnapshot.index > 0 {
+				if out.replacementSteps++; out.replacementSteps == h.crashAt {
 					s.crashSoon(s.server(n.id))
 				}
 			}

@@ -52,8 +52,8 @@ func (s *sim) restoreWith(sv *simServer, gap uint64, isRefused, savesOld bool) {
 			s.count("restore with an open outcome")
 			err = ErrLeadershipLost
 		}
-		s.tracef("# %s: restored %s: %v %v\n", sv.id, name, u.id, u.future.err)
-		s.check.done(name, u.id, err)
+		s.tracef("# %s: restored %s: %v %v\n", sv.id, name, u.lastEntry, u.future.err)
+		s.check.done(name, u.lastEntry, err)
 		return true
 	})
 	sv.node.step(u)
@@ -81,15 +81,15 @@ func (s *sim) cutShort(sv *simServer) {
 // run if a server reports a conflict with a committed entry, unless that server has received a
 // forged request.
 func (s *sim) countForks(sv *simServer, r *node) {
-	if r.forks.awaitsReplacement() && sv.yieldedIn != r.hard.term {
+	if r.historyGuard.awaitsReplacement() && sv.yieldedIn != r.hardState.term {
 		s.count("tentative state given up")
-		sv.yieldedIn = r.hard.term
+		sv.yieldedIn = r.hardState.term
 	}
-	if w := r.forks.switchover; w != nil && w.stage == restoring && w != sv.switchover {
+	if w := r.historyGuard.stateReplacement; w != nil && w.stage == restoring && w != sv.stateReplacement {
 		s.count("switchover")
-		sv.switchover = w
+		sv.stateReplacement = w
 	}
-	if d := r.forks.dispute; d != nil && !sv.isAccosted {
+	if d := r.historyGuard.dispute; d != nil && !sv.isAccosted {
 		breakf("%s disputes %v, although no server has lost data", sv.id, d.entry)
 	}
 }
@@ -99,8 +99,8 @@ func (s *sim) countForks(sv *simServer, r *node) {
 // question cannot resolve them.
 func (s *sim) endDisputes() {
 	for _, sv := range s.servers {
-		if sv.node != nil && s.up(sv) && sv.node.raft.forks.dispute != nil {
-			sv.node.raft.forks.endDispute()
+		if sv.node != nil && s.up(sv) && sv.node.raft.historyGuard.dispute != nil {
+			sv.node.raft.historyGuard.endDispute()
 		}
 	}
 }

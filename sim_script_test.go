@@ -226,7 +226,7 @@ func (s *stage) do(args []string) {
 		s.timeout(s.node(args[1]))
 	case "beat":
 		n := s.node(args[1])
-		n.raft.leading.heartbeatAt = s.now
+		n.raft.leadership.heartbeatAt = s.now
 		n.step(timeoutEvent{})
 	case "tick":
 		s.node(args[1]).step(timeoutEvent{})
@@ -337,8 +337,8 @@ func (s *stage) wait(args []string) {
 	const pace = 50 * time.Millisecond
 	// The script decides which timers fire, so an overdue one is no stall.
 	for _, n := range s.nodes {
-		if n.raft != nil && n.raft.leading != nil {
-			n.raft.leading.stalls.close()
+		if n.raft != nil && n.raft.leadership != nil {
+			n.raft.leadership.stalls.close()
 		}
 	}
 	end := s.now.Add(s.duration(args[0]))

@@ -202,8 +202,8 @@ type simServer struct {
 	led      bool
 	inOutage bool
 
-	yieldedIn  uint64
-	switchover *switchover
+	yieldedIn        uint64
+	stateReplacement *stateReplacement
 
 	// The server has received a forged request that claimed to come from the leader and
 	// contradicted the server's log.
@@ -480,7 +480,7 @@ func (s *sim) furnish(sv *simServer) {
 	}
 	n.disk, sv.fsm = newSimDisk(), nil
 	n.disk.monotonic = s.rng.IntN(2) == 0
-	n.disk.trials, n.disk.isRoomy = s.rng.IntN(2) == 0 && !sv.isVault, s.plan.restores
+	n.disk.hasRevocableSinks, n.disk.isRoomy = s.rng.IntN(2) == 0 && !sv.isVault, s.plan.restores
 	n.disk.fail = func(op string) error { return s.diskFault(sv, op) }
 	n.disk.spill = func(k int) int { return s.rng.IntN(k + 1) }
 	n.logs, n.stable = n.disk, n.disk
@@ -583,10 +583,10 @@ func (s *sim) afterStep(n *simNode) {
 		return
 	}
 	s.check.step(n.view())
-	if r.work.isStateUnknown && r.work.cause == errAbandonedState {
+	if r.fsmWork.isStateUnknown && r.fsmWork.unusableErr == errAbandonedState {
 		s.check.books[n.id].applied = 0 // The FSM may go back to an older snapshot (R39, rule 8).
 	}
-	leads := r.leading != nil
+	leads := r.leadership != nil
 	if leads && !sv.led {
 		s.count("election")
 	}
@@ -602,7 +602,7 @@ func (s *sim) afterStep(n *simNode) {
 		s.count("probe")
 	}
 	sv.inOutage = r.storeOutage != nil
-	s.checkLeases(leads, r.hard.term)
+	s.checkLeases(leads, r.hardState.term)
 	if leads && !r.configs.latest().config.isVoter(n.id) {
 		s.count("leader without vote")
 	}
@@ -620,7 +620,7 @@ func (s *sim) checkFailureDetector(sv *simServer, r *node) {
 		// The result is nil if the follower has already forgotten its silent leader.
 		leader := s.server(r.leader.id)
 		if leader != nil && s.up(leader) {
-			if v := s.viewOf(leader); v.state == Leader && v.term == r.hard.term {
+			if v := s.viewOf(leader); v.state == Leader && v.term == r.hardState.term {
 				breakf("%s considers %s dead, but that server still leads term %d", sv.id, leader.id, v.term)
 			}
 		}
@@ -632,26 +632,26 @@ func (s *sim) checkFailureDetector(sv *simServer, r *node) {
 // reason.
 func (s *sim) checkOwnTransfer(sv *simServer, r *node) {
 	left := 0
-	if r.leading != nil {
-		left = len(r.leading.autoTransfer.tried)
+	if r.leadership != nil {
+		left = len(r.leadership.autoTransfer.tried)
 	}
 	if left > sv.left {
 		s.count("handover by a stalled disk")
 		working := 0
-		for _, id := range r.leading.voters {
-			if o := s.server(id); o != sv && s.diskOf(o).lastID().atLeast(entryID{r.leading.autoTransfer.probeIndex, r.hard.term}) {
+		for _, id := range r.leadership.voters {
+			if o := s.server(id); o != sv && s.diskOf(o).lastID().atLeast(entryID{r.leadership.autoTransfer.probeIndex, r.hardState.term}) {
 				working++
 			}
 		}
-		if working < quorumSize(len(r.leading.voters)) {
+		if working < quorumSize(len(r.leadership.voters)) {
 			breakf("%s transfers leadership because of its disk, but only %d others can write", sv.id, working)
 		}
 	}
 	if r.election.yieldAt.After(sv.yielded) {
 		s.count("handover by a server that avoids leadership")
-		to := s.server(r.leading.transfer.target.ID)
-		isAlike := to.peer == nil && to.conf.AvoidLeadership && r.writer.drawbacks(sv.conf, r.now)&DiskStalls == 0
-		if !r.work.isStateUnknown && !r.leading.keepsClientsWaiting() && (!sv.conf.AvoidLeadership || isAlike) {
+		to := s.server(r.leadership.transfer.target.ID)
+		isAlike := to.peer == nil && to.conf.AvoidLeadership && r.writer.leadershipDrawbacks(sv.conf, r.now)&DiskStalls == 0
+		if !r.fsmWork.isStateUnknown && !r.leadership.keepsClientsWaiting() && (!sv.conf.AvoidLeadership || isAlike) {
 			breakf("%s transfers leadership to %s, which is no better", sv.id, to.id)
 		}
 	}
@@ -689,8 +689,8 @@ func (s *sim) checkLeases(leads bool, term uint64) {
 		}
 		s.count("lease read")
 		s.check.read(sv.id, index, s.check.last(), index)
-		if leads && sv.node.raft.hard.term < term {
-			breakf("%s reads by a lease in term %d after an election in term %d", sv.id, sv.node.raft.hard.term, term)
+		if leads && sv.node.raft.hardState.term < term {
+			breakf("%s reads by a lease in term %d after an election in term %d", sv.id, sv.node.raft.hardState.term, term)
 		}
 	}
 }
@@ -711,8 +711,8 @@ func (s *sim) nodeEnded(n *simNode) {
 func (s *sim) seeRequest(from, to ServerID, cmd any) {
 	s.check.sends(from, cmd)
 	m, ok := cmd.(*InstallSnapshotRequest)
-	if n := s.nodes[from]; ok && n != nil && n.raft.leading != nil && s.ordered(from, to) {
-		if p := n.raft.leading.peer(to); p != nil && p.progress.Match >= m.LastLogIndex && p.offerAt.IsZero() {
+	if n := s.nodes[from]; ok && n != nil && n.raft.leadership != nil && s.ordered(from, to) {
+		if p := n.raft.leadership.peer(to); p != nil && p.progress.Match >= m.LastLogIndex && p.offerAt.IsZero() {
 			breakf("%s sends %s a snapshot at %d, although that follower has the log up to %d", from, to, m.LastLogIndex, p.progress.Match)
 		}
 	}
@@ -820,8 +820,8 @@ func (s *sim) converge() error {
 		v := s.viewOf(sv)
 		fmt.Fprintf(&b, "\n%s %v term=%d last=%d durable=%d commit=%d applied=%d snap=%v config=%d %v",
 			sv.id, v.state, v.term, v.last, v.durable, v.commit, v.applied, v.snap, v.config.index, v.config.config)
-		if sv.node != nil && sv.node.raft.leading != nil {
-			for _, p := range sv.node.raft.leading.peers {
+		if sv.node != nil && sv.node.raft.leadership != nil {
+			for _, p := range sv.node.raft.leadership.peers {
 				fmt.Fprintf(&b, "\n\t%s: %v", p.server.ID, &p.progress)
 			}
 		}
@@ -1366,7 +1366,7 @@ func (s *sim) read(sv *simServer) {
 		over = true
 		if err == nil {
 			s.count("read")
-			s.check.read(sv.id, index, since, r.applied())
+			s.check.read(sv.id, index, since, r.appliedIndex())
 		}
 	})
 }
@@ -1824,7 +1824,7 @@ func (s *sim) accost(sv *simServer) {
 	if from != "" {
 		h.ID, h.Addr = []byte(from), []byte(addrOf(from))
 	}
-	own := r.hard.term
+	own := r.hardState.term
 	terms := []uint64{own, own + 1, own + 1 + s.rng.Uint64N(termJump), own + termJump, maxPlausible, maxAnswered, math.MaxUint64}
 	if slices.ContainsFunc(s.servers, func(sv *simServer) bool { return sv.peer != nil }) {
 		// Use only small terms. A hashicorp/raft leader ignores a non-voter's higher term, and
@@ -1850,15 +1850,15 @@ func (s *sim) accost(sv *simServer) {
 		h.ID, h.Addr = []byte(from), []byte(r.leader.addr)
 		cmd = &AppendEntriesRequest{RPCHeader: h, Term: own, Leader: h.Addr, PrevLogEntry: 1, PrevLogTerm: own, LeaderCommitIndex: 1}
 		// Forge a snapshot only if the store keeps its old snapshots until the FSM accepts a new
-		// one (disk.trials). Any other store could delete the snapshot that the log is based on to
+		// one (disk.hasRevocableSinks). Any other store could delete the snapshot that the log is based on to
 		// make room for the forged one.
-		if sv.node.disk.trials && s.rng.IntN(3) > 0 {
+		if sv.node.disk.hasRevocableSinks && s.rng.IntN(3) > 0 {
 			payload = []byte("this is no snapshot")
 			cmd = &InstallSnapshotRequest{RPCHeader: h, SnapshotVersion: 1, Term: own, Leader: h.Addr, LastLogIndex: r.log.last.index + s.rng.Uint64N(1<<40), LastLogTerm: own,
 				Configuration: EncodeConfiguration(r.configs.latest().config), Size: int64(len(payload))}
 		}
 	}
-	if _, isLeaders := tagOf(cmd); isLeaders && r.isAloneIn(r.configs.list) && r.log.snap.index == 0 && !r.log.hasCommands {
+	if _, isLeaders := tagOf(cmd); isLeaders && r.isAloneIn(r.configs.list) && r.log.snapshotEnd.index == 0 && !r.log.hasCommands {
 		return // To a lone server without commands every leader is plausible (R24).
 	}
 	s.tracef("# %q accosts %s: %v\n", from, sv.id, describe(cmd))

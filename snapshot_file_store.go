@@ -210,10 +210,10 @@ func (s *FileSnapshotSink) Close() error {
 	if s.inPersist {
 		return s.end.close(s.files.FinishFlagged)
 	}
-	if err := s.closeOnTrial(); err != nil {
+	if err := s.closeRevocably(); err != nil {
 		return err
 	}
-	return s.endTrial(true)
+	return s.keepOrRevoke(true)
 }
 
 // Cancel abandons the snapshot and deletes its files, unless the sink was closed.
@@ -241,11 +241,11 @@ func (s *FileSnapshotSink) endPersist(hasSucceeded bool) error {
 	return s.files.EndTrial(hasSucceeded)
 }
 
-// The following methods implement trialSink.
+// The following methods implement revocableSink.
 
-func (s *FileSnapshotSink) closeOnTrial() error      { return s.end.close(s.files.Finish) }
-func (s *FileSnapshotSink) endTrial(good bool) error { return s.files.EndTrial(good) }
-func (s *FileSnapshotSink) self() SnapshotSink       { return s }
+func (s *FileSnapshotSink) closeRevocably() error        { return s.end.close(s.files.Finish) }
+func (s *FileSnapshotSink) keepOrRevoke(good bool) error { return s.files.EndTrial(good) }
+func (s *FileSnapshotSink) self() SnapshotSink           { return s }
 
 func (s *FileSnapshotSink) reconfigure(config configEntry, trans Transport) {
 	latest := config.config.Clone()

@@ -45,12 +45,12 @@ func (n *node) noteOversizedSnapshot(req *InstallSnapshotRequest, err error) {
 	}
 	// To free space, the log is compacted to its usual length, if it has been kept longer because
 	// the state is large (R47).
-	n.giveUpLongerLog()
-	w := &n.space
+	n.enforceEntryLimits()
+	w := &n.diskSpace
 	w.oversized = oversizedSnapshot{last: entryID{req.LastLogIndex, req.LastLogTerm}, err: fmt.Errorf("failed to store %d bytes: %w", req.Size, err)}
 	// The snapshot needs its size plus the disk's reserve. The last measurement explains the
 	// failure only if it shows less free space than that.
-	if needed := req.Size + w.lastMeasurement.margin(); w.lastMeasurement.Total > 0 && w.lastMeasurement.Free < needed {
+	if needed := req.Size + w.lastMeasurement.reservedBytes(); w.lastMeasurement.Total > 0 && w.lastMeasurement.Free < needed {
 		w.oversized.needed = needed
 	}
 }
@@ -60,22 +60,22 @@ func (n *node) noteOversizedSnapshot(req *InstallSnapshotRequest, err error) {
 // even at a lower index, because the snapshot then came from a Restore that the cluster has given
 // up.
 func (n *node) expireOversizedSnapshot() {
-	u := &n.space.oversized
-	if u.err == nil {
+	oversized := &n.diskSpace.oversized
+	if oversized.err == nil {
 		return
 	}
-	hasRoom := u.needed > 0 && n.space.lastMeasurement.Free >= u.needed
-	if hasRoom || n.forks.lastCommitted().atLeast(u.last) {
-		n.space.forgetOversizedSnapshot()
+	hasRoom := oversized.needed > 0 && n.diskSpace.lastMeasurement.Free >= oversized.needed
+	if hasRoom || n.historyGuard.lastCommitted().atLeast(oversized.last) {
+		n.diskSpace.forgetOversizedSnapshot()
 	}
 }
 
 // forgetOversizedSnapshot forgets that a leader's snapshot did not fit on this server's disk.
 func (w *spaceWatch) forgetOversizedSnapshot() { w.oversized = oversizedSnapshot{} }
 
-// saysNoSpace reports whether a transfer has failed for lack of space on the follower. Only the
+// isRemoteNoSpaceError reports whether a transfer has failed for lack of space on the follower. Only the
 // text of a follower's error reaches the leader.
-func saysNoSpace(err error) bool {
+func isRemoteNoSpaceError(err error) bool {
 	text := err.Error()
 	if strings.Contains(text, "raft: store: ") {
 		return false // the log or the stable store is full, which has conditions of its own
@@ -117,8 +117,8 @@ func (p *peer) awaitsSpace() bool {
 // It relies on the peer's last index alone, which every version reports, because the response to a
 // snapshot is lost if the restore outlasts the transport's timeout.
 type snapshotLoop struct {
-	floor   uint64 // the leader's last compacted index when the peer was found below it, or 0
-	repeats bool   // the peer has reached such an index, and is below a later one
+	compactedIndex uint64 // the leader's last compacted index when the peer was found below it, or 0
+	isRepeating    bool   // the peer has reached such an index, and is below a later one
 }
 
 // detectSnapshotLoop updates the record of whether a peer needs one snapshot after another, because
@@ -128,15 +128,15 @@ func (l *leadership) detectSnapshotLoop(p *peer) health.Conditions {
 	// floor is the leader's last compacted index. A peer below it needs a snapshot. The first such
 	// floor is remembered; a peer that reaches it, but is below a later one, needs a second
 	// snapshot.
-	switch floor := l.log.floor.index; {
+	switch floor := l.log.lastCompacted.index; {
 	case !p.lag.IsLate():
 		p.snapshotLoop = snapshotLoop{}
 	case p.progress.State != progress.Installing || p.reportedLastIndex >= floor:
-	case p.snapshotLoop.floor == 0:
-		p.snapshotLoop.floor = floor
-	case p.reportedLastIndex >= p.snapshotLoop.floor:
-		p.snapshotLoop = snapshotLoop{floor: floor, repeats: true}
+	case p.snapshotLoop.compactedIndex == 0:
+		p.snapshotLoop.compactedIndex = floor
+	case p.reportedLastIndex >= p.snapshotLoop.compactedIndex:
+		p.snapshotLoop = snapshotLoop{compactedIndex: floor, isRepeating: true}
 		p.clearReplicationFailures() // the peer has taken the last snapshot, even if the request has timed out
 	}
-	return health.If(p.snapshotLoop.repeats, health.SnapshotLoop)
+	return health.If(p.snapshotLoop.isRepeating, health.SnapshotLoop)
 }

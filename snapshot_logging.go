@@ -9,9 +9,9 @@ import "github.com/hashicorp/go-hclog"
 // No line is dropped. A snapshot's future completes only after its lines are written, and the next
 // snapshot begins only then, which also limits the number of lines that wait.
 
-// snapshotLog queues the log lines about snapshots and compactions, which a goroutine writes so
+// snapshotLogQueue queues the log lines about snapshots and compactions, which a goroutine writes so
 // that a blocked logger cannot stop the main loop. The main loop owns it.
-type snapshotLog struct {
+type snapshotLogQueue struct {
 	*environment
 	lines          []func() // each call writes one line
 	isWriting      bool     // a goroutine writes the earlier lines
@@ -22,10 +22,10 @@ type snapshotLog struct {
 // snapshotLoggedEvent reports that the logger has taken the lines that it was given.
 type snapshotLoggedEvent struct{}
 
-// queuingLogger is a logger whose methods Info, Warn and Error queue their lines in a snapshotLog.
+// queuingLogger is a logger whose methods Info, Warn and Error queue their lines in a snapshotLogQueue.
 type queuingLogger struct {
 	hclog.Logger
-	log *snapshotLog
+	log *snapshotLogQueue
 }
 
 func (l queuingLogger) Info(text string, args ...any)  { l.queue(hclog.Logger.Info, text, args) }
@@ -39,10 +39,10 @@ func (l queuingLogger) queue(write func(hclog.Logger, string, ...any), text stri
 }
 
 // isBusy reports whether any log line has yet to be written.
-func (s *snapshotLog) isBusy() bool { return s.isWriting || len(s.lines) > 0 }
+func (s *snapshotLogQueue) isBusy() bool { return s.isWriting || len(s.lines) > 0 }
 
 // whenWritten calls f in the main loop once all queued log lines are written, or the node ends.
-func (s *snapshotLog) whenWritten(f func()) {
+func (s *snapshotLogQueue) whenWritten(f func()) {
 	if s.isBusy() && !s.hasNodeStopped {
 		s.waiting = append(s.waiting, f)
 	} else {
@@ -52,7 +52,7 @@ func (s *snapshotLog) whenWritten(f func()) {
 
 // flush starts a goroutine that writes the queued log lines. It does nothing while earlier ones are
 // still being written, unless the node has stopped.
-func (s *snapshotLog) flush() {
+func (s *snapshotLogQueue) flush() {
 	if len(s.lines) == 0 || s.isWriting && !s.hasNodeStopped {
 		return
 	}
@@ -68,14 +68,14 @@ func (s *snapshotLog) flush() {
 
 // handleLogged notes that the goroutine has written its log lines, and runs the functions that have
 // waited for that.
-func (s *snapshotLog) handleLogged() {
+func (s *snapshotLogQueue) handleLogged() {
 	s.isWriting = false
 	s.runWaiting()
 }
 
 // end starts to write the remaining log lines when the node stops, and runs the waiting functions
 // at once.
-func (s *snapshotLog) end() {
+func (s *snapshotLogQueue) end() {
 	s.hasNodeStopped = true
 	s.flush()
 	s.runWaiting()
@@ -83,7 +83,7 @@ func (s *snapshotLog) end() {
 
 // runWaiting runs the functions that were passed to whenWritten, unless they must wait for further
 // log lines.
-func (s *snapshotLog) runWaiting() {
+func (s *snapshotLogQueue) runWaiting() {
 	waiting := s.waiting
 	s.waiting = nil
 	for _, f := range waiting {

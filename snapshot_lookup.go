@@ -16,13 +16,13 @@ import (
 // the store does not answer, or it does not open the sink's ID, the unrestored record gets a
 // renamableItem. Only then does another ID with that entry stand for the snapshot.
 
-// hasID reports whether one of the listed snapshots has the given ID.
-func hasID(listed []*SnapshotMeta, snapshot string) bool {
+// hasSnapshotID reports whether one of the listed snapshots has the given ID.
+func hasSnapshotID(listed []*SnapshotMeta, snapshot string) bool {
 	return slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return meta.ID == snapshot })
 }
 
-// endingAt returns those of the listed snapshots whose last entry is id.
-func endingAt(listed []*SnapshotMeta, id entryID) []*SnapshotMeta {
+// snapshotsEndingAt returns those of the listed snapshots whose last entry is id.
+func snapshotsEndingAt(listed []*SnapshotMeta, id entryID) []*SnapshotMeta {
 	return slices.DeleteFunc(slices.Clone(listed), func(meta *SnapshotMeta) bool { return lastEntryOf(meta) != id })
 }
 
@@ -34,7 +34,7 @@ func endingAt(listed []*SnapshotMeta, id entryID) []*SnapshotMeta {
 func (u *snapshotRecord) followRenames(listed []*SnapshotMeta) {
 	for _, meta := range listed {
 		former := slices.DeleteFunc(u.items.renamableIDsAt(lastEntryOf(meta)), func(old string) bool {
-			return hasID(listed, old) && u.items.isRefused(old)
+			return hasSnapshotID(listed, old) && u.items.isRefused(old)
 		})
 		if len(former) == 0 || u.has(meta) {
 			continue
@@ -52,7 +52,7 @@ func (u *snapshotRecord) followRenames(listed []*SnapshotMeta) {
 // a snapshot and empties the log, without updating this record.
 func (u *snapshotRecord) dropItemsAfterRecovery(listed []*SnapshotMeta, logs LogStore) {
 	isInherited := func(item recordItem) bool {
-		return item.kind == kindRefused && !hasID(listed, item.snapshot) || item.kind == kindFailedAtEntry
+		return item.kind == kindRefused && !hasSnapshotID(listed, item.snapshot) || item.kind == kindFailedAtEntry
 	}
 	if !slices.ContainsFunc(u.items, isInherited) {
 		return
@@ -67,7 +67,7 @@ func (u *snapshotRecord) dropItemsAfterRecovery(listed []*SnapshotMeta, logs Log
 // is closed.
 func retryWhileBusy(stopping <-chan struct{}, call func() (isBusy bool)) {
 	for i := 0; call() && i < maxReopens; i++ {
-		if pause(firstReopen<<i, nil, stopping) != nil {
+		if sleepUnlessClosed(firstReopenDelay<<i, nil, stopping) != nil {
 			return
 		}
 	}
@@ -96,10 +96,10 @@ func (u *unfinishedSnapshots) openEvenIfRenamed(open openFunc, snaps SnapshotSto
 		return meta, state, nil
 	}
 	listed, listErr := listSnapshots(snaps)
-	if listErr != nil || hasID(listed, snapshot) {
+	if listErr != nil || hasSnapshotID(listed, snapshot) {
 		return nil, nil, unopenedError{err}
 	}
-	renamed := u.complete(endingAt(listed, id))
+	renamed := u.filterComplete(snapshotsEndingAt(listed, id))
 	if len(renamed) == 0 {
 		return nil, nil, err
 	}
@@ -113,7 +113,7 @@ func (u *unfinishedSnapshots) openEvenIfRenamed(open openFunc, snaps SnapshotSto
 // store that may be busy. It finds the snapshot even if the store has given it a new ID.
 func (s *shared) openWithRetries(id entryID, snapshot string) (meta *SnapshotMeta, state io.ReadCloser, err error) {
 	retryWhileBusy(s.stopping, func() bool {
-		meta, state, err = s.fsm.unfinished.openEvenIfRenamed(openSnapshot, s.snaps, id, snapshot)
+		meta, state, err = s.fsm.unfinishedSnapshots.openEvenIfRenamed(openSnapshot, s.snaps, id, snapshot)
 		// An unopenedError means that the store may still have the snapshot.
 		var unopened unopenedError
 		if !errors.As(err, &unopened) {
@@ -144,23 +144,23 @@ func checkLastEntry(opened *SnapshotMeta, id entryID) error {
 	return nil
 }
 
-// startingSnapshots wraps the SnapshotStore while a starting node restores the snapshot that the
+// startupSnapshotStore wraps the SnapshotStore while a starting node restores the snapshot that the
 // field listed describes. Open finds that snapshot even if the store is busy or has renamed it.
-type startingSnapshots struct {
+type startupSnapshotStore struct {
 	SnapshotStore
 	unfinished *unfinishedSnapshots
 	record     snapshotRecord // lists the stored snapshots that the FSM has not restored
-	listed     *SnapshotMeta
+	target     *SnapshotMeta
 }
 
 // Open opens a snapshot, under its new ID if the store has renamed it. If the FSM has not restored
 // the snapshot yet, Open retries as often as a running node does. It then also tries the other IDs
 // that are recorded for the same last entry, since a store need not list all that it has.
-func (s startingSnapshots) Open(snapshot string) (meta *SnapshotMeta, state io.ReadCloser, err error) {
-	id := lastEntryOf(s.listed)
+func (s startupSnapshotStore) Open(snapshot string) (meta *SnapshotMeta, state io.ReadCloser, err error) {
+	id := lastEntryOf(s.target)
 	retryWhileBusy(nil, func() bool {
 		meta, state, err = s.unfinished.openEvenIfRenamed(openSnapshot, s.SnapshotStore, id, snapshot)
-		if err == nil || !s.record.has(s.listed) {
+		if err == nil || !s.record.has(s.target) {
 			return false
 		}
 		for _, recorded := range slices.DeleteFunc(s.record.items.renamableIDsAt(id), func(other string) bool { return other == snapshot }) {

@@ -468,12 +468,12 @@ func TestFailedSnapshotCostsNoWholeOne(t *testing.T) {
 func TestCostlySnapshotIsNotRetriedForPeersOrSpace(t *testing.T) {
 	s := staged(t, "cluster 3")
 	n := s.node("n1").raft
-	n.taking.wanted = true
+	n.snapshotSchedule.isRequested = true
 	n.handleSnapshotTaken(snapshotTakenEvent{err: errInjected, isCostly: true})
 	p := new(peer)
-	_ = n.leading.checkInstalled(p, snapshotSentEvent{err: errNoneToSend})
-	_ = n.leading.checkInstalled(p, snapshotSentEvent{outgoing: new(outgoingSnapshot), meta: new(SnapshotMeta), resp: new(InstallSnapshotResponse)})
-	if n.taking.wanted || n.taking.takeFreeSpaceAttempt(n.now) {
+	_ = n.leadership.checkInstalled(p, snapshotSentEvent{err: errNoneToSend})
+	_ = n.leadership.checkInstalled(p, snapshotSentEvent{outgoing: new(outgoingSnapshot), meta: new(SnapshotMeta), resp: new(InstallSnapshotResponse)})
+	if n.snapshotSchedule.isRequested || n.snapshotSchedule.takeFreeSpaceAttempt(n.now) {
 		t.Error("the snapshot is tried again early")
 	}
 }
@@ -483,7 +483,7 @@ func TestUnlistedBaseIsSent(t *testing.T) {
 		s.startWithBase()
 		s.send(4, 6)
 		s.failSnapshot(closesHalf)
-		log := &logTerms{leaderTerm: 2, unfinished: &s.raft.fsm.unfinished, base: "s1"}
+		log := &logTerms{leaderTerm: 2, unfinished: &s.raft.fsm.unfinishedSnapshots, base: "s1"}
 		if meta, _, err := openNewest(s, s.raft.committed, log, s.raft.logger); err != nil || meta.Index != 3 {
 			t.Errorf("a leader would send %+v, with the error %v", meta, err)
 		}

@@ -97,7 +97,7 @@ func (s *shared) recordFailedPersists() {
 	select {
 	case <-s.finished: // Shutdown has timed out, and the service may have closed the store
 	default:
-		s.fsm.unfinished.save(s.stable)
+		s.fsm.unfinishedSnapshots.save(s.stable)
 	}
 }
 
@@ -125,7 +125,7 @@ func (u *unfinishedSnapshots) load(record snapshotRecord, listed []*SnapshotMeta
 // save writes the failures of Persist to the StableStore of a server that does not run, in place of
 // those that are recorded there.
 func (u *unfinishedSnapshots) save(stable StableStore) {
-	if failures := u.items(); failures != nil {
+	if failures := u.failureItems(); failures != nil {
 		editSnapshotRecord(stable, func(items recordItems) recordItems {
 			return append(items.without(recordItem.isAboutPersist), failures...)
 		})
@@ -144,18 +144,18 @@ func (u *unfinishedSnapshots) has(meta *SnapshotMeta) bool {
 	return isRunning || u.hasFailed(meta) || u.isFlagged(meta)
 }
 
-// complete returns those of the listed snapshots whose Persist is not running, has not failed, and
+// filterComplete returns those of the listed snapshots whose Persist is not running, has not failed, and
 // was not interrupted by a crash.
-func (u *unfinishedSnapshots) complete(listed []*SnapshotMeta) []*SnapshotMeta {
+func (u *unfinishedSnapshots) filterComplete(listed []*SnapshotMeta) []*SnapshotMeta {
 	return slices.DeleteFunc(slices.Clone(listed), u.has)
 }
 
-// withBase returns a store's list of snapshots. If all of them are unfinished, withBase adds the
+// withBaseIfNoneComplete returns a store's list of snapshots. If all of them are unfinished, withBaseIfNoneComplete adds the
 // snapshot that the log continues, whose ID is base, provided that the store can still open it.
 // Some stores list only their newest snapshot. A snapshot is unfinished if its Persist has not
 // succeeded.
-func (u *unfinishedSnapshots) withBase(listed []*SnapshotMeta, base string) []*SnapshotMeta {
-	if len(listed) == 0 || base == "" || hasID(listed, base) || len(u.complete(listed)) > 0 {
+func (u *unfinishedSnapshots) withBaseIfNoneComplete(listed []*SnapshotMeta, base string) []*SnapshotMeta {
+	if len(listed) == 0 || base == "" || hasSnapshotID(listed, base) || len(u.filterComplete(listed)) > 0 {
 		return listed
 	}
 	if meta, err := u.readMeta(base); err == nil && !u.has(meta) {
@@ -182,7 +182,7 @@ func (u *unfinishedSnapshots) canOpen(snapshot string) bool {
 // hasFailed reports whether a failure of Persist is recorded that covers the snapshot, and no item
 // exempts the snapshot from it.
 func (u *unfinishedSnapshots) hasFailed(meta *SnapshotMeta) bool {
-	items := u.items()
+	items := u.failureItems()
 	isSuspect := items.has(failedAtEntryItem(lastEntryOf(meta))) || items.has(failedByIDItem(lastEntryOf(meta), meta.ID))
 	return isSuspect && !items.has(exemptBySizeItem(meta)) && !items.has(exemptByIDItem(meta))
 }
@@ -194,9 +194,9 @@ func (u *unfinishedSnapshots) isFlagged(meta *SnapshotMeta) bool {
 	return ok && s.isFlagged(meta.ID)
 }
 
-// items returns the recorded failures of Persist, and the exemptions from them. The caller must not
+// failureItems returns the recorded failures of Persist, and the exemptions from them. The caller must not
 // modify the result.
-func (u *unfinishedSnapshots) items() recordItems {
+func (u *unfinishedSnapshots) failureItems() recordItems {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.failed // never modified in place
@@ -211,9 +211,9 @@ func (u *unfinishedSnapshots) setPersisting(id entryID, earlierCompleteID string
 	u.persisting, u.earlierCompleteID = id, earlierCompleteID
 }
 
-// edit replaces the items about failures of Persist by the result of change, and reports whether
+// editFailureItems replaces the items about failures of Persist by the result of change, and reports whether
 // they have changed.
-func (u *unfinishedSnapshots) edit(change func(items recordItems) recordItems) bool {
+func (u *unfinishedSnapshots) editFailureItems(change func(items recordItems) recordItems) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	items := change(u.failed)
@@ -227,14 +227,14 @@ func (u *unfinishedSnapshots) edit(change func(items recordItems) recordItems) b
 // forgetFailure is called when a complete snapshot that ends at id has been stored. It drops the
 // recorded failures that would cover that snapshot, and reports whether it has dropped anything.
 func (u *unfinishedSnapshots) forgetFailure(id entryID, snapshot string) bool {
-	return u.edit(func(items recordItems) recordItems { return items.withoutFailure(id, snapshot) })
+	return u.editFailureItems(func(items recordItems) recordItems { return items.withoutFailure(id, snapshot) })
 }
 
-// withoutNeedless returns a store's list of snapshots, newest first, without the unfinished ones
+// withoutRedundant returns a store's list of snapshots, newest first, without the unfinished ones
 // that a start can do without. An unfinished snapshot may lack data, because its Persist is not
 // known to have succeeded. It is left out if the log has all entries from the previous complete
 // snapshot, or from the first entry, up to its end.
-func (u *unfinishedSnapshots) withoutNeedless(listed []*SnapshotMeta, logs LogStore) (kept []*SnapshotMeta) {
+func (u *unfinishedSnapshots) withoutRedundant(listed []*SnapshotMeta, logs LogStore) (kept []*SnapshotMeta) {
 	var previous uint64
 	for _, meta := range slices.Backward(listed) {
 		if !u.has(meta) {
@@ -287,29 +287,29 @@ type storeSurvey struct {
 	// the new one, and could be read.
 	sameEndChecksums []uint32
 
-	// knowsAllSameEnd is true if complete lacks no snapshot with that last entry: the store could
+	// hasAllWithSameEnd is true if complete lacks no snapshot with that last entry: the store could
 	// be listed, or the node knows of no such snapshot.
-	knowsAllSameEnd bool
+	hasAllWithSameEnd bool
 
-	hasPruned bool // failures were forgotten, because the store does not have their snapshots
+	hasForgottenFailures bool // failures were forgotten, because the store does not have their snapshots
 }
 
-// survey lists the store's complete snapshots before a call of Persist, and computes the checksums
+// surveyStore lists the store's complete snapshots before a call of Persist, and computes the checksums
 // of those that end at newEnd, where the new snapshot will end. It also forgets the failures of
 // snapshots that the store no longer lists. base is the ID of the snapshot that the log continues.
 // If Persist then fails, a comparison with the result shows what the store has kept.
-func (u *unfinishedSnapshots) survey(base string, newEnd entryID, stopping <-chan struct{}) (s storeSurvey) {
+func (u *unfinishedSnapshots) surveyStore(base string, newEnd entryID, stopping <-chan struct{}) (s storeSurvey) {
 	listed, err := listWithRetries(u.store, stopping)
 	if err != nil {
 		return s
 	}
-	s.knowsAllSameEnd = true
-	for _, meta := range u.complete(u.withBase(listed, base)) {
+	s.hasAllWithSameEnd = true
+	for _, meta := range u.filterComplete(u.withBaseIfNoneComplete(listed, base)) {
 		own := *meta // the store may overwrite it
 		s.complete = append(s.complete, &own)
 	}
-	s.hasPruned = len(listed) > 0 && u.edit(func(items recordItems) recordItems { return items.aboutPersistOf(listed) })
-	for _, older := range endingAt(s.complete, newEnd) {
+	s.hasForgottenFailures = len(listed) > 0 && u.editFailureItems(func(items recordItems) recordItems { return items.aboutPersistOf(listed) })
+	for _, older := range snapshotsEndingAt(s.complete, newEnd) {
 		if sum, err := u.checksum(older.ID, stopping); err == nil {
 			s.sameEndChecksums = append(s.sameEndChecksums, sum)
 		}
@@ -328,7 +328,7 @@ func (u *unfinishedSnapshots) checksum(snapshot string, stopping <-chan struct{}
 	sum := crc32.NewIEEE()
 	for err == nil {
 		if _, err = io.CopyN(sum, state, 1<<20); err == nil {
-			err = pause(0, nil, stopping)
+			err = sleepUnlessClosed(0, nil, stopping)
 		}
 	}
 	if err != io.EOF {
@@ -337,12 +337,12 @@ func (u *unfinishedSnapshots) checksum(snapshot string, stopping <-chan struct{}
 	return sum.Sum32(), nil
 }
 
-// failedAttempt is a snapshot whose Persist has failed. id is its last entry, and before describes
+// failedPersist is a snapshot whose Persist has failed. id is its last entry, and before describes
 // the snapshots that the store had before the call.
-type failedAttempt struct {
+type failedPersist struct {
 	unfinished *unfinishedSnapshots
 	before     storeSurvey
-	id         entryID
+	lastEntry  entryID
 
 	// A sink may have no ID until it is closed, so it is asked only if the store may list a
 	// snapshot with the same last entry.
@@ -353,11 +353,11 @@ type failedAttempt struct {
 // records that in a.unfinished. isCostly is true if the store has kept that snapshot, or has
 // removed a complete one to make room. The process may be killed during a wait or a read, so the
 // snapshot is first recorded as kept, and saveRecord makes that durable.
-func (a failedAttempt) checkStoreKept(saveRecord func(), stopping <-chan struct{}) (isKept, isCostly bool) {
+func (a failedPersist) checkStoreKept(saveRecord func(), stopping <-chan struct{}) (isKept, isCostly bool) {
 	// A listed snapshot with the attempt's last entry may be an older, complete one. It is
 	// recognized by ID and size or, in doubt, by checksum.
-	u, olderSameEnd := a.unfinished, endingAt(a.before.complete, a.id)
-	earlier := u.items()
+	u, olderSameEnd := a.unfinished, snapshotsEndingAt(a.before.complete, a.lastEntry)
+	earlier := u.failureItems()
 	presumeKept := sync.OnceFunc(func() {
 		a.recordFailures(earlier, []*SnapshotMeta{{ID: a.sink.ID()}}, nil)
 		saveRecord()
@@ -370,9 +370,9 @@ func (a failedAttempt) checkStoreKept(saveRecord func(), stopping <-chan struct{
 		}
 	}
 	var failed, complete []*SnapshotMeta
-	for _, meta := range endingAt(listed, a.id) {
+	for _, meta := range snapshotsEndingAt(listed, a.lastEntry) {
 		// If the store could not be listed before the attempt, only the sink's own ID is suspect.
-		isPresumedOlder := !a.before.knowsAllSameEnd && meta.ID != a.sink.ID()
+		isPresumedOlder := !a.before.hasAllWithSameEnd && meta.ID != a.sink.ID()
 		isComplete := isPresumedOlder || slices.ContainsFunc(olderSameEnd, func(older *SnapshotMeta) bool {
 			return older.ID == meta.ID && older.Size == meta.Size && (meta.ID != a.sink.ID() || meta.Size > 0)
 		})
@@ -400,29 +400,29 @@ func (a failedAttempt) checkStoreKept(saveRecord func(), stopping <-chan struct{
 // attempt's result. failed and complete are the store's snapshots with the attempt's last entry. A
 // store may rename the failed ones, so the failure is also recorded for that entry as a whole, with
 // an exemption for each complete snapshot.
-func (a failedAttempt) recordFailures(earlier recordItems, failed, complete []*SnapshotMeta) {
+func (a failedPersist) recordFailures(earlier recordItems, failed, complete []*SnapshotMeta) {
 	var items recordItems
 	// If the survey has no complete snapshot with this last entry, the earlier exemptions are the
 	// only record of one, and are kept.
-	isSurveyed := len(endingAt(a.before.complete, a.id)) > 0
+	isSurveyed := len(snapshotsEndingAt(a.before.complete, a.lastEntry)) > 0
 	for _, meta := range failed {
-		items = append(items, failedByIDItem(a.id, meta.ID))
+		items = append(items, failedByIDItem(a.lastEntry, meta.ID))
 		earlier = earlier.without(func(item recordItem) bool {
-			return item == exemptBySizeItem(meta) || item == exemptByIDItem(meta) || isSurveyed && item.isExemptionAt(a.id)
+			return item == exemptBySizeItem(meta) || item == exemptByIDItem(meta) || isSurveyed && item.isExemptionAt(a.lastEntry)
 		})
 	}
-	if len(failed) > 0 && a.before.knowsAllSameEnd {
-		items = append(items, failedAtEntryItem(a.id))
-		for _, good := range append(endingAt(a.before.complete, a.id), complete...) {
+	if len(failed) > 0 && a.before.hasAllWithSameEnd {
+		items = append(items, failedAtEntryItem(a.lastEntry))
+		for _, good := range append(snapshotsEndingAt(a.before.complete, a.lastEntry), complete...) {
 			if good.Size > 0 && !slices.ContainsFunc(failed, func(meta *SnapshotMeta) bool { return meta.Size == good.Size }) {
 				items = append(items, exemptBySizeItem(good))
 			}
-			if !hasID(failed, good.ID) {
+			if !hasSnapshotID(failed, good.ID) {
 				items = append(items, exemptByIDItem(good))
 			}
 		}
 	}
-	a.unfinished.edit(func(recordItems) recordItems { return earlier.with(items) })
+	a.unfinished.editFailureItems(func(recordItems) recordItems { return earlier.with(items) })
 }
 
 // hasNoUsableSnapshot reports whether the store is known to have no complete snapshot that opens
@@ -440,7 +440,7 @@ func (u *unfinishedSnapshots) hasNoUsableSnapshot(base string, floor, index uint
 			return true
 		}
 		var candidates []string
-		if base != "" && !hasID(listed, base) { // a store may list only its newest snapshots
+		if base != "" && !hasSnapshotID(listed, base) { // a store may list only its newest snapshots
 			candidates = append(candidates, base)
 		}
 		for _, meta := range listed {
@@ -456,7 +456,7 @@ func (u *unfinishedSnapshots) hasNoUsableSnapshot(base string, floor, index uint
 			if err == nil && !u.hasFailed(meta) {
 				return false
 			}
-			areGone = areGone && errors.Is(err, fs.ErrNotExist) && !hasID(listed, snapshot)
+			areGone = areGone && errors.Is(err, fs.ErrNotExist) && !hasSnapshotID(listed, snapshot)
 		}
 		isLost = isProof || areGone
 		return len(candidates) > 0

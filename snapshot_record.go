@@ -28,9 +28,9 @@ type snapshotRecord struct {
 	// items says which snapshots are not restored yet, were refused, or have a failed Persist.
 	items recordItems
 
-	// forks holds the facts about a forked history (R39); kept here so that it is written
+	// history holds the facts about a forked history (R39); kept here so that it is written
 	// atomically with base.
-	forks forkRecord
+	history historyRecord
 }
 
 // storedSnapshots is the main loop's knowledge of the snapshots in the store.
@@ -43,7 +43,7 @@ type storedSnapshots struct {
 // three. No store retains that many snapshots.
 const maxUnrestored = 64
 
-// These are the formats of the lines that hold the forkRecord.
+// These are the formats of the lines that hold the historyRecord.
 const (
 	forkFormat      = "marks %d@%d %d@%d %d@%d %d@%d %d"
 	abandonedFormat = "abandoned %d"
@@ -64,7 +64,7 @@ func (u *snapshotRecord) has(listed *SnapshotMeta) bool {
 // has deleted the log's base snapshot and kept the refused one.
 func (u *snapshotRecord) inForce(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, refused recordItems, isVoid bool) {
 	u.followRenames(listed)
-	listed, isVoid = u.forks.atStart(listed, term)
+	listed, isVoid = u.history.atStart(listed, term)
 	hasBase := u.base == "" || slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return !u.has(meta) })
 	for _, meta := range listed {
 		if hasBase && u.items.isRefused(meta.ID) {
@@ -126,11 +126,11 @@ func (s snapshotsInForce) List() ([]*SnapshotMeta, error) {
 			record.dropItemsAfterRecovery(listed, s.logs)
 		}
 		unfinished.load(record, listed)
-		listed = unfinished.withBase(listed, record.base)
+		listed = unfinished.withBaseIfNoneComplete(listed, record.base)
 		listed, _, _ = record.inForce(listed, 0)
 	}
 	if s.logs != nil {
-		listed = unfinished.withoutNeedless(listed, s.logs)
+		listed = unfinished.withoutRedundant(listed, s.logs)
 	}
 	return listed, nil
 }
@@ -141,15 +141,15 @@ func (u *snapshotRecord) save(s StableStore) error {
 	for _, item := range u.items {
 		lines = append(lines, item.String())
 	}
-	if m := u.forks; m != (forkRecord{}) {
+	if m := u.history; m != (historyRecord{}) {
 		lines = append(lines, fmt.Sprintf(forkFormat, m.confirmed.index, m.confirmed.term, m.disputed.index, m.disputed.term,
-			m.switchoverFrom.index, m.switchoverFrom.term, m.switchoverTo.index, m.switchoverTo.term, m.voidIn))
+			m.replacedSnapshot.index, m.replacedSnapshot.term, m.replacingSnapshot.index, m.replacingSnapshot.term, m.voidIn))
 	}
-	if u.forks.abandonedFrom > 0 {
-		lines = append(lines, fmt.Sprintf(abandonedFormat, u.forks.abandonedFrom))
+	if u.history.abandonedFrom > 0 {
+		lines = append(lines, fmt.Sprintf(abandonedFormat, u.history.abandonedFrom))
 	}
-	if u.forks.followMark.term > 0 {
-		lines = append(lines, u.forks.followMark.String())
+	if u.history.followedLeader.term > 0 {
+		lines = append(lines, u.history.followedLeader.String())
 	}
 	rec := strings.Join(lines, "\n")
 	if rec == "" {
@@ -170,14 +170,14 @@ func loadSnapshotRecord(s StableStore) (snapshotRecord, error) {
 	lines := strings.Split(string(rec), "\n")
 	u := snapshotRecord{base: lines[0]}
 	for _, line := range lines[1:] {
-		var m forkRecord
+		var m historyRecord
 		if _, err := fmt.Sscanf(line, forkFormat, &m.confirmed.index, &m.confirmed.term, &m.disputed.index, &m.disputed.term,
-			&m.switchoverFrom.index, &m.switchoverFrom.term, &m.switchoverTo.index, &m.switchoverTo.term, &m.voidIn); err == nil {
-			u.forks = m
+			&m.replacedSnapshot.index, &m.replacedSnapshot.term, &m.replacingSnapshot.index, &m.replacingSnapshot.term, &m.voidIn); err == nil {
+			u.history = m
 		} else if _, err := fmt.Sscanf(line, abandonedFormat, &m.abandonedFrom); err == nil {
-			u.forks.abandonedFrom = m.abandonedFrom
-		} else if followed, ok := parseFollowMark(line); ok {
-			u.forks.followMark = followed
+			u.history.abandonedFrom = m.abandonedFrom
+		} else if followed, ok := parseFollowedLeader(line); ok {
+			u.history.followedLeader = followed
 		} else if line != "" {
 			u.items = append(u.items, parseRecordItem(line))
 		}
@@ -201,10 +201,10 @@ func (n *node) replaceRecordItem(old, item recordItem) {
 }
 
 // saveSnapshotRecord queues for writing the record that names the log's base, the snapshots that
-// the FSM has not restored, and the forkRecord.
+// the FSM has not restored, and the historyRecord.
 func (n *node) saveSnapshotRecord() {
 	n.unrestored = n.unrestored[max(0, len(n.unrestored)-maxUnrestored):]
-	n.writer.setSnapshotRecord(snapshotRecord{n.base, slices.Concat(n.unrestored, n.fsm.unfinished.items()), n.forks.persistent})
+	n.writer.setSnapshotRecord(snapshotRecord{n.base, slices.Concat(n.unrestored, n.fsm.unfinishedSnapshots.failureItems()), n.historyGuard.persistent})
 }
 
 // snapshotClosedEvent reports the result of finalizing a snapshot from a leader or a user, which
@@ -219,19 +219,19 @@ type snapshotClosedEvent struct {
 	mayBeListed bool // a custom store lists the snapshot, hides it, or does not answer
 }
 
-// closeUnrestored durably records that a snapshot is not restored yet, and then closes the sink.
+// recordAndCloseSink durably records that a snapshot is not restored yet, and then closes the sink.
 // Finally the main loop calls done with the snapshot's ID. A snapshot that the FSM refuses stays
 // recorded, because the store may keep that snapshot.
-func (n *node) closeUnrestored(sink SnapshotSink, id entryID, done func(snapshot string, err error)) {
+func (n *node) recordAndCloseSink(sink SnapshotSink, id entryID, done func(snapshot string, err error)) {
 	n.addRecordItem(closingItem(id))
-	w := &n.work
+	w := &n.fsmWork
 	w.closing = append(w.closing, id)
 	closed := func(snapshot string, err error) {
 		i := slices.Index(w.closing, id)
 		w.closing = slices.Delete(w.closing, i, i+1)
 		done(snapshot, err)
 	}
-	n.writer.whenHardSynced(func(err error) {
+	n.writer.whenStableStoreSynced(func(err error) {
 		known := append(slices.Clone(n.unrestored), unrestoredItem(n.base))
 		n.spawn(func() {
 			e := snapshotClosedEvent{id: id, err: err, done: closed}
@@ -254,18 +254,18 @@ func (n *node) closeUnrestored(sink SnapshotSink, id entryID, done func(snapshot
 // that say whether that succeeded, and whether the store may list the snapshot. known has an
 // unrestoredItem for each earlier snapshot, so that a new ID in the list can be recognized.
 func (s *shared) closeSink(sink SnapshotSink, known recordItems, e *snapshotClosedEvent) {
-	_, isOwn := asTrialSink(sink)
-	e.err = closeOnTrial(sink)
+	_, isOwn := asRevocableSink(sink)
+	e.err = closeRevocably(sink)
 	if e.err == nil && isOwn {
 		return
 	}
 	listed, listErr := listWithRetries(s.snaps, s.stopping)
-	isListed := slices.ContainsFunc(endingAt(listed, e.id), func(meta *SnapshotMeta) bool {
+	isListed := slices.ContainsFunc(snapshotsEndingAt(listed, e.id), func(meta *SnapshotMeta) bool {
 		return e.err == nil || meta.ID == sink.ID() || !isOwn && !known.has(unrestoredItem(meta.ID))
 	})
 	e.mayBeListed = !isOwn && (isListed || listErr != nil)
 	if e.err == nil && !e.mayBeListed { // a store may hide a snapshot while it merges it
-		e.mayBeListed = !s.fsm.unfinished.canOpen(sink.ID())
+		e.mayBeListed = !s.fsm.unfinishedSnapshots.canOpen(sink.ID())
 	}
 	if e.err == nil || !isListed {
 		return
@@ -295,7 +295,7 @@ func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 		return
 	}
 	// If the FSM is at that entry, the list may show its live state.
-	if e.mayBeListed && e.id.index != n.applied() && e.id != n.log.snap {
+	if e.mayBeListed && e.id.index != n.appliedIndex() && e.id != n.log.snapshotEnd {
 		n.addRecordItem(renamableItem(e.id, e.snapshot))
 	}
 	if e.err != nil {
@@ -307,17 +307,17 @@ func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 		e.done(e.snapshot, e.err)
 		return
 	}
-	n.fsm.unfinished.forgetFailure(e.id, e.snapshot)
-	if n.taking.failsAtACost {
-		n.taking.replaces = false // there is a complete snapshot to lose again
+	n.fsm.unfinishedSnapshots.forgetFailure(e.id, e.snapshot)
+	if n.snapshotSchedule.failsAtACost {
+		n.snapshotSchedule.replaces = false // there is a complete snapshot to lose again
 	}
 	n.replaceRecordItem(closingItem(e.id), unrestoredItem(e.snapshot))
-	n.writer.whenHardSynced(func(error) { e.done(e.snapshot, nil) })
+	n.writer.whenStableStoreSynced(func(error) { e.done(e.snapshot, nil) })
 }
 
 // --- The items of the record
 //
-// Each line of the stored record, apart from the base and the forkRecord, is one recordItem.
+// Each line of the stored record, apart from the base and the historyRecord, is one recordItem.
 // docs/formats.md has the format. Only parseRecordItem and recordItem.String know an item's text.
 
 // itemKind tells which fact about a snapshot a recordItem states.
@@ -570,25 +570,25 @@ func (r recordItems) aboutPersistOf(listed []*SnapshotMeta) (kept recordItems) {
 	return kept
 }
 
-// --- Snapshots on trial
+// --- Revocable snapshots
 //
 // The FSM can only restore a snapshot that is in the store, and a store removes old snapshots when
 // it gets a new one. If the store removed the log's base, an FSM that refuses the new snapshot
-// would have nothing to roll back to. So the new snapshot is "on trial", and the old snapshots
+// would have nothing to roll back to. So the new snapshot is revocable, and the old snapshots
 // stay, until the FSM has accepted or refused the new one.
 
-// trialSink is a sink whose store can defer the removal of old snapshots. The file and in-memory
+// revocableSink is a sink whose store can defer the removal of old snapshots. The file and in-memory
 // sinks implement it.
-type trialSink interface {
-	// closeOnTrial finishes the snapshot, but keeps all older snapshots in case the FSM rejects
+type revocableSink interface {
+	// closeRevocably finishes the snapshot, but keeps all older snapshots in case the FSM rejects
 	// this one.
-	closeOnTrial() error
+	closeRevocably() error
 
-	// endTrial cleans up after the FSM has tried to restore this snapshot. If good is set, endTrial
+	// keepOrRevoke cleans up after the FSM has tried to restore this snapshot. If good is set, keepOrRevoke
 	// removes the old snapshots that exceed the store's retention limit. Otherwise it removes this
 	// snapshot. It returns an error only if this snapshot should have been removed but may still
 	// exist.
-	endTrial(good bool) error
+	keepOrRevoke(good bool) error
 
 	// reconfigure replaces the configuration of a snapshot that is not closed yet. It does not
 	// block: trans is called only when the sink is closed.
@@ -599,30 +599,30 @@ type trialSink interface {
 	self() SnapshotSink
 }
 
-// asTrialSink returns sink as a trialSink, which can keep older snapshots until the FSM accepts the
-// new one. ok is false if sink does not implement trialSink, or only inherits the methods from an
+// asRevocableSink returns sink as a revocableSink, which can keep older snapshots until the FSM accepts the
+// new one. ok is false if sink does not implement revocableSink, or only inherits the methods from an
 // embedded sink.
-func asTrialSink(sink SnapshotSink) (trial trialSink, ok bool) {
-	trial, ok = sink.(trialSink)
-	if !ok || trial.self() != sink {
+func asRevocableSink(sink SnapshotSink) (revocable revocableSink, ok bool) {
+	revocable, ok = sink.(revocableSink)
+	if !ok || revocable.self() != sink {
 		return nil, false
 	}
-	return trial, true
+	return revocable, true
 }
 
-// closeOnTrial closes a sink, and keeps the older snapshots if the store supports that.
-func closeOnTrial(sink SnapshotSink) error {
-	if s, ok := asTrialSink(sink); ok {
-		return s.closeOnTrial()
+// closeRevocably closes a sink, and keeps the older snapshots if the store supports that.
+func closeRevocably(sink SnapshotSink) error {
+	if s, ok := asRevocableSink(sink); ok {
+		return s.closeRevocably()
 	}
 	return sink.Close()
 }
 
-// endTrial cleans up the snapshot store on a worker goroutine. If the FSM has restored the new
+// pruneAfterRestore cleans up the snapshot store on a worker goroutine. If the FSM has restored the new
 // snapshot, older snapshots are deleted. Otherwise the new snapshot is deleted. After a shutdown
 // the result is unknown, so all snapshots stay and the next start decides, as after a crash.
-func (e *environment) endTrial(sink SnapshotSink, err error) {
-	if s, ok := asTrialSink(sink); ok && err != ErrRaftShutdown {
-		e.spawn(func() { _ = s.endTrial(err == nil) })
+func (e *environment) pruneAfterRestore(sink SnapshotSink, err error) {
+	if s, ok := asRevocableSink(sink); ok && err != ErrRaftShutdown {
+		e.spawn(func() { _ = s.keepOrRevoke(err == nil) })
 	}
 }

@@ -103,8 +103,8 @@ func TestRefusedSnapshotIsNotTakenForRestored(t *testing.T) {
 			must(t, n3.start())
 			s.do([]string{"lead", "n2"}) // n2 has the whole log, so it sends no snapshot.
 			s.do([]string{"wait", "1s", "n2"})
-			if want := n1.fsm.cmds; n3.raft.applied() != n1.raft.applied() || !slices.Equal(fsm.cmds, want) {
-				t.Errorf("n3 has applied %d of %d, and has %q instead of %q", n3.raft.applied(), n1.raft.applied(), fsm.cmds, want)
+			if want := n1.fsm.cmds; n3.raft.appliedIndex() != n1.raft.appliedIndex() || !slices.Equal(fsm.cmds, want) {
+				t.Errorf("n3 has applied %d of %d, and has %q instead of %q", n3.raft.appliedIndex(), n1.raft.appliedIndex(), fsm.cmds, want)
 			}
 		})
 	}
@@ -192,8 +192,8 @@ func TestNoStartWithoutBase(t *testing.T) {
 	}
 	fsm.refuses = 0
 	must(t, n3.start())
-	if n3.raft.applied() != 7 {
-		t.Errorf("applied %d, want 7", n3.raft.applied())
+	if n3.raft.appliedIndex() != 7 {
+		t.Errorf("applied %d, want 7", n3.raft.appliedIndex())
 	}
 }
 
@@ -224,7 +224,7 @@ func TestRefusedSnapshotIsTriedAgain(t *testing.T) {
 				for range 6 * restoreRetry / time.Second {
 					s.do([]string{"wait", "1s", "n3"})
 				}
-				if n3.raft.work.isStateUnknown {
+				if n3.raft.fsmWork.isStateUnknown {
 					t.Error("n3 has not tried the refused snapshot again")
 				}
 				s.do([]string{"heal"})
@@ -267,8 +267,8 @@ func TestRestoredStateIsListed(t *testing.T) {
 	state.ID = "state"
 	n3.disk.state = func() *SnapshotMeta { return &state }
 	must(t, n3.start())
-	if n3.raft.applied() != state.Index {
-		t.Errorf("applied %d, want %d", n3.raft.applied(), state.Index)
+	if n3.raft.appliedIndex() != state.Index {
+		t.Errorf("applied %d, want %d", n3.raft.appliedIndex(), state.Index)
 	}
 }
 
@@ -284,13 +284,13 @@ func TestSpoiltStateIsNotPutBack(t *testing.T) {
 	}
 	s.do([]string{"lead", "n2"}) // n2 has the whole log, so it sends no snapshot.
 	s.do([]string{"wait", "1s", "n2"})
-	if n3.raft.applied() > 3 && fsm.cmds[0] == "spoilt" {
-		t.Errorf("n3 has applied %d, and has %q", n3.raft.applied(), fsm.cmds)
+	if n3.raft.appliedIndex() > 3 && fsm.cmds[0] == "spoilt" {
+		t.Errorf("n3 has applied %d, and has %q", n3.raft.appliedIndex(), fsm.cmds)
 	}
 }
 
 // A store that retains only one snapshot keeps the old one until the FSM has accepted the new one.
-func TestTrialKeepsTheOldSnapshot(t *testing.T) {
+func TestRevocableSinkKeepsTheOldSnapshot(t *testing.T) {
 	for name, s := range map[string]SnapshotStore{"file": openSnapshots(t, t.TempDir(), 1), "memory": NewInmemSnapshotStore()} {
 		t.Run(name, func(t *testing.T) {
 			if _, err := putSnapshot(s, 5); err != nil {
@@ -309,11 +309,11 @@ func TestTrialKeepsTheOldSnapshot(t *testing.T) {
 				must(t, err)
 				_, err = sink.Write(snapshotContent(tt.index))
 				must(t, err)
-				must(t, closeOnTrial(sink))
+				must(t, closeRevocably(sink))
 				during := indexes(t, s)
 				must(t, checkSnapshots(s, tt.index))
-				must(t, sink.Close()) // Close has no further effect after closeOnTrial.
-				must(t, sink.(trialSink).endTrial(tt.good))
+				must(t, sink.Close()) // Close has no further effect after closeRevocably.
+				must(t, sink.(revocableSink).keepOrRevoke(tt.good))
 				if got := during + " " + indexes(t, s); got != tt.want {
 					t.Errorf("snapshot %d, good=%v: %s, want %s", tt.index, tt.good, got, tt.want)
 				}
@@ -360,7 +360,7 @@ func TestSinkThatEmbedsOne(t *testing.T) {
 		_, err := write(sink, struct{ io.Reader }{strings.NewReader("ab")})
 		must(t, err)
 	}
-	must(t, closeOnTrial(sink))
+	must(t, closeRevocably(sink))
 	_, rc, err := store.Open(sink.ID())
 	must(t, err)
 	got, err := io.ReadAll(rc)
@@ -384,7 +384,7 @@ func indexes(t *testing.T, s SnapshotStore) string {
 func TestRefusedSnapshotsLeaveTheBase(t *testing.T) {
 	fsm := &spoiltFSM{}
 	s, n3 := behind(t, fsm, true)
-	n3.disk.trials = true
+	n3.disk.hasRevocableSinks = true
 	fsm.refuses = 4
 	for rounds := 0; fsm.refuses > 0; rounds++ {
 		if rounds == 1000 {
@@ -489,7 +489,7 @@ func TestInstallWithABrokenDisk(t *testing.T) {
 func TestBrokenFSMGetsNoEntries(t *testing.T) {
 	s := staged(t, "cluster 3")
 	n3 := s.node("n3")
-	n3.raft.work.setBroken(errInjected)
+	n3.raft.fsmWork.setBroken(errInjected)
 	for _, cmd := range []string{"a", "b"} {
 		s.node("n1").apply(cmd)
 		s.run(nil)

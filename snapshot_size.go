@@ -24,12 +24,12 @@ func init() {
 // instead of by counts of entries. If the FSM's state is large, the log then grows longer than
 // SnapshotThreshold and TrailingLogs would allow (R47).
 type byteSchedule struct {
-	rule     bysize.Rule // zero unless package raftnode has set one
-	baseSize int64       // the bytes of the snapshot that the log continues
+	rule         bysize.Rule // zero unless package raftnode has set one
+	snapshotSize int64       // the bytes of the snapshot that the log continues
 
-	isUnmeasured        bool // the file system does not report its free space
+	isFreeSpaceUnknown  bool // the file system does not report its free space
 	isSnapshotPutOff    bool // the last periodic check would have taken a snapshot if it had counted entries
-	hasGivenUpLongerLog bool // the server has given up the longer log until its next snapshot
+	enforcesEntryLimits bool // the server has given up the longer log until its next snapshot
 }
 
 // schedulesByBytes reports whether bytes, and not only counts of entries, decide when a snapshot is
@@ -38,7 +38,7 @@ type byteSchedule struct {
 func (w *spaceWatch) schedulesByBytes() bool {
 	c, s := w.conf(), &w.byteSchedule
 	hasDefaults := c.SnapshotThreshold == s.rule.Threshold && c.TrailingLogs == s.rule.Trailing
-	hasSpace := !s.isUnmeasured && !s.hasGivenUpLongerLog && !w.tight
+	hasSpace := !s.isFreeSpaceUnknown && !s.enforcesEntryLimits && !w.isTight
 	return s.rule != bysize.Rule{} && hasDefaults && hasSpace
 }
 
@@ -48,49 +48,49 @@ func (w *spaceWatch) isSnapshotDue(log *raftLog) bool {
 	if !w.schedulesByBytes() {
 		return log.hasGrownBy(w.conf().SnapshotThreshold)
 	}
-	return w.byteSchedule.rule.IsDue(&log.sizes, log.snap.index, w.byteSchedule.baseSize)
+	return w.byteSchedule.rule.IsDue(&log.sizes, log.snapshotEnd.index, w.byteSchedule.snapshotSize)
 }
 
-// checkDue reports whether the log has grown enough for a snapshot, at the start and at each
+// checkSnapshotDue reports whether the log has grown enough for a snapshot, at the start and at each
 // periodic check. It also notes whether only the log's size in bytes has put off a snapshot that
 // SnapshotThreshold alone would call for, so that the snapshot can be taken at once if disk space
 // runs short.
-func (w *spaceWatch) checkDue(log *raftLog) bool {
+func (w *spaceWatch) checkSnapshotDue(log *raftLog) bool {
 	isDue := w.isSnapshotDue(log)
 	w.byteSchedule.isSnapshotPutOff = !isDue && log.hasGrownBy(w.conf().SnapshotThreshold)
 	return isDue
 }
 
-// usualTrailing returns how many of the log's last entries compaction keeps on a disk with enough
+// usualTrailingLogs returns how many of the log's last entries compaction keeps on a disk with enough
 // space. That is TrailingLogs or, under a schedule by bytes, a number that depends on the sizes of
 // the entries and of the last snapshot.
-func (w *spaceWatch) usualTrailing(log *raftLog) uint64 {
+func (w *spaceWatch) usualTrailingLogs(log *raftLog) uint64 {
 	if !w.schedulesByBytes() {
 		return w.conf().TrailingLogs
 	}
-	return w.byteSchedule.rule.Keep(&log.sizes, w.byteSchedule.baseSize)
+	return w.byteSchedule.rule.Keep(&log.sizes, w.byteSchedule.snapshotSize)
 }
 
-// hasLongerLog reports whether the log is longer than SnapshotThreshold and TrailingLogs would make
+// exceedsEntryLimits reports whether the log is longer than SnapshotThreshold and TrailingLogs would make
 // it, because the rule by bytes has put off a snapshot or a compaction.
-func (w *spaceWatch) hasLongerLog(log *raftLog) bool {
+func (w *spaceWatch) exceedsEntryLimits(log *raftLog) bool {
 	// The log keeps more than TrailingLogs entries, and the snapshot covers some of them.
-	keepsMore := min(w.usualTrailing(log), log.last.index-log.floor.index) > w.conf().TrailingLogs && log.floor.index < log.snap.index
+	keepsMore := min(w.usualTrailingLogs(log), log.last.index-log.lastCompacted.index) > w.conf().TrailingLogs && log.lastCompacted.index < log.snapshotEnd.index
 	return keepsMore || w.byteSchedule.isSnapshotPutOff && w.schedulesByBytes()
 }
 
-// giveUpLongerLog frees disk space if scheduling snapshots by bytes has let the log outgrow
+// enforceEntryLimits frees disk space if scheduling snapshots by bytes has let the log outgrow
 // SnapshotThreshold and TrailingLogs (R47). Those limits then apply until the next snapshot.
-// giveUpLongerLog compacts the log, and requests a snapshot if one was put off.
-func (n *node) giveUpLongerLog() {
-	if !n.space.hasLongerLog(&n.log) {
+// enforceEntryLimits compacts the log, and requests a snapshot if one was put off.
+func (n *node) enforceEntryLimits() {
+	if !n.diskSpace.exceedsEntryLimits(&n.log) {
 		return
 	}
-	n.space.byteSchedule.hasGivenUpLongerLog = true
+	n.diskSpace.byteSchedule.enforcesEntryLimits = true
 	// No snapshot is taken while a leader's snapshot arrives, which needs the space and will
 	// replace the log, or if another failed Persist could cost the store a complete snapshot.
-	if t := &n.taking; n.space.byteSchedule.isSnapshotPutOff && n.receiving == nil && !t.busy && t.mayRetryEarly() {
-		t.wanted = true
+	if t := &n.snapshotSchedule; n.diskSpace.byteSchedule.isSnapshotPutOff && n.incomingSnapshot == nil && !t.isTaking && t.mayRetryEarly() {
+		t.isRequested = true
 	}
 	n.compactLog()
 }
@@ -99,12 +99,12 @@ func (n *node) giveUpLongerLog() {
 // the sizes of the entries that the log has kept below that snapshot. If those entries cannot be
 // read, the first compaction keeps only TrailingLogs entries.
 func (w *spaceWatch) loadSizes(log *raftLog, logs LogStore, base string) {
-	w.byteSchedule.baseSize = w.sizeOf(base)
-	if !w.schedulesByBytes() || log.floor.index == log.snap.index {
+	w.byteSchedule.snapshotSize = w.snapshotSize(base)
+	if !w.schedulesByBytes() || log.lastCompacted.index == log.snapshotEnd.index {
 		return
 	}
 	var kept bysize.Log
-	err := readAbove(logs, log.floor, log.snap.index, func(e *Log) error {
+	err := readEntriesAfter(logs, log.lastCompacted, log.snapshotEnd.index, func(e *Log) error {
 		kept.Add(e.Index, logSize(e))
 		return nil
 	})
@@ -113,9 +113,9 @@ func (w *spaceWatch) loadSizes(log *raftLog, logs LogStore, base string) {
 	}
 }
 
-// sizeOf reads the size of a stored snapshot from the disk. It returns 0 if no rule schedules
+// snapshotSize reads the size of a stored snapshot from the disk. It returns 0 if no rule schedules
 // snapshots by bytes. Any goroutine may call it.
-func (w *spaceWatch) sizeOf(snapshot string) int64 {
+func (w *spaceWatch) snapshotSize(snapshot string) int64 {
 	if w.byteSchedule.rule == (bysize.Rule{}) || snapshot == "" {
 		return 0
 	}

@@ -48,7 +48,7 @@ type ownHealth struct {
 // states, a log that conflicts with the leader's (Disputing), and a version below the required one.
 func (n *node) conditions() health.Conditions {
 	return n.diskConditions() | n.fsmConditions() | n.memberConditions() | n.comparisons.conditions(&n.environment, n.configs.latest().config) |
-		health.If(n.forks.dispute != nil, health.Disputing) |
+		health.If(n.historyGuard.dispute != nil, health.Disputing) |
 		health.If(n.versions.unmetRequirement.Load() > n.versions.supported, health.TooOld)
 }
 
@@ -58,23 +58,23 @@ func (n *node) conditions() health.Conditions {
 func (n *node) diskConditions() health.Conditions {
 	// The drawbacks are a slow disk and AvoidLeadership. The supported version is below the
 	// configured one if the StableStore cannot store it.
-	return conditionsFromFlags(n.writer.drawbacks(n.conf(), n.now)|n.space.spaceFlags()) |
+	return conditionsFromFlags(n.writer.leadershipDrawbacks(n.conf(), n.now)|n.diskSpace.spaceFlags()) |
 		health.If(n.writer.times.usual > health.SlowWrite && !n.writer.times.isOutdated(n.now), health.DiskSlow) |
-		health.If(n.space.oversized.err != nil, health.SnapshotTooLarge) |
-		health.If(n.writer.hangs(&n.environment), health.DiskHangs) |
+		health.If(n.diskSpace.oversized.err != nil, health.SnapshotTooLarge) |
+		health.If(n.writer.isHung(&n.environment), health.DiskHangs) |
 		health.If(n.storeOutage != nil, health.DiskFails) |
-		health.If(n.log.damage != nil || !n.work.logUnreadableSince.IsZero(), health.LogUnreadable) |
+		health.If(n.log.damage != nil || !n.fsmWork.logUnreadableSince.IsZero(), health.LogUnreadable) |
 		health.If(n.snapshotFailure() != nil, health.SnapshotsFail) |
-		health.If(n.self.refusedKeyErr != nil || n.versions.supported < n.conf().Version, health.LimitedStore)
+		health.If(n.ownHealth.refusedKeyErr != nil || n.versions.supported < n.conf().Version, health.LimitedStore)
 }
 
 // fsmConditions returns the health flags that concern the FSM: it replays the log, lags behind the
 // commit index, has applied nothing since it was logged as hung, or has no usable state.
 func (n *node) fsmConditions() health.Conditions {
-	w, applied := &n.work, n.applied()
+	w, applied := &n.fsmWork, n.appliedIndex()
 	return health.If(n.isReplaying(applied), health.Replaying) |
-		health.If(n.self.fsmLag.IsLate(), health.FSMLags) |
-		health.If(n.note.hungFSM.Lasts() && applied == w.watch.applied, health.FSMHangs) |
+		health.If(n.ownHealth.fsmLag.IsLate(), health.FSMLags) |
+		health.If(n.telemetry.hungFSM.Lasts() && applied == w.hangCheck.applied, health.FSMHangs) |
 		health.If(w.isStateUnknown, health.NoState)
 }
 
@@ -83,12 +83,12 @@ func (n *node) fsmConditions() health.Conditions {
 // those are, the whole log counts.
 func (n *node) isReplaying(applied uint64) bool {
 	switch {
-	case n.work.restore != nil:
+	case n.fsmWork.restore != nil:
 		return true
-	case n.self.replayTarget > 0:
-		return applied < min(n.self.replayTarget, n.log.last.index)
+	case n.ownHealth.replayTarget > 0:
+		return applied < min(n.ownHealth.replayTarget, n.log.last.index)
 	default:
-		follows := n.leading == nil && n.leader != (serverRef{})
+		follows := n.leadership == nil && n.leader != (serverRef{})
 		// A log with only the entries of the bootstrap has nothing to replay.
 		return n.log.last.index > bootstrapEntries && (applied < n.commit || follows && applied < n.log.last.index)
 	}
@@ -106,17 +106,17 @@ func (n *node) memberConditions() (c health.Conditions) {
 		return health.Removed
 	case n.leader == (serverRef{}):
 		c = health.NoLeader
-	case n.leading == nil:
-		c = health.If(n.self.leaderLink.failure(n.hard.term) != nil, health.CannotForward)
+	case n.leadership == nil:
+		c = health.If(n.ownHealth.leaderLink.errInTerm(n.hardState.term) != nil, health.CannotForward)
 	default:
-		c = health.If(n.leading.lacksMajority(), health.NoMajority)
+		c = health.If(n.leadership.lacksMajority(), health.NoMajority)
 	}
 	// A log counts as lost if it lacks entries that a DurableFSM has, or if this voter may not vote
 	// until it has caught up. A server that must not lead alone lists only itself as a voter, but
 	// has followed another leader.
 	return c | health.If(self.Suffrage == Staging, health.Staging) |
-		health.If(n.work.lostEntries != nil || latest.index > 0 && self.Suffrage == Voter && !n.admission.Load().MayVote(n.caughtUpTo()), health.LostLog) |
-		health.If(n.note.lateAnswers.Recurring(n.now) != nil, health.SlowNetwork) |
+		health.If(n.fsmWork.lostEntries != nil || latest.index > 0 && self.Suffrage == Voter && !n.admission.Load().MayVote(n.caughtUpTo()), health.LostLog) |
+		health.If(n.telemetry.lateAnswers.Recurring(n.now) != nil, health.SlowNetwork) |
 		health.If(n.mustNotLeadAlone(), health.VotersDiffer) |
 		health.If(n.recurringRefusal() != nil, health.Stranger)
 }
@@ -134,22 +134,22 @@ func (n *node) recurringRefusal() error {
 // snapshotFailure returns the reason why snapshots keep failing to shorten the log, or nil. Failed
 // snapshots are forgotten after a while if no snapshot is due, because nothing would try again.
 func (n *node) snapshotFailure() error {
-	t := &n.taking
+	t := &n.snapshotSchedule
 	// Repeated returns the latest failure only if it followed another without a success in between.
-	switch at, err := n.note.failedSnapshots.Repeated(); {
-	case t.busy && n.now.Sub(t.since) > snapshotWarnAfter:
+	switch at, err := n.telemetry.failedSnapshots.Repeated(); {
+	case t.isTaking && n.now.Sub(t.startedAt) > snapshotWarnAfter:
 		return errSnapshotHangs
 	// The store is not at fault if no leader has confirmed the FSM's state, or that state is
 	// unusable.
-	case err == nil, errors.Is(err, errTentative), errors.Is(err, errBrokenFSM):
-	case n.now.Sub(at) < snapshotWarnAfter, n.space.isSnapshotDue(&n.log):
+	case err == nil, errors.Is(err, errUnconfirmedState), errors.Is(err, errBrokenFSM):
+	case n.now.Sub(at) < snapshotWarnAfter, n.diskSpace.isSnapshotDue(&n.log):
 		return err
 	}
 	// The log also stays long if the FSM's LastDurable fails, or the compaction itself.
 	if err := n.fsm.lastDurableErr.Load(); err != nil {
 		return *err
 	}
-	return n.self.compactionErr
+	return n.ownHealth.compactionErr
 }
 
 var errSnapshotHangs = fmt.Errorf("a snapshot has been running for more than %v", snapshotWarnAfter)
@@ -161,27 +161,27 @@ func (n *node) causeOfCondition(c health.Conditions) error {
 	case c == health.Down:
 		return n.failure
 	case c == health.Disputing:
-		return n.forks.dispute
+		return n.historyGuard.dispute
 	case c == health.DiskFails:
 		return n.storeOutage.err
 	case c == health.TooOld:
 		return errTooOld(n.localID, n.versions.supported, n.versions.unmetRequirement.Load())
 	case c == health.SnapshotTooLarge:
-		return n.space.oversized.err
+		return n.diskSpace.oversized.err
 	case c == health.NoState:
-		return n.work.cause
+		return n.fsmWork.unusableErr
 	case c == health.LogUnreadable && n.log.damage != nil:
 		return n.log.damage
-	case c == health.LostLog && n.work.lostEntries != nil:
-		return n.work.lostEntries
+	case c == health.LostLog && n.fsmWork.lostEntries != nil:
+		return n.fsmWork.lostEntries
 	case c == health.CannotForward:
-		return n.self.leaderLink.failure(n.hard.term)
+		return n.ownHealth.leaderLink.errInTerm(n.hardState.term)
 	case c == health.LimitedStore:
-		return n.self.refusedKeyErr
+		return n.ownHealth.refusedKeyErr
 	case c == health.SnapshotsFail:
 		return n.snapshotFailure()
 	case c == health.SlowNetwork:
-		return n.note.lateAnswers.Recurring(n.now)
+		return n.telemetry.lateAnswers.Recurring(n.now)
 	case c == health.Stranger:
 		return n.recurringRefusal()
 	case c == health.Uncompared:
@@ -247,31 +247,31 @@ func (f *conditionRecord) problems(of ServerID, now time.Time) (all []Problem) {
 // The causes are read again only if the conditions have changed or isDue is set, so that an
 // ordinary step allocates nothing. Preferences are left out, because those flags only rank the
 // servers that could lead, and are no problems.
-func (n *node) updateConditions(isDue bool) {
-	s := &n.self
-	if n.work.restore != nil {
+func (n *node) updateConditions(refreshCauses bool) {
+	s := &n.ownHealth
+	if n.fsmWork.restore != nil {
 		// A restore replaces the FSM's state. The replay begins anew, and the new state has neither
 		// been compared with the other members' nor been built from the log alone.
 		s.replayTarget, n.comparisons.isStateCompared, n.comparisons.isFromLog = 0, false, false
-	} else if l := n.leading; l != nil && l.commit >= l.termStart {
-		s.noteReplayTarget(n.now, l.commit, n.applied())
+	} else if l := n.leadership; l != nil && l.commit >= l.firstIndexOfTerm {
+		s.noteReplayTarget(n.now, l.commit, n.appliedIndex())
 	} else {
-		s.noteReplayTarget(n.now, n.forwarding.commit, n.applied())
+		s.noteReplayTarget(n.now, n.forwarding.commit, n.appliedIndex())
 	}
 	if n.now.IsZero() {
 		// The node has no clock before its first step, which will date these conditions.
 		s.conditions = s.conditions.with(n.conditions()&^health.Preferences, n.now, n.causeOfCondition)
 		return
 	}
-	isDue = isDue || s.updatedAt.IsZero()
+	refreshCauses = refreshCauses || s.updatedAt.IsZero()
 	n.expireOversizedSnapshot()
-	s.fsmLag.Observe(n.now, n.applied(), min(n.commit, n.log.durable))
-	if !isDue && n.mayDeferConditionUpdate() {
+	s.fsmLag.Observe(n.now, n.appliedIndex(), min(n.commit, n.log.durable))
+	if !refreshCauses && n.mayDeferConditionUpdate() {
 		return
 	}
 	s.updatedAt = n.now
 	s.commitLag.Observe(n.now, n.commit, n.log.last.index)
-	if c := n.conditions() &^ health.Preferences; isDue || c != s.conditions.flags() {
+	if c := n.conditions() &^ health.Preferences; refreshCauses || c != s.conditions.flags() {
 		s.conditions = s.conditions.with(c, n.now, n.causeOfCondition)
 	}
 }
@@ -281,8 +281,8 @@ func (n *node) updateConditions(isDue bool) {
 // read is under way. The step that ends that write or read, or else the next timer, updates the
 // flags.
 func (n *node) mayDeferConditionUpdate() bool {
-	s, applied := &n.self, n.applied()
-	isBusy := applied < n.log.last.index || n.leading != nil && n.leading.reads.underWay()
+	s, applied := &n.ownHealth, n.appliedIndex()
+	isBusy := applied < n.log.last.index || n.leadership != nil && n.leadership.reads.isRoundPending()
 	hasReplayed := s.replayTarget > 0 && applied >= s.replayTarget
 	isHealthy := s.conditions == nil && hasReplayed && n.leader.id != "" && n.storeOutage == nil
 	return isBusy && isHealthy && n.now.Sub(s.updatedAt) < time.Millisecond
@@ -309,17 +309,17 @@ const conditionsWithoutLogLine = health.DiskSlow | health.CannotForward | health
 func (n *node) checkConditions() {
 	n.updateConditions(true)
 	var longLived health.Conditions
-	for c := range (n.self.conditions.flags() & conditionsWithoutLogLine).Each() {
-		longLived |= health.If(n.now.Sub(n.self.conditions.byCondition[c].at) >= failurelog.Lasting, c)
+	for c := range (n.ownHealth.conditions.flags() & conditionsWithoutLogLine).Each() {
+		longLived |= health.If(n.now.Sub(n.ownHealth.conditions.byCondition[c].at) >= failurelog.Lasting, c)
 	}
 	if longLived == 0 {
-		n.self.problemLog.Over(n.now, n.logger.Info, "this server's lasting problem is over")
+		n.ownHealth.problemLog.Over(n.now, n.logger.Info, "this server's lasting problem is over")
 	} else {
-		n.self.problemLog.Failed(n.now, n.logger.Warn, "this server has a lasting problem", "conditions", longLived.String(),
+		n.ownHealth.problemLog.Failed(n.now, n.logger.Warn, "this server has a lasting problem", "conditions", longLived.String(),
 			"hint", "raftctl status says what to do")
 	}
 	if n.mayTestLink() {
-		n.out.testLink(&n.self.leaderLink, n.leader, n.hard.term)
+		n.outbound.testLink(&n.ownHealth.leaderLink, n.leader, n.hardState.term)
 	}
 }
 
@@ -340,19 +340,19 @@ func conditionsFromFlags(flags Capabilities) health.Conditions {
 // is stale. The flag Replays stands for every condition that keeps entries waiting for the FSM.
 func (n *node) reportedFlags(now time.Time) Capabilities {
 	// The drawbacks are a slow disk and AvoidLeadership. The comparison is that of the FSM states.
-	c := n.writer.drawbacks(n.conf(), now) | n.space.spaceFlags() | n.comparisonFlags()
+	c := n.writer.leadershipDrawbacks(n.conf(), now) | n.diskSpace.spaceFlags() | n.comparisonFlags()
 	// An FSM that is far behind the commit index is reported after a tenth of health.Late, so that
 	// the leader soon prefers another server for a leadership transfer.
-	isFallingBehind := n.commit >= n.applied()+farBehind && n.self.fsmLag.Waited(now) >= health.Late/10
+	isFallingBehind := n.commit >= n.appliedIndex()+fsmBacklogThreshold && n.ownHealth.fsmLag.Waited(now) >= health.Late/10
 	if isFallingBehind || n.fsmConditions().Has(health.OfFSM) {
 		c |= Replays
 	}
 	return c
 }
 
-// farBehind is the number of waiting entries at which a follower reports Replays before the entries
+// fsmBacklogThreshold is the number of waiting entries at which a follower reports Replays before the entries
 // are late. That is no problem yet, but the leader should prefer another successor.
-const farBehind = 256
+const fsmBacklogThreshold = 256
 
 // shouldDelayCampaign reports whether this server's health would make it a poor leader, so that the
 // other voters should campaign first (R25). Low space causes no delay, because the disks of a
@@ -378,22 +378,22 @@ type leaderLink struct {
 // mayTestLink reports whether this server should test its link to the leader: it is a follower that
 // is not one of many Raft groups on a host, and the leader accepts forwarded calls.
 func (n *node) mayTestLink() bool {
-	return n.leading == nil && n.group == nil && n.forwarding.offer == takesCalls
+	return n.leadership == nil && n.group == nil && n.forwarding.offer == takesCalls
 }
 
 // testNewLeaderAddress tests at once whether this follower can reach a new leader that advertises
 // another address than the configuration has for it, so that forwarded calls soon go to the address
 // that works.
 func (n *node) testNewLeaderAddress() {
-	k := &n.self.leaderLink
+	link := &n.ownHealth.leaderLink
 	// The addresses are compared only once in each term.
-	if k.addressCheckedInTerm == n.hard.term || !n.mayTestLink() || k.isTesting.Load() {
+	if link.addressCheckedInTerm == n.hardState.term || !n.mayTestLink() || link.isTesting.Load() {
 		return
 	}
 	if s, ok := n.configs.latest().config.find(n.leader.id); ok {
-		k.addressCheckedInTerm = n.hard.term
+		link.addressCheckedInTerm = n.hardState.term
 		if s.Address != n.leader.addr {
-			n.out.testLink(k, n.leader, n.hard.term)
+			n.outbound.testLink(link, n.leader, n.hardState.term)
 		}
 	}
 }
@@ -407,8 +407,8 @@ type brokenLink struct {
 // linkAttempts is how many requests must fail in a row before the link counts as broken.
 const linkAttempts = 3
 
-// failure returns why the leader of the given term cannot be reached, or nil.
-func (k *leaderLink) failure(term uint64) error {
+// errInTerm returns why the leader of the given term cannot be reached, or nil.
+func (k *leaderLink) errInTerm(term uint64) error {
 	if b := k.broken.Load(); b != nil && b.term == term {
 		return b.err
 	}
@@ -418,16 +418,16 @@ func (k *leaderLink) failure(term uint64) error {
 // testLink asks the leader for its identity on a worker goroutine, until the leader answers or is
 // replaced. It remembers the address that has worked, for later calls. After linkAttempts failures
 // it records the error in k, for as long as the test goes on. At most one test runs at a time.
-func (d dialer) testLink(k *leaderLink, leader serverRef, term uint64) {
+func (d dialer) testLink(link *leaderLink, leader serverRef, term uint64) {
 	s := d.shared
-	if s.forwarder == nil || !k.isTesting.CompareAndSwap(false, true) {
+	if s.forwarder == nil || !link.isTesting.CompareAndSwap(false, true) {
 		return
 	}
 	s.workers.Go(func() {
-		defer k.isTesting.Store(false)
-		defer k.broken.Store(nil)
+		defer link.isTesting.Store(false)
+		defer link.broken.Store(nil)
 		for attempt := 1; s.status().leader.Term == term; attempt++ {
-			pause := s.config.Load().answerTime()
+			pause := s.config.Load().answerTimeout()
 			var err error
 			for _, address := range s.leaderAddresses(leader) {
 				failure := s.checkLink(Server{ID: leader.id, Address: address}, 2*pause)
@@ -438,7 +438,7 @@ func (d dialer) testLink(k *leaderLink, leader serverRef, term uint64) {
 				err = cmp.Or(err, failure)
 			}
 			if attempt >= linkAttempts {
-				k.broken.Store(&brokenLink{term, err})
+				link.broken.Store(&brokenLink{term, err})
 			}
 			select {
 			case <-time.After(pause):
@@ -451,13 +451,13 @@ func (d dialer) testLink(k *leaderLink, leader serverRef, term uint64) {
 
 // checkLink returns an error unless another server answers at its address within the timeout.
 func (s *shared) checkLink(to Server, timeout time.Duration) error {
-	ctx, cancel := s.whileRunning(context.Background(), timeout)
+	ctx, cancel := s.contextUntilStop(context.Background(), timeout)
 	defer cancel()
-	resp, err := ask(ctx, s.trans, s.localID, to.ID, to.Address, plainRequest(ForwardIdentity))
+	resp, err := sendForwardRequest(ctx, s.trans, s.localID, to.ID, to.Address, plainRequest(ForwardIdentity))
 	if err == nil && ServerID(resp.ID) == s.localID {
 		// Either this server has answered itself, or the transport echoes headers (R26). A request
 		// that no server takes from itself tells which.
-		resp, err = ask(ctx, s.trans, s.localID, to.ID, to.Address, s.withHeader(plainRequest(ForwardHistory)))
+		resp, err = sendForwardRequest(ctx, s.trans, s.localID, to.ID, to.Address, s.withHeader(plainRequest(ForwardHistory)))
 	}
 	if err != nil {
 		return err
@@ -506,17 +506,17 @@ type peerHealth struct {
 // unusable FSM state, and a configuration with other voters than the leader's.
 func (p *peer) conditions() health.Conditions {
 	return p.observedConditions | conditionsFromFlags(p.reportedFlags) |
-		health.If(p.lostLog, health.LostLog) |
+		health.If(p.hasLostLog, health.LostLog) |
 		health.If(p.needsSnapshot, health.NoState) |
 		health.If(p.reportedConfig.hasOtherVoters, health.VotersDiffer)
 }
 
-// holdsUpFirstCommit reports whether the peer lacks the first entry of this leader's term
-// (termStart), that entry is uncommitted, and this server has waited for a commit for health.Late.
+// delaysFirstCommit reports whether the peer lacks the first entry of this leader's term
+// (firstIndexOfTerm), that entry is uncommitted, and this server has waited for a commit for health.Late.
 // The wait includes earlier terms: peer.lag restarts with each leadership, and so never expires
 // while leaders change quickly.
-func (l *leadership) holdsUpFirstCommit(p *peer) bool {
-	return l.commit < l.termStart && p.progress.Match < l.termStart && l.self.commitLag.IsLate()
+func (l *leadership) delaysFirstCommit(p *peer) bool {
+	return l.commit < l.firstIndexOfTerm && p.progress.Match < l.firstIndexOfTerm && l.ownHealth.commitLag.IsLate()
 }
 
 // conditionsOf returns the flags for a peer's health problems, as far as this leader knows. A peer
@@ -524,7 +524,7 @@ func (l *leadership) holdsUpFirstCommit(p *peer) bool {
 // has passed.
 func (l *leadership) conditionsOf(p *peer) health.Conditions {
 	// The last heartbeat has failed, and no request that was sent since has succeeded.
-	isStillSilent := p.lastHeartbeatFailed && (!p.hasAnswered || p.contact.Before(p.heartbeatFailedAt))
+	isStillSilent := p.lastHeartbeatFailed && (!p.hasAnswered || p.lastContact.Before(p.heartbeatFailedAt))
 	hasOnlyFailed := !p.hasAnswered && p.failures > 0
 	return p.conditions() | health.If(isStillSilent || hasOnlyFailed || l.isAnswerOverdue(p), health.Down)
 }
@@ -535,14 +535,16 @@ func (l *leadership) isAnswerOverdue(p *peer) bool {
 	// first answer, the time that a vote took stands in for that.
 	trip := p.roundTrip
 	if !p.hasAnswered {
-		trip = l.election.voteTook
+		trip = l.election.voteDuration
 	}
-	return l.now.Sub(p.contact)-trip >= l.conf().LeaderLeaseTimeout
+	return l.now.Sub(p.lastContact)-trip >= l.conf().LeaderLeaseTimeout
 }
 
-// can reports whether a peer's health allows all of the given abilities, such as acknowledging
+// isPeerAbleTo reports whether a peer's health allows all of the given abilities, such as acknowledging
 // entries or leading.
-func (l *leadership) can(p *peer, a health.Abilities) bool { return l.conditionsOf(p).Allow(a) }
+func (l *leadership) isPeerAbleTo(p *peer, a health.Abilities) bool {
+	return l.conditionsOf(p).Allow(a)
+}
 
 // isHealthUncertain reports whether it is too early to tell if a peer takes entries: the peer has
 // not answered yet, has missed its last heartbeat or has just come back, or its latest requests
@@ -556,7 +558,9 @@ func (l *leadership) isHealthUncertain(p *peer) bool {
 
 // peerFailureTimeout is how long a peer must fail to take entries before the leader treats that as
 // a health problem, and not as a passing fault.
-func (c *Config) peerFailureTimeout() time.Duration { return max(failurelog.Lasting, c.hungAfter()) }
+func (c *Config) peerFailureTimeout() time.Duration {
+	return max(failurelog.Lasting, c.hungWriteTimeout())
+}
 
 // isMajority reports whether this leader and the peers for which counts is true are a majority of
 // the given voters.
@@ -590,7 +594,7 @@ func (l *leadership) noteReplicationFailure(p *peer) {
 func (l *leadership) noteAnswersAgain(p *peer) {
 	// reportedAt is when the last heartbeat that the peer has answered was sent.
 	if l.now.Sub(p.reportedAt) >= health.Late {
-		p.snapshotLoop.floor = 0 // the absence explains why the peer needs another snapshot
+		p.snapshotLoop.compactedIndex = 0 // the absence explains why the peer needs another snapshot
 	}
 	p.failingSince, p.needsAckUntil = time.Time{}, l.now.Add(l.conf().peerFailureTimeout())
 }
@@ -611,13 +615,13 @@ func (l *leadership) updatePeerConditions(p *peer, resp *AppendEntriesResponse, 
 		// The peer needs no entries, so its failed requests no longer count.
 		p.clearReplicationFailures()
 	}
-	// termStart is the index of the first entry of this leader's term.
-	if p.followsSince.IsZero() && p.progress.Match >= l.termStart {
+	// firstIndexOfTerm is the index of the first entry of this leader's term.
+	if p.followsSince.IsZero() && p.progress.Match >= l.firstIndexOfTerm {
 		p.followsSince = sent
 	}
 	loopCondition := l.detectSnapshotLoop(p)
 	keepsFailing := !p.failingSince.IsZero() && l.now.Sub(p.failingSince) >= l.conf().peerFailureTimeout()
-	takesSnapshot := l.trackSnapshot(p)
+	takesSnapshot := l.trackSnapshotTransfer(p)
 	p.observedConditions = health.If(!takesSnapshot && keepsFailing, health.NoEntries) |
 		health.If(p.awaitsSpace() && keepsFailing, health.SnapshotTooLarge) | loopCondition |
 		health.If(resp.Version < l.versions.required.Load(), health.TooOld) |
@@ -626,11 +630,11 @@ func (l *leadership) updatePeerConditions(p *peer, resp *AppendEntriesResponse, 
 		health.If(p.server.Suffrage == Staging && p.failureLogs.callBack.Lasts(), health.CannotForward)
 }
 
-// trackSnapshot notes the progress of a snapshot transfer to a peer, and reports whether the peer
+// trackSnapshotTransfer notes the progress of a snapshot transfer to a peer, and reports whether the peer
 // is restoring a snapshot, or receiving one that has advanced within peerFailureTimeout. The bytes
 // that are sent at the start of a transfer prove nothing, because they may only have filled a
 // buffer.
-func (l *leadership) trackSnapshot(p *peer) bool {
+func (l *leadership) trackSnapshotTransfer(p *peer) bool {
 	if p.isRestoring || p.outgoingSnapshot == nil {
 		return p.isRestoring
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft/internal/telemetry/metrics"
 )
 
-// notes turns protocol events into log lines, metrics and observations, so that protocol code
+// telemetry turns protocol events into log lines, metrics and observations, so that protocol code
 // reports an event with one call. Only the main loop uses it, and its methods never block for long.
 //
 // Three kinds of metrics are emitted elsewhere:
@@ -25,7 +25,7 @@ import (
 //
 // Log values are always strings or numbers. A JSON logger would print a struct as a possibly empty
 // object, an enum as a number, and a duration as nanoseconds.
-type notes struct {
+type telemetry struct {
 	env      *environment
 	api      *Raft // the public handle, included in each Observation
 	logger   hclog.Logger
@@ -71,7 +71,7 @@ type peerFailureLogs struct {
 // unlessFailing returns a null logger while any of the given failures persists, and the node's
 // logger otherwise. This keeps each retry of a failing operation from logging the same details
 // again.
-func (n *notes) unlessFailing(failureLogs ...*failurelog.Log) hclog.Logger {
+func (n *telemetry) unlessFailing(failureLogs ...*failurelog.Log) hclog.Logger {
 	for _, t := range failureLogs {
 		if t.Lasts() {
 			return hclog.NewNullLogger()
@@ -81,12 +81,12 @@ func (n *notes) unlessFailing(failureLogs ...*failurelog.Log) hclog.Logger {
 }
 
 // observe sends an Observation to the registered observers.
-func (n *notes) observe(data any) {
+func (n *telemetry) observe(data any) {
 	n.notifier.Observe(Observation{Raft: n.api, Data: data})
 }
 
 // observeVoteRequest passes a request to the observers if it asks for a vote or a pre-vote.
-func (n *notes) observeVoteRequest(request any) {
+func (n *telemetry) observeVoteRequest(request any) {
 	switch req := request.(type) {
 	case *RequestVoteRequest:
 		n.observe(*req)
@@ -97,7 +97,7 @@ func (n *notes) observeVoteRequest(request any) {
 
 // stateChanged logs that the node has entered the role s, and counts that in a metric. Observers
 // are notified only if the role differs from the old one.
-func (n *notes) stateChanged(old, s RaftState, term uint64, leader serverRef) {
+func (n *telemetry) stateChanged(old, s RaftState, term uint64, leader serverRef) {
 	if s != Candidate {
 		n.elections.Over(n.env.now, n.logger.Info, "the election is over")
 		clear(n.votes)
@@ -121,25 +121,25 @@ func (n *notes) stateChanged(old, s RaftState, term uint64, leader serverRef) {
 // leaderChanged notifies observers that c is the new leader or, if c is zero, that the leader is
 // lost. Only a new leader is logged here. The cause of a loss (a heartbeat timeout, a new term or a
 // lost quorum) has already been logged.
-func (n *notes) leaderChanged(c serverRef, term uint64, reason string) {
+func (n *telemetry) leaderChanged(c serverRef, term uint64, reason string) {
 	if c != (serverRef{}) {
 		n.logger.Info("new leader", "leader-id", c.id, "leader-address", c.addr, "term", term, "reason", reason)
 	}
 	n.observe(LeaderObservation{Leader: c.addr, LeaderAddr: c.addr, LeaderID: c.id})
 }
 
-func (n *notes) heartbeatTimeout(leader serverRef) {
+func (n *telemetry) heartbeatTimeout(leader serverRef) {
 	n.logger.Warn("heartbeat timeout reached, starting election", "last-leader-addr", leader.addr, "last-leader-id", leader.id)
 	metrics.IncrCounter([]string{"raft", "transition", "heartbeat_timeout"}, 1)
 }
 
-func (n *notes) electionTimeout() {
+func (n *telemetry) electionTimeout() {
 	n.elections.Failed(n.env.now, n.logger.Warn, "Election timeout reached, restarting election")
 }
 
 // voteFailed logs a vote or pre-vote RPC that failed. It ignores a plain rejection, for which err
 // is nil.
-func (n *notes) voteFailed(from ServerID, term uint64, err error) {
+func (n *telemetry) voteFailed(from ServerID, term uint64, err error) {
 	if err == nil {
 		return
 	}
@@ -149,21 +149,21 @@ func (n *notes) voteFailed(from ServerID, term uint64, err error) {
 	n.votes[from].Failed(n.env.now, n.logger.Error, "failed to make requestVote RPC", "target", from, "error", err, "term", term)
 }
 
-func (n *notes) preVoteWon(term uint64, c *campaign) {
+func (n *telemetry) preVoteWon(term uint64, c *campaign) {
 	n.logger.Info("pre-vote successful, starting election", "term", term,
 		"tally", len(c.granted), "refused", c.refusals, "votesNeeded", c.needed)
 }
 
-func (n *notes) preVoteLost(term uint64, c *campaign) {
+func (n *telemetry) preVoteLost(term uint64, c *campaign) {
 	n.unlessFailing(&n.elections).Info("pre-vote campaign failed, waiting for election timeout", "term", term,
 		"tally", len(c.granted), "refused", c.refusals, "votesNeeded", c.needed)
 }
 
-func (n *notes) electionWon(term uint64, tally int) {
+func (n *telemetry) electionWon(term uint64, tally int) {
 	n.logger.Info("election won", "term", term, "tally", tally)
 }
 
-func (n *notes) voteRefused(kind string, q voteRequest, reason string, leader serverRef, last entryID) {
+func (n *telemetry) voteRefused(kind string, q voteRequest, reason string, leader serverRef, last entryID) {
 	n.logger.Warn("rejecting "+kind+" request since "+reason, "from", q.from.addr, "candidate", q.from.addr,
 		"candidate-id", q.from.id, "term", q.term, "leader", leader.addr, "leader-id", leader.id,
 		"last-term", last.term, "last-candidate-term", q.last.term,
@@ -172,7 +172,7 @@ func (n *notes) voteRefused(kind string, q voteRequest, reason string, leader se
 
 // newerTerm logs that a peer's answer has deposed this leader. The level is Error, or Info if the
 // leader expects to be deposed because it has started an automatic leadership transfer.
-func (n *notes) newerTerm(term uint64, isExpected bool) {
+func (n *telemetry) newerTerm(term uint64, isExpected bool) {
 	if isExpected {
 		n.logger.Info("peer has newer term, stopping replication", "newer-term", term)
 		return
@@ -180,18 +180,18 @@ func (n *notes) newerTerm(term uint64, isExpected bool) {
 	n.logger.Error("peer has newer term, stopping replication", "newer-term", term)
 }
 
-func (n *notes) timeoutNowIgnored(from serverRef) {
+func (n *telemetry) timeoutNowIgnored(from serverRef) {
 	n.logger.Warn("ignoring TimeoutNow, it is for a voter from its leader", "from-id", from.id, "from", from.addr,
 		"hint", "a server starts an election on request only if it is a voter that may campaign, and the request comes from its leader")
 }
 
 // badRequest logs and counts a malformed request, which no correct server sends.
-func (n *notes) badRequest(kind string, from serverRef, err error) {
+func (n *telemetry) badRequest(kind string, from serverRef, err error) {
 	n.logger.Error("refused a bad request", "request", kind, "from-id", from.id, "from", from.addr, "error", err)
 	metrics.IncrCounter([]string{"raft", "rpc", "refused"}, 1)
 }
 
-func (n *notes) contradicted(from serverRef, req *AppendEntriesRequest, snap entryID, commit uint64) {
+func (n *telemetry) contradicted(from serverRef, req *AppendEntriesRequest, snap entryID, commit uint64) {
 	n.logger.Error("the leader's log contradicts entries that are committed here: the histories have been forked, "+
 		"by a Restore whose leader died early or by RecoverCluster; taking the leader's state from its next snapshot"+
 		", unless they may be the last copy of committed commands",
@@ -201,7 +201,7 @@ func (n *notes) contradicted(from serverRef, req *AppendEntriesRequest, snap ent
 	metrics.IncrCounter([]string{"raft", "rpc", "contradicted"}, 1)
 }
 
-func (n *notes) mismatch(req *AppendEntriesRequest, log *raftLog) {
+func (n *telemetry) mismatch(req *AppendEntriesRequest, log *raftLog) {
 	if ours, ok := log.term(req.PrevLogEntry); ok {
 		n.logger.Warn("previous log term mis-match", "previous-index", req.PrevLogEntry, "ours", ours, "remote", req.PrevLogTerm)
 		return
@@ -209,27 +209,27 @@ func (n *notes) mismatch(req *AppendEntriesRequest, log *raftLog) {
 	n.logger.Warn("failed to get previous log", "previous-index", req.PrevLogEntry, "last-index", log.last.index, "error", ErrLogNotFound)
 }
 
-func (n *notes) truncated(from, to uint64) {
+func (n *telemetry) truncated(from, to uint64) {
 	n.logger.Warn("clearing log suffix", "from", from, "to", to)
 }
 
-func (n *notes) configuration(index uint64, c Configuration) {
+func (n *telemetry) configuration(index uint64, c Configuration) {
 	n.unlessFailing(&n.failedRestores).Debug("configuration in force", "index", index, "servers", fmt.Sprintf("%+v", c.Servers))
 }
 
-func (n *notes) peerAdded(s Server) {
+func (n *telemetry) peerAdded(s Server) {
 	n.logger.Info("added peer, starting replication", "peer", s.ID)
 	n.observe(PeerObservation{Peer: s})
 }
 
-func (n *notes) peerRemoved(s Server, last uint64) {
+func (n *telemetry) peerRemoved(s Server, last uint64) {
 	n.logger.Info("removed peer, stopping replication", "peer", s.ID, "last-index", last)
 	n.observe(PeerObservation{Peer: s, Removed: true})
 }
 
-func (n *notes) peers(count int) { metrics.SetGauge(metricPeers, float32(count)) }
+func (n *telemetry) peers(count int) { metrics.SetGauge(metricPeers, float32(count)) }
 
-func (n *notes) removed(shutdown bool) {
+func (n *telemetry) removed(shutdown bool) {
 	if shutdown {
 		n.logger.Info("removed ourself, shutting down")
 	} else {
@@ -253,12 +253,12 @@ var (
 )
 
 // dispatched emits the metric for how many entries the leader has appended in one batch.
-func (n *notes) dispatched(count int) {
+func (n *telemetry) dispatched(count int) {
 	metrics.SetGauge(metricDispatchNumLogs, float32(count))
 }
 
 // written emits the metric for how long a batch of entries took to reach the disk.
-func (n *notes) written(leader bool, start time.Time, entries int) {
+func (n *telemetry) written(leader bool, start time.Time, entries int) {
 	switch {
 	case entries == 0:
 	case leader:
@@ -268,7 +268,7 @@ func (n *notes) written(leader bool, start time.Time, entries int) {
 	}
 }
 
-func (n *notes) commitBatch(count uint64) {
+func (n *telemetry) commitBatch(count uint64) {
 	metrics.SetGauge(metricCommitNumLogs, float32(count))
 }
 
@@ -289,7 +289,7 @@ func peerLabels(id ServerID) []metrics.Label {
 }
 
 // peerMetrics returns the metric names and labels for a peer. All Raft groups on a host share them.
-func (n *notes) peerMetrics(id ServerID) *peerMetrics {
+func (n *telemetry) peerMetrics(id ServerID) *peerMetrics {
 	c := n.env.conf().Coordinator
 	if c == nil || n.legacy {
 		return n.newPeerMetrics(id)
@@ -298,7 +298,7 @@ func (n *notes) peerMetrics(id ServerID) *peerMetrics {
 	return shared.(*peerMetrics)
 }
 
-func (n *notes) newPeerMetrics(id ServerID) *peerMetrics {
+func (n *telemetry) newPeerMetrics(id ServerID) *peerMetrics {
 	labels := peerLabels(id)
 	metric := func(name ...string) peerMetric {
 		m := peerMetric{name: append([]string{"raft", "replication"}, name...), labels: labels}
@@ -324,7 +324,7 @@ func (m peerMetric) add(n int) {
 	}
 }
 
-func (n *notes) refused(p *peer, q *replicatorRequest, resp *AppendEntriesResponse) {
+func (n *telemetry) refused(p *peer, q *replicatorRequest, resp *AppendEntriesResponse) {
 	n.logger.Warn("appendEntries rejected, sending older logs", "peer", p.server.ID, "next", p.progress.Next,
 		"previous", q.req.PrevLogEntry, "last-of-peer", resp.LastLog)
 }
@@ -333,7 +333,7 @@ func (n *notes) refused(p *peer, q *replicatorRequest, resp *AppendEntriesRespon
 // It logs no error if the peer closes a working pipeline (see replicatorClosed), because healthy
 // servers close connections too, for example to use new certificates. If the peer is really down,
 // the next RPC fails and is logged.
-func (n *notes) replicatorBroken(p *peer, err error) {
+func (n *telemetry) replicatorBroken(p *peer, err error) {
 	hungUp := p.failureLogs.pipelining && !dial.IsTimeout(err) && !errors.Is(err, ErrOldVersion)
 	if !p.lastHeartbeatFailed && !hungUp {
 		p.failureLogs.last = failure{err, n.env.now}
@@ -342,7 +342,7 @@ func (n *notes) replicatorBroken(p *peer, err error) {
 }
 
 // replicating logs that replication to a peer has recovered, or has switched to a pipeline.
-func (n *notes) replicating(p *peer, piped bool) {
+func (n *telemetry) replicating(p *peer, piped bool) {
 	t := &p.failureLogs
 	// Check first, because building the arguments of Over would allocate for every response.
 	if t.replication.Lasts() {
@@ -359,7 +359,7 @@ func (n *notes) replicating(p *peer, piped bool) {
 }
 
 // replicatorClosed logs the end of a replication session that had a working pipeline.
-func (n *notes) replicatorClosed(p *peer) {
+func (n *telemetry) replicatorClosed(p *peer) {
 	if p.failureLogs.pipelining {
 		p.failureLogs.pipelining = false
 		p.failureLogs.brokenPipeline.Failed(n.env.now, n.logger.Info, "aborting pipeline replication", "peer", p.server.ID)
@@ -368,14 +368,14 @@ func (n *notes) replicatorClosed(p *peer) {
 
 // heartbeatFailed logs a failed heartbeat, with the delay until the next attempt, and notifies
 // observers.
-func (n *notes) heartbeatFailed(p *peer, err error) {
+func (n *telemetry) heartbeatFailed(p *peer, err error) {
 	p.failureLogs.last = failure{err, n.env.now}
 	p.failureLogs.heartbeats.Failed(n.env.now, n.logger.Error, "failed to heartbeat to", "peer", p.server.Address,
 		"peer-id", p.server.ID, "backoff time", p.heartbeatAfter.Sub(n.env.now).String(), "error", err)
-	n.observe(FailedHeartbeatObservation{PeerID: p.server.ID, LastContact: p.contact})
+	n.observe(FailedHeartbeatObservation{PeerID: p.server.ID, LastContact: p.lastContact})
 }
 
-func (n *notes) heartbeatResumed(p *peer) {
+func (n *telemetry) heartbeatResumed(p *peer) {
 	p.failureLogs.heartbeats.Over(n.env.now, n.logger.Info, "heartbeats are answered again", "peer", p.server.Address, "peer-id", p.server.ID)
 	n.observe(ResumedHeartbeatObservation{PeerID: p.server.ID})
 }
@@ -383,36 +383,36 @@ func (n *notes) heartbeatResumed(p *peer) {
 // contact emits the metric for how long a voter has been silent. The leader calls it at each quorum
 // check. It also logs a warning if the silence has lasted between one and three lease timeouts. A
 // longer silence is logged as failed heartbeats.
-func (n *notes) contact(p *peer, silence, lease time.Duration) {
+func (n *telemetry) contact(p *peer, silence, lease time.Duration) {
 	metrics.AddSample([]string{"raft", "leader", "lastContact"}, float32(silence/time.Millisecond))
 	if lease < silence && silence <= 3*lease {
 		n.logger.Warn("failed to contact", "server-id", p.server.ID, "time", silence.String())
 	}
 }
 
-func (n *notes) secondSilent(s Server) {
+func (n *telemetry) secondSilent(s Server) {
 	n.logger.Warn("the second voter has never answered, and nothing is committed without it: start it, or take it back by RemoveServer",
 		"server-id", s.ID, "address", s.Address,
 		"hint", "a cluster of two voters needs both for a majority; start the second voter, or remove it with RemoveServer")
 }
 
-func (n *notes) voterLostLog(p *peer, had, last uint64) {
+func (n *telemetry) voterLostLog(p *peer, had, last uint64) {
 	n.logger.Error("a voter has lost entries that it had acknowledged: it has no vote until it has caught up, unless too few others answer or enough others confirm this leader",
 		"server-id", p.server.ID, "address", p.server.Address, "acknowledged", had, "last-index", last,
 		"hint", "the leader brings the server up to date; keep the other voters running until then, because it would elect one that lacks entries")
 }
 
-func (n *notes) callBackFailed(p *peer) {
+func (n *telemetry) callBackFailed(p *peer) {
 	p.failureLogs.callBack.Failed(n.env.now, n.logger.Warn, "a server that is to get a vote follows, but can't reach this leader at its address",
 		"server-id", p.server.ID, "leader-address", n.env.localAddr,
 		"hint", "the server receives entries but is not promoted to voter until it can connect to the leader's address; check firewalls and the advertised address")
 }
 
-func (n *notes) callBackWorks(p *peer) {
+func (n *telemetry) callBackWorks(p *peer) {
 	p.failureLogs.callBack.Over(n.env.now, n.logger.Info, "the server reaches this leader", "server-id", p.server.ID)
 }
 
-func (n *notes) quorumLost(term uint64) {
+func (n *telemetry) quorumLost(term uint64) {
 	n.quorumLostIn = term
 	n.logger.Warn("failed to contact quorum of nodes, stepping down")
 	metrics.IncrCounter([]string{"raft", "transition", "leader_lease_timeout"}, 1)
@@ -420,7 +420,7 @@ func (n *notes) quorumLost(term uint64) {
 
 // lateHeartbeat warns of a heartbeat response so slow that the leader had already stepped down for
 // lack of a quorum.
-func (n *notes) lateHeartbeat(e heartbeatAnsweredEvent) {
+func (n *telemetry) lateHeartbeat(e heartbeatAnsweredEvent) {
 	if e.err == nil && e.mailbox.leaderTerm.term == n.quorumLostIn && e.heartbeat.took >= n.env.conf().LeaderLeaseTimeout {
 		n.answeredLate(e.heartbeat.to.ID, e.heartbeat.took)
 	}
@@ -428,7 +428,7 @@ func (n *notes) lateHeartbeat(e heartbeatAnsweredEvent) {
 
 // voteAnswered warns if a vote or pre-vote response took HeartbeatTimeout or longer. With such
 // delays, voters time out before they hear from the election's winner.
-func (n *notes) voteAnswered(from ServerID, took time.Duration) {
+func (n *telemetry) voteAnswered(from ServerID, took time.Duration) {
 	if took >= n.env.conf().HeartbeatTimeout {
 		n.answeredLate(from, took)
 	}
@@ -436,7 +436,7 @@ func (n *notes) voteAnswered(from ServerID, took time.Duration) {
 
 // answeredLate warns that a response was too slow for the configured timeouts. If all responses are
 // that slow, every leader soon loses its leadership, even though every server is up and reachable.
-func (n *notes) answeredLate(from ServerID, took time.Duration) {
+func (n *telemetry) answeredLate(from ServerID, took time.Duration) {
 	c := n.env.conf()
 	n.lateAnswers.Failed(n.env.now, n.logger.Warn, "answers of other servers come too late for a leader to last: if the way is always that long "+
 		"LeaderLeaseTimeout, HeartbeatTimeout and ElectionTimeout have to be more than twice as long as it takes, on all servers",
@@ -445,7 +445,7 @@ func (n *notes) answeredLate(from ServerID, took time.Duration) {
 		"hint", "round trips are too slow for the timeouts; on all servers, set the three timeouts to more than twice the round-trip time")
 }
 
-func (n *notes) storeFailed(err error) {
+func (n *telemetry) storeFailed(err error) {
 	if n.failedWrites.Failed(n.env.now, n.logger.Error, "failed to append to logs, this node takes part again when its log store works", "error", err) {
 		n.logger.Error("the log store failed; this node takes part again when it works", "error", err,
 			"hint", "this node neither votes nor accepts entries until a retried write to the log store succeeds")
@@ -453,11 +453,11 @@ func (n *notes) storeFailed(err error) {
 	metrics.IncrCounter([]string{"raft", "store", "failed"}, 1)
 }
 
-func (n *notes) storeRecovered() {
+func (n *telemetry) storeRecovered() {
 	n.failedWrites.Over(n.env.now, n.logger.Info, "the log store works again")
 }
 
-func (n *notes) unreadable(err error) {
+func (n *telemetry) unreadable(err error) {
 	if n.failedReads.Failed(n.env.now, n.logger.Error, "failed to get log, a committed entry; it is tried again", "error", err,
 		"hint", "the log store could not read a committed entry; the read is retried") {
 		n.logger.Error("the log store failed to read a committed entry; it is tried again", "error", err,
@@ -466,13 +466,13 @@ func (n *notes) unreadable(err error) {
 	metrics.IncrCounter([]string{"raft", "store", "unreadable"}, 1)
 }
 
-func (n *notes) readable() {
+func (n *telemetry) readable() {
 	n.failedReads.Over(n.env.now, n.logger.Info, "the log store can be read again")
 }
 
 // storeHung logs and counts a write to the stores that has not returned. It is called at every
 // periodic check.
-func (n *notes) storeHung(age time.Duration, isLeader, stepsDown bool) {
+func (n *telemetry) storeHung(age time.Duration, isLeader, stepsDown bool) {
 	if !n.hungWrite.Lasts() {
 		metrics.IncrCounter([]string{"raft", "store", "hung"}, 1)
 	}
@@ -488,18 +488,18 @@ func (n *notes) storeHung(age time.Duration, isLeader, stepsDown bool) {
 
 // leavesDisk logs that the leader is transferring leadership because its own disk has stalled while
 // the followers can still write.
-func (n *notes) leavesDisk(age time.Duration, to Server) {
+func (n *telemetry) leavesDisk(age time.Duration, to Server) {
 	n.logger.Warn("a write to the stores has stalled, and the other voters can write: handing the leadership over", "age", age.String(), "to", to.ID)
 	metrics.IncrCounter([]string{"raft", "transition", "store_stalled"}, 1)
 }
 
-func (n *notes) yields(to Server) {
+func (n *telemetry) yields(to Server) {
 	n.logger.Info("this server avoids leadership and another one does not, handing over", "to", to.ID)
 }
 
 // storeTook is called with the duration of each successful write. It logs when writes become slow,
 // and when they are fast again.
-func (n *notes) storeTook(took, slow time.Duration) {
+func (n *telemetry) storeTook(took, slow time.Duration) {
 	switch {
 	case n.hungWrite.Lasts():
 		n.hungWrite.Over(n.env.now, n.logger.Info, "the write to the stores has ended", "took", took.String())
@@ -512,59 +512,59 @@ func (n *notes) storeTook(took, slow time.Duration) {
 }
 
 // fsmHangs logs an FSM call that has not returned. It is called at every periodic check.
-func (n *notes) fsmHangs(applied uint64, age time.Duration) {
+func (n *telemetry) fsmHangs(applied uint64, age time.Duration) {
 	n.hungFSM.Failed(n.env.now, n.logger.Error, "the FSM hangs, nothing is applied meanwhile",
 		"applied", applied, "age", age.String(), "hint", "a call to the FSM has not returned; no entries are applied until it does")
 }
 
-func (n *notes) fsmGoesOn() { n.hungFSM.Over(n.env.now, n.logger.Info, "the FSM goes on") }
+func (n *telemetry) fsmGoesOn() { n.hungFSM.Over(n.env.now, n.logger.Info, "the FSM goes on") }
 
-func (n *notes) stopped(err error) { n.logger.Error("raft stops", "error", err) }
+func (n *telemetry) stopped(err error) { n.logger.Error("raft stops", "error", err) }
 
-func (n *notes) compacting(from, to uint64) {
+func (n *telemetry) compacting(from, to uint64) {
 	n.snapshotLogger.Info("compacting logs", "from", from+1, "to", to)
 }
 
-func (n *notes) compactionFailed(err error) {
+func (n *telemetry) compactionFailed(err error) {
 	n.snapshotLogger.Error("log compaction failed, will try again after the next snapshot", "error", err)
 }
 
-func (n *notes) snapshotComplete(index uint64) {
+func (n *telemetry) snapshotComplete(index uint64) {
 	n.failedSnapshots.Over(n.env.now, n.snapshotLogger.Info, "snapshots can be taken again")
 	n.snapshotLogger.Info("snapshot complete up to", "index", index)
 }
 
 // snapshotLasts warns that taking a snapshot may have hung. It is called at every periodic check.
-func (n *notes) snapshotLasts(age time.Duration) {
+func (n *telemetry) snapshotLasts(age time.Duration) {
 	n.snapshotLogger.Warn("a snapshot is still being taken, and the log is not compacted meanwhile: does Persist hang?", "age", age.Round(time.Second).String())
 }
 
-func (n *notes) snapshotFailed(err error) {
+func (n *telemetry) snapshotFailed(err error) {
 	if err != ErrNothingNewToSnapshot {
 		n.failedSnapshots.Failed(n.env.now, n.snapshotLogger.Error, "failed to take snapshot", "error", err)
 	}
 }
 
-func (n *notes) snapshotNotWanted(id, base entryID, applied uint64) {
+func (n *telemetry) snapshotNotWanted(id, base entryID, applied uint64) {
 	n.logger.Info("ignoring a snapshot that is not newer than what is here", "snapshot", id.String(),
 		"base", base.String(), "applied", applied,
 		"hint", "this server already has, or is restoring, a state at least as new as the snapshot from the leader")
 }
 
-func (n *notes) snapshotNotReceived(id entryID, err error) {
+func (n *telemetry) snapshotNotReceived(id entryID, err error) {
 	if n.failedReceipts.Failed(n.env.now, n.logger.Error, "failed to copy snapshot", "snapshot", id.String(), "error", err) {
 		n.logger.Error("failed to receive snapshot", "snapshot", id.String(), "error", err)
 	}
 }
 
 // received logs that a snapshot from the leader has been stored.
-func (n *notes) received(in *incomingSnapshot, snapshot string) {
+func (n *telemetry) received(in *incomingSnapshot, snapshot string) {
 	n.failedReceipts.Over(n.env.now, n.logger.Info, "snapshots can be received again")
 	in.logger.Info("copied to local snapshot", "bytes", in.req.Size, "id", snapshot, "index", in.id.index)
 }
 
 // installFailed logs a failure to send a snapshot, unless heartbeats to the peer already fail.
-func (n *notes) installFailed(p *peer, err error) {
+func (n *telemetry) installFailed(p *peer, err error) {
 	if !p.lastHeartbeatFailed {
 		p.failureLogs.last = failure{err, n.env.now}
 		if p.failureLogs.replication.Failed(n.env.now, n.logger.Error, "failed to send snapshot to", "peer", p.server.ID, "error", err) {
@@ -573,11 +573,11 @@ func (n *notes) installFailed(p *peer, err error) {
 	}
 }
 
-func (n *notes) restored() {
+func (n *telemetry) fsmRestored() {
 	n.failedRestores.Over(n.env.now, n.logger.Info, "the FSM has restored a snapshot, entries are applied again")
 }
 
-func (n *notes) restoreFailed(id entryID, err error) {
+func (n *telemetry) restoreFailed(id entryID, err error) {
 	if n.failedRestores.Failed(n.env.now, n.logger.Error, "failed to restore snapshot, nothing more is applied until one is restored",
 		"snapshot", id.String(), "error", err, "hint", "no log entries are applied until the FSM has restored a snapshot") {
 		n.logger.Error("the FSM failed to restore a snapshot; nothing more is applied until one succeeds", "snapshot", id.String(), "error", err,
@@ -586,7 +586,7 @@ func (n *notes) restoreFailed(id entryID, err error) {
 	metrics.IncrCounter([]string{"raft", "fsm", "restoreFailed"}, 1)
 }
 
-func (n *notes) userRestored(index uint64, start time.Time) {
+func (n *telemetry) userRestored(index uint64, start time.Time) {
 	n.logger.Info("restored user snapshot", "index", index)
 	metrics.MeasureSince([]string{"raft", "restoreUserSnapshot"}, start)
 }

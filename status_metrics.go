@@ -52,7 +52,7 @@ func (g *gauges) emitIfDue() bool {
 	// Groups emit no gauges, since they would overwrite each other's values; their timer only
 	// triggers the eviction of cached entries.
 	if g.group != nil {
-		g.dueAt = g.now.Add(g.random(3 * gaugeInterval))
+		g.dueAt = g.now.Add(g.randomDuration(3 * gaugeInterval))
 		return true
 	}
 	g.dueAt = g.now.Add(gaugeInterval)
@@ -69,9 +69,9 @@ func (g *gauges) emitIfDue() bool {
 	return true
 }
 
-// end emits the final gauge values for a stopped server, whose process may keep running. A node
+// emitFinal emits the final gauge values for a stopped server, whose process may keep running. A node
 // that is one of a host's many Raft groups emits none.
-func (g *gauges) end() {
+func (g *gauges) emitFinal() {
 	if g.group != nil {
 		return
 	}
@@ -256,7 +256,7 @@ func (n *node) checkPeriodically() {
 	n.checkConditions()
 	// A new leader of at most two members keeps its short log in memory, to compare it with that of
 	// another leader whose cluster it may join.
-	if !n.loneLeader().isNew() {
+	if !n.loneLeader().isNewWithShortLog() {
 		n.log.evictIfIdle()
 		n.proposals.copier.release()
 		// Free the cached copy of the status, so that an idle node does not keep it in memory.
@@ -297,8 +297,8 @@ type callCounts struct {
 	stoppedAt time.Time        // when the emitter noticed that the node stops; owned by the emitter
 }
 
-// count counts one call. Any goroutine may call it, also on a zero Raft.
-func (s *shared) count(call countedCall) {
+// countCall counts one call. Any goroutine may call it, also on a zero Raft.
+func (s *shared) countCall(call countedCall) {
 	if s != nil && metrics.Installed() {
 		s.callCounts.calls[call].Incr()
 	}

@@ -56,7 +56,7 @@ type spaceWatch struct {
 	measuring       bool
 	measureAt       time.Time // when the free space must be measured again
 
-	taking bool // this server is taking a snapshot
+	isTakingSnapshot bool // this server is taking a snapshot
 
 	// appendLimit is the value of appended at which the log would use the space reserved for the
 	// snapshot; 0: no limit.
@@ -69,7 +69,7 @@ type spaceWatch struct {
 	// cheaply.
 	hostStage *atomic.Pointer[vfs.DiskStage]
 
-	tight, low, full bool
+	isTight, isLow, isFull bool
 
 	oversized oversizedSnapshot
 
@@ -83,17 +83,17 @@ type spaceWatch struct {
 // storageView is the state of the node's log and snapshots from which its need for disk space is
 // estimated.
 type storageView struct {
-	log       *raftLog
-	writer    *writer
-	outage    *storeOutage
-	base      string // the ID of the snapshot that the log is based on
-	taking    bool   // a snapshot of the local FSM is being written
-	receiving bool   // a leader's snapshot is being written
-	compacted uint64 // the index up to which the LogStore has finished deleting entries
+	log                 *raftLog
+	writer              *writer
+	outage              *storeOutage
+	base                string // the ID of the snapshot that the log is based on
+	isTakingSnapshot    bool   // a snapshot of the local FSM is being written
+	isReceivingSnapshot bool   // a leader's snapshot is being written
+	compacted           uint64 // the index up to which the LogStore has finished deleting entries
 }
 
 func (n *node) storage() storageView {
-	return storageView{&n.log, &n.writer, n.storeOutage, n.base, n.taking.busy, n.receiving != nil, n.taking.compacted}
+	return storageView{&n.log, &n.writer, n.storeOutage, n.base, n.snapshotSchedule.isTaking, n.incomingSnapshot != nil, n.snapshotSchedule.compacted}
 }
 
 // spaceMeasuredEvent reports a measurement of the free disk space, with the state of the stores
@@ -105,8 +105,8 @@ type spaceMeasuredEvent struct {
 	written  int64 // how many bytes of the appended entries were on disk when the measurement began
 	settled  bool  // no unfinished snapshot occupied space
 
-	// hasLongerLog is true if the log took space that it gives up first (see snapshot_size.go).
-	hasLongerLog bool
+	// exceedsEntryLimits is true if the log took space that it gives up first (see snapshot_size.go).
+	exceedsEntryLimits bool
 }
 
 const (
@@ -117,13 +117,13 @@ const (
 	maxMargin = 64 << 20
 )
 
-// margin returns the free space below which the disk counts as full. This reserve is for the log
+// reservedBytes returns the free space below which the disk counts as full. This reserve is for the log
 // store's preallocation, and for entries that reach a follower before the leader learns that the
 // follower's disk is full.
-func (m *spaceMeasuredEvent) margin() int64 { return min(max(m.Total/32, minMargin), maxMargin) }
+func (m *spaceMeasuredEvent) reservedBytes() int64 { return min(max(m.Total/32, minMargin), maxMargin) }
 
 // headroom returns the free space that a snapshot must leave to the log.
-func (m *spaceMeasuredEvent) headroom() int64 { return 2 * m.margin() }
+func (m *spaceMeasuredEvent) headroom() int64 { return 2 * m.reservedBytes() }
 
 // needed returns the free space required for a snapshot somewhat larger than the last.
 func (m *spaceMeasuredEvent) needed() int64 { return m.baseSize + m.baseSize/8 + m.headroom() }
@@ -139,11 +139,11 @@ func (m *spaceMeasuredEvent) isTight(logBytes int64) bool {
 // space that was expected to be used, so the log then gives way only shortly before the snapshot
 // would fail.
 func (m *spaceMeasuredEvent) crowdsLog(logBytes int64) bool {
-	return m.hasLongerLog && m.isTight(logBytes) && (m.settled || m.Free < 2*m.headroom())
+	return m.exceedsEntryLimits && m.isTight(logBytes) && (m.settled || m.Free < 2*m.headroom())
 }
 
 func newSpaceWatch(e *environment, log *raftLog) spaceWatch {
-	w := spaceWatch{environment: e, snapshot: log.snap.index, appended: log.bytesAfterSnapshot()}
+	w := spaceWatch{environment: e, snapshot: log.snapshotEnd.index, appended: log.bytesAfterSnapshot()}
 	if s, ok := e.snaps.(*FileSnapshotStore); ok && s.files.Watch.Measure != nil && (e.conf().Coordinator == nil || s.files.Watch.Shared != nil) {
 		w.store, w.spent, w.byteSchedule.rule = &s.files, w.appended, s.rule
 	}
@@ -167,7 +167,7 @@ func (w *spaceWatch) fits(bytes int64) bool {
 	if disk := w.hostDisk(); disk != nil {
 		return disk.Fits(bytes)
 	}
-	return !w.full && (!w.limitsLog() || w.free()-bytes >= w.lastMeasurement.margin()/2)
+	return !w.isFull && (!w.limitsLog() || w.free()-bytes >= w.lastMeasurement.reservedBytes()/2)
 }
 
 // flush updates the disk space estimate at the end of a main loop step, and starts a measurement if
@@ -183,13 +183,13 @@ func (w *spaceWatch) flush(v storageView) {
 	w.trackBase(v.log)
 	w.trackTaking(v)
 	w.setFull(v.outage.isFull() || w.isExhausted())
-	if w.full {
+	if w.isFull {
 		// If the commands were forwarded, their callers would wait for entries that this server
 		// cannot store.
 		w.toForward.refuse(ErrDiskFull)
 	}
 	w.setHeadroom(v)
-	hasGrown := w.appended-w.lastMeasurement.written >= w.lastMeasurement.margin()/2
+	hasGrown := w.appended-w.lastMeasurement.written >= w.lastMeasurement.reservedBytes()/2
 	if !w.measuring && (!w.now.Before(w.measureAt) || hasGrown && w.written(v) > w.lastMeasurement.written) {
 		w.measure(v)
 	}
@@ -197,21 +197,21 @@ func (w *spaceWatch) flush(v storageView) {
 
 // trackBase notices a new snapshot at the base of the log.
 func (w *spaceWatch) trackBase(log *raftLog) {
-	if log.snap.index > w.snapshot {
-		w.byteSchedule.isSnapshotPutOff, w.byteSchedule.hasGivenUpLongerLog = false, false
+	if log.snapshotEnd.index > w.snapshot {
+		w.byteSchedule.isSnapshotPutOff, w.byteSchedule.enforcesEntryLimits = false, false
 		w.allowSnapshot()
 	}
-	w.snapshot = log.snap.index
+	w.snapshot = log.snapshotEnd.index
 }
 
 // trackTaking sets disk space aside when this server begins taking a snapshot, and releases it when
 // the snapshot is done.
 func (w *spaceWatch) trackTaking(v storageView) {
-	if v.taking == w.taking {
+	if v.isTakingSnapshot == w.isTakingSnapshot {
 		return
 	}
-	w.taking, w.appendLimit = v.taking, 0
-	if !v.taking {
+	w.isTakingSnapshot, w.appendLimit = v.isTakingSnapshot, 0
+	if !v.isTakingSnapshot {
 		w.expire()
 	} else if w.free() >= w.lastMeasurement.needed() {
 		w.setSnapshotAside()
@@ -229,14 +229,14 @@ func (w *spaceWatch) setHeadroom(v storageView) {
 	var headroom int64
 	switch {
 	case !w.limitsLog():
-	case !w.full && v.receiving:
+	case !w.isFull && v.isReceivingSnapshot:
 		// A smaller reserve suffices, because the log cannot grow until this snapshot is installed.
-		headroom = w.lastMeasurement.margin() / 2
-	case !w.full:
+		headroom = w.lastMeasurement.reservedBytes() / 2
+	case !w.isFull:
 		headroom = w.lastMeasurement.headroom()
-	case v.taking || v.receiving:
+	case v.isTakingSnapshot || v.isReceivingSnapshot:
 		// Leave room for the entries that were accepted before the disk filled up.
-		headroom = min(w.store.Headroom.Load(), w.lastMeasurement.margin()/2)
+		headroom = min(w.store.Headroom.Load(), w.lastMeasurement.reservedBytes()/2)
 	default:
 		// The disk is full and accepts no commands, so a snapshot may use all the space; nothing
 		// else can free any.
@@ -248,8 +248,8 @@ func (w *spaceWatch) setHeadroom(v storageView) {
 
 // isExhausted reports whether the log has used up the disk space available to commands.
 func (w *spaceWatch) isExhausted() bool {
-	least := w.lastMeasurement.margin()
-	if w.full {
+	least := w.lastMeasurement.reservedBytes()
+	if w.isFull {
 		// A full disk needs extra space to count as usable again, so that the state does not flap.
 		least += least / 2
 	}
@@ -275,15 +275,15 @@ func (w *spaceWatch) written(v storageView) int64 {
 func (w *spaceWatch) measure(v storageView) {
 	w.measuring, w.measureAt = true, w.now.Add(spaceInterval)
 	store, logBytes := w.store, v.log.bytesAfterSnapshot()
-	e := spaceMeasuredEvent{base: v.base, baseSize: w.lastMeasurement.baseSize, written: w.written(v), settled: !v.taking && !v.receiving}
-	e.hasLongerLog = w.hasLongerLog(v.log) || w.byteSchedule.hasGivenUpLongerLog && v.compacted < v.writer.compact.Load()
+	e := spaceMeasuredEvent{base: v.base, baseSize: w.lastMeasurement.baseSize, written: w.written(v), settled: !v.isTakingSnapshot && !v.isReceivingSnapshot}
+	e.exceedsEntryLimits = w.exceedsEntryLimits(v.log) || w.byteSchedule.enforcesEntryLimits && v.compacted < v.writer.compact.Load()
 	isNewBase := v.base != w.lastMeasurement.base
 	w.spawn(func() {
 		if isNewBase {
 			e.baseSize = store.SizeOf(e.base)
 		}
 		e.Space = store.Watch.Measure()
-		if e.isTight(logBytes) && (!e.hasLongerLog || !e.settled) && store.RemoveOlderThan(e.base, w.stopping) {
+		if e.isTight(logBytes) && (!e.exceedsEntryLimits || !e.settled) && store.RemoveOlderThan(e.base, w.stopping) {
 			e.Space = store.Watch.Measure()
 		}
 		w.deliver(e)
@@ -292,11 +292,11 @@ func (w *spaceWatch) measure(v storageView) {
 
 // handleSpaceMeasured frees disk space if a measurement shows that it is scarce.
 func (n *node) handleSpaceMeasured(e spaceMeasuredEvent) {
-	n.taking.wanted = n.space.handleMeasured(e, n.storage()) || n.taking.wanted
+	n.snapshotSchedule.isRequested = n.diskSpace.handleMeasured(e, n.storage()) || n.snapshotSchedule.isRequested
 	if e.crowdsLog(n.log.bytesAfterSnapshot()) {
-		n.giveUpLongerLog()
+		n.enforceEntryLimits()
 	}
-	if n.space.tight {
+	if n.diskSpace.isTight {
 		n.compactLog()
 	}
 }
@@ -307,30 +307,30 @@ func (w *spaceWatch) handleMeasured(e spaceMeasuredEvent, v storageView) (takeSn
 	if w.followHost() {
 		return false
 	}
-	if e.settled && w.lastMeasurement.settled && e.Free > w.lastMeasurement.Free+e.margin() {
+	if e.settled && w.lastMeasurement.settled && e.Free > w.lastMeasurement.Free+e.reservedBytes() {
 		w.allowSnapshot() // a snapshot that has failed may fit now
 	}
-	w.lastMeasurement, w.measuring, w.byteSchedule.isUnmeasured = e, false, e.Total == 0
+	w.lastMeasurement, w.measuring, w.byteSchedule.isFreeSpaceUnknown = e, false, e.Total == 0
 	if e.base == v.base {
-		w.byteSchedule.baseSize = e.baseSize
+		w.byteSchedule.snapshotSize = e.baseSize
 	}
 	defer w.updateReport()
 	if w.appendLimit > 0 {
 		w.setSnapshotAside() // recompute the limit, because the free space may have grown
 	}
-	if !e.settled || v.taking || v.receiving || e.base != v.base {
+	if !e.settled || v.isTakingSnapshot || v.isReceivingSnapshot || e.base != v.base {
 		return false // the measurement includes files that are about to be deleted
 	}
 	logBytes := v.log.bytesAfterSnapshot()
 	if e.crowdsLog(logBytes) {
 		return false // the measurement includes entries that are about to be deleted
 	}
-	w.tight = e.isTight(logBytes)
+	w.isTight = e.isTight(logBytes)
 	isShort := e.OutOfInodes || e.Free < e.needed()
-	staysLow := w.low && e.Free < e.needed()+e.margin() // the margin keeps the report from flapping
+	staysLow := w.isLow && e.Free < e.needed()+e.reservedBytes() // the margin keeps the report from flapping
 	w.setLow(e.Total > 0 && (isShort || staysLow))
-	isWorthwhile := w.applied() > w.snapshot && (w.full || logBytes >= max(e.margin()/2, e.baseSize/16))
-	if !w.tight || !isWorthwhile || w.now.Before(w.retryAt) {
+	isWorthwhile := w.appliedIndex() > w.snapshot && (w.isFull || logBytes >= max(e.reservedBytes()/2, e.baseSize/16))
+	if !w.isTight || !isWorthwhile || w.now.Before(w.retryAt) {
 		return false
 	}
 	w.retryAt = w.now.Add(w.retries.Delay(spaceInterval, maxTakePause))
@@ -347,27 +347,27 @@ func (w *spaceWatch) allowSnapshot() {
 
 func (w *spaceWatch) setLow(low bool) {
 	switch {
-	case low && !w.low:
+	case low && !w.isLow:
 		w.logger.Warn("disk space is low: the next snapshot may not fit", "path", w.store.Dir, "free", w.lastMeasurement.Free, "needed", w.lastMeasurement.needed(),
 			"out-of-inodes", w.lastMeasurement.OutOfInodes)
-	case !low && w.low:
+	case !low && w.isLow:
 		w.logger.Info("there is enough disk space again", "path", w.store.Dir, "free", w.lastMeasurement.Free)
 	}
-	w.low = low
+	w.isLow = low
 }
 
 func (w *spaceWatch) setFull(full bool) {
-	if full == w.full {
+	if full == w.isFull {
 		return
 	}
-	w.full = full
+	w.isFull = full
 	w.updateReport()
 	if !full {
 		w.logger.Info("the disk has space for the log again", "path", w.store.Dir, "free", w.lastMeasurement.Free)
 		return
 	}
 	w.logger.Error("the disk has no space left for the log", "path", w.store.Dir, "free", w.lastMeasurement.Free, "needed", w.lastMeasurement.needed())
-	if w.limitsLog() && w.lastMeasurement.settled && !w.taking {
+	if w.limitsLog() && w.lastMeasurement.settled && !w.isTakingSnapshot {
 		// On a full disk a snapshot need not leave space for the log, so one that failed earlier
 		// may fit now.
 		w.allowSnapshot()
@@ -378,7 +378,7 @@ func (w *spaceWatch) updateReport() {
 	w.report = nil
 	if m := &w.lastMeasurement; m.Total > 0 {
 		w.report = &Space{Total: m.Total, Free: m.Free, Needed: max(m.needed(), w.oversized.needed),
-			Low: w.low || w.full || m.OutOfInodes, Full: w.full, OutOfInodes: m.OutOfInodes}
+			Low: w.isLow || w.isFull || m.OutOfInodes, Full: w.isFull, OutOfInodes: m.OutOfInodes}
 	}
 }
 
@@ -387,9 +387,9 @@ func (w *spaceWatch) updateReport() {
 func (w *spaceWatch) spaceFlags() Capabilities {
 	w.followHost()
 	switch {
-	case w.full:
+	case w.isFull:
 		return WatchesDisk | DiskLow | DiskFull
-	case w.low || w.oversized.needed > 0:
+	case w.isLow || w.oversized.needed > 0:
 		return WatchesDisk | DiskLow
 	case w.lastMeasurement.Total > 0:
 		return WatchesDisk
@@ -401,19 +401,19 @@ func (w *spaceWatch) spaceFlags() Capabilities {
 // trailing returns how many of the log's last entries to keep for followers. The argument leading
 // is nil unless this server is the leader.
 func (w *spaceWatch) trailing(log *raftLog, leading *leadership) uint64 {
-	usual := w.usualTrailing(log)
-	if !w.tight {
+	usual := w.usualTrailingLogs(log)
+	if !w.isTight {
 		return usual
 	}
 	var keep uint64
-	if !w.low && w.hostDisk() == nil { // on a shared disk, all groups together would exceed the margin
-		keep = log.newestWithin(w.lastMeasurement.margin() / 2)
+	if !w.isLow && w.hostDisk() == nil { // on a shared disk, all groups together would exceed the margin
+		keep = log.newestWithin(w.lastMeasurement.reservedBytes() / 2)
 	}
-	if leading == nil || w.low {
+	if leading == nil || w.isLow {
 		return min(keep, usual)
 	}
 	for _, p := range leading.peers {
-		if p.reportedFlags&DiskFull == 0 && leading.can(p, health.Acknowledge) {
+		if p.reportedFlags&DiskFull == 0 && leading.isPeerAbleTo(p, health.Acknowledge) {
 			keep = max(keep, log.last.index-p.progress.Match)
 		}
 	}
@@ -423,12 +423,12 @@ func (w *spaceWatch) trailing(log *raftLog, leading *leadership) uint64 {
 // lacksSpace reports whether the leader must refuse all commands: its own disk is full, or a commit
 // would need a follower whose disk is full.
 func (l *leadership) lacksSpace() bool {
-	l.space.followHost()
+	l.diskSpace.followHost()
 	isFull := func(p *peer) bool { return p.reportedFlags&DiskFull != 0 }
-	if l.space.full || len(l.votersWhere(isFull)) == 0 {
-		return l.space.full
+	if l.diskSpace.isFull || len(l.votersWhere(isFull)) == 0 {
+		return l.diskSpace.isFull
 	}
-	return !l.isMajority(l.voters, func(p *peer) bool { return !isFull(p) && l.can(p, health.Acknowledge) })
+	return !l.isMajority(l.voters, func(p *peer) bool { return !isFull(p) && l.isPeerAbleTo(p, health.Acknowledge) })
 }
 
 // --- A shared disk
@@ -439,7 +439,7 @@ func (l *leadership) lacksSpace() bool {
 
 func init() {
 	private.SnapshotFilesOf = func(snapshots any) *snapdir.Store { return &snapshots.(*FileSnapshotStore).files }
-	private.CompactLog = func(node any) { node.(*Raft).report(spaceMeasuredEvent{}) }
+	private.CompactLog = func(node any) { node.(*Raft).sendToMainLoop(spaceMeasuredEvent{}) }
 }
 
 // hostDisk returns the host's monitor of the shared disk, or nil if the node measures its own disk
@@ -459,7 +459,7 @@ func (w *spaceWatch) followHost() bool {
 	}
 	if w.hostStage != nil {
 		s := w.hostStage.Load()
-		w.lastMeasurement.Space, w.tight, w.low, w.full = s.Space, s.Tight, s.Low, s.Full || w.refused
+		w.lastMeasurement.Space, w.isTight, w.isLow, w.isFull = s.Space, s.Tight, s.Low, s.Full || w.refused
 	}
 	return w.hostStage != nil
 }
@@ -477,7 +477,7 @@ func (w *spaceWatch) flushShared(disk vfs.SharedDisk, v storageView) {
 	}
 	w.refused = v.outage.isFull()
 	w.followHost()
-	if w.full {
+	if w.isFull {
 		w.toForward.refuse(ErrDiskFull)
 	}
 	w.setHeadroom(v)

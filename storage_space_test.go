@@ -47,7 +47,7 @@ func fixedSpace(free int64) vfs.SpaceWatch {
 // have measured their free space and reported it to the leader n1.
 func (s spaceStage) watch(watch vfs.SpaceWatch, servers ...string) {
 	for _, name := range servers {
-		w := &s.node(name).raft.space
+		w := &s.node(name).raft.diskSpace
 		store, err := openFileSnapshotStore(crashtest.NewDisk(), "/data/node", 1, w.logger)
 		must(s.test, err)
 		w.store, store.files.Watch = &store.files, watch
@@ -109,9 +109,9 @@ func TestSpaceBetweenMeasurements(t *testing.T) {
 	s.play("hold n1")
 	batch := s.node("n1").applyAll(large, large)
 	s.want(batch[1], ErrDiskFull)
-	s.node("n1").raft.space.expire()
+	s.node("n1").raft.diskSpace.expire()
 	s.play("tick n1", "run")
-	if s.node("n1").raft.space.fits(int64(len(large))) {
+	if s.node("n1").raft.diskSpace.fits(int64(len(large))) {
 		t.Error("an entry that is not written yet was not counted against the free space")
 	}
 	s.play("release n1")
@@ -124,7 +124,7 @@ func TestSpaceInAcknowledgements(t *testing.T) {
 	s := newSpaceStage(t)
 	s.watch(fixedSpace(minMargin+1), "n2", "n3")
 	s.play("apply n1 a", "run")
-	if !s.node("n1").raft.leading.lacksSpace() {
+	if !s.node("n1").raft.leadership.lacksSpace() {
 		t.Error("the leader still accepts commands")
 	}
 }
@@ -164,15 +164,15 @@ func TestSpaceCompaction(t *testing.T) {
 		s.want(n1.apply(strings.Repeat("x", 200<<10)), nil)
 	}
 	log := &n1.raft.log
-	if s.watch(fixedSpace(ampleSpace), "n1"); log.snap.index != 0 {
+	if s.watch(fixedSpace(ampleSpace), "n1"); log.snapshotEnd.index != 0 {
 		t.Error("a snapshot was taken with ample space")
 	}
-	if s.watch(fixedSpace(4<<20), "n1"); log.snap != log.last || log.floor.index != s.node("n3").raft.log.durable {
-		t.Errorf("with little free space: snapshot %v, log from %v to %v, want the entries that n3 lacks", log.snap, log.floor, log.last)
+	if s.watch(fixedSpace(4<<20), "n1"); log.snapshotEnd != log.last || log.lastCompacted.index != s.node("n3").raft.log.durable {
+		t.Errorf("with little free space: snapshot %v, log from %v to %v, want the entries that n3 lacks", log.snapshotEnd, log.lastCompacted, log.last)
 	}
-	n1.raft.leading.peer("n3").pinned = true
-	if s.watch(fixedSpace(lowSpace), "n1"); log.floor != log.last {
-		t.Errorf("with low free space: log from %v to %v, want it empty", log.floor, log.last)
+	n1.raft.leadership.peer("n3").pinned = true
+	if s.watch(fixedSpace(lowSpace), "n1"); log.lastCompacted != log.last {
+		t.Errorf("with low free space: log from %v to %v, want it empty", log.lastCompacted, log.last)
 	}
 }
 
@@ -199,12 +199,12 @@ func TestSpaceAfterRestart(t *testing.T) {
 func TestSpaceSetAsideForSnapshot(t *testing.T) {
 	s := newSpaceStage(t)
 	s.watch(fixedSpace(ampleSpace), "n1")
-	w, v := &s.node("n1").raft.space, s.node("n1").raft.storage()
-	v.receiving = true
+	w, v := &s.node("n1").raft.diskSpace, s.node("n1").raft.storage()
+	v.isReceivingSnapshot = true
 	if w.flush(v); w.store.Headroom.Load() != minMargin/2 {
 		t.Errorf("a leader's snapshot must leave %d bytes", w.store.Headroom.Load())
 	}
-	v.receiving, w.lastMeasurement.baseSize = false, 10<<20
+	v.isReceivingSnapshot, w.lastMeasurement.baseSize = false, 10<<20
 	for i, step := range []struct {
 		taking   bool
 		appended int64
@@ -218,10 +218,10 @@ func TestSpaceSetAsideForSnapshot(t *testing.T) {
 		{false, 11 << 20, true, 0},
 		{true, 0, true, 0},
 	} {
-		v.taking = step.taking
+		v.isTakingSnapshot = step.taking
 		w.appended += step.appended
-		if w.flush(v); w.full != step.full || w.store.Headroom.Load() != step.headroom {
-			t.Errorf("step %d: full %v, headroom %d, want %+v", i, w.full, w.store.Headroom.Load(), step)
+		if w.flush(v); w.isFull != step.full || w.store.Headroom.Load() != step.headroom {
+			t.Errorf("step %d: full %v, headroom %d, want %+v", i, w.isFull, w.store.Headroom.Load(), step)
 		}
 	}
 }

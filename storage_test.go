@@ -61,7 +61,7 @@ func TestNoElectionDuringStoreOutage(t *testing.T) {
 		s.run(nil)
 	}
 	if n2.raft.state == Leader && n2.raft.storeOutage != nil {
-		t.Errorf("a node whose store fails is %v of term %d", n2.raft.state, n2.raft.hard.term)
+		t.Errorf("a node whose store fails is %v of term %d", n2.raft.state, n2.raft.hardState.term)
 	}
 	if n2.raft.state != Leader {
 		return
@@ -124,8 +124,8 @@ func TestSnapshotAboveDurableThenDiskFails(t *testing.T) {
 			do("release", "n3")
 			s.run(nil)
 			l := &n3.raft.log
-			if l.last.index < l.snap.index {
-				t.Errorf("the log ends with %v before its snapshot %v", l.last, l.snap)
+			if l.last.index < l.snapshotEnd.index {
+				t.Errorf("the log ends with %v before its snapshot %v", l.last, l.snapshotEnd)
 			}
 		})
 	}
@@ -154,8 +154,8 @@ func TestCompactionStaysBelowDurable(t *testing.T) {
 	s.run(nil)
 	n3.holdFSM = false
 	n3.finishTask(n3.life)
-	if n3.raft.log.snap.index != 4 || n3.raft.work.restore != nil {
-		t.Fatal(n3.raft.log.snap, n3.raft.work.restore)
+	if n3.raft.log.snapshotEnd.index != 4 || n3.raft.fsmWork.restore != nil {
+		t.Fatal(n3.raft.log.snapshotEnd, n3.raft.fsmWork.restore)
 	}
 	if target := n3.raft.writer.compact.Load(); target > n3.raft.log.durable {
 		t.Errorf("the writer may delete up to %d, durable is %d", target, n3.raft.log.durable)
@@ -168,7 +168,7 @@ func TestCompactionStaysBelowDurable(t *testing.T) {
 	must(t, n3.start())
 	for i := uint64(5); i <= n3.raft.log.last.index; i++ {
 		if term, _ := n3.raft.log.term(i); term == 5 {
-			t.Fatalf("after a crash the dead leader's entry %d@%d follows the snapshot %v", i, term, n3.raft.log.snap)
+			t.Fatalf("after a crash the dead leader's entry %d@%d follows the snapshot %v", i, term, n3.raft.log.snapshotEnd)
 		}
 	}
 }
@@ -231,11 +231,11 @@ func TestCompactionStaysBelowApplied(t *testing.T) {
 	s.run(nil)
 	r := s.node("n1").raft
 	last := r.log.last
-	r.log.snap = last
+	r.log.snapshotEnd = last
 	for _, applied := range []uint64{3, last.index} {
 		r.fsm.applied.Store(applied)
-		if r.compactLog(); r.log.floor.index != applied {
-			t.Errorf("with %d applied the log is compacted up to %d", applied, r.log.floor.index)
+		if r.compactLog(); r.log.lastCompacted.index != applied {
+			t.Errorf("with %d applied the log is compacted up to %d", applied, r.log.lastCompacted.index)
 		}
 	}
 }
@@ -269,14 +269,14 @@ func TestNewOutageMakesRoomAtOnce(t *testing.T) {
 	for range 100 {
 		n.now = n.now.Add(lastProbe)
 		n.beginOutage(full)
-		n.taking.takeFreeSpaceAttempt(n.now)
+		n.snapshotSchedule.takeFreeSpaceAttempt(n.now)
 	}
 	n.recovered()
 	n.now = n.now.Add(3 * lastProbe)
-	if n.taking.takeFreeSpaceAttempt(n.now) {
+	if n.snapshotSchedule.takeFreeSpaceAttempt(n.now) {
 		t.Fatal("bad setup: the backoff has already expired")
 	}
-	if n.beginOutage(full); !n.taking.takeFreeSpaceAttempt(n.now) {
+	if n.beginOutage(full); !n.snapshotSchedule.takeFreeSpaceAttempt(n.now) {
 		t.Error("the new outage waits for the backoff of the old one")
 	}
 }

@@ -36,7 +36,7 @@ import (
 // A message waits for the writes that it depends on:
 //   - vote requests, and acknowledgements of entries and snapshots, wait for all writes so far
 //     (whenSynced);
-//   - granted votes and heartbeat responses wait only for the term and vote (whenHardSynced);
+//   - granted votes and heartbeat responses wait only for the term and vote (whenStableStoreSynced);
 //   - rejections and pre-votes do not wait.
 //
 // Log compaction runs on the same goroutine when no batch is waiting, in chunks of a few
@@ -117,7 +117,7 @@ type batch struct {
 // stableWrites holds the values that a batch writes to the StableStore. Zero fields are not
 // written.
 type stableWrites struct {
-	hard           *hardState
+	hardState      *hardState
 	longestPromise time.Duration // the longest lease promise that this node may make (leader_reads.go)
 
 	// unrestored holds the stored snapshots that the FSM has not restored (snapshot_record.go).
@@ -182,8 +182,8 @@ func (b *batch) last() uint64 {
 	return 0
 }
 
-// setHard queues a write of the term and vote.
-func (w *writer) setHard(h hardState) { w.pending.hard = &h }
+// setHardState queues a write of the term and vote.
+func (w *writer) setHardState(h hardState) { w.pending.hardState = &h }
 
 // setLongest queues a write of the longest time for which this node may promise a leader not to
 // vote.
@@ -203,9 +203,9 @@ func (w *writer) clusterDurable() bool {
 	return w.pending.cluster == nil && (w.inFlightBatch == nil || w.inFlightBatch.cluster == nil)
 }
 
-// hardDurable reports whether the latest term and vote are durable.
-func (w *writer) hardDurable() bool {
-	return w.pending.hard == nil && (w.inFlightBatch == nil || w.inFlightBatch.hard == nil)
+// isHardStateDurable reports whether the latest term and vote are durable.
+func (w *writer) isHardStateDurable() bool {
+	return w.pending.hardState == nil && (w.inFlightBatch == nil || w.inFlightBatch.hardState == nil)
 }
 
 func (w *writer) append(entries []*Log) {
@@ -264,9 +264,9 @@ func (w *writer) whenSynced(f func(error)) {
 	}
 }
 
-// whenHardSynced calls f once all queued StableStore writes are durable. It does not wait for
+// whenStableStoreSynced calls f once all queued StableStore writes are durable. It does not wait for
 // entries in later batches.
-func (w *writer) whenHardSynced(f func(error)) {
+func (w *writer) whenStableStoreSynced(f func(error)) {
 	switch {
 	case w.refusal != nil:
 		f(w.refusal)
@@ -351,7 +351,7 @@ func (w *writer) fail() []pendingReply {
 func (w *writer) holdBack(b *batch) {
 	w.refusal = b.err
 	p := w.pending
-	p.hard = cmp.Or(p.hard, b.hard)
+	p.hardState = cmp.Or(p.hardState, b.hardState)
 	p.longestPromise = cmp.Or(p.longestPromise, b.longestPromise)
 	p.unrestored = cmp.Or(p.unrestored, b.unrestored)
 	p.admission = cmp.Or(p.admission, b.admission)
@@ -528,8 +528,8 @@ func (w *writer) writeStable(b *batch) error {
 			values = append(values, *v)
 		}
 	}
-	if b.hard != nil {
-		values = append(values, b.hard.values()...)
+	if b.hardState != nil {
+		values = append(values, b.hardState.values()...)
 	}
 	if len(values) == 0 {
 		return nil
@@ -620,7 +620,7 @@ func (w *writer) reset(snap entryID) *StoreError {
 		return &StoreError{"get", 0, err}
 	}
 	// Not after a Restore: compacting its huge index gap in chunks would be too slow.
-	if !w.monotonic && snap.index-last <= restoreJump/2 {
+	if !w.monotonic && snap.index-last <= restoreIndexGap/2 {
 		w.raiseCompact(snap.index)
 		return nil
 	}

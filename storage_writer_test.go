@@ -149,12 +149,12 @@ func (r *writerRig) do(t *testing.T, event string) string {
 	case "reset":
 		r.reset(parseID(t, args))
 	case "term":
-		r.w.setHard(hardState{term: parseUint(t, args)})
+		r.w.setHardState(hardState{term: parseUint(t, args)})
 	case "vote":
 		var term uint64
 		var id string
 		fmt.Sscan(args, &term, &id)
-		r.w.setHard(hardState{term, parseCandidate(id)})
+		r.w.setHardState(hardState{term, parseCandidate(id)})
 	case "say":
 		r.say(args)
 	case "flush":
@@ -377,7 +377,7 @@ func TestWriterSplits(t *testing.T) {
 		return entries
 	}
 	r := newWriterRig(t, "", false)
-	r.w.setHard(hardState{term: 2})
+	r.w.setHardState(hardState{term: 2})
 	r.say("term")
 	r.add(sized(1, 4, 1<<20))
 	r.say("4")
@@ -425,15 +425,15 @@ func TestWriterTruncatesWhatWasSplitOff(t *testing.T) {
 // writing only once, so the writer must not lose it when a batch is split or the log store fails.
 func TestWriterKeepsPromiseLength(t *testing.T) {
 	large := func(index uint64) *Log { return &Log{Index: index, Term: 1, Data: make([]byte, maxBatchBytes-1000)} }
-	b := &batch{stableWrites: stableWrites{longestPromise: time.Second, hard: &hardState{term: 1}}, entries: []*Log{large(1), large(2)}}
-	if first, rest := b.split(); first.longestPromise != time.Second || first.hard == nil || rest.urgent() {
+	b := &batch{stableWrites: stableWrites{longestPromise: time.Second, hardState: &hardState{term: 1}}, entries: []*Log{large(1), large(2)}}
+	if first, rest := b.split(); first.longestPromise != time.Second || first.hardState == nil || rest.urgent() {
 		t.Errorf("split into %v and %v: want all StableStore writes in the first batch", first, rest)
 	}
 	w := newWriter(nil, nil, nil)
 	w.setLongest(time.Second)
-	w.setHard(hardState{term: 1})
+	w.setHardState(hardState{term: 1})
 	w.append([]*Log{large(1)})
-	if w.fail(); w.pending.longestPromise != time.Second || w.pending.hard == nil || len(w.pending.entries) > 0 {
+	if w.fail(); w.pending.longestPromise != time.Second || w.pending.hardState == nil || len(w.pending.entries) > 0 {
 		t.Errorf("after a failure of the log store %v is left to write", w.pending)
 	}
 }
@@ -470,7 +470,7 @@ func TestWriterClampsPromises(t *testing.T) {
 	}
 }
 
-// hardDurable is true exactly when no write of term or vote is pending or in flight.
+// isHardStateDurable is true exactly when no write of term or vote is pending or in flight.
 func TestWriterHardDurable(t *testing.T) {
 	r := newWriterRig(t, "", false)
 	for _, s := range []struct {
@@ -481,7 +481,7 @@ func TestWriterHardDurable(t *testing.T) {
 		{"flush", false}, {"add 2@2", false}, {"finish", true}, {"flush", true},
 	} {
 		r.do(t, s.event)
-		if got := r.w.hardDurable(); got != s.want {
+		if got := r.w.isHardStateDurable(); got != s.want {
 			t.Errorf("after %s: hardDurable = %t", s.event, got)
 		}
 	}
@@ -558,7 +558,7 @@ func TestWriterFailure(t *testing.T) {
 			r.store.err, r.store.left = tt.err, tt.works
 			r.cut(2)
 			r.add(parseEntries(t, "2@2"))
-			r.w.setHard(hardState{term: 2})
+			r.w.setHardState(hardState{term: 2})
 			r.say("a")
 			r.w.flush(time.Time{}, 0)
 			b := r.written()
@@ -590,7 +590,7 @@ func TestWriterFail(t *testing.T) {
 	r.cut(2)
 	r.add(parseEntries(t, "2@2"))
 	r.say("a")
-	r.w.setHard(hardState{term: 7})
+	r.w.setHardState(hardState{term: 7})
 	for _, p := range r.w.fail() {
 		p.f(errBroken)
 	}
@@ -865,8 +865,8 @@ func (c *crashRun) step() {
 		c.trace = append(c.trace, "add "+entriesString(entries))
 	case 3: // A new leader's term begins, which may truncate uncommitted entries.
 		c.term++
-		c.w.setHard(hardState{term: c.term})
-		from := c.log.snap.index + 1 + c.rng.Uint64N(c.log.last.index-c.log.snap.index+1)
+		c.w.setHardState(hardState{term: c.term})
+		from := c.log.snapshotEnd.index + 1 + c.rng.Uint64N(c.log.last.index-c.log.snapshotEnd.index+1)
 		if from <= c.log.last.index {
 			c.cut(from)
 			c.trace = append(c.trace, fmt.Sprint("cut ", from))
@@ -874,14 +874,14 @@ func (c *crashRun) step() {
 	case 4:
 		c.installed()
 	case 5: // The node takes a snapshot.
-		if c.log.durable == c.log.snap.index {
+		if c.log.durable == c.log.snapshotEnd.index {
 			return
 		}
-		c.log.snap.index += 1 + c.rng.Uint64N(c.log.durable-c.log.snap.index)
-		c.log.snap.term, _ = c.log.term(c.log.snap.index)
-		c.log.compact(c.log.snap.index)
-		c.w.raiseCompact(c.log.snap.index)
-		c.trace = append(c.trace, "snapshot "+c.log.snap.String())
+		c.log.snapshotEnd.index += 1 + c.rng.Uint64N(c.log.durable-c.log.snapshotEnd.index)
+		c.log.snapshotEnd.term, _ = c.log.term(c.log.snapshotEnd.index)
+		c.log.compact(c.log.snapshotEnd.index)
+		c.w.raiseCompact(c.log.snapshotEnd.index)
+		c.trace = append(c.trace, "snapshot "+c.log.snapshotEnd.String())
 	case 6:
 		c.compact()
 	default:
@@ -896,13 +896,13 @@ func (c *crashRun) step() {
 // installed simulates installing a snapshot from a leader, and resets the log to that snapshot. The
 // snapshot conflicts with the log, and its term may be older than that of the log's last entry.
 func (c *crashRun) installed() {
-	snap := entryID{c.log.snap.index + 1 + c.rng.Uint64N(c.log.last.index-c.log.snap.index+3), 0}
-	snap.term = c.log.snap.term + c.rng.Uint64N(c.term-c.log.snap.term+1)
+	snap := entryID{c.log.snapshotEnd.index + 1 + c.rng.Uint64N(c.log.last.index-c.log.snapshotEnd.index+3), 0}
+	snap.term = c.log.snapshotEnd.term + c.rng.Uint64N(c.term-c.log.snapshotEnd.term+1)
 	if _, ours := c.prev[snap]; ours || snap.term == 0 {
 		return
 	}
 	c.term++
-	c.w.setHard(hardState{term: c.term})
+	c.w.setHardState(hardState{term: c.term})
 	c.reset(snap)
 	c.trace = append(c.trace, "reset "+snap.String())
 }
@@ -925,11 +925,11 @@ func (c *crashRun) ack(entries []*Log, err error) {
 
 // check reopens the log as a restart would, and verifies its entries.
 func (c *crashRun) check() error {
-	l, err := openLog(&c.store.InmemStore, c.log.snap, addrTransport{})
+	l, err := openLog(&c.store.InmemStore, c.log.snapshotEnd, addrTransport{})
 	if err != nil {
 		return err
 	}
-	for i := l.floor.index + 1; i <= l.last.index; i++ {
+	for i := l.lastCompacted.index + 1; i <= l.last.index; i++ {
 		before, _ := l.term(i - 1)
 		term, _ := l.term(i)
 		if want := c.prev[entryID{i, term}]; want != (entryID{i - 1, before}) {
@@ -937,7 +937,7 @@ func (c *crashRun) check() error {
 		}
 	}
 	for id := range c.acked {
-		if id.index > l.snap.index && c.log.contains(id) && !l.contains(id) {
+		if id.index > l.snapshotEnd.index && c.log.contains(id) && !l.contains(id) {
 			return fmt.Errorf("%v was acknowledged and is lost, opened through %v", id, l.last)
 		}
 	}
@@ -962,7 +962,7 @@ func TestWriterCrash(t *testing.T) {
 			}
 			if err := c.check(); err != nil {
 				t.Fatalf("seed %d, crash after %d writes: %v\nhas %s, snapshot %v\n%s",
-					seed, works, err, storedIDs(t, &c.store.InmemStore), c.log.snap, strings.Join(c.trace, "\n"))
+					seed, works, err, storedIDs(t, &c.store.InmemStore), c.log.snapshotEnd, strings.Join(c.trace, "\n"))
 			}
 			died = c.store.left == 0
 		}
@@ -985,7 +985,7 @@ func TestWriterCrashInReset(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if l.floor != (entryID{3, 3}) || l.last != (entryID{3, 3}) && l.last != (entryID{4, 5}) {
+			if l.lastCompacted != (entryID{3, 3}) || l.last != (entryID{3, 3}) && l.last != (entryID{4, 5}) {
 				t.Errorf("monotonic=%t, crash after %d writes: %s of %s", monotonic, works, describeLog(l), storedIDs(t, r.store))
 			}
 		}
@@ -1024,7 +1024,7 @@ func TestWriterVoteDoesNotWaitForAllEntries(t *testing.T) {
 		r.add([]*Log{{Index: i + 1, Term: 1, Data: make([]byte, 1<<20-64)}})
 	}
 	r.do(t, "vote 2 a")
-	r.w.whenHardSynced(func(err error) { r.said = append(r.said, "vote") })
+	r.w.whenStableStoreSynced(func(err error) { r.said = append(r.said, "vote") })
 	if got, want := r.do(t, "write"), "term 2 vote addr-a; store [1@1 2@1 3@1 4@1], said vote, durable 4"; got != want {
 		t.Errorf("the write gave %s, want %s", got, want)
 	}
@@ -1069,10 +1069,10 @@ func TestWriterLeavesAnEmptyStoreAlone(t *testing.T) {
 // String describes a batch for the traces that scripted tests record.
 func (b *batch) String() string {
 	var parts []string
-	if b.hard != nil {
-		s := fmt.Sprintf("term=%d", b.hard.term)
-		if b.hard.vote != (serverRef{}) {
-			s += fmt.Sprintf(" vote=%s", b.hard.vote.id)
+	if b.hardState != nil {
+		s := fmt.Sprintf("term=%d", b.hardState.term)
+		if b.hardState.vote != (serverRef{}) {
+			s += fmt.Sprintf(" vote=%s", b.hardState.vote.id)
 		}
 		parts = append(parts, s)
 	}
@@ -1081,7 +1081,7 @@ func (b *batch) String() string {
 	}
 	if b.unrestored != nil {
 		parts = append(parts, fmt.Sprintf("unrestored=%v", b.unrestored.items))
-		if d := b.unrestored.forks.disputed; d.index > 0 {
+		if d := b.unrestored.history.disputed; d.index > 0 {
 			parts = append(parts, fmt.Sprintf("dispute=%v", d))
 		}
 	}

@@ -94,7 +94,8 @@ var pureFiles = []string{
 
 // pureFunctions lists such functions in files that also have others.
 var pureFunctions = strings.Fields(`planAppend classifyConflict lastTerm checkAppend commitIndex
-	voter.vote voter.preVote voter.ignores voter.objection voter.sticksToLeader voter.isVoter voter.isRecoveredOutsider`)
+	voterState.decideVote voterState.decidePreVote voterState.reasonToIgnore voterState.reasonToRejectLog
+	voterState.sticksToLeader voterState.isVoter voterState.isRecoveredOutsider`)
 
 func TestPureFunctions(t *testing.T) {
 	found := 0

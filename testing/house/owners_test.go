@@ -15,11 +15,11 @@ import (
 
 // owners lists, for each field of the protocol's state, the functions that may assign it.
 var owners = map[string][]string{
-	"state":   {"node.become"},
-	"hard":    {"node.setHard", "node.load"},
-	"leader":  {"node.become", "node.setLeader"},
-	"configs": {"node.startLogAt", "node.loadLog", "node.rebase"},
-	"commit":  {"commitment.abandonAfter", "commitment.adoptSnapshot", "commitment.holdInDispute", "commitment.load", "commitment.raise"},
+	"state":     {"node.become"},
+	"hardState": {"node.setHardState", "node.load"},
+	"leader":    {"node.become", "node.setLeader"},
+	"configs":   {"node.startLogAt", "node.loadLog", "node.continueLogFromSnapshot"},
+	"commit":    {"commitment.abandonAfter", "commitment.raise", "commitment.raiseAtStart", "commitment.raiseInDispute", "commitment.raiseToSnapshot"},
 
 	"election.at":    nil, // only the methods of electionTimer
 	"election.heard": nil,
@@ -29,7 +29,7 @@ var owners = map[string][]string{
 // of those names.
 var namesakes = []string{
 	"node.noteLeaderCommit n.forwarding.commit", "node.rewindTo n.forwarding.commit", "writer.flush w.inFlightBatch.commit",
-	"node.publish s.leader", "writer.holdBack p.hard", "writer.setHard w.pending.hard", "loadedLog.joinAbove l.configs",
+	"node.publish s.leader", "writer.holdBack p.hardState", "writer.setHardState w.pending.hardState", "loadedLog.joinAbove l.configs",
 }
 
 // The fields are recognized by their names, because checking the types would take seconds.
