@@ -14,10 +14,10 @@ var (
 	ErrLeader = errors.New("node is the leader")
 
 	// ErrNotLeader reports a call that only the leader can serve. It had no effect.
-	ErrNotLeader = newRefusalError("node is not the leader")
+	ErrNotLeader = refusal("node is not the leader")
 
 	// ErrNotVoter reports that the operation requires a voter and the server is not one.
-	ErrNotVoter = newRefusalError("node is not a voter")
+	ErrNotVoter = refusal("node is not a voter")
 
 	// ErrLeadershipLost reports that the leader was deposed or stepped down while the call was in
 	// progress. A leader steps down if its own store fails or hangs, for example. The outcome is
@@ -34,23 +34,23 @@ var (
 
 	// ErrEnqueueTimeout reports that a call could not be queued within its timeout. It had no
 	// effect.
-	ErrEnqueueTimeout = newRefusalError("timed out enqueuing operation")
+	ErrEnqueueTimeout = refusal("timed out enqueuing operation")
 
 	// ErrNothingNewToSnapshot reports that no snapshot was taken because nothing has been applied
 	// since the node started.
-	ErrNothingNewToSnapshot = newRefusalError("nothing new to snapshot")
+	ErrNothingNewToSnapshot = refusal("nothing new to snapshot")
 
 	// ErrUnsupportedProtocol reports a call or a request that the configured protocol version does
 	// not support.
-	ErrUnsupportedProtocol = newRefusalError("operation not supported with current protocol version")
+	ErrUnsupportedProtocol = refusal("operation not supported with current protocol version")
 
 	// ErrCantBootstrap reports an attempt to bootstrap a server that already
 	// has state.
-	ErrCantBootstrap = newRefusalError("bootstrap only works on new clusters")
+	ErrCantBootstrap = refusal("bootstrap only works on new clusters")
 
 	// ErrLeadershipTransferInProgress reports a call that the leader rejected during a leadership
 	// transfer. It had no effect.
-	ErrLeadershipTransferInProgress = newRefusalError("leadership transfer in progress")
+	ErrLeadershipTransferInProgress = refusal("leadership transfer in progress")
 
 	// ErrIncompatibleLogStore reports that the LogStore lacks methods that the Config requires.
 	ErrIncompatibleLogStore = errors.New("log store does not implement some required methods or malformed")
@@ -67,7 +67,7 @@ var (
 
 	// ErrPipelineReplicationNotSupported reports that a transport can send only one AppendEntries
 	// request at a time.
-	ErrPipelineReplicationNotSupported = newRefusalError("pipeline replication not supported")
+	ErrPipelineReplicationNotSupported = refusal("pipeline replication not supported")
 )
 
 // ErrNoEffect matches, through [errors.Is], every error that guarantees that a call on [Raft] has
@@ -82,10 +82,10 @@ var ErrNoEffect = errors.New("the call had no effect")
 // ErrNoEffect.
 func withoutEffect(err error) error { return &noEffectError{err} }
 
-// newRefusalError returns a new error for a call that changed nothing; the error matches ErrNoEffect. Do
+// refusal returns a new error for a call that changed nothing; the error matches ErrNoEffect. Do
 // not use refusal to define a sentinel error that a call may also return when its outcome is
 // unknown.
-func newRefusalError(text string) error { return &refusalError{text} }
+func refusal(text string) error { return &refusalError{text} }
 
 // refusalError wraps no other error, because services unwrap an error to its root cause before they
 // compare it with a sentinel.
@@ -128,13 +128,13 @@ func (e *matchingError) Unwrap() []error { return e.matches }
 var ErrRemoved = errors.New("this server was removed from the cluster")
 
 // ErrEntryTooLarge reports an entry over [MaxEntrySize]. It had no effect.
-var ErrEntryTooLarge = newRefusalError("log entry is too large")
+var ErrEntryTooLarge = refusal("log entry is too large")
 
 // ErrDiskFull reports a command that was refused for lack of disk space: on the leader, on a
 // follower that is needed for a majority, or on the server that was called. It had no effect.
 // Commands are accepted again once there is space; see [Space]. Servers recognize this error by its
 // text, which must not change.
-var ErrDiskFull = newRefusalError("no disk space for the log: free some on the servers whose status says that they are full")
+var ErrDiskFull = refusal("no disk space for the log: free some on the servers whose status says that they are full")
 
 // A StoreError is a failure of the LogStore or the StableStore given to [NewRaft].
 type StoreError struct {

@@ -48,8 +48,8 @@ func (s timeSpan) lengthAfter(t time.Time) time.Duration {
 	return max(0, min(s.to.Sub(s.from), s.to.Sub(t)))
 }
 
-// ongoingPause returns the ongoing pause of the process, if the next tick is overdue; otherwise ok is
-// false. This check is needed because, when the process resumes, a node's timer may fire before
+// ongoingPause returns the ongoing pause of the process, if the next tick is overdue; otherwise ok
+// is false. This check is needed because, when the process resumes, a node's timer may fire before
 // tick has recorded the pause.
 func (l *pauseLog) ongoingPause(now time.Time) (p timeSpan, ok bool) {
 	// The pause began when the tick was due, and counts once the tick is a whole interval late.
@@ -67,8 +67,8 @@ func (l *pauseLog) tick(now time.Time) {
 	l.lastTick = now
 }
 
-// close tells the log that no more ticks will come, so that their absence is not mistaken for a
-// pause.
+// close notes that no more ticks will come, so that their absence is not mistaken for a pause of
+// the process.
 func (l *pauseLog) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

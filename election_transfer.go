@@ -50,7 +50,7 @@ func (t *transfer) expectsNewerTerm() bool { return t != nil && t.automatic && t
 
 var (
 	errTransferTimeout = errors.New("leadership transfer timeout")
-	errTransferSelf    = newRefusalError("cannot transfer leadership to itself")
+	errTransferSelf    = refusal("cannot transfer leadership to itself")
 	errNoTransferPeer  = errors.New("cannot find peer")
 )
 
@@ -70,7 +70,7 @@ func (l *leadership) startTransfer(c transferCall) {
 		return
 	}
 	if l.restore.isMakingProgress(l.now) {
-		c.future.respond(newRefusalError("cannot transfer leadership now, a snapshot is being restored"))
+		c.future.respond(refusal("cannot transfer leadership now, a snapshot is being restored"))
 		return
 	}
 	target, err := l.transferTarget(c)
@@ -608,8 +608,8 @@ func (w *writer) stallsAt(c *Config) time.Time {
 	return w.since.Add(w.times.limit(c))
 }
 
-// leadershipDrawbacks returns, as flags, the reasons why this server should lead only if no better server
-// can: AvoidLeadership is set, or its disk is slow.
+// leadershipDrawbacks returns, as flags, the reasons why this server should lead only if no better
+// server can: AvoidLeadership is set, or its disk is slow.
 func (w *writer) leadershipDrawbacks(conf *Config, now time.Time) (c Capabilities) {
 	if conf.AvoidLeadership {
 		c |= AvoidsLeadership

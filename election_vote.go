@@ -18,26 +18,26 @@ import (
 
 // handleVote is the receiver's side of RequestVote (Figure 2, §5.2, §5.4.1).
 func (n *node) handleVote(rpc RPC, req *RequestVoteRequest) {
-	request := voteRequestOf(req, n.sender(req.RPCHeader, req.Candidate))
+	candidate := voteRequestOf(req, n.sender(req.RPCHeader, req.Candidate))
 	// A candidate that has skipped the pre-vote may have been downgraded to a version without it.
-	n.preVoteUsers.noteVote(request, n.hardState.term)
+	n.preVoteUsers.noteVote(candidate, n.hardState.term)
 	// The candidate may have moved to another address.
-	n.addressBook.checkAdvertisedAddress(request.from, false)
+	n.addressBook.checkAdvertisedAddress(candidate.from, false)
 	// By Figure 2, a stale term is rejected, and a node votes once in a term, for a candidate whose
 	// log is up to date.
-	decision := n.voterState().decideVote(request)
+	decision := n.voterState().decideVote(candidate)
 	if decision.adoptsTerm {
 		// A newer term makes this node a follower, whether or not it grants the vote.
-		n.become(Follower, req.Term, n.leaderLossReason(request))
+		n.become(Follower, req.Term, n.leaderLossReason(candidate))
 	}
 	decision = n.refuseIfStoreUnhealthy(decision)
 	if !decision.granted {
-		n.telemetry.voteRefused("vote", request, decision.reason, n.leader, n.log.last)
+		n.telemetry.voteRefused("vote", candidate, decision.reason, n.leader, n.log.last)
 		rpc.Respond(n.voteResponse(false), nil)
 		return
 	}
-	if !n.hardState.vote.is(request.from) {
-		n.setVote(request.from)
+	if !n.hardState.vote.is(candidate.from) {
+		n.setVote(candidate.from)
 		// Pick a new random timeout: if a long one were kept, a candidate that never receives
 		// responses could delay this node's campaign forever.
 		n.drawElectionTimeout()
@@ -46,44 +46,43 @@ func (n *node) handleVote(rpc RPC, req *RequestVoteRequest) {
 	n.replyVote(rpc, n.voteResponse(true)) // Respond once the vote is durable.
 }
 
-// decideVote decides whether to grant a vote, following §5.2, §5.4.1 and leader stickiness (§4.2.3 of the
-// dissertation). A candidate that is no voter in the local configuration gets the vote only if its
-// log is newer than the local one (R9). A repeated request gets the same checks as the first. A
+// decideVote decides whether to grant a vote, following §5.2, §5.4.1 and leader stickiness (§4.2.3
+// of the dissertation). A candidate that is no voter in the local configuration gets the vote only
+// if its log is newer than the local one. A repeated request gets the same checks as the first. A
 // candidate that already has the vote is therefore refused if its log is now too short (R1).
-func (v voterState) decideVote(request voteRequest) voteDecision {
-	if reason := v.reasonToIgnore(request); reason != "" {
-		return voteDecision{reason: reason} // the request's term is not adopted either (R7)
+func (v voterState) decideVote(candidate voteRequest) voteDecision {
+	if reason := v.reasonToIgnore(candidate); reason != "" {
+		return voteDecision{reason: reason} // the request's term is not adopted either
 	}
-	decision := voteDecision{adoptsTerm: request.term > v.hardState.term}
+	decision := voteDecision{adoptsTerm: candidate.term > v.hardState.term}
 	// Rule 2 of Figure 2: the node has voted for nobody else in this term, and the candidate's log
 	// is up to date.
-	if !decision.adoptsTerm && v.hardState.vote != (serverRef{}) && !v.hardState.vote.is(request.from) {
+	if !decision.adoptsTerm && v.hardState.vote != (serverRef{}) && !v.hardState.vote.is(candidate.from) {
 		decision.reason = "already voted"
 		return decision
 	}
-	decision.reason = v.reasonToRejectLog(request)
+	decision.reason = v.reasonToRejectLog(candidate)
 	decision.granted = decision.reason == ""
 	return decision
 }
 
-// reasonToIgnore returns the reason to reject a request regardless of the candidate's log, or "" if there
-// is none.
-func (v voterState) reasonToIgnore(request voteRequest) string {
+// reasonToIgnore returns the reason to reject a request regardless of the candidate's log, or "" if
+// there is none.
+func (v voterState) reasonToIgnore(candidate voteRequest) string {
 	switch {
-	case request.term < v.hardState.term: // Figure 2, rule 1
+	case candidate.term < v.hardState.term: // Figure 2, rule 1
 		return "stale term"
-	case v.foreignServer != (serverRef{}) && request.from == v.foreignServer:
+	case v.foreignServer != (serverRef{}) && candidate.from == v.foreignServer:
 		// The log comparison would not stop this candidate: the other cluster's log may be longer.
 		return "it is of another cluster"
-	case v.isRecoveredOutsider(request):
+	case v.isRecoveredOutsider(candidate):
 		return "it was recovered with another history while this cluster was running"
-	case request.from.addr == "":
+	case candidate.from.addr == "":
 		return "the candidate has no address" // the address is needed to store the vote
-	// This node has promised a leader not to vote for a time, so that it can serve lease reads
-	// (R20).
+	// This node has promised a leader not to vote for a time, so that it can serve lease reads.
 	case v.hasLeasePromise:
 		return "a leader may read by our promise"
-	case v.sticksToLeader(request):
+	case v.sticksToLeader(candidate):
 		return "we have a leader"
 	default:
 		return ""
@@ -91,36 +90,35 @@ func (v voterState) reasonToIgnore(request voteRequest) string {
 }
 
 // isRecoveredOutsider reports whether a candidate has had a history of its own, and was then
-// recovered with the configuration of this node's running cluster (R38). Such a candidate must not
-// get the vote. Its log may be mistaken for the newer one, and the jump that a recovery adds to the
-// term would make this node give up its state (R39).
+// recovered with the configuration of this node's running cluster. Such a candidate must not get
+// the vote: its log may be mistaken for the newer one, and this node would then give up its state.
 //
-// The candidate's term deposes the leader, so the cluster still counts as running for the time that
-// the members need to elect another. A voter that has been without a leader for longer may be the
-// stale one, and the candidate a rightful survivor. A sole voter that has added the candidate in
-// vain is never the stale one.
-func (v voterState) isRecoveredOutsider(request voteRequest) bool {
+// The cluster counts as running for as long as an election takes, since the candidate's term
+// deposes the leader. After a longer time without a leader, this node may be the stale one, and the
+// candidate a rightful survivor. A sole voter that has added the candidate in vain is never the
+// stale one.
+func (v voterState) isRecoveredOutsider(candidate voteRequest) bool {
 	// A recovery raises the term by at least recoveryTermJump, and leaves a cluster ID that is not
 	// final (Bound) yet.
 	minRecoveredTerm := v.last.term + recoveryTermJump
-	isRecovered := request.term >= minRecoveredTerm && request.cluster.ID() != 0 && request.cluster.Bound() == 0
-	hasOwnHistory := request.cluster.ID() != v.cluster || request.last.term >= minRecoveredTerm
+	isRecovered := candidate.term >= minRecoveredTerm && candidate.cluster.ID() != 0 && candidate.cluster.Bound() == 0
+	hasOwnHistory := candidate.cluster.ID() != v.cluster || candidate.last.term >= minRecoveredTerm
 	return isRecovered && hasOwnHistory && v.cluster != 0 && v.isClusterRunning
 }
 
-// reasonToRejectLog returns the reason to reject a candidate because of its log or membership, or "" if
-// there is none.
-func (v voterState) reasonToRejectLog(request voteRequest) string {
+// reasonToRejectLog returns the reason to reject a candidate because of its log or membership, or
+// "" if there is none.
+func (v voterState) reasonToRejectLog(candidate voteRequest) string {
 	// The log with the later last term is more up to date. With equal terms, the longer log is.
-	if !request.last.atLeast(v.last) {
-		if request.last.term < v.last.term {
+	if !candidate.last.atLeast(v.last) {
+		if candidate.last.term < v.last.term {
 			return "our last term is greater"
 		}
 		return "our last index is greater"
 	}
 	// A candidate that is not a voter in the local configuration was removed, unless its log is
-	// newer than the local one. In that case it may know a newer configuration (R9).
-	if !v.isVoter(request.from) && request.last == v.last {
+	// newer than the local one. In that case it may know a newer configuration.
+	if !v.isVoter(candidate.from) && candidate.last == v.last {
 		return "node is not a voter"
 	}
 	return ""
@@ -128,8 +126,8 @@ func (v voterState) reasonToRejectLog(request voteRequest) string {
 
 // sticksToLeader reports whether the vote must be rejected because another server is a live leader.
 // A leadership transfer overrides this, if the candidate is a voter.
-func (v voterState) sticksToLeader(request voteRequest) bool {
-	return v.leader != (serverRef{}) && !v.leader.is(request.from) && !(request.isTransfer && v.isVoter(request.from))
+func (v voterState) sticksToLeader(candidate voteRequest) bool {
+	return v.leader != (serverRef{}) && !v.leader.is(candidate.from) && !(candidate.isTransfer && v.isVoter(candidate.from))
 }
 
 // isVoter reports whether a candidate is a voter in this node's configuration. Without a
@@ -152,7 +150,7 @@ func (v voterState) isVoter(c serverRef) bool {
 type voterState struct {
 	hardState        hardState
 	leader           serverRef // the leader, if it is alive; zero if none is
-	hasLeasePromise  bool      // a lease promise forbids voting (R20)
+	hasLeasePromise  bool      // a lease promise forbids voting
 	last             entryID   // the last log entry, durable or not
 	config           Configuration
 	cluster          clusterid.ID // the cluster ID; 0 unless it is final
@@ -162,16 +160,16 @@ type voterState struct {
 	foreignServer serverRef
 }
 
-// voterState collects the state by which this node decides on a vote or pre-vote. A snapshot that is
-// about to replace the log counts as the log's end, if it is newer. A sole voter that has or may
-// have followed another leader votes as if it had no configuration (R43).
+// voterState collects the state by which this node decides on a vote or pre-vote. A snapshot that
+// is about to replace the log counts as the log's end, if it is newer. A sole voter that has or may
+// have followed another leader votes as if it had no configuration.
 func (n *node) voterState() voterState {
 	last := n.log.last
 	if base := n.fsmWork.pendingSnapshotEnd(); base.atLeast(last) {
 		last = base
 	}
-	// While a leader's older snapshot replaces this node's unconfirmed one (a state replacement), the node
-	// still votes with the last entry of its own.
+	// While a leader's older snapshot replaces this node's unconfirmed one, the node still votes
+	// with the last entry of its own.
 	if from := n.historyGuard.persistent.replacedSnapshot; n.historyGuard.stateReplacement != nil && from.atLeast(last) {
 		last = from
 	}
@@ -212,16 +210,16 @@ type voteDecision struct {
 
 // leaderLossReason returns the text that tells operators why the previous leader has lost its
 // leadership, when a candidate's vote request brings a newer term.
-func (n *node) leaderLossReason(request voteRequest) string {
-	if request.isTransfer {
-		return describeTransfer(n.leader, request.from)
+func (n *node) leaderLossReason(candidate voteRequest) string {
+	if candidate.isTransfer {
+		return describeTransfer(n.leader, candidate.from)
 	}
-	return n.describeLeaderReplacement(fmt.Sprintf("%s stands for election in term %d", request.from, request.term))
+	return n.describeLeaderReplacement(fmt.Sprintf("%s stands for election in term %d", candidate.from, candidate.term))
 }
 
 // refuseIfStoreUnhealthy turns a granted vote into a refusal while this node must stay out of
-// elections: its stores fail or hang, its log has lost entries, or a Restore is replacing its state
-// (R16).
+// elections: its stores fail or hang, its log has lost entries, or a Restore is replacing its
+// state.
 func (n *node) refuseIfStoreUnhealthy(decision voteDecision) voteDecision {
 	if decision.granted && n.isStoreUnhealthy() {
 		decision.granted, decision.reason = false, "our stores do not keep up or fail"
@@ -254,39 +252,39 @@ func (n *node) replyVote(rpc RPC, resp *RequestVoteResponse) {
 }
 
 // handlePreVote answers a pre-vote request without changing term or vote. If this node has found
-// its leader dead and grants the pre-vote, it refuses other candidates for a short time (R21).
+// its leader dead and grants the pre-vote, it refuses other candidates for a short time.
 func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
-	request := voteRequest{
+	candidate := voteRequest{
 		term:    req.Term,
 		from:    n.sender(req.RPCHeader, nil),
 		last:    entryID{req.LastLogIndex, req.LastLogTerm},
 		cluster: clusterid.Tag(req.Cluster),
 	}
 	// Record only members, so that the map stays bounded.
-	if _, ok := n.configs.latest().config.find(request.from.id); ok {
-		n.preVoteUsers.add(request.from.id, request.term)
+	if _, ok := n.configs.latest().config.find(candidate.from.id); ok {
+		n.preVoteUsers.add(candidate.from.id, candidate.term)
 	}
 	// The request may show that the sender has moved to another address.
-	n.addressBook.checkAdvertisedAddress(request.from, req.LeaderLost)
+	n.addressBook.checkAdvertisedAddress(candidate.from, req.LeaderLost)
 	// A Staging peer, which is not a voter yet, sends a pre-vote only to prove that it can reach
 	// this leader.
-	if n.leadership != nil && n.leadership.noteStagingPeerReachesLeader(request.from.id) {
+	if n.leadership != nil && n.leadership.noteStagingPeerReachesLeader(candidate.from.id) {
 		rpc.Respond(&RequestPreVoteResponse{RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: n.hardState.term}, nil)
 		return
 	}
-	decision := n.refuseIfStoreUnhealthy(n.voterState().decidePreVote(request))
+	decision := n.refuseIfStoreUnhealthy(n.voterState().decidePreVote(candidate))
 	if decision.granted {
 		// The node still refuses if it supports another candidate, or is about to campaign itself.
-		decision.reason = n.election.failureDetector.supportOrRefuse(request, n.log.last)
+		decision.reason = n.election.failureDetector.supportOrRefuse(candidate, n.log.last)
 		decision.granted = decision.reason == ""
 	}
 	if !decision.granted && !req.LeaderLost { // LeaderLost requests repeat often and would flood the log
-		n.telemetry.voteRefused("pre-vote", request, decision.reason, n.leader, n.log.last)
+		n.telemetry.voteRefused("pre-vote", candidate, decision.reason, n.leader, n.log.last)
 	}
 	if req.LeaderLost {
 		// The sender has lost its leader. If that was this node, it may campaign early. A postponed
 		// check of whether this node's own leader is alive starts now.
-		n.campaignIfFormerLeader(request)
+		n.campaignIfFormerLeader(candidate)
 		n.startPostponedProbe()
 	}
 	term := n.hardState.term
@@ -299,16 +297,16 @@ func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 	// cluster for the sender's.
 	rpc.Respond(&RequestPreVoteResponse{
 		RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: term, Granted: decision.granted, NotLeading: req.LeaderLost && n.state != Leader,
-		KeepsCluster: request.cluster == clusterid.Absent && n.keepsClusterFrom(request.from),
+		KeepsCluster: candidate.cluster == clusterid.Absent && n.keepsClusterFrom(candidate.from),
 	}, nil)
 }
 
-// decidePreVote decides whether to grant a pre-vote. It applies the rules for a real vote, but assumes
-// that this node has not voted in the proposed term yet. It never adopts that term.
-func (v voterState) decidePreVote(request voteRequest) voteDecision {
-	reason := v.reasonToIgnore(request)
+// decidePreVote decides whether to grant a pre-vote. It applies the rules for a real vote, but
+// assumes that this node has not voted in the proposed term yet. It never adopts that term.
+func (v voterState) decidePreVote(candidate voteRequest) voteDecision {
+	reason := v.reasonToIgnore(candidate)
 	if reason == "" {
-		reason = v.reasonToRejectLog(request)
+		reason = v.reasonToRejectLog(candidate)
 	}
 	return voteDecision{granted: reason == "", reason: reason}
 }

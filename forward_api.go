@@ -120,8 +120,8 @@ func (f *logFuture) take() bool {
 	return f.claim.Load() == 0 || f.claim.CompareAndSwap(claimable, taken)
 }
 
-// isFromPropose reports whether the future belongs to a Propose call, which keeps waiting after a loss
-// of leadership.
+// isFromPropose reports whether the future belongs to a Propose call, which keeps waiting after a
+// loss of leadership.
 func (f *logFuture) isFromPropose() bool { return f.claim.Load() != 0 }
 
 // giveUp fails a Propose call whose context is done. If the command can still be withdrawn, the

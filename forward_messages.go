@@ -167,8 +167,8 @@ func requestAbout(kind ForwardKind, id ServerID, address ServerAddress) *Forward
 	return req
 }
 
-// subjectServer returns the ID and address of the server that the request concerns, such as the one to be
-// added or removed.
+// subjectServer returns the ID and address of the server that the request concerns, such as the one
+// to be added or removed.
 func (r *ForwardRequest) subjectServer() (ServerID, ServerAddress) {
 	return ServerID(r.Server), ServerAddress(r.Address)
 }
@@ -206,7 +206,7 @@ func (r *ForwardResponse) result() []byte { return r.Status }
 
 // ForwardCommands.
 
-// batchID identifies a batch of forwarded commands among those of its sender (R22). The sender
+// batchID identifies a batch of forwarded commands among those of its sender. The sender
 // picks a random session at its start and numbers its batches, so that the leader appends a
 // repeated batch only once.
 type batchID struct{ session, number uint64 }
@@ -226,8 +226,9 @@ func (r *ForwardRequest) batch() (id batchID, commands [][]byte) {
 // be.
 func (r *ForwardResponse) setAppended(indexes []uint64) { r.Indexes = indexes }
 
-// appendedIndexes returns each forwarded command's log index, or 0 for a command that is not appended and
-// never will be. The result is empty if the server that answered does not know the outcome.
+// appendedIndexes returns each forwarded command's log index, or 0 for a command that is not
+// appended and never will be. The result is empty if the server that answered does not know the
+// outcome.
 func (r *ForwardResponse) appendedIndexes() []uint64 { return r.Indexes }
 
 // setLastBatch sets the number of the last batch that the leader has seen from the sender.
@@ -270,8 +271,8 @@ func (r *ForwardResponse) relayAdmission(leaders *ForwardResponse) {
 
 // ForwardArrived.
 
-// bytesArrivedRequest returns a request by which the leader of term asks a follower how many bytes of a
-// snapshot it has received. delivery is the InstallSnapshotRequest.Delivery of that transfer.
+// bytesArrivedRequest returns a request by which the leader of term asks a follower how many bytes
+// of a snapshot it has received. delivery is the InstallSnapshotRequest.Delivery of that transfer.
 func bytesArrivedRequest(term, delivery uint64) *ForwardRequest {
 	return &ForwardRequest{Kind: ForwardArrived, Term: term, Number: delivery}
 }
@@ -351,8 +352,8 @@ func (r *ForwardResponse) setFailure(err error, how callFailure) {
 	r.Reason, r.Number = []byte(err.Error()), uint64(how)
 }
 
-// failureFlags returns the flags that classify the error of a ForwardVersion or ForwardCompare request.
-// The field Number carries them.
+// failureFlags returns the flags that classify the error of a ForwardVersion or ForwardCompare
+// request. The field Number carries them.
 func (r *ForwardResponse) failureFlags() callFailure { return callFailure(r.Number) }
 
 // ForwardDigest and ForwardVerdict.

@@ -234,8 +234,8 @@ func headerFor(trans Transport, self ServerID) RPCHeader {
 	return RPCHeader{ProtocolVersionMax, []byte(self), trans.EncodePeer(self, trans.LocalAddr())}
 }
 
-// sendForwardRequest sends a ForwardRequest from the server self to the server id at target, and returns the
-// response. A refusal is returned as an error. Either ID may be empty.
+// sendForwardRequest sends a ForwardRequest from the server self to the server id at target, and
+// returns the response. A refusal is returned as an error. Either ID may be empty.
 func sendForwardRequest(ctx context.Context, trans Transport, self, id ServerID, target ServerAddress, req *ForwardRequest) (*ForwardResponse, error) {
 	forwarder, ok := trans.(WithForwarding)
 	if !ok {

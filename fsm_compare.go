@@ -190,8 +190,8 @@ func (r *Raft) askMember(ctx context.Context, s Server, req *ForwardRequest) (*F
 	return resp, err
 }
 
-// answerTimeout returns how long the leader waits for a member's response when it queries the member
-// on behalf of an API call.
+// answerTimeout returns how long the leader waits for a member's response when it queries the
+// member on behalf of an API call.
 func (c *Config) answerTimeout() time.Duration {
 	return min(max(c.ElectionTimeout, time.Second), time.Minute)
 }

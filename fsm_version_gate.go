@@ -10,7 +10,7 @@ import (
 
 // This file has the leader's part of RequireVersion: steps 1 to 3 of R42 (fsm_version.go).
 
-// versionCall is a call of RequireVersion on the leader, which takes two steps (R42): all members
+// versionCall is a call of RequireVersion on the leader, which takes two steps: all members
 // announce that they support the version, and then all store it as the lowest with which they may
 // start. Each step takes a round, one heartbeat to every member.
 type versionCall struct {
@@ -29,9 +29,10 @@ type versionCall struct {
 	awaitsDisks bool
 }
 
+// respond passes the result to the caller of RequireVersion.
 func (c *versionCall) respond(err error) { c.result <- err }
 
-// versionCalls holds a leader's running calls of RequireVersion (R42). Any number of calls may wait
+// versionCalls holds a leader's running calls of RequireVersion. Any number of calls may wait
 // for the members to announce a version. Only one at a time may have the members store its version,
 // because a heartbeat proposes only one.
 type versionCalls struct {
@@ -40,8 +41,8 @@ type versionCalls struct {
 }
 
 // proposedMinimum returns the version that the members must now store as the lowest Config.Version
-// with which they may start, or 0 if there is none. That is the second step of RequireVersion
-// (R42), after all members have announced that they support the version.
+// with which they may start, or 0 if there is none. That is the second step of RequireVersion,
+// after all members have announced that they support the version.
 func (g *versionCalls) proposedMinimum() uint64 {
 	if i := slices.IndexFunc(g.running, func(c *versionCall) bool { return c.isStoring }); i >= 0 {
 		return g.running[i].version
@@ -74,7 +75,7 @@ func (g *versionCalls) failAll() {
 	}
 }
 
-// advance takes the next step of RequireVersion (R42) if the members' answers allow it, and reports
+// advance takes the next step of RequireVersion if the members' answers allow it, and reports
 // whether the call is over. The steps are: all members announce that they support the version, then
 // all store it as their minimum, and then the leader requires it. Each of the first two takes a
 // round, one heartbeat to every member.
@@ -109,15 +110,14 @@ func (c *versionCall) advance(l *leadership) (isOver bool) {
 		return false
 	case c.isStoring:
 		l.logger.Info("requiring a version of all servers", "version", c.version)
-		// The arguments of raise are the new minimum and the new required version; 0 asks for no
-		// change.
+		// The required version rises, and the minimum stays.
 		v.raise(&l.writer, 0, c.version)
 	// A heartbeat proposes only one version, so this call waits for the other.
 	case l.versionCalls.proposedMinimum() != 0:
 		return false
 	default:
 		c.isStoring = true
-		v.raise(&l.writer, c.version, 0)
+		v.raise(&l.writer, c.version, 0) // only the minimum rises
 		c.beginRound(l)
 	}
 	return c.advance(l)
@@ -171,7 +171,6 @@ func (c *versionCall) checkAnswers(l *leadership) (awaitedUntil time.Time, err e
 // refused anyway.
 func (c *versionCall) answerTimeout(l *leadership, p *peer, isRefused bool) time.Duration {
 	const tripsToConnect = 5 // TCP, TLS, the transport's greeting and the heartbeat
-	// full is the usual time for a member's answer to an API call, and minAnswerTimeout the least.
 	// pace.Network is the round trip to a distant majority, or 0.
 	full := l.conf().answerTimeout()
 	timeout := min(full, minAnswerTimeout+tripsToConnect*max(p.roundTrip, l.pace.Network))
@@ -198,9 +197,9 @@ const minAnswerTimeout = 100 * time.Millisecond
 // peer's last answer. It is zero if there was no such round.
 type versionWait struct{ first, last time.Time }
 
-// noteHeartbeat notes that a call of RequireVersion sends the peer a heartbeat now, one more in a series
-// that the peer has not answered. A pause of more than five times the time allowed for an answer
-// begins a new series, so that an occasional call gives a starting server the full time.
+// noteHeartbeat notes that a call of RequireVersion sends the peer a heartbeat now, one more in a
+// series that the peer has not answered. A pause of more than five times the time allowed for an
+// answer begins a new series, so that an occasional call gives a starting server the full time.
 func (w *versionWait) noteHeartbeat(now time.Time, conf *Config) {
 	if now.Sub(w.last) > 5*conf.answerTimeout() {
 		w.first = now
@@ -208,7 +207,8 @@ func (w *versionWait) noteHeartbeat(now time.Time, conf *Config) {
 	w.last = now
 }
 
-// elapsedAt returns how long calls of RequireVersion had waited for the peer at the time t.
+// elapsedAt returns how long calls of RequireVersion had waited for the silent peer at the time t,
+// or 0 if none had begun to wait.
 func (w *versionWait) elapsedAt(t time.Time) time.Duration { return t.Sub(earlierDeadline(w.first, t)) }
 
 // describeOldServer returns the part of an error message that names a server that is too old.

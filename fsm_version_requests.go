@@ -62,8 +62,8 @@ func (c *versionCaller) mayAwait(req *versionRequest) bool {
 	return req.deadline.Sub(req.began) >= time.Until(c.deadline)/8*7
 }
 
-// findOrAdd returns a running request to the leader that a call of RequireVersion may wait for, or else
-// a new one, which the call must make and finish.
+// findOrAdd returns a running request to the leader that a call of RequireVersion may wait for, or
+// else a new one, which the call must make and finish.
 func (q *versionRequests) findOrAdd(c *versionCaller) (req *versionRequest, isNew bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -110,7 +110,6 @@ func (r *Raft) shareVersionRequest(ctx context.Context, version uint64) error {
 func (r *Raft) awaitVersionRequests(ctx context.Context, c *versionCaller) error {
 	q, version := &r.versions.requests, c.version
 	halfTime := time.After(time.Until(c.deadline) / 2)
-	// satisfied is the highest version for which RequireVersion has succeeded on this server.
 	for version > r.versions.highestSucceeded.Load() {
 		req, isNew := q.findOrAdd(c)
 		if isNew {
@@ -123,8 +122,8 @@ func (r *Raft) awaitVersionRequests(ctx context.Context, c *versionCaller) error
 			if req.number > c.lastRequestAtStart && errors.Is(req.err, ErrOldVersion) {
 				return req.err
 			}
-		// The call must keep time for a request of its own, so join becomes stricter. The request
-		// that the call leaves may still succeed.
+		// The call must keep time for a request of its own, so findOrAdd becomes stricter. The
+		// request that the call leaves may still succeed.
 		case <-halfTime:
 			c.isPastHalfTime, c.mayHaveHadEffect = true, true
 		case <-ctx.Done():
@@ -140,9 +139,10 @@ func (r *Raft) awaitVersionRequests(ctx context.Context, c *versionCaller) error
 
 // requestVersion asks the leader to require a version.
 //
-// While a member is silent, a leader of release 5 or earlier refuses only one request a second,
-// even if that leader is too old itself. A leader keeps its version for its whole term. So this
-// server asks a slow leader for its version, and from then on refuses in that leader's place.
+// While a member is silent, a leader that runs release 5 of this library or an earlier one refuses
+// only one request a second, even if that leader is too old itself. A leader keeps its version for
+// its whole term. So this server asks a slow leader for its version, and from then on refuses in
+// that leader's place.
 func (r *Raft) requestVersion(ctx context.Context, version uint64) error {
 	slow := r.versions.requests.slowLeader.Load()
 	if r.isLedBy(slow) && slow.Version < version {

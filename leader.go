@@ -58,7 +58,8 @@ type leadership struct {
 
 	autoTransfer autoTransfer
 
-	// unlistedVoters holds the voters that only peers list, while their lists await a correction (R44).
+	// unlistedVoters holds the voters that only peers list, while their lists await a correction
+	// (R44).
 	unlistedVoters map[Server]*unlistedVoter
 
 	// soleVoterChange is the index of the last membership change that this leader made as the only
@@ -157,8 +158,8 @@ type peer struct {
 	// highestAcknowledged is the highest index that the peer has ever acknowledged to this leader.
 	highestAcknowledged uint64
 
-	// hasLostLog is true if the peer has lost entries that it had acknowledged, and not regained them
-	// yet.
+	// hasLostLog is true if the peer has lost entries that it had acknowledged, and not regained
+	// them yet.
 	hasLostLog bool
 
 	suspension suspension

@@ -20,8 +20,8 @@ import (
 // stepped down. A barrier only ends by its timeout, because services take ErrLeadershipLost from it
 // for the end of the leadership.
 
-// shouldHoldProposals reports whether the leader should leave new proposals in the queue, because no
-// entry can be committed until some faulty voter works again (R45). If the voters do not answer at
+// shouldHoldProposals reports whether the leader should leave new proposals in the queue, because
+// no entry can be committed until some faulty voter works again. If the voters do not answer at
 // all, the quorum check is about to end the leadership instead.
 func (l *leadership) shouldHoldProposals() bool {
 	// A former sole voter needs the voter that it has added, which has not stored that change yet.
@@ -31,8 +31,8 @@ func (l *leadership) shouldHoldProposals() bool {
 	return l.isCommitBlockedBy(func(p *peer) bool { return l.isRefusingEntries(p) || p.takesNoEntries() })
 }
 
-// isRefusingEntries reports whether a peer is reachable but does not accept the entries that it lacks: a
-// request with entries has failed, and the peer has answered a heartbeat since.
+// isRefusingEntries reports whether a peer is reachable but does not accept the entries that it
+// lacks: a request with entries has failed, and the peer has answered a heartbeat since.
 func (l *leadership) isRefusingEntries(p *peer) bool {
 	return !p.failingSince.IsZero() && p.reportedAt.After(p.failingSince) && p.progress.Match < l.log.last.index
 }
@@ -45,24 +45,23 @@ func (l *leadership) lacksMajority() bool { return l.isCommitBlockedBy((*peer).t
 // peer from acknowledging entries.
 func (p *peer) takesNoEntries() bool { return !p.observedConditions.Allow(health.Acknowledge) }
 
-// isCommitBlockedBy reports whether faulty peers keep the leader from committing: isFaulty holds for some
-// peer, and the voters that answer and are not faulty are no majority.
+// isCommitBlockedBy reports whether faulty peers keep the leader from committing: isFaulty holds
+// for some peer, and the voters that answer and are not faulty are no majority.
 func (l *leadership) isCommitBlockedBy(isFaulty func(*peer) bool) bool {
 	return slices.ContainsFunc(l.peers, isFaulty) && !l.isMajority(l.voters, func(p *peer) bool { return !isFaulty(p) && !l.isAnswerOverdue(p) })
 }
 
-// leadWithoutMajority runs at each quorum check while too few voters accept the leader's entries
-// (R45). It steps down if the leader has committed nothing in its term for long, or if the others
-// could commit without it. Otherwise it fails the waiting calls of Apply, unless the followers'
-// disks are only slow.
+// leadWithoutMajority runs at each quorum check while too few voters accept the leader's entries.
+// It steps down if the leader has committed nothing in its term for long, or if the others could
+// commit without it. Otherwise it fails the waiting calls of Apply, unless the followers' disks are
+// only slow.
 func (l *leadership) leadWithoutMajority() {
 	if l.awaitsSlowDisks() {
-		// Without entry types, only expired barriers and forwarded commands fail.
+		// Only expired barriers and forwarded commands fail, since no entry type is given.
 		l.failWaitingCalls()
 		return
 	}
-	// Without a commit in its term, a leader can neither serve reads nor remove a voter. firstIndexOfTerm
-	// is the index of the term's first entry.
+	// Without a commit in its term, a leader can neither serve reads nor remove a voter.
 	isFirstCommitOverdue := l.commit < l.firstIndexOfTerm && l.now.Sub(l.autoTransfer.electedAt) >= l.conf().peerFailureTimeout()
 	wouldOthersCommit := l.wouldOthersCommit()
 	if !isFirstCommitOverdue && !wouldOthersCommit {
@@ -118,15 +117,14 @@ func (l *leadership) areEntriesLostInTransit(p *peer) bool {
 	return areRequestsLost && hasNothingArrived && (l.conditionsOf(p) &^ health.NoEntries).Allow(health.Acknowledge)
 }
 
-// failWaitingCalls fails the calls that wait for entries of the given types, appended or not, and the
-// barriers whose timeout is over. It returns forwarded commands to their followers with
+// failWaitingCalls fails the calls that wait for entries of the given types, appended or not, and
+// the barriers whose timeout is over. It returns forwarded commands to their followers with
 // ErrNotLeader. It leaves local calls of Propose alone, which wait until their context ends.
 func (l *leadership) failWaitingCalls(types ...LogType) {
 	failure := func(f *logFuture) error {
 		switch {
 		case f.deadline != nil && !l.now.Before(*f.deadline):
 			return ErrEnqueueTimeout
-		// forwardedBatch is set for a command that a follower has forwarded.
 		case f.forwardedBatch != nil:
 			return ErrNotLeader // the follower keeps the command for as long as its caller waits
 		case !f.isFromPropose() && slices.Contains(types, f.log.Type):

@@ -14,7 +14,7 @@ type commitment struct {
 	storedAtStart uint64
 
 	// isFromLeader is true once this server has committed as a leader, or has heard a leader's
-	// commit index. Until then the index comes from the server's own stores (R46).
+	// commit index. Until then the index comes from the server's own stores.
 	isFromLeader bool
 
 	// firstHeardCommit is the first commit index that this server has heard since its start, for as
@@ -22,13 +22,13 @@ type commitment struct {
 	firstHeardCommit uint64
 }
 
-// lastProtectedIndex returns the index of the last entry that no leader may overwrite. That is the commit
-// index or, if higher, the one that the LogStore had at the start.
+// lastProtectedIndex returns the index of the last entry that no leader may overwrite. That is the
+// commit index or, if higher, the one that the LogStore had at the start.
 func (c *commitment) lastProtectedIndex() uint64 { return max(c.commit, c.storedAtStart) }
 
 // raise records that the entries up to index are committed, and reports whether the commit index
-// has grown. Only node.commitTo calls it, because only a real commit may confirm a snapshot from a
-// Restore that the cluster could still give up (R39).
+// has grown. Callers use node.commitTo, which also marks the log's snapshot as confirmed by the
+// commit.
 func (c *commitment) raise(index uint64) bool {
 	if index <= c.commit {
 		return false
@@ -39,7 +39,7 @@ func (c *commitment) raise(index uint64) bool {
 
 // noteHeardCommit notes a commit index that a leader has sent, before raise is called with it. The
 // first such index that is at least this server's own confirms the commit index with which the
-// server started (R46). An equal index counts, because an idle leader may have committed nothing
+// server started. An equal index counts, because an idle leader may have committed nothing
 // beyond the follower's snapshot.
 func (c *commitment) noteHeardCommit(index uint64) {
 	if !c.isFromLeader && index > 0 && index >= c.commit {
@@ -47,22 +47,21 @@ func (c *commitment) noteHeardCommit(index uint64) {
 	}
 }
 
-// raiseAtStart raises the commit index to an index that no leader needs to confirm: one that was stored
-// before this server's start, or that of the bootstrap entry.
+// raiseAtStart raises the commit index to an index that no leader needs to confirm: one that was
+// stored before this server's start, or that of the bootstrap entry.
 func (c *commitment) raiseAtStart(index uint64) { c.commit = max(c.commit, index) }
 
-// protectStoredCommit notes the commit index that the LogStore has at the start, so that no leader may
-// overwrite the entries up to it.
+// protectStoredCommit notes the commit index that the LogStore has at the start, so that no leader
+// may overwrite the entries up to it.
 func (c *commitment) protectStoredCommit(index uint64) { c.storedAtStart = index }
 
 // raiseToSnapshot raises the commit index to the last index of a snapshot from which the log now
 // continues. Unlike a commit, this does not confirm the snapshot, which may come from a Restore
-// that the cluster will give up (R39).
+// that the cluster will give up.
 func (c *commitment) raiseToSnapshot(index uint64) { c.commit = max(c.commit, index) }
 
-// raiseInDispute raises the commit index to index during a dispute, in which a leader's log
-// contradicts entries that this server knows to be committed. That leader then cannot overwrite the
-// entries up to index.
+// raiseInDispute raises the commit index to index when a leader's log contradicts entries that this
+// server knows to be committed, so that the leader cannot overwrite them.
 func (c *commitment) raiseInDispute(index uint64) { c.commit = max(c.commit, index) }
 
 // abandonAfter forgets that the entries after index were committed, because their history is given
@@ -76,7 +75,7 @@ func (n *node) commitTo(index uint64) {
 	if !n.commitment.raise(index) {
 		return
 	}
-	// The commit also confirms the snapshot that the log continues, if no leader has done so yet.
+	// A committed entry proves that the snapshot before it is committed too.
 	n.historyGuard.confirmSnapshotOnCommit(n.state == Leader)
 	if n.leadership == nil {
 		return
@@ -86,12 +85,11 @@ func (n *node) commitTo(index uint64) {
 }
 
 // advanceCommit is the leader's commit rule (Figure 2, §5.3, §5.4.2): it commits the highest index
-// that a majority of the voters has stored, if the entry there is of the leader's term. Those
-// entries begin at l.firstIndexOfTerm. The leader counts itself only if it is a voter, and only for
-// durable entries (R4).
+// that a majority of the voters has stored, if the entry there is of the leader's term. The leader
+// counts itself only if it is a voter, and only for durable entries (R4).
 func (l *leadership) advanceCommit() {
 	// A membership change that this leader made as the only voter is the one exception: it needs no
-	// majority (R24).
+	// majority.
 	l.commitSoleVoterChange()
 	// That commit may have ended the leadership.
 	if !l.isOver() {
@@ -127,11 +125,11 @@ func (l *leadership) matchOf(id ServerID) uint64 {
 }
 
 // commitSoleVoterChange commits a membership change that this leader made as the only voter, once
-// its own copy is durable (R24). A reachable new voter first gets time to respond, because the
+// its own copy is durable. A reachable new voter first gets time to respond, because the
 // caller of the change will assume that the new voter is active once the call returns.
 func (l *leadership) commitSoleVoterChange() {
-	// settled is the index to commit: the change's own, or the one before it while the leader waits
-	// for a new voter that has not stored the change, and to which no request has failed.
+	// The commit stops before the change while the leader waits for a new voter that has not stored
+	// the change, and to which no request has failed.
 	indexToCommit := l.soleVoterChange
 	if indexToCommit > l.commit && l.now.Before(l.soleVoterWaitsUntil) {
 		if p := l.pendingSecondVoter(); p != nil && p.failures == 0 {

@@ -7,35 +7,35 @@ import "slices"
 // followers can commit an entry that the leader has not stored. With hashicorp/raft that never
 // happens, and services look these indexes up in their LogStore.
 //
-// R46: The entries at the shown indexes are in this server's LogStore, or its snapshot covers them.
+// R46: The entries at the visible indexes are in this server's LogStore, or its snapshot covers
+// them.
 //
-//  1. After a start the shown commit index is 0, until this server has committed as a leader, or
+//  1. After a start the visible commit index is 0, until this server has committed as a leader, or
 //     has heard a leader's index and written the entries that came with it. Services take a server
 //     for caught up once it has applied a commit index above 0, and acknowledged commands may
 //     follow both the snapshot and the stored log.
 //  2. A leader tells followers no more than it shows. Services begin a read on a follower with the
 //     leader's CommitIndex, so no follower may have applied more.
-//  3. A membership call succeeds only once the shown commit index covers its entry.
+//  3. A membership call succeeds only once the visible commit index covers its entry.
 //
 // The groups of a host show their indexes without regard to the store. A host takes seconds to
 // leave a hung disk, and the followers of all its groups would wait that long.
 
-// visibleIndexes are the last entry and the commit index that LastIndex, CommitIndex and Stats report
-// to a service. They may be behind the node's own, so that the LogStore has the entries (R46).
+// visibleIndexes are the last entry and the commit index that LastIndex, CommitIndex and Stats
+// report to a service. They may be behind the node's own, so that the LogStore has the entries.
 type visibleIndexes struct {
 	last        entryID
 	commitIndex uint64
 }
 
-// visibleIndexes returns the last entry and the commit index that this server reports to a service (R46).
-// They may be behind the node's own, because a service expects to find these entries in the
-// LogStore.
+// visibleIndexes returns the last entry and the commit index that the public API reports. They may
+// be behind the node's own, because the application expects to find these entries in the LogStore.
 func (n *node) visibleIndexes() visibleIndexes {
 	return visibleIndexes{n.visibleLastEntry(), n.visibleCommitIndex()}
 }
 
-// visibleLastEntry returns the last entry that a service sees: the last stored one (R46). A node that is
-// one of many Raft groups on a host shows the last appended one.
+// visibleLastEntry returns the last entry that the public API reports: the last stored one or, on a
+// node that is one of many Raft groups on a host, the last appended one.
 func (n *node) visibleLastEntry() entryID {
 	if n.group != nil {
 		return n.log.last
@@ -43,10 +43,10 @@ func (n *node) visibleLastEntry() entryID {
 	return n.log.lastStored()
 }
 
-// visibleCommitIndex returns the commit index that a service sees (R46). After a start it is 0 until a
-// leader has confirmed it and the entries up to it are written, unless RestoreCommittedLogs is set.
-// It does not exceed the stored entries, except on a node that is one of many Raft groups on a
-// host.
+// visibleCommitIndex returns the commit index that the public API reports. After a start it is 0
+// until a leader has confirmed it and the entries up to it are written, unless RestoreCommittedLogs
+// is set. It does not exceed the stored entries, except on a node that is one of many Raft groups
+// on a host.
 func (n *node) visibleCommitIndex() uint64 {
 	switch {
 	case !n.commitment.isFromLeader && !n.conf().RestoreCommittedLogs, n.isWritingFirstHeardCommit():
@@ -77,8 +77,8 @@ func (n *node) expireFirstHeardCommit() {
 }
 
 // commitForFollowers returns the commit index that a leader sends to followers. It does not exceed
-// the leader's CommitIndex, because services rely on no follower having applied more than that
-// (R46). The result is 0 while the commit index comes from a snapshot that no leader has confirmed.
+// the leader's CommitIndex, because services rely on no follower having applied more than that. The
+// result is 0 while the commit index comes from a snapshot that no leader has confirmed.
 func (n *node) commitForFollowers() uint64 {
 	return min(n.historyGuard.confirmedCommit(), n.visibleCommitIndex())
 }
@@ -98,7 +98,7 @@ func (l *leadership) commitFor(p *peer) uint64 {
 // publishCommitBeforeSending publishes the leader's status, which other goroutines read, if
 // followers are about to get a higher commit index than it shows. It must be called before a
 // request leaves. A follower can apply the request's commit index before this step ends, and
-// CommitIndex and lease reads (R20) must cover that.
+// CommitIndex and lease reads must cover that.
 func (l *leadership) publishCommitBeforeSending() {
 	if l.commitForFollowers() > l.published.latest.visible.commitIndex {
 		l.publish()
@@ -112,10 +112,10 @@ type committedChange struct {
 	respond func(error)
 }
 
-// completeMembershipCalls answers the membership calls whose entries are committed. A call succeeds once
-// this server has stored its entry. It fails if that write has failed, or hangs on a former leader.
-// Such a call waits longer than a command, because an operator may be removing this very server for
-// its slow disk. The status must have been published, because the callers read it next.
+// completeMembershipCalls answers the membership calls whose entries are committed. A call succeeds
+// once this server has stored its entry. It fails if that write has failed, or hangs on a former
+// leader. Such a call waits longer than a command, because an operator may be removing this very
+// server for its slow disk. The status must have been published, because the callers read it next.
 func (n *node) completeMembershipCalls() {
 	n.committedChanges = slices.DeleteFunc(n.committedChanges, func(c committedChange) bool {
 		switch {

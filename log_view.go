@@ -21,10 +21,10 @@ import (
 //	unusable  │ term known   │ may be compacted            │
 //	          └─ runs ───────┴──────────────── tail ───────┘
 //
-// Invariants, by index: lastCompacted ≤ snapshotEnd ≤ last and lastCompacted ≤ durable ≤ last. Also snapshotEnd ≤ durable, except
-// while a new snapshot covers entries that are still being written. runs is ordered by index and
-// term. tail, if not empty, ends with last. If the store has lost entries that the snapshot covers,
-// the log consists of the snapshot alone.
+// Invariants, by index: lastCompacted ≤ snapshotEnd ≤ last and lastCompacted ≤ durable ≤ last. Also
+// snapshotEnd ≤ durable, except while a new snapshot covers entries that are still being written.
+// runs is ordered by index and term. tail, if not empty, ends with last. If the store has lost
+// entries that the snapshot covers, the log consists of the snapshot alone.
 type raftLog struct {
 	snapshotEnd   entryID   // the last entry covered by the newest snapshot
 	lastCompacted entryID   // the lowest entry whose term is known; the entries above it can be read
@@ -64,8 +64,8 @@ type termRun struct{ first, term uint64 }
 // also means more garbage collections.
 const tailBudget = 12 << 20
 
-// term returns the term of the entry at index, or false if index is below lastCompacted or beyond the
-// last entry.
+// term returns the term of the entry at index, or false if index is below lastCompacted or beyond
+// the last entry.
 func (l *raftLog) term(index uint64) (uint64, bool) {
 	if index < l.lastCompacted.index || index > l.last.index {
 		return 0, false
@@ -435,8 +435,8 @@ func (l *loadedLog) joinAbove(store LogStore, last uint64, trans Transport) erro
 // errTermWentBack means that the terms in a stored log decrease, which no leader can have caused.
 var errTermWentBack = errors.New("the log is damaged: terms never decrease in a valid log")
 
-// readEntriesAfter calls visit with the entries after base up to last, in order. visit must not retain an
-// entry. A missing entry or a decreasing term is an error.
+// readEntriesAfter calls visit with the entries after base up to last, in order. visit must not
+// retain an entry. A missing entry or a decreasing term is an error.
 func readEntriesAfter(logs LogStore, base entryID, last uint64, visit func(*Log) error) error {
 	var refused error
 	err := ReadLogs(logs, base.index+1, last, func(e *Log) bool {

@@ -16,7 +16,7 @@ func init() {
 		f := note.(func([]*Log, uint64))
 		node.(*Raft).appendWatch.watcher.Store(&f)
 	}
-	// Any event would do that a node may get at any time.
+	// The event only causes a step, and is harmless at any time.
 	private.AwaitStep = func(node any) { node.(*Raft).sendToMainLoop(callsEvent{}) }
 }
 

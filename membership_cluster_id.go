@@ -75,8 +75,8 @@ type publishedCluster struct {
 	recalled atomic.Pointer[clusterid.Servers] // the members that may still have formerID (rule 7)
 }
 
-// clusterTag returns this server's cluster ID as its messages carry it, which also says whether the ID is
-// final.
+// clusterTag returns this server's cluster ID as its messages carry it, which also says whether the
+// ID is final.
 func (s *shared) clusterTag() clusterid.Tag { return clusterid.Tag(s.wireClusterID.Load()) }
 
 // tagOf returns the cluster ID tag in a message's Cluster field, and whether only a leader sends

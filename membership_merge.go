@@ -77,9 +77,9 @@ func (n loneLeader) hasLed() bool {
 		n.hardState.vote.is(serverRef{n.localID, n.localAddr}) && slices.Equal(n.configs.latest().config.voters(), []ServerID{n.localID})
 }
 
-// isNewWithShortLog reports whether this server leads its first term, has at most one other member in its
-// configuration, and has a short log. A log this short is entirely in memory, so it can be compared
-// with another leader's log.
+// isNewWithShortLog reports whether this server leads its first term, has at most one other member
+// in its configuration, and has a short log. A log this short is entirely in memory, so it can be
+// compared with another leader's log.
 func (n loneLeader) isNewWithShortLog() bool {
 	leadsFirstTerm := n.isLeader && n.hardState.term == bootstrapTerm+1
 	isLogShort := n.log.lastCompacted.index == 0 && n.log.last.index <= bootstrapEntries+maxMergeEntries && n.log.tailBytes <= requestBytes

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft/internal/transport"
 )
 
-// This file recognizes a sole voter that has followed a leader without setting the followed-leader record
+// This file recognizes a sole voter that has followed a leader without recording that
 // (R43), because it ran hashicorp/raft or an earlier release. There are two kinds of evidence:
 //
 //   - A real sole voter has voted for itself in the term of each of its entries. The stored vote
@@ -18,9 +18,9 @@ import (
 //   - A leader with the same cluster ID has the server's last command. The server has then taken no
 //     write of its own, and gives up the no-ops of the terms in which it has led.
 
-// soleVoterEvidence holds what a sole voter needs to find out whether it has followed a leader without
-// storing a followed-leader record, the record that would keep it from electing itself (R43). The fields are
-// set at the start, and only if the configuration comes from a bootstrap or a recovery.
+// soleVoterEvidence holds the signs by which a sole voter finds out whether it has followed a
+// leader in an earlier run that kept no record of that. Such a server must not elect itself. The
+// fields are set at the start, and only if the configuration comes from a bootstrap or a recovery.
 type soleVoterEvidence struct {
 	campaignDelay time.Duration // how much later the server first campaigns
 
@@ -35,16 +35,15 @@ type soleVoterEvidence struct {
 // start, to find its last command.
 const maxTrailingNoops = 256
 
-// inferFollowedLeader runs at the start of a sole voter, and sets the followed-leader record if the stored vote
-// shows that another server has appended the last entry. storedTerm is the term that the
-// StableStore held.
+// inferFollowedLeader records at the start that this sole voter has followed a leader, and so must
+// not elect itself, if the stored vote shows that another server has appended the last entry.
+// storedTerm is the term that the StableStore held.
 //
 // The server's own vote may also be missing because the StableStore was replaced: by a new one,
 // which has no cluster ID, or by an older copy, whose term is behind the log. In doubt the server
 // only delays its first campaign, to give a leader time to reach it.
 func (n *node) inferFollowedLeader(storedTerm uint64) error {
-	// The followed-leader record is the durable record that keeps a sole voter from electing itself (R43). The
-	// first entry is that of the bootstrap, and proves nothing.
+	// The first entry is that of the bootstrap, and proves nothing.
 	last, latest := n.log.last, n.configs.latest()
 	hasEntries := last.index > max(1, n.log.lastCompacted.index)
 	wasSetUpAlone := latest.isFromBootstrapOrRecovery() && n.isSoleVoterIn(latest)
@@ -106,12 +105,11 @@ func (n *node) findLastCommand() {
 	}
 }
 
-// matchesLastCommand reports whether a leader's entry equals the last command that this server had
-// at its start. The times at which the two were appended need only be close, or missing, because
-// some stores round or drop the time.
+// matchesLastCommand reports whether a leader's entry has the index, term and checksum of the last
+// command that this server had at its start. The times at which the two were appended need only be
+// close, or missing, because some stores round or drop the time.
 func (u *soleVoterEvidence) matchesLastCommand(e *Log) bool {
 	lacksTime := e.AppendedAt.IsZero() || u.appendedAt.IsZero()
-	// landmarkOf yields the index, the term and a checksum of the data.
 	return landmarkOf(e) == u.lastCommand && (lacksTime || e.AppendedAt.Sub(u.appendedAt).Abs() < time.Second)
 }
 
@@ -139,7 +137,7 @@ func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesR
 	// command's index, unless the logs already conflict before it.
 	if isBefore := req.PrevLogEntry+uint64(len(req.Entries)) < index; isBefore || req.PrevLogEntry >= index {
 		// Such a conflict ends the comparison. The usual handling then refuses to overwrite entries
-		// that this server knows to be committed, which is called a dispute.
+		// that this server knows to be committed.
 		if isBefore && planAppend(&n.log, n.log.last.index, req).consistency != fits {
 			n.soleVoterEvidence = soleVoterEvidence{}
 			return false
@@ -176,8 +174,8 @@ func (n *node) mayCompareLastCommand(req *AppendEntriesRequest, from serverRef) 
 	return isOfOwnCluster && needsProof && !isHeartbeat(req) && checkAppend(req) == nil
 }
 
-// rejoinLeader makes this sole voter a follower of a leader that has all of its commands, and records
-// that durably, so that the server does not elect itself again (R43). The entries of later terms
+// rejoinLeader makes this sole voter a follower of a leader that has all of its commands, and
+// records that durably, so that the server does not elect itself again. The entries of later terms
 // than the last command's date from when the server led alone, and are discarded. If a snapshot
 // already covers one of them, the server does not rejoin.
 func (n *node) rejoinLeader(leader serverRef) {

@@ -28,7 +28,7 @@ import (
 // they rule out a later leader, though not a candidate. If too few have answered lately, the voter
 // is not suspended at all.
 
-// suspension records when a leader has stopped counting a voter that has lost its log (R30). The
+// suspension records when a leader has stopped counting a voter that has lost its log. The
 // voter counts again once the other voters have answered a later heartbeat, or stored a later
 // entry. The zero value is that of a voter that counts.
 type suspension struct {
@@ -38,13 +38,13 @@ type suspension struct {
 }
 
 // isSuspended reports whether the peer is a voter that has lost its log, and that the leader
-// neither counts nor sends anything to for now (R30).
+// neither counts nor sends anything to for now.
 func (p *peer) isSuspended() bool { return p.suspension.firstRound > 0 }
 
 // noteLostEntries records that a peer has lost entries if last < had, and reports whether the loss
-// is news. A voter is also suspended: the leader neither counts it nor sends it anything for now
-// (R30). last is the last log index in the peer's rejection of a request, or in its answer to a
-// heartbeat. had is the index that the peer had acknowledged before that request was sent.
+// is news. A voter is also suspended: the leader neither counts it nor sends it anything for now.
+// last is the last log index in the peer's rejection of a request, or in its answer to a heartbeat.
+// had is the index that the peer had acknowledged before that request was sent.
 func (l *leadership) noteLostEntries(p *peer, had, last uint64) (lost bool) {
 	// A leader that is configured for a legacy protocol version, below 3, tracks no such loss.
 	if last >= had || p.hasLostLog || l.protocol < 3 {
@@ -87,13 +87,13 @@ func (l *leadership) suspend(p *peer) {
 		return o.hasAnswered && !o.isSuspended() && l.now.Sub(o.lastContact) < l.conf().HeartbeatTimeout
 	}
 	if l.isMajority(l.votersWithout(p.server.ID), hasAnsweredLately) {
-		// Heartbeats are numbered in rounds, and the next round is the first after the loss.
+		// The next round of heartbeats is the first after the loss.
 		p.suspension = suspension{firstRound: l.reads.round + 1, leaderLastIndex: l.log.last.index, since: l.now}
 		l.sendHeartbeats()
 	}
 }
 
-// advanceSuspensions lets each voter that has lost its log count again once that is safe (R30).
+// advanceSuspensions lets each voter that has lost its log count again once that is safe.
 // That is so once the others have shown that this leader is still the current one; if only a new
 // entry on their disks can show that, advanceSuspensions appends a no-op. If a majority of the
 // other voters never answers, the leader lacks a quorum and steps down.
@@ -115,7 +115,7 @@ func (l *leadership) advanceSuspensions() {
 
 // extendContactOfSuspended advances the time of the last contact with p to that of a majority of
 // the other voters. p is a voter that has lost its log, and for now is sent nothing that it could
-// answer (R30). Without this, the quorum check could depose the leader, whose successor would not
+// answer. Without this, the quorum check could depose the leader, whose successor would not
 // know of the loss. The time of contact confirms no read, and commits nothing.
 func (l *leadership) extendContactOfSuspended(p *peer) {
 	others := l.votersWithout(p.server.ID)
@@ -127,16 +127,15 @@ func (l *leadership) extendContactOfSuspended(p *peer) {
 	}
 }
 
-// mayEndSuspension reports whether the suspension of a voter that has lost its log may end (R30).
-// It may if the peer is no longer a voter, if all other voters have answered a new heartbeat, or if
-// a majority of them has stored a new entry. If too few of them can store entries in time, the
+// mayEndSuspension reports whether the suspension of a voter that has lost its log may end. It may
+// if the peer is no longer a voter, if all other voters have answered a new heartbeat, or if a
+// majority of them has stored a new entry. If too few of them can store entries in time, the
 // heartbeats of a majority suffice.
 func (l *leadership) mayEndSuspension(p *peer) bool {
 	others := l.votersWithout(p.server.ID)
 	if len(others) == len(l.voters) || len(l.votersYetToConfirm(p)) == 0 || quorumValue(others, l.matchOf) > p.suspension.leaderLastIndex {
 		return true
 	}
-	// Heartbeats are numbered in rounds.
 	confirms := func(o *peer) bool { return o.answeredRound >= p.suspension.firstRound && !l.isAnswerOverdue(o) }
 	mayStore := func(o *peer) bool {
 		return !o.isSuspended() && !l.isAnswerOverdue(o) && !o.takesNoEntries() && l.now.Sub(p.suspension.since) < health.Late
@@ -151,7 +150,7 @@ func (l *leadership) votersYetToConfirm(p *peer) []*peer {
 }
 
 // suspensionNeedsEntry reports whether the leader must append an entry to end the suspension of a
-// voter that has lost its log (R30). That is so if a majority of the other voters has answered a
+// voter that has lost its log. That is so if a majority of the other voters has answered a
 // new heartbeat, but one of them is missing, and no entry has been appended since the suspension
 // began. A voter whose answer is half a LeaderLeaseTimeout late counts as missing.
 func (l *leadership) suspensionNeedsEntry(p *peer) bool {

@@ -25,13 +25,13 @@ import (
 //     only one that works from there; and
 //   - no server answers that is a voter for some member, but not for the leader.
 
-// configQueryInterval is how often a leader asks each follower for its configuration, on requests that
-// it sends anyway (R44). Once is not enough, because a follower can be recovered between two
+// configQueryInterval is how often a leader asks each follower for its configuration, on requests
+// that it sends anyway. Once is not enough, because a follower can be recovered between two
 // requests.
 const configQueryInterval = 10 * time.Second
 
 // peerConfig is the configuration that a peer has reported to its leader, which checks that both
-// have the same voters (R44).
+// have the same voters.
 type peerConfig struct {
 	nextQueryAt    time.Time      // requests ask for the configuration from then on
 	config         Configuration  // empty if the peer has reported none
@@ -41,7 +41,7 @@ type peerConfig struct {
 
 // askAgain makes the next request ask for the peer's configuration, because the peer may have
 // restarted with another. Until the answer, the peer's voters do not count as different from the
-// leader's. config is kept, so that the leader overwrites no address that this peer needs (R44).
+// leader's. config is kept, so that the leader overwrites no address that this peer needs.
 func (k *peerConfig) askAgain() { k.nextQueryAt, k.hasOtherVoters = time.Time{}, false }
 
 // forget discards the configuration that the peer has reported, because the leader has appended a
@@ -49,7 +49,7 @@ func (k *peerConfig) askAgain() { k.nextQueryAt, k.hasOtherVoters = time.Time{},
 func (k *peerConfig) forget() { *k = peerConfig{differenceLog: k.differenceLog} }
 
 // isReported reports whether the peer has sent its configuration, and the leader has had no reason
-// to doubt that answer since. A reason for doubt, such as a possible restart, clears askAt.
+// to doubt that answer since. A reason for doubt, such as a possible restart, clears nextQueryAt.
 func (k *peerConfig) isReported() bool { return !k.nextQueryAt.IsZero() && len(k.config.Servers) > 0 }
 
 // requestFlag returns the flag by which an AppendEntries request asks for the peer's configuration,
@@ -62,7 +62,7 @@ func (k *peerConfig) requestFlag(now time.Time) Capabilities {
 }
 
 // configurationFor returns this follower's encoded configuration as of a request's last entry, if
-// the leader has asked for it (R44), and otherwise nil. That entry must be of the leader's term: a
+// the leader has asked for it, and otherwise nil. That entry must be of the leader's term: a
 // recovery's snapshot hides the configurations before it, so those at older entries are not
 // comparable. A configuration that is too long for a response is left out too.
 func (n *node) configurationFor(req *AppendEntriesRequest) []byte {
@@ -85,7 +85,7 @@ func (l *leadership) compareVoters(p *peer, e appendAnsweredEvent) {
 		return
 	}
 	reported.nextQueryAt = l.now.Add(configQueryInterval)
-	// Older versions and some transports send none.
+	// Older versions and some transports send no configuration.
 	reported.config, _ = decodeConfiguration(e.resp.Configuration)
 	reported.hasOtherVoters = reported.isReported() && !haveSameVoters(reported.config, latest.config)
 	if !reported.hasOtherVoters {
@@ -106,10 +106,10 @@ func haveSameVoters(a, b Configuration) bool {
 }
 
 // reviewVoterLists reports whether the leader should now append its configuration again, to correct
-// a follower whose configuration has other voters (R44). That takes three things: a majority has
+// a follower whose configuration has other voters. That takes three things: a majority has
 // reported the leader's voters, no peer needs an address that only its own configuration has, and
 // the voters that only followers know of have stopped answering. reviewVoterLists starts the probes
-// of those voters, whose results are in l.unlisted.
+// of those voters, whose results are in l.unlistedVoters.
 func (l *leadership) reviewVoterLists() bool {
 	if !slices.ContainsFunc(l.peers, func(p *peer) bool { return p.reportedConfig.hasOtherVoters }) {
 		l.unlistedVoters = nil
@@ -121,13 +121,14 @@ func (l *leadership) reviewVoterLists() bool {
 
 // mayNeedPeerAddresses reports whether a peer has another address for some member than this leader
 // has, or has yet to report its configuration and may do so soon. The leader must then not append
-// its own configuration to correct the followers' voters (R44), since that overwrites the peer's
+// its own configuration to correct the followers' voters, since that overwrites the peer's
 // address, which may be the only one that works from there. The peer's own address does not matter,
 // because the peer does not dial it.
 func (l *leadership) mayNeedPeerAddresses(p *peer) bool {
 	// A peer that has been silent only briefly may be back soon.
 	mayBeRestarting := l.conditionsOf(p).Has(health.Down) && l.now.Sub(p.lastContact) < l.conf().peerFailureTimeout()
-	// A zero askAt means that the peer's answer is outstanding; a healthy peer will give it soon.
+	// A zero nextQueryAt means that the peer's answer is outstanding; a healthy peer will give it
+	// soon.
 	if !p.isRemoved() && (mayBeRestarting || p.reportedConfig.nextQueryAt.IsZero() && l.isPeerAbleTo(p, health.Acknowledge)) {
 		return true
 	}
@@ -139,7 +140,7 @@ func (l *leadership) mayNeedPeerAddresses(p *peer) bool {
 
 // unlistedVoter is the state of a leader's probes of a server that is a voter in a follower's
 // configuration, but not in the leader's. While that server runs, the leader does not replace the
-// follower's configuration (R44).
+// follower's configuration.
 type unlistedVoter struct {
 	isProbing   bool      // a request is in flight
 	nextProbeAt time.Time // the earliest time for the next request

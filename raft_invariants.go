@@ -14,9 +14,8 @@ type invariant struct {
 
 // checkInvariants returns an error that names the first invariant that does not hold.
 func (n *node) checkInvariants() error {
-	// The log's floor is its last compacted entry, and hard is the term and vote. A snapshot is
-	// unconfirmed until a leader has confirmed it. An entry is disputed if this server must keep it
-	// although the leader's log contradicts it.
+	// A snapshot is tentative until a leader has confirmed it. An entry is disputed if this server
+	// must keep it although the leader's log contradicts it.
 	log, l := &n.log, n.leadership
 	isSelf := func(s serverRef) bool { return s.id == n.localID }
 	for _, i := range [...]invariant{

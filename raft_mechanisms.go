@@ -6,10 +6,10 @@ import (
 )
 
 // This file lists the parts of a node that act without being called, its mechanisms. Two tables say
-// when each has timed work, and whether it is at rest, which means that a routine heartbeat gives
-// it nothing to do. The node's timer, the fast path for heartbeats and the batched heartbeats of
-// groups all read these two tables. TestEveryFieldHasItsMechanism fails for a field of node or
-// leadership that is neither in a table nor declared passive.
+// when each has timed work, and whether a routine heartbeat gives it nothing to do. The node's
+// timer, the fast path for heartbeats and the batched heartbeats of groups all read these two
+// tables. TestEveryFieldHasItsMechanism fails for a field of node or leadership that is neither in
+// a table nor declared passive.
 
 // A mechanism describes a part of a node that has timed work or watches heartbeats, such as the
 // election timer or a leadership transfer. T is the type that holds its state: node or leadership.
@@ -20,13 +20,13 @@ type mechanism[T any] struct {
 	deadline func(*T) time.Time // when the mechanism next has timed work; zero if it has none
 	runDue   func(*T)           // does the timed work that is due; called at every timeout
 
-	// allowsHeartbeatBypass reports whether the mechanism lets heartbeats bypass the main loop. If all
-	// mechanisms do, a follower answers heartbeats between two steps of the loop (R2), and a leader
-	// leaves its heartbeats to the batches of its Coordinator (R36).
+	// allowsHeartbeatBypass reports whether the mechanism lets heartbeats bypass the main loop. If
+	// all mechanisms do, a follower answers heartbeats between two steps of the loop, and a leader
+	// leaves its heartbeats to the batches of its Coordinator.
 	allowsHeartbeatBypass func(*T) bool
 
-	// isChangedByHeartbeat reports whether a heartbeat would change the mechanism's state on a follower, so
-	// that the main loop must handle that heartbeat.
+	// isChangedByHeartbeat reports whether a heartbeat would change the mechanism's state on a
+	// follower, so that the main loop must handle that heartbeat.
 	isChangedByHeartbeat func(*T, *AppendEntriesRequest) bool
 }
 
@@ -262,9 +262,9 @@ func (n *node) isSettledFollower() bool { return allAllowHeartbeatBypass(nodeMec
 // heartbeats that a Coordinator sends for many Raft groups at once suffice.
 func (l *leadership) isIdle() bool { return allAllowHeartbeatBypass(leaderMechanisms[:], l) }
 
-// isRoutineHeartbeat reports whether a heartbeat leaves the protocol state unchanged.
-// isRoutineHeartbeat asks each mechanism, a part of the node such as its election timer. The node's
-// role needs no check: a candidate knows no leader, and a leader rejects requests from itself.
+// isRoutineHeartbeat reports whether a heartbeat changes no part of this node, such as its term or
+// its election timer. The node's role needs no check: a candidate knows no leader, and a leader
+// rejects requests from itself.
 func (n *node) isRoutineHeartbeat(req *AppendEntriesRequest) bool {
 	for i := range nodeMechanisms {
 		if isChanged := nodeMechanisms[i].isChangedByHeartbeat; isChanged != nil && isChanged(n, req) {
@@ -274,9 +274,8 @@ func (n *node) isRoutineHeartbeat(req *AppendEntriesRequest) bool {
 	return n.isSettledFollower()
 }
 
-// firstDeadline returns the earliest time at which any mechanism in a table has timed work, or the
-// zero time if none has. A mechanism is a part of a node, such as its election timer, and owner
-// holds its state.
+// firstDeadline returns the earliest time at which any of the listed parts of a node has timed
+// work, or the zero time if none has. owner holds their state.
 func firstDeadline[T any](table []mechanism[T], owner *T) (at time.Time) {
 	for i := range table {
 		if deadline := table[i].deadline; deadline != nil {
@@ -286,9 +285,8 @@ func firstDeadline[T any](table []mechanism[T], owner *T) (at time.Time) {
 	return at
 }
 
-// allAllowHeartbeatBypass reports whether every mechanism in a table lets heartbeats bypass the main loop. A
-// mechanism is a part of a node, such as a leadership transfer. It is at rest if a routine
-// heartbeat gives it nothing to do.
+// allAllowHeartbeatBypass reports whether heartbeats may bypass the main loop, because a routine
+// heartbeat gives none of the listed parts of a node anything to do. owner holds their state.
 func allAllowHeartbeatBypass[T any](table []mechanism[T], owner *T) bool {
 	for i := range table {
 		if allows := table[i].allowsHeartbeatBypass; allows != nil && !allows(owner) {

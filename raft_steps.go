@@ -79,8 +79,8 @@ func (s *shared) post(e any) {
 	}
 }
 
-// sendToMainLoop passes an event to the main loop, and waits until a step has taken it. It returns false if
-// the node has ended.
+// sendToMainLoop passes an event to the main loop, and waits until a step has taken it. It returns
+// false if the node has ended.
 func (s *shared) sendToMainLoop(e any) (taken bool) {
 	if s.events.Hand(e, nil) == mailbox.Taken {
 		return true

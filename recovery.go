@@ -194,8 +194,8 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	return deleteLog(logs)
 }
 
-// recoveryTermJump is the minimum amount by which a recovery raises the term. It is more than the lost
-// servers' terms can have grown, but small enough that a new server accepts the jump (R28).
+// recoveryTermJump is the minimum amount by which a recovery raises the term. It is more than the
+// lost servers' terms can have grown, but small enough that a new server accepts the jump (R28).
 const recoveryTermJump = termJump / 2
 
 // recoverInLog makes this server the only member of its cluster by appending a configuration entry.
@@ -283,8 +283,8 @@ func unbindCluster(stable StableStore) error {
 	return setAll(stable, []StableValue{{Key: stablekeys.Cluster, Bytes: clusterid.Record{Tag: r.Tag.ID().Offer()}.Encode()}})
 }
 
-// logStoreEndsWith reports whether id is the last entry in the LogStore. The result is false if only a
-// snapshot contains that entry. An empty store ends with the zero ID.
+// logStoreEndsWith reports whether id is the last entry in the LogStore. The result is false if
+// only a snapshot contains that entry. An empty store ends with the zero ID.
 func logStoreEndsWith(logs LogStore, id entryID) (bool, error) {
 	last, err := logs.LastIndex()
 	if err != nil || last != id.index {

@@ -22,8 +22,8 @@ import (
 //  2. A leader's commit index confirms the base if it exceeds the base's index, or equals it and no
 //     entry follows the base. A leader with an unconfirmed base announces the commit index 0.
 //  3. Until the base is confirmed, no read completes, and no snapshot is taken.
-//  4. An unconfirmed base gives way to the snapshot of a leader that contradicts it. Committed entries
-//     give way only by an operator's choice: either none of them is a command (R24), or the
+//  4. An unconfirmed base gives way to the snapshot of a leader that contradicts it. Committed
+//     entries give way only by an operator's choice: either none of them is a command (R24), or the
 //     leader's term shows that RecoverCluster has run since.
 //  5. If the leader's snapshot is older than the base, installing it would drop entries that this
 //     server has acknowledged. So the server first copies the leader's log, and votes with its base
@@ -43,7 +43,8 @@ import (
 // entry above the base is committed therefore has the base. Conversely, a leader without the base
 // proves that the base was never committed.
 
-// historyGuard tracks, in the main loop, whether a server's state is unconfirmed or disputed (R39).
+// historyGuard keeps a server from showing state that no leader has confirmed, and from giving up
+// committed entries that a leader's log contradicts (R39). The main loop owns it.
 type historyGuard struct {
 	*environment
 	node       historyGuardOwner
@@ -54,8 +55,8 @@ type historyGuard struct {
 
 	persistent historyRecord // the facts that the StableStore keeps across restarts
 
-	// isSnapshotUnconfirmed is true if no leader has confirmed the log's base snapshot; the commit index is
-	// then the base's index.
+	// isSnapshotUnconfirmed is true if no leader has confirmed the log's base snapshot; the commit
+	// index is then the base's index.
 	isSnapshotUnconfirmed bool
 
 	hasRestored      bool   // the FSM has restored a snapshot since the start
@@ -77,8 +78,8 @@ type historyGuard struct {
 	stateReplacement *stateReplacement
 }
 
-// historyGuardOwner is the part of a node that the historyGuard needs besides the log, the commit index and the FSM's
-// work.
+// historyGuardOwner is the part of a node that the historyGuard needs besides the log, the commit
+// index and the FSM's work.
 type historyGuardOwner interface {
 	currentTerm() uint64
 	saveSnapshotRecord()
@@ -97,8 +98,8 @@ type historyRecord struct {
 	disputed entryID // the last committed entry, if a leader contradicts it
 
 	// During a state replacement, replacedSnapshot is the last entry of the old base snapshot, and
-	// replacingSnapshot is that of the leader's older snapshot. While voidIn is not 0, the stored log is
-	// an unfinished copy of the log of the leader of term voidIn.
+	// replacingSnapshot is that of the leader's older snapshot. While voidIn is not 0, the stored
+	// log is an unfinished copy of the log of the leader of term voidIn.
 	replacedSnapshot, replacingSnapshot entryID
 	voidIn                              uint64
 
@@ -128,7 +129,7 @@ func (f *historyGuard) setPersistent(m historyRecord) {
 	}
 }
 
-// load determines at startup whether the log's base snapshot is unconfirmed (unconfirmed) or
+// load determines at startup whether the log's base snapshot is unconfirmed or
 // contradicted by a leader (disputed). isJoined is true if the LogStore has the snapshot's last
 // entry. stored is the LogStore's commit index.
 func (f *historyGuard) load(isJoined bool, stored uint64) {
@@ -274,8 +275,8 @@ func (f *historyGuard) confirm() {
 	f.recordSnapshotConfirmed()
 }
 
-// recordSnapshotConfirmed stores the fact that the base snapshot is committed, for the next start. It does
-// nothing for an unconfirmed snapshot.
+// recordSnapshotConfirmed stores the fact that the base snapshot is committed, for the next start.
+// It does nothing for an unconfirmed snapshot.
 func (f *historyGuard) recordSnapshotConfirmed() {
 	if m := f.persistent; !f.isSnapshotUnconfirmed {
 		m.confirmed = f.log.snapshotEnd
@@ -294,8 +295,9 @@ func (f *historyGuard) endDispute() {
 	}
 }
 
-// confirmSnapshotOnCommit confirms an unconfirmed base snapshot when the commit index rises: a committed later
-// entry commits the snapshot too. A restore that has waited for this commit is now due (rule 8).
+// confirmSnapshotOnCommit confirms an unconfirmed base snapshot when the commit index rises: a
+// committed later entry commits the snapshot too. A restore that has waited for this commit is now
+// due (rule 8).
 func (f *historyGuard) confirmSnapshotOnCommit(isLeader bool) {
 	if f.isSnapshotUnconfirmed {
 		f.confirm()
@@ -350,9 +352,9 @@ func (f *historyGuard) revise(plan appendPlan, req *AppendEntriesRequest, leader
 	return plan, nil
 }
 
-// hearCommit confirms an unconfirmed base if the leader's commit index is the base's index (rule 2).
-// No entry may follow the base, because older releases report a Restore as committed too early, but
-// add an entry.
+// hearCommit confirms an unconfirmed base if the leader's commit index is the base's index (rule
+// 2). No entry may follow the base, because older releases report a Restore as committed too early,
+// but add an entry.
 func (f *historyGuard) hearCommit(index uint64) {
 	if index == f.commitment.commit && f.log.last == f.log.snapshotEnd {
 		f.confirm()
@@ -461,9 +463,9 @@ func (f *historyGuard) rebase(id entryID) {
 	f.endDispute()
 }
 
-// flush advances a running state replacement (the replacement of the base by a leader's older snapshot).
-// Afterwards it clears the stored record of the state replacement, once a restart can no longer choose the
-// replaced snapshot by mistake.
+// flush advances a running state replacement (the replacement of the base by a leader's older
+// snapshot). Afterwards it clears the stored record of the state replacement, once a restart can no
+// longer choose the replaced snapshot by mistake.
 func (f *historyGuard) flush(leader serverRef, isStoreFailing bool) {
 	switch m := f.persistent; {
 	case f.stateReplacement != nil:
@@ -497,13 +499,13 @@ func (f *historyGuard) beginDispute(entry entryID, leader serverRef) error {
 
 // --- State replacements
 
-// stateReplacement replaces the log's unconfirmed base snapshot by a leader's snapshot that is older by
-// term and index (R39, rule 5).
+// stateReplacement replaces the log's unconfirmed base snapshot by a leader's snapshot that is
+// older by term and index (R39, rule 5).
 //
 // A leader that can commit without this server takes a new snapshot in its own term, and then no
-// state replacement is needed. Otherwise the leader has only its older snapshot, which lacks entries that
-// this server has acknowledged. This server must then keep voting with its base until its log has
-// an entry of a later term. The log is therefore replaced before the base:
+// state replacement is needed. Otherwise the leader has only its older snapshot, which lacks
+// entries that this server has acknowledged. This server must then keep voting with its base until
+// its log has an entry of a later term. The log is therefore replaced before the base:
 //
 //	copying ──► an entry of a later term is durable ──► restoring ──► done
 //	   └──► returning ◄───────────────────────────────────┘
@@ -562,7 +564,8 @@ var errReplacementFailed = errors.New("this server is returning to its own snaps
 // maySwitch reports whether this server can install a snapshot from the current leader even though
 // that snapshot is older than the log's base snapshot.
 func (f *historyGuard) maySwitch() bool {
-	// A state replacement survives a crash only through the historyRecord, so the store must keep that.
+	// A state replacement survives a crash only through the historyRecord, so the store must keep
+	// that.
 	if !f.isSnapshotUnconfirmed || stablekeys.DiscardsAdded(f.stable) {
 		return false
 	}
@@ -573,8 +576,8 @@ func (f *historyGuard) maySwitch() bool {
 
 // askForNewer decides whether to refuse a leader's snapshot that is older than the log's base, and
 // returns true if the caller must refuse it. The refusal makes the leader take a new snapshot,
-// which needs no state replacement. askForNewer notes the term, so that a server refuses only once in
-// each.
+// which needs no state replacement. askForNewer notes the term, so that a server refuses only once
+// in each.
 func (f *historyGuard) askForNewer(id entryID) bool {
 	if !f.awaitsReplacement() || id.atLeast(f.log.snapshotEnd) || f.askedNewerInTerm == f.node.currentTerm() {
 		return false
@@ -583,8 +586,8 @@ func (f *historyGuard) askForNewer(id entryID) bool {
 	return true
 }
 
-// beginStateReplacement makes a received snapshot the base of the log. The snapshot's sink stays open, so
-// the snapshot is not stored yet.
+// beginStateReplacement makes a received snapshot the base of the log. The snapshot's sink stays
+// open, so the snapshot is not stored yet.
 func (n *node) beginStateReplacement(id entryID, config configEntry, sink SnapshotSink) {
 	f := &n.historyGuard
 	f.logger.Info("copying the leader's log before its older snapshot replaces the unconfirmed one",
@@ -661,11 +664,11 @@ func (s *stateReplacement) restore() {
 	})
 }
 
-// finishStateReplacement makes the leader's snapshot, which the FSM has restored, the log's base for
-// good.
+// finishStateReplacement makes the leader's snapshot, which the FSM has restored, the log's base
+// for good.
 func (n *node) finishStateReplacement(s *stateReplacement, snapshot string) {
-	// Take a new snapshot: it will sort as newer than the old base, and the historyRecord can then be
-	// cleared.
+	// Take a new snapshot: it will sort as newer than the old base, and the historyRecord can then
+	// be cleared.
 	n.historyGuard.stateReplacement, n.snapshotSchedule.isRequested = nil, true
 	n.continueLogFromSnapshot(s.persistent.replacingSnapshot, snapshot, s.config)
 	n.commitTo(s.leaderCommit)
@@ -699,8 +702,8 @@ func (s *stateReplacement) fail(err error) {
 	s.node.startLogAt(m.replacedSnapshot, s.former)
 }
 
-// isReturning reports whether a failed state replacement has yet to discard the entries that it copied.
-// Until then nothing may be appended.
+// isReturning reports whether a failed state replacement has yet to discard the entries that it
+// copied. Until then nothing may be appended.
 func (s *stateReplacement) isReturning() bool { return s != nil && s.stage >= returning }
 
 // holdsAcknowledgements reports whether the accepted entries would survive a restart only once the
@@ -710,8 +713,8 @@ func (s *stateReplacement) holdsAcknowledgements() bool {
 }
 
 // atStart returns those of the listed snapshots that the server may use at startup. term is the
-// stored term. isVoid reports that the stored log is left over from an unfinished state replacement, and
-// must be discarded.
+// stored term. isVoid reports that the stored log is left over from an unfinished state
+// replacement, and must be discarded.
 func (m historyRecord) atStart(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, isVoid bool) {
 	hasFormer, hasNew := false, false
 	for _, meta := range listed {

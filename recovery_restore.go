@@ -28,11 +28,11 @@ import (
 // is in a sink. Only then does the leader stop taking proposals.
 //
 // Once the sink is closed, a restart of this node would load the user's snapshot, so the sink is
-// closed only while the node is still leader. isRestoringUserSnapshot is then set until the snapshot is the
-// log's base or has been removed. Meanwhile the node accepts no entries, grants no votes and does
-// not campaign, because a restart from the snapshot would discard the log that these actions rely
-// on. The FSM is restored before the log is reset, so the log is intact if the FSM refuses the
-// snapshot.
+// closed only while the node is still leader. isRestoringUserSnapshot is then set until the
+// snapshot is the log's base or has been removed. Meanwhile the node accepts no entries, grants no
+// votes and does not campaign, because a restart from the snapshot would discard the log that these
+// actions rely on. The FSM is restored before the log is reset, so the log is intact if the FSM
+// refuses the snapshot.
 type restoreCall struct {
 	meta       *SnapshotMeta
 	reader     io.Reader
@@ -93,11 +93,11 @@ func (l *leadership) beginRestore(call *restoreCall) {
 	case l.transfer != nil:
 		call.future.respond(ErrLeadershipTransferInProgress)
 	case l.restore.isMakingProgress(l.now):
-		call.future.respond(newRefusalError("cannot restore snapshot now, another one is being restored"))
+		call.future.respond(refusal("cannot restore snapshot now, another one is being restored"))
 	case call.meta.Version < SnapshotVersionMin || call.meta.Version > SnapshotVersionMax:
 		call.future.respond(withoutEffect(fmt.Errorf("unsupported snapshot version %d", call.meta.Version)))
 	default:
-		l.failRestore(newRefusalError("the reader of the snapshot has hung, and a later call of Restore has replaced this call"))
+		l.failRestore(refusal("the reader of the snapshot has hung, and a later call of Restore has replaced this call"))
 		call.startedAt = l.now
 		call.lastReadUnixNano.Store(l.now.UnixNano())
 		call.lastEntry = entryID{max(l.log.last.index, call.aboveIndex) + 1, l.term}
@@ -166,7 +166,6 @@ type userReader struct {
 // Read reads from the user's reader, and records when data last arrived. It fails once the restore
 // is given up or the node stops.
 func (r *userReader) Read(b []byte) (int, error) {
-	// A pause of 0 only checks whether either channel is closed.
 	if err := sleepUnlessClosed(0, r.abandoned, r.stopping); err != nil {
 		return 0, err
 	}
@@ -197,7 +196,7 @@ func (n *node) handleRestoreWritten(e restoreWrittenEvent) {
 // isRestoreReady reports whether a user's snapshot is ready to replace the log, in which case the
 // leader appends nothing more. The latest configuration and an entry of this term must be committed
 // first. Otherwise the snapshot's index, which counts as committed, would allow a membership change
-// before both are committed (R8).
+// before both are committed.
 func (l *leadership) isRestoreReady() bool {
 	return l.restore != nil && l.restore.sink != nil && l.commit >= l.firstIndexOfTerm && l.configs.latest().index <= l.commit
 }
@@ -222,16 +221,15 @@ func (l *leadership) advanceRestore() {
 	// the snapshot.
 	call.isClosingSink, l.isRestoringUserSnapshot = true, true
 	l.updateReadLease()
-	// The snapshot is durably recorded as not restored yet, then its sink is closed, and then the
-	// FSM tries to restore it.
+	// The StableStore lists the snapshot as not restored yet before the sink is closed.
 	l.recordAndCloseSink(call.sink, call.lastEntry, func(snapshot string, err error) {
 		l.restoreUserSnapshot(&restoreAttempt{call: call, snapshot: snapshot}, err)
 	})
 }
 
-// refreshRestoreSnapshot checks that the index of the user's snapshot is still beyond the end of the log. If
-// the membership changed while the snapshot was being read, refreshRestoreSnapshot also updates the
-// snapshot's configuration.
+// refreshRestoreSnapshot checks that the index of the user's snapshot is still beyond the end of
+// the log. If the membership changed while the snapshot was being read, refreshRestoreSnapshot also
+// updates the snapshot's configuration.
 func (l *leadership) refreshRestoreSnapshot(call *restoreCall) error {
 	if l.log.last.index >= call.lastEntry.index {
 		return fmt.Errorf("the cluster has written more than %d entries while the snapshot was read", uint64(restoreIndexGap))
@@ -259,9 +257,9 @@ type restoreAttempt struct {
 	refusal  error  // why the FSM did not restore the snapshot
 }
 
-// restoreUserSnapshot schedules the FSM's restore from the user's snapshot, or fails the Restore call if the
-// snapshot could not be stored. The restore is a trial: if the FSM refuses the snapshot, the node
-// rolls back to its old state.
+// restoreUserSnapshot schedules the FSM's restore from the user's snapshot, or fails the Restore
+// call if the snapshot could not be stored. If the FSM refuses the snapshot, the node rolls back to
+// its old state.
 func (n *node) restoreUserSnapshot(attempt *restoreAttempt, err error) {
 	if err != nil {
 		n.resumeAfterRestore(attempt, err)
@@ -277,8 +275,8 @@ func (n *node) restoreUserSnapshot(attempt *restoreAttempt, err error) {
 	}})
 }
 
-// resumeAfterRestore ends a Restore: the node grants votes and accepts entries again, and the caller
-// gets err.
+// resumeAfterRestore ends a call of Restore: the node grants votes and accepts entries again, and
+// the caller gets err.
 func (n *node) resumeAfterRestore(attempt *restoreAttempt, err error) {
 	n.isRestoringUserSnapshot = false
 	if n.leadership != nil {
@@ -334,8 +332,8 @@ func (n *node) finishRestore(attempt *restoreAttempt) {
 //     index is beyond the whole log. If the snapshot stayed, a restart with an older version whose
 //     FSM accepts it would drop those entries.
 //
-// A snapshot can be removed only if the store's sinks implement revocableSink. With any other store, or
-// if a step fails, the node stops.
+// A snapshot can be removed only if the store's sinks implement revocableSink. With any other
+// store, or if a step fails, the node stops.
 
 // saveOldState is polled before a restore, and reports whether the restore may proceed. If the
 // caller wants to be able to roll back, saveOldState requests a snapshot and returns false until it
@@ -346,8 +344,6 @@ func (l *leadership) saveOldState(call *restoreCall) bool {
 	if _, ok := asRevocableSink(call.sink); !ok || !call.savesOldState {
 		return true
 	}
-	// t is the state of this node's own snapshots: setting wanted requests one, and busy is true
-	// while one is being taken.
 	schedule, isSaved := &l.snapshotSchedule, l.log.snapshotEnd.index == l.appliedIndex()
 	if call.savingOldStateSince.IsZero() {
 		if l.appliedIndex() < l.commit {
@@ -364,10 +360,8 @@ func (l *leadership) saveOldState(call *restoreCall) bool {
 // were applied, a rollback would return the FSM to an older state than clients have already seen.
 func (n *node) pausesApplying() bool {
 	l := n.leadership
-	// isRestoringUserSnapshot is true from the closing of the user's snapshot until the restore or the
-	// rollback ends.
 	savesOldState := l != nil && l.restore != nil && !l.restore.savingOldStateSince.IsZero()
-	// In a state replacement, a leader's older snapshot replaces this node's unconfirmed one (R39).
+	// Applying also pauses while a leader's older snapshot replaces this node's unconfirmed one.
 	return n.isRestoringUserSnapshot || n.historyGuard.stateReplacement != nil || savesOldState
 }
 
@@ -430,8 +424,8 @@ func (n *node) handleRolledBack(e rolledBackEvent) {
 		"the FSM refused the snapshot and is back in its previous state; check that the snapshot is from this service: %w", attempt.refusal)))
 }
 
-// stopAfterFailedRollback fails a call of Restore and stops the node, whose FSM has refused the user's
-// snapshot and cannot return to its old state.
+// stopAfterFailedRollback fails a call of Restore and stops the node, whose FSM has refused the
+// user's snapshot and cannot return to its old state.
 func (n *node) stopAfterFailedRollback(attempt *restoreAttempt, err error) {
 	attempt.call.future.respond(err)
 	n.stopWith(fmt.Errorf("the FSM refused a user's snapshot and could not get its previous state back; restart the server to continue from the log: %w", err))
@@ -489,7 +483,7 @@ func (r *Raft) Backup(ctx context.Context, w io.Writer) error {
 
 // committedSnapshot opens a snapshot that has all acknowledged writes. It starts over if a Restore
 // replaces the state meanwhile and is not committed yet, because the cluster may still give that
-// state up (R39).
+// state up.
 func (r *Raft) committedSnapshot(ctx context.Context) (*SnapshotMeta, io.ReadCloser, error) {
 	for {
 		if _, err := r.ReadIndex(ctx); err != nil {
@@ -501,7 +495,6 @@ func (r *Raft) committedSnapshot(ctx context.Context) (*SnapshotMeta, io.ReadClo
 		meta, state, err := r.takeAndOpenSnapshot(ctx)
 		// Some snapshot stores return the FSM's live state, which may be uncommitted.
 		if err == nil && meta.Index > r.status().confirmedCommit {
-			// errUnconfirmedState means that no leader has confirmed the state yet.
 			_, err = state.Close(), errUnconfirmedState
 		}
 		if !errors.Is(err, errUnconfirmedState) {
@@ -531,8 +524,8 @@ func (r *Raft) takeAndOpenSnapshot(ctx context.Context) (*SnapshotMeta, io.ReadC
 	if err != nil {
 		return nil, nil, err
 	}
-	// The list is newest first. A snapshot is unfinished if its Persist has not succeeded.
-	// A snapshot that is older than an unfinished one may lack acknowledged writes.
+	// The list is newest first. A snapshot whose Persist has not succeeded is skipped, and so are
+	// those with a lower index, which may lack acknowledged writes.
 	var needed uint64
 	for _, meta := range all {
 		switch {
@@ -609,7 +602,7 @@ func (r *Raft) restoreBackup(ctx context.Context, backup io.Reader, isStillWante
 		timeout = max(time.Until(deadline), 1)
 	}
 	// The cluster must require the archive's FSM version before it gets the state. If that raises
-	// the version above floor, even a failed restore has had an effect.
+	// the required version, even a failed restore has had an effect.
 	requiredBefore := r.Status().RequiredVersion
 	source := snapio.NewCounter(snapio.CheckAtEnd(state, func() error {
 		if !isStillWanted() {
@@ -630,7 +623,8 @@ var errUnverified = errors.New("the Raft port carries backups only with TLS, a c
 // serveBackup answers a ForwardBackup request. An error that matches ErrNoEffect is sent as the
 // response's Reason.
 func (r *Raft) serveBackup(rpc RPC, req *ForwardRequest) (resp *ForwardResponse, err error) {
-	// A transport of this library sets this marker once it has verified the sender's certificate.
+	// A transport of this library sets Reader to attest.Verified once it has verified the sender's
+	// certificate.
 	if rpc.Reader != attest.Verified {
 		return r.refusalResponse(errUnverified), nil
 	}

@@ -325,7 +325,8 @@ func (j pickyJournal) Restore(rc io.ReadCloser) error {
 	return j.journal.Restore(rc)
 }
 
-// beginStateReplacement gives n2 the unconfirmed base 9@3, and then the older snapshot of the next leader.
+// beginStateReplacement gives n2 the unconfirmed base 9@3, and then the older snapshot of the next
+// leader.
 func (s *stage) beginStateReplacement() *stage {
 	const older = "deliver n3 n2 snapshot term=4 last=5@2 older"
 	s.perform("cluster 3", "deliver n1 n2 snapshot term=3 last=9@3 own", "deliver n3 n2 append term=4 prev=9@4", older, older)

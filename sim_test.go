@@ -1850,8 +1850,8 @@ func (s *sim) accost(sv *simServer) {
 		h.ID, h.Addr = []byte(from), []byte(r.leader.addr)
 		cmd = &AppendEntriesRequest{RPCHeader: h, Term: own, Leader: h.Addr, PrevLogEntry: 1, PrevLogTerm: own, LeaderCommitIndex: 1}
 		// Forge a snapshot only if the store keeps its old snapshots until the FSM accepts a new
-		// one (disk.hasRevocableSinks). Any other store could delete the snapshot that the log is based on to
-		// make room for the forged one.
+		// one (disk.hasRevocableSinks). Any other store could delete the snapshot that the log is
+		// based on to make room for the forged one.
 		if sv.node.disk.hasRevocableSinks && s.rng.IntN(3) > 0 {
 			payload = []byte("this is no snapshot")
 			cmd = &InstallSnapshotRequest{RPCHeader: h, SnapshotVersion: 1, Term: own, Leader: h.Addr, LastLogIndex: r.log.last.index + s.rng.Uint64N(1<<40), LastLogTerm: own,

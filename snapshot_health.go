@@ -43,8 +43,7 @@ func (n *node) noteOversizedSnapshot(req *InstallSnapshotRequest, err error) {
 	if !isNoSpaceError(err) {
 		return
 	}
-	// To free space, the log is compacted to its usual length, if it has been kept longer because
-	// the state is large (R47).
+	// A log that has outgrown SnapshotThreshold and TrailingLogs is shortened to free space.
 	n.enforceEntryLimits()
 	w := &n.diskSpace
 	w.oversized = oversizedSnapshot{last: entryID{req.LastLogIndex, req.LastLogTerm}, err: fmt.Errorf("failed to store %d bytes: %w", req.Size, err)}
@@ -73,8 +72,8 @@ func (n *node) expireOversizedSnapshot() {
 // forgetOversizedSnapshot forgets that a leader's snapshot did not fit on this server's disk.
 func (w *spaceWatch) forgetOversizedSnapshot() { w.oversized = oversizedSnapshot{} }
 
-// isRemoteNoSpaceError reports whether a transfer has failed for lack of space on the follower. Only the
-// text of a follower's error reaches the leader.
+// isRemoteNoSpaceError reports whether a transfer has failed for lack of space on the follower.
+// Only the text of a follower's error reaches the leader.
 func isRemoteNoSpaceError(err error) bool {
 	text := err.Error()
 	if strings.Contains(text, "raft: store: ") {
@@ -125,17 +124,16 @@ type snapshotLoop struct {
 // the leader compacts its log too fast. It returns the condition SnapshotLoop from the time when
 // the peer needs its second snapshot in a row until it has caught up.
 func (l *leadership) detectSnapshotLoop(p *peer) health.Conditions {
-	// floor is the leader's last compacted index. A peer below it needs a snapshot. The first such
-	// floor is remembered; a peer that reaches it, but is below a later one, needs a second
-	// snapshot.
-	switch floor := l.log.lastCompacted.index; {
+	// A peer below the last compacted index needs a snapshot. A peer that reaches the remembered
+	// index, but is below the current one, needs a second snapshot.
+	switch compacted := l.log.lastCompacted.index; {
 	case !p.lag.IsLate():
 		p.snapshotLoop = snapshotLoop{}
-	case p.progress.State != progress.Installing || p.reportedLastIndex >= floor:
+	case p.progress.State != progress.Installing || p.reportedLastIndex >= compacted:
 	case p.snapshotLoop.compactedIndex == 0:
-		p.snapshotLoop.compactedIndex = floor
+		p.snapshotLoop.compactedIndex = compacted
 	case p.reportedLastIndex >= p.snapshotLoop.compactedIndex:
-		p.snapshotLoop = snapshotLoop{compactedIndex: floor, isRepeating: true}
+		p.snapshotLoop = snapshotLoop{compactedIndex: compacted, isRepeating: true}
 		p.clearReplicationFailures() // the peer has taken the last snapshot, even if the request has timed out
 	}
 	return health.If(p.snapshotLoop.isRepeating, health.SnapshotLoop)

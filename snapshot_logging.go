@@ -9,8 +9,8 @@ import "github.com/hashicorp/go-hclog"
 // No line is dropped. A snapshot's future completes only after its lines are written, and the next
 // snapshot begins only then, which also limits the number of lines that wait.
 
-// snapshotLogQueue queues the log lines about snapshots and compactions, which a goroutine writes so
-// that a blocked logger cannot stop the main loop. The main loop owns it.
+// snapshotLogQueue queues the log lines about snapshots and compactions, which a goroutine writes
+// so that a blocked logger cannot stop the main loop. The main loop owns it.
 type snapshotLogQueue struct {
 	*environment
 	lines          []func() // each call writes one line
@@ -22,7 +22,8 @@ type snapshotLogQueue struct {
 // snapshotLoggedEvent reports that the logger has taken the lines that it was given.
 type snapshotLoggedEvent struct{}
 
-// queuingLogger is a logger whose methods Info, Warn and Error queue their lines in a snapshotLogQueue.
+// queuingLogger is a logger whose methods Info, Warn and Error queue their lines in a
+// snapshotLogQueue.
 type queuingLogger struct {
 	hclog.Logger
 	log *snapshotLogQueue

@@ -26,11 +26,10 @@ func snapshotsEndingAt(listed []*SnapshotMeta, id entryID) []*SnapshotMeta {
 	return slices.DeleteFunc(slices.Clone(listed), func(meta *SnapshotMeta) bool { return lastEntryOf(meta) != id })
 }
 
-// followRenames updates the record of stored snapshots that the FSM has not restored, by adding the
-// new IDs of those that the store has renamed. A listed snapshot counts as renamed if the record
-// has a renamable snapshot with the same last entry. The new ID inherits the FSM's refusal only if
-// the refused ID is no longer listed, since otherwise the two are different snapshots, and the
-// other may be a good one.
+// followRenames adds the new IDs of renamed snapshots to the record of those that the FSM has not
+// restored. A listed snapshot counts as renamed if the record has a renamable one with the same
+// last entry. The FSM's refusal passes to the new ID only if the refused ID is no longer listed.
+// Otherwise the two are different snapshots, and the new one may be good.
 func (u *snapshotRecord) followRenames(listed []*SnapshotMeta) {
 	for _, meta := range listed {
 		former := slices.DeleteFunc(u.items.renamableIDsAt(lastEntryOf(meta)), func(old string) bool {
@@ -46,10 +45,10 @@ func (u *snapshotRecord) followRenames(listed []*SnapshotMeta) {
 	}
 }
 
-// dropItemsAfterRecovery keeps a good snapshot from inheriting an FSM's refusal or a failure of
-// Persist that is recorded for another snapshot with the same last entry. It drops those items if
-// the log is empty, because the RecoverCluster of hashicorp/raft or of an older release writes such
-// a snapshot and empties the log, without updating this record.
+// dropItemsAfterRecovery drops the recorded refusals and failures of Persist that a recovery's
+// snapshot could inherit from another with the same last entry. An empty log is the sign of a
+// recovery: the RecoverCluster of hashicorp/raft or of an older release empties the log, but does
+// not update this record.
 func (u *snapshotRecord) dropItemsAfterRecovery(listed []*SnapshotMeta, logs LogStore) {
 	isInherited := func(item recordItem) bool {
 		return item.kind == kindRefused && !hasSnapshotID(listed, item.snapshot) || item.kind == kindFailedAtEntry
@@ -144,8 +143,8 @@ func checkLastEntry(opened *SnapshotMeta, id entryID) error {
 	return nil
 }
 
-// startupSnapshotStore wraps the SnapshotStore while a starting node restores the snapshot that the
-// field listed describes. Open finds that snapshot even if the store is busy or has renamed it.
+// startupSnapshotStore wraps the SnapshotStore while a starting node restores the snapshot that
+// target describes. Open finds that snapshot even if the store is busy or has renamed it.
 type startupSnapshotStore struct {
 	SnapshotStore
 	unfinished *unfinishedSnapshots

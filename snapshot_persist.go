@@ -79,9 +79,9 @@ func persistTo(sink SnapshotSink, state FSMSnapshot, checkStore func()) (err err
 // lastEntryOf returns the index and term of a snapshot's last entry.
 func lastEntryOf(meta *SnapshotMeta) entryID { return entryID{meta.Index, meta.Term} }
 
-// editSnapshotRecord changes the items in the StableStore's record of snapshots that the FSM has
-// not restored or whose Persist has failed, for a server that does not run. Errors are ignored,
-// since the store may accept only the keys of hashicorp/raft.
+// editSnapshotRecord applies edit to the StableStore's list of unrestored and failed snapshots. The
+// server must not be running. Errors are ignored, since the store may accept only the keys of
+// hashicorp/raft.
 func editSnapshotRecord(stable StableStore, edit func(items recordItems) recordItems) {
 	record, err := loadSnapshotRecord(stable)
 	if items := edit(record.items); err == nil && !slices.Equal(items, record.items) {
@@ -122,8 +122,8 @@ func (u *unfinishedSnapshots) load(record snapshotRecord, listed []*SnapshotMeta
 	u.failed = record.items.aboutPersistOf(listed)
 }
 
-// save writes the failures of Persist to the StableStore of a server that does not run, in place of
-// those that are recorded there.
+// save writes the failures of Persist to the StableStore, in place of those that are recorded
+// there. The server must not be running.
 func (u *unfinishedSnapshots) save(stable StableStore) {
 	if failures := u.failureItems(); failures != nil {
 		editSnapshotRecord(stable, func(items recordItems) recordItems {
@@ -144,16 +144,15 @@ func (u *unfinishedSnapshots) has(meta *SnapshotMeta) bool {
 	return isRunning || u.hasFailed(meta) || u.isFlagged(meta)
 }
 
-// filterComplete returns those of the listed snapshots whose Persist is not running, has not failed, and
-// was not interrupted by a crash.
+// filterComplete returns those of the listed snapshots whose Persist is not running, has not
+// failed, and was not interrupted by a crash.
 func (u *unfinishedSnapshots) filterComplete(listed []*SnapshotMeta) []*SnapshotMeta {
 	return slices.DeleteFunc(slices.Clone(listed), u.has)
 }
 
-// withBaseIfNoneComplete returns a store's list of snapshots. If all of them are unfinished, withBaseIfNoneComplete adds the
-// snapshot that the log continues, whose ID is base, provided that the store can still open it.
-// Some stores list only their newest snapshot. A snapshot is unfinished if its Persist has not
-// succeeded.
+// withBaseIfNoneComplete returns a store's list of snapshots. If Persist has succeeded for none of
+// them, the result also has base, the snapshot that the log continues, provided that the store can
+// still open it. Some stores list only their newest snapshot.
 func (u *unfinishedSnapshots) withBaseIfNoneComplete(listed []*SnapshotMeta, base string) []*SnapshotMeta {
 	if len(listed) == 0 || base == "" || hasSnapshotID(listed, base) || len(u.filterComplete(listed)) > 0 {
 		return listed
@@ -194,8 +193,8 @@ func (u *unfinishedSnapshots) isFlagged(meta *SnapshotMeta) bool {
 	return ok && s.isFlagged(meta.ID)
 }
 
-// failureItems returns the recorded failures of Persist, and the exemptions from them. The caller must not
-// modify the result.
+// failureItems returns the recorded failures of Persist, and the exemptions from them. The caller
+// must not modify the result.
 func (u *unfinishedSnapshots) failureItems() recordItems {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -211,8 +210,8 @@ func (u *unfinishedSnapshots) setPersisting(id entryID, earlierCompleteID string
 	u.persisting, u.earlierCompleteID = id, earlierCompleteID
 }
 
-// editFailureItems replaces the items about failures of Persist by the result of change, and reports whether
-// they have changed.
+// editFailureItems replaces the items about failures of Persist by the result of change, and
+// reports whether they have changed.
 func (u *unfinishedSnapshots) editFailureItems(change func(items recordItems) recordItems) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -294,10 +293,10 @@ type storeSurvey struct {
 	hasForgottenFailures bool // failures were forgotten, because the store does not have their snapshots
 }
 
-// surveyStore lists the store's complete snapshots before a call of Persist, and computes the checksums
-// of those that end at newEnd, where the new snapshot will end. It also forgets the failures of
-// snapshots that the store no longer lists. base is the ID of the snapshot that the log continues.
-// If Persist then fails, a comparison with the result shows what the store has kept.
+// surveyStore lists the store's complete snapshots before a call of Persist, and computes the
+// checksums of those that end at newEnd, where the new snapshot will end. It also forgets the
+// failures of snapshots that the store no longer lists. base is the ID of the snapshot that the log
+// continues. If Persist then fails, a comparison with the result shows what the store has kept.
 func (u *unfinishedSnapshots) surveyStore(base string, newEnd entryID, stopping <-chan struct{}) (s storeSurvey) {
 	listed, err := listWithRetries(u.store, stopping)
 	if err != nil {
@@ -337,8 +336,8 @@ func (u *unfinishedSnapshots) checksum(snapshot string, stopping <-chan struct{}
 	return sum.Sum32(), nil
 }
 
-// failedPersist is a snapshot whose Persist has failed. id is its last entry, and before describes
-// the snapshots that the store had before the call.
+// failedPersist is a snapshot whose Persist has failed. before describes the snapshots that the
+// store had before the call.
 type failedPersist struct {
 	unfinished *unfinishedSnapshots
 	before     storeSurvey
@@ -427,11 +426,11 @@ func (a failedPersist) recordFailures(earlier recordItems, failed, complete []*S
 
 // hasNoUsableSnapshot reports whether the store is known to have no complete snapshot that opens
 // and from which the log could continue. Such a snapshot ends between floor, the last compacted
-// entry, and index, the end of the snapshot base that the log continues now. hasNoUsableSnapshot
-// waits for a store that may be busy.
+// entry, and index, the end of the snapshot that the log continues now, whose ID is base.
+// hasNoUsableSnapshot waits for a store that may be busy.
 //
 // Compaction can pass the last complete snapshot, because an FSM that keeps its state may start
-// with a failed snapshot as base.
+// from a snapshot whose Persist has failed.
 func (u *unfinishedSnapshots) hasNoUsableSnapshot(base string, floor, index uint64, stopping <-chan struct{}) (isLost bool) {
 	retryWhileBusy(stopping, func() bool {
 		isLost = false

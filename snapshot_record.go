@@ -577,17 +577,17 @@ func (r recordItems) aboutPersistOf(listed []*SnapshotMeta) (kept recordItems) {
 // would have nothing to roll back to. So the new snapshot is revocable, and the old snapshots
 // stay, until the FSM has accepted or refused the new one.
 
-// revocableSink is a sink whose store can defer the removal of old snapshots. The file and in-memory
-// sinks implement it.
+// revocableSink is a sink whose store can defer the removal of old snapshots. The file and
+// in-memory sinks implement it.
 type revocableSink interface {
 	// closeRevocably finishes the snapshot, but keeps all older snapshots in case the FSM rejects
 	// this one.
 	closeRevocably() error
 
-	// keepOrRevoke cleans up after the FSM has tried to restore this snapshot. If good is set, keepOrRevoke
-	// removes the old snapshots that exceed the store's retention limit. Otherwise it removes this
-	// snapshot. It returns an error only if this snapshot should have been removed but may still
-	// exist.
+	// keepOrRevoke cleans up after the FSM has tried to restore this snapshot. If good is set,
+	// keepOrRevoke removes the old snapshots that exceed the store's retention limit. Otherwise it
+	// removes this snapshot. It returns an error only if this snapshot should have been removed but
+	// may still exist.
 	keepOrRevoke(good bool) error
 
 	// reconfigure replaces the configuration of a snapshot that is not closed yet. It does not
@@ -599,9 +599,9 @@ type revocableSink interface {
 	self() SnapshotSink
 }
 
-// asRevocableSink returns sink as a revocableSink, which can keep older snapshots until the FSM accepts the
-// new one. ok is false if sink does not implement revocableSink, or only inherits the methods from an
-// embedded sink.
+// asRevocableSink returns sink as a revocableSink, which can keep older snapshots until the FSM
+// accepts the new one. ok is false if sink does not implement revocableSink, or only inherits the
+// methods from an embedded sink.
 func asRevocableSink(sink SnapshotSink) (revocable revocableSink, ok bool) {
 	revocable, ok = sink.(revocableSink)
 	if !ok || revocable.self() != sink {
@@ -618,9 +618,10 @@ func closeRevocably(sink SnapshotSink) error {
 	return sink.Close()
 }
 
-// pruneAfterRestore cleans up the snapshot store on a worker goroutine. If the FSM has restored the new
-// snapshot, older snapshots are deleted. Otherwise the new snapshot is deleted. After a shutdown
-// the result is unknown, so all snapshots stay and the next start decides, as after a crash.
+// pruneAfterRestore cleans up the snapshot store on a worker goroutine. If the FSM has restored the
+// new snapshot, older snapshots are deleted. Otherwise the new snapshot is deleted. After a
+// shutdown the result is unknown, so all snapshots stay and the next start decides, as after a
+// crash.
 func (e *environment) pruneAfterRestore(sink SnapshotSink, err error) {
 	if s, ok := asRevocableSink(sink); ok && err != ErrRaftShutdown {
 		e.spawn(func() { _ = s.keepOrRevoke(err == nil) })

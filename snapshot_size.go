@@ -22,14 +22,14 @@ func init() {
 
 // byteSchedule holds the state for scheduling a server's snapshots and compactions by bytes,
 // instead of by counts of entries. If the FSM's state is large, the log then grows longer than
-// SnapshotThreshold and TrailingLogs would allow (R47).
+// SnapshotThreshold and TrailingLogs would allow.
 type byteSchedule struct {
 	rule         bysize.Rule // zero unless package raftnode has set one
 	snapshotSize int64       // the bytes of the snapshot that the log continues
 
 	isFreeSpaceUnknown  bool // the file system does not report its free space
 	isSnapshotPutOff    bool // the last periodic check would have taken a snapshot if it had counted entries
-	enforcesEntryLimits bool // the server has given up the longer log until its next snapshot
+	enforcesEntryLimits bool // SnapshotThreshold and TrailingLogs apply until the next snapshot
 }
 
 // schedulesByBytes reports whether bytes, and not only counts of entries, decide when a snapshot is
@@ -51,19 +51,19 @@ func (w *spaceWatch) isSnapshotDue(log *raftLog) bool {
 	return w.byteSchedule.rule.IsDue(&log.sizes, log.snapshotEnd.index, w.byteSchedule.snapshotSize)
 }
 
-// checkSnapshotDue reports whether the log has grown enough for a snapshot, at the start and at each
-// periodic check. It also notes whether only the log's size in bytes has put off a snapshot that
-// SnapshotThreshold alone would call for, so that the snapshot can be taken at once if disk space
-// runs short.
+// checkSnapshotDue reports whether the log has grown enough for a snapshot, at the start and at
+// each periodic check. It also notes whether only the log's size in bytes has put off a snapshot
+// that SnapshotThreshold alone would call for, so that the snapshot can be taken at once if disk
+// space runs short.
 func (w *spaceWatch) checkSnapshotDue(log *raftLog) bool {
 	isDue := w.isSnapshotDue(log)
 	w.byteSchedule.isSnapshotPutOff = !isDue && log.hasGrownBy(w.conf().SnapshotThreshold)
 	return isDue
 }
 
-// usualTrailingLogs returns how many of the log's last entries compaction keeps on a disk with enough
-// space. That is TrailingLogs or, under a schedule by bytes, a number that depends on the sizes of
-// the entries and of the last snapshot.
+// usualTrailingLogs returns how many of the log's last entries compaction keeps on a disk with
+// enough space. That is TrailingLogs or, under a schedule by bytes, a number that depends on the
+// sizes of the entries and of the last snapshot.
 func (w *spaceWatch) usualTrailingLogs(log *raftLog) uint64 {
 	if !w.schedulesByBytes() {
 		return w.conf().TrailingLogs
@@ -71,8 +71,8 @@ func (w *spaceWatch) usualTrailingLogs(log *raftLog) uint64 {
 	return w.byteSchedule.rule.Keep(&log.sizes, w.byteSchedule.snapshotSize)
 }
 
-// exceedsEntryLimits reports whether the log is longer than SnapshotThreshold and TrailingLogs would make
-// it, because the rule by bytes has put off a snapshot or a compaction.
+// exceedsEntryLimits reports whether the log is longer than SnapshotThreshold and TrailingLogs
+// would make it, because scheduling by bytes has put off a snapshot or a compaction.
 func (w *spaceWatch) exceedsEntryLimits(log *raftLog) bool {
 	// The log keeps more than TrailingLogs entries, and the snapshot covers some of them.
 	keepsMore := min(w.usualTrailingLogs(log), log.last.index-log.lastCompacted.index) > w.conf().TrailingLogs && log.lastCompacted.index < log.snapshotEnd.index
@@ -80,7 +80,7 @@ func (w *spaceWatch) exceedsEntryLimits(log *raftLog) bool {
 }
 
 // enforceEntryLimits frees disk space if scheduling snapshots by bytes has let the log outgrow
-// SnapshotThreshold and TrailingLogs (R47). Those limits then apply until the next snapshot.
+// SnapshotThreshold and TrailingLogs. Those limits then apply until the next snapshot.
 // enforceEntryLimits compacts the log, and requests a snapshot if one was put off.
 func (n *node) enforceEntryLimits() {
 	if !n.diskSpace.exceedsEntryLimits(&n.log) {

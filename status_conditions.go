@@ -56,8 +56,7 @@ func (n *node) conditions() health.Conditions {
 // slow, hung, failing, short of space or unreadable, or cannot hold this library's keys. The result
 // also has the flag for Config.AvoidLeadership.
 func (n *node) diskConditions() health.Conditions {
-	// The drawbacks are a slow disk and AvoidLeadership. The supported version is below the
-	// configured one if the StableStore cannot store it.
+	// The supported version is below the configured one if the StableStore cannot store it.
 	return conditionsFromFlags(n.writer.leadershipDrawbacks(n.conf(), n.now)|n.diskSpace.spaceFlags()) |
 		health.If(n.writer.times.usual > health.SlowWrite && !n.writer.times.isOutdated(n.now), health.DiskSlow) |
 		health.If(n.diskSpace.oversized.err != nil, health.SnapshotTooLarge) |
@@ -112,12 +111,13 @@ func (n *node) memberConditions() (c health.Conditions) {
 		c = health.If(n.leadership.lacksMajority(), health.NoMajority)
 	}
 	// A log counts as lost if it lacks entries that a DurableFSM has, or if this voter may not vote
-	// until it has caught up. A server that must not lead alone lists only itself as a voter, but
-	// has followed another leader.
+	// until it has caught up.
+	isVoter := latest.index > 0 && self.Suffrage == Voter
+	hasLostLog := n.fsmWork.lostEntries != nil || isVoter && !n.admission.Load().MayVote(n.caughtUpTo())
 	return c | health.If(self.Suffrage == Staging, health.Staging) |
-		health.If(n.fsmWork.lostEntries != nil || latest.index > 0 && self.Suffrage == Voter && !n.admission.Load().MayVote(n.caughtUpTo()), health.LostLog) |
+		health.If(hasLostLog, health.LostLog) |
 		health.If(n.telemetry.lateAnswers.Recurring(n.now) != nil, health.SlowNetwork) |
-		health.If(n.mustNotLeadAlone(), health.VotersDiffer) |
+		health.If(n.mustNotLeadAlone(), health.VotersDiffer) | // the cluster has unlisted voters
 		health.If(n.recurringRefusal() != nil, health.Stranger)
 }
 
@@ -134,10 +134,10 @@ func (n *node) recurringRefusal() error {
 // snapshotFailure returns the reason why snapshots keep failing to shorten the log, or nil. Failed
 // snapshots are forgotten after a while if no snapshot is due, because nothing would try again.
 func (n *node) snapshotFailure() error {
-	t := &n.snapshotSchedule
+	schedule := &n.snapshotSchedule
 	// Repeated returns the latest failure only if it followed another without a success in between.
 	switch at, err := n.telemetry.failedSnapshots.Repeated(); {
-	case t.isTaking && n.now.Sub(t.startedAt) > snapshotWarnAfter:
+	case schedule.isTaking && n.now.Sub(schedule.startedAt) > snapshotWarnAfter:
 		return errSnapshotHangs
 	// The store is not at fault if no leader has confirmed the FSM's state, or that state is
 	// unusable.
@@ -244,7 +244,7 @@ func (f *conditionRecord) problems(of ServerID, now time.Time) (all []Problem) {
 
 // updateConditions records this server's current health problems, and updates the measurements
 // behind them: how far the FSM must replay, and how long entries wait to be committed and applied.
-// The causes are read again only if the conditions have changed or isDue is set, so that an
+// The causes are read again only if the conditions have changed or refreshCauses is set, so that an
 // ordinary step allocates nothing. Preferences are left out, because those flags only rank the
 // servers that could lead, and are no problems.
 func (n *node) updateConditions(refreshCauses bool) {
@@ -339,7 +339,6 @@ func conditionsFromFlags(flags Capabilities) health.Conditions {
 // takes the time as an argument, because heartbeats are answered outside the main loop, where n.now
 // is stale. The flag Replays stands for every condition that keeps entries waiting for the FSM.
 func (n *node) reportedFlags(now time.Time) Capabilities {
-	// The drawbacks are a slow disk and AvoidLeadership. The comparison is that of the FSM states.
 	c := n.writer.leadershipDrawbacks(n.conf(), now) | n.diskSpace.spaceFlags() | n.comparisonFlags()
 	// An FSM that is far behind the commit index is reported after a tenth of health.Late, so that
 	// the leader soon prefers another server for a leadership transfer.
@@ -350,12 +349,12 @@ func (n *node) reportedFlags(now time.Time) Capabilities {
 	return c
 }
 
-// fsmBacklogThreshold is the number of waiting entries at which a follower reports Replays before the entries
-// are late. That is no problem yet, but the leader should prefer another successor.
+// fsmBacklogThreshold is the number of waiting entries at which a follower reports Replays before
+// the entries are late. That is no problem yet, but the leader should prefer another successor.
 const fsmBacklogThreshold = 256
 
 // shouldDelayCampaign reports whether this server's health would make it a poor leader, so that the
-// other voters should campaign first (R25). Low space causes no delay, because the disks of a
+// other voters should campaign first. Low space causes no delay, because the disks of a
 // cluster tend to fill together.
 func (n *node) shouldDelayCampaign() bool {
 	return !(n.conditions() &^ health.DiskLow).Allow(health.Lead) && len(n.otherVoters()) > 0
@@ -417,7 +416,7 @@ func (k *leaderLink) errInTerm(term uint64) error {
 
 // testLink asks the leader for its identity on a worker goroutine, until the leader answers or is
 // replaced. It remembers the address that has worked, for later calls. After linkAttempts failures
-// it records the error in k, for as long as the test goes on. At most one test runs at a time.
+// it records the error in link, for as long as the test goes on. At most one test runs at a time.
 func (d dialer) testLink(link *leaderLink, leader serverRef, term uint64) {
 	s := d.shared
 	if s.forwarder == nil || !link.isTesting.CompareAndSwap(false, true) {
@@ -455,8 +454,8 @@ func (s *shared) checkLink(to Server, timeout time.Duration) error {
 	defer cancel()
 	resp, err := sendForwardRequest(ctx, s.trans, s.localID, to.ID, to.Address, plainRequest(ForwardIdentity))
 	if err == nil && ServerID(resp.ID) == s.localID {
-		// Either this server has answered itself, or the transport echoes headers (R26). A request
-		// that no server takes from itself tells which.
+		// Either this server has answered itself, or the transport copies the request's header into
+		// the response. The second request tells which, because no server accepts it from itself.
 		resp, err = sendForwardRequest(ctx, s.trans, s.localID, to.ID, to.Address, s.withHeader(plainRequest(ForwardHistory)))
 	}
 	if err != nil {
@@ -511,10 +510,10 @@ func (p *peer) conditions() health.Conditions {
 		health.If(p.reportedConfig.hasOtherVoters, health.VotersDiffer)
 }
 
-// delaysFirstCommit reports whether the peer lacks the first entry of this leader's term
-// (firstIndexOfTerm), that entry is uncommitted, and this server has waited for a commit for health.Late.
-// The wait includes earlier terms: peer.lag restarts with each leadership, and so never expires
-// while leaders change quickly.
+// delaysFirstCommit reports whether the peer lacks the first entry of this leader's term, that
+// entry is uncommitted, and this server has waited for a commit for health.Late. The wait includes
+// earlier terms: peer.lag restarts with each leadership, and so never expires while leaders change
+// quickly.
 func (l *leadership) delaysFirstCommit(p *peer) bool {
 	return l.commit < l.firstIndexOfTerm && p.progress.Match < l.firstIndexOfTerm && l.ownHealth.commitLag.IsLate()
 }
@@ -531,7 +530,7 @@ func (l *leadership) conditionsOf(p *peer) health.Conditions {
 
 // isAnswerOverdue reports whether a peer's last answer arrived more than a LeaderLeaseTimeout ago.
 func (l *leadership) isAnswerOverdue(p *peer) bool {
-	// contact is when the answered request was sent, so a round trip is added. Until the peer's
+	// lastContact is when the answered request was sent, so a round trip is added. Until the peer's
 	// first answer, the time that a vote took stands in for that.
 	trip := p.roundTrip
 	if !p.hasAnswered {
@@ -540,8 +539,8 @@ func (l *leadership) isAnswerOverdue(p *peer) bool {
 	return l.now.Sub(p.lastContact)-trip >= l.conf().LeaderLeaseTimeout
 }
 
-// isPeerAbleTo reports whether a peer's health allows all of the given abilities, such as acknowledging
-// entries or leading.
+// isPeerAbleTo reports whether a peer's health allows all of the given abilities, such as
+// acknowledging entries or leading.
 func (l *leadership) isPeerAbleTo(p *peer, a health.Abilities) bool {
 	return l.conditionsOf(p).Allow(a)
 }
@@ -615,7 +614,6 @@ func (l *leadership) updatePeerConditions(p *peer, resp *AppendEntriesResponse, 
 		// The peer needs no entries, so its failed requests no longer count.
 		p.clearReplicationFailures()
 	}
-	// firstIndexOfTerm is the index of the first entry of this leader's term.
 	if p.followsSince.IsZero() && p.progress.Match >= l.firstIndexOfTerm {
 		p.followsSince = sent
 	}
@@ -630,10 +628,10 @@ func (l *leadership) updatePeerConditions(p *peer, resp *AppendEntriesResponse, 
 		health.If(p.server.Suffrage == Staging && p.failureLogs.callBack.Lasts(), health.CannotForward)
 }
 
-// trackSnapshotTransfer notes the progress of a snapshot transfer to a peer, and reports whether the peer
-// is restoring a snapshot, or receiving one that has advanced within peerFailureTimeout. The bytes
-// that are sent at the start of a transfer prove nothing, because they may only have filled a
-// buffer.
+// trackSnapshotTransfer notes the progress of a snapshot transfer to a peer, and reports whether
+// the peer is restoring a snapshot, or receiving one that has advanced within peerFailureTimeout.
+// The bytes that are sent at the start of a transfer prove nothing, because they may only have
+// filled a buffer.
 func (l *leadership) trackSnapshotTransfer(p *peer) bool {
 	if p.isRestoring || p.outgoingSnapshot == nil {
 		return p.isRestoring

@@ -49,8 +49,8 @@ func (g *gauges) emitIfDue() bool {
 	if g.now.Before(g.dueAt) {
 		return false
 	}
-	// Groups emit no gauges, since they would overwrite each other's values; their timer only
-	// triggers the eviction of cached entries.
+	// The Raft groups of one host emit no gauges, since they would overwrite each other's values.
+	// Their timer still runs for the caller's periodic work.
 	if g.group != nil {
 		g.dueAt = g.now.Add(g.randomDuration(3 * gaugeInterval))
 		return true
@@ -69,8 +69,8 @@ func (g *gauges) emitIfDue() bool {
 	return true
 }
 
-// emitFinal emits the final gauge values for a stopped server, whose process may keep running. A node
-// that is one of a host's many Raft groups emits none.
+// emitFinal emits the final gauge values for a stopped server, whose process may keep running. A
+// node that is one of a host's many Raft groups emits none.
 func (g *gauges) emitFinal() {
 	if g.group != nil {
 		return
@@ -191,7 +191,7 @@ func (s *shared) emitLogAge() {
 	metrics.SetGauge([]string{"raft", "leader", "oldestLogAge"}, age)
 }
 
-// oldestLogAge is the age of the first entry in the store in milliseconds, 0 if it is
+// oldestLogAge returns the age of the LogStore's first entry in milliseconds, or 0 if the age is
 // not known.
 func (s *shared) oldestLogAge() float32 {
 	first, err := s.logs.FirstIndex()
@@ -205,11 +205,12 @@ func (s *shared) oldestLogAge() float32 {
 	return float32(time.Since(e.AppendedAt).Milliseconds())
 }
 
-// Sample records a server's state at one moment, see [Raft.Samples].
+// Sample records a server's state at one moment; see [Raft.Samples].
 type Sample struct {
 	At time.Time
 
-	// CommitIndex is the last committed entry; grows by one per write, plus a few internal entries.
+	// CommitIndex is the index of the last committed entry. It grows by one per write, plus a few
+	// internal entries.
 	CommitIndex uint64
 
 	WriteTime time.Duration // the smoothed duration of recent writes to this server's disk

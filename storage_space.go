@@ -105,7 +105,8 @@ type spaceMeasuredEvent struct {
 	written  int64 // how many bytes of the appended entries were on disk when the measurement began
 	settled  bool  // no unfinished snapshot occupied space
 
-	// exceedsEntryLimits is true if the log took space that it gives up first (see snapshot_size.go).
+	// exceedsEntryLimits is true if the log took space that it gives up first (see
+	// snapshot_size.go).
 	exceedsEntryLimits bool
 }
 
@@ -117,9 +118,9 @@ const (
 	maxMargin = 64 << 20
 )
 
-// reservedBytes returns the free space below which the disk counts as full. This reserve is for the log
-// store's preallocation, and for entries that reach a follower before the leader learns that the
-// follower's disk is full.
+// reservedBytes returns the free space below which the disk counts as full. This reserve is for the
+// log store's preallocation, and for entries that reach a follower before the leader learns that
+// the follower's disk is full.
 func (m *spaceMeasuredEvent) reservedBytes() int64 { return min(max(m.Total/32, minMargin), maxMargin) }
 
 // headroom returns the free space that a snapshot must leave to the log.

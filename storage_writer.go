@@ -36,7 +36,8 @@ import (
 // A message waits for the writes that it depends on:
 //   - vote requests, and acknowledgements of entries and snapshots, wait for all writes so far
 //     (whenSynced);
-//   - granted votes and heartbeat responses wait only for the term and vote (whenStableStoreSynced);
+//   - granted votes and heartbeat responses wait only for the term and vote
+//     (whenStableStoreSynced);
 //   - rejections and pre-votes do not wait.
 //
 // Log compaction runs on the same goroutine when no batch is waiting, in chunks of a few
@@ -264,8 +265,8 @@ func (w *writer) whenSynced(f func(error)) {
 	}
 }
 
-// whenStableStoreSynced calls f once all queued StableStore writes are durable. It does not wait for
-// entries in later batches.
+// whenStableStoreSynced calls f once all queued StableStore writes are durable. It does not wait
+// for entries in later batches.
 func (w *writer) whenStableStoreSynced(f func(error)) {
 	switch {
 	case w.refusal != nil:
