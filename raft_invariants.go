@@ -14,7 +14,7 @@ type invariant struct {
 
 // checkInvariants returns an error that names the first invariant that does not hold.
 func (n *node) checkInvariants() error {
-	// A snapshot is tentative until a leader has confirmed it. An entry is disputed if this server
+	// An unconfirmed snapshot is not yet known to be committed. An entry is disputed if this server
 	// must keep it although the leader's log contradicts it.
 	log, l := &n.log, n.leadership
 	isSelf := func(s serverRef) bool { return s.id == n.localID }
@@ -22,7 +22,7 @@ func (n *node) checkInvariants() error {
 		{"the snapshot lies within the log", log.lastCompacted.index <= log.snapshotEnd.index && log.snapshotEnd.index <= log.last.index},
 		{"only entries of the log are durable", log.lastCompacted.index <= log.durable && log.durable <= log.last.index},
 		{"the commit index covers the snapshot", n.commit >= log.snapshotEnd.index},
-		{"nothing is committed after a tentative snapshot", !n.historyGuard.isSnapshotUnconfirmed || n.commit == log.snapshotEnd.index},
+		{"nothing is committed after an unconfirmed snapshot", !n.historyGuard.isSnapshotUnconfirmed || n.commit == log.snapshotEnd.index},
 		{"a disputed entry stays committed", n.historyGuard.dispute == nil || n.fsmWork.lostEntries != nil || n.commit >= n.historyGuard.dispute.entry.index},
 		{"the latest configuration is in the log", n.configs.latest().index <= log.last.index},
 		{"no entry is of a later term than the node", log.last.term <= n.hardState.term},

@@ -331,7 +331,7 @@ func (s *stage) beginStateReplacement() *stage {
 	const older = "deliver n3 n2 snapshot term=4 last=5@2 older"
 	s.perform("cluster 3", "deliver n1 n2 snapshot term=3 last=9@3 own", "deliver n3 n2 append term=4 prev=9@4", older, older)
 	if s.node("n2").raft.historyGuard.stateReplacement == nil {
-		s.t.Fatalf("no switchover has begun:\n%s", &s.log)
+		s.t.Fatalf("no state replacement has begun:\n%s", &s.log)
 	}
 	return s
 }

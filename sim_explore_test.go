@@ -609,9 +609,9 @@ func TestExploreRestore(t *testing.T) {
 				t.Parallel()
 				counts := map[string]int{}
 				exploreRestore(t, restoreHistory{kind: kind, isRefused: isRefused}, counts)
-				t.Logf("%d histories, %d with a switchover", counts["history"], counts["switchover"])
-				if !isRefused && counts["switchover"] == 0 {
-					t.Error("no history has a switchover")
+				t.Logf("%d histories, %d with a state replacement", counts["history"], counts["state replacement"])
+				if !isRefused && counts["state replacement"] == 0 {
+					t.Error("no history has a state replacement")
 				}
 			})
 		}
@@ -683,7 +683,7 @@ func exploreRestore(t *testing.T, h restoreHistory, counts map[string]int) {
 			for h.absent = range 3 {
 				h.crashAt = 0
 				switching := play(h).replacementSteps
-				counts["switchover"] += min(switching, 1)
+				counts["state replacement"] += min(switching, 1)
 				for h.crashAt = 1; h.crashAt <= switching; h.crashAt += stride {
 					play(h)
 				}

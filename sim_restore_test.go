@@ -82,11 +82,11 @@ func (s *sim) cutShort(sv *simServer) {
 // forged request.
 func (s *sim) countForks(sv *simServer, r *node) {
 	if r.historyGuard.awaitsReplacement() && sv.yieldedIn != r.hardState.term {
-		s.count("tentative state given up")
+		s.count("unconfirmed state given up")
 		sv.yieldedIn = r.hardState.term
 	}
 	if w := r.historyGuard.stateReplacement; w != nil && w.stage == restoring && w != sv.stateReplacement {
-		s.count("switchover")
+		s.count("state replacement")
 		sv.stateReplacement = w
 	}
 	if d := r.historyGuard.dispute; d != nil && !sv.isAccosted {

@@ -139,7 +139,7 @@ var simKinds = []string{
 	"partition", "one-way partition", "pause", "loss", "duplicate", "late vote", "entries from the store", "stranger",
 	"lost connections", "fast failover", "move", "server found at another address", "state on disk",
 	"hung disks", "slow disk", "handover by a stalled disk", "handover by a server that avoids leadership",
-	"restore", "restore without effect", "restore with an open outcome", "tentative state given up", "switchover",
+	"restore", "restore without effect", "restore with an open outcome", "unconfirmed state given up", "state replacement",
 	"lasting fault", "overlapping read", "new disk of a member", "new disk beside a deposed leader", "separate bootstrap", "recovery",
 }
 

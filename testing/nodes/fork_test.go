@@ -41,7 +41,7 @@ func (n *node) expectHidden() {
 	}
 }
 
-func TestTentativeStateIsHidden(t *testing.T) {
+func TestUnconfirmedStateIsHidden(t *testing.T) {
 	for _, restarts := range []bool{false, true} {
 		bubble(t, options{config: rarely}, func(t *testing.T, c *cluster) {
 			old := c.leader()
@@ -55,7 +55,7 @@ func TestTentativeStateIsHidden(t *testing.T) {
 			}
 			old.expectHidden()
 			if outcome(old.Snapshot()) == nil {
-				t.Error("Snapshot succeeds on a tentative state")
+				t.Error("Snapshot succeeds on an unconfirmed state")
 			}
 			c.leaderOf(c.others(old)...).apply("b")
 			c.net.Heal()
@@ -245,14 +245,14 @@ func TestStrandedFSMGetsASnapshotAndOnlyThenAVote(t *testing.T) {
 
 // failRestore makes the leader restore a snapshot that is never committed, and then disconnects
 // that leader. It returns:
-//   - tentative: the disconnected leader;
+//   - unconfirmed: the disconnected leader;
 //   - stranded: a follower whose FSM has refused the snapshot, and that has no earlier snapshot to
 //     fall back on;
 //   - intact: the other followers, which see nothing of the restore and commit "b".
-func (c *cluster) failRestore() (tentative, stranded *node, intact []*node) {
-	tentative, followers := c.split()
+func (c *cluster) failRestore() (unconfirmed, stranded *node, intact []*node) {
+	unconfirmed, followers := c.split()
 	stranded, intact = followers[0], followers[1:]
-	tentative.apply("a")
+	unconfirmed.apply("a")
 	c.converge()
 	stranded.fsm.failing.Store(true)
 	c.net.Intercept(func(m rafttest.Message) error {
@@ -263,14 +263,14 @@ func (c *cluster) failRestore() (tentative, stranded *node, intact []*node) {
 		}
 		return errors.New("not now")
 	})
-	go tentative.restoreTo("x")
+	go unconfirmed.restoreTo("x")
 	c.wait("the refusal", func() bool { return strings.Contains(stranded.Status().StoreError, "no snapshot to go back to") })
-	c.isolate(tentative)
+	c.isolate(unconfirmed)
 	c.net.Intercept(nil)
 	lead := c.leaderOf(intact...)
 	lead.apply("b")
 	c.wait("the entries", func() bool { return stranded.LastIndex() == lead.LastIndex() })
-	return tentative, stranded, intact
+	return unconfirmed, stranded, intact
 }
 
 // A server's FSM has refused a snapshot and is left without a usable state. That server is the only
@@ -296,7 +296,7 @@ func TestStrandedLeaderWithoutASuccessorStops(t *testing.T) {
 // The leader must therefore transfer its leadership without waiting for that commit.
 func TestStrandedLeaderHandsOverBeforeItCommits(t *testing.T) {
 	bubble(t, options{size: 5, config: rarely}, func(t *testing.T, c *cluster) {
-		tentative, stranded, intact := c.failRestore()
+		unconfirmed, stranded, intact := c.failRestore()
 		for _, n := range intact {
 			n.stop()
 		}
@@ -310,7 +310,7 @@ func TestStrandedLeaderHandsOverBeforeItCommits(t *testing.T) {
 		intact[0].start()
 		c.wait("the successor", func() bool { return intact[0].State() == raft.Leader })
 		intact[0].apply("c")
-		if got := c.converge(tentative, intact[0]); !slices.Equal(got, []string{"a", "b", "c"}) {
+		if got := c.converge(unconfirmed, intact[0]); !slices.Equal(got, []string{"a", "b", "c"}) {
 			t.Errorf("the state is %q", got)
 		}
 	})
