@@ -22,6 +22,7 @@ import (
 const maxFunctionLines = 75
 
 func TestFunctionsAreShort(t *testing.T) {
+	enterRepository(t)
 	names, err := filepath.Glob("*.go")
 	must(t, err)
 	fset := token.NewFileSet()
@@ -44,6 +45,7 @@ func TestFunctionsAreShort(t *testing.T) {
 // The library must not put the flags of package testing into its users'
 // programs; helpers for tests are in testing/rafttest.
 func TestProductionDoesNotImportTesting(t *testing.T) {
+	enterRepository(t)
 	fset := token.NewFileSet()
 	entries, err := os.ReadDir(".")
 	if err != nil {
@@ -67,6 +69,7 @@ func TestProductionDoesNotImportTesting(t *testing.T) {
 // Tests must call race.Synctest instead of synctest.Test, because the race detector sometimes
 // crashes inside synctest.Test.
 func TestBubblesAreSafeForTheRaceDetector(t *testing.T) {
+	enterRepository(t)
 	direct := regexp.MustCompile(`(?m)^[^/\n]*synctest\.Test\(`)
 	must(t, filepath.WalkDir(".", func(path string, entry fs.DirEntry, err error) error {
 		if slices.Contains([]string{"internal/testkit/race", "bench", "testing/suites/safety", "testing/suites/seams"}, filepath.ToSlash(path)) {
@@ -98,6 +101,7 @@ var pureFunctions = strings.Fields(`planAppend classifyConflict lastTerm checkAp
 	voterState.sticksToLeader voterState.isVoter voterState.isRecoveredOutsider`)
 
 func TestPureFunctions(t *testing.T) {
+	enterRepository(t)
 	found := 0
 	for _, file := range sourceFiles(t) {
 		for _, decl := range file.Decls {
@@ -115,6 +119,7 @@ func TestPureFunctions(t *testing.T) {
 }
 
 func TestPureFiles(t *testing.T) {
+	enterRepository(t)
 	fset := token.NewFileSet()
 	for _, name := range pureFiles {
 		for node, what := range impurities(parse(t, fset, name, nil)) {
@@ -232,6 +237,7 @@ func parse(t *testing.T, fset *token.FileSet, name string, source any) *ast.File
 //
 //test:norace
 func TestLogValuesAreReadable(t *testing.T) {
+	enterRepository(t)
 	calls := 0
 	for _, dir := range []string{".", "internal/storage/snapdir", "internal/node/snapio", "internal/transport", "raftboltdb", "raftwal"} {
 		fset := token.NewFileSet()
@@ -325,6 +331,7 @@ func typeCheck(t *testing.T, fset *token.FileSet, dir string) (files []*ast.File
 //
 //test:norace
 func TestDocumentedLogLines(t *testing.T) {
+	enterRepository(t)
 	var lines []logLine
 	for _, dir := range []string{".", "internal/storage/snapdir", "internal/transport"} {
 		lines = append(lines, logLines(typeCheck(t, token.NewFileSet(), dir))...)

@@ -12,6 +12,7 @@ import (
 // The map in docs/architecture.md has a row for each family of the root's files, and lists each
 // source file in the row of its family.
 func TestMapHasEveryFile(t *testing.T) {
+	enterRepository(t)
 	rows := rowsOfMap(t)
 	names, err := filepath.Glob("*.go")
 	must(t, err)

@@ -34,6 +34,7 @@ var namesakes = []string{
 
 // The fields are recognized by their names, because checking the types would take seconds.
 func TestOnlyOwnersAssignProtocolState(t *testing.T) {
+	enterRepository(t)
 	found := map[string]map[string]bool{}
 	for _, file := range sourceFiles(t) {
 		for _, decl := range file.Decls {
@@ -86,6 +87,7 @@ func nameOf(f *ast.FuncDecl) string {
 
 // Every other component gets its arguments, or an interface with the few methods that it needs.
 func TestOnlyRolesHoldTheNode(t *testing.T) {
+	enterRepository(t)
 	var holders []string
 	for _, file := range sourceFiles(t) {
 		ast.Inspect(file, func(n ast.Node) bool {
@@ -123,6 +125,7 @@ func sourceFiles(t *testing.T) (files []*ast.File) {
 
 // The fields are recognized by the names that the code gives to requests and responses.
 func TestOneFileKnowsTheFieldsOfForwardedMessages(t *testing.T) {
+	enterRepository(t)
 	use := regexp.MustCompile(`ForwardRequest\{|\b(req|resp)\.(Session|Number|Commands|Server|Address|Indexes|Status)\b`)
 	names, err := filepath.Glob("*.go")
 	must(t, err)
