@@ -27,8 +27,8 @@ type commitment struct {
 func (c *commitment) lastProtectedIndex() uint64 { return max(c.commit, c.storedAtStart) }
 
 // raise records that the entries up to index are committed, and reports whether the commit index
-// has grown. Callers use node.commitTo, which also marks the log's snapshot as confirmed by the
-// commit.
+// has grown. Only node.commitTo may call it, because a commit must also confirm the log's snapshot,
+// which may come from a Restore that the cluster could otherwise still give up.
 func (c *commitment) raise(index uint64) bool {
 	if index <= c.commit {
 		return false

@@ -516,9 +516,9 @@ func (f *historyGuard) beginDispute(entry entryID, leader serverRef) error {
 // for entries of older terms (R5). The first acknowledgement of a later term waits until the FSM
 // has the snapshot.
 //
-// The store need not remove the base: the stored historyRecord make a restart skip it. A store that
-// keeps only the snapshots that sort highest drops the leader's snapshot at once. With such a store
-// the state replacement fails, and the leader needs another voter.
+// The store need not remove the base: the stored historyRecord makes a restart skip it. A store
+// that keeps only the snapshots that sort highest drops the leader's snapshot at once. With such a
+// store the state replacement fails, and the leader needs another voter.
 type stateReplacement struct {
 	*historyGuard
 	node   replacementOwner
@@ -692,7 +692,7 @@ func (s *stateReplacement) fail(err error) {
 	}
 	s.stage, s.sink, s.waiting = returning, nil, nil
 	if s.node.isShutDown() {
-		return // the stored historyRecord make the next start return to the former base snapshot
+		return // the stored historyRecord makes the next start return to the former base snapshot
 	}
 	s.logger.Warn("failed to switch to the leader's snapshot, going back to this server's own", "snapshot", s.persistent.replacedSnapshot.String(), "error", err)
 	m := s.persistent

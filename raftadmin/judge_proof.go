@@ -62,8 +62,7 @@ func (v *clusterView) checkStatesConfirmed(s *Server) error {
 }
 
 // hasSuspectState reports whether a member's state machine is wrong, or cannot be verified by
-// comparing its digest with the other members'. In a tie, the states differ and none has a
-// majority.
+// comparing its digest with the other members'.
 func (s *Server) hasSuspectState() bool {
 	return s.conditions.Has(health.Diverged) || s.isUnconfirmedInStateTie() || s.digestError() != "" || s.needsRestartForDigest()
 }

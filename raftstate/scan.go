@@ -135,7 +135,8 @@ func (s *scanner) finishToken(size, consumed int) []byte {
 	return s.tokenBuf
 }
 
-// readEscape reads one escape sequence in a JSON string, and returns the byte that it stands for.
+// readEscape reads one escape sequence, and returns the byte that it stands for. It accepts only
+// the sequences that appendString writes, and not all those of JSON.
 func (s *scanner) readEscape() byte {
 	s.expect('\\')
 	b := s.readByte()
