@@ -482,7 +482,7 @@ func TestWriterHardDurable(t *testing.T) {
 	} {
 		r.do(t, s.event)
 		if got := r.w.isHardStateDurable(); got != s.want {
-			t.Errorf("after %s: hardDurable = %t", s.event, got)
+			t.Errorf("after %s: isHardStateDurable = %t", s.event, got)
 		}
 	}
 }
