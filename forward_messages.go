@@ -206,9 +206,9 @@ func (r *ForwardResponse) result() []byte { return r.Status }
 
 // ForwardCommands.
 
-// batchID identifies a batch of forwarded commands among those of its sender. The sender
-// picks a random session at its start and numbers its batches, so that the leader appends a
-// repeated batch only once.
+// batchID identifies a batch of forwarded commands among those of its sender. The sender picks a
+// random session at its start and numbers its batches, so that the leader appends a repeated batch
+// only once (R22).
 type batchID struct{ session, number uint64 }
 
 // commandsRequest returns a request that asks the leader to append a batch of commands. The leader
@@ -240,10 +240,15 @@ func (r *ForwardResponse) lastBatch() uint64 { return r.Number }
 
 // ForwardIdentity and ForwardHistory.
 
-// setOrigin sets the part of a server's identity that says how its cluster began. numbers holds,
-// in this order, the random number that the server drew for its empty disk, the hash of the list
-// that it gave to JoinCluster, and the random numbers of the cluster's first voters. former is the
-// cluster ID that the server had before a recovery, or 0. Both reuse fields of other responses.
+// setOrigin fills in the part of a ForwardIdentity response that says how the server's cluster
+// began. Servers that call JoinCluster compare these answers to decide whether to found a cluster
+// or to join one. Each draws a random ID for its empty disk, so that a first voter that has lost
+// its disk is not mistaken for one that still has it.
+//
+// numbers holds, in this order, this server's disk ID, the hash of the server addresses that it
+// passed to JoinCluster, and the disk IDs of the cluster's first voters. former is the cluster ID
+// that the server had before RecoverCluster, or 0. The message has no fields of its own for these
+// values, so Indexes and Number carry them.
 func (r *ForwardResponse) setOrigin(numbers []uint64, former clusterid.ID) {
 	r.Indexes, r.Number = numbers, uint64(former)
 }
@@ -262,11 +267,15 @@ func (r *ForwardResponse) origin() (disk, list uint64, founders []uint64) {
 // In a response to ForwardIdentity, the field Number carries that ID.
 func (r *ForwardResponse) formerCluster() clusterid.ID { return clusterid.ID(r.Number) }
 
-// relayAdmission fills in a follower's response from the leader's answer to a ForwardAdmission or
-// ForwardAddServer request that the follower has relayed. The response then also tells the admitted
-// server the leader's cluster ID.
-func (r *ForwardResponse) relayAdmission(leaders *ForwardResponse) {
-	r.Indexes, r.Cluster = leaders.Indexes, leaders.Cluster
+// relayAdmission copies the leader's answer into a follower's response, after the follower has
+// passed on a server's request to join the cluster. The joining server thus learns the leader's
+// cluster ID. The request is one of two kinds:
+//
+//   - ForwardAddServer asks for a call of AddServer. Indexes is empty.
+//   - ForwardAdmission asks the leader to make a server without a log a non-voter, even if that
+//     server was a voter before. Indexes holds the log index of the new configuration.
+func (r *ForwardResponse) relayAdmission(fromLeader *ForwardResponse) {
+	r.Indexes, r.Cluster = fromLeader.Indexes, fromLeader.Cluster
 }
 
 // ForwardArrived.
@@ -284,11 +293,15 @@ func (r *ForwardRequest) deliveryID() uint64 { return r.Number }
 // setBytesArrived sets how many bytes of a snapshot the follower has received.
 func (r *ForwardResponse) setBytesArrived(bytes int64) { r.setIndex(uint64(bytes)) }
 
-// bytesArrived returns how many bytes of a snapshot the follower has received. ok is false while
-// the follower still writes them.
+// bytesArrived returns a follower's answer to ForwardArrived. A leader asks that when the
+// connection has broken during a snapshot transfer, to learn where to resume. bytes is the final
+// count of the snapshot's bytes that the follower has got so far. A follower that is still writing
+// the received bytes sends no count. ok is then false, bytes means nothing, and the leader must ask
+// again.
 func (r *ForwardResponse) bytesArrived() (bytes int64, ok bool) {
-	n, ok := r.index()
-	return int64(n), ok
+	// The count travels as the only element of Indexes, like the log index of other responses.
+	count, ok := r.index()
+	return int64(count), ok
 }
 
 // ForwardHeartbeats.
@@ -308,11 +321,22 @@ func (r *ForwardRequest) heartbeats() (timeout time.Duration, encoded []byte, ok
 	return time.Duration(r.Number), r.Commands[0], true
 }
 
-// setHeartbeatAnswers sets the answers to a batch of heartbeats, one for each Raft group in the
-// batch. Each is one of the constants beatAbsent, beatDiffers and beatSame.
+// setHeartbeatAnswers sets the answers to a request that carries the heartbeats of many Raft
+// groups. There is one code for each heartbeat, in the order of the request:
+//
+//   - beatAbsent: the group has no node on this server.
+//   - beatSame: the follower is idle, and has the leader, term and commit index that the heartbeat
+//     expects.
+//   - beatDiffers: the follower is busy, or its state is not the expected one.
+//
+// The codes are not log indexes. Indexes carries the numeric results of every kind of request.
 func (r *ForwardResponse) setHeartbeatAnswers(answers []uint64) { r.Indexes = answers }
 
-// heartbeatAnswers returns the answers to a batch of heartbeats, one for each group.
+// heartbeatAnswers returns the answers to a request that carried the heartbeats of many Raft
+// groups, in the order of that request. Each answer is a code, not a log index: beatAbsent if the
+// group has no node on that server, beatSame if the follower is idle and in the state that its
+// leader expects, and otherwise beatDiffers. Indexes carries the numeric results of every kind of
+// request.
 func (r *ForwardResponse) heartbeatAnswers() []uint64 { return r.Indexes }
 
 // ForwardVersion and ForwardCompare.
@@ -329,6 +353,10 @@ func (r *ForwardRequest) version() uint64 { return r.Number }
 
 // withDeadlineOf stores in the request how much time is left until the deadline of ctx, if ctx has
 // one, so that the receiver works no longer than the caller waits. It returns the request.
+//
+// The request must be a ForwardVersion or ForwardCompare. These kinds have no session, so their
+// field Session carries the time in nanoseconds. The value is at least 1, because 0 means no
+// deadline.
 func (r *ForwardRequest) withDeadlineOf(ctx context.Context) *ForwardRequest {
 	if deadline, ok := ctx.Deadline(); ok {
 		r.Session = uint64(max(time.Until(deadline), 1))
@@ -346,10 +374,12 @@ func (r *ForwardRequest) timeout(limit time.Duration) time.Duration {
 	return time.Duration(min(r.Session, uint64(limit)))
 }
 
-// setFailure sets the error of a ForwardVersion or ForwardCompare request. Only the text of err
-// travels, so how tells the caller which kinds of error it must match.
-func (r *ForwardResponse) setFailure(err error, how callFailure) {
-	r.Reason, r.Number = []byte(err.Error()), uint64(how)
+// setFailure puts the error of a ForwardVersion or ForwardCompare request into the response. Only
+// the text of err crosses the network, which is not enough for errors.Is. So the field Number
+// carries flags, from which the requesting server builds an error that matches the same sentinels,
+// such as ErrOldVersion.
+func (r *ForwardResponse) setFailure(err error, flags callFailure) {
+	r.Reason, r.Number = []byte(err.Error()), uint64(flags)
 }
 
 // failureFlags returns the flags that classify the error of a ForwardVersion or ForwardCompare
@@ -370,8 +400,13 @@ func verdictRequest(verdict []byte) *ForwardRequest {
 	return &ForwardRequest{Kind: ForwardVerdict, Commands: [][]byte{verdict}}
 }
 
-// comparison returns the log index and the nonce of a ForwardDigest request, or 0 and the encoded
-// result of a ForwardVerdict request. ok is false if the request is malformed.
+// comparison returns the arguments of the two requests by which a leader checks that all members'
+// FSMs have the same state. ok is false if the request is malformed.
+//
+//   - ForwardDigest asks a member for a hash of its FSM's state at the log index index. data is the
+//     random value that the leader has put into the entry at that index.
+//   - ForwardVerdict tells a member whether the members' hashes agree. index is 0, and data is the
+//     encoded outcome.
 func (r *ForwardRequest) comparison() (index uint64, data []byte, ok bool) {
 	if len(r.Commands) != 1 {
 		return 0, nil, false

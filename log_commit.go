@@ -13,12 +13,16 @@ type commitment struct {
 	// overwritten, although they are applied only once commit reaches them.
 	storedAtStart uint64
 
-	// isFromLeader is true once this server has committed as a leader, or has heard a leader's
-	// commit index. Until then the index comes from the server's own stores.
+	// isFromLeader is true once the commit index comes from a leader of this run: this server has
+	// committed as the leader itself, or has heard a leader's commit index. Until then the index
+	// comes from the server's own stores and may be far behind, so Raft.CommitIndex reports 0
+	// unless RestoreCommittedLogs is set (R46).
 	isFromLeader bool
 
 	// firstHeardCommit is the first commit index that this server has heard since its start, for as
 	// long as the server is writing the entries up to that index. Otherwise it is 0.
+	// Raft.CommitIndex goes on reporting 0 during that write, and the FSM waits, so that the server
+	// does not look caught up too early; see isWritingFirstHeardCommit.
 	firstHeardCommit uint64
 }
 
@@ -27,8 +31,12 @@ type commitment struct {
 func (c *commitment) lastProtectedIndex() uint64 { return max(c.commit, c.storedAtStart) }
 
 // raise records that the entries up to index are committed, and reports whether the commit index
-// has grown. Only node.commitTo may call it, because a commit must also confirm the log's snapshot,
-// which may come from a Restore that the cluster could otherwise still give up.
+// has grown. If so, the index is now a leader's, and no longer only the one that this server found
+// in its stores at the start.
+//
+// Only node.commitTo may call raise, because a commit has a second effect. Unlike in the paper, the
+// snapshot before the log may be uncommitted: it may come from a call of Restore that has not
+// reached a majority. commitTo records that the new commit covers that snapshot too (R39).
 func (c *commitment) raise(index uint64) bool {
 	if index <= c.commit {
 		return false
@@ -37,10 +45,14 @@ func (c *commitment) raise(index uint64) bool {
 	return true
 }
 
-// noteHeardCommit notes a commit index that a leader has sent, before raise is called with it. The
-// first such index that is at least this server's own confirms the commit index with which the
-// server started. An equal index counts, because an idle leader may have committed nothing
-// beyond the follower's snapshot.
+// noteHeardCommit notes a commit index that a leader has sent, before raise is called with it. A
+// restarted server's own commit index comes from its stores, and may be far behind the cluster's.
+// So Raft.CommitIndex reports 0 until the server has heard an index that is at least its own, and
+// has written the entries up to that index (R46). noteHeardCommit records the first such index, as
+// the goal of that write.
+//
+// An equal index counts, because an idle leader may have committed nothing beyond the follower's
+// snapshot.
 func (c *commitment) noteHeardCommit(index uint64) {
 	if !c.isFromLeader && index > 0 && index >= c.commit {
 		c.isFromLeader, c.firstHeardCommit = true, index
@@ -56,16 +68,30 @@ func (c *commitment) raiseAtStart(index uint64) { c.commit = max(c.commit, index
 func (c *commitment) protectStoredCommit(index uint64) { c.storedAtStart = index }
 
 // raiseToSnapshot raises the commit index to the last index of a snapshot from which the log now
-// continues. Unlike a commit, this does not confirm the snapshot, which may come from a Restore
-// that the cluster will give up.
+// continues. Unlike raise, it is no evidence that the cluster has committed anything. The snapshot
+// may come from a call of Restore whose leader failed before a majority had the snapshot. A later
+// leader then replaces that snapshot, and abandonAfter lowers the commit index again (R39).
 func (c *commitment) raiseToSnapshot(index uint64) { c.commit = max(c.commit, index) }
 
-// raiseInDispute raises the commit index to index when a leader's log contradicts entries that this
-// server knows to be committed, so that the leader cannot overwrite them.
+// raiseInDispute is called when a leader's log contradicts entries that this server knows to be
+// committed. The paper rules that out, but it happens if a majority loses data. This server may
+// then have the last copy of those entries, so it raises the commit index to keep the leader from
+// overwriting them (R39).
+//
+// index is the last of those entries. The commit index can be lower after a restart, when only the
+// server's stores say that the entries were committed.
 func (c *commitment) raiseInDispute(index uint64) { c.commit = max(c.commit, index) }
 
-// abandonAfter forgets that the entries after index were committed, because their history is given
-// up. The commit index that the LogStore had at the start no longer protects any entry either.
+// abandonAfter lowers the commit index to index, which the paper never does. The caller is about to
+// replace the later entries by another history, for one of these reasons:
+//
+//   - The server's state comes from a Restore that no majority got, or from before a
+//     RecoverCluster, and a leader's snapshot replaces that state.
+//   - The server has led a cluster of its own, and gives up entries without commands to join
+//     another.
+//
+// abandonAfter also forgets the commit index that the LogStore had at the start, which would still
+// forbid a leader to overwrite the entries up to it.
 func (c *commitment) abandonAfter(index uint64) { c.commit, c.storedAtStart = min(c.commit, index), 0 }
 
 // commitTo raises the commit index to index, if that is higher. A leader also queues the futures of
@@ -75,7 +101,10 @@ func (n *node) commitTo(index uint64) {
 	if !n.commitment.raise(index) {
 		return
 	}
-	// A committed entry proves that the snapshot before it is committed too.
+	// Unlike in the paper, the snapshot before the log may be uncommitted, if it comes from a
+	// Restore or a recovery. A commit after that snapshot commits it too, so reads may now see its
+	// state (R39). A server that commits as the leader also stops refusing entries because of an
+	// earlier leader's conflicting log.
 	n.historyGuard.confirmSnapshotOnCommit(n.state == Leader)
 	if n.leadership == nil {
 		return
@@ -88,8 +117,9 @@ func (n *node) commitTo(index uint64) {
 // that a majority of the voters has stored, if the entry there is of the leader's term. The leader
 // counts itself only if it is a voter, and only for durable entries (R4).
 func (l *leadership) advanceCommit() {
-	// A membership change that this leader made as the only voter is the one exception: it needs no
-	// majority.
+	// The one exception is the entry by which a sole voter adds a second voter. The leader's own
+	// copy commits it without a majority of the new configuration. That is safe, because no server
+	// can be elected without this leader's vote, before or after the change (R24).
 	l.commitSoleVoterChange()
 	// That commit may have ended the leadership.
 	if !l.isOver() {
@@ -124,9 +154,14 @@ func (l *leadership) matchOf(id ServerID) uint64 {
 	return 0
 }
 
-// commitSoleVoterChange commits a membership change that this leader made as the only voter, once
-// its own copy is durable. A reachable new voter first gets time to respond, because the
-// caller of the change will assume that the new voter is active once the call returns.
+// commitSoleVoterChange commits the entry by which this leader, as the only voter, has added a
+// second voter. l.soleVoterChange is that entry's log index, or 0. The paper would require both
+// voters to store the entry. Here the leader's own durable copy is enough, because the leader is in
+// every majority before and after the change, so no later leader can lack the entry (R24). An
+// operator can thus still undo the addition of a server that never answers.
+//
+// A reachable new voter first gets time to respond, because the caller of the change will assume
+// that the new voter is active once the call returns.
 func (l *leadership) commitSoleVoterChange() {
 	// The commit stops before the change while the leader waits for a new voter that has not stored
 	// the change, and to which no request has failed.

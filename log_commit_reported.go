@@ -22,20 +22,23 @@ import "slices"
 // leave a hung disk, and the followers of all its groups would wait that long.
 
 // visibleIndexes are the last entry and the commit index that LastIndex, CommitIndex and Stats
-// report to a service. They may be behind the node's own, so that the LogStore has the entries.
+// report to a service. They may be behind the node's own, so that the LogStore has the entries
+// (R46).
 type visibleIndexes struct {
 	last        entryID
 	commitIndex uint64
 }
 
 // visibleIndexes returns the last entry and the commit index that the public API reports. They may
-// be behind the node's own, because the application expects to find these entries in the LogStore.
+// be behind the node's own, because the application expects to find these entries in the LogStore
+// (R46).
 func (n *node) visibleIndexes() visibleIndexes {
 	return visibleIndexes{n.visibleLastEntry(), n.visibleCommitIndex()}
 }
 
-// visibleLastEntry returns the last entry that the public API reports: the last stored one or, on a
-// node that is one of many Raft groups on a host, the last appended one.
+// visibleLastEntry returns the last entry that the public API reports. That is the last stored one,
+// because the application expects to find the entry in the LogStore (R46). A node that is one of
+// many Raft groups on a host reports the last appended one.
 func (n *node) visibleLastEntry() entryID {
 	if n.group != nil {
 		return n.log.last
@@ -43,10 +46,15 @@ func (n *node) visibleLastEntry() entryID {
 	return n.log.lastStored()
 }
 
-// visibleCommitIndex returns the commit index that the public API reports. After a start it is 0
-// until a leader has confirmed it and the entries up to it are written, unless RestoreCommittedLogs
-// is set. It does not exceed the stored entries, except on a node that is one of many Raft groups
-// on a host.
+// visibleCommitIndex returns the commit index that Raft.CommitIndex reports. The result does not
+// exceed the stored entries, because the application looks the index up in the LogStore (R46).
+//
+// After a start the result is 0 until this server has committed as a leader, or has heard a
+// leader's commit index and written the entries up to it. The application would otherwise take an
+// outdated server for caught up. With RestoreCommittedLogs neither wait applies.
+//
+// A node that is one of many Raft groups on a host never waits for its writes. Followers are told
+// no more than this result, so one hung disk would stall the followers of all the host's groups.
 func (n *node) visibleCommitIndex() uint64 {
 	switch {
 	case !n.commitment.isFromLeader && !n.conf().RestoreCommittedLogs, n.isWritingFirstHeardCommit():
@@ -58,37 +66,59 @@ func (n *node) visibleCommitIndex() uint64 {
 	}
 }
 
-// isWritingFirstHeardCommit reports whether this server is writing the entries up to the first
-// commit index that it has heard. The FSM waits meanwhile, because CommitIndex shows 0 until that
-// write ends, and must cover every entry that the FSM gets. The wait does not apply to one of a
-// host's many groups, or with RestoreCommittedLogs.
+// isWritingFirstHeardCommit reports whether this server has heard a leader's commit index for the
+// first time since its start, and is still writing the entries up to that index. The public
+// Raft.CommitIndex reports 0 meanwhile, so that the server does not look caught up. The FSM waits
+// too, because it must get no entry beyond Raft.CommitIndex (R46).
+//
+// The result is always false in two cases, in which Raft.CommitIndex does not wait for that write:
+//
+//   - The node is one of many Raft groups on a host, and reports its indexes regardless of the
+//     disk.
+//   - RestoreCommittedLogs is set, so the stored commit index is reported from the start.
 func (n *node) isWritingFirstHeardCommit() bool {
 	return n.commitment.firstHeardCommit > 0 && n.group == nil && !n.conf().RestoreCommittedLogs
 }
 
-// expireFirstHeardCommit clears the first commit index that this server has heard, once the write
-// of the entries up to it has succeeded or failed. The FSM waits while firstHeardCommit is set, and
-// must go on after a failure too, since only a snapshot may free the disk.
+// expireFirstHeardCommit ends a wait that follows a start. While the server writes the entries up
+// to the first commit index that it has heard, Raft.CommitIndex reports 0, and so the FSM may apply
+// nothing. The wait ends when that write has succeeded or failed.
+//
+// A failure must end the wait too, because the disk may be full. Only a snapshot then lets the
+// server delete entries, and the FSM must apply those entries before it can take one.
 func (n *node) expireFirstHeardCommit() {
+	// A failed write takes its entries out of the log, so the last index falls below the goal.
 	isWriting := n.log.durable < n.commitment.firstHeardCommit && n.commitment.firstHeardCommit <= n.log.last.index
 	if !isWriting {
 		n.commitment.firstHeardCommit = 0
 	}
 }
 
-// commitForFollowers returns the commit index that a leader sends to followers. It does not exceed
-// the leader's CommitIndex, because services rely on no follower having applied more than that. The
-// result is 0 while the commit index comes from a snapshot that no leader has confirmed.
+// commitForFollowers returns the commit index that a leader sends to followers. The result can be
+// lower than the leader's real commit index for two reasons:
+//
+//   - Followers can commit an entry that the leader is still writing, but the leader's public
+//     Raft.CommitIndex covers only stored entries. Applications rely on no follower having applied
+//     more than that, so followers are told no more (R46).
+//   - The log may begin with a snapshot from a Restore or a recovery that no majority is known to
+//     have. The result is then 0, so that no follower takes that snapshot for committed (R39).
 func (n *node) commitForFollowers() uint64 {
 	return min(n.historyGuard.confirmedCommit(), n.visibleCommitIndex())
 }
 
-// commitFor returns the commit index for a peer's next request. It returns 0 if the request only
-// probes for the end of the matching log, without entries, at a point below the commit index.
-// Otherwise a restarted follower would commit its whole log, and look caught up. The exception is a
-// probe that is repeated after an error, since that follower may never get further.
+// commitFor returns the commit index for a peer's next AppendEntries request, or 0 to withhold it.
+//
+// While the leader searches for the last entry that it shares with the peer, its requests carry no
+// entries. A restarted follower that accepted such a request would commit up to that shared entry,
+// apply its old log, and report all committed entries as applied. Its application would then take
+// it for caught up, and serve stale data. So these requests carry 0 if the peer lacks committed
+// entries (R46).
+//
+// The exception is the first request after an error. A follower with a failing store may never get
+// beyond that request, and would never hear a commit index.
 func (l *leadership) commitFor(p *peer) uint64 {
 	commit := l.commitForFollowers()
+	// An error replaces the replicator, so hasAnswered is false until the peer answers again.
 	if p.progress.ProbesEmpty() && p.progress.Next <= commit && p.replicator.hasAnswered {
 		return 0
 	}
@@ -98,7 +128,7 @@ func (l *leadership) commitFor(p *peer) uint64 {
 // publishCommitBeforeSending publishes the leader's status, which other goroutines read, if
 // followers are about to get a higher commit index than it shows. It must be called before a
 // request leaves. A follower can apply the request's commit index before this step ends, and
-// CommitIndex and lease reads must cover that.
+// CommitIndex and lease reads must cover that (R20, R46).
 func (l *leadership) publishCommitBeforeSending() {
 	if l.commitForFollowers() > l.published.latest.visible.commitIndex {
 		l.publish()
@@ -112,10 +142,16 @@ type committedChange struct {
 	respond func(error)
 }
 
-// completeMembershipCalls answers the membership calls whose entries are committed. A call succeeds
-// once this server has stored its entry. It fails if that write has failed, or hangs on a former
-// leader. Such a call waits longer than a command, because an operator may be removing this very
-// server for its slow disk. The status must have been published, because the callers read it next.
+// completeMembershipCalls answers the calls such as AddVoter and RemoveServer whose entries are
+// committed. Followers may have committed an entry that this server is still writing. A call
+// succeeds only once Raft.CommitIndex covers its entry, which normally means that this server has
+// stored the entry too (R46).
+//
+// A call fails if that write has failed, or if the write hangs and this server no longer leads. A
+// write that is merely slow fails no call, because an operator may be removing this very server for
+// its slow disk.
+//
+// The node's status must have been published, because the callers read it next.
 func (n *node) completeMembershipCalls() {
 	n.committedChanges = slices.DeleteFunc(n.committedChanges, func(c committedChange) bool {
 		switch {

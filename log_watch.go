@@ -26,9 +26,13 @@ type appendWatch struct {
 	watcher atomic.Pointer[func(entries []*Log, firstNew uint64)]
 }
 
-// notify passes entries that have just entered the log to the watching function, if there is one.
-// They come from the leader of term, which has the given commit index. The function also gets the
-// index from which entries are new, and not a replay of entries that may be committed already.
+// notify tells package raftstate, if it watches, that entries have just entered the log. They come
+// from the leader of term, whose commit index is commit.
+//
+// That package runs its timers from the arrival of an entry, which makes sense only for an entry
+// that the leader has just created. A follower that catches up also gets old entries. So notify
+// passes firstNew too: the entries from that index on are of the leader's term and still
+// uncommitted, and therefore new.
 func (w *appendWatch) notify(entries []*Log, term, commit uint64) {
 	watcher := w.watcher.Load()
 	if watcher == nil {

@@ -18,8 +18,8 @@ import (
 
 // This file replaces a cluster's state by a user's snapshot or backup, and makes backups.
 
-// restoreCall is a call of [Raft.Restore], which replaces the state of the whole cluster with a
-// user's snapshot.
+// restoreCall is a call of [Raft.Restore] or [Raft.RestoreBackup], which replaces the state of the
+// whole cluster with a user's snapshot.
 //
 //	reading ──► saving the old state ──► closing ──► FSM restoring ──► no-op
 //	   └── given up ──┘                                   └──► rollback
@@ -28,24 +28,28 @@ import (
 // is in a sink. Only then does the leader stop taking proposals.
 //
 // Once the sink is closed, a restart of this node would load the user's snapshot, so the sink is
-// closed only while the node is still leader. isRestoringUserSnapshot is then set until the
-// snapshot is the log's base or has been removed. Meanwhile the node accepts no entries, grants no
-// votes and does not campaign, because a restart from the snapshot would discard the log that these
-// actions rely on. The FSM is restored before the log is reset, so the log is intact if the FSM
-// refuses the snapshot.
+// closed only while the node is still leader. isRestoringUserSnapshot is then set until the log
+// continues from the snapshot, or the snapshot has been removed. Meanwhile the node accepts no
+// entries, grants no votes and does not campaign, because a restart from the snapshot would discard
+// the log that these actions rely on. The FSM is restored before the log is reset, so the log is
+// intact if the FSM refuses the snapshot.
 type restoreCall struct {
-	meta       *SnapshotMeta
-	reader     io.Reader
-	aboveIndex uint64 // the restored snapshot gets an index above this value; see indexAboveBackup
-	future     future // completes when this node has restored or refused the snapshot
-	noop       *logFuture
-	startedAt  time.Time
-	lastEntry  entryID
-	config     configEntry
+	meta      *SnapshotMeta
+	reader    io.Reader
+	future    future     // completes when this node has restored or refused the snapshot
+	noop      *logFuture // the first entry after the snapshot, whose commit ends the call
+	startedAt time.Time
+	lastEntry entryID     // the index and term under which the snapshot is stored
+	config    configEntry // the cluster's current membership, which is stored with the snapshot
 
-	// savesOldState makes the leader take a snapshot to roll back to. It is false for Raft.Restore,
-	// which takes no snapshot in hashicorp/raft either: the caller may hold a lock that
-	// FSM.Snapshot needs.
+	// aboveIndex is far above every index that this cluster or the snapshot's original cluster can
+	// have used. The snapshot gets a still higher index, because services derive version numbers
+	// from indexes, and none may be used twice.
+	aboveIndex uint64
+
+	// savesOldState makes the leader take a snapshot to roll back to. RestoreBackup sets it.
+	// Restore does not, and takes no snapshot in hashicorp/raft either: the caller may hold a lock
+	// that FSM.Snapshot needs.
 	savesOldState bool
 
 	abandoned           chan struct{} // closed when the restore is given up
@@ -85,9 +89,12 @@ func indexAboveBackup(index uint64, now time.Time) uint64 {
 }
 
 // beginRestore starts to read a user's snapshot, unless a leadership transfer or another restore is
-// running. The snapshot gets a higher index than any entry that the cluster writes during the read,
-// so that no old entry can be mistaken for an entry written after the restore. A running restore
-// whose reader has hung is failed and replaced.
+// running. A running restore whose reader has hung is failed and replaced.
+//
+// The snapshot's index is chosen now, although the cluster goes on writing during the read. The
+// index must stay above all those writes, so that no old entry can be mistaken for one written
+// after the restore. call.aboveIndex leaves room for them: it is at least restoreIndexGap beyond
+// the end that the log had when the call was made.
 func (l *leadership) beginRestore(call *restoreCall) {
 	switch {
 	case l.transfer != nil:
@@ -196,13 +203,19 @@ func (n *node) handleRestoreWritten(e restoreWrittenEvent) {
 // isRestoreReady reports whether a user's snapshot is ready to replace the log, in which case the
 // leader appends nothing more. The latest configuration and an entry of this term must be committed
 // first. Otherwise the snapshot's index, which counts as committed, would allow a membership change
-// before both are committed.
+// before both are committed (R8).
 func (l *leadership) isRestoreReady() bool {
 	return l.restore != nil && l.restore.sink != nil && l.commit >= l.firstIndexOfTerm && l.configs.latest().index <= l.commit
 }
 
-// advanceRestore starts to close the sink that holds the user's snapshot, so that the FSM can load
-// the snapshot. It does nothing until the old state is saved and no disk write is pending.
+// advanceRestore moves a Restore on once the user's snapshot has been copied into a sink. It starts
+// to close that sink, so that the FSM can load the snapshot. Until then the leader calls it
+// repeatedly, and it waits for two things:
+//
+//   - The leader's pending disk writes must end.
+//   - For RestoreBackup, the leader first takes a snapshot of the FSM's current state, to return to
+//     if the FSM refuses the user's snapshot. saveOldState requests that snapshot, and tells when
+//     the wait for it is over.
 func (l *leadership) advanceRestore() {
 	call := l.restore
 	if !l.isRestoreReady() || call.isClosingSink {
@@ -213,6 +226,8 @@ func (l *leadership) advanceRestore() {
 	if !mayProceed || isWriting {
 		return
 	}
+	// The cluster has kept working during the copy. The snapshot's index must still be beyond the
+	// log, and the snapshot must get the latest membership.
 	if err := l.refreshRestoreSnapshot(call); err != nil {
 		l.failRestore(withoutEffect(err))
 		return
@@ -335,10 +350,10 @@ func (n *node) finishRestore(attempt *restoreAttempt) {
 // A snapshot can be removed only if the store's sinks implement revocableSink. With any other
 // store, or if a step fails, the node stops.
 
-// saveOldState is polled before a restore, and reports whether the restore may proceed. If the
-// caller wants to be able to roll back, saveOldState requests a snapshot and returns false until it
-// is taken. Restore is meant for disasters, so the restore also proceeds if that snapshot fails or
-// hangs. A rollback then uses the previous snapshot and applies the log again.
+// saveOldState has the leader take a snapshot of the FSM before a user's snapshot replaces that
+// state, if the caller wants to be able to roll back. It is polled, and reports whether the restore
+// may proceed. Restore is meant for disasters, so the restore also proceeds if that snapshot fails
+// or hangs. A rollback then uses the previous snapshot and applies the log again.
 func (l *leadership) saveOldState(call *restoreCall) bool {
 	// A rollback needs a sink whose snapshot can be removed again.
 	if _, ok := asRevocableSink(call.sink); !ok || !call.savesOldState {
@@ -346,14 +361,19 @@ func (l *leadership) saveOldState(call *restoreCall) bool {
 	}
 	schedule, isSaved := &l.snapshotSchedule, l.log.snapshotEnd.index == l.appliedIndex()
 	if call.savingOldStateSince.IsZero() {
+		// Applying pauses once savingOldStateSince is set, so the FSM must first get all committed
+		// entries, or the snapshot would lack them. This wait has no timeout.
 		if l.appliedIndex() < l.commit {
 			return false
 		}
 		call.savingOldStateSince, schedule.isRequested = l.now, true
 		return false
 	}
-	// The wait ends when no snapshot is running or still needed, or after snapshotWarnAfter.
-	return !schedule.isTaking && (isSaved || !schedule.isRequested) || l.now.Sub(call.savingOldStateSince) > snapshotWarnAfter
+	// isRequested is cleared when the snapshot begins, whether it then succeeds or fails.
+	hasYetToBegin := schedule.isRequested && !isSaved
+	isPending := hasYetToBegin || schedule.isTaking
+	hasTimedOut := l.now.Sub(call.savingOldStateSince) > snapshotWarnAfter
+	return !isPending || hasTimedOut
 }
 
 // pausesApplying reports whether committed entries must wait for the outcome of a restore. If they
@@ -361,7 +381,9 @@ func (l *leadership) saveOldState(call *restoreCall) bool {
 func (n *node) pausesApplying() bool {
 	l := n.leadership
 	savesOldState := l != nil && l.restore != nil && !l.restore.savingOldStateSince.IsZero()
-	// Applying also pauses while a leader's older snapshot replaces this node's unconfirmed one.
+	// stateReplacement is set while a follower undoes a Restore or a recovery that no majority got.
+	// The follower then copies the new leader's log before its FSM loads that leader's snapshot.
+	// The copied entries do not continue the state that the FSM still has (R39).
 	return n.isRestoringUserSnapshot || n.historyGuard.stateReplacement != nil || savesOldState
 }
 
@@ -483,7 +505,7 @@ func (r *Raft) Backup(ctx context.Context, w io.Writer) error {
 
 // committedSnapshot opens a snapshot that has all acknowledged writes. It starts over if a Restore
 // replaces the state meanwhile and is not committed yet, because the cluster may still give that
-// state up.
+// state up (R39).
 func (r *Raft) committedSnapshot(ctx context.Context) (*SnapshotMeta, io.ReadCloser, error) {
 	for {
 		if _, err := r.ReadIndex(ctx); err != nil {
@@ -503,8 +525,10 @@ func (r *Raft) committedSnapshot(ctx context.Context) (*SnapshotMeta, io.ReadClo
 	}
 }
 
-// takeAndOpenSnapshot takes a snapshot and opens it. If the FSM has not changed, it opens the
-// newest committed snapshot instead.
+// takeAndOpenSnapshot takes a snapshot for a backup, and opens it. If the FSM has not changed since
+// the last snapshot, it opens the newest stored one that is complete and committed. Unlike in the
+// paper, a stored snapshot may be uncommitted: it may come from a Restore that has not reached a
+// majority, and that a later leader will undo (R39).
 func (r *Raft) takeAndOpenSnapshot(ctx context.Context) (*SnapshotMeta, io.ReadCloser, error) {
 	f := r.Snapshot()
 	taken := make(chan error, 1)
@@ -524,16 +548,14 @@ func (r *Raft) takeAndOpenSnapshot(ctx context.Context) (*SnapshotMeta, io.ReadC
 	if err != nil {
 		return nil, nil, err
 	}
-	// The list is newest first. A snapshot whose Persist has not succeeded is skipped, and so are
-	// those with a lower index, which may lack acknowledged writes.
-	var needed uint64
-	for _, meta := range all {
+	var minIndex uint64        // a snapshot below this index may lack acknowledged writes
+	for _, meta := range all { // newest first
 		switch {
-		// confirmedCommit is 0 while the commit index comes from a snapshot that no leader has
-		// confirmed.
-		case meta.Index > r.status().confirmedCommit || meta.Index < needed:
+		case meta.Index > r.status().confirmedCommit || meta.Index < minIndex:
+			// This snapshot is not known to be committed, or is too old.
 		case r.fsm.unfinishedSnapshots.has(meta):
-			needed = meta.Index
+			// Persist has not succeeded. Only another snapshot of the same state can stand in.
+			minIndex = meta.Index
 		default:
 			return r.openWithRetries(lastEntryOf(meta), meta.ID)
 		}

@@ -43,7 +43,7 @@ func (n *node) noteOversizedSnapshot(req *InstallSnapshotRequest, err error) {
 	if !isNoSpaceError(err) {
 		return
 	}
-	// A log that has outgrown SnapshotThreshold and TrailingLogs is shortened to free space.
+	// A log that has outgrown SnapshotThreshold and TrailingLogs is shortened to free space (R47).
 	n.enforceEntryLimits()
 	w := &n.diskSpace
 	w.oversized = oversizedSnapshot{last: entryID{req.LastLogIndex, req.LastLogTerm}, err: fmt.Errorf("failed to store %d bytes: %w", req.Size, err)}
@@ -54,16 +54,20 @@ func (n *node) noteOversizedSnapshot(req *InstallSnapshotRequest, err error) {
 	}
 }
 
-// expireOversizedSnapshot forgets a snapshot that did not fit once there is room for it, or this
-// server has got its entries in another way. A committed entry of a later term is proof of that
-// even at a lower index, because the snapshot then came from a Restore that the cluster has given
-// up.
+// expireOversizedSnapshot ends a follower's report that it had no disk space for a leader's
+// snapshot. The report ends in any of these cases:
+//
+//   - The disk now has room for that snapshot.
+//   - This server has committed the snapshot's last entry, and so has caught up in another way.
+//   - This server has committed an entry of a later term, even at a lower index. The snapshot then
+//     came from a Restore that no majority got, and a later leader has gone on without it.
 func (n *node) expireOversizedSnapshot() {
 	oversized := &n.diskSpace.oversized
 	if oversized.err == nil {
 		return
 	}
 	hasRoom := oversized.needed > 0 && n.diskSpace.lastMeasurement.Free >= oversized.needed
+	// atLeast compares terms first, and then indexes.
 	if hasRoom || n.historyGuard.lastCommitted().atLeast(oversized.last) {
 		n.diskSpace.forgetOversizedSnapshot()
 	}
@@ -93,21 +97,29 @@ const (
 	failedTransferCleanupTime = 5 * spaceInterval
 )
 
-// hasGainedSpace reports whether the flags of a peer's heartbeat response show new disk space. The
-// space that a failed transfer gives back is not new.
+// hasGainedSpace reports whether a peer has more disk space than before, so that the leader may end
+// its pause between attempts to send a snapshot. flags come from the peer's newest heartbeat
+// response. DiskLow means that a snapshot may not fit, and DiskFull that not even commands do.
 func (l *leadership) hasGainedSpace(p *peer, flags Capabilities) bool {
 	clearedFlags := p.reportedFlags &^ flags
 	if p.noSpaceAt.IsZero() {
+		// No transfer has just failed for lack of space, so any improvement counts.
 		return clearedFlags&(DiskLow|DiskFull) != 0
 	}
+	// The snapshot did not fit at the time noSpaceAt, so room for commands alone is not enough. The
+	// peer also frees space by deleting the part of a transfer that did fit. That space is not new,
+	// so no transfer may be running, and the last one's cleanup must be over.
 	return clearedFlags&DiskLow != 0 && p.outgoingSnapshot == nil && l.now.Sub(p.noSpaceAt) >= failedTransferCleanupTime
 }
 
-// awaitsSpace reports whether a peer can take no entries until it has space for a snapshot. That is
-// so if the last transfer has failed for lack of space, and the peer is still due a snapshot. A
-// peer that is restoring one, or needs one only to replace its FSM's state, does not count.
+// awaitsSpace reports whether a peer can take no entries until it has disk space for a snapshot.
+// That is so if the last transfer has failed for lack of space, and the leader still has to send a
+// snapshot in place of entries. A peer that is restoring a snapshot does not count.
 func (p *peer) awaitsSpace() bool {
-	return !p.noSpaceAt.IsZero() && p.progress.State == progress.Installing && !p.needsSnapshot && !p.isRestoring
+	// needsSnapshot means that the peer has asked for a snapshot to replace its FSM's state. Such a
+	// peer gets entries between the attempts.
+	isSnapshotInPlaceOfEntries := p.progress.State == progress.Installing && !p.needsSnapshot
+	return !p.noSpaceAt.IsZero() && isSnapshotInPlaceOfEntries && !p.isRestoring
 }
 
 // --- One snapshot after another
@@ -120,19 +132,22 @@ type snapshotLoop struct {
 	isRepeating    bool   // the peer has reached such an index, and is below a later one
 }
 
-// detectSnapshotLoop updates the record of whether a peer needs one snapshot after another, because
-// the leader compacts its log too fast. It returns the condition SnapshotLoop from the time when
-// the peer needs its second snapshot in a row until it has caught up.
+// detectSnapshotLoop finds out whether a peer needs one snapshot after another, because the leader
+// compacts its log too fast. For example, the peer needs a snapshot because the log is compacted up
+// to index 100. By the time the peer has reached 100, the log is compacted up to 200. The result is
+// the condition SnapshotLoop from then until the peer has caught up.
 func (l *leadership) detectSnapshotLoop(p *peer) health.Conditions {
-	// A peer below the last compacted index needs a snapshot. A peer that reaches the remembered
-	// index, but is below the current one, needs a second snapshot.
 	switch compacted := l.log.lastCompacted.index; {
 	case !p.lag.IsLate():
+		// The peer has caught up: no entry has had to wait long for it.
 		p.snapshotLoop = snapshotLoop{}
 	case p.progress.State != progress.Installing || p.reportedLastIndex >= compacted:
+		// The peer is behind, but needs no snapshot at present.
 	case p.snapshotLoop.compactedIndex == 0:
+		// The peer needs its first snapshot. Remember how far that must take it.
 		p.snapshotLoop.compactedIndex = compacted
 	case p.reportedLastIndex >= p.snapshotLoop.compactedIndex:
+		// The peer has got that far, but the log has been compacted further.
 		p.snapshotLoop = snapshotLoop{compactedIndex: compacted, isRepeating: true}
 		p.clearReplicationFailures() // the peer has taken the last snapshot, even if the request has timed out
 	}

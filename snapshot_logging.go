@@ -19,11 +19,17 @@ type snapshotLogQueue struct {
 	hasNodeStopped bool
 }
 
-// snapshotLoggedEvent reports that the logger has taken the lines that it was given.
+// snapshotLoggedEvent tells the main loop that a goroutine has written the queued log messages
+// about this server's snapshots, such as "snapshot complete up to". The main loop does not write
+// them itself, because a logger may block. A snapshot's future, and the next snapshot, wait for
+// this event.
 type snapshotLoggedEvent struct{}
 
-// queuingLogger is a logger whose methods Info, Warn and Error queue their lines in a
-// snapshotLogQueue.
+// queuingLogger is the logger for the main loop's messages about snapshots and compactions. A
+// logger blocks while nobody reads its output, which must not stop the main loop. So Info, Warn and
+// Error only queue their lines, and a goroutine of the snapshotLogQueue writes them to the embedded
+// Logger. The other methods, such as Debug, would bypass the queue, and are not used for these
+// messages.
 type queuingLogger struct {
 	hclog.Logger
 	log *snapshotLogQueue
@@ -74,8 +80,10 @@ func (s *snapshotLogQueue) handleLogged() {
 	s.runWaiting()
 }
 
-// end starts to write the remaining log lines when the node stops, and runs the waiting functions
-// at once.
+// end is called when the node stops. The futures of Raft.Snapshot normally complete only after the
+// snapshot's log messages are written, through the callbacks in s.waiting. A blocked logger must
+// not hold up a shutdown. So end starts a goroutine for the remaining messages, and runs those
+// callbacks without waiting for it.
 func (s *snapshotLogQueue) end() {
 	s.hasNodeStopped = true
 	s.flush()

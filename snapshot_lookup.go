@@ -26,10 +26,15 @@ func snapshotsEndingAt(listed []*SnapshotMeta, id entryID) []*SnapshotMeta {
 	return slices.DeleteFunc(slices.Clone(listed), func(meta *SnapshotMeta) bool { return lastEntryOf(meta) != id })
 }
 
-// followRenames adds the new IDs of renamed snapshots to the record of those that the FSM has not
-// restored. A listed snapshot counts as renamed if the record has a renamable one with the same
-// last entry. The FSM's refusal passes to the new ID only if the refused ID is no longer listed.
-// Otherwise the two are different snapshots, and the new one may be good.
+// followRenames runs at a start, and updates the record of the stored snapshots that the FSM has
+// not restored yet. A custom store may merge its snapshots in the background, and give the result a
+// new ID. For a snapshot that may be renamed in this way, the record has the last entry beside the
+// ID. followRenames takes each listed snapshot with such a last entry for the recorded one, and
+// records its ID as not restored too.
+//
+// If the FSM has refused to restore the snapshot, that refusal passes to the new ID, but only if
+// the refused ID is no longer listed. Otherwise the two are different snapshots, and the new one
+// may be good.
 func (u *snapshotRecord) followRenames(listed []*SnapshotMeta) {
 	for _, meta := range listed {
 		former := slices.DeleteFunc(u.items.renamableIDsAt(lastEntryOf(meta)), func(old string) bool {
@@ -39,16 +44,24 @@ func (u *snapshotRecord) followRenames(listed []*SnapshotMeta) {
 			continue
 		}
 		u.items = append(u.items, unrestoredItem(meta.ID))
+		// The last ID was recorded most recently, so it has the latest verdict of the FSM.
 		if u.items.isRefused(former[len(former)-1]) {
 			u.items = append(u.items, refusedItem(meta.ID))
 		}
 	}
 }
 
-// dropItemsAfterRecovery drops the recorded refusals and failures of Persist that a recovery's
-// snapshot could inherit from another with the same last entry. An empty log is the sign of a
-// recovery: the RecoverCluster of hashicorp/raft or of an older release empties the log, but does
-// not update this record.
+// dropItemsAfterRecovery keeps a start from rejecting the good snapshot that RecoverCluster has
+// written. That snapshot may have the same last entry as an earlier, bad one, and two kinds of
+// recorded facts would then apply to it by mistake:
+//
+//   - The FSM has refused to restore a snapshot whose ID the store no longer lists. The new
+//     snapshot would be taken for that one under a new ID. An ID that is still listed causes no
+//     such mistake.
+//   - FSMSnapshot.Persist has failed, and that is recorded for all snapshots with this last entry.
+//
+// Both are dropped if the log is empty, which is the sign of a recovery: the RecoverCluster of
+// hashicorp/raft or of an older release empties the log, but does not update this record.
 func (u *snapshotRecord) dropItemsAfterRecovery(listed []*SnapshotMeta, logs LogStore) {
 	isInherited := func(item recordItem) bool {
 		return item.kind == kindRefused && !hasSnapshotID(listed, item.snapshot) || item.kind == kindFailedAtEntry
@@ -143,23 +156,36 @@ func checkLastEntry(opened *SnapshotMeta, id entryID) error {
 	return nil
 }
 
-// startupSnapshotStore wraps the SnapshotStore while a starting node restores the snapshot that
-// target describes. Open finds that snapshot even if the store is busy or has renamed it.
+// startupSnapshotStore wraps the SnapshotStore while a starting node restores its FSM from a
+// snapshot. A custom store may merge its snapshots in the background. Its Open may fail meanwhile,
+// and the merged snapshot may have a new ID. The wrapper's Open allows for both.
 type startupSnapshotStore struct {
 	SnapshotStore
+
+	// unfinished knows the snapshots whose Persist has not succeeded. None of them may be taken for
+	// target under a new ID.
 	unfinished *unfinishedSnapshots
-	record     snapshotRecord // lists the stored snapshots that the FSM has not restored
-	target     *SnapshotMeta
+
+	// record lists the snapshots that were stored, but not yet restored, when the server stopped.
+	// If target is one of them, Open retries, and tries the other IDs that record has for it.
+	record snapshotRecord
+
+	target *SnapshotMeta // the snapshot to restore, as the store has listed it
 }
 
-// Open opens a snapshot, under its new ID if the store has renamed it. If the FSM has not restored
-// the snapshot yet, Open retries as often as a running node does. It then also tries the other IDs
-// that are recorded for the same last entry, since a store need not list all that it has.
+// Open opens s.target, whose listed ID the caller passes as snapshot. A custom store may have
+// merged that snapshot with others since, and given the result a new ID. Open then finds the
+// snapshot by its last entry.
+//
+// Open tries harder for a snapshot that was stored, but not yet restored, when the server stopped.
+// It retries as often as a running node does. It also tries the other IDs under which a snapshot
+// with that last entry was stored, for instance by a repeated transfer, since a store need not list
+// all that it has.
 func (s startupSnapshotStore) Open(snapshot string) (meta *SnapshotMeta, state io.ReadCloser, err error) {
-	id := lastEntryOf(s.target)
+	id, isUnrestored := lastEntryOf(s.target), s.record.has(s.target)
 	retryWhileBusy(nil, func() bool {
 		meta, state, err = s.unfinished.openEvenIfRenamed(openSnapshot, s.SnapshotStore, id, snapshot)
-		if err == nil || !s.record.has(s.target) {
+		if err == nil || !isUnrestored {
 			return false
 		}
 		for _, recorded := range slices.DeleteFunc(s.record.items.renamableIDsAt(id), func(other string) bool { return other == snapshot }) {

@@ -25,20 +25,28 @@ import (
 // the store. So the node then takes only the snapshots that hashicorp/raft would take, until one
 // succeeds. It tries again early only if no complete snapshot is left to lose.
 
-// persistSink is a sink whose store can take a closed snapshot back if Persist then fails. The file
-// and in-memory sinks implement it. A wrapper that embeds such a sink inherits the methods, and
-// they may be called on it, because they do not bypass the wrapper's Write and Close.
+// persistSink is a sink whose store can take a closed snapshot back. FSMSnapshot.Persist may close
+// its sink and still fail, which would leave an incomplete snapshot in the store. The file and
+// in-memory sinks implement the interface.
+//
+// A user's sink that embeds one of those has these methods too. Calling them is safe, because all
+// data still passes through that sink's own Write and Close.
 type persistSink interface {
-	// beginPersist makes Close flag the snapshot and keep the older ones.
+	// beginPersist is called before Persist. Close then marks the snapshot as unfinished, so that
+	// the node neither sends nor restores it, and keeps the older snapshots.
 	beginPersist()
 
-	// endPersist ends the effect of beginPersist. If the sink has been closed, endPersist either
-	// removes the flag and the older snapshots, or removes the snapshot.
+	// endPersist is called after Persist, and ends the effect of beginPersist. If the sink has been
+	// closed and hasSucceeded is true, endPersist removes the mark, and the older snapshots that
+	// the store need not retain. If it has been closed and hasSucceeded is false, endPersist
+	// removes the new snapshot.
 	endPersist(hasSucceeded bool) error
 }
 
-// flaggingStore is a snapshot store that durably flags a snapshot as unfinished from the Close of
-// its sink until Persist has succeeded. Its sinks are persistSinks.
+// flaggingStore is a snapshot store that can tell which of its snapshots may be incomplete.
+// FSMSnapshot.Persist often closes its sink itself, and may fail or crash afterwards. So the store
+// durably flags a snapshot from that Close until Persist has returned nil. The flag keeps the node
+// from taking the snapshot for a complete one, even after a crash.
 type flaggingStore interface {
 	snapshotRemover
 	isFlagged(id string) bool
@@ -79,9 +87,14 @@ func persistTo(sink SnapshotSink, state FSMSnapshot, checkStore func()) (err err
 // lastEntryOf returns the index and term of a snapshot's last entry.
 func lastEntryOf(meta *SnapshotMeta) entryID { return entryID{meta.Index, meta.Term} }
 
-// editSnapshotRecord applies edit to the StableStore's list of unrestored and failed snapshots. The
-// server must not be running. Errors are ignored, since the store may accept only the keys of
-// hashicorp/raft.
+// editSnapshotRecord applies edit to the StableStore's notes about stored snapshots. The server
+// must not be running. The notes tell the next start which snapshots need care: those that the FSM
+// has not loaded yet or has refused to load, and those that may lack data because
+// FSMSnapshot.Persist has failed.
+//
+// Errors are ignored, since a StableStore may accept only the keys of hashicorp/raft, and must work
+// without the notes. If an edit is lost, the next start goes by the old notes. It may then take an
+// incomplete snapshot for a good one, as hashicorp/raft would, or distrust a good one.
 func editSnapshotRecord(stable StableStore, edit func(items recordItems) recordItems) {
 	record, err := loadSnapshotRecord(stable)
 	if items := edit(record.items); err == nil && !slices.Equal(items, record.items) {
@@ -90,9 +103,10 @@ func editSnapshotRecord(stable StableStore, edit func(items recordItems) recordI
 	}
 }
 
-// recordFailedPersists writes the failures of Persist to the StableStore during a shutdown, once
-// the node's workers have ended. A Persist may have failed after the main loop ended, or too late
-// for the node's last write.
+// recordFailedPersists writes to the StableStore which stored snapshots are incomplete because
+// FSMSnapshot.Persist has failed, so that the next start does not restore one of them. The main
+// loop normally writes that, but a Persist may fail while the main loop ends, or later. So
+// recordFailedPersists runs during a shutdown, once the node's workers have ended.
 func (s *shared) recordFailedPersists() {
 	select {
 	case <-s.finished: // Shutdown has timed out, and the service may have closed the store
@@ -103,19 +117,29 @@ func (s *shared) recordFailedPersists() {
 
 var errFailedPersist = errors.New("the FSM's Persist has failed for this snapshot, so it may lack data")
 
-// unfinishedSnapshots knows the stored snapshots whose Persist has not succeeded. It is safe for
-// concurrent use. Such a snapshot may lack data, but a store can list it all the same.
+// unfinishedSnapshots knows the stored snapshots for which FSMSnapshot.Persist has not succeeded.
+// Such a snapshot may lack data, and must be neither sent nor restored, but a store can list it all
+// the same. The type is safe for concurrent use.
 type unfinishedSnapshots struct {
 	store SnapshotStore
 
-	mu                sync.Mutex
-	persisting        entryID     // the last entry of the snapshot that is being persisted, or zero
-	earlierCompleteID string      // a complete snapshot with the same last entry, or empty
-	failed            recordItems // the record's items about Persist; nil if there has never been one
+	mu         sync.Mutex
+	persisting entryID // the last entry of the snapshot that is being persisted, or zero
+
+	// earlierCompleteID is the ID of a complete snapshot that also ends at persisting, or empty.
+	// That snapshot stays usable while Persist runs.
+	earlierCompleteID string
+
+	// failed says which snapshots a failed Persist has left in the store; see hasFailed. The
+	// StableStore keeps a copy for the next start. failed is nil if no failure was loaded or added
+	// since the start, and that copy then needs no update.
+	failed recordItems
 }
 
-// load takes the failures of Persist from the stored record, at a start. It leaves out those of
-// snapshots that the store no longer lists.
+// load runs at a start, and learns which snapshots a failed FSMSnapshot.Persist has left in the
+// store during earlier runs. They may lack data, so the node must neither send nor restore them.
+// record comes from the StableStore, and listed from the snapshot store. A failure whose snapshot
+// is no longer listed is left out.
 func (u *unfinishedSnapshots) load(record snapshotRecord, listed []*SnapshotMeta) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -150,9 +174,13 @@ func (u *unfinishedSnapshots) filterComplete(listed []*SnapshotMeta) []*Snapshot
 	return slices.DeleteFunc(slices.Clone(listed), u.has)
 }
 
-// withBaseIfNoneComplete returns a store's list of snapshots. If Persist has succeeded for none of
-// them, the result also has base, the snapshot that the log continues, provided that the store can
-// still open it. Some stores list only their newest snapshot.
+// withBaseIfNoneComplete helps a caller that needs a complete snapshot, from a store that may list
+// only its newest one. If that one's Persist has not succeeded, it hides the older, complete
+// snapshot that the log continues, whose ID is base.
+//
+// The result is listed, with base added if no listed snapshot is complete. base is added only if
+// the store can still open it, and its own Persist has succeeded. An empty list stays empty, since
+// no newer snapshot can be hiding base.
 func (u *unfinishedSnapshots) withBaseIfNoneComplete(listed []*SnapshotMeta, base string) []*SnapshotMeta {
 	if len(listed) == 0 || base == "" || hasSnapshotID(listed, base) || len(u.filterComplete(listed)) > 0 {
 		return listed
@@ -178,8 +206,13 @@ func (u *unfinishedSnapshots) canOpen(snapshot string) bool {
 	return err == nil
 }
 
-// hasFailed reports whether a failure of Persist is recorded that covers the snapshot, and no item
-// exempts the snapshot from it.
+// hasFailed reports whether a stored snapshot is known to be left over from a failed
+// FSMSnapshot.Persist, and so may lack data.
+//
+// A custom store may change a snapshot's ID, so a failure is noted both for the ID and for all
+// snapshots with the same last entry. That would also condemn an older, complete snapshot with that
+// last entry. So such a snapshot is noted as exempt: by its ID and, in case the ID changes, by its
+// size.
 func (u *unfinishedSnapshots) hasFailed(meta *SnapshotMeta) bool {
 	items := u.failureItems()
 	isSuspect := items.has(failedAtEntryItem(lastEntryOf(meta))) || items.has(failedByIDItem(lastEntryOf(meta), meta.ID))
@@ -193,25 +226,32 @@ func (u *unfinishedSnapshots) isFlagged(meta *SnapshotMeta) bool {
 	return ok && s.isFlagged(meta.ID)
 }
 
-// failureItems returns the recorded failures of Persist, and the exemptions from them. The caller
-// must not modify the result.
+// failureItems returns the notes that say which stored snapshots are left over from a failed
+// FSMSnapshot.Persist. Each item is one note. It either condemns snapshots, such as "all that end
+// at entry 7 of term 2", or exempts a complete one among those, such as "but not the one of 512
+// bytes". The caller must not modify the result.
 func (u *unfinishedSnapshots) failureItems() recordItems {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.failed // never modified in place
 }
 
-// setPersisting notes that Persist is running for a snapshot that ends at id, or for none if id is
-// zero. Stored snapshots with that last entry are unfinished meanwhile, except for the earlier,
-// complete one with the given ID.
-func (u *unfinishedSnapshots) setPersisting(id entryID, earlierCompleteID string) {
+// setPersisting notes that FSMSnapshot.Persist is running for a snapshot that ends at lastEntry, or
+// for none if lastEntry is zero. The store may list that snapshot before Persist returns, under an
+// ID that is not known yet. So no snapshot with that last entry is sent or restored meanwhile.
+//
+// If the FSM has applied nothing since the previous snapshot, that one has the same last entry. The
+// caller then passes its ID as earlierCompleteID, and it stays usable.
+func (u *unfinishedSnapshots) setPersisting(lastEntry entryID, earlierCompleteID string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.persisting, u.earlierCompleteID = id, earlierCompleteID
+	u.persisting, u.earlierCompleteID = lastEntry, earlierCompleteID
 }
 
-// editFailureItems replaces the items about failures of Persist by the result of change, and
-// reports whether they have changed.
+// editFailureItems edits the notes that say which stored snapshots are left over from a failed
+// FSMSnapshot.Persist, and so must be neither sent nor restored. It replaces the notes by the
+// result of change, and reports whether they differ. Only the copy in memory changes: the caller
+// must have it written to the StableStore.
 func (u *unfinishedSnapshots) editFailureItems(change func(items recordItems) recordItems) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -223,10 +263,12 @@ func (u *unfinishedSnapshots) editFailureItems(change func(items recordItems) re
 	return true
 }
 
-// forgetFailure is called when a complete snapshot that ends at id has been stored. It drops the
-// recorded failures that would cover that snapshot, and reports whether it has dropped anything.
-func (u *unfinishedSnapshots) forgetFailure(id entryID, snapshot string) bool {
-	return u.editFailureItems(func(items recordItems) recordItems { return items.withoutFailure(id, snapshot) })
+// forgetFailure is called when a complete snapshot has been stored, with its last entry and its ID.
+// An earlier FSMSnapshot.Persist may have failed at the same entry. The note of that failure would
+// make the node take the new snapshot for the incomplete one, and neither send nor restore it.
+// forgetFailure drops such notes, and reports whether there were any.
+func (u *unfinishedSnapshots) forgetFailure(lastEntry entryID, snapshot string) bool {
+	return u.editFailureItems(func(items recordItems) recordItems { return items.withoutFailure(lastEntry, snapshot) })
 }
 
 // withoutRedundant returns a store's list of snapshots, newest first, without the unfinished ones
@@ -277,37 +319,48 @@ func (u *unfinishedSnapshots) removeFlagged(base string) {
 // None of this may run between FSM.Snapshot and Release. The FSMSnapshot may hold back writes, or
 // hold a database that the store needs.
 
-// storeSurvey describes the snapshots that a custom store has before a call of Persist. If Persist
-// fails, a comparison with the survey shows what the store has kept.
+// storeSurvey describes the snapshots that a custom store has before a call of FSMSnapshot.Persist.
+// If Persist fails, a comparison with the survey shows whether the store has kept the incomplete
+// snapshot. That is hard only if an older, complete snapshot has the same last entry as the new
+// one, because a store may reuse or change IDs.
 type storeSurvey struct {
 	complete []*SnapshotMeta // the snapshots whose Persist has succeeded
 
 	// sameEndChecksums are the checksums of the complete snapshots that have the same last entry as
-	// the new one, and could be read.
+	// the new one, and could be read. They identify those snapshots where the ID does not.
 	sameEndChecksums []uint32
 
 	// hasAllWithSameEnd is true if complete lacks no snapshot with that last entry: the store could
 	// be listed, or the node knows of no such snapshot.
 	hasAllWithSameEnd bool
 
-	hasForgottenFailures bool // failures were forgotten, because the store does not have their snapshots
+	// hasForgottenFailures is true if the node had noted a snapshot as incomplete that the store no
+	// longer lists, and the survey has dropped that note. The StableStore's copy of the note must
+	// go too, or a restart could apply it to the new snapshot.
+	hasForgottenFailures bool
 }
 
-// surveyStore lists the store's complete snapshots before a call of Persist, and computes the
-// checksums of those that end at newEnd, where the new snapshot will end. It also forgets the
-// failures of snapshots that the store no longer lists. base is the ID of the snapshot that the log
-// continues. If Persist then fails, a comparison with the result shows what the store has kept.
+// surveyStore notes which complete snapshots a custom store has before a call of
+// FSMSnapshot.Persist. If Persist then fails, a comparison with the result shows whether the store
+// has kept the incomplete snapshot. newEnd is the new snapshot's last entry, and base is the ID of
+// the snapshot that the log continues.
 func (u *unfinishedSnapshots) surveyStore(base string, newEnd entryID, stopping <-chan struct{}) (s storeSurvey) {
 	listed, err := listWithRetries(u.store, stopping)
 	if err != nil {
 		return s
 	}
 	s.hasAllWithSameEnd = true
+	// A store may list only its newest snapshot. If that one is incomplete, base is looked up by
+	// ID.
 	for _, meta := range u.filterComplete(u.withBaseIfNoneComplete(listed, base)) {
 		own := *meta // the store may overwrite it
 		s.complete = append(s.complete, &own)
 	}
+	// Drop the notes about incomplete snapshots that are gone. An empty list is no proof of that,
+	// because a store may hide a snapshot while it merges it.
 	s.hasForgottenFailures = len(listed) > 0 && u.editFailureItems(func(items recordItems) recordItems { return items.aboutPersistOf(listed) })
+	// An older snapshot that ends at newEnd could be confused with the new one, so it gets a
+	// checksum. One that cannot be read stays in s.complete, and is known by its ID and size alone.
 	for _, older := range snapshotsEndingAt(s.complete, newEnd) {
 		if sum, err := u.checksum(older.ID, stopping); err == nil {
 			s.sameEndChecksums = append(s.sameEndChecksums, sum)
@@ -336,27 +389,30 @@ func (u *unfinishedSnapshots) checksum(snapshot string, stopping <-chan struct{}
 	return sum.Sum32(), nil
 }
 
-// failedPersist is a snapshot whose Persist has failed. before describes the snapshots that the
-// store had before the call.
+// failedPersist describes a call of FSMSnapshot.Persist that has failed. A custom store may have
+// kept the incomplete snapshot, and checkStoreKept uses these facts to find it there.
 type failedPersist struct {
-	unfinished *unfinishedSnapshots
-	before     storeSurvey
-	lastEntry  entryID
+	unfinished *unfinishedSnapshots // is told of a kept snapshot, so that the node does not use it
+	before     storeSurvey          // the snapshots that the store had before the call
+	lastEntry  entryID              // the last entry of the incomplete snapshot
 
-	// A sink may have no ID until it is closed, so it is asked only if the store may list a
-	// snapshot with the same last entry.
+	// sink is the sink that Persist wrote to. A sink may have no ID until it is closed, so sink.ID
+	// is called only if the store may list a snapshot that ends at lastEntry.
 	sink SnapshotSink
 }
 
-// checkStoreKept reports whether a custom store has kept the snapshot whose Persist has failed, and
-// records that in a.unfinished. isCostly is true if the store has kept that snapshot, or has
-// removed a complete one to make room. The process may be killed during a wait or a read, so the
-// snapshot is first recorded as kept, and saveRecord makes that durable.
+// checkStoreKept finds out whether a custom store has kept the incomplete snapshot after
+// FSMSnapshot.Persist has failed. If so, it notes that in a.unfinished, so that the node neither
+// sends nor restores the snapshot.
+//
+// isCostly is true if the store has kept that snapshot, or has removed a complete one to make room.
+// The node then does not retry early, since further failures could push out every good snapshot.
+//
+// The process may be killed while checkStoreKept waits for the store or reads a snapshot. So before
+// either, the snapshot is noted as kept, and saveRecord is called to make that note durable.
 func (a failedPersist) checkStoreKept(saveRecord func(), stopping <-chan struct{}) (isKept, isCostly bool) {
-	// A listed snapshot with the attempt's last entry may be an older, complete one. It is
-	// recognized by ID and size or, in doubt, by checksum.
 	u, olderSameEnd := a.unfinished, snapshotsEndingAt(a.before.complete, a.lastEntry)
-	earlier := u.failureItems()
+	earlier := u.failureItems() // the notes about earlier failures, without the presumed one
 	presumeKept := sync.OnceFunc(func() {
 		a.recordFailures(earlier, []*SnapshotMeta{{ID: a.sink.ID()}}, nil)
 		saveRecord()
@@ -368,17 +424,24 @@ func (a failedPersist) checkStoreKept(saveRecord func(), stopping <-chan struct{
 			return true, true
 		}
 	}
+	// Each listed snapshot with the attempt's last entry is either the incomplete one, or an older,
+	// complete one of the same state.
 	var failed, complete []*SnapshotMeta
 	for _, meta := range snapshotsEndingAt(listed, a.lastEntry) {
 		// If the store could not be listed before the attempt, only the sink's own ID is suspect.
 		isPresumedOlder := !a.before.hasAllWithSameEnd && meta.ID != a.sink.ID()
 		isComplete := isPresumedOlder || slices.ContainsFunc(olderSameEnd, func(older *SnapshotMeta) bool {
+			// If the store has reused the ID, only the size can show that the older snapshot is
+			// still there. A size of 0 shows nothing, since a store need not report sizes.
 			return older.ID == meta.ID && older.Size == meta.Size && (meta.ID != a.sink.ID() || meta.Size > 0)
 		})
+		// The store may have renamed the older snapshot, or overwritten it under the same ID. The
+		// content decides then, if the older snapshot's checksum is known.
 		if len(a.before.sameEndChecksums) > 0 && (!isComplete || meta.ID == a.sink.ID()) {
 			presumeKept()
 			retryWhileBusy(stopping, func() bool {
-				sum, err := u.checksum(meta.ID, nil) // a shutdown needs the result too
+				// A shutdown does not interrupt the read, or a good snapshot could stay condemned.
+				sum, err := u.checksum(meta.ID, nil)
 				if err == nil {
 					isComplete = slices.Contains(a.before.sameEndChecksums, sum)
 				}
@@ -392,17 +455,27 @@ func (a failedPersist) checkStoreKept(saveRecord func(), stopping <-chan struct{
 		}
 	}
 	a.recordFailures(earlier, failed, complete)
-	return len(failed) > 0, len(failed) > 0 || len(listed) > 0 && len(listed) < len(a.before.complete)
+	isKept = len(failed) > 0
+	hasLostComplete := len(listed) > 0 && len(listed) < len(a.before.complete)
+	return isKept, isKept || hasLostComplete
 }
 
-// recordFailures sets the recorded failures of Persist to the earlier items, updated by this
-// attempt's result. failed and complete are the store's snapshots with the attempt's last entry. A
-// store may rename the failed ones, so the failure is also recorded for that entry as a whole, with
-// an exemption for each complete snapshot.
+// recordFailures notes which stored snapshots a failed FSMSnapshot.Persist has left behind, so that
+// the node neither sends nor restores them. failed and complete are the store's incomplete and good
+// snapshots with the attempt's last entry. earlier holds the notes from before the attempt. The new
+// notes say up to three things:
+//
+//   - The snapshots with the IDs in failed are incomplete.
+//   - So is every snapshot with that last entry, because a store may change an ID.
+//   - The good snapshots are exempt from that. Each is named by its ID and by its size, unless an
+//     incomplete one shares that ID or size.
+//
+// The last two are left out unless all good snapshots with that last entry are known from before
+// the attempt. An unknown one would get no exemption.
 func (a failedPersist) recordFailures(earlier recordItems, failed, complete []*SnapshotMeta) {
 	var items recordItems
-	// If the survey has no complete snapshot with this last entry, the earlier exemptions are the
-	// only record of one, and are kept.
+	// Earlier exemptions at this entry are replaced if the store listed a good snapshot there
+	// before the attempt. Otherwise they are the only trace of such a snapshot, and are kept.
 	isSurveyed := len(snapshotsEndingAt(a.before.complete, a.lastEntry)) > 0
 	for _, meta := range failed {
 		items = append(items, failedByIDItem(a.lastEntry, meta.ID))
@@ -424,15 +497,19 @@ func (a failedPersist) recordFailures(earlier recordItems, failed, complete []*S
 	a.unfinished.editFailureItems(func(recordItems) recordItems { return earlier.with(items) })
 }
 
-// hasNoUsableSnapshot reports whether the store is known to have no complete snapshot that opens
-// and from which the log could continue. Such a snapshot ends between floor, the last compacted
-// entry, and index, the end of the snapshot that the log continues now, whose ID is base.
+// hasNoUsableSnapshot reports whether the store is known to have lost every snapshot from which the
+// log could continue. Another attempt after a failed Persist then risks nothing. A usable snapshot
+// is complete, opens, and ends between floor and index. In doubt the result is false.
 // hasNoUsableSnapshot waits for a store that may be busy.
+//
+//   - floor is the index of the last compacted entry.
+//   - index is the last index of the snapshot that the log continues now.
+//   - base is the ID of that snapshot.
 //
 // Compaction can pass the last complete snapshot, because an FSM that keeps its state may start
 // from a snapshot whose Persist has failed.
 func (u *unfinishedSnapshots) hasNoUsableSnapshot(base string, floor, index uint64, stopping <-chan struct{}) (isLost bool) {
-	retryWhileBusy(stopping, func() bool {
+	retryWhileBusy(stopping, func() (shouldRetry bool) {
 		isLost = false
 		listed, err := listSnapshots(u.store)
 		if err != nil {
@@ -447,9 +524,14 @@ func (u *unfinishedSnapshots) hasNoUsableSnapshot(base string, floor, index uint
 				candidates = append(candidates, meta.ID)
 			}
 		}
-		// A failure to open a candidate proves a loss only if the store opens its newest snapshot
-		// or lists none (isProof), or if no candidate exists any more (areGone).
-		isProof, areGone := len(candidates) == 0 || len(listed) == 0 || u.canOpen(listed[0].ID), true
+		if len(candidates) == 0 {
+			isLost = true
+			return false
+		}
+		// A failure to open the candidates proves a loss only if the store is otherwise working, or
+		// if it says that none of them exists.
+		isStoreWorking := len(listed) == 0 || u.canOpen(listed[0].ID)
+		areGone := true
 		for _, snapshot := range candidates {
 			meta, err := u.readMeta(snapshot)
 			if err == nil && !u.hasFailed(meta) {
@@ -457,8 +539,8 @@ func (u *unfinishedSnapshots) hasNoUsableSnapshot(base string, floor, index uint
 			}
 			areGone = areGone && errors.Is(err, fs.ErrNotExist) && !hasSnapshotID(listed, snapshot)
 		}
-		isLost = isProof || areGone
-		return len(candidates) > 0
+		isLost = isStoreWorking || areGone
+		return true // the store may only be busy, so the last try decides
 	})
 	return isLost
 }

@@ -22,7 +22,7 @@ func init() {
 
 // byteSchedule holds the state for scheduling a server's snapshots and compactions by bytes,
 // instead of by counts of entries. If the FSM's state is large, the log then grows longer than
-// SnapshotThreshold and TrailingLogs would allow.
+// SnapshotThreshold and TrailingLogs would allow (R47).
 type byteSchedule struct {
 	rule         bysize.Rule // zero unless package raftnode has set one
 	snapshotSize int64       // the bytes of the snapshot that the log continues
@@ -71,33 +71,45 @@ func (w *spaceWatch) usualTrailingLogs(log *raftLog) uint64 {
 	return w.byteSchedule.rule.Keep(&log.sizes, w.byteSchedule.snapshotSize)
 }
 
-// exceedsEntryLimits reports whether the log is longer than SnapshotThreshold and TrailingLogs
-// would make it, because scheduling by bytes has put off a snapshot or a compaction.
+// exceedsEntryLimits reports whether the log holds extra entries that the node can delete when disk
+// space is short. SnapshotThreshold and TrailingLogs limit the log by counts of entries. Beside a
+// large FSM state, whose snapshots are expensive, a node may go by the log's size in bytes instead.
+// The log then exceeds those counts in two ways: compaction keeps more than TrailingLogs entries,
+// or a snapshot is put off although SnapshotThreshold is reached.
 func (w *spaceWatch) exceedsEntryLimits(log *raftLog) bool {
-	// The log keeps more than TrailingLogs entries, and the snapshot covers some of them.
-	keepsMore := min(w.usualTrailingLogs(log), log.last.index-log.lastCompacted.index) > w.conf().TrailingLogs && log.lastCompacted.index < log.snapshotEnd.index
+	entriesKept := min(w.usualTrailingLogs(log), log.last.index-log.lastCompacted.index)
+	canCompact := log.lastCompacted.index < log.snapshotEnd.index
+	keepsMore := entriesKept > w.conf().TrailingLogs && canCompact
 	return keepsMore || w.byteSchedule.isSnapshotPutOff && w.schedulesByBytes()
 }
 
-// enforceEntryLimits frees disk space if scheduling snapshots by bytes has let the log outgrow
-// SnapshotThreshold and TrailingLogs. Those limits then apply until the next snapshot.
-// enforceEntryLimits compacts the log, and requests a snapshot if one was put off.
+// enforceEntryLimits shortens the log when disk space is short. Beside a large FSM state, whose
+// snapshots are expensive, a node may let its log outgrow SnapshotThreshold and TrailingLogs. That
+// longer log only saves work, so it goes first, and both limits apply again until the next snapshot
+// (R47). enforceEntryLimits compacts the log, and requests the snapshot that SnapshotThreshold
+// calls for if the node has put it off.
 func (n *node) enforceEntryLimits() {
 	if !n.diskSpace.exceedsEntryLimits(&n.log) {
 		return
 	}
 	n.diskSpace.byteSchedule.enforcesEntryLimits = true
 	// No snapshot is taken while a leader's snapshot arrives, which needs the space and will
-	// replace the log, or if another failed Persist could cost the store a complete snapshot.
+	// replace the log. mayRetryEarly is false if a custom store keeps the snapshots of failed
+	// attempts, so that another failure could push the last good snapshot out of the store.
 	if t := &n.snapshotSchedule; n.diskSpace.byteSchedule.isSnapshotPutOff && n.incomingSnapshot == nil && !t.isTaking && t.mayRetryEarly() {
 		t.isRequested = true
 	}
 	n.compactLog()
 }
 
-// loadSizes runs at the start. It reads the size of base, the snapshot that the log continues, and
-// the sizes of the entries that the log has kept below that snapshot. If those entries cannot be
-// read, the first compaction keeps only TrailingLogs entries.
+// loadSizes runs at the start, for a node that sizes its log by bytes and not by counts of entries.
+// The larger the snapshot, the more bytes of log such a node keeps, so that a slow follower can
+// catch up without a snapshot. That needs two inputs, which loadSizes reads: the size of base, the
+// snapshot that the log continues, and the sizes of the entries that the log has kept below that
+// snapshot.
+//
+// If those entries cannot be read, they do not count towards the bytes to keep, and the first
+// compaction keeps only TrailingLogs entries.
 func (w *spaceWatch) loadSizes(log *raftLog, logs LogStore, base string) {
 	w.byteSchedule.snapshotSize = w.snapshotSize(base)
 	if !w.schedulesByBytes() || log.lastCompacted.index == log.snapshotEnd.index {
