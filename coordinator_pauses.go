@@ -34,10 +34,11 @@ type pauseLog struct {
 	pauses   []timeSpan // the most recent periods in which the process did not run, oldest first
 }
 
-// newPauseLog returns an empty record of pauses that begins at now. It sets interval to longest or
-// maxPauseInterval, whichever is shorter. The caller must call tick once every interval.
-func newPauseLog(longest time.Duration, now time.Time) *pauseLog {
-	return &pauseLog{interval: min(longest, maxPauseInterval), lastTick: now}
+// newPauseLog begins to record the periods in which this process does not run, because it is
+// stopped or starved of CPU. The caller must call tick once every interval of the result, since a
+// late tick reveals such a pause. That interval is wantedInterval, but at most maxPauseInterval.
+func newPauseLog(wantedInterval time.Duration, now time.Time) *pauseLog {
+	return &pauseLog{interval: min(wantedInterval, maxPauseInterval), lastTick: now}
 }
 
 // timeSpan is the period between two instants.
@@ -105,8 +106,10 @@ func (e *environment) runningTime(since time.Time) time.Duration {
 	return e.now.Sub(since) - e.group.pausedSince(since)
 }
 
-// hasRunFor reports whether the process has run for at least d since the given time. It takes no
-// lock until d has elapsed on the clock, so it may be called for each request.
+// hasRunFor reports whether a timeout of length d, begun at since, has expired. Periods in which
+// the process was stopped or starved of CPU do not count, if a Coordinator has measured them (R37).
+// Reading those periods takes a lock, so hasRunFor checks the plain clock first. That makes it
+// cheap enough to call for each request.
 func (e *environment) hasRunFor(d time.Duration, since time.Time) bool {
 	return e.now.Sub(since) >= d && e.runningTime(since) >= d
 }

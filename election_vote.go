@@ -48,11 +48,14 @@ func (n *node) handleVote(rpc RPC, req *RequestVoteRequest) {
 
 // decideVote decides whether to grant a vote, following §5.2, §5.4.1 and leader stickiness (§4.2.3
 // of the dissertation). A candidate that is no voter in the local configuration gets the vote only
-// if its log is newer than the local one. A repeated request gets the same checks as the first. A
-// candidate that already has the vote is therefore refused if its log is now too short (R1).
+// if its log is newer than the local one (R9).
+//
+// The log is checked even if the candidate already has this node's vote in the term (R1). The
+// candidate may have crashed since its first request, and lost entries that were not on its disk
+// yet. With the shorter log it could win without a committed entry.
 func (v voterState) decideVote(candidate voteRequest) voteDecision {
 	if reason := v.reasonToIgnore(candidate); reason != "" {
-		return voteDecision{reason: reason} // the request's term is not adopted either
+		return voteDecision{reason: reason} // even a newer term is not adopted then (R7)
 	}
 	decision := voteDecision{adoptsTerm: candidate.term > v.hardState.term}
 	// Rule 2 of Figure 2: the node has voted for nobody else in this term, and the candidate's log
@@ -75,11 +78,14 @@ func (v voterState) reasonToIgnore(candidate voteRequest) string {
 	case v.foreignServer != (serverRef{}) && candidate.from == v.foreignServer:
 		// The log comparison would not stop this candidate: the other cluster's log may be longer.
 		return "it is of another cluster"
+	// An operator has forced this cluster's configuration on the candidate with RecoverCluster,
+	// although the candidate's data comes from elsewhere. Its log may look newer all the same.
 	case v.isRecoveredOutsider(candidate):
 		return "it was recovered with another history while this cluster was running"
 	case candidate.from.addr == "":
 		return "the candidate has no address" // the address is needed to store the vote
-	// This node has promised a leader not to vote for a time, so that it can serve lease reads.
+	// This node has promised a leader not to vote for a time, so that it can serve lease reads
+	// (R20).
 	case v.hasLeasePromise:
 		return "a leader may read by our promise"
 	case v.sticksToLeader(candidate):
@@ -89,19 +95,25 @@ func (v voterState) reasonToIgnore(candidate voteRequest) string {
 	}
 }
 
-// isRecoveredOutsider reports whether a candidate has had a history of its own, and was then
-// recovered with the configuration of this node's running cluster. Such a candidate must not get
-// the vote: its log may be mistaken for the newer one, and this node would then give up its state.
+// isRecoveredOutsider reports whether a candidate would overwrite this node's working cluster with
+// unrelated data. That happens if an operator calls RecoverCluster on a server with another
+// history, such as a member of another cluster, and lists this cluster's servers. The recovery
+// raises the candidate's term so far that its log may pass for the newer one, and this node would
+// give up its state (R39). So a running cluster gives such a candidate no vote (R38, rule 7).
 //
-// The cluster counts as running for as long as an election takes, since the candidate's term
-// deposes the leader. After a longer time without a leader, this node may be the stale one, and the
-// candidate a rightful survivor. A sole voter that has added the candidate in vain is never the
-// stale one.
+// The candidate's high term deposes the leader, so the cluster still counts as running for as long
+// as an election takes. After a longer time without a leader, the recovery may be the operator's
+// repair of this very cluster, and the result is false. That time limit does not apply to a node
+// that led as the only voter, and was deposed before a second voter had stored its own addition.
+// Such a node's cluster needed no repair.
 func (v voterState) isRecoveredOutsider(candidate voteRequest) bool {
-	// A recovery raises the term by at least recoveryTermJump, and leaves a cluster ID that is not
-	// final (Bound) yet.
+	// A recovery raises the term by at least recoveryTermJump. If it lists several servers, it also
+	// makes the cluster ID provisional: ID returns it, but Bound, which returns only a final ID, is
+	// 0.
 	minRecoveredTerm := v.last.term + recoveryTermJump
 	isRecovered := candidate.term >= minRecoveredTerm && candidate.cluster.ID() != 0 && candidate.cluster.Bound() == 0
+	// The candidate comes from another cluster, or has entries from after a recovery in which this
+	// node took no part.
 	hasOwnHistory := candidate.cluster.ID() != v.cluster || candidate.last.term >= minRecoveredTerm
 	return isRecovered && hasOwnHistory && v.cluster != 0 && v.isClusterRunning
 }
@@ -117,7 +129,7 @@ func (v voterState) reasonToRejectLog(candidate voteRequest) string {
 		return "our last index is greater"
 	}
 	// A candidate that is not a voter in the local configuration was removed, unless its log is
-	// newer than the local one. In that case it may know a newer configuration.
+	// newer than the local one. In that case it may know a newer configuration (R9).
 	if !v.isVoter(candidate.from) && candidate.last == v.last {
 		return "node is not a voter"
 	}
@@ -148,39 +160,57 @@ func (v voterState) isVoter(c serverRef) bool {
 
 // voterState holds the local state that determines whether this node grants a vote.
 type voterState struct {
-	hardState        hardState
-	leader           serverRef // the leader, if it is alive; zero if none is
-	hasLeasePromise  bool      // a lease promise forbids voting
-	last             entryID   // the last log entry, durable or not
-	config           Configuration
-	cluster          clusterid.ID // the cluster ID; 0 unless it is final
-	isClusterRunning bool         // this node has had a leader lately, or has led alone until it was deposed
+	hardState hardState
+	leader    serverRef // the leader, if it is alive; zero if none is
+	last      entryID   // the last log entry, durable or not
+	config    Configuration
+
+	// hasLeasePromise is true while this node's promise to a leader lasts, to vote for nobody for a
+	// fixed time (R20). The leader relies on that promise to serve reads without heartbeats.
+	hasLeasePromise bool
+
+	// cluster is the ID that tells this node's cluster from others; 0 until the members have agreed
+	// on it for good.
+	cluster clusterid.ID
+
+	// isClusterRunning is true if this node has had a leader lately, or was itself the leader and
+	// the only working voter until it was deposed. If cluster is set too, the node refuses a
+	// candidate that RecoverCluster has brought in with another history.
+	isClusterRunning bool
 
 	// foreignServer is a server of another cluster that uses a member's ID; zero if none is known.
+	// That server gets no vote, however long its log is.
 	foreignServer serverRef
 }
 
-// voterState collects the state by which this node decides on a vote or pre-vote. A snapshot that
-// is about to replace the log counts as the log's end, if it is newer. A sole voter that has or may
-// have followed another leader votes as if it had no configuration.
+// voterState collects the state by which this node decides on a vote or pre-vote. The last log
+// entry and the configuration are the node's latest, with three exceptions.
 func (n *node) voterState() voterState {
 	last := n.log.last
+	// A snapshot that is about to replace the log counts as the log's end, if it is newer.
 	if base := n.fsmWork.pendingSnapshotEnd(); base.atLeast(last) {
 		last = base
 	}
-	// While a leader's older snapshot replaces this node's unconfirmed one, the node still votes
-	// with the last entry of its own.
+	// A snapshot from a Restore or a recovery may never have been committed. A leader that lacks it
+	// then overwrites it with an older one, as it would overwrite uncommitted entries. Meanwhile
+	// the node votes with the snapshot that it gives up, which may cover entries that it has
+	// acknowledged (R39, rule 5).
 	if from := n.historyGuard.persistent.replacedSnapshot; n.historyGuard.stateReplacement != nil && from.atLeast(last) {
 		last = from
 	}
 	config := n.configs.latest().config
+	// A server that lists only itself as a voter, but has or may have followed another leader,
+	// cannot trust that list. With an empty configuration it takes every candidate for a voter
+	// (R43).
 	if n.mustNotLeadAlone() || n.mayHaveFollowedLeader() {
 		config = Configuration{}
 	}
 	return voterState{
 		hardState: n.hardState, leader: n.liveLeader(), hasLeasePromise: n.hasLeasePromise(),
-		last: last, config: config, foreignServer: n.addressBook.foreignServer,
-		cluster: n.cluster.record.Tag.Bound(), isClusterRunning: n.hasHadLeaderLately() || n.election.wasLeadingAlone,
+		last: last, config: config,
+		foreignServer:    n.addressBook.foreignServer,  // a member's ID, but another cluster
+		cluster:          n.cluster.record.Tag.Bound(), // 0 until the cluster ID is final
+		isClusterRunning: n.hasHadLeaderLately() || n.election.wasLeadingAlone,
 	}
 }
 
@@ -218,7 +248,7 @@ func (n *node) leaderLossReason(candidate voteRequest) string {
 }
 
 // refuseIfStoreUnhealthy turns a granted vote into a refusal while this node must stay out of
-// elections: its stores fail or hang, its log has lost entries, or a Restore is replacing its
+// elections: its stores fail or hang (R16), its log has lost entries, or a Restore is replacing its
 // state.
 func (n *node) refuseIfStoreUnhealthy(decision voteDecision) voteDecision {
 	if decision.granted && n.isStoreUnhealthy() {
@@ -252,7 +282,7 @@ func (n *node) replyVote(rpc RPC, resp *RequestVoteResponse) {
 }
 
 // handlePreVote answers a pre-vote request without changing term or vote. If this node has found
-// its leader dead and grants the pre-vote, it refuses other candidates for a short time.
+// its leader dead and grants the pre-vote, it refuses other candidates for a short time (R21).
 func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 	candidate := voteRequest{
 		term:    req.Term,
@@ -260,7 +290,8 @@ func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 		last:    entryID{req.LastLogIndex, req.LastLogTerm},
 		cluster: clusterid.Tag(req.Cluster),
 	}
-	// Record only members, so that the map stays bounded.
+	// Remember that the sender supports pre-vote. This node's own campaigns count a server without
+	// that support as granting. Only members are remembered, so that the map stays bounded.
 	if _, ok := n.configs.latest().config.find(candidate.from.id); ok {
 		n.preVoteUsers.add(candidate.from.id, candidate.term)
 	}
@@ -282,8 +313,8 @@ func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 		n.telemetry.voteRefused("pre-vote", candidate, decision.reason, n.leader, n.log.last)
 	}
 	if req.LeaderLost {
-		// The sender has lost its leader. If that was this node, it may campaign early. A postponed
-		// check of whether this node's own leader is alive starts now.
+		// The sender has lost its leader. If this node was that leader, this node may campaign
+		// early. If this node has put off checking whether its own leader is alive, it checks now.
 		n.campaignIfFormerLeader(candidate)
 		n.startPostponedProbe()
 	}
@@ -293,8 +324,9 @@ func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 		// This node puts off its own campaign, to leave time for the candidate's election.
 		n.election.postponeOwnCampaign(n.conf(), n.now, n.hardState.term+1)
 	}
-	// KeepsCluster tells a sender without a cluster ID that this server would not leave its own
-	// cluster for the sender's.
+	// A leader also sends a pre-vote, without a cluster ID, to test a server that it is about to
+	// add. Some servers, such as a newly bootstrapped one without commands, give up their own
+	// cluster when they are added. KeepsCluster tells the leader that this server would not.
 	rpc.Respond(&RequestPreVoteResponse{
 		RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: term, Granted: decision.granted, NotLeading: req.LeaderLost && n.state != Leader,
 		KeepsCluster: candidate.cluster == clusterid.Absent && n.keepsClusterFrom(candidate.from),

@@ -10,7 +10,7 @@ import (
 
 // This file has the leader's part of RequireVersion: steps 1 to 3 of R42 (fsm_version.go).
 
-// versionCall is a call of RequireVersion on the leader, which takes two steps: all members
+// versionCall is a call of RequireVersion on the leader, which takes two steps (R42): all members
 // announce that they support the version, and then all store it as the lowest with which they may
 // start. Each step takes a round, one heartbeat to every member.
 type versionCall struct {
@@ -32,17 +32,24 @@ type versionCall struct {
 // respond passes the result to the caller of RequireVersion.
 func (c *versionCall) respond(err error) { c.result <- err }
 
-// versionCalls holds a leader's running calls of RequireVersion. Any number of calls may wait
-// for the members to announce a version. Only one at a time may have the members store its version,
-// because a heartbeat proposes only one.
+// versionCalls holds a leader's running calls of RequireVersion, each of which raises the lowest
+// Config.Version (the version of the application's FSM) that the cluster allows. A call first asks
+// all members by heartbeat which version they run. If all are new enough, a second heartbeat tells
+// them to store the call's version on disk, so that they cannot be downgraded (R42).
+//
+// Any number of calls may be in the first step. Only one at a time may be in the second, because a
+// heartbeat has room for one version to store.
 type versionCalls struct {
 	running []*versionCall
-	checkAt time.Time // when the next awaited member counts as silent; zero if none is awaited
+
+	// checkAt is the next time at which a member's answer becomes overdue, which makes the waiting
+	// call fail; zero if no call waits for an answer.
+	checkAt time.Time
 }
 
 // proposedMinimum returns the version that the members must now store as the lowest Config.Version
-// with which they may start, or 0 if there is none. That is the second step of RequireVersion,
-// after all members have announced that they support the version.
+// with which they may start, or 0 if there is none. That is the second step of RequireVersion
+// (R42), after all members have announced that they support the version.
 func (g *versionCalls) proposedMinimum() uint64 {
 	if i := slices.IndexFunc(g.running, func(c *versionCall) bool { return c.isStoring }); i >= 0 {
 		return g.running[i].version
@@ -75,10 +82,15 @@ func (g *versionCalls) failAll() {
 	}
 }
 
-// advance takes the next step of RequireVersion if the members' answers allow it, and reports
-// whether the call is over. The steps are: all members announce that they support the version, then
-// all store it as their minimum, and then the leader requires it. Each of the first two takes a
-// round, one heartbeat to every member.
+// advance moves a call of RequireVersion forward as far as the members' answers allow, and reports
+// whether the call is over. The call makes sure that every server's FSM has at least c.version as
+// its Config.Version. That takes three steps (R42):
+//
+//  1. In a round of heartbeats, every member answers that it runs such a version.
+//  2. In a second round, every member stores c.version as its minimum. A server refuses to start
+//     with a binary below its minimum.
+//  3. The leader stores c.version as required. A server below the required version gets no entries.
+//     This step comes last, so that no downgraded member can cost the cluster its majority.
 func (c *versionCall) advance(l *leadership) (isOver bool) {
 	v := &l.versions
 	// While any call has the members store a version, their answers wait for their disks.
@@ -112,7 +124,8 @@ func (c *versionCall) advance(l *leadership) (isOver bool) {
 		l.logger.Info("requiring a version of all servers", "version", c.version)
 		// The required version rises, and the minimum stays.
 		v.raise(&l.writer, 0, c.version)
-	// A heartbeat proposes only one version, so this call waits for the other.
+	// Another call of RequireVersion is in step 2. This call waits, because a heartbeat has room
+	// for only one version to store.
 	case l.versionCalls.proposedMinimum() != 0:
 		return false
 	default:
@@ -123,9 +136,13 @@ func (c *versionCall) advance(l *leadership) (isOver bool) {
 	return c.advance(l)
 }
 
-// beginRound sends heartbeats to all peers at once. Only the answers to this round or a later one
-// count for the call's current step.
+// beginRound starts a step of RequireVersion by sending heartbeats to all peers at once. In the
+// first step the answers tell which Config.Version each peer runs. In the second they show that the
+// peer has stored the call's version. Answers to earlier heartbeats do not count, since a peer may
+// have restarted with another binary.
 func (c *versionCall) beginRound(l *leadership) {
+	// l.reads numbers all rounds of heartbeats, not only those for reads. sendHeartbeats begins the
+	// next one.
 	c.round, c.began = l.reads.round+1, l.now
 	for _, p := range l.peers {
 		p.heartbeatAfter = time.Time{} // a silent member may just have returned
@@ -165,21 +182,25 @@ func (c *versionCall) checkAnswers(l *leadership) (awaitedUntil time.Time, err e
 	return time.Time{}, err
 }
 
-// answerTimeout returns how long a member may take to answer the heartbeats of this call of
-// RequireVersion. The time for which earlier calls have waited in vain is deducted, but the member
-// always has time to accept a new connection and answer. It gets no more than that if the call is
-// refused anyway.
+// answerTimeout returns how long this call of RequireVersion waits for a member's answer to its
+// heartbeat, before the call fails and names the member as silent. The wait is kept short where
+// failure is likely, so that the caller can soon fall back to an older command.
+//
+// isRefused says that some server is already known to be too old. The call then fails in any case,
+// and waits only so that its error does not name a healthy member as silent.
 func (c *versionCall) answerTimeout(l *leadership, p *peer, isRefused bool) time.Duration {
-	const tripsToConnect = 5 // TCP, TLS, the transport's greeting and the heartbeat
-	// pace.Network is the round trip to a distant majority, or 0.
-	full := l.conf().answerTimeout()
+	const tripsToConnect = 5         // TCP, TLS, the transport's greeting and the heartbeat
+	full := l.conf().answerTimeout() // ElectionTimeout, but between a second and a minute
+	// The shortest wait lets a healthy member accept a new connection and answer. pace.Network is
+	// the round trip to a distant majority, or 0.
 	timeout := min(full, minAnswerTimeout+tripsToConnect*max(p.roundTrip, l.pace.Network))
 	switch {
-	case isRefused:
+	case isRefused: // the shortest wait is enough
 	case c.awaitsDisks:
 		// The member may have to write a version to its disk before it answers.
 		timeout = full + l.conf().hungWriteTimeout()
 	default:
+		// Deduct the time for which earlier calls have waited for this member in vain.
 		timeout = max(timeout, full-p.versionWait.elapsedAt(c.began))
 	}
 	if end, ok := c.ctx.Deadline(); ok { // leave time to tell the caller which member is silent
@@ -192,14 +213,19 @@ func (c *versionCall) answerTimeout(l *leadership, p *peer, isRefused bool) time
 // RequireVersion that is likely to fail.
 const minAnswerTimeout = 100 * time.Millisecond
 
-// versionWait records how long calls of RequireVersion have waited for a silent peer. It holds the
-// times of the first and the last heartbeat round in a series that such calls have begun since the
-// peer's last answer. It is zero if there was no such round.
-type versionWait struct{ first, last time.Time }
+// versionWait records since when a peer has left the heartbeats of RequireVersion unanswered. Each
+// call of RequireVersion needs an answer from every member. The leader deducts the time that
+// earlier calls have waited from the timeout of the next call, so that repeated calls fail fast
+// while a member is down. An answer from the peer resets the record to zero.
+type versionWait struct {
+	first time.Time // when the wait began; it begins anew after a long gap between calls
+	last  time.Time // when a call last sent the peer a heartbeat; shows such a gap
+}
 
-// noteHeartbeat notes that a call of RequireVersion sends the peer a heartbeat now, one more in a
-// series that the peer has not answered. A pause of more than five times the time allowed for an
-// answer begins a new series, so that an occasional call gives a starting server the full time.
+// noteHeartbeat records that a call of RequireVersion sends the peer a heartbeat now. Calls give up
+// on a silent peer about one answerTimeout after w.first, so that repeated calls fail fast. If no
+// call has tried for five such timeouts, the wait begins anew. The peer may just be starting by
+// then, and gets a whole timeout to answer.
 func (w *versionWait) noteHeartbeat(now time.Time, conf *Config) {
 	if now.Sub(w.last) > 5*conf.answerTimeout() {
 		w.first = now

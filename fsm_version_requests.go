@@ -20,12 +20,17 @@ import (
 // versionRequests holds a server's running requests that ask the leader to require an FSM version,
 // so that concurrent calls of RequireVersion can share one. It is safe for concurrent use.
 type versionRequests struct {
-	lastNumber atomic.Uint64 // the number of the latest request
+	// lastNumber is the number of the latest request. Requests are numbered so that a call can tell
+	// which of them began after it. The refusal of an earlier request may be out of date.
+	lastNumber atomic.Uint64
 
 	mu      sync.Mutex
 	running []*versionRequest
 
-	slowLeader atomic.Pointer[Status] // the last leader that was slow to refuse; nil if none
+	// slowLeader is the status, with ID, term and FSM version, of the last leader that took long to
+	// answer a request with ErrOldVersion; nil if none has. While that server leads, calls for a
+	// version above its own fail here, without another slow request.
+	slowLeader atomic.Pointer[Status]
 }
 
 // versionRequest is one request that asks the leader to require a version, with its retries.
@@ -39,26 +44,42 @@ type versionRequest struct {
 	err  error // set before done is closed
 }
 
-// versionCaller is a call of RequireVersion that looks for a request to share.
+// versionCaller is the state of one call of RequireVersion. The call must ask the leader to raise
+// the lowest FSM version that the cluster allows. Concurrent calls on a server share one such
+// request: one call sends it, and the others wait for its result.
 type versionCaller struct {
-	lastRequestAtStart uint64 // the number of the latest request when the call began
-	version            uint64
-	deadline           time.Time
-	isPastHalfTime     bool // half of the call's time has passed
+	version  uint64    // the version to require
+	deadline time.Time // when the call gives up
 
-	// mayHaveHadEffect is true if the call has waited for a request that may have had an effect.
+	// lastRequestAtStart is the number of the latest request when the call began. The call accepts
+	// a refusal only from a later request, since a member may have been upgraded just before the
+	// call.
+	lastRequestAtStart uint64
+
+	// isPastHalfTime is true once half of the call's time has passed. The call then waits only for
+	// a request that is sure to end in time with a result that the call accepts.
+	isPastHalfTime bool
+
+	// mayHaveHadEffect is true if the call has waited for a request that may have made some server
+	// store the version. That server could no longer be downgraded.
 	mayHaveHadEffect bool
 }
 
 // mayAwait reports whether a call of RequireVersion may wait for another call's request to the
-// leader, instead of making its own. The versions must be equal. A call that has used half of its
-// time waits only for a request that began after it and ends by its deadline.
+// leader, instead of making its own.
+//
+// Waiting can be in vain. The call cannot accept the refusal of a request that began before it,
+// since a member may have been upgraded in between. A request may also outlast the call's deadline.
+// The call takes those risks only in the first half of its time, and keeps the rest for a request
+// that gives it a result.
 func (c *versionCaller) mayAwait(req *versionRequest) bool {
-	if req.version != c.version || c.isPastHalfTime && (req.number <= c.lastRequestAtStart || req.deadline.After(c.deadline)) {
+	mayBeInVain := req.number <= c.lastRequestAtStart || req.deadline.After(c.deadline)
+	if req.version != c.version || c.isPastHalfTime && mayBeInVain {
 		return false
 	}
-	// With much less time, the leader may give up on a member that this call can wait for.
-	// So the request must have had at least 7/8 of the time that this call has left.
+	// The leader waits for silent members only as long as the request's timeout allows. A request
+	// with a short timeout could thus be refused where this call's own would succeed. So the
+	// request's timeout must be at least 7/8 of the time that this call has left.
 	return req.deadline.Sub(req.began) >= time.Until(c.deadline)/8*7
 }
 
@@ -92,10 +113,15 @@ func (r *Raft) shareVersionRequest(ctx context.Context, version uint64) error {
 	began, before := time.Now(), r.status()
 	c := &versionCaller{lastRequestAtStart: r.versions.requests.lastNumber.Load(), version: version, deadline: earlierDeadline(deadline, began.Add(maxLeaderCall))}
 	err := r.awaitVersionRequests(ctx, c)
+	// ErrNoEffect speaks only for the last request. It needs a check if an earlier request, for
+	// which this call has waited, may have had an effect.
 	if !c.mayHaveHadEffect || !errors.Is(err, ErrNoEffect) {
 		return err
 	}
-	// A leader's refusal covers the earlier requests of its term. Without a leader none was sent.
+	// If the term has not changed, ErrNoEffect still holds in two cases:
+	//   - The leader has refused with ErrOldVersion. It adds ErrNoEffect only if it has not stored
+	//     the version, so no earlier request to that leader has had an effect either.
+	//   - This server has had no leader since the call began, so no request was sent.
 	hadNoLeader := before.leader.ID == "" && !r.LastContact().After(began)
 	if r.status().term == before.term && (errors.Is(err, ErrOldVersion) || hadNoLeader) {
 		return err
@@ -103,10 +129,13 @@ func (r *Raft) shareVersionRequest(ctx context.Context, version uint64) error {
 	return withEffect(err)
 }
 
-// awaitVersionRequests waits for other calls' requests to the leader until RequireVersion has
-// succeeded for the version, or a request that began after this call is refused. If there is no
-// request to wait for, it makes one and returns its result. If c.mayHaveHadEffect is set, the
-// caller must not trust an ErrNoEffect in the result.
+// awaitVersionRequests gets the result for one call of RequireVersion, which needs the leader to
+// require an FSM version of all servers. It waits for the requests that concurrent calls have sent
+// to the leader, until one succeeds, or one that began after this call is refused with
+// ErrOldVersion. If there is no request to wait for, it makes one and returns its result.
+//
+// An ErrNoEffect in the result speaks only for the last attempt. c.mayHaveHadEffect is set if
+// another request may have had an effect, and the caller must then check whether ErrNoEffect holds.
 func (r *Raft) awaitVersionRequests(ctx context.Context, c *versionCaller) error {
 	q, version := &r.versions.requests, c.version
 	halfTime := time.After(time.Until(c.deadline) / 2)
@@ -122,12 +151,15 @@ func (r *Raft) awaitVersionRequests(ctx context.Context, c *versionCaller) error
 			if req.number > c.lastRequestAtStart && errors.Is(req.err, ErrOldVersion) {
 				return req.err
 			}
-		// The call must keep time for a request of its own, so findOrAdd becomes stricter. The
-		// request that the call leaves may still succeed.
+		// The call must keep time for a request of its own. From now on findOrAdd offers only
+		// requests that began after the call and end by its deadline. The request that the call
+		// leaves may still succeed.
 		case <-halfTime:
 			c.isPastHalfTime, c.mayHaveHadEffect = true, true
 		case <-ctx.Done():
-			c.mayHaveHadEffect = true
+			c.mayHaveHadEffect = true // the awaited request is still running
+			// Without a leader, that request has probably not been sent. The caller keeps
+			// ErrNoEffect only if there was no leader during the whole call.
 			if r.status().leader.ID == "" {
 				return withoutEffect(r.explainTimeout(ctx.Err(), nil))
 			}
@@ -137,12 +169,14 @@ func (r *Raft) awaitVersionRequests(ctx context.Context, c *versionCaller) error
 	return nil
 }
 
-// requestVersion asks the leader to require a version.
+// requestVersion asks the leader to make version the lowest Config.Version, the version of the
+// application's FSM, that the cluster allows. The leader refuses with ErrOldVersion if a member's
+// FSM is older, or a member is silent.
 //
-// While a member is silent, a leader that runs release 5 of this library or an earlier one refuses
-// only one request a second, even if that leader is too old itself. A leader keeps its version for
-// its whole term. So this server asks a slow leader for its version, and from then on refuses in
-// that leader's place.
+// A leader built with release 5 of this library or an earlier one is slow to refuse while a member
+// is silent. It handles the requests one by one, and takes a second for each, even if its own FSM
+// is too old. So after a slow refusal this server fetches the leader's Config.Version, which cannot
+// change within a term. If that is too low, later calls fail here without a request.
 func (r *Raft) requestVersion(ctx context.Context, version uint64) error {
 	slow := r.versions.requests.slowLeader.Load()
 	if r.isLedBy(slow) && slow.Version < version {
@@ -170,8 +204,11 @@ func (r *Raft) isLedBy(leader *Status) bool {
 	return leader != nil && leader.ID == st.leader.ID && leader.Term == st.term
 }
 
-// noteSlowLeader fetches and keeps the status of a leader that was slow to refuse a version. If
-// that leader is too old itself, this server can then refuse later calls without asking it.
+// noteSlowLeader runs after the leader has taken long to refuse a call of RequireVersion. It
+// fetches and keeps the leader's status, which has the version of the leader's FSM
+// (Config.Version). Calls of RequireVersion for a higher version must fail while that server leads,
+// so this server can fail them without another slow request. A leader that refuses fast needs no
+// such shortcut.
 func (r *Raft) noteSlowLeader() {
 	ctx, cancel := r.contextUntilStop(context.Background(), r.config.Load().answerTimeout())
 	defer cancel()

@@ -21,8 +21,8 @@ import (
 // for the end of the leadership.
 
 // shouldHoldProposals reports whether the leader should leave new proposals in the queue, because
-// no entry can be committed until some faulty voter works again. If the voters do not answer at
-// all, the quorum check is about to end the leadership instead.
+// no entry can be committed until some faulty voter works again (R45). If the voters do not answer
+// at all, the quorum check is about to end the leadership instead.
 func (l *leadership) shouldHoldProposals() bool {
 	// A former sole voter needs the voter that it has added, which has not stored that change yet.
 	if p := l.pendingSecondVoter(); p != nil && (!p.hasAnswered || p.lastHeartbeatFailed || l.isAnswerOverdue(p)) {
@@ -51,13 +51,19 @@ func (l *leadership) isCommitBlockedBy(isFaulty func(*peer) bool) bool {
 	return slices.ContainsFunc(l.peers, isFaulty) && !l.isMajority(l.voters, func(p *peer) bool { return !isFaulty(p) && !l.isAnswerOverdue(p) })
 }
 
-// leadWithoutMajority runs at each quorum check while too few voters accept the leader's entries.
-// It steps down if the leader has committed nothing in its term for long, or if the others could
-// commit without it. Otherwise it fails the waiting calls of Apply, unless the followers' disks are
-// only slow.
+// leadWithoutMajority runs at each quorum check while a majority answers heartbeats, but too few
+// voters accept entries, so that nothing commits. The leader steps down in two cases (R45):
+//
+//   - It has committed nothing in its term for long.
+//   - The others could commit under another leader, because the fault is in the network from this
+//     leader to them. For example, that network passes heartbeats but drops larger messages.
+//
+// Otherwise it stays, to serve reads and to remove the faulty voters. It then fails the waiting
+// calls of Apply, unless the followers' disks are only slow.
 func (l *leadership) leadWithoutMajority() {
 	if l.awaitsSlowDisks() {
-		// Only expired barriers and forwarded commands fail, since no entry type is given.
+		// The entries may yet commit, so calls of Apply keep waiting. This only ends the barriers
+		// whose timeout is over, and returns forwarded commands to their followers.
 		l.failWaitingCalls()
 		return
 	}
@@ -65,13 +71,14 @@ func (l *leadership) leadWithoutMajority() {
 	isFirstCommitOverdue := l.commit < l.firstIndexOfTerm && l.now.Sub(l.autoTransfer.electedAt) >= l.conf().peerFailureTimeout()
 	wouldOthersCommit := l.wouldOthersCommit()
 	if !isFirstCommitOverdue && !wouldOthersCommit {
-		l.failWaitingCalls(LogCommand)
+		l.failWaitingCalls(LogCommand) // fails the calls of Apply as well
 		return
 	}
 	l.logger.Warn("too few voters take this leader's entries, stepping down", "term", l.term)
 	l.become(Follower, l.hardState.term, fmt.Sprintf("too few voters took the entries of %s", l.localID))
 	if wouldOthersCommit {
-		// The others' timeouts end first. This server has the longest log, and would win again.
+		// This server has the longest log, and would win again. So it gives up the early campaign
+		// that a former leader may start, and lets the others' election timeouts end first.
 		l.election.steppedAsideInTerm = l.term
 		l.election.restart(l.now.Add(2 * l.conf().HeartbeatTimeout))
 	}
@@ -93,10 +100,14 @@ func (l *leadership) awaitsSlowDisks() bool {
 	})
 }
 
-// wouldOthersCommit reports whether a majority of the voters has no other fault than that this
-// leader's entries do not reach them, and one of those voters has the committed entries. A voter
-// that gets the entries does not count: it would win with its longer log, and reach the others no
-// better. Without the committed entries, the others could not replace this leader at all.
+// wouldOthersCommit reports whether a leader that cannot commit should step down, because the other
+// voters could elect one of themselves and commit. Two things must hold:
+//
+//   - A majority of the voters is healthy, except that this leader's entries get lost on the way to
+//     them. A voter that does get the entries is not counted. It would win the election with its
+//     longer log, and if it is on this leader's side of the faulty link, nothing would improve.
+//   - One voter of that majority has all committed entries. Otherwise none of them could be
+//     elected.
 func (l *leadership) wouldOthersCommit() bool {
 	unreached := l.votersWhere(l.areEntriesLostInTransit)
 	hasCommitted := func(p *peer) bool { return p.reportedLastIndex >= l.historyGuard.confirmedCommit() }
@@ -109,21 +120,29 @@ func (l *leadership) wouldOthersCommit() bool {
 // peer is known to run this library.
 func (l *leadership) areEntriesLostInTransit(p *peer) bool {
 	err := p.failureLogs.last.err
+	// Only this library sends any of these three: flags in a heartbeat response, the announcement
+	// that the peer will connect back to the leader, and a cluster ID field.
 	runsThisLibrary := p.reportedFlags != 0 || p.announcedCallBack || p.cluster.Last != clusterid.Absent
-	// Until the first acknowledgement, only an entry of this term shows that any has arrived.
+	// Nothing has arrived if the peer's log ends at or before its match index. A match index of 0
+	// only means that the peer has acknowledged nothing yet, and it may have entries of earlier
+	// leaders. Then nothing has arrived if its log ends before the first entry of this term.
 	hasNothingArrived := p.reportedLastIndex <= p.progress.Match || p.progress.Match == 0 && p.reportedLastIndex < l.firstIndexOfTerm
 	areRequestsLost := runsThisLibrary && p.takesNoEntries() && (dial.IsTimeout(err) || dial.IsHangUp(err))
 	// Apart from taking no entries, the peer must have no problem that prevents acknowledgements.
 	return areRequestsLost && hasNothingArrived && (l.conditionsOf(p) &^ health.NoEntries).Allow(health.Acknowledge)
 }
 
-// failWaitingCalls fails the calls that wait for entries of the given types, appended or not, and
-// the barriers whose timeout is over. It returns forwarded commands to their followers with
-// ErrNotLeader. It leaves local calls of Propose alone, which wait until their context ends.
+// failWaitingCalls runs at each quorum check of a leader that cannot commit but stays in office, so
+// that callers do not wait for ever (R45). It covers both appended and queued entries:
+//
+//   - A Barrier whose timeout is over fails with ErrEnqueueTimeout.
+//   - A command that a follower has forwarded goes back to that follower with ErrNotLeader.
+//   - A call whose entry has one of the given types fails with ErrLeadershipLost, as if the leader
+//     had stepped down. Local calls of Propose are exempt, because their context ends the wait.
 func (l *leadership) failWaitingCalls(types ...LogType) {
 	failure := func(f *logFuture) error {
 		switch {
-		case f.deadline != nil && !l.now.Before(*f.deadline):
+		case f.deadline != nil && !l.now.Before(*f.deadline): // only barriers have a deadline
 			return ErrEnqueueTimeout
 		case f.forwardedBatch != nil:
 			return ErrNotLeader // the follower keeps the command for as long as its caller waits

@@ -25,18 +25,24 @@ import (
 //     empties its log by a snapshot of its own.
 
 // followedLeader is the durable record that a server has followed another leader while its own
-// configuration had no other voter. The record keeps the server from electing itself.
+// configuration had no other voter. Such a server belongs to a larger cluster, and the record keeps
+// it from electing itself (R43).
+//
+// An operator can lift that ban with RecoverCluster, which forces a new configuration on a stopped
+// server. The next start recognizes such a recovery by what it leaves: an empty log, and a new
+// snapshot whose configuration has index 1.
 type followedLeader struct {
 	term uint64 // the term of the last such leader; 0 for no record
 
-	// knownSnapshot is the last entry of the newest snapshot that looks like a recovery's, but that
-	// this server already knows of. A start with an empty log and a snapshot whose configuration
-	// has index 1 normally means that the server was recovered, and removes the record. A start
-	// with this snapshot does not. knownSnapshot is stored only if term is set.
+	// knownSnapshot is the index and term of the newest snapshot that a start must not mistake for
+	// a new recovery. An ordinary snapshot has a configuration of index 1 too, if the members have
+	// not changed since the bootstrap, and the log is empty after a leader has sent it.
+	// knownSnapshot is stored only if term is set.
 	knownSnapshot entryID
 
-	// isSnapshotNewlyReceived is true if knownSnapshot was received since the last start. A
-	// custom SnapshotStore may list such a snapshot under another ID after a restart.
+	// isSnapshotNewlyReceived is true if that snapshot was received since the last start. A custom
+	// SnapshotStore may list it under another SnapshotMeta.ID after a restart, so the next start
+	// does not take a changed ID for a sign of a recovery.
 	isSnapshotNewlyReceived bool
 }
 
@@ -57,10 +63,17 @@ func parseFollowedLeader(line string) (m followedLeader, ok bool) {
 	return m, err == nil
 }
 
-// forbidsLeadingAlone reports whether this server, having followed the leader of m.term, must not
-// lead as the sole voter of c. last is the log's last entry. The server must not lead if its log
-// has not reached that term, or if the log ends in that term and no leader has made c. An entry of
-// a later term, from a recovery or another version's run, lifts the ban.
+// forbidsLeadingAlone reports whether a server that has followed the leader of m.term must not
+// elect itself, although it is the only voter of c. If c is wrong, the server would commit entries
+// beside the real cluster, and the two histories would fork. last is the last log entry. The ban
+// holds in two cases (R43):
+//
+//   - The log has not reached m.term. The server is still catching up, so c may be outdated.
+//   - The log ends in m.term, but c comes from a bootstrap or from RecoverCluster. An operator
+//     wrote c on this server, and the leader may never have had it.
+//
+// An entry of a later term lifts the ban. It comes from RecoverCluster, or from a run with a Raft
+// library that does not keep this record. Either way the record is out of date.
 func (m followedLeader) forbidsLeadingAlone(c configEntry, last entryID) bool {
 	return last.term < m.term || last.term == m.term && c.isFromBootstrapOrRecovery()
 }
@@ -76,29 +89,32 @@ func (s *shared) isSoleVoterIn(c configEntry) bool {
 }
 
 // mustNotLeadAlone reports whether this server is the only voter of its latest configuration, but
-// must not lead, because it has followed another leader and so belongs to a larger cluster.
+// must not lead, because it has followed another leader and so belongs to a larger cluster (R43).
 func (n *node) mustNotLeadAlone() bool {
 	latest := n.configs.latest()
 	return n.historyGuard.persistent.followedLeader.forbidsLeadingAlone(latest, n.log.last) && n.isSoleVoterIn(latest)
 }
 
-// recordLeaderOnAppend records that this server follows a leader, if a restart could leave the
-// server as the only voter, which would elect itself. plan describes the AppendEntries request that
-// the server has just accepted.
+// recordLeaderOnAppend runs when this server has accepted the AppendEntries request that plan
+// describes. If a restart could leave the server as the only voter of its configuration, it would
+// elect itself beside the request's leader. To prevent that, the server stores that it has followed
+// a leader (R43), provided that the request shows its configuration to be wrong or outdated:
 //
-// The request must match the whole log, because all logs start alike. If a leader has made the
-// configuration, the request must also bring new entries: a leader whose removal is not committed
-// may be elected again, so its requests alone do not show that the configuration is outdated.
+//   - The request must match this server's log up to the end. A match of the first entries shows
+//     nothing, because even separately bootstrapped logs begin with the same indexes and terms.
+//   - If a leader has appended the configuration, the request must also bring new entries. That
+//     leader may have removed itself, and be elected again while its removal is not committed. The
+//     configuration is still right then.
 func (n *node) recordLeaderOnAppend(plan appendPlan) {
-	isEvidence := plan.match >= n.log.last.index && (len(plan.entries) > 0 || n.configs.latest().isFromBootstrapOrRecovery())
-	if isEvidence && n.mayRestartAsSoleVoter() {
+	disprovesConfig := plan.match >= n.log.last.index && (len(plan.entries) > 0 || n.configs.latest().isFromBootstrapOrRecovery())
+	if disprovesConfig && n.mayRestartAsSoleVoter() {
 		n.recordFollowedLeader()
 	}
 }
 
 // recordLeaderOnSnapshot records that this server follows a leader, before the server receives that
-// leader's snapshot. The record is needed only if a restart could leave the server as the only
-// voter, which would elect itself: by its present configuration, or by config, the snapshot's.
+// leader's snapshot (R43). The record is needed only if a restart could leave the server as the
+// only voter, which would elect itself: by its present configuration, or by config, the snapshot's.
 func (n *node) recordLeaderOnSnapshot(config configEntry) {
 	if n.mayRestartAsSoleVoter() || n.isSoleVoterIn(config) {
 		n.recordFollowedLeader()
@@ -118,50 +134,59 @@ func (n *node) mayRestartAsSoleVoter() bool {
 }
 
 // recordFollowedLeader records that this server follows the leader of the current term, so that the
-// server does not elect itself if its configuration wrongly lists no other voter. A changed record
-// is queued for the StableStore.
+// server does not elect itself if its configuration wrongly lists no other voter (R43). A changed
+// record is queued for the StableStore.
 func (n *node) recordFollowedLeader() {
 	record := n.historyGuard.persistent
 	record.followedLeader.term = n.hardState.term
 	n.historyGuard.setPersistent(record)
 }
 
-// recordKnownSnapshot adds the log's snapshot to the record that this server has followed a leader,
-// if the snapshot looks like that of a recovery of this server alone. The next start would
-// otherwise assume a new recovery, drop the record, and let the server elect itself.
+// recordKnownSnapshot keeps the next start from mistaking the current snapshot for the work of
+// RecoverCluster. A server that lists only itself as a voter, but has followed a leader, stores a
+// ban on electing itself, since it would fork that leader's cluster (R43). An operator lifts the
+// ban by recovering the server as a cluster of one, which leaves a snapshot with a configuration of
+// index 1. If the current snapshot looks the same, its index and term are noted with the ban.
+//
+// isNewlyReceived says that the snapshot has come from a leader in this run, so that the store may
+// list it under another ID after a restart.
 func (n *node) recordKnownSnapshot(isNewlyReceived bool) {
 	m, latest := &n.historyGuard.persistent.followedLeader, n.configs.latest()
 	if latest.isFromBootstrapOrRecovery() && n.isSoleVoterIn(latest) {
 		m.knownSnapshot, m.isSnapshotNewlyReceived = n.log.snapshotEnd, isNewlyReceived
-		if m.term > 0 {
+		if m.term > 0 { // with term 0 there is no ban to store yet
 			n.saveSnapshotRecord()
 		}
 	}
 }
 
-// protectFollowedLeaderRecord returns how many entries a compaction must leave, so that a sole
-// voter does not forget that it has followed a leader. At least one durable entry must stay,
-// because the next start would mistake a new snapshot with an empty log for a recovery.
+// protectFollowedLeaderRecord runs before a compaction, and returns how many entries the compaction
+// must leave in the log. The result is 0 except on a server that lists only itself as a voter, but
+// has followed a leader. That server has stored a ban on electing itself, since it would fork the
+// leader's cluster. A start that finds a new snapshot and an empty log assumes that an operator has
+// run RecoverCluster, and lifts the ban. So at least one durable entry must stay (R43).
 func (n *node) protectFollowedLeaderRecord() (trailing uint64) {
 	if !n.mustNotLeadAlone() {
 		return 0
 	}
-	// A LogStore in memory is empty after every restart, so the snapshot is also recorded as known.
-	// Only its ID tells it from a real recovery's snapshot with the same index and term, and only
-	// this package's stores are sure to give that one another ID.
+	// A LogStore in memory is empty after every restart anyway. So the ban also notes that this
+	// snapshot is not from RecoverCluster. A real recovery may later write a snapshot with the same
+	// index and term, which differs only in its SnapshotMeta.ID. Only this package's stores are
+	// sure to choose a different ID, so the note is made only with them.
 	if isBuiltinStore(n.snaps) && n.historyGuard.persistent.followedLeader.knownSnapshot != n.log.snapshotEnd {
 		n.recordKnownSnapshot(false)
 	}
 	return n.log.last.index - n.log.durable + 1
 }
 
-// forgetLeaderIfRecovered drops the record that this server has followed a leader, if the server
-// has been recovered since its last run and so may lead alone. A recovery leaves an empty log, and
-// a new snapshot whose configuration has index 1.
+// forgetLeaderIfRecovered runs at the start. A server that lists only itself as a voter, but has
+// followed a leader, has stored a ban on electing itself (followedLeader). This function lifts the
+// ban if an operator has run RecoverCluster since the last run (R43). A recovery leaves an empty
+// log, and a snapshot that the last run did not have, whose configuration has index 1.
 //
-// base is the snapshot that the log continues, or nil. listed are the store's snapshots, and record
-// is the last run's record of them.
-func (n *node) forgetLeaderIfRecovered(base *SnapshotMeta, listed []*SnapshotMeta, record snapshotRecord) error {
+// base is the snapshot that the log continues, or nil. listed are the store's snapshots. lastRun is
+// what the last run has stored about its snapshots.
+func (n *node) forgetLeaderIfRecovered(base *SnapshotMeta, listed []*SnapshotMeta, lastRun snapshotRecord) error {
 	if base == nil || n.log.last != n.log.snapshotEnd || !n.configs.latest().isFromBootstrapOrRecovery() {
 		return nil
 	}
@@ -169,15 +194,18 @@ func (n *node) forgetLeaderIfRecovered(base *SnapshotMeta, listed []*SnapshotMet
 		return err
 	}
 	m := n.historyGuard.persistent
-	// A custom store may list a snapshot that the last run received under another ID.
-	mayBeRenamed := m.followedLeader.isSnapshotNewlyReceived && !isBuiltinStore(n.snaps) && !hasSnapshotID(listed, record.base)
-	isSame := m.followedLeader.knownSnapshot == lastEntryOf(base) && (base.ID == record.base || mayBeRenamed)
-	// A snapshot in record is one that the last run had stored but not restored, and so is known
-	// too.
-	if !isSame && !record.has(base) {
+	// If the last run received its snapshot from a leader, a custom store may now list that same
+	// snapshot under another ID.
+	mayHaveNewID := m.followedLeader.isSnapshotNewlyReceived && !isBuiltinStore(n.snaps) && !hasSnapshotID(listed, lastRun.base)
+	// The last run has noted the index and term of a snapshot that only looks like a recovery's.
+	isSame := m.followedLeader.knownSnapshot == lastEntryOf(base) && (base.ID == lastRun.base || mayHaveNewID)
+	// lastRun.has covers the snapshots that the last run had stored, but not yet restored.
+	if !isSame && !lastRun.has(base) {
 		m.followedLeader = followedLeader{}
 		n.historyGuard.setPersistent(m)
 	}
+	// Note base, so that later starts do not take it for another recovery. It was not received in
+	// this run, hence false.
 	n.recordKnownSnapshot(false)
 	return nil
 }

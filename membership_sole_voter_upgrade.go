@@ -18,15 +18,21 @@ import (
 //   - A leader with the same cluster ID has the server's last command. The server has then taken no
 //     write of its own, and gives up the no-ops of the terms in which it has led.
 
-// soleVoterEvidence holds the signs by which a sole voter finds out whether it has followed a
-// leader in an earlier run that kept no record of that. Such a server must not elect itself. The
-// fields are set at the start, and only if the configuration comes from a bootstrap or a recovery.
+// soleVoterEvidence is the state of a server that lists only itself as a voter, but may really be a
+// member of a larger cluster. It may have followed that cluster's leader under an older Raft
+// library, which kept no record of that. If it elects itself, the cluster's history forks (R43).
+// The fields are set at the start, and only if the configuration comes from a bootstrap or from
+// RecoverCluster.
 type soleVoterEvidence struct {
-	campaignDelay time.Duration // how much later the server first campaigns
+	// campaignDelay puts off the first campaign, to give a leader time to reach the server. It is 0
+	// unless the stored vote suggests that the server has followed a leader.
+	campaignDelay time.Duration
 
 	// lastCommand and appendedAt identify the last command in the log at the start by its index,
-	// term, checksum and time, for comparison with a leader's entry at that index. The index is 0
-	// once the server has another command, or has compared this one.
+	// term, checksum and time. If a leader of the same cluster has that command too, the server has
+	// accepted no write by itself, and can follow that leader. Another command with that index and
+	// term shows a fork. The index is 0 once a newer command is appended, or the comparison is
+	// done.
 	lastCommand landmark.Mark
 	appendedAt  time.Time
 }
@@ -35,13 +41,18 @@ type soleVoterEvidence struct {
 // start, to find its last command.
 const maxTrailingNoops = 256
 
-// inferFollowedLeader records at the start that this sole voter has followed a leader, and so must
-// not elect itself, if the stored vote shows that another server has appended the last entry.
-// storedTerm is the term that the StableStore held.
+// inferFollowedLeader runs at the start of a server that lists only itself as a voter. That list
+// may be a mistake: a member of a larger cluster that was bootstrapped alone still follows the
+// cluster's leader. It must not elect itself, or the history forks. Older Raft libraries kept no
+// record of having followed, so this function infers it from the stored vote (R43). A true sole
+// voter has voted for itself in the term of its last entry. If this server has not, another server
+// has appended that entry, and this server records that it must not lead alone.
 //
 // The server's own vote may also be missing because the StableStore was replaced: by a new one,
 // which has no cluster ID, or by an older copy, whose term is behind the log. In doubt the server
 // only delays its first campaign, to give a leader time to reach it.
+//
+// storedTerm is the term that the StableStore held.
 func (n *node) inferFollowedLeader(storedTerm uint64) error {
 	// The first entry is that of the bootstrap, and proves nothing.
 	last, latest := n.log.last, n.configs.latest()
@@ -71,8 +82,10 @@ func (n *node) inferFollowedLeader(storedTerm uint64) error {
 		if votedIn > last.term && !n.hardState.vote.is(serverRef{n.localID, n.localAddr}) {
 			n.soleVoterEvidence.campaignDelay = n.cluster.memberWaitTime()
 		}
-		// With a final cluster ID, a leader of the same cluster can later prove by the last command
-		// that this server is its follower.
+		// The server may also have followed a leader first, and elected itself later. It can go
+		// back to a leader of its cluster that has its last command, since no write is lost then.
+		// To recognize such a leader it needs a cluster ID that the members have agreed on for
+		// good. Bound returns only such an ID, while ID also returns a provisional one.
 		if n.clusterTag().Bound() != 0 {
 			n.findLastCommand()
 		}
@@ -80,21 +93,30 @@ func (n *node) inferFollowedLeader(storedTerm uint64) error {
 	return nil
 }
 
-// mayHaveFollowedLeader reports whether this sole voter has started with signs, but no proof, that
-// it has followed a leader, and has neither got an entry nor led since. The server waits for that
-// leader's cluster, and so must vote for candidates that its own configuration does not list.
+// mayHaveFollowedLeader reports whether this server, which lists only itself as a voter, suspects
+// that it is a member of a larger cluster and was bootstrapped alone by mistake. The suspicion
+// arises at the start, if the stored vote does not show that the server elected itself. The server
+// then delays its campaign so that a leader can reach it. Meanwhile it must vote for candidates
+// that its own configuration does not list (R43).
 func (n *node) mayHaveFollowedLeader() bool {
-	// Only such signs make a sole voter delay its first campaign.
+	// campaignDelay is set only on that suspicion. The suspicion ends when the log grows, by a
+	// leader's entry or by the no-op that this server appends when it is elected.
 	return n.soleVoterEvidence.campaignDelay > 0 && n.log.last.index == n.historyGuard.lastIndexAtStart
 }
 
-// findLastCommand searches the last maxTrailingNoops entries of the stored log for the last
-// command, and remembers its checksum. If a leader has the same command there, this server has
-// taken no write alone, and may rejoin that leader. After an unreadable entry nothing is
-// remembered, so the server does not rejoin.
+// findLastCommand runs at the start of a server that lists only itself as a voter. The server may
+// be a member of a larger cluster that was bootstrapped alone by mistake, and may have elected
+// itself. It can go back to that cluster if the leader there has its last command, since it has
+// then accepted no write by itself.
+//
+// findLastCommand remembers that command for the comparison. It searches the last maxTrailingNoops
+// entries of the stored log. If it finds none, or cannot read an entry, the server does not go
+// back.
 func (n *node) findLastCommand() {
 	for index := n.log.last.index; index > n.log.lastCompacted.index && n.log.last.index-index < maxTrailingNoops; index-- {
 		e, err := getLog(n.logs, index)
+		// A command of an earlier term than the snapshot's is of no use. Going back would discard
+		// the entries of later terms, and the snapshot already covers one of those.
 		if err != nil || e.Term < n.log.snapshotEnd.term {
 			return
 		}
@@ -105,9 +127,13 @@ func (n *node) findLastCommand() {
 	}
 }
 
-// matchesLastCommand reports whether a leader's entry has the index, term and checksum of the last
-// command that this server had at its start. The times at which the two were appended need only be
-// close, or missing, because some stores round or drop the time.
+// matchesLastCommand reports whether a leader's entry is the last command that this server had at
+// its start. A match shows that this server, which lists only itself as a voter, got the command
+// from the leader's cluster, and loses no write by following that leader.
+//
+// Log Matching does not hold here: this server needs nobody's vote, so it may have led the same
+// term as another server. The checksum and the time of appending are therefore compared too. The
+// times need only be close, or missing, because some stores round or drop them.
 func (u *soleVoterEvidence) matchesLastCommand(e *Log) bool {
 	lacksTime := e.AppendedAt.IsZero() || u.appendedAt.IsZero()
 	return landmarkOf(e) == u.lastCommand && (lacksTime || e.AppendedAt.Sub(u.appendedAt).Abs() < time.Second)
@@ -118,11 +144,16 @@ func (u *soleVoterEvidence) matchesLastCommand(e *Log) bool {
 var errLedAlone = errors.New("this server has taken writes as its own only voter, in a term that another server has led too. " +
 	"Keep its directory, which has the only copy of those writes, and start it on a new one")
 
-// tryAskForLastCommand handles a request from a leader of this server's cluster while this server
-// seems to be a sole voter. It makes the leader send the entry at the index of the server's last
-// command, and rejoins that leader if the two are equal. Index and term prove nothing here, because
-// both servers may have led the same term. It reports whether it has answered the request; if not,
-// the caller handles the request as usual.
+// tryAskForLastCommand handles AppendEntries on a member that was bootstrapped or recovered alone
+// by mistake, and so lists only itself as a voter. Such a server can elect itself while the rest of
+// its cluster elects another leader, even in the same term. Equal index and term then do not prove
+// that two entries are equal.
+//
+// So the server makes the leader send the entry at the index of the server's last command, and
+// compares the contents. If they are equal, the server has accepted no write by itself. It then
+// discards the entries of the terms that it has led alone, and follows the leader (R43).
+//
+// The result reports whether the request is answered. If not, the caller handles it as usual.
 func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
 	// The index is that of the log's last command at the start, or 0 if there is nothing to
 	// compare.
@@ -137,11 +168,13 @@ func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesR
 	// command's index, unless the logs already conflict before it.
 	if isBefore := req.PrevLogEntry+uint64(len(req.Entries)) < index; isBefore || req.PrevLogEntry >= index {
 		// Such a conflict ends the comparison. The usual handling then refuses to overwrite entries
-		// that this server knows to be committed.
+		// that this server knows to be committed (R39).
 		if isBefore && planAppend(&n.log, n.log.last.index, req).consistency != fits {
 			n.soleVoterEvidence = soleVoterEvidence{}
 			return false
 		}
+		// A request that ends too early succeeds, so that the leader goes on. One that begins too
+		// late is rejected, so that the leader goes back.
 		resp := n.appendResponse(isBefore)
 		resp.LastLog, resp.NoRetryBackoff = index-1, true
 		rpc.Respond(resp, nil)
@@ -154,7 +187,7 @@ func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesR
 	case !n.soleVoterEvidence.matchesLastCommand(theirs):
 		rpc.Respond(nil, errLedAlone)
 		return true
-	// The FSM or the stores are busy, so the log cannot be cut back now.
+	// The FSM or the stores are busy, so the entries after the command cannot be discarded now.
 	case n.isFSMOrStoreBusy() || n.appliedIndex() < min(n.commit, index):
 		rpc.Respond(nil, errTooBusyToJoin)
 		return true
@@ -164,20 +197,26 @@ func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesR
 	return false
 }
 
-// mayCompareLastCommand reports whether a request can show that this server, which seems to be a
-// sole voter, is a member of the sender's cluster.
+// mayCompareLastCommand reports whether this server should check that the sender of a request has
+// the server's last command, before it follows that sender. The check is for a server that was
+// bootstrapped or recovered with itself as the only voter. That server may have elected itself and
+// accepted writes that the sender lacks. The request must be a valid one from a leader with the
+// same cluster ID, and no heartbeat.
 func (n *node) mayCompareLastCommand(req *AppendEntriesRequest, from serverRef) bool {
 	isOfOwnCluster := req.Cluster == uint64(n.clusterTag()) && from != (serverRef{})
-	// A server that has voted for the sender, or already knows that it must not lead alone, follows
-	// without this proof.
-	needsProof := n.configs.latest().isFromBootstrapOrRecovery() && !n.hardState.vote.is(from) && !n.mustNotLeadAlone()
-	return isOfOwnCluster && needsProof && !isHeartbeat(req) && checkAppend(req) == nil
+	// The check is needless if this server has voted for the sender, or has already recorded that
+	// it follows a leader and must not elect itself.
+	needsCheck := n.configs.latest().isFromBootstrapOrRecovery() && !n.hardState.vote.is(from) && !n.mustNotLeadAlone()
+	return isOfOwnCluster && needsCheck && !isHeartbeat(req) && checkAppend(req) == nil
 }
 
-// rejoinLeader makes this sole voter a follower of a leader that has all of its commands, and
-// records that durably, so that the server does not elect itself again. The entries of later terms
-// than the last command's date from when the server led alone, and are discarded. If a snapshot
-// already covers one of them, the server does not rejoin.
+// rejoinLeader brings a server back into its cluster after it has wrongly listed only itself as a
+// voter, and may have elected itself. The caller has checked that the cluster's leader has this
+// server's last command. The server keeps its log to the end of that command's term. It has
+// appended any later entries while it led alone, and discards them; none is a command. It also
+// records durably that it follows a leader, so that it does not elect itself again (R43).
+//
+// If a snapshot already covers an entry that would be discarded, the server does not rejoin.
 func (n *node) rejoinLeader(leader serverRef) {
 	kept := entryID{n.soleVoterEvidence.lastCommand.Index, n.soleVoterEvidence.lastCommand.Term}
 	for n.log.contains(entryID{kept.index + 1, kept.term}) {
@@ -192,7 +231,10 @@ func (n *node) rejoinLeader(leader serverRef) {
 	n.become(Follower, n.hardState.term, string(n.localID)+" joins the cluster of "+leader.String())
 	// Any conflict between this server's log and the leader's ends with the discarded entries.
 	n.historyGuard.endDispute()
-	n.historyGuard.recordSnapshotConfirmed() // replaces the commit index of the last shutdown
+	// The last shutdown may have stored one of the discarded entries as known to be committed.
+	// Store the snapshot's last entry in its place, so that the next start does not rely on the
+	// former.
+	n.historyGuard.recordSnapshotConfirmed()
 	n.rewindTo(kept)
 	n.recordFollowedLeader()
 }

@@ -28,9 +28,13 @@ import (
 // they rule out a later leader, though not a candidate. If too few have answered lately, the voter
 // is not suspended at all.
 
-// suspension records when a leader has stopped counting a voter that has lost its log. The
-// voter counts again once the other voters have answered a later heartbeat, or stored a later
-// entry. The zero value is that of a voter that counts.
+// suspension records since when a leader sends nothing to a voter that has lost its log, so that
+// the voter helps neither to commit entries nor to confirm reads (R30). The voter may also have
+// forgotten a vote in a later term, and its answers could then let a deposed leader commit.
+//
+// The suspension ends once the other voters have answered a later heartbeat, or stored a later
+// entry. They would refuse both if they had moved on to a later term. The zero value means that the
+// voter is not suspended.
 type suspension struct {
 	firstRound      uint64    // the first round of heartbeats after the loss was noticed
 	leaderLastIndex uint64    // the leader's last index at that time
@@ -38,13 +42,13 @@ type suspension struct {
 }
 
 // isSuspended reports whether the peer is a voter that has lost its log, and that the leader
-// neither counts nor sends anything to for now.
+// neither counts nor sends anything to for now (R30).
 func (p *peer) isSuspended() bool { return p.suspension.firstRound > 0 }
 
 // noteLostEntries records that a peer has lost entries if last < had, and reports whether the loss
-// is news. A voter is also suspended: the leader neither counts it nor sends it anything for now.
-// last is the last log index in the peer's rejection of a request, or in its answer to a heartbeat.
-// had is the index that the peer had acknowledged before that request was sent.
+// is news. A voter is also suspended: the leader neither counts it nor sends it anything for now
+// (R30). last is the last log index in the peer's rejection of a request, or in its answer to a
+// heartbeat. had is the index that the peer had acknowledged before that request was sent.
 func (l *leadership) noteLostEntries(p *peer, had, last uint64) (lost bool) {
 	// A leader that is configured for a legacy protocol version, below 3, tracks no such loss.
 	if last >= had || p.hasLostLog || l.protocol < 3 {
@@ -78,11 +82,16 @@ func (p *peer) noteMatch() {
 	}
 }
 
-// suspend stops counting a voter that has lost its log, and starts the round of heartbeats that can
-// end the suspension. It does nothing unless a majority of the other voters has answered lately,
-// since the cluster would halt. A failed request to one of them is no reason to skip the
-// suspension: the voter that does not answer may be the next leader.
+// suspend leaves a voter that has lost its log out of all quorums for now, by sending it nothing
+// (R30). The voter may have forgotten a vote for a later leader. suspend also sends heartbeats to
+// the other voters: if all of them still accept this leader's term, no such vote matters, and the
+// suspension ends.
+//
+// suspend does nothing if the cluster would halt without the voter, that is, unless a majority of
+// the other voters has answered within a HeartbeatTimeout.
 func (l *leadership) suspend(p *peer) {
+	// A voter counts here even if a request to it has failed since that answer. It may have just
+	// become the next leader, which is when the suspension is needed.
 	hasAnsweredLately := func(o *peer) bool {
 		return o.hasAnswered && !o.isSuspended() && l.now.Sub(o.lastContact) < l.conf().HeartbeatTimeout
 	}
@@ -93,10 +102,15 @@ func (l *leadership) suspend(p *peer) {
 	}
 }
 
-// advanceSuspensions lets each voter that has lost its log count again once that is safe.
-// That is so once the others have shown that this leader is still the current one; if only a new
-// entry on their disks can show that, advanceSuspensions appends a no-op. If a majority of the
-// other voters never answers, the leader lacks a quorum and steps down.
+// advanceSuspensions lets each voter that has lost its log count toward quorums again, once that is
+// safe (R30). The danger is that the voter has also forgotten a vote in a later term, and would
+// help a deposed leader to commit. The lost entries themselves are simply sent again.
+//
+// The danger is over if all other voters answer a new heartbeat, since none of them is then in a
+// later term. If one of them is silent, a majority of the others must store a new entry instead,
+// which makes them refuse that voter's older log. advanceSuspensions appends a no-op for that, if
+// nobody writes. If a majority of the other voters never answers, the leader lacks a quorum and
+// steps down.
 func (l *leadership) advanceSuspensions() {
 	for _, p := range l.peers {
 		if !p.isSuspended() {
@@ -113,10 +127,14 @@ func (l *leadership) advanceSuspensions() {
 	}
 }
 
-// extendContactOfSuspended advances the time of the last contact with p to that of a majority of
-// the other voters. p is a voter that has lost its log, and for now is sent nothing that it could
-// answer. Without this, the quorum check could depose the leader, whose successor would not
-// know of the loss. The time of contact confirms no read, and commits nothing.
+// extendContactOfSuspended keeps the leader from stepping down over the silence of a suspended
+// voter. p has lost its log, and perhaps the memory of a vote. The leader sends p no requests until
+// the other voters have shown that no such vote matters (R30), so p cannot answer. If the quorum
+// check deposed the leader for that, the next leader would not know of the loss, and would count p
+// at once.
+//
+// So p counts as heard from whenever a majority of the other voters was. That time of contact
+// confirms no read, and commits nothing.
 func (l *leadership) extendContactOfSuspended(p *peer) {
 	others := l.votersWithout(p.server.ID)
 	if len(others) == 0 {
@@ -127,10 +145,19 @@ func (l *leadership) extendContactOfSuspended(p *peer) {
 	}
 }
 
-// mayEndSuspension reports whether the suspension of a voter that has lost its log may end. It may
-// if the peer is no longer a voter, if all other voters have answered a new heartbeat, or if a
-// majority of them has stored a new entry. If too few of them can store entries in time, the
-// heartbeats of a majority suffice.
+// mayEndSuspension reports whether the leader may again send requests to a voter that has lost its
+// log, and count its answers. The leader has stopped that because the voter may also have forgotten
+// a vote in a later term, and could help a deposed leader to commit. Any of these ends the
+// suspension (R30):
+//
+//   - The peer is no longer a voter.
+//   - All other voters have answered a heartbeat sent since the suspension began. None of them had
+//     stood for election in a later term, then.
+//   - A majority of the other voters has stored an entry appended since then, and so refuses every
+//     earlier candidate.
+//   - A majority of the other voters has answered such a heartbeat, but too few can store an entry
+//     in time. That rules out a later leader, though not a candidate. The leader accepts the risk,
+//     because to halt the cluster would be worse.
 func (l *leadership) mayEndSuspension(p *peer) bool {
 	others := l.votersWithout(p.server.ID)
 	if len(others) == len(l.voters) || len(l.votersYetToConfirm(p)) == 0 || quorumValue(others, l.matchOf) > p.suspension.leaderLastIndex {
@@ -143,16 +170,23 @@ func (l *leadership) mayEndSuspension(p *peer) bool {
 	return l.isMajority(others, confirms) && !l.isMajority(others, mayStore)
 }
 
-// votersYetToConfirm returns the voters other than p that have answered no heartbeat sent since the
-// leader stopped counting p for the loss of its log.
+// votersYetToConfirm returns the voters other than p that have yet to confirm that they are still
+// in this leader's term. p has lost its log, and the leader has therefore suspended it: p is left
+// out of quorums. A voter confirms by answering a heartbeat that was sent since then. Once all
+// have, p may count again.
 func (l *leadership) votersYetToConfirm(p *peer) []*peer {
 	return l.votersWhere(func(o *peer) bool { return o != p && o.answeredRound < p.suspension.firstRound })
 }
 
-// suspensionNeedsEntry reports whether the leader must append an entry to end the suspension of a
-// voter that has lost its log. That is so if a majority of the other voters has answered a
-// new heartbeat, but one of them is missing, and no entry has been appended since the suspension
-// began. A voter whose answer is half a LeaderLeaseTimeout late counts as missing.
+// suspensionNeedsEntry reports whether the leader must append an entry, so that p can count toward
+// quorums again. p has lost its log, and may have forgotten a vote in a later term. Normally all
+// other voters rule that out by answering a new heartbeat. A voter that stays silent could be the
+// candidate that got the vote. But it cannot win once a majority of the others has stored a new
+// entry, which its log lacks (R30).
+//
+// So an entry is needed if a majority of the other voters has answered, some other voter is silent,
+// and nothing has been appended since the loss was noticed. A voter counts as silent at the latest
+// when its answer is half a LeaderLeaseTimeout late.
 func (l *leadership) suspensionNeedsEntry(p *peer) bool {
 	s := p.suspension
 	// A leader appends nothing during a leadership transfer, or just before a Restore replaces the
@@ -160,9 +194,9 @@ func (l *leadership) suspensionNeedsEntry(p *peer) bool {
 	if l.log.last.index > s.leaderLastIndex || l.transfer != nil || l.isRestoreReady() {
 		return false
 	}
-	isMissing := func(o *peer) bool {
+	isSilent := func(o *peer) bool {
 		return o.isSuspended() || l.isAnswerOverdue(o) || l.now.Sub(s.since)-o.roundTrip >= l.conf().LeaderLeaseTimeout/2
 	}
-	return slices.ContainsFunc(l.votersYetToConfirm(p), isMissing) &&
+	return slices.ContainsFunc(l.votersYetToConfirm(p), isSilent) &&
 		l.isMajority(l.votersWithout(p.server.ID), func(o *peer) bool { return o.answeredRound >= s.firstRound })
 }

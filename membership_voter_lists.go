@@ -26,12 +26,12 @@ import (
 //   - no server answers that is a voter for some member, but not for the leader.
 
 // configQueryInterval is how often a leader asks each follower for its configuration, on requests
-// that it sends anyway. Once is not enough, because a follower can be recovered between two
+// that it sends anyway (R44). Once is not enough, because a follower can be recovered between two
 // requests.
 const configQueryInterval = 10 * time.Second
 
 // peerConfig is the configuration that a peer has reported to its leader, which checks that both
-// have the same voters.
+// have the same voters (R44).
 type peerConfig struct {
 	nextQueryAt    time.Time      // requests ask for the configuration from then on
 	config         Configuration  // empty if the peer has reported none
@@ -41,7 +41,11 @@ type peerConfig struct {
 
 // askAgain makes the next request ask for the peer's configuration, because the peer may have
 // restarted with another. Until the answer, the peer's voters do not count as different from the
-// leader's. config is kept, so that the leader overwrites no address that this peer needs.
+// leader's.
+//
+// The old answer stays in config. Before the leader replaces all members' configurations with its
+// own, it checks there whether the peer reaches some member at another address, which the peer
+// would lose (R44).
 func (k *peerConfig) askAgain() { k.nextQueryAt, k.hasOtherVoters = time.Time{}, false }
 
 // forget discards the configuration that the peer has reported, because the leader has appended a
@@ -61,10 +65,14 @@ func (k *peerConfig) requestFlag(now time.Time) Capabilities {
 	return AsksConfiguration
 }
 
-// configurationFor returns this follower's encoded configuration as of a request's last entry, if
-// the leader has asked for it, and otherwise nil. That entry must be of the leader's term: a
-// recovery's snapshot hides the configurations before it, so those at older entries are not
-// comparable. A configuration that is too long for a response is left out too.
+// configurationFor returns this follower's encoded configuration, if a request asks for it, and
+// otherwise nil. The leader asks in order to compare the voters with its own, since a bootstrap or
+// RecoverCluster can give servers different voters although their logs match (R44).
+//
+// The result is the configuration as of the request's last entry, and is nil unless that entry is
+// of the leader's term. At an older entry the two could differ harmlessly: a recovered server has
+// replaced its earlier configurations by the one in its snapshot. A configuration that is too long
+// for a response is left out too.
 func (n *node) configurationFor(req *AppendEntriesRequest) []byte {
 	if req.Capabilities&AsksConfiguration == 0 || lastTerm(req) != req.Term {
 		return nil
@@ -106,24 +114,35 @@ func haveSameVoters(a, b Configuration) bool {
 }
 
 // reviewVoterLists reports whether the leader should now append its configuration again, to correct
-// a follower whose configuration has other voters. That takes three things: a majority has
-// reported the leader's voters, no peer needs an address that only its own configuration has, and
-// the voters that only followers know of have stopped answering. reviewVoterLists starts the probes
-// of those voters, whose results are in l.unlistedVoters.
+// a follower that lists other voters. Replication does not correct that by itself: a bootstrap or
+// RecoverCluster writes a configuration on each server separately, so logs can match by index and
+// term and still differ in it. The leader's list may be the wrong one, so three things must hold
+// (R44):
+//
+//   - A majority has reported the same voters as the leader has.
+//   - No peer reaches a member at another address than the leader lists. The new entry would
+//     overwrite that address, which may be the only one that works from that peer.
+//   - Every server that is a voter only in a follower's list has stopped answering.
+//
+// reviewVoterLists starts the probes of those servers, whose results are in l.unlistedVoters.
 func (l *leadership) reviewVoterLists() bool {
 	if !slices.ContainsFunc(l.peers, func(p *peer) bool { return p.reportedConfig.hasOtherVoters }) {
 		l.unlistedVoters = nil
 		return false
 	}
 	agrees := func(p *peer) bool { return p.reportedConfig.isReported() && !p.reportedConfig.hasOtherVoters }
+	// The probes come last, and so start only if the rest holds. True means that all are gone.
 	return l.isMajority(l.voters, agrees) && !slices.ContainsFunc(l.peers, l.mayNeedPeerAddresses) && l.probeUnlistedVoters()
 }
 
-// mayNeedPeerAddresses reports whether a peer has another address for some member than this leader
-// has, or has yet to report its configuration and may do so soon. The leader must then not append
-// its own configuration to correct the followers' voters, since that overwrites the peer's
-// address, which may be the only one that works from there. The peer's own address does not matter,
-// because the peer does not dial it.
+// mayNeedPeerAddresses reports whether a peer could be cut off from some member if the leader
+// appended its own configuration again. The leader does that to correct followers that list other
+// voters, and the entry also replaces the addresses that each follower has for the members.
+//
+// Suppose that the peer lists member C at another address than the leader does. That address may be
+// the only one that works from the peer, so the result is true (R44). It is also true while the
+// peer's configuration is unknown, but expected soon. The address that the peer lists for itself
+// does not matter, because the peer does not dial it.
 func (l *leadership) mayNeedPeerAddresses(p *peer) bool {
 	// A peer that has been silent only briefly may be back soon.
 	mayBeRestarting := l.conditionsOf(p).Has(health.Down) && l.now.Sub(p.lastContact) < l.conf().peerFailureTimeout()
@@ -138,9 +157,11 @@ func (l *leadership) mayNeedPeerAddresses(p *peer) bool {
 	})
 }
 
-// unlistedVoter is the state of a leader's probes of a server that is a voter in a follower's
-// configuration, but not in the leader's. While that server runs, the leader does not replace the
-// follower's configuration.
+// unlistedVoter tracks whether a server is running that is a voter in a follower's configuration,
+// but not in the leader's. The leader finds that out by pinging the server. Such a difference comes
+// from an operator's bootstrap or RecoverCluster, and the leader's list may be the wrong one. To
+// impose it could shut out a real voter. So the leader replaces the follower's configuration only
+// once that server has stopped answering (R44).
 type unlistedVoter struct {
 	isProbing   bool      // a request is in flight
 	nextProbeAt time.Time // the earliest time for the next request
@@ -159,8 +180,10 @@ type unlistedProbedEvent struct {
 	hasAnswered bool
 }
 
-// probeUnlistedVoters probes each server that is a voter in a peer's configuration but not in this
-// leader's, if a probe is due. It reports whether all such servers count as gone.
+// probeUnlistedVoters pings each server that is a voter in a peer's configuration but not in this
+// leader's, if a ping is due. It reports whether all those servers are gone, which means that the
+// last goneAfterFailures pings of each have failed. Until then the leader does not replace the
+// peers' configurations with its own, which could shut out a real voter (R44).
 func (l *leadership) probeUnlistedVoters() bool {
 	areGone := true
 	for _, p := range l.peers {

@@ -21,8 +21,8 @@ type mechanism[T any] struct {
 	runDue   func(*T)           // does the timed work that is due; called at every timeout
 
 	// allowsHeartbeatBypass reports whether the mechanism lets heartbeats bypass the main loop. If
-	// all mechanisms do, a follower answers heartbeats between two steps of the loop, and a leader
-	// leaves its heartbeats to the batches of its Coordinator.
+	// all mechanisms do, a follower answers heartbeats between two steps of the loop (R2), and a
+	// leader leaves its heartbeats to the batches of its Coordinator (R36).
 	allowsHeartbeatBypass func(*T) bool
 
 	// isChangedByHeartbeat reports whether a heartbeat would change the mechanism's state on a
@@ -254,24 +254,29 @@ func (l *leadership) handleLeaderDeadlines() {
 	}
 }
 
-// isSettledFollower reports whether this node knows its leader, and a routine heartbeat would
-// require no action from it.
+// isSettledFollower reports whether this node knows its leader, and has no pending work for which
+// the main loop must see the next heartbeat.
 func (n *node) isSettledFollower() bool { return allAllowHeartbeatBypass(nodeMechanisms[:], n) }
 
 // isIdle reports whether the leader has nothing to do but replicate and keep contact, so that the
 // heartbeats that a Coordinator sends for many Raft groups at once suffice.
 func (l *leadership) isIdle() bool { return allAllowHeartbeatBypass(leaderMechanisms[:], l) }
 
-// isRoutineHeartbeat reports whether a heartbeat changes no part of this node, such as its term or
-// its election timer. The node's role needs no check: a candidate knows no leader, and a leader
-// rejects requests from itself.
+// isRoutineHeartbeat reports whether a heartbeat only tells this follower that its known leader is
+// still alive. The transport's goroutine then restarts the election timeout and answers by itself,
+// without the main loop (R2). A heartbeat that brings other news, such as a new term or a request
+// for a lease, is not routine.
+//
+// The node's role needs no check: a candidate knows no leader, and a leader rejects requests from
+// itself.
 func (n *node) isRoutineHeartbeat(req *AppendEntriesRequest) bool {
+	// Each row of the table stands for a part of the node, and says whether req has news for it.
 	for i := range nodeMechanisms {
 		if isChanged := nodeMechanisms[i].isChangedByHeartbeat; isChanged != nil && isChanged(n, req) {
 			return false
 		}
 	}
-	return n.isSettledFollower()
+	return n.isSettledFollower() // no part has pending work that waits for a heartbeat
 }
 
 // firstDeadline returns the earliest time at which any of the listed parts of a node has timed

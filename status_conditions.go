@@ -26,8 +26,9 @@ type ownHealth struct {
 	conditions *conditionRecord // the present conditions, with their causes and ages
 	updatedAt  time.Time        // when the field conditions was last updated
 
-	// replayTarget is the leader's commit index after the start or the last restore; 0 until that
-	// is known.
+	// After a start or a restore from a snapshot, the FSM must catch up with the entries that are
+	// already committed. The server reports the condition Replaying until the FSM has applied
+	// replayTarget, the leader's commit index at that time. replayTarget is 0 until that is known.
 	replayTarget uint64
 
 	replayBegan   time.Time  // when replayTarget was first set
@@ -39,8 +40,11 @@ type ownHealth struct {
 	// all.
 	refusedKeyErr error
 
-	leaderLink leaderLink     // the test of whether this follower can connect to the leader
-	problemLog failurelog.Log // limits the one log line for all conditions without their own
+	leaderLink leaderLink // the test of whether this follower can connect to the leader
+
+	// problemLog limits how often the warning "this server has a lasting problem" is repeated. That
+	// warning covers the conditions that no other log message announces.
+	problemLog failurelog.Log
 }
 
 // conditions returns this server's conditions, a set of flags for its health problems, as far as
@@ -114,11 +118,15 @@ func (n *node) memberConditions() (c health.Conditions) {
 	// until it has caught up.
 	isVoter := latest.index > 0 && self.Suffrage == Voter
 	hasLostLog := n.fsmWork.lostEntries != nil || isVoter && !n.admission.Load().MayVote(n.caughtUpTo())
+	// This server lists only itself as a voter, but has followed a leader, so its list is in doubt.
+	isWronglyAlone := n.mustNotLeadAlone()
+	// This server keeps refusing a sender, for example one with a wrong cluster ID or server ID.
+	refusesSender := n.recurringRefusal() != nil
 	return c | health.If(self.Suffrage == Staging, health.Staging) |
 		health.If(hasLostLog, health.LostLog) |
 		health.If(n.telemetry.lateAnswers.Recurring(n.now) != nil, health.SlowNetwork) |
-		health.If(n.mustNotLeadAlone(), health.VotersDiffer) | // the cluster has unlisted voters
-		health.If(n.recurringRefusal() != nil, health.Stranger)
+		health.If(isWronglyAlone, health.VotersDiffer) |
+		health.If(refusesSender, health.Stranger)
 }
 
 // recurringRefusal returns the reason why this server keeps refusing another server's requests,
@@ -131,21 +139,26 @@ func (n *node) recurringRefusal() error {
 	)
 }
 
-// snapshotFailure returns the reason why snapshots keep failing to shorten the log, or nil. Failed
-// snapshots are forgotten after a while if no snapshot is due, because nothing would try again.
+// snapshotFailure returns the reason why snapshots keep failing to shorten the log, or nil. The
+// reasons are, in this order:
+//
+//   - A snapshot has been running for longer than snapshotWarnAfter.
+//   - Snapshots have failed repeatedly. If no snapshot is due, nothing tries again and could clear
+//     the failure, so it expires. snapshotWarnAfter serves as that time limit too.
+//   - The FSM's LastDurable fails, or the compaction of the log does.
 func (n *node) snapshotFailure() error {
 	schedule := &n.snapshotSchedule
 	// Repeated returns the latest failure only if it followed another without a success in between.
 	switch at, err := n.telemetry.failedSnapshots.Repeated(); {
 	case schedule.isTaking && n.now.Sub(schedule.startedAt) > snapshotWarnAfter:
 		return errSnapshotHangs
-	// The store is not at fault if no leader has confirmed the FSM's state, or that state is
-	// unusable.
 	case err == nil, errors.Is(err, errUnconfirmedState), errors.Is(err, errBrokenFSM):
+		// Nothing is reported here. The two errors mean that the FSM's state is not known to be
+		// committed, or is unusable, and neither is a fault of taking snapshots.
 	case n.now.Sub(at) < snapshotWarnAfter, n.diskSpace.isSnapshotDue(&n.log):
+		// The failure is recent, or a snapshot is still needed.
 		return err
 	}
-	// The log also stays long if the FSM's LastDurable fails, or the compaction itself.
 	if err := n.fsm.lastDurableErr.Load(); err != nil {
 		return *err
 	}
@@ -206,9 +219,9 @@ func (f *conditionRecord) flags() health.Conditions {
 	return f.conditions
 }
 
-// with returns a new record of the given conditions, a server's health problems, without modifying
-// f. cause returns the error behind one condition. A condition that f already has keeps its start
-// time.
+// with returns a new record that has exactly the given conditions, a server's health problems, in
+// place of those of f. It does not modify f. cause returns the error behind one condition. A
+// condition that f already has keeps its start time.
 func (f *conditionRecord) with(conditions health.Conditions, now time.Time, cause func(health.Conditions) error) *conditionRecord {
 	if conditions == 0 {
 		return nil
@@ -216,9 +229,12 @@ func (f *conditionRecord) with(conditions health.Conditions, now time.Time, caus
 	next := &conditionRecord{conditions, map[health.Conditions]failure{}}
 	for c := range conditions.Each() {
 		since := now
-		// Uncompared, the wait for a comparison of FSM states, counts from the end of a replay,
-		// since no comparison begins before that.
-		if f.flags().Has(c) && !f.byCondition[c].at.IsZero() && !(c == health.Uncompared && f.flags().Has(health.Replaying)) {
+		hasStartTime := f.flags().Has(c) && !f.byCondition[c].at.IsZero()
+		// Uncompared means that the FSM's state has yet to be compared with the other members'. No
+		// comparison begins while the FSM catches up with the log after a start or restore
+		// (Replaying). So Uncompared gets a new start time at each call until that is over.
+		startsAnew := c == health.Uncompared && f.flags().Has(health.Replaying)
+		if hasStartTime && !startsAnew {
 			since = f.byCondition[c].at
 		}
 		next.byCondition[c] = failure{cause(c), since}
@@ -242,20 +258,26 @@ func (f *conditionRecord) problems(of ServerID, now time.Time) (all []Problem) {
 	return all
 }
 
-// updateConditions records this server's current health problems, and updates the measurements
-// behind them: how far the FSM must replay, and how long entries wait to be committed and applied.
-// The causes are read again only if the conditions have changed or refreshCauses is set, so that an
-// ordinary step allocates nothing. Preferences are left out, because those flags only rank the
+// updateConditions records this server's current health problems, its conditions, for Status and
+// the log. It first updates the measurements behind them: up to which index the FSM must catch up
+// after a start or restore, and how long entries wait to be committed and applied.
+//
+// Each condition is recorded with its cause, the error behind it. The causes are read again only if
+// the conditions have changed or refreshCauses is set, so that an ordinary step allocates nothing.
+// The flags in health.Preferences, such as Config.AvoidLeadership, are left out. They only rank the
 // servers that could lead, and are no problems.
 func (n *node) updateConditions(refreshCauses bool) {
 	s := &n.ownHealth
 	if n.fsmWork.restore != nil {
-		// A restore replaces the FSM's state. The replay begins anew, and the new state has neither
-		// been compared with the other members' nor been built from the log alone.
+		// A restore replaces the FSM's state, so the FSM must catch up anew. Members compare their
+		// FSM states to detect divergence. The new state has not been compared yet, and comes from
+		// a snapshot rather than from the log alone.
 		s.replayTarget, n.comparisons.isStateCompared, n.comparisons.isFromLog = 0, false, false
 	} else if l := n.leadership; l != nil && l.commit >= l.firstIndexOfTerm {
+		// A leader's commit index is up to date once an entry of its term is committed.
 		s.noteReplayTarget(n.now, l.commit, n.appliedIndex())
 	} else {
+		// forwarding.commit is the commit index that a leader last announced to this server.
 		s.noteReplayTarget(n.now, n.forwarding.commit, n.appliedIndex())
 	}
 	if n.now.IsZero() {
@@ -266,6 +288,7 @@ func (n *node) updateConditions(refreshCauses bool) {
 	refreshCauses = refreshCauses || s.updatedAt.IsZero()
 	n.expireOversizedSnapshot()
 	s.fsmLag.Observe(n.now, n.appliedIndex(), min(n.commit, n.log.durable))
+	// A busy server that was healthy a moment ago leaves the rest to a later step, to save time.
 	if !refreshCauses && n.mayDeferConditionUpdate() {
 		return
 	}
@@ -354,7 +377,7 @@ func (n *node) reportedFlags(now time.Time) Capabilities {
 const fsmBacklogThreshold = 256
 
 // shouldDelayCampaign reports whether this server's health would make it a poor leader, so that the
-// other voters should campaign first. Low space causes no delay, because the disks of a
+// other voters should campaign first (R25). Low space causes no delay, because the disks of a
 // cluster tend to fill together.
 func (n *node) shouldDelayCampaign() bool {
 	return !(n.conditions() &^ health.DiskLow).Allow(health.Lead) && len(n.otherVoters()) > 0
@@ -455,7 +478,8 @@ func (s *shared) checkLink(to Server, timeout time.Duration) error {
 	resp, err := sendForwardRequest(ctx, s.trans, s.localID, to.ID, to.Address, plainRequest(ForwardIdentity))
 	if err == nil && ServerID(resp.ID) == s.localID {
 		// Either this server has answered itself, or the transport copies the request's header into
-		// the response. The second request tells which, because no server accepts it from itself.
+		// the response (R26). The second request tells which, because no server accepts it from
+		// itself.
 		resp, err = sendForwardRequest(ctx, s.trans, s.localID, to.ID, to.Address, s.withHeader(plainRequest(ForwardHistory)))
 	}
 	if err != nil {
@@ -475,7 +499,7 @@ func (s *shared) checkLink(to Server, timeout time.Duration) error {
 
 // peerHealth is the leader's evidence of a peer's conditions, the flags for its health problems.
 type peerHealth struct {
-	reportedFlags     Capabilities // the flags of the peer's last heartbeat response
+	reportedFlags     Capabilities // the flags of its last heartbeat response, such as DiskFull
 	reportedAt        time.Time    // when that heartbeat was sent
 	reportedLastIndex uint64       // the last index in that response, durable or not
 
@@ -490,8 +514,15 @@ type peerHealth struct {
 	// has.
 	failingSince time.Time
 
-	followsSince  time.Time // the first heartbeat after the peer had an entry of this term
-	needsAckUntil time.Time // until then, only an acknowledgement shows that the peer takes entries
+	// followsSince is when the leader sent the first heartbeat whose answer found the peer with an
+	// entry of this term; zero until then.
+	followsSince time.Time
+
+	// A peer that answers heartbeats, and to which no request has failed, is normally assumed to
+	// take entries. After a first failed request, or the peer's return from silence, that
+	// assumption is off until needsAckUntil, one peerFailureTimeout later. An acknowledgement of
+	// entries ends the doubt sooner.
+	needsAckUntil time.Time
 
 	// snapshotBytesSent is how many bytes of the running snapshot transfer were sent at the last
 	// heartbeat.
@@ -510,10 +541,12 @@ func (p *peer) conditions() health.Conditions {
 		health.If(p.reportedConfig.hasOtherVoters, health.VotersDiffer)
 }
 
-// delaysFirstCommit reports whether the peer lacks the first entry of this leader's term, that
-// entry is uncommitted, and this server has waited for a commit for health.Late. The wait includes
-// earlier terms: peer.lag restarts with each leadership, and so never expires while leaders change
-// quickly.
+// delaysFirstCommit reports whether a peer is one of those that keep a new leader from committing
+// the first entry of its term. Status then shows the peer as CatchingUp. The peer must lack that
+// entry, and this server must have waited for a commit for five seconds (health.Late).
+//
+// That wait is timed across terms. A timer that began with this leadership would never expire while
+// leaders change quickly.
 func (l *leadership) delaysFirstCommit(p *peer) bool {
 	return l.commit < l.firstIndexOfTerm && p.progress.Match < l.firstIndexOfTerm && l.ownHealth.commitLag.IsLate()
 }
@@ -545,14 +578,17 @@ func (l *leadership) isPeerAbleTo(p *peer, a health.Abilities) bool {
 	return l.conditionsOf(p).Allow(a)
 }
 
-// isHealthUncertain reports whether it is too early to tell if a peer takes entries: the peer has
-// not answered yet, has missed its last heartbeat or has just come back, or its latest requests
-// have failed. The last two do not count while the peer receives or restores a snapshot. Callers
-// put off irreversible decisions meanwhile.
+// isHealthUncertain reports whether it is too early to tell if a peer takes entries. Callers put
+// off irreversible decisions, such as membership changes, meanwhile. It is too early if:
+//
+//   - the peer has not answered this leader yet, or has missed its last heartbeat; or
+//   - the peer has acknowledged no entries since a request failed, or since it recently came back
+//     from silence. A peer that receives or restores a snapshot is excused from this.
 func (l *leadership) isHealthUncertain(p *peer) bool {
-	hasFailed := !p.failingSince.IsZero() || l.now.Before(p.needsAckUntil)
+	// needsAckUntil is set when a silent peer comes back, and when requests begin to fail.
+	owesAck := !p.failingSince.IsZero() || l.now.Before(p.needsAckUntil)
 	getsSnapshot := p.outgoingSnapshot != nil || p.isRestoring
-	return !p.hasAnswered || p.lastHeartbeatFailed || hasFailed && !getsSnapshot
+	return !p.hasAnswered || p.lastHeartbeatFailed || owesAck && !getsSnapshot
 }
 
 // peerFailureTimeout is how long a peer must fail to take entries before the leader treats that as
@@ -590,10 +626,14 @@ func (l *leadership) noteReplicationFailure(p *peer) {
 // noteAnswersAgain records that a silent peer answers again, and forgets the requests that failed
 // while the peer was away. Until needsAckUntil, only an acknowledgement shows that the peer takes
 // entries.
+//
+// The leader also watches for a peer that needs one snapshot after another, a sign that the log is
+// compacted too fast. After an absence of five seconds (health.Late), the peer's next snapshot
+// counts as its first again, because the absence explains the need.
 func (l *leadership) noteAnswersAgain(p *peer) {
 	// reportedAt is when the last heartbeat that the peer has answered was sent.
 	if l.now.Sub(p.reportedAt) >= health.Late {
-		p.snapshotLoop.compactedIndex = 0 // the absence explains why the peer needs another snapshot
+		p.snapshotLoop.compactedIndex = 0 // forget the previous snapshot
 	}
 	p.failingSince, p.needsAckUntil = time.Time{}, l.now.Add(l.conf().peerFailureTimeout())
 }

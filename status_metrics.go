@@ -255,8 +255,11 @@ func (n *node) checkPeriodically() {
 		return
 	}
 	n.checkConditions()
-	// A new leader of at most two members keeps its short log in memory, to compare it with that of
-	// another leader whose cluster it may join.
+	// Some services bootstrap each server as a cluster of one, and then let one server add the
+	// others. A leader that is added in that way compares its log with the other leader's before it
+	// follows, and needs its entries in memory for that (R24). So the caches stay on a leader that
+	// is in its first term, with at most one other member and hardly more than maxMergeEntries
+	// entries.
 	if !n.loneLeader().isNewWithShortLog() {
 		n.log.evictIfIdle()
 		n.proposals.copier.release()
