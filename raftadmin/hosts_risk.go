@@ -25,8 +25,11 @@ func (g *groupVerdict) countSpareVoters(removedHost raft.ServerID) int {
 	return working - (voters/2 + 1)
 }
 
-// groupsAtRisk returns the groups in which writes work, and would stop with one more failure.
-// removedHost, if not empty, is left out of each group first.
+// groupsAtRisk returns the groups in which writes work now, but no voter is to spare, so that one
+// more failure would stop them. removedHost, if not empty, is left out of each group first.
+//
+// The result includes the groups that already have too few sound voters, with or without
+// removedHost, unless their writes have stopped by now.
 func (r *hostsReport) groupsAtRisk(removedHost raft.ServerID) (names []string) {
 	for _, g := range r.Groups {
 		if g.Health != Stopped && g.countSpareVoters(removedHost) <= 0 {

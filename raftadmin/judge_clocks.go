@@ -34,9 +34,11 @@ func (c clockReading) minAheadOf(other clockReading) time.Duration {
 	return c.serverTime.Sub(other.serverTime.Add(maxReadGap))
 }
 
-// minSkewFrom returns the least time by which the clock c differs from another, in either
-// direction.
+// minSkewFrom returns a lower bound on the difference between the clock c and another, in either
+// direction. The exact difference is unknown, because each clock was read at some moment between a
+// request and its answer. The result is zero or negative if the clocks may agree.
 func (c clockReading) minSkewFrom(other clockReading) time.Duration {
+	// Each direction gives a lower bound, and the larger bound is the tighter one.
 	return max(c.minAheadOf(other), other.minAheadOf(c))
 }
 

@@ -222,18 +222,22 @@ func (v *clusterView) judgeMember(m raft.Member, states stateDifferences) Server
 	d := v.diagnose(&s, replication, answer)
 	states.addTo(d, s.ID)
 	s.conditions, s.Level, s.State = d.conditions(), d.level(), d.describeWorst()
-	// A known fault takes precedence over the rating of a member that has reported no status.
-	switch level, state := v.rateWithoutStatus(&s, replication, answer); {
-	case s.Level == Bad:
-	case level == Unknown:
-		s.Level, s.State = level, state
+	// A member that has reported no status may have faults that no other server sees, and is then
+	// rated Unknown. For a member with a status, levelIfNoStatus is always Good. The cases below
+	// are in order of precedence: Bad, Unknown, Warning, and then the descriptions of a Good
+	// member.
+	levelIfNoStatus, stateIfNoStatus := v.rateWithoutStatus(&s, replication, answer)
+	switch {
+	case s.Level == Bad: // The rating and its description stand.
+	case levelIfNoStatus == Unknown:
+		s.Level, s.State = Unknown, stateIfNoStatus
 	case s.Level == Warning:
 		// Lost entries are grave if no leader can send them again, or the member can't store them.
 		if s.conditions.Has(health.LostLog) && answer.status != nil && (!v.hasLeader() || answer.status.StoreError != "") {
 			s.Level = Bad
 		}
 	case answer.status == nil:
-		s.State = state
+		s.State = stateIfNoStatus
 	case !v.hasLeader():
 		s.State = fmt.Sprintf("has %d entries, waits for a majority", answer.status.LastIndex)
 	case s.conditions.Has(health.Uncompared):
@@ -278,24 +282,33 @@ func (v *clusterView) rateWithoutStatus(s *Server, replication *raft.Replication
 	return Unknown, "unknown: the status request failed: " + innermostErrorMessage(answer.err)
 }
 
-// diagnose returns the conditions of a member, from its answer to the status request and from the
-// leader's view of it. replication is that view, or nil if the leader's status is not available.
+// diagnose returns the conditions of a member, such as a full disk or a lagging log, each with a
+// description. The sources are the member's answer to the status request, and replication, the
+// leader's view of the member. replication is nil if the leader's status is not available.
+//
+// The order of the steps matters only for a condition that several of them find. addProblems keeps
+// an earlier description, and every other step replaces it. addIf stores the condition's standard
+// description if it is given "", so d[c] != "" always means that the member has the condition c.
 func (v *clusterView) diagnose(s *Server, replication *raft.Replication, answer statusAnswer) diagnosis {
 	d, ownStatus, trustedFromLeader := diagnosis{}, answer.status, health.All
 	if ownStatus != nil {
 		d = diagnoseOwnStatus(ownStatus)
-		// With the member's own status, the leader is believed only about conditions that the
-		// member may be unaware of. A member that starts no comparisons of state machines does not
-		// report that it awaits one.
+		// The member knows itself best. The leader is believed only about health.Observed, the
+		// conditions that a member may be unaware of, such as being unreachable or behind.
+		//
+		// Uncompared means that the member's state machine has not been checked against the others'
+		// since it started. A member with a negative CompareInterval never reports that, so the
+		// leader is believed about it too.
 		startsNoComparisons := ownStatus.CompareInterval.Duration < 0
 		trustedFromLeader = health.Observed | health.If(startsNoComparisons, health.Uncompared)
 		delete(d, health.Removed) // the most up-to-date configuration lists the server
-		// describeDown reports a member that lacks a leader which the others have.
+		// If the others have a leader and this member has none, it is reported as Down below. If no
+		// member has one, that is not this member's fault.
 		delete(d, health.NoLeader)
 		delete(d, health.StatesDiffer) // the caller adds this from all members' statuses
 	}
-	// A grave fault that the member reports itself causes the symptoms that the leader sees, so it
-	// replaces their descriptions.
+	// If the member itself reports a fault that rates it Bad, such as a failing disk, that fault
+	// explains why it takes no entries or seems down. Its description is used for those symptoms.
 	ownFault := ""
 	if d.level() == Bad {
 		ownFault = d.describeWorst()
@@ -314,9 +327,12 @@ func (v *clusterView) diagnose(s *Server, replication *raft.Replication, answer 
 	if text := v.describeDifferentVoters(answer); text != "" {
 		d[health.VotersDiffer] = text
 	}
+	// A staging member is a non-voter that becomes a voter once it has caught up.
 	d.addIf(s.Staging, health.Staging, "")
 	d.addIf(s.certificate.Error != "", health.CertificateRefused, s.certificate.Error)
-	// Without the leader's judgement, only the length of the member's own log shows that it lags.
+	// A leader of a current release lists the members that lag, and for an older leader
+	// addCatchingUp has used replication. With neither source, only the length of the member's own
+	// log shows a lag.
 	lacksLeadersView := replication == nil && !releaseListsProblems(v.leaderStatus)
 	isFarBehind := s.Behind != nil && *s.Behind > farBehindEntries
 	d.addIf(ownStatus != nil && lacksLeadersView && isFarBehind, health.CatchingUp, describeCatchingUp(s))
@@ -332,7 +348,8 @@ func (v *clusterView) diagnose(s *Server, replication *raft.Replication, answer 
 	} else {
 		d.addIf(isRefusedAsOtherCluster(replication), health.OtherCluster, otherClusterText+", according to the leader")
 	}
-	// A missing comparison of the member's state with the others' matters only if one will follow.
+	// Do not report that the member's state machine awaits a check against the others' if the
+	// leader will never make that check.
 	if !v.leaderWillCompareState(ownStatus) {
 		delete(d, health.Uncompared)
 	}
@@ -372,18 +389,22 @@ func describeStarting(err error) string {
 }
 
 // addCatchingUp adds the condition CatchingUp to d if the leader is still bringing the log of the
-// member s up to date. replication is the leader's view of the member, or nil.
+// member s up to date. replication is the leader's view of the member, or nil. d must already have
+// the conditions that the leader lists for the member. If CatchingUp is among them, only its
+// description is replaced, by one that shows the progress.
 func (v *clusterView) addCatchingUp(d diagnosis, s *Server, replication *raft.Replication) {
 	switch {
-	case !isReachedByLeader(replication):
+	case !isReachedByLeader(replication): // The progress of an unreachable member is unknown.
 	case replication.SnapshotSent < replication.SnapshotSize:
 		d[health.CatchingUp] = fmt.Sprintf("is catching up: has received %s of a %s snapshot", formatBytes(replication.SnapshotSent), formatBytes(replication.SnapshotSize))
 	case replication.SnapshotSize > 0:
 		d[health.CatchingUp] = "is catching up: restoring a snapshot of " + formatBytes(replication.SnapshotSize)
 	case replication.Phase == phaseInstalling:
 		d[health.CatchingUp] = "waits for a snapshot"
-	// A leader of an earlier release does not list the condition, so the number of missing entries
-	// decides. A member that is probed for a matching entry lags in any release.
+	// The member gets no snapshot, but lacks entries. There are three signs of that:
+	//   - The leader has listed the condition.
+	//   - Many entries are missing, and the leader's release is too old to list conditions.
+	//   - The leader is still searching for the last entry that it shares with the member.
 	case d[health.CatchingUp] != "", replication.Behind > farBehindEntries && !releaseListsProblems(v.leaderStatus), isProbing(replication):
 		d[health.CatchingUp] = describeCatchingUp(s)
 	}

@@ -35,10 +35,13 @@ const (
 	comparisonTimeout = time.Hour
 )
 
-// checkStatesConfirmed returns an error if s must not be restarted because its state machine may
-// have a good state, while that of another member is wrong or has not been compared. A restart may
-// be what damages a state, so a comparison of digests must confirm each restarted member before the
-// next.
+// checkStatesConfirmed returns an error if restarting s could destroy the last good copy of the
+// state machine's state.
+//
+// A restart rebuilds that state from a snapshot and the log, and a bug, as in a new binary's
+// Restore, can corrupt it. The leader detects this by comparing digests (checksums) of the members'
+// states. So s must keep running while another member's state is known to be wrong, or has not been
+// compared since that member started. A rolling restart then stops at the first corrupted member.
 func (v *clusterView) checkStatesConfirmed(s *Server) error {
 	// The state of s differs from the majority's, so no good copy is at stake.
 	if s.conditions.Has(health.Diverged) {
@@ -101,9 +104,13 @@ func (v *clusterView) checkStateNotDiverged(s, other *Server) error {
 		"End any rollout and find the cause, then stop %[1]s and start it on a new directory, or remove it; raftctl status says more", other.ID, s.ID)
 }
 
-// checkNoStateTie refuses the restart of s if the other member reports a tie, in which the state
-// machines differ and no state has a majority, because s may have the right state. The restart is
-// allowed if s is in the tie too, and no comparison has confirmed its state since its start.
+// checkNoStateTie refuses the restart of s while the members' state machines differ and no state
+// has a majority. The other member has the condition StatesDiffer during such a tie. s may have the
+// right state, which a restart would discard and rebuild, perhaps wrongly.
+//
+// The restart is allowed if s is in the tie too, and no comparison with the others has confirmed
+// its state since it last started. That state is then suspect itself, and does not count as a good
+// copy.
 func (v *clusterView) checkNoStateTie(s, other *Server) error {
 	if !other.conditions.Has(health.StatesDiffer) || s.isUnconfirmedInStateTie() {
 		return nil
@@ -112,9 +119,12 @@ func (v *clusterView) checkNoStateTie(s, other *Server) error {
 		"If no state has a majority even then, find out which are wrong, and restart those servers without this check", s.ID, stripCommandMarkers(v.compareCommandMarkup()))
 }
 
-// checkStateCompared refuses the restart of s while the other member runs, and its state machine
-// has not been compared with the rest since its start. If s cannot compute its own digest, s may
-// restart once that comparison is overdue, since no wait would help.
+// checkStateCompared refuses the restart of s while the other member runs with an unverified state
+// machine. A bug may have corrupted that state machine when the other member started, and would do
+// the same to s. The leader verifies it by comparing digests (checksums) of all members' states.
+//
+// There is one exception: s cannot compute the digest of its own state, and the other member's
+// verification is overdue. Waiting would not help then, so s may restart.
 func (v *clusterView) checkStateCompared(s, other *Server) error {
 	// s itself may report that its digest fails, or the latest comparison may have left s out for
 	// that reason.
@@ -134,9 +144,12 @@ func (v *clusterView) membersLeftOutOfComparison() map[raft.ServerID]string {
 	return nil
 }
 
-// checkNotRestarting refuses the restart of s if the other member has reported no status of a
-// running node, and so may be restarting. That member's state machine must be compared with the
-// rest first.
+// checkNotRestarting refuses the restart of s while the other member may be in the middle of a
+// restart, because it has reported no status of a running node.
+//
+// A restart rebuilds the state machine, and a bug can corrupt it on the way. When a member is back,
+// the leader detects that by comparing checksums of all members' states. If s restarted before that
+// comparison, the same bug could corrupt s as well.
 func (v *clusterView) checkNotRestarting(s, other *Server) error {
 	// replication is the leader's view of the other member, or nil.
 	answer, replication := v.statusAnswerOf(other.ID, other.Address), v.member(other.ID).Replication
@@ -149,7 +162,7 @@ func (v *clusterView) checkNotRestarting(s, other *Server) error {
 		return nil // the member answers without a status, so waiting would not help
 	case other.isStarting:
 		return fmt.Errorf("%s %s, and that state must be compared first. Wait for %[1]s", other.ID, other.State)
-	// The node of s does not run either, so its restart loses no state.
+	// The node of s does not run either, so s has no working state machine to protect.
 	case v.hasStoppedNode(other) && v.hasStoppedNode(s):
 		return nil
 	case v.hasStoppedNode(other):
@@ -176,9 +189,14 @@ func (v *clusterView) hasStoppedNode(s *Server) bool {
 	return s.Status != nil && !s.isRunning() || v.statusAnswerOf(s.ID, s.Address).isStoppedReplica
 }
 
-// leaderKnowsWhetherCompared reports whether the leader has been in contact with a member for long
-// enough to know if the member's state machine has been compared with the others'. replication is
-// the leader's view of the member, or nil.
+// leaderKnowsWhetherCompared reports whether the leader's status can be trusted to show if a
+// member's state machine is still unverified. replication is the leader's view of the member, or
+// nil.
+//
+// A member that has restarted asks the leader, in its answers to heartbeats, to compare checksums
+// of all members' states. The leader lists the member in Status.Problems until that is done. The
+// absence of such an item proves something only if the leader's release fills in Problems, and the
+// leader has been in contact with the member for long enough to have heard the request.
 func (v *clusterView) leaderKnowsWhetherCompared(replication *raft.Replication, answer statusAnswer) bool {
 	if !releaseListsProblems(v.leaderStatus) || !isReachedByLeader(replication) || v.mayHaveDiedUnnoticed(replication, answer) {
 		return false
@@ -197,32 +215,44 @@ func (s *Server) isRunning() bool {
 	return !s.conditions.Has(health.Down | health.OtherCluster)
 }
 
-// leaderMayCompareStates reports whether the leader compares the digests of the members' state
-// machines, or may do so without saying it.
+// leaderMayCompareStates reports whether the leader compares the digests (checksums) of the
+// members' state machines, or may do so without saying it.
 func (v *clusterView) leaderMayCompareStates() bool {
 	switch leader := v.latestStatus.Leader; {
-	// The leader has reported a status, and its release is new enough to have CompareInterval.
+	// The releases that fill in Status.Problems also report CompareInterval, which is positive if
+	// the server starts comparisons while it leads.
 	case releaseListsProblems(v.leaderStatus):
 		return v.leaderStatus.CompareInterval.Duration > 0
-	// There is no leader, or it is alive but too old to report a status.
+	// There is no leader, or the leader answers but is too old to report any status. Such a leader
+	// is taken to make no comparisons.
 	case v.leaderStatus == nil && (!v.hasLeader() || v.statusAnswerOf(leader.ID, leader.Address).isAlive()):
 		return false
 	default:
-		// The leader does not say, so any member's sign of comparisons counts.
+		// The leader has not answered, or its status is from a release that may compare states but
+		// lacks CompareInterval. It is taken to compare if any server knows of a past comparison,
+		// or is configured to start them.
 		return slices.ContainsFunc(v.answers, func(answer statusAnswer) bool {
 			return answer.status != nil && (answer.status.Comparison != nil || answer.status.CompareInterval.Duration > 0)
 		})
 	}
 }
 
-// leaderWillCompareState reports whether the leader is going to compare a member's state machine
-// with the others'. ownStatus is the member's status, or nil. A leader of an earlier release does
-// not say whether it compares states, so it is expected to until the member has waited too long.
+// leaderWillCompareState reports whether the leader is going to check a member's state machine
+// against the others', by comparing checksums. ownStatus is the member's status, or nil. If the
+// leader does not say whether it makes such comparisons, one is expected until the member's status
+// shows that it has waited too long.
 func (v *clusterView) leaderWillCompareState(ownStatus *raft.Status) bool {
-	if !v.leaderMayCompareStates() || releaseListsProblems(v.leaderStatus) || ownStatus == nil {
-		return v.leaderMayCompareStates()
+	if !v.leaderMayCompareStates() {
+		return false
 	}
-	// The wait is longer if an earlier comparison shows that this cluster makes them.
+	// The releases that fill in Status.Problems also report whether they compare states.
+	leaderSaysItCompares := releaseListsProblems(v.leaderStatus)
+	if leaderSaysItCompares || ownStatus == nil {
+		return true
+	}
+	// A member that has started asks the leader for a comparison, so one should begin about as soon
+	// as the two are in contact. The member gets more time if an earlier comparison shows that this
+	// cluster makes them.
 	maxWait := maxFirstContactDelay
 	if v.latestStatus.Comparison != nil {
 		maxWait = maxComparisonDelay
@@ -233,9 +263,10 @@ func (v *clusterView) leaderWillCompareState(ownStatus *raft.Status) bool {
 	return isComparisonRunning(ownStatus) || isReplaying || waited < maxWait
 }
 
-// isComparisonRunning reports whether the status, which may be nil, shows a comparison of states
-// that is still running. A leader gives a comparison up after comparisonTimeout, so an older one
-// does not count.
+// isComparisonRunning reports whether the server with the status s, which may be nil, is taking
+// part in a comparison of state machines. In a comparison, the members compute checksums of their
+// state machines at the same log index, and the leader checks that they are equal. A leader gives
+// up after comparisonTimeout, so an older comparison does not count.
 func isComparisonRunning(s *raft.Status) bool {
 	return s != nil && s.ComparisonAge.Duration > 0 && s.ComparisonAge.Duration < comparisonTimeout
 }

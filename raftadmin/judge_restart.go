@@ -12,8 +12,13 @@ import (
 
 // This file decides whether a member may be restarted now.
 
-// checkRestart returns nil if the other members will serve clients while s is down, and s can come
-// back. Otherwise the error gives the reason and the next step.
+// checkRestart returns nil if the member s may be restarted now. Otherwise the error gives the
+// reason and the next step. A restart is allowed if:
+//
+//   - s can come back;
+//   - the other members will serve clients while s is down;
+//   - the members agree on the voters;
+//   - s is not needed as a good copy of the state machine's state.
 func (v *clusterView) checkRestart(r *Report, s *Server) error {
 	// In a conflict, two servers claim to lead, or the operator has named one that is no member.
 	if r.Conflict != "" {
@@ -41,8 +46,9 @@ func (v *clusterView) checkRestart(r *Report, s *Server) error {
 	if i := slices.IndexFunc(r.Servers, func(other Server) bool { return v.needsVoterCorrection(&other) }); i >= 0 {
 		return fmt.Errorf("the members do not agree on the voters. %s", stripCommandMarkers(v.adviseVoterCorrection(&r.Servers[i])))
 	}
-	// Last, s must keep its state while that of another member is wrong or has not been compared
-	// with the rest.
+	// A restart discards the state machine of s and rebuilds it, and a bug can corrupt it on the
+	// way. While another member's state is wrong or still unverified, s may have the last good
+	// copy.
 	return v.checkStatesConfirmed(s)
 }
 

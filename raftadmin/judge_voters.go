@@ -32,8 +32,12 @@ func (a statusAnswer) votersSinceIndex() uint64 {
 
 // withVotersSince returns a copy of the answer. If an earlier answer of the same server lists the
 // same voters, the copy records since which log index the server has had them.
+//
+// That index helps to tell a wrong configuration from one that only lags behind a membership
+// change. Two servers disagree only if they have had different voters at the same log index.
 func (a statusAnswer) withVotersSince(earlier statusAnswer) statusAnswer {
 	if earlier.status != nil && slices.Equal(sortedVoterIDs(earlier.status), sortedVoterIDs(a.status)) {
+		// The log may have been truncated since the earlier answer, so cap the index at its end.
 		a.firstIndexWithSameVoters = min(earlier.votersSinceIndex(), a.status.LastIndex)
 	}
 	return a
@@ -78,14 +82,19 @@ func listsItsLeader(s *raft.Status) bool {
 }
 
 // needsVoterCorrection reports whether a member's configuration has other voters than the
-// cluster's. If the member also has a worse condition, the voters must differ at the same log
-// index, since a member that catches up may only be replaying an old configuration.
+// cluster's, in a way that an operator must correct.
 func (v *clusterView) needsVoterCorrection(s *Server) bool {
+	// Package health ranks a member's conditions by severity. If the different voters rank highest,
+	// the member has no graver trouble, such as a lagging log, that could explain them.
 	if s.worstCondition() == health.VotersDiffer {
 		return true
 	}
-	// A disputing member has entries that may be committed and that the leader lacks, so its
-	// indexes are not comparable with the leader's.
+	// For any other member, a difference may only mean that it has yet to receive a membership
+	// change. describeDifferentVoters rules that out: it returns a text only if the member and the
+	// most up-to-date server have had different voters at the same log index.
+	//
+	// The test does not work for a disputing member. That member has entries that may be committed
+	// and that the leader lacks, so its indexes are not comparable with the leader's.
 	return !s.conditions.Has(health.Disputing) && v.describeDifferentVoters(v.statusAnswerOf(s.ID, s.Address)) != ""
 }
 

@@ -77,8 +77,10 @@ func (g *absentGroups) mayLeaderExpectVote(group string) bool {
 	return !g.haveRequestsStopped(a) && !a.isKnownNonvoter
 }
 
-// setKnownNonvoter records whether a group's leader has said that this host is not a voter. The
-// lack of such a group does not make the host unready.
+// setKnownNonvoter records whether the leader of a group that does not run on this host has said
+// that the host is not a voter. A host normally fails its readiness check while leaders send it
+// requests for a group of which it has no replica. isNonvoter exempts the group from that rule,
+// because the group does not count on this host's vote.
 func (g *absentGroups) setKnownNonvoter(group string, isNonvoter bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

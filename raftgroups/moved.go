@@ -80,10 +80,14 @@ func (h *Host) searchLeaders(ctx context.Context, groups []string) {
 	}
 }
 
-// askWhetherRemoved asks another host whether the given groups have removed this host. other is
-// that host's description of its replicas, and other.Asked is its address. If it leads a group
-// without this host as a voter, the local node asks it for the configuration, and believes only a
-// committed one that is newer than its own. All requests share one timeout, [Config.Silence].
+// askWhetherRemoved lets the local nodes of the given groups find out whether they were removed
+// while this host was down. other is another host's description of its replicas, and other.Asked is
+// that host's address.
+//
+// If the other host leads a group and does not list this host as a voter, the local node asks that
+// leader whether it was removed. The node believes only a committed configuration that is newer
+// than its own. Its Status then shows the removal, and no data is deleted. All requests share one
+// timeout, [Config.Silence].
 func (h *Host) askWhetherRemoved(ctx context.Context, other *hostcall.Answer, groups []string) {
 	ctx, cancel := context.WithTimeout(ctx, h.config.Silence)
 	defer cancel()

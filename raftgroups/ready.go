@@ -20,10 +20,15 @@ import (
 func (h *Host) groupsRequiredForReadiness() ([]string, error) {
 	stored := h.Groups()
 	var missingAsVoter []string
+	// This host stores no replica of these groups, yet their leaders send it requests as to a
+	// member. That is the sign of a lost replica, unless the leader has said that the host is no
+	// voter.
 	for group, a := range h.missingGroups() {
-		// A leader's requests are normal for a moment after a group was moved or deleted. So they
-		// count only if the host is empty or had just started, or if they persist.
-		requestsPersist := a.lastRequestAt.Sub(a.firstRequestAt) >= h.absentGroups.maxRequestGap
+		// Such requests also arrive for a moment after a group was moved away or deleted. They are
+		// therefore ignored during a grace period, except on a host that is empty or had just
+		// started.
+		gracePeriod := h.absentGroups.maxRequestGap // Long enough for an election.
+		requestsPersist := a.lastRequestAt.Sub(a.firstRequestAt) >= gracePeriod
 		if !a.isKnownNonvoter && (len(stored) == 0 || h.isSoonAfterStart(a.firstRequestAt) || requestsPersist) {
 			missingAsVoter = append(missingAsVoter, group)
 		}
@@ -68,10 +73,14 @@ func (h *Host) isNewReplica(group string) bool {
 	return h.newReplicas[group] && (h.openingOrRemoving[group] != nil || isRunning(h.nodes[group]))
 }
 
-// unmarkWorkingReplicas removes the replicas that have begun to work from h.newReplicas, so that
-// the host's readiness depends on them from now on. A replica has begun to work if it has applied a
-// leader's entries, and has since lost its leader, or become a voter whose call of Host.Join, if
-// any, has ended.
+// unmarkWorkingReplicas ends the exemption of new replicas from the host's readiness check. A
+// replica that is being created or moved here is listed in h.newReplicas, and does not make the
+// host unready. It leaves that list in either of two cases:
+//
+//   - It is a voter, knows a leader and has applied entries, and its call of Host.Join, if any, has
+//     ended.
+//   - It has applied a leader's entries, and has no leader now. Its group has worked here, so the
+//     missing leader is an outage and no longer part of the setup.
 func (h *Host) unmarkWorkingReplicas() {
 	h.mu.RLock()
 	groups := slices.Collect(maps.Keys(h.newReplicas))
@@ -85,6 +94,7 @@ func (h *Host) unmarkWorkingReplicas() {
 		// Entry 1, the initial configuration, and a snapshot can be there without any leader.
 		hasAppliedFromLeader := s.AppliedIndex > max(1, s.SnapshotIndex)
 		hasLostLeader := hasAppliedFromLeader && s.Leader.ID == ""
+		// While the replica knows a leader, a state from a snapshot is enough.
 		isWorkingVoter := s.Leader.ID != "" && s.AppliedIndex > 1 && h.isVoterIn(&s)
 		if hasLostLeader || isWorkingVoter && !h.isJoining(group) {
 			h.mu.Lock()

@@ -179,7 +179,11 @@ func (s *scrubber) isStopping() bool {
 
 // scrubOnce verifies the snapshot and the log, logs the result, and returns nil if both are intact.
 // It sets or clears s.lastDamage, unless a file can't be read or new snapshots come too fast to
-// verify. newSource returns a reader of files that pauses between reads.
+// verify.
+//
+// newSource returns a reader of files that pauses between reads, to leave the disk to the node. Its
+// argument says how many times to halve those pauses. The log is always read with the full pauses.
+// Only a snapshot is read faster, if a newer one has replaced it during the previous attempt.
 func (s *scrubber) scrubOnce(newSource func(pauseHalvings int) vfs.Source) error {
 	damageBefore := s.lastDamage.Load()
 	isDamage := func(err error) bool { return err != errSnapshotReplaced && vfs.ShowsDamage(err) }
@@ -193,7 +197,7 @@ func (s *scrubber) scrubOnce(newSource func(pauseHalvings int) vfs.Source) error
 		err = s.log.SyncRemovals()
 	}
 	switch {
-	case s.isStopping():
+	case s.isStopping(): // The verification may have been cut short, and proves nothing.
 	case err == errSnapshotReplaced:
 		s.logger.Warn("failed to verify the files that the next start needs", "error", err,
 			"hint", "the log is intact, but snapshots follow each other faster than the disk reads them: raise SnapshotInterval")
@@ -202,7 +206,9 @@ func (s *scrubber) scrubOnce(newSource func(pauseHalvings int) vfs.Source) error
 		s.logger.Error("a file that the next start needs is damaged", "error", err, "hint", "keep this server running; raftctl status says what to do")
 	case err != nil:
 		s.logger.Warn("failed to verify the files that the next start needs", "error", err, "hint", vfs.UnreadableAdvice(err))
-	case damageBefore != nil && s.lastDamage.CompareAndSwap(damageBefore, nil): // unless a read has found more
+	// The node's own reads of the log also store damage in lastDamage, from other goroutines.
+	// Damage that they have found during this verification must stay.
+	case damageBefore != nil && s.lastDamage.CompareAndSwap(damageBefore, nil):
 		s.logger.Info("the files that the next start needs are intact again")
 	}
 	return err

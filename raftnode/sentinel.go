@@ -51,11 +51,14 @@ func (c *Config) expectsLog() bool {
 	if err != nil || len(c.Join) > 0 {
 		return false
 	}
-	// A first start that has failed under release 6 or earlier leaves an empty sentinel file, no
-	// snapshot, and the log's lock file. A bare mount point lacks the lock file.
-	_, err = os.Stat(filepath.Join(c.Dir, layout.OwnName, wal.LockName))
+	// There is one exception. Release 6 and earlier write an empty sentinel file before the log has
+	// any content, so a failed first start leaves that file, the log's lock file, and no snapshot.
+	// Such a server may start again. The lock file tells this case from a log whose volume is not
+	// mounted, which must fail the start.
+	_, lockErr := os.Stat(filepath.Join(c.Dir, layout.OwnName, wal.LockName))
 	snapshots, _ := os.ReadDir(filepath.Join(c.Dir, "snapshots"))
-	return sentinel.Size() > 0 || err != nil || len(snapshots) > 0
+	isFailedFirstStart := sentinel.Size() == 0 && lockErr == nil && len(snapshots) == 0
+	return !isFailedFirstStart
 }
 
 // checkLogHasFiles returns an error if the default log store, in the subdirectory layout.OwnName of

@@ -15,6 +15,11 @@ import (
 // and blocks until this server has applied the command or ctx is done. It retries across lost
 // answers and changes of the leader, and the command still takes effect only once.
 //
+// Call takes two steps before it proposes the command. It runs the command on a copy of the local
+// state (a dry run), to keep a command that panics out of the log. And if the command belongs to a
+// new version of the service, Call bars older binaries from the cluster for good, with
+// [raft.Raft.RequireVersion]. A dry run must succeed before that step.
+//
 // If the command returns an error, Call's error has the same text, and matches [ErrRejected] and
 // the errors of [NewRejection] that the command's error wraps.
 //
@@ -22,8 +27,8 @@ import (
 // will. Every rejection matches it, and so do these errors:
 //
 //   - the command is of a new version, and a server is still old or silent ([raft.ErrOldVersion]);
-//   - the command has panicked in Call's dry run (its trial) on a copy of the local state; that
-//     leaves the required version as it is, and also matches ErrOldVersion if a server is old;
+//   - the command has panicked in the dry run (in log messages, its trial); if the command is of
+//     a new version and a server is old, the error also matches ErrOldVersion;
 //   - the command's type was not passed to [New];
 //   - the errors that [raft.Raft.Propose] lists as having no effect.
 //
@@ -71,7 +76,7 @@ func callWithEnvelope[S, R any](ctx context.Context, r *Replica[S], command Comm
 		return result, notProposedError{err}
 	}
 	input := deepCopyReflected(cmdType.inputCodec, reflect.ValueOf(command))
-	if err := r.checkBeforePropose(ctx, cmdType, input, env.Key); err != nil {
+	if err := r.prepareToPropose(ctx, cmdType, input, env.Key); err != nil {
 		return result, notProposedError{err}
 	}
 	callOutcome, err := r.proposeCall(ctx, cmdType.encodeBody(input), env)
@@ -87,15 +92,18 @@ func callWithEnvelope[S, R any](ctx context.Context, r *Replica[S], command Comm
 	return result, nil
 }
 
-// checkBeforePropose returns nil if a command may be proposed: all servers support the command's
-// version, and the command does not panic in a dry run. key is the idempotency key of CallOnce, or
-// empty.
-func (r *Replica[S]) checkBeforePropose(ctx context.Context, cmdType *commandType, input reflect.Value, key string) error {
-	// RequireVersion rules out a return to older binaries. A command that raises the required
-	// version must therefore pass a dry run on an up-to-date state before that step.
+// prepareToPropose returns nil if a command may be proposed. It makes the cluster require the
+// command's version, which bars older binaries for good, and fails if a server lacks that version.
+// It also fails if the command panics in a dry run, that is, on a copy of the local state. key is
+// the idempotency key of CallOnce, or empty.
+func (r *Replica[S]) prepareToPropose(ctx context.Context, cmdType *commandType, input reflect.Value, key string) error {
+	// Raising the required version cannot be undone, so a command that would raise it must first
+	// pass a dry run on an up-to-date state.
 	raisesVersion := cmdType.version > r.fsm.published.Load().Version && cmdType.version > r.Node.Status().RequiredVersion
-	// A server that may lag catches up too. The servers could otherwise refuse its call as too old
-	// to check for duplicates, and the loss of that refusal would leave the outcome unknown.
+	// A server that may lag catches up as well. A call carries the last log index that its server
+	// has applied. If that index is very old, the servers cannot rule out a duplicate, and refuse
+	// the call. Should that refusal get lost, the caller could not learn whether the command has
+	// run.
 	if r.callTracker.mayStateBeStale() || raisesVersion {
 		if _, err := r.Node.ReadIndex(ctx); err != nil {
 			return err
@@ -112,12 +120,17 @@ func (r *Replica[S]) checkBeforePropose(ctx context.Context, cmdType *commandTyp
 	return r.checkForPanic(ctx, cmdType, input, key)
 }
 
-// addErrOldVersion makes the error of a failed dry run match raft.ErrOldVersion too, if the leader
-// knows of a server that is silent or lacks the version. A caller that falls back to an older
-// command then keeps working during the upgrade.
+// addErrOldVersion returns dryRunErr, the error from trying a command of a new version on a copy of
+// the local state. The result also matches raft.ErrOldVersion if the leader knows of a server that
+// lacks the version or does not answer.
+//
+// During an upgrade, callers fall back to an older command on ErrOldVersion. That error normally
+// comes from RequireVersion, which is not called after a failed dry run. Without the addition, such
+// callers would fail instead of falling back.
 func (r *Replica[S]) addErrOldVersion(ctx context.Context, version uint64, dryRunErr error) error {
 	_, id := r.Node.LeaderWithID()
 	leader, err := r.Node.MemberStatus(ctx, id)
+	// The leader resets a member's Version to 0 when a request to that member fails.
 	isOld := func(m raft.Member) bool { return m.Replication != nil && m.Replication.Version < version }
 	if err == nil && (leader.Version < version || slices.ContainsFunc(leader.Members, isOld)) {
 		return fmt.Errorf("%w; also, %w", dryRunErr, raft.ErrOldVersion)
@@ -156,14 +169,19 @@ func (r *Replica[S]) dryRunOnLocalState(cmdType *commandType, input reflect.Valu
 
 // proposeCall proposes the log entry of a call, repeatedly if need be, and returns the command's
 // result or rejection. After an error the command may still take effect.
+//
+// To apply a repeated call only once, the servers keep the outcomes of recent calls in a table of
+// bounded size. If a call is not in that table, it is either new or has been evicted. The servers
+// run it only if they can rule out an eviction since the call began, and otherwise refuse it.
 func (r *Replica[S]) proposeCall(ctx context.Context, body []byte, env envelope) (callOutcome *outcome, err error) {
 	// Number the call, so that the servers detect duplicates.
 	r.callTracker.begin(&env)
 	defer func() { r.callTracker.end(&env, callOutcome != nil) }()
 	for {
-		// At is the index at which the call begins. The servers refuse an unrecorded call if they
-		// may have evicted its record since that index, because the call could then be a duplicate.
+		// At tells the servers the log index at which the call begins.
 		env.At = r.fsm.published.Load().Index
+		// raftonce.Propose proposes the entry again whenever an answer is lost. Count its
+		// proposals.
 		node := proposalCountingNode{Node: r.Node}
 		response, _, err := raftonce.Propose(ctx, &node, r.fsm.machine.encodeEntry(body, env))
 		if err != nil {

@@ -102,8 +102,12 @@ func (f statetestFSM[S]) Try(data []byte) error {
 	return run.err
 }
 
-// FieldsInUse returns the fields that are not zero somewhere in the state or in result, with keys
-// such as "state.Count int64". result is an encoded result of the named command, or empty.
+// FieldsInUse returns the set of struct fields that have a non-zero value in the state or in
+// result. Package statetest uses it to check that a field which a new version adds stays zero while
+// older binaries may still run. result is an encoded result of the named command, or empty.
+//
+// A key is the field's path, a space and its kind, such as "state.Items[].Price int64". A field
+// inside a slice, an array or a Map counts if it is non-zero in any element.
 func (f statetestFSM[S]) FieldsInUse(command, result string) (map[string]bool, error) {
 	var state encoder
 	state.writeValue(f.machine.stateCodec, addressableValue(&f.published.Load().State))

@@ -52,9 +52,12 @@ func (c *codec) pathWithKind(path string) string {
 	}
 }
 
-// A nonZeroFieldSet lists the fields that are not zero in a state or a command's result. Package
-// statetest uses it to find new fields that are set too early for an upgrade. A key is a field's
-// path and kind, such as "state.Count int64".
+// A nonZeroFieldSet lists the fields that are not zero in a state or a command's result. A key is a
+// field's path and kind, such as "state.Count int64".
+//
+// Package statetest uses the set to check that a rolling upgrade is safe. A field that a new
+// version of the service adds must stay zero until all servers run that version. The encoding omits
+// a zero field, so old and new binaries agree. Any other value would make their states differ.
 type nonZeroFieldSet map[string]bool
 
 // addEncoded adds the paths of the fields that are present in data, the JSON of a value of the type

@@ -24,8 +24,13 @@ type sessions struct {
 // A session is the replicated record of one Replica's recent calls, by which a call that is
 // proposed twice is applied once.
 type session struct {
-	Last     uint64               // The log index of the session's last applied call.
-	Horizon  uint64               // Records up to this log index may have been evicted.
+	Last uint64 // The log index of the session's last applied call.
+
+	// Whole sessions are evicted to bound the memory, so this Replica may have had an earlier
+	// session, with calls up to the log index Horizon. A call that began below Horizon and is not
+	// in Outcomes may have been applied already, and is refused.
+	Horizon uint64
+
 	Done     uint64               // All calls with lower numbers have returned.
 	Outcomes Map[uint64, outcome] // The applied calls from Done on, by number.
 }
@@ -57,11 +62,15 @@ func (s *sessions) responseIfDuplicate(call *envelope, index uint64) any {
 			return refusedAlreadyReturned
 		}
 	}
-	// The caller had applied this index when the call began, so the call's entries come after it.
+	// The caller had applied the log up to this index when the call began.
 	beganAtIndex := call.At
 	switch {
 	case beganAtIndex < evictedUpTo:
 		return refusedMaybeEvicted
+	// A call's entry normally comes after that index. Here the log has become shorter since the
+	// call began, as when an operator recovers a cluster that has lost its majority. The call must
+	// not run: after the eviction of its record, the case above would miss a repetition, which
+	// would run again.
 	case beganAtIndex >= index:
 		return refusedFromLongerHistory
 	}
@@ -106,9 +115,12 @@ func (s *sessions) evictOldest() {
 	s.Horizon = max(s.Horizon, oldest.Last)
 }
 
-// capIndexes lowers the log indexes in the records of calls to at most index, for a log that
-// continues below the indexes of a restored snapshot. New calls would otherwise be refused as
-// possible duplicates, for beginning below Horizon, the index up to which records may be missing.
+// capIndexes lowers all log indexes in s to at most index, the position of the current log. It is
+// needed when s comes from a longer log, as after the restore of another cluster's backup.
+//
+// Each call carries the log index at which it began. A call that began below Horizon is refused,
+// because the record of an earlier run may have been evicted. With a Horizon beyond the end of the
+// log, every new call would be refused.
 func (s *sessions) capIndexes(index uint64) {
 	s.Horizon = min(s.Horizon, index)
 	for name, stored := range s.Sessions.All() {

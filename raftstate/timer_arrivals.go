@@ -25,16 +25,20 @@ const (
 	arrivalResolution = time.Second
 )
 
-// An arrival is the time by which this server had received a log entry. The delays of the entry's
-// timers count from that time. Only an entry that is received soon after its creation has a
-// recorded arrival: one from a replay or from catching up has none.
+// An arrival is the time by which this server had received a log entry. If the entry sets a timer,
+// the server counts the timer's delay from then, on its monotonic clock.
+//
+// The time is recorded only for an entry that is received soon after its creation, and not for one
+// from a replay or from catching up. Without it, the server measures only up to a minute of the
+// delay, from when it applies the entry, and relies on wall clocks for the rest.
 type arrival struct {
 	isRecorded bool
 	arrivedBy  time.Duration // The time is on the monotonic clock.
 
 	// followsRecordedEntry is true if this entry's arrival is not recorded, but an earlier entry's
-	// was. This entry is then newer than that one, so its short timers need not queue behind the
-	// timers from a snapshot or a replay.
+	// was. The entry is then not one that the server has replayed at its start. Its timers of up to
+	// a minute therefore stay out of the queue for replayed timers, where they could be held up for
+	// a minute.
 	followsRecordedEntry bool
 }
 
@@ -58,14 +62,18 @@ type arrivalTimes struct {
 	leaderWallClockAtZero time.Time
 }
 
-// recordAppend records the monotonic time now as the arrival time of the recent ones among entries.
-// An entry is recent if it is uncommitted, or at most maxEntryAge old by the leader's clock.
-// recordAppend also drops the ranges of entries that end before the index applied.
-func (a *arrivalTimes) recordAppend(entries []*raft.Log, firstUncommitted, applied uint64, now time.Duration) {
+// recordAppend records that entries have reached this server's log at the monotonic time now. If
+// one of them sets a timer, the timer's delay will count from that time.
+//
+// Only recent entries get a time: those that are uncommitted, or at most maxEntryAge old by the
+// leader's clock. An older entry's timer has been running for a while, and would fire late if its
+// whole delay began now.
+func (a *arrivalTimes) recordAppend(entries []*raft.Log, firstUncommitted, appliedIndex uint64, now time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	// The new entries replace any earlier ones at their indexes.
-	a.trimTo(applied, entries[0].Index-1)
+	// The times of applied entries are no longer needed, and the new entries replace any earlier
+	// ones at their indexes.
+	a.trimTo(appliedIndex, entries[0].Index-1)
 	// An uncommitted entry was just created, so its AppendedAt is a reading of the leader's clock.
 	if last := entries[len(entries)-1]; last.Index >= firstUncommitted {
 		a.leaderWallClockAtZero = last.AppendedAt.Round(0).Add(-now)

@@ -32,8 +32,14 @@ const (
 	maxTimerDelay = time.Duration(1 << 62)
 )
 
-// A queueID identifies one of the queues in which a server keeps its scheduled timers. A timer that
-// cannot fire yet delays only the later timers of its own queue.
+// A queueID identifies one of the queues in which a server keeps its pending timers. A queue fires
+// in order, and its first timer can hold up the rest. For example, a timer from a snapshot waits
+// for up to a minute after it was loaded, even if its deadline has passed. Separate queues keep
+// such a wait, or a backlog, from delaying timers of another kind.
+//
+// newScheduledTimer chooses the queue: there is one each for short timers, long timers, timers from
+// a snapshot or a replay, and the expiry of CallOnce's keys. The leader moves a due timer to one of
+// two further queues if its command panics, or needs a version that some server may lack.
 type queueID uint8
 
 const (
@@ -52,9 +58,17 @@ type scheduledTimer struct {
 	name  string
 	timer *timer
 
-	notBefore   time.Duration // No wall clock makes the timer fire before this time.
-	delayEndsBy time.Duration // By this time the full delay has certainly passed.
-	dueAt       time.Duration // The queue's sort key. The timer never fires before this time.
+	// notBefore is the end of the wait that this server measures itself, so that a wrong wall clock
+	// cannot make the timer fire at once.
+	notBefore time.Duration
+
+	// delayEndsBy is the latest time at which the timer's delay can end. It is later than notBefore
+	// only for a long timer whose age the server does not know, as one from a snapshot.
+	delayEndsBy time.Duration
+
+	// dueAt sorts the queue. It is usually the timer's wall-clock deadline, converted to monotonic
+	// time, and may be earlier than notBefore. The timer fires only once both times have passed.
+	dueAt time.Duration
 
 	usesWallClock bool // The wall clock picks the time between notBefore and delayEndsBy.
 	queue         queueID
@@ -67,6 +81,10 @@ const notQueued = -1
 // newScheduledTimer computes the bounds of this server's deadline for a replicated timer, and
 // chooses the timer's queue. now is the time on the monotonic clock. arrived says when the server
 // received the log entry that set the timer, if that is known.
+//
+// A timer that has to wait holds up the rest of its queue. One from a snapshot or a replay may do
+// so for a minute, and a long one for a second. Each of these kinds therefore has its own queue,
+// and does not delay the short timers that were just set.
 func newScheduledTimer(name string, t *timer, now time.Duration, arrived arrival) *scheduledTimer {
 	delay := min(t.Delay, maxTimerDelay)
 	// A timer from a snapshot or a replay may be old already. The server therefore waits only for
@@ -78,6 +96,8 @@ func newScheduledTimer(name string, t *timer, now time.Duration, arrived arrival
 		scheduled.delayEndsBy = scheduled.notBefore
 	}
 	scheduled.usesWallClock = scheduled.notBefore < scheduled.delayEndsBy
+	// An entry without a known arrival is not from the replay at the server's start if the server
+	// has seen an earlier entry arrive. It has only reached the server late.
 	isFromSnapshotOrReplay := !arrived.isRecorded && !arrived.followsRecordedEntry
 	switch {
 	// The timer deletes an expired idempotency key of CallOnce.
@@ -93,23 +113,31 @@ func newScheduledTimer(name string, t *timer, now time.Duration, arrived arrival
 	return scheduled
 }
 
-// computeDueAt sets st.dueAt, the monotonic time by which the timer's queue is sorted, from the
-// timer's wall-clock deadline. wallClockAtZero is the wall-clock time at the monotonic time 0.
+// computeDueAt sets st.dueAt, the monotonic time by which the timer's queue is sorted.
+// wallClockAtZero is the wall-clock time at the monotonic time 0.
 //
-// dueAt may be earlier than st.notBefore, before which the timer must not fire. The timer then
-// holds up the rest of its queue, which keeps the timers in order.
+// The timer has a replicated wall-clock deadline, which gives the same order on all servers but
+// depends on correct clocks. This server has also measured two bounds of its own: the timer must
+// not fire before st.notBefore, and its delay has certainly passed at st.delayEndsBy. dueAt is the
+// deadline, unless that is too far outside these bounds.
 func (st *scheduledTimer) computeDueAt(wallClockAtZero time.Time) {
-	switch deadline := st.timer.wallClockDeadline().Sub(wallClockAtZero); {
-	// The timer was due already, and the leader has postponed it. Its dueAt stays.
+	deadline := st.timer.wallClockDeadline().Sub(wallClockAtZero)
+	switch {
+	// The timer was due already, and the leader has postponed it because its command cannot run
+	// yet. Its dueAt stays.
 	case st.queue == versionWaitQueue || st.queue == panicRetryQueue:
-	// The wall clock is more than maxClockSkew behind, which is too far to wait for.
+	// The deadline is well after the end of the delay, so this server's wall clock is behind that
+	// of the leader which set the timer. The difference is too large to wait for.
 	case deadline > st.delayEndsBy+maxClockSkew:
 		st.dueAt = st.delayEndsBy
-	// Timers from a snapshot or a replay keep the order of their deadlines. So do long timers,
-	// unless that would delay others by more than maxArrivalJitter.
+	// These timers keep the order of their deadlines, even if a deadline is before notBefore. The
+	// timer then holds up the rest of its queue until notBefore. That is always accepted for timers
+	// from a snapshot or a replay. For other timers of more than a minute it is accepted up to
+	// maxArrivalJitter, which allows for a log entry that was slow to reach this server.
 	case st.queue == replayedTimerQueue || st.queue == longTimerQueue && deadline >= st.notBefore-maxArrivalJitter:
 		st.dueAt = deadline
 	default:
+		// Any other timer is sorted by the time at which it can fire, and so holds up no other.
 		st.dueAt = max(deadline, st.notBefore)
 	}
 }
@@ -123,9 +151,12 @@ type clockReading struct {
 }
 
 // earliestFireTime returns the monotonic time from which the timer may fire, once it is first in
-// its queue. If the wall clock has fallen behind since st.dueAt was computed, the timer waits up to
-// that much longer for its wall-clock deadline.
+// its queue. Two times must have passed: st.notBefore, the end of the wait that this server
+// measures itself, and st.dueAt, which stands for the timer's wall-clock deadline.
 func (st *scheduledTimer) earliestFireTime(clocks clockReading) time.Duration {
+	// The dueAt of all timers was converted to monotonic time with one earlier reading of the wall
+	// clock, and that clock has since fallen back by wallClockLag. Convert the deadline again with
+	// the current reading, and wait for it, but for no more than that lag beyond dueAt.
 	wallDeadline := st.timer.wallClockDeadline().Sub(clocks.wallClockAtZero)
 	dueAtAfterLag := min(wallDeadline, st.dueAt+clocks.wallClockLag)
 	return max(st.notBefore, st.dueAt, dueAtAfterLag)

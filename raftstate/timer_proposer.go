@@ -126,8 +126,11 @@ func (p *timerProposer[S]) fireOneBatch(ctx context.Context) (err error) {
 	// The node stamps an entry with the time at which its main loop began the current step. Wait
 	// for the end of that step, so that no entry of the batch gets a time before the clock reading.
 	private.AwaitStep(p.Node.Raft)
+	// Each timer's command is first tried on a copy of the state (a dry run), because a panic in a
+	// committed entry would hit every server. A timer whose command panics is postponed by
+	// panicRetryInterval. An outdated state could cause a needless panic, so catch up first.
 	if err := p.Node.WaitApplied(ctx, p.Node.Status().CommitIndex); err != nil {
-		return err // A dry run on an outdated state could hold a healthy timer back.
+		return err
 	}
 	// The dry runs of the timers' commands start from the applied state.
 	b.dataAtStart = p.fsm.published.Load().image
@@ -160,8 +163,12 @@ func (p *timerProposer[S]) requireVersion(ctx context.Context) error {
 	return raft.ErrOldVersion
 }
 
-// retryRequireVersion repeats RequireVersion for the state's version until that succeeds, or this
-// server no longer leads.
+// retryRequireVersion runs in the background while due timers wait for the servers to confirm a
+// version. It returns once they have, or this server no longer leads.
+//
+// The replicated state records the newest version of the service whose commands it has applied. A
+// pending timer may hold a command of that version, which an older binary could not apply. So the
+// timer may fire only after RequireVersion has confirmed that every server supports the version.
 func (p *timerProposer[S]) retryRequireVersion() {
 	defer p.isRetryingVersion.Store(false)
 	for warnedAt := (time.Time{}); p.Node.State() == raft.Leader; {
@@ -180,7 +187,12 @@ func (p *timerProposer[S]) retryRequireVersion() {
 	}
 }
 
-// A timerBatch is one batch of due timers, whose entries the leader proposes together.
+// A timerBatch is one batch of due timers, whose log entries the leader proposes together.
+//
+// The leader first tries each timer's command on a copy of the data (a dry run), to keep a command
+// that panics out of the log. The timers come from several queues, by kind, such as new timers and
+// those from a snapshot. Each queue may add only a limited number to the batch (its quota), so that
+// a backlog of one kind does not delay the others.
 type timerBatch[S any] struct {
 	*timerProposer[S]
 	// The clock values at the start of the batch decide which timers are due.
@@ -207,8 +219,12 @@ func (b *timerBatch[S]) quotaCounter(queue queueID) *int {
 	return &b.quotaUsedByQueue[queue]
 }
 
-// skipRestOfQueue uses up the quota of one of Tx.After's queues, so that this batch takes no more
-// timers from that queue.
+// skipRestOfQueue makes this batch take no more timers from a queue. It is called when a timer has
+// to wait for a later batch, so that the timers behind it do not overtake it.
+//
+// A batch takes at most timersPerBatch timers from a queue, so the queue's counter is set to that
+// limit. The queues of short and long timers share a counter, and are skipped together. queue must
+// not be keyExpiryQueue, whose limit is higher.
 func (b *timerBatch[S]) skipRestOfQueue(queue queueID) { *b.quotaCounter(queue) = timersPerBatch }
 
 // popDue removes and returns the next timer of the included queues that was due when the batch

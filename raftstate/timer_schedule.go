@@ -10,6 +10,11 @@ import (
 // A schedule holds one server's deadlines for the replicated timers, on its monotonic clock. Every
 // server keeps a schedule, so that a change of the leader delays no timer. The schedule has a
 // goroutine only while a timer is due.
+//
+// A replicated timer has a wall-clock deadline, which the schedule converts to monotonic time, and
+// converts again when the wall clock is set. Usually the server also measures the timer's whole
+// delay itself, so a jump of the wall clock cannot cut the delay short. The exception is a timer of
+// more than a minute that the server has learned of late, as from a snapshot.
 type schedule struct {
 	monotonicZero time.Time                     // Monotonic times count from this moment.
 	wallClock     func(now time.Time) time.Time // The wall clock, without a monotonic reading.
@@ -17,10 +22,10 @@ type schedule struct {
 	arrivals      arrivalTimes                  // The arrival times of recent log entries.
 
 	mu                sync.Mutex
-	queues            [queueCount]timerHeap // One sorted queue for each class of timers.
+	queues            [queueCount]timerHeap // Short, long, replayed and other timers wait apart.
 	byName            map[string]*scheduledTimer
-	wallClockAtZero   time.Time   // The wall clock at monotonicZero, as the deadlines assume it.
-	numUsingWallClock int         // How many timers a jump of the wall clock can make due.
+	wallClockAtZero   time.Time   // Converts the timers' deadlines to monotonic times.
+	numUsingWallClock int         // The number of long timers that were learned of late.
 	wakeup            *time.Timer // The Go timer for the next deadline.
 	dueHandler        func()      // The handler is nil before the node runs and after it stops.
 	isHandlerRunning  bool

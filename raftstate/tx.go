@@ -40,11 +40,18 @@ const maxTimerSize = 64 << 10
 // replaces any pending timer of that name. Timers are part of the replicated state: they outlast
 // restarts and changes of the leader, and fire late while there is no leader.
 //
-// A leader that has seen the command's entry arrive waits until d has really passed, whatever any
-// wall clock shows. After a restart, a snapshot or catching up, a leader counts only the first
-// minute of d, anew, and trusts the wall clocks for the rest. Timers that were pending at its start
-// fire in the order of their deadlines, so a short one may wait for that minute too. While the
-// clocks differ by at most five seconds, the timer's command sees no Time before tx.Time plus d.
+// The leader fires the timer. The time depends on how that server has learned of the timer:
+//
+//   - Normally it has received the log entry right after its creation. It then waits until d has
+//     really passed, whatever any wall clock shows.
+//   - After a restart, a snapshot or catching up, it does not know the timer's age. It then waits
+//     for d or one minute, whichever is shorter, from when it loads the timer. For the rest of d it
+//     trusts the wall clocks. For example, a one-hour timer that is loaded after 20 minutes fires
+//     40 minutes later, and an overdue one fires a minute later.
+//
+// The timers that a server loads when its process starts fire in the order of their deadlines, so a
+// short one may wait for up to a minute behind a long one. While the servers' clocks differ by at
+// most five seconds, the timer's command sees no Time before tx.Time plus d.
 //
 // If the timer's command is rejected, the servers log that, and the timer is over. The rejection
 // also drops the timers that the command has set. So a recurring job takes two commands: one that

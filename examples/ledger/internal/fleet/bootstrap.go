@@ -25,9 +25,12 @@ func (f *Fleet[S]) Init(ctx context.Context) error {
 	if err := f.bootstrapDirectory(ctx); err != nil {
 		return err
 	}
-	// Up to replicasPerShard/2 retired, dead hosts may be silent: so few cannot hold a majority of
-	// a shard's replicas. The shards to create are those without a recorded cluster ID.
-	return f.bootstrapShards(ctx, replicasPerShard/2, func(v *directoryView) []string {
+	// Before a shard is created, every host must confirm that it has no copy. Only dead hosts that
+	// an operator has taken out of service (SetRetired) may fail to answer, and only so few that
+	// they cannot hold a majority of a shard's replicas.
+	const maxSilentRetired = replicasPerShard / 2
+	// The shards to create are those for which the directory has no cluster ID.
+	return f.bootstrapShards(ctx, maxSilentRetired, func(v *directoryView) []string {
 		return slices.DeleteFunc(slices.Clone(f.shards), func(shard string) bool { return v.recordedClusterID(shard) != 0 })
 	})
 }
@@ -38,12 +41,15 @@ func (f *Fleet[S]) Refound(ctx context.Context, shard string) error {
 	if !slices.Contains(f.shards, shard) {
 		return f.unknownShardError(shard)
 	}
+	// Ask every host, and wait for its answer or a timeout. No host that answers may have a copy.
 	if holders := f.surveyGroup(shard, f.knownAddresses(f.localDirectory()), waitForAllHosts).hostsWithCopy(); len(holders) > 0 {
 		return refusalErrorf("the hosts %q have a copy of %s: if it has no majority, recover it as the page /fleet/ says", holders, shard)
 	}
-	// Any number of retired, dead hosts may be silent, since the operator has declared the copies
-	// lost.
-	return f.bootstrapShards(ctx, math.MaxInt, func(*directoryView) []string { return []string{shard} })
+	// A host that does not answer may have a copy too, so bootstrapShards refuses unless that host
+	// is dead and an operator has taken it out of service (SetRetired). There may be any number of
+	// such hosts, since the operator has declared the copies lost.
+	const maxSilentRetired = math.MaxInt // No limit.
+	return f.bootstrapShards(ctx, maxSilentRetired, func(*directoryView) []string { return []string{shard} })
 }
 
 // checkIsFirstSeed returns an error unless this host is the first of Config.Seeds. Only that host

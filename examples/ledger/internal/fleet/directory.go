@@ -91,6 +91,8 @@ type record struct {
 	Cluster raft.ClusterID
 }
 
+// Apply stores the shard's Raft cluster ID in the fleet's replicated list of shards. The stored ID
+// shows that the shard has been created, so [Fleet.Init] does not create it a second time.
 func (c record) Apply(d *directory, _ *raftstate.Tx) (none, error) {
 	d.Clusters.Set(c.Shard, c.Cluster)
 	return none{}, nil

@@ -66,7 +66,7 @@ type Fleet[S any] struct {
 
 	// A background loop makes passes over all groups. The directory is one more Raft group besides
 	// the shards, which replicates the list of hosts and shards.
-	reconcileInterval time.Duration // The time between two passes at rest.
+	reconcileInterval time.Duration // The pause between passes while nothing changes.
 	directoryGroup    string        // The name of the directory's group.
 	shards            []string      // The names of the shards' groups, in order.
 
@@ -78,10 +78,17 @@ type Fleet[S any] struct {
 	// The background loop or an operator's call holds replicaLock to start and erase replicas, so
 	// that a host never joins a group while it erases its replica. The lock also guards the fields
 	// below.
-	replicaLock               chan struct{}
-	placement                 placement // The hosts that should have each shard.
-	hostsInSnapshot           string    // The hosts in the directory's last snapshot.
-	recoveredDirectoryAddress string    // The address at which a recovered directory was found.
+	replicaLock chan struct{}
+	placement   placement // The hosts that should have each shard.
+
+	// hostsInSnapshot is the directory's list of hosts, printed as text, as of this host's last
+	// snapshot of the directory. When the current list prints differently, a new snapshot is due.
+	hostsInSnapshot string
+
+	// If the directory loses its majority, an operator restarts it as a new cluster from one copy.
+	// This host then erases its own copy, which may have held the only address of the new leader.
+	// recoveredDirectoryAddress keeps that address, so that the host can join the new cluster.
+	recoveredDirectoryAddress string
 }
 
 // Open starts a host and its stored replicas. It waits for no other host.

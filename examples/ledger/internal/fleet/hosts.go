@@ -11,25 +11,32 @@ import (
 // This file keeps the directory's members equal to the living hosts.
 
 // reconcileDirectory takes this host's next action in the directory, the Raft group that replicates
-// the list of hosts and shards: it joins the group, registers itself, or as the leader changes the
-// members. It sets p.directory once the directory can be read and has this host's current record.
+// the list of hosts and shards. The host joins the group, registers itself, or as the leader
+// changes the members. p.directory is set once the directory can be read and has this host's
+// current record.
+//
+// An error need not be a failure. After a successful action it says what the group still waits for,
+// as errStillJoining does.
 func (p *reconcilePass[S]) reconcileDirectory(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 3*p.reconcileInterval)
 	defer cancel()
 	localReplica := p.replicas.get(p.directoryGroup)
 	ownStatus := localReplica.status()
+	// If the local replica has failed, as by not starting, this pass only deals with that.
 	if err := p.retryReplicaFailure(p.directoryGroup, ownStatus); err != nil {
 		return err
 	}
-	// A host that knows no leader asks the others. A leader asks too: the directory may have been
-	// recovered as another cluster while its majority was away.
+	// A host that knows no leader asks the other hosts who leads. A leader asks too, because its
+	// cluster may be obsolete: while a majority was down, an operator may have restarted the
+	// directory as a new cluster from another host's copy.
 	if !knowsLeader(ownStatus) || ownStatus.Role == raft.RoleLeader {
 		switch survey := p.surveyDirectory(ctx); {
 		case !localReplica.isStored && len(survey.hostsWithCopy()) == 0:
 			return fmt.Errorf("no answering host has a fleet of %d shards: start its hosts, or restart this one with a running host of the fleet "+
 				"as a further seed; call init only if the fleet is new, because it otherwise founds a second one", len(p.shards))
 		case !knowsLeader(ownStatus) || haveDifferentClusterIDs(ownStatus, survey.leaderStatus):
-			// Every host belongs in the directory, so this one joins the leader's group.
+			// The last argument lists the hosts that belong in the group. Every host belongs in the
+			// directory, so this one always joins, and never leaves.
 			return p.joinOrLeave(p.directoryGroup, ownStatus, survey.leaderStatus, []raft.ServerID{p.hostID})
 		}
 	}
@@ -53,11 +60,14 @@ func (p *reconcilePass[S]) reconcileDirectory(ctx context.Context) error {
 func (f *Fleet[S]) surveyDirectory(ctx context.Context) *groupSurvey {
 	addresses := f.knownAddresses(f.localDirectory())
 	if f.replicas.get(f.directoryGroup).status().LastIndex == 0 {
-		// This host may have erased its copy because the directory was recovered on another host.
+		// After the loss of a majority, an operator may have restarted the directory as a new
+		// cluster. This host has then erased its old copy, and kept the new leader's address.
 		if f.recoveredDirectoryAddress != "" {
 			addresses = append(addresses, f.recoveredDirectoryAddress)
 		}
-		groups, _ := f.Host.Memberships(ctx, addresses...) // The survey finds the same hosts silent.
+		// The error about hosts that do not answer can be dropped: surveyGroup asks those hosts
+		// again, and lists them in its result if they still do not answer.
+		groups, _ := f.Host.Memberships(ctx, addresses...)
 		for _, members := range groups {
 			addresses = append(addresses, members...)
 		}

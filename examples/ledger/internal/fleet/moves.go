@@ -47,14 +47,19 @@ func (p *reconcilePass[S]) reconcileShards(ctx context.Context, mayMove bool) ma
 	return pending
 }
 
-// retryReplicaFailure repeats the failed erasure, quarantine or start of this host's replica of a
-// group, and clears joinStartedAt once a join has ended. The result is nil only if the replica
-// needs no retry and no operator, so that the caller may go on with the group.
+// retryReplicaFailure repeats an operation that has failed on this host's replica of a group: the
+// erasure, the quarantine or the start. To quarantine a replica is to stop it, and to write a file
+// that keeps it stopped until an operator decides about its data.
+//
+// The result is nil only if the replica needs no retry and no operator, so that the caller may go
+// on with the group. Even a successful retry returns an error, such as errStillLeaving or
+// errStillJoining, which leaves the group to the next pass.
 func (p *reconcilePass[S]) retryReplicaFailure(group string, ownStatus raft.Status) error {
 	localReplica := p.replicas.get(group)
 	if localReplica.needsErasureRetry {
 		return p.recordActionResult(p.eraseReplica(group, "its erasure has failed"), errStillLeaving)
 	}
+	// The replica is stopped, but the file that keeps it stopped could not be written.
 	if localReplica.unsavedQuarantineReason != "" {
 		return p.quarantineReplica(group, localReplica.unsavedQuarantineReason)
 	}
@@ -91,14 +96,20 @@ func (p *reconcilePass[S]) needsNoAction(shard string, ownStatus raft.Status) bo
 
 // reconcileShard takes this host's next action in one shard. The shard's leader records the cluster
 // ID in the directory (the fleet's list of hosts and shards), or removes a surplus member. Any
-// other host joins or leaves. After an action, the error says what the shard still waits for.
+// other host joins or leaves.
+//
+// The result is nil only if this host has nothing left to do. A successful action that needs a
+// further pass returns errStillJoining or errStillLeaving, which are not failures.
 func (p *reconcilePass[S]) reconcileShard(ctx context.Context, shard string) error {
 	ownStatus, desiredHosts := p.replicas.get(shard).status(), p.placement.desiredHostsByShard[shard]
 	recordedID := p.directory.recordedClusterID(shard)
-	// The search for the leader may stop at one that has the recorded cluster ID.
+	// surveyGroup asks all hosts who leads the shard. It normally stops waiting for answers once it
+	// has found a leader with the cluster ID that the directory has recorded.
 	stopAtCluster := recordedID
 	if ownStatus.Cluster != 0 && ownStatus.Cluster != recordedID {
-		// Two clusters may have the name, and the higher term decides.
+		// The local replica has another ID, so two clusters may be running under the shard's name.
+		// The leader with the higher term counts, and only the answers of all hosts show which that
+		// is. waitForAllHosts is an ID that no cluster has.
 		stopAtCluster = waitForAllHosts
 	}
 	if ownStatus.Role != raft.RoleLeader || ownStatus.Cluster != recordedID {
@@ -164,11 +175,16 @@ func (p *reconcilePass[S]) countHealthyLiveVoters(leaderStatus raft.Status) (n i
 	return n
 }
 
-// joinOrLeave makes this host join a group that another host leads if this host is among the
-// desired hosts, and leave the group otherwise. ownStatus must have been read before leaderStatus.
-// errStillJoining says that a join is under way or has to wait.
+// joinOrLeave makes this host join a group that another host leads if this host is among
+// desiredHosts, and leave the group otherwise. errStillJoining says that a join is under way or has
+// to wait.
+//
+// leaderStatus is zero if no leader has answered. ownStatus must have been read before
+// leaderStatus. Otherwise entries that arrive in between would make the local log seem longer than
+// the leader's.
 func (p *reconcilePass[S]) joinOrLeave(group string, ownStatus, leaderStatus raft.Status, desiredHosts []raft.ServerID) error {
 	switch joinStartedAt := p.replicas.get(group).joinStartedAt; {
+	// No other host has answered as the leader of a known cluster.
 	case leaderStatus.Cluster == 0 || leaderStatus.ID == p.hostID:
 		return errNoLeader
 	case haveDifferentClusterIDs(ownStatus, leaderStatus):
@@ -184,8 +200,10 @@ func (p *reconcilePass[S]) joinOrLeave(group string, ownStatus, leaderStatus raf
 	case time.Since(joinStartedAt) < p.joinTimeout():
 		return errStillJoining
 	// An attempt to join has failed, and the local log is longer than the leader's, so the leader
-	// does not take this copy back. A shard's replica is then stopped and kept for an operator. The
-	// group that lists the fleet's hosts is joined again even so.
+	// does not take this copy back. The replica is then stopped and kept for an operator, with two
+	// exceptions, in which the join is repeated:
+	//   - The local term is the higher one, so the leader may be deposed and its log outdated.
+	//   - The group is the fleet's list of hosts and shards, which record themselves in it again.
 	case !joinStartedAt.IsZero() && ownStatus.LastIndex > leaderStatus.LastIndex && ownStatus.Term <= leaderStatus.Term && group != p.directoryGroup:
 		return p.quarantineReplica(group, longerLogMessage(ownStatus, leaderStatus))
 	case p.numJoiningShards.Add(1) > maxConcurrentJoins:

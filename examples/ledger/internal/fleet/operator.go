@@ -46,11 +46,14 @@ func (f *Fleet[S]) SetRetired(ctx context.Context, id raft.ServerID, isRetired b
 	return f.applyDirectoryCommand(ctx, retire{id, isRetired})
 }
 
-// Discard erases this host's replica of a group, if that replica is reported as needing an operator
-// and another host leads the group. With force, Discard erases any replica that does not serve,
-// even the last copy, and either of two groups with one name.
+// Discard erases this host's replica of a group, at an operator's request. If the host should have
+// the group, it then gets a new replica.
 //
-// If the host should have the group, it then gets a new replica.
+// Without force, another host must lead the group, and the replica must be reported as needing an
+// operator: it is damaged, or its data contradicts that of the other replicas.
+//
+// With force, Discard also erases a replica that knows no leader, even if it is the last copy. If
+// two Raft clusters run under the group's name, force allows erasing a replica of either one.
 func (f *Fleet[S]) Discard(ctx context.Context, group string, force bool) error {
 	if f.checkGroupNames([]string{group}) != nil {
 		return f.unknownShardError(group)
@@ -66,8 +69,8 @@ func (f *Fleet[S]) Discard(ctx context.Context, group string, force bool) error 
 	switch leaderStatus := survey.leaderStatus; {
 	case !r.isStored:
 		return refusalErrorf("%s has no replica of %s: call the host that has it", f.hostID, group)
-	// The replica serves, and no host runs another cluster with this name, so even force is
-	// refused.
+	// The replica is sound and knows a leader, and no host runs another cluster with this name, so
+	// even force is refused.
 	case !needsOperator && knowsLeader(ownStatus) && !survey.hasOtherClusterID(ownStatus):
 		return refusalErrorf("the replica of %s on %s is not reported as damaged or disputing", group, f.hostID)
 	case !needsOperator && !force:
@@ -79,7 +82,9 @@ func (f *Fleet[S]) Discard(ctx context.Context, group string, force bool) error 
 	case !force && haveDifferentClusterIDs(ownStatus, leaderStatus) && (wasRecovered(ownStatus) || !wasRecovered(leaderStatus)):
 		return refusalErrorf("%s leads another group named %s, and either may be the right one: back both up, and pass force=true for the wrong one", leaderStatus.ID, group)
 	}
-	// If the group is the fleet's list of hosts, its next replica needs a new snapshot.
+	// This host takes a snapshot of the fleet's list of hosts whenever that list differs from
+	// hostsInSnapshot. Clear the field, since the erasure may delete that snapshot. If the group is
+	// a shard, this only costs one needless snapshot.
 	f.hostsInSnapshot = ""
 	return f.eraseReplica(group, "an operator has discarded it")
 }

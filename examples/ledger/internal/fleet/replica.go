@@ -42,14 +42,16 @@ var errNeedsOperator = errors.New("the copy is kept until an operator discards i
 // never erased automatically: it stays until an operator discards it.
 func markNeedsOperator(reason error) error { return fmt.Errorf("%w; %w", reason, errNeedsOperator) }
 
-// A damagedHostError reports a replica with a damaged file. It matches errNeedsOperator, but does
-// not advise discarding the replica: that would mend no file that the host's groups share.
-type damagedHostError struct{}
+// A damagedFileError reports that a file which a replica needs is damaged. The error matches
+// errNeedsOperator, but has other advice. All groups of a host share some files, and the damage may
+// be in one of those. Discarding one replica would not mend such a file, so the text advises a new
+// directory for the whole host.
+type damagedFileError struct{}
 
 // Unwrap returns errNeedsOperator, so that the replica is never erased automatically.
-func (damagedHostError) Unwrap() error { return errNeedsOperator }
+func (damagedFileError) Unwrap() error { return errNeedsOperator }
 
-func (damagedHostError) Error() string {
+func (damagedFileError) Error() string {
 	return "the replica has the condition file_damaged: keep the host running, back up, and then give the whole host a new directory"
 }
 
@@ -63,7 +65,7 @@ func (r replica[S]) checkNeedsOperator(ownStatus raft.Status) error {
 	case r.node != nil && r.node.Err() != nil:
 		return markNeedsOperator(r.node.Err())
 	case integrityProblem(ownStatus, ownStatus.ID) == "file_damaged":
-		return damagedHostError{}
+		return damagedFileError{}
 	case integrityProblem(ownStatus, ownStatus.ID) != "":
 		return markNeedsOperator(errors.New("the replica has the condition " + integrityProblem(ownStatus, ownStatus.ID)))
 	}

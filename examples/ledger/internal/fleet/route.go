@@ -35,9 +35,13 @@ func (f *Fleet[S]) servingReplica(shard string) *raftstate.Replica[S] {
 	// The replica knows no leader, or its state differs from the majority's.
 	case !knowsLeader(ownStatus) || ownStatus.Diverged:
 		return nil
-	// A sole voter serves only after a recovery, or if the fleet has recorded its cluster ID.
+	// A new shard begins with one voter, and must not take writes while they would be on one disk
+	// only. The fleet records the shard's cluster ID once there are three voters, which ends this
+	// phase. An existing shard does serve with one voter, so that its data stays available. Its ID
+	// is recorded, or an operator has restarted it from one copy after the loss of its majority
+	// (wasRecovered).
 	case countVoters(ownStatus) == 1 && !wasRecovered(ownStatus) && ownStatus.Cluster != f.localDirectory().recordedClusterID(shard):
-		return nil // The shard is being bootstrapped, and a write would be on one disk only.
+		return nil
 	case ownStatus.Role == raft.RoleLeader || isHealthyVoter(ownStatus, f.hostID):
 		return r.shardState
 	}
