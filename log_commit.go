@@ -102,9 +102,12 @@ func (n *node) commitTo(index uint64) {
 		return
 	}
 	// Unlike in the paper, the snapshot before the log may be uncommitted, if it comes from a
-	// Restore or a recovery. A commit after that snapshot commits it too, so reads may now see its
-	// state (R39). A server that commits as the leader also stops refusing entries because of an
-	// earlier leader's conflicting log.
+	// Restore or a recovery. Committing a later entry commits that snapshot too, so reads may now
+	// see its state (R39).
+	//
+	// Also unlike in the paper, a follower rejects a leader whose log contradicts the follower's
+	// committed entries. If this server did so earlier, and now commits as the leader, a majority
+	// shares its log. The argument then tells historyGuard to forget that conflict.
 	n.historyGuard.confirmSnapshotOnCommit(n.state == Leader)
 	if n.leadership == nil {
 		return

@@ -46,22 +46,23 @@ func (n *node) visibleLastEntry() entryID {
 	return n.log.lastStored()
 }
 
-// visibleCommitIndex returns the commit index that Raft.CommitIndex reports. The result does not
-// exceed the stored entries, because the application looks the index up in the LogStore (R46).
-//
-// After a start the result is 0 until this server has committed as a leader, or has heard a
-// leader's commit index and written the entries up to it. The application would otherwise take an
-// outdated server for caught up. With RestoreCommittedLogs neither wait applies.
-//
-// A node that is one of many Raft groups on a host never waits for its writes. Followers are told
-// no more than this result, so one hung disk would stall the followers of all the host's groups.
+// visibleCommitIndex returns the commit index that Raft.CommitIndex reports to the application. The
+// result may be lower than the node's own commit index (R46).
 func (n *node) visibleCommitIndex() uint64 {
 	switch {
+	// A server that has just started reports 0, or the application would take it for caught up:
+	//   - It waits until it has heard a leader's commit index, or has committed as the leader.
+	//   - It then waits until it has written the entries up to the index that it has heard.
+	// RestoreCommittedLogs turns off both waits. isWritingFirstHeardCommit checks that setting
+	// itself, and is also false if n.group is set.
 	case !n.commitment.isFromLeader && !n.conf().RestoreCommittedLogs, n.isWritingFirstHeardCommit():
 		return 0
 	case n.group != nil:
+		// The node is one of many Raft groups on a host. Followers are told no more than this
+		// result, so waiting for one hung disk would stall the followers of all those groups.
 		return n.commit
 	default:
+		// The application looks the index up in the LogStore, so only stored entries count.
 		return min(n.commit, max(n.log.durable, n.log.snapshotEnd.index))
 	}
 }

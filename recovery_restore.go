@@ -200,28 +200,29 @@ func (n *node) handleRestoreWritten(e restoreWrittenEvent) {
 	}
 }
 
-// isRestoreReady reports whether a user's snapshot is ready to replace the log, in which case the
-// leader appends nothing more. The latest configuration and an entry of this term must be committed
-// first. Otherwise the snapshot's index, which counts as committed, would allow a membership change
-// before both are committed (R8).
+// isRestoreReady reports whether the snapshot passed to Restore may now replace the log. The leader
+// then appends nothing more. The snapshot must be fully written, which is when restore.sink is set.
+//
+// An entry of this term and the latest configuration must be committed too. Membership changes wait
+// for those two commits, and check them by the commit index (R8). The restore moves the commit
+// index past the whole log, so both checks would pass even if the entries had never been committed.
 func (l *leadership) isRestoreReady() bool {
 	return l.restore != nil && l.restore.sink != nil && l.commit >= l.firstIndexOfTerm && l.configs.latest().index <= l.commit
 }
 
-// advanceRestore moves a Restore on once the user's snapshot has been copied into a sink. It starts
-// to close that sink, so that the FSM can load the snapshot. Until then the leader calls it
-// repeatedly, and it waits for two things:
-//
-//   - The leader's pending disk writes must end.
-//   - For RestoreBackup, the leader first takes a snapshot of the FSM's current state, to return to
-//     if the FSM refuses the user's snapshot. saveOldState requests that snapshot, and tells when
-//     the wait for it is over.
+// advanceRestore closes the sink that holds a user's snapshot, and then has the FSM load that
+// snapshot. The leader polls advanceRestore, which does nothing until the sink may be closed.
 func (l *leadership) advanceRestore() {
 	call := l.restore
+	// The snapshot must be fully written, and the leader must have committed the latest
+	// configuration and an entry of its term.
 	if !l.isRestoreReady() || call.isClosingSink {
 		return
 	}
+	// The FSM may refuse the user's snapshot. So if the user has called RestoreBackup and not plain
+	// Restore, the leader first takes a snapshot of the current state, to return to.
 	mayProceed := l.saveOldState(call)
+	// The leader's pending disk writes must end too.
 	isWriting := l.writer.inFlightBatch != nil || !l.writer.pending.empty()
 	if !mayProceed || isWriting {
 		return
@@ -236,7 +237,8 @@ func (l *leadership) advanceRestore() {
 	// the snapshot.
 	call.isClosingSink, l.isRestoringUserSnapshot = true, true
 	l.updateReadLease()
-	// The StableStore lists the snapshot as not restored yet before the sink is closed.
+	// After a crash, the next start must not assume that the FSM has loaded this snapshot. So
+	// recordAndCloseSink first writes a note to the StableStore, and only then closes the sink.
 	l.recordAndCloseSink(call.sink, call.lastEntry, func(snapshot string, err error) {
 		l.restoreUserSnapshot(&restoreAttempt{call: call, snapshot: snapshot}, err)
 	})

@@ -37,18 +37,20 @@ type oversizedSnapshot struct {
 // isNoSpaceError reports whether a snapshot has failed for lack of disk space.
 func isNoSpaceError(err error) bool { return errors.Is(err, snapdir.ErrTooLarge) || vfs.IsFull(err) }
 
-// noteOversizedSnapshot records why a leader's snapshot was not stored, if the reason is a lack of
-// space.
+// noteOversizedSnapshot runs when a follower has failed to store a leader's snapshot. If disk space
+// was lacking, the follower frees what space it can in its log. It also records the failure, which
+// its status then shows as the condition SnapshotTooLarge.
 func (n *node) noteOversizedSnapshot(req *InstallSnapshotRequest, err error) {
 	if !isNoSpaceError(err) {
 		return
 	}
-	// A log that has outgrown SnapshotThreshold and TrailingLogs is shortened to free space (R47).
+	// While space is plentiful, a node may keep a longer log than SnapshotThreshold and
+	// TrailingLogs allow, to save snapshots. Those extra entries are given up now (R47).
 	n.enforceEntryLimits()
 	w := &n.diskSpace
 	w.oversized = oversizedSnapshot{last: entryID{req.LastLogIndex, req.LastLogTerm}, err: fmt.Errorf("failed to store %d bytes: %w", req.Size, err)}
-	// The snapshot needs its size plus the disk's reserve. The last measurement explains the
-	// failure only if it shows less free space than that.
+	// If needed is set, the follower reports DiskLow to the leader until that much space is free.
+	// needed stays 0 if the last measurement does not explain the failure, as under a quota.
 	if needed := req.Size + w.lastMeasurement.reservedBytes(); w.lastMeasurement.Total > 0 && w.lastMeasurement.Free < needed {
 		w.oversized.needed = needed
 	}

@@ -26,17 +26,17 @@ func snapshotsEndingAt(listed []*SnapshotMeta, id entryID) []*SnapshotMeta {
 	return slices.DeleteFunc(slices.Clone(listed), func(meta *SnapshotMeta) bool { return lastEntryOf(meta) != id })
 }
 
-// followRenames runs at a start, and updates the record of the stored snapshots that the FSM has
-// not restored yet. A custom store may merge its snapshots in the background, and give the result a
-// new ID. For a snapshot that may be renamed in this way, the record has the last entry beside the
-// ID. followRenames takes each listed snapshot with such a last entry for the recorded one, and
-// records its ID as not restored too.
+// followRenames runs at a start. The record u names the snapshots that were stored, but that the
+// FSM has not restored. Without it, the node could assume that an FSM with its own storage already
+// has their state, or could restore a snapshot that the FSM has refused.
 //
-// If the FSM has refused to restore the snapshot, that refusal passes to the new ID, but only if
-// the refused ID is no longer listed. Otherwise the two are different snapshots, and the new one
-// may be good.
+// A custom store may have given such a snapshot a new ID since. followRenames recognizes the
+// snapshot in listed by its last entry, and adds the new ID to the record. If the FSM has refused
+// the snapshot under the old ID, the new ID is recorded as refused too.
 func (u *snapshotRecord) followRenames(listed []*SnapshotMeta) {
 	for _, meta := range listed {
+		// former holds the IDs that meta may have had. A refused ID that is still listed is left
+		// out: that is a different snapshot, and meta may be good.
 		former := slices.DeleteFunc(u.items.renamableIDsAt(lastEntryOf(meta)), func(old string) bool {
 			return hasSnapshotID(listed, old) && u.items.isRefused(old)
 		})
@@ -157,17 +157,19 @@ func checkLastEntry(opened *SnapshotMeta, id entryID) error {
 }
 
 // startupSnapshotStore wraps the SnapshotStore while a starting node restores its FSM from a
-// snapshot. A custom store may merge its snapshots in the background. Its Open may fail meanwhile,
-// and the merged snapshot may have a new ID. The wrapper's Open allows for both.
+// snapshot. A custom store may combine its snapshots in the background. The store's Open may fail
+// meanwhile, and the snapshot may have a new ID afterwards. So if target does not open, the wrapper
+// looks for a snapshot with the same last entry.
 type startupSnapshotStore struct {
 	SnapshotStore
 
-	// unfinished knows the snapshots whose Persist has not succeeded. None of them may be taken for
-	// target under a new ID.
+	// unfinished knows the snapshots that may lack data, because their Persist has not succeeded.
+	// The search for target's new ID skips them.
 	unfinished *unfinishedSnapshots
 
-	// record lists the snapshots that were stored, but not yet restored, when the server stopped.
-	// If target is one of them, Open retries, and tries the other IDs that record has for it.
+	// record names the snapshots that were stored, but not yet restored, when the server stopped.
+	// If target is one of them, Open retries after a failure. A leader may have sent target twice,
+	// so record may name a second copy under another ID. Open tries such copies too.
 	record snapshotRecord
 
 	target *SnapshotMeta // the snapshot to restore, as the store has listed it

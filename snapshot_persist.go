@@ -320,44 +320,49 @@ func (u *unfinishedSnapshots) removeFlagged(base string) {
 // hold a database that the store needs.
 
 // storeSurvey describes the snapshots that a custom store has before a call of FSMSnapshot.Persist.
-// If Persist fails, a comparison with the survey shows whether the store has kept the incomplete
-// snapshot. That is hard only if an older, complete snapshot has the same last entry as the new
-// one, because a store may reuse or change IDs.
+// If Persist fails, the store may keep the incomplete snapshot. The node must then tell it from any
+// older, complete snapshot with the same last entry. IDs are not enough for that, because a store
+// may reuse or change them.
 type storeSurvey struct {
 	complete []*SnapshotMeta // the snapshots whose Persist has succeeded
 
 	// sameEndChecksums are the checksums of the complete snapshots that have the same last entry as
-	// the new one, and could be read. They identify those snapshots where the ID does not.
+	// the new one, and could be read.
 	sameEndChecksums []uint32
 
-	// hasAllWithSameEnd is true if complete lacks no snapshot with that last entry: the store could
-	// be listed, or the node knows of no such snapshot.
+	// hasAllWithSameEnd is false if listing the store has failed, and an older snapshot with the
+	// new one's last entry may therefore be missing from complete. After a failed Persist, the node
+	// then distrusts only the ID of the new snapshot's sink.
 	hasAllWithSameEnd bool
 
-	// hasForgottenFailures is true if the node had noted a snapshot as incomplete that the store no
-	// longer lists, and the survey has dropped that note. The StableStore's copy of the note must
-	// go too, or a restart could apply it to the new snapshot.
+	// The node keeps notes of the incomplete snapshots that earlier failures have left in the
+	// store. hasForgottenFailures is true if the survey has dropped such a note, because the
+	// snapshot is gone. The notes must then be saved to the StableStore again, or a restart could
+	// apply the dropped note to the new snapshot.
 	hasForgottenFailures bool
 }
 
-// surveyStore notes which complete snapshots a custom store has before a call of
+// surveyStore finds the complete snapshots that a custom store has before a call of
 // FSMSnapshot.Persist. If Persist then fails, a comparison with the result shows whether the store
 // has kept the incomplete snapshot. newEnd is the new snapshot's last entry, and base is the ID of
 // the snapshot that the log continues.
+//
+// u keeps notes of the incomplete snapshots that earlier failures have left in the store.
+// surveyStore also drops the notes whose snapshots are gone.
 func (u *unfinishedSnapshots) surveyStore(base string, newEnd entryID, stopping <-chan struct{}) (s storeSurvey) {
 	listed, err := listWithRetries(u.store, stopping)
 	if err != nil {
 		return s
 	}
-	s.hasAllWithSameEnd = true
+	s.hasAllWithSameEnd = true // s.complete will have every complete snapshot that ends at newEnd
 	// A store may list only its newest snapshot. If that one is incomplete, base is looked up by
 	// ID.
 	for _, meta := range u.filterComplete(u.withBaseIfNoneComplete(listed, base)) {
 		own := *meta // the store may overwrite it
 		s.complete = append(s.complete, &own)
 	}
-	// Drop the notes about incomplete snapshots that are gone. An empty list is no proof of that,
-	// because a store may hide a snapshot while it merges it.
+	// Only the notes about listed snapshots are kept. An empty list drops no note, because a store
+	// may hide its snapshots while it combines them in the background.
 	s.hasForgottenFailures = len(listed) > 0 && u.editFailureItems(func(items recordItems) recordItems { return items.aboutPersistOf(listed) })
 	// An older snapshot that ends at newEnd could be confused with the new one, so it gets a
 	// checksum. One that cannot be read stays in s.complete, and is known by its ID and size alone.
@@ -412,7 +417,9 @@ type failedPersist struct {
 // either, the snapshot is noted as kept, and saveRecord is called to make that note durable.
 func (a failedPersist) checkStoreKept(saveRecord func(), stopping <-chan struct{}) (isKept, isCostly bool) {
 	u, olderSameEnd := a.unfinished, snapshotsEndingAt(a.before.complete, a.lastEntry)
-	earlier := u.failureItems() // the notes about earlier failures, without the presumed one
+	// Each call of recordFailures starts again from earlier, the notes from before this attempt. So
+	// the verdict at the end replaces the note that presumeKept makes.
+	earlier := u.failureItems()
 	presumeKept := sync.OnceFunc(func() {
 		a.recordFailures(earlier, []*SnapshotMeta{{ID: a.sink.ID()}}, nil)
 		saveRecord()
@@ -428,15 +435,16 @@ func (a failedPersist) checkStoreKept(saveRecord func(), stopping <-chan struct{
 	// complete one of the same state.
 	var failed, complete []*SnapshotMeta
 	for _, meta := range snapshotsEndingAt(listed, a.lastEntry) {
-		// If the store could not be listed before the attempt, only the sink's own ID is suspect.
+		// If the list of older snapshots may have gaps, every ID but the sink's is trusted.
 		isPresumedOlder := !a.before.hasAllWithSameEnd && meta.ID != a.sink.ID()
-		isComplete := isPresumedOlder || slices.ContainsFunc(olderSameEnd, func(older *SnapshotMeta) bool {
-			// If the store has reused the ID, only the size can show that the older snapshot is
-			// still there. A size of 0 shows nothing, since a store need not report sizes.
+		// Otherwise the ID and the size must match an older snapshot's. If the sink has reused that
+		// ID, only the size is evidence. A size of 0 is none, since a store need not report sizes.
+		matchesOlder := slices.ContainsFunc(olderSameEnd, func(older *SnapshotMeta) bool {
 			return older.ID == meta.ID && older.Size == meta.Size && (meta.ID != a.sink.ID() || meta.Size > 0)
 		})
-		// The store may have renamed the older snapshot, or overwritten it under the same ID. The
-		// content decides then, if the older snapshot's checksum is known.
+		isComplete := isPresumedOlder || matchesOlder
+		// The store may have renamed an older snapshot, or overwritten one under the same ID. So
+		// the content decides, if the older snapshots' checksums were taken before the attempt.
 		if len(a.before.sameEndChecksums) > 0 && (!isComplete || meta.ID == a.sink.ID()) {
 			presumeKept()
 			retryWhileBusy(stopping, func() bool {
@@ -461,31 +469,31 @@ func (a failedPersist) checkStoreKept(saveRecord func(), stopping <-chan struct{
 }
 
 // recordFailures notes which stored snapshots a failed FSMSnapshot.Persist has left behind, so that
-// the node neither sends nor restores them. failed and complete are the store's incomplete and good
-// snapshots with the attempt's last entry. earlier holds the notes from before the attempt. The new
-// notes say up to three things:
+// the node neither sends nor restores them. failed and complete are the incomplete and the good
+// snapshots that the store now lists with the attempt's last entry. earlier holds the notes from
+// before the attempt. If failed is empty, the notes return to earlier, unchanged.
 //
-//   - The snapshots with the IDs in failed are incomplete.
-//   - So is every snapshot with that last entry, because a store may change an ID.
-//   - The good snapshots are exempt from that. Each is named by its ID and by its size, unless an
-//     incomplete one shares that ID or size.
-//
-// The last two are left out unless all good snapshots with that last entry are known from before
-// the attempt. An unknown one would get no exemption.
+// A store may change an ID, so noting the failed IDs is not enough. A further note distrusts every
+// snapshot with that last entry, and exemptions name the good ones among them.
 func (a failedPersist) recordFailures(earlier recordItems, failed, complete []*SnapshotMeta) {
 	var items recordItems
-	// Earlier exemptions at this entry are replaced if the store listed a good snapshot there
-	// before the attempt. Otherwise they are the only trace of such a snapshot, and are kept.
-	isSurveyed := len(snapshotsEndingAt(a.before.complete, a.lastEntry)) > 0
+	goodBefore := snapshotsEndingAt(a.before.complete, a.lastEntry) // listed before the attempt
 	for _, meta := range failed {
 		items = append(items, failedByIDItem(a.lastEntry, meta.ID))
+		// No old exemption may cover this incomplete snapshot. The other exemptions at this entry
+		// are made anew from goodBefore. If goodBefore is empty they stay, as the only trace of a
+		// good snapshot.
 		earlier = earlier.without(func(item recordItem) bool {
-			return item == exemptBySizeItem(meta) || item == exemptByIDItem(meta) || isSurveyed && item.isExemptionAt(a.lastEntry)
+			return item == exemptBySizeItem(meta) || item == exemptByIDItem(meta) || len(goodBefore) > 0 && item.isExemptionAt(a.lastEntry)
 		})
 	}
+	// Distrusting the whole entry requires that all its good snapshots are known, since an unknown
+	// one would get no exemption.
 	if len(failed) > 0 && a.before.hasAllWithSameEnd {
 		items = append(items, failedAtEntryItem(a.lastEntry))
-		for _, good := range append(snapshotsEndingAt(a.before.complete, a.lastEntry), complete...) {
+		for _, good := range append(goodBefore, complete...) {
+			// The size still identifies a good snapshot after its ID has changed. Neither a size
+			// nor an ID is exempted if an incomplete snapshot has it too.
 			if good.Size > 0 && !slices.ContainsFunc(failed, func(meta *SnapshotMeta) bool { return meta.Size == good.Size }) {
 				items = append(items, exemptBySizeItem(good))
 			}
@@ -498,16 +506,14 @@ func (a failedPersist) recordFailures(earlier recordItems, failed, complete []*S
 }
 
 // hasNoUsableSnapshot reports whether the store is known to have lost every snapshot from which the
-// log could continue. Another attempt after a failed Persist then risks nothing. A usable snapshot
-// is complete, opens, and ends between floor and index. In doubt the result is false.
-// hasNoUsableSnapshot waits for a store that may be busy.
+// log could continue. A custom store may keep the snapshot of a failed Persist, and delete a good
+// one to make room. So the node is slow to retry a failed Persist, unless no good snapshot is left
+// to lose. In doubt the result is false. The call waits for a store that may be busy.
+//
+// A usable snapshot is complete, opens, and ends between floor and index:
 //
 //   - floor is the index of the last compacted entry.
-//   - index is the last index of the snapshot that the log continues now.
-//   - base is the ID of that snapshot.
-//
-// Compaction can pass the last complete snapshot, because an FSM that keeps its state may start
-// from a snapshot whose Persist has failed.
+//   - index is the last index of the snapshot that the log continues now, whose ID is base.
 func (u *unfinishedSnapshots) hasNoUsableSnapshot(base string, floor, index uint64, stopping <-chan struct{}) (isLost bool) {
 	retryWhileBusy(stopping, func() (shouldRetry bool) {
 		isLost = false
@@ -520,6 +526,7 @@ func (u *unfinishedSnapshots) hasNoUsableSnapshot(base string, floor, index uint
 			candidates = append(candidates, base)
 		}
 		for _, meta := range listed {
+			// Even a complete snapshot is useless below floor: the entries after it are deleted.
 			if floor <= meta.Index && meta.Index <= index && !u.hasFailed(meta) {
 				candidates = append(candidates, meta.ID)
 			}

@@ -20,16 +20,26 @@ func init() {
 	private.SnapshotBySize = func(snapshots any, rule bysize.Rule) { snapshots.(*FileSnapshotStore).rule = rule }
 }
 
-// byteSchedule holds the state for scheduling a server's snapshots and compactions by bytes,
-// instead of by counts of entries. If the FSM's state is large, the log then grows longer than
-// SnapshotThreshold and TrailingLogs would allow (R47).
+// byteSchedule holds the state for scheduling snapshots and compactions by bytes. A snapshot of a
+// large FSM state is expensive, so the node lets the log grow in proportion to that state. The log
+// may then be longer than the entry counts SnapshotThreshold and TrailingLogs allow. The node falls
+// back on those counts when disk space is short (R47).
 type byteSchedule struct {
-	rule         bysize.Rule // zero unless package raftnode has set one
-	snapshotSize int64       // the bytes of the snapshot that the log continues
+	// rule compares the log's bytes with snapshotSize. It is zero unless package raftnode sets it.
+	rule         bysize.Rule
+	snapshotSize int64 // the bytes of the snapshot that the log continues
 
-	isFreeSpaceUnknown  bool // the file system does not report its free space
-	isSnapshotPutOff    bool // the last periodic check would have taken a snapshot if it had counted entries
-	enforcesEntryLimits bool // SnapshotThreshold and TrailingLogs apply until the next snapshot
+	// isFreeSpaceUnknown is true if the file system does not report its free space. The node could
+	// not see a shortage coming, so it goes by the entry counts.
+	isFreeSpaceUnknown bool
+
+	// isSnapshotPutOff is true if the last periodic check found SnapshotThreshold reached, but too
+	// few bytes for a snapshot.
+	isSnapshotPutOff bool
+
+	// enforcesEntryLimits is set when disk space runs short. The node then goes by the entry counts
+	// until the next snapshot.
+	enforcesEntryLimits bool
 }
 
 // schedulesByBytes reports whether bytes, and not only counts of entries, decide when a snapshot is
@@ -71,23 +81,24 @@ func (w *spaceWatch) usualTrailingLogs(log *raftLog) uint64 {
 	return w.byteSchedule.rule.Keep(&log.sizes, w.byteSchedule.snapshotSize)
 }
 
-// exceedsEntryLimits reports whether the log holds extra entries that the node can delete when disk
-// space is short. SnapshotThreshold and TrailingLogs limit the log by counts of entries. Beside a
-// large FSM state, whose snapshots are expensive, a node may go by the log's size in bytes instead.
-// The log then exceeds those counts in two ways: compaction keeps more than TrailingLogs entries,
-// or a snapshot is put off although SnapshotThreshold is reached.
+// exceedsEntryLimits reports whether the log is longer than the entry counts TrailingLogs and
+// SnapshotThreshold allow. That happens if the node sizes its log by bytes instead, to save
+// expensive snapshots. The node can delete the extra entries when disk space is short.
 func (w *spaceWatch) exceedsEntryLimits(log *raftLog) bool {
-	entriesKept := min(w.usualTrailingLogs(log), log.last.index-log.lastCompacted.index)
+	// Compaction keeps this many entries while space is plentiful. If the log is sized by bytes,
+	// the number can be above the configured TrailingLogs.
+	entriesToKeep := w.usualTrailingLogs(log)
+	entriesKept := min(entriesToKeep, log.last.index-log.lastCompacted.index)
 	canCompact := log.lastCompacted.index < log.snapshotEnd.index
 	keepsMore := entriesKept > w.conf().TrailingLogs && canCompact
+	// A snapshot is put off if SnapshotThreshold is reached, but the log has too few bytes.
 	return keepsMore || w.byteSchedule.isSnapshotPutOff && w.schedulesByBytes()
 }
 
-// enforceEntryLimits shortens the log when disk space is short. Beside a large FSM state, whose
-// snapshots are expensive, a node may let its log outgrow SnapshotThreshold and TrailingLogs. That
-// longer log only saves work, so it goes first, and both limits apply again until the next snapshot
-// (R47). enforceEntryLimits compacts the log, and requests the snapshot that SnapshotThreshold
-// calls for if the node has put it off.
+// enforceEntryLimits frees disk space, and is called once the caller has found that space is short.
+// To save expensive snapshots, a node may have let its log grow beyond SnapshotThreshold and
+// TrailingLogs. enforceEntryLimits makes both limits apply again until the next snapshot (R47). It
+// compacts the log, and requests a snapshot if the node has put one off.
 func (n *node) enforceEntryLimits() {
 	if !n.diskSpace.exceedsEntryLimits(&n.log) {
 		return
