@@ -101,11 +101,8 @@ func (v voterState) reasonToIgnore(candidate voteRequest) string {
 // raises the candidate's term so far that its log may pass for the newer one, and this node would
 // give up its state (R39). So a running cluster gives such a candidate no vote (R38, rule 7).
 //
-// The candidate's high term deposes the leader, so the cluster still counts as running for as long
-// as an election takes. After a longer time without a leader, the recovery may be the operator's
-// repair of this very cluster, and the result is false. That time limit does not apply to a node
-// that led as the only voter, and was deposed before a second voter had stored its own addition.
-// Such a node's cluster needed no repair.
+// The result is false if the cluster has stopped running. The recovery may then be the operator's
+// repair of this very cluster.
 func (v voterState) isRecoveredOutsider(candidate voteRequest) bool {
 	// A recovery raises the term by at least recoveryTermJump. If it lists several servers, it also
 	// makes the cluster ID provisional: ID returns it, but Bound, which returns only a final ID, is
@@ -173,9 +170,9 @@ type voterState struct {
 	// on it for good.
 	cluster clusterid.ID
 
-	// isClusterRunning is true if this node has had a leader lately, or was itself the leader and
-	// the only working voter until it was deposed. If cluster is set too, the node refuses a
-	// candidate that RecoverCluster has brought in with another history.
+	// isClusterRunning is true if this node has had a leader lately, so that its cluster needs no
+	// repair by RecoverCluster. The node then refuses a recovered candidate that would overwrite
+	// the cluster's data with unrelated data (see isRecoveredOutsider).
 	isClusterRunning bool
 
 	// foreignServer is a server of another cluster that uses a member's ID; zero if none is known.
@@ -191,12 +188,13 @@ func (n *node) voterState() voterState {
 	if base := n.fsmWork.pendingSnapshotEnd(); base.atLeast(last) {
 		last = base
 	}
-	// A snapshot from a Restore or a recovery may never have been committed. A leader that lacks it
-	// then overwrites it with an older one, as it would overwrite uncommitted entries. Meanwhile
-	// the node votes with the snapshot that it gives up, which may cover entries that it has
-	// acknowledged (R39, rule 5).
-	if from := n.historyGuard.persistent.replacedSnapshot; n.historyGuard.stateReplacement != nil && from.atLeast(last) {
-		last = from
+	// A leader may be replacing this node's state, because the node's snapshot comes from a Restore
+	// or a recovery that was never committed. The replaced snapshot may also cover entries that the
+	// node has acknowledged, and a vote must protect those. So that snapshot counts as the log's
+	// end until the replacement is done (R39, rule 5).
+	isReplacingState := n.historyGuard.stateReplacement != nil
+	if replaced := n.historyGuard.persistent.replacedSnapshot; isReplacingState && replaced.atLeast(last) {
+		last = replaced
 	}
 	config := n.configs.latest().config
 	// A server that lists only itself as a voter, but has or may have followed another leader,
@@ -205,12 +203,16 @@ func (n *node) voterState() voterState {
 	if n.mustNotLeadAlone() || n.mayHaveFollowedLeader() {
 		config = Configuration{}
 	}
+	// A candidate's high term deposes the leader, so "lately" lasts as long as an election takes.
+	// wasLeadingAlone has no such limit: this node led alone, and was deposed while adding a second
+	// voter. That voter never joined, so recovering it cannot be a repair of this cluster.
+	isClusterRunning := n.hasHadLeaderLately() || n.election.wasLeadingAlone
 	return voterState{
 		hardState: n.hardState, leader: n.liveLeader(), hasLeasePromise: n.hasLeasePromise(),
 		last: last, config: config,
 		foreignServer:    n.addressBook.foreignServer,  // a member's ID, but another cluster
 		cluster:          n.cluster.record.Tag.Bound(), // 0 until the cluster ID is final
-		isClusterRunning: n.hasHadLeaderLately() || n.election.wasLeadingAlone,
+		isClusterRunning: isClusterRunning,
 	}
 }
 
@@ -281,8 +283,13 @@ func (n *node) replyVote(rpc RPC, resp *RequestVoteResponse) {
 	})
 }
 
-// handlePreVote answers a pre-vote request without changing term or vote. If this node has found
-// its leader dead and grants the pre-vote, it refuses other candidates for a short time (R21).
+// handlePreVote answers a pre-vote request, without changing term or vote. Servers send that
+// request for three more purposes than to prepare an election:
+//
+//   - A follower has lost its connections from the leader, and sets LeaderLost. NotLeading in the
+//     response tells that follower that this node is not the leader (R21).
+//   - A Staging peer, which is not a voter yet, proves that it can reach this leader.
+//   - A leader tests a server that it is about to add.
 func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 	candidate := voteRequest{
 		term:    req.Term,
@@ -297,15 +304,15 @@ func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 	}
 	// The request may show that the sender has moved to another address.
 	n.addressBook.checkAdvertisedAddress(candidate.from, req.LeaderLost)
-	// A Staging peer, which is not a voter yet, sends a pre-vote only to prove that it can reach
-	// this leader.
+	// A Staging peer needs no vote. The arrival of its request is the proof.
 	if n.leadership != nil && n.leadership.noteStagingPeerReachesLeader(candidate.from.id) {
 		rpc.Respond(&RequestPreVoteResponse{RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: n.hardState.term}, nil)
 		return
 	}
 	decision := n.refuseIfStoreUnhealthy(n.voterState().decidePreVote(candidate))
 	if decision.granted {
-		// The node still refuses if it supports another candidate, or is about to campaign itself.
+		// A node that has found its leader dead supports only one candidate for a short time, and
+		// none if it is about to campaign itself (R21).
 		decision.reason = n.election.failureDetector.supportOrRefuse(candidate, n.log.last)
 		decision.granted = decision.reason == ""
 	}
@@ -313,9 +320,11 @@ func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 		n.telemetry.voteRefused("pre-vote", candidate, decision.reason, n.leader, n.log.last)
 	}
 	if req.LeaderLost {
-		// The sender has lost its leader. If this node was that leader, this node may campaign
-		// early. If this node has put off checking whether its own leader is alive, it checks now.
+		// If this node is the lost leader and has the newer log, it refuses the sender. It then
+		// campaigns early, so that the cluster need not wait for an election timeout.
 		n.campaignIfFormerLeader(candidate)
+		// In a process with many Raft groups, this node may be waiting for its turn to check
+		// whether the leader is dead. It checks now, since it cannot grant the pre-vote before.
 		n.startPostponedProbe()
 	}
 	term := n.hardState.term
@@ -324,9 +333,9 @@ func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 		// This node puts off its own campaign, to leave time for the candidate's election.
 		n.election.postponeOwnCampaign(n.conf(), n.now, n.hardState.term+1)
 	}
-	// A leader also sends a pre-vote, without a cluster ID, to test a server that it is about to
-	// add. Some servers, such as a newly bootstrapped one without commands, give up their own
-	// cluster when they are added. KeepsCluster tells the leader that this server would not.
+	// A leader's test has no cluster ID. Some servers, such as a newly bootstrapped one without
+	// commands, give up their own cluster when they are added. KeepsCluster tells the leader that
+	// this server would not.
 	rpc.Respond(&RequestPreVoteResponse{
 		RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: term, Granted: decision.granted, NotLeading: req.LeaderLost && n.state != Leader,
 		KeepsCluster: candidate.cluster == clusterid.Absent && n.keepsClusterFrom(candidate.from),

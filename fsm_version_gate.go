@@ -136,16 +136,22 @@ func (c *versionCall) advance(l *leadership) (isOver bool) {
 	return c.advance(l)
 }
 
-// beginRound starts a step of RequireVersion by sending heartbeats to all peers at once. In the
-// first step the answers tell which Config.Version each peer runs. In the second they show that the
-// peer has stored the call's version. Answers to earlier heartbeats do not count, since a peer may
-// have restarted with another binary.
+// beginRound sends heartbeats to all peers for a call of RequireVersion. That call makes sure that
+// every server runs at least version c.version of the application's FSM. It needs two rounds:
+//
+//   - In the first, each peer answers with the version that it runs.
+//   - In the second, the heartbeats carry c.version. Each peer stores that as the lowest version
+//     with which it may start.
+//
+// Answers to earlier heartbeats do not count, since a peer may have restarted with another binary.
 func (c *versionCall) beginRound(l *leadership) {
 	// l.reads numbers all rounds of heartbeats, not only those for reads. sendHeartbeats begins the
 	// next one.
 	c.round, c.began = l.reads.round+1, l.now
 	for _, p := range l.peers {
 		p.heartbeatAfter = time.Time{} // a silent member may just have returned
+		// Track how long calls have waited for this peer, so that they fail fast if it stays
+		// silent.
 		p.versionWait.noteHeartbeat(l.now, l.conf())
 	}
 	l.sendHeartbeats()

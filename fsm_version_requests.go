@@ -56,8 +56,9 @@ type versionCaller struct {
 	// call.
 	lastRequestAtStart uint64
 
-	// isPastHalfTime is true once half of the call's time has passed. The call then waits only for
-	// a request that is sure to end in time with a result that the call accepts.
+	// isPastHalfTime is true once half of the call's time has passed. From then on the call shares
+	// a request only if that request began after the call, and has no later deadline. Otherwise the
+	// call sends its own request in the time that is left.
 	isPastHalfTime bool
 
 	// mayHaveHadEffect is true if the call has waited for a request that may have made some server
@@ -65,21 +66,21 @@ type versionCaller struct {
 	mayHaveHadEffect bool
 }
 
-// mayAwait reports whether a call of RequireVersion may wait for another call's request to the
-// leader, instead of making its own.
-//
-// Waiting can be in vain. The call cannot accept the refusal of a request that began before it,
-// since a member may have been upgraded in between. A request may also outlast the call's deadline.
-// The call takes those risks only in the first half of its time, and keeps the rest for a request
-// that gives it a result.
+// mayAwait reports whether a call of RequireVersion may wait for the result of req, which another
+// call has sent, instead of sending its own request. Such a request asks the leader to check that
+// all members run at least a given version of the FSM, and to forbid older versions.
 func (c *versionCaller) mayAwait(req *versionRequest) bool {
-	mayBeInVain := req.number <= c.lastRequestAtStart || req.deadline.After(c.deadline)
+	// Suppose that req is sent, the last old member is upgraded, and then this call begins. A
+	// refusal of req would be out of date, and this call would have to ask again.
+	mayBeOutdated := req.number <= c.lastRequestAtStart
+	mayBeInVain := mayBeOutdated || req.deadline.After(c.deadline)
+	// The call risks waiting in vain only in the first half of its time.
 	if req.version != c.version || c.isPastHalfTime && mayBeInVain {
 		return false
 	}
-	// The leader waits for silent members only as long as the request's timeout allows. A request
-	// with a short timeout could thus be refused where this call's own would succeed. So the
-	// request's timeout must be at least 7/8 of the time that this call has left.
+	// The leader refuses a request if some member has not told its version within the request's
+	// timeout. A short timeout could thus cause a refusal that this call would not get by itself.
+	// So req's timeout must be at least 7/8 of the time that this call has left.
 	return req.deadline.Sub(req.began) >= time.Until(c.deadline)/8*7
 }
 
@@ -105,28 +106,30 @@ func (q *versionRequests) finish(req *versionRequest, err error) {
 	close(req.done)
 }
 
-// shareVersionRequest asks the leader to require an FSM version, sharing a concurrent call's
-// request if possible. The error matches ErrNoEffect only if none of the requests that this call
-// has made or waited for can have raised the version.
+// shareVersionRequest asks the leader to make version the lowest FSM version that the cluster
+// allows. It shares the request of a concurrent call if possible, and may go through several.
+//
+// An error that also matches ErrNoEffect promises that the call has changed nothing.
+// shareVersionRequest keeps that mark only if the promise holds for all of those requests.
 func (r *Raft) shareVersionRequest(ctx context.Context, version uint64) error {
 	deadline, _ := ctx.Deadline()
 	began, before := time.Now(), r.status()
 	c := &versionCaller{lastRequestAtStart: r.versions.requests.lastNumber.Load(), version: version, deadline: earlierDeadline(deadline, began.Add(maxLeaderCall))}
 	err := r.awaitVersionRequests(ctx, c)
-	// ErrNoEffect speaks only for the last request. It needs a check if an earlier request, for
-	// which this call has waited, may have had an effect.
 	if !c.mayHaveHadEffect || !errors.Is(err, ErrNoEffect) {
 		return err
 	}
-	// If the term has not changed, ErrNoEffect still holds in two cases:
-	//   - The leader has refused with ErrOldVersion. It adds ErrNoEffect only if it has not stored
-	//     the version, so no earlier request to that leader has had an effect either.
-	//   - This server has had no leader since the call began, so no request was sent.
+	// The last request has changed nothing, but an earlier one may have. Either of two facts rules
+	// that out, if the term is still the same.
+	//
+	// A leader marks its refusal with ErrNoEffect only if it has never stored the version.
+	leaderStoredNothing := errors.Is(err, ErrOldVersion)
+	// Without a leader since the call began, no request was sent.
 	hadNoLeader := before.leader.ID == "" && !r.LastContact().After(began)
-	if r.status().term == before.term && (errors.Is(err, ErrOldVersion) || hadNoLeader) {
+	if r.status().term == before.term && (leaderStoredNothing || hadNoLeader) {
 		return err
 	}
-	return withEffect(err)
+	return withEffect(err) // removes the mark ErrNoEffect
 }
 
 // awaitVersionRequests gets the result for one call of RequireVersion, which needs the leader to
@@ -134,8 +137,9 @@ func (r *Raft) shareVersionRequest(ctx context.Context, version uint64) error {
 // to the leader, until one succeeds, or one that began after this call is refused with
 // ErrOldVersion. If there is no request to wait for, it makes one and returns its result.
 //
-// An ErrNoEffect in the result speaks only for the last attempt. c.mayHaveHadEffect is set if
-// another request may have had an effect, and the caller must then check whether ErrNoEffect holds.
+// An error that matches ErrNoEffect says that the last request has changed nothing. If the call has
+// waited for a request that may have changed something, c.mayHaveHadEffect is set. The caller,
+// shareVersionRequest, then removes ErrNoEffect unless it can rule such a change out.
 func (r *Raft) awaitVersionRequests(ctx context.Context, c *versionCaller) error {
 	q, version := &r.versions.requests, c.version
 	halfTime := time.After(time.Until(c.deadline) / 2)
@@ -158,8 +162,8 @@ func (r *Raft) awaitVersionRequests(ctx context.Context, c *versionCaller) error
 			c.isPastHalfTime, c.mayHaveHadEffect = true, true
 		case <-ctx.Done():
 			c.mayHaveHadEffect = true // the awaited request is still running
-			// Without a leader, that request has probably not been sent. The caller keeps
-			// ErrNoEffect only if there was no leader during the whole call.
+			// Without a leader, that request has probably not been sent. ErrNoEffect is tentative
+			// here: the caller removes it if there was a leader at any time during the call.
 			if r.status().leader.ID == "" {
 				return withoutEffect(r.explainTimeout(ctx.Err(), nil))
 			}

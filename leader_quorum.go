@@ -21,14 +21,19 @@ import (
 // for the end of the leadership.
 
 // shouldHoldProposals reports whether the leader should leave new proposals in the queue, because
-// no entry can be committed until some faulty voter works again (R45). If the voters do not answer
-// at all, the quorum check is about to end the leadership instead.
+// nothing can commit until some faulty voter works again (R45). If the leader appended them, the
+// clients' retries would pile up in its log.
 func (l *leadership) shouldHoldProposals() bool {
-	// A former sole voter needs the voter that it has added, which has not stored that change yet.
+	// This leader was the only voter, and has added a second that has not stored that change yet.
+	// Such a leader does not step down if the new voter is silent, so it must hold the proposals.
 	if p := l.pendingSecondVoter(); p != nil && (!p.hasAnswered || p.lastHeartbeatFailed || l.isAnswerOverdue(p)) {
 		return true
 	}
-	return l.isCommitBlockedBy(func(p *peer) bool { return l.isRefusingEntries(p) || p.takesNoEntries() })
+	// Any other leader steps down if a majority is silent, so silence alone is no fault here.
+	return l.isCommitBlockedBy(func(p *peer) bool {
+		return l.isRefusingEntries(p) || // a request with entries has failed, but heartbeats work
+			p.takesNoEntries() // the leader has diagnosed a lasting health problem
+	})
 }
 
 // isRefusingEntries reports whether a peer is reachable but does not accept the entries that it

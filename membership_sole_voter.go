@@ -98,16 +98,18 @@ func (n *node) mustNotLeadAlone() bool {
 // recordLeaderOnAppend runs when this server has accepted the AppendEntries request that plan
 // describes. If a restart could leave the server as the only voter of its configuration, it would
 // elect itself beside the request's leader. To prevent that, the server stores that it has followed
-// a leader (R43), provided that the request shows its configuration to be wrong or outdated:
-//
-//   - The request must match this server's log up to the end. A match of the first entries shows
-//     nothing, because even separately bootstrapped logs begin with the same indexes and terms.
-//   - If a leader has appended the configuration, the request must also bring new entries. That
-//     leader may have removed itself, and be elected again while its removal is not committed. The
-//     configuration is still right then.
+// a leader (R43). It does so only if the request casts doubt on the configuration.
 func (n *node) recordLeaderOnAppend(plan appendPlan) {
-	disprovesConfig := plan.match >= n.log.last.index && (len(plan.entries) > 0 || n.configs.latest().isFromBootstrapOrRecovery())
-	if disprovesConfig && n.mayRestartAsSoleVoter() {
+	// A match of the first entries shows nothing. Even separately bootstrapped logs begin with the
+	// same indexes and terms.
+	matchesWholeLog := plan.match >= n.log.last.index
+	// New entries show that this server is behind, so its configuration may be outdated. A
+	// configuration from a bootstrap or a recovery may be an operator's mistake.
+	//
+	// Otherwise the configuration may well be right. For example, of the voters A and B, A removes
+	// itself, and is elected again before that commits. B follows A, yet is rightly the only voter.
+	isConfigInDoubt := len(plan.entries) > 0 || n.configs.latest().isFromBootstrapOrRecovery()
+	if matchesWholeLog && isConfigInDoubt && n.mayRestartAsSoleVoter() {
 		n.recordFollowedLeader()
 	}
 }
@@ -143,18 +145,21 @@ func (n *node) recordFollowedLeader() {
 }
 
 // recordKnownSnapshot keeps the next start from mistaking the current snapshot for the work of
-// RecoverCluster. A server that lists only itself as a voter, but has followed a leader, stores a
-// ban on electing itself, since it would fork that leader's cluster (R43). An operator lifts the
-// ban by recovering the server as a cluster of one, which leaves a snapshot with a configuration of
-// index 1. If the current snapshot looks the same, its index and term are noted with the ban.
+// RecoverCluster (R43).
 //
-// isNewlyReceived says that the snapshot has come from a leader in this run, so that the store may
-// list it under another ID after a restart.
+// A server that lists only itself as a voter, but has followed a leader, stores a ban on electing
+// itself. A start lifts the ban if it finds an unknown snapshot that looks like a recovery's. So
+// this function notes the current snapshot's index and term in the ban.
+//
+// isNewlyReceived says that a leader has sent the snapshot in this run. The start also compares the
+// snapshot's ID, which is stored separately. It must know that a custom SnapshotStore may list a
+// received snapshot under another ID after a restart.
 func (n *node) recordKnownSnapshot(isNewlyReceived bool) {
-	m, latest := &n.historyGuard.persistent.followedLeader, n.configs.latest()
+	ban, latest := &n.historyGuard.persistent.followedLeader, n.configs.latest()
+	// Only a snapshot with such a configuration looks like the recovery of a cluster of one.
 	if latest.isFromBootstrapOrRecovery() && n.isSoleVoterIn(latest) {
-		m.knownSnapshot, m.isSnapshotNewlyReceived = n.log.snapshotEnd, isNewlyReceived
-		if m.term > 0 { // with term 0 there is no ban to store yet
+		ban.knownSnapshot, ban.isSnapshotNewlyReceived = n.log.snapshotEnd, isNewlyReceived
+		if ban.term > 0 { // with term 0 there is no ban to store yet
 			n.saveSnapshotRecord()
 		}
 	}
@@ -169,12 +174,13 @@ func (n *node) protectFollowedLeaderRecord() (trailing uint64) {
 	if !n.mustNotLeadAlone() {
 		return 0
 	}
-	// A LogStore in memory is empty after every restart anyway. So the ban also notes that this
-	// snapshot is not from RecoverCluster. A real recovery may later write a snapshot with the same
-	// index and term, which differs only in its SnapshotMeta.ID. Only this package's stores are
-	// sure to choose a different ID, so the note is made only with them.
+	// Keeping an entry does not help if the LogStore is in memory. So also note the snapshot's
+	// index and term in the ban, which tells the next start that the snapshot is not new.
+	//
+	// A real recovery may write a snapshot with the same index and term. The start can tell the two
+	// apart only by their IDs, and only this package's SnapshotStores are sure to choose a new ID.
 	if isBuiltinStore(n.snaps) && n.historyGuard.persistent.followedLeader.knownSnapshot != n.log.snapshotEnd {
-		n.recordKnownSnapshot(false)
+		n.recordKnownSnapshot(false) // false: not newly received from a leader
 	}
 	return n.log.last.index - n.log.durable + 1
 }
@@ -190,18 +196,22 @@ func (n *node) forgetLeaderIfRecovered(base *SnapshotMeta, listed []*SnapshotMet
 	if base == nil || n.log.last != n.log.snapshotEnd || !n.configs.latest().isFromBootstrapOrRecovery() {
 		return nil
 	}
+	// The log ends at the snapshot, but the LogStore may still hold entries that the snapshot
+	// covers. A recovery would have deleted those.
 	if hasEntry, err := logStoreEndsWith(n.logs, n.log.last); hasEntry || err != nil {
 		return err
 	}
 	m := n.historyGuard.persistent
-	// If the last run received its snapshot from a leader, a custom store may now list that same
-	// snapshot under another ID.
+	// lastRun.base is the ID of the snapshot that the log continued in the last run. If a leader
+	// sent that snapshot, a custom store may now list it under another ID.
 	mayHaveNewID := m.followedLeader.isSnapshotNewlyReceived && !isBuiltinStore(n.snaps) && !hasSnapshotID(listed, lastRun.base)
-	// The last run has noted the index and term of a snapshot that only looks like a recovery's.
-	isSame := m.followedLeader.knownSnapshot == lastEntryOf(base) && (base.ID == lastRun.base || mayHaveNewID)
-	// lastRun.has covers the snapshots that the last run had stored, but not yet restored.
-	if !isSame && !lastRun.has(base) {
-		m.followedLeader = followedLeader{}
+	// An ordinary snapshot has a configuration of index 1 too, if the members have not changed
+	// since the bootstrap. The last run has noted such a snapshot's index and term in
+	// knownSnapshot.
+	isKnown := m.followedLeader.knownSnapshot == lastEntryOf(base) && (base.ID == lastRun.base || mayHaveNewID)
+	wasAwaitingRestore := lastRun.has(base) // the last run stored base, but did not restore it
+	if !isKnown && !wasAwaitingRestore {
+		m.followedLeader = followedLeader{} // lift the ban
 		n.historyGuard.setPersistent(m)
 	}
 	// Note base, so that later starts do not take it for another recovery. It was not received in

@@ -42,15 +42,16 @@ type soleVoterEvidence struct {
 const maxTrailingNoops = 256
 
 // inferFollowedLeader runs at the start of a server that lists only itself as a voter. That list
-// may be a mistake: a member of a larger cluster that was bootstrapped alone still follows the
-// cluster's leader. It must not elect itself, or the history forks. Older Raft libraries kept no
-// record of having followed, so this function infers it from the stored vote (R43). A true sole
-// voter has voted for itself in the term of its last entry. If this server has not, another server
-// has appended that entry, and this server records that it must not lead alone.
+// may be an operator's mistake, and the server may have followed the leader of a larger cluster. It
+// must then not elect itself, or the history forks. Older Raft libraries kept no record of having
+// followed, so this function infers it from the stored vote (R43).
 //
-// The server's own vote may also be missing because the StableStore was replaced: by a new one,
-// which has no cluster ID, or by an older copy, whose term is behind the log. In doubt the server
-// only delays its first campaign, to give a leader time to reach it.
+// A true sole voter has voted for itself in the term of its last entry. There are three outcomes:
+//
+//   - The server has not. It records that it must not lead alone.
+//   - The vote is inconclusive. The server delays its campaign, so that a leader can reach it.
+//   - The server may have elected itself. It prepares to rejoin the larger cluster, if there is
+//     one.
 //
 // storedTerm is the term that the StableStore held.
 func (n *node) inferFollowedLeader(storedTerm uint64) error {
@@ -61,8 +62,8 @@ func (n *node) inferFollowedLeader(storedTerm uint64) error {
 	if !hasEntries || !wasSetUpAlone || n.mustNotLeadAlone() {
 		return nil
 	}
-	// The stored vote is no evidence if the StableStore has lost data, or if a recovery has left
-	// this server alone since the last entry.
+	// There is no vote to judge by if this start has found the StableStore empty (hasLostID). The
+	// vote is also no evidence if a recovery has left this server alone since the last entry.
 	if n.cluster.hasLostID || n.historyGuard.isRecoveredSince(last) {
 		return nil
 	}
@@ -71,6 +72,8 @@ func (n *node) inferFollowedLeader(storedTerm uint64) error {
 		return fmt.Errorf("failed to load last vote term: %w", err)
 	}
 	isVoteForOther := n.hardState.vote.id != "" && n.hardState.vote.id != n.localID
+	// The server's own vote may be missing because the StableStore was replaced at some earlier
+	// time. A new store would have no cluster ID, and an old copy would have a term behind the log.
 	mayBeReplaced := n.clusterTag().ID() == 0 || storedTerm < last.term
 	switch {
 	case votedIn == last.term && isVoteForOther, votedIn < last.term && !mayBeReplaced:
@@ -78,14 +81,15 @@ func (n *node) inferFollowedLeader(storedTerm uint64) error {
 	case votedIn < last.term:
 		n.soleVoterEvidence.campaignDelay = n.cluster.memberWaitTime()
 	default:
-		// The server may have voted for another while it was in doubt.
+		// An earlier run may have delayed its campaign, and voted for another server meanwhile.
+		// That vote has overwritten the evidence, so this run delays its campaign too.
 		if votedIn > last.term && !n.hardState.vote.is(serverRef{n.localID, n.localAddr}) {
 			n.soleVoterEvidence.campaignDelay = n.cluster.memberWaitTime()
 		}
-		// The server may also have followed a leader first, and elected itself later. It can go
-		// back to a leader of its cluster that has its last command, since no write is lost then.
-		// To recognize such a leader it needs a cluster ID that the members have agreed on for
-		// good. Bound returns only such an ID, while ID also returns a provisional one.
+		// The server may have followed a leader first, and elected itself later. It can rejoin a
+		// leader of its cluster that has its last command, so remember that command. Recognizing
+		// such a leader takes a final cluster ID, which Bound returns. ID also returns a
+		// provisional one.
 		if n.clusterTag().Bound() != 0 {
 			n.findLastCommand()
 		}
@@ -104,23 +108,25 @@ func (n *node) mayHaveFollowedLeader() bool {
 	return n.soleVoterEvidence.campaignDelay > 0 && n.log.last.index == n.historyGuard.lastIndexAtStart
 }
 
-// findLastCommand runs at the start of a server that lists only itself as a voter. The server may
-// be a member of a larger cluster that was bootstrapped alone by mistake, and may have elected
-// itself. It can go back to that cluster if the leader there has its last command, since it has
-// then accepted no write by itself.
+// findLastCommand runs at the start of a server that lists only itself as a voter, and remembers
+// the last command in its log. The server may really belong to a larger cluster, and have elected
+// itself by mistake. If that cluster's leader has the same command, the server has accepted no
+// write by itself. It can then discard the entries that it has appended alone, and follow the
+// leader.
 //
-// findLastCommand remembers that command for the comparison. It searches the last maxTrailingNoops
-// entries of the stored log. If it finds none, or cannot read an entry, the server does not go
-// back.
+// The search covers the last maxTrailingNoops entries. If it finds no command, or cannot read an
+// entry, the server cannot rejoin in this way: an older write may be hidden further back.
 func (n *node) findLastCommand() {
 	for index := n.log.last.index; index > n.log.lastCompacted.index && n.log.last.index-index < maxTrailingNoops; index-- {
 		e, err := getLog(n.logs, index)
-		// A command of an earlier term than the snapshot's is of no use. Going back would discard
+		// A command of an earlier term than the snapshot's is of no use. Rejoining would discard
 		// the entries of later terms, and the snapshot already covers one of those.
 		if err != nil || e.Term < n.log.snapshotEnd.term {
 			return
 		}
 		if e.Type == LogCommand {
+			// The comparison uses the index, term and checksum (landmarkOf), and the time of
+			// appending.
 			n.soleVoterEvidence.lastCommand, n.soleVoterEvidence.appendedAt = landmarkOf(e), e.AppendedAt
 			return
 		}
@@ -144,17 +150,18 @@ func (u *soleVoterEvidence) matchesLastCommand(e *Log) bool {
 var errLedAlone = errors.New("this server has taken writes as its own only voter, in a term that another server has led too. " +
 	"Keep its directory, which has the only copy of those writes, and start it on a new one")
 
-// tryAskForLastCommand handles AppendEntries on a member that was bootstrapped or recovered alone
+// tryCompareLastCommand handles AppendEntries on a member that was bootstrapped or recovered alone
 // by mistake, and so lists only itself as a voter. Such a server can elect itself while the rest of
 // its cluster elects another leader, even in the same term. Equal index and term then do not prove
 // that two entries are equal.
 //
-// So the server makes the leader send the entry at the index of the server's last command, and
-// compares the contents. If they are equal, the server has accepted no write by itself. It then
-// discards the entries of the terms that it has led alone, and follows the leader (R43).
+// Writes that the server has accepted alone would be at the end of its log. So the server makes the
+// leader send the entry at the index of the server's last command, and compares the contents. If
+// they are equal, the server has no such write, and rejoins the cluster. If they differ, it refuses
+// the leader (R43).
 //
 // The result reports whether the request is answered. If not, the caller handles it as usual.
-func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
+func (n *node) tryCompareLastCommand(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
 	// The index is that of the log's last command at the start, or 0 if there is nothing to
 	// compare.
 	index := n.soleVoterEvidence.lastCommand.Index
@@ -173,8 +180,9 @@ func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesR
 			n.soleVoterEvidence = soleVoterEvidence{}
 			return false
 		}
-		// A request that ends too early succeeds, so that the leader goes on. One that begins too
-		// late is rejected, so that the leader goes back.
+		// A request that ends too early succeeds, so that the leader goes on. The log already has
+		// entries with those indexes and terms, so there is nothing to store. A request that begins
+		// too late is rejected, so that the leader goes back.
 		resp := n.appendResponse(isBefore)
 		resp.LastLog, resp.NoRetryBackoff = index-1, true
 		rpc.Respond(resp, nil)
@@ -192,7 +200,7 @@ func (n *node) tryAskForLastCommand(rpc transport.Responder, req *AppendEntriesR
 		rpc.Respond(nil, errTooBusyToJoin)
 		return true
 	default:
-		n.rejoinLeader(from)
+		n.rejoinLeader(from) // the request itself is left to the caller
 	}
 	return false
 }
@@ -229,11 +237,11 @@ func (n *node) rejoinLeader(leader serverRef) {
 	n.logger.Info("this server lists no other voter, but a leader of its cluster has all of its commands, and it follows that leader",
 		"server-id", leader.id, "address", leader.addr)
 	n.become(Follower, n.hardState.term, string(n.localID)+" joins the cluster of "+leader.String())
-	// Any conflict between this server's log and the leader's ends with the discarded entries.
+	// The server may have been refusing the leader for lack of an entry that it had committed
+	// alone. That entry is discarded now, so the refusal ends.
 	n.historyGuard.endDispute()
-	// The last shutdown may have stored one of the discarded entries as known to be committed.
-	// Store the snapshot's last entry in its place, so that the next start does not rely on the
-	// former.
+	// The StableStore names one entry that a start may take as committed. The last shutdown may
+	// have put an entry there that is discarded now. Name the snapshot's last entry instead.
 	n.historyGuard.recordSnapshotConfirmed()
 	n.rewindTo(kept)
 	n.recordFollowedLeader()

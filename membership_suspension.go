@@ -106,11 +106,13 @@ func (l *leadership) suspend(p *peer) {
 // safe (R30). The danger is that the voter has also forgotten a vote in a later term, and would
 // help a deposed leader to commit. The lost entries themselves are simply sent again.
 //
-// The danger is over if all other voters answer a new heartbeat, since none of them is then in a
-// later term. If one of them is silent, a majority of the others must store a new entry instead,
-// which makes them refuse that voter's older log. advanceSuspensions appends a no-op for that, if
-// nobody writes. If a majority of the other voters never answers, the leader lacks a quorum and
-// steps down.
+// The danger is over once all other voters answer a new heartbeat, since none of them is then in a
+// later term. But suppose that voter C stays silent. C could be the candidate that got the
+// forgotten vote. The leader then needs a majority of the other voters to store a new entry. C
+// lacks that entry, so they will not vote for C, and C cannot win. advanceSuspensions appends a
+// no-op for this purpose, if nobody writes.
+//
+// If a majority of the other voters never answers, the leader lacks a quorum and steps down.
 func (l *leadership) advanceSuspensions() {
 	for _, p := range l.peers {
 		if !p.isSuspended() {
@@ -147,23 +149,29 @@ func (l *leadership) extendContactOfSuspended(p *peer) {
 
 // mayEndSuspension reports whether the leader may again send requests to a voter that has lost its
 // log, and count its answers. The leader has stopped that because the voter may also have forgotten
-// a vote in a later term, and could help a deposed leader to commit. Any of these ends the
-// suspension (R30):
-//
-//   - The peer is no longer a voter.
-//   - All other voters have answered a heartbeat sent since the suspension began. None of them had
-//     stood for election in a later term, then.
-//   - A majority of the other voters has stored an entry appended since then, and so refuses every
-//     earlier candidate.
-//   - A majority of the other voters has answered such a heartbeat, but too few can store an entry
-//     in time. That rules out a later leader, though not a candidate. The leader accepts the risk,
-//     because to halt the cluster would be worse.
+// its vote for a candidate of a later term. If that candidate wins, the voter's answers could help
+// this deposed leader to commit (R30).
 func (l *leadership) mayEndSuspension(p *peer) bool {
 	others := l.votersWithout(p.server.ID)
-	if len(others) == len(l.voters) || len(l.votersYetToConfirm(p)) == 0 || quorumValue(others, l.matchOf) > p.suspension.leaderLastIndex {
+	if len(others) == len(l.voters) {
+		return true // p is no longer a voter
+	}
+	// All other voters have accepted a heartbeat of this term since the suspension began. A
+	// candidate of a later term would have rejected it, so there is no such candidate.
+	if len(l.votersYetToConfirm(p)) == 0 {
 		return true
 	}
+	// A majority of the others has stored an entry that was appended after the suspension began.
+	// The candidate lacks that entry, and so cannot get their votes.
+	if quorumValue(others, l.matchOf) > p.suspension.leaderLastIndex {
+		return true
+	}
+	// If too few of the others can store an entry, the heartbeats of their majority must do. Those
+	// show that no candidate has won so far, though one still may. The leader accepts that risk,
+	// because to halt the cluster would be worse.
 	confirms := func(o *peer) bool { return o.answeredRound >= p.suspension.firstRound && !l.isAnswerOverdue(o) }
+	// takesNoEntries means a lasting health problem. After health.Late, five seconds, the leader
+	// stops hoping for any voter to store the entry.
 	mayStore := func(o *peer) bool {
 		return !o.isSuspended() && !l.isAnswerOverdue(o) && !o.takesNoEntries() && l.now.Sub(p.suspension.since) < health.Late
 	}

@@ -43,9 +43,9 @@ type peerConfig struct {
 // restarted with another. Until the answer, the peer's voters do not count as different from the
 // leader's.
 //
-// The old answer stays in config. Before the leader replaces all members' configurations with its
-// own, it checks there whether the peer reaches some member at another address, which the peer
-// would lose (R44).
+// The old answer stays in config, because the leader still needs the addresses in it. The leader
+// corrects differing voters by appending its own configuration again. It must not do so if that
+// would overwrite an address that this peer uses (R44).
 func (k *peerConfig) askAgain() { k.nextQueryAt, k.hasOtherVoters = time.Time{}, false }
 
 // forget discards the configuration that the peer has reported, because the leader has appended a
@@ -132,18 +132,17 @@ func (l *leadership) reviewVoterLists() bool {
 	}
 	agrees := func(p *peer) bool { return p.reportedConfig.isReported() && !p.reportedConfig.hasOtherVoters }
 	// The probes come last, and so start only if the rest holds. True means that all are gone.
-	return l.isMajority(l.voters, agrees) && !slices.ContainsFunc(l.peers, l.mayNeedPeerAddresses) && l.probeUnlistedVoters()
+	return l.isMajority(l.voters, agrees) && !slices.ContainsFunc(l.peers, l.mayRelyOnOtherAddresses) && l.probeUnlistedVoters()
 }
 
-// mayNeedPeerAddresses reports whether a peer could be cut off from some member if the leader
-// appended its own configuration again. The leader does that to correct followers that list other
-// voters, and the entry also replaces the addresses that each follower has for the members.
+// mayRelyOnOtherAddresses reports whether a peer may list some member at another address than the
+// leader does. That can happen because a bootstrap or RecoverCluster writes the configuration on
+// each server separately.
 //
-// Suppose that the peer lists member C at another address than the leader does. That address may be
-// the only one that works from the peer, so the result is true (R44). It is also true while the
-// peer's configuration is unknown, but expected soon. The address that the peer lists for itself
-// does not matter, because the peer does not dial it.
-func (l *leadership) mayNeedPeerAddresses(p *peer) bool {
+// The peer's address for that member may be the only one that works from the peer. So while the
+// result is true, the leader does not overwrite the followers' configurations with its own (R44).
+// The result is also true while the peer's configuration is unknown, but expected soon.
+func (l *leadership) mayRelyOnOtherAddresses(p *peer) bool {
 	// A peer that has been silent only briefly may be back soon.
 	mayBeRestarting := l.conditionsOf(p).Has(health.Down) && l.now.Sub(p.lastContact) < l.conf().peerFailureTimeout()
 	// A zero nextQueryAt means that the peer's answer is outstanding; a healthy peer will give it
@@ -153,6 +152,7 @@ func (l *leadership) mayNeedPeerAddresses(p *peer) bool {
 	}
 	return slices.ContainsFunc(p.reportedConfig.config.Servers, func(theirs Server) bool {
 		ours, ok := l.configs.latest().config.find(theirs.ID)
+		// The peer's address for itself does not matter, because the peer does not dial it.
 		return ok && theirs.ID != p.server.ID && theirs.Address != ours.Address
 	})
 }

@@ -15,14 +15,20 @@ import (
 // election timer or a leadership transfer. T is the type that holds its state: node or leadership.
 // A nil function means that the mechanism has no such need.
 type mechanism[T any] struct {
-	fields []string // the fields of T that hold the mechanism's state
+	// fields names the fields of T that hold the mechanism's state. A test reads the names, to find
+	// any field of T that no mechanism accounts for.
+	fields []string
 
 	deadline func(*T) time.Time // when the mechanism next has timed work; zero if it has none
 	runDue   func(*T)           // does the timed work that is due; called at every timeout
 
-	// allowsHeartbeatBypass reports whether the mechanism lets heartbeats bypass the main loop. If
-	// all mechanisms do, a follower answers heartbeats between two steps of the loop (R2), and a
-	// leader leaves its heartbeats to the batches of its Coordinator (R36).
+	// allowsHeartbeatBypass reports whether the mechanism can do without the main loop handling
+	// heartbeats. If all mechanisms can:
+	//
+	//   - A follower answers heartbeats on the transport's goroutine (R2).
+	//   - A leader leaves its heartbeats to its Coordinator, if it has one. A Coordinator serves
+	//     all Raft groups of a process, and combines their heartbeats to a host in one message
+	//     (R36).
 	allowsHeartbeatBypass func(*T) bool
 
 	// isChangedByHeartbeat reports whether a heartbeat would change the mechanism's state on a
@@ -254,8 +260,10 @@ func (l *leadership) handleLeaderDeadlines() {
 	}
 }
 
-// isSettledFollower reports whether this node knows its leader, and has no pending work for which
-// the main loop must see the next heartbeat.
+// isSettledFollower reports whether this node may answer a routine heartbeat without its main loop.
+// Each part of the node, such as the election or the forwarding of commands, has a row in
+// nodeMechanisms, and can object while it has pending work. The first row objects unless the node
+// knows its leader, and has its term and vote on disk.
 func (n *node) isSettledFollower() bool { return allAllowHeartbeatBypass(nodeMechanisms[:], n) }
 
 // isIdle reports whether the leader has nothing to do but replicate and keep contact, so that the

@@ -225,7 +225,7 @@ func (n *node) handleAppend(rpc transport.Responder, req *AppendEntriesRequest) 
 		n.refuseAppend(rpc, req)
 		return
 	}
-	if n.tryAskLoneLeaderForMore(rpc, req, from) || n.tryAskForLastCommand(rpc, req, from) || n.tryRejectAppend(rpc, req, from) {
+	if n.tryAskLoneLeaderForMore(rpc, req, from) || n.tryCompareLastCommand(rpc, req, from) || n.tryRejectAppend(rpc, req, from) {
 		return
 	}
 	// Adopt a newer term, become a follower, and restart the election timeout.

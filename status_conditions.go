@@ -259,8 +259,12 @@ func (f *conditionRecord) problems(of ServerID, now time.Time) (all []Problem) {
 }
 
 // updateConditions records this server's current health problems, its conditions, for Status and
-// the log. It first updates the measurements behind them: up to which index the FSM must catch up
-// after a start or restore, and how long entries wait to be committed and applied.
+// the log. It first brings the facts behind them up to date:
+//
+//   - replayTarget, the index up to which the FSM must catch up after a start or restore;
+//   - whether the FSM's state has been compared with that of other members;
+//   - whether the disk still lacks room for a leader's snapshot (expireOversizedSnapshot);
+//   - how long entries wait to be committed and applied.
 //
 // Each condition is recorded with its cause, the error behind it. The causes are read again only if
 // the conditions have changed or refreshCauses is set, so that an ordinary step allocates nothing.
@@ -269,10 +273,10 @@ func (f *conditionRecord) problems(of ServerID, now time.Time) (all []Problem) {
 func (n *node) updateConditions(refreshCauses bool) {
 	s := &n.ownHealth
 	if n.fsmWork.restore != nil {
-		// A restore replaces the FSM's state, so the FSM must catch up anew. Members compare their
-		// FSM states to detect divergence. The new state has not been compared yet, and comes from
-		// a snapshot rather than from the log alone.
-		s.replayTarget, n.comparisons.isStateCompared, n.comparisons.isFromLog = 0, false, false
+		// A restore replaces the FSM's state, so the FSM must catch up anew.
+		s.replayTarget = 0 // not known yet
+		// The new state has not been compared yet, and does not come from the log alone.
+		n.comparisons.isStateCompared, n.comparisons.isFromLog = false, false
 	} else if l := n.leadership; l != nil && l.commit >= l.firstIndexOfTerm {
 		// A leader's commit index is up to date once an entry of its term is committed.
 		s.noteReplayTarget(n.now, l.commit, n.appliedIndex())
@@ -477,14 +481,16 @@ func (s *shared) checkLink(to Server, timeout time.Duration) error {
 	defer cancel()
 	resp, err := sendForwardRequest(ctx, s.trans, s.localID, to.ID, to.Address, plainRequest(ForwardIdentity))
 	if err == nil && ServerID(resp.ID) == s.localID {
-		// Either this server has answered itself, or the transport copies the request's header into
-		// the response (R26). The second request tells which, because no server accepts it from
-		// itself.
+		// Either the address leads back to this server, or the transport copies the request's
+		// header into the response (R26). A server answers ForwardIdentity without checking the
+		// sender. But it refuses ForwardHistory if the header has its own ID. So this request
+		// succeeds only at another server.
 		resp, err = sendForwardRequest(ctx, s.trans, s.localID, to.ID, to.Address, s.withHeader(plainRequest(ForwardHistory)))
 	}
 	if err != nil {
 		return err
 	}
+	// checkSender takes the local ID for a copied header, and accepts it.
 	return s.checkSender(to, resp)
 }
 
@@ -623,15 +629,16 @@ func (l *leadership) noteReplicationFailure(p *peer) {
 	}
 }
 
-// noteAnswersAgain records that a silent peer answers again, and forgets the requests that failed
-// while the peer was away. Until needsAckUntil, only an acknowledgement shows that the peer takes
-// entries.
+// noteAnswersAgain records that a silent peer answers heartbeats again, and forgets the requests
+// that failed while the peer was away.
 //
-// The leader also watches for a peer that needs one snapshot after another, a sign that the log is
-// compacted too fast. After an absence of five seconds (health.Late), the peer's next snapshot
-// counts as its first again, because the absence explains the need.
+// A peer that answers heartbeats and has no failed request normally counts as able to store
+// entries. This peer has yet to be tried. So until it acknowledges entries, or needsAckUntil
+// passes, the leader does not rely on it when it removes or demotes another voter.
 func (l *leadership) noteAnswersAgain(p *peer) {
-	// reportedAt is when the last heartbeat that the peer has answered was sent.
+	// The leader looks for a peer that needs one snapshot after another. A long absence explains the
+	// need for the next snapshot, so the count begins anew. reportedAt is when the leader sent the
+	// last heartbeat that the peer has answered.
 	if l.now.Sub(p.reportedAt) >= health.Late {
 		p.snapshotLoop.compactedIndex = 0 // forget the previous snapshot
 	}

@@ -248,22 +248,22 @@ func (s *samples) add(st *Status, now time.Time) {
 	s.all = append(s.all, Sample{At: now, CommitIndex: st.CommitIndex, WriteTime: st.WriteTime.Duration, Leader: st.Leader})
 }
 
-// checkPeriodically emits the gauges and examines this server's conditions, if that is due. An idle
-// node also frees its caches then.
+// checkPeriodically emits the gauges, examines this server's health, and frees cached memory, if
+// that is due.
 func (n *node) checkPeriodically() {
 	if !n.gauges.emitIfDue() {
 		return
 	}
 	n.checkConditions()
 	// Some services bootstrap each server as a cluster of one, and then let one server add the
-	// others. A leader that is added in that way compares its log with the other leader's before it
-	// follows, and needs its entries in memory for that (R24). So the caches stay on a leader that
-	// is in its first term, with at most one other member and hardly more than maxMergeEntries
-	// entries.
+	// others. The added server is a leader too, and compares the two logs before it follows. That
+	// comparison uses only entries in memory (R24). So a server keeps its caches while it could
+	// still be added in that way: it leads its first term, has a short log, and at most one other
+	// member.
 	if !n.loneLeader().isNewWithShortLog() {
 		n.log.evictIfIdle()
+		// These two need no test for idleness. A busy node simply allocates them again.
 		n.proposals.copier.release()
-		// Free the cached copy of the status, so that an idle node does not keep it in memory.
 		n.published.cachedCopy.Store(nil)
 	}
 }
