@@ -283,12 +283,9 @@ func (v *clusterView) rateWithoutStatus(s *Server, replication *raft.Replication
 }
 
 // diagnose returns the conditions of a member, such as a full disk or a lagging log, each with a
-// description. The sources are the member's answer to the status request, and replication, the
-// leader's view of the member. replication is nil if the leader's status is not available.
-//
-// The order of the steps matters only for a condition that several of them find. addProblems keeps
-// an earlier description, and every other step replaces it. addIf stores the condition's standard
-// description if it is given "", so d[c] != "" always means that the member has the condition c.
+// description that is never empty. The sources are the member's answer to the status request, and
+// replication, the leader's view of the member. replication is nil if the leader's status is not
+// available.
 func (v *clusterView) diagnose(s *Server, replication *raft.Replication, answer statusAnswer) diagnosis {
 	d, ownStatus, trustedFromLeader := diagnosis{}, answer.status, health.All
 	if ownStatus != nil {
@@ -314,7 +311,9 @@ func (v *clusterView) diagnose(s *Server, replication *raft.Replication, answer 
 		ownFault = d.describeWorst()
 	}
 	if v.leaderStatus != nil && replication != nil {
-		d.addProblems(v.leaderStatus, s.ID, trustedFromLeader&^(health.Down|health.OtherCluster))
+		// These two are decided below, from both the leader's view and the member's answer.
+		const decidedBelow = health.Down | health.OtherCluster
+		d.addProblems(v.leaderStatus, s.ID, trustedFromLeader&^decidedBelow)
 		v.addCatchingUp(d, s, replication)
 		// A leader of an earlier release lists no problems, and only shows that it is still probing
 		// for a matching entry.
@@ -327,7 +326,8 @@ func (v *clusterView) diagnose(s *Server, replication *raft.Replication, answer 
 	if text := v.describeDifferentVoters(answer); text != "" {
 		d[health.VotersDiffer] = text
 	}
-	// A staging member is a non-voter that becomes a voter once it has caught up.
+	// A staging member is a non-voter that becomes a voter once it has caught up. The empty text
+	// selects the standard description.
 	d.addIf(s.Staging, health.Staging, "")
 	d.addIf(s.certificate.Error != "", health.CertificateRefused, s.certificate.Error)
 	// A leader of a current release lists the members that lag, and for an older leader

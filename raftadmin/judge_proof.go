@@ -104,14 +104,15 @@ func (v *clusterView) checkStateNotDiverged(s, other *Server) error {
 		"End any rollout and find the cause, then stop %[1]s and start it on a new directory, or remove it; raftctl status says more", other.ID, s.ID)
 }
 
-// checkNoStateTie refuses the restart of s while the members' state machines differ and no state
-// has a majority. The other member has the condition StatesDiffer during such a tie. s may have the
-// right state, which a restart would discard and rebuild, perhaps wrongly.
+// checkNoStateTie refuses the restart of s during a tie between the members' state machines. The
+// caller repeats the check with each other member as other.
 //
-// The restart is allowed if s is in the tie too, and no comparison with the others has confirmed
-// its state since it last started. That state is then suspect itself, and does not count as a good
-// copy.
+// The leader compares checksums of the members' states. In a tie the checksums differ, and none has
+// a majority. Every member that has sent a checksum then has the condition StatesDiffer. s may have
+// the right state, and a restart would rebuild that state, perhaps wrongly.
 func (v *clusterView) checkNoStateTie(s, other *Server) error {
+	// s may restart despite a tie if it has StatesDiffer, and its state has not passed a comparison
+	// since s started. That start may have corrupted the state, which thus counts as no good copy.
 	if !other.conditions.Has(health.StatesDiffer) || s.isUnconfirmedInStateTie() {
 		return nil
 	}
@@ -119,17 +120,17 @@ func (v *clusterView) checkNoStateTie(s, other *Server) error {
 		"If no state has a majority even then, find out which are wrong, and restart those servers without this check", s.ID, stripCommandMarkers(v.compareCommandMarkup()))
 }
 
-// checkStateCompared refuses the restart of s while the other member runs with an unverified state
-// machine. A bug may have corrupted that state machine when the other member started, and would do
-// the same to s. The leader verifies it by comparing digests (checksums) of all members' states.
-//
-// There is one exception: s cannot compute the digest of its own state, and the other member's
-// verification is overdue. Waiting would not help then, so s may restart.
+// checkStateCompared refuses the restart of s while another member, other, runs with an unverified
+// state machine. A bug may have corrupted that state machine when other started, and would do the
+// same to s. The leader verifies a state by comparing digests (checksums) of all members' states.
 func (v *clusterView) checkStateCompared(s, other *Server) error {
-	// s itself may report that its digest fails, or the latest comparison may have left s out for
-	// that reason.
+	// s may itself report that it cannot compute its digest, or the latest comparison may say so.
 	ownDigestFails := s.digestError() != "" || compare.IsAboutDigest(v.membersLeftOutOfComparison()[s.ID])
-	if !other.conditions.Has(health.Uncompared) || !other.isRunning() || ownDigestFails && other.isComparisonOverdue() {
+	// A comparison needs the digests of a majority, so other may be waiting for the digest of s. s
+	// may then restart, which may repair the digest. Without a digest, the state of s cannot be
+	// verified, and is suspect anyway.
+	mayWaitForever := ownDigestFails && other.isComparisonOverdue()
+	if !other.conditions.Has(health.Uncompared) || !other.isRunning() || mayWaitForever {
 		return nil
 	}
 	return fmt.Errorf("the state of %s has not been compared since it started. %s", other.ID, stripCommandMarkers(v.adviseStateNotCompared(other)))

@@ -84,17 +84,17 @@ func listsItsLeader(s *raft.Status) bool {
 // needsVoterCorrection reports whether a member's configuration has other voters than the
 // cluster's, in a way that an operator must correct.
 func (v *clusterView) needsVoterCorrection(s *Server) bool {
-	// Package health ranks a member's conditions by severity. If the different voters rank highest,
-	// the member has no graver trouble, such as a lagging log, that could explain them.
+	// The member or its leader may have reported the condition VotersDiffer, even if the statuses
+	// that are compared below show no difference. The condition is believed unless the member has a
+	// graver one, such as a lagging log, that could explain it.
 	if s.worstCondition() == health.VotersDiffer {
 		return true
 	}
-	// For any other member, a difference may only mean that it has yet to receive a membership
-	// change. describeDifferentVoters rules that out: it returns a text only if the member and the
-	// most up-to-date server have had different voters at the same log index.
+	// Otherwise a proof is needed. describeDifferentVoters returns a text only if the member and
+	// the most up-to-date server have had different voters at the same log index.
 	//
-	// The test does not work for a disputing member. That member has entries that may be committed
-	// and that the leader lacks, so its indexes are not comparable with the leader's.
+	// That proves nothing for a disputing member, which has possibly committed entries that the
+	// leader lacks. The same index may then hold different entries in the two logs.
 	return !s.conditions.Has(health.Disputing) && v.describeDifferentVoters(v.statusAnswerOf(s.ID, s.Address)) != ""
 }
 

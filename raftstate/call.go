@@ -97,18 +97,19 @@ func callWithEnvelope[S, R any](ctx context.Context, r *Replica[S], command Comm
 // It also fails if the command panics in a dry run, that is, on a copy of the local state. key is
 // the idempotency key of CallOnce, or empty.
 func (r *Replica[S]) prepareToPropose(ctx context.Context, cmdType *commandType, input reflect.Value, key string) error {
-	// Raising the required version cannot be undone, so a command that would raise it must first
-	// pass a dry run on an up-to-date state.
 	raisesVersion := cmdType.version > r.fsm.published.Load().Version && cmdType.version > r.Node.Status().RequiredVersion
-	// A server that may lag catches up as well. A call carries the last log index that its server
-	// has applied. If that index is very old, the servers cannot rule out a duplicate, and refuse
-	// the call. Should that refusal get lost, the caller could not learn whether the command has
-	// run.
+	// Catch up with the leader in two cases:
+	//   - This server may be far behind. The command's entry will carry this server's applied
+	//     index. The servers remember only recent commands, so they refuse an entry with a very old
+	//     index as a possible duplicate. If an answer is lost too, as when the leader fails, the
+	//     caller cannot learn whether the command has run.
+	//   - The command raises the version, so its dry run below needs an up-to-date state.
 	if r.callTracker.mayStateBeStale() || raisesVersion {
 		if _, err := r.Node.ReadIndex(ctx); err != nil {
 			return err
 		}
 	}
+	// Raising the required version cannot be undone, so the command must pass a dry run first.
 	if raisesVersion {
 		if err := r.checkForPanic(ctx, cmdType, input, key); err != nil {
 			return r.addErrOldVersion(ctx, cmdType.version, err)
@@ -117,6 +118,8 @@ func (r *Replica[S]) prepareToPropose(ctx context.Context, cmdType *commandType,
 	if err := r.Node.RequireVersion(ctx, cmdType.version); err != nil {
 		return err
 	}
+	// Every command gets a dry run here. A command that has had one above gets another, since the
+	// state may have changed during RequireVersion.
 	return r.checkForPanic(ctx, cmdType, input, key)
 }
 
@@ -167,18 +170,22 @@ func (r *Replica[S]) dryRunOnLocalState(cmdType *commandType, input reflect.Valu
 	return panicErr
 }
 
-// proposeCall proposes the log entry of a call, repeatedly if need be, and returns the command's
+// proposeCall proposes the log entry of a call (one client command), and returns the command's
 // result or rejection. After an error the command may still take effect.
 //
-// To apply a repeated call only once, the servers keep the outcomes of recent calls in a table of
-// bounded size. If a call is not in that table, it is either new or has been evicted. The servers
-// run it only if they can rule out an eviction since the call began, and otherwise refuse it.
+// A lost answer makes this server propose the entry again. To run the command only once, the
+// servers keep the outcomes of recent calls in a table, from which old ones are evicted. The
+// servers refuse a call that is not in the table if its outcome may have been evicted.
 func (r *Replica[S]) proposeCall(ctx context.Context, body []byte, env envelope) (callOutcome *outcome, err error) {
 	// Number the call, so that the servers detect duplicates.
 	r.callTracker.begin(&env)
-	defer func() { r.callTracker.end(&env, callOutcome != nil) }()
+	defer func() {
+		hasOutcome := callOutcome != nil // An outcome shows that the local state is current.
+		r.callTracker.end(&env, hasOutcome)
+	}()
 	for {
-		// At tells the servers the log index at which the call begins.
+		// The call begins at this server's applied index. Only the eviction of outcomes after that
+		// index can make the servers refuse the call.
 		env.At = r.fsm.published.Load().Index
 		// raftonce.Propose proposes the entry again whenever an answer is lost. Count its
 		// proposals.
@@ -190,13 +197,13 @@ func (r *Replica[S]) proposeCall(ctx context.Context, body []byte, env envelope)
 		if callOutcome, ok := response.(*outcome); ok {
 			return callOutcome, nil
 		}
-		// Any other response is a refusal: this entry has not run the command, but an earlier
-		// proposal of the call may have.
+		// Any other response means that the servers have refused the entry. If there were several
+		// proposals, an earlier one may have run the command.
 		if node.numProposals > 1 {
 			return nil, fmt.Errorf("raftstate: the outcome of the call is unknown: an answer was lost, and %v", response)
 		}
-		// The call's only entry was refused, so the call can begin anew on the state after that
-		// entry.
+		// The only proposal was refused, so the command has not run, and the call can begin anew.
+		// This server has applied the refused entry by now, so the next env.At is more recent.
 	}
 }
 

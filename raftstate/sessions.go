@@ -21,18 +21,21 @@ type sessions struct {
 	Horizon  uint64 // Records of calls up to this log index may have been evicted.
 }
 
-// A session is the replicated record of one Replica's recent calls, by which a call that is
-// proposed twice is applied once.
+// A session is the replicated record of the recent calls (client commands) of one Replica. It lets
+// the servers apply a call only once, even if the call is proposed twice.
+//
+// Each call carries two values: a sequence number, which the Replica counts up, and the log index
+// that the Replica had applied when the call began.
 type session struct {
 	Last uint64 // The log index of the session's last applied call.
 
-	// Whole sessions are evicted to bound the memory, so this Replica may have had an earlier
-	// session, with calls up to the log index Horizon. A call that began below Horizon and is not
-	// in Outcomes may have been applied already, and is refused.
+	// Horizon is a log index. Whole sessions are evicted to bound the memory, so the records of
+	// this Replica's calls up to Horizon may be lost. A call that carries a lower log index may
+	// have been applied already, and is refused unless it is in Outcomes.
 	Horizon uint64
 
-	Done     uint64               // All calls with lower numbers have returned.
-	Outcomes Map[uint64, outcome] // The applied calls from Done on, by number.
+	Done     uint64               // All calls with lower sequence numbers have returned.
+	Outcomes Map[uint64, outcome] // The applied calls from Done on, by sequence number.
 }
 
 // A refusal is the response to a call's log entry whose command was not run, because the servers
@@ -118,11 +121,13 @@ func (s *sessions) evictOldest() {
 // capIndexes lowers all log indexes in s to at most index, the position of the current log. It is
 // needed when s comes from a longer log, as after the restore of another cluster's backup.
 //
-// Each call carries the log index at which it began. A call that began below Horizon is refused,
-// because the record of an earlier run may have been evicted. With a Horizon beyond the end of the
-// log, every new call would be refused.
+// The servers detect a duplicate client command by the records in s. Records up to the log index
+// s.Horizon may have been evicted, so a command that began before that index is refused as a
+// possible duplicate. With a Horizon beyond the end of the log, every new command would be refused.
 func (s *sessions) capIndexes(index uint64) {
 	s.Horizon = min(s.Horizon, index)
+	// A session holds the records of one server's commands, and has a Horizon of its own for them.
+	// Last, the index of its last command, raises s.Horizon when the session is evicted.
 	for name, stored := range s.Sessions.All() {
 		stored.Last, stored.Horizon = min(stored.Last, index), min(stored.Horizon, index)
 		s.Sessions.Set(name, stored)

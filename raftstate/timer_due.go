@@ -32,28 +32,27 @@ const (
 	maxTimerDelay = time.Duration(1 << 62)
 )
 
-// A queueID identifies one of the queues in which a server keeps its pending timers. A queue fires
-// in order, and its first timer can hold up the rest. For example, a timer from a snapshot waits
-// for up to a minute after it was loaded, even if its deadline has passed. Separate queues keep
-// such a wait, or a backlog, from delaying timers of another kind.
-//
-// newScheduledTimer chooses the queue: there is one each for short timers, long timers, timers from
-// a snapshot or a replay, and the expiry of CallOnce's keys. The leader moves a due timer to one of
-// two further queues if its command panics, or needs a version that some server may lack.
+// A queueID identifies one of the queues in which a server keeps its pending timers. Only the first
+// timer of a queue can fire, so a timer that is not ready holds up those behind it. Each kind of
+// timer has its own queue, so that such a wait, or a backlog, does not delay the other kinds.
 type queueID uint8
 
 const (
-	shortTimerQueue    queueID = iota // Timers of up to alwaysMeasuredDelay, set since the start.
+	shortTimerQueue    queueID = iota // Timers of up to a minute, set since the server's start.
 	longTimerQueue                    // Longer timers, whose entries were seen to arrive.
-	replayedTimerQueue                // Other timers, as from a snapshot or a replay.
-	versionWaitQueue                  // Due timers whose version the cluster cannot require yet.
+	replayedTimerQueue                // Other timers, as from a snapshot or the log at a restart.
+	versionWaitQueue                  // Due timers whose commands some server may be too old for.
 	panicRetryQueue                   // Due timers whose commands have panicked in a dry run.
-	keyExpiryQueue                    // The timers that forget the keys of CallOnce.
+	keyExpiryQueue                    // Timers that delete the idempotency keys of CallOnce.
 	queueCount
 )
 
-// A scheduledTimer is a replicated timer with this server's own deadline for it. Its times are on
-// the monotonic clock, counted from the creation of the server's schedule.
+// A scheduledTimer is a replicated timer with this server's own times for it. The timer fires once
+// both notBefore and dueAt have passed. All times are on the monotonic clock, counted from the
+// creation of the server's schedule.
+//
+// For example, the server loads a one-hour timer from a snapshot at the time 0, and the wall clock
+// shows 20 minutes left. Then notBefore is 1 minute, dueAt 20 minutes, and delayEndsBy 1 hour.
 type scheduledTimer struct {
 	name  string
 	timer *timer
@@ -62,17 +61,19 @@ type scheduledTimer struct {
 	// cannot make the timer fire at once.
 	notBefore time.Duration
 
-	// delayEndsBy is the latest time at which the timer's delay can end. It is later than notBefore
-	// only for a long timer whose age the server does not know, as one from a snapshot.
+	// delayEndsBy is the time by which the timer's whole delay has certainly passed. It limits
+	// dueAt, so that a wrong wall clock cannot postpone the timer for long.
 	delayEndsBy time.Duration
 
 	// dueAt sorts the queue. It is usually the timer's wall-clock deadline, converted to monotonic
-	// time, and may be earlier than notBefore. The timer fires only once both times have passed.
+	// time. For an overdue timer from a snapshot, it is earlier than notBefore.
 	dueAt time.Duration
 
-	usesWallClock bool // The wall clock picks the time between notBefore and delayEndsBy.
-	queue         queueID
-	heapIndex     int32 // The position in the queue, or notQueued.
+	// usesWallClock is true if notBefore covers only a part of the delay, as in the example.
+	usesWallClock bool
+
+	queue     queueID
+	heapIndex int32 // The position in the queue, or notQueued.
 }
 
 // notQueued is the heapIndex of a timer that the leader has removed from its queue to fire it.
@@ -81,14 +82,11 @@ const notQueued = -1
 // newScheduledTimer computes the bounds of this server's deadline for a replicated timer, and
 // chooses the timer's queue. now is the time on the monotonic clock. arrived says when the server
 // received the log entry that set the timer, if that is known.
-//
-// A timer that has to wait holds up the rest of its queue. One from a snapshot or a replay may do
-// so for a minute, and a long one for a second. Each of these kinds therefore has its own queue,
-// and does not delay the short timers that were just set.
 func newScheduledTimer(name string, t *timer, now time.Duration, arrived arrival) *scheduledTimer {
 	delay := min(t.Delay, maxTimerDelay)
-	// A timer from a snapshot or a replay may be old already. The server therefore waits only for
-	// alwaysMeasuredDelay on its monotonic clock, and trusts the wall clock for the rest.
+	// A timer from a snapshot, or from the log's replay at a restart, may be old already. The
+	// server therefore measures at most alwaysMeasuredDelay (a minute), and trusts the wall clock
+	// for the rest.
 	scheduled := &scheduledTimer{name: name, timer: t, notBefore: now + min(delay, alwaysMeasuredDelay), delayEndsBy: now + delay}
 	// With a known arrival, the whole delay counts from then, and no wall clock can shorten it.
 	if arrived.isRecorded {
@@ -96,15 +94,18 @@ func newScheduledTimer(name string, t *timer, now time.Duration, arrived arrival
 		scheduled.delayEndsBy = scheduled.notBefore
 	}
 	scheduled.usesWallClock = scheduled.notBefore < scheduled.delayEndsBy
-	// An entry without a known arrival is not from the replay at the server's start if the server
-	// has seen an earlier entry arrive. It has only reached the server late.
+	// The replay is over once the server has recorded the arrival of any entry. Later entries are
+	// new, even if their own arrival was not recorded.
 	isFromSnapshotOrReplay := !arrived.isRecorded && !arrived.followsRecordedEntry
 	switch {
 	// The timer deletes an expired idempotency key of CallOnce.
 	case strings.HasPrefix(name, keyExpiryPrefix):
 		scheduled.queue = keyExpiryQueue
+	// Queues are sorted by deadline. An overdue timer of this kind is first in its queue, but still
+	// waits until notBefore. In a shared queue it would hold up new timers for that time.
 	case scheduled.usesWallClock || isFromSnapshotOrReplay:
 		scheduled.queue = replayedTimerQueue
+	// A long timer whose entry was slow to arrive can hold up its queue too, by maxArrivalJitter.
 	case delay > alwaysMeasuredDelay:
 		scheduled.queue = longTimerQueue
 	default:
@@ -116,24 +117,24 @@ func newScheduledTimer(name string, t *timer, now time.Duration, arrived arrival
 // computeDueAt sets st.dueAt, the monotonic time by which the timer's queue is sorted.
 // wallClockAtZero is the wall-clock time at the monotonic time 0.
 //
-// The timer has a replicated wall-clock deadline, which gives the same order on all servers but
-// depends on correct clocks. This server has also measured two bounds of its own: the timer must
-// not fire before st.notBefore, and its delay has certainly passed at st.delayEndsBy. dueAt is the
-// deadline, unless that is too far outside these bounds.
+// Sorting by the replicated wall-clock deadline gives the same order on all servers, but has a
+// cost. A timer never fires before st.notBefore, the end of the wait that this server measures
+// itself. If its deadline is earlier than that, the timer holds up those behind it.
 func (st *scheduledTimer) computeDueAt(wallClockAtZero time.Time) {
 	deadline := st.timer.wallClockDeadline().Sub(wallClockAtZero)
 	switch {
 	// The timer was due already, and the leader has postponed it because its command cannot run
 	// yet. Its dueAt stays.
 	case st.queue == versionWaitQueue || st.queue == panicRetryQueue:
-	// The deadline is well after the end of the delay, so this server's wall clock is behind that
-	// of the leader which set the timer. The difference is too large to wait for.
+	// The whole delay has certainly passed at delayEndsBy. A much later deadline means that this
+	// server's wall clock is behind that of the leader which set the timer, so it is ignored.
 	case deadline > st.delayEndsBy+maxClockSkew:
 		st.dueAt = st.delayEndsBy
-	// These timers keep the order of their deadlines, even if a deadline is before notBefore. The
-	// timer then holds up the rest of its queue until notBefore. That is always accepted for timers
-	// from a snapshot or a replay. For other timers of more than a minute it is accepted up to
-	// maxArrivalJitter, which allows for a log entry that was slow to reach this server.
+	// The order is worth the cost in two cases:
+	//   - The timer is from a snapshot or the log's replay at a restart. Its notBefore counts from
+	//     the loading, so sorting by notBefore would let a restart reorder the timers.
+	//   - The timer is longer than a minute, and holds up others only briefly, as when its log
+	//     entry was slow to reach this server.
 	case st.queue == replayedTimerQueue || st.queue == longTimerQueue && deadline >= st.notBefore-maxArrivalJitter:
 		st.dueAt = deadline
 	default:
@@ -152,12 +153,14 @@ type clockReading struct {
 
 // earliestFireTime returns the monotonic time from which the timer may fire, once it is first in
 // its queue. Two times must have passed: st.notBefore, the end of the wait that this server
-// measures itself, and st.dueAt, which stands for the timer's wall-clock deadline.
+// measures itself, and st.dueAt, which is usually the wall-clock deadline in monotonic time.
 func (st *scheduledTimer) earliestFireTime(clocks clockReading) time.Duration {
-	// The dueAt of all timers was converted to monotonic time with one earlier reading of the wall
-	// clock, and that clock has since fallen back by wallClockLag. Convert the deadline again with
-	// the current reading, and wait for it, but for no more than that lag beyond dueAt.
+	// The wall clock has fallen back by wallClockLag since dueAt was computed, so the deadline is
+	// now that much later on the monotonic clock.
 	wallDeadline := st.timer.wallClockDeadline().Sub(clocks.wallClockAtZero)
+	// The two values are equal if dueAt was set to the deadline. They differ in two cases:
+	//   - dueAt was set earlier, because the deadline was implausibly late. Only the lag is added.
+	//   - dueAt was set later, as to notBefore. The lag then counts only up to the deadline.
 	dueAtAfterLag := min(wallDeadline, st.dueAt+clocks.wallClockLag)
 	return max(st.notBefore, st.dueAt, dueAtAfterLag)
 }

@@ -19,16 +19,26 @@ type schedule struct {
 	monotonicZero time.Time                     // Monotonic times count from this moment.
 	wallClock     func(now time.Time) time.Time // The wall clock, without a monotonic reading.
 	changed       chan struct{}                 // A change is signalled to a running dueHandler.
-	arrivals      arrivalTimes                  // The arrival times of recent log entries.
 
-	mu                sync.Mutex
-	queues            [queueCount]timerHeap // Short, long, replayed and other timers wait apart.
-	byName            map[string]*scheduledTimer
-	wallClockAtZero   time.Time   // Converts the timers' deadlines to monotonic times.
-	numUsingWallClock int         // The number of long timers that were learned of late.
-	wakeup            *time.Timer // The Go timer for the next deadline.
-	dueHandler        func()      // The handler is nil before the node runs and after it stops.
-	isHandlerRunning  bool
+	// arrivals records when recent log entries have reached this server. A timer's delay counts
+	// from the arrival of the entry that sets the timer.
+	arrivals arrivalTimes
+
+	mu sync.Mutex
+
+	// queues has one heap for each kind of timer. A timer that is not ready holds up the rest of
+	// its heap, but not the other kinds.
+	queues [queueCount]timerHeap
+
+	// numUsingWallClock counts the timers whose whole delay this server cannot measure. While there
+	// are any, the schedule regularly checks whether the wall clock was set forward.
+	numUsingWallClock int
+
+	byName           map[string]*scheduledTimer
+	wallClockAtZero  time.Time   // Converts the timers' deadlines to monotonic times.
+	wakeup           *time.Timer // The Go timer for the next deadline.
+	dueHandler       func()      // The handler is nil before the node runs and after it stops.
+	isHandlerRunning bool
 }
 
 const (

@@ -53,20 +53,23 @@ func (p *reconcilePass[S]) reconcileDirectory(ctx context.Context) error {
 	return errors.Join(p.snapshotIfHostsChanged(localReplica), p.reconcileDirectoryMembers(ctx, localReplica))
 }
 
-// surveyDirectory asks all known hosts about their replicas of the directory, the group that lists
-// the fleet's hosts and shards. If this host has no copy, the survey also covers the members of
-// every group that those hosts know of. That finds the fleet even if all seeds have lost their
-// disks, since the leaders of the seeds' former groups still send them requests.
+// surveyDirectory asks other hosts about their replicas of the directory, the Raft group that lists
+// the fleet's hosts and shards. The search starts from the configured addresses (the seeds) and the
+// hosts that this host knows from its replicas.
 func (f *Fleet[S]) surveyDirectory(ctx context.Context) *groupSurvey {
 	addresses := f.knownAddresses(f.localDirectory())
+	// Without a copy of the directory, this host may know few others, so it looks for more.
 	if f.replicas.get(f.directoryGroup).status().LastIndex == 0 {
 		// After the loss of a majority, an operator may have restarted the directory as a new
 		// cluster. This host has then erased its old copy, and kept the new leader's address.
 		if f.recoveredDirectoryAddress != "" {
 			addresses = append(addresses, f.recoveredDirectoryAddress)
 		}
-		// The error about hosts that do not answer can be dropped: surveyGroup asks those hosts
-		// again, and lists them in its result if they still do not answer.
+		// Memberships finds the groups that list this host as a member. It also asks the leaders
+		// that keep sending requests to this host, so it works even if all seeds have lost their
+		// disks.
+		//
+		// Its error can be dropped: surveyGroup asks the silent hosts again, and reports them.
 		groups, _ := f.Host.Memberships(ctx, addresses...)
 		for _, members := range groups {
 			addresses = append(addresses, members...)

@@ -49,7 +49,8 @@ func (p *reconcilePass[S]) reconcileShards(ctx context.Context, mayMove bool) ma
 
 // retryReplicaFailure repeats an operation that has failed on this host's replica of a group: the
 // erasure, the quarantine or the start. To quarantine a replica is to stop it, and to write a file
-// that keeps it stopped until an operator decides about its data.
+// that keeps it stopped until an operator decides about its data. If nothing has failed,
+// retryReplicaFailure only records the success of a pending join.
 //
 // The result is nil only if the replica needs no retry and no operator, so that the caller may go
 // on with the group. Even a successful retry returns an error, such as errStillLeaving or
@@ -69,7 +70,8 @@ func (p *reconcilePass[S]) retryReplicaFailure(group string, ownStatus raft.Stat
 	if localReplica.err != nil || ownStatus.Role == raft.RoleStopped {
 		return p.recordActionResult(p.startReplica(group, p.Host.Open), errStillJoining)
 	}
-	// The replica knows a leader, so its join needs no repetition.
+	// A join has succeeded once the replica knows a leader. Clear its start time, because
+	// joinOrLeave takes an old start time as the sign of a failed join.
 	if knowsLeader(ownStatus) && !localReplica.joinStartedAt.IsZero() {
 		localReplica.joinStartedAt = time.Time{}
 		p.replicas.set(group, localReplica)
@@ -199,13 +201,16 @@ func (p *reconcilePass[S]) joinOrLeave(group string, ownStatus, leaderStatus raf
 	// The last attempt to join gets time to succeed.
 	case time.Since(joinStartedAt) < p.joinTimeout():
 		return errStillJoining
-	// An attempt to join has failed, and the local log is longer than the leader's, so the leader
-	// does not take this copy back. The replica is then stopped and kept for an operator, with two
-	// exceptions, in which the join is repeated:
-	//   - The local term is the higher one, so the leader may be deposed and its log outdated.
-	//   - The group is the fleet's list of hosts and shards, which record themselves in it again.
+	// The last attempt has failed, and the local log is longer than the leader's, so the leader
+	// does not take this copy back. The extra entries may be acknowledged writes, so the replica is
+	// stopped and kept for an operator. In two cases the join is repeated instead:
+	//   - The local term is higher than the leader's, so the leader may be deposed.
+	//   - The group is the directory, the fleet's list of hosts and shards. Lost entries are
+	//     harmless there, because a host or shard that is missing from the list adds itself again.
 	case !joinStartedAt.IsZero() && ownStatus.LastIndex > leaderStatus.LastIndex && ownStatus.Term <= leaderStatus.Term && group != p.directoryGroup:
 		return p.quarantineReplica(group, longerLogMessage(ownStatus, leaderStatus))
+	// Count this join, and postpone it if there are too many. The count is never lowered, because
+	// each pass over the groups has a new p, and starts from zero.
 	case p.numJoiningShards.Add(1) > maxConcurrentJoins:
 		return errStillJoining
 	}
