@@ -101,8 +101,8 @@ func (v voterState) reasonToIgnore(candidate voteRequest) string {
 // raises the candidate's term so far that its log may pass for the newer one, and this node would
 // give up its state (R39). So a running cluster gives such a candidate no vote (R38, rule 7).
 //
-// The result is false if the cluster has stopped running. The recovery may then be the operator's
-// repair of this very cluster.
+// The result is false unless isClusterRunning is set. After a long time without a leader, this node
+// may be the stale one, and the recovery the operator's repair of this very cluster.
 func (v voterState) isRecoveredOutsider(candidate voteRequest) bool {
 	// A recovery raises the term by at least recoveryTermJump. If it lists several servers, it also
 	// makes the cluster ID provisional: ID returns it, but Bound, which returns only a final ID, is
@@ -170,9 +170,9 @@ type voterState struct {
 	// on it for good.
 	cluster clusterid.ID
 
-	// isClusterRunning is true if this node has had a leader lately, so that its cluster needs no
-	// repair by RecoverCluster. The node then refuses a recovered candidate that would overwrite
-	// the cluster's data with unrelated data (see isRecoveredOutsider).
+	// isClusterRunning is true if this node has had a leader lately, or has led alone until it was
+	// deposed while adding a second voter. The node then refuses a recovered candidate that would
+	// overwrite the cluster's data with unrelated data (see isRecoveredOutsider).
 	isClusterRunning bool
 
 	// foreignServer is a server of another cluster that uses a member's ID; zero if none is known.
@@ -205,7 +205,7 @@ func (n *node) voterState() voterState {
 	}
 	// A candidate's high term deposes the leader, so "lately" lasts as long as an election takes.
 	// wasLeadingAlone has no such limit: this node led alone, and was deposed while adding a second
-	// voter. That voter never joined, so recovering it cannot be a repair of this cluster.
+	// voter. That voter never acknowledged its addition, so this node cannot be the stale one.
 	isClusterRunning := n.hasHadLeaderLately() || n.election.wasLeadingAlone
 	return voterState{
 		hardState: n.hardState, leader: n.liveLeader(), hasLeasePromise: n.hasLeasePromise(),
@@ -284,12 +284,14 @@ func (n *node) replyVote(rpc RPC, resp *RequestVoteResponse) {
 }
 
 // handlePreVote answers a pre-vote request, without changing term or vote. Servers send that
-// request for three more purposes than to prepare an election:
+// request not only to prepare an election, but also in these cases:
 //
 //   - A follower has lost its connections from the leader, and sets LeaderLost. NotLeading in the
 //     response tells that follower that this node is not the leader (R21).
 //   - A Staging peer, which is not a voter yet, proves that it can reach this leader.
 //   - A leader tests a server that it is about to add.
+//   - A server announces its new address, also with LeaderLost set (addressBook.ask).
+//   - A refused candidate tells a voter that it has no data to protect (inviteVoter).
 func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 	candidate := voteRequest{
 		term:    req.Term,

@@ -10,9 +10,9 @@ import (
 
 // This file has the leader's part of RequireVersion: steps 1 to 3 of R42 (fsm_version.go).
 
-// versionCall is a call of RequireVersion on the leader, which takes two steps (R42): all members
+// versionCall is a call of RequireVersion on the leader. In the first two steps of R42, all members
 // announce that they support the version, and then all store it as the lowest with which they may
-// start. Each step takes a round, one heartbeat to every member.
+// start. Each of the two takes a round, one heartbeat to every member.
 type versionCall struct {
 	ctx     context.Context
 	version uint64
@@ -84,13 +84,13 @@ func (g *versionCalls) failAll() {
 
 // advance moves a call of RequireVersion forward as far as the members' answers allow, and reports
 // whether the call is over. The call makes sure that every server's FSM has at least c.version as
-// its Config.Version. That takes three steps (R42):
+// its Config.Version. advance takes the first three of R42's four steps:
 //
 //  1. In a round of heartbeats, every member answers that it runs such a version.
 //  2. In a second round, every member stores c.version as its minimum. A server refuses to start
 //     with a binary below its minimum.
 //  3. The leader stores c.version as required. A server below the required version gets no entries.
-//     This step comes last, so that no downgraded member can cost the cluster its majority.
+//     This follows step 2, so that no downgraded member can cost the cluster its majority.
 func (c *versionCall) advance(l *leadership) (isOver bool) {
 	v := &l.versions
 	// While any call has the members store a version, their answers wait for their disks.

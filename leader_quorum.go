@@ -56,15 +56,16 @@ func (l *leadership) isCommitBlockedBy(isFaulty func(*peer) bool) bool {
 	return slices.ContainsFunc(l.peers, isFaulty) && !l.isMajority(l.voters, func(p *peer) bool { return !isFaulty(p) && !l.isAnswerOverdue(p) })
 }
 
-// leadWithoutMajority runs at each quorum check while a majority answers heartbeats, but too few
-// voters accept entries, so that nothing commits. The leader steps down in two cases (R45):
+// leadWithoutMajority runs at each quorum check while a majority answers heartbeats, but nothing
+// commits, because lasting faults keep too many voters from accepting entries. If the followers'
+// disks are only slow, the leader waits for them. If not, it steps down in two cases (R45):
 //
 //   - It has committed nothing in its term for long.
 //   - The others could commit under another leader, because the fault is in the network from this
 //     leader to them. For example, that network passes heartbeats but drops larger messages.
 //
 // Otherwise it stays, to serve reads and to remove the faulty voters. It then fails the waiting
-// calls of Apply, unless the followers' disks are only slow.
+// calls of Apply.
 func (l *leadership) leadWithoutMajority() {
 	if l.awaitsSlowDisks() {
 		// The entries may yet commit, so calls of Apply keep waiting. This only ends the barriers

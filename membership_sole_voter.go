@@ -72,8 +72,9 @@ func parseFollowedLeader(line string) (m followedLeader, ok bool) {
 //   - The log ends in m.term, but c comes from a bootstrap or from RecoverCluster. An operator
 //     wrote c on this server, and the leader may never have had it.
 //
-// An entry of a later term lifts the ban. It comes from RecoverCluster, or from a run with a Raft
-// library that does not keep this record. Either way the record is out of date.
+// An entry of a later term lifts the ban, since the record is then out of date. Such an entry may
+// come from RecoverCluster, from a run with a Raft library that does not keep this record, or from
+// a later leader, once the configuration has listed other voters.
 func (m followedLeader) forbidsLeadingAlone(c configEntry, last entryID) bool {
 	return last.term < m.term || last.term == m.term && c.isFromBootstrapOrRecovery()
 }

@@ -46,9 +46,10 @@ const maxTrailingNoops = 256
 // must then not elect itself, or the history forks. Older Raft libraries kept no record of having
 // followed, so this function infers it from the stored vote (R43).
 //
-// A true sole voter has voted for itself in the term of its last entry. There are three outcomes:
+// A true sole voter has voted for itself in the term of its last entry. If the log and the vote are
+// usable as evidence at all, there are three outcomes:
 //
-//   - The server has not. It records that it must not lead alone.
+//   - The server has not voted so. It records that it must not lead alone.
 //   - The vote is inconclusive. The server delays its campaign, so that a leader can reach it.
 //   - The server may have elected itself. It prepares to rejoin the larger cluster, if there is
 //     one.
@@ -98,10 +99,10 @@ func (n *node) inferFollowedLeader(storedTerm uint64) error {
 }
 
 // mayHaveFollowedLeader reports whether this server, which lists only itself as a voter, suspects
-// that it is a member of a larger cluster and was bootstrapped alone by mistake. The suspicion
-// arises at the start, if the stored vote does not show that the server elected itself. The server
-// then delays its campaign so that a leader can reach it. Meanwhile it must vote for candidates
-// that its own configuration does not list (R43).
+// that it is a member of a larger cluster and was bootstrapped or recovered alone by mistake. The
+// suspicion arises at the start, if the stored vote suggests, but does not prove, that the server
+// has followed a leader. The server then delays its campaign so that a leader can reach it.
+// Meanwhile it must vote for candidates that its own configuration does not list (R43).
 func (n *node) mayHaveFollowedLeader() bool {
 	// campaignDelay is set only on that suspicion. The suspicion ends when the log grows, by a
 	// leader's entry or by the no-op that this server appends when it is elected.
@@ -157,8 +158,8 @@ var errLedAlone = errors.New("this server has taken writes as its own only voter
 //
 // Writes that the server has accepted alone would be at the end of its log. So the server makes the
 // leader send the entry at the index of the server's last command, and compares the contents. If
-// they are equal, the server has no such write, and rejoins the cluster. If they differ, it refuses
-// the leader (R43).
+// they are equal, the server has no such write, and rejoins the cluster. If they differ within the
+// same term, it refuses the leader (R43). Different terms are an ordinary conflict (R39).
 //
 // The result reports whether the request is answered. If not, the caller handles it as usual.
 func (n *node) tryCompareLastCommand(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {

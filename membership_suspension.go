@@ -82,10 +82,10 @@ func (p *peer) noteMatch() {
 	}
 }
 
-// suspend leaves a voter that has lost its log out of all quorums for now, by sending it nothing
-// (R30). The voter may have forgotten a vote for a later leader. suspend also sends heartbeats to
-// the other voters: if all of them still accept this leader's term, no such vote matters, and the
-// suspension ends.
+// suspend keeps a voter that has lost its log from helping to commit entries or confirm reads, by
+// sending it nothing for now (R30). The voter may have forgotten a vote for a later leader. suspend
+// also sends heartbeats to the other voters: if all of them still accept this leader's term, no
+// such vote matters, and the suspension ends.
 //
 // suspend does nothing if the cluster would halt without the voter, that is, unless a majority of
 // the other voters has answered within a HeartbeatTimeout.

@@ -526,8 +526,8 @@ type peerHealth struct {
 
 	// A peer that answers heartbeats, and to which no request has failed, is normally assumed to
 	// take entries. After a first failed request, or the peer's return from silence, that
-	// assumption is off until needsAckUntil, one peerFailureTimeout later. An acknowledgement of
-	// entries ends the doubt sooner.
+	// assumption is off until needsAckUntil, one peerFailureTimeout later, and for as long as
+	// failingSince is set. The doubt ends at once if the peer acknowledges entries, or needs none.
 	needsAckUntil time.Time
 
 	// snapshotBytesSent is how many bytes of the running snapshot transfer were sent at the last
@@ -589,7 +589,7 @@ func (l *leadership) isPeerAbleTo(p *peer, a health.Abilities) bool {
 //
 //   - the peer has not answered this leader yet, or has missed its last heartbeat; or
 //   - the peer has acknowledged no entries since a request failed, or since it recently came back
-//     from silence. A peer that receives or restores a snapshot is excused from this.
+//     from silence. A peer that needs no entries, or receives or restores a snapshot, is excused.
 func (l *leadership) isHealthUncertain(p *peer) bool {
 	// needsAckUntil is set when a silent peer comes back, and when requests begin to fail.
 	owesAck := !p.failingSince.IsZero() || l.now.Before(p.needsAckUntil)
@@ -633,8 +633,8 @@ func (l *leadership) noteReplicationFailure(p *peer) {
 // that failed while the peer was away.
 //
 // A peer that answers heartbeats and has no failed request normally counts as able to store
-// entries. This peer has yet to be tried. So until it acknowledges entries, or needsAckUntil
-// passes, the leader does not rely on it when it removes or demotes another voter.
+// entries. This peer has yet to be tried. So until it acknowledges entries, turns out to need none,
+// or needsAckUntil passes, the leader does not rely on it when it removes or demotes another voter.
 func (l *leadership) noteAnswersAgain(p *peer) {
 	// The leader looks for a peer that needs one snapshot after another. A long absence explains the
 	// need for the next snapshot, so the count begins anew. reportedAt is when the leader sent the
