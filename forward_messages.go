@@ -329,14 +329,13 @@ func (r *ForwardRequest) heartbeats() (timeout time.Duration, encoded []byte, ok
 //     expects.
 //   - beatDiffers: the follower is busy, or its state is not the expected one.
 //
-// The codes are not log indexes. Indexes carries the numeric results of every kind of request.
+// The codes travel in the field Indexes, but are not log indexes.
 func (r *ForwardResponse) setHeartbeatAnswers(answers []uint64) { r.Indexes = answers }
 
 // heartbeatAnswers returns the answers to a request that carried the heartbeats of many Raft
 // groups, in the order of that request. Each answer is a code, not a log index: beatAbsent if the
 // group has no node on that server, beatSame if the follower is idle and in the state that its
-// leader expects, and otherwise beatDiffers. Indexes carries the numeric results of every kind of
-// request.
+// leader expects, and otherwise beatDiffers.
 func (r *ForwardResponse) heartbeatAnswers() []uint64 { return r.Indexes }
 
 // ForwardVersion and ForwardCompare.

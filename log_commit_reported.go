@@ -148,8 +148,8 @@ type committedChange struct {
 // succeeds only once Raft.CommitIndex covers its entry, which normally means that this server has
 // stored the entry too (R46).
 //
-// A call fails if that write has failed, or if the write hangs and this server no longer leads. A
-// write that is merely slow fails no call, because an operator may be removing this very server for
+// A call fails if that write has failed, or if the write hangs and this server no longer leads.
+// Such a call waits longer than a command, because an operator may be removing this very server for
 // its slow disk.
 //
 // The node's status must have been published, because the callers read it next.

@@ -61,8 +61,8 @@ func (n *node) noteOversizedSnapshot(req *InstallSnapshotRequest, err error) {
 //
 //   - The disk now has room for that snapshot.
 //   - This server has committed the snapshot's last entry, and so has caught up in another way.
-//   - This server has committed an entry of a later term, even at a lower index. The snapshot then
-//     came from a Restore that no majority got, and a later leader has gone on without it.
+//   - This server has committed an entry of a later term at a lower index. The snapshot then came
+//     from a Restore that no majority got, and a later leader has gone on without it.
 func (n *node) expireOversizedSnapshot() {
 	oversized := &n.diskSpace.oversized
 	if oversized.err == nil {

@@ -46,7 +46,8 @@ type persistSink interface {
 // flaggingStore is a snapshot store that can tell which of its snapshots may be incomplete.
 // FSMSnapshot.Persist often closes its sink itself, and may fail or crash afterwards. So the store
 // durably flags a snapshot from that Close until Persist has returned nil. The flag keeps the node
-// from taking the snapshot for a complete one, even after a crash.
+// from taking the snapshot for a complete one. It outlasts a crash, and the next start then uses
+// the snapshot only if the older one and the log cannot replace it. The sinks are persistSinks.
 type flaggingStore interface {
 	snapshotRemover
 	isFlagged(id string) bool
@@ -514,6 +515,9 @@ func (a failedPersist) recordFailures(earlier recordItems, failed, complete []*S
 //
 //   - floor is the index of the last compacted entry.
 //   - index is the last index of the snapshot that the log continues now, whose ID is base.
+//
+// Compaction can pass the last complete snapshot, because an FSM that keeps its state may start
+// from a snapshot whose Persist has failed.
 func (u *unfinishedSnapshots) hasNoUsableSnapshot(base string, floor, index uint64, stopping <-chan struct{}) (isLost bool) {
 	retryWhileBusy(stopping, func() (shouldRetry bool) {
 		isLost = false

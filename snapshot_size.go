@@ -105,8 +105,8 @@ func (n *node) enforceEntryLimits() {
 	}
 	n.diskSpace.byteSchedule.enforcesEntryLimits = true
 	// No snapshot is taken while a leader's snapshot arrives, which needs the space and will
-	// replace the log. mayRetryEarly is false if a custom store keeps the snapshots of failed
-	// attempts, so that another failure could push the last good snapshot out of the store.
+	// replace the log. mayRetryEarly is false if another failed Persist could push a complete
+	// snapshot out of a custom store.
 	if t := &n.snapshotSchedule; n.diskSpace.byteSchedule.isSnapshotPutOff && n.incomingSnapshot == nil && !t.isTaking && t.mayRetryEarly() {
 		t.isRequested = true
 	}

@@ -126,9 +126,8 @@ func (v *clusterView) checkNoStateTie(s, other *Server) error {
 func (v *clusterView) checkStateCompared(s, other *Server) error {
 	// s may itself report that it cannot compute its digest, or the latest comparison may say so.
 	ownDigestFails := s.digestError() != "" || compare.IsAboutDigest(v.membersLeftOutOfComparison()[s.ID])
-	// A comparison needs the digests of a majority, so other may be waiting for the digest of s. s
-	// may then restart, which may repair the digest. Without a digest, the state of s cannot be
-	// verified, and is suspect anyway.
+	// Such a member may restart once the comparison of other is overdue, since waiting would not
+	// help. Otherwise a binary whose digest fails on every member could never be replaced.
 	mayWaitForever := ownDigestFails && other.isComparisonOverdue()
 	if !other.conditions.Has(health.Uncompared) || !other.isRunning() || mayWaitForever {
 		return nil

@@ -21,10 +21,10 @@ type entryApplier[S any] struct {
 // dropped after a panic. The response is the command's *outcome, a refusal to run a call that may
 // be a duplicate, or nil for a timer that ran no command of the service.
 func (a *entryApplier[S]) apply() (response any, _ *panicError) {
-	// The index goes back only if the data comes from a longer log, as when an operator restores
-	// another cluster's backup. Calls, the table that detects duplicate calls, remembers up to
-	// which index it has dropped records, and refuses any unknown call that began below that index.
-	// With an index from the longer log it would refuse all new calls, so lower its indexes.
+	// The index goes back only if the data was restored from a snapshot of a longer log. Calls, the
+	// table that detects duplicate calls, remembers up to which index it has dropped records, and
+	// refuses any unknown call that began below that index. With an index from the longer log it
+	// would refuse all new calls, so lower its indexes.
 	if a.index <= a.replicated.Index {
 		a.replicated.Calls.capIndexes(a.index)
 	}

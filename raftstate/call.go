@@ -18,7 +18,7 @@ import (
 // Call takes two steps before it proposes the command. It runs the command on a copy of the local
 // state (a dry run), to keep a command that panics out of the log. And if the command belongs to a
 // new version of the service, Call bars older binaries from the cluster for good, with
-// [raft.Raft.RequireVersion]. A dry run must succeed before that step.
+// [raft.Raft.RequireVersion]. A panic in the dry run prevents that step, but a rejection does not.
 //
 // If the command returns an error, Call's error has the same text, and matches [ErrRejected] and
 // the errors of [NewRejection] that the command's error wraps.
@@ -109,7 +109,7 @@ func (r *Replica[S]) prepareToPropose(ctx context.Context, cmdType *commandType,
 			return err
 		}
 	}
-	// Raising the required version cannot be undone, so the command must pass a dry run first.
+	// Raising the required version cannot be undone, so check for a panic first.
 	if raisesVersion {
 		if err := r.checkForPanic(ctx, cmdType, input, key); err != nil {
 			return r.addErrOldVersion(ctx, cmdType.version, err)
@@ -118,8 +118,7 @@ func (r *Replica[S]) prepareToPropose(ctx context.Context, cmdType *commandType,
 	if err := r.Node.RequireVersion(ctx, cmdType.version); err != nil {
 		return err
 	}
-	// Every command gets a dry run here. A command that has had one above gets another, since the
-	// state may have changed during RequireVersion.
+	// This is the only check for most commands, and the second for one that raises the version.
 	return r.checkForPanic(ctx, cmdType, input, key)
 }
 
@@ -184,8 +183,8 @@ func (r *Replica[S]) proposeCall(ctx context.Context, body []byte, env envelope)
 		r.callTracker.end(&env, hasOutcome)
 	}()
 	for {
-		// The call begins at this server's applied index. Only the eviction of outcomes after that
-		// index can make the servers refuse the call.
+		// The call begins at this server's applied index. The servers refuse the call if outcomes
+		// after that index may have been evicted, or if a recovery has cut the log back below it.
 		env.At = r.fsm.published.Load().Index
 		// raftonce.Propose proposes the entry again whenever an answer is lost. Count its
 		// proposals.

@@ -119,7 +119,7 @@ func (s *sessions) evictOldest() {
 }
 
 // capIndexes lowers all log indexes in s to at most index, the position of the current log. It is
-// needed when s comes from a longer log, as after the restore of another cluster's backup.
+// needed when the log continues below the indexes that a restored snapshot has recorded in s.
 //
 // The servers detect a duplicate client command by the records in s. Records up to the log index
 // s.Horizon may have been evicted, so a command that began before that index is refused as a

@@ -205,8 +205,8 @@ func (p *reconcilePass[S]) joinOrLeave(group string, ownStatus, leaderStatus raf
 	// does not take this copy back. The extra entries may be acknowledged writes, so the replica is
 	// stopped and kept for an operator. In two cases the join is repeated instead:
 	//   - The local term is higher than the leader's, so the leader may be deposed.
-	//   - The group is the directory, the fleet's list of hosts and shards. Lost entries are
-	//     harmless there, because a host or shard that is missing from the list adds itself again.
+	//   - The group is the directory, the fleet's list of hosts and shards, which may go back in
+	//     time. A missing host or shard adds itself again, but a lost SetRetired must be repeated.
 	case !joinStartedAt.IsZero() && ownStatus.LastIndex > leaderStatus.LastIndex && ownStatus.Term <= leaderStatus.Term && group != p.directoryGroup:
 		return p.quarantineReplica(group, longerLogMessage(ownStatus, leaderStatus))
 	// Count this join, and postpone it if there are too many. The count is never lowered, because
