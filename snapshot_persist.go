@@ -298,8 +298,10 @@ func logCovers(logs LogStore, from, to uint64) bool {
 	return firstErr == nil && lastErr == nil && first <= from+1 && last >= to
 }
 
-// removeFlagged deletes the snapshots that are still flagged as unfinished after a crash, except
-// for base, which the log continues. No Persist may be running. The store logs its failures.
+// removeFlagged deletes the snapshots that a crash may have left incomplete. The store flags a
+// snapshot from the Close of its sink until FSMSnapshot.Persist has succeeded, so no Persist may be
+// running now. The snapshot base stays, because the node has started from it for lack of another,
+// and the log continues it. The store logs its failures.
 func (u *unfinishedSnapshots) removeFlagged(base string) {
 	if s, ok := u.store.(flaggingStore); ok {
 		listed, _ := listSnapshots(u.store)

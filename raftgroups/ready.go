@@ -10,13 +10,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file chooses the groups on which a host's readiness depends. Hosts share their groups, so
-// waiting for one that is being created or moved would take them all out of service at once.
+// This file chooses the groups on which a host's readiness depends.
 
 // groupsRequiredForReadiness returns the groups that must be able to serve before this host is
-// ready: those that it stores, apart from new replicas and groups that have removed it. It returns
-// an error if the host lacks a group in which it is a voter, or cannot know that yet. It implements
-// private.AwaitedGroups.
+// ready. These are the groups that it stores, apart from those that have removed it, and those that
+// are still being created or moved here. Hosts share their groups, so waiting for such a group
+// would take them all out of service at once.
+//
+// It returns an error if the host lacks a group in which it is a voter, or cannot know that yet.
+// The readiness probe of package raftadmin calls it, through private.AwaitedGroups.
 func (h *Host) groupsRequiredForReadiness() ([]string, error) {
 	stored := h.Groups()
 	var missingAsVoter []string
@@ -40,7 +42,7 @@ func (h *Host) groupsRequiredForReadiness() ([]string, error) {
 	case len(stored) == 0 && h.isSoonAfterStart(time.Now()):
 		return nil, errors.New("this host is empty and has just started: it waits to see whether a leader calls it")
 	}
-	// A replica counts as new only until it has begun to work.
+	// Record which replicas have finished their creation or move, and are required from now on.
 	h.unmarkWorkingReplicas()
 	return slices.DeleteFunc(stored, func(group string) bool { return h.isNewReplica(group) || h.isRemovedFrom(group) }), nil
 }

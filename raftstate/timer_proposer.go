@@ -47,8 +47,11 @@ func (r *Replica[S]) startTimers() {
 	r.fsm.schedule.setDueHandler((&timerProposer[S]{Replica: r}).handleDueTimers)
 }
 
-// recordArrivals records when the node has appended entries to its log, because the delays of their
-// timers count from then. The entries from the index firstUncommitted on are not committed yet.
+// recordArrivals records when the node has appended entries to its log. A command may set a timer
+// (Tx.After), whose delay counts from the arrival of the command's entry.
+//
+// The entries from firstUncommitted on are not committed yet, so they are new. An earlier entry may
+// be old, and its timer must not begin again. The applied index says which records can be dropped.
 func (r *Replica[S]) recordArrivals(entries []*raft.Log, firstUncommitted uint64) {
 	s := r.fsm.schedule
 	s.arrivals.recordAppend(entries, firstUncommitted, r.Node.AppliedIndex(), time.Since(s.monotonicZero))
