@@ -9,14 +9,15 @@ import (
 // This file tells the timers of package raftstate when entries enter the log. An FSM cannot see
 // that: a replayed entry looks like a new one.
 
-// init gives package raftstate its two hooks into a node: one to watch the entries that enter the
-// log, and one to wait for a step of the main loop.
+// init gives the timers of package raftstate their two hooks into a node. WatchAppends registers a
+// function that is called with the entries that enter the log. AwaitStep waits until the main loop
+// has finished its current event, so that no later proposal gets that event's older timestamp.
 func init() {
 	private.WatchAppends = func(node, note any) {
 		f := note.(func([]*Log, uint64))
 		node.(*Raft).appendWatch.watcher.Store(&f)
 	}
-	// The event only causes a step, and is harmless at any time.
+	// sendToMainLoop blocks until the main loop takes the event, which is harmless at any time.
 	private.AwaitStep = func(node any) { node.(*Raft).sendToMainLoop(callsEvent{}) }
 }
 

@@ -65,22 +65,22 @@ type arrivalTimes struct {
 // recordAppend records that entries have reached this server's log at the monotonic time now. If
 // one of them sets a timer, the timer's delay will count from that time.
 //
-// Only recent entries get a time: those that are uncommitted, or at most maxEntryAge old by the
-// leader's clock. An older entry's timer has been running for a while, and would fire late if its
-// whole delay began now.
-func (a *arrivalTimes) recordAppend(entries []*raft.Log, firstUncommitted, appliedIndex uint64, now time.Duration) {
+// Only recent entries get a time: those from firstNew on, which the leader has just created, and
+// those that are at most maxEntryAge old by the leader's clock. An older entry's timer has been
+// running for a while, and would fire late if its whole delay began now.
+func (a *arrivalTimes) recordAppend(entries []*raft.Log, firstNew, appliedIndex uint64, now time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	// The times of applied entries are no longer needed, and the new entries replace any earlier
 	// ones at their indexes.
 	a.trimTo(appliedIndex, entries[0].Index-1)
-	// An uncommitted entry was just created, so its AppendedAt is a reading of the leader's clock.
-	if last := entries[len(entries)-1]; last.Index >= firstUncommitted {
+	// A new entry was just created, so its AppendedAt is a reading of the leader's clock.
+	if last := entries[len(entries)-1]; last.Index >= firstNew {
 		a.leaderWallClockAtZero = last.AppendedAt.Round(0).Add(-now)
 	}
 	leaderNow := a.leaderWallClockAtZero.Add(now)
 	for _, e := range entries {
-		if e.Index >= firstUncommitted || leaderNow.Sub(e.AppendedAt).Abs() <= maxEntryAge {
+		if e.Index >= firstNew || leaderNow.Sub(e.AppendedAt).Abs() <= maxEntryAge {
 			a.recordEntry(e.Index, now)
 		}
 	}

@@ -50,11 +50,11 @@ func (r *Replica[S]) startTimers() {
 // recordArrivals records when the node has appended entries to its log. A command may set a timer
 // (Tx.After), whose delay counts from the arrival of the command's entry.
 //
-// The entries from firstUncommitted on are not committed yet, so they are new. An earlier entry may
-// be old, and its timer must not begin again. The applied index says which records can be dropped.
-func (r *Replica[S]) recordArrivals(entries []*raft.Log, firstUncommitted uint64) {
+// The leader has just created the entries from the index firstNew on. An earlier entry may be old,
+// and its timer must not begin again. The applied index says which records can be dropped.
+func (r *Replica[S]) recordArrivals(entries []*raft.Log, firstNew uint64) {
 	s := r.fsm.schedule
-	s.arrivals.recordAppend(entries, firstUncommitted, r.Node.AppliedIndex(), time.Since(s.monotonicZero))
+	s.arrivals.recordAppend(entries, firstNew, r.Node.AppliedIndex(), time.Since(s.monotonicZero))
 }
 
 // handleDueTimers fires the due timers. The schedule calls it whenever a timer may be due. If the
@@ -213,8 +213,9 @@ type timerBatch[S any] struct {
 }
 
 // quotaCounter returns the counter of the timers that this batch has charged to a queue's quota.
-// The quotas keep a backlog in one queue from delaying the others. Short and long timers share a
-// counter, so that they fire in order.
+// The quotas keep a backlog in one queue from delaying the others. Timers of up to a minute (short)
+// and longer ones share a counter. Otherwise one queue could go on after the other has used up its
+// quota, and a timer would overtake one with an earlier deadline.
 func (b *timerBatch[S]) quotaCounter(queue queueID) *int {
 	if queue == shortTimerQueue {
 		queue = longTimerQueue
@@ -302,7 +303,7 @@ func (b *timerBatch[S]) dryRunTimer(scheduled *scheduledTimer, e *entry) bool {
 	}
 	// The batch's earlier timers may yet be cancelled, or fail to be appended, so try the command
 	// without their changes too. After a panic there, the timer and the rest of its queue wait for
-	// the next batch, which keeps their order.
+	// the next batch, which keeps their order. expireKeyCommand runs no code of the user.
 	hasEarlierProposals := len(b.futures) > 0
 	if hasEarlierProposals && e.command != expireKeyCommand {
 		if _, panicErr := m.runOnCopy(&b.dataAtStart, e.command, input, applier.index, applier.appendedAt); panicErr != nil {
