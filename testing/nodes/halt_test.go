@@ -102,10 +102,11 @@ func testHalt(t *testing.T, shape func(any, int) []any, cause error) {
 	})
 }
 
-// A halted follower reports the cause to its callers and in its status.
+// A halted follower reports the cause to its callers and in its status. With the latency, the
+// follower learns the index of its caller's command before it applies that entry.
 func TestHaltedFollowerSaysWhy(t *testing.T) {
 	failures := map[raft.ServerID]*atomic.Pointer[error]{}
-	bubble(t, options{prepare: func(n *node) {
+	bubble(t, options{latency: time.Millisecond, prepare: func(n *node) {
 		failures[n.id] = new(atomic.Pointer[error])
 		n.user = func(j *journal) raft.FSM { return haltingJournal{j, failures[n.id]} }
 	}}, func(t *testing.T, c *cluster) {
