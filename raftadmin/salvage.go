@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/storage/boltfile"
 	"github.com/hashicorp/raft/internal/storage/layout"
 	"github.com/hashicorp/raft/internal/storage/salvage"
 	"github.com/hashicorp/raft/internal/storage/wal"
@@ -213,7 +214,7 @@ func (s *storePaths) stableKeys() (keys []string, err error) {
 		}
 		return w.Keys(), nil
 	}
-	db, err := bbolt.Open(s.logPath, 0, &bbolt.Options{ReadOnly: true, Timeout: lockTimeout})
+	db, err := boltfile.Open(s.logPath, 0, bbolt.Options{ReadOnly: true, Timeout: lockTimeout})
 	if err != nil {
 		return nil, err
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/reserve"
+	"github.com/hashicorp/raft/internal/storage/boltfile"
 	"github.com/hashicorp/raft/internal/vfs"
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
@@ -56,7 +57,7 @@ type Options struct {
 // because the contents of the disk are unknown until the file is reopened.
 type BoltStore struct {
 	// db changes only in reopen, which holds both writing and replacing. Other code holds either.
-	db        *bbolt.DB
+	db        *boltfile.DB
 	replacing sync.RWMutex
 
 	// Immutable.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 
+	"github.com/hashicorp/raft/internal/storage/boltfile"
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
 )
@@ -14,7 +15,7 @@ import (
 // read-only with bbolt. It does not lock the file directly, because bbolt's locking differs by
 // platform, and a direct lock could block the lock that bbolt takes.
 func lock(f *os.File, o *bbolt.Options) (unlock func() error, err error) {
-	db, err := bbolt.Open(f.Name(), fileMode, &bbolt.Options{ReadOnly: true, Timeout: o.Timeout, PageSize: o.PageSize})
+	db, err := boltfile.Open(f.Name(), fileMode, bbolt.Options{ReadOnly: true, Timeout: o.Timeout, PageSize: o.PageSize})
 	switch {
 	case errors.Is(err, bolterrors.ErrTimeout):
 		return nil, err

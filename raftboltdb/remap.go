@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/hashicorp/raft/internal/storage/boltfile"
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
 )
@@ -24,7 +25,7 @@ func (s *BoltStore) reopen() error {
 	}
 	options := s.options
 	options.Timeout = relockTimeout
-	db, err := bbolt.Open(s.path, fileMode, &options)
+	db, err := boltfile.Open(s.path, fileMode, options)
 	if err != nil {
 		return s.fail(err)
 	}

@@ -68,7 +68,7 @@ func openDirectory(path string, sync bool) (*directory, error) {
 	}
 	lock, err := os.OpenFile(filepath.Join(path, lockFile), os.O_RDWR|os.O_CREATE, fileMode)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("raftmdb: %w", err), dir.Close())
+		return nil, errors.Join(fmt.Errorf("raftmdb: %w", err), vfs.UnlockAndClose(dir))
 	}
 	d := &directory{path: path, dir: dir, lock: lock}
 	if err := d.prepare(sync); err != nil {
@@ -78,6 +78,7 @@ func openDirectory(path string, sync bool) (*directory, error) {
 }
 
 // lockDir opens a directory and takes a flock of the given kind on it, without waiting.
+// [vfs.UnlockAndClose] releases both.
 func lockDir(path string, kind int) (*os.File, error) {
 	dir, err := os.Open(path)
 	if err != nil {
@@ -141,7 +142,7 @@ func (d *directory) close() error {
 	if d.file != nil {
 		err = d.file.Close()
 	}
-	return errors.Join(err, d.lock.Close(), d.dir.Close())
+	return errors.Join(err, d.lock.Close(), vfs.UnlockAndClose(d.dir))
 }
 
 // data returns the path of data.mdb.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/lmdbhook"
+	"github.com/hashicorp/raft/internal/vfs"
 )
 
 // This file opens a store for the commands inspect and recover of package raftadmin.
@@ -55,11 +56,11 @@ func openReadOnly(path string) (*readOnlyStore, error) {
 		err = verify(data)
 	}
 	if err != nil {
-		return nil, errors.Join(err, dir.Close())
+		return nil, errors.Join(err, vfs.UnlockAndClose(dir))
 	}
 	e, err := openEnvReadOnly(path)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("raftmdb: opening %s: %w", path, err), dir.Close())
+		return nil, errors.Join(fmt.Errorf("raftmdb: opening %s: %w", path, err), vfs.UnlockAndClose(dir))
 	}
 	s := &readOnlyStore{env: e, dir: dir}
 	if err := guard(func() error { return e.readAndKeepDatabases(s.openDatabases) }); err != nil {
@@ -117,7 +118,7 @@ func (s *readOnlyStore) openDatabases(tx txn) (err error) {
 
 func (s *readOnlyStore) Close() error {
 	s.env.close()
-	return s.dir.Close()
+	return vfs.UnlockAndClose(s.dir)
 }
 
 var errReadOnly = errors.New("raftmdb: the store is open for reading only")

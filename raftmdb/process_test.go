@@ -152,3 +152,29 @@ func TestOpenTwice(t *testing.T) {
 	must(t, s.StoreLogs(entries(1, 3, 1)))
 	expectLocked(t, s) // the failed attempts have not released the store's lock
 }
+
+// A child process that starts while the directory is open does not keep it locked.
+func TestDirectoryIsUnlockedBesideAChildProcess(t *testing.T) {
+	s := openNew(t)
+	child.Inherit(t)
+	must(t, s.Close())
+
+	reader, err := openReadOnly(s.dir.path)
+	must(t, err)
+	child.Inherit(t)
+	must(t, reader.Close())
+
+	errReload, original := errors.New("the disk fails"), reload
+	reload = func(string) error {
+		child.Inherit(t)
+		return errReload
+	}
+	_, err = NewMDBStore(s.base())
+	if reload = original; !errors.Is(err, errReload) {
+		t.Fatalf("got %v, want %v", err, errReload)
+	}
+
+	s, err = NewMDBStore(s.base())
+	must(t, err)
+	must(t, s.Close())
+}

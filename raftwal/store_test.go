@@ -17,7 +17,9 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/storage/wal"
+	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -99,6 +101,14 @@ func TestDirectoryIsLockedUntilClose(t *testing.T) {
 	must(t, open1(t, Options{Dir: dir}).Close())
 }
 
+func TestCloseUnlocksBesideAChildProcess(t *testing.T) {
+	dir := t.TempDir()
+	s := open1(t, Options{Dir: dir})
+	child.Inherit(t)
+	must(t, s.Close())
+	must(t, open1(t, Options{Dir: dir}).Close())
+}
+
 // Segment files are created as the log grows, and removed or reused as it is compacted.
 func TestSegments(t *testing.T) {
 	dir := t.TempDir()
@@ -157,13 +167,14 @@ func TestDamage(t *testing.T) {
 		return last, s.Close()
 	}
 	before, end := ends[len(ends)-2], ends[len(ends)-1]
-	for at := range end {
+	step := need.Size[int64](5, 1)
+	for at := int64(0); at < end; at += step {
 		last, err := opened(at)
 		if err == nil && last != 10 || err != nil && (!errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), remedy)) {
 			t.Errorf("byte %d is damaged, and the log ends with %d, %v", at, last, err)
 		}
 	}
-	for at := range end {
+	for at := int64(0); at < end; at += step {
 		if at < before && at%7 > 0 {
 			continue // a sample of the offsets is enough
 		}
@@ -195,7 +206,7 @@ func TestCut(t *testing.T) {
 	}
 	mark := filepath.Join(dir, wal.MarkName)
 	must(t, os.Remove(mark))
-	for at := ends[0]; at <= ends[4]; at++ {
+	for at := ends[0]; at <= ends[4]; at += need.Size[int64](7, 1) {
 		must(t, os.WriteFile(name, good[:at], 0o600))
 		s, err := New(Options{Dir: dir, NoSync: true})
 		must(t, err)

@@ -18,6 +18,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/storage/boltfile"
 	"github.com/hashicorp/raft/internal/storage/layout"
 	"github.com/hashicorp/raft/internal/storage/salvage"
 )
@@ -30,7 +31,7 @@ var ErrUndecided = errors.New("only hashicorp/raft-wal can open this log")
 type Store struct {
 	salvage.ReadOnly
 	dir      string
-	db       *bbolt.DB
+	db       *boltfile.DB
 	segments []segment // oldest first; the last segment is omitted if it is empty
 
 	loaded  *segment // the segment whose entries are in memory
@@ -46,7 +47,7 @@ var (
 // Open opens the log in dir. The pages of the log's Bolt file must be intact. If a running server
 // keeps the log locked for longer than timeout, Open returns bbolt's ErrTimeout.
 func Open(dir string, timeout time.Duration) (*Store, error) {
-	db, err := bbolt.Open(filepath.Join(dir, layout.HashiWALName), 0, &bbolt.Options{ReadOnly: true, Timeout: timeout})
+	db, err := boltfile.Open(filepath.Join(dir, layout.HashiWALName), 0, bbolt.Options{ReadOnly: true, Timeout: timeout})
 	if err != nil {
 		return nil, err
 	}

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"os"
 	"syscall"
+
+	"github.com/hashicorp/raft/internal/vfs"
 )
 
 // lock takes an exclusive lock on a file, which excludes other processes and other callers in this
@@ -22,5 +24,5 @@ func lock(name string, errLocked error) (unlock func() error, err error) {
 		}
 		return nil, fmt.Errorf("locking %s: %w", name, err)
 	}
-	return f.Close, nil
+	return func() error { return vfs.UnlockAndClose(f) }, nil
 }
