@@ -25,8 +25,9 @@ const (
 type client struct {
 	http    http.Client
 	addrs   []string
-	retries atomic.Int64 // the number of retried requests
-	unknown atomic.Int64 // the number of retried writes whose earlier outcome was unknown
+	failed  atomic.Pointer[string] // the address at which a request failed last; nil for none
+	retries atomic.Int64           // the number of retried requests
+	unknown atomic.Int64           // the number of retried writes whose earlier outcome was unknown
 }
 
 func newClient(addrs []string, connections int) *client {
@@ -65,14 +66,20 @@ func keyURL(addr, key, query string) string {
 	return u.String()
 }
 
-// retry tries the nodes in turn. It stops when a request succeeds, when a request fails with an
-// error that a retry would not change, or when ctx ends.
+// retry tries the nodes in turn, but does not begin with the one that failed last. It stops when a
+// request succeeds, when a request fails with an error that a retry would not change, or when ctx
+// ends.
 func (c *client) retry(ctx context.Context, first int, try func(context.Context, string) ([]byte, error)) ([]byte, error) {
+	if c.failed.Load() == &c.addrs[first%len(c.addrs)] {
+		first++
+	}
 	for i, pause := first, firstPause; ; i, pause = i+1, min(2*pause, longestPause) {
-		b, err := try(ctx, c.addrs[i%len(c.addrs)])
+		addr := &c.addrs[i%len(c.addrs)]
+		b, err := try(ctx, *addr)
 		if err == nil || errors.Is(err, errWrong) {
 			return b, err
 		}
+		c.failed.Store(addr)
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():

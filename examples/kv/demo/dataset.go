@@ -18,6 +18,9 @@ import (
 // MiB by default.
 const maxFile = 64 << 20
 
+// fewestFiles is the number of files below which too few writes are left for after the kill.
+const fewestFiles = 100
+
 // An item is a file to load. The key is its path below the root.
 type item struct {
 	key  string
@@ -34,8 +37,8 @@ func goRoot(ctx context.Context) (string, error) {
 }
 
 // collect lists all files in root/src. As long as the list has fewer than minKeys files or minBytes
-// bytes, collect adds the other directories of root, one at a time. The result is shuffled with a
-// fixed seed.
+// bytes, collect adds the other directories of root, one at a time. If they do not suffice, it
+// returns what there is. The result is shuffled with a fixed seed.
 func collect(root string, minKeys int, minBytes int64) ([]item, error) {
 	dirs, err := directories(root)
 	if err != nil {
@@ -53,9 +56,6 @@ func collect(root string, minKeys int, minBytes int64) ([]item, error) {
 		}
 		items = append(items, more...)
 		size += totalSize(more)
-	}
-	if len(items) < max(minKeys, 1) || size < minBytes {
-		return nil, fmt.Errorf("%s has too little data for the demo: %d files, %d bytes in total", root, len(items), size)
 	}
 	rand.New(rand.NewPCG(1, 1)).Shuffle(len(items), func(i, j int) { items[i], items[j] = items[j], items[i] })
 	return items, nil

@@ -83,12 +83,10 @@ func TestDemoEndsEarly(t *testing.T) {
 	}
 	for _, tt := range []struct {
 		name, why   string
-		timeout     string
 		nodes, logs int
 	}{
-		{"interrupted", "interrupted: context canceled", "1m", 3, 0},
-		{"node ends", "node n", "1m", 3, 3},
-		{"timeout", "not done after 1ms", "1ms", 0, 0},
+		{"interrupted", "interrupted: context canceled", 3, 0},
+		{"node ends", "node n", 3, 3},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Setenv("TMPDIR", t.TempDir())
@@ -106,7 +104,7 @@ func TestDemoEndsEarly(t *testing.T) {
 					removeLeader(t, out.Buffer.String())
 				}
 			}
-			args := []string{"-root", tree(t, 500), "-min-keys", "1", "-min-bytes", "1", "-timeout", tt.timeout}
+			args := []string{"-root", tree(t, 500), "-min-keys", "1", "-min-bytes", "1"}
 			if code := run(ctx, args, &out, &out); code != 1 {
 				t.Errorf("the exit code is %d, want 1", code)
 			}
@@ -115,6 +113,21 @@ func TestDemoEndsEarly(t *testing.T) {
 			}
 			checkCleanedUp(t, out.String(), tt.nodes, tt.logs)
 		})
+	}
+}
+
+// The time limit does not cover the build, and too few files are refused with advice.
+func TestDemoFailsAfterTheBuild(t *testing.T) {
+	for want, args := range map[string][]string{
+		"FAILED: not done after 1ns": {"-root", tree(t, 500), "-timeout", "1ns"},
+		"name another -root":         {"-root", tree(t, 5)},
+	} {
+		t.Setenv("TMPDIR", t.TempDir())
+		var out watcher
+		code := run(t.Context(), args, &out, &out)
+		if text := out.String(); code != 1 || !strings.Contains(text, "2. Collect") || !strings.Contains(text, want) {
+			t.Errorf("exit code %d, want 1 and %q after the build:\n%s", code, want, text)
+		}
 	}
 }
 
@@ -177,16 +190,16 @@ func TestCollect(t *testing.T) {
 	for _, tt := range []struct {
 		minKeys  int
 		minBytes int64
-		want     int // the number of files, or 0 if collect must fail
+		want     int // the number of files
 	}{
 		{1, 1, 50},  // all files of src are taken
 		{51, 1, 51}, // src has only 50 files, so one more comes from another directory
 		{1, 1_000_000, 51},
-		{52, 1, 0},
-		{1, 10_000_000, 0},
+		{52, 1, 51}, // a Go without its own tests has fewer files than the default
+		{1, 10_000_000, 51},
 	} {
 		items, err := collect(root, tt.minKeys, tt.minBytes)
-		if len(items) != tt.want || (err == nil) != (tt.want > 0) {
+		if len(items) != tt.want || err != nil {
 			t.Errorf("%d keys, %d bytes: %d items, error %v; want %d", tt.minKeys, tt.minBytes, len(items), err, tt.want)
 		}
 	}
@@ -219,6 +232,9 @@ func TestClientRetries(t *testing.T) {
 	}
 	if tried.Load() != 1 || c.retries.Load() != 2 || c.unknown.Load() != 1 {
 		t.Errorf("tried %d, retries %d, unknown %d; want 1, 2, 1", tried.Load(), c.retries.Load(), c.unknown.Load())
+	}
+	if err := c.put(t.Context(), 1, "k", nil); err != nil || tried.Load() != 1 {
+		t.Errorf("the next request has begun at the node that failed last: error %v", err)
 	}
 	if err := newClient([]string{wrong, good}, 1).put(t.Context(), 0, "k", nil); !errors.Is(err, errWrong) {
 		t.Errorf("after a response with status 400, put returns %v, want errWrong", err)

@@ -25,6 +25,11 @@ type load struct {
 	half    int64
 	halfway chan struct{} // closed when half of the keys are acknowledged
 
+	// The items from this index on wait until the leader is dead, so that the kill cannot come after
+	// the last write.
+	heldBack int
+	isDead   chan struct{} // closed after the kill
+
 	// killed is the Unix time in nanoseconds at which the leader was killed; 0 until then.
 	killed atomic.Int64
 
@@ -35,10 +40,12 @@ type load struct {
 
 func newLoad(items int) *load {
 	return &load{
-		sums:    make([][sha256.Size]byte, items),
-		acked:   make([]atomic.Bool, items),
-		half:    int64(items+1) / 2,
-		halfway: make(chan struct{}),
+		sums:     make([][sha256.Size]byte, items),
+		acked:    make([]atomic.Bool, items),
+		half:     int64(items+1) / 2,
+		halfway:  make(chan struct{}),
+		heldBack: items * 2 / 3,
+		isDead:   make(chan struct{}),
 	}
 }
 
@@ -88,6 +95,13 @@ func (d *demo) loadAndKill(ctx context.Context) error {
 // putItem writes one file, and retries until the write is acknowledged. The clients start at
 // different nodes, so followers forward many of the requests.
 func (d *demo) putItem(ctx context.Context, i int) error {
+	if i >= d.load.heldBack {
+		select {
+		case <-d.load.isDead:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
 	content, err := os.ReadFile(d.items[i].path)
 	if err != nil {
 		return err
@@ -109,6 +123,9 @@ func (d *demo) reportLoad(took time.Duration) error {
 		count(l.keys.Load()), megabytes(l.bytes.Load()), seconds(took),
 		count(int64(float64(l.keys.Load())/took.Seconds())),
 		megabytes(int64(float64(l.bytes.Load())/took.Seconds())), d.opts.clients)
+	d.out.line("each key is a file of %s bytes on average, sent by HTTP and on a majority of the disks when acknowledged",
+		count(l.bytes.Load()/l.keys.Load()))
+	d.out.line("the time includes the failover; the clients and all nodes share this machine, so this is no benchmark")
 	d.out.line("%s requests were repeated at another node, %s of them after \"may or may not have been applied\"",
 		count(d.client.retries.Load()), count(d.client.unknown.Load()))
 	return nil
@@ -145,6 +162,7 @@ func (d *demo) killHalfway(ctx context.Context) error {
 	d.load.killed.Store(time.Now().UnixNano())
 	leader.kill()
 	killed := time.Now()
+	close(d.load.isDead)
 	d.dead, d.deadIndex = leader, st.LastIndex
 	d.out.line("killed the leader, %s (term %d), at %s acknowledged keys", leader.id, st.Term, count(d.load.keys.Load()))
 

@@ -58,10 +58,10 @@ func parseOptions(args []string, stderr io.Writer) (options, error) {
 	fs := flag.NewFlagSet("demo", flag.ContinueOnError)
 	fs.SetOutput(stderr)
 	fs.StringVar(&o.root, "root", "", "load the files of this `directory` (default: what \"go env GOROOT\" says)")
-	fs.IntVar(&o.minKeys, "min-keys", 10_000, "load src and further directories of -root until there are this `many` files")
+	fs.IntVar(&o.minKeys, "min-keys", 10_000, "load src and further directories of -root until there are this `many` files, or no more")
 	fs.Int64Var(&o.minBytes, "min-bytes", 100_000_000, "load further directories of -root until there are this many `bytes`")
-	fs.IntVar(&o.clients, "clients", 16, "concurrent clients")
-	fs.DurationVar(&o.timeout, "timeout", 3*time.Minute, "give up after this time")
+	fs.IntVar(&o.clients, "clients", 128, "concurrent clients")
+	fs.DurationVar(&o.timeout, "timeout", 3*time.Minute, "give up after this time, not counting the build")
 	fs.BoolVar(&o.keep, "keep", false, "keep the nodes' data and logs")
 	if err := fs.Parse(args); err != nil {
 		return o, err
@@ -81,9 +81,7 @@ func perform(ctx context.Context, opts options, out *printer) error {
 	if err != nil {
 		return err
 	}
-	timed, cancel := context.WithTimeoutCause(ctx, opts.timeout, fmt.Errorf("not done after %v", opts.timeout))
-	defer cancel()
-	running, fail := context.WithCancelCause(timed)
+	running, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 
 	d := &demo{opts: opts, out: out, dir: dir, fail: fail}

@@ -133,20 +133,21 @@ func (d *demo) newProcesses() ([]*process, error) {
 	return all, nil
 }
 
-// nodeFlags returns the flags that all nodes share. The flags make snapshots frequent. By the time
-// the killed node restarts, the leader has therefore compacted the entries that the node lacks, and
-// the node must catch up from a snapshot.
+// nodeFlags returns the flags that all nodes share. They make one snapshot due, well after the
+// kill. By the time the killed node restarts, the leader has therefore compacted the entries that
+// the node lacks, and the node must catch up from a snapshot.
 func (d *demo) nodeFlags() []string {
 	return []string{
 		"-stop-on-eof",
-		"-snapshot-interval", "1s",
+		"-store", "wal",
+		"-snapshot-interval", "250ms",
 		"-snapshot-threshold", fmt.Sprint(d.snapshotThreshold()),
 		"-trailing-logs", fmt.Sprint(d.trailingLogs()),
 	}
 }
 
-func (d *demo) snapshotThreshold() int { return max(len(d.items)/5, 1) }
-func (d *demo) trailingLogs() int      { return max(len(d.items)/40, 1) }
+func (d *demo) snapshotThreshold() int { return len(d.items) * 9 / 10 }
+func (d *demo) trailingLogs() int      { return len(d.items) / 40 }
 
 func (d *demo) binary() string {
 	name := "kv"

@@ -23,14 +23,21 @@ type demo struct {
 	deadIndex uint64   // the killed leader's last log index, as read shortly before the kill
 }
 
-// run runs the steps of the demo in order. A step returns an error if its check fails.
+// run builds kv, and then runs the steps of the demo in order. A step returns an error if its check
+// fails. The time limit begins after the build.
 func (d *demo) run(ctx context.Context) error {
+	d.out.step("Go is compiling kv, the key-value service")
+	if err := d.build(ctx); err != nil {
+		return err
+	}
+	limit := time.AfterFunc(d.opts.timeout, func() { d.fail(fmt.Errorf("not done after %v", d.opts.timeout)) })
+	defer limit.Stop()
 	for _, step := range []struct {
 		title string
 		do    func(context.Context) error
 	}{
 		{"Collect the data: the Go toolchain's own files, path -> content", d.collect},
-		{"Build kv and start three nodes", d.start},
+		{"Start three nodes", d.start},
 		{"Load everything; SIGKILL the leader halfway", d.loadAndKill},
 		{"Read back every acknowledged key, linearizably", d.readBack},
 		{"Restart the dead node", d.restart},
@@ -59,6 +66,9 @@ func (d *demo) collect(ctx context.Context) error {
 	if d.items, err = collect(root, d.opts.minKeys, d.opts.minBytes); err != nil {
 		return err
 	}
+	if len(d.items) < fewestFiles {
+		return fmt.Errorf("found %d files in the directories of %s, and the demo needs %d: name another -root, or raise -min-keys", len(d.items), root, fewestFiles)
+	}
 	smallest, largest := sizeRange(d.items)
 	d.out.line("%s files, %s, from %s to %s bytes each, of %s", count(len(d.items)),
 		megabytes(totalSize(d.items)), count(smallest), count(largest), root)
@@ -66,11 +76,6 @@ func (d *demo) collect(ctx context.Context) error {
 }
 
 func (d *demo) start(ctx context.Context) error {
-	begin := time.Now()
-	if err := d.build(ctx); err != nil {
-		return err
-	}
-	d.out.line("built in %s", seconds(time.Since(begin)))
 	var err error
 	if d.nodes, err = d.newProcesses(); err != nil {
 		return err

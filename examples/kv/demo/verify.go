@@ -73,7 +73,7 @@ func (d *demo) restart(ctx context.Context) error {
 // waitForCompaction waits until the leader has taken a snapshot and deleted log entries that the
 // dead node lacks.
 func (d *demo) waitForCompaction(ctx context.Context) (leader *process, st nodeStatus, err error) {
-	behind := d.deadIndex + uint64(d.trailingLogs()) + 2*uint64(d.opts.clients)
+	behind := d.deadIndex + uint64(d.trailingLogs())
 	if leader, _, err = d.findLeader(ctx); err != nil {
 		return leader, st, err
 	}
