@@ -3,6 +3,7 @@ package raftadmin
 import (
 	"fmt"
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 
@@ -13,19 +14,27 @@ import (
 
 var shellSafe = regexp.MustCompile(`^[\w./:,@=+-]+$`)
 
-// shellQuote formats an argument of a suggested command so that the operator can paste it into a
-// shell. The result contains no control character and no backquote, because a backquote ends a
-// command in advice. Such characters are escaped in the form $'…', which bash, zsh and POSIX.1-2024
-// understand.
+// shellQuote formats an argument of a suggested command so that the operator can paste it into this
+// system's shell. The result contains no control character and no backquote, because a backquote
+// ends a command in advice.
 func shellQuote[S ~string](arg S) string {
-	switch text := string(arg); {
+	if runtime.GOOS == "windows" {
+		return quoteForWindows(string(arg))
+	}
+	return quoteForUnix(string(arg))
+}
+
+// quoteForUnix escapes control characters and backquotes in the form $'…', which bash, zsh and
+// POSIX.1-2024 understand.
+func quoteForUnix(text string) string {
+	switch {
 	case shellSafe.MatchString(text):
 		return text
 	case printable.Line(text) == text && !strings.Contains(text, "`"):
 		return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 	}
 	quoted := []byte("$'")
-	for _, b := range []byte(arg) {
+	for _, b := range []byte(text) {
 		if b < ' ' || b > '~' || strings.IndexByte("`'\\!", b) >= 0 {
 			quoted = fmt.Appendf(quoted, `\%03o`, b)
 		} else {
@@ -33,6 +42,36 @@ func shellQuote[S ~string](arg S) string {
 		}
 	}
 	return string(quoted) + "'"
+}
+
+var windowsSafe = regexp.MustCompile(`^[\w./\\:=+-]+$`)
+
+// quoteForWindows uses double quotes, which cmd.exe and PowerShell both understand. A character
+// that one of them would interpret there stands outside the quotes, escaped for cmd.exe. That shell
+// has no escape for control characters, so those and backquotes are only made visible.
+func quoteForWindows(text string) string {
+	if windowsSafe.MatchString(text) {
+		return text
+	}
+	quoted := `"`
+	closeQuotes := func() {
+		// Backslashes before a quote count half.
+		quoted += quoted[len(strings.TrimRight(quoted, `\`)):] + `"`
+	}
+	for _, r := range strings.ReplaceAll(printable.Line(text), "`", `\x60`) {
+		switch r {
+		case '"':
+			closeQuotes()
+			quoted += `\^""`
+		case '%', '!', '$', '“', '”', '„':
+			closeQuotes()
+			quoted += "^" + string(r) + `"`
+		default:
+			quoted += string(r)
+		}
+	}
+	closeQuotes()
+	return quoted
 }
 
 // operands quotes the arguments that follow the flags of a suggested command. It puts -- in front
