@@ -45,8 +45,8 @@ type transfer struct {
 // transfer may not expect ErrLeadershipTransferInProgress.
 func (t *transfer) refusesCalls() bool { return t != nil && !t.automatic }
 
-// expectsNewerTerm reports whether an automatic transfer has told its target to campaign.
-func (t *transfer) expectsNewerTerm() bool { return t != nil && t.automatic && t.timeoutNow != nil }
+// expectsNewerTerm reports whether a transfer has told its target to campaign.
+func (t *transfer) expectsNewerTerm() bool { return t != nil && t.timeoutNow != nil }
 
 var (
 	errTransferTimeout = errors.New("leadership transfer timeout")

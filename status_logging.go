@@ -171,7 +171,7 @@ func (n *telemetry) voteRefused(kind string, q voteRequest, reason string, leade
 }
 
 // newerTerm logs that a peer's answer has deposed this leader. The level is Error, or Info if the
-// leader expects to be deposed because it has started an automatic leadership transfer.
+// leader expects to be deposed because it has started a leadership transfer.
 func (n *telemetry) newerTerm(term uint64, isExpected bool) {
 	if isExpected {
 		n.logger.Info("peer has newer term, stopping replication", "newer-term", term)
