@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // A vote counts only for the campaign that requested it, not for a later one.
@@ -211,9 +212,8 @@ func TestTermOverflow(t *testing.T) {
 // After the leader's process dies, the followers elect a new leader without waiting for a timeout
 // (R21). They rarely need a second attempt, although all notice the death at about the same time
 // and some lack the last entries.
-//
-//test:slow
 func TestDeadLeaderIsReplacedAtOnce(t *testing.T) {
+	need.Slow(t)
 	const seeds = 500
 	for _, size := range []int{3, 5, 7} {
 		slow := 0
@@ -273,9 +273,8 @@ func replaceDeadLeader(t *testing.T, size int, seed uint64) (took time.Duration,
 
 // Closed connections never depose a leader that is alive and reachable, even if messages are lost
 // or late and followers restart (R21).
-//
-//test:slow
 func TestLivingLeaderStays(t *testing.T) {
+	need.Slow(t)
 	w := newWorld(t, 1)
 	w.timers = true
 	w.delay = func(_, _ ServerID) time.Duration {

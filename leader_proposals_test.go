@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft/internal/node/budget"
 	"github.com/hashicorp/raft/internal/protocol/overload"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
@@ -353,9 +354,8 @@ func TestSaturatedLeaderDeposed(t *testing.T) {
 
 // A leader limits the bytes of unapplied entries that it holds, whether its disk or its FSM is
 // slow.
-//
-//test:slow
 func TestLeaderBoundsWhatItHolds(t *testing.T) {
+	need.Slow(t)
 	for _, hold := range []string{"hold", "holdfsm"} {
 		t.Run(hold, func(t *testing.T) {
 			s := newStage(t)

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft/internal/node/again"
 	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/protocol/progress"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // A peer that is down does not keep the log from being compacted.
@@ -436,9 +437,8 @@ func (d *disks) live(long time.Duration) (moves int, pause time.Duration) {
 // The first time that a leader's disk hangs, the leader transfers its leadership promptly. If the
 // disk recovers soon afterwards, the transfer was not worth it, because a transfer costs more than
 // a short stall. The leader therefore waits longer at the next hang, up to two seconds (R25).
-//
-//test:slow
 func TestHiccupsDoNotMoveTheLeadership(t *testing.T) {
+	need.Slow(t)
 	const ms = time.Millisecond
 	for _, tt := range []struct {
 		size   int
@@ -479,9 +479,8 @@ func TestHiccupsDoNotMoveTheLeadership(t *testing.T) {
 
 // Leadership settles on the server with the good disk, instead of alternating between two servers
 // with bad disks (R25).
-//
-//test:slow
 func TestGoodDiskLeadsInTheEnd(t *testing.T) {
+	need.Slow(t)
 	d := newDisks(t, 3)
 	d.hiccup("n1", 100*time.Second, 3*time.Second)
 	d.hiccup("n2", 100*time.Second, 3*time.Second)
@@ -494,9 +493,8 @@ func TestGoodDiskLeadsInTheEnd(t *testing.T) {
 // A cluster with slow disks elects a stable leader within 30 s, because the servers learn how long
 // votes take. A vote costs four disk writes here, as with a StableStore that is not a
 // BatchStableStore.
-//
-//test:slow
 func TestSlowDisksElect(t *testing.T) {
+	need.Slow(t)
 	for seed := range uint64(30) {
 		for _, size := range []int{3, 5} {
 			w := newWorld(t, seed)

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // rangeStores returns several stores that hold the same entries. Some implement ReadLogs and some
@@ -36,8 +38,8 @@ func rangeStores(t *testing.T, entries []*Log) map[string]LogStore {
 	return stores
 }
 
-//test:slow
 func TestReadEntries(t *testing.T) {
+	need.Slow(t)
 	entries := entriesOf([]uint64{1, 1, 2, 2, 2, 3, 3, 3, 3})
 	for i, e := range entries {
 		e.Data, e.Extensions = bytes.Repeat([]byte{byte(i)}, 100), []byte{}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // offline holds the stores of a node that is not running. Each store operation first calls a hook,
@@ -618,9 +619,8 @@ func TestRecoverClusterFSMFails(t *testing.T) {
 
 // An error or a crash may interrupt a recovery at any operation. The stores then hold either the
 // complete old state or the complete recovered state, and repeating the recovery succeeds.
-//
-//test:slow
 func TestRecoverClusterCrash(t *testing.T) {
+	need.Slow(t)
 	const lines = "x y"
 	old := "term 3, last 9@3, snapshot 7, 2 entries, (a c) of 9"
 	stored := "term 3, last 9@3, snapshot 9, 0 entries, (r s-) of 1"

@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"testing"
 	"unicode/utf16"
+
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 func TestPeersJSONGolden(t *testing.T) {
@@ -167,6 +169,7 @@ func TestPeersJSONHarmlessExtras(t *testing.T) {
 // The largest allowed configuration can be read, encoded and decoded. One more server is refused,
 // whether it comes from a file, a membership change or a bootstrap.
 func TestLargestConfiguration(t *testing.T) {
+	need.Slow(t)
 	const most = 1 << 16
 	var addresses []string
 	for i := range most {

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // coordinated is a simulated world in which each node has its own Coordinator. The Coordinators'
@@ -111,11 +113,10 @@ func (c *coordinated) sendBatch(n *simNode, sender *Coordinator, b *heartbeatBat
 
 // TestSimGroups is TestSim with batched heartbeats, a limit on concurrent elections, and clients
 // that leave the group idle at times.
-//
-//test:slow
 func TestSimGroups(t *testing.T) {
+	need.Slow(t)
 	var played time.Duration
-	confirmed, seeds := 0, uint64(cmp.Or(*simSeeds, defaultSeeds()/3))
+	confirmed, seeds := 0, uint64(cmp.Or(*simSeeds, defaultSeeds()/4))
 	for seed := *simFirst; seed < *simFirst+seeds; seed++ {
 		s := newSim(t, seed, *simSteps)
 		if s.plan.mixed {

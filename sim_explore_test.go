@@ -14,6 +14,7 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
@@ -90,9 +91,8 @@ func parseChanges(t testing.TB, list string) (plan []plannedChange) {
 // Two nodes are in the same state if their memory and disks have the same contents (see walker). An
 // audit verifies this by reaching states through other histories and checking that the nodes then
 // behave alike.
-//
-//test:slow
 func TestExplore(t *testing.T) {
+	need.Slow(t)
 	searches := []bounds{explored}
 	if explored.terms == 0 {
 		searches = []bounds{
@@ -571,9 +571,8 @@ func (x *explorer) command(i int, m move) string {
 // The search computes the states of each node in isolation, and can print a history as a script.
 // When a whole simulated cluster runs that script, its nodes must reach the states that the search
 // computed.
-//
-//test:slow
 func TestExploreScripts(t *testing.T) {
+	need.Slow(t)
 	for _, b := range []bounds{{nodes: 3, terms: 2}, {nodes: 2, terms: 3, changes: "any remove n2", preVote: true}} {
 		x := newExplorer(t, b, "")
 		must(t, x.run())
@@ -600,9 +599,8 @@ func TestExploreScripts(t *testing.T) {
 // installing the leader's older snapshot (see recovery_forks.go). In that case the test also
 // injects a crash at each step of the installation. The simulator's safety checks run throughout,
 // and all three servers must end with the same state.
-//
-//test:slow
 func TestExploreRestore(t *testing.T) {
+	need.Slow(t)
 	for _, kind := range []string{"memory", "own state", "durable", "vault"} {
 		for _, isRefused := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s/refused=%t", kind, isRefused), func(t *testing.T) {

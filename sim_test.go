@@ -22,11 +22,12 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 var (
-	simSeeds = flag.Int("sim.seeds", 0, "how many seeds TestSim plays; 0 for as many as take half a minute")
+	simSeeds = flag.Int("sim.seeds", 0, "how many seeds TestSim plays; 0 for 40, or 400 with the slow tests")
 	simFirst = flag.Uint64("sim.first", 1, "the first seed of TestSim")
 	simSteps = flag.Int("sim.steps", 2000, "how many steps the nodes take before their faults end")
 	simTrace = flag.Bool("sim.trace", false, "print what happens")
@@ -42,9 +43,8 @@ var (
 // A seed always gives the same history, so a failure can be replayed:
 //
 //	go test -run TestSim/seed=17 -sim.trace .
-//
-//test:norace
 func TestSim(t *testing.T) {
+	race.Skip(t)
 	first, seeds := *simFirst, *simSeeds
 	if seeds == 0 {
 		seeds = defaultSeeds()
@@ -91,10 +91,10 @@ func TestSim(t *testing.T) {
 }
 
 // A run of at least enoughSeeds seeds must produce every kind of event in simKinds.
-const enoughSeeds = 30
+const enoughSeeds = 100
 
 func defaultSeeds() int {
-	n := 300
+	n := need.Size(40, 400)
 	if race.Enabled {
 		n /= 8
 	}
@@ -105,9 +105,8 @@ func defaultSeeds() int {
 }
 
 // Two runs with the same seed produce exactly the same trace.
-//
-//test:slow
 func TestSimReplays(t *testing.T) {
+	need.Slow(t)
 	for seed := uint64(1); seed <= 12; seed++ {
 		var hashes [2]uint64
 		for i := range hashes {

@@ -21,6 +21,7 @@ import (
 	"github.com/hashicorp/raft/internal/reserve"
 	"github.com/hashicorp/raft/internal/storage/crc64"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/vfs"
 )
@@ -582,9 +583,8 @@ var errInjected = errors.New("injected")
 // Whichever file operation fails, once or several times in a row, every acknowledged snapshot
 // survives and every listed one is complete. No file stays open, and the next snapshot removes all
 // leftovers.
-//
-//test:slow
 func TestFileSnapshotInjectedErrors(t *testing.T) {
+	need.Slow(t)
 	for _, failures := range []int{1, 7} {
 		for first := 1; ; first++ {
 			fs, ops, acked, failed := crashtest.NewDisk(), 0, uint64(0), ""
@@ -1148,9 +1148,8 @@ func snapshotCrashes(few int, left func(op, path string) bool) (tally crashtest.
 
 // After a crash at any moment, with any subset of the unsynced writes lost, the newest acknowledged
 // snapshot exists and every listed snapshot is complete.
-//
-//test:slow
 func TestFileSnapshotCrash(t *testing.T) {
+	need.Slow(t)
 	tally, err := snapshotCrashes(32, nil)
 	if err != nil {
 		t.Error(err)
@@ -1159,9 +1158,8 @@ func TestFileSnapshotCrash(t *testing.T) {
 }
 
 // The crash test must fail if any one of the store's fsync calls is left out.
-//
-//test:slow
 func TestFileSnapshotCrashFindsMissingSyncs(t *testing.T) {
+	need.Slow(t)
 	named := func(op, suffix string) func(string, string) bool {
 		return func(o, path string) bool { return o == op && strings.HasSuffix(path, suffix) }
 	}
@@ -1189,9 +1187,8 @@ func TestFileSnapshotCrashFindsMissingSyncs(t *testing.T) {
 
 // The crash test must fail if the store deletes an old snapshot's files before the rename of their
 // directory is durable.
-//
-//test:slow
 func TestFileSnapshotCrashFindsRemovalBeforeName(t *testing.T) {
+	need.Slow(t)
 	synced := 0
 	tally, err := snapshotCrashes(48, func(op, path string) bool {
 		if op == "mkdir" && filepath.Base(path) == "node" {

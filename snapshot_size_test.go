@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/protocol/bysize"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/vfs"
 )
@@ -167,6 +168,7 @@ func TestOtherCountsKeepTheirMeaning(t *testing.T) {
 // A restart neither ends the longer log, nor lets it grow, although a backup before each restart
 // keeps the part after the snapshot short.
 func TestLongerLogAcrossRestarts(t *testing.T) {
+	need.Slow(t)
 	withSizedServer(t, func(s *sizedServer) {
 		for round := range int64(4) {
 			s.write(sizedQuarter / 2)
@@ -180,6 +182,7 @@ func TestLongerLogAcrossRestarts(t *testing.T) {
 }
 
 func TestLongerLogGoesFirst(t *testing.T) {
+	need.Slow(t)
 	// The counts need space for three snapshots, an eighth of one, two margins and a short log.
 	const enough = sizedState*25/8 + 2*minMargin + 100*sizedEntry
 	for name, commands := range map[string]int{"kept after a snapshot": 0, "a snapshot is put off": 30} {
@@ -208,6 +211,7 @@ func TestLongerLogGoesFirst(t *testing.T) {
 
 // The state has grown so much that its snapshot fits only without the longer log.
 func TestLongerLogGoesForAnUnfitSnapshot(t *testing.T) {
+	need.Slow(t)
 	withSizedServer(t, func(s *sizedServer) {
 		s.write(sizedQuarter + 20)
 		s.disk.Store(4 * sizedState)
@@ -251,6 +255,7 @@ func TestEmptyRestoreEndsLongerLog(t *testing.T) {
 // A slow snapshot is followed by a whole SnapshotInterval, and by no snapshot that only the entries
 // before it would have called for.
 func TestPauseAfterSlowSnapshot(t *testing.T) {
+	need.Slow(t)
 	withSizedServer(t, func(s *sizedServer) {
 		s.state.Store(1)
 		must(t, s.Raft.Snapshot().Error())

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftboltdb"
 )
 
@@ -131,8 +132,8 @@ func hardStateCrashes(t *testing.T, seed uint64, tally crashtest.Tally, wrap fun
 	return nil
 }
 
-//test:slow
 func TestHardStateCrash(t *testing.T) {
+	need.Slow(t)
 	for name, wrap := range map[string]func(*tapedBolt) raft.StableStore{
 		"in one step":         func(s *tapedBolt) raft.StableStore { return s },
 		"one value at a time": func(s *tapedBolt) raft.StableStore { return oneByOne{s} },

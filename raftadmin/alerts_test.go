@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftgroups"
 )
 
@@ -158,9 +159,8 @@ const vanishingTest = `  - name: all servers vanish
 
 // Every condition makes an alert fire, every alert fires for something, and all are quiet in a
 // healthy cluster.
-//
-//test:slow
 func TestAlertRules(t *testing.T) {
+	need.Slow(t)
 	needTools(t, "promtool")
 	rules := readAlertRules(t)
 	tests, quiet := "rule_files: [rules.yml]\nevaluation_interval: 20m\ntests:\n", captures(`alert: (\w+)`, rules)

@@ -22,6 +22,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/backupcall"
 	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -197,6 +198,7 @@ func TestFailedBackupKeepsOlderFile(t *testing.T) {
 // certificates. The test sends the requests directly, because raftctl itself would refuse to send
 // them without TLS.
 func TestRaftPortKeepsBackups(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		change        func(*raftnode.Config)
@@ -235,6 +237,7 @@ func expectNoBackups(t *testing.T, opts *options, address string) {
 // With a TLS certificate, the Raft address of any host is enough to back up and restore all groups,
 // or one group.
 func TestBackupOfHostsWithCertificate(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	s := newHostSite(t, map[string][]string{"\xff/": firstThree, "far": lastThree}, withTLS)
 	s.propose("n2", "kept", "\xff/", "far")

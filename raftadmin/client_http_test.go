@@ -9,11 +9,14 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // When raftctl is given a URL, it sends membership changes and transfers as HTTP forms that the
 // handler can parse. raftctl reports every refusal to the operator.
 func TestChangeByURL(t *testing.T) {
+	need.Slow(t)
 	t.Chdir(t.TempDir())
 	must(t, os.WriteFile("token", []byte("me\r\n"), 0o600))
 	must(t, os.WriteFile("empty", nil, 0o600))

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
@@ -75,6 +76,7 @@ func TestCollectAwaitsAgreement(t *testing.T) {
 // If a server reads the status request and closes the connection, as hashicorp/raft does, the
 // advice mentions hashicorp/raft.
 func TestStatusOfServerThatHangsUp(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/raftwal"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -41,6 +42,7 @@ func (f *guardedFSM) Digest() (string, func(context.Context) ([]byte, error)) {
 // raftctl and the host's HTTP routes report a replica whose state has diverged and a replica that
 // has halted. The test addresses the hosts both by Raft address and by URL.
 func TestGuardsOnHosts(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	all := []string{"n1", "n2", "n3"}
 	fsms := map[string]*guardedFSM{}
@@ -118,6 +120,7 @@ func TestGuardsOnHosts(t *testing.T) {
 // status reports that the member is too old, and the member's /ready route reports that it is not
 // ready.
 func TestGuardsOnOneCluster(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	s := &hostSite{site: site{t: t, addresses: child.FreeAddrs(t, 3)}}
 	start := func(id string, version uint64) *raftnode.Node {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftnode"
 )
 
@@ -100,6 +101,7 @@ func TestHandler(t *testing.T) {
 // A follower's HTTP handler accepts leadership transfers and membership changes too. raftctl status
 // works through the URL of any server.
 func TestHandlerOfFollower(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	join := child.FreeAddrs(t, 3)
 	nodes := map[string]*raftnode.Node{}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/transport/hostcall"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -23,6 +24,7 @@ import (
 // For a group that runs on two hosts, raftctl transfers the leadership, reports the loss of one
 // host, and recovers the group on the remaining host.
 func TestGroups(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	const group = "a/b c"
 	addresses, dir := child.FreeAddrs(t, 2), t.TempDir()

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -45,6 +46,7 @@ func TestFleetKeepsNamesakesApart(t *testing.T) {
 }
 
 func TestFleetWithSilentHosts(t *testing.T) {
+	need.Slow(t)
 	onBothRoutes(t, func(f *virtualFleet) {
 		f.found("east", "abc")
 		f.found("west", "def")
@@ -66,6 +68,7 @@ type everHaltingFSM struct{ rafttest.MockFSM }
 func (*everHaltingFSM) Apply(*raft.Log) any { return raft.Halt(errors.New("a defect")) }
 
 func TestFleetMayRestartWhereAGroupHasHalted(t *testing.T) {
+	need.Slow(t)
 	onBothRoutes(t, func(f *virtualFleet) {
 		f.found("well", "abc")
 		f.found("g", "abc")
@@ -162,6 +165,7 @@ func TestRecoverBesideAFormerMember(t *testing.T) {
 }
 
 func TestRecoverBehindAProxy(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	s := newHostSite(t, map[string][]string{"a": firstThree, "b": firstThree})
 	s.stop("n1", "n2")

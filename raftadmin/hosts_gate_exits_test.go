@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // undigestedCounter is a rowCounter whose digest fails.
@@ -32,8 +33,8 @@ func (f *virtualFleet) expectOneMayRestart(ids string) {
 	f.Errorf("no host may restart:\n%v", errors.Join(refusals...))
 }
 
-//test:slow
 func TestHostGateLetsAFailingDigestBeMended(t *testing.T) {
+	need.Slow(t)
 	for name, groups := range map[string][]string{"dense": {"abcd"}, "sparse": {"abc", "bcd", "acd", "abd"}} {
 		t.Run(name, func(t *testing.T) {
 			onFleet(t, func(f *virtualFleet) {
@@ -57,8 +58,8 @@ func TestHostGateLetsAFailingDigestBeMended(t *testing.T) {
 	}
 }
 
-//test:slow
 func TestHostGateLetsOneOfTwoHaltedHostsRestart(t *testing.T) {
+	need.Slow(t)
 	onFleet(t, func(f *virtualFleet) {
 		f.start("abcde")
 		for _, id := range spell("%c", "ab") {
@@ -73,8 +74,8 @@ func TestHostGateLetsOneOfTwoHaltedHostsRestart(t *testing.T) {
 	})
 }
 
-//test:slow
 func TestHostGateEndsAHealthyRolloutQuietly(t *testing.T) {
+	need.Slow(t)
 	onFleet(t, func(f *virtualFleet) {
 		f.start("abcde")
 		for _, ids := range []string{"abc", "cde", "ade", "abcde"} {

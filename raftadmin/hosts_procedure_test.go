@@ -9,15 +9,16 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 var backupVariations = flag.Int("backup-variations", 8, "the number of random variations of a backup of hosts")
 
 // A backup of healthy hosts succeeds, and one that exits with 0 has every group of the named hosts
 // that answer. No report advises removing a host because of a passing fault.
-//
-//test:slow
 func TestProcedureBackupOfHosts(t *testing.T) {
+	need.Slow(t)
 	for seed := range *backupVariations {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			onFleet(t, func(f *virtualFleet) {

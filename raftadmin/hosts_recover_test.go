@@ -1,8 +1,13 @@
 package raftadmin
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/hashicorp/raft/internal/testkit/need"
+)
 
 func TestDryRunOnOneHostWarnsOfASplit(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	s := newHostSite(t, map[string][]string{"one": firstThree})
 	s.propose("n1", "last", "one")

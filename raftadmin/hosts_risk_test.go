@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // awaitRoute waits until a public route of a host answers with a status code and all parts.
@@ -28,6 +29,7 @@ func (s *hostSite) awaitRoute(id, route string, code int, parts ...string) {
 // The host n4 dies, and is removed. The group "far" then needs n2 and n3, which the view of the
 // healthy group "near" cannot know.
 func TestGroupsAtRisk(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	s := newHostSite(t, map[string][]string{"near": firstThree, "far": lastThree})
 	s.await("transfer -group far n2 @n2", 0)
@@ -57,6 +59,7 @@ func TestGroupsAtRisk(t *testing.T) {
 }
 
 func TestHostIsReady(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	s := newHostSite(t, map[string][]string{"a": firstThree, "b": firstThree})
 	for _, id := range firstThree {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -73,6 +74,7 @@ func (f *virtualFleet) upgrade(id string, fsm rowCounter) {
 }
 
 func TestFaultyRestoreDamagesOneHostOfASparseFleet(t *testing.T) {
+	need.Slow(t)
 	onBothRoutes(t, func(f *virtualFleet) {
 		f.foundWithRows("east", "ace")
 		f.foundWithRows("west", "bce")
@@ -93,8 +95,8 @@ func TestFaultyRestoreDamagesOneHostOfASparseFleet(t *testing.T) {
 	})
 }
 
-//test:slow
 func TestFleetAwaitsAHostThatStillOpensItsGroups(t *testing.T) {
+	need.Slow(t)
 	onFleet(t, func(f *virtualFleet) {
 		f.start("abcde")
 		f.foundWithRows("g", "abcde")
@@ -228,8 +230,8 @@ func (s *strictCounter) Apply(l *raft.Log) any {
 	return s.rowCounter.Apply(l)
 }
 
-//test:slow
 func TestGateStaysShutAfterAFaultyRestoreHasHaltedAReplica(t *testing.T) {
+	need.Slow(t)
 	onFleet(t, func(f *virtualFleet) {
 		f.start("abcde")
 		f.foundWithRows("g", "abcde")

@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/transport/hostcall"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftnode"
@@ -34,6 +35,7 @@ func (s *hostSite) get(id, route string) string {
 // result is the same whether the host is queried by Raft address, by URL or through the status
 // page.
 func TestStatusOfHosts(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	s := newHostSite(t, map[string][]string{"near": firstThree, "\xff/": firstThree, "far": lastThree}, withTLS)
 	s.await("status @n1", 0, "All is well.", "n4    "+s.address("n4")+"  1 ")
@@ -59,6 +61,7 @@ func TestStatusOfHosts(t *testing.T) {
 }
 
 func TestRemoveHost(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	s := newHostSite(t, map[string][]string{"near": firstThree, "\xff/": firstThree, "far": lastThree, "pair": {"n1", "n3"}})
 	s.stop("n3")
@@ -75,6 +78,7 @@ func TestRemoveHost(t *testing.T) {
 }
 
 func TestDrainHost(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	s := newHostSite(t, map[string][]string{"a": firstThree, "b": firstThree, "far": lastThree, "alone": {"n4"}}, func(s *hostSite) {
 		s.authorize = func(r *http.Request) error {
@@ -108,6 +112,7 @@ func TestDrainHost(t *testing.T) {
 }
 
 func TestBackupOfHosts(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	s := newHostSite(t, map[string][]string{"..": firstThree, "\xff/": firstThree, "far": lastThree})
 	all := []string{"..", "\xff/", "far"}
@@ -139,6 +144,7 @@ func TestBackupOfHosts(t *testing.T) {
 // has the most complete copy of one group, and n2 of another. A third group needs no recovery,
 // because n1 and n2 are a majority of its voters.
 func TestRecoverHosts(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	four := []string{"n1", "n2", "n3", "n4"}
 	s := newHostSite(t, map[string][]string{"whole": firstThree, "one": four, "two": four})
@@ -173,6 +179,7 @@ func TestRecoverHosts(t *testing.T) {
 // concern the whole host. If a raftctl command needs such a request, raftctl reports that the host
 // is too old.
 func TestHostsOfEarlierReleases(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	network, err := raft.NewTCPTransport("127.0.0.1:0", nil, 1, time.Second, io.Discard)
 	must(t, err)
@@ -216,6 +223,7 @@ func TestHostMetricsForAlerts(t *testing.T) {
 // The shell commands that the manual gives for hosts work when they are run in order. The hosts are
 // healthy again after each code block.
 func TestManualForHosts(t *testing.T) {
+	need.Slow(t)
 	needTools(t, "bash", "curl")
 	t.Parallel()
 	single, forHosts := manualBlocks(t)

@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/raft/internal/attest"
 	"github.com/hashicorp/raft/internal/certs"
 	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftgroups"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -141,6 +142,7 @@ func (f *certificateFiles) expire(address, url string, metrics func() string) {
 }
 
 func TestCertificateOfServerExpires(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	f, join := newCertificateFiles(t), child.FreeAddrs(t, 3)
 	var config raftnode.Config
@@ -164,6 +166,7 @@ func TestCertificateOfServerExpires(t *testing.T) {
 }
 
 func TestCertificateOfHostExpires(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	f, join := newCertificateFiles(t), child.FreeAddrs(t, 3)
 	var handler *HostHandler

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/certs"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
 	"github.com/hashicorp/raft/raftnode"
@@ -59,6 +60,7 @@ func reportInRotation(t *testing.T, lacking string, renewed []string) Report {
 }
 
 func TestAdviceNamesWhoLacksTheAuthority(t *testing.T) {
+	need.Slow(t)
 	for _, tt := range []struct{ lacking, renewed, want string }{
 		{"ops", "n1", "raftctl does not trust the authority of the certificate of n1"},
 		{"ops", "n2", "raftctl does not trust the authority of the certificate of n2"},

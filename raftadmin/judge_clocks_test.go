@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/transport/hostcall"
 )
@@ -60,6 +61,7 @@ func TestClocks(t *testing.T) {
 }
 
 func TestClockOfAHostIsNamedOnce(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	s := newHostSite(t, map[string][]string{"a": firstThree, "b": firstThree})
 	s.await("status -json -group a URL/n1", 0, `"clock": "`)

@@ -102,6 +102,7 @@ func TestNoBlockGoesOnToYes(t *testing.T) {
 // The manual's commands work when they are run in order against one cluster, and the cluster is
 // healthy again after each block.
 func TestManual(t *testing.T) {
+	need.Slow(t)
 	needTools(t, "bash", "curl")
 	t.Parallel()
 	manual, s := readManual(t), newSite(t)

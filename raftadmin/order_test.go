@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"strings"
 	"testing"
+
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // compareNatural is a total order in which numbers of any length sort by their value.
@@ -21,6 +23,7 @@ func TestCompareNatural(t *testing.T) {
 
 // The host's page and every raftctl command that lists groups put g2 before g10.
 func TestGroupsAreInNaturalOrder(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	pair := []string{"n1", "n2"}
 	s := newHostSite(t, map[string][]string{"g10": pair, "g2": pair, "g1": pair})

@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -23,6 +24,7 @@ import (
 // three with all its entries. The command refuses while another server runs, or while a majority
 // has its data.
 func TestRecover(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	for _, kind := range []string{"wal", "bolt"} {
 		t.Run(kind, func(t *testing.T) {
@@ -111,6 +113,7 @@ func TestRecover(t *testing.T) {
 // Images of all volumes look like the directories of a healthy cluster. With -newest, raftctl
 // recover continues with the newest image, and the other servers rejoin empty.
 func TestRecoverFromImages(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	join, dirs := child.FreeAddrs(t, 3), []string{t.TempDir(), t.TempDir(), t.TempDir()}
 	fsms, nodes := make([]*rafttest.MockFSM, 3), make([]*raftnode.Node, 3)

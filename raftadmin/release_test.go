@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftgroups"
 )
 
@@ -41,6 +42,7 @@ func TestStatusEndsWithTheReleases(t *testing.T) {
 }
 
 func TestHostsAndGroupsShowTheirRelease(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	s := newHostSite(t, map[string][]string{"a": firstThree})
 	line, gauge := fmt.Sprintf("Library release: %d everywhere.", raft.Release), fmt.Sprintf("\nraft_release %d\n", raft.Release)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftnode"
 )
 
@@ -192,6 +193,7 @@ func TestURLsOfTwoClusters(t *testing.T) {
 // A command that names servers of two real clusters changes neither cluster. The page and the JSON
 // status show the cluster's ID.
 func TestTwoRealClusters(t *testing.T) {
+	need.Slow(t)
 	t.Parallel()
 	addresses := child.FreeAddrs(t, 2)
 	var nodes []*raftnode.Node

@@ -5,11 +5,14 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 func TestConformance(t *testing.T) {
-	open := func(dir string) (*BoltStore, error) { return NewBoltStore(filepath.Join(dir, "raft.db")) }
+	open := func(dir string) (*BoltStore, error) {
+		return New(Options{Path: filepath.Join(dir, "raft.db"), NoSync: need.Size(true, false)})
+	}
 	t.Run("LogStore", func(t *testing.T) {
 		rafttest.CheckLogStore(t, func(dir string) (raft.LogStore, error) { return open(dir) })
 	})

@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/storetest"
 	"github.com/hashicorp/raft/internal/vfs"
 	"go.etcd.io/bbolt"
@@ -130,7 +131,7 @@ func TestCrash(t *testing.T) {
 				if wrong := x.Try(crashtest.BoltCrashes(newBoltImage(t), image, crashtest.Limit(few), seed), state); len(wrong) > 0 {
 					t.Fatalf("a crash during the first opening: %v", wrong[0])
 				}
-				x.CheckSteps(t, s, seed, 20, crashtest.Limit(few), func() (string, crashtest.Image) { return capture(t, s) })
+				x.CheckSteps(t, s, seed, need.Size[uint64](5, 20), crashtest.Limit(few), func() (string, crashtest.Image) { return capture(t, s) })
 			}
 			t.Log("crash states:", x.Tally)
 		})
@@ -139,6 +140,7 @@ func TestCrash(t *testing.T) {
 
 // The store survives a crash while its file grows to hold a large entry.
 func TestCrashInGrowth(t *testing.T) {
+	need.Slow(t)
 	x := newExplorer(t)
 	s := openNew(t)
 	before, beforeImage := capture(t, s)

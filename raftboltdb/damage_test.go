@@ -7,10 +7,11 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/storetest"
 )
 
-var damages = flag.Int("damages", 150, "how many times a file is damaged at random")
+var damages = flag.Int("damages", need.Size(30, 150), "how many times a file is damaged at random")
 
 const pageSize = storetest.PageSize
 

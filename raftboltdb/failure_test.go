@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/reserve"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/storetest"
 	"go.etcd.io/bbolt"
 )
@@ -25,6 +26,7 @@ import (
 // not even by Close. The reopened store has all acknowledged data, whichever pages of the failed
 // write have reached the disk.
 func TestFlushFails(t *testing.T) {
+	need.Slow(t)
 	for name, number := range map[string]syscall.Errno{"EIO": syscall.EIO, "a bad block": syscall.Errno(61), "a device without room": syscall.ENOSPC} {
 		for kind, write := range map[string]func(*BoltStore) error{
 			"entries":    func(s *BoltStore) error { return s.StoreLogs(entries(6, 9, 1)) },

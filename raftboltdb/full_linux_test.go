@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/reserve"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -30,6 +31,7 @@ func (d fullDisk) Remove(name string) error {
 // values, but not to append entries. Once a deletion has freed pages in the file, the store accepts
 // entries again, even though it cannot restore the reserve.
 func TestRoomForDeleting(t *testing.T) {
+	need.Slow(t)
 	crashtest.InChild(t, func(dir string) {
 		limit := func(size uint64) { // a limit on the size of files simulates a full disk
 			must(t, syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: size, Max: 1 << 30}))

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/storetest"
 	"go.etcd.io/bbolt"
 )
@@ -171,7 +172,7 @@ func TestAcknowledgedIsInTheFile(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	s := openNew(t)
 	var last, first, commit, term uint64 = 0, 1, 0, 0
-	for step := range 60 {
+	for step := range need.Size(15, 60) {
 		switch n := rng.Uint64N(40); {
 		case n < 25: // append
 			commit = last

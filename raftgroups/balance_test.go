@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // leaders returns the leader of each group, as the host named witness sees it.
@@ -17,8 +19,8 @@ func (c *cluster) leaders(witness string, groups []string) map[string]string {
 	return of
 }
 
-//test:slow
 func TestLeadersReturnToARestartedHost(t *testing.T) {
+	need.Slow(t)
 	for _, isDisabled := range []bool{false, true} {
 		virtual(t, func(c *cluster) {
 			c.config.BalanceDisabled = isDisabled
@@ -108,8 +110,8 @@ var (
 	rollingWatch  = flag.Duration("rolling.rest", 5*time.Minute, "the virtual time for which that test watches the leaders")
 )
 
-//test:slow
 func TestLeadersStayAfterARollingRestart(t *testing.T) {
+	need.Slow(t)
 	virtual(t, func(c *cluster) {
 		groups := c.found(*rollingGroups, abc...)
 		preferred := c.leaders("a", groups)

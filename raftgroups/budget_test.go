@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/node/budget"
 	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftnode"
 )
 
@@ -162,6 +163,7 @@ func TestFSMProposesToAnotherGroupUnderLoad(t *testing.T) {
 // and follows others, so the hosts would deadlock if one had to wait for space in another host's
 // budget.
 func TestSaturatedHostsGoOn(t *testing.T) {
+	need.Slow(t)
 	virtual(t, func(c *cluster) {
 		c.config.MemoryBudget = 1 << 20
 		c.start(abc...)

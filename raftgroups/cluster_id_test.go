@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // This file tests how cluster IDs keep groups of the same name apart (R38).
@@ -84,9 +85,8 @@ func (c *cluster) relay(addr raft.ServerAddress, to *cluster) {
 
 // Groups become idle and keep their leaders even if one host, leader or follower, has cluster IDs
 // disabled.
-//
-//test:slow
 func TestGroupsWithAHostWithoutIDsStayIdle(t *testing.T) {
+	need.Slow(t)
 	for _, hadIDs := range []bool{false, true} {
 		virtual(t, func(c *cluster) {
 			var groups []string

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/testkit/distant"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
 )
 
@@ -34,8 +35,10 @@ func startDistantGroup(t *testing.T, network *simnet.Network, flush time.Duratio
 	return c.hosts[id].Node(group).Raft, c.hosts[followers[0]].Node(group).Raft
 }
 
-//test:slow
-func TestDistantLatency(t *testing.T) { distant.CheckLatency(t, startDistantGroup) }
+func TestDistantLatency(t *testing.T) {
+	need.Slow(t)
+	distant.CheckLatency(t, startDistantGroup)
+}
 
 func TestDistantBurstOnAThinLine(t *testing.T) { distant.CheckBurst(t, startDistantGroup) }
 

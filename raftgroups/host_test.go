@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/certs"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // When a machine dies, the groups that it led elect new leaders at once, spread over both surviving
@@ -190,6 +191,7 @@ func TestDeadHostBlocksNoSnapshots(t *testing.T) {
 // Snapshots that were already queued for a host when it stopped answering do not delay the
 // snapshots for another host.
 func TestSilentHostLeavesTheQueueOfSnapshots(t *testing.T) {
+	need.Slow(t)
 	virtual(t, func(c *cluster) {
 		c.config.Tune = func(_ string, conf *raft.Config) { conf.TrailingLogs, conf.SnapshotSendRate = 0, 64<<10 }
 		groups := c.found(60, abc...)
@@ -336,6 +338,7 @@ func TestBadConfig(t *testing.T) {
 // Hosts work on real disks and over TCP with TLS. That includes commands so large that they use the
 // separate connection for large requests.
 func TestTLS(t *testing.T) {
+	need.Slow(t)
 	authority, err := certs.NewAuthority("test")
 	must(t, err)
 	var hosts []*Host

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // This file tests the situations in which an idle group needs to wake up and is most likely to fail
@@ -74,6 +75,7 @@ func TestGroupsWithoutAMajorityBlockNoOthers(t *testing.T) {
 // test runs in real time, because virtual time stops while a goroutine waits for the hung node's
 // lock.
 func TestHungLeaderIsReplaced(t *testing.T) {
+	need.Slow(t)
 	c := newCluster(t)
 	var hangs atomic.Pointer[string]
 	c.config.Silence = 200 * time.Millisecond

@@ -17,10 +17,11 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/storage/layout"
 	"github.com/hashicorp/raft/internal/storage/lostfiles"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-var nameChecks = flag.Int("names.checks", 20, "how many periodic checks of a host's files run beside changes, in each kind of directory")
+var nameChecks = flag.Int("names.checks", need.Size(5, 20), "how many periodic checks of a host's files run beside changes, in each kind of directory")
 
 // smallFiles is the operating system's file system, with small files for the shared log.
 type smallFiles struct{ vfs.OS }

@@ -13,12 +13,13 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-var runs = flag.Int("founding.runs", 15, "how many clusters are founded under faults")
+var runs = flag.Int("founding.runs", need.Size(5, 15), "how many clusters are founded under faults")
 
 // world holds the state of one test run in a synctest bubble: the servers, and the writes that the
 // servers have acknowledged.

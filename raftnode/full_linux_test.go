@@ -115,6 +115,7 @@ func TestReserveOnFullBtrfs(t *testing.T) {
 // A server starts on a file system that is out of inodes, and reports the lack of inodes in its
 // status and in errors.
 func TestOutOfInodes(t *testing.T) {
+	need.Slow(t)
 	dir, _ := smallDisk(t, 50)
 	config := raftnode.Config{Dir: dir, Advertise: child.FreeAddrs(t, 1)[0]}
 	node := open(t, config)

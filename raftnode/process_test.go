@@ -19,6 +19,7 @@ import (
 
 	"github.com/hashicorp/raft/internal/leaks"
 	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -119,6 +120,7 @@ func (p *process) ask(line string) string {
 // Three processes with the same Join list form one cluster and lose no acknowledged write. The test
 // starts them in random order, kills them at random moments, and deletes the directory of one.
 func TestProcesses(t *testing.T) {
+	need.Slow(t)
 	for run := range *processRuns {
 		t.Run(fmt.Sprint(run), func(t *testing.T) {
 			addrs, dir := child.FreeAddrs(t, 3), t.TempDir()

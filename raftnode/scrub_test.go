@@ -21,6 +21,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftwal"
@@ -379,6 +380,7 @@ func passesBeside(t *testing.T, s *scrubber, change func(i int)) {
 }
 
 func TestScrubRaisesNoFalseAlarm(t *testing.T) {
+	need.Slow(t)
 	// Each function changes the directory of a stopped server, and returns the path for its start.
 	for place, move := range map[string]func(t *testing.T, dir, other string) string{
 		"the same directory": func(_ *testing.T, dir, _ string) string { return dir },

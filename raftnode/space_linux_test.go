@@ -168,6 +168,7 @@ func writeWhile(t *testing.T, phase string, all []*process, key func() int64, mo
 // Three processes on small disks can overwrite their state indefinitely. When new data fills the
 // disks, writes are refused and have no effect, and they succeed again once there is space.
 func TestSmallDisks(t *testing.T) {
+	need.Slow(t)
 	t.Setenv(kindVariable, "values")
 	output, err := os.Create(filepath.Join(t.TempDir(), "log"))
 	if err != nil {

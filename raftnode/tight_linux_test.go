@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftnode"
 )
@@ -22,6 +23,7 @@ func applyMany(t *testing.T, node *raftnode.Node, count, size int) {
 // The state grows while a follower is cut off. The follower's disk has space for the leader's
 // snapshot, but not for another of its own as well.
 func TestReturningFollowerLeavesItsSpaceToTheTransfer(t *testing.T) {
+	need.Slow(t)
 	const before, after = 8 << 20, 24 << 20
 	dir, resize := smallDisk(t, 0)
 	race.Synctest(t, func(t *testing.T) {
@@ -102,6 +104,7 @@ func openPadded(t *testing.T, size int64, dirs ...string) (nodes [3]*raftnode.No
 // A few writes arrive while the leader sends its snapshot. The leader's disk has space for them
 // unless it also keeps the longer log below that snapshot, which the follower does not need.
 func TestLongerLogGivesWayDuringATransfer(t *testing.T) {
+	need.Slow(t)
 	dir, resize := smallDisk(t, 0)
 	resize(70 << 20)
 	race.Synctest(t, func(t *testing.T) {

@@ -68,9 +68,10 @@ func (c *counter) Restore(snapshot io.ReadCloser) error {
 	return nil
 }
 
-// start starts a cluster of one server.
+// start starts a cluster of one server. Short timeouts let it lead at once.
 func start(dir string, fsm raft.FSM) *raftnode.Node {
-	conf := raft.DefaultConfig()
+	conf, short := raft.DefaultConfig(), 50*time.Millisecond
+	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = short, short, short
 	conf.Logger = hclog.NewNullLogger()
 	node, err := raftnode.Open(raftnode.Config{Dir: dir, Raft: conf}, fsm)
 	check(err)

@@ -16,12 +16,13 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftonce"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-var kills = flag.Int("kills", 10, "how many leaders each case of TestLeaderKills kills at least")
+var kills = flag.Int("kills", need.Size(3, 10), "how many leaders each case of TestLeaderKills kills at least")
 
 // Every increment takes effect exactly once while leaders are killed repeatedly. A client whose own
 // server dies retries with the same ticket on another server.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftnode"
 )
 
@@ -248,8 +249,8 @@ func (c *clockLab) fault() {
 	}
 }
 
-//test:slow
 func TestRandomClocks(t *testing.T) {
+	need.Slow(t)
 	for seed := range uint64(*clockHistories) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			runCluster(t, bankVersion0, 3, func(t *testing.T, cluster *cluster[bank]) {

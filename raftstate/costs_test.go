@@ -20,6 +20,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftnode"
 )
 
@@ -124,6 +125,7 @@ func TestSnapshotPause(t *testing.T) {
 
 // Timers take little memory, and each fires with one entry.
 func TestManyTimers(t *testing.T) {
+	need.Slow(t)
 	runCluster(t, tableMachine, 1, func(t *testing.T, c *cluster[table]) {
 		inChunks(*timers, func(from, to int64) { mustCall(c, 0, fill{from, to}) })
 		before := liveHeap()

@@ -186,10 +186,13 @@ func ExampleMachine_ReadState() {
 	// Output: {2} <nil>
 }
 
-// openInMemory starts a server that needs no files and no port.
+// openInMemory starts a server that needs no files and no port. Short timeouts let it lead at once.
 func openInMemory[S any](m *raftstate.Machine[S]) *raftstate.Replica[S] {
+	conf, short := raft.DefaultConfig(), 50*time.Millisecond
+	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = short, short, short
 	_, transport := raft.NewInmemTransport("")
 	replica, err := m.Open(raftnode.Config{
+		Raft:      conf,
 		Transport: transport,
 		Store:     raftnode.Store{Log: raft.NewInmemStore(), Snapshots: raft.NewInmemSnapshotStore()},
 		Logger:    slog.New(slog.DiscardHandler),

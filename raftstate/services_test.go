@@ -6,10 +6,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftstate/statetest"
 )
 
 func TestLedger(t *testing.T) {
+	need.Slow(t)
 	statetest.Check(t, ledger, t.TempDir(), func(rng *rand.Rand, l Ledger) any {
 		var total int64
 		for _, account := range l.Accounts.All() {

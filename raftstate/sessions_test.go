@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -284,6 +285,7 @@ func (f judgedFSM) Apply(l *raft.Log) any {
 
 // No call is applied twice, gets another result, or is refused without cause.
 func TestSessionsAgainstModel(t *testing.T) {
+	need.Slow(t)
 	outcomes := map[any]int{}
 	for seed := range uint64(*seeds) {
 		m := &model{t: t, next: map[string]uint64{}, first: map[envelope]string{}, done: map[string]uint64{}, lastUse: map[string]uint64{}, outcomes: outcomes}

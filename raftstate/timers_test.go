@@ -8,6 +8,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // Only the same name replaces or cancels a timer, and keys have names of their own.
@@ -155,8 +157,8 @@ func callMany(c *cluster[bank], n int, call func(name string) error) {
 	calls.Wait()
 }
 
-//test:slow
 func TestBacklogsHoldUpNoTimer(t *testing.T) {
+	need.Slow(t)
 	const delay = 990 * time.Millisecond
 	for name, set := range map[string]func(*Replica[bank], string) error{
 		"keys": func(r *Replica[bank], name string) error {
@@ -183,8 +185,8 @@ func TestBacklogsHoldUpNoTimer(t *testing.T) {
 	}
 }
 
-//test:slow
 func TestKeysExpireAsFastAsClientsCreateThem(t *testing.T) {
+	need.Slow(t)
 	runCluster(t, bankMachine, 3, func(t *testing.T, c *cluster[bank]) {
 		r := c.at(c.leader(0))
 		c.network.SetLatency(30*time.Millisecond, 30*time.Millisecond)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftwal"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
@@ -15,7 +16,7 @@ import (
 func TestConformance(t *testing.T) {
 	for name, size := range map[string]int64{"one segment": 0, "many segments": 4 << 10} {
 		open := func(dir string) (*raftwal.Store, error) {
-			return raftwal.New(raftwal.Options{Dir: filepath.Join(dir, "log"), SegmentSize: size})
+			return raftwal.New(raftwal.Options{Dir: filepath.Join(dir, "log"), SegmentSize: size, NoSync: need.Size(true, false)})
 		}
 		t.Run(name, func(t *testing.T) {
 			t.Run("LogStore", func(t *testing.T) {
@@ -33,7 +34,7 @@ func TestConformance(t *testing.T) {
 func TestSimulate(t *testing.T) {
 	rafttest.Simulate(t, rafttest.SimulateOptions{
 		Seed:     1,
-		Duration: time.Minute,
+		Duration: need.Size(20*time.Second, time.Minute),
 		NewFSM:   func() raft.FSM { return &rafttest.MockFSM{} },
 		Command:  func(rng *rand.Rand, client int) []byte { return fmt.Appendf(nil, "%d %d", client, rng.Uint64()) },
 		MakeStores: func(raft.ServerID) (rafttest.Stores, error) {

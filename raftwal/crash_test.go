@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -236,7 +237,7 @@ func life(d *disk, m model, rng *rand.Rand, actions int) (may []model, err error
 }
 
 var (
-	crashSeeds = flag.Uint64("crash.seeds", 6, "number of random histories that TestCrashes runs")
+	crashSeeds = flag.Uint64("crash.seeds", need.Size[uint64](2, 6), "number of random histories that TestCrashes runs")
 	errDisk    = errors.New("the disk has failed")
 )
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/storage/wal"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -58,7 +59,7 @@ func TestReadWhileInUse(t *testing.T) {
 		"recycles":  {func(s *Store) { must(t, s.DeleteRange(1, 14)); fill(s, 20, 500) }, wal.ErrChanged},
 	} {
 		for moment, calls := 0, 0; moment <= calls; moment++ {
-			options := Options{Dir: t.TempDir(), SegmentSize: 4 << 10}
+			options := Options{Dir: t.TempDir(), SegmentSize: 4 << 10, NoSync: need.Size(true, false)}
 			s := open1(t, options)
 			fill(s, 15, 500)
 			calls = 0

@@ -44,53 +44,53 @@ help::
 	@echo 'make soak-health      the verdicts of raftctl in every condition, in 1000 histories and in 20 healthy hours'
 
 soak: soak-fuzzy soak-identity soak-restores soak-hosts soak-health
-	go test -count=1 -timeout 10h -run 'TestSim$$' . -sim.seeds $(SOAKSEEDS)
-	go test -count=1 -timeout 10h -v -run TestSimGroups . -sim.seeds $(SOAKSEEDS)
-	go test -count=1 -timeout 10h -v -run 'TestSimulateUpgrades$$' ./testing/rafttest -upgrades 1000
+	$(call run_selected,-run 'TestSim$$' . -sim.seeds $(SOAKSEEDS))
+	$(call run_selected,-run TestSimGroups . -sim.seeds $(SOAKSEEDS))
+	$(call run_selected,-run 'TestSimulateUpgrades$$' ./testing/rafttest -upgrades 1000)
 	$(MAKE) explore
-	go test -count=1 -timeout 10h -run TestLivingLeaderStays . -leader.hours $(SOAKHOURS)
-	CRASH_STATES=$(SOAKSTATES) go test -count=1 -timeout 10h -run 'Crash|Creation' . ./raftboltdb ./testing/nodes
-	go test -count=1 -timeout 10h -v -run LargeSnapshot ./testing/nodes -snapshot.mib $(SOAKSNAPSHOT)
+	$(call run_selected,-run TestLivingLeaderStays . -leader.hours $(SOAKHOURS))
+	CRASH_STATES=$(SOAKSTATES) $(call run_selected,-run 'Crash|Creation' . ./raftboltdb ./testing/nodes)
+	$(call run_selected,-run LargeSnapshot ./testing/nodes -snapshot.mib $(SOAKSNAPSHOT))
 	[ "$$(go env GOOS GOARCH | xargs)" != 'linux amd64' ] || go test -count=1 -timeout 10h -v ./testing/wordsize -snapshot.mib 2200
 	go test -count=10 -timeout 10h ./testing/load -load.calls 400000 -load.mib 64
-	go test -count=1 -timeout 10h -run TestDistantLatency ./testing/nodes ./raftgroups -distance.full
-	go test -C raftgrpc -count=1 -timeout 10h -run TestDistantLatency . -distance.full
-	go test -count=1 -timeout 10h -run TestNodeSlowDisks ./testing/nodes -slow 50
-	go test -count=1 -timeout 10h -run Crashes ./raftwal ./internal/storage/sharedlog -crash.seeds $(SOAKSTATES)
-	go test -count=1 -timeout 10h -run Damage ./raftboltdb ./testing/nodes -damages $(SOAKDAMAGES)
-	[ -z "$(LMDB)" ] || (cd raftmdb && CRASH_STATES=$(SOAKSTATES) go test -count=1 -timeout 10h -run 'Crash|Damage' . -damages $(SOAKDAMAGES))
-	go test -count=1 -timeout 10h -run 'TestFounding$$|TestProcesses' ./raftnode -founding.runs $(SOAKFOUNDINGS) -founding.processes $(SOAKPROCESSES)
-	go test -count=1 -timeout 10h -v -run TestLeaderKills ./raftonce -kills $(SOAKKILLS)
-	go test -count=1 -timeout 10h -v -run 'TestLeaderKills|AgainstModel|SnapshotPause|ManyTimers|RandomClocks' ./raftstate -clocks 1000 -kills $(SOAKKILLS) -seeds 100 -rows 10000000 -timers 1000000
-	go test -count=1 -timeout 10h -v -run TestProcesses ./examples/locks -duration $(SOAKTIME)
-	go test -count=1 -timeout 10h -v -run TestSmallDisks ./raftnode -space.duration 10m -space.pause 60ms
+	$(call run_selected,-run TestDistantLatency ./testing/nodes ./raftgroups -distance.full)
+	cd raftgrpc && $(call run_selected,-run TestDistantLatency . -distance.full)
+	$(call run_selected,-run TestNodeSlowDisks ./testing/nodes -slow 50)
+	$(call run_selected,-run Crashes ./raftwal ./internal/storage/sharedlog -crash.seeds $(SOAKSTATES))
+	$(call run_selected,-run Damage ./raftboltdb ./testing/nodes -damages $(SOAKDAMAGES))
+	[ -z "$(LMDB)" ] || (cd raftmdb && CRASH_STATES=$(SOAKSTATES) $(call run_selected,-run 'Crash|Damage' . -damages $(SOAKDAMAGES)))
+	$(call run_selected,-run 'TestFounding$$|TestProcesses' ./raftnode -founding.runs $(SOAKFOUNDINGS) -founding.processes $(SOAKPROCESSES))
+	$(call run_selected,-run TestLeaderKills ./raftonce -kills $(SOAKKILLS))
+	$(call run_selected,-run 'TestLeaderKills|AgainstModel|SnapshotPause|ManyTimers|RandomClocks' ./raftstate -clocks 1000 -kills $(SOAKKILLS) -seeds 100 -rows 10000000 -timers 1000000)
+	$(call run_selected,-run TestProcesses ./examples/locks -duration $(SOAKTIME))
+	$(call run_selected,-run TestSmallDisks ./raftnode -space.duration 10m -space.pause 60ms)
 	cd testing/suites/disks && go test -count=1 -timeout 10h -v . -runs $(SOAKDISKS) -clusters $(SOAKDISKCLUSTERS) -xfs=$(SOAKXFS)
 	$(MAKE) fuzz FUZZTIME=$(SOAKTIME)
 	go run ./testing/groups -groups 1000 -time $(SOAKTIME) faults
 	go run ./testing/groups -groups 1000 starve
 	go run ./testing/groups -groups 100 heap
 	go run ./testing/groups -groups 1000 heap rolling
-	go test -count=1 -run RollingRestart ./raftgroups -rolling.groups 1000 -rolling.rest 1h
+	$(call run_selected,-run RollingRestart ./raftgroups -rolling.groups 1000 -rolling.rest 1h)
 	cd testing/suites/process && go run . $(RACE) -nodes 5 -duration $(SOAKTIME)
 	cd testing/suites/process && go run . $(RACE) -grpc -duration $(SOAKTIME)
 	cd testing/suites/process && go run . -attack -duration $(SOAKTIME)
 	cd testing/suites/interop && go run . -all $(RACE) -duration $(SOAKTIME)
 
 soak-fuzzy:
-	cd fuzzy && go test -count=1 -timeout 100h -v -run 'TestFuzz$$' . -hours $(SOAKHOURS) -nodes 5
+	cd fuzzy && $(call run_selected,-run 'TestFuzz$$' . -hours $(SOAKHOURS) -nodes 5)
 
 soak-identity:
-	cd fuzzy && go test -count=1 -timeout 10h -v -run 'TestIdentity$$' . -histories $(SOAKHISTORIES)
+	cd fuzzy && $(call run_selected,-run 'TestIdentity$$' . -histories $(SOAKHISTORIES))
 
 soak-restores:
-	cd fuzzy && go test -count=1 -timeout 10h -v -run 'TestRestores$$' . -restores $(SOAKHISTORIES)
+	cd fuzzy && $(call run_selected,-run 'TestRestores$$' . -restores $(SOAKHISTORIES))
 
 soak-hosts:
-	cd fuzzy && go test -count=1 -timeout 10h -v -run 'TestHosts$$' . -hosts $(SOAKHISTORIES)
-	go test -count=1 -timeout 10h -tags fulldisks -run TestRandomHistories $(FLEET) -histories 200
+	cd fuzzy && $(call run_selected,-run 'TestHosts$$' . -hosts $(SOAKHISTORIES))
+	$(call run_selected,-run TestRandomHistories ./examples/ledger/internal/fleet -histories 200)
 
 soak-health:
 	go test -count=1 -timeout 10h ./testing/health -table -healthy 20h -variations 500
-	go test -count=1 -timeout 10h ./raftadmin -run ProcedureBackup -backup-variations 500
-	go test -count=1 ./raftnode -run TestScrubRaisesNoFalseAlarm -scrub.passes 1000
-	cd fuzzy && go test -count=1 -timeout 10h -v -run 'TestHealth$$' . -health 1000
+	$(call run_selected,./raftadmin -run ProcedureBackup -backup-variations 500)
+	$(call run_selected,./raftnode -run TestScrubRaisesNoFalseAlarm -scrub.passes 1000)
+	cd fuzzy && $(call run_selected,-run 'TestHealth$$' . -health 1000)

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"html"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,17 +15,32 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftadmin"
 )
 
-// This file follows the procedures of README.md.
+// This file follows the procedures of README.md, in real time. It needs the library's internals, so
+// delete it from a copy of the example.
 
 // TestMain lets the test binary stand in for raftctl.
 func TestMain(m *testing.M) {
 	if filepath.Base(os.Args[0]) == "raftctl" {
 		os.Exit(raftadmin.Main(os.Args[1:]))
 	}
+	// An idle group reports a slow disk for five minutes, so a busy machine would never be healthy.
+	health.SlowWrite = time.Minute
 	os.Exit(m.Run())
+}
+
+func serveOnLoopback(t *testing.T, h http.Handler) string {
+	server := httptest.NewServer(h)
+	t.Cleanup(server.Close)
+	return server.URL
+}
+
+func send(method, url, token string) string {
+	return sendOver(http.DefaultTransport, method, url, token)
 }
 
 // readSection returns the README's text below a heading, up to the next heading of that level or a
@@ -40,7 +57,7 @@ func readSection(t *testing.T, level, title string) string {
 }
 
 func TestPageHasTheProceduresOfTheREADME(t *testing.T) {
-	_, page, _ := strings.Cut(send("GET", startHosts(t, "a", time.Hour)[0].url+"/fleet/", ""), ">Procedures</h2>")
+	_, page, _ := strings.Cut(send("GET", startHosts(t, "a", serveOnLoopback)[0].url+"/fleet/", ""), ">Procedures</h2>")
 	got := strings.Fields(html.UnescapeString(regexp.MustCompile(`<.*?>`).ReplaceAllString(page, "")))
 	markup := regexp.MustCompile("(?m)```sh|`|\\*\\*|\\||---|^### |^\\d\\. ")
 	want := strings.Fields(markup.ReplaceAllString(readSection(t, "##", "Procedures"), ""))
@@ -76,7 +93,7 @@ func newOperator(t *testing.T, ids string) *operator {
 		}
 	}
 	t.Parallel()
-	o := &operator{t, startHosts(t, ids, time.Hour), t.TempDir()}
+	o := &operator{t, startHosts(t, ids, serveOnLoopback), t.TempDir()}
 	self, err := os.Executable()
 	if err := errors.Join(err, os.WriteFile(filepath.Join(o.dir, "token"), []byte("secret\n"), 0o600)); err != nil {
 		t.Fatal(err)
@@ -206,6 +223,7 @@ func (o *operator) checkEachPaysOnce() {
 
 // Half of the hosts are lost, among them two of one shard's three.
 func TestREADMERecoveryLetsNoAccountPayTwice(t *testing.T) {
+	need.Slow(t)
 	o := newOperator(t, "abcdef")
 	first, second := o.holders("0-of-2"), o.holders("1-of-2")
 	lost := first[1:]
@@ -231,6 +249,7 @@ func TestREADMERecoveryLetsNoAccountPayTwice(t *testing.T) {
 
 // The recovery is needless, but has three survivors with a copy of the shard.
 func TestREADMERecoversAndRestoresAShardAndReplacesADirectory(t *testing.T) {
+	need.Slow(t)
 	o := newOperator(t, "abc")
 	o.recoverGroup("0-of-2", nil)
 	o.awaitPage("nothing has to move")
@@ -253,4 +272,36 @@ func TestREADMERecoversAndRestoresAShardAndReplacesADirectory(t *testing.T) {
 		o.run(restore[5], o.hosts[0], "exit 0", group, "BACKUP="+backup)
 	}
 	o.checkEachPaysOnce()
+}
+
+// raftctl checks, backs up and restores a whole fleet through the hosts' URLs.
+func TestRaftctlRestoresAFleet(t *testing.T) {
+	need.Slow(t)
+	t.Parallel()
+	hosts := startHosts(t, "abcd", serveOnLoopback)
+	everywhere := func(method, path, want string) {
+		t.Helper()
+		for _, h := range hosts {
+			await(t, want, func() string { return send(method, h.url+path, "") })
+		}
+	}
+	raftctl := func(args ...string) {
+		t.Helper()
+		for _, h := range hosts {
+			args = append(args, h.url+"/raft/")
+		}
+		await(t, "exit 0", func() string { return fmt.Sprint("exit ", raftadmin.Main(args)) })
+	}
+	token, backup := filepath.Join(t.TempDir(), "token"), filepath.Join(t.TempDir(), "backup")
+	if err := os.WriteFile(token, []byte("secret\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	await(t, "200 ok", func() string { return send("POST", hosts[0].url+"/fleet/init", "secret") })
+	everywhere("GET", "/fleet/", "nothing has to move")
+	everywhere("POST", "/accounts/ann?amount=5&key=k1", "200 5\n")
+	raftctl("status")
+	raftctl("backup", "-token-file", token, backup)
+	everywhere("POST", "/accounts/ann?amount=1&key=k2", "200 6\n")
+	raftctl("restore", "-yes", "-token-file", token, backup)
+	everywhere("GET", "/accounts/ann", "200 5\n")
 }

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftadmin"
 )
 
@@ -43,6 +44,7 @@ func TestMain(m *testing.M) {
 // Ten clients contend for three locks on three processes, through kills, a rolling upgrade, a
 // backup and a restore.
 func TestProcesses(t *testing.T) {
+	need.Slow(t)
 	c := startProcesses(t)
 	next := buildNextVersion(t)
 	h := &history{}

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftstate"
 )
 
@@ -82,8 +83,8 @@ func serviceOf[S any](versions ...raftstate.Commands) *service {
 	})
 }
 
-//test:slow
 func TestMistakes(t *testing.T) {
+	need.Slow(t)
 	type list = raftstate.Commands
 	dir, released, usual := t.TempDir(), list{"add": command[counter]{}}, adding(1, errOdd)
 	behaviour = usual

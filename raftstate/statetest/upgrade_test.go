@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftstate"
 )
 
@@ -97,9 +98,8 @@ func TestNewFields(t *testing.T) {
 }
 
 // From version 1 on, a released command adds more, and sets new fields.
-//
-//test:slow
 func TestChangeByVersion(t *testing.T) {
+	need.Slow(t)
 	refund = func(s *till, result *row, tx *raftstate.Tx) {
 		if tx.Version >= 1 {
 			s.New, result.New = 1, []byte{1}

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 func TestMain(m *testing.M) {
@@ -14,6 +16,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestProcesses(t *testing.T) {
+	need.Slow(t)
 	o := options{Groups: 20, Time: 200 * time.Millisecond, Silence: 500 * time.Millisecond}
 	if err := run(o, t.TempDir(), []string{"faults", "kill", "write"}, t.Output()); err != nil {
 		t.Fatal(err)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/testkit/healthlab"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftadmin"
 )
@@ -33,6 +34,7 @@ func TestNoConditionIsOlderThanItsProcess(t *testing.T) {
 
 // An idle disk stops counting as slow, and its next write decides whether it still is.
 func TestSlowDiskIsForgotten(t *testing.T) {
+	need.Slow(t)
 	for _, layout := range []healthlab.Layout{{Servers: 3}, {Servers: 3, Hosts: true}} {
 		race.Synctest(t, func(t *testing.T) {
 			l := healthlab.New(layout)

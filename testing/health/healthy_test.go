@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/testkit/healthlab"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftadmin"
 )
@@ -19,9 +20,8 @@ var healthyTime = flag.Duration("healthy", 3*time.Minute, "the virtual time of T
 
 // Clusters under load, with slow FSMs, slow lines and large snapshots, keep their leader and report
 // no problem.
-//
-//test:slow
 func TestHealthyClusters(t *testing.T) {
+	need.Slow(t)
 	for seed, left := uint64(0), *healthyTime; left > 0; seed++ {
 		span := min(left, 10*time.Minute)
 		left -= span

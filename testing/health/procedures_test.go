@@ -8,15 +8,15 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft/internal/testkit/healthlab"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 var variations = flag.Int("variations", 10, "how many variations TestProcedures plays")
 
 // The manual's procedures are safe at every moment, end, and get no advice that would do harm.
-//
-//test:slow
 func TestProcedures(t *testing.T) {
+	need.Slow(t)
 	for seed := range *variations {
 		p := healthlab.Procedures[seed%len(healthlab.Procedures)]
 		t.Run(fmt.Sprint(p.Name, " ", seed), func(t *testing.T) {

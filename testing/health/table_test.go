@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/testkit/healthlab"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftadmin"
 )
@@ -122,9 +123,8 @@ func (c cell) try(l *healthlab.Lab, v healthlab.Verdict, victim *healthlab.Serve
 
 // TestTable puts a leader and a follower into each condition, in clusters of three and five and on
 // hosts, and tries what the report then claims.
-//
-//test:slow
 func TestTable(t *testing.T) {
+	need.Slow(t)
 	for i, c := range healthlab.Cases() {
 		row := cellsOf(c)
 		if !*wholeTable {
@@ -160,9 +160,8 @@ func caseOf(condition health.Conditions) healthlab.Case {
 }
 
 // Each of the five checks notices a verdict that is made wrong on purpose.
-//
-//test:slow
 func TestChecksFindPlantedFaults(t *testing.T) {
+	need.Slow(t)
 	useless := caseOf(health.Down)
 	useless.Cure = func(*healthlab.Lab, *healthlab.Server) {}
 	for _, tt := range []struct {

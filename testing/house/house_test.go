@@ -16,6 +16,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // maxFunctionLines is the length above which a function of the root package must be split.
@@ -234,9 +236,8 @@ func parse(t *testing.T, fset *token.FileSet, name string, source any) *ast.File
 // Every value in a log line must be a string, a plain number or an error. Other values are
 // unreadable in JSON logs, where a struct becomes an object, an enum a number, and a duration
 // nanoseconds.
-//
-//test:norace
 func TestLogValuesAreReadable(t *testing.T) {
+	race.Skip(t)
 	enterRepository(t)
 	calls := 0
 	for _, dir := range []string{".", "internal/storage/snapdir", "internal/node/snapio", "internal/transport", "raftboltdb", "raftwal"} {
@@ -328,9 +329,8 @@ func typeCheck(t *testing.T, fset *token.FileSet, dir string) (files []*ast.File
 }
 
 // Every log line that docs/monitoring.md lists exists in the code, with the same level and keys.
-//
-//test:norace
 func TestDocumentedLogLines(t *testing.T) {
+	race.Skip(t)
 	enterRepository(t)
 	var lines []logLine
 	for _, dir := range []string{".", "internal/storage/snapdir", "internal/transport"} {

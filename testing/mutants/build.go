@@ -13,6 +13,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // build compiles the tests of the repository at root, with some source files replaced. It
@@ -78,16 +80,20 @@ func (b *build) run(ctx context.Context, s stage, mutant string) (caughtBy strin
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, binary, append([]string{"-test.short", "-test.failfast"}, s.args...)...)
+	args := []string{"-test.short", "-test.failfast", fmt.Sprint("-test.v=", s.selectsByName())}
+	cmd := exec.CommandContext(ctx, binary, append(args, s.args...)...)
 	cmd.Dir = filepath.Join(b.root, s.pkg)
-	cmd.Env = append(os.Environ(), switchName+"="+mutant)
+	cmd.Env = append(os.Environ(), switchName+"="+mutant, need.SlowVariable+"=1")
+	if s.isQuick {
+		cmd.Env = append(cmd.Env, need.SlowVariable+"=")
+	}
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	err = cmd.Run()
 	var exit *exec.ExitError
 	switch {
 	case err == nil:
-		return "", nil
+		return "", checkNoSkip(out.String())
 	case ctx.Err() == context.DeadlineExceeded:
 		return "hangs", nil
 	case ctx.Err() != nil || !errors.As(err, &exit):
@@ -97,11 +103,20 @@ func (b *build) run(ctx context.Context, s stage, mutant string) (caughtBy strin
 }
 
 var (
-	failedTest = regexp.MustCompile(`(?m)^\s*--- FAIL: (\S+)`)
+	failedTest  = regexp.MustCompile(`(?m)^\s*--- FAIL: (\S+)`)
+	skippedTest = regexp.MustCompile(`(?m)^\s*--- SKIP: (\S+)`)
 
 	// testName matches a failure summary that is the name of a test.
 	testName = regexp.MustCompile(`^(Test|Fuzz|Example)`)
 )
+
+// checkNoSkip returns an error if the verbose output of tests shows that one was skipped.
+func checkNoSkip(out string) error {
+	if skipped := skippedTest.FindStringSubmatch(out); skipped != nil {
+		return fmt.Errorf("the selected test %s was skipped:\n%s", skipped[1], out)
+	}
+	return nil
+}
 
 // verdict summarizes the output of failed tests: it returns the name of the innermost failed
 // test, or the panic that ended the run.

@@ -20,7 +20,7 @@ type hint struct{ pkg, test string }
 
 // stage returns the stage that runs this test alone.
 func (h hint) stage() stage {
-	return stage{h.pkg, []string{"-test.timeout", "1m", "-test.run", "^" + strings.ReplaceAll(regexp.QuoteMeta(h.test), "/", "$/^") + "$"}}
+	return stage{pkg: h.pkg, args: []string{"-test.timeout", "1m", "-test.run", "^" + strings.ReplaceAll(regexp.QuoteMeta(h.test), "/", "$/^") + "$"}}
 }
 
 // hints is the content of hintsFile. It is safe for concurrent use.

@@ -25,7 +25,7 @@ func TestHints(t *testing.T) {
 	if l.hints, err = readHints(h.path); err != nil {
 		t.Fatal(err)
 	}
-	want := append([]stage{{"raftwal", []string{"-test.timeout", "1m", "-test.run", `^TestA$/^b\+c$`}}}, l.stages(removed)...)
+	want := append([]stage{{pkg: "raftwal", args: []string{"-test.timeout", "1m", "-test.run", `^TestA$/^b\+c$`}}}, l.stages(removed)...)
 	if got := l.stages(kept); !reflect.DeepEqual(got, want) {
 		t.Errorf("stages %v, want %v", got, want)
 	}

@@ -7,7 +7,6 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -19,7 +18,6 @@ type lab struct {
 	together  *build          // the build with all mutants that can be switched at run time
 	alone     map[string]bool // the names of the mutants that need a build of their own
 	tests     string          // a pattern for the root package's tests to run; empty for all tests
-	slow      string          // a pattern for the root package's slow tests
 	hints     *hints
 
 	mu        sync.Mutex
@@ -52,9 +50,6 @@ func newLab(root, dir, tests string, all []mutant) (*lab, error) {
 		}
 	}
 	var err error
-	if l.slow, err = slowTests(root); err != nil {
-		return nil, err
-	}
 	if l.hints, err = readHints(filepath.Join(root, filepath.FromSlash(hintsFile))); err != nil {
 		return nil, err
 	}
@@ -72,38 +67,19 @@ func (l *lab) source(file string) (string, error) {
 type stage struct {
 	pkg  string // relative to the root of the repository
 	args []string
+
+	isQuick bool // the slow tests are left out
 }
 
-// markedTest matches a test that is marked as slow, with or without the race detector.
-var markedTest = regexp.MustCompile(`(?m)^//test:(?:slow|norace)\r?\nfunc (\w+)`)
-
-// slowTests returns a pattern for the marked tests in a directory, apart from the simulator.
-func slowTests(dir string) (string, error) {
-	files, err := filepath.Glob(filepath.Join(dir, "*_test.go"))
-	if err != nil {
-		return "", err
-	}
-	var names []string
-	for _, file := range files {
-		source, err := os.ReadFile(file)
-		if err != nil {
-			return "", err
-		}
-		for _, match := range markedTest.FindAllSubmatch(source, -1) {
-			if name := string(match[1]); name != "TestSim" {
-				names = append(names, name)
-			}
-		}
-	}
-	return "^(" + strings.Join(names, "|") + ")$", nil
-}
+// selectsByName reports whether the stage names its tests, which then must not be skipped.
+func (s stage) selectsByName() bool { return slices.Contains(s.args, "-test.run") }
 
 // stages returns the test runs that may catch a mutant, the quickest first: the test that caught
 // the mutant last time, the tests of the mutated package, the tests of the root package, and the
 // tests of whole nodes and hosts.
 func (l *lab) stages(m mutant) (all []stage) {
 	if l.tests != "" {
-		return []stage{{".", []string{"-test.short=false", "-test.run", l.tests}}}
+		return []stage{{pkg: ".", args: []string{"-test.short=false", "-test.run", l.tests}}}
 	}
 	if h, ok := l.hints.get(m); ok {
 		all = append(all, h.stage())
@@ -115,14 +91,14 @@ func (l *lab) stages(m mutant) (all []stage) {
 		case "testing/internal/sim":
 			own = "testing/rafttest"
 		}
-		all = append(all, stage{own, nil})
+		all = append(all, stage{pkg: own})
 	}
 	return append(all,
-		stage{".", []string{"-test.skip", l.slow + "|^TestSim$"}},
-		stage{".", []string{"-test.run", l.slow}},
-		stage{".", []string{"-test.run", "^TestSim$", "-sim.seeds", "500"}},
-		stage{"raftgroups", nil},
-		stage{"testing/nodes", nil})
+		stage{pkg: ".", args: []string{"-test.skip", "^TestSim$"}, isQuick: true},
+		stage{pkg: ".", args: []string{"-test.skip", "^TestSim$"}},
+		stage{pkg: ".", args: []string{"-test.run", "^TestSim$", "-sim.seeds", "500"}},
+		stage{pkg: "raftgroups"},
+		stage{pkg: "testing/nodes"})
 }
 
 // test returns the first failure that a mutant causes, "" if all tests pass.

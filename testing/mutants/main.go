@@ -1,4 +1,4 @@
-// Mutants checks that the quick tests of this repository detect bugs. It plants small faults
+// Mutants checks that the tests of this repository detect bugs. It plants small faults
 // in the code, one at a time, and runs the tests. The faults are listed in mutants.txt, and
 // the sources on disk are not modified.
 //

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // The lines that each mutant replaces must still exist in the source, exactly once.
@@ -76,6 +78,25 @@ func TestVerdict(t *testing.T) {
 	} {
 		if got := verdict(tt.out); got != tt.want {
 			t.Errorf("%q: %q, want %q", tt.out, got, tt.want)
+		}
+	}
+}
+
+// A stage switches the slow tests on, unless it is a quick one, and refuses to pass by a skip.
+func TestStageRunsWhatItSelects(t *testing.T) {
+	if os.Getenv(switchName) == "in-a-stage" {
+		need.Slow(t)
+		return
+	}
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := &build{root: ".", binaries: map[string]string{".": self}}
+	for _, isQuick := range []bool{false, true} {
+		s := stage{pkg: ".", args: []string{"-test.run", "^" + t.Name() + "$"}, isQuick: isQuick}
+		if by, err := b.run(t.Context(), s, "in-a-stage"); by != "" || (err != nil) != isQuick {
+			t.Errorf("quick %t: caught by %q, error %v", isQuick, by, err)
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // This file tests the path of a write, from Apply to the FSM.
@@ -174,6 +175,7 @@ func TestNodeCandidateRefuses(t *testing.T) {
 }
 
 func TestNodeEntryTooLarge(t *testing.T) {
+	need.Slow(t)
 	bubble(t, options{size: 1}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
 		before := lead.LastIndex()
@@ -206,6 +208,7 @@ func TestNodeBarrier(t *testing.T) {
 // When too much data waits for the disk, Apply blocks until the caller's timeout and then
 // fails without effect.
 func TestNodeEnqueueTimeout(t *testing.T) {
+	need.Slow(t)
 	bubble(t, options{size: 1}, func(t *testing.T, c *cluster) {
 		lead := c.leader()
 		lead.disk.gate.Hold()

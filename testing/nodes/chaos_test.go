@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // The cluster suffers one-way and two-way partitions, hung and full disks, hung FSMs,
@@ -16,7 +17,7 @@ import (
 // has each acknowledged write, once and in order, and the cluster recovers by itself once the
 // faults stop.
 func TestNodeChaos(t *testing.T) {
-	for seed := range uint64(3) {
+	for seed := range need.Size[uint64](1, 3) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			config := func(conf *raft.Config) {
 				conf.SnapshotThreshold, conf.SnapshotInterval, conf.TrailingLogs = 50, 5*time.Second, 20
@@ -142,7 +143,7 @@ func (m *mischief) repair() {
 // acknowledged write is applied once and in order, and the cluster is stable as soon as the
 // network is.
 func TestNodeLossyNetwork(t *testing.T) {
-	for seed := range uint64(2) {
+	for seed := range need.Size[uint64](1, 2) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			bubble(t, options{size: 5, sync: time.Millisecond}, func(t *testing.T, c *cluster) {
 				c.net.SetLatency(time.Millisecond, 30*time.Millisecond)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -418,6 +419,7 @@ func TestClusterIDDisabledLetsARefusedMemberIn(t *testing.T) {
 // Two servers each start as a single-server cluster. The first server then tries to add the second
 // to its cluster.
 func TestServersThatBeganAloneMerge(t *testing.T) {
+	need.Slow(t)
 	begin := map[string]func(*node){
 		"BootstrapCluster": func(n *node) { n.bootstrap(members(n)); n.start() },
 		"JoinCluster":      func(n *node) { n.joinCluster(n) },

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // This file tests Config.RestoreCommittedLogs.
@@ -22,6 +23,7 @@ func cached(n *node) { n.logs, _ = raft.NewLogCache(512, n.disk) }
 // leader for that. The test uses many entries, a configuration among them, and runs with and
 // without a snapshot and a log cache.
 func TestNodeRestoreCommittedLogs(t *testing.T) {
+	need.Slow(t)
 	for name, prepare := range map[string]func(*node){"store": nil, "cache": cached} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, options{config: restoring, prepare: prepare}, func(t *testing.T, c *cluster) {

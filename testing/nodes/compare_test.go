@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // digestSettings change how a server's journal computes digests. They outlive a restart.
@@ -168,6 +169,7 @@ func TestNobodyIsMarkedWithoutAMajorityOfAllVoters(t *testing.T) {
 }
 
 func TestDivergedLeaderHandsOver(t *testing.T) {
+	need.Slow(t)
 	comparing(t, options{}, func(t *testing.T, c *cluster, settings map[*node]*digestSettings) {
 		lead, followers := c.split()
 		lead.conf.LeaderPriority = 1
@@ -217,8 +219,8 @@ func TestDivergedLeaderSendsNoSnapshot(t *testing.T) {
 	})
 }
 
-//test:slow
 func TestComparisonsAreScheduled(t *testing.T) {
+	need.Slow(t)
 	comparing(t, options{}, func(t *testing.T, c *cluster, settings map[*node]*digestSettings) {
 		lead, followers := c.split()
 		expect := func(after string, d time.Duration, want int32) {
@@ -285,6 +287,7 @@ func TestSlowDigestIsMissingAndEndsBeforeARestore(t *testing.T) {
 }
 
 func TestClusterOfOneAppendsNoComparison(t *testing.T) {
+	need.Slow(t)
 	comparing(t, options{size: 1}, func(t *testing.T, c *cluster, _ map[*node]*digestSettings) {
 		n := c.leader()
 		n.apply("a")

@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/testing/rafttest"
@@ -466,6 +467,7 @@ func TestNodeCrashAlone(t *testing.T) {
 // After any crash, a DurableFSM is given every entry exactly once (R27). This holds no matter how
 // much of the log, the snapshots and the FSM's own state has survived.
 func TestNodeCrashAloneWithDurableFSM(t *testing.T) {
+	need.Slow(t)
 	if err := crashAlone(t, true, nil); err != nil {
 		t.Error(err)
 	}
@@ -473,6 +475,7 @@ func TestNodeCrashAloneWithDurableFSM(t *testing.T) {
 
 // The crash test detects a planted fault: the log is compacted before its snapshot is durable.
 func TestNodeCrashFindsEarlyCompaction(t *testing.T) {
+	need.Slow(t)
 	err := crashAlone(t, false, func(op, path string) bool { return op == "syncdir" && filepath.Base(path) == "snapshots" })
 	if err == nil {
 		t.Error("the missing sync was not found")
@@ -483,6 +486,7 @@ func TestNodeCrashFindsEarlyCompaction(t *testing.T) {
 // A former leader with uncommitted entries installs a snapshot and discards its log. No crash
 // during these steps loses an acknowledged write.
 func TestNodeCrashInInstall(t *testing.T) {
+	need.Slow(t)
 	t.Run("FSM in memory", func(t *testing.T) { crashInInstall(t, false) })
 	t.Run("DurableFSM", func(t *testing.T) { crashInInstall(t, true) })
 }

@@ -21,6 +21,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/raftwal"
@@ -253,9 +254,8 @@ func withoutSums(t *testing.T, path string) {
 
 // A damaged file may keep its server from running, but must never cause the loss of an acknowledged
 // write.
-//
-//test:slow
 func TestDamagedFiles(t *testing.T) {
+	need.Slow(t)
 	for _, tt := range []struct {
 		name    string
 		open    func(string) (fileStore, error)

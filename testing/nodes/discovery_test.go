@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // This file has the code of "Discovery by gossip" in docs/deployment.md, and tests it.
@@ -193,7 +194,7 @@ func (g *gossip) awaitVoters(voters ...*node) {
 
 // More servers than founders form one cluster, in whatever order they learn of each other.
 func TestDiscoveryFoundsOneCluster(t *testing.T) {
-	for seed := range uint64(9) {
+	for seed := range need.Size[uint64](3, 9) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			gossipBubble(t, 5+int(seed%3), seed, func(t *testing.T, g *gossip) {
 				g.startAll()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/distant"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
 )
 
@@ -25,8 +26,10 @@ func tcpAt(port *simnet.Port, maxRPCsInFlight int) *raft.NetworkTransport {
 
 var plainTCP distant.Connect = func(_ *testing.T, port *simnet.Port) raft.Transport { return tcpAt(port, 0) }
 
-//test:slow
-func TestDistantLatency(t *testing.T) { distant.CheckLatency(t, plainTCP.Start) }
+func TestDistantLatency(t *testing.T) {
+	need.Slow(t)
+	distant.CheckLatency(t, plainTCP.Start)
+}
 
 func TestDistantBurstOnAThinLine(t *testing.T) { distant.CheckBurst(t, plainTCP.Start) }
 
@@ -78,6 +81,7 @@ func (p *tapped) Consumer() <-chan raft.RPC { return p.requests }
 // pipeline, to a distant follower of this library, and up to a MaxRPCsInFlight that the user has
 // set.
 func TestDistantWindow(t *testing.T) {
+	need.Slow(t)
 	same := func(trans *raft.NetworkTransport) raft.Transport { return trans }
 	wrap := func(trans *raft.NetworkTransport) raft.Transport { return wrapped{trans, trans} }
 	hide := func(trans *raft.NetworkTransport) raft.Transport { return foreign{wrapped{trans, trans}} }

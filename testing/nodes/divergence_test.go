@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // This file plants typical bugs in a service's FSM, and checks that the servers detect the
@@ -94,9 +95,8 @@ type bank struct {
 // For each planted fault, every server reports the divergence after the first automatic comparison
 // of the FSM states. Some faults model a bug in the binary. All servers have such a bug, but only
 // one server triggers it.
-//
-//test:slow
 func TestPlantedFaultsAreFound(t *testing.T) {
+	need.Slow(t)
 	const interval = 5 * time.Minute
 	for _, tt := range []struct {
 		name   string

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // This file tests elections between whole nodes.
@@ -253,6 +254,7 @@ func TestNodeBootstrapLater(t *testing.T) {
 
 // An idle cluster with a high latency between its servers keeps its leader.
 func TestNodeFarFollowers(t *testing.T) {
+	need.Slow(t)
 	for _, way := range []time.Duration{100 * time.Millisecond, 155 * time.Millisecond, 225 * time.Millisecond} {
 		for _, timeout := range []time.Duration{time.Second, 5 * time.Second} {
 			patient := func(c *raft.Config) { c.HeartbeatTimeout, c.ElectionTimeout = timeout, timeout }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/raftwal"
 )
@@ -51,6 +52,7 @@ func startAlone(t *testing.T, store fileStore, bootstrap bool) *alone {
 // fails from a certain point on. The node stops, whatever the errno is. After a restart the node
 // has every acknowledged write, whether or not the unflushed pages have survived.
 func TestFailedFlushOfFiles(t *testing.T) {
+	need.Slow(t)
 	const acked = 20
 	for kind, open := range map[string]func(dir string) (fileStore, error){
 		"raftboltdb": func(dir string) (fileStore, error) { return raftboltdb.NewBoltStore(filepath.Join(dir, "raft.db")) },

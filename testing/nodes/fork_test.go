@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -152,6 +153,7 @@ func TestLastCopyIsKeptAfterAShutdown(t *testing.T) {
 // When servers disagree about committed entries, there are two remedies: recover the cluster
 // from the last server that has those entries, or discard that server's data.
 func TestDisputeEnds(t *testing.T) {
+	need.Slow(t)
 	t.Run("the cluster is recovered from the last copy", func(t *testing.T) {
 		for _, hasFSM := range []bool{false, true} {
 			bubble(t, options{}, func(t *testing.T, c *cluster) {

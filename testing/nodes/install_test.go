@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -131,6 +132,7 @@ func TestNodeInstallRestoreFails(t *testing.T) {
 // leader's status, and in the errors of Snapshot and AddServer. This also holds if the
 // connection breaks while the leader waits for the answer.
 func TestNodeInstallRefusalIsKnown(t *testing.T) {
+	need.Slow(t)
 	for _, cuts := range []bool{false, true} {
 		bubble(t, options{config: trailing(2), prepare: files(func(*node, *crashtest.Disk, string) {})}, func(t *testing.T, c *cluster) {
 			lead, _ := c.split()

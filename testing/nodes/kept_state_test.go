@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // This file tests an FSM with NoSnapshotRestoreOnStart on a server that has missed a recovery (R39,
@@ -115,6 +116,7 @@ func TestKeptStateNeedsNoSnapshotForEntriesThatWereNeverCommitted(t *testing.T) 
 
 // The survivor is a deposed leader, so the first replacing entry has the term of the other's snapshot.
 func TestKeptStateIsReplacedAfterARestartWithAnOldSnapshot(t *testing.T) {
+	need.Slow(t)
 	for name, tt := range map[string]struct{ hasSnapshot, restarts bool }{
 		"both": {true, true}, "no snapshot": {false, true}, "no restart": {true, false},
 	} {

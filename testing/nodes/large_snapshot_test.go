@@ -20,6 +20,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/pipenet"
 	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/vfs"
 )
@@ -41,6 +42,7 @@ const (
 // SnapshotSendRate. Meanwhile the leader commits writes, and its store replaces the snapshot
 // with newer ones.
 func TestLargeSnapshot(t *testing.T) {
+	need.Slow(t)
 	if *snapshotMiB == 0 {
 		race.Synctest(t, func(t *testing.T) {
 			pipes := new(pipenet.Network[raft.ServerAddress])

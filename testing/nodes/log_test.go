@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -80,9 +81,8 @@ func (s *fullStore) Create(v raft.SnapshotVersion, index, term uint64, c raft.Co
 
 // A server logs a lasting problem when the problem begins, once a minute while it lasts, and when
 // it ends. The other servers log only a few lines, at the beginning and at the end.
-//
-//test:slow
 func TestNodeLogsLastingProblems(t *testing.T) {
+	need.Slow(t)
 	refuseSnapshots := func(m rafttest.Message) error {
 		if _, ok := m.Request.(*raft.InstallSnapshotRequest); ok {
 			return errors.New("no way for snapshots")
@@ -236,6 +236,7 @@ func TestServerWithAnotherIDLogsBothIDs(t *testing.T) {
 
 // The server has the address of a member that nobody has removed, and asks the others in turn.
 func TestServerThatIsNotAdmittedLogsOnceAMinute(t *testing.T) {
+	need.Slow(t)
 	logs := logbooks{}
 	bubble(t, options{config: logs.keep, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		_, followers := c.split()
@@ -250,6 +251,25 @@ func TestServerThatIsNotAdmittedLogsOnceAMinute(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		if lines := logs[n.id].take(); len(lines) > 5 {
 			t.Errorf("%d lines in five minutes, such as %q", len(lines), lines[0])
+		}
+	})
+}
+
+// While the successor stores its vote, it answers the old leader with its new term. That is the
+// expected end of a transfer, and no error.
+func TestSuccessfulTransferLogsNoError(t *testing.T) {
+	logs := logbooks{}
+	bubble(t, options{config: logs.keep, sync: 200 * time.Millisecond}, func(t *testing.T, c *cluster) {
+		var lines []string
+		for range 10 {
+			lead := c.leader()
+			time.Sleep(5 * time.Second)
+			logs[lead.id].take()
+			c.must(lead.LeadershipTransfer())
+			lines = append(lines, logs[lead.id].take()...)
+		}
+		if count(lines, `\[INFO\].*peer has newer term`) == 0 || count(lines, `\[ERROR\]`) > 0 {
+			t.Errorf("the old leaders logged:\n%s", strings.Join(lines, ""))
 		}
 	})
 }

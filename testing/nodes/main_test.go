@@ -1,9 +1,16 @@
 package nodes
 
 import (
+	"runtime"
 	"testing"
 
 	"github.com/hashicorp/raft/internal/leaks"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
-func TestMain(m *testing.M) { leaks.Main(m) }
+// On one thread, the tests need a third less CPU time. The slow suite keeps all threads, for the
+// sake of their interleavings.
+func TestMain(m *testing.M) {
+	runtime.GOMAXPROCS(need.Size(1, runtime.GOMAXPROCS(0)))
+	leaks.Main(m)
+}

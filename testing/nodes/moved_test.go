@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -178,6 +179,7 @@ type tcpServer struct {
 // Moved servers are also found over TCP, in real time. Each restarted server listens on a new
 // port.
 func TestMovesOverTCP(t *testing.T) {
+	need.Slow(t)
 	var servers []*tcpServer
 	listen := func(s *tcpServer) {
 		config := &raft.NetworkTransportConfig{MaxPool: 3, Timeout: time.Second, Logger: hclog.NewNullLogger()}

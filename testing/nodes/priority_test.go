@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // This file tests Config.LeaderPriority, and the choice of a successor.
@@ -57,8 +58,8 @@ func TestPriorityYieldsToAvoidLeadership(t *testing.T) {
 	bubble(t, options{config: config}, func(t *testing.T, c *cluster) { c.expectLasting(c.nodes[1]) })
 }
 
-//test:slow
 func TestServerThatKeepsDyingLeadsLessAndLess(t *testing.T) {
+	need.Slow(t)
 	bubble(t, priorities(map[raft.ServerID]int{"n3": 1}), func(t *testing.T, c *cluster) {
 		flaky, led := c.nodes[2], [2]int{}
 		for i := range 48 {

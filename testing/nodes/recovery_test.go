@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -237,6 +238,7 @@ func (c *cluster) expectNoRead(n *node, connect func()) {
 }
 
 func TestServerThatMissedARecoveryHidesItsState(t *testing.T) {
+	need.Slow(t)
 	bubble(t, options{}, func(t *testing.T, c *cluster) {
 		leftOut, followers := c.split()
 		survivor := followers[0]

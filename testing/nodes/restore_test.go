@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // This file tests a user's Restore.
@@ -76,6 +77,7 @@ func (u *upload) begin(on *node) (restored chan error) {
 // for an hour. Entries that are uncommitted when the upload ends fail with
 // ErrAbortedByRestore. Later writes wait, and are applied to the restored state.
 func TestNodeRestoreAmongWrites(t *testing.T) {
+	need.Slow(t)
 	const sync = 10 * time.Millisecond
 	bubble(t, options{config: trailing(2), sync: sync}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
@@ -171,6 +173,7 @@ func TestNodeRestoreWithUnfinishedUpload(t *testing.T) {
 // services use indexes as versions. It does not matter how much the lost cluster wrote after the
 // backup, whether Restore gets the backup's metadata, or how often the restore is repeated.
 func TestNodeRestoreReusesNoIndex(t *testing.T) {
+	need.Slow(t)
 	var highest uint64
 	for round := range 3 {
 		bubble(t, options{size: 1, config: rarely}, func(t *testing.T, c *cluster) {

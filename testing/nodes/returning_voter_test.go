@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // This file tests membership changes and restarts while a voter returns or is added.
@@ -42,6 +43,7 @@ func (c *cluster) returnTwo() (survivor *node, returned []*node) {
 }
 
 func TestVoterThatNeverRanDoesNotCountAsAUsableState(t *testing.T) {
+	need.Slow(t)
 	bubble(t, options{size: 5, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		survivor, returned := c.returnTwo()
 		absent := c.add()
@@ -151,8 +153,8 @@ func (s limitedSets) Set(k, v []byte) error {
 	return s.StableStore.Set(k, v)
 }
 
-//test:slow
 func TestKeptStateIsReplacedWhicheverWriteFails(t *testing.T) {
+	need.Slow(t)
 	for i := range 24 {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
@@ -175,8 +177,8 @@ func TestKeptStateIsReplacedWhicheverWriteFails(t *testing.T) {
 	}
 }
 
-//test:slow
 func TestSurvivorLeavesNoClusterWithoutAState(t *testing.T) {
+	need.Slow(t)
 	for _, tail := range []string{"applied", "uncommitted"} {
 		for _, name := range []string{"plain", "survivor restores", "short timeout", "slow disk", "transfer first"} {
 			t.Run(tail+"/"+name, func(t *testing.T) {

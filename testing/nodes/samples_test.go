@@ -5,15 +5,15 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 // Raft.Samples covers exactly the last hour, and shows when writes were committed and which server
 // was the leader.
-//
-//test:slow
 func TestSamples(t *testing.T) {
+	need.Slow(t)
 	race.Synctest(t, func(t *testing.T) {
 		c := rafttest.MakeClusterCustom(t, &rafttest.MakeClusterOpts{
 			Peers: 1, Bootstrap: true, Seed: 1,

@@ -5,15 +5,15 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // This file tests how a leader treats a server that does not answer.
 
 // Heartbeats to a dead server back off, even while reads are served, because each heartbeat may
 // cost a connection handshake and a FailedHeartbeatObservation.
-//
-//test:slow
 func TestNodeSilentPeerIsRarelyAsked(t *testing.T) {
+	need.Slow(t)
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
 		failures := observe[raft.FailedHeartbeatObservation](lead)
@@ -35,9 +35,8 @@ func TestNodeSilentPeerIsRarelyAsked(t *testing.T) {
 // The leader sends heartbeats to a silent server less and less often. Even so, a server that comes
 // back gets a heartbeat before its election timeout expires. If the leader needs that server for a
 // majority, the answer also arrives before the leader's lease expires.
-//
-//test:slow
 func TestNodeSilentPeerIsBackInTime(t *testing.T) {
+	need.Slow(t)
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		lead, followers := c.split()
 		term := lead.CurrentTerm()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -47,6 +48,7 @@ func wantPromptRefusals(t *testing.T, timeouts []time.Duration, nodes ...*node) 
 }
 
 func TestVersionRefusalsArePromptAndEndWithTheirCause(t *testing.T) {
+	need.Slow(t)
 	for name, tt := range map[string]struct{ fail, mend func(*node) }{
 		"old":      {func(n *node) { n.restartAs(1) }, func(n *node) { n.restartAs(3) }},
 		"stopped":  {func(n *node) { n.stop() }, func(n *node) { n.start() }},

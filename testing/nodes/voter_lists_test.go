@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // This file tests when a leader corrects a follower's list of voters (R44).
@@ -21,6 +22,7 @@ func (c *cluster) expectVoters(want ...*node) {
 }
 
 func TestLeaderCorrectsAListOnlyIfThatIsSafe(t *testing.T) {
+	need.Slow(t)
 	type servers = []raft.Server
 	const corrected, reported, ignored = "corrected", "reported", "ignored"
 	for name, tt := range map[string]struct {

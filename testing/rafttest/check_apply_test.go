@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
@@ -50,6 +51,9 @@ func TestCheckTransport(t *testing.T) {
 		"TCP without pool and pipelines": {MaxRPCsInFlight: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name != "TCP" {
+				need.Slow(t)
+			}
 			CheckTransport(t, func(n int, timeout time.Duration) (all []raft.Transport, err error) {
 				for range n {
 					config := config
@@ -79,6 +83,7 @@ func (o olderTransport) AppendEntries(id raft.ServerID, target raft.ServerAddres
 }
 
 func TestCheckTransportOfHashicorpRaft(t *testing.T) {
+	need.Slow(t)
 	CheckTransport(t, func(n int, timeout time.Duration) ([]raft.Transport, error) {
 		all, err := openInmem(n, timeout)
 		for i, trans := range all {

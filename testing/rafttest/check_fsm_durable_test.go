@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // fileFSM is a DurableFSM that stores the state of a tableFSM in a file. The field fault names a
@@ -140,6 +141,7 @@ func (f *fileFSM) RestoreAt(snapshot io.ReadCloser, index, term uint64) error {
 }
 
 func TestCheckFSMFindsDurableFaults(t *testing.T) {
+	need.Slow(t)
 	for name, found := range map[string]map[string]string{
 		"one too many":                     {"LastDurable": "LastDurable of a new FSM returns", "KilledInApply": "LastDurable returns"},
 		"one too few":                      {"KilledInApply": "but the state found after the process was killed within Apply is", "KilledInApplyBatch": "within ApplyBatch is"},

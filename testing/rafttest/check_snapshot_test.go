@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // faultySnapshots is a correct snapshot store, unless a test sets one of its function fields
@@ -94,6 +95,7 @@ func (f *faultySink) ID() string {
 }
 
 func TestCheckSnapshotStoreFindsFaults(t *testing.T) {
+	need.Slow(t)
 	var faults []fault
 	use := func(name string, wrap func(dir string, s raft.SnapshotStore) raft.SnapshotStore, found map[string]string) {
 		faults = append(faults, fault{name: name, suite: snapshotStoreSuite(func(dir string) (raft.SnapshotStore, error) {

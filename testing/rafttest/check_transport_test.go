@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // faultyTransport is a correct transport, unless a test sets one of its function fields to
@@ -228,6 +229,7 @@ func delivering(deliver func(request any, answer chan raft.RPCResponse) raft.RPC
 }
 
 func TestCheckTransportFindsFaults(t *testing.T) {
+	need.Slow(t)
 	const hangs = 2 * time.Second
 	var faults []fault
 	add := func(name string, open func() faultyTransport, found map[string]string) *fault {

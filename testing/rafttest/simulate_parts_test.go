@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
@@ -145,9 +146,8 @@ func (f batchingText) ApplyBatch(logs []*raft.Log) []any {
 }
 
 // A service whose FSM takes batches is simulated like any other.
-//
-//test:slow
 func TestSimulateBatches(t *testing.T) {
+	need.Slow(t)
 	opts := sumOptions(4)
 	opts.NewFSM = func() raft.FSM { return batchingText{new(textFSM)} }
 	opts.Query, opts.Read = nil, nil
@@ -190,9 +190,8 @@ func (f *membersFSM) StoreConfiguration(index uint64, c raft.Configuration) {
 
 // Simulate accepts an FSM that keeps the configurations in its state, because all servers are
 // given the same ones.
-//
-//test:slow
 func TestSimulateKeepsConfigurations(t *testing.T) {
+	need.Slow(t)
 	opts := sumOptions(1)
 	opts.Duration, opts.Query, opts.Read = 30*time.Second, nil, nil
 	// The responses depend on configurations, which the replay omits.

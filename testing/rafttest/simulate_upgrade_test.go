@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/testing/internal/sim"
 )
 
@@ -90,9 +91,8 @@ func upgradeOptions(seed uint64) SimulateOptions {
 
 // An old FSM never gets a command or snapshot that needs the new version, whatever the order of
 // upgrades, rollbacks and faults (rule R42 of docs/architecture.md).
-//
-//test:slow
 func TestSimulateUpgrades(t *testing.T) {
+	need.Slow(t)
 	var total SimulateCounts
 	isEnough := func() bool { return total.Upgrades > 0 && total.Rollbacks > 0 && total.Comparisons > 0 }
 	for seed := uint64(0); seed < *upgradeSeeds || !isEnough() && seed < 50; seed++ {
@@ -142,9 +142,8 @@ func quirkyTable(quirk func(f *tableFSM, key, value string) any) func() raft.FSM
 
 // Simulate detects a service that sends a new command without calling RequireVersion first. It does
 // so whether the old FSM panics, halts, returns an error, ignores the command or fails to restore.
-//
-//test:slow
 func TestSimulateFindsAForgottenGate(t *testing.T) {
+	need.Slow(t)
 	understands := func(f *tableFSM, key, value string) any { f.set(key, value); return nil }
 	restores := func(after func(f *tableFSM) error) func() raft.FSM {
 		return func() raft.FSM {

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // This file model-checks the rules for cluster IDs, by exploring every sequence of events in a
@@ -13,7 +15,7 @@ import (
 // but before storing its entries. Servers can be upgraded, be downgraded, and get new disks.
 // Membership changes are not modelled; the tests in package fuzzy cover them.
 
-var elections = flag.Int("model.elections", 2, "the number of elections in each history of TestModel, at most 3")
+var elections = flag.Int("model.elections", need.Size(1, 2), "the number of elections in each history of TestModel, at most 3")
 
 const (
 	voters       = 3

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/storage/wal"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/vfs"
 )
@@ -213,6 +214,7 @@ func TestDeletionDuringFlush(t *testing.T) {
 }
 
 func TestTenThousandGroups(t *testing.T) {
+	need.Slow(t)
 	const groups, writers = 10_000, 50
 	heap := func() int64 {
 		var m runtime.MemStats

@@ -1,6 +1,8 @@
-// Package need decides what happens to a test on a machine that lacks a tool or an earlier release.
-// The test is skipped, unless the environment variable RAFT_TEST_REQUIRE names what is missing. CI
-// lists there all that it provides, separated by spaces, so that such a test fails.
+// Package need skips the tests that need more than Go and a few seconds.
+//
+// A slow test runs only with RAFT_TEST_SLOW=1. A test that lacks a tool or an earlier release is
+// skipped, unless the environment variable RAFT_TEST_REQUIRE names what is missing. CI lists there
+// all that it provides, separated by spaces, so that such a test fails.
 package need
 
 import (

@@ -10,14 +10,14 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 // Each story runs on three servers under load. A recipe must pass all checks of run, and its naive
 // form must fail in the way that the page describes.
-//
-//test:slow
 func TestRecipes(t *testing.T) {
+	need.Slow(t)
 	for _, test := range []struct {
 		name    string
 		story   func(*cluster)

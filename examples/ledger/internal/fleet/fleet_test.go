@@ -65,6 +65,7 @@ func TestFleetGrowsShrinksAndHeals(t *testing.T) {
 
 // The smallest fleet cannot spare a member, but a new host needs the dead one's address.
 func TestNewHostTakesTheAddressOfADeadOne(t *testing.T) {
+	needSlow(t)
 	inWorld(t, 3, 2, func(w *world) {
 		dead := w.machines()[2]
 		w.scrap(dead)
@@ -74,6 +75,7 @@ func TestNewHostTakesTheAddressOfADeadOne(t *testing.T) {
 }
 
 func TestHostReturnsWithANewDiskAndAddress(t *testing.T) {
+	needSlow(t)
 	inWorld(t, 4, 1, func(w *world) {
 		moved := w.machines()[2]
 		w.wipe(moved)
@@ -87,6 +89,7 @@ func TestHostReturnsWithANewDiskAndAddress(t *testing.T) {
 
 // Hosts that swap places keep their configured addresses in the directory.
 func TestEveryHostRoutesAfterASwapOfAddresses(t *testing.T) {
+	needSlow(t)
 	inWorld(t, 5, 8, func(w *world) {
 		hosts := w.machines()
 		w.kill(hosts...)
@@ -116,6 +119,7 @@ func TestEveryHostRoutesAfterASwapOfAddresses(t *testing.T) {
 
 // No host calls the new seeds, so only the operator can tell them of the fleet.
 func TestNewHostsAtAllSeedsJoinThroughAFurtherSeed(t *testing.T) {
+	needSlow(t)
 	inWorld(t, 7, 1, func(w *world) {
 		hosts := w.machines()
 		w.retire(hosts[:3]...)
@@ -217,6 +221,7 @@ func TestEmptyDisksFoundNothing(t *testing.T) {
 }
 
 func TestNewHostAtASeedsAddressSaysWhyItWaits(t *testing.T) {
+	needSlow(t)
 	inWorld(t, 4, 1, func(w *world) {
 		w.scrap(w.machines()[0])
 		f := w.add("at-h1").fleet()
@@ -236,6 +241,7 @@ func TestRefoundSaysThatItsHostHasFoundNoFleet(t *testing.T) {
 
 // Invariant 1: a lost shard stays away until the operator founds and restores it.
 func TestLostShardAwaitsTheOperator(t *testing.T) {
+	needSlow(t)
 	inWorld(t, 7, 1, func(w *world) {
 		shard := w.shards[0]
 		archive, err := w.backUp(shard)
@@ -272,6 +278,7 @@ func withEarlyBackup(t *testing.T, hosts int, test func(w *world, archive []byte
 
 // Invariant 1.
 func TestForgottenShardIsKept(t *testing.T) {
+	needSlow(t)
 	withEarlyBackup(t, 4, func(w *world, archive []byte) {
 		erased := w.count("erase")
 		w.await(func() error { return w.restore(w.directory, archive) })
@@ -283,6 +290,7 @@ func TestForgottenShardIsKept(t *testing.T) {
 
 // Invariant 2.
 func TestForgottenShardIsNotFoundedAgain(t *testing.T) {
+	needSlow(t)
 	withEarlyBackup(t, 8, func(w *world, archive []byte) {
 		with, _ := w.holders(w.shards[0])
 		w.kill(with...)
@@ -301,6 +309,7 @@ func TestForgottenShardIsNotFoundedAgain(t *testing.T) {
 
 // Invariant 2: only the calls of the leaders tell the seeds that the fleet exists.
 func TestWipedSeedsFindTheirFleet(t *testing.T) {
+	needSlow(t)
 	inWorld(t, 7, 1, func(w *world) {
 		seeds := w.machines()[:3]
 		w.retire(seeds...)
@@ -314,6 +323,7 @@ func TestWipedSeedsFindTheirFleet(t *testing.T) {
 
 // Invariant 3: too few hosts are left, and an operator takes one out of the shard by hand.
 func TestCopiesStayUntilThreeOthersAreSound(t *testing.T) {
+	needSlow(t)
 	inWorld(t, 3, 1, func(w *world) {
 		retired := w.machines()[2]
 		w.retire(retired)
@@ -340,6 +350,7 @@ func TestDiscardNamesForceForAReplicaThatDoesNotRun(t *testing.T) {
 
 // Invariant 3.
 func TestOnlyAnOperatorDiscardsADamagedReplica(t *testing.T) {
+	needSlow(t)
 	inWorld(t, 5, 1, func(w *world) {
 		shard := w.shards[0]
 		with, _ := w.holders(shard)
@@ -391,6 +402,7 @@ func (w *world) loseWrites() (with []*machine) {
 
 // Invariant 3.
 func TestShardIsRecoveredFromItsKeptCopy(t *testing.T) {
+	needSlow(t)
 	inWorld(t, 7, 1, func(w *world) {
 		shard, last := w.shards[0], w.loseWrites()[2]
 		time.Sleep(3 * deadAfter)
@@ -410,6 +422,7 @@ func TestShardIsRecoveredFromItsKeptCopy(t *testing.T) {
 
 // Invariant 3: the host with the last copy returns at once, or only after it has been replaced.
 func TestDisputingReplicaOutlastsItsRetirement(t *testing.T) {
+	needSlow(t)
 	for _, absence := range []time.Duration{20 * time.Second, 3 * deadAfter} {
 		t.Run(absence.String(), func(t *testing.T) {
 			inWorld(t, 7, 1, func(w *world) {
@@ -435,6 +448,7 @@ func TestDisputingReplicaOutlastsItsRetirement(t *testing.T) {
 
 // Invariant 3: a shard is recovered from a stale copy, and its majority returns with later writes.
 func TestMistakenRecoveryErasesNothing(t *testing.T) {
+	needSlow(t)
 	inWorld(t, 5, 1, func(w *world) {
 		shard := w.shards[0]
 		with, _ := w.holders(shard)
@@ -457,6 +471,7 @@ func TestMistakenRecoveryErasesNothing(t *testing.T) {
 
 // Invariant 3: the terms of two recoveries do not say which is right.
 func TestRivalGroupsAreDiscardedOnlyByForce(t *testing.T) {
+	needSlow(t)
 	inWorld(t, 3, 1, func(w *world) {
 		shard, hosts := w.shards[0], w.machines()
 		w.kill(hosts...)
@@ -477,6 +492,7 @@ func TestRivalGroupsAreDiscardedOnlyByForce(t *testing.T) {
 
 // A recovery draws its term at random, so a higher term alone does not make it the later one.
 func TestSeparateRecoveriesDoNotSupersedeEachOther(t *testing.T) {
+	needSlow(t)
 	const before = 2
 	var terms []uint64
 	for range 100 {
@@ -502,6 +518,7 @@ func TestSeparateRecoveriesDoNotSupersedeEachOther(t *testing.T) {
 
 // The cut leader's log is longer than the next leader's, but only by unacknowledged writes.
 func TestCutLeaderRejoinsByItself(t *testing.T) {
+	needSlow(t)
 	inWorld(t, 5, 1, func(w *world) {
 		with, _ := w.holders(w.shards[0])
 		cut := with[slices.IndexFunc(with, func(m *machine) bool { return m.fleet().Host.Node(w.shards[0]).State() == raft.Leader })]
@@ -517,6 +534,7 @@ func TestCutLeaderRejoinsByItself(t *testing.T) {
 
 // Invariant 4: a host whose pass has decided to erase finds that its replica is in use again.
 func TestReplicaThatWasAddedAgainIsNotErased(t *testing.T) {
+	needSlow(t)
 	inWorld(t, 3, 1, func(w *world) {
 		f, shard := w.seed(), w.shards[0]
 		w.must(f.lockReplicas(w.Context()))
@@ -531,6 +549,7 @@ func TestReplicaThatWasAddedAgainIsNotErased(t *testing.T) {
 
 // Invariant 5: a move is due, when all hosts stop, and too few return for the directory.
 func TestShardsServeAndStayWithoutTheDirectory(t *testing.T) {
+	needSlow(t)
 	inWorld(t, 9, 1, func(w *world) {
 		shard := w.shards[0]
 		with, without := w.holders(shard)
@@ -560,6 +579,7 @@ func TestShardsServeAndStayWithoutTheDirectory(t *testing.T) {
 
 // Half of the hosts are lost, and raftctl recover is all that the operator runs.
 func TestRecoveredGroupsRegrow(t *testing.T) {
+	needSlow(t)
 	inWorld(t, 6, 6, func(w *world) {
 		hosts := w.machines()
 		time.Sleep(time.Second)
@@ -575,6 +595,7 @@ func TestRecoveredGroupsRegrow(t *testing.T) {
 
 // No seed and no shard leads to the host from which the directory is recovered.
 func TestHostsFindARecoveredDirectory(t *testing.T) {
+	needSlow(t)
 	inEmptyWorld(t, 4, 1, func(w *world) {
 		w.must(w.seed().bootstrapDirectory(w.Context()))
 		time.Sleep(20 * time.Second)

@@ -1,5 +1,3 @@
-//go:build fulldisks
-
 package fleet
 
 import (
@@ -12,14 +10,16 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftgroups"
 )
 
-// This file lets the disks of the tests fill up. It needs the library's internals, so delete it
-// from a copy of the example.
+// This file lets the disks of the tests fill up, and leaves the slow tests out of a quick run. It
+// needs the library's internals, so delete it from a copy of the example.
 
 func init() {
+	needSlow = need.Slow
 	openHost = func(c raftgroups.Config, m *machine) (*raftgroups.Host, error) {
 		host, err := private.OpenHost(c, disk{vfs.OS{FilePerm: 0o600, DirPerm: 0o700}, &m.isFull, &m.isLow})
 		return host.(*raftgroups.Host), err
@@ -78,6 +78,7 @@ func (f file) WriteAt(p []byte, offset int64) (int, error) {
 }
 
 func TestLowDisksStallNoMove(t *testing.T) {
+	needSlow(t)
 	inWorld(t, 3, 4, func(w *world) {
 		low := w.machines()[0]
 		for _, m := range w.machines() {
@@ -109,6 +110,7 @@ func TestLowDisksStallNoMove(t *testing.T) {
 // The test follows the README's procedure for lost data directories, after the logs have needed
 // their next files.
 func TestDirectoriesDeletedUnderAllHostsLoseNoWrite(t *testing.T) {
+	needSlow(t)
 	inWorld(t, 3, 1, func(w *world) {
 		hosts, shard := w.machines(), w.shards[0]
 		for _, m := range hosts {

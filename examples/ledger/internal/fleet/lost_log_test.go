@@ -11,6 +11,7 @@ import (
 // A host whose log has lost its files is reported and keeps its replicas. It is well again once the
 // files are back, or on a new directory.
 func TestHostWhoseLogHasLostItsFiles(t *testing.T) {
+	needSlow(t)
 	inWorld(t, 4, 2, func(w *world) {
 		with, _ := w.holders(w.shards[0])
 		m := with[len(with)-1]

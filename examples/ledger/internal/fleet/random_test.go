@@ -16,6 +16,7 @@ import (
 var histories = flag.Uint64("histories", 1, "the number of random histories; a seed fixes the dice, but not the scheduling")
 
 func TestRandomHistories(t *testing.T) {
+	needSlow(t)
 	for seed := range *histories {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 0))

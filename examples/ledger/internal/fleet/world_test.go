@@ -24,18 +24,18 @@ import (
 
 const deadAfter = time.Minute
 
-// openHost starts a host whose disk is full or low as the machine says. Only with the build tag
-// fulldisks does that have an effect.
+// openHost starts a host whose disk is full or low as the machine says. Only with
+// fulldisks_test.go does that have an effect.
 var openHost = func(c raftgroups.Config, m *machine) (*raftgroups.Host, error) { return raftgroups.Open(c) }
 
-type machine struct {
-	id                 raft.ServerID
-	address, zone, dir string
-	last               atomic.Pointer[Fleet[tally]] // The last run on this disk.
-	isUp, isFull       atomic.Bool
+// needSlow marks a test that a quick run leaves out, likewise only with that file.
+var needSlow = func(testing.TB) {}
 
-	//lint:ignore U1000 Only the tests with the build tag fulldisks use the field.
-	isLow atomic.Bool
+type machine struct {
+	id                  raft.ServerID
+	address, zone, dir  string
+	last                atomic.Pointer[Fleet[tally]] // The last run on this disk.
+	isUp, isFull, isLow atomic.Bool
 }
 
 func (m *machine) fleet() *Fleet[tally] { return m.last.Load() }
