@@ -8,11 +8,11 @@ import (
 	"io"
 	"net"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft/internal/dial"
 	"github.com/hashicorp/raft/internal/leaks"
 	"github.com/hashicorp/raft/internal/transport"
 	"github.com/hashicorp/raft/internal/transport/loopback"
@@ -124,12 +124,12 @@ var transportChecks = map[string]func(t *testing.T, p transportPair){
 			return p.a.RequestPreVote("b", p.target(), new(RequestPreVoteRequest), new(RequestPreVoteResponse))
 		}
 		consume(t, p.b, func(rpc RPC) { rpc.Respond(new(RequestPreVoteResponse), errors.New("no")) })
-		if err := ask(); err == nil || errors.Is(err, syscall.ECONNREFUSED) {
+		if err := ask(); err == nil || dial.IsRefused(err) {
 			t.Errorf("a server that is up returned %v, want its own error", err)
 		}
 		must(t, p.b.Close())
-		if err := ask(); !errors.Is(err, syscall.ECONNREFUSED) {
-			t.Errorf("a server that is down returned %v, want ECONNREFUSED", err)
+		if err := ask(); !dial.IsRefused(err) {
+			t.Errorf("a server that is down returned %v, want a refused connection", err)
 		}
 	},
 	"the peer's error and its body both arrive": func(t *testing.T, p transportPair) {

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft/internal/pipenet"
 	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/storage/layout"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/transport/hostcall"
 	"github.com/hashicorp/raft/internal/vfs"
@@ -44,6 +45,7 @@ func expectBackup(t *testing.T, node *raftnode.Node) {
 }
 
 func TestAdviceSavesAServerWhoseDirectoryWasDeleted(t *testing.T) {
+	need.MovableOpenFiles(t)
 	race.Synctest(t, func(t *testing.T) {
 		dir := t.TempDir()
 		log, err := raftwal.New(raftwal.Options{Dir: filepath.Join(dir, "log"), SegmentSize: 32 << 10})
@@ -74,6 +76,7 @@ type smallFiles struct{ vfs.OS }
 func (smallFiles) SegmentSize() int64 { return 32 << 10 }
 
 func TestAdviceSavesHostsWhoseDirectoriesWereDeleted(t *testing.T) {
+	need.MovableOpenFiles(t)
 	race.Synctest(t, func(t *testing.T) {
 		network, root, ids := pipenet.Network[raft.ServerAddress]{Buffered: true}, t.TempDir(), []string{"a", "b", "c"}
 		hosts := map[string]*raftgroups.Host{}

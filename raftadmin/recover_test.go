@@ -205,9 +205,7 @@ func TestRecoverRefusesCopiedLinks(t *testing.T) {
 	for target, want := range map[string]string{"log": "are the same file", "elsewhere": "which does not exist"} {
 		link := filepath.Join(copied, "log")
 		must(t, os.RemoveAll(link))
-		if err := os.Symlink(filepath.Join(original, target), link); err != nil {
-			t.Skipf("the test needs a symbolic link, which this system refuses: %v", err)
-		}
+		need.Symlink(t, filepath.Join(original, target), link)
 		before := contents(t, original)
 		var out bytes.Buffer
 		exit := (&command{&out, &out}).run([]string{"recover", "-yes", original, copied})
@@ -222,9 +220,7 @@ func TestRecoverRefusesACopiedLinkToASubdirectory(t *testing.T) {
 	t.Parallel()
 	original, copied := t.TempDir(), t.TempDir()
 	must(t, os.Rename(disk{store: "bolt", entries: 50}.make(t), filepath.Join(original, "raft")))
-	if err := os.Symlink(filepath.Join(original, "raft"), filepath.Join(copied, "raft")); err != nil {
-		t.Skipf("the test needs a symbolic link, which this system refuses: %v", err)
-	}
+	need.Symlink(t, filepath.Join(original, "raft"), filepath.Join(copied, "raft"))
 	if err := checkLinks([]string{original, copied}); err == nil || !strings.Contains(err.Error(), "are the same file") {
 		t.Errorf("the check of the links returns %v", err)
 	}

@@ -4,6 +4,18 @@ import (
 	"testing"
 )
 
+func TestQuoteForUnix(t *testing.T) {
+	for text, want := range map[string]string{
+		`/data/n1`: `/data/n1`,
+		`it's a`:   `'it'\''s a'`,
+		"\x1b[2J":  `$'\033[2J'`,
+	} {
+		if got := quoteForUnix(text); got != want {
+			t.Errorf("%q is quoted as %s, want %s", text, got, want)
+		}
+	}
+}
+
 func TestQuoteForWindows(t *testing.T) {
 	for text, want := range map[string]string{
 		`C:\data\n1`:       `C:\data\n1`,

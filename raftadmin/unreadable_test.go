@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft/internal/storage/layout"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 var lossWords = regexp.MustCompile(`(?i)damaged|\blost\b|\bempty\b|salvage`)
@@ -24,9 +25,7 @@ func TestUnreadableFiles(t *testing.T) {
 		names, _ := filepath.Glob(filepath.Join(dir, tt.pattern))
 		name := names[len(names)-1]
 		must(t, os.RemoveAll(name))
-		if err := os.Symlink(name, name); err != nil {
-			t.Skip("this system offers no symbolic links:", err)
-		}
+		need.Symlink(t, name, name)
 		for _, args := range [][]string{{"inspect", dir}, {"recover", "-yes", dir}} {
 			if exit, text := raftctl(args...); exit != 2 || !strings.Contains(text, "keep the files") || lossWords.MatchString(text) {
 				t.Errorf("%s with an unreadable %s: exit status %d:\n%s", args[0], tt.pattern, exit, text)

@@ -40,6 +40,7 @@ func (c *cluster) openOnDisk(dir string, disk vfs.FS, logger slog.Handler) *Host
 }
 
 func TestHostReportsLostFilesUntilTheyAreBack(t *testing.T) {
+	need.MovableOpenFiles(t)
 	root := t.TempDir()
 	virtual(t, func(c *cluster) {
 		h := c.openOnDisk(filepath.Join(root, "data"), nil, slog.DiscardHandler)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftwal"
 )
@@ -27,6 +28,7 @@ func openIn(t *testing.T, dir string, join ...string) (*scrubbed, error) {
 }
 
 func TestLostFilesAreReportedUntilTheyAreBack(t *testing.T) {
+	need.MovableOpenFiles(t)
 	for _, tt := range []struct {
 		about, moved string
 		replace      func(name, away string) error
@@ -59,6 +61,7 @@ func TestLostFilesAreReportedUntilTheyAreBack(t *testing.T) {
 }
 
 func TestCopyOfAFinishedFileIsNoLoss(t *testing.T) {
+	need.MovableOpenFiles(t)
 	race.Synctest(t, func(t *testing.T) {
 		s := newScrubbed(t, 0)
 		name := s.file(segments, 0)
@@ -70,6 +73,7 @@ func TestCopyOfAFinishedFileIsNoLoss(t *testing.T) {
 }
 
 func TestRelativeDirFollowsARenamedWorkingDirectory(t *testing.T) {
+	need.MovableOpenFiles(t)
 	before, after := filepath.Join(t.TempDir(), "before"), filepath.Join(t.TempDir(), "after")
 	check(t, os.Mkdir(before, 0o700))
 	t.Chdir(before)
@@ -179,6 +183,7 @@ func TestSoleServerStartsFromItsSnapshotWithoutTheSentinel(t *testing.T) {
 
 // The log writes new files into the bare mount point. With compaction, it also removes some there.
 func TestFilesFromTheMountPointCompleteTheVolume(t *testing.T) {
+	need.MovableOpenFiles(t)
 	for _, compacts := range []bool{false, true} {
 		race.Synctest(t, func(t *testing.T) {
 			s := newScrubbed(t, 0)

@@ -393,9 +393,7 @@ func TestScrubRaisesNoFalseAlarm(t *testing.T) {
 			return other
 		},
 		"linked directories": func(t *testing.T, dir, other string) string {
-			if err := os.Symlink(dir, other); err != nil {
-				t.Skip(err)
-			}
+			need.Symlink(t, dir, other)
 			for _, name := range []string{"log", "snapshots"} {
 				check(t, errors.Join(os.Rename(filepath.Join(dir, name), other+name), os.Symlink(other+name, filepath.Join(dir, name))))
 			}

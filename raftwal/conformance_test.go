@@ -39,6 +39,9 @@ func TestSimulate(t *testing.T) {
 		Command:  func(rng *rand.Rand, client int) []byte { return fmt.Appendf(nil, "%d %d", client, rng.Uint64()) },
 		MakeStores: func(raft.ServerID) (rafttest.Stores, error) {
 			s, err := raftwal.New(raftwal.Options{Dir: filepath.Join(t.TempDir(), "log"), SegmentSize: 64 << 10, NoSync: true})
+			if err == nil {
+				t.Cleanup(func() { _ = s.Close() })
+			}
 			return rafttest.Stores{Logs: s, Stable: s, Snapshots: raft.NewInmemSnapshotStore()}, err
 		},
 	})

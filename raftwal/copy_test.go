@@ -113,10 +113,8 @@ func TestMoveAgain(t *testing.T) {
 		t.Errorf("the log ends with %d, %v", last, err)
 	}
 	must(t, s.Close())
-	if _, err := Open(dir + ".new"); err == nil {
-		if left, _ := filepath.Glob(dir + ".new/*" + wal.Suffix); len(left) > 0 {
-			t.Errorf("an unfinished copy is left: %v", left)
-		}
+	if left, _ := filepath.Glob(dir + ".new/*" + wal.Suffix); len(left) > 0 {
+		t.Errorf("an unfinished copy is left: %v", left)
 	}
 }
 

@@ -26,6 +26,23 @@ jobs:
           cache-dependency-path: "**/go.sum"
       - run: .ci/run ${{ matrix.target }}
 
+  # The quick suite, as a user runs it after a clone.
+  platforms:
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [macos-latest, windows-latest, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v7
+      - uses: actions/setup-go@v7
+        with:
+          go-version: "1.26"
+          check-latest: true
+          cache-dependency-path: "**/go.sum"
+      - run: go test ./...
+
   # The other jobs run without root, and so skip the tests of full disks.
   mounts:
     runs-on: ubuntu-24.04

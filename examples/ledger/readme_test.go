@@ -98,9 +98,7 @@ func newOperator(t *testing.T, ids string) *operator {
 	if err := errors.Join(err, os.WriteFile(filepath.Join(o.dir, "token"), []byte("secret\n"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Symlink(self, filepath.Join(o.dir, "raftctl")); err != nil {
-		t.Skipf("the test needs a symbolic link, which this system refuses: %v", err)
-	}
+	need.Symlink(t, self, filepath.Join(o.dir, "raftctl"))
 	await(t, "200 ok", func() string { return send("POST", o.hosts[0].url+"/fleet/init", "secret") })
 	o.awaitPage("nothing has to move")
 	for _, name := range accounts {

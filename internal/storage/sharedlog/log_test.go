@@ -58,6 +58,7 @@ func TestGroups(t *testing.T) {
 
 // A log that is in use can be opened read-only, and the reader changes nothing.
 func TestReadOnly(t *testing.T) {
+	need.MovableOpenFiles(t)
 	dir := t.TempDir()
 	s := storeOf(t, open(t, dir, Options{SegmentSize: minSegmentSize}), "a")
 	must(t, errors.Join(add(s, 3000), add(s, 3000)))
@@ -78,6 +79,7 @@ func TestReadOnly(t *testing.T) {
 // While another Log appends to, truncates and cleans the same directory, a read-only Open either
 // succeeds or returns ErrChanged. Open never reports that the last records are missing.
 func TestReadOnlyWhileWriting(t *testing.T) {
+	need.MovableOpenFiles(t)
 	dir := t.TempDir()
 	l := open(t, dir, small(&quickFS{FS: wal.OS}))
 	must(t, add(storeOf(t, l, "quiet"), 100))

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft/internal/storage/wal"
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // A check lists the files first, so the log may remove or recycle one before it is looked up.
@@ -22,6 +23,7 @@ func TestRemovedFileIsNotLost(t *testing.T) {
 
 // The descriptor of a deleted file is the last reference to its entries.
 func TestDeletedFileStaysReadable(t *testing.T) {
+	need.MovableOpenFiles(t)
 	dir := t.TempDir()
 	l := open(t, dir, small(nil))
 	idle, busy := storeOf(t, l, "idle"), storeOf(t, l, "busy")

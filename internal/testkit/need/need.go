@@ -1,4 +1,5 @@
-// Package need skips the tests that need more than Go and a few seconds.
+// Package need skips the tests that need more than Go and a few seconds, or more than this system
+// offers.
 //
 // A slow test runs only with RAFT_TEST_SLOW=1. A test that lacks a tool or an earlier release is
 // skipped, unless the environment variable RAFT_TEST_REQUIRE names what is missing. CI lists there
