@@ -141,7 +141,7 @@ func TestSimGroups(t *testing.T) {
 		c := coordinate(s.world, timeout)
 		c.isCrowded = func() bool { return s.rng.IntN(4) == 0 }
 		if err := s.play(); err != nil {
-			t.Errorf("%v\n(go test -run TestSimGroups -sim.first=%d -sim.seeds=1 -sim.trace .)", err, seed)
+			t.Errorf("%v\n(RAFT_TEST_SLOW=1 go test -run TestSimGroups -sim.first=%d -sim.seeds=1 -sim.trace .)", err, seed)
 		}
 		played, confirmed = played+s.elapsed(), confirmed+c.confirmed
 	}

@@ -70,3 +70,25 @@ func Example() {
 	// 3
 	// 42
 }
+
+// Each of three servers runs this code, with its own address in Advertise.
+func Example_cluster() {
+	ctx, command := context.Background(), []byte("1")
+	fsm := new(counter)
+	node, err := raftnode.Open(raftnode.Config{
+		Dir:       "data",
+		Advertise: "10.0.0.1:7000",
+		Join:      []string{"10.0.0.1:7000", "10.0.0.2:7000", "10.0.0.3:7000"},
+	}, fsm)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer node.Shutdown(ctx)
+
+	result, _, err := node.Propose(ctx, command)
+	fmt.Println(result, err)
+
+	// Once ReadIndex has succeeded, fsm has every write that was acknowledged before the call.
+	_, err = node.ReadIndex(ctx)
+	fmt.Println(err)
+}

@@ -17,8 +17,7 @@ import (
 // Each story runs on three servers under load. A recipe must pass all checks of run, and its naive
 // form must fail in the way that the page describes.
 func TestRecipes(t *testing.T) {
-	need.Slow(t)
-	for _, test := range []struct {
+	for i, test := range []struct {
 		name    string
 		story   func(*cluster)
 		failure string
@@ -40,6 +39,9 @@ func TestRecipes(t *testing.T) {
 		{"import rows", importService, ""},
 	} {
 		t.Run(test.name, func(t *testing.T) {
+			if i > 0 {
+				need.Slow(t)
+			}
 			rafttest.Synctest(t, func(t *testing.T) {
 				switch err := run(t.Context(), test.story); {
 				case test.failure == "" && err != nil:

@@ -25,18 +25,21 @@ func TestReadme(t *testing.T) {
 		t.Error("docs/getting-started.md must show the test of examples/counter as it is")
 	}
 
-	// The README's counter consists of lines of raftstate's Example, in their order.
-	_, code, _ := strings.Cut(read("README.md"), "```go\n")
-	code, _, isShown := strings.Cut(code, "```")
-	if !isShown {
-		t.Error("README.md must show the counter on raftstate")
+	// Each of the README's blocks of Go consists of lines of one example, in their order.
+	examples := []string{"examples/counter/main.go", "raftnode/example_test.go"}
+	blocks := strings.Split(read("README.md"), "```go\n")[1:]
+	if len(blocks) != len(examples) {
+		t.Fatalf("README.md has %d blocks of Go, want one for each of %q", len(blocks), examples)
 	}
-	rest := read("raftstate/example_test.go")
-	for line := range strings.Lines(code) {
-		line, _, _ = strings.Cut(line, "//")
-		var isFound bool
-		if _, rest, isFound = strings.Cut(rest, strings.TrimSpace(line)+"\n"); !isFound {
-			t.Fatalf("raftstate/example_test.go lacks this line of README.md: %s", line)
+	for i, block := range blocks {
+		code, _, _ := strings.Cut(block, "```")
+		rest := read(examples[i])
+		for line := range strings.Lines(code) {
+			line, _, _ = strings.Cut(line, "//")
+			var isFound bool
+			if _, rest, isFound = strings.Cut(rest, strings.TrimSpace(line)); !isFound {
+				t.Fatalf("%s lacks this line of README.md: %s", examples[i], line)
+			}
 		}
 	}
 }
