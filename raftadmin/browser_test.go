@@ -8,11 +8,14 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // In a browser, the status page updates itself when the cluster changes, and shows a warning when
 // its own server stops answering.
 func TestPageRenewsItself(t *testing.T) {
+	need.Slow(t)
 	needTools(t, "chromium")
 	t.Parallel()
 	for _, tt := range []struct {
@@ -86,6 +89,7 @@ for (const path of ["cluster", "host"]) for (const width of [320, 1000]) {
 // A browser shows a long address on one line, in tables and in sentences, and the page still fits a
 // narrow window.
 func TestAddressesDoNotBreak(t *testing.T) {
+	need.Slow(t)
 	needTools(t, "chromium")
 	t.Parallel()
 	const address = "my-service-2.my-peers.my-namespace.svc.cluster.local:7000"

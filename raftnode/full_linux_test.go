@@ -66,6 +66,7 @@ func fillUp(t *testing.T, dir string) {
 // The stores can save a new term on a full btrfs, where even an overwrite needs space. The test
 // fills the disk again before each start, as another program might.
 func TestVotesOnFullBtrfs(t *testing.T) {
+	need.Slow(t)
 	type store interface {
 		raft.LogStore
 		raft.StableStore
@@ -101,6 +102,7 @@ func TestVotesOnFullBtrfs(t *testing.T) {
 // A reserve file holds preallocated disk space. When part of that space is released on a full
 // btrfs, other files can use the part at once, without waiting for the rest to be released.
 func TestReserveOnFullBtrfs(t *testing.T) {
+	need.Slow(t)
 	const part = 4 * reserve.Piece
 	dir := btrfsDisk(t)
 	r := reserve.New(vfs.OS{FilePerm: 0o600}, filepath.Join(dir, "reserve"), 16*part)

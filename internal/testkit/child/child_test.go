@@ -9,12 +9,15 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 const patience = 20 * time.Second
 
 func start(t *testing.T, name string, args ...string) *Child {
 	t.Helper()
+	need.Tools(t, name)
 	c, err := Start(exec.Command(name, args...))
 	if err != nil {
 		t.Fatal(err)
@@ -80,6 +83,7 @@ func TestStartFails(t *testing.T) {
 // A child process ends when its driver is killed, whether the child is waiting for input or stopped
 // by a signal.
 func TestDiesWithDriver(t *testing.T) {
+	need.Tools(t, "cat")
 	const variable = "CHILD_TEST_DRIVER"
 	if signal, is := os.LookupEnv(variable); is {
 		driver(t, signal)

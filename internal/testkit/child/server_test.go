@@ -10,10 +10,13 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
 // startScript starts a server that runs a shell script.
 func startScript(t *testing.T, script string) *Server {
+	need.Tools(t, "sh", "cat")
 	s := &Server{LogPath: filepath.Join(t.TempDir(), "log")}
 	if err := s.Start("n1", exec.Command("sh", "-c", script)); err != nil {
 		t.Fatal(err)
