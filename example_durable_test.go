@@ -18,7 +18,6 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
@@ -212,7 +211,6 @@ func TestDurableExample(t *testing.T) {
 
 // A key that is too long is rejected, and the server goes on. A failed database halts the server.
 func TestDurableExampleHaltsOnlyIfItsDatabaseFails(t *testing.T) {
-	need.Slow(t)
 	state, err := openTable(t.TempDir())
 	if err != nil {
 		t.Fatal(err)

@@ -8,15 +8,15 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 // This example runs a service's FSM, commands and reads under random faults, for two minutes
 // of virtual time. A failure names the violated property, the injected faults and the clients'
 // results. The same Seed is likely to reproduce it.
+//
+//test:slow
 func TestExampleSimulate(t *testing.T) {
-	need.Slow(t)
 	draw := func(rng *rand.Rand) string { return []string{"raft", "log", "term"}[rng.IntN(3)] }
 	report := rafttest.Simulate(t, rafttest.SimulateOptions{
 		Seed:     1,
@@ -48,8 +48,9 @@ func (w forgettingWords) Apply(log *raft.Log) any {
 // This example runs two releases of a service in one cluster, while servers are upgraded and
 // rolled back. The simulation passes if Gate calls RequireVersion for the new command. Without
 // Gate it fails, and names that command.
+//
+//test:slow
 func TestExampleSimulateUpgrade(t *testing.T) {
-	need.Slow(t)
 	draw := func(commands ...string) func(*rand.Rand, int) []byte {
 		return func(rng *rand.Rand, _ int) []byte { return []byte(commands[rng.IntN(len(commands))]) }
 	}

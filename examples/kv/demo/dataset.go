@@ -18,9 +18,6 @@ import (
 // MiB by default.
 const maxFile = 64 << 20
 
-// fewestFiles is the number of files below which too few writes are left for after the kill.
-const fewestFiles = 100
-
 // An item is a file to load. The key is its path below the root.
 type item struct {
 	key  string

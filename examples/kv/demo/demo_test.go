@@ -75,6 +75,14 @@ func TestDemo(t *testing.T) {
 	checkCleanedUp(t, out.String(), 3, 0)
 }
 
+func TestDemoWithFewFiles(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir())
+	var out watcher
+	if code := run(t.Context(), []string{"-root", tree(t, 1)}, &out, &out); code != 0 {
+		t.Errorf("exit code %d\n%s", code, &out)
+	}
+}
+
 // A demo that ends early fails, and leaves no process and no data behind. The nodes' logs are kept,
 // unless the user has interrupted the demo.
 func TestDemoEndsEarly(t *testing.T) {
@@ -120,7 +128,7 @@ func TestDemoEndsEarly(t *testing.T) {
 func TestDemoFailsAfterTheBuild(t *testing.T) {
 	for want, args := range map[string][]string{
 		"FAILED: not done after 1ns": {"-root", tree(t, 500), "-timeout", "1ns"},
-		"name another -root":         {"-root", tree(t, 5)},
+		"name another -root":         {"-root", t.TempDir()},
 	} {
 		t.Setenv("TMPDIR", t.TempDir())
 		var out watcher

@@ -146,8 +146,8 @@ func (d *demo) nodeFlags() []string {
 	}
 }
 
-func (d *demo) snapshotThreshold() int { return len(d.items) * 9 / 10 }
-func (d *demo) trailingLogs() int      { return len(d.items) / 40 }
+func (d *demo) snapshotThreshold() int { return max(len(d.items)*9/10, 1) }
+func (d *demo) trailingLogs() int      { return max(len(d.items)/40, 1) }
 
 func (d *demo) binary() string {
 	name := "kv"

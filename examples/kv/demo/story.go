@@ -66,8 +66,8 @@ func (d *demo) collect(ctx context.Context) error {
 	if d.items, err = collect(root, d.opts.minKeys, d.opts.minBytes); err != nil {
 		return err
 	}
-	if len(d.items) < fewestFiles {
-		return fmt.Errorf("found %d files in the directories of %s, and the demo needs %d: name another -root, or raise -min-keys", len(d.items), root, fewestFiles)
+	if len(d.items) < 2 { // one for before the kill, and one for after it
+		return fmt.Errorf("found %d files in the directories of %s, and the demo needs two: name another -root", len(d.items), root)
 	}
 	smallest, largest := sizeRange(d.items)
 	d.out.line("%s files, %s, from %s to %s bytes each, of %s", count(len(d.items)),

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"os"
 	"time"
 )
 
@@ -71,7 +72,7 @@ func (d *demo) restart(ctx context.Context) error {
 }
 
 // waitForCompaction waits until the leader has taken a snapshot and deleted log entries that the
-// dead node lacks.
+// dead node lacks. With very few files that takes further writes, so it repeats one meanwhile.
 func (d *demo) waitForCompaction(ctx context.Context) (leader *process, st nodeStatus, err error) {
 	behind := d.deadIndex + uint64(d.trailingLogs())
 	if leader, _, err = d.findLeader(ctx); err != nil {
@@ -79,7 +80,13 @@ func (d *demo) waitForCompaction(ctx context.Context) (leader *process, st nodeS
 	}
 	err = poll(ctx, "a snapshot that the dead node needs", func() bool {
 		st, err = d.client.status(ctx, leader.httpAddr)
-		return err == nil && st.SnapshotIndex > behind
+		if err == nil && st.SnapshotIndex > behind {
+			return true
+		}
+		if content, err := os.ReadFile(d.items[0].path); err == nil {
+			_ = d.client.put(ctx, 0, d.items[0].key, content) // the next poll tries again
+		}
+		return false
 	})
 	return leader, st, err
 }
