@@ -71,5 +71,5 @@ jobs:
         with:
           go-version: "1.25"
           cache-dependency-path: "**/go.sum"
-      - run: .ci/run test
+      - run: .ci/run test slow
       - run: for module in raftgrpc raftmdb examples/kv examples/grpc; do go test -C "$module" ./...; done

@@ -14,8 +14,6 @@ import (
 // This example runs a service's FSM, commands and reads under random faults, for two minutes
 // of virtual time. A failure names the violated property, the injected faults and the clients'
 // results. The same Seed is likely to reproduce it.
-//
-//test:slow
 func TestExampleSimulate(t *testing.T) {
 	draw := func(rng *rand.Rand) string { return []string{"raft", "log", "term"}[rng.IntN(3)] }
 	report := rafttest.Simulate(t, rafttest.SimulateOptions{
@@ -48,8 +46,6 @@ func (w forgettingWords) Apply(log *raft.Log) any {
 // This example runs two releases of a service in one cluster, while servers are upgraded and
 // rolled back. The simulation passes if Gate calls RequireVersion for the new command. Without
 // Gate it fails, and names that command.
-//
-//test:slow
 func TestExampleSimulateUpgrade(t *testing.T) {
 	draw := func(commands ...string) func(*rand.Rand, int) []byte {
 		return func(rng *rand.Rand, _ int) []byte { return []byte(commands[rng.IntN(len(commands))]) }

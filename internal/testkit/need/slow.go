@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// SlowVariable names the environment variable that adds the slow tests to a run if it is not empty.
+// SlowVariable names the environment variable that adds the slow tests to a run if it is 1.
 const SlowVariable = "RAFT_TEST_SLOW"
 
 // Slow skips a test unless the slow tests are switched on.
@@ -25,4 +25,4 @@ func Size[T any](quick, slow T) T {
 	return quick
 }
 
-func isSlowOn() bool { return os.Getenv(SlowVariable) != "" }
+func isSlowOn() bool { return os.Getenv(SlowVariable) == "1" }
