@@ -211,30 +211,38 @@ func TestDurableExample(t *testing.T) {
 
 // A key that is too long is rejected, and the server goes on. A failed database halts the server.
 func TestDurableExampleHaltsOnlyIfItsDatabaseFails(t *testing.T) {
-	state, err := openTable(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer state.Close()
-	r, _, err := start(t.TempDir(), "127.0.0.1:0", "server-1", state)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = r.Shutdown().Error() }() // the node has halted by then
-	for length, want := range map[int]any{bbolt.MaxKeySize: nil, bbolt.MaxKeySize + 1: bolterrors.ErrKeyTooLarge} {
-		got, _, err := r.Propose(t.Context(), append(bytes.Repeat([]byte("k"), length), "=v"...))
-		if got != want || err != nil {
-			t.Fatalf("a key of %d bytes got the response %v and the error %v, want %v and none", length, got, err, want)
+	rafttest.Synctest(t, func(t *testing.T) {
+		state, err := openTable(t.TempDir())
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	if err := state.Close(); err != nil {
-		t.Fatal(err)
-	}
-	if _, _, err := r.Propose(t.Context(), []byte("k=v")); !errors.Is(err, raft.ErrRaftShutdown) {
-		t.Errorf("a write to the closed database returned %v", err)
-	}
-	<-r.Done()
-	if !errors.Is(r.Err(), bolterrors.ErrDatabaseNotOpen) {
-		t.Errorf("the node has stopped with %v", r.Err())
-	}
+		defer state.Close()
+		conf, store, snapshots := raft.DefaultConfig(), raft.NewInmemStore(), raft.NewInmemSnapshotStore()
+		conf.LocalID, conf.LogOutput = "server-1", t.Output()
+		address, trans := raft.NewInmemTransport("")
+		r, err := raft.NewRaft(conf, state, store, store, snapshots, trans)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = r.Shutdown().Error() }() // the node has halted by then
+		if err := r.BootstrapCluster(raft.Configuration{Servers: []raft.Server{{ID: conf.LocalID, Address: address}}}).Error(); err != nil {
+			t.Fatal(err)
+		}
+		for length, want := range map[int]any{bbolt.MaxKeySize: nil, bbolt.MaxKeySize + 1: bolterrors.ErrKeyTooLarge} {
+			got, _, err := r.Propose(t.Context(), append(bytes.Repeat([]byte("k"), length), "=v"...))
+			if got != want || err != nil {
+				t.Fatalf("a key of %d bytes got the response %v and the error %v, want %v and none", length, got, err, want)
+			}
+		}
+		if err := state.Close(); err != nil {
+			t.Fatal(err)
+		}
+		if _, _, err := r.Propose(t.Context(), []byte("k=v")); !errors.Is(err, raft.ErrRaftShutdown) {
+			t.Errorf("a write to the closed database returned %v", err)
+		}
+		<-r.Done()
+		if !errors.Is(r.Err(), bolterrors.ErrDatabaseNotOpen) {
+			t.Errorf("the node has stopped with %v", r.Err())
+		}
+	})
 }
