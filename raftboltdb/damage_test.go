@@ -2,7 +2,6 @@ package raftboltdb
 
 import (
 	"bytes"
-	"flag"
 	"os"
 	"path/filepath"
 	"testing"
@@ -11,7 +10,7 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/storetest"
 )
 
-var damages = flag.Int("damages", need.Size(30, 150), "how many times a file is damaged at random")
+var damages = need.SizeFlag("damages", 30, 150, "how many times a file is damaged at random")
 
 const pageSize = storetest.PageSize
 
@@ -28,7 +27,7 @@ func TestDamage(t *testing.T) {
 	used := (len(bytes.TrimRight(whole, "\x00"))/pageSize + 1) * pageSize
 
 	file := storetest.ClosedFile{Bytes: whole[:used], MetaBytes: 80, State: want, Remedy: remedy}
-	file.CheckDamage(t, *damages, func(b []byte) (string, error) {
+	file.CheckDamage(t, damages(), func(b []byte) (string, error) {
 		must(t, os.WriteFile(path, b, fileMode))
 		if len(b) == used {
 			must(t, os.Truncate(path, int64(len(whole))))

@@ -3,7 +3,6 @@ package raftgroups
 import (
 	"bytes"
 	"errors"
-	"flag"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -21,7 +20,7 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-var nameChecks = flag.Int("names.checks", need.Size(5, 20), "how many periodic checks of a host's files run beside changes, in each kind of directory")
+var nameChecks = need.SizeFlag("names.checks", 5, 20, "how many periodic checks of a host's files run beside changes, in each kind of directory")
 
 // smallFiles is the operating system's file system, with small files for the shared log.
 type smallFiles struct{ vfs.OS }
@@ -91,14 +90,14 @@ func TestHostRaisesNoFalseAlarm(t *testing.T) {
 				dir, err := move(filepath.Join(root, "data"), filepath.Join(root, "other"))
 				must(c, err)
 				h, checks := c.openOnDisk(dir, disk, alarms), 0
-				for i := range *nameChecks {
+				for i := range nameChecks() {
 					checks += c.checkNamesBeside(h, func() { c.churn(h, i) })
 					time.Sleep(lostfiles.Interval)
 				}
 				if _, err := os.Stat(filepath.Join(layout.SharedLog(dir), "0000000000000001.wal")); err == nil {
 					c.Error("the log has never removed a file")
 				}
-				c.Logf("%d periodic checks, and %d during changes", *nameChecks, checks)
+				c.Logf("%d periodic checks, and %d during changes", nameChecks(), checks)
 			})
 		})
 	}

@@ -3,7 +3,6 @@ package raftnode_test
 import (
 	"bytes"
 	"context"
-	"flag"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -19,7 +18,7 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-var runs = flag.Int("founding.runs", need.Size(5, 15), "how many clusters are founded under faults")
+var runs = need.SizeFlag("founding.runs", 5, 15, "how many clusters are founded under faults")
 
 // world holds the state of one test run in a synctest bubble: the servers, and the writes that the
 // servers have acknowledged.
@@ -163,7 +162,7 @@ func (w *world) propose(s *server, command string, within time.Duration) bool {
 // write. The test starts them in random order, crashes them at random moments, and wipes the disks
 // of a minority.
 func TestFounding(t *testing.T) {
-	for seed := range uint64(*runs) {
+	for seed := range uint64(runs()) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			race.Synctest(t, func(t *testing.T) {
 				w := newWorld(t, seed, []int{3, 3, 3, 5}[seed%4])

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"flag"
 	"io"
 	"math/rand/v2"
 	"strconv"
@@ -22,7 +21,7 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-var kills = flag.Int("kills", need.Size(3, 10), "how many leaders each case of TestLeaderKills kills at least")
+var kills = need.SizeFlag("kills", 3, 10, "how many leaders each case of TestLeaderKills kills at least")
 
 // Every increment takes effect exactly once while leaders are killed repeatedly. A client whose own
 // server dies retries with the same ticket on another server.
@@ -162,8 +161,8 @@ func (w *world) run(limit uint64) {
 			}
 		})
 	}
-	for ; (w.kills < *kills || !w.isExercised()) && !w.t.Failed(); w.kills++ {
-		if w.kills > *kills+300 {
+	for ; (w.kills < kills() || !w.isExercised()) && !w.t.Failed(); w.kills++ {
+		if w.kills > kills()+300 {
 			w.t.Fatal("the kills cause no lost answers, or no snapshots")
 		}
 		w.killLeader()

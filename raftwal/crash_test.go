@@ -2,7 +2,6 @@ package raftwal
 
 import (
 	"errors"
-	"flag"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -237,7 +236,7 @@ func life(d *disk, m model, rng *rand.Rand, actions int) (may []model, err error
 }
 
 var (
-	crashSeeds = flag.Uint64("crash.seeds", need.Size[uint64](2, 6), "number of random histories that TestCrashes runs")
+	crashSeeds = need.SizeFlag("crash.seeds", 2, 6, "number of random histories that TestCrashes runs")
 	errDisk    = errors.New("the disk has failed")
 )
 
@@ -246,7 +245,7 @@ var (
 // until the next crash.
 func TestCrashes(t *testing.T) {
 	states := 0
-	for seed := range *crashSeeds {
+	for seed := range uint64(crashSeeds()) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		dry := newDisk()
 		if _, err := life(dry, model{values: map[string]string{}}, rand.New(rand.NewPCG(seed, 1)), 30); err != nil {

@@ -136,6 +136,8 @@ func TestDemoFailsAfterTheBuild(t *testing.T) {
 		if text := out.String(); code != 1 || !strings.Contains(text, "2. Collect") || !strings.Contains(text, want) {
 			t.Errorf("exit code %d, want 1 and %q after the build:\n%s", code, want, text)
 		}
+		started := len(servesAt.FindAllString(out.String(), -1)) // the nodes may start before the limit is noticed
+		checkCleanedUp(t, out.String(), started, started)
 	}
 }
 

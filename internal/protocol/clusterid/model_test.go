@@ -1,7 +1,6 @@
 package clusterid
 
 import (
-	"flag"
 	"fmt"
 	"strings"
 	"testing"
@@ -15,7 +14,7 @@ import (
 // but before storing its entries. Servers can be upgraded, be downgraded, and get new disks.
 // Membership changes are not modelled; the tests in package fuzzy cover them.
 
-var elections = flag.Int("model.elections", need.Size(1, 2), "the number of elections in each history of TestModel, at most 3")
+var elections = need.SizeFlag("model.elections", 1, 2, "the number of elections in each history of TestModel, at most 3")
 
 const (
 	voters       = 3
@@ -178,7 +177,7 @@ func (c cluster) eachMove(visit func(next cluster, move string, args ...any)) {
 	for i, s := range c.servers {
 		for voter, v := range c.servers {
 			isMirror := c.term == 0 && (i > 0 && c.servers[i-1] == s || voter > 0 && voter-1 != i && c.servers[voter-1] == v)
-			if int(c.term) < *elections && voter != i && s.lastTerm >= v.lastTerm && !isMirror {
+			if int(c.term) < elections() && voter != i && s.lastTerm >= v.lastTerm && !isMirror {
 				visit(c.elect(i, voter), "%d is elected by %d", i, voter)
 			}
 		}

@@ -2,6 +2,7 @@ package compat
 
 import (
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -31,13 +32,13 @@ func TestReadme(t *testing.T) {
 	if len(blocks) != len(examples) {
 		t.Fatalf("README.md has %d blocks of Go, want one for each of %q", len(blocks), examples)
 	}
+	comment := regexp.MustCompile(` *//.*`)
 	for i, block := range blocks {
 		code, _, _ := strings.Cut(block, "```")
-		rest := read(examples[i])
-		for line := range strings.Lines(code) {
-			line, _, _ = strings.Cut(line, "//")
+		rest := comment.ReplaceAllString(read(examples[i]), "")
+		for line := range strings.Lines(comment.ReplaceAllString(code, "")) {
 			var isFound bool
-			if _, rest, isFound = strings.Cut(rest, strings.TrimSpace(line)); !isFound {
+			if _, rest, isFound = strings.Cut(rest, strings.TrimSpace(line)+"\n"); !isFound {
 				t.Fatalf("%s lacks this line of README.md: %s", examples[i], line)
 			}
 		}
