@@ -31,6 +31,9 @@ spec:
   serviceName: kv-peers
   replicas: 3 # must match the number of addresses in -join
   podManagementPolicy: Parallel # by default kv-1 would wait for kv-0 to be ready, which needs kv-1
+  updateStrategy: # a rolling update ignores the disruption budget, so the manual's loop evicts the pods instead
+    type: OnDelete
+    rollingUpdate: null # without this line, kubectl apply can't change the type of an existing StatefulSet
   selector:
     matchLabels: {app: kv}
   template:
@@ -87,7 +90,7 @@ spec:
             failureThreshold: 3
           lifecycle:
             # This wait puts 35 s between pods: DNS caches may keep the old address of the previous pod for 30 s. It also lets every
-            # machine remove this pod from the service. Some versions of Kubernetes ignore minReadySeconds with the policy Parallel.
+            # machine remove this pod from the service.
             preStop:
               sleep: {seconds: 35}
           resources:
@@ -109,7 +112,7 @@ spec:
         resources:
           requests: {storage: 10Gi}
 ---
-# This budget makes the drain of a machine wait until the other pods are ready.
+# This budget makes each eviction, for a rollout or the drain of a machine, wait until the other pods are ready.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
