@@ -25,7 +25,8 @@ func (n *node) handleVote(rpc RPC, req *RequestVoteRequest) {
 	n.addressBook.checkAdvertisedAddress(candidate.from, false)
 	// By Figure 2, a stale term is rejected, and a node votes once in a term, for a candidate whose
 	// log is up to date.
-	decision := n.voterState().decideVote(candidate)
+	voter, tag := n.voterStateFor(candidate)
+	decision := voter.decideVote(candidate)
 	if decision.adoptsTerm {
 		// A newer term makes this node a follower, whether or not it grants the vote.
 		n.become(Follower, req.Term, n.leaderLossReason(candidate))
@@ -33,7 +34,7 @@ func (n *node) handleVote(rpc RPC, req *RequestVoteRequest) {
 	decision = n.refuseIfStoreUnhealthy(decision)
 	if !decision.granted {
 		n.telemetry.voteRefused("vote", candidate, decision.reason, n.leader, n.log.last)
-		rpc.Respond(n.voteResponse(false), nil)
+		rpc.Respond(n.voteResponse(false, tag), nil)
 		return
 	}
 	if !n.hardState.vote.is(candidate.from) {
@@ -43,7 +44,7 @@ func (n *node) handleVote(rpc RPC, req *RequestVoteRequest) {
 		n.drawElectionTimeout()
 	}
 	n.election.noteContact(n.now)
-	n.replyVote(rpc, n.voteResponse(true)) // Respond once the vote is durable.
+	n.replyVote(rpc, n.voteResponse(true, tag)) // Respond once the vote is durable.
 }
 
 // decideVote decides whether to grant a vote, following §5.2, §5.4.1 and leader stickiness (§4.2.3
@@ -78,8 +79,6 @@ func (v voterState) reasonToIgnore(candidate voteRequest) string {
 	case v.foreignServer != (serverRef{}) && candidate.from == v.foreignServer:
 		// The log comparison would not stop this candidate: the other cluster's log may be longer.
 		return "it is of another cluster"
-	// An operator has forced this cluster's configuration on the candidate with RecoverCluster,
-	// although the candidate's data comes from elsewhere. Its log may look newer all the same.
 	case v.isRecoveredOutsider(candidate):
 		return "it was recovered with another history while this cluster was running"
 	case candidate.from.addr == "":
@@ -88,31 +87,23 @@ func (v voterState) reasonToIgnore(candidate voteRequest) string {
 	// (R20).
 	case v.hasLeasePromise:
 		return "a leader may read by our promise"
-	case v.sticksToLeader(candidate):
+	case !v.ignoresLeader && v.sticksToLeader(candidate):
 		return "we have a leader"
 	default:
 		return ""
 	}
 }
 
-// isRecoveredOutsider reports whether a candidate would overwrite this node's working cluster with
-// unrelated data. That happens if an operator calls RecoverCluster on a server with another
-// history, such as a member of another cluster, and lists this cluster's servers. The recovery
-// raises the candidate's term so far that its log may pass for the newer one, and this node would
-// give up its state (R39). So a running cluster gives such a candidate no vote (R38, rule 7).
+// isRecoveredOutsider reports whether a candidate would overwrite this node's working cluster,
+// although it has the same cluster ID. That happens if a member has led alone since a recovery, and
+// an operator recovers it again with this cluster's list. Its log passes for the newer one, and this
+// node would give up its state (R39). So a running cluster gives such a candidate no vote.
 //
-// The result is false unless isClusterRunning is set. After a long time without a leader, this node
-// may be the stale one, and the recovery the operator's repair of this very cluster.
+// After a long time without a leader, this node may be the stale one, and the recovery the
+// operator's repair of this very cluster.
 func (v voterState) isRecoveredOutsider(candidate voteRequest) bool {
-	// A recovery raises the term by at least recoveryTermJump. If it lists several servers, it also
-	// makes the cluster ID provisional: ID returns it, but Bound, which returns only a final ID, is
-	// 0.
-	minRecoveredTerm := v.last.term + recoveryTermJump
-	isRecovered := candidate.term >= minRecoveredTerm && candidate.cluster.ID() != 0 && candidate.cluster.Bound() == 0
-	// The candidate comes from another cluster, or has entries from after a recovery in which this
-	// node took no part.
-	hasOwnHistory := candidate.cluster.ID() != v.cluster || candidate.last.term >= minRecoveredTerm
-	return isRecovered && hasOwnHistory && v.cluster != 0 && v.isClusterRunning
+	hasOwnHistory := hasJumped(v.last, candidate.last.term)
+	return candidate.isRecovered() && hasOwnHistory && v.cluster != 0 && candidate.cluster.ID() == v.cluster && v.isClusterRunning
 }
 
 // reasonToRejectLog returns the reason to reject a candidate because of its log or membership, or
@@ -161,6 +152,9 @@ type voterState struct {
 	leader    serverRef // the leader, if it is alive; zero if none is
 	last      entryID   // the last log entry, durable or not
 	config    Configuration
+
+	// ignoresLeader is true if a live leader is no reason to reject the candidate (R48).
+	ignoresLeader bool
 
 	// hasLeasePromise is true while this node's promise to a leader lasts, to vote for nobody for a
 	// fixed time (R20). The leader relies on that promise to serve reads without heartbeats.
@@ -233,6 +227,11 @@ func voteRequestOf(req *RequestVoteRequest, from serverRef) voteRequest {
 	}
 }
 
+// preVoteRequestOf is voteRequestOf for a pre-vote.
+func preVoteRequestOf(req *RequestPreVoteRequest, from serverRef) voteRequest {
+	return voteRequest{term: req.Term, from: from, last: entryID{req.LastLogIndex, req.LastLogTerm}, cluster: clusterid.Tag(req.Cluster)}
+}
+
 // voteDecision is this node's decision on a vote or pre-vote request.
 type voteDecision struct {
 	granted    bool
@@ -261,8 +260,8 @@ func (n *node) refuseIfStoreUnhealthy(decision voteDecision) voteDecision {
 
 // voteResponse returns the answer to a vote request, with this node's current term. Protocol
 // versions before 2 also expect the voters' addresses in it.
-func (n *node) voteResponse(granted bool) *RequestVoteResponse {
-	resp := &RequestVoteResponse{RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: n.hardState.term, Granted: granted}
+func (n *node) voteResponse(granted bool, tag uint64) *RequestVoteResponse {
+	resp := &RequestVoteResponse{RPCHeader: n.header, Cluster: tag, Term: n.hardState.term, Granted: granted}
 	if n.protocol < 2 {
 		resp.Peers, _ = encodePeers(n.configs.latest().config, n.trans)
 	}
@@ -293,12 +292,7 @@ func (n *node) replyVote(rpc RPC, resp *RequestVoteResponse) {
 //   - A server announces its new address, also with LeaderLost set (addressBook.ask).
 //   - A refused candidate tells a voter that it has no data to protect (inviteVoter).
 func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
-	candidate := voteRequest{
-		term:    req.Term,
-		from:    n.sender(req.RPCHeader, nil),
-		last:    entryID{req.LastLogIndex, req.LastLogTerm},
-		cluster: clusterid.Tag(req.Cluster),
-	}
+	candidate := preVoteRequestOf(req, n.sender(req.RPCHeader, nil))
 	// Remember that the sender supports pre-vote. This node's own campaigns count a server without
 	// that support as granting. Only members are remembered, so that the map stays bounded.
 	if _, ok := n.configs.latest().config.find(candidate.from.id); ok {
@@ -311,7 +305,8 @@ func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 		rpc.Respond(&RequestPreVoteResponse{RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: n.hardState.term}, nil)
 		return
 	}
-	decision := n.refuseIfStoreUnhealthy(n.voterState().decidePreVote(candidate))
+	voter, tag := n.voterStateFor(candidate)
+	decision := n.refuseIfStoreUnhealthy(voter.decidePreVote(candidate))
 	if decision.granted {
 		// A node that has found its leader dead supports only one candidate for a short time, and
 		// none if it is about to campaign itself (R21).
@@ -339,7 +334,7 @@ func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 	// commands, give up their own cluster when they are added. KeepsCluster tells the leader that
 	// this server would not.
 	rpc.Respond(&RequestPreVoteResponse{
-		RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: term, Granted: decision.granted, NotLeading: req.LeaderLost && n.state != Leader,
+		RPCHeader: n.header, Cluster: tag, Term: term, Granted: decision.granted, NotLeading: req.LeaderLost && n.state != Leader,
 		KeepsCluster: candidate.cluster == clusterid.Absent && n.keepsClusterFrom(candidate.from),
 	}, nil)
 }

@@ -181,10 +181,11 @@ func (n loneLeader) isEquivalent(a, b *Log, isReplaced bool) bool {
 // leader (R38, rule 9). Such a server has no command in its log, and is one of these:
 //
 //   - It was bootstrapped alone, and has no snapshot. It joins any leader, in any term (R24).
-//   - It has neither a snapshot nor a live leader, did not come through JoinCluster, and its
-//     configuration lists the leader with that server ID and address. The other members have then
-//     lost their stores, and have been bootstrapped again. If their leader is gone too, it does the
-//     same for a listed candidate that has nothing to protect either; see inviteVoter.
+//   - It has neither a snapshot nor a live leader, and its configuration lists the leader with that
+//     server ID and address. The other members have then lost their stores, and have been
+//     bootstrapped again, or the leader was recovered (R48). Only the latter can happen to a server
+//     that came through JoinCluster. If the others' leader is gone too, the server does the same for
+//     a listed candidate that has nothing to protect either; see inviteVoter.
 //   - It was recovered alone with an FSM, and the leader comes from another recovery. It keeps its
 //     snapshot, which is unconfirmed again (R39), and with it the cluster ID and the required
 //     version.
@@ -239,14 +240,15 @@ func (n *node) mayStartOverFor(cmd any) bool {
 	case from == serverRef{} || n.hasDurableChanges():
 		return false
 	case n.log.snapshotEnd.index > 0:
-		return n.isRecoveredApart(term) && term >= n.log.snapshotEnd.term+recoveryTermJump && !own.Tag.Refuses(theirs, true) && lone.givesWayTo(term, from)
+		return n.isRecoveredApart(term) && hasJumped(n.log.snapshotEnd, term) && !own.Tag.Refuses(theirs, true) && lone.givesWayTo(term, from)
 	case isLeaders && lone.givesWayTo(term, from):
 		isOther := own.Tag.ID() != 0 && own.Tag.ID() != theirs.ID() || n.leadership != nil && term >= n.hardState.term
 		return isOther && own.Recovery.Index == 0
 	default:
 		// An ID that is only offered may come from a deposed leader of this cluster.
 		isOther := own.Tag.Bound().Differs(theirs.Bound()) && theirs.ID() != own.Recovery.Former
-		return isOther && n.configs.latest().config.listsSender(from) && n.admission.Load() == nil && n.liveLeader() == serverRef{}
+		mayLeave := n.admission.Load() == nil || hasJumped(n.log.last, term)
+		return isOther && mayLeave && n.configs.latest().config.listsSender(from) && n.liveLeader() == serverRef{}
 	}
 }
 

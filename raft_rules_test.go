@@ -734,10 +734,10 @@ func (b voteDecision) String() string {
 	return s
 }
 
-// The voter's log ends in term 4. A recovery raises the term by recoveryTermJump, and leaves the
-// cluster ID only offered.
+// The voter's log ends in term 4. A recovery raises the term by recoveryTermJump, and the candidate
+// then only offers its cluster ID. A request with another ID is refused before the vote is decided.
 func TestVoteForARecoveredServer(t *testing.T) {
-	own, other := clusterid.New(2), clusterid.New(4)
+	own := clusterid.New(2)
 	three := []Server{{Voter, "a", "addr-a"}, {Voter, "b", "addr-b"}, {Voter, "c", "addr-c"}}
 	running := voterState{hardState: hardState{term: 4}, last: entryID{8, 4}, config: Configuration{three}, cluster: own, isClusterRunning: true}
 	leaderless, unbound := running, running
@@ -750,14 +750,13 @@ func TestVoteForARecoveredServer(t *testing.T) {
 		term, lastTerm uint64
 		isGranted      bool
 	}{
-		{"another cluster's server", running, other.Offer(), recovered, 4, false},
 		{"a member that has led alone", running, own.Offer(), recovered, ledAlone, false},
 		{"a member with the cluster's log", running, own.Offer(), recovered, 4, true},
-		{"no recovery", running, other.Offer(), 5, 4, true},
-		{"a member of a later leader's cluster", running, own.Binding(), recovered, ledAlone, true},
+		{"no recovery", running, own.Offer(), 5, 4, true},
+		{"a member of a later leader's cluster", running, own.Binding(), ledAlone + 1, ledAlone, true},
 		{"a candidate without an ID", running, clusterid.None, recovered, ledAlone, true},
-		{"a voter without a leader", leaderless, other.Offer(), recovered, ledAlone, true},
-		{"a voter that was recovered too", unbound, other.Offer(), recovered, ledAlone, true},
+		{"a voter without a leader", leaderless, own.Offer(), recovered, ledAlone, true},
+		{"a voter whose ID is not final", unbound, own.Offer(), recovered, ledAlone, true},
 	} {
 		q := voteRequest{term: tt.term, from: serverRef{"a", "addr-a"}, last: entryID{9, tt.lastTerm}, cluster: tt.tag}
 		if b, pre := tt.voter.decideVote(q), tt.voter.decidePreVote(q); b.granted != tt.isGranted || b.adoptsTerm != tt.isGranted || pre.granted != tt.isGranted {

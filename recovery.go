@@ -128,6 +128,10 @@ func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans 
 // draws its own term, so a server that starts after the others may cause one election. Servers that
 // are recovered with different configurations have different histories from then on, and cannot be
 // merged once both have taken writes.
+//
+// A recovery never merges servers that hold data under different cluster IDs: they refuse each
+// other, and keep their data. A listed server with neither a command nor a snapshot follows the
+// recovered one.
 func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, snaps SnapshotStore, trans Transport,
 	configuration Configuration) error {
 	if err := ValidateConfig(conf); err != nil {
@@ -160,6 +164,7 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	if err != nil {
 		return watched.explain(err)
 	}
+	isBlank := areStoresBlank(conf, logs, stable, snaps, last)
 	if last.index == 0 {
 		// The server has a term but no log. Put the snapshot at index 1, in place of the bootstrap
 		// entry, so that the leader sends the snapshot to empty servers.
@@ -180,13 +185,16 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	}
 	if record, err := loadSnapshotRecord(stable); err == nil {
 		record.base, record.history = snapshot, historyRecord{}
+		if isBlank {
+			record.history.blankSnapshot = last
+		}
 		// Best effort: if this fails, the next start merely logs that entries were lost.
 		_ = record.save(stable)
 	}
 	if err := admitWithoutLeader(stable); err != nil {
 		return err
 	}
-	if len(configuration.Servers) > 1 {
+	if isBlank && len(configuration.Servers) > 1 {
 		if err := unbindCluster(stable); err != nil {
 			return err
 		}
@@ -272,9 +280,8 @@ func renewedClusterID(stable StableStore, plan RecoveryPlan, entry entryID) ([]S
 	return []StableValue{{Key: stablekeys.Cluster, Bytes: renewed.Encode()}}, nil
 }
 
-// unbindCluster makes a server's cluster ID provisional; package clusterid calls that an offer.
-// Servers that an operator recovers together then accept each other even if their cluster IDs
-// differ. Their first leader makes them agree on one ID.
+// unbindCluster makes a blank server's cluster ID provisional, so that the server follows whichever
+// of the listed servers is elected (R48).
 func unbindCluster(stable StableStore) error {
 	r, _, err := keysOf(stable).ReadCluster()
 	if err != nil || r.Tag.Bound() == 0 {
@@ -522,7 +529,7 @@ func areDrawnApart(a, b uint64) bool {
 }
 
 var errRecoveredApart = errors.New("this server " + otherCluster + ": it and the sender were recovered separately, and it has taken writes since. " +
-	"To let it join, keep its directory, which has the only copy of those writes, and start it on a new one")
+	keepBothCopies + ". To let it join, keep its directory, and start it on a new one")
 
 // errApartUntilAdded is the answer to a pre-vote from a server that was recovered separately, and
 // would start over if it were added. The ID is 0 unless the server is bound.
@@ -546,7 +553,7 @@ func (n *node) checkRecoveredApart(cmd any) error {
 	switch {
 	case !n.isRecoveredApart(term) || n.mustNotLeadAlone() || !n.isAloneIn(n.loneLeader().configsBefore(n.senderOf(cmd))):
 		return nil
-	case isPreVote && !n.log.hasCommands && !n.hasDurableChanges() && term >= n.log.snapshotEnd.term+recoveryTermJump:
+	case isPreVote && !n.log.hasCommands && !n.hasDurableChanges() && hasJumped(n.log.snapshotEnd, term):
 		return errApartUntilAdded(n.clusterTag().Bound())
 	default:
 		return errRecoveredApart

@@ -122,6 +122,9 @@ func (n *node) checkRequest(cmd any) error {
 			func(from serverRef) bool { return n.loneLeader().mayMerge(requestedTerm(cmd), from) })
 	}
 	if err == nil {
+		err = n.checkAcrossRecovery(cmd)
+	}
+	if err == nil {
 		err = n.checkRecoveredApart(cmd)
 	}
 	if err == nil {

@@ -296,3 +296,10 @@ func loadedMetas(stored []*snapdir.Meta) (metas []*SnapshotMeta) {
 	}
 	return metas
 }
+
+// isSnapshotLost reports whether a store is a FileSnapshotStore whose snapshot of the entry at index
+// is missing, or known to be damaged.
+func isSnapshotLost(snaps SnapshotStore, index uint64) bool {
+	s, ok := snaps.(*FileSnapshotStore)
+	return ok && s.files.Damage(index) != nil
+}

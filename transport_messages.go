@@ -95,6 +95,10 @@ const (
 	// AppendEntriesResponse.Configuration.
 	AsksConfiguration
 
+	// IsBlank, in a request, means that the leader has neither a command nor a snapshot with data.
+	// The leader sets it only after a recovery.
+	IsBlank
+
 	ownCapabilities      = ChecksCommit
 	drawbackCapabilities = AvoidsLeadership | DiskStalls | DiskLow | DiskFull
 )

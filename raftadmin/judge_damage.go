@@ -15,10 +15,27 @@ import (
 // damageConditions holds the conditions of a member that has a damaged or unreadable file.
 const damageConditions = health.FileDamaged | health.LogUnreadable
 
-// adviseDamage says what to do about a member s with a damaged file. It advises a new directory
-// only if the other members are known to have all that s has. Otherwise the memory of s may be the
-// last good copy, so a backup comes first.
+// adviseDamage says what to do about a member s with a damaged file. A new snapshot replaces a lost
+// one, unless the state in memory is in doubt.
 func (v *clusterView) adviseDamage(s *Server) string {
+	isStateInDoubt := s.conditions.Has(health.Disputing | health.Diverged | health.StatesDiffer | health.NoState | health.FSMHangs)
+	if !s.hasLostSnapshot() || !s.isRunning() || isStateInDoubt {
+		return v.adviseDirectory(s)
+	}
+	return fmt.Sprintf(markCommands("Keep %s running, and let it take a snapshot, because it can't start without one: "+
+		"call Snapshot there, or run `raftctl backup FILE URL` with the URL of that server. Ask again two minutes later. If the damage remains or returns: "),
+		s.ID) + v.adviseDirectory(s)
+}
+
+// hasLostSnapshot reports whether a member's damaged file is its newest snapshot.
+func (s *Server) hasLostSnapshot() bool {
+	return strings.HasPrefix(ownProblem(s.Status, health.FileDamaged).Error, health.LostSnapshot)
+}
+
+// adviseDirectory advises a new directory for a damaged member s only if the other members are known
+// to have all that s has. Otherwise the memory of s may be the last good copy, so a backup comes
+// first.
+func (v *clusterView) adviseDirectory(s *Server) string {
 	c := (s.conditions & damageConditions).Worst()
 	diskAdvice := fmt.Sprintf("Check the disk of %s: %s. ", s.ID, cmp.Or(ownProblem(s.Status, c).Error, conditionDescriptions[c]))
 	// risk says why s must keep its directory for now, and is empty if s need not.

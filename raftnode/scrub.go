@@ -76,22 +76,41 @@ func newScrubber(node *raft.Raft, stores Store, logger hclog.Logger) *scrubber {
 }
 
 // watchFiles makes the node report the health condition file_damaged if a file of its log is
-// deleted, moved or replaced, or if the scrubber finds damage. Unless ScrubInterval is negative,
-// the scrubber verifies the log and the snapshot at the start, in each interval, and after a failed
-// read.
+// deleted, moved or replaced. Unless ScrubInterval is negative, the node also reports a lost
+// snapshot, and the damage that the scrubber finds.
 func (n *Node) watchFiles(config *Config, logger hclog.Logger) {
-	log := private.LogFilesOf(config.Store.Log)
-	if log == nil {
+	var causes []func() error // the first one that has an error is reported
+	if log := private.LogFilesOf(config.Store.Log); log != nil {
+		names := lostfiles.Start(log.CheckNames, n.Done(), logger)
+		n.closeWithNode(names)
+		causes = append(causes, names.Err)
+	}
+	if snapshots, ok := config.Store.Snapshots.(*raft.FileSnapshotStore); ok && config.ScrubInterval >= 0 {
+		newest := &lostfiles.Snapshot{Store: private.SnapshotFilesOf(snapshots), Logger: logger}
+		n.closeWithNode(lostfiles.Every(lostfiles.Interval, n.Done(), func(stopping <-chan struct{}) {
+			newest.Check(n.Status().SnapshotIndex, stopping)
+		}))
+		causes = append(causes, newest.Err)
+	}
+	if s := newScrubber(n.Raft, config.Store, logger); s != nil && config.ScrubInterval >= 0 {
+		n.closeWithNode(s)
+		s.start(cmp.Or(config.ScrubInterval, defaultScrubInterval))
+		causes = append(causes, s.knownDamage)
+	}
+	if len(causes) == 0 {
 		return
 	}
-	lostFiles := lostfiles.Start(log.CheckNames, n.Done(), logger)
-	n.closeWithNode(lostFiles)
-	s := newScrubber(n.Raft, config.Store, logger)
-	if s == nil || config.ScrubInterval < 0 {
-		private.WatchCondition(n.Raft, health.FileDamaged, lostFiles.Err)
-		return
-	}
-	private.WatchCondition(n.Raft, health.FileDamaged, func() error { return cmp.Or(lostFiles.Err(), s.knownDamage()) })
+	private.WatchCondition(n.Raft, health.FileDamaged, func() (first error) {
+		for _, cause := range causes {
+			first = cmp.Or(first, cause())
+		}
+		return first
+	})
+}
+
+// start makes the scrubber verify the log and the snapshot now, in each interval, and after a failed
+// read.
+func (s *scrubber) start(interval time.Duration) {
 	s.snapshots.WatchReads(s.requestScrub)
 	s.log.WatchReads(func(err error) {
 		// A wrong checksum counts at once, because a restart must not be allowed during the scrub.
@@ -103,8 +122,7 @@ func (n *Node) watchFiles(config *Config, logger hclog.Logger) {
 	// The start may have read good bytes from the page cache, while the disk has damage that the
 	// previous process knew.
 	s.requestScrub()
-	n.closeWithNode(s)
-	go s.run(cmp.Or(config.ScrubInterval, defaultScrubInterval))
+	go s.run(interval)
 }
 
 // Close interrupts the verification of the files, and waits until no file is read any more.
@@ -188,7 +206,9 @@ func (s *scrubber) scrubOnce(newSource func(pauseHalvings int) vfs.Source) error
 	damageBefore := s.lastDamage.Load()
 	isDamage := func(err error) bool { return err != errSnapshotReplaced && vfs.ShowsDamage(err) }
 	err := s.verifySnapshot(newSource)
-	if !isDamage(err) {
+	if isDamage(err) {
+		err = lostfiles.SnapshotError(err)
+	} else {
 		err = cmp.Or(s.log.Verify(newSource(0)), err)
 	}
 	// The known damage may be gone because its file was removed. A power cut must not bring that
@@ -203,7 +223,7 @@ func (s *scrubber) scrubOnce(newSource func(pauseHalvings int) vfs.Source) error
 			"hint", "the log is intact, but snapshots follow each other faster than the disk reads them: raise SnapshotInterval")
 	case isDamage(err):
 		s.lastDamage.Store(&err)
-		s.logger.Error("a file that the next start needs is damaged", "error", err, "hint", "keep this server running; raftctl status says what to do")
+		lostfiles.LogDamage(s.logger, err)
 	case err != nil:
 		s.logger.Warn("failed to verify the files that the next start needs", "error", err, "hint", vfs.UnreadableAdvice(err))
 	// The node's own reads of the log also store damage in lastDamage, from other goroutines.
@@ -223,10 +243,13 @@ func (s *scrubber) verifySnapshot(newSource func(pauseHalvings int) vfs.Source) 
 	// take less than twice as long as without a replacement.
 	for pauseHalvings := 0; ; pauseHalvings++ {
 		source := newSource(pauseHalvings)
-		err := s.verifySnapshotOnce(source)
+		id, err := s.verifySnapshotOnce(source)
 		// The node may be switching to a new snapshot, so a failure counts only if it recurs.
 		if err != nil && err != errSnapshotReplaced && s.sleepUnlessStopping(snapshotSwitchPause, nil) {
-			err = s.verifySnapshotOnce(source)
+			id, err = s.verifySnapshotOnce(source)
+		}
+		if id != "" && !s.isStopping() {
+			s.snapshots.NoteVerified(id, err)
 		}
 		if err != errSnapshotReplaced || pauseHalvings == maxPauseHalvings || s.isStopping() {
 			return err
@@ -235,12 +258,12 @@ func (s *scrubber) verifySnapshot(newSource func(pauseHalvings int) vfs.Source) 
 }
 
 // verifySnapshotOnce reads the snapshot that the log follows, and verifies its checksum. It returns
-// errSnapshotReplaced as soon as the log follows another snapshot, whether the files were intact or
-// not.
-func (s *scrubber) verifySnapshotOnce(source vfs.Source) error {
+// that snapshot's ID, if there is one. It returns errSnapshotReplaced as soon as the log follows
+// another snapshot, whether the files were intact or not.
+func (s *scrubber) verifySnapshotOnce(source vfs.Source) (string, error) {
 	index := s.node.Status().SnapshotIndex
 	if index == 0 {
-		return nil
+		return "", nil
 	}
 	isReplaced := func() bool { return s.node.Status().SnapshotIndex != index }
 	// Covering finds the snapshot that ends at index, or else the next later one.
@@ -249,9 +272,9 @@ func (s *scrubber) verifySnapshotOnce(source vfs.Source) error {
 		err = s.snapshots.VerifyFrom(failOnceReplaced(source, isReplaced), id)
 	}
 	if currentID, _ := s.snapshots.Covering(index); currentID != id || isReplaced() {
-		return errSnapshotReplaced
+		return "", errSnapshotReplaced
 	}
-	return err
+	return id, err
 }
 
 // failOnceReplaced wraps source, which opens files by name, so that reads fail with

@@ -295,6 +295,11 @@ func TestSurvivorsAreRecoveredTogether(t *testing.T) {
 		c.stopAll()
 		a.recoverWith(false, members(a)) // now the two servers have different cluster IDs
 		recoverBoth()
+		time.Sleep(time.Minute)
+		if a.leader() != "" || b.leader() != "" {
+			t.Error("servers with snapshots have accepted another cluster ID")
+		}
+		b.renew()
 		c.agreedID()
 	})
 }

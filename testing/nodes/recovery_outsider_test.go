@@ -99,13 +99,15 @@ func TestSurvivorThatIsRecoveredAgainBesideARunningMinority(t *testing.T) {
 	}
 }
 
-// The first recovery draws a new ID.
-func TestOtherOfTwoVotersVotesAfterARecoveryWithoutAnFSM(t *testing.T) {
+// The first recovery draws a new ID, so the other server stays out until it has a new directory.
+func TestOtherOfTwoVotersKeepsItsStateAfterARecoveryWithoutAnFSM(t *testing.T) {
 	bubble(t, options{size: 2, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
-		survivor, _ := c.withOneWrite()
+		survivor, others := c.withOneWrite()
 		survivor.stop()
 		c.recoverTwice(survivor, false, c.configuration())
 		time.Sleep(30 * time.Second)
+		others[0].expectState("a")
+		others[0].renew()
 		c.leader().apply("b")
 		c.expect("a", "new", "b")
 	})

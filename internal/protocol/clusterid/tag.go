@@ -73,6 +73,14 @@ func (t Tag) Bound() ID {
 	return ID(t)
 }
 
+// Provisional returns the tag with its cluster ID, if it has one, as an offer.
+func (t Tag) Provisional() Tag {
+	if t == Absent {
+		return Absent
+	}
+	return t.ID().Offer()
+}
+
 // Refuses reports whether a server rejects a message as coming from another cluster. t is the
 // server's own cluster tag, and sender the tag in the message. A provisional (offered) ID is
 // compared only if the sender is a leader, because the offer of a candidate or follower may be

@@ -1,5 +1,5 @@
-// Package lostfiles watches whether the files of an open log keep their names. It creates nothing,
-// because a missing directory may be a mount point.
+// Package lostfiles watches whether the files of an open log, and the snapshot that the log
+// continues, keep their names. It creates nothing, because a missing directory may be a mount point.
 package lostfiles
 
 import (
@@ -21,32 +21,52 @@ const Interval = 10 * time.Second
 // closePatience limits the wait of Close for a check that hangs.
 const closePatience = time.Second
 
-// Watch checks a log in a goroutine of its own, because a check may block on a hung disk.
+// Loop repeats a check in a goroutine of its own, because a check may block on a hung disk.
+type Loop struct{ stopping, stopped chan struct{} }
+
+// Every calls check in each interval, until done or the Loop is closed. The argument of check is
+// closed when the Loop is.
+func Every(interval time.Duration, done <-chan struct{}, check func(stopping <-chan struct{})) *Loop {
+	l := &Loop{stopping: make(chan struct{}), stopped: make(chan struct{})}
+	go func() {
+		defer close(l.stopped)
+		for ticks := time.Tick(interval); ; {
+			select {
+			case <-ticks:
+				check(l.stopping)
+			case <-done:
+				return
+			case <-l.stopping:
+				return
+			}
+		}
+	}()
+	return l
+}
+
+// Close ends the checks, and waits up to closePatience for the current one.
+func (l *Loop) Close() error {
+	close(l.stopping)
+	select {
+	case <-l.stopped:
+	case <-time.After(closePatience):
+	}
+	return nil
+}
+
+// Watch checks the files of a log.
 type Watch struct {
+	*Loop
 	lost atomic.Pointer[error] // nil while all files have their names
 
 	isRefused bool // the system has refused the last check; owned by the goroutine
-
-	stopping, stopped chan struct{}
 }
 
 // Start calls check in each Interval, until done or the Watch is closed. An I/O error or a stale
 // handle counts as a lost file. Any other [vfs.IsUnreadable] error is only logged.
 func Start(check func() error, done <-chan struct{}, logger hclog.Logger) *Watch {
-	w := &Watch{stopping: make(chan struct{}), stopped: make(chan struct{})}
-	go func() {
-		defer close(w.stopped)
-		for ticks := time.Tick(Interval); ; {
-			select {
-			case <-ticks:
-				w.record(check(), logger)
-			case <-done:
-				return
-			case <-w.stopping:
-				return
-			}
-		}
-	}()
+	w := new(Watch)
+	w.Loop = Every(Interval, done, func(<-chan struct{}) { w.record(check(), logger) })
 	return w
 }
 
@@ -63,7 +83,7 @@ func (w *Watch) record(err error, logger hclog.Logger) {
 		}
 	case err != nil:
 		if w.lost.Swap(&err) == nil {
-			logger.Error("a file that the next start needs is damaged", "error", err, "hint", "keep this server running; raftctl status says what to do")
+			LogDamage(logger, err)
 		}
 	case w.lost.Swap(nil) != nil:
 		logger.Info("the files of the log have their names again")
@@ -71,19 +91,16 @@ func (w *Watch) record(err error, logger hclog.Logger) {
 }
 
 // Err returns an error that names a lost file, or nil. It does not block.
-func (w *Watch) Err() error {
-	if err := w.lost.Load(); err != nil {
+func (w *Watch) Err() error { return loaded(&w.lost) }
+
+func loaded(p *atomic.Pointer[error]) error {
+	if err := p.Load(); err != nil {
 		return *err
 	}
 	return nil
 }
 
-// Close ends the checks, and waits up to closePatience for the current one.
-func (w *Watch) Close() error {
-	close(w.stopping)
-	select {
-	case <-w.stopped:
-	case <-time.After(closePatience):
-	}
-	return nil
+// LogDamage logs the error with which the condition FileDamaged begins.
+func LogDamage(logger hclog.Logger, err error) {
+	logger.Error("a file that the next start needs is damaged", "error", err, "hint", "keep this server running; raftctl status says what to do")
 }

@@ -18,7 +18,7 @@ import (
 // ID of a snapshot that has just been finished and is about to be opened. Reap never removes that
 // snapshot, even if it does not sort as the newest. That can happen because snapshots from a
 // history that the cluster has abandoned may have higher terms or indexes. A snapshot that is
-// flagged as unfinished does not count as retained, because it may lack data.
+// damaged, or flagged as unfinished, does not count as retained.
 func (s *Store) Reap(keep string) error {
 	all, err := s.List()
 	if err != nil {
@@ -32,7 +32,7 @@ func (s *Store) Reap(keep string) error {
 		switch {
 		case retained == s.retain && meta.ID != keep:
 			errs = append(errs, s.hide(meta.ID))
-		case retained < s.retain && !s.IsFlagged(meta.ID):
+		case retained < s.retain && !s.IsFlagged(meta.ID) && s.damageOf(meta.ID) == nil:
 			retained++
 		}
 	}
@@ -65,6 +65,7 @@ func (s *Store) hide(id string) error {
 	}
 	s.leftovers = append(s.leftovers, left)
 	delete(s.suspects, id)
+	s.damaged.Delete(id)
 	return nil
 }
 

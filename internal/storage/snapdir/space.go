@@ -21,14 +21,14 @@ func (s *Store) SetBase(id string) {
 
 // freeSpace tries to free n bytes of disk space, and reports whether it freed anything. It first
 // tries to shrink the reserve file. Failing that, it deletes the oldest snapshot, if that is older
-// than the snapshot set by SetBase. The caller holds s.mu.
+// than the snapshot set by SetBase, and that base is not known to be damaged. The caller holds s.mu.
 func (s *Store) freeSpace(n int) bool {
 	if s.Reserve != nil && s.Reserve.GiveSome(int64(max(n, minFreed))) {
 		return true
 	}
 	all, err := s.List()
 	at := slices.IndexFunc(all, func(meta *Meta) bool { return meta.ID == s.base })
-	if err != nil || at < 0 || at == len(all)-1 {
+	if err != nil || at < 0 || at == len(all)-1 || s.damageOf(s.base) != nil {
 		return false
 	}
 	return errors.Join(s.hide(all[len(all)-1].ID), s.removeLeftovers(nil)) == nil
@@ -104,6 +104,19 @@ func (s *Store) SizeOf(id string) int64 {
 		return 0
 	}
 	return meta.Size
+}
+
+// SizeOfOlder returns the bytes that the store can free by deleting the snapshots that are older than
+// the one with the ID base.
+func (s *Store) SizeOfOlder(base string) (size int64) {
+	newer, _ := parseID(base)
+	entries, _ := s.fs.ReadDir(s.Dir) // what can't be listed can't be deleted
+	for _, e := range entries {
+		if m, ok := parseID(e.Name()); ok && m.Compare(newer) < 0 {
+			size += s.SizeOf(m.ID)
+		}
+	}
+	return size
 }
 
 // RemoveOlderThan deletes the snapshots that are older than the snapshot with the ID base. It

@@ -450,6 +450,9 @@ func (s *Stream) fail(err error) error {
 	if !errors.Is(err, fs.ErrClosed) { // a closed file does not indicate damage
 		s.store.logger.Error("failed to read state of snapshot", "id", s.meta.ID, "error", err)
 		s.store.suspect(s.meta.ID)
+		if errors.Is(err, errCRCMismatch) {
+			s.store.noteWrongChecksum(s.meta.ID)
+		}
 		s.store.noteFailedRead()
 	}
 	return err

@@ -76,6 +76,7 @@ type Store struct {
 
 	onFailedRead atomic.Pointer[func()] // see WatchReads
 	unlisted     sync.Map               // the names that were passed to noteUnlisted
+	damaged      sync.Map               // the error for each ID of a snapshot that is known to be damaged
 
 	// Progress gets the lines about a slow verification. It is the store's logger, unless it is
 	// replaced before the store is used.
@@ -368,10 +369,14 @@ func (s *Store) Open(id string) (*Meta, io.ReadCloser, error) {
 	}
 	if err := s.verifyState(f, meta); err != nil {
 		s.logger.Error("failed to verify state of snapshot", "id", id, "error", err)
+		if errors.Is(err, errCRCMismatch) {
+			s.noteWrongChecksum(id)
+		}
 		s.noteFailedRead()
 		_ = f.Close() // nothing was written, so the error does not matter
 		return nil, nil, err
 	}
+	s.NoteVerified(id, nil)
 	return &meta.Meta, &stateReader{bufio.NewReaderSize(f, snapshotBuffer), f}, nil
 }
 

@@ -43,6 +43,10 @@ func (s *Store) IsOnDisk() bool {
 func (s *Store) Covering(index uint64) (id string, err error) {
 	s.names.RLock()
 	defer s.names.RUnlock()
+	return s.covering(index)
+}
+
+func (s *Store) covering(index uint64) (id string, err error) {
 	entries, err := s.fs.ReadDir(s.Dir)
 	if err != nil {
 		return "", err

@@ -17,7 +17,7 @@ type excuse struct {
 	evidence     string             // a regular expression for the evidence of a broken promise
 	circumstance words.Circumstance // if set, the run must have had it
 	atMost       float64            // if set, the highest cost for each step
-	plusFaults   bool               // atMost comes on top of the seconds of the history's faults
+	plusFaults   bool               // atMost comes on top of the cost of each second of the history's faults
 	margin       float64            // if set, the excuse only widens the margin of a cost by this much
 	reason       string
 	way          string // for a lost write, the row of the table in docs/verification.md
@@ -28,16 +28,20 @@ func (e excuse) covers(f finding, s words.Score) bool {
 		(e.against == "" || f.against != nil && f.against.name == e.against) &&
 		(e.circumstance == "" || s.Circumstances[e.circumstance]) &&
 		!f.history.Has(e.unless) &&
-		(e.atMost == 0 || s.Costs[f.symptom] <= e.bound(f.history)) &&
+		(e.atMost == 0 || s.Costs[f.symptom] <= e.bound(f)) &&
 		regexp.MustCompile(e.history).MatchString(f.history.String()) &&
 		regexp.MustCompile(e.evidence).MatchString(f.evidence)
 }
 
-// bound returns the highest cost that the excuse covers in a history.
-func (e excuse) bound(h words.History) (cost float64) {
-	for _, s := range h.Steps {
+// bound returns the highest cost that the excuse covers in a finding's history.
+func (e excuse) bound(f finding) (cost float64) {
+	perSecond := 1.0
+	if f.symptom == words.Duplicates {
+		perSecond = 2 // the clients' writes
+	}
+	for _, s := range f.history.Steps {
 		if cost += e.atMost; e.plusFaults && s.Kind() == words.Fault {
-			cost += float64(s.Number)
+			cost += perSecond * float64(s.Number)
 		}
 	}
 	return cost

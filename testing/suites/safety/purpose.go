@@ -32,6 +32,18 @@ var excuses = []excuse{
 		reason: "a majority has forgotten a committed entry", way: "A majority loses its disks",
 	},
 	{
+		symptoms: "erased", history: ` (plainnet|fewkeys|hashicorp) `, circumstance: words.BothWrote,
+		reason: "without cluster IDs, nothing shows which of two histories is the older one", way: "Two histories meet without cluster IDs",
+	},
+	{
+		symptoms: "erased", history: `(recoveralone|survive\w*):.* (recover|outlive):`, circumstance: words.StaleLed,
+		reason: "a recovery lets one of two histories with the same cluster ID replace the other", way: "A recovery includes a server that has led alone",
+	},
+	{
+		symptoms: "erased", history: `wipe`, circumstance: words.StaleLed,
+		reason: "stale and wiped servers have elected a leader under the last copy's cluster ID", way: "Stale servers outrun a survivor",
+	},
+	{
 		symptoms: "two-leaders", circumstance: words.Refounded,
 		reason: "a majority has forgotten its votes",
 	},
@@ -151,7 +163,7 @@ var excuses = []excuse{
 		reason: "a leader sends entries while it writes them, so the longer log may be on the server that can't ask for votes",
 	},
 	{
-		symptoms: "refusals", against: theirs, history: `:\d|(grow|wipe|recover)a?lone|drift`, circumstance: words.ChangeChecked,
+		symptoms: "refusals", against: theirs, history: `:\d|(grow|wipe|recover)a?lone|drift`, circumstance: words.ChangeChecked, atMost: 5,
 		reason: "a removal that leaves no live majority is refused",
 	},
 	{
@@ -167,7 +179,7 @@ var excuses = []excuse{
 		reason: "a leader gives way if it reaches a majority only with voters that may have forgotten a vote",
 	},
 	{
-		symptoms: "duplicates", against: theirs, history: `(slow|block)fsm`,
+		symptoms: "duplicates", against: theirs, history: `(slow|block)fsm`, atMost: 25, plusFaults: true,
 		reason: "calls that wait for the FSM fail at a shutdown or a handover, and do not hang",
 	},
 	{

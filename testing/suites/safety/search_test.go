@@ -186,7 +186,7 @@ func TestManualListsEachExcusedLostWrite(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, e := range slices.Concat(excuses, knownFaults) {
-		if strings.Contains(e.symptoms, string(words.LostWrite)) && (e.way == "" || !strings.Contains(string(manual), "\n| "+e.way+" |")) {
+		if (strings.Contains(e.symptoms, string(words.LostWrite)) || e.symptoms == string(words.Erased)) && (e.way == "" || !strings.Contains(string(manual), "\n| "+e.way+" |")) {
 			t.Errorf("docs/verification.md has no row %q for: %s", e.way, e.reason)
 		}
 	}

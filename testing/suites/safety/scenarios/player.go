@@ -29,6 +29,7 @@ type player struct {
 	list      []raft.Server // its configuration
 	committed uint64        // its commit index
 	term      seenTerm
+	lastCopy  survivingCopy
 	previous  []*computer   // the targets of the previous step
 	affected  [][]*computer // the targets of all steps so far
 
@@ -46,6 +47,7 @@ func playWords(s *stage, h words.History) words.Score {
 	if p.found() && p.playSteps() && !p.Has("brief") {
 		p.checkLast()
 	}
+	p.checkLastCopy()
 	p.clients.areActive = false
 	p.stop(p.computers...)
 	p.checkCallsEnd()
@@ -268,6 +270,7 @@ func (p *player) await(limit time.Duration, result <-chan error) error {
 		if hasPassed(p.nextTick) {
 			p.ticks, p.nextTick = p.ticks+1, time.Now().Add(tick)
 			p.supervise()
+			p.followLastCopy()
 			p.runClients()
 		}
 	}

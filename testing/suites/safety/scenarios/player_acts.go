@@ -42,6 +42,8 @@ func (p *player) act(word string, targets ...*computer) {
 	case "survive", "survivekeep":
 		p.survive(first, word == "survivekeep")
 		return // a server that was not added stays down
+	case "outlive":
+		p.outlive(first)
 	default:
 		for _, c := range targets {
 			p.actOn(c, word)
@@ -170,6 +172,7 @@ func (p *player) wipe(list []raft.Server, targets ...*computer) {
 		p.ledger.observe(words.Refounded)
 	default:
 		p.term.isForgotten = true
+		p.watchLastCopy()
 		p.leader()
 	}
 }
@@ -215,6 +218,7 @@ func (p *player) survive(c *computer, keepDisks bool) {
 	others := except(p.targets(words.All), c)
 	p.stop(p.computers...)
 	p.ledger.keepOnly(c.database.all())
+	p.lastCopy = survivingCopy{}
 	p.head, p.list, p.committed = c, []raft.Server{c.server()}, 0
 	p.recover(p.list, c)
 	p.start(c)
@@ -259,6 +263,7 @@ func (p *player) requestSnapshot(c *computer) <-chan error {
 // cluster is well again, so only a prompt success begins a new record of writes.
 func (p *player) restore() {
 	backup, begin := p.ledger.beginRestore(), time.Now()
+	p.lastCopy = survivingCopy{}
 	state := string(encodeDatabase(0, []int{backup}))
 	if p.ask("Restore", func(r *service) error {
 		return r.Restore(&raft.SnapshotMeta{Version: 1, Index: 3, Term: 2, Size: int64(len(state))}, strings.NewReader(state))

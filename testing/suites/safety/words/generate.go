@@ -147,7 +147,7 @@ var themes = []struct {
 	// A server is still catching up when the next step begins. A plain transport gets small requests.
 	{regexp.MustCompile(`^(wipe|replace|swap|grow)`), "grown large longlog narrow hasty|plainnet"},
 	// The service has its own ways with snapshots.
-	{regexp.MustCompile(`snapshot|persist|sink|restore|recover|survive|busy|crash-(create|write|close|list|open)`), "old deferclose ondisk ondemand wrapsink|merging|live"},
+	{regexp.MustCompile(`snapshot|persist|sink|restore|recover|survive|outlive|busy|crash-(create|write|close|list|open)`), "old deferclose ondisk ondemand wrapsink|merging|live"},
 	// The log still has the entries that the other library has written.
 	{regexp.MustCompile(`grade$`), "longlog"},
 	// The service has its own ways with a leader that can't commit.

@@ -28,6 +28,7 @@ type Symptom string
 // These promises hold at all times.
 const (
 	LostWrite      Symptom = "lost-write"             // the state lacks an acknowledged command
+	Erased         Symptom = "erased"                 // the last copy that a lost majority has left is overwritten
 	StaleRead      Symptom = "stale-read"             // a read misses an acknowledged command
 	TwoLeaders     Symptom = "two-leaders"            // two servers have led one term
 	LeadsAlone     Symptom = "leads-alone"            // a member that has followed the cluster leads by its list of one
@@ -74,7 +75,12 @@ const (
 	// entry, and that the leadership did not last until the cluster was well.
 	MajorityForgot Circumstance = "majority-forgot"
 
-	// Refounded is the same in a cluster that had no commands.
+	// BothWrote means that other servers have applied commands of another history while the last
+	// copy still existed. StaleLed means that this history began as the last copy's.
+	BothWrote Circumstance = "both-wrote"
+	StaleLed  Circumstance = "stale-led"
+
+	// Refounded is like MajorityForgot, in a cluster that had no commands.
 	Refounded Circumstance = "refounded"
 
 	// MoveRefused means that no leader has taken the AddVoter with a server's new address.

@@ -146,6 +146,8 @@ var Vocabulary = []Word{
 	act("recoveralone", "FS", "the server is recovered alone by mistake, while the others run").amongPeers().onOwnParts(),
 	act("survive", "LFS", "all stop; the server is recovered alone, and adds the others with new disks").onOwnParts(),
 	act("survivekeep", "LFS", "like survive, but the others keep their disks").amongPeers().onOwnParts(),
+	act("outlive", "LF", "all stop; the others bootstrap on new disks, and get no write; the server is recovered with the list of all").
+		amongPeers().without(addedAPI...),
 
 	fault("down", "LFSO", "the process is dead"),
 	fault("cut", "LFS", "all packets from and to the server are lost").amongPeers(),

@@ -1,0 +1,191 @@
+package raft
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft/internal/protocol/clusterid"
+)
+
+// This file keeps a recovery from destroying the only copy of some data.
+//
+// A recovery raises the term so far that any leader may replace a server's state (R39, rule 4). That
+// is meant for the stale members of one cluster. But the list of a recovery may also name servers
+// that have lost their disks and bootstrapped again, or those of another cluster. A server is blank
+// if it has no command, and no snapshot but one that a recovery has made of a blank server.
+//
+// R48: A recovery overwrites no other cluster.
+//
+//  1. A server with data keeps its cluster ID through a recovery, and if that ID is final, it takes
+//     part only with servers that show the same one.
+//  2. A blank server lets a recovered member of its configuration campaign first, and votes for that
+//     server whatever their logs and IDs are.
+//  3. A blank leader says that it is blank, and a server with data follows it only if they have one
+//     cluster ID.
+//
+// The rules end for a server once it has an entry from after the recovery. A provisional ID stays
+// provisional, because it may be outdated, and would lock its server out.
+
+// keepBothCopies begins the advice in each error about two servers that refuse each other.
+const keepBothCopies = "Keep the files of both servers, because each may have the only copy of its data"
+
+// hasJumped reports whether a recovery lies between an entry and a term. Nothing else raises the
+// term by as much as recoveryTermJump.
+func hasJumped(from entryID, to uint64) bool { return to >= from.term+recoveryTermJump }
+
+// isRecovered reports whether the candidate has taken no entry since a recovery.
+func (q voteRequest) isRecovered() bool { return hasJumped(q.last, q.term) }
+
+// isBlank reports whether this server has no data to protect.
+func (n *node) isBlank() bool {
+	return !n.log.hasCommands && n.historyGuard.persistent.isBlankAt(n.log.snapshotEnd)
+}
+
+// isBlankAt reports whether the snapshot that ends at the given entry has no data. The zero entry
+// stands for no snapshot.
+func (m historyRecord) isBlankAt(snapshotEnd entryID) bool {
+	return snapshotEnd.index == 0 || snapshotEnd == m.blankSnapshot
+}
+
+// areStoresBlank reports whether a stopped server is known to be blank. last is the end of the state
+// that is being recovered, which lies beyond the log if only the FSM has that state.
+func areStoresBlank(conf *Config, logs LogStore, stable StableStore, snaps SnapshotStore, last entryID) bool {
+	record, _ := loadSnapshotRecord(stable) // a store that rejects this key has no such record
+	list, err := listSnapshots(snaps)
+	if err != nil {
+		return false
+	}
+	var base entryID
+	if len(list) > 0 {
+		base = lastEntryOf(list[0])
+	}
+	if !record.history.isBlankAt(base) {
+		return false
+	}
+	end, err := readLog(logs, base, hclog.NewNullLogger(), func(e *Log) error {
+		if e.Type == LogCommand {
+			return errors.New("the log has a command")
+		}
+		return nil
+	})
+	mayHaveOwnState := last != end || end.index == 0 && conf.NoSnapshotRestoreOnStart
+	return err == nil && !mayHaveOwnState
+}
+
+// --- Refusing
+
+var (
+	errUnnamedLeader = errors.New("a recovery has run, so this server follows a leader that it has not voted for only once that leader names its cluster ID: retry later")
+
+	errBlankLeader = fmt.Errorf("this server %s: it has data from before a recovery, and the leader has none. %s. "+
+		"To go on with that data, start the servers without data on new directories before they take a write", otherCluster, keepBothCopies)
+)
+
+// checkAcrossRecovery returns an error for a request that rule 1 or 3 refuses, and logs it. These
+// requests would pass without a recovery, because the sender's cluster ID is provisional or unknown
+// (R38).
+func (n *node) checkAcrossRecovery(cmd any) error {
+	var err error
+	switch req := cmd.(type) {
+	case *AppendEntriesRequest:
+		err = n.checkLeaderAcrossRecovery(req.Term, req, req.Capabilities&IsBlank != 0)
+	case *InstallSnapshotRequest:
+		err = n.checkLeaderAcrossRecovery(req.Term, req, false)
+	case *RequestVoteRequest:
+		err = n.checkCandidateAcrossRecovery(voteRequestOf(req, n.senderOf(req)))
+	case *RequestPreVoteRequest:
+		err = n.checkCandidateAcrossRecovery(preVoteRequestOf(req, n.senderOf(req)))
+	}
+	if err != nil && err != errUnnamedLeader {
+		n.cluster.logRefusal(n.senderOf(cmd), err)
+	}
+	return err
+}
+
+// checkCandidateAcrossRecovery refuses a candidate that offers another cluster ID.
+func (n *node) checkCandidateAcrossRecovery(candidate voteRequest) error {
+	own, theirs := n.cluster.record.Tag.Bound(), candidate.cluster.ID()
+	isAcrossRecovery := candidate.isRecovered() || hasJumped(n.log.last, candidate.term)
+	if !own.Differs(theirs) || !isAcrossRecovery || n.yieldsTo(candidate) {
+		return nil
+	}
+	return errOtherCluster(n.localAddr, own, candidate.from.id, theirs)
+}
+
+// checkLeaderAcrossRecovery refuses a leader that is blank, or is still asking for the cluster ID. A
+// leader that has this server's vote has shown its ID as a candidate, and may need this server's
+// answer to learn the cluster's.
+func (n *node) checkLeaderAcrossRecovery(term uint64, req any, isLeaderBlank bool) error {
+	if !hasJumped(n.log.last, term) || term < n.hardState.term || n.isBlank() {
+		return nil
+	}
+	own := n.cluster.record.Tag
+	switch theirs, _ := tagOf(req); {
+	case own.Bound() != 0 && theirs == clusterid.None:
+		if term != n.hardState.term || !n.hardState.vote.is(n.senderOf(req)) {
+			return errUnnamedLeader
+		}
+	case isLeaderBlank && (own.ID() == 0 || own.ID() != theirs.ID()):
+		return errBlankLeader
+	}
+	return nil
+}
+
+// blankFlag returns the flag by which a blank leader says so (rule 3).
+func (l *leadership) blankFlag() Capabilities {
+	if l.term >= recoveryTermJump && l.isBlank() {
+		return IsBlank
+	}
+	return 0
+}
+
+// candidateTag returns the value of the field Cluster in a request for a vote or a pre-vote. A
+// recovered server only offers its ID, so that blank voters get to see the request. Voters of
+// release 7 also recognize a recovered outsider by that.
+func (n *node) candidateTag() uint64 {
+	if n.historyGuard.isRecoveredSince(n.log.last) {
+		return uint64(n.clusterTag().Provisional())
+	}
+	return uint64(n.clusterTag())
+}
+
+// --- Yielding
+//
+// A blank voter has acknowledged no command, so its vote protects none. It deletes nothing for a
+// candidate. It starts over when the candidate has become its leader (membership_merge.go).
+
+// yieldsTo reports whether this server votes for a candidate whatever their logs and IDs are (rule
+// 2). Servers with one final ID have one history, and hold an ordinary election.
+func (n *node) yieldsTo(candidate voteRequest) bool {
+	if !candidate.isRecovered() || !hasJumped(n.log.last, candidate.term) || !n.isBlank() || n.hasDurableChanges() {
+		return false
+	}
+	own, theirs := n.cluster.record, candidate.cluster.ID()
+	canStartOver := n.log.snapshotEnd.index == 0 && own.Tag.Bound() != theirs && (theirs == 0 || theirs != own.Recovery.Former)
+	return (own.Tag.Bound() == 0 || canStartOver) && n.configs.latest().config.listsSender(candidate.from)
+}
+
+// voterStateFor returns the state by which this node decides on a candidate's request, and the value
+// of the field Cluster in the response. A node that yields acts as if it had no log, and no leader
+// from before the recovery. It only offers its ID, or the candidate would reject the response.
+func (n *node) voterStateFor(candidate voteRequest) (v voterState, tag uint64) {
+	v, own := n.voterState(), n.clusterTag()
+	if !n.yieldsTo(candidate) {
+		return v, uint64(own)
+	}
+	v.last, v.cluster = entryID{}, 0
+	v.ignoresLeader = !n.historyGuard.isRecoveredSince(n.log.last)
+	return v, uint64(own.Provisional())
+}
+
+// survivorsHeadStart returns by how much this server postpones its campaign for a recovered server
+// that may have data (rule 2), or 0. That server may need two election timeouts, because it may
+// learn a higher term in its first campaign.
+func (n *node) survivorsHeadStart() time.Duration {
+	if n.isBlank() && n.historyGuard.isRecoveredSince(n.log.last) && len(n.otherVoters()) > 0 {
+		return 4 * n.conf().HeartbeatTimeout
+	}
+	return 0
+}

@@ -1,0 +1,241 @@
+package nodes
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file tests that a recovery overwrites no other cluster (R48).
+
+// withAndWithoutIDs plays a history with cluster IDs, and with ClusterIDDisabled.
+func withAndWithoutIDs(t *testing.T, history func(t *testing.T, c *cluster)) {
+	for name, noIDs := range map[string]bool{"with IDs": false, "without IDs": true} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, options{latency: time.Millisecond, config: func(c *raft.Config) { c.ClusterIDDisabled = noIDs }}, history)
+		})
+	}
+}
+
+// loseTwoDisks leaves the first server stopped, with the only copy of "old". The others have been
+// bootstrapped again, and have had so many leaders that their logs look newer.
+func (c *cluster) loseTwoDisks() (survivor *node, others []*node) {
+	c.leader().apply("old")
+	c.expect("old")
+	time.Sleep(time.Second) // for the cluster ID, if there is one
+	c.stopAll()
+	c.history.forget()
+	for _, n := range c.nodes[1:] {
+		n.wipe()
+		n.bootstrap(c.configuration())
+	}
+	for range 3 {
+		for _, n := range c.nodes[1:] {
+			n.restart()
+		}
+		c.must(c.leader().Barrier(0))
+		time.Sleep(time.Second)
+	}
+	c.history.forget()
+	return c.nodes[0], c.nodes[1:]
+}
+
+// recoverAndStart recovers stopped servers with the list of all, and starts them.
+func (c *cluster) recoverAndStart(servers ...*node) {
+	for _, n := range servers {
+		n.recoverWith(true, c.configuration())
+		n.start()
+	}
+}
+
+// hurry makes a server campaign before the others, from its next start on.
+func (n *node) hurry() {
+	n.conf.HeartbeatTimeout, n.conf.LeaderLeaseTimeout = 600*time.Millisecond, 300*time.Millisecond
+}
+
+func (n *node) expectState(commands ...string) {
+	n.c.t.Helper()
+	if got := n.fsm.list(); !slices.Equal(got, commands) {
+		n.c.t.Errorf("%s has %q, want %q", n.id, got, commands)
+	}
+}
+
+// expectAdviceToKeepBoth checks what a leader reports about a server that refuses it.
+func (n *node) expectAdviceToKeepBoth(refusing *node) {
+	n.c.t.Helper()
+	all := n.Status().Members
+	text := all[slices.IndexFunc(all, func(m raft.Member) bool { return m.ID == refusing.id })].Replication.LastError
+	if !strings.Contains(text, "another cluster") || !strings.Contains(text, "Keep the files of both") {
+		n.c.t.Errorf("%s reports %q", n.id, text)
+	}
+}
+
+func TestRunningBlankServersFollowARecoveredSurvivor(t *testing.T) {
+	withAndWithoutIDs(t, func(t *testing.T, c *cluster) {
+		survivor, _ := c.loseTwoDisks()
+		c.recoverAndStart(survivor)
+		c.leaderOf(survivor).apply("new")
+		c.expect("old", "new")
+	})
+}
+
+// The blank servers are recovered twice, so they must stay blank beside the first recovery's snapshot.
+func TestRecoveredBlankServersFollowARecoveredSurvivor(t *testing.T) {
+	withAndWithoutIDs(t, func(t *testing.T, c *cluster) {
+		_, others := c.loseTwoDisks()
+		for _, n := range others {
+			n.stop()
+			n.recoverWith(true, c.configuration())
+		}
+		c.recoverAndStart(c.nodes...)
+		c.leaderOf(c.nodes[0]).apply("new")
+		c.expect("old", "new")
+	})
+}
+
+func TestBlankFoundersFollowARecoveredSurvivor(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		c.withOneWrite()
+		c.stopAll()
+		survivor := c.nodes[0]
+		disk, logs, snaps := survivor.disk, survivor.logs, survivor.snaps
+		c.history.forget()
+		for _, n := range c.nodes {
+			n.wipe()
+			n.joinCluster(c.nodes...)
+		}
+		c.awaitID()
+		survivor.stop()
+		survivor.disk, survivor.logs, survivor.snaps = disk, logs, snaps
+		c.history.forget()
+		c.recoverAndStart(survivor)
+		c.leaderOf(survivor).apply("b")
+		c.expect("a", "b")
+	})
+}
+
+// The blank servers have a leader by the time the survivor starts.
+func TestBlankLeaderDoesNotOverwriteALateSurvivor(t *testing.T) {
+	withAndWithoutIDs(t, func(t *testing.T, c *cluster) {
+		survivor, others := c.loseTwoDisks()
+		c.stopAll()
+		for _, n := range others {
+			n.recoverWith(true, c.configuration())
+		}
+		c.recoverAndStart(others...)
+		if time.Sleep(4 * time.Second); others[0].leader() != "" {
+			t.Error("the blank servers have not waited for a survivor")
+		}
+		c.leader()
+		c.recoverAndStart(survivor)
+		time.Sleep(time.Minute)
+		survivor.expectState("old")
+		c.leaderOf(others...).expectAdviceToKeepBoth(survivor)
+
+		others[0].renew()
+		others[1].renew()
+		c.history.forget()
+		c.expect("old")
+	})
+}
+
+func TestServersWithDataUnderDifferentIDsRefuseEachOther(t *testing.T) {
+	for name, recovered := range map[string][]int{"the survivor is recovered": {0}, "the others are": {1, 2}, "all are": {0, 1, 2}} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+				survivor, others := c.loseTwoDisks()
+				c.leader().apply("new")
+				c.converge()
+				c.stopAll()
+				for _, i := range recovered {
+					c.nodes[i].recoverWith(true, c.configuration())
+				}
+				for range 2 {
+					for _, n := range c.nodes {
+						n.restart()
+					}
+					time.Sleep(15 * time.Second)
+				}
+				others[0].expectState("new")
+				others[1].expectState("new")
+				c.leaderOf(others...).expectAdviceToKeepBoth(survivor)
+
+				c.history.forget()
+				others[0].renew()
+				others[1].renew()
+				c.expect("old")
+			})
+		})
+	}
+}
+
+// The other two run once without IDs, which leaves them with a provisional one. Their leader then
+// names no ID until it has asked for it, and as a candidate only offers its own.
+func TestServersWithAProvisionalIDDoNotOverwriteASurvivor(t *testing.T) {
+	for name, running := range map[string]int{"their leader": 2, "one candidate": 1} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+				survivor, others := c.loseTwoDisks()
+				c.leader().apply("new")
+				c.converge()
+				for _, n := range others {
+					n.forgetThatIDIsFinal()
+					n.hurry()
+					n.recoverWith(true, c.configuration())
+				}
+				c.recoverAndStart(survivor)
+				c.recoverAndStart(others[:running]...)
+				time.Sleep(30 * time.Second)
+				survivor.expectState("old")
+			})
+		})
+	}
+}
+
+// forgetThatIDIsFinal runs a server once without a cluster ID, and leaves it stopped.
+func (n *node) forgetThatIDIsFinal() {
+	n.stop()
+	n.conf.ClusterIDDisabled = true
+	n.start()
+	time.Sleep(100 * time.Millisecond)
+	n.stop()
+	n.conf.ClusterIDDisabled = false
+}
+
+// The third server has a command under an ID that the cluster has not kept.
+func TestRecoveryDoesNotMakeAnOutdatedIDFinal(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		outdated, others := c.loseTwoDisks()
+		outdated.forgetThatIDIsFinal()
+		c.leaderOf(others...).apply("new")
+		c.converge()
+		c.stopAll()
+		c.history.forget()
+		c.recoverAndStart(c.nodes...)
+		c.awaitID()
+		c.expect("new")
+	})
+}
+
+// Only the FSM has the state, so the snapshot that the recovery makes is not blank.
+func TestServerThatHasLostOnlyItsLogIsNotBlank(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		c.withOneWrite()
+		c.stopAll()
+		for i, keepsState := range []bool{true, false} {
+			n := c.nodes[i]
+			last, _ := n.logs.LastIndex()
+			if err := n.logs.DeleteRange(1, last); err != nil {
+				t.Fatal(err)
+			}
+			n.conf.NoSnapshotRestoreOnStart = keepsState
+			n.recoverWith(true, c.configuration())
+			if record, _ := n.disk.Get([]byte("UnrestoredSnapshot")); strings.Contains(string(record), "\nblank 1@1") == keepsState {
+				t.Errorf("with NoSnapshotRestoreOnStart=%v the record is %q", keepsState, record)
+			}
+		}
+	})
+}

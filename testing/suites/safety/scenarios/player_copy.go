@@ -1,0 +1,96 @@
+package main
+
+import (
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft/testing/suites/safety/words"
+)
+
+// This file checks that the last copy of the data outlives the loss of a majority's disks.
+
+// survivingCopy is the newest state that was left when a majority lost its disks.
+type survivingCopy struct {
+	command int // the last acknowledged command in that state; 0 if no copy is watched
+	holders []*holder
+}
+
+// A holder is a disk that had the last copy.
+type holder struct {
+	*computer
+	disk          *database
+	shownBy       *service // the last process whose state had the command
+	isOverwritten bool
+}
+
+// watchLastCopy begins to watch the newest state that is left, unless an older one is watched.
+func (p *player) watchLastCopy() {
+	for _, command := range slices.Backward(p.ledger.promised()) {
+		if len(p.lastCopy.holders) > 0 {
+			return
+		}
+		for _, c := range p.computers {
+			if c.database.has(command) {
+				p.lastCopy = survivingCopy{command, append(p.lastCopy.holders, &holder{computer: c, disk: c.database})}
+			}
+		}
+	}
+}
+
+// followLastCopy notes which holders are overwritten. The state of a server that has just started
+// may lack the command although its log has it, so only a change of that state counts.
+func (p *player) followLastCopy() {
+	last := &p.lastCopy
+	last.holders = slices.DeleteFunc(last.holders, func(h *holder) bool { return h.disk != h.database })
+	hasOtherHistory := func(c *computer) bool { return c.database.hasAbove(last.command) && !c.database.has(last.command) }
+	for _, h := range last.holders {
+		if h.database.has(last.command) {
+			h.shownBy, h.isOverwritten = h.running(), false
+		} else if hasOtherHistory(h.computer) || h.shownBy != nil && h.shownBy == h.running() {
+			h.isOverwritten = true
+		}
+	}
+	if !last.isKept() {
+		return
+	}
+	for _, c := range p.computers {
+		if hasOtherHistory(c) {
+			p.ledger.observe(words.BothWrote)
+		}
+		if all := c.database.all(); len(all) > 0 && all[0] < last.command && !slices.Contains(all, last.command) && hasOtherHistory(c) {
+			p.ledger.observe(words.StaleLed)
+		}
+	}
+}
+
+func (c survivingCopy) isKept() bool {
+	return slices.ContainsFunc(c.holders, func(h *holder) bool { return !h.isOverwritten })
+}
+
+// checkLastCopy breaks a promise if the library has overwritten all holders, and no other server has
+// their state.
+func (p *player) checkLastCopy() {
+	p.followLastCopy()
+	last := p.lastCopy
+	if len(last.holders) > 0 && !last.isKept() && !slices.ContainsFunc(p.computers, func(c *computer) bool { return c.database.has(last.command) }) {
+		p.ledger.breaks(words.Erased, "%s had the last copy of command %d", last.holders[0], last.command)
+	}
+}
+
+// outlive leaves a server with the only copy, and recovers it beside servers that have bootstrapped
+// again. The clients stay away meanwhile, so those servers have no data.
+func (p *player) outlive(survivor *computer) {
+	if survivor.service == nil || survivor.service.storedIndex() == 0 {
+		return // RecoverCluster refuses an empty server
+	}
+	list, others := p.listWith(survivor), except(p.targets(words.All), survivor)
+	p.clients.areActive, p.clients.writes = false, nil
+	defer func() { p.clients.areActive = true }()
+	p.stop(p.computers...)
+	p.wipe(list, others...)
+	p.start(others...)
+	p.pass(5 * time.Second)
+	p.recover(list, survivor)
+	p.start(survivor)
+	p.pass(10 * time.Second)
+}
