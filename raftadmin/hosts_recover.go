@@ -52,6 +52,7 @@ func (c *command) recoverHosts(opts *options, dirs []string, fromNewest, ignores
 			p.failures[group] = err
 		}
 	}
+	printLine(c.out, "%s", describeSeen("host", dirs, p.unseenHosts(copies)))
 	c.describePlan(p, dirs)
 	if len(p.chosen) > 0 {
 		printLine(c.out, "%s", hostsSplitWarning)
@@ -110,7 +111,8 @@ func (p *hostsRecovery) plan(group string, copies []recovery, fromNewest bool) e
 		}
 	}
 	if len(all) == 0 {
-		return errors.New("no directory has a usable copy of the group: keep the directories, create the group again, and restore a backup into it")
+		return errors.New("none of these directories has a usable copy of the group: keep them, and repeat this command with the directories of all other hosts. " +
+			"Only if no host has the group's data, create the group again, and restore a backup into it")
 	}
 	best, err := chooseAmong(all, "")
 	if err != nil {
@@ -135,6 +137,20 @@ func (p *hostsRecovery) plan(group string, copies []recovery, fromNewest bool) e
 	return nil
 }
 
+// unseenHosts returns the sorted IDs of the chosen groups' members whose directory was not named.
+func (p *hostsRecovery) unseenHosts(copies map[string][]recovery) (unseen []string) {
+	var seen []recovery // one replica for each host
+	for _, r := range slices.Concat(slices.Collect(maps.Values(copies))...) {
+		if r.id != "" && !slices.ContainsFunc(seen, func(other recovery) bool { return other.id == r.id }) {
+			seen = append(seen, r)
+		}
+	}
+	for _, r := range p.chosen {
+		unseen = append(unseen, unseenMembers(*r, seen)...)
+	}
+	return slices.Compact(sortedNames(unseen))
+}
+
 // groupsIn returns the sorted names of the groups that are to be recovered from a directory.
 func (p *hostsRecovery) groupsIn(dir string) (groups []string) {
 	for group, r := range p.chosen {
@@ -155,7 +171,7 @@ func (c *command) describePlan(p *hostsRecovery, dirs []string) {
 	}
 	for _, dir := range dirs {
 		if groups := p.groupsIn(dir); len(groups) > 0 {
-			printLine(c.out, "%s has the most complete log in %s: %s. Writes that only the lost hosts had are lost, even if they were acknowledged.", dir, formatGroupCount(len(groups)), listFirstFew(groups))
+			printLine(c.out, "Among the directories seen, %s has the most complete log in %s: %s. Writes that only the lost hosts had are lost, even if they were acknowledged.", dir, formatGroupCount(len(groups)), listFirstFew(groups))
 		}
 	}
 }
@@ -172,7 +188,7 @@ func (c *command) describeOutdated(p *hostsRecovery, dirs []string) {
 			}
 		}
 		if len(groups) > 0 {
-			printLine(c.out, "Keep %s, and start its host on it. On that host, call Host.Remove and then Host.Join for the groups that continue from another directory: %s",
+			printLine(c.out, "Keep %s, and start its host on it. Copy it first: it may have writes that the recovery has lost. On that host, call Host.Remove and then Host.Join for the groups that continue from another directory: %s",
 				dir, strings.Join(groups, " "))
 		}
 	}

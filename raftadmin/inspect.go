@@ -114,6 +114,9 @@ func (l *inspection) write(w io.Writer, path string) error {
 	default:
 		line("log", "entries %d to %d, of terms %d to %d%s, in %s", l.first, l.last, l.terms[0], l.terms[1], writtenAt(l.written), l.logPath)
 	}
+	if l.stablePath != "" {
+		line("stable store", "in %s", l.stablePath)
+	}
 	for i, s := range l.intact {
 		line([]string{"snapshots", ""}[min(i, 1)], "up to entry %d, of term %d, %d bytes: %s", s.Index, s.Term, s.Size, s.ID)
 	}

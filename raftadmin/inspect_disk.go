@@ -24,9 +24,12 @@ type diskComparer interface{ CompareWithDisk(name string) error }
 // dataFiles returns the paths of the files that hold a server's log and snapshots.
 func (s *storePaths) dataFiles() []string { return append(s.logFiles(), s.snapshotFiles()...) }
 
-// logFiles returns the paths of the files that hold a server's log: the BoltDB file, or the log
-// directory's segments and database files.
+// logFiles returns the paths of the files that hold a server's log: the BoltDB file or pair, or the
+// log directory's segments and database files.
 func (s *storePaths) logFiles() (files []string) {
+	if s.stablePath != "" {
+		return []string{s.logPath, s.stablePath}
+	}
 	if s.logKind == layout.Bolt {
 		return []string{s.logPath}
 	}

@@ -14,7 +14,6 @@ import (
 	"github.com/hashicorp/raft/internal/lmdbhook"
 	"github.com/hashicorp/raft/internal/storage/layout"
 	"github.com/hashicorp/raft/internal/storage/sharedlog"
-	"github.com/hashicorp/raft/raftboltdb"
 	"github.com/hashicorp/raft/raftwal"
 )
 
@@ -58,9 +57,6 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 	if r.logKind == layout.HashiWAL {
 		return 2, printableErrorf("nothing was changed: raftctl can't write to %s, a log of hashicorp/raft-wal. Recover %s with the service's own means, "+
 			"such as a file peers.json, or convert the log with raftwal.Move first", r.logPath, r.self.ID)
-	}
-	if f.NArg() == 1 && len(r.plan.Configuration.Servers) > 1 {
-		printLine(c.out, "%s", splitWarning(opts.group))
 	}
 	if !*yes {
 		printLine(c.out, "Nothing was changed yet. If the other servers are gone for good: raftctl recover -yes%s %s", newestFlag(*fromNewest)+opts.raftFlags()+r.idFlag(), operands(r.path))
@@ -141,7 +137,7 @@ func (r *recovery) idFlag() string {
 // data, no recovery is needed, and planRecovery returns an error. Copies from different moments
 // look the same, so fromNewest overrides that.
 func (c *command) planRecovery(opts *options, paths []string, id raft.ServerID, fromNewest bool) (*recovery, error) {
-	var all []recovery
+	var seen, all []recovery // all holds those that a recovery can use
 	var complete []string // the directories whose log makes up for their damaged snapshots
 	t := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "DIRECTORY\tSERVER\tTERM\tLAST ENTRY")
@@ -151,9 +147,16 @@ func (c *command) planRecovery(opts *options, paths []string, id raft.ServerID, 
 	const damagedText = "damaged (see raftctl inspect); the directory "
 	for _, path := range paths {
 		l, err := verify(path, opts.group)
-		switch {
-		case err != nil:
+		if err != nil {
 			return nil, err
+		}
+		if isRepeated, err := l.repeatsOneOf(seen); err != nil {
+			return nil, err
+		} else if isRepeated {
+			continue
+		}
+		seen = append(seen, recovery{inspection: l, path: path})
+		switch {
 		case !l.isChecked():
 			return nil, refuseUnchecked(path, strings.Join(l.unchecked, "; "))
 		case l.isPart && l.plan.LastIndex == 0 && l.term > 0 && !l.isDamaged():
@@ -179,8 +182,10 @@ func (c *command) planRecovery(opts *options, paths []string, id raft.ServerID, 
 			"Move the damaged snapshots out of each such directory, and repeat this command", joinWithAnd(complete))
 	}
 	if len(all) == 0 {
-		return nil, errors.New("none of these directories can be used: keep them, start a new cluster, and restore a backup into it")
+		return nil, printableErrorf("none of these directories can be used: keep them. raftctl has seen only %s, and another server may have every write: "+
+			"repeat this command with the directories of all other servers. Only if no server has its data, start a new cluster, and restore a backup into it", joinWithAnd(paths))
 	}
+	printLine(c.out, "%s", describeSeen("server", paths, unseenMembers(mostComplete(all), seen)))
 	best, err := chooseAmong(all, id)
 	if err != nil {
 		return nil, err
@@ -196,15 +201,47 @@ func (c *command) planRecovery(opts *options, paths []string, id raft.ServerID, 
 	if warning != "" {
 		printLine(c.out, "%s", warning)
 	}
+	if err == nil && len(seen) == 1 && len(best.plan.Configuration.Servers) > 1 {
+		printLine(c.out, "%s", splitWarning(opts.group))
+	}
 	return best, err
 }
 
-// chooseAmong returns the directory with the most up-to-date log. id is the value of the -id flag.
-func chooseAmong(all []recovery, id raft.ServerID) (*recovery, error) {
-	best := slices.MaxFunc(all, func(a, b recovery) int {
+// describeSeen says which directories raftctl has seen, and sends the operator to the others. kind
+// is "server" or "host", and unseen lists the members that none of the directories belongs to.
+func describeSeen(kind string, paths, unseen []string) string {
+	seen := joinWithAnd(paths)
+	if len(unseen) > 0 {
+		seen += ", and no directory of " + joinWithOr(unseen)
+	}
+	return fmt.Sprintf("raftctl has seen only %s. Look at any other %s first: if it still has its directory, that may have later writes, so name it too.", seen, kind)
+}
+
+// unseenMembers returns the sorted IDs of the members in r's configuration of which no directory
+// was seen. It returns none if a directory records no ID, and so could be that of any member.
+func unseenMembers(r recovery, seen []recovery) (unseen []string) {
+	if slices.ContainsFunc(seen, func(other recovery) bool { return other.id == "" }) {
+		return nil
+	}
+	for _, s := range r.plan.Configuration.Servers {
+		if !slices.ContainsFunc(seen, func(other recovery) bool { return other.id == s.ID }) {
+			unseen = append(unseen, string(s.ID))
+		}
+	}
+	return sortedNames(unseen)
+}
+
+// mostComplete returns the directory with the most up-to-date log.
+func mostComplete(all []recovery) recovery {
+	return slices.MaxFunc(all, func(a, b recovery) int {
 		return cmp.Or(cmp.Compare(a.plan.LastTerm, b.plan.LastTerm), cmp.Compare(a.plan.LastIndex, b.plan.LastIndex),
 			cmp.Compare(a.standing(), b.standing()), cmp.Compare(a.trust(), b.trust()), cmp.Compare(len(b.problems), len(a.problems)))
 	})
+}
+
+// chooseAmong returns the directory from which to recover. id is the value of the -id flag.
+func chooseAmong(all []recovery, id raft.ServerID) (*recovery, error) {
+	best := mostComplete(all)
 	if err := checkOneHistory(all, &best); err != nil {
 		return nil, err
 	}
@@ -236,7 +273,7 @@ func (r *recovery) explainFormer(all []recovery, refusal error) error {
 	if r.standing() > 0 || len(paths) == 0 {
 		return refusal
 	}
-	return printableErrorf("%v. Yet it has the most complete log, up to entry %d, which may have acknowledged writes that the members lack. "+
+	return printableErrorf("%v. Yet of these directories it has the most complete log, up to entry %d, which may have acknowledged writes that the members lack. "+
 		"Keep that directory. To go on without those entries: raftctl recover%s %s", refusal, r.plan.LastIndex, flagText("group", r.group), operands(paths...))
 }
 
@@ -254,7 +291,7 @@ func (r *recovery) identify(id raft.ServerID) error {
 		members = append(members, string(s.ID))
 	}
 	if cmp.Or(r.id, id) == "" {
-		return printableErrorf("%s has the most complete log, but does not record its server's ID. Pass -id with one of %s", r.path, strings.Join(members, ", "))
+		return printableErrorf("of these directories, %s has the most complete log, but does not record its server's ID. Pass -id with one of %s", r.path, strings.Join(members, ", "))
 	}
 	return printableErrorf("%s is not a member of the cluster in %s, whose members are %s", cmp.Or(r.id, id), r.path, strings.Join(members, ", "))
 }
@@ -294,9 +331,12 @@ func (c *command) describeLoss(best *recovery, all []recovery, lost []string, fr
 	if !best.written.IsZero() && !best.isDamaged() {
 		since = " (written at " + best.written.UTC().Format(time.DateTime) + " UTC)"
 	}
-	printLine(c.out, "%s has the most complete log. Any entries that %s had after entry %d%s are lost, even if they were acknowledged.", best.self.ID, holders, best.plan.LastIndex, since)
+	printLine(c.out, "Among the directories seen, %s has the most complete log. Any entries that %s had after entry %d%s are lost, even if they were acknowledged.", best.self.ID, holders, best.plan.LastIndex, since)
 	if last := slices.MaxFunc(all, func(a, b recovery) int { return cmp.Compare(a.last, b.last) }); last.isDamaged() && last.last > best.plan.LastIndex {
 		printLine(c.out, "The recovery loses %s, which %s had before it was damaged.", entryRange(best.plan.LastIndex+1, last.last), last.path)
+	}
+	if best.mayBeOnlyStableStore() {
+		printLine(c.out, "%s has no entries, so only the snapshot is recovered. If the service keeps its log in another file, put that file beside this one first.", best.logPath)
 	}
 	if best.isDamaged() {
 		printLine(c.out, "The recovery replaces the log in %s by its intact part, and keeps the damaged files.", best.path)
@@ -320,7 +360,7 @@ func (r *recovery) recoverIn(store logStore) error {
 		_, trans := raft.NewInmemTransport(r.self.Address)
 		conf := raft.DefaultConfig()
 		conf.LocalID, conf.Logger = r.self.ID, hclog.NewNullLogger()
-		err = raft.RecoverCluster(conf, nil, store, store, snaps, trans, raft.Configuration{Servers: []raft.Server{r.self}})
+		err = raft.RecoverCluster(conf, nil, store, stableOf(store), snaps, trans, raft.Configuration{Servers: []raft.Server{r.self}})
 		err = errors.Join(err, trans.Close())
 	}
 	return err
@@ -335,7 +375,7 @@ func (s *storePaths) openLog() (logStore, error) {
 		return lmdbhook.Open(s.logPath, false)
 	}
 	if s.logKind == layout.Bolt {
-		return raftboltdb.New(raftboltdb.Options{Path: s.logPath})
+		return s.openBolt(writeBolt)
 	}
 	return raftwal.Open(s.logPath)
 }

@@ -43,7 +43,7 @@ func (r *recovery) checkState(all []recovery) (warning string, err error) {
 	}
 	finding := fmt.Sprintf("%s differed from the majority's at entry %d", r.path, r.divergedAt)
 	if !slices.ContainsFunc(all, func(other recovery) bool { return other.divergedAt == 0 }) {
-		return fmt.Sprintf("The state in %s, and a recovery copies that state to all servers. Consider restoring a backup afterwards.", finding), nil
+		return fmt.Sprintf("The state in %s, and a recovery copies that state to all servers. If no other server has its directory, consider restoring a backup afterwards.", finding), nil
 	}
 	return "", printableErrorf("the state in %s, so choose: leave that directory out, and lose its later writes, "+
 		"or keep them and its state with: raftctl recover%s %s", finding, flagText("group", r.group), operands(r.path))

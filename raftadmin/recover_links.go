@@ -26,12 +26,36 @@ func checkLinks(dirs []string) error {
 			}
 			for _, other := range dirs[:i] {
 				if otherPath := filepath.Join(other, name); vfs.IsSameFile(path, otherPath) && !vfs.IsSameFile(dir, other) {
-					return printableErrorf("nothing was changed: %s and %s are the same file: %s", otherPath, path, copyLinkTargetsAdvice)
+					return refuseSameFile(otherPath, path)
 				}
 			}
 		}
 	}
 	return nil
+}
+
+// repeatsOneOf reports whether the operator has named the same server before, for example by the
+// other file of its pair. It fails if another directory shares a file with l through a link, which
+// checkLinks finds only for the customary names.
+func (l *inspection) repeatsOneOf(seen []recovery) (bool, error) {
+	for _, other := range seen {
+		for _, paths := range [][2]string{{other.logPath, l.logPath}, {other.stablePath, l.stablePath}} {
+			switch {
+			case !vfs.IsSameFile(paths[0], paths[1]):
+			case !vfs.IsSameFile(filepath.Dir(paths[0]), filepath.Dir(paths[1])):
+				return false, refuseSameFile(paths[0], paths[1])
+			case vfs.IsSameFile(other.logPath, l.logPath):
+				return true, nil
+			default:
+				return false, printableErrorf("nothing was changed: %s and %s are two logs for one stable store, %s. Name the one that the server uses", other.logPath, l.logPath, l.stablePath)
+			}
+		}
+	}
+	return false, nil
+}
+
+func refuseSameFile(a, b string) error {
+	return printableErrorf("nothing was changed: %s and %s are the same file: %s", a, b, copyLinkTargetsAdvice)
 }
 
 // logAndSnapshotPaths returns the paths, relative to a data directory, at which a server may have

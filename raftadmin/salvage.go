@@ -1,6 +1,7 @@
 package raftadmin
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -15,7 +16,7 @@ import (
 	"github.com/hashicorp/raft/internal/storage/layout"
 	"github.com/hashicorp/raft/internal/storage/salvage"
 	"github.com/hashicorp/raft/internal/storage/wal"
-	"github.com/hashicorp/raft/raftboltdb"
+	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftwal"
 )
 
@@ -23,13 +24,15 @@ import (
 // part.
 
 // readRemains opens the readable parts of a damaged log. For a BoltDB file that does not open, it
-// returns an empty store.
+// returns an empty log.
 func (l *inspection) readRemains() (logStore, error) {
 	switch {
 	case l.isOpen:
 		return l.readLog()
 	case l.logKind == layout.WAL:
 		return salvage.ReadWAL(l.logPath)
+	case l.stablePath != "":
+		return openPair(new(salvage.WAL), l.stablePath, l.readBolt)
 	default:
 		return new(salvage.WAL), nil
 	}
@@ -138,7 +141,17 @@ func (r *recovery) salvage() (originals string, err error) {
 	if err != nil {
 		return "", err
 	}
-	dir := filepath.Dir(log)
+	dir, names := filepath.Dir(log), []string{filepath.Base(log)}
+	if r.stablePath != "" {
+		stable, err := filepath.EvalSymlinks(r.stablePath)
+		if err != nil {
+			return "", err
+		}
+		if !vfs.IsSameFile(filepath.Dir(stable), dir) {
+			return "", printableErrorf("nothing was changed: raftctl repairs %s and %s only in one directory: %s", log, stable, copyLinkTargetsAdvice)
+		}
+		names = append(names, filepath.Base(stable))
+	}
 	if r.logKind == layout.WAL {
 		// Work inside the log's directory instead of replacing it: it may be a mount point, or may
 		// also contain the snapshots.
@@ -159,13 +172,13 @@ func (r *recovery) salvage() (originals string, err error) {
 	originals, copied := filepath.Join(work, "original"), filepath.Join(work, "new")
 	err = errors.Join(wal.MakeDir(wal.OS, originals, true), wal.MakeDir(wal.OS, copied, true), wal.OS.SyncDir(dir))
 	if err == nil {
-		err = r.recoverCopy(copied, filepath.Base(log))
+		err = r.recoverCopy(copied, names)
 	}
 	if err != nil {
 		return "", errors.Join(fmt.Errorf("nothing was changed: %w", err), os.RemoveAll(work))
 	}
 	if r.logKind == layout.Bolt {
-		err = replaceFiles(dir, copied, originals, filepath.Base(log))
+		err = replaceFiles(dir, copied, originals, names...)
 	} else {
 		err = replaceWAL(dir, copied, originals)
 	}
@@ -177,8 +190,8 @@ func (r *recovery) salvage() (originals string, err error) {
 }
 
 // recoverCopy writes the intact part of the log to a new store in dir, and runs the recovery on
-// that store. name is the file name to use if the store is BoltDB.
-func (r *recovery) recoverCopy(dir, name string) error {
+// that store. For BoltDB, names has the file name of the log and, for a pair, of the stable store.
+func (r *recovery) recoverCopy(dir string, names []string) error {
 	remains, err := r.readRemains()
 	if err != nil {
 		return err
@@ -192,7 +205,11 @@ func (r *recovery) recoverCopy(dir, name string) error {
 	}
 	var store logStore
 	if r.logKind == layout.Bolt {
-		store, err = raftboltdb.NewBoltStore(filepath.Join(dir, name))
+		copied := storePaths{logPath: filepath.Join(dir, names[0])}
+		if len(names) > 1 {
+			copied.stablePath = filepath.Join(dir, names[1])
+		}
+		store, err = copied.openBolt(writeBolt)
 	} else {
 		store, err = raftwal.Open(dir)
 	}
@@ -214,7 +231,7 @@ func (s *storePaths) stableKeys() (keys []string, err error) {
 		}
 		return w.Keys(), nil
 	}
-	db, err := boltfile.Open(s.logPath, 0, bbolt.Options{ReadOnly: true, Timeout: lockTimeout})
+	db, err := boltfile.Open(cmp.Or(s.stablePath, s.logPath), 0, bbolt.Options{ReadOnly: true, Timeout: lockTimeout})
 	if err != nil {
 		return nil, err
 	}

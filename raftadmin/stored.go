@@ -35,6 +35,9 @@ type storePaths struct {
 	logPath string      // a directory or a BoltDB file; empty if no log is found
 	logKind layout.Kind // the format of log; None for a group
 
+	// stablePath is the BoltDB file with the term and the vote; empty if they are in the log.
+	stablePath string
+
 	// group is the Raft group to read if log is the shared log of a raftgroups.Host; otherwise
 	// empty.
 	group string
@@ -74,7 +77,8 @@ func findStored(path, group string) (s storePaths, err error) {
 	}
 	s = storedIn(filepath.Dir(path))
 	s.logPath, s.logKind, s.isPart = path, layout.Bolt, s.snapshotsParent == ""
-	return s, nil
+	err = s.findPair(true)
+	return s, err
 }
 
 // storedIn returns the paths for a server whose directory is home. The caller fills in the log.
@@ -120,11 +124,15 @@ func withoutCopies(logs []layout.Log) []layout.Log {
 }
 
 // storedWith returns the paths for a server whose directory is home, given the logs found there. It
-// fails if there are several logs.
+// fails if there are several logs, other than the two files of a pair.
 func storedWith(home string, logs []layout.Log) (storePaths, error) {
 	s, log, parent := storedIn(home), logs[0], filepath.Join(home, "..")
+	s.logPath, s.logKind = log.Path, log.Kind
+	if err := s.findPair(false); err != nil {
+		return s, err
+	}
 	switch {
-	case len(logs) > 1:
+	case slices.ContainsFunc(logs, func(l layout.Log) bool { return l.Path != s.logPath && l.Path != s.stablePath }):
 		var paths []string
 		for _, l := range logs {
 			paths = append(paths, l.Path)
@@ -137,9 +145,8 @@ func storedWith(home string, logs []layout.Log) (storePaths, error) {
 			"github.com/hashicorp/raft/raftmdb and calls raftadmin.Main, built with cgo", home)
 	case log.Path == home && s.snapshotsParent == "":
 		s = storedIn(parent)
-		s.isPart = s.snapshotsParent == ""
+		s.logPath, s.logKind, s.isPart = log.Path, log.Kind, s.snapshotsParent == ""
 	}
-	s.logPath, s.logKind = log.Path, log.Kind
 	return s, nil
 }
 
@@ -172,7 +179,7 @@ func (s *storePaths) readLog() (logStore, error) {
 	case s.logKind == layout.HashiWAL:
 		return s.readHashiWAL()
 	case s.logKind == layout.Bolt:
-		return s.readBolt(s.logPath)
+		return s.openBolt(s.readBolt)
 	}
 	store, err := private.OpenLog(vfs.ReadOnly{}, s.logPath)
 	if err != nil {
@@ -195,6 +202,9 @@ func (s *storePaths) readBolt(path string) (logStore, error) {
 	}
 	return store, nil
 }
+
+// writeBolt opens a Bolt file for writing, and creates it if it is missing.
+func writeBolt(path string) (logStore, error) { return raftboltdb.NewBoltStore(path) }
 
 // readHashiWAL opens a log of hashicorp/raft-wal read-only.
 func (s *storePaths) readHashiWAL() (logStore, error) {

@@ -155,6 +155,9 @@ func (l *inspection) read(openLog func() (logStore, error)) error {
 		return logErr
 	case isUnknownLog(logErr):
 		l.recordUnchecked("the log: %v", logErr)
+	case errors.Is(logErr, errStableStore):
+		l.addProblem("%w", logErr)
+		l.recordUnchecked("the log: %s may be intact, but its stable store does not open", l.logPath)
 	case logErr != nil:
 		l.addProblem("%w", logErr)
 	default:
@@ -173,6 +176,11 @@ func (l *inspection) read(openLog func() (logStore, error)) error {
 	l.checkSnapshotAgainstLog(store)
 	if l.keepsValuesElsewhere() {
 		l.recordUnchecked("term and vote: %s contains neither, so the service seems to keep them in a separate store", l.logPath)
+	}
+	if l.mayBeOnlyStableStore() {
+		if sign := l.signOfOtherLog(); sign != "" {
+			l.recordUnchecked("the log: %s has no entries, and seems to be only the stable store: %s", l.logPath, sign)
+		}
 	}
 	if l.isDamaged() || l.failure != nil {
 		return l.failure
@@ -346,6 +354,12 @@ func (l *inspection) skipGap(store raft.LogStore, from uint64) bool {
 func (l *inspection) keepsValuesElsewhere() bool {
 	lacksValues := l.term == 0 && l.id == ""
 	return l.isOpen && l.group == "" && lacksValues && l.last > 0
+}
+
+// mayBeOnlyStableStore reports whether the log is a single BoltDB file with a term and no entries.
+// The stable store of a pair looks the same.
+func (l *inspection) mayBeOnlyStableStore() bool {
+	return l.isOpen && l.logKind == layout.Bolt && l.stablePath == "" && l.last == 0 && l.term > 0
 }
 
 // mayHaveOtherSnapshots reports whether the server may have snapshots that were not read.
