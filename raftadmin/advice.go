@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/attest"
 	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/transport"
 	"github.com/hashicorp/raft/internal/transport/addressof"
@@ -142,12 +143,47 @@ func (v *clusterView) adviseDown(s *Server) string {
 	if other := v.occupantOf(s); other != "" {
 		return describeOccupant(other, s.ID, s.Address) + " " + adviseDisplaced(s.ID, leader)
 	}
-	advice := fmt.Sprintf(markCommands("Start %s again. If it is gone for good: `raftctl remove %s %s`"), s.ID, operands(s.ID), leader)
-	if r := v.member(s.ID).Replication; r != nil && r.LastContact.Duration < maxRestartTime {
+	r := v.member(s.ID).Replication
+	isRecent := r != nil && r.LastContact.Duration < maxRestartTime
+	advice := fmt.Sprintf("Start %s again. ", s.ID)
+	// A port that has been closed only for a short time needs no other explanation than a restart.
+	if !isRecent || !strings.Contains(s.Error, "refused") {
+		advice += adviseIfRunning("it") + " "
+	}
+	advice += fmt.Sprintf(markCommands("If it is gone for good: `raftctl remove %s %s`"), operands(s.ID), leader)
+	if isRecent {
 		return fmt.Sprintf("Wait if %s is restarting. Otherwise: %s", s.ID, advice)
 	}
 	return advice
 }
+
+// adviseIfRunning names the other causes of a silence, for advice that says to start a server.
+func adviseIfRunning(who string) string {
+	return "If " + who + " already runs, it hangs or can't be reached: check the process, its address, the network and the firewalls."
+}
+
+// adviseHiddenLeader returns advice on a leader that its followers hear, but whose status request
+// has failed. The followers of a host's group do not report whether they can connect to it.
+func (v *clusterView) adviseHiddenLeader() []string {
+	l := v.latestStatus.Leader
+	if a := v.statusAnswerOf(l.ID, l.Address); v.latestStatus.Group == "" || !v.hasLeader() || a.isAlive() || attest.IsRefusal(a.err.Error()) {
+		return nil
+	}
+	return []string{adviseUnreachable(l.ID, true)}
+}
+
+// adviseUnreachable returns the advice on a host that others hear from, but that does not answer
+// the request for its status.
+func adviseUnreachable(id raft.ServerID, leads bool) string {
+	advice := fmt.Sprintf("%s %s: check its address, the network and the firewalls.", id, unreachableText)
+	if leads {
+		advice += fmt.Sprintf(" It still leads, so writes through a host that can't connect to it fail. "+
+			"If that lasts, and the other voters are a majority, stop %s, so that they elect a leader.", id)
+	}
+	return advice
+}
+
+const unreachableText = "runs, but can't be reached from here"
 
 // adviseNotices returns advice on the conditions that do not lower the cluster's health.
 func (v *clusterView) adviseNotices(servers []Server) (advice []string) {
@@ -191,14 +227,14 @@ func adviseDisputes(servers []Server) (advice []string) {
 // adviseForeignMember returns advice on replacing a member whose address is now used by a server of
 // another cluster.
 func (v *clusterView) adviseForeignMember(s *Server) string {
-	advice := fmt.Sprintf(markCommands("Start the real %s on its own files, or on a new directory. If it is gone for good: `raftctl remove %s %s`"),
+	advice := fmt.Sprintf(markCommands("Start the real %s on its own files, if that is another server. "+
+		"Only if this cluster has the data that you need, and %[1]s is gone for good: `raftctl remove %[2]s %[3]s`"),
 		s.ID, operands(s.ID), shellQuote(addressof.Leader(*v.latestStatus)))
 	// adviseOtherCluster gives the advice on the other cluster's server.
 	if v.otherClusterAt(s.Address) != nil {
-		return advice
+		return keepBothText + " " + advice
 	}
-	return fmt.Sprintf("The server at %s %s: keep its files, which may be the only copy of that cluster's writes. %s %s",
-		s.Address, otherClusterText, adviseLockOut(s.ID), advice)
+	return fmt.Sprintf("%s The server at %s %s. %s %s", keepBothText, s.Address, otherClusterText, v.adviseLockOut(s.ID), advice)
 }
 
 var suggestedCommand = regexp.MustCompile("`raftctl \\w+")
@@ -238,7 +274,7 @@ func spaceAdvice(id raft.ServerID, space *raft.Space) string {
 // raftctl recover loses data, the advice mentions that command only if the running voters can't
 // become a majority.
 func (v *clusterView) adviseWithoutMajority(servers []Server, q quorum) (advice []string) {
-	var down []string
+	var down, silent []string
 	hasStranger := false
 	for _, s := range servers {
 		switch {
@@ -254,6 +290,8 @@ func (v *clusterView) adviseWithoutMajority(servers []Server, q quorum) (advice 
 			down = append(down, string(s.ID))
 			if other := v.occupantOf(&s); other != "" {
 				advice = append(advice, describeOccupant(other, s.ID, s.Address))
+			} else {
+				silent = append(silent, string(s.ID))
 			}
 		default:
 			advice = append(advice, fmt.Sprintf("Check %s: %s.", s.ID, s.State))
@@ -265,6 +303,9 @@ func (v *clusterView) adviseWithoutMajority(servers []Server, q quorum) (advice 
 			which = joinWithOr(down)
 		}
 		advice = append(advice, fmt.Sprintf("Start %s. Once %d of the %d voters run, the cluster accepts writes again and nothing is lost.", which, q.majority, q.voters))
+	}
+	if len(silent) > 0 {
+		advice = append(advice, adviseIfRunning(joinWithOr(silent))+" Ask there too: servers that are cut off from here may have a leader, and later writes.")
 	}
 	if q.voters-len(down)-len(votersWithLostData(servers)) < q.majority {
 		condition := "Only if their disks are lost for good"
@@ -328,7 +369,7 @@ func adviseWithoutStatus(answers []statusAnswer) (advice []string) {
 	if i := slices.IndexFunc(answers, func(a statusAnswer) bool { return isUntrustedAuthorityError(a.err.Error()) }); i >= 0 {
 		return append(advice, adviseUntrustedAuthority(raft.ServerID(answers[i].address), describeRaftctlHandshakeError(answers[i].err.Error())))
 	}
-	return append(advice, "Check that this is a member's Raft address, not its address for clients. If it is, ask another member.",
+	return append(advice, "Check that this is a member's Raft address, not its address for clients. If it is, ask another member, and check the network and the firewalls: the server may be running.",
 		markCommands("Servers with TLS need `-tls`. With `-group NAME`, a host answers only for a group that it runs."))
 }
 

@@ -79,7 +79,7 @@ func explainAbsence(host *raftgroups.Host, group string) string {
 func (r *hostsReport) adviseDamaged(h *hostVerdict) string {
 	for _, name := range h.damaged {
 		if g := r.group(name); g != nil && g.Health == Stopped {
-			return fmt.Sprintf("Keep the files of %s: its damaged copy of %s may be the last. Start that group's other hosts. "+
+			return fmt.Sprintf("Keep the files of %s: its damaged copy of %s may be the last. Start that group's other hosts, or reconnect them if they run. "+
 				"If no host has its data, copy the files, call Host.Remove, found the group again, and restore a backup.", h.ID, shellQuote(name))
 		}
 	}

@@ -26,24 +26,45 @@ func (r *hostsReport) includesReportOf(host hostURL) bool {
 
 // mergeReports returns one report with the hosts and groups of all. It changes its arguments.
 func mergeReports(all []*hostsReport) *hostsReport {
-	// The advice of a host that is cut off blames the others, so the report in which most hosts
-	// have answered comes first.
+	// A host that is cut off knows least, so the report in which most hosts have answered comes
+	// first.
 	countAnswering := func(r *hostsReport) int { return len(r.Hosts) - len(r.silentHosts()) }
 	slices.SortStableFunc(all, func(a, b *hostsReport) int { return cmp.Compare(countAnswering(b), countAnswering(a)) })
 	r := all[0]
+	if len(all) == 1 {
+		return r
+	}
+	var missed []string // the hosts that have not answered for some report
+	for _, each := range all {
+		missed = append(missed, each.silentHosts()...)
+	}
 	for _, other := range all[1:] {
-		sizeBefore := len(r.Hosts) + len(r.Groups)
 		r.mergeHosts(other.Hosts)
 		r.mergeGroups(other.Groups)
-		for _, line := range other.Advice {
-			// A report's advice is taken over only if that report has added a host or a group.
-			if len(r.Hosts)+len(r.Groups) > sizeBefore && !slices.Contains(r.Advice, line) {
-				r.Advice = append(r.Advice, line)
-			}
-		}
-		r.updateHealthAndSummary()
+		r.Advice = appendNew(r.Advice, other.Advice)
 	}
+	r.withdrawBlame(missed)
+	r.Advice = putKeepingFirst(r.Advice, r.meetsOtherCluster())
+	r.updateHealthAndSummary()
 	return r
+}
+
+// withdrawBlame replaces the advice to start a host that one report has missed, if another report
+// shows that the host runs.
+func (r *hostsReport) withdrawBlame(missed []string) {
+	for _, h := range r.Hosts {
+		if !h.isKnownToRun() || !slices.Contains(missed, string(h.ID)) {
+			continue
+		}
+		r.Advice = slices.DeleteFunc(r.Advice, func(line string) bool {
+			return strings.HasPrefix(plainAdvice([]string{line})[0], startAgain(h.ID))
+		})
+		if h.hasAnswered() {
+			advice := []string{fmt.Sprintf("%s runs, but some hosts get no answer from it: check the network and the firewalls between them.", h.ID)}
+			convertToBackquotes(advice)
+			r.Advice = append(r.Advice, advice...)
+		}
+	}
 }
 
 // mergeHosts adds the hosts of another report. For a host that both have, it prefers the entry in
@@ -54,6 +75,9 @@ func (r *hostsReport) mergeHosts(hosts []hostVerdict) {
 		case existing == nil:
 			r.Hosts = append(r.Hosts, h)
 		case !h.hasAnswered():
+			if h.isKnownToRun() && !existing.isKnownToRun() {
+				existing.State = h.State
+			}
 		case !existing.hasAnswered():
 			// The host has answered only for the other report, so some hosts can't reach it.
 			h.Groups = max(h.Groups, existing.Groups)

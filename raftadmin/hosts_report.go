@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -96,6 +97,12 @@ type hostVerdict struct {
 // hasAnswered reports whether the host has answered the request for its status.
 func (h *hostVerdict) hasAnswered() bool { return h.Disk != nil }
 
+// isKnownToRun reports whether the host has answered, or another host has just heard from it. It
+// reads only fields that JSON carries.
+func (h *hostVerdict) isKnownToRun() bool {
+	return h.hasAnswered() || strings.HasPrefix(h.State, unreachableText)
+}
+
 // groupVerdict is the part of a group's Report that the commands for hosts need.
 type groupVerdict struct {
 	Name string `json:"name"`
@@ -156,14 +163,16 @@ func (r *hostsReport) host(id raft.ServerID) *hostVerdict {
 const (
 	// The hosts answer at slightly different times, so a change of leader can look like two leaders
 	// or none. The hosts are asked again about such groups, up to maxRefreshes times within
-	// refreshTimeout.
-	maxRefreshes   = 3
+	// refreshTimeout. That spans a heartbeat of an idle group with the default Silence, which shows
+	// whether a silent host runs.
+	maxRefreshes   = 4
 	refreshTimeout = time.Second
 )
 
 // collectHosts requests the status of the named hosts and of all hosts that share a group with
 // them, and returns a report.
 func collectHosts(ctx context.Context, call hostcall.Caller, named []raft.ServerAddress) *hostsReport {
+	began, heard := time.Now(), map[raft.ServerID]bool{}
 	asked, hosts := named, surveyInTime(ctx, call, named)
 	if joins := unaskedJoins(hosts); len(joins) > 0 {
 		asked = slices.Concat(named, joins)
@@ -175,18 +184,20 @@ func collectHosts(ctx context.Context, call hostcall.Caller, named []raft.Server
 	}
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
-	unsettled := slices.Clone(names)
+	first, unsettled := hosts, slices.Clone(names)
 	for range maxRefreshes {
 		unsettled = slices.DeleteFunc(unsettled, func(name string) bool { return newClusterView(groups[name], time.Now()).isSettled() })
 		if len(unsettled) == 0 {
 			break
 		}
 		time.Sleep(refreshInterval)
+		askedAfter := time.Since(began)
 		again := hostcall.Survey(ctx, withoutSilent(call, hosts), asked)
 		if ctx.Err() != nil {
 			break
 		}
 		hosts = again
+		noteHeard(heard, hosts, askedAfter)
 		for _, name := range unsettled {
 			groups[name] = answersOn(name, hosts, named)
 		}
@@ -206,8 +217,59 @@ func collectHosts(ctx context.Context, call hostcall.Caller, named []raft.Server
 		r.Groups = append(r.Groups, judgeGroup(name, groups[name], r.At))
 	}
 	r.addHosts(hosts)
+	for _, a := range first {
+		if a.Err == nil {
+			delete(heard, a.ID) // if the host is silent now, it may have died since it was heard
+		}
+	}
+	r.markUnreachable(heard)
 	r.summarize(hosts)
 	return r
+}
+
+// noteHeard adds to heard the hosts from which a replica has heard, as from its leader or its
+// follower, within the time d before it gave its status.
+func noteHeard(heard map[raft.ServerID]bool, hosts []hostcall.Answer, d time.Duration) {
+	for _, h := range hosts {
+		for _, r := range h.Replicas {
+			if r.Status == nil {
+				continue
+			}
+			if r.Status.Leader.ID != "" && r.Status.LastContact.Duration < d {
+				heard[r.Status.Leader.ID] = true
+			}
+			for _, m := range r.Status.Members {
+				if isReachedByLeader(m.Replication) && m.Replication.Match > 0 && m.Replication.LastContact.Duration < d {
+					heard[m.ID] = true
+				}
+			}
+		}
+	}
+}
+
+// hiddenLeaderText begins the summary of a group whose leader runs, but has not answered.
+const hiddenLeaderText = "It is not known whether writes work: the leader"
+
+// markUnreachable corrects the words on the silent hosts from which others have heard since the
+// collection began, and on the groups that they lead. The ratings stay: such a host may take no
+// forwarded writes, and its own state is unknown.
+func (r *hostsReport) markUnreachable(heard map[raft.ServerID]bool) {
+	for i := range r.Hosts {
+		h := &r.Hosts[i]
+		if h.hasAnswered() || h.Level == Unknown || !heard[h.ID] || r.occupantOf(h) != "" {
+			continue
+		}
+		h.State = unreachableText + ": " + h.Error
+		follows := func(s Server) bool { return s.Status != nil && s.Status.Leader.ID == h.ID }
+		for j := range r.Groups {
+			if g := &r.Groups[j]; g.Leader == "" && slices.ContainsFunc(g.report.Servers, follows) {
+				h.Leading++
+				if g.Health == Stopped && !g.report.meetsOtherCluster() {
+					g.Summary = fmt.Sprintf("%s, %s, %s.", hiddenLeaderText, h.ID, unreachableText)
+				}
+			}
+		}
+	}
 }
 
 // surveyInTime asks the hosts at the addresses, and those that share a group with them, for their
@@ -434,7 +496,15 @@ func (r *hostsReport) summarize(answers []hostcall.Answer) {
 	if len(r.Hosts) == 0 {
 		r.Advice = adviseWithoutHosts(answers)
 	}
+	r.Advice = putKeepingFirst(r.Advice, r.meetsOtherCluster())
 	convertToBackquotes(r.Advice)
+}
+
+// meetsOtherCluster reports whether replicas of different clusters meet in a group.
+func (r *hostsReport) meetsOtherCluster() bool {
+	return slices.ContainsFunc(r.Groups, func(g groupVerdict) bool {
+		return g.report.meetsOtherCluster() || strings.Contains(g.Conflict, otherClusterText)
+	}) || slices.ContainsFunc(r.Hosts, func(h hostVerdict) bool { return strings.Contains(h.State, otherClusterText) })
 }
 
 // updateHealthAndSummary sets the report's overall health and its summary.
@@ -445,9 +515,13 @@ func (r *hostsReport) updateHealthAndSummary() {
 			unwell = append(unwell, string(h.ID))
 		}
 	}
-	groups := map[Health]int{}
+	groups, inDoubt := map[Health]int{}, 0
 	for _, g := range r.Groups {
-		groups[g.Health]++
+		if strings.HasPrefix(g.Summary, hiddenLeaderText) {
+			inDoubt++
+		} else {
+			groups[g.Health]++
+		}
 	}
 	r.AtRisk = len(r.groupsAtRisk(""))
 	r.Health = Degraded
@@ -456,6 +530,8 @@ func (r *hostsReport) updateHealthAndSummary() {
 		r.Health, r.Summary = Stopped, "It is not known whether writes work: no host reports its status."
 	case groups[Stopped] > 0:
 		r.Health, r.Summary = Stopped, fmt.Sprintf("Nothing can be written in %d of %s.", groups[Stopped], formatGroupCount(len(r.Groups)))
+	case inDoubt > 0:
+		r.Health, r.Summary = Stopped, fmt.Sprintf("It is not known whether writes work in %d of %s.", inDoubt, formatGroupCount(len(r.Groups)))
 	case len(r.Groups) == 0:
 		r.Summary = "The hosts that answer have no groups."
 	case len(unwell) > 0:

@@ -85,10 +85,13 @@ func (r *hostsReport) advise() (advice []string) {
 			advice = appendNew(advice, adviseCertificate(h.ID, raft.Certificate{Error: h.distrust}))
 		case other != "":
 			advice = append(advice, describeOccupant(other, h.ID, h.Address)+" "+adviseDisplaced(h.ID, address))
+		case !h.hasAnswered() && h.isKnownToRun():
+			advice = append(advice, adviseUnreachable(h.ID, h.Leading > 0))
 		case !h.hasAnswered() && h.silence < usualHostRestart:
-			advice = append(advice, fmt.Sprintf("Start %s again, or wait for it if it is restarting.", h.ID))
+			advice = append(advice, fmt.Sprintf("%s, or wait for it if it is restarting. %s", startAgain(h.ID), adviseIfRunning("it")))
 		case !h.hasAnswered():
-			advice = append(advice, fmt.Sprintf(markCommands("Start %s again. If it is gone for good, replace it, or remove it: `raftctl remove %s %s`"), h.ID, operands(h.ID), address))
+			advice = append(advice, fmt.Sprintf(markCommands("%s. %s If it is gone for good, replace it, or remove it: `raftctl remove %s %s`"),
+				startAgain(h.ID), adviseIfRunning("it"), operands(h.ID), address))
 		case h.Disk.Space != nil && (h.Disk.Space.Low || h.Disk.Space.Full):
 			advice = append(advice, spaceAdvice(h.ID, h.Disk.Space))
 		case len(h.damaged) > 0:
@@ -111,6 +114,9 @@ func (r *hostsReport) advise() (advice []string) {
 	}
 	return advice
 }
+
+// startAgain returns the words with which every release begins its advice on a silent host.
+func startAgain(id raft.ServerID) string { return fmt.Sprintf("Start %s again", id) }
 
 // occupantOf returns the ID of the host that has answered at a silent host's address, or "".
 func (r *hostsReport) occupantOf(h *hostVerdict) raft.ServerID {
@@ -140,7 +146,7 @@ func adviseWithoutHosts(answers []hostcall.Answer) (advice []string) {
 	if slices.ContainsFunc(answers, func(a hostcall.Answer) bool { return errors.Is(a.Err, hostcall.ErrTooOld) }) {
 		advice = append(advice, "Upgrade the hosts. Until then, ask about one group at a time, with -group NAME.")
 	}
-	return advice
+	return append(advice, "Ask another host, and check the addresses, the network and the firewalls: the hosts may be running.")
 }
 
 // DiskText describes the host's disk for the table of hosts.

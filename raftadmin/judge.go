@@ -68,7 +68,10 @@ type clusterView struct {
 func judge(answers []statusAnswer, now time.Time) (r Report) {
 	v := newClusterView(answers, now)
 	r = Report{At: now, Cluster: v.cluster}
-	defer func() { convertToBackquotes(r.Advice) }()
+	defer func() {
+		r.Advice = putKeepingFirst(r.Advice, r.meetsOtherCluster())
+		convertToBackquotes(r.Advice)
+	}()
 	if v.latestStatus == nil {
 		r.Health, r.Summary = Stopped, "It is not known whether writes work: no server reports its status."
 		r.Advice = adviseWithoutStatus(answers)
@@ -105,7 +108,7 @@ func judge(answers []statusAnswer, now time.Time) (r Report) {
 		r.doubt = err.Error()
 	}
 	r.Advice = slices.Concat(v.adviseStates(states), v.adviseNonmembers(), adviseSpace(r.Servers), adviseVersions(r.Servers),
-		v.advise(r.Servers, q), adviseCertificates(r.Servers), v.adviseNotices(r.Servers), adviseClocks(v.memberClocks()))
+		v.advise(r.Servers, q), v.adviseHiddenLeader(), adviseCertificates(r.Servers), v.adviseNotices(r.Servers), adviseClocks(v.memberClocks()))
 	if !q.isLost() && v.hasLeader() && r.Conflict == "" && r.Group == "" {
 		r.Advice = append(r.Advice, v.adviseRestart(r.Servers))
 	}

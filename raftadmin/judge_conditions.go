@@ -346,7 +346,8 @@ func (v *clusterView) diagnose(s *Server, replication *raft.Replication, answer 
 	if cluster := v.otherClusterAt(s.Address); ownStatus == nil && cluster != nil {
 		d[health.OtherCluster] = cluster.describeAsOtherCluster()
 	} else {
-		d.addIf(isRefusedAsOtherCluster(replication), health.OtherCluster, otherClusterText+", according to the leader")
+		d.addIf(strings.Contains(s.Error, otherClusterText), health.OtherCluster, "")
+		d.addIf(v.isRefusedAsOtherCluster(replication), health.OtherCluster, otherClusterText+", according to the leader")
 	}
 	// Do not report that the member's state machine awaits a check against the others' if the
 	// leader will never make that check.
@@ -374,12 +375,23 @@ func (v *clusterView) describeDown(s *Server, replication *raft.Replication, ans
 	case replication != nil && !isReachedByLeader(replication) && s.certificate.Refused:
 		return s.certificate.Error
 	case replication != nil && !isReachedByLeader(replication):
-		return "does not answer the leader: " + cmp.Or(innermostCause(replication.LastError), "no connection")
+		unanswered := "no answer in time for " + formatDuration(replication.LastContact.Duration)
+		return "does not answer the leader: " + cmp.Or(innermostCause(v.errorSinceContact(replication)), unanswered)
 	case ownStatus.Leader.ID == "" && v.hasLeader() && !s.Staging:
 		return "has no contact with a leader"
 	default:
 		return ""
 	}
+}
+
+// errorSinceContact returns the leader's last error for a member, or "" if the member has answered
+// since. Such an error is not the cause of the present silence.
+func (v *clusterView) errorSinceContact(replication *raft.Replication) string {
+	contact := cmp.Or(v.latestStatus.Clock, v.now).Add(-replication.LastContact.Duration)
+	if !replication.LastErrorAt.IsZero() && replication.LastErrorAt.Before(contact) {
+		return ""
+	}
+	return replication.LastError
 }
 
 // describeStarting describes a server from the error with which it answers while it starts.

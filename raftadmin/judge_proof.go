@@ -116,7 +116,7 @@ func (v *clusterView) checkNoStateTie(s, other *Server) error {
 	if !other.conditions.Has(health.StatesDiffer) || s.isUnconfirmedInStateTie() {
 		return nil
 	}
-	return fmt.Errorf("the states differ, and %s may have the right one. Start any voter that is down, and run %s. "+
+	return fmt.Errorf("the states differ, and %s may have the right one. Start any voter that is down, reconnect any that is cut off, and run %s. "+
 		"If no state has a majority even then, find out which are wrong, and restart those servers without this check", s.ID, stripCommandMarkers(v.compareCommandMarkup()))
 }
 

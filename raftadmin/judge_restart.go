@@ -22,7 +22,7 @@ import (
 func (v *clusterView) checkRestart(r *Report, s *Server) error {
 	// In a conflict, two servers claim to lead, or the operator has named one that is no member.
 	if r.Conflict != "" {
-		return fmt.Errorf("do not restart any server now: %s", r.Conflict)
+		return fmt.Errorf("do not restart any server now: %s", explainConflict(r.Conflict))
 	}
 	// After a restart, s needs new TLS connections, which the certificates must allow.
 	if err := checkReconnect(r.Servers, s); err != nil {
@@ -124,7 +124,7 @@ func stripCommandMarkers(line string) string {
 func (r *Report) checkMayRestart(id raft.ServerID) error {
 	// In a conflict, two servers claim to lead, or the operator has named one that is no member.
 	if r.Conflict != "" {
-		return fmt.Errorf("do not restart any server now: %s", r.Conflict)
+		return fmt.Errorf("do not restart any server now: %s", explainConflict(r.Conflict))
 	}
 	if err := r.checkMember(id); err != nil {
 		return err

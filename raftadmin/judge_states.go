@@ -141,7 +141,7 @@ func (v *clusterView) adviseStates(f stateDifferences) (advice []string) {
 	}
 	if f.undecided != nil {
 		advice = append(advice, "Keep a copy of every server's files, and delete no server's data: no majority shows which state is right. "+
-			"Start any voter that is down, and run "+again)
+			"Start any voter that is down, reconnect any that is cut off, and run "+again)
 	}
 	if l := v.leaderStatus; l != nil && l.Diverged && slices.ContainsFunc(l.Members, awaitsSnapshot) {
 		advice = append(advice, fmt.Sprintf("The leader, %s, has a diverged state, so it sends no snapshot while a voter with the majority's state answers. "+

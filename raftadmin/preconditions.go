@@ -16,7 +16,7 @@ func (r *Report) checkConflict() error {
 	if r.Conflict == "" {
 		return nil
 	}
-	return printableErrorf("nothing was changed: %s. Name only members of one cluster; raftctl status says more", r.Conflict)
+	return printableErrorf("nothing was changed: %s. Name only members of one cluster; raftctl status says more", explainConflict(r.Conflict))
 }
 
 // checkMember returns an error unless id is the ID of a member. If the operator has typed a
@@ -42,7 +42,7 @@ func (r *Report) checkMember(id raft.ServerID) error {
 // members or its leader.
 func (g *groupVerdict) checkChangeable() error {
 	if g.Conflict != "" {
-		return printableErrorf("nothing was changed: %s", g.Conflict)
+		return printableErrorf("nothing was changed: %s", explainConflict(g.Conflict))
 	}
 	if g.Leader == "" {
 		return printableErrorf("no leader can be reached. %s", g.Summary)
@@ -77,7 +77,7 @@ func (r *hostsReport) checkMayRestart(id raft.ServerID) error {
 		return err
 	}
 	if !h.hasAnswered() {
-		step := "Start it if it is down, and ask again when it answers"
+		step := "Start it if it is down, or else check the network and the firewalls, and ask again when it answers"
 		if h.Level == Unknown {
 			step = "Ask about each of its groups, with -group NAME"
 		}
@@ -95,7 +95,7 @@ func (r *hostsReport) checkMayRestart(id raft.ServerID) error {
 		// The members of the other cluster are not listed.
 		if g.Conflict != "" {
 			return printableErrorf("do not restart any server now: in the group %s, %s. Name only the hosts of one cluster, or shut the stray replica down; "+
-				"raftctl status -group says more", shellQuote(g.Name), g.Conflict)
+				"raftctl status -group says more", shellQuote(g.Name), explainConflict(g.Conflict))
 		}
 		if m := g.member(id); m != nil && !m.Restart || g.Health == Stopped {
 			if step == "" {

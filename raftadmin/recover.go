@@ -138,7 +138,7 @@ func (r *recovery) idFlag() string {
 // look the same, so fromNewest overrides that.
 func (c *command) planRecovery(opts *options, paths []string, id raft.ServerID, fromNewest bool) (*recovery, error) {
 	var seen, all []recovery // all holds those that a recovery can use
-	var complete []string // the directories whose log makes up for their damaged snapshots
+	var complete []string    // the directories whose log makes up for their damaged snapshots
 	t := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "DIRECTORY\tSERVER\tTERM\tLAST ENTRY")
 	row := func(path string, l *inspection, term, lastEntry string) {

@@ -26,15 +26,15 @@ func checkOneHistory(all []recovery, best *recovery) error {
 		}
 	}
 	if len(before) > 0 {
-		return printableErrorf("nothing was changed: %s from before a recovery, and %s from after it. Name only the directories from after the recovery. "+
-			"Start no server on the older directories, but keep them: they may have the only copy of writes that the recovery has lost",
+		return printableErrorf("nothing was changed. "+keepBothText+" %s from before a recovery, and %s from after it. Name only the directories from after the recovery. "+
+			"Start no server on the older directories, which may have writes that the recovery has lost",
 			joinWithVerb(before, "is", "are"), joinWithAnd(after))
 	}
 	for i, a := range all {
 		for _, b := range all[:i] {
 			if areApart(&a.plan, &b.plan) {
-				return printableErrorf("nothing was changed: %s%s and %s%s belong to different clusters, or were recovered separately. "+
-					"Name the directories of one cluster, and keep the others", b.path, inParentheses(b.plan.Cluster), a.path, inParentheses(a.plan.Cluster))
+				return printableErrorf("nothing was changed. "+keepBothText+" %s%s and %s%s belong to different clusters, or were recovered separately. "+
+					"Find out with raftctl inspect which cluster has the data that you need, and name only its directories", b.path, inParentheses(b.plan.Cluster), a.path, inParentheses(a.plan.Cluster))
 			}
 		}
 		if hasForcedMembers(&a.plan, &best.plan) || hasForcedMembers(&best.plan, &a.plan) {

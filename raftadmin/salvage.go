@@ -66,7 +66,7 @@ func (l *inspection) planSalvage() error {
 		return err
 	}
 	defer remains.Close()
-	if !l.isOpen && l.logKind == layout.WAL {
+	if !l.isOpen && (l.logKind == layout.WAL || l.stablePath != "") {
 		l.checkValues(remains)
 		l.checkLog(remains)
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/protocol/health"
 )
 
 // This file finds the servers that answer but must not be treated as members, and builds the advice
@@ -15,6 +16,46 @@ import (
 // otherClusterText is a substring of every error with which a server refuses a request from
 // another cluster.
 const otherClusterText = "belongs to another cluster"
+
+// keepBothText begins all advice on servers of different clusters. Neither a majority nor a leader
+// shows which side has the data: servers that have lost their disks may have founded a new cluster.
+const keepBothText = "Keep the files of both sides: each may have the only copy of its data."
+
+// putKeepingFirst makes each line of advice that mentions another cluster begin with keepBothText,
+// and moves those lines to the front. If isNeeded is set and there is none, it adds one.
+func putKeepingFirst(advice []string, isNeeded bool) []string {
+	var first, rest []string
+	for _, line := range advice {
+		switch {
+		case strings.HasPrefix(line, keepBothText):
+			first = append(first, line)
+		case strings.Contains(line, otherClusterText):
+			first = append(first, keepBothText+" "+line)
+		default:
+			rest = append(rest, line)
+		}
+	}
+	if isNeeded && len(first) == 0 {
+		first = []string{keepBothText}
+	}
+	return append(first, rest...)
+}
+
+// meetsOtherCluster reports whether a server of another cluster has answered, or has a member's
+// address.
+func (r *Report) meetsOtherCluster() bool {
+	return slices.ContainsFunc(r.Servers, func(s Server) bool { return s.conditions.Has(health.OtherCluster) }) ||
+		slices.ContainsFunc(r.Strangers, func(s Stranger) bool { return strings.HasPrefix(s.State, otherClusterText) })
+}
+
+// explainConflict returns a conflict's text for an error, with the advice that must not wait for
+// raftctl status.
+func explainConflict(conflict string) string {
+	if strings.Contains(conflict, otherClusterText) {
+		return conflict + ". " + strings.TrimSuffix(keepBothText, ".")
+	}
+	return conflict
+}
 
 // finding is a reason why one or more servers must not be treated as members.
 type finding struct {
@@ -136,8 +177,8 @@ func adviseDisplaced(member raft.ServerID, operand string) string {
 
 // isRefusedAsOtherCluster reports whether the leader and a member refuse each other because their
 // cluster IDs differ.
-func isRefusedAsOtherCluster(r *raft.Replication) bool {
-	return r != nil && r.Phase == phaseUnreachable && strings.Contains(r.LastError, otherClusterText)
+func (v *clusterView) isRefusedAsOtherCluster(r *raft.Replication) bool {
+	return r != nil && r.Phase == phaseUnreachable && strings.Contains(v.errorSinceContact(r), otherClusterText)
 }
 
 // describeAsOtherCluster describes a member at whose address a server of the other cluster s has
@@ -172,26 +213,30 @@ func stopAt(s *raft.Status, place string) string {
 
 // adviseOtherCluster returns the advice on the servers of another cluster.
 func (v *clusterView) adviseOtherCluster(s *side) string {
-	advice := joinWithVerb(locate(s.answers), "belongs", "belong") + " to another cluster" + inParentheses(s.cluster)
+	advice := keepBothText + " " + joinWithVerb(locate(s.answers), "belongs", "belong") + " to another cluster" + inParentheses(s.cluster)
 	if s.works() {
 		return advice + ", which is also running. Check the addresses. If one of the two clusters is a recovery of the other, stop the servers from before the recovery. " +
-			"Otherwise such a server is not a member of this cluster: " + stopAt(s.latest(), "there") + " only if it should not run at all. " +
-			"Keep all files: each cluster may have the only copy of some writes."
+			"Otherwise such a server is not a member of this cluster: " + stopAt(s.latest(), "there") + " only if it should not run at all."
 	}
-	advice += ". If the address is right, " + stopAt(s.latest(), "there") + ", and keep its files: they may be the only copy of that cluster's writes."
 	for _, a := range s.answers {
 		if m := v.member(a.status.ID); m != nil && m.Address == a.address && s.cluster != 0 {
-			return advice + " " + adviseLockOut(m.ID)
+			return advice + ". " + v.adviseLockOut(m.ID)
 		}
 	}
-	return advice
+	return advice + ". If the address is right, " + stopAt(s.latest(), "there") + ", and keep its files."
 }
 
-// adviseLockOut returns the advice for a real member that is wrongly refused as a server of another
-// cluster, because it was down while the cluster ID changed.
-func adviseLockOut(id raft.ServerID) string {
-	return fmt.Sprintf("If %s is the right server, and was down while its cluster got a new ID, copy its files and start it once with ClusterIDDisabled: "+
-		"the leader then overwrites its data.", id)
+// adviseLockOut returns the advice for a member that has another cluster ID than the rest. Only the
+// operator can tell which side has the data that counts.
+func (v *clusterView) adviseLockOut(id raft.ServerID) string {
+	restart := "start the others on new directories"
+	if v.latestStatus.Group != "" { // the directories hold other groups too
+		restart = "replace the other replicas with Host.Remove and Host.Join"
+	}
+	return fmt.Sprintf(markCommands("If %[1]s is the right server, it may have the data that you need, for example if the others have lost their disks and founded a new cluster. "+
+		"Copy the directories of both sides, look at them with `raftctl inspect DIR...`, and then choose. "+
+		"To go on with the data of %[1]s, stop all servers, run `raftctl recover DIR...` on the directories of its side only, and %[2]s. "+
+		"Only if you are sure that its data is not needed, start %[1]s once with ClusterIDDisabled: the leader then overwrites that data."), id, restart)
 }
 
 // addFindings adds the findings to a report on the members.
