@@ -46,3 +46,18 @@ func TestFullDiskTakesTheMapping(t *testing.T) {
 		}
 	}
 }
+
+// From v1.5 on, bbolt refuses a transaction that would take the file beyond Options.MaxSize.
+func TestMaxSizeIsAFullDisk(t *testing.T) {
+	s, err := New(Options{Path: filepath.Join(t.TempDir(), "raft.db"), NoSync: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	if err := s.judge(errors.New("database reached maximum size")); !vfs.IsFull(err) {
+		t.Errorf("the error is %q", err)
+	}
+	if err := s.StoreLog(&raft.Log{Index: 1, Term: 1}); err != nil {
+		t.Error(err)
+	}
+}
