@@ -203,9 +203,10 @@ func (p *piece) write(b []byte, at int64) error {
 
 func roundUp(size int64) int64 { return (size + pageSize - 1) / pageSize * pageSize }
 
-// cachedPages reports which pages of a file are in the page cache. If the process runs under a
-// seccomp filter, cachedPages returns nil, which means unknown. It cannot call mincore then,
-// because the filters of service managers may kill a process for that call.
+// cachedPages reports which pages of a file are in the page cache. It returns nil, which means
+// unknown, if the system does not tell: FUSE with direct_io, for one, refuses shared mappings.
+// Under a seccomp filter it does not ask, because the filters of service managers may kill a
+// process for calling mincore.
 func cachedPages(f *os.File) (cached []bool, err error) {
 	const window = 128 << 20
 	status, _ := os.ReadFile("/proc/self/status")
@@ -218,7 +219,7 @@ func cachedPages(f *os.File) (cached []bool, err error) {
 		size := min(window, info.Size()-at)
 		m, err := unix.Mmap(int(f.Fd()), at, int(size), unix.PROT_READ, unix.MAP_SHARED)
 		if err != nil {
-			return nil, os.NewSyscallError("mmap", err)
+			return nil, nil
 		}
 		in := make([]byte, roundUp(size)/pageSize)
 		_, _, number := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&m[0])), uintptr(size), uintptr(unsafe.Pointer(&in[0])))
@@ -226,7 +227,7 @@ func cachedPages(f *os.File) (cached []bool, err error) {
 			return nil, os.NewSyscallError("munmap", err)
 		}
 		if number != 0 {
-			return nil, os.NewSyscallError("mincore", number)
+			return nil, nil
 		}
 		for _, state := range in {
 			cached = append(cached, state&1 != 0)

@@ -222,3 +222,18 @@ func TestReadAhead(t *testing.T) {
 		}
 	}
 }
+
+// A descriptor that is only open for writing can't be mapped, like a file on FUSE with direct_io.
+func TestCachedPagesAreUnknownWithoutAMapping(t *testing.T) {
+	f, err := os.OpenFile(filepath.Join(t.TempDir(), "file"), os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	if _, err := f.WriteString("data"); err != nil {
+		t.Fatal(err)
+	}
+	if cached, err := cachedPages(f); cached != nil || err != nil {
+		t.Errorf("cachedPages returns %v, %v", cached, err)
+	}
+}
