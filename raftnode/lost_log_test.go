@@ -138,6 +138,8 @@ func TestStartWithTheSentinelOfALog(t *testing.T) {
 		{"a failed first start of release 6", []change{oldSentinel, removeLog, logWith()}, nil, true},
 		{"an unused log beside a snapshot, of release 6", []change{oldSentinel, removeLog, logWith(), snapshot}, nil, false},
 		{"with Join", []change{removeLog}, []string{"a", "b"}, true},
+		{"with only itself in Join", []change{removeLog, mountPoint}, []string{"a"}, false},
+		{"with itself twice in Join", []change{removeLog}, []string{"a", "a"}, false},
 		{"no directory", []change{os.RemoveAll}, nil, true},
 	} {
 		race.Synctest(t, func(t *testing.T) {

@@ -13,9 +13,9 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file keeps a server without Join from founding a new cluster while its log is away, such as
-// on a volume that is not mounted. The sentinel file, which is beside the log's directory, says
-// that the log must exist.
+// This file keeps a server without peers in Join from founding a new cluster while its log is away,
+// such as on a volume that is not mounted. The sentinel file, which is beside the log's directory,
+// says that the log must exist.
 
 // sentinelText is the content of a sentinel file that was written after the server's ID. Release 6
 // and earlier write an empty file, before the ID.
@@ -45,10 +45,12 @@ func updateSentinelFile(dir string, usesDefaultLog bool) {
 
 // expectsLog reports whether a missing or empty default log store must fail the start. That is so
 // if the sentinel file, a marker beside the log's directory, shows that there has been a log. The
-// check keeps a server from bootstrapping a new cluster of one, so it is not made with Config.Join.
+// check keeps a server from bootstrapping a new cluster of one, so it is not made if Config.Join
+// lists another server.
 func (c *Config) expectsLog() bool {
 	sentinel, err := os.Stat(filepath.Join(c.Dir, layout.OwnSentinelName))
-	if err != nil || len(c.Join) > 0 {
+	hasPeers := slices.ContainsFunc(c.Join, func(address string) bool { return address != c.Join[0] })
+	if err != nil || hasPeers {
 		return false
 	}
 	// There is one exception. Release 6 and earlier write an empty sentinel file before the log has
@@ -93,7 +95,7 @@ func (c *Config) checkLogHasState() error {
 func (c *Config) lostLogError() error {
 	return fmt.Errorf("%s has had a log, as the file %s shows, but %s is missing or empty: mount the log's volume there, or put its files back. "+
 		"If the log is lost, keep the directory, whose snapshots may be the last copy of the data. "+
-		"To start from the newest snapshot and lose all later writes, delete %[2]s and set Config.ID to the server's ID; "+
+		"To start from the newest snapshot and lose all later writes, delete %[2]s and set Config.ID to the server's ID, with Config.Join empty; "+
 		"only the sole server of a cluster may do that, because the server forgets its votes. "+
 		"To start over on purpose, without that data, move all files out of the directory, and start on the empty directory",
 		c.Dir, layout.OwnSentinelName, filepath.Join(c.Dir, layout.OwnName))
