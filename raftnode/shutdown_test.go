@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/race"
+	"github.com/hashicorp/raft/internal/testkit/simnet"
 	"github.com/hashicorp/raft/raftwal"
 )
 
@@ -64,5 +66,33 @@ func TestShutdownThatTimesOutUnlocksAfterTheLastWrite(t *testing.T) {
 		store, err = raftwal.New(options)
 		check(t, err)
 		check(t, store.Close())
+	})
+}
+
+func TestLeaderAnswersAForwardedWriteBeforeItStops(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		network, ids, nodes := simnet.New(), []string{"a", "b", "c"}, map[string]*Node{}
+		for _, id := range ids {
+			node, err := Open(Config{
+				ID: id, Join: ids, Transport: raft.NewNetworkTransport(network.Listen(id), 1, time.Minute, io.Discard),
+				Store: Store{Log: raft.NewInmemStore(), Snapshots: raft.NewInmemSnapshotStore()}, Logger: slog.New(slog.DiscardHandler),
+			}, noise(100))
+			check(t, err)
+			defer node.Shutdown(t.Context())
+			nodes[id] = node
+		}
+		time.Sleep(10 * time.Second)
+		leader := string(nodes["a"].Status().Leader.ID)
+		others := slices.DeleteFunc(ids, func(id string) bool { return id == leader })
+		network.SetRate(others[0], leader, 1<<20)
+		written := make(chan error, 1)
+		go func() {
+			_, _, err := nodes[others[0]].Propose(t.Context(), make([]byte, 500<<10))
+			written <- err
+		}()
+		time.Sleep(100 * time.Millisecond) // the command is on its way
+		check(t, nodes[leader].HaveLeadershipTransferred(t.Context(), raft.ServerID(others[1])))
+		check(t, nodes[leader].Shutdown(t.Context()))
+		check(t, <-written)
 	})
 }

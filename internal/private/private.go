@@ -5,6 +5,7 @@
 package private
 
 import (
+	"context"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft/internal/node/budget"
@@ -40,6 +41,11 @@ var (
 	// must take no ability away but health.Return, because the node's own decisions do not see it,
 	// and cause must not block.
 	WatchCondition func(node any, c health.Conditions, cause func() error)
+
+	// AwaitAnswers waits until a *raft.NetworkTransport or *raft.GroupTransport has sent the
+	// answers to the forwarded commands that have begun to arrive, until ctx is done, and for two
+	// seconds at most. For any other transport it returns at once.
+	AwaitAnswers func(ctx context.Context, trans any)
 
 	// BudgetOfCoordinator returns the memory budget of a *raft.Coordinator.
 	BudgetOfCoordinator func(coordinator any) *budget.Host

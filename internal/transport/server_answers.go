@@ -19,7 +19,8 @@ import (
 type exchange struct {
 	Traits
 	conn       *serverConn
-	dispatched time.Time // when the request was dispatched
+	dispatched time.Time   // when the request was dispatched
+	owed       *owedAnswer // nil unless the request has forwarded commands
 
 	// The node's response arrives through reply. If reply is nil, the node calls Respond, which
 	// stores it in response.
@@ -200,7 +201,11 @@ func (c *serverConn) answer(x *exchange) error {
 	}
 	metrics.MeasureSinceWithLabels(metricRPCRespond, x.dispatched, x.Labels)
 	c.unanswered.Remove(x.Cost)
-	return nil
+	if x.owed == nil {
+		return nil
+	}
+	defer x.owed.settle()
+	return c.flush()
 }
 
 // await waits for the response to a request. Before blocking it flushes the earlier responses.

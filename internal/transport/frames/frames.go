@@ -20,6 +20,9 @@ type Frame struct {
 	// nil.
 	Owner Owner
 
+	// Flushed, if not nil, is called once the frame has been flushed to the connection.
+	Flushed func()
+
 	data []byte
 	next *Frame
 }
@@ -146,6 +149,7 @@ func (q *Queue) take() *Frame {
 // Run writes frames to w until that fails or stop is closed. It flushes whenever the queue is
 // empty.
 func (q *Queue) Run(w *bufio.Writer, stop <-chan struct{}) error {
+	var unflushed []func()
 	for {
 		select {
 		case <-q.filled:
@@ -158,11 +162,19 @@ func (q *Queue) Run(w *bufio.Writer, stop <-chan struct{}) error {
 			if err := f.writeTo(w); err != nil {
 				return err
 			}
+			if f.Flushed != nil {
+				unflushed = append(unflushed, f.Flushed)
+			}
 			f.release()
 		}
 		if err := w.Flush(); err != nil {
 			return err
 		}
+		for _, flushed := range unflushed {
+			flushed()
+		}
+		clear(unflushed)
+		unflushed = unflushed[:0]
 	}
 }
 
