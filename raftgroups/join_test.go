@@ -255,3 +255,21 @@ func TestBadJoin(t *testing.T) {
 		}
 	})
 }
+
+func TestRefilledNonvoterStaysOne(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		group := c.found(1, abc...)[0]
+		c.lead("a", group)
+		must(c, c.hosts["a"].Node(group).DemoteVoter("c", 0, 0).Error())
+		c.kill("c")
+		c.boot("c", crashtest.NewDisk())
+		c.join("c", group, "a")
+		if err := c.waitJoined("c", group, time.Minute); !errors.Is(err, errNonvoter) {
+			t.Errorf("WaitJoined returns %v", err)
+		}
+		c.write("c", time.Minute, group)
+		if joining := c.hosts["c"].Status().Joining; len(joining) > 0 || c.member("c", group).Voter {
+			t.Errorf("the member is %+v, and its host reports %v", c.member("c", group), joining)
+		}
+	})
+}
