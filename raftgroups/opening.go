@@ -41,11 +41,16 @@ var (
 	keyJoinMode = []byte("JoinMode")
 )
 
+// keyNew is a StableStore key. Its value is 1 if the replica was opened to found a new group, and
+// not to replace a lost replica.
+var keyNew = []byte("NewGroup")
+
 var errNoJoin = errors.New("this host does not have the group: pass the addresses of all the group's hosts, including this host")
 
 // keep stores the arguments of Open or Join, and returns the arguments to use. If Open was called
-// without a list of hosts, keep returns the arguments stored earlier.
-func (r replica) keep(o opening) (opening, error) {
+// without a list of hosts, keep returns the arguments stored earlier. isNewGroup is the value for
+// keyNew.
+func (r replica) keep(o opening, isNewGroup bool) (opening, error) {
 	list, listErr := r.text(keyJoin)
 	mode, modeErr := r.number(keyJoinMode)
 	term, termErr := r.number(keyTerm)
@@ -63,12 +68,23 @@ func (r replica) keep(o opening) (opening, error) {
 	}
 	others := strings.Join(o.others, "\n")
 	values := []raft.StableValue{{Key: keyJoin, Bytes: append([]byte{}, others...)}, {Key: keyJoinMode, Number: uint64(o.mode)}}
+	if isNewGroup {
+		values = append(values, raft.StableValue{Key: keyNew, Number: 1})
+	}
 	if r.store.IsEmpty() {
 		values = append(values, raft.StableValue{Key: keyBase, Bytes: []byte(noBase)})
 	} else if others == list && o.mode == joinMode(mode) {
 		return o, nil
 	}
 	return o, r.store.SetAll(values)
+}
+
+// awaitsFounding reports whether the replica was opened to found a new group, and has neither
+// bootstrapped that group nor heard from a leader.
+func (r replica) awaitsFounding() bool {
+	isNew, newErr := r.number(keyNew)
+	term, termErr := r.number(keyTerm)
+	return newErr == nil && termErr == nil && isNew == 1 && term == 0
 }
 
 // stopAsking records on disk that the leader has added this host to the group. After a restart the

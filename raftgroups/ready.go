@@ -44,8 +44,29 @@ func (h *Host) groupsRequiredForReadiness() ([]string, error) {
 	}
 	// Record which replicas have finished their creation or move, and are required from now on.
 	h.unmarkWorkingReplicas()
-	return slices.DeleteFunc(stored, func(group string) bool { return h.isNewReplica(group) || h.isRemovedFrom(group) }), nil
+	var required, unfounded []string
+	for _, group := range stored {
+		switch n := h.noveltyOf(group); {
+		case n == createdEarlier:
+			unfounded = append(unfounded, group)
+		case n == notNew && !h.isRemovedFrom(group):
+			required = append(required, group)
+		}
+	}
+	if len(required) == 0 { // a host that has come back with nothing else serves nobody
+		return unfounded, nil
+	}
+	return required, nil
 }
+
+// novelty says why a host's readiness does not wait for a replica.
+type novelty uint8
+
+const (
+	notNew         novelty = iota
+	createdNow             // the running node was opened to found or join the group
+	createdEarlier         // an earlier node was opened to found the group, which has not happened
+)
 
 // isSoonAfterStart reports whether the time t is so soon after the host's start that some leaders
 // may not have contacted the host yet.
@@ -54,25 +75,33 @@ func (h *Host) isSoonAfterStart(t time.Time) bool {
 }
 
 // markNewReplica records that a group is being created on this host or moved to it, so that the
-// host's readiness does not wait for the group. It does nothing if the host may be getting back a
-// replica that it has lost.
-func (h *Host) markNewReplica(group string) {
+// host's readiness does not wait for the group. It does nothing, and returns false, if the host may
+// be getting back a replica that it has lost.
+func (h *Host) markNewReplica(group string) bool {
 	// The replica may have been lost if the host has just started, or if the group's leader already
 	// sends it requests and may count on its vote.
 	if h.isSoonAfterStart(time.Now()) || h.absentGroups.mayLeaderExpectVote(group) {
-		return
+		return false
 	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.newReplicas[group] = true
+	h.markReplica(group, createdNow)
+	return true
 }
 
-// isNewReplica reports whether a group is being created on this host or moved to it, and its
-// replica is being opened or runs. The host's readiness does not wait for such a group.
-func (h *Host) isNewReplica(group string) bool {
+func (h *Host) markReplica(group string, n novelty) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.newReplicas[group] = n
+}
+
+// noveltyOf returns whether a group is being created on this host or moved to it. That requires its
+// replica to be running, or being opened.
+func (h *Host) noveltyOf(group string) novelty {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
-	return h.newReplicas[group] && (h.openingOrRemoving[group] != nil || isRunning(h.nodes[group]))
+	if h.openingOrRemoving[group] == nil && !isRunning(h.nodes[group]) {
+		return notNew
+	}
+	return h.newReplicas[group]
 }
 
 // unmarkWorkingReplicas ends the exemption of new replicas from the host's readiness check. A

@@ -1,0 +1,75 @@
+package raftgroups
+
+import (
+	"context"
+	"errors"
+	"io"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft/internal/testkit/race"
+	"github.com/hashicorp/raft/internal/testkit/simnet"
+)
+
+// slowRestorer is a counter whose Restore waits until release is closed.
+type slowRestorer struct {
+	counter
+	release chan struct{}
+}
+
+func (s *slowRestorer) Restore(r io.ReadCloser) error {
+	<-s.release
+	return s.counter.Restore(r)
+}
+
+func TestCloseEndsWithItsContextWhileOpenRestores(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		groups := c.found(2, abc...)
+		h, restoring, led := c.hosts["a"], groups[0], groups[1]
+		c.lead("a", led)
+		must(c, h.Node(restoring).Snapshot().Error())
+		c.stop(restoring, "a")
+		fsm, opened := &slowRestorer{release: make(chan struct{})}, make(chan error, 1)
+		go func() { _, err := h.Open(restoring, fsm); opened <- err }()
+		synctest.Wait()
+		time.AfterFunc(time.Minute, func() { close(fsm.release) })
+
+		ctx, cancel := context.WithTimeout(c.Context(), time.Second)
+		defer cancel()
+		if err := h.Close(ctx); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("Close returns %v", err)
+		}
+		if leader := c.leader("b", led); leader == "a" || leader == "" {
+			t.Errorf("the leader of the other group is %q", leader)
+		}
+		select {
+		case <-h.Done():
+			t.Error("the host has released its files while Open uses them")
+		default:
+		}
+		if err := <-opened; !errors.Is(err, ErrClosed) {
+			t.Errorf("Open returns %v", err)
+		}
+		must(c, h.Close(c.Context()))
+	})
+}
+
+func TestCloseAnswersAForwardedWrite(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		network := simnet.New()
+		c := distantCluster(t, network, 0)
+		group := c.found(1, abc...)[0]
+		c.lead("a", group)
+		network.SetRate("b", "a", 1<<20)
+		written := make(chan error, 1)
+		go func() {
+			_, _, err := c.hosts["b"].Node(group).Propose(t.Context(), make([]byte, 500<<10))
+			written <- err
+		}()
+		time.Sleep(100 * time.Millisecond) // the command is on its way
+		must(t, c.hosts["a"].Node(group).LeadershipTransferToServer("c", "c").Error())
+		must(t, c.hosts["a"].Close(t.Context()))
+		must(t, <-written)
+	})
+}
