@@ -96,7 +96,7 @@ func (c *Config) lostLogError() error {
 	return fmt.Errorf("%s has had a log, as the file %s shows, but %s is missing or empty: mount the log's volume there, or put its files back. "+
 		"If the log is lost, keep the directory, whose snapshots may be the last copy of the data. "+
 		"To start from the newest snapshot and lose all later writes, delete %[2]s and set Config.ID to the server's ID, with Config.Join empty; "+
-		"only the sole server of a cluster may do that, because the server forgets its votes. "+
+		"only the sole server of a cluster may do that, because the server forgets its votes once it has lost its StableStore. "+
 		"To start over on purpose, without that data, move all files out of the directory, and start on the empty directory",
 		c.Dir, layout.OwnSentinelName, filepath.Join(c.Dir, layout.OwnName))
 }
