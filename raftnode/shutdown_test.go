@@ -69,9 +69,12 @@ func TestShutdownThatTimesOutUnlocksAfterTheLastWrite(t *testing.T) {
 	})
 }
 
-func TestLeaderAnswersAForwardedWriteBeforeItStops(t *testing.T) {
+// withForwarder runs a test on three servers. leader is about to stop, successor will take over, and
+// forwarder is the third.
+func withForwarder(t *testing.T, test func(t *testing.T, network *simnet.Network, leader, successor, forwarder *Node)) {
 	race.Synctest(t, func(t *testing.T) {
-		network, ids, nodes := simnet.New(), []string{"a", "b", "c"}, map[string]*Node{}
+		network, ids := simnet.New(), []string{"a", "b", "c"}
+		var nodes []*Node
 		for _, id := range ids {
 			node, err := Open(Config{
 				ID: id, Join: ids, Transport: raft.NewNetworkTransport(network.Listen(id), 1, time.Minute, io.Discard),
@@ -79,20 +82,46 @@ func TestLeaderAnswersAForwardedWriteBeforeItStops(t *testing.T) {
 			}, noise(100))
 			check(t, err)
 			defer node.Shutdown(t.Context())
-			nodes[id] = node
+			nodes = append(nodes, node)
 		}
 		time.Sleep(10 * time.Second)
-		leader := string(nodes["a"].Status().Leader.ID)
-		others := slices.DeleteFunc(ids, func(id string) bool { return id == leader })
-		network.SetRate(others[0], leader, 1<<20)
+		i := slices.IndexFunc(nodes, func(n *Node) bool { return n.State() == raft.Leader })
+		test(t, network, nodes[i], nodes[(i+1)%3], nodes[(i+2)%3])
+	})
+}
+
+func (n *Node) name() string { return string(n.Status().ID) }
+
+func TestLeaderAnswersAForwardedWriteBeforeItStops(t *testing.T) {
+	withForwarder(t, func(t *testing.T, network *simnet.Network, leader, successor, forwarder *Node) {
+		network.SetRate(forwarder.name(), leader.name(), 1<<20)
 		written := make(chan error, 1)
 		go func() {
-			_, _, err := nodes[others[0]].Propose(t.Context(), make([]byte, 500<<10))
+			_, _, err := forwarder.Propose(t.Context(), make([]byte, 500<<10))
 			written <- err
 		}()
 		time.Sleep(100 * time.Millisecond) // the command is on its way
-		check(t, nodes[leader].HaveLeadershipTransferred(t.Context(), raft.ServerID(others[1])))
-		check(t, nodes[leader].Shutdown(t.Context()))
+		check(t, leader.HaveLeadershipTransferred(t.Context(), successor.Status().ID))
+		check(t, leader.Shutdown(t.Context()))
 		check(t, <-written)
 	})
+}
+
+// A server that has not heard of the new leader may send the old one a command at any moment.
+func TestStopWaitsOnlyForAServerThatStillForwards(t *testing.T) {
+	for _, hasForwarded := range []bool{false, true} {
+		withForwarder(t, func(t *testing.T, network *simnet.Network, leader, successor, forwarder *Node) {
+			if hasForwarded {
+				_, _, err := forwarder.Propose(t.Context(), nil)
+				check(t, err)
+			}
+			term := leader.CurrentTerm()
+			time.AfterFunc(300*time.Millisecond, network.Cut(successor.name(), forwarder.name()))
+			check(t, leader.HaveLeadershipTransferred(t.Context(), successor.Status().ID))
+			check(t, leader.Shutdown(t.Context()))
+			if hasHeard := forwarder.CurrentTerm() > term; hasHeard != hasForwarded {
+				t.Errorf("the server has forwarded: %t, but has heard of the new term at the stop: %t", hasForwarded, hasHeard)
+			}
+		})
+	}
 }

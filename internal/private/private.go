@@ -47,6 +47,11 @@ var (
 	// seconds at most. For any other transport it returns at once.
 	AwaitAnswers func(ctx context.Context, trans any)
 
+	// StopAndAnswer stops a *raft.Raft, and leaves its transport open. It waits as AwaitAnswers
+	// does, and within the same time for the servers that were forwarding commands to hear that the
+	// node leads no more.
+	StopAndAnswer func(ctx context.Context, node any)
+
 	// BudgetOfCoordinator returns the memory budget of a *raft.Coordinator.
 	BudgetOfCoordinator func(coordinator any) *budget.Host
 )

@@ -9,8 +9,8 @@ import (
 // This file lets a server that stops answer the commands that were forwarded to it. Other requests
 // can be repeated, but the sender of an unanswered command does not know whether it took effect.
 
-// answerPatience is the longest wait for the answers to forwarded commands.
-const answerPatience = 2 * time.Second
+// AnswerPatience is the longest wait for the answers to forwarded commands.
+const AnswerPatience = 2 * time.Second
 
 // owedAnswer is the answer to a forwarded request. It is owed from the moment the request begins to
 // arrive. That ends when the answer has left this process, the connection is closed, or the request
@@ -56,16 +56,16 @@ func (a *owedAnswer) settle() {
 }
 
 // AwaitAnswers waits until the transport owes no answer to forwarded commands, until ctx is done,
-// and for answerPatience at most. No later call waits for the answers that it has given up on.
+// and for AnswerPatience at most. No later call waits for the answers that it has given up on.
 func (n *Transport) AwaitAnswers(ctx context.Context) { n.awaitAnswers(ctx, nil) }
 
 // AwaitAnswers is like [Transport.AwaitAnswers], for the requests of this group.
 func (g *Group) AwaitAnswers(ctx context.Context) { g.net.awaitAnswers(ctx, g) }
 
 func (n *Transport) awaitAnswers(ctx context.Context, g *Group) {
-	ctx, cancel := context.WithTimeout(ctx, answerPatience)
+	ctx, cancel := context.WithTimeout(ctx, AnswerPatience)
 	defer cancel()
-	for owed := n.owedFor(g); len(owed) > 0 && ctx.Err() == nil; owed = n.owedFor(g) {
+	for owed := n.owedFor(g); len(owed) > 0; owed = n.owedFor(g) {
 		for _, a := range owed {
 			select {
 			case <-a.settled:
@@ -73,6 +73,9 @@ func (n *Transport) awaitAnswers(ctx context.Context, g *Group) {
 			case <-ctx.Done():
 			}
 			a.settle()
+		}
+		if ctx.Err() != nil {
+			return
 		}
 	}
 }
