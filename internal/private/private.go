@@ -5,6 +5,7 @@
 package private
 
 import (
+	"context"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft/internal/node/budget"
@@ -40,6 +41,16 @@ var (
 	// must take no ability away but health.Return, because the node's own decisions do not see it,
 	// and cause must not block.
 	WatchCondition func(node any, c health.Conditions, cause func() error)
+
+	// AwaitAnswers waits until a *raft.NetworkTransport or *raft.GroupTransport has sent the
+	// answers to the forwarded commands that have begun to arrive, until ctx is done, and for two
+	// seconds at most. For any other transport it returns at once.
+	AwaitAnswers func(ctx context.Context, trans any)
+
+	// StopAndAnswer stops a *raft.Raft, and leaves its transport open. It waits as AwaitAnswers
+	// does, and within the same time for the servers that were forwarding commands to hear that the
+	// node leads no more.
+	StopAndAnswer func(ctx context.Context, node any)
 
 	// BudgetOfCoordinator returns the memory budget of a *raft.Coordinator.
 	BudgetOfCoordinator func(coordinator any) *budget.Host
