@@ -183,8 +183,8 @@ func (n loneLeader) isEquivalent(a, b *Log, isReplaced bool) bool {
 //   - It was bootstrapped alone, and has no snapshot. It joins any leader, in any term (R24).
 //   - It has neither a snapshot nor a live leader, and its configuration lists the leader with that
 //     server ID and address. The other members have then lost their stores, and have been
-//     bootstrapped again, or the leader was recovered (R48). Only the latter can happen to a server
-//     that came through JoinCluster. If the others' leader is gone too, the server does the same for
+//     bootstrapped again, or the leader was recovered (R48). A server that came through JoinCluster
+//     gives way only if its own term shows a recovery. If the others' leader is gone too, the server does the same for
 //     a listed candidate that has nothing to protect either; see inviteVoter.
 //   - It was recovered alone with an FSM, and the leader comes from another recovery. It keeps its
 //     snapshot, which is unconfirmed again (R39), and with it the cluster ID and the required
@@ -247,7 +247,7 @@ func (n *node) mayStartOverFor(cmd any) bool {
 	default:
 		// An ID that is only offered may come from a deposed leader of this cluster.
 		isOther := own.Tag.Bound().Differs(theirs.Bound()) && theirs.ID() != own.Recovery.Former
-		mayLeave := n.admission.Load() == nil || hasJumped(n.log.last, term)
+		mayLeave := n.admission.Load() == nil || n.historyGuard.isRecoveredSince(n.log.last)
 		return isOther && mayLeave && n.configs.latest().config.listsSender(from) && n.liveLeader() == serverRef{}
 	}
 }

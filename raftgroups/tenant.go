@@ -6,8 +6,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/node/again"
 	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/internal/storage/lostfiles"
 	"github.com/hashicorp/raft/internal/storage/sharedlog"
 	"github.com/hashicorp/raft/internal/storage/snapdir"
 	"github.com/hashicorp/raft/internal/vfs"
@@ -45,6 +47,8 @@ type tenant struct {
 	// base is the ID of the snapshot after which the log continues; nil if there is none.
 	base atomic.Pointer[string]
 
+	newest lostfiles.Snapshot // whether that snapshot is missing or damaged
+
 	isBusy atomic.Bool // the node is still taking its snapshot or compacting its log
 
 	// Only the goroutine of spaceKeeper.run uses these fields.
@@ -66,8 +70,9 @@ type tenant struct {
 
 // newTenant returns the tenant for a group's stores, and makes the group's node use the host's
 // measurements of the disk.
-func (k *spaceKeeper) newTenant(store *sharedlog.Store, snapshots any) *tenant {
+func (k *spaceKeeper) newTenant(store *sharedlog.Store, snapshots any, logger hclog.Logger) *tenant {
 	t := &tenant{keeper: k, store: store, snapshots: private.SnapshotFilesOf(snapshots)}
+	t.newest.Store, t.newest.Logger = t.snapshots, logger
 	t.snapshots.Watch = vfs.SpaceWatch{Measure: k.host.measure, LimitsLog: true, Shared: t}
 	return t
 }

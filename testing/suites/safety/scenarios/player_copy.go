@@ -18,7 +18,7 @@ type survivingCopy struct {
 // A holder is a disk that had the last copy.
 type holder struct {
 	*computer
-	disk          *database
+	disk          string   // the computer's directory at that time
 	shownBy       *service // the last process whose state had the command
 	isOverwritten bool
 }
@@ -31,7 +31,7 @@ func (p *player) watchLastCopy() {
 		}
 		for _, c := range p.computers {
 			if c.database.has(command) {
-				p.lastCopy = survivingCopy{command, append(p.lastCopy.holders, &holder{computer: c, disk: c.database})}
+				p.lastCopy = survivingCopy{command, append(p.lastCopy.holders, &holder{computer: c, disk: c.dir})}
 			}
 		}
 	}
@@ -41,7 +41,7 @@ func (p *player) watchLastCopy() {
 // may lack the command although its log has it, so only a change of that state counts.
 func (p *player) followLastCopy() {
 	last := &p.lastCopy
-	last.holders = slices.DeleteFunc(last.holders, func(h *holder) bool { return h.disk != h.database })
+	last.holders = slices.DeleteFunc(last.holders, func(h *holder) bool { return h.disk != h.dir })
 	hasOtherHistory := func(c *computer) bool { return c.database.hasAbove(last.command) && !c.database.has(last.command) }
 	for _, h := range last.holders {
 		if h.database.has(last.command) {
