@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"sync/atomic"
 	"testing"
@@ -207,6 +208,28 @@ func TestLongerLogGoesFirst(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The disk has room for a second snapshot, but not for a temporary copy beside it.
+func TestLongerLogLeavesRoomForATemporaryCopy(t *testing.T) {
+	withSizedServer(t, func(s *sizedServer) {
+		s.disk.Store(3 * sizedState)
+		s.write(30)
+		s.want("with room for three snapshots, but no more", 2, 10)
+	})
+}
+
+func TestLostSnapshotIsReplacedWhateverItsSize(t *testing.T) {
+	withSizedServer(t, func(s *sizedServer) {
+		states, _ := filepath.Glob(filepath.Join(s.dir, "snapshots", "*", stateName))
+		must(t, os.Remove(states[0]))
+		s.write(10)
+		s.want("below SnapshotThreshold", 1, 10)
+		s.write(10)
+		s.want("at SnapshotThreshold", 2, 20)
+		s.write(30)
+		s.want("beside the new snapshot", 2, 50)
+	})
 }
 
 // The state has grown so much that its snapshot fits only without the longer log.

@@ -40,3 +40,24 @@ func TestAdviceOnDamage(t *testing.T) {
 		}
 	}
 }
+
+func TestAdviceOnALostSnapshot(t *testing.T) {
+	loseSnapshot := func(s *raft.Status) {
+		s.Problems = append(s.Problems, raft.Problem{Server: s.ID, Condition: health.FileDamaged.String(), Error: health.LostSnapshot})
+	}
+	for _, tt := range []struct {
+		about      string
+		cluster    cluster
+		isReplaced bool
+	}{
+		{"the others are well", healthy(3), true},
+		{"one of three is down", healthy(3).dead(1), true},
+		{"it disputes", healthy(3).in(2, health.Disputing, time.Hour), false},
+	} {
+		r := judge(tt.cluster.change(2, loseSnapshot), now)
+		got := r.Find("n2").RestartRefusal
+		if !strings.Contains(got, "might not start again") || strings.Contains(got, "let it take a snapshot") != tt.isReplaced {
+			t.Errorf("%s: the refusal is %q", tt.about, got)
+		}
+	}
+}

@@ -63,6 +63,34 @@ func TestHostReportsLostFilesUntilTheyAreBack(t *testing.T) {
 	})
 }
 
+func TestHostReportsALostSnapshotUntilAStartWouldSucceed(t *testing.T) {
+	dir := t.TempDir()
+	virtual(t, func(c *cluster) {
+		node := c.openOnDisk(dir, nil, slog.DiscardHandler).Node("g")
+		expect := func(when string, want bool) {
+			c.Helper()
+			time.Sleep(time.Minute)
+			problems := node.Status().Problems
+			if slices.ContainsFunc(problems, func(p raft.Problem) bool { return p.Condition == "file_damaged" }) != want {
+				c.Errorf("%s: the problems are %v", when, problems)
+			}
+		}
+		expect("without any snapshot", false)
+		must(c, node.Apply(nil, 0).Error())
+		must(c, node.Snapshot().Error())
+		expect("with a snapshot", false)
+		states, _ := filepath.Glob(filepath.Join(dir, "groups", "g", "snapshots", "*", "state.bin"))
+		data, err := os.ReadFile(states[0])
+		must(c, errors.Join(err, os.Remove(states[0])))
+		expect("without its state", true)
+		data[0]++
+		must(c, os.WriteFile(states[0], data, 0o600))
+		expect("with a wrong state", true)
+		must(c, node.Snapshot().Error())
+		expect("with a new snapshot", false)
+	})
+}
+
 func TestHostRaisesNoFalseAlarm(t *testing.T) {
 	// Each function changes the directory of a stopped host, and returns the path for its start.
 	for place, move := range map[string]func(dir, other string) (string, error){

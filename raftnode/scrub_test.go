@@ -190,6 +190,21 @@ func TestScrubFindsWhatAStartWould(t *testing.T) {
 	}
 }
 
+// Only a pass can find a flipped bit, and the store must learn of it.
+func TestScrubTellsTheStoreOfDamage(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		s := newScrubbed(t, -1)
+		scrubber, index := s.scrubber(), s.Status().SnapshotIndex
+		for _, isDamaged := range []bool{true, false} {
+			check(t, flip("")(s.file(states, 1)))
+			_ = scrubber.scrubOnce(scrubber.throttledSource)
+			if err := scrubber.snapshots.Damage(index); (err != nil) != isDamaged {
+				t.Errorf("the store knows the damage %v, want some: %v", err, isDamaged)
+			}
+		}
+	})
+}
+
 func TestScrubFindsAMissingSnapshotUnlessOff(t *testing.T) {
 	for interval, want := range map[time.Duration]string{0: "is missing", -1: ""} {
 		race.Synctest(t, func(t *testing.T) {
@@ -202,6 +217,31 @@ func TestScrubFindsAMissingSnapshotUnlessOff(t *testing.T) {
 			s.expectDamage(want)
 		})
 	}
+}
+
+func TestDeletedSnapshotIsReportedUntilAStartWouldSucceed(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		s := newScrubbed(t, 0)
+		expect := func(name string) {
+			t.Helper()
+			time.Sleep(time.Minute)
+			s.expectDamage(name)
+		}
+		expect("")
+		state := s.file(states, 1)
+		data, err := os.ReadFile(state)
+		check(t, errors.Join(err, os.Remove(state)))
+		expect(state)
+		check(t, os.WriteFile(state, data, 0o600))
+		expect("")
+
+		check(t, os.RemoveAll(filepath.Dir(state)))
+		expect("is missing")
+		check(t, s.Snapshot().Error())
+		expect("")
+		check(t, s.Shutdown(t.Context()))
+		check(t, s.open())
+	})
 }
 
 // Damage that a read has found is reported at once, and for as long as a start needs the file.
