@@ -49,6 +49,22 @@ func (m historyRecord) isBlankAt(snapshotEnd entryID) bool {
 	return snapshotEnd.index == 0 || snapshotEnd == m.blankSnapshot
 }
 
+// hearBlankFlag records that the leader is blank, if its request says so.
+func (f *historyGuard) hearBlankFlag(req *AppendEntriesRequest) {
+	if req.Capabilities&IsBlank != 0 {
+		f.blankLeaderIn = req.Term
+	}
+}
+
+// noteLeadersSnapshot keeps this server blank if its new base is a blank leader's snapshot from
+// before the leader's term. A later snapshot may have commands.
+func (f *historyGuard) noteLeadersSnapshot(id entryID) {
+	if m := f.persistent; f.blankLeaderIn == f.node.currentTerm() && id.term < f.blankLeaderIn {
+		m.blankSnapshot = id
+		f.setPersistent(m)
+	}
+}
+
 // areStoresBlank reports whether a stopped server is known to be blank. last is the end of the state
 // that is being recovered, which lies beyond the log if only the FSM has that state.
 func areStoresBlank(conf *Config, logs LogStore, stable StableStore, snaps SnapshotStore, last entryID) bool {

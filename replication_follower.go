@@ -453,6 +453,7 @@ func (n *node) hearExtensions(req *AppendEntriesRequest) error {
 	if req.Capabilities != 0 {
 		n.capabilitiesHeardIn = req.Term
 	}
+	n.historyGuard.hearBlankFlag(req)
 	return n.versions.storeFromLeader(n.shared, &n.writer, req.ProposedVersion, req.RequiredVersion)
 }
 

@@ -142,6 +142,17 @@ func TestBlankLeaderDoesNotOverwriteALateSurvivor(t *testing.T) {
 	})
 }
 
+// The leader needs the new server, which gets the recovery's snapshot.
+func TestSnapshotOfABlankLeaderIsNoData(t *testing.T) {
+	bubble(t, options{size: 2, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		c.awaitID()
+		c.stopAll()
+		c.nodes[1].renew()
+		c.recoverAndStart(c.nodes[0])
+		c.must(c.leader().Barrier(0))
+	})
+}
+
 func TestServersWithDataUnderDifferentIDsRefuseEachOther(t *testing.T) {
 	for name, recovered := range map[string][]int{"the survivor is recovered": {0}, "the others are": {1, 2}, "all are": {0, 1, 2}} {
 		t.Run(name, func(t *testing.T) {

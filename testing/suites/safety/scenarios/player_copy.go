@@ -43,6 +43,7 @@ func (p *player) followLastCopy() {
 	last := &p.lastCopy
 	last.holders = slices.DeleteFunc(last.holders, func(h *holder) bool { return h.disk != h.dir })
 	hasOtherHistory := func(c *computer) bool { return c.database.hasAbove(last.command) && !c.database.has(last.command) }
+	wasKept := last.isKept()
 	for _, h := range last.holders {
 		if h.database.has(last.command) {
 			h.shownBy, h.isOverwritten = h.running(), false
@@ -50,8 +51,11 @@ func (p *player) followLastCopy() {
 			h.isOverwritten = true
 		}
 	}
-	if !last.isKept() {
+	if !wasKept {
 		return
+	}
+	if !last.isKept() && p.clients.areActive {
+		p.ledger.observe(words.BothWrote)
 	}
 	for _, c := range p.computers {
 		if hasOtherHistory(c) {

@@ -75,8 +75,8 @@ const (
 	// entry, and that the leadership did not last until the cluster was well.
 	MajorityForgot Circumstance = "majority-forgot"
 
-	// BothWrote means that other servers have applied commands of another history while the last
-	// copy still existed. StaleLed means that this history began as the last copy's.
+	// BothWrote means that clients have written, or were writing, to servers with another history
+	// while the last copy still existed. StaleLed means that this history began as the last copy's.
 	BothWrote Circumstance = "both-wrote"
 	StaleLed  Circumstance = "stale-led"
 
