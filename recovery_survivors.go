@@ -22,8 +22,7 @@ import (
 //     part only with servers that show the same one.
 //  2. A blank server lets a recovered member of its configuration campaign first, and votes for that
 //     server whatever their logs and IDs are.
-//  3. A blank leader says that it is blank, and a server with data follows it only if they have one
-//     cluster ID.
+//  3. A blank leader says that it is blank, and no server with data follows it.
 //
 // The rules end for a server once it has an entry from after the recovery. A provisional ID stays
 // provisional, because it may be outdated, and would lock its server out.
@@ -96,7 +95,7 @@ var (
 	errUnnamedLeader = errors.New("a recovery has run, so this server follows a leader that it has not voted for only once that leader names its cluster ID: retry later")
 
 	errBlankLeader = fmt.Errorf("this server %s: it has data from before a recovery, and the leader has none. %s. "+
-		"To go on with that data, start the servers without data on new directories before they take a write", otherCluster, keepBothCopies)
+		"To go on with that data, stop the clients, and start the servers without data on new directories", otherCluster, keepBothCopies)
 )
 
 // checkAcrossRecovery returns an error for a request that rule 1 or 3 refuses, and logs it. These
@@ -137,13 +136,12 @@ func (n *node) checkLeaderAcrossRecovery(term uint64, req any, isLeaderBlank boo
 	if !hasJumped(n.log.last, term) || term < n.hardState.term || n.isBlank() {
 		return nil
 	}
-	own := n.cluster.record.Tag
 	switch theirs, _ := tagOf(req); {
-	case own.Bound() != 0 && theirs == clusterid.None:
+	case n.cluster.record.Tag.Bound() != 0 && theirs == clusterid.None:
 		if term != n.hardState.term || !n.hardState.vote.is(n.senderOf(req)) {
 			return errUnnamedLeader
 		}
-	case isLeaderBlank && (own.ID() == 0 || own.ID() != theirs.ID()):
+	case isLeaderBlank:
 		return errBlankLeader
 	}
 	return nil
@@ -173,14 +171,14 @@ func (n *node) candidateTag() uint64 {
 // candidate. It starts over when the candidate has become its leader (membership_merge.go).
 
 // yieldsTo reports whether this server votes for a candidate whatever their logs and IDs are (rule
-// 2). Servers with one final ID have one history, and hold an ordinary election.
+// 2). A server with another final ID does so only if it can then start over.
 func (n *node) yieldsTo(candidate voteRequest) bool {
 	if !candidate.isRecovered() || !hasJumped(n.log.last, candidate.term) || !n.isBlank() || n.hasDurableChanges() {
 		return false
 	}
 	own, theirs := n.cluster.record, candidate.cluster.ID()
-	canStartOver := n.log.snapshotEnd.index == 0 && own.Tag.Bound() != theirs && (theirs == 0 || theirs != own.Recovery.Former)
-	return (own.Tag.Bound() == 0 || canStartOver) && n.configs.latest().config.listsSender(candidate.from)
+	canStartOver := n.log.snapshotEnd.index == 0 && theirs != own.Recovery.Former
+	return (!own.Tag.Bound().Differs(theirs) || canStartOver) && n.configs.latest().config.listsSender(candidate.from)
 }
 
 // voterStateFor returns the state by which this node decides on a candidate's request, and the value

@@ -44,14 +44,6 @@ func TestDamagedSnapshotCostsNoIntactOne(t *testing.T) {
 				t.Errorf("the damage is %v, and that of the older snapshot %v", s.files.Damage(2), s.files.Damage(1))
 			}
 
-			s.files.SetBase(damaged)
-			s.files.Watch.Measure = func() vfs.Space { return vfs.Space{Total: 1} }
-			s.files.Headroom.Store(1)
-			if _, err := putSnapshot(s, 3); err == nil || !slices.Contains(names(t, s.files.Dir), intact+"/") {
-				t.Fatalf("a snapshot on a full disk ends with %v, and leaves %q", err, names(t, s.files.Dir))
-			}
-			s.files.Headroom.Store(0)
-
 			third := put(3)
 			if got := names(t, s.files.Dir); !slices.Contains(got, intact+"/") {
 				t.Errorf("the store has %q, and so only one intact snapshot", got)
@@ -60,6 +52,20 @@ func TestDamagedSnapshotCostsNoIntactOne(t *testing.T) {
 				t.Errorf("the store has %q in the end", names(t, s.files.Dir))
 			}
 		})
+	}
+}
+
+func TestDamagedSnapshotMakesRoomForItsReplacement(t *testing.T) {
+	s := openSnapshots(t, t.TempDir(), 2)
+	intact, err := putSnapshot(s, 1)
+	must(t, err)
+	damaged, err := putSnapshot(s, 2)
+	must(t, errors.Join(err, os.Truncate(filepath.Join(s.files.Dir, damaged, stateName), 10)))
+	s.files.SetBase(damaged)
+	s.files.Watch.Measure = func() vfs.Space { return vfs.Space{Total: 1} } // never enough
+	s.files.Headroom.Store(1)
+	if _, err := putSnapshot(s, 3); err == nil || !slices.Equal(names(t, s.files.Dir), []string{intact + "/"}) {
+		t.Errorf("a snapshot on a full disk ends with %v, and leaves %q", err, names(t, s.files.Dir))
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft/internal/lmdbhook"
 	"github.com/hashicorp/raft/internal/storage/layout"
 	"github.com/hashicorp/raft/internal/storage/sharedlog"
+	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/raftwal"
 )
 
@@ -159,6 +160,9 @@ func (c *command) planRecovery(opts *options, paths []string, id raft.ServerID, 
 		switch {
 		case !l.isChecked():
 			return nil, refuseUnchecked(path, strings.Join(l.unchecked, "; "))
+		case l.mayBeOnlyStableStore() && l.plan.LastIndex > 0 && !vfs.IsSameFile(path, l.logPath):
+			return nil, printableErrorf("%s has a term but no entries, so it may be only the stable store, and a recovery would give up the log. "+
+				"If the service keeps its log in another file, put that file beside this one. If this file is the log too, name it in place of %s", l.logPath, path)
 		case l.isPart && l.plan.LastIndex == 0 && l.term > 0 && !l.isDamaged():
 			return nil, refuseUnchecked(path, "the snapshots are not beside the log")
 		case l.unsalvageable != nil:
@@ -334,9 +338,6 @@ func (c *command) describeLoss(best *recovery, all []recovery, lost []string, fr
 	printLine(c.out, "Among the directories seen, %s has the most complete log. Any entries that %s had after entry %d%s are lost, even if they were acknowledged.", best.self.ID, holders, best.plan.LastIndex, since)
 	if last := slices.MaxFunc(all, func(a, b recovery) int { return cmp.Compare(a.last, b.last) }); last.isDamaged() && last.last > best.plan.LastIndex {
 		printLine(c.out, "The recovery loses %s, which %s had before it was damaged.", entryRange(best.plan.LastIndex+1, last.last), last.path)
-	}
-	if best.mayBeOnlyStableStore() {
-		printLine(c.out, "%s has no entries, so only the snapshot is recovered. If the service keeps its log in another file, put that file beside this one first.", best.logPath)
 	}
 	if best.isDamaged() {
 		printLine(c.out, "The recovery replaces the log in %s by its intact part, and keeps the damaged files.", best.path)

@@ -117,7 +117,9 @@ func (s *storePaths) findPair(isNamed bool) error {
 		log, stable = stable, log
 	}
 	isChosen := len(partners[0].partnersIn(files)) == 1 || isNamed && own.holds == holdsEntries
-	if len(partners) > 1 || !isChosen || !log.canBeLogOf(stable) {
+	// A name like log.db.bak beside stable.db is that of a copy, whose original may be lost.
+	isCopy := filepath.Ext(log.Path) != filepath.Ext(stable.Path) && filepath.Ext(stable.Path) == boltSuffix && !(isNamed && log.Path == own.Path)
+	if len(partners) > 1 || isCopy || !isChosen || !log.canBeLogOf(stable) {
 		return refuseAmbiguous(s.home, files)
 	}
 	s.logPath, s.stablePath = log.Path, stable.Path
@@ -137,7 +139,7 @@ func refuseAmbiguous(home string, files []storeFile) error {
 		}
 	}
 	return fmt.Errorf("%s was not checked: raftctl can't tell which file is the log and which the stable store: %s. "+
-		"Move the files that the server does not use to another directory, and keep them. raftctl takes a pair only if both files are BoltDB",
+		"Move the files that the server does not use to another directory, and keep them, or name the log's file. raftctl takes a pair only if both files are BoltDB",
 		home, strings.Join(sortedNames(all), "; "))
 }
 

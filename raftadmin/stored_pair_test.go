@@ -108,6 +108,8 @@ func TestDoubtfulPairIsRefused(t *testing.T) {
 		{"a log of another format", func(s project) { remove(s); s.take("log", "wal") }, ". a.db", "a.db wal"},
 		{"an empty copy", func(s project) { remove(s); s.part("a.db.old", "logs", "conf") }, ". a.db", "a.db a.db.old"},
 		{"a log in a subdirectory", func(s project) { remove(s); s.part("sub/b.db", "conf") }, ". a.db", "a.db b.db"},
+		{"only a copy of the log", func(s project) { remove(s); s.part("b.db.bak", "conf") }, ". a.db", "a.db b.db.bak"},
+		{"no trace of the log", remove, ".", "a.db"},
 		{"a lost log", func(s project) { remove(s); s.write("b.db.reserve", "") }, ". a.db", "a.db b.db"},
 		{"a truncated log", func(s project) { s.write("b.db", "") }, ". a.db", "a.db b.db"},
 		{"a damaged stable store", func(s project) { s.write("a.db.reserve", ""); s.write("a.db", "") }, ". a.db b.db", "b.db"},

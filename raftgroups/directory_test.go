@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/storage/layout"
@@ -64,6 +65,23 @@ func TestSoleHostRefusesToStartWithoutItsLog(t *testing.T) {
 		must(c, err)
 		_, err = h.Open("g", new(counter))
 		must(c, err)
+	})
+}
+
+func TestHostThatIsLeftAloneRefusesToStartWithoutItsLog(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		dir := c.TempDir()
+		h, err := c.openIn(dir, "a")
+		must(c, err)
+		c.start("b")
+		c.open("b", "g", "a", "b")
+		node, err := h.Open("g", new(counter), "a", "b")
+		must(c, err)
+		must(c, node.HaveServerRemoved(c.Context(), "b"))
+		time.Sleep(groupCheckInterval + time.Second)
+		must(c, errors.Join(h.Close(c.Context()), os.RemoveAll(layout.SharedLog(dir))))
+		_, err = c.openIn(dir, "a")
+		c.expectError(err, "mount the log's volume")
 	})
 }
 

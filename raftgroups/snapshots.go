@@ -5,21 +5,27 @@ import (
 	"time"
 )
 
-// This file notices that a group has lost the snapshot that its next start needs.
+// This file looks after the files that the next start of each running group needs.
 
-// snapshotCheckInterval is the time between two checks of all groups. It is longer than for a single
+// groupCheckInterval is the time between two checks of all groups. It is longer than for a single
 // server, because each group costs a few system calls.
-const snapshotCheckInterval = 30 * time.Second
+const groupCheckInterval = 30 * time.Second
 
-// checkSnapshots looks at the newest snapshot of each running group, until stopping is closed.
-func (h *Host) checkSnapshots(stopping <-chan struct{}) {
+// checkGroups looks at the newest snapshot of each running group, until stopping is closed. It also
+// writes the sentinel file if a group has shrunk to this host.
+func (h *Host) checkGroups(stopping <-chan struct{}) {
 	for _, t := range h.space.all() {
 		if h.isClosing() {
 			return
 		}
-		if base := t.base.Load(); base != nil && isRunning(t.node) {
-			t.newest.Check(t.node.Status().SnapshotIndex, stopping)
+		if !isRunning(t.node) {
+			continue
 		}
+		status := t.node.Status()
+		if len(status.Members) == 1 && status.Members[0].ID == status.ID {
+			h.writeSentinel()
+		}
+		t.newest.Check(status.SnapshotIndex, stopping)
 	}
 }
 

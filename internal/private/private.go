@@ -52,6 +52,10 @@ var (
 	// node leads no more.
 	StopAndAnswer func(ctx context.Context, node any)
 
+	// ShutDownNode is Shutdown for a *raftnode.Node. If the node leads, it calls afterTransfer once
+	// the leadership transfer has ended.
+	ShutDownNode func(ctx context.Context, node any, afterTransfer func()) error
+
 	// BudgetOfCoordinator returns the memory budget of a *raft.Coordinator.
 	BudgetOfCoordinator func(coordinator any) *budget.Host
 )

@@ -210,13 +210,62 @@ func TestServersWithAProvisionalIDDoNotOverwriteASurvivor(t *testing.T) {
 func (n *node) forgetThatIDIsFinal() {
 	n.stop()
 	n.conf.ClusterIDDisabled = true
+	n.c.isolate(n)
 	n.start()
 	time.Sleep(100 * time.Millisecond)
 	n.stop()
+	n.c.net.Heal()
 	n.conf.ClusterIDDisabled = false
 }
 
-// The third server has a command under an ID that the cluster has not kept.
+// The member has been refused, and runs with ClusterIDDisabled. It alone has the last write.
+func TestRecoveryAcceptsAMemberThatRanWithoutAnID(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		c.awaitID()
+		member, others := c.nodes[0], c.nodes[1:]
+		c.stopAll()
+		c.history.forget()
+		for _, n := range others {
+			n.renew(c.nodes...)
+		}
+		c.leader().apply("a")
+		member.conf.ClusterIDDisabled = true
+		member.start()
+		c.expect("a")
+		lead := c.leader()
+		lagging := c.others(member, lead)[0]
+		lagging.stop()
+		lead.apply("b")
+		c.stopAll()
+		member.conf.ClusterIDDisabled = false
+		for _, n := range []*node{member, lagging} {
+			n.recoverWith(true, members(member, lagging))
+			n.start()
+		}
+		c.expect("a", "b")
+	})
+}
+
+// One server has missed all commands, and another has lost its disk. They elect a leader.
+func TestBlankServersWithTheSurvivorsIDFollowIt(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		c.awaitID()
+		survivor, followers := c.split()
+		followers[0].stop()
+		survivor.apply("a")
+		c.stopAll()
+		c.history.forget()
+		followers[1].renew(c.nodes...)
+		followers[0].start()
+		c.must(c.leader().Barrier(0))
+		c.history.forget()
+		c.recoverAndStart(survivor)
+		c.leaderOf(survivor).apply("b")
+		c.expect("a", "b")
+	})
+}
+
+// The first server has a command under an ID that the cluster has not kept.
 func TestRecoveryDoesNotMakeAnOutdatedIDFinal(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		outdated, others := c.loseTwoDisks()
@@ -248,5 +297,32 @@ func TestServerThatHasLostOnlyItsLogIsNotBlank(t *testing.T) {
 				t.Errorf("with NoSnapshotRestoreOnStart=%v the record is %q", keepsState, record)
 			}
 		}
+	})
+}
+
+// rejecting is a transport whose peers install snapshots and answer heartbeats, but reject all
+// entries. Followers of hashicorp/raft do that if their logs are longer, and of another history.
+type rejecting struct{ raft.Transport }
+
+func (rejecting) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
+	return nil, raft.ErrPipelineReplicationNotSupported
+}
+
+func (r rejecting) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if req.PrevLogEntry == 0 && len(req.Entries) == 0 {
+		return r.Transport.AppendEntries(id, to, req, resp)
+	}
+	time.Sleep(time.Millisecond)
+	*resp = raft.AppendEntriesResponse{Term: req.Term, LastLog: 100, NoRetryBackoff: true}
+	return nil
+}
+
+func TestApplyEndsIfFollowersRejectTheEntriesAfterASnapshot(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		survivor, _ := c.loseTwoDisks()
+		survivor.wire = func(trans raft.Transport) raft.Transport { return rejecting{trans} }
+		c.recoverAndStart(survivor)
+		c.wait("a leader", func() bool { return survivor.State() == raft.Leader })
+		c.want(survivor.Apply([]byte("lost"), 0), raft.ErrLeadershipLost)
 	})
 }

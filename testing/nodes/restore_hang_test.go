@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/need"
+	"github.com/hashicorp/raft/testing/internal/gate"
 )
 
 // This file tests restores on a leader whose FSM hangs, or is only slow.
@@ -25,6 +27,7 @@ func patient(c *raft.Config) {
 type pausing struct {
 	*journal
 	snapshot, read time.Duration
+	begin          gate.Gate // holds Restore before its first read
 }
 
 func (p *pausing) Snapshot() (raft.FSMSnapshot, error) {
@@ -33,6 +36,7 @@ func (p *pausing) Snapshot() (raft.FSMSnapshot, error) {
 }
 
 func (p *pausing) Restore(source io.ReadCloser) error {
+	p.begin.Pass(nil)
 	var state bytes.Buffer
 	for r := iotest.OneByteReader(source); ; time.Sleep(p.read) {
 		if _, err := io.CopyN(&state, r, 1); err != nil {
@@ -112,23 +116,27 @@ func TestOperatorActsWhileARestoreWaitsForTheFSM(t *testing.T) {
 }
 
 func TestRestoreGivesWayIfItsOwnCallHangs(t *testing.T) {
+	need.Slow(t)
 	for name, tt := range map[string]struct {
-		hang func(*pausing)
-		want error
+		hang  func(*pausing)
+		lasts time.Duration
+		want  error
 	}{
-		"Snapshot": {func(p *pausing) { p.snapshot = 14 * time.Minute }, raft.ErrNoEffect},
-		"Restore":  {func(p *pausing) { p.restore.Hold() }, raft.ErrLeadershipLost},
+		"Snapshot":                  {func(p *pausing) { p.snapshot = 14 * time.Minute }, 12 * time.Minute, raft.ErrNoEffect},
+		"Restore before it reads":   {func(p *pausing) { p.begin.Hold() }, 12 * time.Minute, raft.ErrLeadershipLost},
+		"Restore after it has read": {func(p *pausing) { p.restore.Hold() }, 62 * time.Minute, raft.ErrLeadershipLost},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withPausingLeader(t, 3, func(c *cluster, lead *node, fsm *pausing, backup io.Reader) {
 				tt.hang(fsm)
 				restored := make(chan error, 1)
 				go func() { restored <- lead.RestoreBackup(context.Background(), backup) }()
-				time.Sleep(12 * time.Minute)
+				time.Sleep(tt.lasts)
 				c.leaderOf(c.others(lead)...).apply("c")
 				if err := <-restored; !errors.Is(err, tt.want) {
 					c.t.Errorf("RestoreBackup returns %v", err)
 				}
+				fsm.begin.Release()
 				fsm.restore.Release()
 				time.Sleep(3 * time.Minute)
 				c.expect("a", "b", "c")
@@ -151,8 +159,8 @@ func TestSlowRestoreSucceeds(t *testing.T) {
 		}},
 		"Snapshot":            {3, func(_ *node, p *pausing) { p.snapshot = 5 * time.Minute }},
 		"reading":             {3, func(_ *node, p *pausing) { p.read = 3 * time.Minute }},
-		"after reading":       {3, stall(9 * time.Minute)},
-		"without a successor": {2, stall(12 * time.Minute)},
+		"after reading":       {3, stall(12 * time.Minute)},
+		"without a successor": {2, func(_ *node, p *pausing) { p.begin.Hold(); time.AfterFunc(12*time.Minute, p.begin.Release) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withPausingLeader(t, tt.size, func(c *cluster, lead *node, fsm *pausing, backup io.Reader) {

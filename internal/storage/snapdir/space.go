@@ -21,17 +21,22 @@ func (s *Store) SetBase(id string) {
 
 // freeSpace tries to free n bytes of disk space, and reports whether it freed anything. It first
 // tries to shrink the reserve file. Failing that, it deletes the oldest snapshot, if that is older
-// than the snapshot set by SetBase, and that base is not known to be damaged. The caller holds s.mu.
+// than the snapshot set by SetBase. If that base is damaged, it is deleted instead, so that the
+// older one stays until there is a replacement. The caller holds s.mu.
 func (s *Store) freeSpace(n int) bool {
 	if s.Reserve != nil && s.Reserve.GiveSome(int64(max(n, minFreed))) {
 		return true
 	}
 	all, err := s.List()
 	at := slices.IndexFunc(all, func(meta *Meta) bool { return meta.ID == s.base })
-	if err != nil || at < 0 || at == len(all)-1 || s.damageOf(s.base) != nil {
+	if err != nil || at < 0 || at == len(all)-1 {
 		return false
 	}
-	return errors.Join(s.hide(all[len(all)-1].ID), s.removeLeftovers(nil)) == nil
+	spare := all[len(all)-1].ID
+	if s.damageOf(s.base) != nil {
+		spare = s.base
+	}
+	return errors.Join(s.hide(spare), s.removeLeftovers(nil)) == nil
 }
 
 // refillReserve restores the reserve file to its full size, if the disk has enough free space. The
