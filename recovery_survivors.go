@@ -94,8 +94,8 @@ func areStoresBlank(conf *Config, logs LogStore, stable StableStore, snaps Snaps
 var (
 	errUnnamedLeader = errors.New("a recovery has run, so this server follows a leader that it has not voted for only once that leader names its cluster ID: retry later")
 
-	errBlankLeader = fmt.Errorf("this server %s: it has data from before a recovery, and the leader has none. %s. "+
-		"To go on with that data, stop the clients, and start the servers without data on new directories", otherCluster, keepBothCopies)
+	errBlankLeader = errors.New("this server has data from before a recovery, and the leader has none. " + keepBothCopies +
+		". To go on with that data, stop the clients, and start the servers without data on new directories")
 )
 
 // checkAcrossRecovery returns an error for a request that rule 1 or 3 refuses, and logs it. These
@@ -136,13 +136,17 @@ func (n *node) checkLeaderAcrossRecovery(term uint64, req any, isLeaderBlank boo
 	if !hasJumped(n.log.last, term) || term < n.hardState.term || n.isBlank() {
 		return nil
 	}
+	own := n.cluster.record.Tag
 	switch theirs, _ := tagOf(req); {
-	case n.cluster.record.Tag.Bound() != 0 && theirs == clusterid.None:
+	case own.Bound() != 0 && theirs == clusterid.None:
 		if term != n.hardState.term || !n.hardState.vote.is(n.senderOf(req)) {
 			return errUnnamedLeader
 		}
-	case isLeaderBlank:
+	case !isLeaderBlank:
+	case own.ID() != 0 && !own.ID().Differs(theirs.ID()): // the leader may have missed every command
 		return errBlankLeader
+	default:
+		return fmt.Errorf("the leader probably %s: %w", otherCluster, errBlankLeader)
 	}
 	return nil
 }

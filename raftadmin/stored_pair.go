@@ -117,8 +117,8 @@ func (s *storePaths) findPair(isNamed bool) error {
 		log, stable = stable, log
 	}
 	isChosen := len(partners[0].partnersIn(files)) == 1 || isNamed && own.holds == holdsEntries
-	// A name like log.db.bak beside stable.db is that of a copy, whose original may be lost.
-	isCopy := filepath.Ext(log.Path) != filepath.Ext(stable.Path) && filepath.Ext(stable.Path) == boltSuffix && !(isNamed && log.Path == own.Path)
+	// A name like log.db.bak is that of a copy, whose original may be lost.
+	isCopy := strings.Contains(filepath.Base(log.Path), boltSuffix) && filepath.Ext(log.Path) != boltSuffix && !(isNamed && log.Path == own.Path)
 	if len(partners) > 1 || isCopy || !isChosen || !log.canBeLogOf(stable) {
 		return refuseAmbiguous(s.home, files)
 	}

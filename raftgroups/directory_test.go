@@ -77,6 +77,8 @@ func TestHostThatIsLeftAloneRefusesToStartWithoutItsLog(t *testing.T) {
 		c.open("b", "g", "a", "b")
 		node, err := h.Open("g", new(counter), "a", "b")
 		must(c, err)
+		_, err = node.ReadIndex(c.Context()) // waits for a leader
+		must(c, err)
 		must(c, node.HaveServerRemoved(c.Context(), "b"))
 		time.Sleep(groupCheckInterval + time.Second)
 		must(c, errors.Join(h.Close(c.Context()), os.RemoveAll(layout.SharedLog(dir))))
