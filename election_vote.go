@@ -216,6 +216,7 @@ type voteRequest struct {
 	from       serverRef
 	last       entryID
 	cluster    clusterid.Tag
+	isBlank    bool
 	isTransfer bool // the candidate is the target of a leadership transfer
 }
 
@@ -223,13 +224,13 @@ type voteRequest struct {
 func voteRequestOf(req *RequestVoteRequest, from serverRef) voteRequest {
 	return voteRequest{
 		term: req.Term, from: from, last: entryID{req.LastLogIndex, req.LastLogTerm},
-		cluster: clusterid.Tag(req.Cluster), isTransfer: req.LeadershipTransfer,
+		cluster: clusterid.Tag(req.Cluster), isBlank: req.Blank, isTransfer: req.LeadershipTransfer,
 	}
 }
 
 // preVoteRequestOf is voteRequestOf for a pre-vote.
 func preVoteRequestOf(req *RequestPreVoteRequest, from serverRef) voteRequest {
-	return voteRequest{term: req.Term, from: from, last: entryID{req.LastLogIndex, req.LastLogTerm}, cluster: clusterid.Tag(req.Cluster)}
+	return voteRequest{term: req.Term, from: from, last: entryID{req.LastLogIndex, req.LastLogTerm}, cluster: clusterid.Tag(req.Cluster), isBlank: req.Blank}
 }
 
 // voteDecision is this node's decision on a vote or pre-vote request.

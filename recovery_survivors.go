@@ -22,7 +22,7 @@ import (
 //     part only with servers that show the same one.
 //  2. A blank server lets a recovered member of its configuration campaign first, and votes for that
 //     server whatever their logs and IDs are.
-//  3. A blank leader says that it is blank, and no server with data follows it.
+//  3. A blank server says that it is blank, and no server with data votes for it or follows it.
 //
 // The rules end for a server once it has an entry from after the recovery. A provisional ID stays
 // provisional, because it may be outdated, and would lock its server out.
@@ -94,13 +94,13 @@ func areStoresBlank(conf *Config, logs LogStore, stable StableStore, snaps Snaps
 var (
 	errUnnamedLeader = errors.New("a recovery has run, so this server follows a leader that it has not voted for only once that leader names its cluster ID: retry later")
 
-	errBlankLeader = errors.New("this server has data from before a recovery, and the leader has none. " + keepBothCopies +
+	errBlankSender = errors.New("this server has data from before a recovery, and the sender has none. " + keepBothCopies +
 		". To go on with that data, stop the clients, and start the servers without data on new directories")
 )
 
 // checkAcrossRecovery returns an error for a request that rule 1 or 3 refuses, and logs it. These
-// requests would pass without a recovery, because the sender's cluster ID is provisional or unknown
-// (R38).
+// requests would pass without a recovery (R38). A snapshot needs no flag, because a leader sends one
+// only to a server that has answered its entries.
 func (n *node) checkAcrossRecovery(cmd any) error {
 	var err error
 	switch req := cmd.(type) {
@@ -119,41 +119,60 @@ func (n *node) checkAcrossRecovery(cmd any) error {
 	return err
 }
 
-// checkCandidateAcrossRecovery refuses a candidate that offers another cluster ID.
+// hasDataFromBefore reports whether this server has data, and a recovery lies between its last entry
+// and the given term.
+func (n *node) hasDataFromBefore(term uint64) bool {
+	return hasJumped(n.log.last, term) && !n.isBlank()
+}
+
+// checkCandidateAcrossRecovery refuses a candidate that offers another cluster ID, or that is blank
+// and has a log that would pass for up to date.
 func (n *node) checkCandidateAcrossRecovery(candidate voteRequest) error {
 	own, theirs := n.cluster.record.Tag.Bound(), candidate.cluster.ID()
-	isAcrossRecovery := candidate.isRecovered() || hasJumped(n.log.last, candidate.term)
-	if !own.Differs(theirs) || !isAcrossRecovery || n.yieldsTo(candidate) {
+	switch {
+	case own.Differs(theirs) && (candidate.isRecovered() || hasJumped(n.log.last, candidate.term)) && !n.yieldsTo(candidate):
+		return errOtherCluster(n.localAddr, own, candidate.from.id, theirs)
+	case candidate.isBlank && n.hasDataFromBefore(candidate.term) && candidate.last.atLeast(n.log.last):
+		return n.errBlank(theirs)
+	default:
 		return nil
 	}
-	return errOtherCluster(n.localAddr, own, candidate.from.id, theirs)
 }
 
 // checkLeaderAcrossRecovery refuses a leader that is blank, or is still asking for the cluster ID. A
 // leader that has this server's vote has shown its ID as a candidate, and may need this server's
 // answer to learn the cluster's.
 func (n *node) checkLeaderAcrossRecovery(term uint64, req any, isLeaderBlank bool) error {
-	if !hasJumped(n.log.last, term) || term < n.hardState.term || n.isBlank() {
+	if !n.hasDataFromBefore(term) || term < n.hardState.term {
 		return nil
 	}
-	own := n.cluster.record.Tag
-	switch theirs, _ := tagOf(req); {
-	case own.Bound() != 0 && theirs == clusterid.None:
-		if term != n.hardState.term || !n.hardState.vote.is(n.senderOf(req)) {
-			return errUnnamedLeader
-		}
-	case !isLeaderBlank:
-	case own.ID() != 0 && !own.ID().Differs(theirs.ID()): // the leader may have missed every command
-		return errBlankLeader
+	theirs, _ := tagOf(req)
+	hasVote := term == n.hardState.term && n.hardState.vote.is(n.senderOf(req))
+	switch {
+	case isLeaderBlank:
+		return n.errBlank(theirs.ID())
+	case n.cluster.record.Tag.Bound() != 0 && theirs == clusterid.None && !hasVote:
+		return errUnnamedLeader
 	default:
-		return fmt.Errorf("the leader probably %s: %w", otherCluster, errBlankLeader)
+		return nil
 	}
-	return nil
 }
 
-// blankFlag returns the flag by which a blank leader says so (rule 3).
+// errBlank returns the refusal of a blank sender with the given cluster ID. If nothing speaks against
+// one cluster, the sender may be a member that has missed every command.
+func (n *node) errBlank(theirs clusterid.ID) error {
+	if own := n.cluster.record.Tag.ID(); own != 0 && !own.Differs(theirs) {
+		return errBlankSender
+	}
+	return fmt.Errorf("the sender probably %s: %w", otherCluster, errBlankSender)
+}
+
+// announcesBlank reports whether this server's requests say that it is blank (rule 3).
+func (n *node) announcesBlank() bool { return n.hardState.term >= recoveryTermJump && n.isBlank() }
+
+// blankFlag returns the flag for a leader's requests, or 0.
 func (l *leadership) blankFlag() Capabilities {
-	if l.term >= recoveryTermJump && l.isBlank() {
+	if l.announcesBlank() {
 		return IsBlank
 	}
 	return 0

@@ -69,6 +69,21 @@ func TestDamagedSnapshotMakesRoomForItsReplacement(t *testing.T) {
 	}
 }
 
+func TestSnapshotThatWasPutBackIsNotDeleted(t *testing.T) {
+	s := openSnapshots(t, t.TempDir(), 2)
+	_, err := putSnapshot(s, 1)
+	must(t, err)
+	base, err := putSnapshot(s, 2)
+	must(t, err)
+	s.files.NoteVerified(base, errors.New("CRC mismatch"))
+	s.files.SetBase(base)
+	s.files.Watch.Measure = func() vfs.Space { return vfs.Space{Total: 1} }
+	s.files.Headroom.Store(1)
+	if _, err := putSnapshot(s, 3); err == nil || !slices.Equal(names(t, s.files.Dir), []string{base + "/"}) {
+		t.Errorf("a snapshot on a full disk ends with %v, and leaves %q", err, names(t, s.files.Dir))
+	}
+}
+
 // The server has no leader, so it has applied nothing since its start.
 func TestSnapshotReplacesALostOneRightAfterAStart(t *testing.T) {
 	snaps, store := openSnapshots(t, t.TempDir(), 2), NewInmemStore()

@@ -212,6 +212,9 @@ type RequestVoteRequest struct {
 
 	// Cluster is the sender's cluster ID, as in [AppendEntriesRequest].
 	Cluster uint64 `codec:",omitempty"`
+
+	// Blank means of the candidate what [IsBlank] means of a leader.
+	Blank bool `codec:",omitempty"`
 }
 
 func (r *RequestVoteRequest) GetRPCHeader() RPCHeader { return r.RPCHeader }
@@ -250,6 +253,9 @@ type RequestPreVoteRequest struct {
 
 	// Cluster is the sender's cluster ID, as in [AppendEntriesRequest].
 	Cluster uint64 `codec:",omitempty"`
+
+	// Blank means of the candidate what [IsBlank] means of a leader.
+	Blank bool `codec:",omitempty"`
 }
 
 func (r *RequestPreVoteRequest) GetRPCHeader() RPCHeader { return r.RPCHeader }

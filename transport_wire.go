@@ -259,6 +259,7 @@ func (r *AppendEntriesResponse) fields(c *msgpack.Codec) {
 
 func (r *RequestVoteRequest) fields(c *msgpack.Codec) {
 	c.Bytes("Addr", 2, &r.Addr, maxNameLength)
+	c.OptionalBool("Blank", 9, &r.Blank)
 	c.Bytes("Candidate", 4, &r.Candidate, maxNameLength)
 	c.OptionalUint64("Cluster", 8, &r.Cluster)
 	c.Bytes("ID", 1, &r.ID, maxNameLength)
@@ -281,6 +282,7 @@ func (r *RequestVoteResponse) fields(c *msgpack.Codec) {
 
 func (r *RequestPreVoteRequest) fields(c *msgpack.Codec) {
 	c.Bytes("Addr", 2, &r.Addr, maxNameLength)
+	c.OptionalBool("Blank", 8, &r.Blank)
 	c.OptionalUint64("Cluster", 7, &r.Cluster)
 	c.Bytes("ID", 1, &r.ID, maxNameLength)
 	c.Uint64("LastLogIndex", 4, &r.LastLogIndex)

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/storage/layout"
 	"github.com/hashicorp/raft/internal/storage/wal"
 	"github.com/hashicorp/raft/internal/vfs"
@@ -65,6 +66,13 @@ func (h *Host) writeSentinel() {
 	}
 	_, _ = f.Write([]byte(sentinelText))
 	_, _, _ = f.Sync(), f.Close(), h.files.SyncDir(h.config.Dir)
+}
+
+// noteIfAlone writes the sentinel file if a group has shrunk to this host.
+func (h *Host) noteIfAlone(group raft.Status) {
+	if len(group.Members) == 1 && group.Members[0].ID == group.ID {
+		h.writeSentinel()
+	}
 }
 
 // checkNew returns an error if a group of which the log has nothing has been here before. Its

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/storage/layout"
@@ -80,7 +79,6 @@ func TestHostThatIsLeftAloneRefusesToStartWithoutItsLog(t *testing.T) {
 		_, err = node.ReadIndex(c.Context()) // waits for a leader
 		must(c, err)
 		must(c, node.HaveServerRemoved(c.Context(), "b"))
-		time.Sleep(groupCheckInterval + time.Second)
 		must(c, errors.Join(h.Close(c.Context()), os.RemoveAll(layout.SharedLog(dir))))
 		_, err = c.openIn(dir, "a")
 		c.expectError(err, "mount the log's volume")

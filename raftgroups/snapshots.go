@@ -22,9 +22,7 @@ func (h *Host) checkGroups(stopping <-chan struct{}) {
 			continue
 		}
 		status := t.node.Status()
-		if len(status.Members) == 1 && status.Members[0].ID == status.ID {
-			h.writeSentinel()
-		}
+		h.noteIfAlone(status)
 		t.newest.Check(status.SnapshotIndex, stopping)
 	}
 }

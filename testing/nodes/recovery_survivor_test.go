@@ -153,6 +153,21 @@ func TestSnapshotOfABlankLeaderIsNoData(t *testing.T) {
 	})
 }
 
+func TestSnapshotOfABlankLeaderIsNoDataAfterARestart(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		c.awaitID()
+		c.stopAll()
+		late := c.nodes[2]
+		late.renew()
+		late.fsm.restore.Hold()
+		c.recoverAndStart(c.nodes[:2]...)
+		c.wait("the snapshot", func() bool { list, _ := late.snaps.List(); return len(list) > 0 })
+		time.AfterFunc(time.Second, late.fsm.restore.Release)
+		late.restart()
+		c.awaitID()
+	})
+}
+
 func TestServersWithDataUnderDifferentIDsRefuseEachOther(t *testing.T) {
 	for name, recovered := range map[string][]int{"the survivor is recovered": {0}, "the others are": {1, 2}, "all are": {0, 1, 2}} {
 		t.Run(name, func(t *testing.T) {
@@ -262,6 +277,51 @@ func TestBlankServersWithTheSurvivorsIDFollowIt(t *testing.T) {
 		c.recoverAndStart(survivor)
 		c.leaderOf(survivor).apply("b")
 		c.expect("a", "b")
+	})
+}
+
+// The blank server needs the survivor's vote, has the newer log, and is a candidate already.
+func TestSurvivorDoesNotElectABlankServer(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond, config: func(c *raft.Config) { c.ClusterIDDisabled = true }}, func(t *testing.T, c *cluster) {
+		survivor, others := c.loseTwoDisks()
+		blank := others[0]
+		c.stopAll()
+		blank.conf.ElectionTimeout, blank.conf.HeartbeatTimeout, blank.conf.LeaderLeaseTimeout = 100*time.Millisecond, 100*time.Millisecond, 50*time.Millisecond
+		blank.recoverWith(true, members(survivor, blank)) // twice, for the higher term
+		for _, n := range []*node{blank, survivor} {
+			n.recoverWith(true, members(survivor, blank))
+			n.start()
+			time.Sleep(10 * time.Second)
+		}
+		c.must(survivor.Barrier(0))
+		c.expect("old")
+	})
+}
+
+// The others have data but no cluster ID, so their leader names none while it waits for the survivor's.
+func TestLeaderWithoutAnIDDoesNotOverwriteASurvivor(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		c.withOneWrite()
+		c.stopAll()
+		c.history.forget()
+		survivor, others := c.nodes[0], c.nodes[1:]
+		for _, n := range others {
+			n.conf.ClusterIDDisabled = true
+			n.renew(c.nodes...)
+		}
+		c.leader().apply("new")
+		c.converge()
+		c.history.forget()
+		for _, n := range others {
+			n.stop()
+			n.conf.ClusterIDDisabled = false
+			n.recoverWith(true, c.configuration()) // twice, for the higher term
+		}
+		c.recoverAndStart(others...)
+		c.leader()
+		c.recoverAndStart(survivor)
+		time.Sleep(30 * time.Second)
+		survivor.expectState("a")
 	})
 }
 

@@ -34,7 +34,15 @@ func (s *Store) freeSpace(n int) bool {
 	}
 	spare := all[len(all)-1].ID
 	if s.damageOf(s.base) != nil {
-		spare = s.base
+		// A good copy may have been put back, or an I/O error may have passed.
+		switch _, state, err := s.Open(s.base); {
+		case err == nil:
+			_ = state.Close() // nothing was written
+		case vfs.IsUnreadable(err):
+			return false
+		default:
+			spare = s.base
+		}
 	}
 	return errors.Join(s.hide(spare), s.removeLeftovers(nil)) == nil
 }

@@ -498,6 +498,7 @@ type RequestVoteRequest struct {
 	LastLogTerm        uint64                 `protobuf:"varint,5,opt,name=last_log_term,json=lastLogTerm,proto3" json:"last_log_term,omitempty"`
 	LeadershipTransfer bool                   `protobuf:"varint,6,opt,name=leadership_transfer,json=leadershipTransfer,proto3" json:"leadership_transfer,omitempty"`
 	Cluster            uint64                 `protobuf:"varint,102,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Blank              bool                   `protobuf:"varint,103,opt,name=blank,proto3" json:"blank,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -579,6 +580,13 @@ func (x *RequestVoteRequest) GetCluster() uint64 {
 		return x.Cluster
 	}
 	return 0
+}
+
+func (x *RequestVoteRequest) GetBlank() bool {
+	if x != nil {
+		return x.Blank
+	}
+	return false
 }
 
 type RequestVoteResponse struct {
@@ -977,6 +985,7 @@ type RequestPreVoteRequest struct {
 	LastLogTerm   uint64                 `protobuf:"varint,4,opt,name=last_log_term,json=lastLogTerm,proto3" json:"last_log_term,omitempty"`
 	LeaderLost    bool                   `protobuf:"varint,100,opt,name=leader_lost,json=leaderLost,proto3" json:"leader_lost,omitempty"`
 	Cluster       uint64                 `protobuf:"varint,102,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Blank         bool                   `protobuf:"varint,103,opt,name=blank,proto3" json:"blank,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1051,6 +1060,13 @@ func (x *RequestPreVoteRequest) GetCluster() uint64 {
 		return x.Cluster
 	}
 	return 0
+}
+
+func (x *RequestPreVoteRequest) GetBlank() bool {
+	if x != nil {
+		return x.Blank
+	}
+	return false
 }
 
 type RequestPreVoteResponse struct {
@@ -1473,7 +1489,7 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\fcapabilities\x18e \x01(\x04R\fcapabilities\x12\x18\n" +
 	"\acluster\x18f \x01(\x04R\acluster\x12\x18\n" +
 	"\aversion\x18g \x01(\x04R\aversion\x12$\n" +
-	"\rconfiguration\x18h \x01(\fR\rconfiguration\"\x8f\x02\n" +
+	"\rconfiguration\x18h \x01(\fR\rconfiguration\"\xa5\x02\n" +
 	"\x12RequestVoteRequest\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +
@@ -1482,7 +1498,8 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\x0elast_log_index\x18\x04 \x01(\x04R\flastLogIndex\x12\"\n" +
 	"\rlast_log_term\x18\x05 \x01(\x04R\vlastLogTerm\x12/\n" +
 	"\x13leadership_transfer\x18\x06 \x01(\bR\x12leadershipTransfer\x12\x18\n" +
-	"\acluster\x18f \x01(\x04R\acluster\"\xa7\x01\n" +
+	"\acluster\x18f \x01(\x04R\acluster\x12\x14\n" +
+	"\x05blank\x18g \x01(\bR\x05blank\"\xa7\x01\n" +
 	"\x13RequestVoteResponse\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +
@@ -1519,7 +1536,7 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
 	"\asuccess\x18\x03 \x01(\bR\asuccess\x12\x18\n" +
-	"\acluster\x18f \x01(\x04R\acluster\"\xe4\x01\n" +
+	"\acluster\x18f \x01(\x04R\acluster\"\xfa\x01\n" +
 	"\x15RequestPreVoteRequest\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +
@@ -1528,7 +1545,8 @@ const file_raftgrpc_internal_pb_messages_proto_rawDesc = "" +
 	"\rlast_log_term\x18\x04 \x01(\x04R\vlastLogTerm\x12\x1f\n" +
 	"\vleader_lost\x18d \x01(\bR\n" +
 	"leaderLost\x12\x18\n" +
-	"\acluster\x18f \x01(\x04R\acluster\"\xda\x01\n" +
+	"\acluster\x18f \x01(\x04R\acluster\x12\x14\n" +
+	"\x05blank\x18g \x01(\bR\x05blank\"\xda\x01\n" +
 	"\x16RequestPreVoteResponse\x122\n" +
 	"\n" +
 	"rpc_header\x18\x01 \x01(\v2\x13.raftgrpc.RPCHeaderR\trpcHeader\x12\x12\n" +
