@@ -311,7 +311,6 @@ func TestLeaderWithoutAnIDDoesNotOverwriteASurvivor(t *testing.T) {
 		}
 		c.leader().apply("new")
 		c.converge()
-		c.history.forget()
 		for _, n := range others {
 			n.stop()
 			n.conf.ClusterIDDisabled = false
@@ -319,6 +318,8 @@ func TestLeaderWithoutAnIDDoesNotOverwriteASurvivor(t *testing.T) {
 		}
 		c.recoverAndStart(others...)
 		c.leader()
+		time.Sleep(time.Second)
+		c.history.forget()
 		c.recoverAndStart(survivor)
 		time.Sleep(30 * time.Second)
 		survivor.expectState("a")
