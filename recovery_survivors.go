@@ -22,7 +22,7 @@ import (
 //     part only with servers that show the same one.
 //  2. A blank server lets a recovered member of its configuration campaign first, and votes for that
 //     server whatever their logs and IDs are.
-//  3. A blank server says that it is blank, and no server with data votes for it or follows it.
+//  3. A blank server says that it is blank, and no survivor with data votes for it or follows it.
 //
 // The rules end for a server once it has an entry from after the recovery. A provisional ID stays
 // provisional, because it may be outdated, and would lock its server out.
@@ -119,10 +119,11 @@ func (n *node) checkAcrossRecovery(cmd any) error {
 	return err
 }
 
-// hasDataFromBefore reports whether this server has data, and a recovery lies between its last entry
-// and the given term.
-func (n *node) hasDataFromBefore(term uint64) bool {
-	return hasJumped(n.log.last, term) && !n.isBlank()
+// refusesBlank reports whether this server refuses a blank sender of the given term. It does if it
+// has a command, or a snapshot that may be a survivor's. Other snapshots are also taken in clusters
+// without commands, whose members must go on following each other.
+func (n *node) refusesBlank(term uint64) bool {
+	return hasJumped(n.log.last, term) && !n.isBlank() && (n.log.hasCommands || n.historyGuard.isSnapshotUnconfirmed)
 }
 
 // checkCandidateAcrossRecovery refuses a candidate that offers another cluster ID, or that is blank
@@ -132,7 +133,7 @@ func (n *node) checkCandidateAcrossRecovery(candidate voteRequest) error {
 	switch {
 	case own.Differs(theirs) && (candidate.isRecovered() || hasJumped(n.log.last, candidate.term)) && !n.yieldsTo(candidate):
 		return errOtherCluster(n.localAddr, own, candidate.from.id, theirs)
-	case candidate.isBlank && n.hasDataFromBefore(candidate.term) && candidate.last.atLeast(n.log.last):
+	case candidate.isBlank && n.refusesBlank(candidate.term) && candidate.last.atLeast(n.log.last):
 		return n.errBlank(theirs)
 	default:
 		return nil
@@ -143,13 +144,13 @@ func (n *node) checkCandidateAcrossRecovery(candidate voteRequest) error {
 // leader that has this server's vote has shown its ID as a candidate, and may need this server's
 // answer to learn the cluster's.
 func (n *node) checkLeaderAcrossRecovery(term uint64, req any, isLeaderBlank bool) error {
-	if !n.hasDataFromBefore(term) || term < n.hardState.term {
+	if !hasJumped(n.log.last, term) || term < n.hardState.term || n.isBlank() {
 		return nil
 	}
 	theirs, _ := tagOf(req)
 	hasVote := term == n.hardState.term && n.hardState.vote.is(n.senderOf(req))
 	switch {
-	case isLeaderBlank:
+	case isLeaderBlank && n.refusesBlank(term):
 		return n.errBlank(theirs.ID())
 	case n.cluster.record.Tag.Bound() != 0 && theirs == clusterid.None && !hasVote:
 		return errUnnamedLeader

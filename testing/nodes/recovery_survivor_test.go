@@ -153,6 +153,37 @@ func TestSnapshotOfABlankLeaderIsNoData(t *testing.T) {
 	})
 }
 
+// The member has a snapshot, but no command. The recovered server is blank, and needs it.
+func TestSnapshotWithoutCommandsLocksNoMemberOut(t *testing.T) {
+	bubble(t, options{size: 2, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		c.awaitID()
+		blank, member := c.nodes[0], c.nodes[1]
+		c.must(member.Snapshot())
+		c.stopAll()
+		blank.recoverWith(true, members(blank))
+		blank.start()
+		c.must(c.leader().Barrier(0))
+		member.start()
+		c.must(blank.AddVoter(member.id, member.addr, 0, 0))
+		c.must(blank.Barrier(0))
+	})
+}
+
+// The service may have filled its FSM without a command.
+func TestRequestedSnapshotIsDataForAnotherCluster(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		survivor, others := c.loseTwoDisks()
+		for _, n := range others {
+			c.must(n.Snapshot())
+			n.stop()
+		}
+		c.recoverAndStart(c.nodes...)
+		time.Sleep(30 * time.Second)
+		survivor.expectState("old")
+		others[0].expectState()
+	})
+}
+
 func TestSnapshotOfABlankLeaderIsNoDataAfterARestart(t *testing.T) {
 	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
 		c.awaitID()

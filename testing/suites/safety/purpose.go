@@ -245,6 +245,10 @@ var excuses = []excuse{
 		reason: "a recovery costs an election, and the new term's entry needs both disks",
 	},
 	{
+		symptoms: "write-outage read-outage", history: ` idle .*(recover|outlive):`, atMost: 8, plusFaults: true,
+		reason: "servers without commands let a survivor campaign first, so the next fault may find them without a leader",
+	},
+	{
 		symptoms: "elections", against: theirs, circumstance: words.PartlyRecovered, atMost: 4,
 		reason: "each recovery draws its own term, so that servers which were recovered apart never pass for one history",
 	},
