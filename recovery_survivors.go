@@ -24,8 +24,9 @@ import (
 //     server whatever their logs and IDs are.
 //  3. A blank server says that it is blank, and no survivor with data votes for it or follows it.
 //
-// The rules end for a server once it has an entry from after the recovery. A provisional ID stays
-// provisional, because it may be outdated, and would lock its server out.
+// The rules end for a server once it has an entry from after the recovery, and its snapshot is
+// confirmed. A provisional ID stays provisional, because it may be outdated, and would lock its
+// server out.
 
 // keepBothCopies begins the advice in each error about two servers that refuse each other.
 const keepBothCopies = "Keep the files of both servers, because each may have the only copy of its data"
@@ -119,11 +120,17 @@ func (n *node) checkAcrossRecovery(cmd any) error {
 	return err
 }
 
+// isAcrossRecovery reports whether a recovery lies between this server's state and the given term. A
+// survivor's own entries do not count until one is committed, which confirms its snapshot.
+func (n *node) isAcrossRecovery(term uint64) bool {
+	return hasJumped(n.log.last, term) || n.historyGuard.isSnapshotUnconfirmed && hasJumped(n.log.snapshotEnd, term)
+}
+
 // refusesBlank reports whether this server refuses a blank sender of the given term. It does if it
 // has a command, or a snapshot that may be a survivor's. Other snapshots are also taken in clusters
 // without commands, whose members must go on following each other.
 func (n *node) refusesBlank(term uint64) bool {
-	return hasJumped(n.log.last, term) && !n.isBlank() && (n.log.hasCommands || n.historyGuard.isSnapshotUnconfirmed)
+	return n.isAcrossRecovery(term) && !n.isBlank() && (n.log.hasCommands || n.historyGuard.isSnapshotUnconfirmed)
 }
 
 // checkCandidateAcrossRecovery refuses a candidate that offers another cluster ID, or that is blank
@@ -131,7 +138,7 @@ func (n *node) refusesBlank(term uint64) bool {
 func (n *node) checkCandidateAcrossRecovery(candidate voteRequest) error {
 	own, theirs := n.cluster.record.Tag.Bound(), candidate.cluster.ID()
 	switch {
-	case own.Differs(theirs) && (candidate.isRecovered() || hasJumped(n.log.last, candidate.term)) && !n.yieldsTo(candidate):
+	case own.Differs(theirs) && (candidate.isRecovered() || n.isAcrossRecovery(candidate.term)) && !n.yieldsTo(candidate):
 		return errOtherCluster(n.localAddr, own, candidate.from.id, theirs)
 	case candidate.isBlank && n.refusesBlank(candidate.term) && candidate.last.atLeast(n.log.last):
 		return n.errBlank(theirs)
@@ -144,7 +151,7 @@ func (n *node) checkCandidateAcrossRecovery(candidate voteRequest) error {
 // leader that has this server's vote has shown its ID as a candidate, and may need this server's
 // answer to learn the cluster's.
 func (n *node) checkLeaderAcrossRecovery(term uint64, req any, isLeaderBlank bool) error {
-	if !hasJumped(n.log.last, term) || term < n.hardState.term || n.isBlank() {
+	if !n.isAcrossRecovery(term) || term < n.hardState.term || n.isBlank() {
 		return nil
 	}
 	theirs, _ := tagOf(req)

@@ -1,12 +1,14 @@
 package nodes
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/testing/rafttest"
 )
 
 // This file tests that a recovery overwrites no other cluster (R48).
@@ -139,6 +141,29 @@ func TestBlankLeaderDoesNotOverwriteALateSurvivor(t *testing.T) {
 		others[1].renew()
 		c.history.forget()
 		c.expect("old")
+	})
+}
+
+// The survivor wins, but stops before its snapshot has reached anybody.
+func TestBlankLeaderDoesNotOverwriteASurvivorThatHasLed(t *testing.T) {
+	withAndWithoutIDs(t, func(t *testing.T, c *cluster) {
+		survivor, others := c.loseTwoDisks()
+		c.net.Intercept(func(m rafttest.Message) error {
+			if _, isSnapshot := m.Request.(*raft.InstallSnapshotRequest); isSnapshot {
+				return errors.New("not now")
+			}
+			return nil
+		})
+		c.recoverAndStart(survivor)
+		c.wait("the election", func() bool { return survivor.State() == raft.Leader })
+		time.Sleep(100 * time.Millisecond)
+		survivor.stop()
+		c.net.Intercept(nil)
+		c.history.forget()
+		c.leaderOf(others...)
+		survivor.start()
+		time.Sleep(30 * time.Second)
+		survivor.expectState("old")
 	})
 }
 
