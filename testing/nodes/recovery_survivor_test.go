@@ -25,6 +25,9 @@ func withAndWithoutIDs(t *testing.T, history func(t *testing.T, c *cluster)) {
 // loseTwoDisks leaves the first server stopped, with the only copy of "old". The others have been
 // bootstrapped again, and have had so many leaders that their logs look newer.
 func (c *cluster) loseTwoDisks() (survivor *node, others []*node) {
+	for range 20 { // no entry of the others will pass for the survivor's last
+		c.must(c.leader().Barrier(0))
+	}
 	c.leader().apply("old")
 	c.expect("old")
 	time.Sleep(time.Second) // for the cluster ID, if there is one
