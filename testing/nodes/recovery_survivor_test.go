@@ -368,7 +368,7 @@ func TestLeaderWithoutAnIDDoesNotOverwriteASurvivor(t *testing.T) {
 			n.conf.ClusterIDDisabled = true
 			n.renew(c.nodes...)
 		}
-		c.leader().apply("new")
+		c.leader().apply("new", "newer", "newest")
 		c.converge()
 		for _, n := range others {
 			n.stop()
@@ -382,6 +382,7 @@ func TestLeaderWithoutAnIDDoesNotOverwriteASurvivor(t *testing.T) {
 		c.recoverAndStart(survivor)
 		time.Sleep(30 * time.Second)
 		survivor.expectState("a")
+		c.leaderOf(others...).expectAdviceToKeepBoth(survivor)
 	})
 }
 
