@@ -216,7 +216,7 @@ type voteRequest struct {
 	from       serverRef
 	last       entryID
 	cluster    clusterid.Tag
-	isBlank    bool
+	isBlank    bool // the candidate says that it has no data (R48)
 	isTransfer bool // the candidate is the target of a leadership transfer
 }
 

@@ -184,8 +184,8 @@ func (n loneLeader) isEquivalent(a, b *Log, isReplaced bool) bool {
 //   - It has neither a snapshot nor a live leader, and its configuration lists the leader with that
 //     server ID and address. The other members have then lost their stores, and have been
 //     bootstrapped again, or the leader was recovered (R48). A server that came through JoinCluster
-//     gives way only if its own term shows a recovery. If the others' leader is gone too, the server does the same for
-//     a listed candidate that has nothing to protect either; see inviteVoter.
+//     gives way only if its own term shows a recovery. If the others' leader is gone too, the server
+//     does the same for a listed candidate that has nothing to protect either; see inviteVoter.
 //   - It was recovered alone with an FSM, and the leader comes from another recovery. It keeps its
 //     snapshot, which is unconfirmed again (R39), and with it the cluster ID and the required
 //     version.

@@ -31,8 +31,8 @@ import (
 // keepBothCopies begins the advice in each error about two servers that refuse each other.
 const keepBothCopies = "Keep the files of both servers, because each may have the only copy of its data"
 
-// hasJumped reports whether a recovery lies between an entry and a term. Nothing else raises the
-// term by as much as recoveryTermJump.
+// hasJumped reports whether the term has jumped since an entry, which shows a recovery. Nothing
+// else raises the term by as much as recoveryTermJump.
 func hasJumped(from entryID, to uint64) bool { return to >= from.term+recoveryTermJump }
 
 // isRecovered reports whether the candidate has taken no entry since a recovery.
