@@ -55,12 +55,12 @@ func TestRemoveIsAtomic(t *testing.T) {
 		c.keepTrailing(0)
 		group, m := c.foundWithSnapshots(), c.hosts["a"]
 		var disks []*crashtest.Disk
-		m.drive.Before = func(string, string) error {
+		m.drive.SetBefore(func(string, string) error {
 			disks = append(disks, m.drive.Crashes(crashtest.Limit(3), uint64(len(disks)))...)
 			return nil
-		}
+		})
 		must(c, m.Remove(group))
-		m.drive.Before = func(string, string) error { return nil }
+		m.drive.SetBefore(func(string, string) error { return nil })
 		whole := 0
 		for _, disk := range append(disks, m.drive.Crash(crashtest.Nothing)) {
 			c.kill("a")
@@ -84,12 +84,12 @@ func TestRemoveIsAtomic(t *testing.T) {
 func (c *cluster) failRemoval(group string) (fails *atomic.Bool) {
 	fails = new(atomic.Bool)
 	fails.Store(true)
-	c.hosts["a"].drive.Before = func(op, path string) error {
+	c.hosts["a"].drive.SetBefore(func(op, path string) error {
 		if fails.Load() && strings.Contains(path, "groups") {
 			return syscall.EACCES
 		}
 		return nil
-	}
+	})
 	if err := c.hosts["a"].Remove(group); !errors.Is(err, syscall.EACCES) {
 		c.Fatalf("Remove: %v", err)
 	}

@@ -33,7 +33,7 @@ type Disk struct {
 	// the operation's name and path. It is also called after a write, with the name "written". The
 	// hook may call Crash or Damage, but no other method of the disk. If the hook returns an error,
 	// the operation fails and has no effect. There are two exceptions: Close still closes the file,
-	// and Sync behaves as described at [ErrCrashed].
+	// and Sync behaves as described at [ErrCrashed]. While the disk is in use, set it with SetBefore.
 	Before func(op, path string) error
 
 	// Room is the free space in bytes; 0 means unlimited. Writes never use the last byte, so a full
@@ -252,6 +252,13 @@ func (n *diskNode) write(w diskWrite) {
 func (n *diskNode) rename(change func(names map[string]*diskNode)) {
 	change(n.names)
 	n.renames = append(n.renames, change)
+}
+
+// SetBefore replaces the Before hook between two operations.
+func (d *Disk) SetBefore(hook func(op, path string) error) {
+	d.turn.Lock()
+	defer d.turn.Unlock()
+	d.Before = hook
 }
 
 // do calls the Before hook and then runs a file system operation. If the hook returns an error, the
