@@ -21,13 +21,10 @@ import (
 // data.
 //
 // A custom store can do neither. If that store lists a snapshot whose Persist has failed, the node
-// records the failure in the StableStore. Each further failure may push a complete snapshot out of
-// the store. So the node then takes only the snapshots that hashicorp/raft would take, until one
-// succeeds. It tries again early only if no complete snapshot is left to lose.
+// records the failure in the StableStore, and persistRetry decides when to try again.
 
-// persistSink is a sink whose store can take a closed snapshot back. FSMSnapshot.Persist may close
-// its sink and still fail, which would leave an incomplete snapshot in the store. The file and
-// in-memory sinks implement the interface.
+// persistSink is a sink whose store can take a closed snapshot back, like the file and in-memory
+// sinks.
 //
 // A user's sink that embeds one of those has these methods too. Calling them is safe, because all
 // data still passes through that sink's own Write and Close.
@@ -43,11 +40,8 @@ type persistSink interface {
 	endPersist(hasSucceeded bool) error
 }
 
-// flaggingStore is a snapshot store that can tell which of its snapshots may be incomplete.
-// FSMSnapshot.Persist often closes its sink itself, and may fail or crash afterwards. So the store
-// durably flags a snapshot from that Close until Persist has returned nil. The flag keeps the node
-// from taking the snapshot for a complete one. It outlasts a crash, and the next start then uses
-// the snapshot only if the older one and the log cannot replace it. The sinks are persistSinks.
+// flaggingStore is a snapshot store that durably flags a snapshot from the Close of its sink until
+// Persist has returned nil. Its sinks are persistSinks.
 type flaggingStore interface {
 	snapshotRemover
 	isFlagged(id string) bool
@@ -58,7 +52,6 @@ type flaggingStore interface {
 // then, persistTo calls checkStore, which must check the store and record a kept snapshot as
 // failed.
 func persistTo(sink SnapshotSink, state FSMSnapshot, checkStore func()) (err error) {
-	// The sinks of this library's stores can take back a snapshot that Persist has closed.
 	own, isOwn := sink.(persistSink)
 	hasSucceeded := false
 	defer func() {
@@ -88,13 +81,10 @@ func persistTo(sink SnapshotSink, state FSMSnapshot, checkStore func()) (err err
 // lastEntryOf returns the index and term of a snapshot's last entry.
 func lastEntryOf(meta *SnapshotMeta) entryID { return entryID{meta.Index, meta.Term} }
 
-// editSnapshotRecord applies edit to the StableStore's notes about stored snapshots. The server
-// must not be running. The notes tell the next start which snapshots need care: those that the FSM
-// has not loaded yet or has refused to load, and those that may lack data because
-// FSMSnapshot.Persist has failed.
+// editSnapshotRecord applies edit to the items of the snapshotRecord of a stopped server.
 //
 // Errors are ignored, since a StableStore may accept only the keys of hashicorp/raft, and must work
-// without the notes. If an edit is lost, the next start goes by the old notes. It may then take an
+// without the record. If an edit is lost, the next start goes by the old items. It may then take an
 // incomplete snapshot for a good one, as hashicorp/raft would, or distrust a good one.
 func editSnapshotRecord(stable StableStore, edit func(items recordItems) recordItems) {
 	record, err := loadSnapshotRecord(stable)
@@ -104,10 +94,8 @@ func editSnapshotRecord(stable StableStore, edit func(items recordItems) recordI
 	}
 }
 
-// recordFailedPersists writes to the StableStore which stored snapshots are incomplete because
-// FSMSnapshot.Persist has failed, so that the next start does not restore one of them. The main
-// loop normally writes that, but a Persist may fail while the main loop ends, or later. So
-// recordFailedPersists runs during a shutdown, once the node's workers have ended.
+// recordFailedPersists saves the failures of Persist once the node's workers have ended. The main
+// loop normally does that, but a Persist may fail while the main loop ends, or later.
 func (s *shared) recordFailedPersists() {
 	select {
 	case <-s.finished: // Shutdown has timed out, and the service may have closed the store
@@ -118,9 +106,7 @@ func (s *shared) recordFailedPersists() {
 
 var errFailedPersist = errors.New("the FSM's Persist has failed for this snapshot, so it may lack data")
 
-// unfinishedSnapshots knows the stored snapshots for which FSMSnapshot.Persist has not succeeded.
-// Such a snapshot may lack data, and must be neither sent nor restored, but a store can list it all
-// the same. The type is safe for concurrent use.
+// unfinishedSnapshots knows which stored snapshots are unfinished. It is safe for concurrent use.
 type unfinishedSnapshots struct {
 	store SnapshotStore
 
@@ -137,10 +123,7 @@ type unfinishedSnapshots struct {
 	failed recordItems
 }
 
-// load runs at a start, and learns which snapshots a failed FSMSnapshot.Persist has left in the
-// store during earlier runs. They may lack data, so the node must neither send nor restore them.
-// record comes from the StableStore, and listed from the snapshot store. A failure whose snapshot
-// is no longer listed is left out.
+// load takes the failures of earlier runs from the record, as far as their snapshots are still listed.
 func (u *unfinishedSnapshots) load(record snapshotRecord, listed []*SnapshotMeta) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -169,8 +152,7 @@ func (u *unfinishedSnapshots) has(meta *SnapshotMeta) bool {
 	return isRunning || u.hasFailed(meta) || u.isFlagged(meta)
 }
 
-// filterComplete returns those of the listed snapshots whose Persist is not running, has not
-// failed, and was not interrupted by a crash.
+// filterComplete returns the listed snapshots without the unfinished ones.
 func (u *unfinishedSnapshots) filterComplete(listed []*SnapshotMeta) []*SnapshotMeta {
 	return slices.DeleteFunc(slices.Clone(listed), u.has)
 }
@@ -207,30 +189,21 @@ func (u *unfinishedSnapshots) canOpen(snapshot string) bool {
 	return err == nil
 }
 
-// hasFailed reports whether a stored snapshot is known to be left over from a failed
-// FSMSnapshot.Persist, and so may lack data.
-//
-// A custom store may change a snapshot's ID, so a failure is noted both for the ID and for all
-// snapshots with the same last entry. That would also condemn an older, complete snapshot with that
-// last entry. So such a snapshot is noted as exempt: by its ID and, in case the ID changes, by its
-// size.
+// hasFailed reports whether the Persist of a stored snapshot is known to have failed; see
+// recordFailures.
 func (u *unfinishedSnapshots) hasFailed(meta *SnapshotMeta) bool {
 	items := u.failureItems()
 	isSuspect := items.has(failedAtEntryItem(lastEntryOf(meta))) || items.has(failedByIDItem(lastEntryOf(meta), meta.ID))
 	return isSuspect && !items.has(exemptBySizeItem(meta)) && !items.has(exemptByIDItem(meta))
 }
 
-// isFlagged reports whether the store itself has flagged a snapshot as unfinished: its sink is
-// closed, but its Persist has not succeeded. Only the library's own stores do that.
+// isFlagged reports whether the store itself has flagged a snapshot as unfinished.
 func (u *unfinishedSnapshots) isFlagged(meta *SnapshotMeta) bool {
 	s, ok := u.store.(flaggingStore)
 	return ok && s.isFlagged(meta.ID)
 }
 
-// failureItems returns the notes that say which stored snapshots are left over from a failed
-// FSMSnapshot.Persist. Each item is one note. It either condemns snapshots, such as "all that end
-// at entry 7 of term 2", or exempts a complete one among those, such as "but not the one of 512
-// bytes". The caller must not modify the result.
+// failureItems returns the record's items about failures of Persist. The caller must not modify them.
 func (u *unfinishedSnapshots) failureItems() recordItems {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -249,10 +222,8 @@ func (u *unfinishedSnapshots) setPersisting(lastEntry entryID, earlierCompleteID
 	u.persisting, u.earlierCompleteID = lastEntry, earlierCompleteID
 }
 
-// editFailureItems edits the notes that say which stored snapshots are left over from a failed
-// FSMSnapshot.Persist, and so must be neither sent nor restored. It replaces the notes by the
-// result of change, and reports whether they differ. Only the copy in memory changes: the caller
-// must have it written to the StableStore.
+// editFailureItems replaces the failureItems by the result of change, and reports whether they
+// differ. The caller must have them written to the StableStore.
 func (u *unfinishedSnapshots) editFailureItems(change func(items recordItems) recordItems) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -264,18 +235,15 @@ func (u *unfinishedSnapshots) editFailureItems(change func(items recordItems) re
 	return true
 }
 
-// forgetFailure is called when a complete snapshot has been stored, with its last entry and its ID.
-// An earlier FSMSnapshot.Persist may have failed at the same entry. The note of that failure would
-// make the node take the new snapshot for the incomplete one, and neither send nor restore it.
-// forgetFailure drops such notes, and reports whether there were any.
+// forgetFailure drops the items that would condemn a new, complete snapshot because an earlier
+// Persist has failed at the same entry. It reports whether there were any.
 func (u *unfinishedSnapshots) forgetFailure(lastEntry entryID, snapshot string) bool {
 	return u.editFailureItems(func(items recordItems) recordItems { return items.withoutFailure(lastEntry, snapshot) })
 }
 
 // withoutRedundant returns a store's list of snapshots, newest first, without the unfinished ones
-// that a start can do without. An unfinished snapshot may lack data, because its Persist is not
-// known to have succeeded. It is left out if the log has all entries from the previous complete
-// snapshot, or from the first entry, up to its end.
+// that a start can do without: the log has all entries from the previous complete snapshot, or from
+// the first entry, up to their end.
 func (u *unfinishedSnapshots) withoutRedundant(listed []*SnapshotMeta, logs LogStore) (kept []*SnapshotMeta) {
 	var previous uint64
 	for _, meta := range slices.Backward(listed) {
@@ -298,10 +266,9 @@ func logCovers(logs LogStore, from, to uint64) bool {
 	return firstErr == nil && lastErr == nil && first <= from+1 && last >= to
 }
 
-// removeFlagged deletes the snapshots that a crash may have left incomplete. The store flags a
-// snapshot from the Close of its sink until FSMSnapshot.Persist has succeeded, so no Persist may be
-// running now. The snapshot base stays, because the node has started from it for lack of another,
-// and the log continues it. The store logs its failures.
+// removeFlagged deletes the snapshots that a crash has left flagged; no Persist may be running. The
+// snapshot base stays, because the node has started from it for lack of another, and the log
+// continues it. The store logs its failures.
 func (u *unfinishedSnapshots) removeFlagged(base string) {
 	if s, ok := u.store.(flaggingStore); ok {
 		listed, _ := listSnapshots(u.store)
@@ -322,10 +289,8 @@ func (u *unfinishedSnapshots) removeFlagged(base string) {
 // None of this may run between FSM.Snapshot and Release. The FSMSnapshot may hold back writes, or
 // hold a database that the store needs.
 
-// storeSurvey describes the snapshots that a custom store has before a call of FSMSnapshot.Persist.
-// If Persist fails, the store may keep the incomplete snapshot. The node must then tell it from any
-// older, complete snapshot with the same last entry. IDs are not enough for that, because a store
-// may reuse or change them.
+// storeSurvey describes the snapshots that a custom store has before a call of Persist. It tells a
+// failed snapshot from an older, complete one with the same last entry.
 type storeSurvey struct {
 	complete []*SnapshotMeta // the snapshots whose Persist has succeeded
 
@@ -338,20 +303,13 @@ type storeSurvey struct {
 	// then distrusts only the ID of the new snapshot's sink.
 	hasAllWithSameEnd bool
 
-	// The node keeps notes of the incomplete snapshots that earlier failures have left in the
-	// store. hasForgottenFailures is true if the survey has dropped such a note, because the
-	// snapshot is gone. The notes must then be saved to the StableStore again, or a restart could
-	// apply the dropped note to the new snapshot.
+	// hasForgottenFailures is true if the survey has dropped a failure item whose snapshot is gone.
+	// The record must then be saved, or a restart could apply the item to the new snapshot.
 	hasForgottenFailures bool
 }
 
-// surveyStore finds the complete snapshots that a custom store has before a call of
-// FSMSnapshot.Persist. If Persist then fails, a comparison with the result shows whether the store
-// has kept the incomplete snapshot. newEnd is the new snapshot's last entry, and base is the ID of
+// surveyStore makes a storeSurvey. newEnd is the new snapshot's last entry, and base is the ID of
 // the snapshot that the log continues.
-//
-// u keeps notes of the incomplete snapshots that earlier failures have left in the store.
-// surveyStore also drops the notes whose snapshots are gone.
 func (u *unfinishedSnapshots) surveyStore(base string, newEnd entryID, stopping <-chan struct{}) (s storeSurvey) {
 	listed, err := listWithRetries(u.store, stopping)
 	if err != nil {
@@ -397,8 +355,7 @@ func (u *unfinishedSnapshots) checksum(snapshot string, stopping <-chan struct{}
 	return sum.Sum32(), nil
 }
 
-// failedPersist describes a call of FSMSnapshot.Persist that has failed. A custom store may have
-// kept the incomplete snapshot, and checkStoreKept uses these facts to find it there.
+// failedPersist describes a call of FSMSnapshot.Persist that has failed.
 type failedPersist struct {
 	unfinished *unfinishedSnapshots // is told of a kept snapshot, so that the node does not use it
 	before     storeSurvey          // the snapshots that the store had before the call
@@ -409,12 +366,8 @@ type failedPersist struct {
 	sink SnapshotSink
 }
 
-// checkStoreKept finds out whether a custom store has kept the incomplete snapshot after
-// FSMSnapshot.Persist has failed. If so, it notes that in a.unfinished, so that the node neither
-// sends nor restores the snapshot.
-//
-// isCostly is true if the store has kept that snapshot, or has removed a complete one to make room.
-// The node then does not retry early, since further failures could push out every good snapshot.
+// checkStoreKept finds out whether a custom store has kept the failed snapshot, and if so tells
+// a.unfinished. For isCostly, see persistRetry.
 //
 // The process may be killed while checkStoreKept waits for the store or reads a snapshot. So before
 // either, the snapshot is noted as kept, and saveRecord is called to make that note durable.
@@ -471,13 +424,12 @@ func (a failedPersist) checkStoreKept(saveRecord func(), stopping <-chan struct{
 	return isKept, isKept || hasLostComplete
 }
 
-// recordFailures notes which stored snapshots a failed FSMSnapshot.Persist has left behind, so that
-// the node neither sends nor restores them. failed and complete are the incomplete and the good
-// snapshots that the store now lists with the attempt's last entry. earlier holds the notes from
-// before the attempt. If failed is empty, the notes return to earlier, unchanged.
+// recordFailures sets the failure items to earlier, those from before the attempt, plus the items
+// for failed. failed and complete are the snapshots that the store now lists with the attempt's last
+// entry.
 //
-// A store may change an ID, so noting the failed IDs is not enough. A further note distrusts every
-// snapshot with that last entry, and exemptions name the good ones among them.
+// A store may change an ID, so a further item distrusts every snapshot with that last entry, and
+// exemptions name the good ones among them.
 func (a failedPersist) recordFailures(earlier recordItems, failed, complete []*SnapshotMeta) {
 	var items recordItems
 	goodBefore := snapshotsEndingAt(a.before.complete, a.lastEntry) // listed before the attempt
@@ -509,9 +461,7 @@ func (a failedPersist) recordFailures(earlier recordItems, failed, complete []*S
 }
 
 // hasNoUsableSnapshot reports whether the store is known to have lost every snapshot from which the
-// log could continue. A custom store may keep the snapshot of a failed Persist, and delete a good
-// one to make room. So the node is slow to retry a failed Persist, unless no good snapshot is left
-// to lose. In doubt the result is false. The call waits for a store that may be busy.
+// log could continue. In doubt the result is false. The call waits for a store that may be busy.
 //
 // A usable snapshot is complete, opens, and ends between floor and index:
 //

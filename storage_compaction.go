@@ -1,0 +1,114 @@
+package raft
+
+import (
+	"github.com/hashicorp/raft/internal/vfs"
+)
+
+// This file decides how far the log is compacted. The writer deletes the entries.
+
+// compaction tracks the deletions of the writer. The futures of a snapshot wait for its compaction,
+// because a caller may inspect the log store as soon as its future completes.
+type compaction struct {
+	compacted  uint64 // the index up to which the writer has tried to delete entries
+	err        error  // why the last deletion failed; nil if it succeeded
+	needsRetry bool   // a deletion has failed since the last call of takeRetry
+	stored     []storedSnapshot
+}
+
+// storedSnapshot is a snapshot whose futures complete once the log has been compacted through upTo.
+type storedSnapshot struct {
+	calls    []*snapshotCall
+	id       entryID
+	snapshot string // the snapshot's ID in the store
+	upTo     uint64
+}
+
+// await completes the futures of a snapshot as soon as its compaction has finished.
+func (c *compaction) await(s *shared, stored storedSnapshot) {
+	c.stored = append(c.stored, stored)
+	c.reach(s, c.compacted)
+}
+
+// finish takes the result of a deletion. A failure loses nothing, so the futures succeed anyway.
+func (c *compaction) finish(s *shared, e compactedEvent) {
+	if c.err = nil; e.err != nil {
+		c.err, c.needsRetry = e.err, true
+	}
+	c.reach(s, e.upTo)
+}
+
+// reach completes the futures that wait for the compaction of entries up to index.
+func (c *compaction) reach(s *shared, index uint64) {
+	c.compacted = max(c.compacted, index)
+	for ; len(c.stored) > 0 && c.stored[0].upTo <= c.compacted; c.stored = c.stored[1:] {
+		for _, call := range c.stored[0].calls {
+			call.future.complete(s, c.stored[0].id, c.stored[0].snapshot)
+		}
+	}
+}
+
+// takeRetry reports, once for each failure, that a deletion is to be tried again.
+func (c *compaction) takeRetry() (isDue bool) {
+	isDue, c.needsRetry = c.needsRetry, false
+	return isDue
+}
+
+// compactLog schedules the deletion of the log entries covered by the snapshot, except for the last
+// entries (see usualTrailingLogs) and those needed by followers that are receiving a snapshot.
+// During a long store outage, each call keeps at most half of the log; the server is not the leader
+// then. A server that is short of disk space also keeps fewer entries (R35).
+func (n *node) compactLog() {
+	last := n.log.last.index
+	trailing := n.diskSpace.trailing(&n.log, n.leadership)
+	if n.storeOutage.lasts() {
+		trailing = min(trailing, (last-n.log.lastCompacted.index)/2)
+	}
+	if damage := n.log.damage; damage != nil && damage.Index <= n.log.snapshotEnd.index {
+		// Compact past the unreadable entry, so that the next start does not fail on it.
+		trailing = min(trailing, last-damage.Index)
+	}
+	// A sole voter that must not lead keeps an entry, or its next start would look like a recovery
+	// (R43).
+	trailing = max(trailing, n.protectFollowedLeaderRecord())
+	if last <= trailing {
+		return
+	}
+	// The FSM may have been rolled back to a state before the snapshot. It then needs all entries
+	// after its applied index.
+	to := min(n.log.snapshotEnd.index, n.log.durable, n.appliedIndex(), last-trailing)
+	if !n.diskSpace.isLow {
+		to = min(to, n.logPin(trailing), n.fsm.pin(n.log.lastCompacted.index, to))
+	}
+	if to <= n.log.lastCompacted.index {
+		return
+	}
+	if to == n.log.snapshotEnd.index {
+		// Record now that the snapshot is committed; after its last entry is compacted, the
+		// LogStore no longer proves it.
+		n.historyGuard.recordSnapshotConfirmed()
+	}
+	if l := n.leadership; l != nil && to > l.pinnedAt.snap {
+		l.pinnedAt = n.log.ends() // a peer that is still pinned needs a newer snapshot
+	}
+	n.telemetry.compacting(n.log.lastCompacted.index, to)
+	n.log.compact(to)
+	n.configs.compact(to)
+	n.writer.raiseCompact(to)
+}
+
+// handleCompacted takes the result of a compaction from the writer.
+func (n *node) handleCompacted(e compactedEvent) {
+	switch s := n.storeOutage; {
+	case e.err == nil:
+		n.diskSpace.expire()
+		if s != nil && !s.retryAt.IsZero() {
+			s.retryAt = n.now // compaction may have freed disk space
+		}
+	case vfs.IsBroken(e.err):
+		n.stopWith(e.err)
+		return
+	default:
+		n.telemetry.compactionFailed(e.err)
+	}
+	n.compaction.finish(n.shared, e)
+}
