@@ -519,7 +519,7 @@ func (c *comparisons) askersOf(l *leadership) (askers []ServerID) {
 		askers = append(askers, l.localID)
 	}
 	for _, p := range l.peers {
-		if p.reportedFlags&StateUnjudged != 0 && !c.hasStaleRequest(p) && !l.conditionsOf(p).Has(health.Down|health.Replaying) && p.progress.Match >= l.firstIndexOfTerm {
+		if p.health.reportedFlags&StateUnjudged != 0 && !c.hasStaleRequest(p) && !l.conditionsOf(p).Has(health.Down|health.Replaying) && p.progress.Match >= l.firstIndexOfTerm {
 			askers = append(askers, p.server.ID)
 		}
 	}
@@ -533,7 +533,7 @@ func (c *comparisons) hasNewAsker(askers []ServerID) bool {
 // hasStaleRequest reports whether a peer asked for a comparison before the last comparison ended,
 // and has not reported since.
 func (c *comparisons) hasStaleRequest(p *peer) bool {
-	return p.reportedFlags&StateUnjudged != 0 && !p.reportedAt.After(*c.endedAt.Load())
+	return p.health.reportedFlags&StateUnjudged != 0 && !p.health.reportedAt.After(*c.endedAt.Load())
 }
 
 // isDue reports whether a leader should start a comparison.
@@ -581,6 +581,6 @@ func (c *comparisons) advance(l *leadership) {
 func (c *comparisons) withholdsSnapshot(l *leadership) bool {
 	verdict := c.divergedBy.Load()
 	return verdict != nil && len(verdict.Equal) > 0 && !l.historyGuard.isSnapshotUnconfirmed && len(l.votersWhere(func(p *peer) bool {
-		return slices.Contains(verdict.Equal[0], p.server.ID) && p.reportedFlags&StateDiverged == 0 && l.isPeerAbleTo(p, health.Vote)
+		return slices.Contains(verdict.Equal[0], p.server.ID) && p.health.reportedFlags&StateDiverged == 0 && l.isPeerAbleTo(p, health.Vote)
 	})) > 0
 }

@@ -1,6 +1,8 @@
 package raft
 
 import (
+	"slices"
+
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -77,7 +79,10 @@ func (n *node) compactLog() {
 	// after its applied index.
 	to := min(n.log.snapshotEnd.index, n.log.durable, n.appliedIndex(), last-trailing)
 	if !n.diskSpace.isLow {
-		to = min(to, n.logPin(trailing), n.fsm.pin(n.log.lastCompacted.index, to))
+		to = min(to, n.fsm.pin(n.log.lastCompacted.index, to))
+		if l := n.leadership; l != nil {
+			to = min(to, l.pins.limit(&n.log, trailing, n.diskSpace.byteSchedule.enforcesEntryLimits))
+		}
 	}
 	if to <= n.log.lastCompacted.index {
 		return
@@ -87,8 +92,8 @@ func (n *node) compactLog() {
 		// LogStore no longer proves it.
 		n.historyGuard.recordSnapshotConfirmed()
 	}
-	if l := n.leadership; l != nil && to > l.pinnedAt.snap {
-		l.pinnedAt = n.log.ends() // a peer that is still pinned needs a newer snapshot
+	if l := n.leadership; l != nil {
+		l.pins.noteCompaction(to, &n.log)
 	}
 	n.telemetry.compacting(n.log.lastCompacted.index, to)
 	n.log.compact(to)
@@ -111,4 +116,53 @@ func (n *node) handleCompacted(e compactedEvent) {
 		n.telemetry.compactionFailed(e.err)
 	}
 	n.compaction.finish(n.shared, e)
+}
+
+// pinBudget limits the extra entries that compaction keeps for a lagging peer or DurableFSM.
+// Without this limit, a peer or FSM that never catches up would fill the disk.
+const pinBudget = 1 << 20
+
+// logPins pauses a leader's compaction for its peers, from the start of a snapshot transfer until the
+// peer has caught up. Without the pause, the peer would need another snapshot as soon as it had
+// installed the first.
+type logPins struct {
+	peers      []*peer
+	snap, last uint64 // the last indexes of the snapshot and of the log when the pause began
+}
+
+func (pins *logPins) has(p *peer) bool { return slices.Contains(pins.peers, p) }
+
+func (pins *logPins) add(p *peer, log *raftLog) {
+	if len(pins.peers) == 0 {
+		pins.snap, pins.last = log.snapshotEnd.index, log.last.index
+	}
+	if !pins.has(p) {
+		pins.peers = append(pins.peers, p)
+	}
+}
+
+func (pins *logPins) remove(p *peer) {
+	pins.peers = slices.DeleteFunc(pins.peers, func(other *peer) bool { return other == p })
+}
+
+// limit returns the highest index that may be compacted without harming a peer. The pause ends once
+// the log has grown by pinBudget entries more than the trailing ones. The entries that the log had
+// before do not count, because snapshots may be millions of entries apart.
+func (pins *logPins) limit(log *raftLog, trailing uint64, isSpaceShort bool) uint64 {
+	switch {
+	case len(pins.peers) == 0 || log.last.index >= pins.last+pinBudget+trailing:
+		return log.snapshotEnd.index
+	case isSpaceShort:
+		return pins.snap // earlier entries would help only if that snapshot proved damaged (R47)
+	default:
+		return log.lastCompacted.index
+	}
+}
+
+// noteCompaction begins the pause anew if entries after its snapshot go, because a peer that is still
+// pinned then needs a newer snapshot.
+func (pins *logPins) noteCompaction(to uint64, log *raftLog) {
+	if to > pins.snap {
+		pins.snap, pins.last = log.snapshotEnd.index, log.last.index
+	}
 }
