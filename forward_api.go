@@ -322,15 +322,3 @@ func (w *awaitedEntries) leave(f *logFuture) {
 		f.respond(ErrLeadershipLost)
 	}
 }
-
-// leaveAbove is called after this node has lost leadership. `settled` holds the futures of
-// committed entries. leaveAbove returns the futures whose entries are durable on this node. The
-// node may never apply the other entries, so their futures go to w.leave, which keeps Propose calls
-// waiting and fails other calls with ErrLeadershipLost.
-func (w *awaitedEntries) leaveAbove(durable uint64, settled []*logFuture) []*logFuture {
-	k := len(settled)
-	for ; k > 0 && settled[k-1].log.Index > durable; k-- {
-		w.leave(settled[k-1])
-	}
-	return settled[:k]
-}

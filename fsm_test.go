@@ -167,7 +167,7 @@ func TestBrokenFSMDoesNotLead(t *testing.T) {
 	do("heal")
 	// Restoring the leader's snapshot fails, and so does the rollback.
 	n3.raft.fsm.fsm = &flakyFSM{failures: 2}
-	for !n3.raft.fsmWork.isStateUnknown {
+	for !n3.raft.fsmWork.isStateUnknown() {
 		s.now = s.now.Add(1e7)
 		n1.step(timeoutEvent{})
 		s.run(nil)
@@ -182,7 +182,7 @@ func TestBrokenFSMDoesNotLead(t *testing.T) {
 		n3.step(timeoutEvent{})
 		s.run(nil)
 	}
-	if n3.raft.fsmWork.isStateUnknown {
+	if n3.raft.fsmWork.isStateUnknown() {
 		t.Error("10s after the change of leader the FSM is still not restored")
 	}
 	do("lead", "n3")

@@ -378,7 +378,7 @@ func TestLeaderBoundsWhatItHolds(t *testing.T) {
 			for _, e := range n1.raft.writer.pending.entries {
 				held += logSize(e)
 			}
-			for _, f := range n1.raft.committedFutures {
+			for _, f := range n1.raft.committedCalls.futures {
 				held += logSize(f.log)
 			}
 			if held > 2*maxUnapplied {

@@ -315,7 +315,7 @@ func (n *node) hasDurableChanges() bool {
 // it is.
 func (n *node) isFSMOrStoreBusy() bool {
 	w := &n.fsmWork
-	isFSMOccupied := w.busy || w.isStateUnknown || w.lostEntries != nil || w.pendingSnapshotEnd() != entryID{}
+	isFSMOccupied := w.isBusy() || w.isStateUnknown() || w.lostEntries != nil || w.pendingSnapshotEnd() != entryID{}
 	hasSnapshotWork := n.snapshotSchedule.isTaking || n.incomingSnapshot != nil || n.historyGuard.stateReplacement != nil
 	isRestoring := n.leadership != nil && n.leadership.restore != nil
 	return isFSMOccupied || hasSnapshotWork || n.checkWritable() != nil || isRestoring
@@ -347,7 +347,7 @@ func (n *node) startOver(sender serverRef, term uint64) {
 // rewindTo deletes the entries after the given one, although they may be committed. None of them
 // may be a command.
 func (n *node) rewindTo(last entryID) {
-	n.dropSettled(math.MaxUint64)
+	n.committedCalls.failThrough(math.MaxUint64, ErrLeadershipLost)
 	n.commitment.abandonAfter(last.index)
 	n.forwarding.commit = 0
 	if n.log.last.index > last.index {
@@ -366,7 +366,8 @@ func (n *node) rewindFSM(to entryID) {
 	if n.fsmWork.applying <= to.index {
 		return
 	}
-	f.last, n.fsmWork.applying = to, to.index
+	f.last = to
+	n.fsmWork.continueAfter(to.index)
 	f.configuration.Store(n.configs.at(to.index).index)
 	f.applied.Store(to.index)
 	f.waiters.advance(to.index)

@@ -8,7 +8,7 @@ func TestRestoreBackupDoesNotWaitForAnUnusableFSM(t *testing.T) {
 	sink, err := createSnapshot(NewInmemSnapshotStore(), entryID{100, l.term}, l.configs.latest(), l.trans)
 	must(t, err)
 	call := &restoreCall{sink: sink, savesOldState: true}
-	l.fsmWork.isStateUnknown, l.commit = true, l.appliedIndex()+1
+	l.fsmWork.unusableErr, l.commit = errBrokenFSM, l.appliedIndex()+1
 	if l.saveOldState(call); call.savingOldStateSince.IsZero() {
 		t.Error("the restore waits for the FSM to apply the committed entries")
 	}

@@ -224,7 +224,7 @@ func TestRefusedSnapshotIsTriedAgain(t *testing.T) {
 				for range 6 * restoreRetry / time.Second {
 					s.do([]string{"wait", "1s", "n3"})
 				}
-				if n3.raft.fsmWork.isStateUnknown {
+				if n3.raft.fsmWork.isStateUnknown() {
 					t.Error("n3 has not tried the refused snapshot again")
 				}
 				s.do([]string{"heal"})
