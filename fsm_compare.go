@@ -518,8 +518,8 @@ func (c *comparisons) askersOf(l *leadership) (askers []ServerID) {
 	if l.fsm.digests.IsUnjudged() {
 		askers = append(askers, l.localID)
 	}
-	for _, p := range l.peers {
-		if p.health.reportedFlags&StateUnjudged != 0 && !c.hasStaleRequest(p) && !l.conditionsOf(p).Has(health.Down|health.Replaying) && p.progress.Match >= l.firstIndexOfTerm {
+	for _, p := range l.members.peers {
+		if p.health.reportedFlags&StateUnjudged != 0 && !c.hasStaleRequest(p) && !l.members.conditionsOf(p).Has(health.Down|health.Replaying) && p.progress.Match >= l.firstIndexOfTerm {
 			askers = append(askers, p.server.ID)
 		}
 	}
@@ -538,7 +538,7 @@ func (c *comparisons) hasStaleRequest(p *peer) bool {
 
 // isDue reports whether a leader should start a comparison.
 func (c *comparisons) isDue(l *leadership) bool {
-	canCompare := l.fsm.digests != nil && len(l.peers) > 0
+	canCompare := l.fsm.digests != nil && len(l.members.peers) > 0
 	leadsSteadily := l.commit >= l.firstIndexOfTerm && l.transfer == nil
 	return canCompare && leadsSteadily && len(c.running) == 0 && l.now.Sub(*c.endedAt.Load()) >= c.dueAfter(l)
 }
@@ -546,7 +546,7 @@ func (c *comparisons) isDue(l *leadership) bool {
 // advance starts a comparison if one is due. It also makes a server that is its cluster's only
 // member stop counting as diverged, because there is no other state to differ from.
 func (c *comparisons) advance(l *leadership) {
-	if len(l.peers) == 0 && l.configs.latest().index <= l.commit && l.isDiverged() {
+	if len(l.members.peers) == 0 && l.configs.latest().index <= l.commit && l.isDiverged() {
 		c.setDiverged(l.logger, &l.writer, nil)
 	}
 	if !c.isDue(l) {
@@ -580,7 +580,7 @@ func (c *comparisons) advance(l *leadership) {
 // snapshot from Restore does not come from the leader's FSM, so it is still sent.
 func (c *comparisons) withholdsSnapshot(l *leadership) bool {
 	verdict := c.divergedBy.Load()
-	return verdict != nil && len(verdict.Equal) > 0 && !l.historyGuard.isSnapshotUnconfirmed && len(l.votersWhere(func(p *peer) bool {
-		return slices.Contains(verdict.Equal[0], p.server.ID) && p.health.reportedFlags&StateDiverged == 0 && l.isPeerAbleTo(p, health.Vote)
+	return verdict != nil && len(verdict.Equal) > 0 && !l.historyGuard.isSnapshotUnconfirmed && len(l.members.votersWhere(func(p *peer) bool {
+		return slices.Contains(verdict.Equal[0], p.server.ID) && p.health.reportedFlags&StateDiverged == 0 && l.members.isPeerAbleTo(p, health.Vote)
 	})) > 0
 }

@@ -107,7 +107,7 @@ func entry(index, term uint64, text string) *Log {
 	e := &Log{Index: index, Term: term, Type: LogCommand, Data: []byte(text)}
 	switch {
 	case strings.HasPrefix(text, "("):
-		e.Type, e.Data = LogConfiguration, EncodeConfiguration(members(strings.Trim(text, "()")))
+		e.Type, e.Data = LogConfiguration, EncodeConfiguration(configOf(strings.Trim(text, "()")))
 	case text == "noop":
 		e.Type, e.Data = LogNoop, nil
 	}
@@ -130,7 +130,7 @@ func (d *offline) write(t *testing.T, first, term uint64, entries ...string) {
 // snapshot stores a snapshot of a linesFSM.
 func (d *offline) snapshot(t *testing.T, index, term uint64, configuration string, configurationIndex uint64, lines ...string) {
 	t.Helper()
-	sink, err := d.snaps(t).Create(1, index, term, members(configuration), configurationIndex, addrTransport{})
+	sink, err := d.snaps(t).Create(1, index, term, configOf(configuration), configurationIndex, addrTransport{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -215,7 +215,7 @@ func TestBootstrapCluster(t *testing.T) {
 	for version, want := range map[ProtocolVersion]LogType{1: LogRemovePeerDeprecated, 2: LogRemovePeerDeprecated, 3: LogConfiguration} {
 		d, conf := newOffline(), testConfig()
 		conf.ProtocolVersion = version
-		if err := BootstrapCluster(conf, d, d, d.snaps(t), addrTransport{}, members("A B")); err != nil {
+		if err := BootstrapCluster(conf, d, d, d.snaps(t), addrTransport{}, configOf("A B")); err != nil {
 			t.Fatal(err)
 		}
 		if got, want := d.mustPlan(t), "term 1, last 1@1, snapshot 0, 1 entries, (A B) of 1"; got != want {
@@ -225,7 +225,7 @@ func TestBootstrapCluster(t *testing.T) {
 		if err := d.GetLog(1, &e); err != nil || e.Type != want || !e.AppendedAt.IsZero() {
 			t.Errorf("version %d: entry %+v, %v", version, e, err)
 		}
-		err := BootstrapCluster(conf, d, d, d.snaps(t), addrTransport{}, members("A B"))
+		err := BootstrapCluster(conf, d, d, d.snaps(t), addrTransport{}, configOf("A B"))
 		if err != ErrCantBootstrap {
 			t.Errorf("version %d: a second bootstrap returned %v, want ErrCantBootstrap", version, err)
 		}
@@ -236,14 +236,14 @@ func TestBootstrapCluster(t *testing.T) {
 func TestBootstrapInterrupted(t *testing.T) {
 	d := newOffline()
 	d.before = failOn("StoreLog")
-	if err := BootstrapCluster(testConfig(), d, d, d.snaps(t), addrTransport{}, members("A")); !errors.Is(err, errInjected) {
+	if err := BootstrapCluster(testConfig(), d, d, d.snaps(t), addrTransport{}, configOf("A")); !errors.Is(err, errInjected) {
 		t.Fatal(err)
 	}
 	d.before = failOn("nothing")
 	if term, err := d.GetUint64(keyCurrentTerm); term != bootstrapTerm || err != nil {
 		t.Fatalf("after the failed bootstrap the term is %d (error %v), want bootstrapTerm", term, err)
 	}
-	if err := BootstrapCluster(testConfig(), d, d, d.snaps(t), addrTransport{}, members("A")); err != nil {
+	if err := BootstrapCluster(testConfig(), d, d, d.snaps(t), addrTransport{}, configOf("A")); err != nil {
 		t.Error(err)
 	}
 	if got, want := d.mustPlan(t), "term 1, last 1@1, snapshot 0, 1 entries, (A) of 1"; got != want {
@@ -265,7 +265,7 @@ func TestBootstrapClusterFails(t *testing.T) {
 		d := newOffline()
 		snaps := d.snaps(t)
 		d.before = failOn(tt.failing)
-		err := BootstrapCluster(testConfig(), d, d, snaps, addrTransport{}, members(tt.servers))
+		err := BootstrapCluster(testConfig(), d, d, snaps, addrTransport{}, configOf(tt.servers))
 		if err == nil || err.Error() != tt.want || tt.failing != "" && !errors.Is(err, errInjected) {
 			t.Errorf("%s fails: %v, want %q", tt.failing, err, tt.want)
 		}
@@ -274,7 +274,7 @@ func TestBootstrapClusterFails(t *testing.T) {
 		}
 	}
 	d := newOffline()
-	if err := BootstrapCluster(DefaultConfig(), d, d, d.snaps(t), addrTransport{}, members("a")); err == nil || err.Error() != "LocalID cannot be empty" {
+	if err := BootstrapCluster(DefaultConfig(), d, d, d.snaps(t), addrTransport{}, configOf("a")); err == nil || err.Error() != "LocalID cannot be empty" {
 		t.Errorf("invalid Config: %v", err)
 	}
 }
@@ -498,7 +498,7 @@ func TestRecoverCluster(t *testing.T) {
 		tt.make(t, d)
 		before := d.whole(t)
 		plan, planErr := d.plan(t)
-		err := RecoverCluster(testConfig(), fsm, d, d, d.snaps(t), addrTransport{}, members("r s-"))
+		err := RecoverCluster(testConfig(), fsm, d, d, d.snaps(t), addrTransport{}, configOf("r s-"))
 		if planErr != nil {
 			want := strings.Replace(tt.plan, "failed to load", "failed to restore any of the available snapshots: failed to load", 1)
 			if err == nil || !strings.HasPrefix(err.Error(), want) {
@@ -554,7 +554,7 @@ func (d *offline) checkRecovered(t *testing.T, name, plan, lines string) {
 func TestRecoverClusterOfATerm(t *testing.T) {
 	d := newOffline()
 	d.write(t, 1, 3)
-	if err := RecoverCluster(testConfig(), &linesFSM{}, d, d, d.snaps(t), addrTransport{}, members("r s-")); err != nil {
+	if err := RecoverCluster(testConfig(), &linesFSM{}, d, d, d.snaps(t), addrTransport{}, configOf("r s-")); err != nil {
 		t.Fatal(err)
 	}
 	if got, want := withoutDraw(t, d.mustPlan(t), 3+recoveryTermJump), fmt.Sprintf("term %d, last 1@1, snapshot 1, 0 entries, (r s-) of 1", 3+recoveryTermJump); got != want {
@@ -572,7 +572,7 @@ func TestRecoverClusterBesideADamagedSnapshot(t *testing.T) {
 	d.damage(t, "1-3-")
 	before := d.whole(t)
 	_, planErr := d.plan(t)
-	err := RecoverCluster(testConfig(), &linesFSM{}, d, d, d.snaps(t), addrTransport{}, members("r"))
+	err := RecoverCluster(testConfig(), &linesFSM{}, d, d, d.snaps(t), addrTransport{}, configOf("r"))
 	for _, err := range []error{planErr, err} {
 		if err == nil || !strings.HasPrefix(err.Error(), "snapshot 1-3-") {
 			t.Errorf("got error %v, want one that names the damaged snapshot", err)
@@ -586,7 +586,7 @@ func TestRecoverClusterBesideADamagedSnapshot(t *testing.T) {
 func TestRecoverClusterRefuses(t *testing.T) {
 	d := newOffline()
 	recover := func(conf *Config, servers string) error {
-		return RecoverCluster(conf, &linesFSM{}, d, d, d.snaps(t), addrTransport{}, members(servers))
+		return RecoverCluster(conf, &linesFSM{}, d, d, d.snaps(t), addrTransport{}, configOf(servers))
 	}
 	for _, tt := range []struct {
 		err  error
@@ -608,7 +608,7 @@ func TestRecoverClusterFSMFails(t *testing.T) {
 	d.write(t, 1, 1, "(a)", "x")
 	snaps := d.snaps(t)
 	before := d.whole(t)
-	err := RecoverCluster(testConfig(), fsm, d, d, snaps, addrTransport{}, members("r"))
+	err := RecoverCluster(testConfig(), fsm, d, d, snaps, addrTransport{}, configOf("r"))
 	if want := "failed to persist snapshot: injected"; err == nil || err.Error() != want || !errors.Is(err, errInjected) {
 		t.Errorf("got error %v, want %q", err, want)
 	}
@@ -639,7 +639,7 @@ func TestRecoverClusterCrash(t *testing.T) {
 				}
 				return nil
 			}
-			err := RecoverCluster(testConfig(), &linesFSM{}, d, d, snaps, addrTransport{}, members("r s-"))
+			err := RecoverCluster(testConfig(), &linesFSM{}, d, d, snaps, addrTransport{}, configOf("r s-"))
 			finished = ops <= limit
 			if finished && err != nil {
 				t.Fatal(err)
@@ -658,7 +658,7 @@ func TestRecoverClusterCrash(t *testing.T) {
 			if first, _ := d.InmemStore.FirstIndex(); plan == old && first != 5 {
 				t.Fatalf("stopped at %d (%d): the log was compacted to %d although the old state still needs it", limit, i, first)
 			}
-			if err := RecoverCluster(testConfig(), &linesFSM{}, d, d, d.snaps(t), addrTransport{}, members("r s-")); err != nil {
+			if err := RecoverCluster(testConfig(), &linesFSM{}, d, d, d.snaps(t), addrTransport{}, configOf("r s-")); err != nil {
 				t.Fatalf("stopped at %d (%d), repeated: %v", limit, i, err)
 			}
 			d.checkRecovered(t, fmt.Sprintf("stopped at %d (%d), repeated", limit, i), drawn, lines)
@@ -691,7 +691,7 @@ func TestRecoverClusterStoreErrors(t *testing.T) {
 			}
 			return nil
 		}
-		err := RecoverCluster(testConfig(), &linesFSM{}, d, d, snaps, addrTransport{}, members("r"))
+		err := RecoverCluster(testConfig(), &linesFSM{}, d, d, snaps, addrTransport{}, configOf("r"))
 		if err == nil || err.Error() != want || !errors.Is(err, errInjected) {
 			t.Errorf("%s fails: %v, want %q", failing, err, want)
 		}
@@ -702,7 +702,7 @@ func TestRecoverClusterStoreErrors(t *testing.T) {
 // operation loses nothing, and repeating the recovery succeeds.
 func TestRecoverClusterWithoutFSM(t *testing.T) {
 	recover := func(d *offline, snaps SnapshotStore) error {
-		return RecoverCluster(testConfig(), nil, d, d, snaps, addrTransport{}, members("a"))
+		return RecoverCluster(testConfig(), nil, d, d, snaps, addrTransport{}, configOf("a"))
 	}
 	for _, tt := range histories {
 		for limit, finished := 0, false; !finished; limit++ {
@@ -772,7 +772,7 @@ func TestRecoverTwoServers(t *testing.T) {
 	for range 2 {
 		d := newOffline()
 		d.write(t, 1, 1, "(a b c)", "x")
-		if err := RecoverCluster(testConfig(), nil, d, d, d.snaps(t), addrTransport{}, members("a")); err != nil {
+		if err := RecoverCluster(testConfig(), nil, d, d, d.snaps(t), addrTransport{}, configOf("a")); err != nil {
 			t.Fatal(err)
 		}
 		plan, err := PlanRecovery(d, d, d.snaps(t), addrTransport{})
@@ -795,10 +795,10 @@ func TestRecoverClusterWithoutFSMConditions(t *testing.T) {
 	if err := saveAdmission(d, &admission{Number: 5, Since: 100, Servers: []string{"A"}}); err != nil {
 		t.Fatal(err)
 	}
-	if err := RecoverCluster(testConfig(), nil, d, d, d.snaps(t), addrTransport{}, members("a b")); err == nil {
+	if err := RecoverCluster(testConfig(), nil, d, d, d.snaps(t), addrTransport{}, configOf("a b")); err == nil {
 		t.Error("a recovery without an FSM accepted two members")
 	}
-	if err := RecoverCluster(testConfig(), nil, d, d, d.snaps(t), addrTransport{}, members("a")); err != nil {
+	if err := RecoverCluster(testConfig(), nil, d, d, d.snaps(t), addrTransport{}, configOf("a")); err != nil {
 		t.Fatal(err)
 	}
 	if a, err := loadAdmission(d); err != nil || !a.MayVote(3) {
@@ -816,7 +816,7 @@ func TestRecoverClusterWithoutFSMConditions(t *testing.T) {
 		t.Fatal(err)
 	}
 	before := d.whole(t)
-	err = RecoverCluster(testConfig(), nil, d, d, d.snaps(t), addrTransport{}, members("a"))
+	err = RecoverCluster(testConfig(), nil, d, d, d.snaps(t), addrTransport{}, configOf("a"))
 	if err == nil || !strings.Contains(err.Error(), "wait until the snapshot is restored") || d.whole(t) != before {
 		t.Errorf("with an unrestored snapshot, recovery returned %v; want a refusal that changes nothing", err)
 	}
@@ -829,7 +829,7 @@ func TestRecoverClusterWithUnreadableRecords(t *testing.T) {
 		d := newOffline()
 		d.write(t, 1, 1, "(a b c)", "x")
 		stable := failingStable{d, string(key), errInjected}
-		if err := RecoverCluster(testConfig(), nil, d, stable, d.snaps(t), addrTransport{}, members("a")); !errors.Is(err, errInjected) {
+		if err := RecoverCluster(testConfig(), nil, d, stable, d.snaps(t), addrTransport{}, configOf("a")); !errors.Is(err, errInjected) {
 			t.Errorf("unreadable key %s: got error %v, want the injected one", key, err)
 		}
 	}

@@ -53,7 +53,7 @@ type loneLeader struct {
 func (n *node) loneLeader() loneLeader {
 	v := loneLeader{shared: n.shared, hardState: n.hardState, leader: n.leader, log: &n.log, configs: &n.configs}
 	if l := n.leadership; l != nil {
-		v.isLeader, v.changedAlone, v.silentVoter = true, l.soleVoterChange, l.pendingSecondVoter()
+		v.isLeader, v.changedAlone, v.silentVoter = true, l.members.soleVoterChange, l.members.pendingSecondVoter()
 	}
 	return v
 }

@@ -35,7 +35,7 @@ func (n *node) checkInvariants() error {
 		{"a leader's log ends in its term", l == nil || log.last.term == l.term},
 		// A follower's log may end earlier after a failed write.
 		{"a leader has all committed entries", l == nil || n.commit <= log.last.index},
-		{"a leader counts only entries that it has", l == nil || l.highestMatch() <= log.last.index},
+		{"a leader counts only entries that it has", l == nil || l.members.highestMatch() <= log.last.index},
 	} {
 		if !i.holds {
 			return fmt.Errorf("%s breaks the invariant %q: %v in term %d, snapshot %v, durable %d, commit %d, last %v",
@@ -43,12 +43,4 @@ func (n *node) checkInvariants() error {
 		}
 	}
 	return nil
-}
-
-// highestMatch returns the highest log index that the leader knows any peer to have stored.
-func (l *leadership) highestMatch() (highest uint64) {
-	for _, p := range l.peers {
-		highest = max(highest, p.progress.Match)
-	}
-	return highest
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"time"
 )
 
 // This file holds the rules that several mechanisms share, as pure functions, which use no clock,
@@ -127,16 +126,4 @@ func (c *growthLimit) admit(known, claimed, jump uint64) bool {
 	}
 	c.reach = known + jump
 	return false
-}
-
-// quorumContact returns the latest time t such that a majority of the voters has had contact with
-// the leader at t or later (R6). The leader, if it is a voter, counts as in contact now.
-func quorumContact(voters []ServerID, self ServerID, now time.Time, contact func(ServerID) time.Time) time.Time {
-	silence := quorumValue(voters, func(id ServerID) time.Duration {
-		if id == self {
-			return 0
-		}
-		return -now.Sub(contact(id))
-	})
-	return now.Add(silence)
 }

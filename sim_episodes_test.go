@@ -56,7 +56,7 @@ func (s *sim) retire(sv *simServer) {
 func (s *sim) voters() []*simServer {
 	lead := s.leader()
 	all := []*simServer{lead}
-	for _, id := range lead.node.raft.leadership.votersWithout(lead.id) {
+	for _, id := range lead.node.raft.leadership.members.votersWithout(lead.id) {
 		all = slices.Insert(all, 1+s.rng.IntN(len(all)), s.server(id))
 	}
 	return all

@@ -167,40 +167,15 @@ func (l *leadership) delaysFirstCommit(p *peer) bool {
 	return l.commit < l.firstIndexOfTerm && p.progress.Match < l.firstIndexOfTerm && l.ownHealth.commitLag.IsLate()
 }
 
-// conditionsOf returns the flags for a peer's health problems, as far as this leader knows. A peer
-// that has not answered a new leader yet counts as up until a request fails or LeaderLeaseTimeout
-// has passed.
-func (l *leadership) conditionsOf(p *peer) health.Conditions {
-	hasOnlyFailed := !p.contact.hasAnswered && p.session.failures > 0
-	return p.conditions() | health.If(p.contact.isStillSilent() || hasOnlyFailed || l.isAnswerOverdue(p), health.Down)
-}
-
-// isAnswerOverdue reports whether a peer's last answer arrived more than a LeaderLeaseTimeout ago.
-func (l *leadership) isAnswerOverdue(p *peer) bool {
-	// lastContact is when the answered request was sent, so a round trip is added. Until the peer's
-	// first answer, the time that a vote took stands in for that.
-	trip := p.contact.roundTrip
-	if !p.contact.hasAnswered {
-		trip = l.election.voteDuration
-	}
-	return l.now.Sub(p.contact.at)-trip >= l.conf().LeaderLeaseTimeout
-}
-
-// isPeerAbleTo reports whether a peer's health allows all of the given abilities, such as
-// acknowledging entries or leading.
-func (l *leadership) isPeerAbleTo(p *peer, a health.Abilities) bool {
-	return l.conditionsOf(p).Allow(a)
-}
-
 // isHealthUncertain reports whether it is too early to tell if a peer takes entries. Callers put
 // off irreversible decisions, such as membership changes, meanwhile. It is too early if:
 //
 //   - the peer has not answered this leader yet, or has missed its last heartbeat; or
 //   - the peer has acknowledged no entries since a request failed, or since it recently came back
 //     from silence. A peer that needs no entries, or receives or restores a snapshot, is excused.
-func (l *leadership) isHealthUncertain(p *peer) bool {
+func (p *peer) isHealthUncertain(now time.Time) bool {
 	// needsAckUntil is set when a silent peer comes back, and when requests begin to fail.
-	owesAck := !p.health.failingSince.IsZero() || l.now.Before(p.health.needsAckUntil)
+	owesAck := !p.health.failingSince.IsZero() || now.Before(p.health.needsAckUntil)
 	getsSnapshot := p.install.outgoing != nil || p.install.isRestoring()
 	return !p.contact.hasAnswered || p.contact.isSilent || owesAck && !getsSnapshot
 }
