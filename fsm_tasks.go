@@ -113,8 +113,8 @@ func (n *node) handleFSMDone(e fsmDoneEvent) {
 		}
 		return
 	}
-	if e.err != nil && n.unrestored.has(unrestoredItem(e.restore.snapshot)) && e.restore.snapshot != n.base {
-		n.addRecordItem(refusedItem(e.restore.snapshot))
+	if e.err != nil {
+		n.base.recordRefused(e.restore.snapshot)
 	}
 	w.finishRestore(e)
 	e.restore.done(e.err)
@@ -156,7 +156,7 @@ func (n *node) goBack(e fsmDoneEvent) {
 
 // baseRestoreJob returns a job that restores the FSM from the snapshot that the log continues.
 func (n *node) baseRestoreJob() *restoreJob {
-	return &restoreJob{snapshot: n.base, id: n.log.snapshotEnd, config: n.configs.at(n.log.snapshotEnd.index), done: func(error) {}, again: true}
+	return &restoreJob{snapshot: n.base.id, id: n.log.snapshotEnd, config: n.configs.at(n.log.snapshotEnd.index), done: func(error) {}, again: true}
 }
 
 // handleApplied updates the node after the FSM has applied a range of entries, or failed to. A

@@ -239,6 +239,9 @@ func (l *raftLog) reset(snap entryID) {
 	*l = raftLog{snapshotEnd: snap, lastCompacted: snap, last: snap, durable: snap.index}
 }
 
+// moveSnapshotEnd records that a snapshot ends at the given entry of the log.
+func (l *raftLog) moveSnapshotEnd(id entryID) { l.snapshotEnd = id }
+
 // hasGrownBy reports whether the log has at least threshold entries after the snapshot. A threshold
 // of 0 counts as 1.
 func (l *raftLog) hasGrownBy(threshold uint64) bool {

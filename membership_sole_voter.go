@@ -161,7 +161,7 @@ func (n *node) recordKnownSnapshot(isNewlyReceived bool) {
 	if latest.isFromBootstrapOrRecovery() && n.isSoleVoterIn(latest) {
 		ban.knownSnapshot, ban.isSnapshotNewlyReceived = n.log.snapshotEnd, isNewlyReceived
 		if ban.term > 0 { // with term 0 there is no ban to store yet
-			n.saveSnapshotRecord()
+			n.base.save()
 		}
 	}
 }

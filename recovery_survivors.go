@@ -59,7 +59,7 @@ func (f *historyGuard) hearBlankFlag(req *AppendEntriesRequest) {
 // noteLeadersSnapshot keeps this server blank if its new base is a blank leader's snapshot from
 // before the leader's term. A later snapshot may have commands.
 func (f *historyGuard) noteLeadersSnapshot(id entryID) {
-	if m := f.persistent; f.blankLeaderIn == f.node.currentTerm() && id.term < f.blankLeaderIn {
+	if m := f.persistent; f.blankLeaderIn == f.hardState.term && id.term < f.blankLeaderIn {
 		m.blankSnapshot = id
 		f.setPersistent(m)
 	}

@@ -414,8 +414,8 @@ func TestBaseOfTheSameState(t *testing.T) {
 		s.do(strings.Fields(command))
 	}
 	n := s.node("n1")
-	if _, _, err := n.disk.Open(n.raft.base); err != nil {
-		t.Errorf("the log is based on the snapshot %q, which cannot be opened: %v", n.raft.base, err)
+	if _, _, err := n.disk.Open(n.raft.base.id); err != nil {
+		t.Errorf("the log is based on the snapshot %q, which cannot be opened: %v", n.raft.base.id, err)
 	}
 }
 
