@@ -539,7 +539,7 @@ func (c *comparisons) hasStaleRequest(p *peer) bool {
 // isDue reports whether a leader should start a comparison.
 func (c *comparisons) isDue(l *leadership) bool {
 	canCompare := l.fsm.digests != nil && len(l.members.peers) > 0
-	leadsSteadily := l.commit >= l.firstIndexOfTerm && l.transfer == nil
+	leadsSteadily := l.commit >= l.firstIndexOfTerm && !l.transfer.isRunning()
 	return canCompare && leadsSteadily && len(c.running) == 0 && l.now.Sub(*c.endedAt.Load()) >= c.dueAfter(l)
 }
 

@@ -166,6 +166,14 @@ func (m *members) isPeerAbleTo(p *peer, a health.Abilities) bool {
 	return m.conditionsOf(p).Allow(a)
 }
 
+// trackCatchUp updates the record of a peer's progress, and reports whether the peer has kept up with
+// the log for a HeartbeatTimeout. Only time in which it is fit, and can acknowledge entries, counts.
+func (m *members) trackCatchUp(p *peer, isFit bool) bool {
+	timeout := m.conf().HeartbeatTimeout
+	p.catchUp.Observe(m.now, timeout, p.progress.Match, m.log.last.index, isFit && m.isPeerAbleTo(p, health.Acknowledge))
+	return p.catchUp.HasKeptUp(m.now, timeout)
+}
+
 // lastQuorum returns when this leader last had contact with a majority of the voters.
 func (m *members) lastQuorum() time.Time { return m.lastContactWith(m.voters) }
 

@@ -465,7 +465,7 @@ func (l *leadership) enoughProposals() int {
 	switch {
 	case l.transfer.refusesCalls():
 		return 1
-	case l.transfer != nil || l.isRestoreReady():
+	case l.transfer.isRunning() || l.isRestoreReady():
 		return never
 	case l.lacksSpace():
 		// The disk is full: reject each command at once, even if earlier entries cannot commit.

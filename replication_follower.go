@@ -463,7 +463,7 @@ func (n *node) replyHeartbeat(rpc transport.Responder, req *AppendEntriesRequest
 	resp := n.appendResponse(true)
 	resp.Lease, resp.NoRetryBackoff = n.promise(req.Lease), n.historyGuard.needsSnapshot()
 	resp.Capabilities = n.introduction(req) | n.fitnessToLead(req, n.now)
-	n.election.transferAnnounced = req.Capabilities&YieldsLeadership != 0
+	n.succession.hearHeartbeat(req.Capabilities)
 	n.replyHardSynced(rpc, resp)
 }
 
