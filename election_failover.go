@@ -103,17 +103,16 @@ func (n *node) suspectLeader(from ServerID) {
 	c, e := n.conf(), &n.election
 	isEnabled := !c.FastFailoverDisabled && !c.PreVoteDisabled && n.preVoter != nil // the probes are pre-votes
 	isLeader := from == n.leader.id && from != ""
-	isCheckDue := e.failureDetector == nil && !n.now.Before(e.trustedUntil)
-	if !isEnabled || !n.isVoter() || !isLeader || !isCheckDue {
+	if !isEnabled || !n.isVoter() || !isLeader || !e.maySuspect() {
 		return
 	}
 	n.logger.Debug("no connection from the leader is left, asking whether it still leads", "leader", n.leader.id)
-	e.failureDetector = &failureDetector{
+	e.suspect(&failureDetector{
 		environment: &n.environment, candidacy: n, election: e,
 		leader: n.leader, term: n.hardState.term, since: n.now, promisedUntil: n.leasePromise.until,
 		addresses: addressesOf(n.leader, n.configs.latest().config, n.localAddr), poll: n.newCampaign(true), wait: firstQuestionWait,
 		loyal: map[ServerID]bool{}, hasDrawbacks: n.shouldDelayCampaign(),
-	}
+	})
 	e.failureDetector.ask()
 }
 
@@ -129,15 +128,6 @@ func addressesOf(leader serverRef, c Configuration, own ServerAddress) []ServerA
 		return []ServerAddress{s.Address}
 	}
 	return []ServerAddress{s.Address, leader.addr}
-}
-
-// trustLeader stops the failure detector because the leader is alive, and suppresses it until the
-// given time. Otherwise a transport that opens a connection per request would trigger the detector
-// constantly.
-func (t *electionTimer) trustLeader(until time.Time) {
-	if t.failureDetector != nil {
-		t.failureDetector, t.trustedUntil = nil, until
-	}
 }
 
 // deadline returns when the next probe or pre-vote is due, or the zero time if no leader is
@@ -160,7 +150,7 @@ func (s *failureDetector) check() {
 // the other voters.
 func (s *failureDetector) ask() {
 	if s.now.Sub(s.since) > s.conf().HeartbeatTimeout {
-		s.election.failureDetector = nil
+		s.election.suspect(nil)
 		return
 	}
 	if s.now.Before(s.promisedUntil) {
@@ -219,7 +209,7 @@ func (s *failureDetector) handleAnswer(e preVoteAnsweredEvent) {
 			s.askAt = s.supportsOthersUntil.Add(s.preVoteDelay())
 			s.check()
 		case e.err == nil:
-			s.election.trustLeader(s.now.Add(s.conf().HeartbeatTimeout))
+			s.election.trustLeader()
 		case s.wait == 2*firstQuestionWait:
 			// Retry at once: the first probe may have used a pooled connection that was closed.
 			s.ask()
@@ -297,8 +287,7 @@ func (s *failureDetector) supportOrRefuse(q voteRequest, last entryID) string {
 // other node waits for its timer, since the candidate that it voted for may be about to win.
 func (n *node) campaignIfFormerLeader(q voteRequest) {
 	hasLed := n.state == Follower && n.leader == (serverRef{}) && n.hardState.vote.is(serverRef{n.localID, n.localAddr})
-	soon := n.now.Add(firstQuestionWait)
-	if hasLed && n.election.steppedAsideInTerm != n.hardState.term && !q.last.atLeast(n.log.last) && soon.Before(n.election.at) {
-		n.election.expire(soon)
+	if hasLed && !q.last.atLeast(n.log.last) {
+		n.election.campaignEarly(n.hardState.term)
 	}
 }

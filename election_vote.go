@@ -41,7 +41,7 @@ func (n *node) handleVote(rpc RPC, req *RequestVoteRequest) {
 		n.setVote(candidate.from)
 		// Pick a new random timeout: if a long one were kept, a candidate that never receives
 		// responses could delay this node's campaign forever.
-		n.drawElectionTimeout()
+		n.election.drawTimeout()
 	}
 	n.election.noteContact(n.now)
 	n.replyVote(rpc, n.voteResponse(true, tag)) // Respond once the vote is durable.
@@ -200,9 +200,9 @@ func (n *node) voterState() voterState {
 	// A candidate's high term deposes the leader, so "lately" lasts as long as an election takes.
 	// wasLeadingAlone has no such limit: this node led alone, and was deposed while adding a second
 	// voter. That voter never acknowledged its addition, so this node cannot be the stale one.
-	isClusterRunning := n.hasHadLeaderLately() || n.election.wasLeadingAlone
+	isClusterRunning := n.leader != (serverRef{}) || n.election.hasLostLeaderWithin(n.cluster.memberWaitTime()) || n.election.wasLeadingAlone
 	return voterState{
-		hardState: n.hardState, leader: n.liveLeader(), hasLeasePromise: n.hasLeasePromise(),
+		hardState: n.hardState, leader: n.liveLeader(), hasLeasePromise: n.leasePromise.holds(n.now),
 		last: last, config: config,
 		foreignServer:    n.addressBook.foreignServer,  // a member's ID, but another cluster
 		cluster:          n.cluster.record.Tag.Bound(), // 0 until the cluster ID is final
@@ -329,7 +329,7 @@ func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 	if decision.granted {
 		term = req.Term
 		// This node puts off its own campaign, to leave time for the candidate's election.
-		n.election.postponeOwnCampaign(n.conf(), n.now, n.hardState.term+1)
+		n.election.postponeOwnCampaign(n.hardState.term + 1)
 	}
 	// A leader's test has no cluster ID. Some servers, such as a newly bootstrapped one without
 	// commands, give up their own cluster when they are added. KeepsCluster tells the leader that

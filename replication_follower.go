@@ -461,7 +461,7 @@ func (n *node) hearExtensions(req *AppendEntriesRequest) error {
 func (n *node) replyHeartbeat(rpc transport.Responder, req *AppendEntriesRequest) {
 	n.forwarding.offer = offerOf(req.Capabilities)
 	resp := n.appendResponse(true)
-	resp.Lease, resp.NoRetryBackoff = n.promise(req.Lease), n.historyGuard.needsSnapshot()
+	resp.Lease, resp.NoRetryBackoff = n.leasePromise.give(&n.stepInputs, req.Lease, n.writer.setLongest), n.historyGuard.needsSnapshot()
 	resp.Capabilities = n.introduction(req) | n.fitnessToLead(req, n.now)
 	n.succession.hearHeartbeat(req.Capabilities)
 	n.replyHardSynced(rpc, resp)
@@ -546,7 +546,6 @@ func (c *Config) howToRenew() string {
 // follow makes this node a follower of a request's sender, and sets the time of the last contact
 // with a leader to now.
 func (n *node) follow(term uint64, from serverRef) {
-	n.election.campaignDeferred = false
 	if term > n.hardState.term || n.state != Follower {
 		n.become(Follower, term, n.describeLeaderReplacement(fmt.Sprintf("%s leads term %d", from, term)))
 	}
@@ -554,8 +553,7 @@ func (n *node) follow(term uint64, from serverRef) {
 	if from.id != "" || !n.leader.is(from) {
 		n.setLeader(from)
 	}
-	n.election.noteContact(n.now)
-	n.election.trustLeader(n.now.Add(n.conf().HeartbeatTimeout))
+	n.election.hearLeader()
 }
 
 func (n *node) appendResponse(success bool) *AppendEntriesResponse {
