@@ -56,15 +56,6 @@ type fsmSnapshotEvent struct {
 	err   error
 }
 
-// applicable returns the index up to which the FSM may get entries. Those are both committed and
-// durable on this server (R19), so an FSM on disk never gets ahead of its own log.
-func (n *node) applicable() uint64 {
-	if n.isWritingFirstHeardCommit() {
-		return 0
-	}
-	return min(n.commit, n.log.durable)
-}
-
 // flushFSM hands an idle FSM runner its next task.
 func (n *node) flushFSM() {
 	w := &n.fsmWork
@@ -76,7 +67,7 @@ func (n *node) flushFSM() {
 	if w.isBusy() || n.state == Shutdown {
 		return
 	}
-	limit := n.applicable()
+	limit := n.commitment.applicable()
 	switch task := w.next(limit, n.pausesApplying()); task {
 	case applyTask:
 		t := w.nextRange(&n.log, limit, n.group.applyBytes(), n.leadership == nil && !n.writer.storeEditsEntries)

@@ -473,12 +473,9 @@ func (l *leadership) enoughProposals() int {
 	case l.backlog.isFull() || l.members.shouldHoldProposals():
 		return never
 	default:
-		return l.pace.Enough(l.now, l.uncommitted(), l.writer.inFlightBatch != nil)
+		return l.pace.Enough(l.now, l.commitment.uncommitted(), l.writer.inFlightBatch != nil)
 	}
 }
-
-// uncommitted returns the number of entries that are appended but not yet committed.
-func (n *node) uncommitted() int { return int(n.log.last.index - n.commit) }
 
 // takeProposals appends the queued proposals to the log as one batch, if enough have accumulated.
 func (l *leadership) takeProposals() {

@@ -103,12 +103,10 @@ func (n *node) compactLog() {
 
 // handleCompacted takes the result of a compaction from the writer.
 func (n *node) handleCompacted(e compactedEvent) {
-	switch s := n.storeOutage; {
+	switch {
 	case e.err == nil:
 		n.diskSpace.expire()
-		if s != nil && !s.retryAt.IsZero() {
-			s.retryAt = n.now // compaction may have freed disk space
-		}
+		n.storeOutage.hurry(n.now) // compaction may have freed disk space
 	case vfs.IsBroken(e.err):
 		n.stopWith(e.err)
 		return

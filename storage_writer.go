@@ -360,6 +360,30 @@ func (w *writer) holdBack(b *batch) {
 	p.version, p.diverged = cmp.Or(p.version, b.version), cmp.Or(p.diverged, b.diverged)
 }
 
+// queueProbe queues a test of the log store: the writer deletes everything not known to be durable,
+// then stores one entry and deletes it. The test uses a real entry, the first whose write failed,
+// because a crash may leave the test entry behind. A made-up entry would then be mistaken for part of
+// the log.
+func (w *writer) queueProbe(s *storeOutage, durable uint64) {
+	b := w.pending
+	w.refusal = nil
+	// A snapshot installed since the failure takes precedence.
+	b.endsOutage, b.reset, b.truncate = true, cmp.Or(b.reset, s.reset), durable+1
+	if s.probe != nil && s.probe.Index == durable+1 {
+		b.probe = s.probe
+	}
+}
+
+// takeEdited replaces entries in the log with the versions that the LogStore modified, for example
+// by adding checksums, so that followers receive the modifications. The first entries that the
+// store modifies may already have been sent in their original form; see storeFirst.
+func (w *writer) takeEdited(log *raftLog, entries []*Log) {
+	if len(entries) > 0 {
+		log.replace(entries)
+		w.storeFirst = true
+	}
+}
+
 // age returns how long the current write has been running, or 0 if the writer is idle.
 func (w *writer) age(now time.Time) time.Duration {
 	if w.inFlightBatch == nil {
