@@ -191,10 +191,8 @@ func (n *node) voterState() voterState {
 		last = replaced
 	}
 	config := n.configs.latest().config
-	// A server that lists only itself as a voter, but has or may have followed another leader,
-	// cannot trust that list. With an empty configuration it takes every candidate for a voter
-	// (R43).
-	if n.mustNotLeadAlone() || n.mayHaveFollowedLeader() {
+	// A sole voter that cannot trust its configuration takes every candidate for a voter (R43).
+	if n.soleVoterGuard.mustNotLeadAlone() || n.soleVoterGuard.mayHaveFollowedLeader() {
 		config = Configuration{}
 	}
 	// A candidate's high term deposes the leader, so "lately" lasts as long as an election takes.

@@ -237,10 +237,10 @@ func (n *node) mayStartOverFor(cmd any) bool {
 	from, term := n.senderOf(cmd), requestedTerm(cmd)
 	own := n.cluster.record
 	switch lone := n.loneLeader(); {
-	case from == serverRef{} || n.hasDurableChanges():
+	case from == serverRef{} || n.fsm.hasDurableChanges(n.log.firstEntry()):
 		return false
 	case n.log.snapshotEnd.index > 0:
-		return n.isRecoveredApart(term) && hasJumped(n.log.snapshotEnd, term) && !own.Tag.Refuses(theirs, true) && lone.givesWayTo(term, from)
+		return n.recoveryGuard.isRecoveredApart(term) && hasJumped(n.log.snapshotEnd, term) && !own.Tag.Refuses(theirs, true) && lone.givesWayTo(term, from)
 	case isLeaders && lone.givesWayTo(term, from):
 		isOther := own.Tag.ID() != 0 && own.Tag.ID() != theirs.ID() || n.leadership != nil && term >= n.hardState.term
 		return isOther && own.Recovery.Index == 0
@@ -259,7 +259,7 @@ func (n *node) keepsClusterFrom(leader serverRef) bool {
 	switch {
 	case own.Tag.Bound() == 0:
 		return false
-	case n.log.hasCommands || n.log.last.index == 0 || n.log.snapshotEnd.index > 0 || n.hasDurableChanges():
+	case n.log.hasCommands || n.log.last.index == 0 || n.log.snapshotEnd.index > 0 || n.fsm.hasDurableChanges(n.log.firstEntry()):
 		return true
 	case lone.isAloneIn(lone.configsBefore(leader)):
 		return own.Recovery.Index != 0
@@ -302,13 +302,12 @@ func isInvitation(cmd any) bool {
 }
 
 // firstEntry returns the last entry that a server keeps when it starts over.
-func (n *node) firstEntry() entryID { return cmp.Or(n.log.snapshotEnd, entryID{1, bootstrapTerm}) }
+func (l *raftLog) firstEntry() entryID { return cmp.Or(l.snapshotEnd, entryID{1, bootstrapTerm}) }
 
 // hasDurableChanges reports whether a DurableFSM may have recorded the index of a configuration
-// that the server would delete. After a restart the FSM would skip the entries up to that index.
-func (n *node) hasDurableChanges() bool {
-	f := n.fsm
-	return f.durable != nil && (f.observing != nil || f.batching != nil) && f.configuration.Load() > n.firstEntry().index
+// after the given entry. After a restart the FSM would skip the entries up to that index.
+func (f *fsmRunner) hasDurableChanges(after entryID) bool {
+	return f.durable != nil && (f.observing != nil || f.batching != nil) && f.configuration.Load() > after.index
 }
 
 // isFSMOrStoreBusy reports whether the FSM or the stores are at work on a state that must stay as
@@ -324,7 +323,7 @@ func (n *node) isFSMOrStoreBusy() bool {
 // startOver makes this server a follower that has only its first entry or its snapshot. The
 // argument term is that of the sender for which the server does so.
 func (n *node) startOver(sender serverRef, term uint64) {
-	first := n.firstEntry()
+	first := n.log.firstEntry()
 	n.logger.Info("this server has no commands, and gives up its log for another cluster",
 		"server-id", sender.id, "address", sender.addr, "last-index", n.log.last.index)
 	n.become(Follower, n.hardState.term, string(n.localID)+" joins the cluster of "+sender.String())

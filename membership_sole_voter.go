@@ -3,6 +3,9 @@ package raft
 import (
 	"fmt"
 	"slices"
+	"time"
+
+	"github.com/hashicorp/raft/internal/protocol/landmark"
 )
 
 // This file keeps a member of a larger cluster from leading as its only voter.
@@ -24,13 +27,28 @@ import (
 //     with the configuration index 1, and an empty log. A server with the record therefore never
 //     empties its log by a snapshot of its own.
 
-// followedLeader is the durable record that a server has followed another leader while its own
-// configuration had no other voter. Such a server belongs to a larger cluster, and the record keeps
-// it from electing itself (R43).
-//
-// An operator can lift that ban with RecoverCluster, which forces a new configuration on a stopped
-// server. The next start recognizes such a recovery by what it leaves: an empty log, and a new
-// snapshot whose configuration has index 1.
+// soleVoterGuard keeps the followed-leader record, and the evidence that stands in for it after an
+// upgrade (membership_sole_voter_upgrade.go).
+type soleVoterGuard struct {
+	*environment
+	hardState    *hardState
+	log          *raftLog
+	configs      *configurations
+	cluster      *clusterIdentity
+	base         *logBase
+	historyGuard *historyGuard // stores the record
+
+	// campaignDelay puts off the first campaign, to give a leader time to reach the server. It is 0
+	// unless the stored vote suggests that the server has followed a leader.
+	campaignDelay time.Duration
+
+	// lastCommand and appendedAt identify the last command in the log at the start. The index is 0 if
+	// there is nothing to compare.
+	lastCommand landmark.Mark
+	appendedAt  time.Time
+}
+
+// followedLeader is the followed-leader record.
 type followedLeader struct {
 	term uint64 // the term of the last such leader; 0 for no record
 
@@ -89,134 +107,109 @@ func (s *shared) isSoleVoterIn(c configEntry) bool {
 	return !slices.ContainsFunc(c.config.Servers, isOther) && c.config.isVoter(s.localID)
 }
 
-// mustNotLeadAlone reports whether this server is the only voter of its latest configuration, but
-// must not lead, because it has followed another leader and so belongs to a larger cluster (R43).
-func (n *node) mustNotLeadAlone() bool {
-	latest := n.configs.latest()
-	return n.historyGuard.persistent.followedLeader.forbidsLeadingAlone(latest, n.log.last) && n.isSoleVoterIn(latest)
+// mustNotLeadAlone reports whether this server is the only voter of its latest configuration, but has
+// followed another leader.
+func (g *soleVoterGuard) mustNotLeadAlone() bool {
+	latest := g.configs.latest()
+	return g.historyGuard.persistent.followedLeader.forbidsLeadingAlone(latest, g.log.last) && g.isSoleVoterIn(latest)
 }
 
-// recordLeaderOnAppend runs when this server has accepted the AppendEntries request that plan
-// describes. If a restart could leave the server as the only voter of its configuration, it would
-// elect itself beside the request's leader. To prevent that, the server stores that it has followed
-// a leader (R43). It does so only if the request casts doubt on the configuration.
-func (n *node) recordLeaderOnAppend(plan appendPlan) {
+// recordLeaderOnAppend stores the record after an accepted AppendEntries request, if a restart could
+// leave this server as the only voter, and the request casts doubt on that configuration.
+func (g *soleVoterGuard) recordLeaderOnAppend(plan appendPlan) {
 	// A match of the first entries shows nothing. Even separately bootstrapped logs begin with the
 	// same indexes and terms.
-	matchesWholeLog := plan.match >= n.log.last.index
+	matchesWholeLog := plan.match >= g.log.last.index
 	// New entries show that this server is behind, so its configuration may be outdated. A
 	// configuration from a bootstrap or a recovery may be an operator's mistake.
 	//
 	// Otherwise the configuration may well be right. For example, of the voters A and B, A removes
 	// itself, and is elected again before that commits. B follows A, yet is rightly the only voter.
-	isConfigInDoubt := len(plan.entries) > 0 || n.configs.latest().isFromBootstrapOrRecovery()
-	if matchesWholeLog && isConfigInDoubt && n.mayRestartAsSoleVoter() {
-		n.recordFollowedLeader()
+	isConfigInDoubt := len(plan.entries) > 0 || g.configs.latest().isFromBootstrapOrRecovery()
+	if matchesWholeLog && isConfigInDoubt && g.mayRestartAsSoleVoter() {
+		g.recordFollowedLeader()
 	}
 }
 
-// recordLeaderOnSnapshot records that this server follows a leader, before the server receives that
-// leader's snapshot (R43). The record is needed only if a restart could leave the server as the
-// only voter, which would elect itself: by its present configuration, or by config, the snapshot's.
-func (n *node) recordLeaderOnSnapshot(config configEntry) {
-	if n.mayRestartAsSoleVoter() || n.isSoleVoterIn(config) {
-		n.recordFollowedLeader()
+// recordLeaderOnSnapshot stores the record before a leader's snapshot is received, if a restart could
+// leave this server as the only voter: by its present configuration, or by config, the snapshot's.
+func (g *soleVoterGuard) recordLeaderOnSnapshot(config configEntry) {
+	if g.mayRestartAsSoleVoter() || g.isSoleVoterIn(config) {
+		g.recordFollowedLeader()
 	}
 }
 
 // mayRestartAsSoleVoter reports whether a crash could leave this server as the only voter. Any
 // number of the entries that are not durable yet may survive, so it checks the last durable
 // configuration and every later one.
-func (n *node) mayRestartAsSoleVoter() bool {
-	for _, c := range slices.Backward(n.configs.list) {
-		if isAlone := n.isSoleVoterIn(c); isAlone || c.index <= n.log.durable {
+func (g *soleVoterGuard) mayRestartAsSoleVoter() bool {
+	for _, c := range slices.Backward(g.configs.list) {
+		if isAlone := g.isSoleVoterIn(c); isAlone || c.index <= g.log.durable {
 			return isAlone
 		}
 	}
 	return false
 }
 
-// recordFollowedLeader records that this server follows the leader of the current term, so that the
-// server does not elect itself if its configuration wrongly lists no other voter (R43). A changed
-// record is queued for the StableStore.
-func (n *node) recordFollowedLeader() {
-	record := n.historyGuard.persistent
-	record.followedLeader.term = n.hardState.term
-	n.historyGuard.setPersistent(record)
+// recordFollowedLeader records that this server follows the leader of the current term.
+func (g *soleVoterGuard) recordFollowedLeader() {
+	record := g.historyGuard.persistent
+	record.followedLeader.term = g.hardState.term
+	g.historyGuard.setPersistent(record)
 }
 
-// recordKnownSnapshot keeps the next start from mistaking the current snapshot for the work of
-// RecoverCluster (R43).
-//
-// A server that lists only itself as a voter, but has followed a leader, stores a ban on electing
-// itself. A start lifts the ban if it finds an unknown snapshot that looks like a recovery's. So
-// this function notes the current snapshot's index and term in the ban.
-//
-// isNewlyReceived says that a leader has sent the snapshot in this run. The start also compares the
-// snapshot's ID, which is stored separately. It must know that a custom SnapshotStore may list a
-// received snapshot under another ID after a restart.
-func (n *node) recordKnownSnapshot(isNewlyReceived bool) {
-	ban, latest := &n.historyGuard.persistent.followedLeader, n.configs.latest()
+// recordKnownSnapshot keeps the next start from mistaking the log's base for the work of
+// RecoverCluster; see followedLeader.
+func (g *soleVoterGuard) recordKnownSnapshot(isNewlyReceived bool) {
 	// Only a snapshot with such a configuration looks like the recovery of a cluster of one.
-	if latest.isFromBootstrapOrRecovery() && n.isSoleVoterIn(latest) {
-		ban.knownSnapshot, ban.isSnapshotNewlyReceived = n.log.snapshotEnd, isNewlyReceived
-		if ban.term > 0 { // with term 0 there is no ban to store yet
-			n.base.save()
-		}
+	if latest := g.configs.latest(); latest.isFromBootstrapOrRecovery() && g.isSoleVoterIn(latest) {
+		g.historyGuard.noteKnownSnapshot(isNewlyReceived)
 	}
 }
 
-// protectFollowedLeaderRecord runs before a compaction, and returns how many entries the compaction
-// must leave in the log. The result is 0 except on a server that lists only itself as a voter, but
-// has followed a leader. That server has stored a ban on electing itself, since it would fork the
-// leader's cluster. A start that finds a new snapshot and an empty log assumes that an operator has
-// run RecoverCluster, and lifts the ban. So at least one durable entry must stay (R43).
-func (n *node) protectFollowedLeaderRecord() (trailing uint64) {
-	if !n.mustNotLeadAlone() {
+func (f *historyGuard) noteKnownSnapshot(isNewlyReceived bool) {
+	term := f.persistent.followedLeader.term
+	f.persistent.followedLeader = followedLeader{term, f.log.snapshotEnd, isNewlyReceived}
+	if term > 0 { // with term 0 there is no record to store yet
+		f.base.save()
+	}
+}
+
+// protectFollowedLeaderRecord returns how many entries a compaction must leave in the log. A server
+// that must not lead alone keeps a durable one, or its next start would look like a recovery.
+func (g *soleVoterGuard) protectFollowedLeaderRecord() (trailing uint64) {
+	if !g.mustNotLeadAlone() {
 		return 0
 	}
-	// Keeping an entry does not help if the LogStore is in memory. So also note the snapshot's
-	// index and term in the ban, which tells the next start that the snapshot is not new.
-	//
+	// Keeping an entry does not help if the LogStore is in memory. So also note the snapshot.
 	// A real recovery may write a snapshot with the same index and term. The start can tell the two
 	// apart only by their IDs, and only this package's SnapshotStores are sure to choose a new ID.
-	if isBuiltinStore(n.snaps) && n.historyGuard.persistent.followedLeader.knownSnapshot != n.log.snapshotEnd {
-		n.recordKnownSnapshot(false) // false: not newly received from a leader
+	if isBuiltinStore(g.snaps) && g.historyGuard.persistent.followedLeader.knownSnapshot != g.log.snapshotEnd {
+		g.recordKnownSnapshot(false)
 	}
-	return n.log.last.index - n.log.durable + 1
+	return g.log.last.index - g.log.durable + 1
 }
 
-// forgetLeaderIfRecovered runs at the start. A server that lists only itself as a voter, but has
-// followed a leader, has stored a ban on electing itself (followedLeader). This function lifts the
-// ban if an operator has run RecoverCluster since the last run (R43). A recovery leaves an empty
-// log, and a snapshot that the last run did not have, whose configuration has index 1.
-//
+// forgetLeaderIfRecovered drops the record at a start, if RecoverCluster has run since the last run.
 // base is the snapshot that the log continues, or nil. listed are the store's snapshots. lastRun is
 // what the last run has stored about its snapshots.
-func (n *node) forgetLeaderIfRecovered(base *SnapshotMeta, listed []*SnapshotMeta, lastRun snapshotRecord) error {
-	if base == nil || n.log.last != n.log.snapshotEnd || !n.configs.latest().isFromBootstrapOrRecovery() {
+func (g *soleVoterGuard) forgetLeaderIfRecovered(base *SnapshotMeta, listed []*SnapshotMeta, lastRun snapshotRecord) error {
+	if base == nil || g.log.last != g.log.snapshotEnd || !g.configs.latest().isFromBootstrapOrRecovery() {
 		return nil
 	}
 	// The log ends at the snapshot, but the LogStore may still hold entries that the snapshot
 	// covers. A recovery would have deleted those.
-	if hasEntry, err := logStoreEndsWith(n.logs, n.log.last); hasEntry || err != nil {
+	if hasEntry, err := logStoreEndsWith(g.logs, g.log.last); hasEntry || err != nil {
 		return err
 	}
-	m := n.historyGuard.persistent
-	// lastRun.base is the ID of the snapshot that the log continued in the last run. If a leader
-	// sent that snapshot, a custom store may now list it under another ID.
-	mayHaveNewID := m.followedLeader.isSnapshotNewlyReceived && !isBuiltinStore(n.snaps) && !hasSnapshotID(listed, lastRun.base)
-	// An ordinary snapshot has a configuration of index 1 too, if the members have not changed
-	// since the bootstrap. The last run has noted such a snapshot's index and term in
-	// knownSnapshot.
+	m := g.historyGuard.persistent
+	mayHaveNewID := m.followedLeader.isSnapshotNewlyReceived && !isBuiltinStore(g.snaps) && !hasSnapshotID(listed, lastRun.base)
 	isKnown := m.followedLeader.knownSnapshot == lastEntryOf(base) && (base.ID == lastRun.base || mayHaveNewID)
 	wasAwaitingRestore := lastRun.has(base) // the last run stored base, but did not restore it
 	if !isKnown && !wasAwaitingRestore {
-		m.followedLeader = followedLeader{} // lift the ban
-		n.historyGuard.setPersistent(m)
+		m.followedLeader = followedLeader{}
+		g.historyGuard.setPersistent(m)
 	}
-	// Note base, so that later starts do not take it for another recovery. It was not received in
-	// this run, hence false.
-	n.recordKnownSnapshot(false)
+	g.recordKnownSnapshot(false) // so that later starts do not take base for another recovery
 	return nil
 }

@@ -18,120 +18,88 @@ import (
 //   - A leader with the same cluster ID has the server's last command. The server has then taken no
 //     write of its own, and gives up the no-ops of the terms in which it has led.
 
-// soleVoterEvidence is the state of a server that lists only itself as a voter, but may really be a
-// member of a larger cluster. It may have followed that cluster's leader under an older Raft
-// library, which kept no record of that. If it elects itself, the cluster's history forks (R43).
-// The fields are set at the start, and only if the configuration comes from a bootstrap or from
-// RecoverCluster.
-type soleVoterEvidence struct {
-	// campaignDelay puts off the first campaign, to give a leader time to reach the server. It is 0
-	// unless the stored vote suggests that the server has followed a leader.
-	campaignDelay time.Duration
-
-	// lastCommand and appendedAt identify the last command in the log at the start by its index,
-	// term, checksum and time. If a leader of the same cluster has that command too, the server has
-	// accepted no write by itself, and can follow that leader. Another command with that index and
-	// term shows a fork. The index is 0 once a newer command is appended, or the comparison is
-	// done.
-	lastCommand landmark.Mark
-	appendedAt  time.Time
-}
-
 // maxTrailingNoops is how many entries a sole voter reads back from the end of its log, at the
 // start, to find its last command.
 const maxTrailingNoops = 256
 
-// inferFollowedLeader runs at the start of a server that lists only itself as a voter. That list
-// may be an operator's mistake, and the server may have followed the leader of a larger cluster. It
-// must then not elect itself, or the history forks. Older Raft libraries kept no record of having
-// followed, so this function infers it from the stored vote (R43).
-//
-// A true sole voter has voted for itself in the term of its last entry. If the log and the vote are
+// inferFollowedLeader judges the stored vote at the start of a sole voter. If the log and the vote are
 // usable as evidence at all, there are three outcomes:
 //
-//   - The server has not voted so. It records that it must not lead alone.
+//   - The server has not voted for itself in the term of its last entry. It stores the record.
 //   - The vote is inconclusive. The server delays its campaign, so that a leader can reach it.
 //   - The server may have elected itself. It prepares to rejoin the larger cluster, if there is
 //     one.
 //
 // storedTerm is the term that the StableStore held.
-func (n *node) inferFollowedLeader(storedTerm uint64) error {
+func (g *soleVoterGuard) inferFollowedLeader(storedTerm uint64) error {
 	// The first entry is that of the bootstrap, and proves nothing.
-	last, latest := n.log.last, n.configs.latest()
-	hasEntries := last.index > max(1, n.log.lastCompacted.index)
-	wasSetUpAlone := latest.isFromBootstrapOrRecovery() && n.isSoleVoterIn(latest)
-	if !hasEntries || !wasSetUpAlone || n.mustNotLeadAlone() {
+	last, latest := g.log.last, g.configs.latest()
+	hasEntries := last.index > max(1, g.log.lastCompacted.index)
+	wasSetUpAlone := latest.isFromBootstrapOrRecovery() && g.isSoleVoterIn(latest)
+	if !hasEntries || !wasSetUpAlone || g.mustNotLeadAlone() {
 		return nil
 	}
 	// There is no vote to judge by if this start has found the StableStore empty (hasLostID). The
 	// vote is also no evidence if a recovery has left this server alone since the last entry.
-	if n.cluster.hasLostID || n.historyGuard.isRecoveredSince(last) {
+	if g.cluster.hasLostID || g.historyGuard.isRecoveredSince(last) {
 		return nil
 	}
-	votedIn, err := keysOf(n.stable).Uint64(stablekeys.LastVoteTerm)
+	votedIn, err := keysOf(g.stable).Uint64(stablekeys.LastVoteTerm)
 	if err != nil {
 		return fmt.Errorf("failed to load last vote term: %w", err)
 	}
-	isVoteForOther := n.hardState.vote.id != "" && n.hardState.vote.id != n.localID
+	isVoteForOther := g.hardState.vote.id != "" && g.hardState.vote.id != g.localID
 	// The server's own vote may be missing because the StableStore was replaced at some earlier
 	// time. A new store would have no cluster ID, and an old copy would have a term behind the log.
-	mayBeReplaced := n.clusterTag().ID() == 0 || storedTerm < last.term
+	mayBeReplaced := g.clusterTag().ID() == 0 || storedTerm < last.term
 	switch {
 	case votedIn == last.term && isVoteForOther, votedIn < last.term && !mayBeReplaced:
-		n.recordFollowedLeader()
+		g.recordFollowedLeader()
 	case votedIn < last.term:
-		n.soleVoterEvidence.campaignDelay = n.cluster.memberWaitTime()
+		g.campaignDelay = g.cluster.memberWaitTime()
 	default:
 		// An earlier run may have delayed its campaign, and voted for another server meanwhile.
 		// That vote has overwritten the evidence, so this run delays its campaign too.
-		if votedIn > last.term && !n.hardState.vote.is(serverRef{n.localID, n.localAddr}) {
-			n.soleVoterEvidence.campaignDelay = n.cluster.memberWaitTime()
+		if votedIn > last.term && !g.hardState.vote.is(serverRef{g.localID, g.localAddr}) {
+			g.campaignDelay = g.cluster.memberWaitTime()
 		}
-		// The server may have followed a leader first, and elected itself later. It can rejoin a
-		// leader of its cluster that has its last command, so remember that command. Recognizing
-		// such a leader takes a final cluster ID, which Bound returns. ID also returns a
-		// provisional one.
-		if n.clusterTag().Bound() != 0 {
-			n.findLastCommand()
+		// The server may have followed a leader first, and elected itself later. Recognizing a
+		// leader of its cluster takes a final cluster ID.
+		if g.clusterTag().Bound() != 0 {
+			g.findLastCommand()
 		}
 	}
 	return nil
 }
 
-// mayHaveFollowedLeader reports whether this server, which lists only itself as a voter, suspects
-// that it is a member of a larger cluster and was bootstrapped or recovered alone by mistake. The
-// suspicion arises at the start, if the stored vote suggests, but does not prove, that the server
-// has followed a leader. The server then delays its campaign so that a leader can reach it.
-// Meanwhile it must vote for candidates that its own configuration does not list (R43).
-func (n *node) mayHaveFollowedLeader() bool {
-	// campaignDelay is set only on that suspicion. The suspicion ends when the log grows, by a
-	// leader's entry or by the no-op that this server appends when it is elected.
-	return n.soleVoterEvidence.campaignDelay > 0 && n.log.last.index == n.historyGuard.lastIndexAtStart
+// mayHaveFollowedLeader reports whether the stored vote was inconclusive, and the log has not grown
+// since. The server must then vote for candidates that its own configuration does not list.
+func (g *soleVoterGuard) mayHaveFollowedLeader() bool {
+	return g.campaignDelay > 0 && g.log.last.index == g.historyGuard.lastIndexAtStart
 }
 
-// findLastCommand runs at the start of a server that lists only itself as a voter, and remembers
-// the last command in its log. The server may really belong to a larger cluster, and have elected
-// itself by mistake. If that cluster's leader has the same command, the server has accepted no
-// write by itself. It can then discard the entries that it has appended alone, and follow the
-// leader.
-//
-// The search covers the last maxTrailingNoops entries. If it finds no command, or cannot read an
-// entry, the server cannot rejoin in this way: an older write may be hidden further back.
-func (n *node) findLastCommand() {
-	for index := n.log.last.index; index > n.log.lastCompacted.index && n.log.last.index-index < maxTrailingNoops; index-- {
-		e, err := getLog(n.logs, index)
+// findLastCommand remembers the last command among the last maxTrailingNoops entries. If it finds
+// none, or cannot read an entry, the server cannot rejoin: an older write may be hidden further back.
+func (g *soleVoterGuard) findLastCommand() {
+	for index := g.log.last.index; index > g.log.lastCompacted.index && g.log.last.index-index < maxTrailingNoops; index-- {
+		e, err := getLog(g.logs, index)
 		// A command of an earlier term than the snapshot's is of no use. Rejoining would discard
 		// the entries of later terms, and the snapshot already covers one of those.
-		if err != nil || e.Term < n.log.snapshotEnd.term {
+		if err != nil || e.Term < g.log.snapshotEnd.term {
 			return
 		}
 		if e.Type == LogCommand {
-			// The comparison uses the index, term and checksum (landmarkOf), and the time of
-			// appending.
-			n.soleVoterEvidence.lastCommand, n.soleVoterEvidence.appendedAt = landmarkOf(e), e.AppendedAt
+			g.lastCommand, g.appendedAt = landmarkOf(e), e.AppendedAt
 			return
 		}
 	}
+}
+
+// noteCommand records that the log has got a newer command, which ends the comparison.
+func (g *soleVoterGuard) noteCommand() { g.lastCommand.Index = 0 }
+
+func (g *soleVoterGuard) dropEvidence() {
+	g.campaignDelay, g.lastCommand, g.appendedAt = 0, landmark.Mark{}, time.Time{}
 }
 
 // matchesLastCommand reports whether a leader's entry is the last command that this server had at
@@ -141,9 +109,9 @@ func (n *node) findLastCommand() {
 // Log Matching does not hold here: this server needs nobody's vote, so it may have led the same
 // term as another server. The checksum and the time of appending are therefore compared too. The
 // times need only be close, or missing, because some stores round or drop them.
-func (u *soleVoterEvidence) matchesLastCommand(e *Log) bool {
-	lacksTime := e.AppendedAt.IsZero() || u.appendedAt.IsZero()
-	return landmarkOf(e) == u.lastCommand && (lacksTime || e.AppendedAt.Sub(u.appendedAt).Abs() < time.Second)
+func (g *soleVoterGuard) matchesLastCommand(e *Log) bool {
+	lacksTime := e.AppendedAt.IsZero() || g.appendedAt.IsZero()
+	return landmarkOf(e) == g.lastCommand && (lacksTime || e.AppendedAt.Sub(g.appendedAt).Abs() < time.Second)
 }
 
 // errLedAlone is a sole voter's answer to a leader of its cluster that has another command at the
@@ -151,22 +119,14 @@ func (u *soleVoterEvidence) matchesLastCommand(e *Log) bool {
 var errLedAlone = errors.New("this server has taken writes as its own only voter, in a term that another server has led too. " +
 	"Keep its directory, which has the only copy of those writes, and start it on a new one")
 
-// tryCompareLastCommand handles AppendEntries on a member that was bootstrapped or recovered alone
-// by mistake, and so lists only itself as a voter. Such a server can elect itself while the rest of
-// its cluster elects another leader, even in the same term. Equal index and term then do not prove
-// that two entries are equal.
-//
-// Writes that the server has accepted alone would be at the end of its log. So the server makes the
-// leader send the entry at the index of the server's last command, and compares the contents. If
-// they are equal, the server has no such write, and rejoins the cluster. If they differ within the
-// same term, it refuses the leader (R43). Different terms are an ordinary conflict (R39).
-//
-// The result reports whether the request is answered. If not, the caller handles it as usual.
+// tryCompareLastCommand makes the leader send the entry at the index of this sole voter's last
+// command, and compares the contents. Equal index and term prove nothing, because the server may have
+// elected itself in the same term as the leader. If the entries are equal, the server rejoins the
+// cluster. If they differ within the same term, it refuses the leader. Different terms are an
+// ordinary conflict (R39). The result reports whether the request is answered.
 func (n *node) tryCompareLastCommand(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
-	// The index is that of the log's last command at the start, or 0 if there is nothing to
-	// compare.
-	index := n.soleVoterEvidence.lastCommand.Index
-	if index == 0 || !n.mayCompareLastCommand(req, from) {
+	index := n.soleVoterGuard.lastCommand.Index
+	if index == 0 || !n.soleVoterGuard.mayCompareLastCommand(req, from) {
 		return false
 	}
 	if req.Term > n.hardState.term {
@@ -178,7 +138,7 @@ func (n *node) tryCompareLastCommand(rpc transport.Responder, req *AppendEntries
 		// Such a conflict ends the comparison. The usual handling then refuses to overwrite entries
 		// that this server knows to be committed (R39).
 		if isBefore && planAppend(&n.log, n.log.last.index, req).consistency != fits {
-			n.soleVoterEvidence = soleVoterEvidence{}
+			n.soleVoterGuard.dropEvidence()
 			return false
 		}
 		// A request that ends too early succeeds, so that the leader goes on. The log already has
@@ -190,10 +150,9 @@ func (n *node) tryCompareLastCommand(rpc transport.Responder, req *AppendEntries
 		return true
 	}
 	switch theirs := req.Entries[index-req.PrevLogEntry-1]; {
-	// With another term it is an ordinary conflict, and the comparison is dropped.
-	case theirs.Term != n.soleVoterEvidence.lastCommand.Term:
-		n.soleVoterEvidence = soleVoterEvidence{}
-	case !n.soleVoterEvidence.matchesLastCommand(theirs):
+	case theirs.Term != n.soleVoterGuard.lastCommand.Term:
+		n.soleVoterGuard.dropEvidence()
+	case !n.soleVoterGuard.matchesLastCommand(theirs):
 		rpc.Respond(nil, errLedAlone)
 		return true
 	// The FSM or the stores are busy, so the entries after the command cannot be discarded now.
@@ -206,32 +165,25 @@ func (n *node) tryCompareLastCommand(rpc transport.Responder, req *AppendEntries
 	return false
 }
 
-// mayCompareLastCommand reports whether this server should check that the sender of a request has
-// the server's last command, before it follows that sender. The check is for a server that was
-// bootstrapped or recovered with itself as the only voter. That server may have elected itself and
-// accepted writes that the sender lacks. The request must be a valid one from a leader with the
-// same cluster ID, and no heartbeat.
-func (n *node) mayCompareLastCommand(req *AppendEntriesRequest, from serverRef) bool {
-	isOfOwnCluster := req.Cluster == uint64(n.clusterTag()) && from != (serverRef{})
+// mayCompareLastCommand reports whether a request calls for the comparison. It must be a valid one from
+// a leader with the same cluster ID, and no heartbeat.
+func (g *soleVoterGuard) mayCompareLastCommand(req *AppendEntriesRequest, from serverRef) bool {
+	isOfOwnCluster := req.Cluster == uint64(g.clusterTag()) && from != (serverRef{})
 	// The check is needless if this server has voted for the sender, or has already recorded that
 	// it follows a leader and must not elect itself.
-	needsCheck := n.configs.latest().isFromBootstrapOrRecovery() && !n.hardState.vote.is(from) && !n.mustNotLeadAlone()
+	needsCheck := g.configs.latest().isFromBootstrapOrRecovery() && !g.hardState.vote.is(from) && !g.mustNotLeadAlone()
 	return isOfOwnCluster && needsCheck && !isHeartbeat(req) && checkAppend(req) == nil
 }
 
-// rejoinLeader brings a server back into its cluster after it has wrongly listed only itself as a
-// voter, and may have elected itself. The caller has checked that the cluster's leader has this
-// server's last command. The server keeps its log to the end of that command's term. It has
-// appended any later entries while it led alone, and discards them; none is a command. It also
-// records durably that it follows a leader, so that it does not elect itself again (R43).
-//
-// If a snapshot already covers an entry that would be discarded, the server does not rejoin.
+// rejoinLeader makes a sole voter follow a leader that has its last command. The server keeps its log to
+// the end of that command's term. It has appended any later entries while it led alone, and discards
+// them; none is a command. If a snapshot already covers one of those, the server does not rejoin.
 func (n *node) rejoinLeader(leader serverRef) {
-	kept := entryID{n.soleVoterEvidence.lastCommand.Index, n.soleVoterEvidence.lastCommand.Term}
+	kept := entryID{n.soleVoterGuard.lastCommand.Index, n.soleVoterGuard.lastCommand.Term}
 	for n.log.contains(entryID{kept.index + 1, kept.term}) {
 		kept.index++
 	}
-	n.soleVoterEvidence = soleVoterEvidence{}
+	n.soleVoterGuard.dropEvidence()
 	if kept.index < n.log.snapshotEnd.index {
 		return
 	}
@@ -245,5 +197,5 @@ func (n *node) rejoinLeader(leader serverRef) {
 	// have put an entry there that is discarded now. Name the snapshot's last entry instead.
 	n.historyGuard.recordSnapshotConfirmed()
 	n.rewindTo(kept)
-	n.recordFollowedLeader()
+	n.soleVoterGuard.recordFollowedLeader()
 }

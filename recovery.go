@@ -540,7 +540,9 @@ func errApartUntilAdded(id clusterid.ID) error {
 
 // isRecoveredApart reports whether this server has led a cluster since a recovery, and the given
 // term is that of another recovery. The caller must know that the cluster has no other member.
-func (n *node) isRecoveredApart(term uint64) bool { return areDrawnApart(n.log.last.term, term) }
+func (g *recoveryGuard) isRecoveredApart(term uint64) bool {
+	return areDrawnApart(g.log.last.term, term)
+}
 
 // checkRecoveredApart returns an error for a request that rule 2 refuses. The answer to a vote or
 // a pre-vote would reveal the term too.
@@ -551,9 +553,9 @@ func (n *node) checkRecoveredApart(cmd any) error {
 		term = preVote.Term
 	}
 	switch {
-	case !n.isRecoveredApart(term) || n.mustNotLeadAlone() || !n.isAloneIn(n.loneLeader().configsBefore(n.senderOf(cmd))):
+	case !n.recoveryGuard.isRecoveredApart(term) || n.soleVoterGuard.mustNotLeadAlone() || !n.isAloneIn(n.loneLeader().configsBefore(n.senderOf(cmd))):
 		return nil
-	case isPreVote && !n.log.hasCommands && !n.hasDurableChanges() && hasJumped(n.log.snapshotEnd, term):
+	case isPreVote && !n.log.hasCommands && !n.fsm.hasDurableChanges(n.log.firstEntry()) && hasJumped(n.log.snapshotEnd, term):
 		return errApartUntilAdded(n.clusterTag().Bound())
 	default:
 		return errRecoveredApart
@@ -562,25 +564,25 @@ func (n *node) checkRecoveredApart(cmd any) error {
 
 // nextTerm returns the term in which this server stands for election. That is the next term, or
 // after a recovery a later one (item 3 at the head of this section).
-func (n *node) nextTerm() uint64 {
+func (g *recoveryGuard) nextTerm() uint64 {
 	switch {
-	case areDrawnApart(n.log.last.term, n.hardState.term):
-		return n.hardState.term + 1 + n.rng.Uint64N(electionSpread)
-	case n.hasTermOfOthersRecovery():
+	case areDrawnApart(g.log.last.term, g.hardState.term):
+		return g.hardState.term + 1 + g.rng.Uint64N(electionSpread)
+	case g.hasTermOfOthersRecovery():
 		// A drawn term would be mistaken for a second recovery, to which the first may yield its
 		// state. The skip covers only three more elections of the recovered server.
-		return n.hardState.term + minLeap/4
+		return g.hardState.term + minLeap/4
 	default:
-		return n.hardState.term + 1
+		return g.hardState.term + 1
 	}
 }
 
 // hasTermOfOthersRecovery reports whether this server was not recovered, and has taken its term
 // from one that was, and not from an election. The upper limit is that of areDrawnApart.
-func (n *node) hasTermOfOthersRecovery() bool {
-	isRecovered := n.log.last == n.log.snapshotEnd && n.configs.latest().isFromBootstrapOrRecovery()
-	return !isRecovered && n.hardState.vote == serverRef{} && n.historyGuard.isRecoveredSince(n.log.last) &&
-		n.hardState.term-n.log.last.term < recoveryTermJump+recoverySpread*3/2
+func (g *recoveryGuard) hasTermOfOthersRecovery() bool {
+	isRecovered := g.log.last == g.log.snapshotEnd && g.configs.latest().isFromBootstrapOrRecovery()
+	return !isRecovered && g.hardState.vote == serverRef{} && g.historyGuard.isRecoveredSince(g.log.last) &&
+		g.hardState.term-g.log.last.term < recoveryTermJump+recoverySpread*3/2
 }
 
 // --- Configuration files

@@ -38,9 +38,20 @@ func hasJumped(from entryID, to uint64) bool { return to >= from.term+recoveryTe
 // isRecovered reports whether the candidate has taken no entry since a recovery.
 func (q voteRequest) isRecovered() bool { return hasJumped(q.last, q.term) }
 
+// recoveryGuard applies these rules, and those on the terms after a recovery (recovery.go). It only
+// reads the node's state.
+type recoveryGuard struct {
+	*environment
+	hardState    *hardState
+	log          *raftLog
+	configs      *configurations
+	cluster      *clusterIdentity
+	historyGuard *historyGuard
+}
+
 // isBlank reports whether this server has no data to protect.
-func (n *node) isBlank() bool {
-	return !n.log.hasCommands && n.historyGuard.persistent.isBlankAt(n.log.snapshotEnd)
+func (g *recoveryGuard) isBlank() bool {
+	return !g.log.hasCommands && g.historyGuard.persistent.isBlankAt(g.log.snapshotEnd)
 }
 
 // isBlankAt reports whether the snapshot that ends at the given entry has no data. The zero entry
@@ -102,46 +113,46 @@ var (
 // checkAcrossRecovery returns an error for a request that rule 1 or 3 refuses, and logs it. These
 // requests would pass without a recovery (R38). A snapshot needs no flag, because a leader sends one
 // only to a server that has answered its entries.
-func (n *node) checkAcrossRecovery(cmd any) error {
+func (g *recoveryGuard) checkAcrossRecovery(cmd any) error {
 	var err error
 	switch req := cmd.(type) {
 	case *AppendEntriesRequest:
-		err = n.checkLeaderAcrossRecovery(req.Term, req, req.Capabilities&IsBlank != 0)
+		err = g.checkLeaderAcrossRecovery(req.Term, req, req.Capabilities&IsBlank != 0)
 	case *InstallSnapshotRequest:
-		err = n.checkLeaderAcrossRecovery(req.Term, req, false)
+		err = g.checkLeaderAcrossRecovery(req.Term, req, false)
 	case *RequestVoteRequest:
-		err = n.checkCandidateAcrossRecovery(voteRequestOf(req, n.senderOf(req)))
+		err = g.checkCandidateAcrossRecovery(voteRequestOf(req, g.senderOf(req)))
 	case *RequestPreVoteRequest:
-		err = n.checkCandidateAcrossRecovery(preVoteRequestOf(req, n.senderOf(req)))
+		err = g.checkCandidateAcrossRecovery(preVoteRequestOf(req, g.senderOf(req)))
 	}
 	if err != nil && err != errUnnamedLeader {
-		n.cluster.logRefusal(n.senderOf(cmd), err)
+		g.cluster.logRefusal(g.senderOf(cmd), err)
 	}
 	return err
 }
 
 // isAcrossRecovery reports whether a recovery lies between this server's state and the given term. A
 // survivor's own entries do not count until one is committed, which confirms its snapshot.
-func (n *node) isAcrossRecovery(term uint64) bool {
-	return hasJumped(n.log.last, term) || n.historyGuard.isSnapshotUnconfirmed && hasJumped(n.log.snapshotEnd, term)
+func (g *recoveryGuard) isAcrossRecovery(term uint64) bool {
+	return hasJumped(g.log.last, term) || g.historyGuard.isSnapshotUnconfirmed && hasJumped(g.log.snapshotEnd, term)
 }
 
 // refusesBlank reports whether this server refuses a blank sender of the given term. It does if it
 // has a command, or a snapshot that may be a survivor's. Other snapshots are also taken in clusters
 // without commands, whose members must go on following each other.
-func (n *node) refusesBlank(term uint64) bool {
-	return n.isAcrossRecovery(term) && !n.isBlank() && (n.log.hasCommands || n.historyGuard.isSnapshotUnconfirmed)
+func (g *recoveryGuard) refusesBlank(term uint64) bool {
+	return g.isAcrossRecovery(term) && !g.isBlank() && (g.log.hasCommands || g.historyGuard.isSnapshotUnconfirmed)
 }
 
 // checkCandidateAcrossRecovery refuses a candidate that offers another cluster ID, or that is blank
 // and has a log that would pass for up to date.
-func (n *node) checkCandidateAcrossRecovery(candidate voteRequest) error {
-	own, theirs := n.cluster.record.Tag.Bound(), candidate.cluster.ID()
+func (g *recoveryGuard) checkCandidateAcrossRecovery(candidate voteRequest) error {
+	own, theirs := g.cluster.record.Tag.Bound(), candidate.cluster.ID()
 	switch {
-	case own.Differs(theirs) && (candidate.isRecovered() || n.isAcrossRecovery(candidate.term)) && !n.yieldsTo(candidate):
-		return errOtherCluster(n.localAddr, own, candidate.from.id, theirs)
-	case candidate.isBlank && n.refusesBlank(candidate.term) && candidate.last.atLeast(n.log.last):
-		return n.errBlank(theirs)
+	case own.Differs(theirs) && (candidate.isRecovered() || g.isAcrossRecovery(candidate.term)) && !g.yieldsTo(candidate):
+		return errOtherCluster(g.localAddr, own, candidate.from.id, theirs)
+	case candidate.isBlank && g.refusesBlank(candidate.term) && candidate.last.atLeast(g.log.last):
+		return g.errBlank(theirs)
 	default:
 		return nil
 	}
@@ -150,16 +161,16 @@ func (n *node) checkCandidateAcrossRecovery(candidate voteRequest) error {
 // checkLeaderAcrossRecovery refuses a leader that is blank, or is still asking for the cluster ID. A
 // leader that has this server's vote has shown its ID as a candidate, and may need this server's
 // answer to learn the cluster's.
-func (n *node) checkLeaderAcrossRecovery(term uint64, req any, isLeaderBlank bool) error {
-	if !n.isAcrossRecovery(term) || term < n.hardState.term || n.isBlank() {
+func (g *recoveryGuard) checkLeaderAcrossRecovery(term uint64, req any, isLeaderBlank bool) error {
+	if !g.isAcrossRecovery(term) || term < g.hardState.term || g.isBlank() {
 		return nil
 	}
 	theirs, _ := tagOf(req)
-	hasVote := term == n.hardState.term && n.hardState.vote.is(n.senderOf(req))
+	hasVote := term == g.hardState.term && g.hardState.vote.is(g.senderOf(req))
 	switch {
-	case isLeaderBlank && n.refusesBlank(term):
-		return n.errBlank(theirs.ID())
-	case n.cluster.record.Tag.Bound() != 0 && theirs == clusterid.None && !hasVote:
+	case isLeaderBlank && g.refusesBlank(term):
+		return g.errBlank(theirs.ID())
+	case g.cluster.record.Tag.Bound() != 0 && theirs == clusterid.None && !hasVote:
 		return errUnnamedLeader
 	default:
 		return nil
@@ -168,19 +179,21 @@ func (n *node) checkLeaderAcrossRecovery(term uint64, req any, isLeaderBlank boo
 
 // errBlank returns the refusal of a blank sender with the given cluster ID. If nothing speaks against
 // one cluster, the sender may be a member that has missed every command.
-func (n *node) errBlank(theirs clusterid.ID) error {
-	if own := n.cluster.record.Tag.ID(); own != 0 && !own.Differs(theirs) {
+func (g *recoveryGuard) errBlank(theirs clusterid.ID) error {
+	if own := g.cluster.record.Tag.ID(); own != 0 && !own.Differs(theirs) {
 		return errBlankSender
 	}
 	return fmt.Errorf("the sender probably %s: %w", otherCluster, errBlankSender)
 }
 
 // announcesBlank reports whether this server's requests say that it is blank (rule 3).
-func (n *node) announcesBlank() bool { return n.hardState.term >= recoveryTermJump && n.isBlank() }
+func (g *recoveryGuard) announcesBlank() bool {
+	return g.hardState.term >= recoveryTermJump && g.isBlank()
+}
 
 // blankFlag returns the flag for a leader's requests, or 0.
-func (l *leadership) blankFlag() Capabilities {
-	if l.announcesBlank() {
+func (g *recoveryGuard) blankFlag() Capabilities {
+	if g.announcesBlank() {
 		return IsBlank
 	}
 	return 0
@@ -189,11 +202,11 @@ func (l *leadership) blankFlag() Capabilities {
 // candidateTag returns the value of the field Cluster in a request for a vote or a pre-vote. A
 // recovered server only offers its ID, so that blank voters get to see the request. Voters of
 // release 7 also recognize a recovered outsider by that.
-func (n *node) candidateTag() uint64 {
-	if n.historyGuard.isRecoveredSince(n.log.last) {
-		return uint64(n.clusterTag().Provisional())
+func (g *recoveryGuard) candidateTag() uint64 {
+	if g.historyGuard.isRecoveredSince(g.log.last) {
+		return uint64(g.clusterTag().Provisional())
 	}
-	return uint64(n.clusterTag())
+	return uint64(g.clusterTag())
 }
 
 // --- Yielding
@@ -203,13 +216,13 @@ func (n *node) candidateTag() uint64 {
 
 // yieldsTo reports whether this server votes for a candidate whatever their logs and IDs are (rule
 // 2). A server with another final ID does so only if it can then start over.
-func (n *node) yieldsTo(candidate voteRequest) bool {
-	if !candidate.isRecovered() || !hasJumped(n.log.last, candidate.term) || !n.isBlank() || n.hasDurableChanges() {
+func (g *recoveryGuard) yieldsTo(candidate voteRequest) bool {
+	if !candidate.isRecovered() || !hasJumped(g.log.last, candidate.term) || !g.isBlank() || g.fsm.hasDurableChanges(g.log.firstEntry()) {
 		return false
 	}
-	own, theirs := n.cluster.record, candidate.cluster.ID()
-	canStartOver := n.log.snapshotEnd.index == 0 && theirs != own.Recovery.Former
-	return (!own.Tag.Bound().Differs(theirs) || canStartOver) && n.configs.latest().config.listsSender(candidate.from)
+	own, theirs := g.cluster.record, candidate.cluster.ID()
+	canStartOver := g.log.snapshotEnd.index == 0 && theirs != own.Recovery.Former
+	return (!own.Tag.Bound().Differs(theirs) || canStartOver) && g.configs.latest().config.listsSender(candidate.from)
 }
 
 // voterStateFor returns the state by which this node decides on a candidate's request, and the value
@@ -217,7 +230,7 @@ func (n *node) yieldsTo(candidate voteRequest) bool {
 // from before the recovery. It only offers its ID, or the candidate would reject the response.
 func (n *node) voterStateFor(candidate voteRequest) (v voterState, tag uint64) {
 	v, own := n.voterState(), n.clusterTag()
-	if !n.yieldsTo(candidate) {
+	if !n.recoveryGuard.yieldsTo(candidate) {
 		return v, uint64(own)
 	}
 	v.last, v.cluster = entryID{}, 0
@@ -229,7 +242,7 @@ func (n *node) voterStateFor(candidate voteRequest) (v voterState, tag uint64) {
 // that may have data (rule 2), or 0. That server may need two election timeouts, because it may
 // learn a higher term in its first campaign.
 func (n *node) survivorsHeadStart() time.Duration {
-	if n.isBlank() && n.historyGuard.isRecoveredSince(n.log.last) && len(n.otherVoters()) > 0 {
+	if n.recoveryGuard.isBlank() && n.historyGuard.isRecoveredSince(n.log.last) && len(n.otherVoters()) > 0 {
 		return 4 * n.conf().HeartbeatTimeout
 	}
 	return 0

@@ -122,7 +122,7 @@ func (n *node) checkRequest(cmd any) error {
 			func(from serverRef) bool { return n.loneLeader().mayMerge(requestedTerm(cmd), from) })
 	}
 	if err == nil {
-		err = n.checkAcrossRecovery(cmd)
+		err = n.recoveryGuard.checkAcrossRecovery(cmd)
 	}
 	if err == nil {
 		err = n.checkRecoveredApart(cmd)
@@ -270,7 +270,7 @@ func (n *node) appendEntries(rpc transport.Responder, req *AppendEntriesRequest)
 		n.appendWatch.notify(plan.entries, req.Term, req.LeaderCommitIndex)
 		n.accept(plan.entries)
 	}
-	n.recordLeaderOnAppend(plan)
+	n.soleVoterGuard.recordLeaderOnAppend(plan)
 	// 5. Commit up to min(leader's commit index, last entry of the request).
 	n.followCommit(plan.commit)
 	n.noteLeaderCommit(req)
@@ -521,7 +521,7 @@ func (n *node) checkLeader(term uint64, from serverRef) error {
 		return errNoLeader
 	}
 	switch {
-	case term == n.hardState.term && n.loneLeader().hasLed() && !n.mustNotLeadAlone():
+	case term == n.hardState.term && n.loneLeader().hasLed() && !n.soleVoterGuard.mustNotLeadAlone():
 		return fmt.Errorf("%v led a single-server cluster in term %d, and %v leads another; to merge them, keep a copy of the joining server's files, and then %s",
 			n.localID, term, from.id, n.conf().howToRenew())
 	case term != n.hardState.term || n.leader == (serverRef{}) || n.leader.is(from):

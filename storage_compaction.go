@@ -69,9 +69,7 @@ func (n *node) compactLog() {
 		// Compact past the unreadable entry, so that the next start does not fail on it.
 		trailing = min(trailing, last-damage.Index)
 	}
-	// A sole voter that must not lead keeps an entry, or its next start would look like a recovery
-	// (R43).
-	trailing = max(trailing, n.protectFollowedLeaderRecord())
+	trailing = max(trailing, n.soleVoterGuard.protectFollowedLeaderRecord()) // R43
 	if last <= trailing {
 		return
 	}
