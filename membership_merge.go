@@ -224,10 +224,15 @@ func (n *node) postpone(handle func(), fail func(error)) {
 	})
 }
 
+// mayGiveUpLog reports whether this server has a log, and nothing in it that must be kept.
+func (n *node) mayGiveUpLog() bool {
+	return !n.log.hasCommands && n.log.last.index > 0 && !n.fsm.hasDurableChanges(n.log.firstEntry())
+}
+
 // mayStartOverFor reports whether a request comes from a server of another cluster for which this
 // server gives up its log.
 func (n *node) mayStartOverFor(cmd any) bool {
-	if n.log.hasCommands || n.log.last.index == 0 {
+	if !n.mayGiveUpLog() {
 		return false
 	}
 	theirs, isLeaders := tagOf(cmd)
@@ -237,7 +242,7 @@ func (n *node) mayStartOverFor(cmd any) bool {
 	from, term := n.senderOf(cmd), requestedTerm(cmd)
 	own := n.cluster.record
 	switch lone := n.loneLeader(); {
-	case from == serverRef{} || n.fsm.hasDurableChanges(n.log.firstEntry()):
+	case from == serverRef{}:
 		return false
 	case n.log.snapshotEnd.index > 0:
 		return n.recoveryGuard.isRecoveredApart(term) && hasJumped(n.log.snapshotEnd, term) && !own.Tag.Refuses(theirs, true) && lone.givesWayTo(term, from)
@@ -259,7 +264,7 @@ func (n *node) keepsClusterFrom(leader serverRef) bool {
 	switch {
 	case own.Tag.Bound() == 0:
 		return false
-	case n.log.hasCommands || n.log.last.index == 0 || n.log.snapshotEnd.index > 0 || n.fsm.hasDurableChanges(n.log.firstEntry()):
+	case !n.mayGiveUpLog() || n.log.snapshotEnd.index > 0:
 		return true
 	case lone.isAloneIn(lone.configsBefore(leader)):
 		return own.Recovery.Index != 0

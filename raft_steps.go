@@ -20,9 +20,9 @@ import (
 //   - post: the sender queues its event and takes no step. This is for goroutines that must not
 //     hold up callers or other groups: a step calls the service's logger and metrics sink, which
 //     may block.
-//   - report: the sender waits until a step has taken its event. The methods serve and post do not
-//     wait, so they are only for events whose number is bounded: answers to the node's own
-//     requests, and incoming requests that the transport limits.
+//   - sendToMainLoop: the sender waits until a step has taken its event. The other two do not wait,
+//     so they are only for events whose number is bounded: answers to the node's own requests, and
+//     incoming requests that the transport limits.
 //
 // The node's own goroutine takes all steps that no sender takes. If the node has a Coordinator, the
 // Coordinator's goroutine pool takes those steps instead, so that a thousand busy Raft groups need
