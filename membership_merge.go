@@ -6,6 +6,8 @@ import (
 	"errors"
 	"math"
 	"slices"
+
+	"github.com/hashicorp/raft/internal/transport"
 )
 
 // This file lets a server that has been a cluster of its own follow another cluster's leader.
@@ -138,6 +140,23 @@ func (n loneLeader) configsBefore(added serverRef) []configEntry {
 func (n loneLeader) asksForMore(req *AppendEntriesRequest, from serverRef) bool {
 	lacksFirstEntries := req.PrevLogEntry > bootstrapEntries || req.PrevLogEntry == bootstrapEntries && len(req.Entries) == 0
 	return req.Term == n.hardState.term && n.mayJoin(from) && lacksFirstEntries
+}
+
+// tryAskLoneLeaderForMore asks the sender for the start of its log, if this server has led a
+// cluster of its own and may have to merge with the sender's (R24). It reports whether it has
+// answered the request.
+func (n *node) tryAskLoneLeaderForMore(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
+	if n.loneLeader().asksForMore(req, from) {
+		resp := n.appendResponse(req.PrevLogEntry == bootstrapEntries)
+		// Ask for the entries that follow the bootstrap entry, to compare the logs.
+		resp.LastLog, resp.NoRetryBackoff = bootstrapEntries, true
+		// Send the cluster ID as not final: the other leader would ignore a response with a
+		// different final ID.
+		resp.Cluster = uint64(n.clusterTag().ID().Offer())
+		rpc.Respond(resp, nil)
+		return true
+	}
+	return false
 }
 
 // joins reports whether this newly bootstrapped leader can follow a rival leader without losing

@@ -228,7 +228,7 @@ func (n *node) handleAppend(rpc transport.Responder, req *AppendEntriesRequest) 
 		n.refuseAppend(rpc, req)
 		return
 	}
-	if n.tryAskLoneLeaderForMore(rpc, req, from) || n.tryCompareLastCommand(rpc, req, from) || n.tryRejectAppend(rpc, req, from) {
+	if !n.admitLeader(rpc, req, from) {
 		return
 	}
 	// Adopt a newer term, become a follower, and restart the election timeout.
@@ -247,23 +247,17 @@ func (n *node) handleAppend(rpc transport.Responder, req *AppendEntriesRequest) 
 // appendEntries carries out rules 2 to 5 of AppendEntries for a request of the current leader.
 func (n *node) appendEntries(rpc transport.Responder, req *AppendEntriesRequest) {
 	plan, err := n.decideAppend(req)
-	// 2. Refuse if the log lacks the entry before the new ones.
-	if err == nil && plan.consistency != fits {
-		n.telemetry.mismatch(req, &n.log)
-		n.refuseAppend(rpc, req)
-		return
-	}
-	if err == nil {
-		err = n.checkCanStore(plan)
-		n.followCommitInOutage(plan)
-	}
 	if err != nil {
 		rpc.Respond(n.appendResponse(false), err)
 		return
 	}
-	n.adoptClusterID(req, plan.entries)
+	if plan.consistency != fits { // 2. Refuse if the log lacks the entry before the new ones.
+		n.telemetry.mismatch(req, &n.log)
+		n.refuseAppend(rpc, req)
+		return
+	}
+	n.joinHistory(req, plan)
 	if plan.truncate > 0 { // 3. Delete the first conflicting entry, and all that follow it.
-		n.historyGuard.noteTruncation(idOf(plan.entries[0]))
 		n.truncate(plan.truncate)
 	}
 	if len(plan.entries) > 0 { // 4. Append the entries that the log lacks.
@@ -271,21 +265,58 @@ func (n *node) appendEntries(rpc transport.Responder, req *AppendEntriesRequest)
 		n.accept(plan.entries)
 	}
 	n.soleVoterGuard.recordLeaderOnAppend(plan)
-	// 5. Commit up to min(leader's commit index, last entry of the request).
-	n.followCommit(plan.commit)
+	n.followCommit(plan.commit) // 5. Commit up to min(leader's commit index, last entry of the request).
 	n.noteLeaderCommit(req)
 	n.replyAppended(rpc, req) // Respond once the entries are durable.
 }
 
-// decideAppend compares a request with the log. A request that fits an unforked log needs nothing
-// more. For any other, the historyGuard has the last word (R39).
-func (n *node) decideAppend(req *AppendEntriesRequest) (appendPlan, error) {
-	plan := planAppend(&n.log, n.commitment.lastProtectedIndex(), req)
-	mayHaveLeftovers := n.mayHaveLeftovers(req)
-	if plan.consistency == fits && n.historyGuard.isUnforked() && (!mayHaveLeftovers || lastTerm(req) == req.Term) {
-		return plan, nil
+// admitLeader reports whether this server may follow the sender of a request, and otherwise answers
+// the request. Merges with a cluster of one enter here (R24, R43).
+func (n *node) admitLeader(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
+	if n.tryAskLoneLeaderForMore(rpc, req, from) || n.tryCompareLastCommand(rpc, req, from) {
+		return false
 	}
-	return n.historyGuard.revise(plan, req, n.leader, mayHaveLeftovers)
+	err := n.checkAppend(req, from)
+	if err != nil {
+		n.telemetry.badRequest("AppendEntries", from, err)
+		rpc.Respond(n.appendResponse(false), err)
+	}
+	return err == nil
+}
+
+// decideAppend compares a request with the log, and returns an error if this server must not take it.
+// Forks, restores and failing stores enter here.
+func (n *node) decideAppend(req *AppendEntriesRequest) (plan appendPlan, err error) {
+	plan = planAppend(&n.log, n.commitment.lastProtectedIndex(), req)
+	mayHaveLeftovers := n.mayHaveLeftovers(req)
+	if plan.consistency != fits || !n.historyGuard.isUnforked() || mayHaveLeftovers && lastTerm(req) != req.Term {
+		plan, err = n.historyGuard.revise(plan, req, n.leader, mayHaveLeftovers) // R39
+	}
+	if err != nil || plan.consistency != fits || len(plan.entries) == 0 {
+		return plan, err
+	}
+	if err = n.checkWritable(); err == nil && n.fsmWork.pendingSnapshotEnd().isDeniedBy(plan.entries) {
+		err = errUserRestoring
+	}
+	if n.storeOutage != nil && n.historyGuard.isUnforked() {
+		// The stored entries that the request has verified commit anyway. A server that has restarted
+		// needs that to apply its log, and only then can it free its disk by a snapshot.
+		n.followCommit(min(plan.commit, plan.entries[0].Index-1))
+	}
+	return plan, err
+}
+
+// joinHistory records, before the log changes, that it continues with this leader's: the server takes
+// the cluster ID (R38), and notes entries that a recovery has given up (R39).
+func (n *node) joinHistory(req *AppendEntriesRequest, plan appendPlan) {
+	// An empty log matches any cluster, so it proves nothing about the cluster ID.
+	if n.log.last.index > 0 || len(plan.entries) > 0 {
+		n.cluster.follow(req.Cluster, req.Term)
+		n.cluster.hearRecall(req) // the server may have got the cluster ID only now
+	}
+	if plan.truncate > 0 {
+		n.historyGuard.noteTruncation(idOf(plan.entries[0]))
+	}
 }
 
 // planAppend decides whether a follower accepts an AppendEntries request, and which entries it
@@ -408,43 +439,6 @@ func (n *node) followCommit(index uint64) {
 	n.commitTo(index)
 }
 
-// followCommitInOutage commits the stored entries that a request has verified, although a failing
-// store keeps this server from taking the new ones. A server that has restarted needs that commit
-// to apply its log, and only then can it free its disk by a snapshot.
-func (n *node) followCommitInOutage(plan appendPlan) {
-	if n.storeOutage != nil && len(plan.entries) > 0 && n.historyGuard.isUnforked() {
-		n.followCommit(min(plan.commit, plan.entries[0].Index-1))
-	}
-}
-
-// tryAskLoneLeaderForMore asks the sender for the start of its log, if this server has led a
-// cluster of its own and may have to merge with the sender's (R24). It reports whether it has
-// answered the request.
-func (n *node) tryAskLoneLeaderForMore(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
-	if n.loneLeader().asksForMore(req, from) {
-		resp := n.appendResponse(req.PrevLogEntry == bootstrapEntries)
-		// Ask for the entries that follow the bootstrap entry, to compare the logs.
-		resp.LastLog, resp.NoRetryBackoff = bootstrapEntries, true
-		// Send the cluster ID as not final: the other leader would ignore a response with a
-		// different final ID.
-		resp.Cluster = uint64(n.clusterTag().ID().Offer())
-		rpc.Respond(resp, nil)
-		return true
-	}
-	return false
-}
-
-// tryRejectAppend logs a request that fails checkAppend, and answers it with the error. It reports
-// whether it has answered the request.
-func (n *node) tryRejectAppend(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
-	err := n.checkAppend(req, from)
-	if err != nil {
-		n.telemetry.badRequest("AppendEntries", from, err)
-		rpc.Respond(n.appendResponse(false), err)
-	}
-	return err != nil
-}
-
 // hearExtensions records what a leader's request says beyond the paper: its cluster ID, its
 // capabilities and the versions. It returns an error if this server is below the required version.
 func (n *node) hearExtensions(req *AppendEntriesRequest) error {
@@ -465,29 +459,6 @@ func (n *node) replyHeartbeat(rpc transport.Responder, req *AppendEntriesRequest
 	resp.Capabilities = n.introduction(req) | n.fitnessToLead(req, n.now)
 	n.succession.hearHeartbeat(req.Capabilities)
 	n.replyHardSynced(rpc, resp)
-}
-
-// checkCanStore returns an error if a failing store, or a running restore, keeps this server
-// from taking a plan's entries now.
-func (n *node) checkCanStore(plan appendPlan) error {
-	if len(plan.entries) == 0 {
-		return nil
-	}
-	err := n.checkWritable()
-	if err == nil && n.fsmWork.pendingSnapshotEnd().isDeniedBy(plan.entries) {
-		err = errUserRestoring
-	}
-	return err
-}
-
-// adoptClusterID binds this server to the cluster of a leader whose log matches its own (R38).
-// entries are those that the server is about to append.
-func (n *node) adoptClusterID(req *AppendEntriesRequest, entries []*Log) {
-	// An empty log matches any cluster, so it proves nothing about the cluster ID.
-	if n.log.last.index > 0 || len(entries) > 0 {
-		n.cluster.follow(req.Cluster, req.Term)
-		n.cluster.hearRecall(req) // the server may have got the cluster ID only now
-	}
 }
 
 // noteLeaderCommit records the leader's commit index, once an entry of the leader's term is
