@@ -19,9 +19,7 @@ import (
 // handleVote is the receiver's side of RequestVote (Figure 2, §5.2, §5.4.1).
 func (n *node) handleVote(rpc RPC, req *RequestVoteRequest) {
 	candidate := voteRequestOf(req, n.sender(req.RPCHeader, req.Candidate))
-	// A candidate that has skipped the pre-vote may have been downgraded to a version without it.
 	n.preVoteUsers.noteVote(candidate, n.hardState.term)
-	// The candidate may have moved to another address.
 	n.addressBook.checkAdvertisedAddress(candidate.from, false)
 	// By Figure 2, a stale term is rejected, and a node votes once in a term, for a candidate whose
 	// log is up to date.
@@ -48,12 +46,7 @@ func (n *node) handleVote(rpc RPC, req *RequestVoteRequest) {
 }
 
 // decideVote decides whether to grant a vote, following §5.2, §5.4.1 and leader stickiness (§4.2.3
-// of the dissertation). A candidate that is no voter in the local configuration gets the vote only
-// if its log is newer than the local one (R9).
-//
-// The log is checked even if the candidate already has this node's vote in the term (R1). The
-// candidate may have crashed since its first request, and lost entries that were not on its disk
-// yet. With the shorter log it could win without a committed entry.
+// of the dissertation). The log is checked even if the candidate already has this node's vote (R1).
 func (v voterState) decideVote(candidate voteRequest) voteDecision {
 	if reason := v.reasonToIgnore(candidate); reason != "" {
 		return voteDecision{reason: reason} // even a newer term is not adopted then (R7)
@@ -83,8 +76,6 @@ func (v voterState) reasonToIgnore(candidate voteRequest) string {
 		return "it was recovered with another history while this cluster was running"
 	case candidate.from.addr == "":
 		return "the candidate has no address" // the address is needed to store the vote
-	// This node has promised a leader not to vote for a time, so that it can serve lease reads
-	// (R20).
 	case v.hasLeasePromise:
 		return "a leader may read by our promise"
 	case !v.ignoresLeader && v.sticksToLeader(candidate):
@@ -116,9 +107,7 @@ func (v voterState) reasonToRejectLog(candidate voteRequest) string {
 		}
 		return "our last index is greater"
 	}
-	// A candidate that is not a voter in the local configuration was removed, unless its log is
-	// newer than the local one. In that case it may know a newer configuration (R9).
-	if !v.isVoter(candidate.from) && candidate.last == v.last {
+	if !v.isVoter(candidate.from) && candidate.last == v.last { // R9
 		return "node is not a voter"
 	}
 	return ""
@@ -156,18 +145,13 @@ type voterState struct {
 	// ignoresLeader is true if a live leader is no reason to reject the candidate (R48).
 	ignoresLeader bool
 
-	// hasLeasePromise is true while this node's promise to a leader lasts, to vote for nobody for a
-	// fixed time (R20). The leader relies on that promise to serve reads without heartbeats.
-	hasLeasePromise bool
+	hasLeasePromise bool // this node has promised a leader to vote for nobody for now (R20)
 
 	// cluster is the ID that tells this node's cluster from others; 0 until the members have agreed
 	// on it for good.
 	cluster clusterid.ID
 
-	// isClusterRunning is true if this node has had a leader lately, or has led alone until it was
-	// deposed while adding a second voter. The node then refuses a recovered candidate that would
-	// overwrite the cluster's data with unrelated data (see isRecoveredOutsider).
-	isClusterRunning bool
+	isClusterRunning bool // see isRecoveredOutsider
 
 	// foreignServer is a server of another cluster that uses a member's ID; zero if none is known.
 	// That server gets no vote, however long its log is.
@@ -182,10 +166,7 @@ func (n *node) voterState() voterState {
 	if base := n.fsmWork.pendingSnapshotEnd(); base.atLeast(last) {
 		last = base
 	}
-	// A leader may be replacing this node's state, because the node's snapshot comes from a Restore
-	// or a recovery that was never committed. The replaced snapshot may also cover entries that the
-	// node has acknowledged, and a vote must protect those. So that snapshot counts as the log's
-	// end until the replacement is done (R39, rule 5).
+	// So does the snapshot that a state replacement replaces (R39, rule 5).
 	isReplacingState := n.historyGuard.stateReplacement != nil
 	if replaced := n.historyGuard.persistent.replacedSnapshot; isReplacingState && replaced.atLeast(last) {
 		last = replaced
@@ -292,14 +273,11 @@ func (n *node) replyVote(rpc RPC, resp *RequestVoteResponse) {
 //   - A refused candidate tells a voter that it has no data to protect (inviteVoter).
 func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 	candidate := preVoteRequestOf(req, n.sender(req.RPCHeader, nil))
-	// Remember that the sender supports pre-vote. This node's own campaigns count a server without
-	// that support as granting. Only members are remembered, so that the map stays bounded.
+	// Only members are remembered, so that the map stays bounded.
 	if _, ok := n.configs.latest().config.find(candidate.from.id); ok {
 		n.preVoteUsers.add(candidate.from.id, candidate.term)
 	}
-	// The request may show that the sender has moved to another address.
 	n.addressBook.checkAdvertisedAddress(candidate.from, req.LeaderLost)
-	// A Staging peer needs no vote. The arrival of its request is the proof.
 	if n.leadership != nil && n.leadership.noteStagingPeerReachesLeader(candidate.from.id) {
 		rpc.Respond(&RequestPreVoteResponse{RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: n.hardState.term}, nil)
 		return
@@ -316,17 +294,12 @@ func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 		n.telemetry.voteRefused("pre-vote", candidate, decision.reason, n.leader, n.log.last)
 	}
 	if req.LeaderLost {
-		// If this node is the lost leader and has the newer log, it refuses the sender. It then
-		// campaigns early, so that the cluster need not wait for an election timeout.
 		n.campaignIfFormerLeader(candidate)
-		// In a process with many Raft groups, this node may be waiting for its turn to check
-		// whether the leader is dead. It checks now, since it cannot grant the pre-vote before.
 		n.startPostponedProbe()
 	}
 	term := n.hardState.term
 	if decision.granted {
 		term = req.Term
-		// This node puts off its own campaign, to leave time for the candidate's election.
 		n.election.postponeOwnCampaign(n.hardState.term + 1)
 	}
 	// A leader's test has no cluster ID. Some servers, such as a newly bootstrapped one without

@@ -38,7 +38,7 @@ func (n *node) stepLeader(e any) {
 	case *restoreCall:
 		l.beginRestore(e)
 	case *versionCall:
-		l.versionCalls.running = append(l.versionCalls.running, e)
+		l.versionCalls.submit(e)
 	default:
 		n.handle(e) // also the reports of the disk and of the followers
 	}

@@ -9,8 +9,7 @@ import "github.com/hashicorp/go-hclog"
 // No line is dropped. A snapshot's future completes only after its lines are written, and the next
 // snapshot begins only then, which also limits the number of lines that wait.
 
-// snapshotLogQueue queues the log lines about snapshots and compactions, which a goroutine writes
-// so that a blocked logger cannot stop the main loop. The main loop owns it.
+// snapshotLogQueue queues those lines. The main loop owns it.
 type snapshotLogQueue struct {
 	*environment
 	lines          []func() // each call writes one line
@@ -19,17 +18,11 @@ type snapshotLogQueue struct {
 	hasNodeStopped bool
 }
 
-// snapshotLoggedEvent tells the main loop that a goroutine has written the queued log messages
-// about this server's snapshots, such as "snapshot complete up to". The main loop does not write
-// them itself, because a logger may block. A snapshot's future, and the next snapshot, wait for
-// this event.
+// snapshotLoggedEvent reports that a goroutine has written the queued lines.
 type snapshotLoggedEvent struct{}
 
-// queuingLogger is the logger for the main loop's messages about snapshots and compactions. A
-// logger blocks while nobody reads its output, which must not stop the main loop. So Info, Warn and
-// Error only queue their lines, and a goroutine of the snapshotLogQueue writes them to the embedded
-// Logger. The other methods, such as Debug, would bypass the queue, and are not used for these
-// messages.
+// queuingLogger passes the lines of Info, Warn and Error to a snapshotLogQueue. The other methods, such
+// as Debug, would bypass the queue, and are not used for these messages.
 type queuingLogger struct {
 	hclog.Logger
 	log *snapshotLogQueue
@@ -39,8 +32,7 @@ func (l queuingLogger) Info(text string, args ...any)  { l.queue(hclog.Logger.In
 func (l queuingLogger) Warn(text string, args ...any)  { l.queue(hclog.Logger.Warn, text, args) }
 func (l queuingLogger) Error(text string, args ...any) { l.queue(hclog.Logger.Error, text, args) }
 
-// queue adds a line to those that a goroutine will write later. write is the logger's method for
-// the line's level.
+// queue adds a line. write is the logger's method for the line's level.
 func (l queuingLogger) queue(write func(hclog.Logger, string, ...any), text string, args []any) {
 	l.log.lines = append(l.log.lines, func() { write(l.Logger, text, args...) })
 }
@@ -80,10 +72,8 @@ func (s *snapshotLogQueue) handleLogged() {
 	s.runWaiting()
 }
 
-// end is called when the node stops. The futures of Raft.Snapshot normally complete only after the
-// snapshot's log messages are written, through the callbacks in s.waiting. A blocked logger must
-// not hold up a shutdown. So end starts a goroutine for the remaining messages, and runs those
-// callbacks without waiting for it.
+// end starts a goroutine for the remaining lines, and runs the waiting functions at once, because a
+// blocked logger must not hold up a shutdown.
 func (s *snapshotLogQueue) end() {
 	s.hasNodeStopped = true
 	s.flush()

@@ -157,13 +157,9 @@ func (u *unfinishedSnapshots) filterComplete(listed []*SnapshotMeta) []*Snapshot
 	return slices.DeleteFunc(slices.Clone(listed), u.has)
 }
 
-// withBaseIfNoneComplete helps a caller that needs a complete snapshot, from a store that may list
-// only its newest one. If that one's Persist has not succeeded, it hides the older, complete
-// snapshot that the log continues, whose ID is base.
-//
-// The result is listed, with base added if no listed snapshot is complete. base is added only if
-// the store can still open it, and its own Persist has succeeded. An empty list stays empty, since
-// no newer snapshot can be hiding base.
+// withBaseIfNoneComplete adds the log's base to a list without a complete snapshot, if the base is
+// complete and still opens. A store may list only its newest snapshot, which then hides the base. An
+// empty list stays empty, since nothing can be hiding it.
 func (u *unfinishedSnapshots) withBaseIfNoneComplete(listed []*SnapshotMeta, base string) []*SnapshotMeta {
 	if len(listed) == 0 || base == "" || hasSnapshotID(listed, base) || len(u.filterComplete(listed)) > 0 {
 		return listed
@@ -316,8 +312,6 @@ func (u *unfinishedSnapshots) surveyStore(base string, newEnd entryID, stopping 
 		return s
 	}
 	s.hasAllWithSameEnd = true // s.complete will have every complete snapshot that ends at newEnd
-	// A store may list only its newest snapshot. If that one is incomplete, base is looked up by
-	// ID.
 	for _, meta := range u.filterComplete(u.withBaseIfNoneComplete(listed, base)) {
 		own := *meta // the store may overwrite it
 		s.complete = append(s.complete, &own)

@@ -14,7 +14,7 @@ import (
 // request, and never a lack of progress: a slow line, a slow disk or a long restore keeps a healthy
 // peer's match index still for minutes.
 
-// peerHealth is the leader's evidence of a peer's conditions, the flags for its health problems.
+// peerHealth is the leader's evidence of a peer's conditions.
 type peerHealth struct {
 	reportedFlags     Capabilities // the flags of its last heartbeat response, such as DiskFull
 	reportedAt        time.Time    // when that heartbeat was sent
@@ -52,9 +52,7 @@ type peerHealth struct {
 	snapshotProgressAt time.Time // when that number last grew
 }
 
-// conditions returns the peer's health flags that do not depend on the time since the last contact:
-// those that the leader has observed or the peer has reported, and those for a lost log, an
-// unusable FSM state, and a configuration with other voters than the leader's.
+// conditions returns those of the peer's conditions that do not depend on the time of the last contact.
 func (p *peer) conditions() health.Conditions {
 	return p.health.observedConditions | conditionsFromFlags(p.health.reportedFlags) |
 		health.If(p.loss.hasLostLog, health.LostLog) |
@@ -174,7 +172,6 @@ func (l *leadership) delaysFirstCommit(p *peer) bool {
 //   - the peer has acknowledged no entries since a request failed, or since it recently came back
 //     from silence. A peer that needs no entries, or receives or restores a snapshot, is excused.
 func (p *peer) isHealthUncertain(now time.Time) bool {
-	// needsAckUntil is set when a silent peer comes back, and when requests begin to fail.
 	owesAck := !p.health.failingSince.IsZero() || now.Before(p.health.needsAckUntil)
 	getsSnapshot := p.install.outgoing != nil || p.install.isRestoring()
 	return !p.contact.hasAnswered || p.contact.isSilent || owesAck && !getsSnapshot
