@@ -33,17 +33,28 @@ SOAKXFS := false
 # SOAKSNAPSHOT is the size in MiB of the large snapshot that soak sends. TMPDIR needs room for it.
 SOAKSNAPSHOT := 10240
 
-.PHONY: soak soak-fuzzy soak-identity soak-restores soak-hosts soak-health
+# `make soak` runs all of these parts, and `make soak PART=health` one:
+#
+#   fuzzy     whole nodes through SOAKHOURS of faults
+#   identity  SOAKHISTORIES for each kind of test of the cluster ID
+#   restores  SOAKHISTORIES in which restores succeed, fail or lose their leader
+#   hosts     SOAKHISTORIES of whole hosts with several groups
+#   health    the verdicts of raftctl in every condition, in 1000 histories and in 20 healthy hours
+#   rest      the simulators, crashes, damage, failing disks, real processes and a large snapshot
+SOAKPARTS := fuzzy identity restores hosts health rest
+PART := $(SOAKPARTS)
 
-help::
-	@echo 'make soak             long runs of all random tests: hours'
-	@echo 'make soak-fuzzy       whole nodes through $(SOAKHOURS) virtual hours of faults'
-	@echo 'make soak-identity    $(SOAKHISTORIES) histories for each kind of test of the cluster ID'
-	@echo 'make soak-restores    $(SOAKHISTORIES) histories in which restores succeed, fail or lose their leader'
-	@echo 'make soak-hosts       $(SOAKHISTORIES) histories of whole hosts with several groups'
-	@echo 'make soak-health      the verdicts of raftctl in every condition, in 1000 histories and in 20 healthy hours'
+.PHONY: soak
 
-soak: soak-fuzzy soak-identity soak-restores soak-hosts soak-health
+soak:
+	$(foreach part,$(PART),$(or $(soak_$(part)),$(error there is no PART=$(part): choose from $(SOAKPARTS)))$(newline))
+
+define newline
+
+
+endef
+
+define soak_rest
 	$(call run_selected,-run 'TestSim$$' . -sim.seeds $(SOAKSEEDS))
 	$(call run_selected,-run TestSimGroups . -sim.seeds $(SOAKSEEDS))
 	$(call run_selected,-run 'TestSimulateUpgrades$$' ./testing/rafttest -upgrades 1000)
@@ -75,22 +86,28 @@ soak: soak-fuzzy soak-identity soak-restores soak-hosts soak-health
 	cd testing/suites/process && go run . $(RACE) -grpc -duration $(SOAKTIME)
 	cd testing/suites/process && go run . -attack -duration $(SOAKTIME)
 	cd testing/suites/interop && go run . -all $(RACE) -duration $(SOAKTIME)
+endef
 
-soak-fuzzy:
+define soak_fuzzy
 	cd fuzzy && $(call run_selected,-run 'TestFuzz$$' . -hours $(SOAKHOURS) -nodes 5)
+endef
 
-soak-identity:
+define soak_identity
 	cd fuzzy && $(call run_selected,-run 'TestIdentity$$' . -histories $(SOAKHISTORIES))
+endef
 
-soak-restores:
+define soak_restores
 	cd fuzzy && $(call run_selected,-run 'TestRestores$$' . -restores $(SOAKHISTORIES))
+endef
 
-soak-hosts:
+define soak_hosts
 	cd fuzzy && $(call run_selected,-run 'TestHosts$$' . -hosts $(SOAKHISTORIES))
 	$(call run_selected,-run TestRandomHistories ./examples/ledger/internal/fleet -histories 200)
+endef
 
-soak-health:
+define soak_health
 	go test -count=1 -timeout 10h ./testing/health -table -healthy 20h -variations 500
 	$(call run_selected,./raftadmin -run ProcedureBackup -backup-variations 500)
 	$(call run_selected,./raftnode -run TestScrubRaisesNoFalseAlarm -scrub.passes 1000)
 	cd fuzzy && $(call run_selected,-run 'TestHealth$$' . -health 1000)
+endef
