@@ -102,7 +102,8 @@ func (t *electionTimer) changeLeader(old, leader serverRef, wasLeadingAlone bool
 	}
 }
 
-// hasLostLeaderWithin reports whether the node has ceased to lead, or to know a leader, so recently.
+// hasLostLeaderWithin reports whether the node has ceased to lead, or to know a leader, so
+// recently.
 func (t *electionTimer) hasLostLeaderWithin(d time.Duration) bool {
 	return !t.lostAt.IsZero() && t.now.Sub(t.lostAt) < d
 }
@@ -123,8 +124,8 @@ func (t *electionTimer) overdueAt(paused time.Duration, promisedUntil time.Time)
 	return due
 }
 
-// deferCampaign lets others campaign first, and reports whether it has. It does so only once for each
-// lost leader, because the node may have the only log that can win.
+// deferCampaign lets others campaign first, and reports whether it has. It does so only once for
+// each lost leader, because the node may have the only log that can win.
 func (t *electionTimer) deferCampaign(wait time.Duration) bool {
 	if t.campaignDeferred {
 		return false
@@ -147,8 +148,8 @@ func (t *electionTimer) awaitVotes() {
 }
 
 // loseElection makes a candidate that cannot win retry early, because the vote may have been split.
-// The random delay is at least twice the duration of the lost election, including the local fsync, so
-// that a winner can make contact first. It doubles with each further election without a leader.
+// The random delay is at least twice the duration of the lost election, including the local fsync,
+// so that a winner can make contact first. It doubles with each further election without a leader.
 func (t *electionTimer) loseElection(began time.Time) {
 	pause := 2 * max(t.pause, t.now.Sub(began)+firstQuestionWait)
 	if again := t.now.Add(t.randomDuration(pause)); again.Before(t.at) {
@@ -156,8 +157,8 @@ func (t *electionTimer) loseElection(began time.Time) {
 	}
 }
 
-// stepAside lets the others' election timeouts end before that of a leader that has stepped down for
-// them. That server has the longest log, and would win again (R45).
+// stepAside lets the others' election timeouts end before that of a leader that has stepped down
+// for them. That server has the longest log, and would win again (R45).
 func (t *electionTimer) stepAside(term uint64) {
 	t.steppedAsideInTerm = term
 	t.restart(t.now.Add(2 * t.conf().HeartbeatTimeout))

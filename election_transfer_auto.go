@@ -253,8 +253,8 @@ func (l *leadership) keepsClientsWaiting() bool {
 	return hasHung || hasLongReplay && !l.autoTransfer.isChosen
 }
 
-// fromStalledDisk returns the target of a transfer and its timeout, once a majority of the voters has
-// passed the test. If the target does not campaign, the next call picks another.
+// fromStalledDisk returns the target of a transfer and its timeout, once a majority of the voters
+// has passed the test. If the target does not campaign, the next call picks another.
 func (a *autoTransfer) fromStalledDisk() (best *peer, timeout time.Duration) {
 	age, took := a.probedAt.Sub(a.writer.since), a.now.Sub(a.probedAt)
 	if a.writer.inFlightBatch == nil || age <= 0 || took > age/2 {
@@ -300,8 +300,8 @@ func (l *leadership) transferToFitter() {
 	l.beginTransfer(best.server, automatic, newFuture(), l.conf().ElectionTimeout)
 }
 
-// toFitter returns a voter that has smaller drawbacks than this leader and has kept up with the log,
-// or nil. If there is one, the pause before the next such transfer begins.
+// toFitter returns a voter that has smaller drawbacks than this leader and has kept up with the
+// log, or nil. If there is one, the pause before the next such transfer begins.
 func (a *autoTransfer) toFitter(u unfitness, commit uint64) *peer {
 	m, c, own := a.members, a.conf(), a.ownDrawbacks()
 	ignored := health.If(!u.isStuck, own&health.Replaying) // a lag that would follow the leadership
@@ -388,9 +388,9 @@ func (a *autoTransfer) wantsToBalance() bool {
 		a.now.Sub(a.electedAt)/settleTimeouts >= a.conf().HeartbeatTimeout && !a.now.Before(a.succession.forPriority.until)
 }
 
-// byPriority returns the peer with the highest priority among those that outrank this leader and have
-// kept up for a while, or nil. isPermitted has the last word. The pause before the next such transfer
-// then begins.
+// byPriority returns the peer with the highest priority among those that outrank this leader and
+// have kept up for a while, or nil. isPermitted has the last word. The pause before the next such
+// transfer then begins.
 func (a *autoTransfer) byPriority(commit uint64, isPermitted func() bool) (best *peer) {
 	for _, p := range a.members.peers {
 		isReady := a.outranks(p) && a.members.trackCatchUp(p, true) && p.progress.Match >= commit

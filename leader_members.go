@@ -37,7 +37,8 @@ func (m *members) peer(id ServerID) *peer {
 	return m.peers[i]
 }
 
-// reconfigure takes the voters from the latest configuration, and returns the peers that it removes.
+// reconfigure takes the voters from the latest configuration, and returns the peers that it
+// removes.
 func (m *members) reconfigure() (removed []*peer) {
 	latest := m.configs.latest()
 	wasAlone := len(m.voters) == 1 && m.voters[0] == m.self
@@ -54,8 +55,8 @@ func (m *members) reconfigure() (removed []*peer) {
 	return removed
 }
 
-// add appends a new peer. If that server was removed before, its old state is closed and dropped, so
-// that responses to earlier requests are ignored (R6).
+// add appends a new peer. If that server was removed before, its old state is closed and dropped,
+// so that responses to earlier requests are ignored (R6).
 func (m *members) add(p *peer, closePeer func(*peer)) {
 	m.drop(func(old *peer) bool { return old.server.ID == p.server.ID }, closePeer)
 	m.peers = append(m.peers, p)
@@ -104,8 +105,8 @@ func (m *members) isMajority(voters []ServerID, counts func(*peer) bool) bool {
 	return found >= quorumSize(len(voters))
 }
 
-// majorityValue returns the highest value that a majority of the given voters has reached. own is the
-// leader's value, and unknown is that of a voter without a peer.
+// majorityValue returns the highest value that a majority of the given voters has reached. own is
+// the leader's value, and unknown is that of a voter without a peer.
 func majorityValue[T cmp.Ordered](m *members, voters []ServerID, own, unknown T, of func(*peer) T) T {
 	return quorumValue(voters, func(id ServerID) T {
 		if id == m.self {
@@ -166,8 +167,9 @@ func (m *members) isPeerAbleTo(p *peer, a health.Abilities) bool {
 	return m.conditionsOf(p).Allow(a)
 }
 
-// trackCatchUp updates the record of a peer's progress, and reports whether the peer has kept up with
-// the log for a HeartbeatTimeout. Only time in which it is fit, and can acknowledge entries, counts.
+// trackCatchUp updates the record of a peer's progress, and reports whether the peer has kept up
+// with the log for a HeartbeatTimeout. Only time in which it is fit, and can acknowledge entries,
+// counts.
 func (m *members) trackCatchUp(p *peer, isFit bool) bool {
 	timeout := m.conf().HeartbeatTimeout
 	p.catchUp.Observe(m.now, timeout, p.progress.Match, m.log.last.index, isFit && m.isPeerAbleTo(p, health.Acknowledge))
@@ -210,8 +212,8 @@ func (m *members) pendingSecondVoter() *peer {
 // the change by which it has added a second voter. The leader is in every majority before and after
 // the change, so no later leader can lack the entry.
 //
-// A new voter to which no request has failed first gets time to store the change, because the caller
-// will assume that the voter is active once the call returns.
+// A new voter to which no request has failed first gets time to store the change, and the result
+// stops before it. The caller will assume that the voter is active once the call returns.
 func (m *members) soleVoterCommit(commit uint64) uint64 {
 	index := m.soleVoterChange
 	if index > commit && m.now.Before(m.soleVoterWaitsUntil) {

@@ -7,9 +7,9 @@ package raft
 //  3. Commit: a majority has reported that it has stored the batch.
 //  4. Apply: the FSM gets the entries, and completes their futures.
 //
-// The step of a proposal does stages 1 and 2, and the step of the deciding report does 3 and 4. Events
-// only record what has happened. The stages run at the end of every step, so that one pass serves
-// all the writes that are under way.
+// The step of a proposal does stages 1 and 2, and the step of the deciding report does 3 and 4.
+// Events only record what has happened. The stages run at the end of every step, so that one pass
+// serves all the writes that are under way.
 
 // stepLeader records one event.
 func (n *node) stepLeader(e any) {
@@ -44,9 +44,9 @@ func (n *node) stepLeader(e any) {
 	}
 }
 
-// flushLeader moves the writes on. The older ones commit first, because that makes room for the next
-// batch, whose requests then carry the new commit index. node.flush applies them last, once it has
-// published that index for their callers.
+// flushLeader moves the writes on. The older ones commit first, because that makes room for the
+// next batch, whose requests then carry the new commit index. node.flush applies them last, once it
+// has published that index for their callers.
 func (l *leadership) flushLeader() {
 	// Commit. A membership change begins before, so that the whole step uses one configuration.
 	l.takeChanges()
@@ -71,16 +71,16 @@ func (l *leadership) flushLeader() {
 	l.members.dropRemoved(l.closePeer)
 }
 
-// advanceAgreements does the rare work on what the members must agree on: the cluster ID, the required
-// version, and their states. The requests of this step carry the results.
+// advanceAgreements does the rare work on what the members must agree on: the cluster ID, the
+// required version, and their states. The requests of this step carry the results.
 func (l *leadership) advanceAgreements() {
 	l.agreeOnClusterID()
 	l.versionCalls.advance(l)
 	l.comparisons.advance(l)
 }
 
-// advanceInterruptions does the rare work that holds writes up. It depends on where the log ends, so it
-// follows the append.
+// advanceInterruptions does the rare work that holds writes up. It depends on where the log ends,
+// so it follows the append.
 func (l *leadership) advanceInterruptions() {
 	l.advanceSuspensions()
 	l.advanceAutoTransfer()

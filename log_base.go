@@ -2,13 +2,13 @@ package raft
 
 import "slices"
 
-// logBase knows the stored snapshot that the log continues, and those that the FSM has not restored.
-// It keeps both in the snapshotRecord.
+// logBase knows the stored snapshot that the log continues, and those that the FSM has not
+// restored. It keeps both in the snapshotRecord.
 type logBase struct {
 	log    *raftLog
 	writer *writer
 
-	// These are only read, and are stored in the same record.
+	// These are stored in the same record.
 	unfinished *unfinishedSnapshots
 	history    *historyRecord
 
@@ -47,8 +47,8 @@ func (b *logBase) startFrom(meta *SnapshotMeta) {
 	b.log.reset(lastEntryOf(meta))
 }
 
-// adoptTaken makes a snapshot of this server's FSM the base, unless the log has moved on. It reports
-// whether it has.
+// adoptTaken makes a snapshot of this server's FSM the base, unless the log has moved on. It
+// reports whether it has.
 func (b *logBase) adoptTaken(e snapshotTakenEvent) bool {
 	before := len(b.unrestored)
 	if b.unrestored = b.unrestored.withoutCopies(e.id, e.snapshot); e.hasEdited || len(b.unrestored) < before {
@@ -64,8 +64,8 @@ func (b *logBase) adoptTaken(e snapshotTakenEvent) bool {
 }
 
 // adoptRestored makes a snapshot that the FSM has restored the base. Later entries are kept only if
-// the log contains the snapshot's last entry. Otherwise they may be a deposed leader's, and the whole
-// log is dropped (R10).
+// the log contains the snapshot's last entry. Otherwise they may be a deposed leader's, and the
+// whole log is dropped (R10).
 func (b *logBase) adoptRestored(id entryID, snapshot string) (keepsEntries bool) {
 	b.id, b.unrestored = snapshot, b.unrestored.withoutCopies(id, snapshot)
 	b.removeItem(unrestoredItem(snapshot))

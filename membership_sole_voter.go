@@ -42,8 +42,8 @@ type soleVoterGuard struct {
 	// unless the stored vote suggests that the server has followed a leader.
 	campaignDelay time.Duration
 
-	// lastCommand and appendedAt identify the last command in the log at the start. The index is 0 if
-	// there is nothing to compare.
+	// lastCommand and appendedAt identify the last command in the log at the start. The index is 0
+	// if there is nothing to compare.
 	lastCommand landmark.Mark
 	appendedAt  time.Time
 }
@@ -107,15 +107,15 @@ func (s *shared) isSoleVoterIn(c configEntry) bool {
 	return !slices.ContainsFunc(c.config.Servers, isOther) && c.config.isVoter(s.localID)
 }
 
-// mustNotLeadAlone reports whether this server is the only voter of its latest configuration, but has
-// followed another leader.
+// mustNotLeadAlone reports whether this server is the only voter of its latest configuration, but
+// has followed another leader.
 func (g *soleVoterGuard) mustNotLeadAlone() bool {
 	latest := g.configs.latest()
 	return g.historyGuard.persistent.followedLeader.forbidsLeadingAlone(latest, g.log.last) && g.isSoleVoterIn(latest)
 }
 
-// recordLeaderOnAppend stores the record after an accepted AppendEntries request, if a restart could
-// leave this server as the only voter, and the request casts doubt on that configuration.
+// recordLeaderOnAppend stores the record after an accepted AppendEntries request, if a restart
+// could leave this server as the only voter, and the request casts doubt on that configuration.
 func (g *soleVoterGuard) recordLeaderOnAppend(plan appendPlan) {
 	// A match of the first entries shows nothing. Even separately bootstrapped logs begin with the
 	// same indexes and terms.
@@ -131,8 +131,9 @@ func (g *soleVoterGuard) recordLeaderOnAppend(plan appendPlan) {
 	}
 }
 
-// recordLeaderOnSnapshot stores the record before a leader's snapshot is received, if a restart could
-// leave this server as the only voter: by its present configuration, or by config, the snapshot's.
+// recordLeaderOnSnapshot stores the record before a leader's snapshot is received, if a restart
+// could leave this server as the only voter: by its present configuration, or by config, the
+// snapshot's.
 func (g *soleVoterGuard) recordLeaderOnSnapshot(config configEntry) {
 	if g.mayRestartAsSoleVoter() || g.isSoleVoterIn(config) {
 		g.recordFollowedLeader()
@@ -190,9 +191,9 @@ func (g *soleVoterGuard) protectFollowedLeaderRecord() (trailing uint64) {
 	return g.log.last.index - g.log.durable + 1
 }
 
-// forgetLeaderIfRecovered drops the record at a start, if RecoverCluster has run since the last run.
-// base is the snapshot that the log continues, or nil. listed are the store's snapshots. lastRun is
-// what the last run has stored about its snapshots.
+// forgetLeaderIfRecovered drops the record at a start, if RecoverCluster has run since the last
+// run. base is the snapshot that the log continues, or nil. listed are the store's snapshots.
+// lastRun is what the last run has stored about its snapshots.
 func (g *soleVoterGuard) forgetLeaderIfRecovered(base *SnapshotMeta, listed []*SnapshotMeta, lastRun snapshotRecord) error {
 	if base == nil || g.log.last != g.log.snapshotEnd || !g.configs.latest().isFromBootstrapOrRecovery() {
 		return nil

@@ -22,8 +22,8 @@ import (
 // start, to find its last command.
 const maxTrailingNoops = 256
 
-// inferFollowedLeader judges the stored vote at the start of a sole voter. If the log and the vote are
-// usable as evidence at all, there are three outcomes:
+// inferFollowedLeader judges the stored vote at the start of a sole voter. If the log and the vote
+// are usable as evidence at all, there are three outcomes:
 //
 //   - The server has not voted for itself in the term of its last entry. It stores the record.
 //   - The vote is inconclusive. The server delays its campaign, so that a leader can reach it.
@@ -79,7 +79,8 @@ func (g *soleVoterGuard) mayHaveFollowedLeader() bool {
 }
 
 // findLastCommand remembers the last command among the last maxTrailingNoops entries. If it finds
-// none, or cannot read an entry, the server cannot rejoin: an older write may be hidden further back.
+// none, or cannot read an entry, the server cannot rejoin: an older write may be hidden further
+// back.
 func (g *soleVoterGuard) findLastCommand() {
 	for index := g.log.last.index; index > g.log.lastCompacted.index && g.log.last.index-index < maxTrailingNoops; index-- {
 		e, err := getLog(g.logs, index)
@@ -120,9 +121,9 @@ var errLedAlone = errors.New("this server has taken writes as its own only voter
 	"Keep its directory, which has the only copy of those writes, and start it on a new one")
 
 // tryCompareLastCommand makes the leader send the entry at the index of this sole voter's last
-// command, and compares the contents. Equal index and term prove nothing, because the server may have
-// elected itself in the same term as the leader. If the entries are equal, the server rejoins the
-// cluster. If they differ within the same term, it refuses the leader. Different terms are an
+// command, and compares the contents. Equal index and term prove nothing, because the server may
+// have elected itself in the same term as the leader. If the entries are equal, the server rejoins
+// the cluster. If they differ within the same term, it refuses the leader. Different terms are an
 // ordinary conflict (R39). The result reports whether the request is answered.
 func (n *node) tryCompareLastCommand(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
 	index := n.soleVoterGuard.lastCommand.Index
@@ -165,8 +166,8 @@ func (n *node) tryCompareLastCommand(rpc transport.Responder, req *AppendEntries
 	return false
 }
 
-// mayCompareLastCommand reports whether a request calls for the comparison. It must be a valid one from
-// a leader with the same cluster ID, and no heartbeat.
+// mayCompareLastCommand reports whether a request calls for the comparison. It must be a valid one
+// from a leader with the same cluster ID, and no heartbeat.
 func (g *soleVoterGuard) mayCompareLastCommand(req *AppendEntriesRequest, from serverRef) bool {
 	isOfOwnCluster := req.Cluster == uint64(g.clusterTag()) && from != (serverRef{})
 	// The check is needless if this server has voted for the sender, or has already recorded that
@@ -175,9 +176,10 @@ func (g *soleVoterGuard) mayCompareLastCommand(req *AppendEntriesRequest, from s
 	return isOfOwnCluster && needsCheck && !isHeartbeat(req) && checkAppend(req) == nil
 }
 
-// rejoinLeader makes a sole voter follow a leader that has its last command. The server keeps its log to
-// the end of that command's term. It has appended any later entries while it led alone, and discards
-// them; none is a command. If a snapshot already covers one of those, the server does not rejoin.
+// rejoinLeader makes a sole voter follow a leader that has its last command. The server keeps its
+// log to the end of that command's term. It has appended any later entries while it led alone, and
+// discards them; none is a command. If a snapshot already covers one of those, the server does not
+// rejoin.
 func (n *node) rejoinLeader(leader serverRef) {
 	kept := entryID{n.soleVoterGuard.lastCommand.Index, n.soleVoterGuard.lastCommand.Term}
 	for n.log.contains(entryID{kept.index + 1, kept.term}) {

@@ -38,8 +38,8 @@ func hasJumped(from entryID, to uint64) bool { return to >= from.term+recoveryTe
 // isRecovered reports whether the candidate has taken no entry since a recovery.
 func (q voteRequest) isRecovered() bool { return hasJumped(q.last, q.term) }
 
-// recoveryGuard applies these rules, and those on the terms after a recovery (recovery.go). It only
-// reads the node's state.
+// recoveryGuard applies these rules, and those on the terms after a recovery (recovery.go). It has
+// no state of its own.
 type recoveryGuard struct {
 	*environment
 	hardState    *hardState

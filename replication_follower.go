@@ -284,8 +284,8 @@ func (n *node) admitLeader(rpc transport.Responder, req *AppendEntriesRequest, f
 	return err == nil
 }
 
-// decideAppend compares a request with the log, and returns an error if this server must not take it.
-// Forks, restores and failing stores enter here.
+// decideAppend compares a request with the log, and returns an error if this server must not take
+// it. Forks, restores and failing stores enter here.
 func (n *node) decideAppend(req *AppendEntriesRequest) (plan appendPlan, err error) {
 	plan = planAppend(&n.log, n.commitment.lastProtectedIndex(), req)
 	mayHaveLeftovers := n.mayHaveLeftovers(req)
@@ -299,15 +299,15 @@ func (n *node) decideAppend(req *AppendEntriesRequest) (plan appendPlan, err err
 		err = errUserRestoring
 	}
 	if n.storeOutage != nil && n.historyGuard.isUnforked() {
-		// The stored entries that the request has verified commit anyway. A server that has restarted
-		// needs that to apply its log, and only then can it free its disk by a snapshot.
+		// The stored entries that the request has verified commit anyway. A server that has
+		// restarted needs that to apply its log, and only then can it free its disk by a snapshot.
 		n.followCommit(min(plan.commit, plan.entries[0].Index-1))
 	}
 	return plan, err
 }
 
-// joinHistory records, before the log changes, that it continues with this leader's: the server takes
-// the cluster ID (R38), and notes entries that a recovery has given up (R39).
+// joinHistory records, before the log changes, that it continues with this leader's: the server
+// takes the cluster ID (R38), and notes entries that a recovery has given up (R39).
 func (n *node) joinHistory(req *AppendEntriesRequest, plan appendPlan) {
 	// An empty log matches any cluster, so it proves nothing about the cluster ID.
 	if n.log.last.index > 0 || len(plan.entries) > 0 {

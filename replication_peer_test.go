@@ -48,7 +48,7 @@ func TestPeerSessionRules(t *testing.T) {
 			"send entry _ of _ KiB":  func(index uint64, size int) { s.replicator.await(in.now, index); pr.Sent(1, size<<10, 0) },
 			"read from the store":    func() { pr.Fetching = true },
 			"acknowledge _":          func(index uint64) { s.hearAnswer(in.now, index, in.conf()); pr = progress.Progress{} },
-			"dead if its log ends _": func(last uint64) bool { return s.isDead(&pr, in.now, last, time.Second) },
+			"dead if its log ends _": func(last uint64) bool { return s.detectDeath(&pr, in.now, last, time.Second) },
 			"a deep pipeline works":  func() { s.replicator.depth.Store(maxDepth); s.pipelineWorks(ChecksCommit) },
 			"the pipeline fails":     s.pipelineFails,
 			"close idle":             s.closeIdle,

@@ -21,8 +21,8 @@ type snapshotLogQueue struct {
 // snapshotLoggedEvent reports that a goroutine has written the queued lines.
 type snapshotLoggedEvent struct{}
 
-// queuingLogger passes the lines of Info, Warn and Error to a snapshotLogQueue. The other methods, such
-// as Debug, would bypass the queue, and are not used for these messages.
+// queuingLogger passes the lines of Info, Warn and Error to a snapshotLogQueue. The other methods,
+// such as Debug, would bypass the queue, and are not used for these messages.
 type queuingLogger struct {
 	hclog.Logger
 	log *snapshotLogQueue

@@ -123,7 +123,8 @@ type unfinishedSnapshots struct {
 	failed recordItems
 }
 
-// load takes the failures of earlier runs from the record, as far as their snapshots are still listed.
+// load takes the failures of earlier runs from the record, as far as their snapshots are still
+// listed.
 func (u *unfinishedSnapshots) load(record snapshotRecord, listed []*SnapshotMeta) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -158,8 +159,8 @@ func (u *unfinishedSnapshots) filterComplete(listed []*SnapshotMeta) []*Snapshot
 }
 
 // withBaseIfNoneComplete adds the log's base to a list without a complete snapshot, if the base is
-// complete and still opens. A store may list only its newest snapshot, which then hides the base. An
-// empty list stays empty, since nothing can be hiding it.
+// complete and still opens. A store may list only its newest snapshot, which then hides the base.
+// An empty list stays empty, since nothing can be hiding it.
 func (u *unfinishedSnapshots) withBaseIfNoneComplete(listed []*SnapshotMeta, base string) []*SnapshotMeta {
 	if len(listed) == 0 || base == "" || hasSnapshotID(listed, base) || len(u.filterComplete(listed)) > 0 {
 		return listed
@@ -199,7 +200,8 @@ func (u *unfinishedSnapshots) isFlagged(meta *SnapshotMeta) bool {
 	return ok && s.isFlagged(meta.ID)
 }
 
-// failureItems returns the record's items about failures of Persist. The caller must not modify them.
+// failureItems returns the record's items about failures of Persist. The caller must not modify
+// them.
 func (u *unfinishedSnapshots) failureItems() recordItems {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -419,8 +421,8 @@ func (a failedPersist) checkStoreKept(saveRecord func(), stopping <-chan struct{
 }
 
 // recordFailures sets the failure items to earlier, those from before the attempt, plus the items
-// for failed. failed and complete are the snapshots that the store now lists with the attempt's last
-// entry.
+// for failed. failed and complete are the snapshots that the store now lists with the attempt's
+// last entry.
 //
 // A store may change an ID, so a further item distrusts every snapshot with that last entry, and
 // exemptions name the good ones among them.

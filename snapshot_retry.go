@@ -102,8 +102,8 @@ func (in *peerInstall) hasGainedSpace(now time.Time, clearedFlags Capabilities) 
 	if in.noSpaceAt.IsZero() {
 		return clearedFlags&(DiskLow|DiskFull) != 0
 	}
-	// A snapshot did not fit, so room for commands alone is not enough. The peer also frees space by
-	// deleting the part of a transfer that did fit. That space is not new, so no transfer may be
+	// A snapshot did not fit, so room for commands alone is not enough. The peer also frees space
+	// by deleting the part of a transfer that did fit. That space is not new, so no transfer may be
 	// running, and the last one's cleanup must be over.
 	return clearedFlags&DiskLow != 0 && in.outgoing == nil && now.Sub(in.noSpaceAt) >= failedTransferCleanupTime
 }
@@ -185,8 +185,8 @@ func (p *peer) pauseSnapshots(now time.Time, c *Config, failed *outgoingSnapshot
 	}
 }
 
-// retrySnapshots handles a heartbeat response, before the peer's other parts have heard of it. If the
-// peer asks for a snapshot and an attempt is due, a transfer starts.
+// retrySnapshots handles a heartbeat response, before the peer's other parts have heard of it. If
+// the peer asks for a snapshot and an attempt is due, a transfer starts.
 func (p *peer) retrySnapshots(now time.Time, c *Config, resp *AppendEntriesResponse) {
 	if p.contact.isSilent || p.install.hasGainedSpace(now, p.health.reportedFlags&^resp.Capabilities) {
 		if hadNoSpace := p.install.forgive(); hadNoSpace {

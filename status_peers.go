@@ -52,7 +52,8 @@ type peerHealth struct {
 	snapshotProgressAt time.Time // when that number last grew
 }
 
-// conditions returns those of the peer's conditions that do not depend on the time of the last contact.
+// conditions returns those of the peer's conditions that do not depend on the time of the last
+// contact.
 func (p *peer) conditions() health.Conditions {
 	return p.health.observedConditions | conditionsFromFlags(p.health.reportedFlags) |
 		health.If(p.loss.hasLostLog, health.LostLog) |
@@ -82,8 +83,8 @@ func (h *peerHealth) answersAgain(now time.Time, c *Config) {
 	h.failingSince, h.needsAckUntil = time.Time{}, now.Add(c.peerFailureTimeout())
 }
 
-// clearFailures forgets the failed requests and the conditions that came from them, because the peer
-// has taken entries or needs none.
+// clearFailures forgets the failed requests and the conditions that came from them, because the
+// peer has taken entries or needs none.
 func (h *peerHealth) clearFailures() {
 	h.failingSince, h.needsAckUntil = time.Time{}, time.Time{}
 	h.observedConditions &^= health.NoEntries | health.SnapshotTooLarge
@@ -116,8 +117,8 @@ func (h *peerHealth) judge(in *stepInputs, pr *progress.Progress, install *peerI
 }
 
 // detectSnapshotLoop finds out whether the leader compacts its log faster than the peer installs
-// snapshots. For example, the peer needs a snapshot because the log is compacted up to index 100. By
-// the time the peer has reached 100, the log is compacted up to 200.
+// snapshots. For example, the peer needs a snapshot because the log is compacted up to index 100.
+// By the time the peer has reached 100, the log is compacted up to 200.
 //
 // It relies on the peer's last index alone, which every version reports, because the response to a
 // snapshot is lost if the restore outlasts the transport's timeout.

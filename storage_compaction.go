@@ -118,8 +118,8 @@ func (n *node) handleCompacted(e compactedEvent) {
 // Without this limit, a peer or FSM that never catches up would fill the disk.
 const pinBudget = 1 << 20
 
-// logPins pauses a leader's compaction for its peers, from the start of a snapshot transfer until the
-// peer has caught up. Without the pause, the peer would need another snapshot as soon as it had
+// logPins pauses a leader's compaction for its peers, from the start of a snapshot transfer until
+// the peer has caught up. Without the pause, the peer would need another snapshot as soon as it had
 // installed the first.
 type logPins struct {
 	peers      []*peer
@@ -155,8 +155,8 @@ func (pins *logPins) limit(log *raftLog, trailing uint64, isSpaceShort bool) uin
 	}
 }
 
-// noteCompaction begins the pause anew if entries after its snapshot go, because a peer that is still
-// pinned then needs a newer snapshot.
+// noteCompaction begins the pause anew if entries after its snapshot go, because a peer that is
+// still pinned then needs a newer snapshot.
 func (pins *logPins) noteCompaction(to uint64, log *raftLog) {
 	if to > pins.snap {
 		pins.snap, pins.last = log.snapshotEnd.index, log.last.index

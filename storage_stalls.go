@@ -68,8 +68,8 @@ func (t *writeTimes) add(c *Config, now time.Time, took time.Duration) {
 	t.usual = min(max(took, t.usual/2), 2*max(t.usual, time.Millisecond))
 }
 
-// refuse records a failed write, and returns the pause before a probe. The pause keeps growing if the
-// store fails again soon after a successful write. isNew is true if it has worked for a while.
+// refuse records a failed write, and returns the pause before a probe. The pause keeps growing if
+// the store fails again soon after a successful write. isNew is true if it has worked for a while.
 func (t *writeTimes) refuse(now time.Time) (pause time.Duration, isNew bool) {
 	if isNew = now.Sub(t.refusedAt) > 2*lastProbe; isNew {
 		t.refusals.Reset()

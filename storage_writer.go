@@ -362,8 +362,8 @@ func (w *writer) holdBack(b *batch) {
 
 // queueProbe queues a test of the log store: the writer deletes everything not known to be durable,
 // then stores one entry and deletes it. The test uses a real entry, the first whose write failed,
-// because a crash may leave the test entry behind. A made-up entry would then be mistaken for part of
-// the log.
+// because a crash may leave the test entry behind. A made-up entry would then be mistaken for part
+// of the log.
 func (w *writer) queueProbe(s *storeOutage, durable uint64) {
 	b := w.pending
 	w.refusal = nil
