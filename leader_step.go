@@ -55,7 +55,7 @@ func (l *leadership) flushLeader() {
 		return // the leader has committed its own removal
 	}
 
-	// Append.
+	// Append. Nothing from here on may end the leadership.
 	l.advanceAgreements()
 	l.pace.Network = l.majorityTrip()
 	l.takeCalls()

@@ -42,19 +42,12 @@ SOAKSNAPSHOT := 10240
 #   health    the verdicts of raftctl in every condition, in 1000 histories and in 20 healthy hours
 #   rest      the simulators, crashes, damage, failing disks, real processes and a large snapshot
 SOAKPARTS := fuzzy identity restores hosts health rest
-PART := $(SOAKPARTS)
 
-.PHONY: soak
+.PHONY: soak $(addprefix soak/,$(SOAKPARTS))
 
-soak:
-	$(foreach part,$(PART),$(or $(soak_$(part)),$(error there is no PART=$(part): choose from $(SOAKPARTS)))$(newline))
+soak: $(addprefix soak/,$(or $(PART),$(SOAKPARTS)))
 
-define newline
-
-
-endef
-
-define soak_rest
+soak/rest:
 	$(call run_selected,-run 'TestSim$$' . -sim.seeds $(SOAKSEEDS))
 	$(call run_selected,-run TestSimGroups . -sim.seeds $(SOAKSEEDS))
 	$(call run_selected,-run 'TestSimulateUpgrades$$' ./testing/rafttest -upgrades 1000)
@@ -86,28 +79,22 @@ define soak_rest
 	cd testing/suites/process && go run . $(RACE) -grpc -duration $(SOAKTIME)
 	cd testing/suites/process && go run . -attack -duration $(SOAKTIME)
 	cd testing/suites/interop && go run . -all $(RACE) -duration $(SOAKTIME)
-endef
 
-define soak_fuzzy
+soak/fuzzy:
 	cd fuzzy && $(call run_selected,-run 'TestFuzz$$' . -hours $(SOAKHOURS) -nodes 5)
-endef
 
-define soak_identity
+soak/identity:
 	cd fuzzy && $(call run_selected,-run 'TestIdentity$$' . -histories $(SOAKHISTORIES))
-endef
 
-define soak_restores
+soak/restores:
 	cd fuzzy && $(call run_selected,-run 'TestRestores$$' . -restores $(SOAKHISTORIES))
-endef
 
-define soak_hosts
+soak/hosts:
 	cd fuzzy && $(call run_selected,-run 'TestHosts$$' . -hosts $(SOAKHISTORIES))
 	$(call run_selected,-run TestRandomHistories ./examples/ledger/internal/fleet -histories 200)
-endef
 
-define soak_health
+soak/health:
 	go test -count=1 -timeout 10h ./testing/health -table -healthy 20h -variations 500
 	$(call run_selected,./raftadmin -run ProcedureBackup -backup-variations 500)
 	$(call run_selected,./raftnode -run TestScrubRaisesNoFalseAlarm -scrub.passes 1000)
 	cd fuzzy && $(call run_selected,-run 'TestHealth$$' . -health 1000)
-endef

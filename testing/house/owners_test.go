@@ -20,37 +20,34 @@ var protocolState = map[string][]string{
 	"configs":   {"node.startLogAt", "node.loadLog", "node.continueLogFromSnapshot"},
 }
 
+// constructors are the methods that may set an owner as a whole.
+var constructors = []string{"node.connect", "node.beginLeadership"}
+
 // An owner's fields are assigned only by its methods, and an owner never sees the node.
 func TestOwnersAloneAssignTheirState(t *testing.T) {
 	enterRepository(t)
 	fset := token.NewFileSet()
 	files, pkg, info := typeCheck(t, fset, ".")
-	seesNode := regexp.MustCompile(`\.(node|leadership|campaign)\b`)
+	owners := listedOwners(t)
 
-	mayAssign := map[*types.Var][]string{}
-	for _, name := range owners(t) {
-		object := pkg.Scope().Lookup(name)
-		if object == nil {
+	mayAssign := map[types.Object][]string{} // for each owner, and for each of its fields
+	for _, name := range owners {
+		owner := pkg.Scope().Lookup(name)
+		if owner == nil {
 			t.Fatalf("docs/architecture.md lists the owner %s, which does not exist", name)
 		}
 		var methods []string
-		for method := range object.Type().(*types.Named).Methods() {
+		for method := range owner.Type().(*types.Named).Methods() {
 			methods = append(methods, name+"."+method.Name())
-			if seesNode.MatchString(method.Type().String()) {
-				t.Errorf("%s.%s sees the node: pass values, or a narrow interface", name, method.Name())
-			}
 		}
-		for field := range object.Type().Underlying().(*types.Struct).Fields() {
+		mayAssign[owner] = slices.Concat(methods, constructors)
+		for field := range owner.Type().Underlying().(*types.Struct).Fields() {
 			mayAssign[field] = methods
-			if seesNode.MatchString(field.Type().String()) {
-				t.Errorf("%s.%s holds the node: pass values, or a narrow interface", name, field.Name())
-			}
 		}
 	}
-	node := pkg.Scope().Lookup("node")
 	for name, methods := range protocolState {
-		field, _, _ := types.LookupFieldOrMethod(node.Type(), true, pkg, name)
-		mayAssign[field.(*types.Var)] = methods
+		field, _, _ := types.LookupFieldOrMethod(pkg.Scope().Lookup("node").Type(), true, pkg, name)
+		mayAssign[field] = methods
 	}
 
 	for _, file := range files {
@@ -60,18 +57,47 @@ func TestOwnersAloneAssignTheirState(t *testing.T) {
 				continue
 			}
 			for _, target := range assignedIn(f) {
-				for _, field := range fieldsChangedBy(target, info) {
-					if methods, isOwned := mayAssign[field]; isOwned && !slices.Contains(methods, nameOf(f)) {
-						t.Errorf("%s: %s assigns %s: let a method of its owner do that", fset.Position(target.Pos()), nameOf(f), types.ExprString(target))
-					}
+				if slices.ContainsFunc(changedBy(target, info), func(o types.Object) bool {
+					methods, isOwned := mayAssign[o]
+					return isOwned && !slices.Contains(methods, nameOf(f))
+				}) {
+					t.Errorf("%s: %s assigns %s: let a method of its owner do that", fset.Position(target.Pos()), nameOf(f), types.ExprString(target))
 				}
 			}
 		}
 	}
+	for _, name := range pkg.Scope().Names() {
+		if where := seesNode(pkg.Scope().Lookup(name), slices.Contains(owners, name)); where != "" {
+			t.Errorf("%s.%s has the node: pass values, or a narrow interface", name, where)
+		}
+	}
 }
 
-// owners returns the types that the architecture's table of owners lists for the main loop.
-func owners(t *testing.T) (names []string) {
+// seesNode returns the field or method through which a type has the node although it must not, or "".
+// Only leadership and campaign hold the node. Other types may point to those two, unless they are
+// owners.
+func seesNode(object types.Object, isOwner bool) string {
+	named, _ := object.Type().(*types.Named)
+	fields, isStruct := object.Type().Underlying().(*types.Struct)
+	if named == nil || !isStruct || object.Name() == "leadership" || object.Name() == "campaign" {
+		return ""
+	}
+	node, role := regexp.MustCompile(`\.node\b`), regexp.MustCompile(`\.(node|leadership|campaign)\b`)
+	for field := range fields.Fields() {
+		if text := field.Type().String(); node.MatchString(text) || (isOwner || field.Embedded()) && role.MatchString(text) {
+			return field.Name()
+		}
+	}
+	for method := range named.Methods() {
+		if isOwner && role.MatchString(method.Type().String()) {
+			return method.Name()
+		}
+	}
+	return ""
+}
+
+// listedOwners returns the types that the architecture's table of owners lists for the main loop.
+func listedOwners(t *testing.T) (names []string) {
 	page, err := os.ReadFile("docs/architecture.md")
 	must(t, err)
 	for _, row := range regexp.MustCompile(`(?m)^\| (.*?) \| main loop \|`).FindAllStringSubmatch(string(page), -1) {
@@ -96,20 +122,24 @@ func assignedIn(f *ast.FuncDecl) (targets []ast.Expr) {
 	return targets
 }
 
-// fieldsChangedBy returns the field that an assignment to target changes, and the fields that contain
-// it without a pointer in between.
-func fieldsChangedBy(target ast.Expr, info *types.Info) []*types.Var {
-	switch e := ast.Unparen(target).(type) {
-	case *ast.IndexExpr:
-		return fieldsChangedBy(e.X, info)
-	case *ast.SelectorExpr:
-		field, _ := info.Uses[e.Sel].(*types.Var)
-		if _, isPointer := info.TypeOf(e.X).(*types.Pointer); isPointer {
-			return []*types.Var{field}
+// changedBy returns what an assignment to target changes: a whole value of the target's type, its
+// field, and the fields that contain that one without a pointer in between.
+func changedBy(target ast.Expr, info *types.Info) (changed []types.Object) {
+	if named, ok := info.TypeOf(target).(*types.Named); ok {
+		changed = append(changed, named.Obj())
+	}
+	for {
+		switch e := ast.Unparen(target).(type) {
+		case *ast.IndexExpr:
+			target = e.X
+		case *ast.SelectorExpr:
+			changed, target = append(changed, info.Uses[e.Sel]), e.X
+			if _, isPointer := info.TypeOf(e.X).(*types.Pointer); isPointer {
+				return changed
+			}
+		default:
+			return changed
 		}
-		return append(fieldsChangedBy(e.X, info), field)
-	default:
-		return nil
 	}
 }
 
