@@ -96,11 +96,15 @@ type destination struct {
 	peer atomic.Pointer[identity] // the authenticated remote end; nil without WithTLSServerIDs
 }
 
+// failFast overrides a service's waitForReady. A call must fail when its connection is refused,
+// because followers tell by that error that their leader is dead.
+var failFast = []grpc.CallOption{grpc.WaitForReady(false)}
+
 func (d *destination) options() []grpc.CallOption {
 	if d.t.serverIDs == nil {
-		return nil
+		return failFast
 	}
-	return []grpc.CallOption{grpc.PerRPCCredentials(d)}
+	return []grpc.CallOption{failFast[0], grpc.PerRPCCredentials(d)}
 }
 
 // RequireTransportSecurity returns true, which tells gRPC to make the call only over a secure

@@ -192,10 +192,11 @@ func TestServerIsRestarted(t *testing.T) {
 }
 
 // When a leader's process ends, the follower's transport reports the lost connection, and later
-// calls to the leader fail with ECONNREFUSED.
+// calls to the leader fail with ECONNREFUSED, even if the service's own calls would wait.
 func TestProcessEnds(t *testing.T) {
+	waitForReady := grpc.WithDefaultServiceConfig(`{"methodConfig":[{"name":[{}],"waitForReady":true,"timeout":"10s"}]}`)
 	listener := listen(t)
-	leader, follower := newTransport(listener), open(t)
+	leader, follower := newTransport(listener), open(t, waitForReady)
 	server := serve(t, listener, leader)
 	lost := make(chan raft.ServerID, 9)
 	follower.SetConnectionLossHandler(func(from raft.ServerID) { lost <- from })
