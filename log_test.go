@@ -93,7 +93,7 @@ func TestReadEntriesAllocates(t *testing.T) {
 	}
 	var got []*Log
 	allocs := testing.AllocsPerRun(10, func() { got, _ = readEntries(s, 1, n, 1<<20) })
-	if most := float64(n / 20); len(got) != n || allocs > most {
+	if most := float64(n / 6); len(got) != n || allocs > most {
 		t.Errorf("%d entries in %v allocations, want %d in %v at most", len(got), allocs, n, most)
 	}
 	for _, e := range got {
@@ -617,5 +617,15 @@ func TestAppendWatchTellsNewEntries(t *testing.T) {
 	play("cut n3", "apply n1 a", "run", "heal", "wait 1s n1")
 	if want := map[string]bool{"n1": true, "n2": true, "n3": false}; !maps.Equal(isNew, want) {
 		t.Errorf("the entry is new to %v, want %v", isNew, want)
+	}
+}
+
+// An FSM that keeps the data of one entry holds the chunk that it lies in.
+func TestCopiesShareAtMost2KiB(t *testing.T) {
+	for _, size := range []int{1, 200, 512, 513, 4000} {
+		var c entryCopier
+		if c.copy(&Log{Data: make([]byte, size)}, 10_000); cap(c.data) > 2<<10 {
+			t.Errorf("a command of %d bytes lies in a chunk of %d", size, cap(c.data))
+		}
 	}
 }
