@@ -137,7 +137,9 @@ func (f *logFuture) giveUp(err, untaken error) {
 
 // ReadIndex makes a subsequent read of the local FSM linearizable, on any server. It waits until
 // the leader has confirmed its leadership with a majority of the voters, and the local FSM has
-// applied every entry committed before the call. It returns an index that covers those entries. To
+// caught up. The FSM then has every entry that any server had applied, or that any call had
+// acknowledged, before this call began. It may lack entries that the leader is still writing, so a
+// slow disk there delays no read. ReadIndex returns an index that covers what it has waited for. To
 // make a read on another server linearizable too, first call [Raft.WaitApplied] there with that
 // index.
 //

@@ -12,6 +12,8 @@ import (
 //
 // When a property is violated, the checker panics with a value of type breach.
 type checker struct {
+	shown uint64 // see lastShown
+
 	entries   [][]*fact // for each index, one entry per term that was seen at that index
 	committed []fact    // the committed entries by index; element 0 stands for the empty log
 	counted   []uint64  // for each index, the term of the leader that committed the entry
@@ -289,7 +291,7 @@ func (c *checker) stepConfirmed(v *view, b *book) {
 	c.changes(v, b)
 	if v.applied > b.applied {
 		c.hasApplied(v)
-		b.applied = v.applied
+		b.applied, c.shown = v.applied, max(c.shown, min(v.applied, c.last()))
 	}
 	b.proceeds = b.commit
 }
@@ -614,6 +616,7 @@ func (c *checker) done(cmd string, id entryID, err error) {
 		if !ok || at != id.index || c.termOf(at) != id.term {
 			breakf("%q was acknowledged at %v, but is committed at %d", cmd, id, at)
 		}
+		c.shown = max(c.shown, at)
 	case ErrNotLeader, ErrLeadershipTransferInProgress, ErrEnqueueTimeout, ErrEntryTooLarge:
 		if ok {
 			breakf("%q was refused (%v), but is committed at %d", cmd, err, at)
@@ -622,10 +625,13 @@ func (c *checker) done(cmd string, id entryID, err error) {
 	}
 }
 
-// read checks that a successful read is linearizable: it must see all entries that were committed
+// lastShown returns the last committed entry that a server has applied, or a call has acknowledged.
+func (c *checker) lastShown() uint64 { return min(c.shown, c.last()) }
+
+// read checks that a successful read is linearizable: it must see the entry that lastShown returned
 // when it began.
 func (c *checker) read(server ServerID, index, since, applied uint64) {
 	if index < since || applied < index {
-		breakf("%s answered a read at %d, applied %d, when %d was committed", server, index, applied, since)
+		breakf("%s answered a read at %d, applied %d, when %d had been applied or acknowledged", server, index, applied, since)
 	}
 }
