@@ -156,7 +156,9 @@ func arrivalCases() []testCase {
 	with := without
 	with.snapshots = 10 * time.Second
 	entrants := []entrant{upstreamBolt, upstreamWAL, oursBolt, oursWAL}
-	return append(all, testCase{"snapshots", "without", without, entrants}, testCase{"snapshots", "with", with, entrants})
+	large := workload{name: "write", processes: 3, size: 1000, rate: 1000, state: 2e9, snapshots: 30 * time.Second, least: 100 * time.Second}
+	return append(all, testCase{"snapshots", "without", without, entrants}, testCase{"snapshots", "with", with, entrants},
+		testCase{"snapshots", "2GB", large, []entrant{upstreamBolt, upstreamWAL, oursWAL}})
 }
 
 // taskCases returns the cases without clients: recoveries from failures, and an idle cluster.
@@ -202,8 +204,11 @@ func sizeCases() []testCase {
 	return []testCase{{"sizes", "200MB", small, entrants}, {"sizes", "2GB", large, entrants}}
 }
 
-// isSizes reports whether the workload is that of sizeCases, which needs minutes and gigabytes.
+// isSizes reports whether the workload is that of sizeCases.
 func (w workload) isSizes() bool { return w.name == "sizes" }
+
+// isLarge reports whether the workload needs minutes and gigabytes.
+func (w workload) isLarge() bool { return w.isSizes() || w.state >= 1e9 }
 
 // shortened returns the workload with less data and fewer groups, for a quick check that the
 // benchmark works.

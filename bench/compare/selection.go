@@ -15,7 +15,7 @@ type selection struct {
 	// This is a comma-separated list of programs or entrants. An empty list selects all entrants.
 	peers string
 
-	// The cases sizes/ are selected only by a -run that matches them, unless nothing is measured.
+	// The large cases are selected only by a -run that matches them, unless nothing is measured.
 	onlyPrints bool
 
 	short     bool
@@ -46,10 +46,10 @@ func (s selection) cases() ([]testCase, error) {
 		c.entrants = slices.DeleteFunc(c.entrants, func(e entrant) bool {
 			return len(names) > 0 && !slices.ContainsFunc(names, e.hasName) || s.skip != "" && skip.MatchString(c.name()+"/"+e.String())
 		})
+		if c.load.isLarge() && s.run == "" && !s.onlyPrints {
+			continue
+		}
 		if c.load.isSizes() {
-			if s.run == "" && !s.onlyPrints {
-				continue
-			}
 			c.load.speedup = s.speedup
 		}
 		if s.short {

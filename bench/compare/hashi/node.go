@@ -114,7 +114,7 @@ func (n *node) start() (err error) {
 		n.journaled = newJournaledFSM(n.machine, n.State)
 		fsm = n.journaled
 	case n.State > 0:
-		fsm = newLargeFSM(n.machine, n.State, n.State)
+		fsm = newLargeFSM(n.machine, n.State, min(n.State, 256<<20))
 	}
 	if n.openNode != nil {
 		n.raft, n.shutdown, err = n.openNode(n.Dir, conf, n.Seed.Servers, fsm)
