@@ -3,6 +3,7 @@ package raft
 import (
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/hashicorp/raft/internal/vfs"
 )
@@ -47,6 +48,7 @@ type fsmDoneEvent struct {
 	restore *restoreJob // the restore that has finished; nil if the task was to apply entries
 	err     error
 	undone  bool // the restore failed, but the FSM has its previous state
+	took    time.Duration
 }
 
 // fsmSnapshotEvent carries the result of FSM.Snapshot to the main loop.
@@ -94,6 +96,9 @@ func (n *node) handleFSMDone(e fsmDoneEvent) {
 	w.finish()
 	n.telemetry.fsmGoesOn()
 	if e.restore == nil {
+		if n.fsm.durable == nil { // a DurableFSM replays nothing at a start
+			n.snapshotSchedule.noteApplied(e.took)
+		}
 		n.handleApplied(e.err)
 		return
 	}
@@ -108,6 +113,10 @@ func (n *node) handleFSMDone(e fsmDoneEvent) {
 		n.base.recordRefused(e.restore.snapshot)
 	}
 	w.finishRestore(e)
+	if e.err == nil {
+		n.snapshotSchedule.noteRestored()
+		n.diskSpace.setSnapshotSize(e.restore.size)
+	}
 	e.restore.done(e.err)
 	if e.err == nil {
 		if w.lostEntries != nil {

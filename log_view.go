@@ -242,10 +242,8 @@ func (l *raftLog) reset(snap entryID) {
 // moveSnapshotEnd records that a snapshot ends at the given entry of the log.
 func (l *raftLog) moveSnapshotEnd(id entryID) { l.snapshotEnd = id }
 
-// hasGrownBy reports whether the log has at least threshold entries after the snapshot. A threshold
-// of 0 counts as 1.
-func (l *raftLog) hasGrownBy(threshold uint64) bool {
-	return l.last.index > l.snapshotEnd.index && l.last.index-l.snapshotEnd.index >= threshold
+func (l *raftLog) entriesAfterSnapshot() uint64 {
+	return l.last.index - min(l.last.index, l.snapshotEnd.index)
 }
 
 // bytesAfterSnapshot returns the size of the entries that the snapshot does not cover.
@@ -309,6 +307,7 @@ func (l *raftLog) inMemory(lo uint64) bool {
 type loadedLog struct {
 	raftLog
 	configs []configEntry // the configurations in the entries after the snapshot
+	first   uint64        // the first index in the store, or the one after the snapshot if it is empty
 	stored  uint64        // the last index in the store
 	joined  bool          // the store has the snapshot's last entry, or there is no snapshot
 	stale   bool          // the stored entries do not continue the snapshot, and must be deleted
@@ -333,9 +332,10 @@ func openLog(store LogStore, snap entryID, trans Transport) (*loadedLog, error) 
 	if err != nil {
 		return nil, fmt.Errorf("failed to find last log: %w", err)
 	}
-	l := &loadedLog{stored: last, joined: snap.index == 0}
+	l := &loadedLog{first: first, stored: last, joined: snap.index == 0}
 	l.reset(snap)
 	if last == 0 {
+		l.first = snap.index + 1
 		return l, nil
 	}
 	if first <= snap.index && snap.index <= last {

@@ -451,14 +451,15 @@ func (n *node) hearExtensions(req *AppendEntriesRequest) error {
 	return n.versions.storeFromLeader(n.shared, &n.writer, req.ProposedVersion, req.RequiredVersion)
 }
 
-// replyHeartbeat answers a heartbeat with this server's lease promise and its fitness to lead.
+// replyHeartbeat answers a heartbeat with this server's lease promise and its fitness to lead. A
+// routine answer waits for no write, which might share its batch with megabytes of entries.
 func (n *node) replyHeartbeat(rpc transport.Responder, req *AppendEntriesRequest) {
 	n.forwarding.offer = offerOf(req.Capabilities)
 	resp := n.appendResponse(true)
 	resp.Lease, resp.NoRetryBackoff = n.leasePromise.give(&n.stepInputs, req.Lease, n.writer.setLongest), n.historyGuard.needsSnapshot()
 	resp.Capabilities = n.introduction(req) | n.fitnessToLead(req, n.now)
 	n.succession.hearHeartbeat(req.Capabilities)
-	n.replyHardSynced(rpc, resp)
+	n.writer.whenSyncedIf((*batch).hasPromises, func(err error) { rpc.Respond(resp, err) })
 }
 
 // noteLeaderCommit records the leader's commit index, once an entry of the leader's term is
@@ -583,11 +584,4 @@ func (n *node) whenKept(acknowledge func(error)) {
 		return
 	}
 	n.writer.whenSynced(acknowledge)
-}
-
-// replyHardSynced sends an RPC response once the term, the vote and the duration of the lease
-// promise are durable. It does not wait for log entries, so a heartbeat nearly always gets its
-// response at once.
-func (n *node) replyHardSynced(rpc transport.Responder, resp any) {
-	n.writer.whenStableStoreSynced(func(err error) { rpc.Respond(resp, err) })
 }

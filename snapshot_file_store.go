@@ -134,12 +134,15 @@ type (
 	baseKeeper interface{ setBase(id string) }
 	// snapshotRemover deletes a snapshot.
 	snapshotRemover interface{ remove(id string) error }
+	// stepwiseFreer frees at once what is left of deleted snapshots.
+	stepwiseFreer interface{ freeRemoved() }
 )
 
 var _ interface {
 	damageLister
 	skipReporter
 	baseKeeper
+	stepwiseFreer
 	flaggingStore
 } = (*FileSnapshotStore)(nil)
 
@@ -147,6 +150,7 @@ func (s *FileSnapshotStore) damaged() []*SnapshotMeta { return loadedMetas(s.fil
 func (s *FileSnapshotStore) unreadable() error        { return s.files.Unreadable() }
 func (s *FileSnapshotStore) setBase(id string)        { s.files.SetBase(id) }
 func (s *FileSnapshotStore) remove(id string) error   { return s.files.Remove(id) }
+func (s *FileSnapshotStore) freeRemoved()             { s.files.FreeRemoved() }
 func (s *FileSnapshotStore) isFlagged(id string) bool { return s.files.IsFlagged(id) }
 
 // openStream opens a snapshot that the library is about to read. A FileSnapshotStore then verifies
@@ -219,11 +223,20 @@ func (s *FileSnapshotSink) Close() error {
 // Cancel abandons the snapshot and deletes its files, unless the sink was closed.
 func (s *FileSnapshotSink) Cancel() error { return s.end.cancel(s.files.Cancel) }
 
-// runBeside prepares the sink for a snapshot that a node takes while it serves calls: the snapshot
-// leaves the disk time for the log, and a shutdown interrupts it.
-func (s *FileSnapshotSink) runBeside(stopping <-chan struct{}) {
-	s.files.Pace()
+// endWith lets a shutdown interrupt the snapshot.
+func (s *FileSnapshotSink) endWith(stopping <-chan struct{}) {
 	s.files.EndWith(stopping, ErrRaftShutdown)
+}
+
+func (s *FileSnapshotSink) keepCached() { s.files.KeepCached() }
+
+// createToRestore is createSnapshot for a snapshot that the FSM will read as soon as it is stored.
+func createToRestore(snaps SnapshotStore, id entryID, config configEntry, trans Transport) (SnapshotSink, error) {
+	sink, err := createSnapshot(snaps, id, config, trans)
+	if file, ok := sink.(interface{ keepCached() }); ok {
+		file.keepCached()
+	}
+	return sink, err
 }
 
 func (s *FileSnapshotSink) beginPersist() { s.inPersist = true }

@@ -2,11 +2,13 @@ package raft
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -39,6 +41,8 @@ type sizedServer struct {
 	state, disk atomic.Int64 // the bytes of a snapshot, and of the disk
 	taken       atomic.Int64 // how many snapshots have begun
 	persistTime time.Duration
+	applyTime   time.Duration
+	isDurable   bool
 }
 
 func withSizedServer(t *testing.T, test func(*sizedServer)) {
@@ -54,7 +58,7 @@ func withSizedServer(t *testing.T, test func(*sizedServer)) {
 	})
 }
 
-func (s *sizedServer) Apply(*Log) any                 { return nil }
+func (s *sizedServer) Apply(*Log) any                 { time.Sleep(s.applyTime); return nil }
 func (s *sizedServer) Restore(r io.ReadCloser) error  { return r.Close() }
 func (s *sizedServer) Snapshot() (FSMSnapshot, error) { return s, nil }
 func (s *sizedServer) Release()                       {}
@@ -77,7 +81,11 @@ func (s *sizedServer) start() {
 		must(s.t, BootstrapCluster(conf, s.store, s.store, snaps, trans, Configuration{Servers: []Server{{ID: "a", Address: addr}}}))
 	}
 	var err error
-	s.Raft, err = NewRaft(conf, s, s.store, s.store, snaps, trans)
+	var fsm FSM = s
+	if s.isDurable {
+		fsm = durableSized{s}
+	}
+	s.Raft, err = NewRaft(conf, fsm, s.store, s.store, snaps, trans)
 	must(s.t, err)
 	<-s.LeaderCh()
 }
@@ -146,6 +154,48 @@ func TestSnapshotsBySize(t *testing.T) {
 		s.state.Store(sizedState)
 		s.write(100)
 		s.want("after the state has grown", 4, 100)
+	})
+}
+
+// durableSized is a sizedServer as a DurableFSM.
+type durableSized struct{ *sizedServer }
+
+func (durableSized) LastDurable() (index, term uint64, err error)  { return 0, 0, nil }
+func (durableSized) RestoreAt(io.ReadCloser, uint64, uint64) error { return nil }
+
+func TestLongReplayMakesASnapshotDue(t *testing.T) {
+	withSizedServer(t, func(s *sizedServer) {
+		s.applyTime = 100 * time.Millisecond
+		s.write(90)
+		s.want("after 9 s of work", 1, 90)
+		s.persistTime = 5 * time.Second
+		s.write(20)
+		s.write(0)
+		s.want("after 11 s of work", 2, 110)
+		s.write(110)
+		s.want("after less than four times the snapshot's work", 2, 220)
+	})
+}
+
+func TestDurableFSMReplaysNothing(t *testing.T) {
+	withSizedServer(t, func(s *sizedServer) {
+		s.isDurable, s.applyTime = true, time.Second
+		s.restart()
+		s.write(30)
+		s.want("after 30 s of work", 1, 30)
+	})
+}
+
+func TestOldSnapshotIsReplacedAcrossRestarts(t *testing.T) {
+	withSizedServer(t, func(s *sizedServer) {
+		s.write(30)
+		must(t, s.Shutdown().Error())
+		time.Sleep(6*time.Hour - time.Minute)
+		s.start()
+		s.write(0)
+		s.want("before six hours", 1, 30)
+		time.Sleep(time.Minute)
+		s.want("after six hours", 2, 30)
 	})
 }
 
@@ -229,6 +279,20 @@ func TestLostSnapshotIsReplacedWhateverItsSize(t *testing.T) {
 		s.want("at SnapshotThreshold", 2, 20)
 		s.write(30)
 		s.want("beside the new snapshot", 2, 50)
+	})
+}
+
+func TestLostSnapshotEndsTheWaitForBytes(t *testing.T) {
+	withSizedServer(t, func(s *sizedServer) {
+		s.write(30)
+		c := s.ReloadableConfig()
+		c.SnapshotInterval = time.Hour
+		must(t, s.ReloadConfig(c))
+		s.write(0)
+		states, _ := filepath.Glob(filepath.Join(s.dir, "snapshots", "*", stateName))
+		must(t, os.Remove(states[0]))
+		s.write(0)
+		s.want("long before the next check", 2, 30)
 	})
 }
 
@@ -338,4 +402,52 @@ func TestFrequentSnapshotsLeaveThePeriodicCheck(t *testing.T) {
 			t.Error("the failed compaction was not retried for an hour")
 		}
 	})
+}
+
+// heldBytes returns the size of the deleted files under dir that this process has open.
+func heldBytes(dir string) (size int64) {
+	links, _ := filepath.Glob("/proc/self/fd/*")
+	for _, link := range links {
+		name, _ := os.Readlink(link)
+		if info, err := os.Stat(link); err == nil && strings.HasPrefix(name, dir) && strings.HasSuffix(name, "(deleted)") {
+			size += info.Size()
+		}
+	}
+	return size
+}
+
+// An old snapshot is freed in steps, which nothing waits for but what needs the space.
+func TestStepsOfFreeingEnd(t *testing.T) {
+	need.Slow(t)
+	for name, end := range map[string]func(*Raft, *FileSnapshotStore) error{
+		"at a shutdown": func(r *Raft, _ *FileSnapshotStore) error { return r.Shutdown().Error() },
+		"at the next snapshot": func(_ *Raft, snaps *FileSnapshotStore) error {
+			sink, err := snaps.Create(SnapshotVersionMax, 9, 9, Configuration{}, 0, nil)
+			if err != nil {
+				return err
+			}
+			return sink.Cancel()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := &sizedServer{t: t, dir: t.TempDir(), store: NewInmemStore()}
+			s.start()
+			defer func() { must(t, s.Shutdown().Error()) }()
+			must(t, cmp.Or(s.Barrier(0).Error(), s.Raft.Snapshot().Error()))
+			snaps := s.snaps.(*FileSnapshotStore)
+			states, _ := filepath.Glob(filepath.Join(s.dir, "snapshots", "*", stateName))
+			free := vfs.SpaceOf(s.dir).Free
+			if err := os.Truncate(states[0], free/4); err != nil { // a sparse file, which takes many steps
+				t.Skip(err)
+			}
+			must(t, snaps.remove(filepath.Base(filepath.Dir(states[0]))))
+			if heldBytes(s.dir) == 0 {
+				t.Skip("this file system frees files at once")
+			}
+			must(t, end(s.Raft, snaps))
+			if held := heldBytes(s.dir); held > 0 {
+				t.Errorf("%d bytes are not freed", held)
+			}
+		})
+	}
 }

@@ -185,7 +185,7 @@ func (w *gaugeWorkers) values(st Status) []gauge {
 func (s *shared) emitLogAge() {
 	defer s.gaugeWorkers.isEmittingLogAge.Store(false)
 	age := float32(0)
-	if s.status().state == Leader {
+	if s.status().state == Leader && metrics.Installed() { // FirstIndex may be expensive
 		age = s.oldestLogAge()
 	}
 	metrics.SetGauge([]string{"raft", "leader", "oldestLogAge"}, age)

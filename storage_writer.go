@@ -12,7 +12,6 @@ import (
 	"github.com/hashicorp/raft/internal/node/ondemand"
 	"github.com/hashicorp/raft/internal/protocol/clusterid"
 	"github.com/hashicorp/raft/internal/storage/stablekeys"
-	"github.com/hashicorp/raft/internal/telemetry/metrics"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -36,12 +35,11 @@ import (
 // A message waits for the writes that it depends on:
 //   - vote requests, and acknowledgements of entries and snapshots, wait for all writes so far
 //     (whenSynced);
-//   - granted votes and heartbeat responses wait only for the term and vote
-//     (whenStableStoreSynced);
+//   - granted votes wait only for the StableStore (whenStableStoreSynced);
+//   - heartbeat responses wait only for what they promise (hasPromises);
 //   - rejections and pre-votes do not wait.
 //
-// Log compaction runs on the same goroutine when no batch is waiting, in chunks of a few
-// milliseconds, so that it hardly delays an append.
+// Log compaction runs on the same goroutine when no batch is waiting (storage_deleter.go).
 type writer struct {
 	logs   LogStore
 	stable StableStore
@@ -82,17 +80,7 @@ type writer struct {
 	// While refusal is set, nothing is written or acknowledged until probeStore retries.
 	refusal error
 
-	// The writer goroutine owns the following fields, and uses them to choose how many entries each
-	// compaction step (chunk) deletes.
-	took      time.Duration // the duration of the last batch write
-	chunk     uint64        // the minimum number of entries in the next chunk
-	stored    uint64        // the number of entries appended while the next chunk was waiting
-	lastFirst uint64        // the first index of the last chunk
-	lastSize  uint64        // the number of entries in the last chunk
-	lastTook  time.Duration // how much longer the last chunk took than a batch write
-
-	// deletesAtOnce is true if the store deletes many entries about as fast as a few.
-	deletesAtOnce bool
+	deleter deleter // owned by the writer goroutine
 }
 
 // batch is a set of writes that become durable together, in this order (R19): hard state, reset,
@@ -156,7 +144,7 @@ func newWriter(logs LogStore, stable StableStore, tracker CommitTrackingLogStore
 		work:              make(chan *batch, 1),
 		wake:              make(chan struct{}, 1),
 		pending:           &batch{},
-		chunk:             minChunk,
+		deleter:           deleter{logs: logs, chunk: minChunk},
 	}
 }
 
@@ -171,6 +159,12 @@ func (b *batch) onlyAppends() bool {
 
 // urgent reports whether the batch contains a write to the StableStore.
 func (b *batch) urgent() bool { return b.stableWrites != (stableWrites{}) }
+
+// hasPromises reports whether the batch stores something on which a leader relies once a heartbeat
+// is answered: the term, the length of a lease promise (R20), or a version (R42).
+func (b *batch) hasPromises() bool {
+	return b.hardState != nil || b.longestPromise > 0 || b.version != nil
+}
 
 // last returns the index of the last log entry that the batch stores, or 0 if it stores none.
 func (b *batch) last() uint64 {
@@ -267,13 +261,16 @@ func (w *writer) whenSynced(f func(error)) {
 
 // whenStableStoreSynced calls f once all queued StableStore writes are durable. It does not wait
 // for entries in later batches.
-func (w *writer) whenStableStoreSynced(f func(error)) {
+func (w *writer) whenStableStoreSynced(f func(error)) { w.whenSyncedIf((*batch).urgent, f) }
+
+// whenSyncedIf calls f once the StableStore writes of the queued batches that matter are durable.
+func (w *writer) whenSyncedIf(matters func(*batch) bool, f func(error)) {
 	switch {
 	case w.refusal != nil:
 		f(w.refusal)
-	case w.pending.urgent():
+	case matters(w.pending):
 		w.pending.replies = append(w.pending.replies, pendingReply{f: f})
-	case w.inFlightBatch != nil && w.inFlightBatch.urgent():
+	case w.inFlightBatch != nil && matters(w.inFlightBatch):
 		w.inFlightBatch.replies = append(w.inFlightBatch.replies, pendingReply{f: f})
 	default:
 		f(nil)
@@ -435,7 +432,7 @@ func (w *writer) step(report func(any), stopping <-chan struct{}) bool {
 		start := time.Now()
 		w.write(b)
 		b.took = time.Since(start)
-		w.took = b.took
+		w.deleter.writeTook = b.took
 		report(b)
 	case <-w.wake:
 		if len(w.work) > 0 {
@@ -453,7 +450,7 @@ func (w *writer) step(report func(any), stopping <-chan struct{}) bool {
 // returns nil. Otherwise it returns the result of the compaction.
 func (w *writer) compactSome() *compactedEvent {
 	target := w.compact.Load()
-	more, err := w.compactChunk(target)
+	more, err := w.deleter.deleteChunk(target)
 	if more {
 		w.wakeUp()
 		return nil
@@ -461,64 +458,11 @@ func (w *writer) compactSome() *compactedEvent {
 	return &compactedEvent{target, err}
 }
 
-const (
-	minChunk    = 64
-	maxChunk    = 16384
-	chunkTarget = 4 * time.Millisecond
-)
-
-// compactChunk deletes one chunk of the entries up to target, and reports whether more remain. The
-// chunk size adapts so that a delete takes a few milliseconds longer than an ordinary write. Each
-// chunk has more entries than were appended since the previous chunk. Otherwise compaction might
-// never catch up, and Raft.Snapshot would wait forever.
-func (w *writer) compactChunk(target uint64) (more bool, err *StoreError) {
-	first, e := w.logs.FirstIndex()
-	if e != nil {
-		return false, &StoreError{"get", 0, e}
-	}
-	if first == 0 || first > target {
-		return false, nil
-	}
-	if last, e := w.logs.LastIndex(); e == nil && last == 0 {
-		return false, nil // some stores report a first index of 1 when empty
-	}
-	hi := min(target, first+max(w.chunk, 2*w.stored)-1)
-	switch {
-	case first == w.lastFirst:
-		// The last delete had no effect, perhaps because the store deletes only whole files.
-		hi = target
-	case w.deletesAtOnce:
-		hi = min(target, first+8*w.lastSize-1)
-	}
-	start := time.Now()
-	if e := w.logs.DeleteRange(first, hi); e != nil {
-		return false, &StoreError{"delete", first, e}
-	}
-	metrics.MeasureSince([]string{"raft", "compactLogs"}, start)
-	w.lastFirst, w.stored = first, 0
-	size, took := hi-first+1, time.Since(start)-w.took
-	isSlow := took > 2*chunkTarget
-	// If the time of a delete hardly depends on its size, small chunks only multiply that time.
-	largerIsAsFast := size >= 2*w.lastSize && took < w.lastTook*3/2
-	smallerIsAsSlow := size <= w.lastSize/2 && took > w.lastTook*3/4
-	w.deletesAtOnce = hi < target && isSlow && (largerIsAsFast || smallerIsAsSlow)
-	w.lastSize, w.lastTook = size, took
-	switch {
-	case took < chunkTarget/2:
-		w.chunk = min(2*w.chunk, maxChunk)
-	case isSlow && w.chunk == minChunk:
-		w.chunk = 2 * minChunk // test whether a larger chunk is just as fast
-	case isSlow:
-		w.chunk = max(w.chunk/2, minChunk)
-	}
-	return hi < target, nil
-}
-
 // write persists a batch of changes to the StableStore and the log, and records any error in the
 // batch.
 func (w *writer) write(b *batch) {
 	if len(w.wake) > 0 {
-		w.stored += uint64(len(b.entries))
+		w.deleter.appended += uint64(len(b.entries))
 	}
 	if err := w.writeStable(b); err != nil {
 		b.err, b.isStableError = &StoreError{"stable", 0, err}, true
@@ -653,6 +597,7 @@ func (w *writer) reset(snap entryID) *StoreError {
 	if err != nil {
 		return &StoreError{"get", 0, err}
 	}
+	w.deleter.expectFirst(snap.index + 1)
 	if first == 0 {
 		return nil
 	}
@@ -668,12 +613,14 @@ func (w *writer) deleteFrom(index uint64) *StoreError {
 	if last == 0 || last < index {
 		return nil
 	}
-	first, err := w.logs.FirstIndex()
-	if err != nil {
-		return &StoreError{"get", 0, err}
-	}
-	if first <= last { // some stores report a wrong first index after a suffix was deleted
-		index = max(index, first)
+	if !hasEntry(w.logs, index) {
+		first, err := w.logs.FirstIndex()
+		if err != nil {
+			return &StoreError{"get", 0, err}
+		}
+		if first <= last { // some stores report a wrong first index after a suffix was deleted
+			index = max(index, first)
+		}
 	}
 	if err := w.logs.DeleteRange(index, last); err != nil {
 		return &StoreError{"delete", index, err}

@@ -93,6 +93,7 @@ func newWriterRig(t *testing.T, disk string, monotonic bool) *writerRig {
 		t.Fatal(err)
 	}
 	r.w = newWriter(r.store, r.store, nil)
+	r.w.deleter.expectFirst(1)
 	return r
 }
 
@@ -644,7 +645,7 @@ func TestWriterCompactsInChunks(t *testing.T) {
 			{0, "", false},
 		} {
 			r.store.during = func(string) { time.Sleep(tt.takes) }
-			more, err := r.w.compactChunk(r.w.compact.Load())
+			more, err := r.w.deleter.deleteChunk(r.w.compact.Load())
 			if got := r.store.rewind(); got != tt.want || more != tt.more || err != nil {
 				t.Fatalf("wrote %q, more %t, error %v; want %q, more %t", got, more, err, tt.want, tt.more)
 			}
@@ -785,7 +786,7 @@ func TestWriterCompactsWhatTheStoreDeletes(t *testing.T) {
 	} {
 		r := newWriterRig(t, "", false)
 		must(t, r.store.InmemStore.StoreLogs(entriesOf(slices.Repeat([]uint64{1}, 5000))))
-		r.w.logs = tt.wrap(r.store)
+		r.w.deleter.logs = tt.wrap(r.store)
 		r.w.raiseCompact(4900)
 		for range 10 {
 			if r.w.compactSome() != nil {
@@ -830,7 +831,7 @@ func TestWriterResetMovesTheCompaction(t *testing.T) {
 	r.do(t, "add 4@9 5@9 6@9")
 	r.do(t, "write")
 	for more := true; more; {
-		more, _ = r.w.compactChunk(r.w.compact.Load())
+		more, _ = r.w.deleter.deleteChunk(r.w.compact.Load())
 	}
 	if got, want := storedIDs(t, r.store), "[4@9 5@9 6@9]"; got != want {
 		t.Errorf("the store holds %s, want %s", got, want)
@@ -910,7 +911,7 @@ func (c *crashRun) installed() {
 // compact deletes one chunk if no batch is waiting, as the writer's goroutine does.
 func (c *crashRun) compact() {
 	if len(c.w.work) == 0 {
-		_, _ = c.w.compactChunk(c.w.compact.Load())
+		_, _ = c.w.deleter.deleteChunk(c.w.compact.Load())
 		c.trace = append(c.trace, "compact")
 	}
 }
@@ -1059,7 +1060,7 @@ func (s startsAtOne) DeleteRange(lo, hi uint64) error {
 
 func TestWriterLeavesAnEmptyStoreAlone(t *testing.T) {
 	r := newWriterRig(t, "", false)
-	r.w.logs = startsAtOne{r.store}
+	r.w.deleter.logs = startsAtOne{r.store}
 	r.w.raiseCompact(100)
 	if e := r.w.compactSome(); e == nil || e.err != nil {
 		t.Errorf("compaction of an empty store reported %+v, want success", e)

@@ -217,7 +217,7 @@ func (c countedConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// fileSystem returns the machine's drive as its host sees it. Only a small disk can be measured.
+// fileSystem returns the machine's drive as its host sees it. Only a disk of a limited size can be measured.
 func (m *machine) fileSystem() vfs.FS {
 	opts := simdisk.Options{Before: m.drive.Before, BeforeSync: func(string) error {
 		if hook := m.onSync.Load(); hook != nil {
@@ -225,8 +225,8 @@ func (m *machine) fileSystem() vfs.FS {
 		}
 		return nil
 	}}
-	if m.drive.Room == smallDisk {
-		opts.Space = func() vfs.Space { return vfs.Space{Total: smallDisk, Free: int64(m.drive.Free())} }
+	if size := m.drive.Room; size == smallDisk || size == largeDisk {
+		opts.Space = func() vfs.Space { return vfs.Space{Total: int64(size), Free: int64(m.drive.Free())} }
 	}
 	return simdisk.New(m.drive, opts).FS()
 }

@@ -154,7 +154,7 @@ func TestSnapshots(t *testing.T) {
 		c.write("a", time.Second, groups...)
 		c.write("b", time.Second, groups...)
 		for _, group := range groups {
-			c.hosts[c.leader("a", group)].snapshot(group)
+			c.hosts[c.leader("a", group)].space.needsSnapshot(group, false)
 		}
 		time.Sleep(time.Second)
 		c.start("c")

@@ -3,6 +3,8 @@ package raftgroups
 import (
 	"cmp"
 	"time"
+
+	"github.com/hashicorp/raft/internal/private"
 )
 
 // This file looks after the files that the next start of each running group needs.
@@ -23,7 +25,9 @@ func (h *Host) checkGroups(stopping <-chan struct{}) {
 		}
 		status := t.node.Status()
 		h.noteIfAlone(status)
-		t.newest.Check(status.SnapshotIndex, stopping)
+		if t.newest.Check(status.SnapshotIndex, stopping); t.IsBaseLost() {
+			private.ShortenLog(t.node.Raft)
+		}
 	}
 }
 

@@ -49,7 +49,8 @@ type tenant struct {
 
 	newest lostfiles.Snapshot // whether that snapshot is missing or damaged
 
-	isBusy atomic.Bool // the node is still taking its snapshot or compacting its log
+	isBusy               atomic.Bool // the node is still taking its snapshot or compacting its log
+	hasUnreadableEntries atomic.Bool // the shared log has failed to read some, so they should go
 
 	// Only the goroutine of spaceKeeper.run uses these fields.
 
@@ -217,7 +218,7 @@ func (k *spaceKeeper) giveTurn(t *tenant, held sharedlog.Holding) {
 	go func() { // this goroutine ends at the latest when the node stops
 		defer close(done)
 		defer t.isBusy.Store(false)
-		private.CompactLog(t.node.Raft)
+		private.ShortenLog(t.node.Raft)
 		if s := t.node.Status(); s.SnapshotIndex+1 < (held.First+held.Next+1)/2 && s.AppliedIndex > s.SnapshotIndex {
 			_ = t.node.Snapshot().Error() // if the snapshot fails, the node logs the error
 		}

@@ -90,6 +90,7 @@ func TestPrefixFreesSegments(t *testing.T) {
 		must(t, store(s, 500))
 	}
 	must(t, s.DeleteRange(1, 19))
+	s.dir.AwaitRemovals()
 	if files, _ := filepath.Glob(filepath.Join(dir, "*"+wal.Suffix)); len(files) != 1 {
 		t.Errorf("segments for one entry: %v", files)
 	}

@@ -68,9 +68,12 @@ func (s logFiles) CheckNames() error {
 	return wal.CheckNames(files)
 }
 
+func (s logFiles) AwaitRemovals() { s.dir.AwaitRemovals() }
+
 func (s logFiles) SyncRemovals() error {
-	s.writing.Lock() // waits for a removal that has begun
+	s.writing.Lock() // waits for a segment that is being retired
 	defer s.writing.Unlock()
+	s.dir.AwaitRemovals()
 	return s.dir.Fail(s.dir.FS.SyncDir(s.dir.Path))
 }
 

@@ -32,9 +32,10 @@ var (
 	// The store must have a watch that limits the log, and must not be in use yet.
 	SnapshotBySize func(snapshots any, rule bysize.Rule)
 
-	// CompactLog makes a *raft.Raft delete the log entries that it does not need, when its
-	// [vfs.SharedDisk] is short of space. The call returns once the node has received the request.
-	CompactLog func(node any)
+	// ShortenLog makes a *raft.Raft look at its [vfs.SharedDisk] again. The node deletes the log
+	// entries that it may no longer keep, and replaces a lost snapshot that it has put off. The call
+	// returns once the node has received the request.
+	ShortenLog func(node any)
 
 	// WatchCondition makes a *raft.Raft report a condition in its Status whenever cause returns an
 	// error. The hook is for problems that only the packages around a node can see. The condition
@@ -76,6 +77,9 @@ type LogFiles interface {
 
 	// CheckNames returns an error if a file was deleted, moved or replaced; see wal.CheckNames.
 	CheckNames() error
+
+	// AwaitRemovals waits until the files that the log has given up are gone.
+	AwaitRemovals()
 
 	// SyncRemovals ensures that a power cut brings no removed file back.
 	SyncRemovals() error

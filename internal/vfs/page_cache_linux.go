@@ -38,11 +38,11 @@ func (r *Prefetcher) Request(at, size int64) bool {
 	return r.left > 0
 }
 
-// Evict asks the kernel to drop a file's clean pages from the page cache. It does nothing for a
-// file that is not the operating system's.
-func Evict(file any) {
-	if f, ok := file.(interface{ Fd() uintptr }); ok {
+// Evict asks the kernel to drop the clean pages among a file's first size bytes from the page
+// cache. It does nothing for a file that is not the operating system's.
+func Evict(file any, size int64) {
+	if f, ok := file.(interface{ Fd() uintptr }); ok && size > 0 {
 		// Ignore the error, because evicting is optional.
-		_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
+		_ = unix.Fadvise(int(f.Fd()), 0, size, unix.FADV_DONTNEED)
 	}
 }

@@ -14,4 +14,4 @@ func NewPrefetcher(*os.File) *Prefetcher { return new(Prefetcher) }
 func (*Prefetcher) Request(_, _ int64) bool { return false }
 
 // Evict does nothing: the page cache is left to the operating system.
-func Evict(any) {}
+func Evict(any, int64) {}

@@ -3,52 +3,30 @@ package vfs
 import (
 	"os"
 	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-const (
-	// shrinkStep is how many bytes of a large file are freed at a time.
-	shrinkStep = 16 << 20
-
-	// shrinkTime bounds the time of all steps. The rest of the file is then freed at once. Other
-	// users of the snapshot store wait meanwhile, and so does a Shutdown, which gives up after two
-	// seconds.
-	shrinkTime = 500 * time.Millisecond
-)
-
-// RemoveInSteps removes a large file, and frees its blocks a few at a time. A file system that
-// discards freed blocks otherwise holds up the syncs of other files for as long as the whole file
-// takes. A file that is still open elsewhere, or has another hard link, keeps its contents.
-//
-// RemoveInSteps works only on ext4, xfs and btrfs, leaves a small file alone, and stops at an
-// error. So the caller must still remove the file, if that exists.
-func RemoveInSteps(fsys FS, name string) {
-	if _, isReal := fsys.(OS); !isReal {
-		return
-	}
+// unlinkAlone removes a large file, and returns it open for writing, with its size. It returns nil
+// if the file is small, or anyone else may still use it.
+func unlinkAlone(name string) (*os.File, int64) {
 	f, err := os.OpenFile(name, os.O_WRONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	if err != nil {
-		return
+		return nil, 0
 	}
-	defer f.Close()
 	info, err := f.Stat()
-	if err != nil || info.Size() <= shrinkStep || !leaseSeesAllUsers(f) {
-		return
+	if err != nil || info.Size() <= shrinkStep || !leaseSeesAllUsers(f) || os.Remove(name) != nil || !isLastReference(f) {
+		_ = f.Close() // nothing was written
+		return nil, 0
 	}
-	if os.Remove(name) != nil || !isLastReference(f) {
-		return
-	}
-	end := time.Now().Add(shrinkTime)
-	for size := info.Size() - shrinkStep; size > 0 && time.Now().Before(end); size -= shrinkStep {
-		began := time.Now()
-		if f.Truncate(size) != nil || f.Sync() != nil {
-			return
-		}
-		// The log gets the disk for as long as the step has taken.
-		time.Sleep(min(time.Since(began), time.Until(end)))
-	}
+	return f, info.Size()
+}
+
+// freeBeside returns the free bytes of a file's file system, or 0 if they are unknown.
+func freeBeside(f *os.File) int64 {
+	var s unix.Statfs_t
+	_ = unix.Fstatfs(int(f.Fd()), &s)
+	return int64(s.Bavail) * int64(s.Bsize)
 }
 
 // leaseSeesAllUsers reports whether f is on a file system on which a lease is known to notice every

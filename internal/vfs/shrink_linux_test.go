@@ -15,7 +15,7 @@ import (
 
 // A follower may still be receiving an old snapshot, and an operator may have linked it into a
 // backup.
-func TestRemoveInStepsSparesOtherUsers(t *testing.T) {
+func TestShrinkerSparesOtherUsers(t *testing.T) {
 	const size = 3 * shrinkStep
 	check := func(err error) {
 		t.Helper()
@@ -37,7 +37,7 @@ func TestRemoveInStepsSparesOtherUsers(t *testing.T) {
 	check(err)
 	defer reader.Close()
 	for _, name := range names {
-		RemoveInSteps(OS{}, name)
+		removeAndFinish(name)
 		if _, err := os.Stat(name); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("%s is still there: %v", name, err)
 		}
@@ -48,6 +48,12 @@ func TestRemoveInStepsSparesOtherUsers(t *testing.T) {
 	if info, err := os.Stat(link); err != nil || info.Size() != size {
 		t.Errorf("the other link has changed: %v, %v", info, err)
 	}
+}
+
+func removeAndFinish(name string) {
+	var s Shrinker
+	s.Remove(OS{}, name)
+	s.Finish()
 }
 
 func skipUnlessShrinking(t *testing.T, dir string) {
@@ -62,7 +68,7 @@ func skipUnlessShrinking(t *testing.T, dir string) {
 }
 
 // A backup job on a container's host reads a snapshot in the overlay's upper directory.
-func TestRemoveInStepsSparesAReaderBelowAnOverlay(t *testing.T) {
+func TestShrinkerSparesAReaderBelowAnOverlay(t *testing.T) {
 	const size = 3 * shrinkStep
 	upper, merged := t.TempDir(), t.TempDir()
 	options := "lowerdir=" + t.TempDir() + ",upperdir=" + upper + ",workdir=" + t.TempDir()
@@ -79,7 +85,7 @@ func TestRemoveInStepsSparesAReaderBelowAnOverlay(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer reader.Close()
-	RemoveInSteps(OS{}, name)
+	removeAndFinish(name)
 	if _, err := reader.ReadAt(make([]byte, 1), size-1); err != nil {
 		t.Errorf("the open file has lost its end: %v", err)
 	}

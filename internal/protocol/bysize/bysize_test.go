@@ -1,8 +1,10 @@
 package bysize
 
 import (
+	"math"
 	"math/rand/v2"
 	"testing"
+	"time"
 )
 
 const mib = 1 << 20
@@ -42,11 +44,59 @@ func TestRule(t *testing.T) {
 		{"small commands after large ones", 400 * mib, logOf(run{200, mib}, run{51200, 1024}), true, 51250},
 		{"one command above all limits", mib, logOf(run{10, 64}, run{1, 65 * mib}), true, 1},
 	} {
-		if isDue, keep := rule.IsDue(tt.log, 0, tt.state), rule.Keep(tt.log, tt.state); isDue != tt.isDue || keep != tt.keep {
+		backlog := Backlog{Entries: tt.log.last.index, Bytes: tt.log.BytesAfter(0), Size: tt.state, MaxEntries: math.MaxUint64}
+		if isDue, keep := rule.IsDue(backlog), rule.Keep(tt.log, tt.state, math.MaxUint64); isDue != tt.isDue || keep != tt.keep {
 			t.Errorf("%s: due is %v, and %d entries are kept, want %v and %d", tt.name, isDue, keep, tt.isDue, tt.keep)
 		}
-		if rule.IsDue(tt.log, tt.log.last.index, tt.state) {
+		if rule.IsDue(Backlog{Size: tt.state, MaxEntries: math.MaxUint64}) {
 			t.Errorf("%s: a snapshot is due right after another", tt.name)
+		}
+	}
+}
+
+// Each row changes a backlog that bytes would put off: 10 MiB of log after a snapshot of 400 MiB.
+func TestReasonsBesideBytes(t *testing.T) {
+	rule := Rule{Threshold: 8192, Trailing: 10240, ShortLog: 64 * mib}
+	for _, tt := range []struct {
+		name   string
+		change func(*Backlog)
+		isDue  bool
+	}{
+		{"no other reason", func(*Backlog) {}, false},
+		{"a replay of ten seconds", func(b *Backlog) { b.Replay = 10 * time.Second }, false},
+		{"a longer replay", func(b *Backlog) { b.Replay = 11 * time.Second }, true},
+		{"a replay of four slow snapshots", func(b *Backlog) { b.Replay, b.Took = 4*time.Minute, time.Minute }, false},
+		{"a replay of more than four", func(b *Backlog) { b.Replay, b.Took = 5*time.Minute, time.Minute }, true},
+		{"a snapshot of six hours", func(b *Backlog) { b.Age = 6 * time.Hour }, false},
+		{"an older snapshot", func(b *Backlog) { b.Age = 6*time.Hour + time.Second }, true},
+		{"a clock that was set back a little", func(b *Backlog) { b.Age = -time.Minute }, false},
+		{"a snapshot from next year", func(b *Backlog) { b.Age = -365 * 24 * time.Hour }, true},
+		{"a lost snapshot", func(b *Backlog) { b.IsLost = true }, true},
+		{"no room for a longer log", func(b *Backlog) { b.MaxEntries = 0 }, true},
+		{"room for this log", func(b *Backlog) { b.MaxEntries = b.Entries }, false},
+		{"room for a shorter log", func(b *Backlog) { b.MaxEntries = b.Entries - 1 }, true},
+	} {
+		b := Backlog{Entries: 8192, Bytes: 10 * mib, Size: 400 * mib, Took: time.Second, MaxEntries: math.MaxUint64}
+		if tt.change(&b); rule.IsDue(b) != tt.isDue {
+			t.Errorf("%s: due is %t", tt.name, !tt.isDue)
+		}
+		if b.Entries--; rule.IsDue(b) {
+			t.Errorf("%s: a snapshot is due below the threshold", tt.name)
+		}
+	}
+	if rule.IsDue(Backlog{Entries: 100, Bytes: 100 * mib}) {
+		t.Error("bytes have decided without room for a longer log")
+	}
+	if (Rule{}).IsDue(Backlog{}) {
+		t.Error("with a threshold of 0, a snapshot is due without any entry")
+	}
+}
+
+func TestKeepWithinMaxEntries(t *testing.T) {
+	rule, log := Rule{Threshold: 1024, Trailing: 256, ShortLog: 16 * mib}, logOf(run{5000, 1024})
+	for maxEntries, want := range map[uint64]uint64{0: 256, 2047: 256, 2048: 2048} {
+		if keep := rule.Keep(log, 8*mib, maxEntries); keep != want {
+			t.Errorf("with room for %d entries, %d are kept, want %d", maxEntries, keep, want)
 		}
 	}
 }

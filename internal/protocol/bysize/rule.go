@@ -1,10 +1,12 @@
-// Package bysize decides by bytes, and not by counts of entries, when a snapshot is due and how
-// much log is kept after it (§5.1.2 of the dissertation).
+// Package bysize decides when a snapshot is due and how much log is kept after it, mainly by bytes
+// and not by counts of entries (§5.1.2 of the dissertation).
 //
 // The measure is a quarter of the last snapshot, so a server writes about four bytes of snapshots
 // for a byte of log, whatever the size of its state. The dissertation suggests a multiple of the
 // snapshot, but replaying a log is slower than restoring a snapshot of the same size.
 package bysize
+
+import "time"
 
 // A Rule has the limits within which bytes decide. The zero Rule stands for none.
 type Rule struct {
@@ -16,20 +18,56 @@ type Rule struct {
 	ShortLog int64
 }
 
-// share is the divisor for the part of a snapshot's size to which the log may grow.
-const share = 4
+const (
+	// share is the divisor for the part of a snapshot's size to which the log may grow.
+	share = 4
 
-// IsDue reports whether the log has grown enough for a snapshot. The last snapshot ends with the
-// entry at index, and has the given size.
-func (r Rule) IsDue(log *Log, index uint64, size int64) bool {
-	bytes := log.BytesAfter(index)
-	return bytes >= r.most(size) || bytes >= size/share && log.last.index >= index+r.Threshold
+	// A replay is long if it takes more than briefReplay, and more than replayFactor times what the
+	// snapshot took. So at most a fifth of an FSM's work goes into snapshots that shorten replays.
+	briefReplay  = 10 * time.Second
+	replayFactor = 4
+
+	// maxAge ends the wait for bytes, because the state may have shrunk since the snapshot.
+	maxAge = 6 * time.Hour
+)
+
+// A Backlog describes the last snapshot, and the log after it.
+type Backlog struct {
+	Entries uint64
+	Bytes   int64
+	Replay  time.Duration // how long a start would take to apply the entries
+
+	Size   int64         // of the snapshot
+	Took   time.Duration // how long taking it took; 0 if unknown
+	Age    time.Duration // negative if the clock was set back since
+	IsLost bool          // it is missing, or known to be damaged
+
+	// MaxEntries is the longest log for which there is room. With 0 the counts alone decide.
+	MaxEntries uint64
+}
+
+// IsDue reports whether it is time for the next snapshot.
+func (r Rule) IsDue(b Backlog) bool {
+	if b.Entries == 0 || b.Entries < r.Threshold {
+		return b.MaxEntries > 0 && b.Bytes >= r.most(b.Size)
+	}
+	return b.Bytes >= b.Size/share ||
+		b.Replay > max(briefReplay, replayFactor*b.Took) ||
+		b.Age.Abs() > maxAge ||
+		b.IsLost ||
+		b.Entries > b.MaxEntries
 }
 
 // Keep returns how many of the newest entries compaction keeps beside a snapshot of the given size.
-func (r Rule) Keep(log *Log, size int64) uint64 {
-	least, _ := log.Newest(size / share)
-	keep := max(r.Trailing, least)
+// maxEntries is as in a [Backlog].
+func (r Rule) Keep(log *Log, size int64, maxEntries uint64) uint64 {
+	keep := r.Trailing
+	if maxEntries == 0 {
+		return keep
+	}
+	if least, _ := log.Newest(size / share); least <= maxEntries {
+		keep = max(keep, least)
+	}
 	if most, isEnough := log.Newest(r.most(size)); isEnough {
 		return min(keep, most)
 	}

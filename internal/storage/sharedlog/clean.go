@@ -165,7 +165,7 @@ func (l *Log) planCleaning() {
 	l.mu.Unlock()
 	l.cleaning.asked = len(large) > 0
 	for _, name := range large {
-		l.options.NeedsSnapshot(name)
+		l.options.NeedsSnapshot(name, false)
 	}
 }
 
@@ -222,7 +222,7 @@ func (l *Log) noteUnreadable(g *group) {
 	}
 	l.cleaning.failingSince = time.Now()
 	if g.open && l.options.NeedsSnapshot != nil {
-		l.options.NeedsSnapshot(g.name)
+		l.options.NeedsSnapshot(g.name, true)
 	}
 }
 

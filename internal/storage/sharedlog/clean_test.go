@@ -19,7 +19,7 @@ import (
 func TestQuietGroups(t *testing.T) {
 	var asked []string
 	options := small(crashtest.NewDisk())
-	options.NeedsSnapshot = func(group string) { asked = append(asked, group) }
+	options.NeedsSnapshot = func(group string, _ bool) { asked = append(asked, group) }
 	l := open(t, "d", options)
 	tiny, large, busy := storeOf(t, l, "tiny"), storeOf(t, l, "large"), storeOf(t, l, "busy")
 	must(t, errors.Join(add(tiny, 1), add(large, 1000)))

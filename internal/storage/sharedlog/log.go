@@ -35,11 +35,11 @@ type Options struct {
 	// MiB.
 	SegmentSize int64
 
-	// NeedsSnapshot, if not nil, is called when an open group has many entries in the segment that
-	// will be removed next. It should ask the group to take a snapshot and compact its log. If the
-	// group does not delete the entries soon, they are copied. No group can write until
-	// NeedsSnapshot returns, so it must not wait for the snapshot.
-	NeedsSnapshot func(group string)
+	// NeedsSnapshot, if not nil, is called when an open group has many entries, or unreadable ones,
+	// in the segment that will be removed next. It should ask the group to take a snapshot and
+	// compact its log. If the group does not delete the entries soon, they are copied. No group can
+	// write until NeedsSnapshot returns, so it must not wait for the snapshot.
+	NeedsSnapshot func(group string, isUnreadable bool)
 }
 
 // MaxName is the greatest length of a group's name, in bytes.

@@ -199,6 +199,9 @@ func (l *Log) SetTight(isTight bool) {
 	}
 }
 
+// AwaitRemovals waits until the files of the segments that the log has given up are gone.
+func (l *Log) AwaitRemovals() { l.dir.AwaitRemovals() }
+
 // Reclaim makes the log free as much disk space as it can, as if a write had found the disk full. A
 // caller needs Reclaim if it refuses commands before the disk is completely full, because then no
 // write fails and the log would not free the space by itself. Reclaim does not wait.
@@ -240,7 +243,7 @@ func (l *Log) reclaim() bool {
 // it selects segments until at least one eighth of the selected bytes are obsolete, and then
 // empties those segments. With fewer obsolete bytes, copying the live data would not be worthwhile.
 func (l *Log) freeGarbage() bool {
-	if l.dir.DropSpare() {
+	if l.dir.FreeRetired() {
 		return true
 	}
 	before, _ := l.usage()

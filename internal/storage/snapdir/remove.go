@@ -8,8 +8,6 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-
-	"github.com/hashicorp/raft/internal/vfs"
 )
 
 // This file removes old snapshots and the leftovers of unfinished ones.
@@ -45,6 +43,10 @@ func (s *Store) Remove(id string) error {
 	defer s.mu.Unlock()
 	return errors.Join(s.hide(id), s.removeLeftovers(nil))
 }
+
+// FreeRemoved frees at once what is left of removed snapshots, which are otherwise freed in steps.
+// It reports whether any were removed since the last call.
+func (s *Store) FreeRemoved() bool { return s.shrinker.Finish() }
 
 // hide renames a snapshot so that it is no longer listed, and queues it for deletion. The caller
 // holds s.mu.
@@ -85,7 +87,7 @@ func (s *Store) isHalfRemoved(name string) bool {
 // crash cannot leave a state file in a directory that looks like a live snapshot.
 func (s *Store) removeAll(path string) error {
 	if strings.HasSuffix(path, tmpSuffix) {
-		vfs.RemoveInSteps(s.fs, filepath.Join(path, stateName))
+		s.shrinker.Remove(s.fs, filepath.Join(path, stateName))
 		return s.fs.RemoveAll(path)
 	}
 	if err := s.fs.SyncDir(path); err != nil {

@@ -59,6 +59,10 @@ func (s *Sink) ReadFrom(r io.Reader) (int64, error) {
 // cannot be completed.
 func (s *Sink) EndWith(stopping <-chan struct{}, err error) { s.w.stop = stop{stopping, err} }
 
+// KeepCached leaves the snapshot in the page cache, for an FSM that is about to restore it. It must
+// be called before the first write.
+func (s *Sink) KeepCached() { s.w.evict = func(int64) {} }
+
 // Finish makes the snapshot durable and visible. It deletes no older snapshot, because the new one
 // may still prove unusable; see EndTrial.
 func (s *Sink) Finish() error {
@@ -169,7 +173,7 @@ func (s *Sink) discard() error {
 		return closeErr
 	}
 	defer s.store.refillReserve()
-	err := s.store.fs.RemoveAll(s.tmp)
+	err := s.store.removeAll(s.tmp)
 	if err != nil {
 		s.store.mu.Lock()
 		s.store.leftovers = append(s.store.leftovers, s.tmp)

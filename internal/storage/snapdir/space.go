@@ -20,11 +20,12 @@ func (s *Store) SetBase(id string) {
 }
 
 // freeSpace tries to free n bytes of disk space, and reports whether it freed anything. It first
-// tries to shrink the reserve file. Failing that, it deletes the oldest snapshot, if that is older
-// than the snapshot set by SetBase. If that base is damaged, it is deleted instead, so that the
-// older one stays until there is a replacement. The caller holds s.mu.
+// frees the snapshots that are removed already, and then shrinks the reserve file. Failing that, it
+// deletes the oldest snapshot, if that is older than the snapshot set by SetBase. If that base is
+// damaged, it is deleted instead, so that the older one stays until there is a replacement. The
+// caller holds s.mu.
 func (s *Store) freeSpace(n int) bool {
-	if s.Reserve != nil && s.Reserve.GiveSome(int64(max(n, minFreed))) {
+	if s.FreeRemoved() || s.Reserve != nil && s.Reserve.GiveSome(int64(max(n, minFreed))) {
 		return true
 	}
 	all, err := s.List()
@@ -81,6 +82,8 @@ type spaceFreeingFile struct {
 	vfs.File
 	store *Store
 }
+
+func (f spaceFreeingFile) evict(size int64) { vfs.Evict(f.File, size) }
 
 func (f spaceFreeingFile) Write(p []byte) (n int, err error) {
 	for !f.store.leavesHeadroom(len(p)) {
@@ -152,6 +155,7 @@ func (s *Store) RemoveOlderThan(base string, stopping <-chan struct{}) bool {
 	for _, old := range all[at+1:] {
 		_ = s.Remove(old.ID)
 	}
+	s.FreeRemoved()
 	s.refillReserve()
 	return true
 }

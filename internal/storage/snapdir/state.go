@@ -15,6 +15,11 @@ import (
 //
 // Writing happens in the background. Checksumming and disk I/O take about as long as receiving a
 // snapshot or encoding an FSM's state, so they run concurrently with the producer.
+//
+// A snapshot usually shares its disk with a log, whose syncs wait behind those of the snapshot. So
+// it is synced in small pieces, and the writes do not run ahead of the disk. It leaves the page
+// cache as it is written or read, because it would displace the service's own files, and a cache
+// that grows by gigabytes stalls the syncs of a virtual machine.
 
 const (
 	// stateBuffer is the size in bytes of each buffer through which a snapshot's state file is
@@ -25,13 +30,11 @@ const (
 	// one being written, and spares that absorb delays on either side.
 	stateBuffers = 4
 
-	// stateFlush is how many bytes of a snapshot are written between background syncs, which keep
-	// the final sync short.
-	stateFlush = 32 << 20
+	// stateFlush is how many bytes of a snapshot are written between syncs.
+	stateFlush = 2 << 20
 
-	// pacedFlush replaces stateFlush for a snapshot that is written beside the log. A sync of the
-	// log waits for the disk to finish the sync of a snapshot, so that sync must be short.
-	pacedFlush = 8 << 20
+	// evictStep is how many bytes of a snapshot are read between evictions from the page cache.
+	evictStep = 8 << 20
 )
 
 // stop makes reads or writes fail with an error once a channel is closed. The zero value never
@@ -61,10 +64,7 @@ type stateWriter struct {
 	buffer int   // size of each buffer
 	flush  int64 // bytes between syncs
 
-	// isPaced makes writes wait while a sync is running and the next one is due. Otherwise they
-	// fill the page cache much faster than the disk empties it, and that sync has to store all of
-	// it.
-	isPaced bool
+	evict func(size int64) // drops the first bytes from the page cache
 
 	// stop makes writes fail once the node shuts down, so that the snapshot cannot be completed.
 	stop stop
@@ -76,20 +76,19 @@ type stateWriter struct {
 
 	// Owned by the writing goroutine while it runs.
 	crc   crc64.Digest
+	size  int64         // bytes written
 	dirty int64         // bytes written since the last sync began
-	sync  chan struct{} // requests a sync; capacity 1, or 0 if isPaced
+	sync  chan int64    // requests a sync of that many bytes
 	ended chan struct{} // closed after both goroutines' last access to f
 }
 
 func newStateWriter(f vfs.File, buffer int, flush int64) *stateWriter {
-	return &stateWriter{f: f, buffer: buffer, flush: flush}
+	w := &stateWriter{f: f, buffer: buffer, flush: flush, evict: func(int64) {}}
+	if f, ok := f.(interface{ evict(size int64) }); ok {
+		w.evict = f.evict
+	}
+	return w
 }
-
-// Pace keeps the snapshot from holding up other writes to its disk, at some cost in speed. It must
-// be called before the first write.
-func (s *Sink) Pace() { s.w.pace() }
-
-func (w *stateWriter) pace() { w.isPaced, w.flush = true, min(w.flush, pacedFlush) }
 
 // Write copies p into buffers that are written to the file in the background. It may return the
 // error of an earlier background write.
@@ -151,10 +150,7 @@ func (w *stateWriter) start() {
 	for range stateBuffers - 1 {
 		w.free <- make([]byte, 0, w.buffer)
 	}
-	w.sync, w.ended = make(chan struct{}, 1), make(chan struct{})
-	if w.isPaced {
-		w.sync = make(chan struct{})
-	}
+	w.sync, w.ended = make(chan int64), make(chan struct{})
 	synced := make(chan struct{})
 	go func() {
 		defer close(synced)
@@ -185,27 +181,20 @@ func (w *stateWriter) put(b []byte) error {
 	return err
 }
 
-// wantSync counts n written bytes, and requests a background sync once w.flush bytes have
-// accumulated.
+// wantSync counts n written bytes. Once w.flush bytes have accumulated, it waits for the running
+// sync and begins the next.
 func (w *stateWriter) wantSync(n int) {
-	if w.dirty += int64(n); w.dirty < w.flush {
-		return
-	}
-	if w.isPaced {
-		w.sync <- struct{}{}
+	w.size += int64(n)
+	if w.dirty += int64(n); w.dirty >= w.flush {
+		w.sync <- w.size
 		w.dirty = 0
-		return
-	}
-	select {
-	case w.sync <- struct{}{}:
-		w.dirty = 0
-	default: // a sync is already pending
 	}
 }
 
 func (w *stateWriter) runSync() {
-	for range w.sync {
+	for size := range w.sync {
 		w.fail(w.f.Sync())
+		w.evict(size)
 	}
 }
 
@@ -253,6 +242,22 @@ func (w *stateWriter) end() {
 	w.full = nil
 }
 
+// evictingFile drops what has been read from the page cache.
+type evictingFile struct {
+	vfs.File
+	cached int64 // the bytes read since the last eviction
+}
+
+func (f *evictingFile) Read(p []byte) (int, error) {
+	n, err := f.File.Read(p)
+	if f.cached += int64(n); f.cached >= evictStep {
+		at, _ := f.Seek(0, io.SeekCurrent) // after a failure nothing is evicted
+		vfs.Evict(f.File, at)
+		f.cached = 0
+	}
+	return n, err
+}
+
 // Store.Open reads a snapshot's state file twice: once to verify it, and once for the caller. To
 // send a snapshot to a follower, or to restore one that was just received, the library uses
 // OpenStream, which verifies during a single read.
@@ -272,7 +277,7 @@ func (s *Store) OpenStream(id string) (*Meta, io.ReadCloser, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	return &meta.Meta, &Stream{store: s, meta: meta, f: f, left: meta.Size}, nil
+	return &meta.Meta, &Stream{store: s, meta: meta, f: &evictingFile{File: f}, left: meta.Size}, nil
 }
 
 // Verify returns an error if a snapshot from OpenStream is damaged. The stream checks the checksum

@@ -115,12 +115,11 @@ func TestStateWriterOverlaps(t *testing.T) {
 	})
 }
 
-// A paced stateWriter does not run ahead of a slow disk, so no sync has much to store.
+// A stateWriter does not run ahead of a slow disk, so no sync has much to store.
 func TestStateWriterIsPaced(t *testing.T) {
 	race.Synctest(t, func(t *testing.T) {
 		f := &slowFile{t: t, write: time.Millisecond, sync: time.Second}
 		w := newStateWriter(f, 10, 40)
-		w.pace()
 		for range 100 {
 			if _, err := w.Write(make([]byte, 10)); err != nil {
 				t.Fatal(err)

@@ -24,6 +24,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -87,6 +88,8 @@ type Store struct {
 
 	Watch    vfs.SpaceWatch // zero unless the disk space is watched (R35)
 	Headroom atomic.Int64   // free bytes that writes must leave on a watched disk
+
+	shrinker vfs.Shrinker // frees the removed snapshots
 
 	mu        sync.Mutex
 	leftovers []string        // paths of .tmp directories to be removed
@@ -211,6 +214,7 @@ func (s *Store) begin(sink *Sink) error {
 	if err := s.makeTmp(sink); err != nil {
 		return fmt.Errorf("failed to make snapshot directory: %w", err)
 	}
+	s.FreeRemoved()
 	err := sink.writeMeta()
 	if err == nil {
 		sink.state, err = s.create(filepath.Join(sink.tmp, stateName))
@@ -339,6 +343,15 @@ func (s *Store) Unreadable() error {
 	return nil
 }
 
+// CreatedAt returns when the snapshot with this ID was begun, or the zero time for any other name.
+func CreatedAt(id string) time.Time {
+	msec, err := strconv.ParseInt(id[strings.LastIndexByte(id, '-')+1:], 10, 64)
+	if err != nil {
+		return time.Time{}
+	}
+	return time.UnixMilli(msec)
+}
+
 // parseID returns the term and index in a snapshot's ID. ok is false for any other name.
 func parseID(name string) (m *Meta, ok bool) {
 	m = &Meta{ID: name}
@@ -377,7 +390,7 @@ func (s *Store) Open(id string) (*Meta, io.ReadCloser, error) {
 		return nil, nil, err
 	}
 	s.NoteVerified(id, nil)
-	return &meta.Meta, &stateReader{bufio.NewReaderSize(f, snapshotBuffer), f}, nil
+	return &meta.Meta, &stateReader{bufio.NewReaderSize(&evictingFile{File: f}, snapshotBuffer), f}, nil
 }
 
 // openState returns a snapshot's metadata and its opened state file, without verifying that file's

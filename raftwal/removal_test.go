@@ -1,0 +1,111 @@
+package raftwal
+
+import (
+	"path/filepath"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft/internal/storage/wal"
+	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/race"
+	"github.com/hashicorp/raft/internal/vfs"
+)
+
+// slowRemovals is a disk that takes a second to delete a segment.
+type slowRemovals struct{ *crashtest.Disk }
+
+func (d slowRemovals) Remove(name string) error {
+	if filepath.Ext(name) == wal.Suffix {
+		time.Sleep(time.Second)
+	}
+	return d.Disk.Remove(name)
+}
+
+// segmentsOn returns the number of segments on a disk, and fails the test if they have a gap.
+func segmentsOn(t *testing.T, d vfs.FS) (count int) {
+	entries, err := d.ReadDir(small.Dir)
+	must(t, err)
+	var names []string
+	for _, e := range entries {
+		if filepath.Ext(e.Name()) == wal.Suffix {
+			names = append(names, filepath.Join(small.Dir, e.Name()))
+		}
+	}
+	for number := uint64(1); len(names) > 0; number++ {
+		if wal.SegmentName(small.Dir, number) == names[0] {
+			names, count = names[1:], count+1
+		} else if count > 0 {
+			t.Fatalf("segment %d is missing before %s", number, names[0])
+		}
+	}
+	return count
+}
+
+// withRemovals runs a test on a store that has just given up most of its segments.
+func withRemovals(t *testing.T, test func(*testing.T, *Store, slowRemovals)) {
+	race.Synctest(t, func(t *testing.T) {
+		d := slowRemovals{newDisk().Disk}
+		s, err := openStore(small, d)
+		must(t, err)
+		defer s.Close()
+		for range 20 {
+			must(t, store(s, 1500))
+		}
+		began := time.Now()
+		must(t, s.DeleteRange(1, 17))
+		must(t, store(s, 1))
+		if took := time.Since(began); took > 0 {
+			t.Errorf("the writer has waited %v for removals", took)
+		}
+		test(t, s, d)
+	})
+}
+
+func TestWhatWaitsForRemovals(t *testing.T) {
+	for name, call := range map[string]func(*Store, slowRemovals) error{
+		"Close":        func(s *Store, _ slowRemovals) error { return s.Close() },
+		"SyncRemovals": func(s *Store, _ slowRemovals) error { return logFiles{s}.SyncRemovals() },
+		"a write on a full disk": func(s *Store, d slowRemovals) error {
+			failures := []error{syscall.ENOSPC}
+			d.SetBefore(func(op, _ string) (err error) {
+				if op == "write" && len(failures) > 0 {
+					err, failures = failures[0], failures[1:]
+				}
+				return err
+			})
+			return store(s, 1)
+		},
+	} {
+		withRemovals(t, func(t *testing.T, s *Store, d slowRemovals) {
+			must(t, call(s, d))
+			if count := segmentsOn(t, d); count != len(s.segments) {
+				t.Errorf("after %s the disk has %d segments, and the log %d", name, count, len(s.segments))
+			}
+		})
+	}
+}
+
+// New segments use up the spare file meanwhile, and further compactions could provide another.
+func TestCrashDuringRemovals(t *testing.T) {
+	withRemovals(t, func(t *testing.T, s *Store, d slowRemovals) {
+		time.Sleep(time.Second / 2)
+		for range 10 {
+			must(t, store(s, 1500))
+			must(t, s.DeleteRange(s.first, s.first))
+			segmentsOn(t, d)
+			for _, crashed := range slices.Concat(d.Crashes(4, 1), []*crashtest.Disk{d.Crash(crashtest.Everything)}) {
+				again, err := openStore(small, crashed)
+				must(t, err)
+				must(t, store(again, 1))
+				checkEntries(t, again, s.last()+1)
+				must(t, again.Close())
+				if count := segmentsOn(t, crashed); count > len(s.segments)+2 {
+					t.Errorf("%d segments are left after a crash, and the log has %d", count, len(s.segments))
+				}
+			}
+			time.Sleep(time.Second)
+		}
+	})
+}

@@ -1,0 +1,140 @@
+package raft
+
+import (
+	"cmp"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft/internal/testkit/race"
+)
+
+// treeStore counts the calls that are expensive in an LSM tree. Its DeleteRange must begin with the
+// first entry, and ends where upTo says.
+type treeStore struct {
+	LogStore
+	t              *testing.T
+	upTo           func(hi uint64) uint64
+	read           time.Duration // of each GetLog
+	asked, deletes int
+	largest        uint64 // the most entries of one DeleteRange
+}
+
+func (s *treeStore) FirstIndex() (uint64, error) {
+	s.asked++
+	return s.LogStore.FirstIndex()
+}
+
+func (s *treeStore) GetLog(index uint64, e *Log) error {
+	time.Sleep(s.read)
+	return s.LogStore.GetLog(index, e)
+}
+
+func (s *treeStore) DeleteRange(lo, hi uint64) error {
+	first, _ := s.LogStore.FirstIndex()
+	if last, _ := s.LastIndex(); lo != first && hi != last {
+		s.t.Errorf("entries %d to %d are deleted from a log that begins at %d", lo, hi, first)
+	}
+	s.deletes, s.largest = s.deletes+1, max(s.largest, hi-lo+1)
+	if s.upTo != nil {
+		hi = s.upTo(hi)
+	}
+	if hi < lo {
+		return nil
+	}
+	return s.LogStore.DeleteRange(lo, hi)
+}
+
+func newTreeStore(t *testing.T, entries int) *treeStore {
+	s := &treeStore{LogStore: NewInmemStore(), t: t}
+	must(t, s.StoreLogs(entriesOf(slices.Repeat([]uint64{1}, entries))))
+	return s
+}
+
+// compact returns the store's first index after a compaction.
+func (s *treeStore) compact(d *deleter, target uint64) uint64 {
+	for more := true; more; {
+		var err *StoreError
+		if more, err = d.deleteChunk(target); err != nil {
+			s.t.Fatal(err)
+		}
+	}
+	first, _ := s.LogStore.FirstIndex()
+	return first
+}
+
+// hashicorp/raft calls FirstIndex once for each compaction.
+func TestCompactionRarelyAsksForTheFirstIndex(t *testing.T) {
+	for _, tt := range []struct {
+		name    string
+		upTo    func(hi uint64) uint64
+		first   uint64 // after a compaction up to 7500
+		asks    int    // in three compactions, at most
+		largest uint64 // entries in one DeleteRange, at most
+	}{
+		{"an exact store", nil, 7501, 0, 2 * minChunk}, // the reads use up the time budget,
+		{"a store that keeps the last entry of a range", func(hi uint64) uint64 { return hi - 1 }, 7500, 0, 2000},
+		{"a store that rounds down to whole files", func(hi uint64) uint64 { return hi / 1000 * 1000 }, 7001, 3, 7500},
+		{"a store that rounds up to whole files", func(hi uint64) uint64 { return (hi + 999) / 1000 * 1000 }, 8001, 3, 7500},
+		{"a store that deletes nothing", func(uint64) uint64 { return 0 }, 1, 3, 7500},
+	} {
+		race.Synctest(t, func(t *testing.T) {
+			s := newTreeStore(t, 10_000)
+			s.upTo, s.read = tt.upTo, chunkTarget/4
+			d := &deleter{logs: s, chunk: minChunk}
+			d.expectFirst(1)
+			s.compact(d, 2500)
+			s.compact(d, 5000)
+			if first := s.compact(d, 7500); first != tt.first || s.asked > tt.asks {
+				t.Errorf("%s: the log begins at %d after %d calls of FirstIndex, want %d after at most %d", tt.name, first, s.asked, tt.first, tt.asks)
+			}
+			if s.largest > tt.largest {
+				t.Errorf("%s: %d entries were deleted at once", tt.name, s.largest)
+			}
+		})
+	}
+}
+
+// A leader's snapshot leaves the old entries in a store that allows gaps.
+func TestCompactionSkipsAGap(t *testing.T) {
+	s := newTreeStore(t, 100)
+	must(t, s.StoreLogs([]*Log{{Index: 1_000_001}, {Index: 1_000_002}}))
+	d := &deleter{logs: s, chunk: minChunk}
+	d.expectFirst(1)
+	if s.compact(d, 1_000_000); hasEntry(s, 100) || !hasEntry(s, 1_000_001) || s.asked > 1 {
+		t.Errorf("after %d calls of FirstIndex the store has %s", s.asked, storedIDs(t, s))
+	}
+}
+
+func TestTruncationDoesNotAskForTheFirstIndex(t *testing.T) {
+	s := newTreeStore(t, 5)
+	w := newWriter(s, nil, nil)
+	if err := w.deleteFrom(4); err != nil || s.asked > 0 || hasEntry(s, 4) {
+		t.Errorf("after %d calls of FirstIndex: %v", s.asked, err)
+	}
+}
+
+// The first compaction after a start knows where the log begins.
+func TestRestartedNodeCompactsInChunks(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		conf, stable, snaps := DefaultConfig(), NewInmemStore(), NewInmemSnapshotStore()
+		conf.LocalID, conf.Logger, conf.TrailingLogs = "a", hclog.NewNullLogger(), 10
+		logs := &treeStore{LogStore: stable, t: t}
+		addr, trans := NewInmemTransport("a")
+		must(t, BootstrapCluster(conf, logs, stable, snaps, trans, Configuration{Servers: []Server{{ID: "a", Address: addr}}}))
+		for range 2 {
+			r, err := NewRaft(conf, new(MockFSM), logs, stable, snaps, trans)
+			must(t, err)
+			<-r.LeaderCh()
+			for range 300 {
+				must(t, r.Apply(nil, 0).Error())
+			}
+			asked, deletes := logs.asked, logs.deletes
+			must(t, cmp.Or(r.Snapshot().Error(), r.Shutdown().Error()))
+			if logs.asked > asked || logs.deletes < deletes+2 {
+				t.Errorf("the compaction has made %d calls of FirstIndex, and %d of DeleteRange", logs.asked-asked, logs.deletes-deletes)
+			}
+		}
+	})
+}
