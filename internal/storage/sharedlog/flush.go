@@ -124,8 +124,9 @@ func (l *Log) keepFlushing(succeeded bool) bool {
 	return false
 }
 
-// waitIdle waits until no goroutine is writing to the log.
+// waitIdle waits until no goroutine is writing to the log, or deleting its files.
 func (l *Log) waitIdle() {
+	defer l.AwaitRemovals()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for l.flushing {
