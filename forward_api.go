@@ -138,10 +138,10 @@ func (f *logFuture) giveUp(err, untaken error) {
 // ReadIndex makes a subsequent read of the local FSM linearizable, on any server. It waits until
 // the leader has confirmed its leadership with a majority of the voters, and the local FSM has
 // caught up. The FSM then has every entry that any server had applied, or that any call had
-// acknowledged, before this call began. It may lack entries that the leader is still writing, so a
-// slow disk there delays no read. ReadIndex returns an index that covers what it has waited for. To
-// make a read on another server linearizable too, first call [Raft.WaitApplied] there with that
-// index.
+// acknowledged, before this call began. A read on a follower need not wait for commands that the
+// leader is still writing to its own disk. ReadIndex returns an index that covers what it has waited
+// for. To make a read on another server linearizable too, first call [Raft.WaitApplied] there with
+// that index.
 //
 // ReadIndex keeps waiting while there is no leader, until ctx is done. Its other errors are
 // [ErrRaftShutdown], [ErrRemoved], and one that matches [ErrNotLeader] if the call cannot be

@@ -453,6 +453,9 @@ func writeRecovered(fsm FSM, stable StableStore, snaps SnapshotStore, trans Tran
 	if err != nil {
 		return "", err
 	}
+	if files := filesOf(sink); files != nil {
+		files.Hurry()
+	}
 	assess := func() {
 		release()
 		failedPersist{unfinished, before, last, sink}.checkStoreKept(func() { unfinished.save(stable) }, nil)

@@ -27,6 +27,9 @@ import (
 // written. The store therefore reserves 4 MiB in the file base/snapshots.reserve when it is opened,
 // and frees that space if a snapshot runs out of room.
 //
+// On Linux the disk space of a large deleted snapshot is freed in the background, over some seconds.
+// [Raft.Shutdown] ends that, unless the store is hidden behind an interface in a wrapper.
+//
 // A new snapshot directory is accessible to its owner only. An existing one keeps the permissions
 // for its owner and group, and loses those for other users. Files and directories created in it
 // inherit its permissions.
@@ -223,21 +226,15 @@ func (s *FileSnapshotSink) Close() error {
 // Cancel abandons the snapshot and deletes its files, unless the sink was closed.
 func (s *FileSnapshotSink) Cancel() error { return s.end.cancel(s.files.Cancel) }
 
-// endWith lets a shutdown interrupt the snapshot.
-func (s *FileSnapshotSink) endWith(stopping <-chan struct{}) {
-	s.files.EndWith(stopping, ErrRaftShutdown)
-}
-
-func (s *FileSnapshotSink) keepCached() { s.files.KeepCached() }
-
-// createToRestore is createSnapshot for a snapshot that the FSM will read as soon as it is stored.
-func createToRestore(snaps SnapshotStore, id entryID, config configEntry, trans Transport) (SnapshotSink, error) {
-	sink, err := createSnapshot(snaps, id, config, trans)
-	if file, ok := sink.(interface{ keepCached() }); ok {
-		file.keepCached()
+// filesOf returns the files of a FileSnapshotSink, also of one that is embedded, or else nil.
+func filesOf(sink SnapshotSink) *snapdir.Sink {
+	if s, ok := sink.(interface{ sinkFiles() *snapdir.Sink }); ok {
+		return s.sinkFiles()
 	}
-	return sink, err
+	return nil
 }
+
+func (s *FileSnapshotSink) sinkFiles() *snapdir.Sink { return &s.files }
 
 func (s *FileSnapshotSink) beginPersist() { s.inPersist = true }
 

@@ -42,6 +42,7 @@ type sizedServer struct {
 	taken       atomic.Int64 // how many snapshots have begun
 	persistTime time.Duration
 	applyTime   time.Duration
+	interval    time.Duration // SnapshotInterval, if not 10 s
 	isDurable   bool
 }
 
@@ -72,7 +73,7 @@ func (s *sizedServer) Persist(sink SnapshotSink) error {
 
 func (s *sizedServer) start() {
 	conf := DefaultConfig()
-	conf.LocalID, conf.Logger, conf.SnapshotInterval = "a", hclog.NewNullLogger(), 10*time.Second
+	conf.LocalID, conf.Logger, conf.SnapshotInterval = "a", hclog.NewNullLogger(), cmp.Or(s.interval, 10*time.Second)
 	conf.SnapshotThreshold, conf.TrailingLogs = testRule.Threshold, testRule.Trailing
 	snaps := openSnapshots(s.t, s.dir, 2)
 	snaps.files.Watch, snaps.rule = vfs.SpaceWatch{Measure: s.measure, LimitsLog: true}, testRule
@@ -174,6 +175,17 @@ func TestLongReplayMakesASnapshotDue(t *testing.T) {
 		s.want("after 11 s of work", 2, 110)
 		s.write(110)
 		s.want("after less than four times the snapshot's work", 2, 220)
+	})
+}
+
+// No run lasts until a regular check.
+func TestLongReplayEndsDespiteFrequentRestarts(t *testing.T) {
+	withSizedServer(t, func(s *sizedServer) {
+		s.write(110)
+		s.applyTime, s.interval = 100*time.Millisecond, 4*time.Minute
+		s.restart()
+		time.Sleep(time.Minute)
+		s.want("a minute after the start", 2, 110)
 	})
 }
 

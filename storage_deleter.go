@@ -11,13 +11,16 @@ import (
 //
 // In an LSM tree, FirstIndex steps over every deleted key, and may take half a second. So the
 // deleter keeps track of the first index, and checks it by reading entries, because a store may
-// delete more or less than it was asked to. If that check fails, it does as hashicorp/raft does:
-// one call of FirstIndex, and one of DeleteRange.
+// delete more or less than it was asked to. If that check fails, it calls FirstIndex, but only once
+// in a compaction, as hashicorp/raft does.
 type deleter struct {
 	logs LogStore
 
 	// The last chunk began at lastFirst, and the log should now begin at next.
 	lastFirst, next uint64
+
+	gapEnd    uint64 // the store may lack entries up to this index, although it has earlier ones
+	isTrusted bool   // in this compaction, FirstIndex has shown that the store deletes exactly
 
 	// These choose the size of the next chunk.
 	writeTook     time.Duration // the duration of the last batch write
@@ -37,34 +40,46 @@ const (
 // expectFirst notes where the store's log begins, or will begin once it has entries.
 func (d *deleter) expectFirst(index uint64) { d.lastFirst, d.next = index, index }
 
+// expectGap notes that entries up to index may be missing between others.
+func (d *deleter) expectGap(index uint64) { d.gapEnd = index }
+
 // deleteChunk deletes one chunk of the entries up to target, and reports whether more remain.
 func (d *deleter) deleteChunk(target uint64) (more bool, err *StoreError) {
+	defer func() { d.isTrusted = d.isTrusted && more }()
 	start := time.Now()
-	first, isFound := d.findFirst()
-	hi := min(target, first+d.chunkSize()-1)
-	if !isFound {
+	first, isKnown := d.findFirst()
+	if !isKnown {
 		if first, err = d.askFirst(target); err != nil {
 			return false, err
 		}
-		hi = target
+		d.isTrusted = first == d.next
 	}
 	if first > target {
 		d.expectFirst(first)
 		return false, nil
 	}
+	hi := target // a store that deletes whole files is quick, and would need FirstIndex for each chunk
+	if isKnown || d.isTrusted {
+		hi = min(target, first+d.chunkSize()-1)
+	}
+	finding := time.Since(start)
 	if e := d.logs.DeleteRange(first, hi); e != nil {
 		return false, &StoreError{"delete", first, e}
 	}
 	metrics.MeasureSince([]string{"raft", "compactLogs"}, start)
 	d.lastFirst, d.next = first, hi+1
-	d.adapt(hi-first+1, time.Since(start)-d.writeTook, hi < target)
+	d.adapt(hi-first+1, finding, time.Since(start)-d.writeTook, hi < target)
 	return hi < target, nil
 }
 
 // findFirst finds the first index by reading entries. It fails if the log begins later than
-// expected, or if the last chunk has had no effect, as in a store that deletes only whole files.
-func (d *deleter) findFirst() (first uint64, isFound bool) {
+// expected, if the last chunk has had no effect, or if a gap could pass for the log's beginning.
+func (d *deleter) findFirst() (first uint64, isKnown bool) {
 	switch {
+	case d.lastFirst <= d.gapEnd && d.gapEnd < d.next:
+		return 0, false
+	case d.isTrusted:
+		return d.next, true
 	case !hasEntry(d.logs, d.next):
 		return 0, false
 	case !hasEntry(d.logs, d.next-1):
@@ -101,7 +116,8 @@ func (d *deleter) chunkSize() uint64 {
 }
 
 // adapt learns from a chunk, so that the next takes a few milliseconds longer than a batch write.
-func (d *deleter) adapt(size uint64, took time.Duration, hasMore bool) {
+// finding is the part of took that went into finding the first index, which no size changes.
+func (d *deleter) adapt(size uint64, finding, took time.Duration, hasMore bool) {
 	isSlow := took > 2*chunkTarget
 	// If the time of a delete hardly depends on its size, small chunks only multiply that time.
 	largerIsAsFast := size >= 2*d.lastSize && took < d.lastTook*3/2
@@ -109,7 +125,7 @@ func (d *deleter) adapt(size uint64, took time.Duration, hasMore bool) {
 	d.deletesAtOnce = hasMore && isSlow && (largerIsAsFast || smallerIsAsSlow)
 	d.lastSize, d.lastTook, d.appended = size, took, 0
 	switch {
-	case took < chunkTarget/2:
+	case took-finding < chunkTarget/2:
 		d.chunk = min(2*d.chunk, maxChunk)
 	case isSlow && d.chunk == minChunk:
 		d.chunk = 2 * minChunk // test whether a larger chunk is just as fast

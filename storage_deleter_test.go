@@ -17,8 +17,8 @@ type treeStore struct {
 	t              *testing.T
 	upTo           func(hi uint64) uint64
 	read           time.Duration // of each GetLog
+	staysReadable  bool          // GetLog finds deleted entries, as through a cache
 	asked, deletes int
-	largest        uint64 // the most entries of one DeleteRange
 }
 
 func (s *treeStore) FirstIndex() (uint64, error) {
@@ -27,7 +27,9 @@ func (s *treeStore) FirstIndex() (uint64, error) {
 }
 
 func (s *treeStore) GetLog(index uint64, e *Log) error {
-	time.Sleep(s.read)
+	if time.Sleep(s.read); s.staysReadable {
+		return nil
+	}
 	return s.LogStore.GetLog(index, e)
 }
 
@@ -36,7 +38,7 @@ func (s *treeStore) DeleteRange(lo, hi uint64) error {
 	if last, _ := s.LastIndex(); lo != first && hi != last {
 		s.t.Errorf("entries %d to %d are deleted from a log that begins at %d", lo, hi, first)
 	}
-	s.deletes, s.largest = s.deletes+1, max(s.largest, hi-lo+1)
+	s.deletes++
 	if s.upTo != nil {
 		hi = s.upTo(hi)
 	}
@@ -67,21 +69,20 @@ func (s *treeStore) compact(d *deleter, target uint64) uint64 {
 // hashicorp/raft calls FirstIndex once for each compaction.
 func TestCompactionRarelyAsksForTheFirstIndex(t *testing.T) {
 	for _, tt := range []struct {
-		name    string
-		upTo    func(hi uint64) uint64
-		first   uint64 // after a compaction up to 7500
-		asks    int    // in three compactions, at most
-		largest uint64 // entries in one DeleteRange, at most
+		name  string
+		upTo  func(hi uint64) uint64
+		first uint64 // after a compaction up to 7500
+		asks  int    // in three compactions, at most
 	}{
-		{"an exact store", nil, 7501, 0, 2 * minChunk}, // the reads use up the time budget,
-		{"a store that keeps the last entry of a range", func(hi uint64) uint64 { return hi - 1 }, 7500, 0, 2000},
-		{"a store that rounds down to whole files", func(hi uint64) uint64 { return hi / 1000 * 1000 }, 7001, 3, 7500},
-		{"a store that rounds up to whole files", func(hi uint64) uint64 { return (hi + 999) / 1000 * 1000 }, 8001, 3, 7500},
-		{"a store that deletes nothing", func(uint64) uint64 { return 0 }, 1, 3, 7500},
+		{"an exact store", nil, 7501, 0},
+		{"a store that keeps the last entry of a range", func(hi uint64) uint64 { return hi - 1 }, 7500, 0},
+		{"a store that rounds down to whole files", func(hi uint64) uint64 { return hi / 1000 * 1000 }, 7001, 3},
+		{"a store that rounds up to whole files", func(hi uint64) uint64 { return (hi + 999) / 1000 * 1000 }, 8001, 3},
+		{"a store that deletes nothing", func(uint64) uint64 { return 0 }, 1, 3},
 	} {
 		race.Synctest(t, func(t *testing.T) {
 			s := newTreeStore(t, 10_000)
-			s.upTo, s.read = tt.upTo, chunkTarget/4
+			s.upTo = tt.upTo
 			d := &deleter{logs: s, chunk: minChunk}
 			d.expectFirst(1)
 			s.compact(d, 2500)
@@ -89,10 +90,54 @@ func TestCompactionRarelyAsksForTheFirstIndex(t *testing.T) {
 			if first := s.compact(d, 7500); first != tt.first || s.asked > tt.asks {
 				t.Errorf("%s: the log begins at %d after %d calls of FirstIndex, want %d after at most %d", tt.name, first, s.asked, tt.first, tt.asks)
 			}
-			if s.largest > tt.largest {
-				t.Errorf("%s: %d entries were deleted at once", tt.name, s.largest)
+		})
+	}
+}
+
+func TestCompactionGoesOnInChunksIfReadsMislead(t *testing.T) {
+	s := newTreeStore(t, 10_000)
+	s.staysReadable = true
+	d := &deleter{logs: s, chunk: minChunk}
+	d.expectFirst(1)
+	if first := s.compact(d, 9000); first != 9001 || s.asked != 1 || s.deletes < 5 {
+		t.Errorf("the log begins at %d after %d calls of FirstIndex, and %d of DeleteRange", first, s.asked, s.deletes)
+	}
+}
+
+// The reads of a chunk count towards its time, but are no reason for small chunks.
+func TestChunksBesideSlowReads(t *testing.T) {
+	const ms = time.Millisecond
+	for _, tt := range []struct {
+		finding, deleting time.Duration
+		next              uint64
+	}{{3 * ms, ms, 2048}, {3 * ms, 4 * ms, 1024}, {3 * ms, 6 * ms, 512}, {0, 6 * ms, 1024}} {
+		race.Synctest(t, func(t *testing.T) {
+			s := newTreeStore(t, 2000)
+			s.read, s.upTo = tt.finding, func(hi uint64) uint64 { time.Sleep(tt.deleting); return hi }
+			d := &deleter{logs: s, chunk: 1024}
+			d.expectFirst(1) // so there is only one entry to read
+			if _, err := d.deleteChunk(1500); err != nil || d.chunk != tt.next {
+				t.Errorf("%+v: the next chunk has %d entries; %v", tt, d.chunk, err)
 			}
 		})
+	}
+}
+
+// The entries before a gap stay the head of the log as long as the store keeps any of them.
+func TestGapIsNotTheHeadOfTheLog(t *testing.T) {
+	s := newTreeStore(t, 100)
+	s.upTo = func(hi uint64) uint64 { return min(hi, 50) }
+	w := newWriter(s, nil, nil)
+	w.deleter.expectFirst(1)
+	w.deleter.chunk = 1000
+	if err := w.reset(entryID{1000, 2}); err != nil {
+		t.Fatal(err)
+	}
+	must(t, s.StoreLogs([]*Log{{Index: 1001}, {Index: 1002}}))
+	s.compact(&w.deleter, 1000)
+	s.upTo = nil
+	if s.compact(&w.deleter, 1001); hasEntry(s, 100) {
+		t.Errorf("the store has %s", storedIDs(t, s))
 	}
 }
 

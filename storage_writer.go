@@ -590,6 +590,7 @@ func (w *writer) reset(snap entryID) *StoreError {
 	}
 	// Not after a Restore: compacting its huge index gap in chunks would be too slow.
 	if !w.monotonic && snap.index-last <= restoreIndexGap/2 {
+		w.deleter.expectGap(snap.index)
 		w.raiseCompact(snap.index)
 		return nil
 	}

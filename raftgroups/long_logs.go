@@ -3,39 +3,64 @@ package raftgroups
 import (
 	"cmp"
 	"math"
+	"runtime"
+	"time"
 
 	"github.com/hashicorp/raft/internal/node/budget"
 	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/internal/protocol/bysize"
 )
 
-// This file limits the longer logs by which groups with a large state save snapshots (R47). A group
-// sees the limit at its next periodic check, so the logs exceed it by what is written until then.
+// This file limits the longer logs by which groups with a large state save snapshots (R47). All
+// groups together have a limit for the memory of their logs, and one for the time of their replay.
+// Within it any group may use what the others leave. Beyond it each gets an equal share. A group
+// sees its share at its next periodic check, so the logs exceed it by what is written until then.
 
 // positionBytes is the most memory that the shared log needs for the position of an entry.
 const positionBytes = 16
 
-// limitLogs sets the longest log that a group may keep.
-func (k *spaceKeeper) limitLogs(hasSpace bool) {
-	var entries uint64
-	tenants := k.all()
-	for _, t := range tenants {
-		held := t.store.Holding()
-		entries += held.Next - held.First
-	}
-	k.maxEntries.Store(maxEntries(entries, len(tenants), cmp.Or(k.host.config.MemoryBudget, budget.DefaultBytes), hasSpace))
+// logLoad is what the logs of a host cost.
+type logLoad struct {
+	groups  int           // those that run
+	entries uint64        // of those groups
+	closed  uint64        // the entries of the other groups, which cannot shorten their logs
+	replay  time.Duration // of the groups that run
 }
 
-// maxEntries returns the longest log for a group, or 0 if the counts must decide. While the
-// positions of all entries fit into memory, any group may use what the others leave.
-func maxEntries(entries uint64, groups, memory int, hasSpace bool) uint64 {
-	switch all := uint64(memory / positionBytes); {
+// limitLogs sets the longest log that a group may keep.
+func (k *spaceKeeper) limitLogs(hasSpace bool) {
+	var load logLoad
+	for _, t := range k.all() {
+		held := t.store.Holding()
+		load.groups++
+		load.entries += held.Next - held.First
+		load.replay += time.Duration(t.replay.Load())
+	}
+	load.closed = max(k.host.log.Entries(), load.entries) - load.entries
+	k.maxEntries.Store(load.maxEntries(cmp.Or(k.host.config.MemoryBudget, budget.DefaultBytes), hasSpace))
+	k.maxReplay.Store(int64(load.maxReplay(runtime.GOMAXPROCS(0))))
+}
+
+// maxEntries returns the longest log for a group, or 0 if the counts must decide.
+func (l logLoad) maxEntries(memory int, hasSpace bool) uint64 {
+	all := uint64(memory / positionBytes)
+	switch left := all - min(all, l.closed); {
 	case !hasSpace:
 		return 0
-	case entries <= all:
+	case l.entries <= left:
 		return math.MaxUint64
 	default:
-		return max(1, all/uint64(groups))
+		return max(1, left/uint64(l.groups))
 	}
+}
+
+// maxReplay returns a group's share of the time for a start, or 0 if the start is brief anyway.
+func (l logLoad) maxReplay(cores int) time.Duration {
+	all := bysize.BriefReplay * time.Duration(cores)
+	if l.replay <= all {
+		return 0
+	}
+	return min(bysize.BriefReplay, all/time.Duration(l.groups))
 }
 
 func (t *tenant) MaxEntries() uint64 {
@@ -45,7 +70,9 @@ func (t *tenant) MaxEntries() uint64 {
 	return t.keeper.maxEntries.Load()
 }
 
-func (t *tenant) IsBaseLost() bool { return t.newest.Err() != nil }
+func (t *tenant) SetReplay(d time.Duration) { t.replay.Store(int64(d)) }
+func (t *tenant) MaxReplay() time.Duration  { return time.Duration(t.keeper.maxReplay.Load()) }
+func (t *tenant) IsBaseLost() bool          { return t.newest.Err() != nil }
 
 // needsSnapshot asks a running group for a snapshot, so that the shared log need not copy its old
 // entries. It does not wait. When disk space is tight it does nothing, because the spaceKeeper then
@@ -57,13 +84,14 @@ func (k *spaceKeeper) needsSnapshot(group string, isUnreadable bool) {
 	if t == nil || k.stage.Load().Tight {
 		return
 	}
-	if isUnreadable {
-		t.hasUnreadableEntries.Store(true)
-	}
 	go func() {
+		if isUnreadable {
+			t.hasUnreadableEntries.Store(true)
+			defer t.hasUnreadableEntries.Store(false)
+			private.ShortenLog(t.node.Raft)
+		}
 		if isUnreadable || t.isWorthASnapshot() {
 			_ = t.node.Snapshot().Error() // if the snapshot fails, the node logs the error
-			private.ShortenLog(t.node.Raft)
 		}
 	}()
 }

@@ -1,8 +1,10 @@
 package raftgroups
 
 import (
+	"fmt"
 	"math"
 	"path/filepath"
+	"runtime"
 	"testing"
 	"time"
 
@@ -82,6 +84,9 @@ func TestLongerLogOfAGroupEnds(t *testing.T) {
 			tt.cause(c, m)
 			time.Sleep(twoChecks)
 			c.wantLog(name, fsm, 2, tt.kept)
+			if m.space.all()[0].hasUnreadableEntries.Load() {
+				c.Errorf("%s: the counts decide for good", name)
+			}
 		})
 	}
 }
@@ -102,22 +107,48 @@ func TestPositionsOfEntriesAreBounded(t *testing.T) {
 	})
 }
 
-func TestMaxEntries(t *testing.T) {
-	const memory = 1000 * positionBytes
+func TestSharesOfTheLogs(t *testing.T) {
+	const memory, cores = 1000 * positionBytes, 2
 	for _, tt := range []struct {
-		entries  uint64
-		groups   int
-		hasSpace bool
-		want     uint64
+		load    logLoad
+		entries uint64
+		replay  time.Duration
 	}{
-		{0, 0, true, math.MaxUint64},
-		{1000, 10, true, math.MaxUint64},
-		{1001, 10, true, 100},
-		{5000, 2000, true, 1},
-		{0, 10, false, 0},
+		{logLoad{}, math.MaxUint64, 0},
+		{logLoad{groups: 10, entries: 1000, replay: 20 * time.Second}, math.MaxUint64, 0},
+		{logLoad{groups: 10, entries: 1001, replay: 21 * time.Second}, 100, 2 * time.Second},
+		{logLoad{groups: 1, entries: 500, closed: 600, replay: time.Minute}, 400, 10 * time.Second},
+		{logLoad{groups: 2000, entries: 5000}, 1, 0},
 	} {
-		if got := maxEntries(tt.entries, tt.groups, memory, tt.hasSpace); got != tt.want {
-			t.Errorf("%+v: got %d", tt, got)
+		if entries, replay := tt.load.maxEntries(memory, true), tt.load.maxReplay(cores); entries != tt.entries || replay != tt.replay {
+			t.Errorf("%+v: a group may have %d entries and replay for %v, want %d and %v", tt.load, entries, replay, tt.entries, tt.replay)
 		}
 	}
+}
+
+// slowBulky takes five milliseconds for a command.
+type slowBulky struct{ bulky }
+
+func (*slowBulky) Apply(*raft.Log) any { time.Sleep(5 * time.Millisecond); return nil }
+
+// No group would replay for ten seconds, but all of them together would take longer.
+func TestGroupsShareTheTimeForAStart(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	virtual(t, func(c *cluster) {
+		m, _ := c.foundLarge()
+		fsms := []*slowBulky{{bulky{size: largeState}}, {bulky{size: largeState}}}
+		for i, fsm := range fsms {
+			node, err := m.Open(fmt.Sprint(i), fsm, "a")
+			must(c, err)
+			must(c, c.propose("a", fmt.Sprint(i), 1))
+			must(c, node.Snapshot().Error())
+			for range 1500 {
+				node.Apply(nil, 0)
+			}
+			time.Sleep(twoChecks)
+			if taken := fsms[0].snapshots.Load() + fsms[1].snapshots.Load(); taken != int64(1+2*i) {
+				c.Errorf("with %d busy groups, %d snapshots were taken", i+1, taken)
+			}
+		}
+	})
 }

@@ -49,6 +49,8 @@ type tenant struct {
 
 	newest lostfiles.Snapshot // whether that snapshot is missing or damaged
 
+	replay atomic.Int64 // how long the group would replay its log at a start
+
 	isBusy               atomic.Bool // the node is still taking its snapshot or compacting its log
 	hasUnreadableEntries atomic.Bool // the shared log has failed to read some, so they should go
 

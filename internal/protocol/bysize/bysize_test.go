@@ -65,6 +65,8 @@ func TestReasonsBesideBytes(t *testing.T) {
 		{"no other reason", func(*Backlog) {}, false},
 		{"a replay of ten seconds", func(b *Backlog) { b.Replay = 10 * time.Second }, false},
 		{"a longer replay", func(b *Backlog) { b.Replay = 11 * time.Second }, true},
+		{"a replay beyond its share", func(b *Backlog) { b.Replay, b.MaxReplay = 5*time.Second, time.Second }, true},
+		{"the same beside a slow snapshot", func(b *Backlog) { b.Replay, b.MaxReplay = 4*time.Second, time.Second }, false},
 		{"a replay of four slow snapshots", func(b *Backlog) { b.Replay, b.Took = 4*time.Minute, time.Minute }, false},
 		{"a replay of more than four", func(b *Backlog) { b.Replay, b.Took = 5*time.Minute, time.Minute }, true},
 		{"a snapshot of six hours", func(b *Backlog) { b.Age = 6 * time.Hour }, false},

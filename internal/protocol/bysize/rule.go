@@ -6,7 +6,10 @@
 // snapshot, but replaying a log is slower than restoring a snapshot of the same size.
 package bysize
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // A Rule has the limits within which bytes decide. The zero Rule stands for none.
 type Rule struct {
@@ -22,9 +25,9 @@ const (
 	// share is the divisor for the part of a snapshot's size to which the log may grow.
 	share = 4
 
-	// A replay is long if it takes more than briefReplay, and more than replayFactor times what the
+	// A replay is long if it takes more than BriefReplay, and more than replayFactor times what the
 	// snapshot took. So at most a fifth of an FSM's work goes into snapshots that shorten replays.
-	briefReplay  = 10 * time.Second
+	BriefReplay  = 10 * time.Second
 	replayFactor = 4
 
 	// maxAge ends the wait for bytes, because the state may have shrunk since the snapshot.
@@ -44,6 +47,9 @@ type Backlog struct {
 
 	// MaxEntries is the longest log for which there is room. With 0 the counts alone decide.
 	MaxEntries uint64
+
+	// MaxReplay, if not 0, replaces BriefReplay for a log that is replayed beside many others.
+	MaxReplay time.Duration
 }
 
 // IsDue reports whether it is time for the next snapshot.
@@ -52,7 +58,7 @@ func (r Rule) IsDue(b Backlog) bool {
 		return b.MaxEntries > 0 && b.Bytes >= r.most(b.Size)
 	}
 	return b.Bytes >= b.Size/share ||
-		b.Replay > max(briefReplay, replayFactor*b.Took) ||
+		b.Replay > max(cmp.Or(b.MaxReplay, BriefReplay), replayFactor*b.Took) ||
 		b.Age.Abs() > maxAge ||
 		b.IsLost ||
 		b.Entries > b.MaxEntries

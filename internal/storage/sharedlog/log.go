@@ -252,6 +252,16 @@ func (l *Log) Stats() Stats {
 	return stats
 }
 
+// Entries returns the number of entries of all groups, whether they are open or not.
+func (l *Log) Entries() (count uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, g := range l.groups {
+		count += g.next - g.first
+	}
+	return count
+}
+
 // CheckNames returns an error if a file of the log was deleted, moved or replaced; see
 // [wal.CheckNames].
 func (l *Log) CheckNames() error {

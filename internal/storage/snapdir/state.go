@@ -33,6 +33,10 @@ const (
 	// stateFlush is how many bytes of a snapshot are written between syncs.
 	stateFlush = 2 << 20
 
+	// hurriedFlush replaces stateFlush where no log is written meanwhile. Some disks take 20 ms for
+	// the smallest sync.
+	hurriedFlush = 32 << 20
+
 	// evictStep is how many bytes of a snapshot are read between evictions from the page cache.
 	evictStep = 8 << 20
 )
