@@ -72,7 +72,8 @@ func (t *tenant) MaxEntries() uint64 {
 
 func (t *tenant) SetReplay(d time.Duration) { t.replay.Store(int64(d)) }
 func (t *tenant) MaxReplay() time.Duration  { return time.Duration(t.keeper.maxReplay.Load()) }
-func (t *tenant) IsBaseLost() bool          { return t.newest.Err() != nil }
+
+func (t *tenant) IsBaseLost() bool { return t.newest.Err() != nil }
 
 // needsSnapshot asks a running group for a snapshot, so that the shared log need not copy its old
 // entries. It does not wait. When disk space is tight it does nothing, because the spaceKeeper then

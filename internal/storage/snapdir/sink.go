@@ -63,9 +63,13 @@ func (s *Sink) EndWith(stopping <-chan struct{}, err error) { s.w.stop = stop{st
 // be called before the first write.
 func (s *Sink) KeepCached() { s.w.evict = func(int64) {} }
 
-// Hurry syncs the snapshot in larger pieces, which would hold up a log. It must be called before the
-// first write.
-func (s *Sink) Hurry() { s.w.flush *= hurriedFlush / stateFlush }
+// Hurry syncs the snapshot in larger pieces, unless the disk is that of a host, whose other groups
+// go on writing. It must be called before the first write.
+func (s *Sink) Hurry() {
+	if s.store.Watch.Shared == nil {
+		s.w.flush *= hurriedFlush / stateFlush
+	}
+}
 
 // Finish makes the snapshot durable and visible. It deletes no older snapshot, because the new one
 // may still prove unusable; see EndTrial.
