@@ -20,7 +20,7 @@ type deleter struct {
 	lastFirst, next uint64
 
 	gapEnd    uint64 // the store may lack entries up to this index, although it has earlier ones
-	isTrusted bool   // in this compaction, FirstIndex has shown that the store deletes exactly
+	isTrusted bool   // in this compaction, FirstIndex has shown that deleted entries stay readable
 
 	// These choose the size of the next chunk.
 	writeTook     time.Duration // the duration of the last batch write
@@ -52,14 +52,15 @@ func (d *deleter) deleteChunk(target uint64) (more bool, err *StoreError) {
 		if first, err = d.askFirst(target); err != nil {
 			return false, err
 		}
-		d.isTrusted = first == d.next
+		isKnown = first == d.next
+		d.isTrusted = isKnown && hasEntry(d.logs, first-1)
 	}
 	if first > target {
 		d.expectFirst(first)
 		return false, nil
 	}
 	hi := target // a store that deletes whole files is quick, and would need FirstIndex for each chunk
-	if isKnown || d.isTrusted {
+	if isKnown {
 		hi = min(target, first+d.chunkSize()-1)
 	}
 	finding := time.Since(start)

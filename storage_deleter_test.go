@@ -183,3 +183,14 @@ func TestRestartedNodeCompactsInChunks(t *testing.T) {
 		}
 	})
 }
+
+// That the log begins right after a gap does not show that the store deletes exactly.
+func TestWholeFilesAfterAGap(t *testing.T) {
+	s := newTreeStore(t, 5000)
+	must(t, s.LogStore.DeleteRange(1, 400))
+	s.upTo = func(hi uint64) uint64 { return hi / 1000 * 1000 }
+	d := &deleter{logs: s, chunk: minChunk, lastFirst: 300, next: 401, gapEnd: 400}
+	if first := s.compact(d, 4500); first != 4001 {
+		t.Errorf("the log begins at %d", first)
+	}
+}

@@ -5,11 +5,18 @@ import (
 	"math"
 	"path/filepath"
 	"runtime"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/storage/layout"
+	"github.com/hashicorp/raft/internal/storage/wal"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
+	"github.com/hashicorp/raft/internal/testkit/simdisk"
+	"github.com/hashicorp/raft/internal/testkit/simnet"
+	"github.com/hashicorp/raft/internal/vfs"
 )
 
 const (
@@ -148,6 +155,58 @@ func TestGroupsShareTheTimeForAStart(t *testing.T) {
 			time.Sleep(twoChecks)
 			if taken := fsms[0].snapshots.Load() + fsms[1].snapshots.Load(); taken != int64(1+2*i) {
 				c.Errorf("with %d busy groups, %d snapshots were taken", i+1, taken)
+			}
+		}
+	})
+}
+
+// Each group replaces its entries in an unreadable file by a snapshot, whatever its size.
+func TestUnreadableSegmentCostsNoRunningGroup(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		var isBad atomic.Bool
+		boot := func(drive *crashtest.Disk) *machine {
+			m := &machine{drive: drive, stream: simnet.NewBlackhole(c.network.Listen("a"))}
+			config := c.config
+			config.ID, config.Stream = "a", m.stream
+			var err error
+			m.Host, err = open(config, simdisk.New(drive, simdisk.Options{
+				SegmentSize: 256 << 10, Space: func() vfs.Space { return vfs.Space{Total: largeDisk, Free: largeDisk} },
+				Before: func(op, name string) error {
+					if isBad.Load() && op == "read" && name == wal.SegmentName(layout.SharedLog("/data"), 1) {
+						return syscall.EIO
+					}
+					return nil
+				},
+			}).FS())
+			must(c, err)
+			c.hosts["a"] = m
+			return m
+		}
+		m := boot(crashtest.NewDisk())
+		quiet := c.foundBulky(new(bulky), &bulky{size: 1 << 20}, &bulky{size: 1 << 20})[1:]
+		write := func(groups []string, rounds int) {
+			for range rounds {
+				c.write("a", time.Second, groups...)
+			}
+		}
+		for _, group := range quiet {
+			must(c, m.Node(group).Snapshot().Error())
+		}
+		write(quiet, 100)
+		c.apply(m, 300, 1024)
+		write(quiet, trailingLogs+1) // the trailing entries are in a later file
+		isBad.Store(true)
+		for range 40 {
+			c.apply(m, 100, 1024)
+			time.Sleep(10 * time.Second)
+		}
+		c.kill("a")
+		m = boot(m.drive.Restart())
+		for _, group := range quiet {
+			node, err := m.Open(group, &bulky{size: 1 << 20})
+			must(c, err)
+			if _, err := node.ReadIndex(c.Context()); err != nil {
+				c.Errorf("%s: %v", group, err)
 			}
 		}
 	})

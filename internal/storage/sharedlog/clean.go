@@ -187,7 +187,7 @@ func (l *Log) cleanStep(budget int64) error {
 			g := *groups[0] // a shallow copy is safe: only the flusher changes the group's runs
 			l.mu.Unlock()
 			if err := m.move(f, &g); err != nil {
-				l.noteUnreadable(&g)
+				l.noteUnreadable()
 				return err
 			}
 			if m.budget <= 0 {
@@ -214,15 +214,24 @@ func (l *Log) cleanStep(budget int64) error {
 	return nil
 }
 
-// noteUnreadable records a failed read of a group's entries. After the first failure it asks the
-// group for a snapshot, which may make the entries obsolete.
-func (l *Log) noteUnreadable(g *group) {
+// noteUnreadable records a failed read of the oldest segment. After the first failure it asks for
+// snapshots, which may make the entries obsolete. It asks all groups that still have entries there,
+// because the step has not tried to read those of the others, and they get no further minute.
+func (l *Log) noteUnreadable() {
 	if !l.cleaning.failingSince.IsZero() {
 		return
 	}
 	l.cleaning.failingSince = time.Now()
-	if g.open && l.options.NeedsSnapshot != nil {
-		l.options.NeedsSnapshot(g.name, true)
+	var names []string
+	l.mu.Lock()
+	for _, g := range l.cleaning.groups {
+		if g.open && l.options.NeedsSnapshot != nil && slices.ContainsFunc(g.runs, func(r run) bool { return r.in == l.cleaning.of }) {
+			names = append(names, g.name)
+		}
+	}
+	l.mu.Unlock()
+	for _, name := range names {
+		l.options.NeedsSnapshot(name, true)
 	}
 }
 
