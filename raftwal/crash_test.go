@@ -201,6 +201,7 @@ func life(d *disk, m model, rng *rand.Rand, actions int) (may []model, err error
 	now, may := m, []model{m}
 	for range actions {
 		after, err := act(s, now, rng)
+		s.dir.AwaitRemovals() // so that the calls keep their numbers
 		switch {
 		case err != nil:
 			may = append(may, after)

@@ -120,6 +120,7 @@ func TestSegments(t *testing.T) {
 			must(t, s.DeleteRange(1, i-200))
 		}
 	}
+	s.dir.AwaitRemovals()
 	files, err := filepath.Glob(filepath.Join(dir, "*"+wal.Suffix))
 	must(t, err)
 	if len(files) < 4 || len(files) > 6 {

@@ -158,7 +158,7 @@ func TestSlowRestoreSucceeds(t *testing.T) {
 			time.AfterFunc(45*time.Second, p.apply.Release)
 		}},
 		"Snapshot":            {3, func(_ *node, p *pausing) { p.snapshot = 5 * time.Minute }},
-		"reading":             {3, func(_ *node, p *pausing) { p.read = 3 * time.Minute }},
+		"reading":             {3, func(_ *node, p *pausing) { p.read = 35 * time.Minute }},
 		"after reading":       {3, stall(12 * time.Minute)},
 		"without a successor": {2, func(_ *node, p *pausing) { p.begin.Hold(); time.AfterFunc(12*time.Minute, p.begin.Release) }},
 	} {
