@@ -220,7 +220,7 @@ func (w workload) shortened() workload {
 	}
 	w.entries /= 100
 	w.groups = min(w.groups, 10)
-	w.rate, w.state, w.snapshots, w.least = w.rate/10, w.state/256, w.snapshots/100, w.least/100
+	w.rate, w.state, w.snapshots, w.least = w.rate/10, min(w.state/256, mib), w.snapshots/100, w.least/100
 	if w.name == "snapshot" {
 		w.size /= 64
 	}

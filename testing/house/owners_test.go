@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // protocolState lists the methods that may assign the role, the term and vote, the leader, and the
@@ -25,6 +27,7 @@ var constructors = []string{"node.connect", "node.beginLeadership"}
 
 // An owner's fields are assigned only by its methods, and an owner never sees the node.
 func TestOwnersAloneAssignTheirState(t *testing.T) {
+	race.Skip(t)
 	enterRepository(t)
 	fset := token.NewFileSet()
 	files, pkg, info := typeCheck(t, fset, ".")
