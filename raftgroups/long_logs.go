@@ -64,7 +64,7 @@ func (l logLoad) maxReplay(cores int) time.Duration {
 }
 
 func (t *tenant) MaxEntries() uint64 {
-	if t.hasUnreadableEntries.Load() {
+	if end := t.doubtedBefore.Load(); end > 0 && t.store.Holding().First < end {
 		return 0
 	}
 	return t.keeper.maxEntries.Load()
@@ -87,8 +87,7 @@ func (k *spaceKeeper) needsSnapshot(group string, isUnreadable bool) {
 	}
 	go func() {
 		if isUnreadable {
-			t.hasUnreadableEntries.Store(true)
-			defer t.hasUnreadableEntries.Store(false)
+			t.doubtedBefore.Store(t.store.Holding().Next)
 			private.ShortenLog(t.node.Raft)
 		}
 		if isUnreadable || t.isWorthASnapshot() {

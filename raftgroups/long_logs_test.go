@@ -91,11 +91,22 @@ func TestLongerLogOfAGroupEnds(t *testing.T) {
 			tt.cause(c, m)
 			time.Sleep(twoChecks)
 			c.wantLog(name, fsm, 2, tt.kept)
-			if m.space.all()[0].hasUnreadableEntries.Load() {
-				c.Errorf("%s: the counts decide for good", name)
-			}
 		})
 	}
+}
+
+// The snapshot that is asked for may fail, so the periodic checks go by the counts.
+func TestCountsDecideUntilUnreadableEntriesAreGone(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		m, fsm := c.foundLarge()
+		m.space.needsSnapshot("a", true)
+		for round := range 2 {
+			time.Sleep(twoChecks)
+			c.apply(m, 1500, 1)
+			time.Sleep(twoChecks)
+			c.wantLog("after further entries", fsm, 3, 1500*uint64(round+1))
+		}
+	})
 }
 
 func TestPositionsOfEntriesAreBounded(t *testing.T) {
@@ -161,7 +172,7 @@ func TestGroupsShareTheTimeForAStart(t *testing.T) {
 }
 
 // Each group replaces its entries in an unreadable file by a snapshot, whatever its size.
-func TestUnreadableSegmentCostsNoRunningGroup(t *testing.T) {
+func TestAllGroupsLeaveAnUnreadableSegment(t *testing.T) {
 	virtual(t, func(c *cluster) {
 		var isBad atomic.Bool
 		boot := func(drive *crashtest.Disk) *machine {

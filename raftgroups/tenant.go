@@ -51,8 +51,10 @@ type tenant struct {
 
 	replay atomic.Int64 // how long the group would replay its log at a start
 
-	isBusy               atomic.Bool // the node is still taking its snapshot or compacting its log
-	hasUnreadableEntries atomic.Bool // the shared log has failed to read some, so they should go
+	isBusy atomic.Bool // the node is still taking its snapshot or compacting its log
+
+	// The entries before this index may be unreadable, so the counts decide until they are gone.
+	doubtedBefore atomic.Uint64
 
 	// Only the goroutine of spaceKeeper.run uses these fields.
 
