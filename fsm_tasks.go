@@ -3,7 +3,6 @@ package raft
 import (
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/hashicorp/raft/internal/vfs"
 )
@@ -48,7 +47,6 @@ type fsmDoneEvent struct {
 	restore *restoreJob // the restore that has finished; nil if the task was to apply entries
 	err     error
 	undone  bool // the restore failed, but the FSM has its previous state
-	took    time.Duration
 }
 
 // fsmSnapshotEvent carries the result of FSM.Snapshot to the main loop.
@@ -97,7 +95,7 @@ func (n *node) handleFSMDone(e fsmDoneEvent) {
 	n.telemetry.fsmGoesOn()
 	if e.restore == nil {
 		if n.fsm.durable == nil { // a DurableFSM replays nothing at a start
-			n.snapshotSchedule.noteApplied(e.took)
+			n.snapshotSchedule.noteApplied(n.fsm.took)
 		}
 		n.handleApplied(e.err)
 		return

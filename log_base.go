@@ -8,7 +8,7 @@ type logBase struct {
 	log    *raftLog
 	writer *writer
 
-	// These are stored in the same record.
+	// The other parts of the snapshotRecord.
 	unfinished *unfinishedSnapshots
 	history    *historyRecord
 

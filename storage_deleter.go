@@ -22,7 +22,7 @@ type deleter struct {
 	gapEnd    uint64 // the store may lack entries up to this index, although it has earlier ones
 	isTrusted bool   // in this compaction, FirstIndex has shown that deleted entries stay readable
 
-	// These choose the size of the next chunk.
+	// The measurements that choose the size of the next chunk.
 	writeTook     time.Duration // the duration of the last batch write
 	appended      uint64        // the number of entries appended while the next chunk was waiting
 	chunk         uint64        // the minimum number of entries in the next chunk

@@ -27,7 +27,7 @@ type logLoad struct {
 	replay  time.Duration // of the groups that run
 }
 
-// limitLogs sets the longest log that a group may keep.
+// limitLogs sets how many entries a group may keep, and how long their replay may take.
 func (k *spaceKeeper) limitLogs(hasSpace bool) {
 	var load logLoad
 	for _, t := range k.all() {
@@ -91,7 +91,7 @@ func (k *spaceKeeper) needsSnapshot(group string, isUnreadable bool) {
 			private.ShortenLog(t.node.Raft)
 		}
 		if isUnreadable || t.isWorthASnapshot() {
-			_ = t.node.Snapshot().Error() // if the snapshot fails, the node logs the error
+			t.node.Snapshot() // if the snapshot fails, the node logs the error
 		}
 	}()
 }
