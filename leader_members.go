@@ -13,7 +13,7 @@ import (
 type members struct {
 	*stepInputs
 
-	// These belong to the node, and are only read.
+	// Parts of the node, which are only read.
 	self         ServerID
 	log          *raftLog
 	configs      *configurations

@@ -40,7 +40,7 @@ const (
 )
 
 const (
-	// These bound the backoff after a failed transfer.
+	// The bounds of the backoff after a failed transfer.
 	minSnapshotPause = 10 * time.Millisecond
 	maxSnapshotPause = 15 * time.Second
 
