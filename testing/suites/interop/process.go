@@ -99,7 +99,13 @@ func (p *process) recover(ctx context.Context, lib library, servers []forced) er
 }
 
 // stop sends SIGTERM, as an operator would. The node then shuts Raft down and closes its store.
-func (p *process) stop() error { return p.Stop(syscall.SIGTERM, 0) }
+func (p *process) stop() error {
+	err := p.Stop(syscall.SIGTERM, 0)
+	if err != nil && p.Current() != nil && p.library().peer() {
+		return p.endIfWedged(err)
+	}
+	return err
+}
 
 // library returns the library that the process runs, or ran last.
 func (p *process) library() library {

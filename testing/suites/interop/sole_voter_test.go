@@ -113,6 +113,7 @@ func TestMemberThatWasBootstrappedAlone(t *testing.T) {
 		p.setFlags([]string{"-heartbeat=3s", "-election=3s"}) // so that the leader comes first
 		c.startWith(libs[member], p)
 		c.catchUp(p, others)
+		c.must(p.Kill()) // first, or it may notice its leader's death in time to vote for itself
 		c.killAll()
 		p.setFlags(nil)
 		return c, p, others

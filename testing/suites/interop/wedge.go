@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"syscall"
@@ -71,6 +72,16 @@ func (n *nemesis) cure(ctx context.Context, p *process) error {
 		return err
 	}
 	return p.start()
+}
+
+// endIfWedged ends a hashicorp/raft process whose Shutdown hangs. Shutdown waits for a blocked
+// goroutine for ever, even long after that leadership has ended. If the stacks show another cause,
+// endIfWedged returns hang.
+func (p *process) endIfWedged(hang error) error {
+	if stacks, err := p.quit(); err != nil || !wedged(stacks) {
+		return errors.Join(hang, err)
+	}
+	return nil
 }
 
 // wedged reports whether a dump of all goroutines shows a hashicorp/raft goroutine that is

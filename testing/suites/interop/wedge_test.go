@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"os/exec"
 	"path/filepath"
 	"testing"
@@ -24,6 +25,32 @@ func TestWedged(t *testing.T) {
 	} {
 		if got := wedged(tt.stacks); got != tt.want {
 			t.Errorf("%s: %v, want %v", tt.name, got, tt.want)
+		}
+	}
+}
+
+func TestHangingStopIsExcusedOnlyForBlockedPipeline(t *testing.T) {
+	hang := errors.New("did not end")
+	for stacks, want := range map[string]error{
+		"raft.(*netPipeline).AppendEntries( raft.(*Raft).pipelineSend(": nil,
+		"raft.(*Raft).runFSM(": hang,
+	} {
+		p := &process{id: "a"}
+		p.LogPath = filepath.Join(t.TempDir(), "log")
+		cmd := exec.Command("bash", "-c", `trap 'echo "$0" >&2; exit 2' QUIT; echo; while :; do read -t 0.05; done`, stacks)
+		ready, err := cmd.StdoutPipe()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := p.Start(p.id, cmd); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(p.Current().Kill)
+		if _, err := ready.Read(make([]byte, 1)); err != nil {
+			t.Fatal(err)
+		}
+		if got := p.endIfWedged(hang); !errors.Is(got, want) {
+			t.Errorf("with the stacks %q: %v, want %v", stacks, got, want)
 		}
 	}
 }
