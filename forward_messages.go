@@ -388,13 +388,15 @@ func (r *ForwardResponse) failureFlags() callFailure { return callFailure(r.Numb
 // ForwardDigest and ForwardVerdict.
 
 // digestRequest returns a request that asks a member for the digest of its FSM's state at a log
-// index. nonce is the random value in the Extensions of the entry at that index.
+// index. nonce is the random value in the Extensions of the entry at that index. The answer is JSON
+// with the scheme and the SHA-256 of nonce and digest, or with the reason why there is no digest.
 func digestRequest(index uint64, nonce []byte) *ForwardRequest {
 	return &ForwardRequest{Kind: ForwardDigest, Number: index, Commands: [][]byte{nonce}}
 }
 
 // verdictRequest returns a request that tells a member the encoded result of a comparison of the
-// members' states.
+// members' states: the Comparison as JSON, with the nonce as "tag", and "has_majority". The empty
+// answer comes once the member has stored whether it counts as diverged.
 func verdictRequest(verdict []byte) *ForwardRequest {
 	return &ForwardRequest{Kind: ForwardVerdict, Commands: [][]byte{verdict}}
 }

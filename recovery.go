@@ -125,9 +125,9 @@ func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans 
 // appends that configuration to the log and keeps everything else, so it needs no state machine.
 // The cluster gets a new [ClusterID], which shuts out the lost servers. If fsm is not nil, the ID
 // is kept, so that servers that are recovered with the same configuration accept each other. Each
-// draws its own term, so a server that starts after the others may cause one election. Servers that
-// are recovered with different configurations have different histories from then on, and cannot be
-// merged once both have taken writes.
+// picks a random term, so a server that starts after the others may cause one election. Servers
+// that are recovered with different configurations have different histories from then on, and
+// cannot be merged once both have accepted writes.
 //
 // A recovery never merges servers that hold data under different cluster IDs: they refuse each
 // other, and keep their data. A listed server with neither a command nor a snapshot follows the

@@ -7,8 +7,8 @@ import (
 )
 
 // checker verifies a simulated cluster against the properties in Figure 3 of the Raft paper and the
-// rules in docs/architecture.md. It records every entry that was ever stored or sent, and examines
-// only the changes of each step.
+// rules in docs/internals/safety-rules.md. It records every entry that was ever stored or sent, and
+// examines only the changes of each step.
 //
 // When a property is violated, the checker panics with a value of type breach.
 type checker struct {

@@ -13,7 +13,7 @@ import (
 
 // StableStore keeps a few values that must survive a crash: the current term, the vote, and some
 // records that hashicorp/raft does not have. A store may refuse the keys of these extra records;
-// see docs/formats.md.
+// see docs/internals/formats.md.
 type StableStore interface {
 	// Set stores a byte value under key. When it returns nil the value survives a crash.
 	Set(key []byte, val []byte) error

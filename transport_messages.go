@@ -7,7 +7,7 @@ import (
 )
 
 // This file defines the messages between servers. Field names and types are part of the wire
-// format; see docs/formats.md.
+// format; see docs/internals/formats.md.
 
 // RPCHeader identifies the sender of a message and its protocol version. Every request and response
 // has one.
@@ -139,8 +139,9 @@ type AppendEntriesRequest struct {
 	// of a session and in heartbeats, and left out of the message if 0.
 	Capabilities Capabilities `codec:",omitempty"`
 
-	// Cluster holds the sender's cluster ID, and whether that ID is final; see docs/formats.md. A
-	// transport passes it on unchanged, or drops it. It is left out of the message if 0.
+	// Cluster holds the sender's cluster ID, and whether that ID is final; see
+	// docs/internals/formats.md. A transport passes it on unchanged, or drops it. It is left out of
+	// the message if 0.
 	Cluster uint64 `codec:",omitempty"`
 
 	// RequiredVersion is the lowest Config.Version that the receiver may have; see
@@ -151,8 +152,8 @@ type AppendEntriesRequest struct {
 	ProposedVersion uint64 `codec:",omitempty"`
 
 	// Recall names the members that were added after a recovery, and may still have the former
-	// cluster ID; see docs/formats.md. A transport passes it on unchanged, or drops it. It is left
-	// out of the message if empty.
+	// cluster ID; see docs/internals/formats.md. A transport passes it on unchanged, or drops it.
+	// It is left out of the message if empty.
 	Recall []byte `codec:",omitempty"`
 }
 

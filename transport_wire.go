@@ -194,7 +194,7 @@ func appendLog(b []byte, e *Log, newTimeFormat bool) []byte {
 //   - a line here, with one of the codec's optional methods;
 //   - a number in raftgrpc/internal/pb/messages.proto, and go generate in that directory, which
 //     needs protoc;
-//   - a line in raftgrpc/internal/wire/fields.go, and a row in docs/formats.md.
+//   - a line in raftgrpc/internal/wire/fields.go, and a row in docs/internals/formats.md.
 //
 // This package and package wire each have a TestEveryField, which fails until the package lists the
 // new field.

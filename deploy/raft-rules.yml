@@ -1,4 +1,4 @@
-# These are the alert rules for Prometheus. docs/monitoring.md says how to load them.
+# These are the alert rules for Prometheus. docs/guides/monitoring.md says how to load them.
 groups:
   - name: raft
     rules:
@@ -10,7 +10,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has no leader, so writes fail. Start the missing servers, and empty no directory."
-          runbook_url: docs/operations.md#what-if-the-majority-is-lost
+          runbook_url: docs/guides/lost-quorum.md
       - alert: RaftServersVanished
         expr: >
           count by (job) (
@@ -21,21 +21,21 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Discovery finds no server of {{ $labels.job }}. Start the servers on their volumes, and delete no volume."
-          runbook_url: docs/operations.md#what-if-the-majority-is-lost
+          runbook_url: docs/guides/lost-quorum.md
       - alert: RaftServerDown
         expr: up{job=~"raft.*"} == 0
         for: 1s
         labels: {severity: warning}
         annotations:
           summary: "Prometheus cannot reach {{ $labels.instance }}. Restart no other server meanwhile."
-          runbook_url: docs/operations.md#is-the-cluster-healthy
+          runbook_url: docs/guides/troubleshooting.md#check-the-clusters-health
       - alert: RaftServerUnreachable # from the leader, even if Prometheus reaches it
         expr: min by (job, member) (raft_member_reachable) == 0
         for: 1s
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.member }} does not answer its leader. Restart no other server meanwhile."
-          runbook_url: docs/operations.md#is-the-cluster-healthy
+          runbook_url: docs/guides/troubleshooting.md#check-the-clusters-health
       - alert: RaftDiskSlow
         expr: >
           raft_write_time_seconds > 0.1 or raft_write_age_seconds > 0.1
@@ -44,103 +44,103 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} is slow or hangs. If that server leads, transfer the leadership."
-          runbook_url: docs/operations.md#what-if-a-disk-is-slow
+          runbook_url: docs/guides/disks.md#a-disk-is-slow
       - alert: RaftDiskFillingUp
         expr: raft_disk_low == 1
         for: 10s
         labels: {severity: warning}
         annotations:
           summary: "The next snapshot may not fit on {{ $labels.instance }}. Add space, but never delete files in its directory."
-          runbook_url: docs/operations.md#what-if-a-disk-fills-up
+          runbook_url: docs/guides/disks.md#a-disk-fills-up
       - alert: RaftDiskFull
         expr: raft_disk_full == 1
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} is full. Add space, but never delete files in its directory."
-          runbook_url: docs/operations.md#what-if-a-disk-fills-up
+          runbook_url: docs/guides/disks.md#a-disk-fills-up
       - alert: RaftStoreFailed
         expr: raft_store_failed == 1
         labels: {severity: critical}
         annotations:
           summary: "A store or the state machine of {{ $labels.instance }} has failed. Keep its files, and read its log."
-          runbook_url: docs/operations.md#is-a-file-damaged
+          runbook_url: docs/guides/damaged-files.md#a-server-does-not-start
       - alert: RaftFileDamaged
         expr: raft_condition{condition="file_damaged"} == 1
         labels: {severity: critical}
         annotations:
           summary: "A file of {{ $labels.instance }} is damaged or missing. Do not restart this server."
-          runbook_url: docs/operations.md#damage-on-a-running-server
+          runbook_url: docs/guides/damaged-files.md#a-running-server-reports-damage
       - alert: RaftSnapshotTooLarge
         expr: raft_condition{condition="snapshot_too_large"} == 1
         for: 10s
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has no room for a snapshot from its leader. Give this server more disk space."
-          runbook_url: docs/operations.md#why-is-a-server-still-catching-up
+          runbook_url: docs/guides/troubleshooting.md#a-server-does-not-catch-up
       - alert: RaftSnapshotLoop
         expr: raft_member_condition{condition="snapshot_loop"} == 1
         for: 10s
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.member }} needs one snapshot after another. Raise TrailingLogs, or reduce the load."
-          runbook_url: docs/operations.md#why-is-a-server-still-catching-up
+          runbook_url: docs/guides/troubleshooting.md#a-server-does-not-catch-up
       - alert: RaftLastCopy
         expr: raft_disputed_index > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} may have the last copy of acknowledged writes. Do not empty this server."
-          runbook_url: docs/operations.md#what-if-a-server-may-have-the-last-copy
+          runbook_url: docs/guides/lost-quorum.md#a-server-may-have-the-last-copy
       - alert: RaftDiverged
         expr: raft_fsm_diverged == 1
         labels: {severity: critical}
         annotations:
           summary: "The state of {{ $labels.instance }} differs from the majority's, which may be wrong. Keep a copy of this server's files."
-          runbook_url: docs/operations.md#what-if-the-states-differ
+          runbook_url: docs/guides/divergence.md#the-states-differ
       - alert: RaftStatesDiffer # also without a majority
         expr: max by (job) (raft_fsm_states_differ) == 1
         labels: {severity: critical}
         annotations:
           summary: "The servers of {{ $labels.job }} have different states. Copy the files of each side before you empty any server."
-          runbook_url: docs/operations.md#what-if-the-states-differ
+          runbook_url: docs/guides/divergence.md#the-states-differ
       - alert: RaftNotCompared # only for a ComparableFSM
         expr: max by (job) (raft_fsm_not_compared) > 0
         for: 3h
         labels: {severity: warning}
         annotations:
           summary: "Comparisons of states keep missing a server of {{ $labels.job }}. Run raftctl compare before any restart."
-          runbook_url: docs/operations.md#what-if-the-states-differ
+          runbook_url: docs/guides/divergence.md#the-states-differ
       - alert: RaftServerTooOld
         expr: raft_fsm_too_old == 1
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is below the required version, and gets no entries. Upgrade this server."
-          runbook_url: docs/operations.md#upgrades-with-new-commands
+          runbook_url: docs/guides/upgrades.md#upgrade-with-new-commands
       - alert: RaftCertificateExpires
         expr: raft_certificate_seconds_left < 14 * 86400
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires soon, or has expired. Renew it before you restart this server."
-          runbook_url: docs/operations.md#when-a-certificate-expires
+          runbook_url: docs/guides/certificates.md#renew-a-certificate
       - alert: RaftCertificateFailed
         expr: raft_certificate_failed == 1
         labels: {severity: critical}
         annotations:
           summary: "The certificate of {{ $labels.instance }} would fail in a new connection. Do not restart this server."
-          runbook_url: docs/operations.md#when-a-certificate-expires
+          runbook_url: docs/guides/certificates.md#renew-a-certificate
       - alert: RaftGroupsAtRisk # delete this rule if groups have fewer than three voters on purpose
         expr: sum by (job) (raft_groups_at_risk) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "One more failure would stop groups of {{ $labels.job }}. Restart no host without raftctl status -restart."
-          runbook_url: docs/operations.md#what-changes-with-many-groups
+          runbook_url: docs/guides/hosts.md
       - alert: RaftGroupsStopped # delete this rule if the service opens groups on demand
         expr: raft_groups_stopped > 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} stores groups that do not run. Keep its files, and read its log."
-          runbook_url: docs/operations.md#what-changes-with-many-groups
+          runbook_url: docs/guides/hosts.md
       - alert: RaftCondition # those without a rule above
         expr: >
           raft_condition{condition=~"down|removed|no_leader|no_majority|cannot_forward|slow_network|stranger"} == 1
@@ -151,7 +151,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ or $labels.member $labels.instance }} is in the condition {{ $labels.condition }}. Run raftctl status before you restart or empty any server."
-          runbook_url: docs/operations.md#conditions
+          runbook_url: docs/reference/conditions.md
       - alert: RaftConditionLasts # these usually end by themselves
         expr: >
           raft_condition{condition=~"replaying|fsm_lags|staging|lost_log|not_compared|misconfigured|voters_differ"} == 1
@@ -160,4 +160,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ or $labels.member $labels.instance }} stays in the condition {{ $labels.condition }}. Run raftctl status before you restart or empty any server."
-          runbook_url: docs/operations.md#conditions
+          runbook_url: docs/reference/conditions.md

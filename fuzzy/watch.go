@@ -14,7 +14,7 @@ import (
 )
 
 // These constants name the violations that a watch reports. R1 to R19 are rules in
-// docs/architecture.md.
+// docs/internals/safety-rules.md.
 const (
 	electionSafety     = "two leaders of a term"
 	leaderVotes        = "leader without the votes of a majority on disk (R1)"

@@ -226,7 +226,7 @@ func TestManualForHosts(t *testing.T) {
 	need.Slow(t)
 	needTools(t, "bash", "curl")
 	t.Parallel()
-	single, forHosts := manualBlocks(t)
+	single, forHosts := procedures(readManual(t, operatorPages...)), procedures(readManual(t, "guides/hosts.md"))
 	if len(forHosts) < 5 {
 		t.Fatalf("found only %d blocks of commands", len(forHosts))
 	}

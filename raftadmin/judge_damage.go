@@ -97,7 +97,7 @@ func adviseBackupFirst(id raft.ServerID, cause, target string) string {
 	return fmt.Sprintf(markCommands("Keep %s running: %s. First take a backup: `raftctl backup %s URL`. "+
 		"Only if the backup fails and the directory of that file is gone, create the directory with mkdir -p as the service's user, and repeat the backup. "+
 		"If the files were moved or unmounted, put them back next, unless new files have appeared in their place: a mount would hide those, "+
-		"so follow \"Files that lose their names\" in docs/reference.md. "), id, cause, target)
+		"so follow \"Files were deleted or unmounted\" in docs/guides/damaged-files.md. "), id, cause, target)
 }
 
 // riskOfReplacingDirectory returns why the damaged member s must keep its data directory for now,

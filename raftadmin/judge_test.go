@@ -233,8 +233,8 @@ Restart no other server now: writes would stop.
 	if b.String() != want {
 		t.Errorf("got\n%s\nwant\n%s", &b, want)
 	}
-	if !strings.Contains(readManual(t), want) {
-		t.Error("docs/operations.md shows a different report")
+	if !strings.Contains(readManual(t, "guides/troubleshooting.md"), want) {
+		t.Error("docs/guides/troubleshooting.md shows a different report")
 	}
 }
 

@@ -45,7 +45,7 @@ func subcommands() []subcommand {
 		{"backup", "FILE ADDR...", "write a verified backup to FILE, or those of all groups of hosts into a new directory", (*command).backup},
 		{"restore", "[-yes] FILE ADDR...", "replace the state of the cluster, or of the hosts' groups, with a backup that raftctl backup has written", (*command).restore},
 		{"inspect", "[-log] PATH...", "describe and verify a server's directory, a copy of it, or a backup", (*command).inspect},
-		{"recover", "[-yes] [-newest] [-ignore-hangups] [-id ID] DIR...", "after losing the majority for good, continue with the most complete directory", (*command).recover},
+		{"recover", "[-yes] [-newest] [-ignore-hangups] [-id ID] DIR...", "recover from a lost quorum: continue with the most complete directory", (*command).recover},
 		{"version", "", "print the library release of this raftctl; raftctl status shows those of the servers", (*command).version},
 	}
 }

@@ -30,15 +30,24 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file runs the commands of the manual, which is docs/operations.md and docs/monitoring.md.
+// This file runs the commands of the manual's pages for operators.
 
-func readManual(t *testing.T) string {
+// operatorPages are the pages on a single cluster, in the order in which their commands are run.
+var operatorPages = []string{
+	"reference/raftctl.md", "guides/troubleshooting.md", "guides/upgrades.md", "guides/members.md", "guides/backups.md",
+	"guides/disks.md", "guides/lost-quorum.md", "guides/damaged-files.md", "guides/divergence.md", "guides/certificates.md",
+	"guides/monitoring.md",
+}
+
+// readManual returns the text of some pages of the manual.
+func readManual(t *testing.T, pages ...string) (text string) {
 	t.Helper()
-	operations, err := os.ReadFile("../docs/operations.md")
-	must(t, err)
-	monitoring, err := os.ReadFile("../docs/monitoring.md")
-	must(t, err)
-	return string(operations) + string(monitoring)
+	for _, page := range pages {
+		content, err := os.ReadFile("../docs/" + page)
+		must(t, err)
+		text += string(content)
+	}
+	return text
 }
 
 // captures returns the first group of every match of pattern.
@@ -51,14 +60,8 @@ func captures(pattern, text string) (all []string) {
 
 var shellBlock = regexp.MustCompile("(?ms)^( *)```sh\n(.*?)^ *```")
 
-// manualBlocks returns the manual's blocks of commands for a single cluster, and those for hosts.
-// The blocks of one numbered procedure count as one.
-func manualBlocks(t *testing.T) (single, forHosts []string) {
-	before, rest, _ := strings.Cut(readManual(t), "\n## What changes with many groups?")
-	section, after, _ := strings.Cut(rest, "\n## ")
-	return procedures(before + after), procedures(section)
-}
-
+// procedures returns the blocks of commands in a text. The blocks of one numbered procedure count
+// as one.
 func procedures(text string) (all []string) {
 	for part := range strings.SplitSeq(text, "\n1. ") {
 		hasSteps := false
@@ -105,12 +108,13 @@ func TestManual(t *testing.T) {
 	need.Slow(t)
 	needTools(t, "bash", "curl")
 	t.Parallel()
-	manual, s := readManual(t), newSite(t)
+	manual, s := readManual(t, operatorPages...), newSite(t)
+	s.write("raft-rules.yml", []byte(readAlertRules(t)))
 	for _, file := range captures("(?s)```yaml\n# (.*?)```", manual) {
 		name, content, _ := strings.Cut(file, "\n")
 		s.write(name, []byte(content))
 	}
-	blocks, _ := manualBlocks(t)
+	blocks := procedures(manual)
 	if len(blocks) < 10 {
 		t.Fatalf("found only %d blocks of commands", len(blocks))
 	}

@@ -36,7 +36,7 @@ func clientFlags(f *flag.FlagSet) *options {
 // addRaftFlags adds -group and -tls, the flags for connecting to Raft ports, to f.
 func (o *options) addRaftFlags(f *flag.FlagSet) {
 	o.addGroupFlag(f)
-	f.StringVar(&o.tlsFiles, "tls", "", "`files` with your certificate and key, and with the servers' authority: OPS.pem,CA.pem")
+	f.StringVar(&o.tlsFiles, "tls", "", "`files` with your certificate and key, and with the servers' CA: OPS.pem,CA.pem")
 }
 
 func (o *options) addGroupFlag(f *flag.FlagSet) {

@@ -27,7 +27,7 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 	f := c.newFlagSet(name)
 	opts.addRaftFlags(f)
 	yes := f.Bool("yes", false, "carry out the recovery: the server with the most complete log becomes the only member")
-	fromNewest := f.Bool("newest", false, "recover although a majority has its data: the directories are copies from different moments, such as images of volumes")
+	fromNewest := f.Bool("newest", false, "recover although a quorum has its data: the directories are copies from different moments, such as images of volumes")
 	ignoresHangUps := f.Bool("ignore-hangups", false, "take a member for gone if its address only closes connections, as a proxy does for a dead server")
 	f.StringVar(&id, "id", "", "the `ID` of the server with the most complete log, if its files do not record the ID")
 	if err := parseFlags(f, args); err != nil {

@@ -9,6 +9,6 @@
 //	result, index, err := node.Propose(ctx, command)
 //
 // Every server of a group must run on a Host. Standalone servers of hashicorp/raft or package
-// raftnode can't be members. See docs/groups.md for the costs and limits, and examples/shards for a
+// raftnode can't be members. See docs/guides/groups.md, and examples/shards for a
 // complete service.
 package raftgroups

@@ -39,11 +39,12 @@ func (h *Host) Memberships(ctx context.Context, hosts ...string) (map[string][]s
 }
 
 // FoundedGroups asks other hosts which groups exist there, whoever their members are, and returns
-// the names in order. A group that still waits to be founded is left out. A host with an empty disk
-// can thus tell a new service from the loss of its data, before it passes a list to [Host.Open].
+// the names in order. A group that still awaits its bootstrap is left out. A host with an empty
+// disk can thus tell a new service from the loss of its data, before it passes a list to
+// [Host.Open].
 //
 // FoundedGroups asks and waits as [Host.Memberships] does. An error means that groups may be
-// missing from the result: found nothing then, and ask again later.
+// missing from the result: bootstrap nothing then, and ask again later.
 func (h *Host) FoundedGroups(ctx context.Context, hosts ...string) (groups []string, err error) {
 	answers, err := h.survey(ctx, hosts)
 	if err != nil {

@@ -9,13 +9,22 @@ import (
 	"github.com/hashicorp/raft/internal/private"
 )
 
-// This file has the functions that the FSM calls. docs/formats.md describes the records.
+// This file has the functions that the FSM calls.
 //
 // Every ticket contains a log index. When the Store forgets a used ticket, head.horizon rises to at
 // least that ticket's index, and Do refuses all tickets at or below the horizon. A used ticket is
 // thus either still recorded or refused, and is never applied again, even if a client has made it
 // up. Do also refuses a ticket unless the ticket's index is below the index of the entry being
 // applied. A made-up ticket therefore cannot raise the horizon so far that new tickets are refused.
+//
+// The stored format must never change. A ticket is a log index and 16 random bytes. Numbers have 8
+// bytes, big-endian, and keys use lower-case hexadecimal digits:
+//
+//   - "t" and a ticket (48 digits) holds the byte 1, and then the command's result.
+//   - "q" and a number (16 digits) holds the ticket with that number. Tickets are numbered from 0
+//     in the order of their use.
+//   - "head" holds the number of the oldest kept ticket, the number of the next ticket, the limit,
+//     and the horizon. Without that key, the limit is 100,000 and the others are 0.
 
 // DefaultLimit is the number of tickets that a Store keeps until [SetLimit] is called. It is the
 // same in all releases, because servers with different limits would diverge.

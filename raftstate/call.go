@@ -52,7 +52,7 @@ const maxKeySize = 1024
 //
 // If the command itself was rejected, a client needs a new key to try again. After ErrKeyReused the
 // first command may have taken effect, so a new key can apply a request twice. To replace a command
-// while its keys are in use, follow "Replace a command" in docs/raftstate.md.
+// while its keys are in use, follow "Replace a command" in docs/guides/raftstate-upgrades.md.
 //
 // The key and the outcome take memory until a timer removes them; see [Tx.After] for its precision.
 // The restore of a backup forgets later keys, along with the effects of their commands. An error

@@ -19,8 +19,8 @@ import (
 	"github.com/hashicorp/raft/raftnode"
 )
 
-// This file checks the promises that docs/raftstate.md makes about timers and keys, in random
-// histories. Virtual time is the true time, and each server has a wall clock of its own.
+// This file checks the promises that docs/reference/raftstate.md makes about timers and keys, in
+// random histories. Virtual time is the true time, and each server has a wall clock of its own.
 
 var clockHistories = flag.Int("clocks", 6, "the number of histories in TestRandomClocks")
 

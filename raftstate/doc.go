@@ -30,6 +30,6 @@
 //
 // Old and new binaries apply the same log. So a released command is frozen, with the types inside
 // it, and even a new validation or the fix of a panic needs a new version: see [New] and
-// [Tx.Version]. The file docs/raftstate.md in this module has the rules, and a tested recipe for
-// each usual change.
+// [Tx.Version]. The file docs/guides/raftstate-upgrades.md in this module has the rules, and a
+// tested recipe for each usual change.
 package raftstate

@@ -12,7 +12,56 @@ import (
 )
 
 // This file writes values as canonical JSON: equal values have equal bytes, on every platform and
-// in every release. docs/formats.md specifies the bytes, which must never change.
+// in every release. The format must never change:
+//
+//	call      ["locks","acquire",{"Lock":"a","TTL":3000000000},{"At":41,"Done":6,"From":"K3…","Seq":7}]
+//	timer     ["locks","release",{"Lock":"a","Token":42},{"Set":42,"Timer":"after:a"}]
+//	key's end ["locks","","KEY",{"Set":43,"Timer":"once:KEY"}]
+//	snapshot  ["raftstate/1","locks",{"Calls":…,"Index":…,"Keys":…,"State":…,"Timers":…,"Version":…}]
+//
+// An entry has the service's name, a body (the command's name and fields) and an envelope. The JSON
+// has no spaces:
+//
+//   - A struct is an object, sorted by the bytes of its names, without zero fields. An embedded
+//     struct counts as one field, and an unknown field is an error.
+//   - A Map is an object in the order of its keys. Integer keys are quoted.
+//   - A string escapes only \", \\, bytes below 0x20 as \u00xx, and bytes that are not UTF-8 as
+//     \udcxx.
+//   - A slice or array is a list; for bytes, it is a string in padded base64.
+//   - A float is %.17g of its float64 value, or "NaN", "+Inf", "-Inf". −0 is not zero.
+//   - A time is RFC 3339 in UTC, without trailing zeros; outside the years 0 to 9999, it is
+//     [seconds,nanoseconds] since 1970.
+//
+// A snapshot has these fields:
+//
+//   - Index and Version: the service's last entry, and the newest version of which a command has
+//     succeeded.
+//   - Calls: Horizon, and Sessions by name, each with Last (an index), Horizon, Done, and Outcomes
+//     by Seq.
+//   - Keys, by key: Hash, the first 16 bytes of the body's SHA-256, and Outcome.
+//   - Timers, by name: Set and At, the index and time of the entry that has set it; Delay; and
+//     Body.
+//
+// An outcome is Value, the encoded result, or Rejected with a Reason of Names and Text. The digest,
+// of the scheme raftstate/1, is the SHA-256 of the snapshot without each Reason. These rules are
+// part of the format:
+//
+//   - From names the session of one run of a server, and Seq a call in it. A recorded call gets its
+//     outcome again. An applied call raises the session's Last and Done. Outcomes below Done are
+//     dropped, and such calls ignored.
+//   - A 65th session evicts the one with the lowest Last, and raises Horizon to that. A new session
+//     keeps the earlier Horizon.
+//   - At is the last entry that the caller's server had applied. An unrecorded call is refused if
+//     At is below its session's Horizon (without a session, the common one), or is not below the
+//     index of its own entry.
+//   - An entry whose index is not above Index first lowers each Last and Horizon to at most that
+//     index.
+//   - CallOnce adds Key and Keep to the envelope. A new key gets the timer once:KEY, whose command
+//     "" forgets it.
+//   - A timer's entry counts only if the pending timer of that name has the same Set and body. A
+//     command that sets a timer with more than 64 KiB of name and body is rejected.
+//   - An entry that does not begin with ["SERVICE", halts a server whose Index is 0, and is
+//     otherwise ignored. Any other entry that cannot be decoded halts the server.
 
 // An encoder appends values to its buffer as canonical JSON: equal values have equal bytes.
 type encoder struct {

@@ -7,7 +7,8 @@ import (
 	"github.com/hashicorp/raft/raftstate"
 )
 
-// Released commands are frozen. docs/raftstate.md shows how to change such a service.
+// Released commands are frozen. docs/guides/raftstate-upgrades.md shows how to change such a
+// service.
 var machine = raftstate.New[State]("locks",
 	raftstate.Commands{"acquire": Acquire{}, "renew": Renew{}, "release": Release{}},
 )

@@ -37,7 +37,7 @@ func TestOwnersAloneAssignTheirState(t *testing.T) {
 	for _, name := range owners {
 		owner := pkg.Scope().Lookup(name)
 		if owner == nil {
-			t.Fatalf("docs/architecture.md lists the owner %s, which does not exist", name)
+			t.Fatalf("docs/internals/architecture.md lists the owner %s, which does not exist", name)
 		}
 		var methods []string
 		for method := range owner.Type().(*types.Named).Methods() {
@@ -101,13 +101,13 @@ func seesNode(object types.Object, isOwner bool) string {
 
 // listedOwners returns the types that the architecture's table of owners lists for the main loop.
 func listedOwners(t *testing.T) (names []string) {
-	page, err := os.ReadFile("docs/architecture.md")
+	page, err := os.ReadFile("docs/internals/architecture.md")
 	must(t, err)
 	for _, row := range regexp.MustCompile(`(?m)^\| (.*?) \| main loop \|`).FindAllStringSubmatch(string(page), -1) {
 		names = append(names, strings.Split(strings.ReplaceAll(row[1], "`", ""), ", ")...)
 	}
 	if len(names) == 0 {
-		t.Fatal("docs/architecture.md has no table of owners")
+		t.Fatal("docs/internals/architecture.md has no table of owners")
 	}
 	return names
 }

@@ -14,7 +14,7 @@ var list string
 type mutant struct {
 	name  string
 	file  string // relative to the root of the repository
-	rules string // the rules in docs/architecture.md that the mutant breaks
+	rules string // the rules in docs/internals/safety-rules.md that the mutant breaks
 	what  string
 	old   []string
 	new   []string

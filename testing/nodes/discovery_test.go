@@ -18,7 +18,7 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
-// This file has the code of "Discovery by gossip" in docs/deployment.md, and tests it.
+// This file has the code of docs/guides/discovery.md, and tests it.
 
 // A Peer is a server as gossip shows it.
 type Peer struct {
@@ -37,23 +37,23 @@ func hasLog(trans raft.Transport, self raft.ServerID, p Peer) bool {
 
 // joinList returns the list for raft.JoinCluster, or nil if the server must wait and call it again.
 // hasData says whether the server's own stores have an entry or a snapshot. A term is not enough.
-func joinList(trans raft.Transport, self raft.ServerID, hasData bool, others []Peer, founders []raft.ServerID) []raft.ServerAddress {
-	all, founding := []raft.ServerAddress{trans.LocalAddr()}, []raft.ServerAddress{trans.LocalAddr()}
+func joinList(trans raft.Transport, self raft.ServerID, hasData bool, others []Peer, initial []raft.ServerID) []raft.ServerAddress {
+	all, present := []raft.ServerAddress{trans.LocalAddr()}, []raft.ServerAddress{trans.LocalAddr()}
 	clusterExists := hasData
 	for _, p := range others {
 		if !p.Retired {
 			all = append(all, p.Address)
 			clusterExists = clusterExists || hasLog(trans, self, p)
 		}
-		if slices.Contains(founders, p.ID) {
-			founding = append(founding, p.Address)
+		if slices.Contains(initial, p.ID) {
+			present = append(present, p.Address)
 		}
 	}
 	switch {
 	case clusterExists:
 		return all
-	case slices.Contains(founders, self) && len(founding) == len(founders):
-		return founding
+	case slices.Contains(initial, self) && len(present) == len(initial):
+		return present
 	}
 	return nil
 }
@@ -90,20 +90,18 @@ func reconcilePeer(r *raft.Raft, trans raft.Transport, p Peer) error {
 }
 
 func TestManualShowsTheCodeOfDiscovery(t *testing.T) {
-	page, err1 := os.ReadFile("../../docs/deployment.md")
+	page, err1 := os.ReadFile("../../docs/guides/discovery.md")
 	code, err2 := os.ReadFile("discovery_test.go")
 	if err1 != nil || err2 != nil {
 		t.Fatal(err1, err2)
 	}
-	_, section, _ := strings.Cut(string(page), "\n## Discovery by gossip\n")
-	section, _, _ = strings.Cut(section, "\n## ")
-	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(section, -1)
+	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(string(page), -1)
 	if len(blocks) == 0 {
-		t.Fatal("the section has no code")
+		t.Fatal("the page has no code")
 	}
 	for _, block := range blocks {
 		if !strings.Contains(string(code), block[1]) {
-			t.Errorf("this file lacks code of the section:\n%s", block[1])
+			t.Errorf("this file lacks code of the page:\n%s", block[1])
 		}
 	}
 }
@@ -112,8 +110,8 @@ func TestManualShowsTheCodeOfDiscovery(t *testing.T) {
 // a random time.
 type gossip struct {
 	*cluster
-	rng      *rand.Rand
-	founders []raft.ServerID
+	rng     *rand.Rand
+	initial []raft.ServerID
 
 	mu      sync.Mutex
 	retired map[*node]bool
@@ -122,7 +120,7 @@ type gossip struct {
 // gossipBubble runs a test on servers that have not been started, and whose first three may found.
 func gossipBubble(t *testing.T, servers int, seed uint64, test func(t *testing.T, g *gossip)) {
 	bubble(t, options{isEmpty: true, latency: time.Millisecond}, func(t *testing.T, c *cluster) {
-		g := &gossip{cluster: c, rng: rand.New(rand.NewPCG(seed, 0)), founders: []raft.ServerID{"n1", "n2", "n3"}, retired: map[*node]bool{}}
+		g := &gossip{cluster: c, rng: rand.New(rand.NewPCG(seed, 0)), initial: []raft.ServerID{"n1", "n2", "n3"}, retired: map[*node]bool{}}
 		for range servers {
 			c.add()
 		}
@@ -150,7 +148,7 @@ func (g *gossip) tryToStart(n *node, known ...*node) bool {
 	trans := g.net.Join(n.addr)
 	last, errLog := n.logs.LastIndex()
 	snapshots, errList := n.snaps.List()
-	list := joinList(trans, n.id, last > 0 || len(snapshots) > 0, g.peers(known...), g.founders)
+	list := joinList(trans, n.id, last > 0 || len(snapshots) > 0, g.peers(known...), g.initial)
 	if list == nil {
 		return false
 	}
@@ -192,7 +190,7 @@ func (g *gossip) awaitVoters(voters ...*node) {
 	})
 }
 
-// More servers than founders form one cluster, in whatever order they learn of each other.
+// More servers than initial members form one cluster, in whatever order they learn of each other.
 func TestDiscoveryFoundsOneCluster(t *testing.T) {
 	for seed := range need.Size[uint64](3, 9) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -217,7 +215,7 @@ func TestDiscoveryAtLaterStarts(t *testing.T) {
 		for _, n := range g.nodes {
 			n.stop()
 		}
-		g.founders = nil
+		g.initial = nil
 		g.nodes[0].wipe()
 		g.nodes[1].wipe()
 		if g.tryToStart(g.nodes[0], g.nodes[1]) {
@@ -244,7 +242,7 @@ func TestDiscoveryAfterARecovery(t *testing.T) {
 		for _, n := range g.nodes {
 			n.stop()
 		}
-		g.founders = nil
+		g.initial = nil
 		g.nodes[1].wipe()
 		g.nodes[2].wipe()
 		n := g.nodes[0]

@@ -68,10 +68,10 @@ var libraryErrors = map[string]error{
 	"rafttest.ErrCrashed":                rafttest.ErrCrashed,
 }
 
-// docs/errors.md lists every exported error of the library, and says correctly whether each
-// one matches ErrNoEffect.
+// docs/reference/errors.md lists every exported error of the library, and says correctly whether
+// each one matches ErrNoEffect.
 func TestDocumentedErrors(t *testing.T) {
-	doc, err := os.ReadFile(filepath.Join(root, "docs", "errors.md"))
+	doc, err := os.ReadFile(filepath.Join(root, "docs", "reference", "errors.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

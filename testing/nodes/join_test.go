@@ -157,9 +157,9 @@ func TestNodeVoterComesBackEmpty(t *testing.T) {
 	})
 }
 
-// This test replaces a dead voter by the procedure in docs/operations.md, and restarts the leader
-// after each step. At no step does the quorum require all live servers, including the new one, to
-// be up.
+// This test replaces a dead voter by the procedure in docs/guides/members.md, and restarts the
+// leader after each step. At no step does the quorum require all live servers, including the new
+// one, to be up.
 func TestNodeReplacement(t *testing.T) {
 	for _, sameAddress := range []bool{false, true} {
 		t.Run(fmt.Sprintf("same address %t", sameAddress), func(t *testing.T) {

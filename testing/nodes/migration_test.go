@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file runs the code of docs/migration.md.
+// This file runs the code of docs/guides/migration.md.
 
 func isLeader(r *raft.Raft) bool { return r.State() == raft.Leader } // never waits
 
@@ -43,7 +43,7 @@ func awaitCaughtUp(ctx context.Context, r *raft.Raft) error {
 }
 
 func TestMigrationPageQuotesThisCode(t *testing.T) {
-	page, err := os.ReadFile(filepath.Join(root, "docs", "migration.md"))
+	page, err := os.ReadFile(filepath.Join(root, "docs", "guides", "migration.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -90,7 +90,7 @@ func upgradeOptions(seed uint64) SimulateOptions {
 }
 
 // An old FSM never gets a command or snapshot that needs the new version, whatever the order of
-// upgrades, rollbacks and faults (rule R42 of docs/architecture.md).
+// upgrades, rollbacks and faults (rule R42 of docs/internals/safety-rules.md).
 func TestSimulateUpgrades(t *testing.T) {
 	need.Slow(t)
 	var total SimulateCounts

@@ -1,4 +1,4 @@
-# This manifest runs three nodes of kv and a nightly backup. docs/deployment.md has the commands.
+# This manifest runs three nodes of kv and a nightly backup. docs/guides/kubernetes.md has the commands.
 
 # This headless service gives each pod a DNS name that survives a change of its IP address, such as kv-0.kv-peers.
 apiVersion: v1

@@ -1,4 +1,4 @@
-// Package recipes tests the section "Changing a released service" of docs/raftstate.md.
+// Package recipes tests the recipes of docs/guides/raftstate-upgrades.md.
 //
 // released_test.go has version 0 of a small service. Each recipe has a file with a version 1 of
 // that service, with any naive form of the change, and with the story that both go through. A real

@@ -64,7 +64,7 @@ func TestPageShowsTheTestedCode(t *testing.T) {
 		return string(text)
 	}
 	files, _ := filepath.Glob("*_test.go") // The pattern is valid.
-	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(textOf("../../../docs/raftstate.md"), -1)
+	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(textOf("../../../docs/guides/raftstate-upgrades.md"), -1)
 	if len(blocks) == 0 {
 		t.Fatal("the page has no code")
 	}

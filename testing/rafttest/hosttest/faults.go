@@ -29,14 +29,14 @@ const (
 	FaultFlood  rafttest.Fault = "flood"  // all groups of a host get large commands at once
 	FaultReopen rafttest.Fault = "reopen" // one replica shuts down, and is opened again
 
-	// FaultDrain means that a host hands over its leaderships, as with raftctl drain.
+	// FaultDrain means that a host transfers its leaderships, as with raftctl drain.
 	FaultDrain rafttest.Fault = "drain"
 
 	// FaultMove means that a host joins a group, and another host leaves it.
 	FaultMove rafttest.Fault = "move"
 
-	// FaultDeletion means that a group is deleted, and a new group is founded, often with the same
-	// name.
+	// FaultDeletion means that a group is deleted, and a new group is bootstrapped, often with the
+	// same name.
 	FaultDeletion rafttest.Fault = "deletion"
 
 	// FaultBackup means that a backup is taken, and restored a little later.

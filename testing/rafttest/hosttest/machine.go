@@ -21,7 +21,7 @@ import (
 )
 
 // This file simulates the application that runs on each host. The application follows
-// docs/groups.md, so any failure is a bug of the library or of the FSM.
+// docs/guides/groups.md, so any failure is a bug of the library or of the FSM.
 
 // machine is a simulated host, with the state that survives restarts of its process. Its ID is also
 // its address.

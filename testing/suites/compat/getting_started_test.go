@@ -18,11 +18,18 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
-// TestGettingStarted follows docs/getting-started.md in an empty folder outside the
-// repository. It compares each command's output with the command's "# prints" comment.
+// TestGettingStarted follows each page that builds a service.
 func TestGettingStarted(t *testing.T) {
 	need.Tools(t, "curl")
-	guide, err := os.ReadFile("../../../docs/getting-started.md")
+	for _, page := range []string{"tutorial/first-service.md", "guides/newraft.md", "guides/raftstate.md"} {
+		t.Run(page, func(t *testing.T) { follow(t, page) })
+	}
+}
+
+// follow runs a page of the manual in an empty folder outside the repository. It compares each
+// command's output with the command's "# prints" comment.
+func follow(t *testing.T, page string) {
+	guide, err := os.ReadFile("../../../docs/" + page)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,7 +37,7 @@ func TestGettingStarted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	text := strings.Replace(string(guide)+plainTest, "=../raft\n", "="+repository+"\n", 1)
+	text := strings.Replace(string(guide), "=../raft\n", "="+repository+"\n", 1)
 	text = regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllStringFunc(text, otherAddress(t))
 
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
@@ -54,27 +61,6 @@ func TestGettingStarted(t *testing.T) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 }
-
-// plainTest continues the guide, to run its function openPlain on a new directory.
-const plainTest = "`plain_test.go`:\n\n```go\n" + `package main
-
-import (
-	"testing"
-
-	"github.com/hashicorp/raft"
-)
-
-func TestPlain(t *testing.T) {
-	self := raft.Server{ID: "a", Address: "127.0.0.1:7001"}
-	r, err := openPlain(t.TempDir(), self, []raft.Server{self}, new(counter))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if n, _, err := r.Propose(t.Context(), nil); n != int64(1) || r.Shutdown().Error() != nil {
-		t.Fatal(n, err)
-	}
-}
-` + "```\n\n```sh\ngo test -run TestPlain\n```\n"
 
 // otherAddress returns a function that maps each address in the guide to a free address.
 func otherAddress(t *testing.T) func(string) string {

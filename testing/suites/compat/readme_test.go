@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestReadme checks that the code in docs/getting-started.md and README.md matches examples
+// TestReadme checks that the code in the tutorial and in README.md matches examples
 // that are built and tested.
 func TestReadme(t *testing.T) {
 	read := func(name string) string {
@@ -17,13 +17,13 @@ func TestReadme(t *testing.T) {
 		}
 		return string(b)
 	}
-	guide := read("docs/getting-started.md")
+	guide := read("docs/tutorial/first-service.md")
 	service, test := read("examples/counter/main.go"), read("examples/counter/main_test.go")
 	if !strings.Contains(guide, service) {
-		t.Error("docs/getting-started.md must show examples/counter/main.go as it is")
+		t.Error("docs/tutorial/first-service.md must show examples/counter/main.go as it is")
 	}
 	if !strings.Contains(guide, test) {
-		t.Error("docs/getting-started.md must show the test of examples/counter as it is")
+		t.Error("docs/tutorial/first-service.md must show the test of examples/counter as it is")
 	}
 
 	// Each of the README's blocks of Go consists of lines of one example, in their order.

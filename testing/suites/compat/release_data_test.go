@@ -27,7 +27,7 @@ var release = flag.String("release", "", "add the API and the data of a release 
 
 // layouts are the ways to keep a server's state in a directory. Each zip file in
 // testdata/releases is named after the release that wrote it and its layout. See
-// docs/formats.md for the formats.
+// docs/internals/formats.md for the formats.
 var layouts = map[string]func(dir string) (store, error){
 	"bolt": func(dir string) (store, error) { return raftboltdb.NewBoltStore(filepath.Join(dir, "raft.db")) },
 	"wal": func(dir string) (store, error) {

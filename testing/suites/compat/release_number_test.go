@@ -22,14 +22,13 @@ func TestReleaseNumberFollowsTheListOfReleases(t *testing.T) {
 		}
 		return string(text)
 	}
-	_, list, _ := strings.Cut(read("docs/compatibility.md"), "\n### Releases\n")
-	list, _, _ = strings.Cut(list, "\n#")
-	_, formats, _ := strings.Cut(read("docs/formats.md"), "\n### Formats by release\n")
+	list, _, _ := strings.Cut(read("docs/reference/releases.md"), "\n#")
+	_, formats, _ := strings.Cut(read("docs/internals/formats.md"), "\n## Formats by release\n")
 	changelog := read("CHANGELOG.md")
 
 	rows := regexp.MustCompile(`(?m)^\| (\d+) \| (.*) \|$`).FindAllStringSubmatch(list, -1)
 	if len(rows) != raft.Release {
-		t.Fatalf("raft.Release is %d, but docs/compatibility.md lists %d releases", raft.Release, len(rows))
+		t.Fatalf("raft.Release is %d, but docs/reference/releases.md lists %d releases", raft.Release, len(rows))
 	}
 	for i, row := range rows {
 		number, commit := i+1, strings.Trim(row[2], "`")
@@ -49,7 +48,7 @@ func TestReleaseNumberFollowsTheListOfReleases(t *testing.T) {
 			t.Errorf("CHANGELOG.md lacks the heading %q", heading)
 		}
 		if !strings.Contains(formats, fmt.Sprintf("\n| %d | ", number)) {
-			t.Errorf("the table of formats in docs/formats.md lacks release %d", number)
+			t.Errorf("the table of formats in docs/internals/formats.md lacks release %d", number)
 		}
 		if number == raft.Release-1 && commit != program.LastRelease {
 			t.Errorf("the last release is %s, but program.LastRelease is %s", commit, program.LastRelease)

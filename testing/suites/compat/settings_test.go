@@ -34,17 +34,17 @@ func TestSettingsListEveryFieldWithItsDefault(t *testing.T) {
 				want = formatSetting(value.Interface())
 			}
 			if !strings.HasPrefix(rows[name], want+" ") {
-				t.Errorf("docs/settings.md needs a row for %s with the default %s", name, want)
+				t.Errorf("docs/reference/settings.md needs a row for %s with the default %s", name, want)
 			}
 			_, reloadable := reflect.TypeFor[raft.ReloadableConfig]().FieldByName(field.Name)
 			if reloadable != strings.Contains(rows[name], "Reloadable.") {
-				t.Errorf("docs/settings.md is wrong on whether %s is reloadable", name)
+				t.Errorf("docs/reference/settings.md is wrong on whether %s is reloadable", name)
 			}
 			delete(rows, name)
 		}
 	}
 	for name := range rows {
-		t.Errorf("docs/settings.md lists %s, which does not exist", name)
+		t.Errorf("docs/reference/settings.md lists %s, which does not exist", name)
 	}
 }
 
@@ -80,15 +80,15 @@ func TestSettingsQuoteTheBuiltInValues(t *testing.T) {
 		{"transport.MaxRPCsInFlight", "(%s)", raft.DefaultMaxRPCsInFlight},
 	} {
 		if want := fmt.Sprintf(tt.format, formatSetting(tt.value)); !strings.Contains(rows[tt.row], want) {
-			t.Errorf("the row %s of docs/settings.md lacks %q", tt.row, want)
+			t.Errorf("the row %s of docs/reference/settings.md lacks %q", tt.row, want)
 		}
 	}
 }
 
-// settingsRows maps each field in docs/settings.md to the rest of its row.
+// settingsRows maps each field in docs/reference/settings.md to the rest of its row.
 func settingsRows(t *testing.T) map[string]string {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/settings.md")
+	page, err := os.ReadFile("../../../docs/reference/settings.md")
 	must(t, err)
 	rows := map[string]string{}
 	row := regexp.MustCompile("(?m)^\\| `(\\w+\\.\\w+)` \\| (.*)")

@@ -138,8 +138,8 @@ func TestKubernetes(t *testing.T) {
 	}
 }
 
-// runJob runs a job like the function run_job of docs/deployment.md, and returns the job's log. The
-// log must have the text that the procedure waits for.
+// runJob runs a job like the function run_job of docs/guides/kubernetes.md, and returns the job's
+// log. The log must have the text that the procedure waits for.
 func runJob(k *kubernetes, name, argument, want string) string {
 	k.t.Helper()
 	job, exists := readJobs(k.t, argument)[name]
@@ -160,10 +160,10 @@ func runJob(k *kubernetes, name, argument, want string) string {
 	return string(log)
 }
 
-// An operator must read a dry run before the real one, so a block of docs/deployment.md runs at
-// most one job, and a job with -yes runs no other command.
+// An operator must read a dry run before the real one, so a block of docs/guides/kubernetes.md runs
+// at most one job, and a job with -yes runs no other command.
 func TestJobsStopAfterADryRun(t *testing.T) {
-	manual, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "deployment.md"))
+	manual, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "guides", "kubernetes.md"))
 	must(t, err)
 	jobs, call := readJobs(t, "kv-0"), regexp.MustCompile(`run_job (\S+)`)
 	for _, block := range regexp.MustCompile("(?s)```sh.*?```").FindAllString(string(manual), -1) {

@@ -132,8 +132,8 @@ func readManifest(t *testing.T) map[string][]object {
 	return all
 }
 
-// readJobs returns the jobs for operators by their names. As in docs/deployment.md, the argument
-// replaces the placeholder for a backup or a pod.
+// readJobs returns the jobs for operators by their names. As in docs/guides/kubernetes.md, the
+// argument replaces the placeholder for a backup or a pod.
 func readJobs(t *testing.T, argument string) map[string]object {
 	files, err := filepath.Glob(filepath.Join(defaultKV, "kubernetes", "jobs", "*.yaml"))
 	must(t, err)

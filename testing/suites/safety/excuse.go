@@ -20,7 +20,7 @@ type excuse struct {
 	plusFaults   bool               // atMost comes on top of the cost of each second of the history's faults
 	margin       float64            // if set, the excuse only widens the margin of a cost by this much
 	reason       string
-	way          string // for a lost write, the row of the table in docs/verification.md
+	way          string // for a lost write, the row of the manual's tables of such losses
 }
 
 func (e excuse) covers(f finding, s words.Score) bool {

@@ -126,7 +126,7 @@ var excuses = []excuse{
 		reason: "a server at a new address must show the cluster's log, or be added by AddVoter",
 	},
 
-	// The differences on purpose stand in docs/compatibility.md.
+	// The differences on purpose stand in docs/reference/compatibility.md.
 	{
 		symptoms: "read-outage", against: theirs, history: `(slow|block)fsm`, atMost: 10, plusFaults: true,
 		reason: "VerifyLeader waits for the FSM, so that the read is linearizable",

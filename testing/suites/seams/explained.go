@@ -1,18 +1,13 @@
 package main
 
 import (
-	"errors"
 	"os"
 	"regexp"
 	"strings"
 )
 
-// These constants locate the list of intended differences, which is part of the users'
-// documentation.
-const (
-	document = "../../../docs/compatibility.md"
-	section  = "\n## Custom stores and transports\n"
-)
+// document is the page of the manual that lists the intended differences.
+const document = "../../../docs/reference/custom-stores.md"
 
 // difference matches an item of that list. The item's text is the reason, written for users. Its
 // last line is a comment that names the fact: <!-- seam: PART: FACT -->.
@@ -26,13 +21,8 @@ func explanations() (map[[2]string]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, rest, found := strings.Cut(string(text), section)
-	if !found {
-		return nil, errors.New("no section on the seams in " + document)
-	}
-	rest, _, _ = strings.Cut(rest, "\n## ")
 	reasons := map[[2]string]string{}
-	for _, m := range difference.FindAllStringSubmatch(rest, -1) {
+	for _, m := range difference.FindAllStringSubmatch(string(text), -1) {
 		reasons[[2]string{m[2], m[3]}] = strings.Join(strings.Fields(m[1]), " ")
 	}
 	return reasons, nil

@@ -32,7 +32,8 @@ func (r *row) differences() []breach {
 	})
 }
 
-// bad reports whether the row has a difference that docs/compatibility.md does not explain.
+// bad reports whether the row has a difference that docs/reference/custom-stores.md does not
+// explain.
 func (r *row) bad() bool { return len(r.differences()) > 0 && r.explained == "" }
 
 func (r *row) verdict() string {

@@ -7,8 +7,8 @@ import (
 )
 
 // A service's own stores, FSM or transport may rely on a behaviour of hashicorp/raft. This library
-// must show each such behaviour too, unless docs/compatibility.md explains why it does not. With
-// -race this library is built with the race detector, and a data race fails the history.
+// must show each such behaviour too, unless docs/reference/custom-stores.md explains why it does
+// not. With -race this library is built with the race detector, and a data race fails the history.
 func TestSeams(t *testing.T) {
 	rows, err := compare(t.Context(), ".", race.Enabled)
 	if err != nil {

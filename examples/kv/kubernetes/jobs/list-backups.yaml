@@ -1,5 +1,5 @@
 # This job lists the nightly backups.
-# Follow "Restore a backup" in docs/deployment.md.
+# Follow "Restore a backup" in docs/guides/kubernetes.md.
 apiVersion: batch/v1
 kind: Job
 metadata:

@@ -1,5 +1,5 @@
 # This job says what a recovery from the volume of one pod would lose, and changes nothing.
-# Follow "Recover from a lost majority" in docs/deployment.md, which fills in the name of the claim.
+# Follow "Recover from a lost quorum" in docs/guides/kubernetes.md, which fills in the name of the claim.
 apiVersion: batch/v1
 kind: Job
 metadata:

@@ -1,5 +1,5 @@
 # This job makes one server the only member. The writes that only other servers had are lost.
-# Follow "Recover from a lost majority" in docs/deployment.md, which fills in the name of the claim.
+# Follow "Recover from a lost quorum" in docs/guides/kubernetes.md, which fills in the name of the claim.
 apiVersion: batch/v1
 kind: Job
 metadata:

@@ -1,5 +1,5 @@
 # This job says which state a backup would replace, and changes nothing. It always ends as failed.
-# Follow "Restore a backup" in docs/deployment.md, which fills in the name of the file.
+# Follow "Restore a backup" in docs/guides/kubernetes.md, which fills in the name of the file.
 apiVersion: batch/v1
 kind: Job
 metadata:

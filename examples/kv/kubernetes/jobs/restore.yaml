@@ -1,5 +1,5 @@
 # This job replaces the state of the cluster with a backup. All later writes are lost.
-# Follow "Restore a backup" in docs/deployment.md, which fills in the name of the file.
+# Follow "Restore a backup" in docs/guides/kubernetes.md, which fills in the name of the file.
 apiVersion: batch/v1
 kind: Job
 metadata:

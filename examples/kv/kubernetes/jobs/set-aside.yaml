@@ -1,5 +1,5 @@
 # This job renames a server's directory, so that the server starts empty. Never run it for the recovered server.
-# Follow "Recover from a lost majority" in docs/deployment.md, which fills in the name of the claim.
+# Follow "Recover from a lost quorum" in docs/guides/kubernetes.md, which fills in the name of the claim.
 apiVersion: batch/v1
 kind: Job
 metadata:

@@ -78,8 +78,8 @@ func (c *cluster) expectRows(least int, servers []*upgrade.Server) {
 	}
 }
 
-// The loop of docs/operations.md upgrades processes from the last release while writes go on. It
-// stops after one server if the new binary loses rows.
+// The loop of docs/guides/upgrades.md upgrades processes from the last release while writes go on.
+// It stops after one server if the new binary loses rows.
 func TestUpgradeLoop(t *testing.T) {
 	p := upgrade.Build(t)
 	t.Run("healthy", func(t *testing.T) {

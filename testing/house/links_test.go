@@ -1,0 +1,135 @@
+package house
+
+import (
+	"io/fs"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/hashicorp/raft/internal/testkit/race"
+)
+
+// This file checks the links between pages, and the places in the manual that other files cite.
+
+// releasedPlaces are the places that the alerts, messages and comments of a release cite. Each is
+// now a signpost to its successor.
+var releasedPlaces = map[string][]string{
+	"architecture.md": nil, "compatibility.md": nil, "errors.md": nil, "formats.md": nil, "getting-started.md": nil,
+	"groups.md": nil, "migration.md": nil, "monitoring.md": nil, "performance.md": nil, "settings.md": nil, "verification.md": nil,
+	"deployment.md": {"restore-a-backup", "recover-from-a-lost-majority"},
+	"raftstate.md":  {"replace-a-command"},
+	"reference.md":  {"files-that-lose-their-names"},
+	"operations.md": {
+		"conditions", "damage-on-a-running-server", "how-do-i-move-a-server", "how-do-i-run-it-on-kubernetes", "is-a-file-damaged",
+		"is-the-cluster-healthy", "upgrades-with-new-commands", "what-a-restore-guarantees", "what-changes-with-many-groups",
+		"what-if-a-disk-fills-up", "what-if-a-disk-is-slow", "what-if-a-server-may-have-the-last-copy",
+		"what-if-the-majority-is-lost", "what-if-the-states-differ", "when-a-certificate-expires", "why-is-a-server-still-catching-up",
+	},
+}
+
+// releasedHint is part of a released log line, which keeps its text.
+const releasedHint = `\"How do I move a server?\" in docs/operations.md`
+
+var (
+	codeBlock = regexp.MustCompile("(?ms)^ *```.*?^ *```")
+	heading   = regexp.MustCompile(`(?m)^#+ (.*)\n`)
+	link      = regexp.MustCompile(`(?:\]\(|<img src=")([^):"]+)[)"]`) // without a colon, so not to another site
+	citation  = regexp.MustCompile(`\bdocs/[a-z/-]+\.md(?:#[\w-]+)?`)
+	notInName = regexp.MustCompile(`[^\w -]`)
+)
+
+func TestLinksLeadSomewhere(t *testing.T) {
+	race.Skip(t)
+	enterRepository(t)
+	for _, file := range textFiles(t) {
+		text := strings.Replace(read(t, file), releasedHint, "", 1)
+		for _, target := range slices.Concat(citation.FindAllString(text, -1), linksOf(file, text)) {
+			page, anchor, _ := strings.Cut(target, "#")
+			if _, err := os.Stat(page); err != nil {
+				t.Errorf("%s refers to %s, which does not exist", file, target)
+			} else if _, isOld := releasedPlaces[strings.TrimPrefix(page, "docs/")]; isOld {
+				t.Errorf("%s refers to %s, which has moved", file, target)
+			} else if anchor != "" && sections(read(t, page))[anchor] == "" {
+				t.Errorf("%s refers to %s, which is no heading", file, target)
+			}
+		}
+	}
+}
+
+func TestReleasedPlacesLinkToTheirSuccessors(t *testing.T) {
+	enterRepository(t)
+	for page, anchors := range releasedPlaces {
+		text := read(t, "docs/"+page)
+		if !link.MatchString(text) {
+			t.Errorf("docs/%s has no link", page)
+		}
+		for _, anchor := range anchors {
+			if !link.MatchString(sections(text)[anchor]) {
+				t.Errorf("docs/%s lacks the heading #%s, or a link below it", page, anchor)
+			}
+		}
+	}
+}
+
+func TestIndexListsEveryPage(t *testing.T) {
+	enterRepository(t)
+	listed := linksOf("docs/README.md", read(t, "docs/README.md"))
+	pages, err := fs.Glob(os.DirFS("."), "docs/*/*.md")
+	must(t, err)
+	for _, page := range pages {
+		if !slices.Contains(listed, page) {
+			t.Errorf("docs/README.md does not list %s", page)
+		}
+	}
+}
+
+// textFiles returns the files that can cite the manual.
+func textFiles(t *testing.T) (files []string) {
+	must(t, fs.WalkDir(os.DirFS("."), ".", func(name string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return nil // another package's test may remove its files meanwhile
+		case entry.IsDir() && strings.HasPrefix(entry.Name(), ".") && name != "." && name != ".github":
+			return fs.SkipDir
+		case name == "Makefile" || slices.Contains([]string{".md", ".go", ".yml", ".yaml", ".service", ".txt", ".html"}, path.Ext(name)):
+			files = append(files, name)
+		}
+		return nil
+	}))
+	return files
+}
+
+// linksOf returns the targets of a page's links, relative to the root of the repository.
+func linksOf(page, text string) (targets []string) {
+	if path.Ext(page) != ".md" {
+		return nil
+	}
+	for _, m := range link.FindAllStringSubmatch(codeBlock.ReplaceAllString(text, ""), -1) {
+		if strings.HasPrefix(m[1], "#") {
+			targets = append(targets, page+m[1])
+		} else {
+			targets = append(targets, path.Join(path.Dir(page), m[1]))
+		}
+	}
+	return targets
+}
+
+// sections maps the anchor of each heading, as GitHub derives it, to the text up to the next one.
+func sections(text string) map[string]string {
+	text = codeBlock.ReplaceAllString(text, "")
+	bodies, all := heading.Split(text, -1)[1:], map[string]string{}
+	for i, m := range heading.FindAllStringSubmatch(text, -1) {
+		all[strings.ReplaceAll(notInName.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-")] = bodies[i]
+	}
+	return all
+}
+
+func read(t *testing.T, file string) string {
+	t.Helper()
+	text, err := os.ReadFile(file)
+	must(t, err)
+	return string(text)
+}
