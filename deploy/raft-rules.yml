@@ -63,7 +63,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A store or the state machine of {{ $labels.instance }} has failed. Keep its files, and read its log."
-          runbook_url: docs/guides/damaged-files.md#a-server-does-not-start
+          runbook_url: docs/guides/damaged-files.md#a-server-has-stopped-or-does-not-start
       - alert: RaftFileDamaged
         expr: raft_condition{condition="file_damaged"} == 1
         labels: {severity: critical}

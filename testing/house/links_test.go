@@ -37,7 +37,8 @@ var (
 	codeBlock = regexp.MustCompile("(?ms)^ *```.*?^ *```")
 	heading   = regexp.MustCompile(`(?m)^#+ (.*)\n`)
 	link      = regexp.MustCompile(`(?:\]\(|<img src=")([^):"]+)[)"]`) // without a colon, so not to another site
-	citation  = regexp.MustCompile(`\bdocs/[a-z/-]+\.md(?:#[\w-]+)?`)
+	citation  = regexp.MustCompile(`(?:"([^"\\\n]+)\\?" in )?\b(docs/[\w/-]+\.md(?:#[\w-]+)?)`)
+	lineBreak = regexp.MustCompile(`\n\s*// `) // within a comment
 	notInName = regexp.MustCompile(`[^\w -]`)
 )
 
@@ -46,7 +47,7 @@ func TestLinksLeadSomewhere(t *testing.T) {
 	enterRepository(t)
 	for _, file := range textFiles(t) {
 		text := strings.Replace(read(t, file), releasedHint, "", 1)
-		for _, target := range slices.Concat(citation.FindAllString(text, -1), linksOf(file, text)) {
+		for _, target := range slices.Concat(citationsIn(text), linksOf(file, text)) {
 			page, anchor, _ := strings.Cut(target, "#")
 			if _, err := os.Stat(page); err != nil {
 				t.Errorf("%s refers to %s, which does not exist", file, target)
@@ -102,6 +103,21 @@ func textFiles(t *testing.T) (files []string) {
 	return files
 }
 
+// citationsIn returns the places of the manual that a text names by their path, with or without
+// the title of a section before it.
+func citationsIn(text string) (targets []string) {
+	if !strings.Contains(text, "docs/") {
+		return nil
+	}
+	for _, m := range citation.FindAllStringSubmatch(lineBreak.ReplaceAllString(text, " "), -1) {
+		if m[1] != "" {
+			m[2] += "#" + anchorOf(m[1])
+		}
+		targets = append(targets, m[2])
+	}
+	return targets
+}
+
 // linksOf returns the targets of a page's links, relative to the root of the repository.
 func linksOf(page, text string) (targets []string) {
 	if path.Ext(page) != ".md" {
@@ -117,14 +133,19 @@ func linksOf(page, text string) (targets []string) {
 	return targets
 }
 
-// sections maps the anchor of each heading, as GitHub derives it, to the text up to the next one.
+// sections maps the anchor of each heading to the text up to the next one.
 func sections(text string) map[string]string {
 	text = codeBlock.ReplaceAllString(text, "")
 	bodies, all := heading.Split(text, -1)[1:], map[string]string{}
 	for i, m := range heading.FindAllStringSubmatch(text, -1) {
-		all[strings.ReplaceAll(notInName.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-")] = bodies[i]
+		all[anchorOf(m[1])] = bodies[i]
 	}
 	return all
+}
+
+// anchorOf returns the anchor that GitHub derives from a heading.
+func anchorOf(title string) string {
+	return strings.ReplaceAll(notInName.ReplaceAllString(strings.ToLower(title), ""), " ", "-")
 }
 
 func read(t *testing.T, file string) string {
