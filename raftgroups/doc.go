@@ -9,6 +9,5 @@
 //	result, index, err := node.Propose(ctx, command)
 //
 // Every server of a group must run on a Host. Standalone servers of hashicorp/raft or package
-// raftnode can't be members. See docs/guides/groups.md, and examples/shards for a
-// complete service.
+// raftnode can't be members. See docs/guides/groups.md, and examples/shards for a complete service.
 package raftgroups

@@ -46,7 +46,12 @@ func TestLinksLeadSomewhere(t *testing.T) {
 	race.Skip(t)
 	enterRepository(t)
 	for _, file := range textFiles(t) {
-		text := strings.Replace(read(t, file), releasedHint, "", 1)
+		content, err := os.ReadFile(file)
+		if os.IsNotExist(err) {
+			continue // another package's test has removed its file
+		}
+		must(t, err)
+		text := strings.Replace(string(content), releasedHint, "", 1)
 		for _, target := range slices.Concat(citationsIn(text), linksOf(file, text)) {
 			page, anchor, _ := strings.Cut(target, "#")
 			if _, err := os.Stat(page); err != nil {
