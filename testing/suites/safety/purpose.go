@@ -48,6 +48,10 @@ var excuses = []excuse{
 		reason: "a majority has forgotten its votes",
 	},
 	{
+		symptoms: "two-leaders diverged", history: `wipeboot:`, circumstance: words.WipedLeaderless,
+		reason: "without a join list, a voter with a new disk can't know that it has voted in the election under way",
+	},
+	{
 		symptoms: "no-writes left-behind voters-differ", history: `(remove|demote|swap|grow\w*):.* wipe`, circumstance: words.Refounded,
 		reason: "a majority has forgotten a change of the members",
 	},

@@ -155,7 +155,7 @@ func (p *player) grow(word string) bool {
 
 // wipe stops servers, and gives them new disks and a list for their bootstrap.
 func (p *player) wipe(list []raft.Server, targets ...*computer) {
-	p.leader()
+	hadLeader := p.leader() != nil
 	p.stop(targets...)
 	for _, c := range targets {
 		p.replaceDisk(c)
@@ -165,6 +165,9 @@ func (p *player) wipe(list []raft.Server, targets ...*computer) {
 	isVoterWiped := slices.ContainsFunc(targets, func(c *computer) bool { return slices.Contains(votersOf(p.list), c.id) })
 	if isVoterWiped && (len(targets) > 1 || !hasPassed(p.faults.lastEnd())) {
 		p.ledger.observe(words.NotWipedAlone)
+	}
+	if isVoterWiped && !hadLeader {
+		p.ledger.observe(words.WipedLeaderless)
 	}
 	switch {
 	case !isVoterWiped || !p.hasMajorityForgotten(p.list) && !p.hasMajorityForgotten(p.recoveredList):
