@@ -21,6 +21,7 @@ type deleter struct {
 
 	gapEnd    uint64 // the store may lack entries up to this index, although it has earlier ones
 	isTrusted bool   // in this compaction, FirstIndex has shown that deleted entries stay readable
+	isUnsure  bool   // a read for this chunk has failed with another error than "not found"
 
 	// The measurements that choose the size of the next chunk.
 	writeTook     time.Duration // the duration of the last batch write
@@ -47,20 +48,21 @@ func (d *deleter) expectGap(index uint64) { d.gapEnd = index }
 func (d *deleter) deleteChunk(target uint64) (more bool, err *StoreError) {
 	defer func() { d.isTrusted = d.isTrusted && more }()
 	start := time.Now()
+	d.isUnsure = false
 	first, isKnown := d.findFirst()
-	if !isKnown {
+	if !isKnown || d.isUnsure {
 		if first, err = d.askFirst(target); err != nil {
 			return false, err
 		}
 		isKnown = first == d.next
-		d.isTrusted = isKnown && hasEntry(d.logs, first-1)
+		d.isTrusted = isKnown && d.has(first-1)
 	}
 	if first > target {
 		d.expectFirst(first)
 		return false, nil
 	}
 	hi := target // a store that deletes whole files is quick, and would need FirstIndex for each chunk
-	if isKnown {
+	if isKnown && !d.isUnsure {
 		hi = min(target, first+d.chunkSize()-1)
 	}
 	finding := time.Since(start)
@@ -81,14 +83,14 @@ func (d *deleter) findFirst() (first uint64, isKnown bool) {
 		return 0, false
 	case d.isTrusted:
 		return d.next, true
-	case !hasEntry(d.logs, d.next):
+	case !d.has(d.next):
 		return 0, false
-	case !hasEntry(d.logs, d.next-1):
+	case !d.has(d.next-1):
 		return d.next, true
-	case d.lastFirst == d.next || hasEntry(d.logs, d.lastFirst):
+	case d.lastFirst == d.next || d.has(d.lastFirst):
 		return 0, false
 	}
-	gone := sort.Search(int(d.next-d.lastFirst), func(i int) bool { return hasEntry(d.logs, d.lastFirst+uint64(i)) })
+	gone := sort.Search(int(d.next-d.lastFirst), func(i int) bool { return d.has(d.lastFirst+uint64(i)) })
 	return d.lastFirst + uint64(gone), true
 }
 
@@ -135,7 +137,13 @@ func (d *deleter) adapt(size uint64, finding, took time.Duration, hasMore bool) 
 	}
 }
 
-// hasEntry reports whether a store can read the entry at index.
-func hasEntry(logs LogStore, index uint64) bool {
-	return index > 0 && logs.GetLog(index, new(Log)) == nil
+// has reports whether the store can read the entry at index. A failed read proves no deletion, so it
+// makes the deleter unsure.
+func (d *deleter) has(index uint64) bool {
+	if index == 0 {
+		return false
+	}
+	err := d.logs.GetLog(index, new(Log))
+	d.isUnsure = d.isUnsure || err != nil && !isNotFound(err)
+	return err == nil
 }

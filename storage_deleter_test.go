@@ -2,7 +2,9 @@ package raft
 
 import (
 	"cmp"
+	"io/fs"
 	"slices"
+	"syscall"
 	"testing"
 	"time"
 
@@ -18,6 +20,8 @@ type treeStore struct {
 	upTo           func(hi uint64) uint64
 	read           time.Duration // of each GetLog
 	staysReadable  bool          // GetLog finds deleted entries, as through a cache
+	failsIn        int           // the GetLog with this number fails, counted from now
+	absent         error         // if not nil, GetLog returns this for a missing entry
 	asked, deletes int
 }
 
@@ -30,8 +34,16 @@ func (s *treeStore) GetLog(index uint64, e *Log) error {
 	if time.Sleep(s.read); s.staysReadable {
 		return nil
 	}
-	return s.LogStore.GetLog(index, e)
+	if s.failsIn--; s.failsIn == 0 {
+		return syscall.EMFILE
+	}
+	if err := s.LogStore.GetLog(index, e); err != nil {
+		return cmp.Or(s.absent, err)
+	}
+	return nil
 }
+
+func hasEntry(logs LogStore, index uint64) bool { return logs.GetLog(index, new(Log)) == nil }
 
 func (s *treeStore) DeleteRange(lo, hi uint64) error {
 	first, _ := s.LogStore.FirstIndex()
@@ -101,6 +113,30 @@ func TestCompactionGoesOnInChunksIfReadsMislead(t *testing.T) {
 	d.expectFirst(1)
 	if first := s.compact(d, 9000); first != 9001 || s.asked != 1 || s.deletes < 5 {
 		t.Errorf("the log begins at %d after %d calls of FirstIndex, and %d of DeleteRange", first, s.asked, s.deletes)
+	}
+}
+
+// The store deletes only whole files, and fails the test if a deletion begins in the middle.
+func TestFailedReadIsNoDeletedEntry(t *testing.T) {
+	for read := 1; read <= 30; read++ {
+		s := newTreeStore(t, 3000)
+		s.upTo, s.failsIn = func(hi uint64) uint64 { return hi / 100 * 100 }, read
+		d := &deleter{logs: s, chunk: minChunk}
+		d.expectFirst(1)
+		s.compact(d, 1050)
+		if first := s.compact(d, 2550); first != 2501 {
+			t.Errorf("read %d has failed, and the log begins at %d", read, first)
+		}
+	}
+}
+
+func TestCompactionAsksOnceIfTheStoreHasItsOwnErrorForAMissingEntry(t *testing.T) {
+	s := newTreeStore(t, 10_000)
+	s.absent = fs.ErrNotExist
+	d := &deleter{logs: s, chunk: minChunk}
+	d.expectFirst(1)
+	if first := s.compact(d, 9000); first != 9001 || s.asked != 1 {
+		t.Errorf("the log begins at %d after %d calls of FirstIndex", first, s.asked)
 	}
 }
 

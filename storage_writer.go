@@ -614,7 +614,7 @@ func (w *writer) deleteFrom(index uint64) *StoreError {
 	if last == 0 || last < index {
 		return nil
 	}
-	if !hasEntry(w.logs, index) {
+	if w.logs.GetLog(index, new(Log)) != nil {
 		first, err := w.logs.FirstIndex()
 		if err != nil {
 			return &StoreError{"get", 0, err}
