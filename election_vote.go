@@ -307,7 +307,7 @@ func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 	// this server would not.
 	rpc.Respond(&RequestPreVoteResponse{
 		RPCHeader: n.header, Cluster: tag, Term: term, Granted: decision.granted, NotLeading: req.LeaderLost && n.state != Leader,
-		KeepsCluster: candidate.cluster == clusterid.Absent && n.keepsClusterFrom(candidate.from),
+		KeepsCluster: candidate.cluster == clusterid.Absent && n.keepsClusterFrom(candidate.from, candidate.term),
 	}, nil)
 }
 

@@ -200,11 +200,11 @@ func (n loneLeader) isEquivalent(a, b *Log, isReplaced bool) bool {
 // leader (R38, rule 9). Such a server has no command in its log, and is one of these:
 //
 //   - It was bootstrapped alone, and has no snapshot. It joins any leader, in any term (R24).
-//   - It has neither a snapshot nor a live leader, and its configuration lists the leader with that
-//     server ID and address. The other members have then lost their stores, and have been
-//     bootstrapped again, or the leader was recovered (R48). A server that came through JoinCluster
-//     gives way only if its own term shows a recovery. If the others' leader is gone too, the server
-//     does the same for a listed candidate that has nothing to protect either; see inviteVoter.
+//   - It has neither a snapshot nor a live leader, and the leader is a member (listsLeader). The
+//     other members have then lost their stores, and have been bootstrapped again, or the leader
+//     was recovered (R48). A server that came through JoinCluster gives way only if its own term
+//     shows a recovery. If the others' leader is gone too, the server does the same for a listed
+//     candidate that has nothing to protect either; see inviteVoter.
 //   - It was recovered alone with an FSM, and the leader comes from another recovery. It keeps its
 //     snapshot, which is unconfirmed again (R39), and with it the cluster ID and the required
 //     version.
@@ -228,6 +228,9 @@ func (n *node) tryStartOver(cmd any) bool {
 	if !n.mayStartOverFor(cmd) || n.isFSMOrStoreBusy() {
 		return false
 	}
+	// Without its own ID, this server would refuse a sender that has moved (R38, rule 8).
+	theirs, _ := tagOf(cmd)
+	n.answeredID.Store(uint64(theirs))
 	n.startOver(n.senderOf(cmd), requestedTerm(cmd))
 	return true
 }
@@ -272,13 +275,13 @@ func (n *node) mayStartOverFor(cmd any) bool {
 		// An ID that is only offered may come from a deposed leader of this cluster.
 		isOther := own.Tag.Bound().Differs(theirs.Bound()) && theirs.ID() != own.Recovery.Former
 		mayLeave := n.admission.Load() == nil || n.historyGuard.isRecoveredSince(n.log.last)
-		return isOther && mayLeave && n.configs.latest().config.listsSender(from) && n.liveLeader() == serverRef{}
+		return isOther && mayLeave && n.liveLeader() == serverRef{} && n.recoveryGuard.listsLeader(from, term, serverRef{})
 	}
 }
 
 // keepsClusterFrom reports whether this server is bound, and would not start over if the given
 // leader of another cluster added it.
-func (n *node) keepsClusterFrom(leader serverRef) bool {
+func (n *node) keepsClusterFrom(leader serverRef, term uint64) bool {
 	own, lone := n.cluster.record, n.loneLeader()
 	switch {
 	case own.Tag.Bound() == 0:
@@ -288,7 +291,7 @@ func (n *node) keepsClusterFrom(leader serverRef) bool {
 	case lone.isAloneIn(lone.configsBefore(leader)):
 		return own.Recovery.Index != 0
 	default:
-		return !n.configs.latest().config.listsSender(leader) || n.admission.Load() != nil
+		return !n.recoveryGuard.listsLeader(leader, term, n.liveLeader()) || n.admission.Load() != nil
 	}
 }
 

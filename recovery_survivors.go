@@ -21,7 +21,9 @@ import (
 //  1. A server with data keeps its cluster ID through a recovery, and if that ID is final, it takes
 //     part only with servers that show the same one.
 //  2. A blank server lets a recovered member of its configuration campaign first, and votes for that
-//     server whatever their logs and IDs are.
+//     server whatever their logs and cluster IDs are. The member may have any address, since a move
+//     is the usual reason for a recovery. A server that was bootstrapped alone lists no members, and
+//     yields to any recovered server.
 //  3. A blank server says that it is blank, and no survivor with data votes for it or follows it.
 //
 // The rules end for a server once it has an entry from after the recovery, and its snapshot is
@@ -222,7 +224,29 @@ func (g *recoveryGuard) yieldsTo(candidate voteRequest) bool {
 	}
 	own, theirs := g.cluster.record, candidate.cluster.ID()
 	canStartOver := g.log.snapshotEnd.index == 0 && theirs != own.Recovery.Former
-	return (!own.Tag.Bound().Differs(theirs) || canStartOver) && g.configs.latest().config.listsSender(candidate.from)
+	_, isListed := g.configs.latest().config.find(candidate.from.id)
+	isAlone := g.log.last.index > 0 && g.isAloneIn(g.configs.list)
+	return (!own.Tag.Bound().Differs(theirs) || canStartOver) && (isListed || isAlone)
+}
+
+// electsSender reports whether a request comes from a candidate to which this server yields, or from
+// the leader that this blank server has voted for across a recovery. Its address does not matter
+// then (R38, rule 8).
+func (g *recoveryGuard) electsSender(cmd any) bool {
+	from, term := g.senderOf(cmd), requestedTerm(cmd)
+	if req, isVote := cmd.(*RequestVoteRequest); isVote {
+		return g.yieldsTo(voteRequestOf(req, from))
+	}
+	return term == g.hardState.term && g.hardState.vote.is(from) && g.isBlank() && hasJumped(g.log.last, term)
+}
+
+// listsLeader reports whether a blank server takes a leader of the given term for a member. A
+// recovered leader may have any address. But so may every later leader of that cluster, which can
+// reach this server at a recycled address. So that holds only while this server has no live leader.
+func (g *recoveryGuard) listsLeader(from serverRef, term uint64, liveLeader serverRef) bool {
+	members := g.configs.latest().config
+	_, isListed := members.find(from.id)
+	return members.listsSender(from) || isListed && hasJumped(g.log.last, term) && liveLeader == serverRef{}
 }
 
 // voterStateFor returns the state by which this node decides on a candidate's request, and the value

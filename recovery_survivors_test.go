@@ -31,7 +31,14 @@ func TestRecoveryGuardRules(t *testing.T) {
 			"the sender is blank":     func() { sender.isBlank = true },
 			"the sender is behind":    func() { sender.last.index-- },
 			"the sender is no member": func() { sender.from = serverRef{"x", "X"} },
-			"candidate with _ ID":     func(id string) error { sender.cluster = tags[id]; return g.checkCandidateAcrossRecovery(sender) },
+			"the sender has moved":    func() { sender.from.addr = "X" },
+			"it has been alone":       func() { g.configs.list = []configEntry{{1, configOf("a")}} },
+			"listed":                  func() bool { return g.listsLeader(sender.from, sender.term, serverRef{}) },
+			"listed beside a leader":  func() bool { return g.listsLeader(sender.from, sender.term, serverRef{"a", "A"}) },
+			"elected": func() bool {
+				return g.electsSender(&AppendEntriesRequest{RPCHeader: RPCHeader{ID: []byte(sender.from.id)}, Term: sender.term})
+			},
+			"candidate with _ ID": func(id string) error { sender.cluster = tags[id]; return g.checkCandidateAcrossRecovery(sender) },
 			"leader with _ ID": func(id string) error {
 				req := &AppendEntriesRequest{RPCHeader: RPCHeader{ID: []byte(sender.from.id)}, Cluster: uint64(tags[id])}
 				return g.checkLeaderAcrossRecovery(sender.term, req, sender.isBlank)
@@ -53,6 +60,14 @@ func TestRecoveryGuardRules(t *testing.T) {
 		{"a blank server yields to a recovered member, whatever its ID",
 			"candidate with another ID = ok; yields = true; leader with no ID = ok"},
 		{"it does not yield to an outsider", "the sender is no member; candidate with another ID = another cluster"},
+		{"it yields to a member at a new address", "the sender has moved; candidate with another ID = ok; yields = true"},
+		{"a server that has been alone yields to anybody, unless it has data",
+			"it has been alone; yields = true; a command; yields = false"},
+		{"a leader at a new address counts as listed only while there is no other leader",
+			"listed beside a leader = true; the sender has moved; listed = true; listed beside a leader = false"},
+		{"without a recovery, a leader needs its listed address", "the sender has moved; no recovery; listed = false"},
+		{"only a blank server takes the leader that it has voted for at any address",
+			"elected = false; vote for the sender; elected = true; a command; elected = false"},
 		{"it yields no longer once it has an entry since the recovery",
 			"an entry since; yields = false; candidate with another ID = another cluster"},
 		{"it yields to another ID only if it can start over",

@@ -87,6 +87,135 @@ func TestRunningBlankServersFollowARecoveredSurvivor(t *testing.T) {
 	})
 }
 
+func TestBlankServersFollowASurvivorAtANewAddress(t *testing.T) {
+	for name, areStopped := range map[string]bool{"running": false, "stopped": true} {
+		t.Run(name, func(t *testing.T) {
+			withAndWithoutIDs(t, func(t *testing.T, c *cluster) {
+				survivor, others := c.loseTwoDisks()
+				if areStopped {
+					c.stopAll()
+				}
+				survivor.addr = "elsewhere"
+				c.recoverAndStart(survivor)
+				for _, n := range others {
+					if areStopped {
+						n.start()
+						c.leaderOf(survivor) // the last server has no part in the election
+					}
+				}
+				c.leaderOf(survivor).apply("new")
+				c.expect("old", "new")
+			})
+		})
+	}
+}
+
+// The survivor comes from a library without cluster IDs, so it is an outsider without an ID for the
+// others, which have a leader.
+func TestBlankServersFollowAMovedSurvivorWithoutAnID(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond, prepare: func(n *node) { n.conf.ClusterIDDisabled = n.id == "n1" }}, func(t *testing.T, c *cluster) {
+		survivor, _ := c.loseTwoDisks()
+		if err := survivor.disk.Set([]byte("Cluster"), nil); err != nil {
+			t.Fatal(err)
+		}
+		survivor.addr, survivor.conf.ClusterIDDisabled = "elsewhere", false
+		c.recoverAndStart(survivor)
+		c.leaderOf(survivor).apply("new")
+		c.expect("old", "new")
+	})
+}
+
+func TestMovedSurvivorAddsABlankServer(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		survivor, others := c.loseTwoDisks()
+		c.stopAll()
+		survivor.addr = "elsewhere"
+		survivor.recoverWith(true, members(survivor))
+		survivor.start()
+		others[0].start()
+		c.must(c.leaderOf(survivor).AddVoter(others[0].id, others[0].addr, 0, 0))
+		survivor.apply("new")
+		c.expect("old", "new")
+	})
+}
+
+func TestServerThatBootstrappedAloneElectsASurvivor(t *testing.T) {
+	withAndWithoutIDs(t, func(t *testing.T, c *cluster) {
+		survivor, others := c.loseTwoDisks()
+		c.stopAll()
+		others[0].renew(others[0])
+		c.must(c.leader().Barrier(0))
+		time.Sleep(time.Second)
+		c.history.forget()
+		c.recoverAndStart(survivor)
+		c.leaderOf(survivor).apply("new")
+		c.expect("old", "new")
+	})
+}
+
+// The servers have no cluster ID yet, and would refuse an outsider for ten election timeouts.
+func TestNewlyBootstrappedServersFollowAMovedSurvivorSoon(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		survivor, others := c.loseTwoDisks()
+		c.stopAll()
+		for _, n := range others {
+			n.wipe()
+			n.bootstrap(c.configuration())
+		}
+		survivor.addr = "elsewhere"
+		c.recoverAndStart(survivor)
+		others[0].start()
+		c.leaderOf(survivor)
+		start := time.Now()
+		survivor.apply("new")
+		others[1].start()
+		if c.expect("old", "new"); time.Since(start) > 5*survivor.conf.ElectionTimeout {
+			t.Errorf("the others have followed after %v", time.Since(start))
+		}
+	})
+}
+
+// A cluster that was recovered long ago still lists a dead server. A new cluster has the same server
+// IDs, no command yet, and a server at the dead one's address.
+func TestNewClusterKeepsAServerAtARecycledAddress(t *testing.T) {
+	for _, tt := range []struct {
+		name                   string
+		isEarly, isOldUpgraded bool
+	}{
+		{name: "it has a leader"},
+		{name: "the old leader still asks for its cluster's ID", isOldUpgraded: true},
+		{name: "it has no leader yet", isEarly: true},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			opts := options{latency: time.Millisecond, config: func(c *raft.Config) { c.ClusterIDDisabled = tt.isOldUpgraded }}
+			bubble(t, opts, func(t *testing.T, old *cluster) {
+				old.leader().apply("old")
+				old.converge()
+				old.stopAll()
+				old.recoverAndStart(old.nodes[:2]...)
+				old.leader().apply("older")
+
+				c := old.neighbour(3)
+				c.nodes[2].addr = old.nodes[2].addr
+				if !tt.isEarly {
+					old.stopAll()
+				}
+				c.bootstrapAll()
+				id := c.awaitID()
+				for _, n := range old.nodes[:2] {
+					n.conf.ClusterIDDisabled = false
+					n.restart()
+				}
+				old.leader()
+				time.Sleep(time.Minute)
+				c.expectID(id)
+				c.leader().apply("new")
+				c.expect("x", "new")
+			})
+		})
+	}
+}
+
 // The blank servers are recovered twice, so they must stay blank beside the first recovery's snapshot.
 func TestRecoveredBlankServersFollowARecoveredSurvivor(t *testing.T) {
 	withAndWithoutIDs(t, func(t *testing.T, c *cluster) {
