@@ -57,7 +57,7 @@ func (r *growingReserve) keep(size int64) error {
 }
 
 // shrink frees surplus reserved disk space: it truncates the filler file to size plus one step,
-// rounded up to whole steps.
+// rounded up to whole steps. It leaves a file with another hard link for keep to replace.
 func (r *growingReserve) shrink(size int64) {
 	size = (size + 2*r.step - 1) / r.step * r.step
 	f, err := r.fs.OpenReadWrite(r.name)
@@ -65,7 +65,7 @@ func (r *growingReserve) shrink(size int64) {
 		return
 	}
 	defer f.Close()
-	if info, err := f.Stat(); err == nil && info.Size() > size && f.Truncate(size) == nil {
+	if info, err := f.Stat(); err == nil && info.Size() > size && !vfs.HasOtherNames(f) && f.Truncate(size) == nil {
 		r.size = size
 	}
 }

@@ -30,4 +30,10 @@
 // mark.go. An invalid record counts as damage if a valid record follows it, or if the next segment
 // or the mark shows that the segment ends later. Open fails on damage, unless the caller can
 // confine the damage to part of its data (see mend.go).
+//
+// # Hard links
+//
+// A file that has another name when the log is opened is never changed, so that a copy made with
+// cp -al stays whole. Such a segment is neither continued, truncated nor reused, and such a mark is
+// replaced. Open removes all temporary files, so those are always the log's own.
 package wal

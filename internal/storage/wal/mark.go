@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+
+	"github.com/hashicorp/raft/internal/vfs"
 )
 
 // This file maintains the mark: a small file that records a position up to which the log is known
@@ -25,6 +27,9 @@ func (d *Dir) markPath() string { return filepath.Join(d.Path, MarkName) }
 // openMark reads the file that records how far the log is durable (the mark), and keeps it open. A
 // missing or damaged file is ignored, because a power cut can cause either.
 func (d *Dir) openMark() error {
+	// After a crash in replaceMark, the temporary name may still lead to the mark, and some systems
+	// cannot remove the name of an open file.
+	_ = d.FS.Remove(d.markPath() + TmpSuffix)
 	// Without a reload, updates of the mark might not reach the disk after an earlier failed
 	// writeback.
 	_ = d.reload(d.markPath(), false)
@@ -38,8 +43,9 @@ func (d *Dir) openMark() error {
 	b := make([]byte, HeaderSize)
 	n, _ := f.ReadAt(b, 0) // a failed read is treated like a damaged file
 	var ok bool
-	if d.mark, ok = ParseHeader(b[:n], d.Magic); !ok {
-		// writeMark will recreate the file, because overwriting an unreadable block would fail.
+	if d.mark, ok = ParseHeader(b[:n], d.Magic); !ok || vfs.HasOtherNames(f) {
+		// writeMark will replace the file, because overwriting an unreadable block would fail, and
+		// overwriting a linked file would change a copy of the log.
 		_ = f.Close()
 		return nil
 	}
@@ -55,24 +61,45 @@ func (d *Dir) advanceMark() {
 	}
 }
 
-// writeMark writes the end of the last segment to the file of the mark, without an fsync.
+// writeMark writes the end of the last segment to the file of the mark.
 func (d *Dir) writeMark() error {
 	g := d.Last()
 	m := Header{g.Number, g.Salt, uint64(g.End)}
+	if d.markFile == nil {
+		return d.replaceMark(m)
+	}
 	if m == d.mark {
 		return nil
-	}
-	if d.markFile == nil {
-		f, err := d.FS.Create(d.markPath())
-		if err != nil {
-			return err
-		}
-		d.markFile = f
 	}
 	if _, err := d.markFile.WriteAt(m.Append(d.markBytes[:0], d.Magic), 0); err != nil {
 		return err
 	}
 	d.mark = m
+	return nil
+}
+
+// replaceMark puts a new file with the mark m in the place of any earlier one, and keeps it open.
+func (d *Dir) replaceMark(m Header) error {
+	name := d.markPath() + TmpSuffix
+	f, err := d.FS.Create(name)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteAt(m.Append(d.markBytes[:0], d.Magic), 0)
+	if err == nil && d.Sync && d.mark != (Header{}) {
+		err = f.Sync() // a crash must not leave an empty file in the place of a valid mark
+	}
+	if err = errors.Join(err, f.Close()); err == nil { // some systems cannot rename an open file
+		err = d.FS.Rename(name, d.markPath())
+	}
+	if err != nil {
+		_ = d.FS.Remove(name) // otherwise the next Open removes it
+		return err
+	}
+	if f, err = d.FS.OpenReadWrite(d.markPath()); err != nil {
+		return err
+	}
+	d.mark, d.markFile = m, f
 	return nil
 }
 

@@ -73,6 +73,9 @@ func (d *Dir) load(apply Apply, check func() error) error {
 	// compare all older segment files with the disk, which is slow. So if the last segment lacks
 	// the flag, the next write starts a new segment that has it.
 	d.appendable, d.dirtyTail = len(d.segments) == 1 || d.Last().settled || !d.Sync, true
+	if d.Last().isLinked {
+		d.appendable = false
+	}
 	return d.remove(names[:len(names)-len(d.segments)])
 }
 
@@ -170,5 +173,8 @@ func (d *Dir) openSegment(name string) (*Segment, error) {
 	}
 	// Ignore the error here, because replay parses this head again and reports it.
 	state, _ := ParseHead(b[HeaderSize:], h.Salt, HeaderSize)
-	return &Segment{Header: h, Name: name, dir: d, f: f, identity: info, written: info.Size(), settled: state.Settled, IsMended: isMended}, nil
+	return &Segment{
+		Header: h, Name: name, dir: d, f: f, identity: info, written: info.Size(),
+		settled: state.Settled, isLinked: vfs.HasOtherNames(f), IsMended: isMended,
+	}, nil
 }

@@ -1,0 +1,33 @@
+package sharedlog
+
+import (
+	"testing"
+
+	"github.com/hashicorp/raft/internal/storage/wal"
+	"github.com/hashicorp/raft/internal/testkit/storetest"
+)
+
+// A log changes no file of a copy that was made with hard links.
+func TestCopyByHardLinksStaysWhole(t *testing.T) {
+	const entries = 10
+	dir, options := t.TempDir(), small(&quickFS{FS: wal.OS})
+	l := open(t, dir, options)
+	s := storeOf(t, l, "a")
+	for range entries {
+		must(t, add(s, minSegmentSize/5))
+	}
+	l.waitIdle()
+	must(t, l.space.cleaning.keep(4*minSegmentSize)) // a surplus, which Reclaim frees
+	must(t, l.Close())
+	copied := storetest.CopyByLinks(t, dir)
+	checkCopy := storetest.WatchFiles(t, copied)
+
+	l = open(t, dir, options)
+	l.Reclaim()
+	l.waitIdle()
+	churn(t, storeOf(t, l, "a"), 5)
+	must(t, l.Close())
+	checkCopy()
+	checkLog(t, storeOf(t, open(t, copied, options), "a"), entries)
+	checkLog(t, storeOf(t, open(t, dir, options), "a"), entries+4*5)
+}
