@@ -59,6 +59,9 @@ func (c *command) recover(name string, args []string) (exit int, err error) {
 		return 2, printableErrorf("nothing was changed: raftctl can't write to %s, a log of hashicorp/raft-wal. Recover %s with the service's own means, "+
 			"such as a file peers.json, or convert the log with raftwal.Move first", r.logPath, r.self.ID)
 	}
+	if err := r.checkHardLinks(); err != nil {
+		return 2, err
+	}
 	if !*yes {
 		printLine(c.out, "Nothing was changed yet. If the other servers are gone for good: raftctl recover -yes%s %s", newestFlag(*fromNewest)+opts.raftFlags()+r.idFlag(), operands(r.path))
 		return 0, nil

@@ -1,6 +1,7 @@
 package raftadmin
 
 import (
+	"cmp"
 	"os"
 	"path/filepath"
 
@@ -9,7 +10,8 @@ import (
 )
 
 // This file finds directories that were copied with a link in place of their log or their
-// snapshots. Such a copy lacks the data of its server, which a recovery would lose.
+// snapshots. Such a copy lacks the data of its server, which a recovery would lose. It also finds
+// databases that a recovery would change under another name.
 
 const copyLinkTargetsAdvice = "copy each directory with the targets of its links, as cp -aL does"
 
@@ -52,6 +54,33 @@ func (l *inspection) repeatsOneOf(seen []recovery) (bool, error) {
 		}
 	}
 	return false, nil
+}
+
+// checkHardLinks returns an error if the recovery would write into a file of BoltDB or LMDB that has
+// another name. The other logs never change such a file, and a salvage writes only new files.
+func (r *recovery) checkHardLinks() error {
+	var paths []string
+	switch {
+	case r.isDamaged():
+	case r.logKind == layout.Bolt:
+		paths = []string{r.logPath, cmp.Or(r.stablePath, r.logPath)}
+	case r.logKind == layout.LMDB:
+		paths = []string{filepath.Join(r.logPath, layout.LMDBName)}
+	}
+	for _, path := range paths {
+		f, err := os.Open(path)
+		if err != nil {
+			return err
+		}
+		isLinked := vfs.HasOtherNames(f)
+		_ = f.Close() // nothing was written
+		if isLinked {
+			return printableErrorf("nothing was changed: %s has another hard link, as after cp -al, and a recovery would change that copy too. "+
+				"Give this directory a file of its own, and repeat this command: cp -p %[2]s %[3]s && sync && mv %[3]s %[2]s",
+				path, shellQuote(path), shellQuote(path+".own"))
+		}
+	}
+	return nil
 }
 
 func refuseSameFile(a, b string) error {

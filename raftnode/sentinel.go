@@ -33,13 +33,16 @@ func updateSentinelFile(dir string, usesDefaultLog bool) {
 		}
 		return
 	}
-	// An empty file, as release 6 and earlier write it, is replaced.
+	// An empty file, as release 6 and earlier write it, is replaced. It is not written to, because
+	// it may have another hard link.
 	if info, err := os.Stat(sentinel); err == nil && info.Size() > 0 {
 		return
 	}
-	if f, err := wal.OS.Create(sentinel); err == nil {
+	next := sentinel + wal.TmpSuffix
+	_ = os.Remove(next) // a crash may have left it
+	if f, err := wal.OS.Create(next); err == nil {
 		_, _ = f.Write([]byte(sentinelText))
-		_, _, _ = f.Sync(), f.Close(), wal.OS.SyncDir(dir)
+		_, _, _, _ = f.Sync(), f.Close(), os.Rename(next, sentinel), wal.OS.SyncDir(dir)
 	}
 }
 
