@@ -79,7 +79,7 @@ func (n *node) compactLog() {
 	if !n.diskSpace.isLow {
 		to = min(to, n.fsm.pin(n.log.lastCompacted.index, to))
 		if l := n.leadership; l != nil {
-			to = min(to, l.pins.limit(&n.log, trailing, n.diskSpace.byteSchedule.enforcesEntryLimits))
+			to = min(to, l.pins.limit(&n.log, trailing, n.diskSpace.lastMeasurement.Total > 0, n.diskSpace.byteSchedule.enforcesEntryLimits))
 		}
 	}
 	if to <= n.log.lastCompacted.index {
@@ -89,9 +89,6 @@ func (n *node) compactLog() {
 		// Record now that the snapshot is committed; after its last entry is compacted, the
 		// LogStore no longer proves it.
 		n.historyGuard.recordSnapshotConfirmed()
-	}
-	if l := n.leadership; l != nil {
-		l.pins.noteCompaction(to, &n.log)
 	}
 	n.telemetry.compacting(n.log.lastCompacted.index, to)
 	n.log.compact(to)
@@ -114,51 +111,78 @@ func (n *node) handleCompacted(e compactedEvent) {
 	n.compaction.finish(n.shared, e)
 }
 
-// pinBudget limits the extra entries that compaction keeps for a lagging peer or DurableFSM.
-// Without this limit, a peer or FSM that never catches up would fill the disk.
-const pinBudget = 1 << 20
+const (
+	// pinBudget limits the extra entries that compaction keeps for a lagging peer or DurableFSM.
+	// Without this limit, a peer or FSM that never catches up would fill the disk.
+	pinBudget = 1 << 20
+
+	// pinBytes limits what a peer may lack beyond the size of its snapshot, on a leader that does
+	// not know its free space. Further behind, another snapshot costs less than the entries.
+	pinBytes = 512 << 20
+)
 
 // logPins pauses a leader's compaction for its peers, from the start of a snapshot transfer until
 // the peer has caught up. Without the pause, the peer would need another snapshot as soon as it had
 // installed the first.
-type logPins struct {
-	peers      []*peer
-	snap, last uint64 // the last indexes of the snapshot and of the log when the pause began
+type logPins struct{ list []logPin }
+
+// logPin is the pause for one peer.
+type logPin struct {
+	peer       *peer
+	transfer   *outgoingSnapshot // nil if the peer restores the snapshot of an earlier leader
+	snap, last uint64            // the last indexes of the snapshot and of the log when the pause began
+
+	// floor is how far the log may be compacted until the peer has the snapshot. The entries from
+	// there to snap help if that snapshot proves damaged, and an older one is sent.
+	floor uint64
 }
 
-func (pins *logPins) has(p *peer) bool { return slices.Contains(pins.peers, p) }
+func (pins *logPins) has(p *peer) bool {
+	return slices.ContainsFunc(pins.list, func(pin logPin) bool { return pin.peer == p })
+}
 
+// add begins the pause for a peer and its running transfer, unless the peer has one.
 func (pins *logPins) add(p *peer, log *raftLog) {
-	if len(pins.peers) == 0 {
-		pins.snap, pins.last = log.snapshotEnd.index, log.last.index
+	floor := log.lastCompacted.index
+	if len(pins.list) > 0 { // or peers that take turns would hold the log's start for ever
+		floor = log.snapshotEnd.index
 	}
 	if !pins.has(p) {
-		pins.peers = append(pins.peers, p)
+		pins.list = append(pins.list, logPin{p, p.install.outgoing, log.snapshotEnd.index, log.last.index, floor})
 	}
 }
 
 func (pins *logPins) remove(p *peer) {
-	pins.peers = slices.DeleteFunc(pins.peers, func(other *peer) bool { return other == p })
+	pins.list = slices.DeleteFunc(pins.list, func(pin logPin) bool { return pin.peer == p })
 }
 
-// limit returns the highest index that may be compacted without harming a peer. The pause ends once
-// the log has grown by pinBudget entries more than the trailing ones. The entries that the log had
-// before do not count, because snapshots may be millions of entries apart.
-func (pins *logPins) limit(log *raftLog, trailing uint64, isSpaceShort bool) uint64 {
-	switch {
-	case len(pins.peers) == 0 || log.last.index >= pins.last+pinBudget+trailing:
-		return log.snapshotEnd.index
-	case isSpaceShort:
-		return pins.snap // earlier entries would help only if that snapshot proved damaged (R47)
-	default:
-		return log.lastCompacted.index
+// limit returns the highest index that may be compacted without harming a peer. A pause ends once
+// its peer lacks too much. The entries that the log had before the pause do not count against
+// pinBudget, because snapshots may be millions of entries apart.
+func (pins *logPins) limit(log *raftLog, trailing uint64, isSpaceKnown, isSpaceShort bool) uint64 {
+	limit := log.snapshotEnd.index
+	for _, pin := range pins.list {
+		has, size := pin.snapshot()
+		floor := min(pin.floor, has)
+		if p := pin.peer; p.progress.Match >= has && p.install.outgoing == nil && !p.install.needsSnapshot {
+			has, floor = p.progress.Match, p.progress.Match
+		} else if isSpaceShort {
+			floor = has // R47
+		}
+		lacksTooMuch := log.last.index >= max(pin.last, has)+pinBudget+trailing || !isSpaceKnown && log.sizes.BytesAfter(has) > pinBytes+size
+		if !lacksTooMuch && has >= log.lastCompacted.index {
+			limit = min(limit, floor)
+		}
 	}
+	return limit
 }
 
-// noteCompaction begins the pause anew if entries after its snapshot go, because a peer that is
-// still pinned then needs a newer snapshot.
-func (pins *logPins) noteCompaction(to uint64, log *raftLog) {
-	if to > pins.snap {
-		pins.snap, pins.last = log.snapshotEnd.index, log.last.index
+// snapshot returns the last index and the size of the peer's snapshot, as far as they are known.
+func (pin logPin) snapshot() (index uint64, size int64) {
+	if pin.transfer != nil {
+		if data := pin.transfer.data.Load(); data != nil {
+			return data.index, data.size
+		}
 	}
+	return pin.snap, 0
 }

@@ -85,12 +85,12 @@ func (d *deleter) findFirst() (first uint64, isKnown bool) {
 		return d.next, true
 	case !d.has(d.next):
 		return 0, false
-	case !d.has(d.next-1):
+	case !d.has(d.next - 1):
 		return d.next, true
 	case d.lastFirst == d.next || d.has(d.lastFirst):
 		return 0, false
 	}
-	gone := sort.Search(int(d.next-d.lastFirst), func(i int) bool { return d.has(d.lastFirst+uint64(i)) })
+	gone := sort.Search(int(d.next-d.lastFirst), func(i int) bool { return d.has(d.lastFirst + uint64(i)) })
 	return d.lastFirst + uint64(gone), true
 }
 

@@ -170,7 +170,7 @@ func TestSpaceCompaction(t *testing.T) {
 	if s.watch(fixedSpace(4<<20), "n1"); log.snapshotEnd != log.last || log.lastCompacted.index != s.node("n3").raft.log.durable {
 		t.Errorf("with little free space: snapshot %v, log from %v to %v, want the entries that n3 lacks", log.snapshotEnd, log.lastCompacted, log.last)
 	}
-	n1.raft.leadership.pins.peers = []*peer{n1.raft.leadership.members.peer("n3")}
+	n1.raft.leadership.pins.list = []logPin{{peer: n1.raft.leadership.members.peer("n3"), snap: log.lastCompacted.index}}
 	if s.watch(fixedSpace(lowSpace), "n1"); log.lastCompacted != log.last {
 		t.Errorf("with low free space: log from %v to %v, want it empty", log.lastCompacted, log.last)
 	}
