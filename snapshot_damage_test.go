@@ -104,3 +104,33 @@ func TestSnapshotReplacesALostOneRightAfterAStart(t *testing.T) {
 	must(t, r.Snapshot().Error())
 	must(t, snaps.files.Damage(5))
 }
+
+// A declined call leaves nothing behind that would take the snapshot later.
+func TestLostSnapshotIsNotReplacedByADoubtfulState(t *testing.T) {
+	for name, tt := range map[string]struct {
+		cause      func(*node)
+		isReplaced bool
+	}{
+		"no doubt":  {func(*node) {}, true},
+		"disputing": {cause: func(n *node) { n.historyGuard.dispute = new(disputeError) }},
+		"diverged":  {cause: func(n *node) { n.comparisons.divergedBy.Store(new(Comparison)) }},
+		"states differ": {cause: func(n *node) {
+			n.comparisons.last.Store(&Comparison{Equal: [][]ServerID{{"n1"}, {"n2"}, {"n3"}}})
+		}},
+		"no state": {cause: func(n *node) { n.fsmWork.unusableErr = errInjected }},
+		"the FSM hangs": {cause: func(n *node) {
+			n.fsmWork.hangCheck.applied = n.appliedIndex()
+			n.telemetry.hungFSM.Failed(n.now, n.logger.Warn, "hangs")
+		}},
+		"unconfirmed": {cause: func(n *node) { n.historyGuard.isSnapshotUnconfirmed = true }},
+		"abandoned":   {cause: func(n *node) { n.historyGuard.persistent.abandonedFrom = 1 }},
+	} {
+		n, f := staged(t, "cluster 3").node("n2").raft, new(snapshotFuture)
+		f.init()
+		tt.cause(n)
+		n.handle(&replacementCall{f})
+		if isDeclined, _ := f.completed(); isDeclined == tt.isReplaced || n.snapshotSchedule.isWanted() != tt.isReplaced {
+			t.Errorf("%s: the call is declined: %t, and a snapshot is wanted: %t", name, isDeclined, n.snapshotSchedule.isWanted())
+		}
+	}
+}

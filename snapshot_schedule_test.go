@@ -26,6 +26,7 @@ func TestSnapshotScheduleRules(t *testing.T) {
 			"request for peers":             s.requestForPeers,
 			"request for space":             func() bool { return s.requestForSpace(true) },
 			"request for space, unchanged":  func() bool { return s.requestForSpace(false) },
+			"may replace a lost one":        s.mayReplaceLost,
 			"the outage ends":               s.forgetOutage,
 			"take":                          s.take,
 			"put off":                       s.putOff,
@@ -75,6 +76,12 @@ func TestSnapshotScheduleRules(t *testing.T) {
 		{"peers wait at most two minutes", "SnapshotInterval is 24h; request for peers; wait 2m; request for peers = true"},
 		{"a running snapshot will do for peers", "take; request for peers = false"},
 		{"peers may ask again at once after a harmless failure", "request for peers; take; fail; request for peers = true"},
+
+		{"a lost snapshot is replaced at once, but not beside a running one", "may replace a lost one = true; take; wait 1h; may replace a lost one = false"},
+		{"damage that returns waits for a SnapshotInterval after the snapshot's end",
+			"SnapshotInterval is 30s; take; wait 1m; succeed; wait 29s; may replace a lost one = false; wait 1s; may replace a lost one = true"},
+		{"a failed replacement is repeated after two minutes at most",
+			"SnapshotInterval is 24h; take; fail; wait 119s; may replace a lost one = false; wait 1s; may replace a lost one = true"},
 
 		{"each attempt to free space doubles the pause",
 			`request for space; wanted = true; wait 5s; request for space = true; wait 9s;

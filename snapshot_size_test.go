@@ -281,33 +281,6 @@ func TestLongerLogLeavesRoomForATemporaryCopy(t *testing.T) {
 	})
 }
 
-func TestLostSnapshotIsReplacedWhateverItsSize(t *testing.T) {
-	withSizedServer(t, func(s *sizedServer) {
-		states, _ := filepath.Glob(filepath.Join(s.dir, "snapshots", "*", stateName))
-		must(t, os.Remove(states[0]))
-		s.write(10)
-		s.want("below SnapshotThreshold", 1, 10)
-		s.write(10)
-		s.want("at SnapshotThreshold", 2, 20)
-		s.write(30)
-		s.want("beside the new snapshot", 2, 50)
-	})
-}
-
-func TestLostSnapshotEndsTheWaitForBytes(t *testing.T) {
-	withSizedServer(t, func(s *sizedServer) {
-		s.write(30)
-		c := s.ReloadableConfig()
-		c.SnapshotInterval = time.Hour
-		must(t, s.ReloadConfig(c))
-		s.write(0)
-		states, _ := filepath.Glob(filepath.Join(s.dir, "snapshots", "*", stateName))
-		must(t, os.Remove(states[0]))
-		s.write(0)
-		s.want("long before the next check", 2, 30)
-	})
-}
-
 // The state has grown so much that its snapshot fits only without the longer log.
 func TestLongerLogGoesForAnUnfitSnapshot(t *testing.T) {
 	need.Slow(t)

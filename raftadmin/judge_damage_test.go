@@ -56,7 +56,8 @@ func TestAdviceOnALostSnapshot(t *testing.T) {
 	} {
 		r := judge(tt.cluster.change(2, loseSnapshot), now)
 		got := r.Find("n2").RestartRefusal
-		if !strings.Contains(got, "might not start again") || strings.Contains(got, "let it take a snapshot") != tt.isReplaced {
+		if !strings.Contains(got, "might not start again") || strings.Contains(got, "let it take a snapshot") != tt.isReplaced ||
+			strings.Contains(got, "tries by itself") != tt.isReplaced {
 			t.Errorf("%s: the refusal is %q", tt.about, got)
 		}
 	}

@@ -69,7 +69,7 @@ func TestHostReportsALostSnapshotUntilAStartWouldSucceed(t *testing.T) {
 		node := c.openOnDisk(dir, nil, slog.DiscardHandler).Node("g")
 		expect := func(when string, want bool) {
 			c.Helper()
-			time.Sleep(time.Minute)
+			time.Sleep(groupCheckInterval + time.Second) // all steps fit into the pause before a replacement
 			problems := node.Status().Problems
 			if slices.ContainsFunc(problems, func(p raft.Problem) bool { return p.Condition == "file_damaged" }) != want {
 				c.Errorf("%s: the problems are %v", when, problems)

@@ -2,6 +2,7 @@ package raftgroups
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft/internal/private"
@@ -25,8 +26,32 @@ func (h *Host) checkGroups(stopping <-chan struct{}) {
 		}
 		status := t.node.Status()
 		h.noteIfAlone(status)
-		if t.newest.Check(status.SnapshotIndex, stopping); t.IsBaseLost() {
-			private.ShortenLog(t.node.Raft)
+		t.newest.Check(status.SnapshotIndex, stopping)
+	}
+}
+
+// replacementTime is the time within which all groups of a host begin to replace their lost
+// snapshots. A group may just miss one round, or have to decline in it, and must not wait for more
+// than five minutes in all.
+const replacementTime = 90 * time.Second
+
+// replaceSnapshots lets the groups that have lost their snapshot take a new one, until stopping is
+// closed. They take turns, because one cause often hits all of them. Snapshots overlap only if one
+// outlasts its share of replacementTime, as it does if the FSM hangs.
+func (h *Host) replaceSnapshots(stopping <-chan struct{}) {
+	lost := slices.DeleteFunc(h.space.all(), func(t *tenant) bool { return !t.IsBaseLost() || !isRunning(t.node) })
+	end := time.Now().Add(replacementTime)
+	for i, t := range lost {
+		done := make(chan struct{})
+		go func() { // this goroutine ends at the latest when the node stops
+			defer close(done)
+			private.ReplaceLostSnapshot(t.node.Raft)
+		}()
+		select {
+		case <-done:
+		case <-time.After(time.Until(end) / time.Duration(len(lost)-i)):
+		case <-stopping:
+			return
 		}
 	}
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/hashicorp/raft/raftwal"
 )
 
-// This file verifies the files that a server's next start needs. It repairs nothing, because the
-// state in memory may be wrong too, and the files may be the last copy of some writes.
+// This file verifies the files that a server's next start needs, and has the node replace a lost
+// snapshot. It does not repair the log, whose files may be the last copy of some writes.
 
 const (
 	defaultScrubInterval = 24 * time.Hour
@@ -77,7 +77,8 @@ func newScrubber(node *raft.Raft, stores Store, logger hclog.Logger) *scrubber {
 
 // watchFiles makes the node report the health condition file_damaged if a file of its log is
 // deleted, moved or replaced. Unless ScrubInterval is negative, the node also reports a lost
-// snapshot, and the damage that the scrubber finds.
+// snapshot, and the damage that the scrubber finds. It replaces a lost snapshot in any case, but a
+// host does that for its groups.
 func (n *Node) watchFiles(config *Config, logger hclog.Logger) {
 	var causes []func() error // the first one that has an error is reported
 	if log := private.LogFilesOf(config.Store.Log); log != nil {
@@ -85,10 +86,13 @@ func (n *Node) watchFiles(config *Config, logger hclog.Logger) {
 		n.closeWithNode(names)
 		causes = append(causes, names.Err)
 	}
-	if snapshots, ok := config.Store.Snapshots.(*raft.FileSnapshotStore); ok && config.ScrubInterval >= 0 {
+	if snapshots, ok := config.Store.Snapshots.(*raft.FileSnapshotStore); ok && private.SnapshotFilesOf(snapshots).Watch.Shared == nil {
 		newest := &lostfiles.Snapshot{Store: private.SnapshotFilesOf(snapshots), Logger: logger}
 		n.closeWithNode(lostfiles.Every(lostfiles.Interval, n.Done(), func(stopping <-chan struct{}) {
-			newest.Check(n.Status().SnapshotIndex, stopping)
+			if config.ScrubInterval >= 0 {
+				newest.Check(n.Status().SnapshotIndex, stopping)
+			}
+			private.ReplaceLostSnapshot(n.Raft)
 		}))
 		causes = append(causes, newest.Err)
 	}

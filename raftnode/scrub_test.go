@@ -62,7 +62,6 @@ type scrubbed struct {
 	interval    time.Duration
 	segmentSize int64
 	state       noise
-	isSleepy    bool
 	stores      Store
 }
 
@@ -74,10 +73,7 @@ func (s *scrubbed) open() error {
 	snapshots, err := raft.NewFileSnapshotStore(s.dir, retainedSnapshots, io.Discard)
 	check(s.t, err)
 	conf := raft.DefaultConfig()
-	conf.TrailingLogs, conf.SnapshotThreshold = 1, 1<<30
-	if s.isSleepy { // fewer timers make a day of virtual time cheap
-		conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout, conf.CommitTimeout = time.Hour, time.Hour, time.Hour, time.Hour
-	}
+	conf.TrailingLogs, conf.SnapshotThreshold, conf.SnapshotInterval = 1, 1<<30, 24*time.Hour
 	_, trans := raft.NewInmemTransport("a")
 	s.stores = Store{Log: log, Snapshots: snapshots}
 	node, err := Open(Config{ID: "a", Store: s.stores, Transport: trans, Raft: conf, ScrubInterval: s.interval, Logger: slog.New(slog.DiscardHandler)}, s.state)
@@ -205,15 +201,15 @@ func TestScrubTellsTheStoreOfDamage(t *testing.T) {
 	})
 }
 
-func TestScrubFindsAMissingSnapshotUnlessOff(t *testing.T) {
+func TestMissingSnapshotIsReportedUnlessScrubsAreOff(t *testing.T) {
 	for interval, want := range map[time.Duration]string{0: "is missing", -1: ""} {
 		race.Synctest(t, func(t *testing.T) {
-			s := &scrubbed{t: t, dir: t.TempDir(), interval: interval, isSleepy: true}
+			s := &scrubbed{t: t, dir: t.TempDir(), interval: interval}
 			check(t, s.open())
 			s.write([]byte("x"), 1)
 			check(t, s.Snapshot().Error())
 			check(t, os.RemoveAll(s.file("snapshots/*", 0)))
-			time.Sleep(24*time.Hour + time.Second)
+			time.Sleep(time.Minute)
 			s.expectDamage(want)
 		})
 	}
@@ -224,7 +220,7 @@ func TestDeletedSnapshotIsReportedUntilAStartWouldSucceed(t *testing.T) {
 		s := newScrubbed(t, 0)
 		expect := func(name string) {
 			t.Helper()
-			time.Sleep(time.Minute)
+			time.Sleep(25 * time.Second) // all steps fit into the pause before a replacement
 			s.expectDamage(name)
 		}
 		expect("")
@@ -241,6 +237,55 @@ func TestDeletedSnapshotIsReportedUntilAStartWouldSucceed(t *testing.T) {
 		expect("")
 		check(t, s.Shutdown(t.Context()))
 		check(t, s.open())
+	})
+}
+
+// The server is idle, and its next check for a snapshot is a day away.
+func TestLostSnapshotIsReplaced(t *testing.T) {
+	removeParent := func(levels string) func(string) error {
+		return func(name string) error { return os.RemoveAll(filepath.Join(name, levels)) }
+	}
+	for about, tt := range map[string]struct {
+		files    string
+		harm     func(string) error
+		interval time.Duration
+	}{
+		"missing state":     {states, os.Remove, 0},
+		"short state":       {states, func(name string) error { return os.Truncate(name, 100) }, 0},
+		"flipped state":     {states, flip("x"), time.Minute},
+		"missing metadata":  {metas, os.Remove, 0},
+		"flipped metadata":  {metas, flip("Suffrage"), 0},
+		"missing snapshot":  {states, removeParent(".."), 0},
+		"missing directory": {states, removeParent("../.."), 0},
+		"without scrubs":    {states, os.Remove, -1},
+	} {
+		t.Run(about, func(t *testing.T) {
+			race.Synctest(t, func(t *testing.T) {
+				s := newScrubbed(t, tt.interval)
+				check(t, s.Snapshot().Error()) // the replacement ends at the same entry
+				check(t, tt.harm(s.file(tt.files, 1)))
+				time.Sleep(5 * time.Minute)
+				s.expectDamage("")
+				check(t, s.Shutdown(t.Context()))
+				check(t, s.open())
+			})
+		})
+	}
+}
+
+func TestDamageThatReturnsCausesNoTightLoop(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		s, replaced := newScrubbed(t, 0), -1
+		for range 10 * 60 {
+			if names, _ := filepath.Glob(filepath.Join(s.dir, "snapshots", "*[0-9]")); len(names) > 0 {
+				replaced++
+				check(t, os.RemoveAll(filepath.Join(s.dir, "snapshots")))
+			}
+			time.Sleep(time.Second + time.Microsecond) // never at the instant of a snapshot
+		}
+		if replaced < 2 || replaced > 5 {
+			t.Errorf("the snapshot was replaced %d times in ten minutes", replaced)
+		}
 	})
 }
 

@@ -33,9 +33,13 @@ var (
 	SnapshotBySize func(snapshots any, rule bysize.Rule)
 
 	// ShortenLog makes a *raft.Raft look at its [vfs.SharedDisk] again. The node deletes the log
-	// entries that it may no longer keep, and replaces a lost snapshot that it has put off. The call
-	// returns once the node has received the request.
+	// entries that it may no longer keep. The call returns once the node has received the request.
 	ShortenLog func(node any)
+
+	// ReplaceLostSnapshot makes a *raft.Raft take a snapshot if its *raft.FileSnapshotStore lacks
+	// the one that the log continues, or knows it to be damaged. The call returns when the attempt
+	// has ended. The node may decline for now, so the caller repeats the call periodically.
+	ReplaceLostSnapshot func(node any)
 
 	// WatchCondition makes a *raft.Raft report a condition in its Status whenever cause returns an
 	// error. The hook is for problems that only the packages around a node can see. The condition

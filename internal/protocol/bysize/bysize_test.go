@@ -73,7 +73,6 @@ func TestReasonsBesideBytes(t *testing.T) {
 		{"an older snapshot", func(b *Backlog) { b.Age = 6*time.Hour + time.Second }, true},
 		{"a clock that was set back a little", func(b *Backlog) { b.Age = -time.Minute }, false},
 		{"a snapshot from next year", func(b *Backlog) { b.Age = -365 * 24 * time.Hour }, true},
-		{"a lost snapshot", func(b *Backlog) { b.IsLost = true }, true},
 		{"no room for a longer log", func(b *Backlog) { b.MaxEntries = 0 }, true},
 		{"room for this log", func(b *Backlog) { b.MaxEntries = b.Entries }, false},
 		{"room for a shorter log", func(b *Backlog) { b.MaxEntries = b.Entries - 1 }, true},

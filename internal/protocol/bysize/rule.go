@@ -40,10 +40,9 @@ type Backlog struct {
 	Bytes   int64
 	Replay  time.Duration // how long a start would take to apply the entries
 
-	Size   int64         // of the snapshot
-	Took   time.Duration // how long taking it took; 0 if unknown
-	Age    time.Duration // negative if the clock was set back since
-	IsLost bool          // it is missing, or known to be damaged
+	Size int64         // of the snapshot
+	Took time.Duration // how long taking it took; 0 if unknown
+	Age  time.Duration // negative if the clock was set back since
 
 	// MaxEntries is the longest log for which there is room. With 0 the counts alone decide.
 	MaxEntries uint64
@@ -60,7 +59,6 @@ func (r Rule) IsDue(b Backlog) bool {
 	return b.Bytes >= b.Size/share ||
 		b.Replay > max(cmp.Or(b.MaxReplay, BriefReplay), replayFactor*b.Took) ||
 		b.Age.Abs() > maxAge ||
-		b.IsLost ||
 		b.Entries > b.MaxEntries
 }
 

@@ -91,6 +91,10 @@ const (
 	// OfFSM are the conditions in which committed entries wait for the state machine.
 	OfFSM = FSMLags | Replaying | FSMHangs
 
+	// StateInDoubt are the conditions in which the state in memory must not stand in for a lost
+	// snapshot.
+	StateInDoubt = Disputing | Diverged | StatesDiffer | NoState | FSMHangs
+
 	// Observed are the conditions that a server may be unaware of, and that its leader can see.
 	Observed = OtherCluster | Down | TooOld | SnapshotTooLarge | NoEntries | LostLog | CatchingUp | SnapshotLoop |
 		CannotForward | CertificateRefused | VotersDiffer
