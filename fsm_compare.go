@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/node/again"
+	"github.com/hashicorp/raft/internal/node/calls"
 	"github.com/hashicorp/raft/internal/protocol/compare"
 	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/storage/stablekeys"
@@ -318,7 +319,7 @@ func (n *node) loadComparisons() error {
 		return nil
 	}
 	n.fsm.digests = &compare.Digester{Capture: fsm.Digest, Lock: n.conf().Coordinator.digestLock(), Go: func(compute func()) {
-		n.spawn(func() {
+		n.spawnCall(calls.Digest, func() {
 			defer n.fsm.namePanic(digestTask{})
 			compute()
 		})

@@ -82,11 +82,7 @@ func (s *shared) post(e any) {
 // sendToMainLoop passes an event to the main loop, and waits until a step has taken it. It returns
 // false if the node has ended.
 func (s *shared) sendToMainLoop(e any) (taken bool) {
-	if s.events.Hand(e, nil) == mailbox.Taken {
-		return true
-	}
-	s.noteReturn(e)
-	return false
+	return s.events.Hand(e, nil) == mailbox.Taken
 }
 
 // drop disposes of an event that can no longer be handled because the node has ended. The sender is
@@ -98,8 +94,8 @@ func (s *shared) drop(e any) {
 		reply.Respond(nil, ErrRaftShutdown)
 	case RPC:
 		e.Respond(nil, ErrRaftShutdown)
-	default:
-		s.noteReturn(e)
+	case *batch:
+		s.published.publishLastWrite(e)
 	}
 }
 

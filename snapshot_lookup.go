@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"slices"
+
+	"github.com/hashicorp/raft/internal/node/calls"
 )
 
 // This file finds a snapshot again in a custom store. Such a store may merge its snapshots in the
@@ -133,6 +135,18 @@ func (s *shared) openWithRetries(id entryID, snapshot string) (meta *SnapshotMet
 		}
 		err = unopened.error
 		return !isBuiltinStore(s.snaps)
+	})
+	return meta, state, err
+}
+
+// openTracked calls open, which opens a snapshot for a peer or a backup, so that Shutdown knows of it.
+// A shutdown closes a snapshot of the service's own store, since the service may close that next.
+func (s *shared) openTracked(open func() (*SnapshotMeta, io.ReadCloser, error)) (meta *SnapshotMeta, state io.ReadCloser, err error) {
+	err = ErrRaftShutdown
+	s.serviceCalls.Do(calls.Read, func() {
+		if meta, state, err = open(); err == nil && !isBuiltinStore(s.snaps) {
+			state = s.serviceCalls.Stream(state, s.stopping, ErrRaftShutdown)
+		}
 	})
 	return meta, state, err
 }

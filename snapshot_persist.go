@@ -94,16 +94,6 @@ func editSnapshotRecord(stable StableStore, edit func(items recordItems) recordI
 	}
 }
 
-// recordFailedPersists saves the failures of Persist once the node's workers have ended. The main
-// loop normally does that, but a Persist may fail while the main loop ends, or later.
-func (s *shared) recordFailedPersists() {
-	select {
-	case <-s.finished: // Shutdown has timed out, and the service may have closed the store
-	default:
-		s.fsm.unfinishedSnapshots.save(s.stable)
-	}
-}
-
 var errFailedPersist = errors.New("the FSM's Persist has failed for this snapshot, so it may lack data")
 
 // unfinishedSnapshots knows which stored snapshots are unfinished. It is safe for concurrent use.

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/raft/internal/node/calls"
 	"github.com/hashicorp/raft/internal/node/ondemand"
 	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/telemetry/metrics"
@@ -186,7 +187,7 @@ func (s *shared) emitLogAge() {
 	defer s.gaugeWorkers.isEmittingLogAge.Store(false)
 	age := float32(0)
 	if s.status().state == Leader && metrics.Installed() { // FirstIndex may be expensive
-		age = s.oldestLogAge()
+		s.serviceCalls.Do(calls.Read, func() { age = s.oldestLogAge() })
 	}
 	metrics.SetGauge([]string{"raft", "leader", "oldestLogAge"}, age)
 }

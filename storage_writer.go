@@ -9,6 +9,7 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/hashicorp/raft/internal/node/calls"
 	"github.com/hashicorp/raft/internal/node/ondemand"
 	"github.com/hashicorp/raft/internal/protocol/clusterid"
 	"github.com/hashicorp/raft/internal/storage/stablekeys"
@@ -421,7 +422,7 @@ func (w *writer) hasWork() bool { return len(w.work)+len(w.wake) > 0 }
 
 // step is one turn of the writer goroutine: it waits for work, and then writes a batch or, if none
 // is waiting, compacts a chunk of the log. It returns false when the node stops.
-func (w *writer) step(report func(any), stopping <-chan struct{}) bool {
+func (w *writer) step(report func(any), stopping <-chan struct{}, running *calls.Tracker) bool {
 	select {
 	case b := <-w.work:
 		// An fsync occupies this processor until the Go runtime reclaims it. Yield first, so that
@@ -430,14 +431,17 @@ func (w *writer) step(report func(any), stopping <-chan struct{}) bool {
 			runtime.Gosched()
 		}
 		start := time.Now()
-		w.write(b)
+		if !running.Do(calls.Write, func() { w.write(b) }) {
+			return false
+		}
 		b.took = time.Since(start)
 		w.deleter.writeTook = b.took
 		report(b)
 	case <-w.wake:
+		var e *compactedEvent
 		if len(w.work) > 0 {
 			w.wakeUp() // write the waiting batch first, and compact afterwards
-		} else if e := w.compactSome(); e != nil {
+		} else if running.Do(calls.Write, func() { e = w.compactSome() }); e != nil {
 			report(*e)
 		}
 	case <-stopping:
@@ -671,11 +675,11 @@ func (bb *batchBeginner) begin(w *writer) bool {
 		return false
 	}
 	bb.batch, bb.since = b, w.since
-	bb.node.workers.Add(1) // Shutdown waits for the write
+	bb.node.serviceCalls.Begin(calls.Write)
 	isBegun := bb.log.BeginStoreLogs(b.entries, b.commit, bb.then)
 	if !isBegun {
 		bb.batch = nil
-		bb.node.workers.Done()
+		bb.node.serviceCalls.End(calls.Write)
 	}
 	return isBegun
 }
@@ -683,7 +687,7 @@ func (bb *batchBeginner) begin(w *writer) bool {
 // end passes the result of the write to the main loop. It runs on the shared log's flusher
 // goroutine, which serves all groups.
 func (bb *batchBeginner) end(err error) {
-	defer bb.node.workers.Done()
+	defer bb.node.serviceCalls.End(calls.Write)
 	b := bb.batch
 	bb.batch, b.took = nil, time.Since(bb.since)
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/raft/internal/node/calls"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
@@ -665,7 +666,7 @@ func runWriter(r *writerRig, n int) (reports []any) {
 			case <-stopping:
 			}
 		}
-		for r.w.step(report, stopping) {
+		for r.w.step(report, stopping, new(calls.Tracker)) {
 		}
 	}()
 	for range n {
@@ -1001,7 +1002,7 @@ func TestWriterDoesNotCompactBeforeReset(t *testing.T) {
 		r := newWriterRig(t, "1@1 2@1 3@4 4@4 5@4", false)
 		stopping := make(chan struct{})
 		go func() {
-			for r.w.step(func(any) {}, stopping) {
+			for r.w.step(func(any) {}, stopping, new(calls.Tracker)) {
 			}
 		}()
 		r.reset(entryID{3, 3})
