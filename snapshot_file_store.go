@@ -154,7 +154,8 @@ func (s *FileSnapshotStore) unreadable() error        { return s.files.Unreadabl
 func (s *FileSnapshotStore) setBase(id string)        { s.files.SetBase(id) }
 func (s *FileSnapshotStore) remove(id string) error   { return s.files.Remove(id) }
 func (s *FileSnapshotStore) freeRemoved()             { s.files.FreeRemoved() }
-func (s *FileSnapshotStore) isFlagged(id string) bool { return s.files.IsFlagged(id) }
+
+func (s *FileSnapshotStore) isFlagged(id string) (bool, error) { return s.files.IsFlagged(id) }
 
 // openStream opens a snapshot that the library is about to read. A FileSnapshotStore then verifies
 // the snapshot during that read, instead of reading it twice; see [snapdir.Store.OpenStream]. This

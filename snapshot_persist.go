@@ -44,7 +44,7 @@ type persistSink interface {
 // Persist has returned nil. Its sinks are persistSinks.
 type flaggingStore interface {
 	snapshotRemover
-	isFlagged(id string) bool
+	isFlagged(id string) (bool, error)
 }
 
 // persistTo calls Persist, which may leave the sink open or closed. If Persist fails or panics,
@@ -184,10 +184,14 @@ func (u *unfinishedSnapshots) hasFailed(meta *SnapshotMeta) bool {
 	return isSuspect && !items.has(exemptBySizeItem(meta)) && !items.has(exemptByIDItem(meta))
 }
 
-// isFlagged reports whether the store itself has flagged a snapshot as unfinished.
+// isFlagged reports whether the store itself has flagged a snapshot as unfinished, or may have.
 func (u *unfinishedSnapshots) isFlagged(meta *SnapshotMeta) bool {
 	s, ok := u.store.(flaggingStore)
-	return ok && s.isFlagged(meta.ID)
+	if !ok {
+		return false
+	}
+	isFlagged, err := s.isFlagged(meta.ID)
+	return isFlagged || err != nil
 }
 
 // failureItems returns the record's items about failures of Persist. The caller must not modify
@@ -261,7 +265,7 @@ func (u *unfinishedSnapshots) removeFlagged(base string) {
 	if s, ok := u.store.(flaggingStore); ok {
 		listed, _ := listSnapshots(u.store)
 		for _, meta := range listed {
-			if meta.ID != base && s.isFlagged(meta.ID) {
+			if isFlagged, _ := s.isFlagged(meta.ID); isFlagged && meta.ID != base {
 				_ = s.remove(meta.ID)
 			}
 		}

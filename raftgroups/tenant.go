@@ -58,9 +58,7 @@ type tenant struct {
 
 	// Only the goroutine of spaceKeeper.run uses these fields.
 
-	// sized is the last base whose size was read; pruned is the last base whose older snapshots
-	// were deleted.
-	sized, pruned *string
+	sized *string // the last base whose size was read
 
 	// expected is the expected size of the next snapshot: the size of the base snapshot plus an
 	// eighth.
@@ -160,7 +158,7 @@ func (k *spaceKeeper) plan(stage vfs.DiskStage, isFull bool) (c chores) {
 	var total int64
 	margin, now := margin(stage.Space), time.Now()
 	for _, t := range k.all() {
-		if t.sized != t.pruned && (c.prune == nil || t.expected > c.prune.expected) {
+		if t.sized != nil && t.snapshots.IsPruningDue(*t.sized) && (c.prune == nil || t.expected > c.prune.expected) {
 			c.prune = t
 		}
 		held := t.store.Holding()
@@ -191,7 +189,7 @@ func (t *tenant) isReady(held sharedlog.Holding, now time.Time) bool {
 func (k *spaceKeeper) begin(c chores) {
 	var base string
 	if t := c.prune; t != nil {
-		t.pruned, base = t.sized, *t.sized
+		base = *t.sized
 	}
 	if t := c.compact; t != nil {
 		if c.held.First >= t.goal {

@@ -23,3 +23,10 @@ func TestSyncDirUnsupported(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// Callers take only a broken disk for a failed fsync.
+func TestSyncDirThatIsNotOpened(t *testing.T) {
+	if err := (OS{}).SyncDir(t.TempDir() + "/missing"); IsBroken(err) {
+		t.Errorf("%v counts as a broken disk", err)
+	}
+}

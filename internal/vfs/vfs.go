@@ -37,7 +37,9 @@ type FS interface {
 	// RemoveAll removes a file or a directory tree, not atomically. A missing name is not an error.
 	RemoveAll(name string) error
 
-	// SyncDir makes the names in a directory durable.
+	// SyncDir makes the names in a directory durable. If the fsync fails, [IsBroken] reports the
+	// error. Any other error, as from opening the directory, has lost nothing, and a later call may
+	// make up for this one.
 	SyncDir(dir string) error
 
 	// Reload ensures that reading a file returns what is on the disk, and that later writes to the

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+
+	"github.com/hashicorp/raft/internal/vfs"
 )
 
 // This file removes old snapshots and the leftovers of unfinished ones.
@@ -30,8 +32,10 @@ func (s *Store) Reap(keep string) error {
 		switch {
 		case retained == s.retain && meta.ID != keep:
 			errs = append(errs, s.hide(meta.ID))
-		case retained < s.retain && !s.IsFlagged(meta.ID) && s.damageOf(meta.ID) == nil:
-			retained++
+		case retained < s.retain:
+			if isFlagged, err := s.IsFlagged(meta.ID); !isFlagged && err == nil && s.damageOf(meta.ID) == nil {
+				retained++
+			}
 		}
 	}
 	return errors.Join(append(errs, s.removeLeftovers(nil))...)
@@ -68,6 +72,7 @@ func (s *Store) hide(id string) error {
 	s.leftovers = append(s.leftovers, left)
 	delete(s.suspects, id)
 	s.damaged.Delete(id)
+	s.sizes.Delete(id)
 	return nil
 }
 
@@ -102,16 +107,15 @@ func (s *Store) removeAll(path string) error {
 	return s.fs.RemoveAll(path)
 }
 
-// syncNames syncs the store's directory, making renames durable. After a failure the names on disk
-// are unknown, and a later success proves nothing: ext4 reports success after its journal has
-// failed. So the error is permanent, and no snapshot is created or removed until the store is
-// reopened.
+// syncNames syncs the store's directory, making renames durable. On a broken disk the names are then
+// unknown, and a later success proves nothing: ext4 reports success after its journal has failed.
+// So such an error is permanent, and no snapshot is created or removed until the store is reopened.
 func (s *Store) syncNames() error {
 	if err := s.unsynced.Load(); err != nil {
 		return *err
 	}
 	err := s.fs.SyncDir(s.Dir)
-	if err != nil {
+	if vfs.IsBroken(err) {
 		err = fmt.Errorf("no more snapshots are taken until this process is started again, because syncing the directory %s has failed: %w", s.Dir, err)
 		s.unsynced.Store(&err)
 	}

@@ -21,7 +21,8 @@ type Sink struct {
 	state vfs.File
 	w     *stateWriter // buffers and checksums the writes to the state file
 
-	isFlagged bool // see FinishFlagged
+	isFlagged  bool // see FinishFlagged
+	wasRenamed bool // the directory has had its final name
 
 	// Amend, if not nil, changes the metadata just before Finish writes it.
 	Amend func(*Meta) error
@@ -130,11 +131,14 @@ func (s *Sink) finish() error {
 	if err := s.store.rename(s.tmp, path); err != nil {
 		return err
 	}
+	s.wasRenamed = true
 	if err := s.store.syncNames(); err != nil {
 		// The snapshot may not be durable, so rename it back to keep it from being listed. A crash
-		// may undo that rename, which is safe because discard leaves the snapshot's files intact.
-		return errors.Join(err, s.store.rename(path, s.tmp))
+		// may undo that rename, which is safe because discard syncs before it deletes. If the
+		// snapshot stays listed, nobody knows whether it survives a crash, as on a broken disk.
+		return errors.Join(err, vfs.Broken(s.store.rename(path, s.tmp)))
 	}
+	s.store.sizes.Store(s.meta.ID, s.meta.Size)
 	return nil
 }
 
@@ -167,7 +171,7 @@ func (s *Sink) writeMeta() error {
 }
 
 // discard closes and deletes the unfinished snapshot. A failed deletion is retried when the next
-// snapshot is finished.
+// snapshot is begun.
 func (s *Sink) discard() error {
 	s.setLive(false)
 	var closeErr error
@@ -181,7 +185,13 @@ func (s *Sink) discard() error {
 		return closeErr
 	}
 	defer s.store.refillReserve()
-	err := s.store.removeAll(s.tmp)
+	var err error
+	if s.wasRenamed {
+		err = s.store.syncNames()
+	}
+	if err == nil {
+		err = s.store.removeAll(s.tmp)
+	}
 	if err != nil {
 		s.store.mu.Lock()
 		s.store.leftovers = append(s.store.leftovers, s.tmp)

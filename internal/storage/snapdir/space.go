@@ -3,7 +3,9 @@ package snapdir
 import (
 	"errors"
 	"io"
+	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/hashicorp/raft/internal/vfs"
 )
@@ -113,9 +115,14 @@ func (s *Store) leavesHeadroom(n int) bool {
 	return space.Total == 0 || space.Free-int64(n) >= headroom
 }
 
-// SizeOf returns the size of a snapshot's state, or 0 if its metadata cannot be read.
+// SizeOf returns the size of a snapshot's state, or 0 if its metadata is missing or damaged. Callers
+// keep the result, so after a failed read it is the size with which the snapshot was finished or
+// last listed.
 func (s *Store) SizeOf(id string) int64 {
 	meta, err := s.readMeta(id)
+	if known, ok := s.sizes.Load(id); ok && vfs.IsUnreadable(err) {
+		return known.(int64)
+	}
 	if err != nil {
 		return 0
 	}
@@ -135,29 +142,69 @@ func (s *Store) SizeOfOlder(base string) (size int64) {
 	return size
 }
 
+// pruning is an attempt to delete the snapshots that are older than a base.
+type pruning struct {
+	base    string
+	retryAt time.Time // zero unless the attempt has failed
+}
+
+// pruningPause is the least time before a failed pruning is repeated. The pause is longer by ten
+// times the duration of the attempt, which may have read all of the base.
+const pruningPause = 10 * time.Second
+
+// IsPruningDue reports whether RemoveOlderThan has work for this base. It does not block.
+func (s *Store) IsPruningDue(base string) bool {
+	last := s.pruned.Load()
+	if last == nil {
+		return base != ""
+	}
+	return last.base != base || !last.retryAt.IsZero() && time.Now().After(last.retryAt)
+}
+
 // RemoveOlderThan deletes the snapshots that are older than the snapshot with the ID base. It
 // returns true if it has attempted a deletion. It verifies the base snapshot first, because the
 // older snapshots are the fallback if the base is damaged. Verifying is expensive, so a repeated
-// call with the same base does nothing.
+// call with the same base does nothing, unless the last one has failed and a pause has passed.
 func (s *Store) RemoveOlderThan(base string, stopping <-chan struct{}) bool {
-	s.mu.Lock()
-	isDone := s.pruned == base
-	s.pruned = base
-	s.mu.Unlock()
-	if isDone {
+	if !s.IsPruningDue(base) {
 		return false
 	}
-	all, _ := s.List() // List and Remove log their own failures
+	attempt, began := pruning{base: base}, time.Now()
+	hasTried, isDone := s.prune(base, stopping)
+	if !isDone {
+		attempt.retryAt = time.Now().Add(pruningPause + 10*time.Since(began))
+	}
+	s.pruned.Store(&attempt)
+	if hasTried {
+		s.FreeRemoved()
+		s.refillReserve()
+	}
+	return hasTried
+}
+
+// prune is one attempt of RemoveOlderThan. isDone is false if another attempt may free more. The
+// functions that it calls log their own failures.
+func (s *Store) prune(base string, stopping <-chan struct{}) (hasTried, isDone bool) {
+	all, err := s.List()
+	isDone = err == nil && s.Unreadable() == nil
 	at := slices.IndexFunc(all, func(meta *Meta) bool { return meta.ID == base })
-	if at < 0 || at == len(all)-1 || !s.isIntact(base, stopping) {
-		return false
+	if at < 0 {
+		return false, isDone
 	}
+	if at < len(all)-1 && !s.isIntact(base, stopping) {
+		return false, s.damageOf(base) != nil
+	}
+	kept := make(map[string]bool)
+	for _, meta := range all[:at+1] {
+		kept[filepath.Join(s.Dir, meta.ID)] = true
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	for _, old := range all[at+1:] {
-		_ = s.Remove(old.ID)
+		isDone = s.hide(old.ID) == nil && isDone
 	}
-	s.FreeRemoved()
-	s.refillReserve()
-	return true
+	hasTried = len(s.leftovers) > 0
+	return hasTried, s.removeLeftovers(kept) == nil && isDone
 }
 
 // isIntact reads a snapshot and reports whether its checksum is right. It returns false early once

@@ -78,6 +78,9 @@ type Store struct {
 	onFailedRead atomic.Pointer[func()] // see WatchReads
 	unlisted     sync.Map               // the names that were passed to noteUnlisted
 	damaged      sync.Map               // the error for each ID of a snapshot that is known to be damaged
+	sizes        sync.Map               // the last known size for each ID of a snapshot; see SizeOf
+
+	pruned atomic.Pointer[pruning] // the last attempt of RemoveOlderThan, or nil
 
 	// Progress gets the lines about a slow verification. It is the store's logger, unless it is
 	// replaced before the store is used.
@@ -94,13 +97,12 @@ type Store struct {
 	mu        sync.Mutex
 	leftovers []string        // paths of .tmp directories to be removed
 	suspects  map[string]bool // IDs of snapshots for which a read has failed
+	wasGone   bool            // Dir was deleted, and has not been made durable again
 	Reserve   *reserve.File   // nil if the store has no reserve
 
 	// base is the ID of the snapshot that the log's entries follow; older snapshots may be deleted
 	// to free space.
 	base string
-
-	pruned string // the argument of the last call of RemoveOlderThan
 
 	// names guards the names in the snapshot directory. Listing the snapshots takes the read lock,
 	// and renaming a snapshot takes the write lock. Without the lock, a listing that overlaps with
@@ -237,7 +239,11 @@ func (s *Store) makeTmp(sink *Sink) error {
 	entries, err := s.fs.ReadDir(s.Dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		s.logger.Warn("the snapshot directory is gone, making it again", "path", s.Dir)
+		s.wasGone, err = true, nil
+	}
+	if s.wasGone && err == nil {
 		err = vfs.MkdirDurable(s.fs, s.Dir)
+		s.wasGone = err != nil
 	}
 	if err != nil {
 		return err
@@ -293,6 +299,7 @@ func (s *Store) List() ([]*Meta, error) {
 		switch {
 		case err == nil:
 			metas = append(metas, &meta.Meta)
+			s.sizes.Store(meta.ID, meta.Size)
 		case vfs.IsUnreadable(err):
 			unread[e.Name()] = err
 			s.logger.Warn("ignoring what is no usable snapshot", "name", e.Name(), "error", err,

@@ -5,6 +5,8 @@ import (
 	"io/fs"
 	"path/filepath"
 	"strings"
+
+	"github.com/hashicorp/raft/internal/vfs"
 )
 
 // This file flags a snapshot whose sink was closed while the FSM's Persist was still running. Such
@@ -43,11 +45,14 @@ func (s *Sink) Confirm() error {
 }
 
 // IsFlagged reports whether the snapshot with this ID is flagged as unfinished: its sink was closed
-// by FinishFlagged, and Confirm has not followed.
-func (s *Store) IsFlagged(id string) bool {
+// by FinishFlagged, and Confirm has not followed. After an error the answer is unknown.
+func (s *Store) IsFlagged(id string) (bool, error) {
 	f, err := s.fs.Open(filepath.Join(s.Dir, id, unfinishedName))
+	if vfs.IsUnreadable(err) {
+		return false, err
+	}
 	if err == nil {
 		_ = f.Close() // nothing was written, so the error does not matter
 	}
-	return err == nil
+	return err == nil, nil
 }

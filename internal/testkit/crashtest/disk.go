@@ -439,7 +439,10 @@ func (d *Disk) Remove(name string) error {
 
 // RemoveAll removes a tree one name at a time, children first.
 func (d *Disk) RemoveAll(name string) error {
-	entries, _ := d.ReadDir(name)
+	entries, err := d.ReadDir(name)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
 	for _, e := range entries {
 		if err := d.RemoveAll(filepath.Join(name, e.Name())); err != nil {
 			return err
