@@ -123,3 +123,30 @@ func TestIsNotCompressible(t *testing.T) {
 		t.Errorf("of %d bytes compression leaves %d, %v", size, packed.Len(), err)
 	}
 }
+
+// Whichever operation has failed, the space can be reserved and freed once the cause is gone.
+func TestAfterPassingFault(t *testing.T) {
+	for _, failing := range []string{"open", "write", "truncate", "close", "remove", "a deleted file"} {
+		d := crashtest.NewDisk()
+		r := New(d, "/reserve", size)
+		if r.Keep() != nil || !r.GiveSome(size/2) {
+			t.Fatal("the reserve does not work without a fault")
+		}
+		if failing == "a deleted file" && d.Remove("/reserve") != nil {
+			t.Fatal("the file is missing")
+		}
+		withFault := func(call func()) {
+			d.SetBefore(func(op, _ string) error { return map[string]error{failing: syscall.ENOSPC}[op] })
+			call()
+			d.SetBefore(func(_, _ string) error { return nil })
+		}
+		withFault(func() { _ = r.Keep() })
+		if err := r.Keep(); err != nil || d.Used() != size {
+			t.Errorf("%s: %d bytes are reserved: %v", failing, d.Used(), err)
+		}
+		withFault(func() { r.Give() })
+		if r.Give(); d.Used() != 0 {
+			t.Errorf("%s: %d bytes are not freed", failing, d.Used())
+		}
+	}
+}
