@@ -16,14 +16,20 @@ func MkdirDurable(fsys FS, dir string) error {
 	if parent == dir {
 		return nil // A root always exists, and Windows denies the attempt to create one.
 	}
-	err := fsys.Mkdir(dir)
-	if errors.Is(err, fs.ErrNotExist) && filepath.Dir(dir) != dir {
+	// A directory is created only below a durable one. So wherever an earlier call has failed, only
+	// the last directory on the path may lack its sync.
+	switch f, err := fsys.Open(dir); {
+	case err == nil:
+		_ = f.Close() // nothing was written
+	case errors.Is(err, fs.ErrPermission): // Mkdir tells whether the directory exists
+	case !errors.Is(err, fs.ErrNotExist):
+		return err
+	case filepath.Dir(dir) != dir:
 		if err := MkdirDurable(fsys, parent); err != nil {
 			return err
 		}
-		err = fsys.Mkdir(dir)
 	}
-	if err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := fsys.Mkdir(dir); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
 	return SyncParent(fsys.SyncDir, dir)

@@ -21,14 +21,15 @@ func (w *watchedSyncs) SyncDir(dir string) error {
 	return w.err
 }
 
-// MkdirDurable syncs the parent however the directory is spelled, and creates nothing else.
+// MkdirDurable syncs the name of the last existing directory and of each new one, however the path
+// is spelled, and creates nothing else.
 func TestMkdirDurableSyncsTheParent(t *testing.T) {
 	for dir, want := range map[string][]string{
-		"data":            {"."},
-		"data/":           {"."},
-		"data/.":          {"."},
-		"missing/../data": {"."},
-		"data/inner//":    {".", "data"},
+		"data":            {"..", "."},
+		"data/":           {"..", "."},
+		"data/.":          {"..", "."},
+		"missing/../data": {"..", "."},
+		"data/inner//":    {"..", ".", "data"},
 		".":               {".."},
 		"..":              {"../.."},
 		"/":               nil,
@@ -56,5 +57,17 @@ func TestMkdirDurableBelowAnUnlistableParent(t *testing.T) {
 	}
 	if disk.err = Broken(disk.err); MkdirDurable(disk, dir) == nil {
 		t.Error("a failed sync is ignored")
+	}
+}
+
+// A failed call leaves a directory whose name is not durable, and the next call makes up for that.
+func TestMkdirDurableAfterAFailure(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if err := os.Mkdir("data", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	disk := &watchedSyncs{OS: OS{DirPerm: 0o700}}
+	if err := MkdirDurable(disk, "data/inner"); err != nil || !slices.Contains(disk.synced, ".") {
+		t.Errorf("synced %q, but not the name of the directory that was left; error: %v", disk.synced, err)
 	}
 }
