@@ -54,18 +54,17 @@ func (h *Host) checkDir() error {
 }
 
 // writeSentinel creates the sentinel file, unless it exists. The log must have been written to.
-// Errors are ignored, so that a group starts on a full disk.
+// A group must start on a full disk, so an error only makes the next call try again.
 func (h *Host) writeSentinel() {
 	if h.hasSentinel.Swap(true) {
 		return
 	}
 	f, err := h.files.Create(filepath.Join(h.config.Dir, sentinelName))
-	if err != nil {
-		h.hasSentinel.Store(false)
-		return
+	if err == nil {
+		_, err = f.Write([]byte(sentinelText))
+		err = errors.Join(err, f.Sync(), f.Close(), h.files.SyncDir(h.config.Dir))
 	}
-	_, _ = f.Write([]byte(sentinelText))
-	_, _, _ = f.Sync(), f.Close(), h.files.SyncDir(h.config.Dir)
+	h.hasSentinel.Store(err == nil)
 }
 
 // noteIfAlone writes the sentinel file if a group has shrunk to this host.

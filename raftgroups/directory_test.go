@@ -2,14 +2,18 @@ package raftgroups
 
 import (
 	"errors"
+	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/storage/layout"
+	"github.com/hashicorp/raft/internal/testkit/crashtest"
 )
 
 // openIn starts a host on the operating system's file system, at the address "a".
@@ -97,6 +101,24 @@ func TestLostGroupIsNotFoundedAgain(t *testing.T) {
 		must(c, h.Remove("g"))
 		_, err = h.Open("g", new(counter), "a")
 		must(c, err)
+	})
+}
+
+func TestSentinelIsWrittenAgainAfterAFailure(t *testing.T) {
+	virtual(t, func(c *cluster) {
+		c.start("a")
+		drive := c.hosts["a"].drive
+		drive.SetBefore(func(op, path string) error {
+			return map[string]error{"write " + sentinelName: syscall.ENOSPC}[op+" "+filepath.Base(path)]
+		})
+		c.found(1, "a")
+		drive.SetBefore(func(_, _ string) error { return nil })
+		c.await("a durable sentinel file", time.Minute, func() bool {
+			f, err := drive.Crash(crashtest.Nothing).Open(filepath.Join(c.config.Dir, sentinelName))
+			must(c, err)
+			text, err := io.ReadAll(f)
+			return err == nil && string(text) == sentinelText
+		})
 	})
 }
 
