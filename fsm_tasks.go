@@ -159,7 +159,7 @@ func (n *node) baseRestoreJob() *restoreJob {
 
 // handleApplied updates the node after the FSM has applied a range of entries, or failed to. A
 // missing entry stops the node, unless a pending restore replaces it. A failed read is retried
-// until applyTimeout has passed.
+// until applyTimeout has passed, or without end if the system has refused it.
 func (n *node) handleApplied(err error) {
 	w := &n.fsmWork
 	switch _, isHalt := err.(*haltError); {
@@ -174,7 +174,7 @@ func (n *node) handleApplied(err error) {
 		}
 	case err == ErrRaftShutdown:
 	case isNotFound(err) && w.restore != nil:
-	case isUnreadable(err) && w.retryRead(n.appliedIndex()):
+	case isUnreadable(err) && w.retryRead(n.appliedIndex(), vfs.IsUnreadable(err)):
 		n.telemetry.unreadable(err)
 	default:
 		n.stopWith(err)

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -33,6 +34,19 @@ func TestReadFailuresDoNotAddUp(t *testing.T) {
 	r.beginStep(r.now.Add(applyTimeout))
 	if r.handleApplied(fail); r.state != Shutdown {
 		t.Errorf("the node is %v after reads have failed for %v, want Shutdown", r.state, applyTimeout)
+	}
+}
+
+// A shortage of descriptors stops no node, however long it lasts (R16).
+func TestRefusedReadsAreRetried(t *testing.T) {
+	s := newStage(t)
+	s.do([]string{"cluster", "3"})
+	r := s.node("n2").raft
+	for range 3 {
+		r.beginStep(r.now.Add(applyTimeout))
+		if r.handleApplied(&StoreError{"get", 2, syscall.EMFILE}); r.state == Shutdown {
+			t.Fatalf("the node has stopped: %v", r.failure)
+		}
 	}
 }
 

@@ -45,7 +45,7 @@ func TestFSMWorkRules(t *testing.T) {
 			"go back to _":        func(id entryID) { w.goBackTo(job(id), running, func(*restoreJob) bool { return true }) },
 			"base is refused":     w.noteBaseRefused,
 			"retry is outdated":   func() bool { return w.retryIfDue(log) != nil },
-			"fail to read past _": w.retryRead,
+			"fail to read past _": func(applied uint64) bool { return w.retryRead(applied, false) },
 			"hang at _":           w.checkHang, // whether the FSM has moved, and for how long it has hung
 			"deadline":            func() time.Time { return w.deadline(time.Time{}) },
 			"result of _":         func(id entryID) *future { return results[id] },
