@@ -1,6 +1,8 @@
 package raftwal
 
 import (
+	"errors"
+	"io/fs"
 	"path/filepath"
 	"slices"
 	"syscall"
@@ -108,4 +110,61 @@ func TestCrashDuringRemovals(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 	})
+}
+
+// A failed removal holds up the later ones, and the next compaction makes up for all of them.
+func TestFailedRemovalIsRetried(t *testing.T) {
+	d := newDisk().Disk
+	s, err := openStore(small, d)
+	must(t, err)
+	defer s.Close()
+	for range 20 {
+		must(t, store(s, 1500))
+	}
+	d.SetBefore(func(op, path string) error {
+		return map[string]error{"remove " + wal.SegmentName(small.Dir, 3): syscall.ENOSPC}[op+" "+path]
+	})
+	must(t, s.DeleteRange(1, 12))
+	if err := (logFiles{s}).SyncRemovals(); !errors.Is(err, syscall.ENOSPC) {
+		t.Errorf("SyncRemovals returned %v, although a segment is left", err)
+	}
+	segmentsOn(t, d)
+	d.SetBefore(func(_, _ string) error { return nil })
+	must(t, s.DeleteRange(13, 18))
+	logFiles{s}.AwaitRemovals()
+	if count := segmentsOn(t, d); count != len(s.segments) {
+		t.Errorf("the disk has %d segments, and the log %d", count, len(s.segments))
+	}
+}
+
+// The file that is kept for the next segment can still be freed after a failure to use or remove it.
+func TestSpareIsFreedAfterAFailure(t *testing.T) {
+	for _, failing := range []string{"open", "remove"} {
+		d := newDisk().Disk
+		s, err := openStore(small, d)
+		must(t, err)
+		for range 6 {
+			must(t, store(s, 1500))
+		}
+		must(t, s.DeleteRange(1, 4))
+		spare := filepath.Join(small.Dir, "spare"+wal.TmpSuffix)
+		hasFailed := false
+		d.SetBefore(func(op, path string) error {
+			if op != failing || path != spare {
+				return nil
+			}
+			hasFailed = true
+			return syscall.EMFILE
+		})
+		if failing == "open" {
+			_ = s.roll(nil) // fails
+		}
+		s.dir.FreeRetired()
+		d.SetBefore(func(_, _ string) error { return nil })
+		s.dir.FreeRetired()
+		if err := d.Remove(spare); !hasFailed || !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("%s has failed: %v; removing the file returns %v, but it should be gone", failing, hasFailed, err)
+		}
+		must(t, s.Close())
+	}
 }

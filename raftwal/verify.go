@@ -68,12 +68,14 @@ func (s logFiles) CheckNames() error {
 	return wal.CheckNames(files)
 }
 
-func (s logFiles) AwaitRemovals() { s.dir.AwaitRemovals() }
+func (s logFiles) AwaitRemovals() { _ = s.dir.AwaitRemovals() } // the next call tries again
 
 func (s logFiles) SyncRemovals() error {
 	s.writing.Lock() // waits for a segment that is being retired
 	defer s.writing.Unlock()
-	s.dir.AwaitRemovals()
+	if err := s.dir.AwaitRemovals(); err != nil {
+		return err
+	}
 	return s.dir.Fail(s.dir.FS.SyncDir(s.dir.Path))
 }
 
