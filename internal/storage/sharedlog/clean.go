@@ -187,7 +187,9 @@ func (l *Log) cleanStep(budget int64) error {
 			g := *groups[0] // a shallow copy is safe: only the flusher changes the group's runs
 			l.mu.Unlock()
 			if err := m.move(f, &g); err != nil {
-				l.noteUnreadable()
+				if vfs.ShowsDamage(err) {
+					l.noteUnreadable()
+				}
 				return err
 			}
 			if m.budget <= 0 {
@@ -300,13 +302,14 @@ func (m *mover) copyFrames(f io.ReaderAt, group string, frames []wal.Place) erro
 }
 
 // read appends frames of the old segment to the record. If m.givesUp is set, each unreadable frame
-// is replaced by zeros, which fail the frame's checksum and so count as a damaged entry.
+// is replaced by zeros, which fail the frame's checksum and so count as a damaged entry. A read that
+// the system has merely refused gives nothing up.
 func (m *mover) read(f io.ReaderAt, group string, frames []wal.Place) error {
 	record, err := appendFrames(m.record, f, frames)
 	switch {
 	case err == nil:
 		m.record = record
-	case !m.givesUp:
+	case !m.givesUp || !vfs.ShowsDamage(err):
 		return err
 	case len(frames) == 1:
 		m.record, m.lost = append(m.record, make([]byte, frames[0].Size)...), append(m.lost, group)

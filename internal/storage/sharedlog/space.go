@@ -199,8 +199,9 @@ func (l *Log) SetTight(isTight bool) {
 	}
 }
 
-// AwaitRemovals waits until the files of the segments that the log has given up are gone.
-func (l *Log) AwaitRemovals() { l.dir.AwaitRemovals() }
+// AwaitRemovals waits until the files of the segments that the log has given up are gone, or a
+// removal has failed. The next call then tries again.
+func (l *Log) AwaitRemovals() { _ = l.dir.AwaitRemovals() }
 
 // Reclaim makes the log free as much disk space as it can, as if a write had found the disk full. A
 // caller needs Reclaim if it refuses commands before the disk is completely full, because then no
@@ -210,12 +211,13 @@ func (l *Log) Reclaim() {
 	l.startFlusher()
 }
 
-// Tidy resumes cleaning that a crash or a failure has interrupted. Without Tidy, cleaning resumes
-// only at the next write. Tidy does not wait.
+// Tidy resumes the cleaning and compactions that a crash or a failure has interrupted. Without Tidy,
+// they resume only at the next write. Tidy does not wait.
 func (l *Log) Tidy() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.closed && !l.flushing && l.needsCleaning() && l.becomeFlusher() {
+	hasFailed := len(l.trimmed) > 0 || l.cleaningErr.Load() != nil
+	if !l.closed && !l.flushing && (hasFailed || l.needsCleaning()) && l.becomeFlusher() {
 		go l.runFlusher()
 	}
 }

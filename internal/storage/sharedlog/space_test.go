@@ -1,6 +1,8 @@
 package sharedlog
 
 import (
+	"cmp"
+	"errors"
 	"syscall"
 	"testing"
 	"time"
@@ -18,24 +20,26 @@ type badSectorFS struct {
 	vfs.FS
 	name string
 	at   int64
+	err  syscall.Errno // EIO if it is 0
 }
 
 type badSectorFile struct {
 	vfs.File
-	at int64
+	at  int64
+	err error
 }
 
 func (d *badSectorFS) Open(name string) (vfs.File, error) {
 	f, err := d.FS.Open(name)
 	if name == d.name {
-		f = badSectorFile{f, d.at}
+		f = badSectorFile{f, d.at, cmp.Or(d.err, syscall.EIO)}
 	}
 	return f, err
 }
 
 func (f badSectorFile) ReadAt(p []byte, at int64) (int, error) {
 	if at <= f.at && f.at < at+int64(len(p)) {
-		return 0, syscall.EIO
+		return 0, f.err
 	}
 	return f.File.ReadAt(p, at)
 }
@@ -72,6 +76,44 @@ func TestUnreadableEntry(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// A read that fails for a lack of memory says nothing about the disk, however long that lasts.
+func TestRefusedReadLosesNoEntry(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		d := &badSectorFS{FS: crashtest.NewDisk(), err: syscall.ENOMEM}
+		l := open(t, "d", small(d))
+		quiet, busy := storeOf(t, l, "quiet"), storeOf(t, l, "busy")
+		must(t, add(quiet, 100))
+		l.waitIdle()
+		d.name, d.at = wal.SegmentName("d", 1), int64(quiet.group.runs[0].frames[0].At)
+		for range 2 {
+			churn(t, busy, 10)
+			time.Sleep(unreadableAfter)
+		}
+		l.waitIdle()
+		d.name = ""
+		churn(t, busy, 10)
+		checkLog(t, quiet, 1)
+	})
+}
+
+// An idle log stores a compaction that has failed in the background.
+func TestTidyRepeatsFailedCompaction(t *testing.T) {
+	d := crashtest.NewDisk()
+	l := open(t, "d", small(d))
+	s := storeOf(t, l, "g")
+	must(t, errors.Join(add(s, 100), add(s, 100)))
+	l.waitIdle()
+	d.SetBefore(func(op, _ string) error { return map[string]error{"write": syscall.ENOMEM}[op] })
+	must(t, s.DeleteRange(1, 1))
+	l.waitIdle()
+	d.SetBefore(func(_, _ string) error { return nil })
+	l.Tidy()
+	l.waitIdle()
+	if first, err := storeOf(t, open(t, "d", small(d.Crash(crashtest.Nothing))), "g").FirstIndex(); first != 2 {
+		t.Errorf("after a crash the log begins at %d (%v), want 2", first, err)
 	}
 }
 
