@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/storage/layout"
+	"github.com/hashicorp/raft/internal/storage/wal"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftwal"
@@ -216,4 +218,19 @@ func TestFailedFirstStartLeavesNoSentinel(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(dir, "log.default")); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the sentinel file is written before the ID: %v", err)
 	}
+}
+
+func TestSentinelIsWrittenOnceThatIsPossible(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		dir := t.TempDir()
+		sentinel := filepath.Join(dir, layout.OwnSentinelName)
+		obstacle := sentinel + wal.TmpSuffix
+		check(t, os.MkdirAll(filepath.Join(obstacle, "inside"), 0o700))
+		_, err := openIn(t, dir)
+		check(t, errors.Join(err, os.RemoveAll(obstacle)))
+		time.Sleep(time.Minute)
+		if text, err := os.ReadFile(sentinel); string(text) != sentinelText {
+			t.Errorf("the sentinel file has %q: %v", text, err)
+		}
+	})
 }

@@ -1,6 +1,7 @@
 package raftnode
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/storage/layout"
+	"github.com/hashicorp/raft/internal/storage/lostfiles"
 	"github.com/hashicorp/raft/internal/storage/wal"
 	"github.com/hashicorp/raft/internal/vfs"
 )
@@ -24,8 +26,9 @@ const sentinelText = "The log of this server is in the directory log.\n"
 // updateSentinelFile maintains the sentinel file in dir, a marker which tells later starts that a
 // log must exist. It creates the file if the server uses the default log store, and removes the
 // file otherwise. The caller must have written the server's ID to that store, because a later start
-// takes an empty store for a lost one. Errors are ignored, so that a server starts on a full disk.
-func updateSentinelFile(dir string, usesDefaultLog bool) {
+// takes an empty store for a lost one. A server must start on a full disk, so a failed creation is
+// repeated in the background.
+func (n *Node) updateSentinelFile(dir string, usesDefaultLog bool) {
 	sentinel := filepath.Join(dir, layout.OwnSentinelName)
 	if !usesDefaultLog {
 		if dir != "" {
@@ -33,17 +36,30 @@ func updateSentinelFile(dir string, usesDefaultLog bool) {
 		}
 		return
 	}
-	// An empty file, as release 6 and earlier write it, is replaced. It is not written to, because
-	// it may have another hard link.
+	// An empty file, as release 6 and earlier write it, is replaced.
 	if info, err := os.Stat(sentinel); err == nil && info.Size() > 0 {
 		return
 	}
-	next := sentinel + wal.TmpSuffix
-	_ = os.Remove(next) // a crash may have left it
-	if f, err := wal.OS.Create(next); err == nil {
-		_, _ = f.Write([]byte(sentinelText))
-		_, _, _, _ = f.Sync(), f.Close(), os.Rename(next, sentinel), wal.OS.SyncDir(dir)
+	if err := writeSentinel(sentinel); err != nil {
+		n.closeWithNode(lostfiles.Every(lostfiles.Interval, nil, func(<-chan struct{}) {
+			if err != nil {
+				err = writeSentinel(sentinel)
+			}
+		}))
 	}
+}
+
+// writeSentinel makes a new sentinel file. It does not write to an old one, which may have another
+// hard link. An empty file is better than none, so a failed write does not keep it from its name.
+func writeSentinel(name string) error {
+	next := name + wal.TmpSuffix
+	_ = os.Remove(next) // a crash may have left it
+	f, err := wal.OS.Create(next)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write([]byte(sentinelText))
+	return errors.Join(err, f.Sync(), f.Close(), os.Rename(next, name), wal.OS.SyncDir(filepath.Dir(name)))
 }
 
 // expectsLog reports whether a missing or empty default log store must fail the start. That is so
