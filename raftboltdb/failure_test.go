@@ -264,3 +264,16 @@ func TestFreePagesServeAsReserve(t *testing.T) {
 		return s, s.reserve
 	})
 }
+
+// A write that the system has refused leaves the store usable, unless the disk is broken.
+func TestRefusedWriteIsNotRemembered(t *testing.T) {
+	for number, isUsable := range map[syscall.Errno]bool{syscall.ENOMEM: true, syscall.EIO: false} {
+		s, err := NewBoltStore(filepath.Join(t.TempDir(), "raft.db"))
+		must(t, err)
+		_ = s.judge(&os.PathError{Op: "write", Path: s.path, Err: number})
+		if err := s.SetUint64([]byte("CurrentTerm"), 1); (err == nil) != isUsable {
+			t.Errorf("after the error %q the next write returns %v", number, err)
+		}
+		must(t, s.Close())
+	}
+}

@@ -19,9 +19,10 @@ import (
 
 // This file runs transactions and decides what the store may do after one has failed (R16).
 //
-// A write that fails on a full disk is harmless: bbolt has only written to unreferenced pages.
-// After any other failure the content of the disk is unknown, and the page cache may show data that
-// was never stored. The store then fails every call and writes nothing until it is reopened.
+// A write that the system refuses, as on a full disk, is harmless: bbolt has only written to
+// unreferenced pages. After a failed sync or an error of the device the content of the disk is
+// unknown, and the page cache may show data that was never stored. The store then fails every call
+// and writes nothing until it is reopened. An error that it can't classify counts as such a failure.
 
 // reserveSize is the disk space held back for calls that must work on a full disk.
 const reserveSize = 1 << 20
@@ -103,14 +104,14 @@ func (s *BoltStore) fail(err error) error {
 // maxSizeReached is the text of ErrMaxSizeReached, which bbolt has only from v1.5 on.
 const maxSizeReached = "database reached maximum size"
 
-// judge classifies the error of a failed commit. A write to a full disk leaves the file intact, so
+// judge classifies the error of a failed commit. A refused write leaves the file intact, so
 // the next transaction may succeed; other failures make the store unusable. judge has to match the
 // error's text, because bbolt does not wrap some underlying errors.
 func (s *BoltStore) judge(err error) error {
 	var file *fs.PathError
 	text := err.Error()
 	switch {
-	case errors.As(err, &file) && file.Op == "write" && isFull(err):
+	case errors.As(err, &file) && file.Op == "write" && !vfs.IsBroken(err):
 		return err
 	case text == maxSizeReached: // bbolt has written nothing
 		return fmt.Errorf("raftboltdb: %s can't grow beyond the MaxSize of BoltOptions: %w: %w", s.path, err, vfs.FullErrors()[0])
