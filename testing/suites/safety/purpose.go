@@ -48,8 +48,8 @@ var excuses = []excuse{
 		reason: "a majority has forgotten its votes",
 	},
 	{
-		symptoms: "two-leaders diverged", history: `wipeboot:`, circumstance: words.WipedLeaderless,
-		reason: "without a join list, a voter with a new disk can't know that it has voted in the election under way",
+		symptoms: "two-leaders diverged", history: `wipeboot:`, circumstance: words.ForgottenTermLedTwice,
+		reason: "without a join list, a voter with a new disk can vote again in a term that it has forgotten, however much later",
 	},
 	{
 		symptoms: "no-writes left-behind voters-differ", history: `(remove|demote|swap|grow\w*):.* wipe`, circumstance: words.Refounded,

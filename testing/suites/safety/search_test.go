@@ -164,6 +164,25 @@ func TestSearchShortensAFaultAndReportsItOnce(t *testing.T) {
 	}
 }
 
+// A bootstrap on a new disk excuses different states only if a forgotten term was led twice.
+func TestSecondVoteIsExcusedOnlyWithASecondLeader(t *testing.T) {
+	for _, tt := range []struct {
+		line                  string
+		isLedTwice, isExcused bool
+	}{
+		{"3 down:F:30 wipeboot:F", true, true},
+		{"3 down:F:30 wipeboot:F", false, false},
+		{"3 down:F:30 wipe:F", true, false},
+	} {
+		s := words.Score{Circumstances: map[words.Circumstance]bool{words.LeaderLost: true, words.NotWipedAlone: true, words.ForgottenTermLedTwice: tt.isLedTwice}}
+		for _, symptom := range []words.Symptom{words.TwoLeaders, words.Diverged} {
+			if got := (&referee{excuses: excuses}).isExcused(finding{history: mustParse(t, tt.line), symptom: symptom}, s); got != tt.isExcused {
+				t.Errorf("%+v: %s is excused: %t", tt, symptom, got)
+			}
+		}
+	}
+}
+
 func TestExcusesHaveAConditionAndAReason(t *testing.T) {
 	for _, e := range slices.Concat(excuses, knownFaults) {
 		if e.reason == "" || e.circumstance == "" && regexp.MustCompile(e.history).MatchString("3 old restart:L") {

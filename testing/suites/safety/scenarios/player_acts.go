@@ -155,9 +155,12 @@ func (p *player) grow(word string) bool {
 
 // wipe stops servers, and gives them new disks and a list for their bootstrap.
 func (p *player) wipe(list []raft.Server, targets ...*computer) {
-	hadLeader := p.leader() != nil
+	p.leader()
 	p.stop(targets...)
 	for _, c := range targets {
+		if list != nil && slices.Contains(votersOf(p.list), c.id) {
+			p.ledger.forgets(p.d.disks[c.id].stable.term())
+		}
 		p.replaceDisk(c)
 		c.bootstrap = list
 		p.noteStray(c, list)
@@ -165,9 +168,6 @@ func (p *player) wipe(list []raft.Server, targets ...*computer) {
 	isVoterWiped := slices.ContainsFunc(targets, func(c *computer) bool { return slices.Contains(votersOf(p.list), c.id) })
 	if isVoterWiped && (len(targets) > 1 || !hasPassed(p.faults.lastEnd())) {
 		p.ledger.observe(words.NotWipedAlone)
-	}
-	if isVoterWiped && !hadLeader {
-		p.ledger.observe(words.WipedLeaderless)
 	}
 	switch {
 	case !isVoterWiped || !p.hasMajorityForgotten(p.list) && !p.hasMajorityForgotten(p.recoveredList):

@@ -34,6 +34,8 @@ type ledger struct {
 	failed       map[int]error
 	places       map[int]place
 	leaders      map[uint64]raft.ServerID
+
+	forgottenTerm uint64 // the highest term that a voter had reached before a bootstrap on a new disk
 }
 
 // place describes the state to which a command was applied.
@@ -201,11 +203,25 @@ func (l *ledger) applied(id raft.ServerID, command int, at place) {
 	}
 }
 
+// forgets records that a voter is bootstrapped again, and may have voted in any term up to this one.
+func (l *ledger) forgets(term uint64) {
+	defer l.lock()()
+	l.forgottenTerm = max(l.forgottenTerm, term)
+}
+
+func (l *ledger) isForgotten(term uint64) bool {
+	defer l.lock()()
+	return term <= l.forgottenTerm
+}
+
 func (l *ledger) leads(id raft.ServerID, term uint64) {
 	if first, isNew := remember(l, l.leaders, term, id); isNew {
 		l.charge(words.Elections, 1)
 	} else if first != id {
 		l.breaks(words.TwoLeaders, "%s and %s lead term %d", first, id, term)
+		if l.isForgotten(term) {
+			l.observe(words.ForgottenTermLedTwice)
+		}
 	}
 }
 

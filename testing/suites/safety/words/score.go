@@ -92,8 +92,9 @@ const (
 	// NotWipedAlone means that a voter got a new disk together with another, or during a fault.
 	NotWipedAlone Circumstance = "not-wiped-alone"
 
-	// WipedLeaderless means that a voter got a new disk while there was no leader.
-	WipedLeaderless Circumstance = "wiped-leaderless"
+	// ForgottenTermLedTwice means that a term got its second leader after a voter that had reached
+	// this term was bootstrapped on a new disk.
+	ForgottenTermLedTwice Circumstance = "forgotten-term-led-twice"
 
 	// PartlyRecovered means that some servers were recovered, while others went on without that.
 	PartlyRecovered Circumstance = "partly-recovered"
