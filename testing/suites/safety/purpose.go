@@ -36,7 +36,7 @@ var excuses = []excuse{
 		reason: "without cluster IDs, nothing shows which of two histories is the older one", way: "Two histories meet without cluster IDs",
 	},
 	{
-		symptoms: "erased", history: `(recoveralone|survive\w*):.* (recover|outlive):`, circumstance: words.StaleLed,
+		symptoms: "erased", history: `(recoveralone|survive\w*):.* (recover|outlive\w*):`, circumstance: words.StaleLed,
 		reason: "a recovery lets one of two histories with the same cluster ID replace the other", way: "A recovery includes a server that has led alone",
 	},
 	{
@@ -96,6 +96,14 @@ var excuses = []excuse{
 	{
 		symptoms: "no-writes", history: strayWithSnapshot, circumstance: words.ListInMinority,
 		reason: "the majority needs such a server",
+	},
+	{
+		symptoms: "shut-out", history: `crash-.* outlive:`, circumstance: words.SurvivorReplaced,
+		reason: "the survivor has died before it could send its state, and refuses a leader without data",
+	},
+	{
+		symptoms: "shut-out left-behind no-writes", history: ` live .*outlivealone:`, circumstance: words.StrayLed,
+		reason: "this store lists a snapshot from the start, so servers that have led alone may have commands of their own",
 	},
 	{
 		symptoms: "no-writes", history: `^1 .*growlone:\S+ (\S+ )*recover:[SF]`, circumstance: words.StrayLed,
@@ -249,7 +257,7 @@ var excuses = []excuse{
 		reason: "a recovery costs an election, and the new term's entry needs both disks",
 	},
 	{
-		symptoms: "write-outage read-outage", history: ` idle .*(recover|outlive):`, atMost: 8, plusFaults: true,
+		symptoms: "write-outage read-outage", history: ` idle .*(recover|outlive\w*):`, atMost: 8, plusFaults: true,
 		reason: "servers without commands let a survivor campaign first, so the next fault may find them without a leader",
 	},
 	{

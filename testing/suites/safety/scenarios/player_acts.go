@@ -36,14 +36,17 @@ func (p *player) act(word string, targets ...*computer) {
 	case "wipealone":
 		p.wipe([]raft.Server{first.server()}, first)
 	case "recover":
+		if len(except(p.targets(words.All), targets...)) == 0 {
+			p.relocate(targets...)
+		}
 		p.recover(p.listWith(first), targets...)
 	case "recoveralone":
 		p.recover([]raft.Server{first.server()}, first)
 	case "survive", "survivekeep":
 		p.survive(first, word == "survivekeep")
 		return // a server that was not added stays down
-	case "outlive":
-		p.outlive(first)
+	case "outlive", "outlivealone":
+		p.outlive(first, word == "outlivealone")
 	default:
 		for _, c := range targets {
 			p.actOn(c, word)
@@ -70,8 +73,7 @@ func (p *player) actOn(c *computer, word string) {
 			p.remove(c)
 		}
 	case "move", "drift":
-		p.stop(c)
-		p.d.addresses[c.id] = "new-" + p.d.address(c.id)
+		p.changeAddresses(c)
 		if p.start(c); word == "move" && !p.add(c) {
 			p.ledger.observe(words.MoveRefused)
 		}
@@ -85,6 +87,21 @@ func (p *player) actOn(c *computer, word string) {
 		p.restore()
 	default:
 		panic("no code for the act " + word)
+	}
+}
+
+// changeAddresses stops servers, and gives them new addresses.
+func (p *player) changeAddresses(targets ...*computer) {
+	p.stop(targets...)
+	for _, c := range targets {
+		p.d.addresses[c.id] = "new-" + p.d.address(c.id)
+	}
+}
+
+// relocate changes the addresses of servers before their recovery, if the history has that trait.
+func (p *player) relocate(targets ...*computer) {
+	if p.Has("relocated") {
+		p.changeAddresses(targets...)
 	}
 }
 
@@ -220,6 +237,7 @@ func (p *player) survive(c *computer, keepDisks bool) {
 	}
 	others := except(p.targets(words.All), c)
 	p.stop(p.computers...)
+	p.relocate(c)
 	p.ledger.keepOnly(c.database.all())
 	p.lastCopy = survivingCopy{}
 	p.head, p.list, p.committed = c, []raft.Server{c.server()}, 0

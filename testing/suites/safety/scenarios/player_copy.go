@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/testing/suites/safety/words"
 )
 
@@ -82,19 +83,49 @@ func (p *player) checkLastCopy() {
 }
 
 // outlive leaves a server with the only copy, and recovers it beside servers that have bootstrapped
-// again. The clients stay away meanwhile, so those servers have no data.
-func (p *player) outlive(survivor *computer) {
+// again, together or each alone. The clients stay away meanwhile, so those servers have no data.
+func (p *player) outlive(survivor *computer, areAlone bool) {
 	if survivor.service == nil || survivor.service.storedIndex() == 0 {
 		return // RecoverCluster refuses an empty server
 	}
 	list, others := p.listWith(survivor), except(p.targets(words.All), survivor)
+	state, isUndisturbed := survivor.database.all(), hasPassed(p.faults.lastEnd())
 	p.clients.areActive, p.clients.writes = false, nil
 	defer func() { p.clients.areActive = true }()
 	p.stop(p.computers...)
-	p.wipe(list, others...)
+	if areAlone {
+		for _, c := range others {
+			p.wipe([]raft.Server{c.server()}, c)
+		}
+	} else {
+		p.wipe(list, others...)
+	}
 	p.start(others...)
 	p.pass(5 * time.Second)
-	p.recover(list, survivor)
-	p.start(survivor)
+	if areAlone {
+		p.stop(others...)
+	}
+	p.relocate(survivor)
+	p.recover(p.listWith(survivor), survivor)
+	p.start(append(others, survivor)...)
 	p.pass(10 * time.Second)
+	if isUndisturbed && len(state) > 0 {
+		p.checkSpread(state[0], survivor, others)
+	}
+}
+
+// checkSpread breaks a promise unless a survivor's command reaches servers that have no data.
+func (p *player) checkSpread(command int, survivor *computer, others []*computer) {
+	end := time.Now().Add(selfHealing)
+	for _, c := range others {
+		for ; !c.database.has(command); p.pass(tick) {
+			if hasPassed(end) {
+				p.ledger.breaks(words.ShutOut, "%s lacks command %d", c, command)
+				if l := p.leader(); l != nil && l.computer != survivor && l.CurrentTerm() >= p.d.disks[survivor.id].stable.term() {
+					p.ledger.observe(words.SurvivorReplaced)
+				}
+				return
+			}
+		}
+	}
 }

@@ -29,6 +29,7 @@ type Symptom string
 const (
 	LostWrite      Symptom = "lost-write"             // the state lacks an acknowledged command
 	Erased         Symptom = "erased"                 // the last copy that a lost majority has left is overwritten
+	ShutOut        Symptom = "shut-out"               // servers without data do not take a recovered survivor's state
 	StaleRead      Symptom = "stale-read"             // a read misses an acknowledged command
 	TwoLeaders     Symptom = "two-leaders"            // two servers have led one term
 	LeadsAlone     Symptom = "leads-alone"            // a member that has followed the cluster leads by its list of one
@@ -79,6 +80,9 @@ const (
 	// while the last copy still existed. StaleLed means that this history began as the last copy's.
 	BothWrote Circumstance = "both-wrote"
 	StaleLed  Circumstance = "stale-led"
+
+	// SurvivorReplaced means that a server without data leads a term from after a survivor's recovery.
+	SurvivorReplaced Circumstance = "survivor-replaced"
 
 	// Refounded is like MajorityForgot, in a cluster that had no commands.
 	Refounded Circumstance = "refounded"

@@ -114,6 +114,7 @@ var Vocabulary = []Word{
 	trait("durable", .5, "the state is a DurableFSM").with(addedAPI...).without("ondisk", "live"),
 	trait("sized", .3, "the state is large, and bytes decide about snapshots, as in raftnode but with lower limits").
 		without(customStores...).without("longlog", "ondemand").onOwnParts(),
+	trait("relocated", .4, "a survivor gets a new address for its recovery, and so do all servers if all are recovered").onOwnParts(),
 	older(Hashicorp, "hashicorp/raft v1.7.3"),
 	older(Release, "the last release"),
 	trait("brief", 0, "the last check is left out"),
@@ -147,6 +148,8 @@ var Vocabulary = []Word{
 	act("survive", "LFS", "all stop; the server is recovered alone, and adds the others with new disks").onOwnParts(),
 	act("survivekeep", "LFS", "like survive, but the others keep their disks").amongPeers().onOwnParts(),
 	act("outlive", "LF", "all stop; the others bootstrap on new disks, and get no write; the server is recovered with the list of all").
+		amongPeers().without(addedAPI...),
+	act("outlivealone", "LF", "like outlive, but each of the others lists only itself, and is down during the recovery").
 		amongPeers().without(addedAPI...),
 
 	fault("down", "LFSO", "the process is dead"),
