@@ -107,6 +107,14 @@ func (n *node) handleFSMDone(e fsmDoneEvent) {
 		}
 		return
 	}
+	if n.isRestoringUserSnapshot && e.restore.again && w.restore == e.restore && vfs.IsUnreadable(e.err) && !vfs.IsBroken(e.err) {
+		w.putOffRestore() // the rollback waits until the system lets it read the previous state
+		n.telemetry.restoreFailed(e.restore.id, e.err)
+		if n.state == Leader { // the others need not wait with this server
+			n.become(Follower, n.hardState.term, fmt.Sprintf("%s can't read its previous state", n.localID))
+		}
+		return
+	}
 	if e.err != nil {
 		n.base.recordRefused(e.restore.snapshot)
 	}
