@@ -40,8 +40,9 @@ SOAKSNAPSHOT := 10240
 #   restores  SOAKHISTORIES in which restores succeed, fail or lose their leader
 #   hosts     SOAKHISTORIES of whole hosts with several groups
 #   health    the verdicts of raftctl in every condition, in 1000 histories and in 20 healthy hours
+#   sweep     every file operation of raftnode and of a host, failing in every way
 #   rest      the simulators, crashes, damage, failing disks, real processes and a large snapshot
-SOAKPARTS := fuzzy identity restores hosts health rest
+SOAKPARTS := fuzzy identity restores hosts health sweep rest
 
 .PHONY: soak $(addprefix soak/,$(SOAKPARTS))
 
@@ -98,3 +99,6 @@ soak/health:
 	$(call run_selected,./raftadmin -run ProcedureBackup -backup-variations 500)
 	$(call run_selected,./raftnode -run TestScrubRaisesNoFalseAlarm -scrub.passes 1000)
 	cd fuzzy && $(call run_selected,-run 'TestHealth$$' . -health 1000)
+
+soak/sweep:
+	$(call run_selected,./testing/sweep -sweep.runs 0)

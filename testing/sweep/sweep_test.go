@@ -1,0 +1,88 @@
+// Package sweep_test lets each file operation of a server fail, and checks that the server works
+// again once the fault is gone. testing/README.md describes the sweep and its limits.
+package sweep_test
+
+import (
+	"flag"
+	"maps"
+	"math/rand/v2"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"github.com/hashicorp/raft/internal/leaks"
+	"github.com/hashicorp/raft/internal/testkit/need"
+	"github.com/hashicorp/raft/internal/testkit/race"
+)
+
+var (
+	runs  = need.SizeFlag("sweep.runs", 4, 150, "the number of faults for each kind of server, or 0 for all")
+	seed  = flag.Uint64("sweep.seed", 1, "chooses the sample of faults, and the step in which each begins")
+	depth = flag.Int("sweep.depth", 3, "how many of the innermost callers tell two sites apart")
+)
+
+func TestMain(m *testing.M) {
+	debug.SetGCPercent(800) // a run makes much garbage, and keeps little
+	leaks.Main(m)
+}
+
+func TestSweep(t *testing.T) {
+	for _, k := range kinds {
+		t.Run(k.name, func(t *testing.T) {
+			sites := discover(t, k)
+			faults := faultsOf(sites, rand.New(rand.NewPCG(*seed, 0)))
+			t.Logf("%d sites have %d faults", len(sites), len(faults))
+			if runs() > 0 {
+				faults = faults[:min(runs(), len(faults))]
+			}
+			var played, missed atomic.Int64
+			t.Cleanup(func() {
+				// The scheduler decides on some calls, so a run may not get to its site.
+				if t.Logf("%d of %d runs have missed their site", missed.Load(), played.Load()); missed.Load() > 2+played.Load()/10 {
+					t.Error("the sweep has exercised too little")
+				}
+			})
+			for _, f := range faults {
+				t.Run(f.String(), func(t *testing.T) {
+					t.Parallel()
+					in := &injector{fault: &f}
+					played.Add(1)
+					race.Synctest(t, func(t *testing.T) { play(t, k, in) })
+					if !in.hasBegun() {
+						missed.Add(1)
+					}
+				})
+			}
+		})
+	}
+}
+
+// discover returns the sites that the workload reaches without a fault, each with its steps.
+func discover(t *testing.T, k kind) map[site][]int {
+	in := &injector{seen: map[site][]int{}}
+	if race.Synctest(t, func(t *testing.T) { play(t, k, in) }); t.Failed() {
+		t.FailNow()
+	}
+	return in.seen
+}
+
+// faultsOf returns all faults of the sites, in a random order. The faults of a site that several
+// steps call are spread over those steps.
+func faultsOf(sites map[site][]int, random *rand.Rand) (faults []fault) {
+	for _, s := range slices.SortedFunc(maps.Keys(sites), func(a, b site) int { return strings.Compare(a.String(), b.String()) }) {
+		steps, turn := sites[s], random.IntN(len(sites[s]))
+		for _, errno := range []syscall.Errno{syscall.EMFILE, syscall.ENOSPC, syscall.EIO} {
+			for _, extent := range []extent{once, lasting, shortage} {
+				if extent != shortage || slices.Contains(needs[errno], s.call) {
+					faults = append(faults, fault{s, errno, extent, steps[turn%len(steps)]})
+					turn++
+				}
+			}
+		}
+	}
+	random.Shuffle(len(faults), func(i, j int) { faults[i], faults[j] = faults[j], faults[i] })
+	return faults
+}
