@@ -228,9 +228,6 @@ func (n *node) tryStartOver(cmd any) bool {
 	if !n.mayStartOverFor(cmd) || n.isFSMOrStoreBusy() {
 		return false
 	}
-	// Without its own ID, this server would refuse a sender that has moved (R38, rule 8).
-	theirs, _ := tagOf(cmd)
-	n.answeredID.Store(uint64(theirs))
 	n.startOver(n.senderOf(cmd), requestedTerm(cmd))
 	return true
 }

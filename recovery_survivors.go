@@ -229,15 +229,14 @@ func (g *recoveryGuard) yieldsTo(candidate voteRequest) bool {
 	return (!own.Tag.Bound().Differs(theirs) || canStartOver) && (isListed || isAlone)
 }
 
-// electsSender reports whether a request comes from a candidate to which this server yields, or from
-// the leader that this blank server has voted for across a recovery. Its address does not matter
-// then (R38, rule 8).
-func (g *recoveryGuard) electsSender(cmd any) bool {
-	from, term := g.senderOf(cmd), requestedTerm(cmd)
+// takesForSurvivor reports whether this blank server accepts a request's sender at any address (R38,
+// rule 8): a candidate to which it yields, or a leader that it lists.
+func (n *node) takesForSurvivor(cmd any) bool {
+	g, from := &n.recoveryGuard, n.senderOf(cmd)
 	if req, isVote := cmd.(*RequestVoteRequest); isVote {
 		return g.yieldsTo(voteRequestOf(req, from))
 	}
-	return term == g.hardState.term && g.hardState.vote.is(from) && g.isBlank() && hasJumped(g.log.last, term)
+	return g.isBlank() && g.listsLeader(from, requestedTerm(cmd), n.liveLeader())
 }
 
 // listsLeader reports whether a blank server takes a leader of the given term for a member. A

@@ -35,10 +35,7 @@ func TestRecoveryGuardRules(t *testing.T) {
 			"it has been alone":       func() { g.configs.list = []configEntry{{1, configOf("a")}} },
 			"listed":                  func() bool { return g.listsLeader(sender.from, sender.term, serverRef{}) },
 			"listed beside a leader":  func() bool { return g.listsLeader(sender.from, sender.term, serverRef{"a", "A"}) },
-			"elected": func() bool {
-				return g.electsSender(&AppendEntriesRequest{RPCHeader: RPCHeader{ID: []byte(sender.from.id)}, Term: sender.term})
-			},
-			"candidate with _ ID": func(id string) error { sender.cluster = tags[id]; return g.checkCandidateAcrossRecovery(sender) },
+			"candidate with _ ID":     func(id string) error { sender.cluster = tags[id]; return g.checkCandidateAcrossRecovery(sender) },
 			"leader with _ ID": func(id string) error {
 				req := &AppendEntriesRequest{RPCHeader: RPCHeader{ID: []byte(sender.from.id)}, Cluster: uint64(tags[id])}
 				return g.checkLeaderAcrossRecovery(sender.term, req, sender.isBlank)
@@ -66,8 +63,6 @@ func TestRecoveryGuardRules(t *testing.T) {
 		{"a leader at a new address counts as listed only while there is no other leader",
 			"listed beside a leader = true; the sender has moved; listed = true; listed beside a leader = false"},
 		{"without a recovery, a leader needs its listed address", "the sender has moved; no recovery; listed = false"},
-		{"only a blank server takes the leader that it has voted for at any address",
-			"elected = false; vote for the sender; elected = true; a command; elected = false"},
 		{"it yields no longer once it has an entry since the recovery",
 			"an entry since; yields = false; candidate with another ID = another cluster"},
 		{"it yields to another ID only if it can start over",

@@ -119,7 +119,7 @@ func (n *node) checkRequest(cmd any) error {
 	}
 	if err == nil {
 		err = n.cluster.checkRequest(cmd.(WithRPCHeader), standing{n.configs.latest(), n.liveLeader(), n.log.last.index},
-			func(from serverRef) bool { return n.loneLeader().mayMerge(requestedTerm(cmd), from) }, n.recoveryGuard.electsSender)
+			func(from serverRef) bool { return n.loneLeader().mayMerge(requestedTerm(cmd), from) }, n.takesForSurvivor)
 	}
 	if err == nil {
 		err = n.recoveryGuard.checkAcrossRecovery(cmd)

@@ -139,6 +139,47 @@ func TestMovedSurvivorAddsABlankServer(t *testing.T) {
 	})
 }
 
+// The servers must follow before they have elected a leader among themselves.
+func TestMovedSurvivorAddsNewlyBootstrappedServers(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		survivor, others := c.loseTwoDisks()
+		c.stopAll()
+		survivor.addr = "elsewhere"
+		list := c.configuration()
+		list.Servers[0].Address = "its old address"
+		survivor.recoverWith(true, members(survivor))
+		survivor.start()
+		c.leaderOf(survivor).apply("new")
+		for _, n := range others {
+			n.wipe()
+			n.bootstrap(list)
+			n.start()
+			c.must(survivor.AddVoter(n.id, n.addr, 0, 0))
+		}
+		c.expect("old", "new")
+	})
+}
+
+// The server has acknowledged a command, and its cluster ID is no longer final.
+func TestServerWithDataRefusesAMovedLeaderAsAnyOutsider(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		survivor, others := c.loseTwoDisks()
+		c.leader().apply("theirs")
+		c.converge()
+		c.stopAll()
+		others[0].forgetThatIDIsFinal()
+		survivor.addr = "elsewhere"
+		survivor.recoverWith(true, members(survivor))
+		survivor.start()
+		others[0].start()
+		c.leaderOf(survivor).AddNonvoter(others[0].id, others[0].addr, 0, 0)
+		if time.Sleep(5 * time.Second); others[0].leader() != "" {
+			t.Error("the server follows the moved leader at once")
+		}
+		c.stopAll()
+	})
+}
+
 func TestServerThatBootstrappedAloneElectsASurvivor(t *testing.T) {
 	withAndWithoutIDs(t, func(t *testing.T, c *cluster) {
 		survivor, others := c.loseTwoDisks()
@@ -179,12 +220,11 @@ func TestNewlyBootstrappedServersFollowAMovedSurvivorSoon(t *testing.T) {
 // IDs, no command yet, and a server at the dead one's address.
 func TestNewClusterKeepsAServerAtARecycledAddress(t *testing.T) {
 	for _, tt := range []struct {
-		name                   string
-		isEarly, isOldUpgraded bool
+		name          string
+		isOldUpgraded bool
 	}{
 		{name: "it has a leader"},
 		{name: "the old leader still asks for its cluster's ID", isOldUpgraded: true},
-		{name: "it has no leader yet", isEarly: true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			opts := options{latency: time.Millisecond, config: func(c *raft.Config) { c.ClusterIDDisabled = tt.isOldUpgraded }}
@@ -197,9 +237,7 @@ func TestNewClusterKeepsAServerAtARecycledAddress(t *testing.T) {
 
 				c := old.neighbour(3)
 				c.nodes[2].addr = old.nodes[2].addr
-				if !tt.isEarly {
-					old.stopAll()
-				}
+				old.stopAll()
 				c.bootstrapAll()
 				id := c.awaitID()
 				for _, n := range old.nodes[:2] {
