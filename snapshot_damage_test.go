@@ -55,6 +55,18 @@ func TestDamagedSnapshotCostsNoIntactOne(t *testing.T) {
 	}
 }
 
+func TestDamagedSnapshotsDoNotPileUp(t *testing.T) {
+	s := openSnapshots(t, t.TempDir(), 2)
+	for index := range uint64(10) {
+		id, err := putSnapshot(s, index+1)
+		must(t, err)
+		s.files.NoteVerified(id, errors.New("CRC mismatch"))
+	}
+	if got := names(t, s.files.Dir); len(got) != 3 {
+		t.Errorf("the store has %q, want the newest snapshot and two damaged ones", got)
+	}
+}
+
 func TestDamagedSnapshotMakesRoomForItsReplacement(t *testing.T) {
 	s := openSnapshots(t, t.TempDir(), 2)
 	intact, err := putSnapshot(s, 1)

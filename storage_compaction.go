@@ -2,6 +2,7 @@ package raft
 
 import (
 	"slices"
+	"time"
 
 	"github.com/hashicorp/raft/internal/vfs"
 )
@@ -15,6 +16,27 @@ type compaction struct {
 	err        error  // why the last deletion failed; nil if it succeeded
 	needsRetry bool   // a deletion has failed since the last call of takeRetry
 	stored     []storedSnapshot
+
+	// lost is the index of the last snapshot that was found missing or damaged, and replacement that
+	// of the next one, or 0 until it is taken.
+	lost, replacement uint64
+}
+
+func (c *compaction) noteLost(index uint64) { c.lost, c.replacement = index, 0 }
+
+func (c *compaction) noteTaken(index uint64) {
+	if c.lost > 0 && c.replacement == 0 {
+		c.replacement = index
+	}
+}
+
+// limitAfterReplacement returns how far the log after the given snapshot may be compacted. The
+// replacement of a lost snapshot frees no entries: a volume that was unmounted may return, and hide it.
+func (c *compaction) limitAfterReplacement(snapshot uint64) uint64 {
+	if snapshot == c.replacement {
+		return c.lost
+	}
+	return snapshot
 }
 
 // storedSnapshot is a snapshot whose futures complete once the log has been compacted through upTo.
@@ -78,7 +100,11 @@ func (n *node) compactLog() {
 	to := min(n.log.snapshotEnd.index, n.log.durable, n.appliedIndex(), last-trailing)
 	if !n.diskSpace.isLow {
 		to = min(to, n.fsm.pin(n.log.lastCompacted.index, to))
+		if n.log.damage == nil {
+			to = min(to, n.compaction.limitAfterReplacement(n.log.snapshotEnd.index))
+		}
 		if l := n.leadership; l != nil {
+			l.pins.dropSilent(n.now)
 			to = min(to, l.pins.limit(&n.log, trailing, n.diskSpace.lastMeasurement.Total > 0, n.diskSpace.byteSchedule.enforcesEntryLimits))
 		}
 	}
@@ -144,7 +170,7 @@ func (pins *logPins) has(p *peer) bool {
 // add begins the pause for a peer and its running transfer, unless the peer has one.
 func (pins *logPins) add(p *peer, log *raftLog) {
 	floor := log.lastCompacted.index
-	if len(pins.list) > 0 { // or peers that take turns would hold the log's start for ever
+	if len(pins.list) > 0 && p.install.outgoing != nil { // or peers that take turns would hold the log's start for ever
 		floor = log.snapshotEnd.index
 	}
 	if !pins.has(p) {
@@ -154,6 +180,13 @@ func (pins *logPins) add(p *peer, log *raftLog) {
 
 func (pins *logPins) remove(p *peer) {
 	pins.list = slices.DeleteFunc(pins.list, func(pin logPin) bool { return pin.peer == p })
+}
+
+// dropSilent ends the pause of each peer that gets no snapshot, and has been silent for partLifetime.
+func (pins *logPins) dropSilent(now time.Time) {
+	pins.list = slices.DeleteFunc(pins.list, func(pin logPin) bool {
+		return pin.peer.install.outgoing == nil && now.Sub(pin.peer.contact.at) >= partLifetime
+	})
 }
 
 // limit returns the highest index that may be compacted without harming a peer. A pause ends once

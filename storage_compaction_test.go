@@ -1,6 +1,9 @@
 package raft
 
-import "testing"
+import (
+	"testing"
+	"time"
+)
 
 func TestCompactionRules(t *testing.T) {
 	checkRules(t, func(*stepInputs) phrases {
@@ -42,7 +45,9 @@ func TestLogPinsRules(t *testing.T) {
 		grow(500)
 		peers := map[string]*peer{"b": {}, "c": {}}
 		return phrases{
-			"pin _": func(id string) { pins.add(peers[id], log) },
+			"pin _":                func(id string) { peers[id].install.begin(new(outgoingSnapshot)); pins.add(peers[id], log) },
+			"_ is still restoring": func(id string) { pins.add(peers[id], log) },
+			"_ seconds of silence": func(s uint64) { pins.dropSilent(time.Time{}.Add(time.Duration(s) * time.Second)) },
 			"send b _ MiB": func(size uint64) {
 				out := new(outgoingSnapshot)
 				out.data.Store(&outgoingData{size: int64(size) << 20, index: log.snapshotEnd.index})
@@ -62,6 +67,9 @@ func TestLogPinsRules(t *testing.T) {
 		{"compaction pauses until the last pinned peer has caught up",
 			"limit = 100; pin b; snapshot at 200; limit = 10; pin c; snapshot at 300; unpin c; limit = 10; unpin b; limit = 300"},
 		{"peers that take turns do not hold the start of the log", "pin b; snapshot at 200; pin c; snapshot at 300; unpin b; limit = 200"},
+		{"a peer with an earlier leader's snapshot may need the whole log", "pin b; c is still restoring; snapshot at 200; unpin b; limit = 10"},
+		{"a peer that has its snapshot and falls silent holds the log for two minutes",
+			"send b 50 MiB; snapshot at 400; 999 seconds of silence; limit = 10; b has 200; 119 seconds of silence; limit = 200; 120 seconds of silence; limit = 400"},
 		{"a full disk keeps only the entries after the first peer's snapshot", "pin b; snapshot at 200; pin c; limit on a full disk = 100"},
 		{"the pause is over once entries after that snapshot go",
 			"pin b; snapshot at 200; compact to 100; limit on a full disk = 100; compact to 101; limit on a full disk = 200"},

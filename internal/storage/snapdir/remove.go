@@ -18,7 +18,8 @@ import (
 // ID of a snapshot that has just been finished and is about to be opened. Reap never removes that
 // snapshot, even if it does not sort as the newest. That can happen because snapshots from a
 // history that the cluster has abandoned may have higher terms or indexes. A snapshot that is
-// damaged, or flagged as unfinished, does not count as retained.
+// damaged, or flagged as unfinished, does not count as retained. Only as many damaged ones stay,
+// because damage that returns would otherwise fill the disk.
 func (s *Store) Reap(keep string) error {
 	all, err := s.List()
 	if err != nil {
@@ -27,13 +28,17 @@ func (s *Store) Reap(keep string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var errs []error
-	retained := 0
+	retained, damaged := 0, 0
 	for _, meta := range all {
 		switch {
 		case retained == s.retain && meta.ID != keep:
 			errs = append(errs, s.hide(meta.ID))
+		case retained < s.retain && s.damageOf(meta.ID) != nil:
+			if damaged++; damaged > s.retain && meta.ID != keep {
+				errs = append(errs, s.hide(meta.ID))
+			}
 		case retained < s.retain:
-			if isFlagged, err := s.IsFlagged(meta.ID); !isFlagged && err == nil && s.damageOf(meta.ID) == nil {
+			if isFlagged, err := s.IsFlagged(meta.ID); !isFlagged && err == nil {
 				retained++
 			}
 		}
