@@ -151,6 +151,15 @@ func (s *shared) openTracked(open func() (*SnapshotMeta, io.ReadCloser, error)) 
 	return meta, state, err
 }
 
+// untracked wraps the source of a snapshot that a worker writes, so that a stalled source is no error
+// of Shutdown. An open sink of the service's own store still is one, because it must be cancelled.
+func (s *shared) untracked(source io.Reader) io.Reader {
+	if !isBuiltinStore(s.snaps) {
+		return source
+	}
+	return s.serviceCalls.Apart(calls.SnapshotWrite, source)
+}
+
 // isBuiltinStore reports whether a store is one of this package, without a wrapper.
 func isBuiltinStore(snaps SnapshotStore) bool {
 	switch snaps.(type) {

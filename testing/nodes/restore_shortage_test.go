@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"io/fs"
 	"path/filepath"
+	"regexp"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -15,9 +17,9 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
-// Without descriptors a leader can open neither a user's snapshot nor the one to roll back to. It
-// gives up its leadership, and has its previous state again once the shortage is over.
-func TestNodeRollbackOutlastsAShortage(t *testing.T) {
+// restoreDuring restores a backup while fault fails operations on the disk, and checks that the
+// server then goes on with its previous state.
+func restoreDuring(t *testing.T, fault func(op, path string, elapsed time.Duration) bool, check func(*raft.Raft)) {
 	race.Synctest(t, func(t *testing.T) {
 		must := func(err error) {
 			if t.Helper(); err != nil {
@@ -39,20 +41,50 @@ func TestNodeRollbackOutlastsAShortage(t *testing.T) {
 		_, _, err = r.Propose(t.Context(), []byte("kept"))
 		must(err)
 
-		over := time.Now().Add(5 * time.Minute)
+		start := time.Now()
 		disk.SetBefore(func(op, path string) error {
-			if op == "open" && filepath.Base(path) == "state.bin" && time.Now().Before(over) {
+			if fault(op, path, time.Since(start)) {
 				return &fs.PathError{Op: op, Path: path, Err: syscall.EMFILE}
 			}
 			return nil
 		})
-		if err := r.RestoreBackup(t.Context(), &backup); err == nil || r.State() == raft.Leader {
-			t.Fatalf("the restore has returned %v, and the server is %v", err, r.State())
+		if err := r.RestoreBackup(t.Context(), &backup); err == nil {
+			t.Fatal("the restore has succeeded")
 		}
+		check(r)
 		_, _, err = r.Propose(t.Context(), []byte("later"))
 		must(err)
 		if logs := fsm.Logs(); len(logs) != 2 {
 			t.Errorf("the state is %q, want both commands", logs)
+		}
+	})
+}
+
+// Without descriptors a leader can open neither a user's snapshot nor the one to roll back to. It
+// gives up its leadership, and has its previous state again once the shortage is over.
+func TestNodeRollbackOutlastsAShortage(t *testing.T) {
+	restoreDuring(t, func(op, path string, elapsed time.Duration) bool {
+		return op == "open" && filepath.Base(path) == "state.bin" && elapsed < 5*time.Minute
+	}, func(r *raft.Raft) {
+		if r.State() == raft.Leader {
+			t.Error("the server still leads")
+		}
+	})
+}
+
+// The user's snapshot, which has a huge index, can't be opened, and at first not be removed.
+func TestNodeRollbackRepeatsAFailedRemoval(t *testing.T) {
+	var isRefused atomic.Bool
+	var renames atomic.Int32
+	restoreDuring(t, func(op, path string, _ time.Duration) bool {
+		if op == "open" && regexp.MustCompile(`-\d{10,}-\d+.state.bin$`).MatchString(path) {
+			isRefused.Store(true)
+			return true
+		}
+		return op == "rename" && isRefused.Load() && renames.Add(1) <= 3
+	}, func(*raft.Raft) {
+		if renames.Load() < 4 {
+			t.Errorf("the removal was tried %d times", renames.Load())
 		}
 	})
 }

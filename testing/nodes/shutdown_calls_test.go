@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -179,5 +180,19 @@ func TestShutdownClosesTheSnapshotOfAHangingTransfer(t *testing.T) {
 		lead.stop()
 		db.isClosed.Store(true)
 		time.Sleep(time.Minute)
+	})
+}
+
+func TestShutdownSucceedsBesideAStalledUpload(t *testing.T) {
+	bubble(t, options{size: 1}, func(t *testing.T, c *cluster) {
+		lead := c.leader()
+		upload, sender := io.Pipe()
+		defer sender.Close()
+		go lead.Restore(&raft.SnapshotMeta{Version: 1, Size: 100}, upload, 0)
+		if _, err := sender.Write([]byte("the start")); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		lead.stop()
 	})
 }

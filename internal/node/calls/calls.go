@@ -93,6 +93,21 @@ func (t *Tracker) Close() (running []string) {
 	return running
 }
 
+// Apart returns a reader for a counted worker, which does not count while it waits for source.
+func (t *Tracker) Apart(k Kind, source io.Reader) io.Reader { return apartReader{source, t, k} }
+
+type apartReader struct {
+	source  io.Reader
+	tracker *Tracker
+	kind    Kind
+}
+
+func (r apartReader) Read(b []byte) (int, error) {
+	r.tracker.End(r.kind)
+	defer r.tracker.Begin(r.kind)
+	return r.source.Read(b)
+}
+
 // Stream counts an open snapshot as a read until it is closed. It closes the snapshot itself once
 // stopping is closed, because the reader may be waiting for a peer. Reads then fail with errStopped.
 func (t *Tracker) Stream(source io.ReadCloser, stopping <-chan struct{}, errStopped error) io.ReadCloser {
