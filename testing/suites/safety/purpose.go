@@ -102,6 +102,10 @@ var excuses = []excuse{
 		reason: "the survivor has died before it could send its state, and refuses a leader without data",
 	},
 	{
+		symptoms: "shut-out left-behind no-writes", history: `crash-.* outlivealone:`, circumstance: words.LeaderLost,
+		reason: "the survivor has died before it could send its state, and servers that list only themselves lead again",
+	},
+	{
 		symptoms: "shut-out left-behind no-writes", history: ` live .*outlivealone:`, circumstance: words.StrayLed,
 		reason: "this store lists a snapshot from the start, so servers that have led alone may have commands of their own",
 	},
