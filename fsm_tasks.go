@@ -107,12 +107,10 @@ func (n *node) handleFSMDone(e fsmDoneEvent) {
 		}
 		return
 	}
-	if n.isRestoringUserSnapshot && e.restore.again && w.restore == e.restore && vfs.IsUnreadable(e.err) && !vfs.IsBroken(e.err) {
+	if n.isRestoringUserSnapshot && e.restore.again && w.restore == e.restore && errors.As(e.err, new(refusedOpenError)) {
 		w.putOffRestore() // the rollback waits until the system lets it read the previous state
 		n.telemetry.restoreFailed(e.restore.id, e.err)
-		if n.state == Leader { // the others need not wait with this server
-			n.become(Follower, n.hardState.term, fmt.Sprintf("%s can't read its previous state", n.localID))
-		}
+		n.stepDownForRollback(e.err)
 		return
 	}
 	if e.err != nil {
@@ -165,6 +163,13 @@ func (n *node) baseRestoreJob() *restoreJob {
 	return &restoreJob{snapshot: n.base.id, id: n.log.snapshotEnd, config: n.configs.at(n.log.snapshotEnd.index), done: func(error) {}, again: true}
 }
 
+// leavesLeadToReaders reports whether this node must not lead, because the system has long refused to
+// read its log. It could neither apply entries nor send them.
+func (n *node) leavesLeadToReaders() bool {
+	since := n.fsmWork.refusedSince
+	return !since.IsZero() && n.now.Sub(since) >= applyTimeout && len(n.otherVoters()) > 0
+}
+
 // handleApplied updates the node after the FSM has applied a range of entries, or failed to. A
 // missing entry stops the node, unless a pending restore replaces it. A failed read is retried
 // until applyTimeout has passed, or without end if the system has refused it.
@@ -184,6 +189,9 @@ func (n *node) handleApplied(err error) {
 	case isNotFound(err) && w.restore != nil:
 	case isUnreadable(err) && w.retryRead(n.appliedIndex(), vfs.IsUnreadable(err)):
 		n.telemetry.unreadable(err)
+		if n.state == Leader && n.leavesLeadToReaders() { // a transfer needs entries that it can't read
+			n.become(Follower, n.hardState.term, fmt.Sprintf("%s can't read its log", n.localID))
+		}
 	default:
 		n.stopWith(err)
 	}

@@ -2,6 +2,7 @@ package nodes
 
 import (
 	"bytes"
+	"io"
 	"io/fs"
 	"path/filepath"
 	"regexp"
@@ -60,31 +61,89 @@ func restoreDuring(t *testing.T, fault func(op, path string, elapsed time.Durati
 	})
 }
 
-// Without descriptors a leader can open neither a user's snapshot nor the one to roll back to. It
+// usersState matches the state of a user's snapshot, which has a huge index.
+var usersState = regexp.MustCompile(`-\d{10,}-\d+.state.bin$`)
+
+func expectLeader(t *testing.T, leads bool) func(*raft.Raft) {
+	return func(r *raft.Raft) {
+		if r.State() == raft.Leader != leads {
+			t.Errorf("the server is %v", r.State())
+		}
+	}
+}
+
+// The FSM is never called, so the server needs no snapshot to go back to.
+func TestNodeKeepsItsStateIfAUsersSnapshotCannotBeOpened(t *testing.T) {
+	restoreDuring(t, func(op, path string, _ time.Duration) bool {
+		return op == "open" && filepath.Base(path) == "state.bin"
+	}, expectLeader(t, true))
+}
+
+// The FSM fails to read a user's snapshot, and the one to roll back to can't be opened. The server
 // gives up its leadership, and has its previous state again once the shortage is over.
 func TestNodeRollbackOutlastsAShortage(t *testing.T) {
+	var hasFailed atomic.Bool
 	restoreDuring(t, func(op, path string, elapsed time.Duration) bool {
-		return op == "open" && filepath.Base(path) == "state.bin" && elapsed < 5*time.Minute
-	}, func(r *raft.Raft) {
-		if r.State() == raft.Leader {
-			t.Error("the server still leads")
+		if op == "read" && usersState.MatchString(path) {
+			hasFailed.Store(true)
+			return true
 		}
+		return hasFailed.Load() && op == "open" && filepath.Base(path) == "state.bin" && elapsed < 5*time.Minute
+	}, expectLeader(t, false))
+}
+
+func TestNodeRollbackRepeatsAFailedRemoval(t *testing.T) {
+	var hasFailed atomic.Bool
+	restoreDuring(t, func(op, path string, elapsed time.Duration) bool {
+		if op == "open" && usersState.MatchString(path) {
+			hasFailed.Store(true)
+			return true
+		}
+		return hasFailed.Load() && op == "rename" && elapsed < 5*time.Minute
+	}, expectLeader(t, false))
+}
+
+// A restart would cure the FSM, so the server must not wait for it.
+func TestNodeStopsIfItsFSMFailsTheRollbackWithAnErrorOfTheSystem(t *testing.T) {
+	locked := func(n *node) { n.user = func(j *journal) raft.FSM { return lockedFSM{j} } }
+	bubble(t, options{size: 1, prepare: locked}, func(t *testing.T, c *cluster) {
+		lead := c.leader()
+		lead.apply("a")
+		c.must(lead.Snapshot())
+		state := encodeJournal()
+		if err := lead.Restore(&raft.SnapshotMeta{Version: 1, Size: int64(len(state))}, bytes.NewReader(state), 0); err == nil {
+			t.Error("the restore has succeeded")
+		}
+		c.wait("the stop", func() bool { return lead.State() == raft.Shutdown })
 	})
 }
 
-// The user's snapshot, which has a huge index, can't be opened, and at first not be removed.
-func TestNodeRollbackRepeatsAFailedRemoval(t *testing.T) {
-	var isRefused atomic.Bool
-	var renames atomic.Int32
-	restoreDuring(t, func(op, path string, _ time.Duration) bool {
-		if op == "open" && regexp.MustCompile(`-\d{10,}-\d+.state.bin$`).MatchString(path) {
-			isRefused.Store(true)
-			return true
+type lockedFSM struct{ raft.FSM }
+
+func (lockedFSM) Restore(io.ReadCloser) error {
+	return &fs.PathError{Op: "flock", Path: "state.db", Err: syscall.EAGAIN}
+}
+
+// The server has the longest log and campaigns first, but can neither apply nor send its entries.
+func TestNodeThatCannotReadItsLogLeavesTheLeadToOthers(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		sick, others := c.split()
+		sick.fill(2000)
+		c.converge()
+		for _, n := range others {
+			n.stop()
 		}
-		return op == "rename" && isRefused.Load() && renames.Add(1) <= 3
-	}, func(*raft.Raft) {
-		if renames.Load() < 4 {
-			t.Errorf("the removal was tried %d times", renames.Load())
+		sick.Apply([]byte("only here"), 0)
+		c.wait("the entry", func() bool { return sick.disk.last() > others[0].disk.last() })
+		sick.stop()
+		sick.conf.HeartbeatTimeout, sick.conf.ElectionTimeout, sick.conf.LeaderLeaseTimeout = 200*time.Millisecond, 200*time.Millisecond, 100*time.Millisecond
+		for _, n := range c.nodes {
+			n.start()
 		}
+		sick.disk.failReads(&fs.PathError{Op: "read", Path: "log", Err: syscall.EMFILE})
+		c.wait("its election", func() bool { return sick.State() == raft.Leader })
+		c.leaderOf(others...).apply("later")
+		sick.disk.failReads(nil)
+		c.converge()
 	})
 }
