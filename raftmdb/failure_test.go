@@ -116,8 +116,11 @@ func (l *limitedFiles) Create(name string) (vfs.File, error) {
 }
 
 func (l *limitedFiles) Remove(name string) error {
-	l.limit(8 << 20)
-	return l.FS.Remove(name)
+	err := l.FS.Remove(name)
+	if err == nil {
+		l.limit(8 << 20)
+	}
+	return err
 }
 
 // On a full disk, the store may use its reserved disk space to delete entries and to write stable
