@@ -107,7 +107,7 @@ func (n *node) handleFSMDone(e fsmDoneEvent) {
 		}
 		return
 	}
-	if n.isRestoringUserSnapshot && e.restore.again && w.restore == e.restore && isSnapshotWithheld(e.err) {
+	if n.isRestoringUserSnapshot && e.restore.again && w.restore == e.restore && errors.As(e.err, new(withheldError)) {
 		w.putOffRestore() // the rollback waits until the system lets it read the previous state
 		n.telemetry.restoreFailed(e.restore.id, e.err)
 		n.stepDownForRollback(e.err)

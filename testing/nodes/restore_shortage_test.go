@@ -2,6 +2,7 @@ package nodes
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"io/fs"
 	"path/filepath"
@@ -34,7 +35,7 @@ func restoreDuring(t *testing.T, fault func(op, path string, elapsed time.Durati
 		snapshots := opened.(raft.SnapshotStore)
 		addr, trans := raft.NewInmemTransport("a")
 		must(raft.BootstrapCluster(conf, store, store, snapshots, trans, raft.Configuration{Servers: []raft.Server{{ID: "a", Address: addr}}}))
-		r, err := raft.NewRaft(conf, fsm, store, store, snapshots, trans)
+		r, err := raft.NewRaft(conf, terseFSM{fsm}, store, store, snapshots, trans)
 		must(err)
 		defer func() { must(r.Shutdown().Error()) }()
 		var backup bytes.Buffer
@@ -59,6 +60,16 @@ func restoreDuring(t *testing.T, fault func(op, path string, elapsed time.Durati
 			t.Errorf("the state is %q, want both commands", logs)
 		}
 	})
+}
+
+// terseFSM does not say why a restore has failed.
+type terseFSM struct{ raft.FSM }
+
+func (f terseFSM) Restore(state io.ReadCloser) error {
+	if f.FSM.Restore(state) != nil {
+		return errors.New("failed to decode the state")
+	}
+	return nil
 }
 
 // usersState matches the state of a user's snapshot, which has a huge index.
@@ -92,6 +103,13 @@ func TestNodeRollbackOutlastsAShortage(t *testing.T) {
 	}, expectLeader(t, false))
 }
 
+// Many decoders return an error that does not wrap the reader's.
+func TestNodeRollbackOutlastsReadErrorsThatTheFSMHides(t *testing.T) {
+	restoreDuring(t, func(op, path string, elapsed time.Duration) bool {
+		return op == "read" && filepath.Base(path) == "state.bin" && elapsed < 5*time.Minute
+	}, expectLeader(t, false))
+}
+
 func TestNodeRollbackRepeatsAFailedRemoval(t *testing.T) {
 	var hasFailed atomic.Bool
 	restoreDuring(t, func(op, path string, elapsed time.Duration) bool {
@@ -121,7 +139,7 @@ func TestNodeStopsIfItsFSMFailsTheRollbackWithAnErrorOfTheSystem(t *testing.T) {
 type lockedFSM struct{ raft.FSM }
 
 func (lockedFSM) Restore(io.ReadCloser) error {
-	return &fs.PathError{Op: "flock", Path: "state.db", Err: syscall.EAGAIN}
+	return &fs.PathError{Op: "read", Path: "state.db", Err: syscall.EAGAIN}
 }
 
 // The server has the longest log and campaigns first, but can neither apply nor send its entries.

@@ -15,6 +15,7 @@ import (
 type Counter struct {
 	source io.Reader
 	count  atomic.Int64
+	err    atomic.Pointer[error]
 }
 
 // NewCounter returns a reader that counts the bytes read from source.
@@ -26,7 +27,19 @@ func (c *Counter) SetCount(offset int64) { c.count.Store(offset) }
 func (c *Counter) Read(p []byte) (int, error) {
 	n, err := c.source.Read(p)
 	c.count.Add(int64(n))
+	if err != nil && err != io.EOF {
+		failure := err // a copy, so that only a failed read allocates
+		c.err.Store(&failure)
+	}
 	return n, err
+}
+
+// Err returns the error of the last failed read, or nil. Any goroutine may call it.
+func (c *Counter) Err() error {
+	if err := c.err.Load(); err != nil {
+		return *err
+	}
+	return nil
 }
 
 // Count returns the number of bytes read so far. Any goroutine may call it.
