@@ -2,11 +2,14 @@ package nodes
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"io/fs"
 	"path/filepath"
 	"regexp"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -21,7 +24,7 @@ import (
 
 // restoreDuring restores a backup while fault fails operations on the disk, and checks that the
 // server then goes on with its previous state.
-func restoreDuring(t *testing.T, fault func(op, path string, elapsed time.Duration) bool, check func(*raft.Raft)) {
+func restoreDuring(t *testing.T, fault func(op, path string, elapsed time.Duration) bool, check func(*raft.Raft, error)) {
 	race.Synctest(t, func(t *testing.T) {
 		must := func(err error) {
 			if t.Helper(); err != nil {
@@ -50,14 +53,16 @@ func restoreDuring(t *testing.T, fault func(op, path string, elapsed time.Durati
 			}
 			return nil
 		})
-		if err := r.RestoreBackup(t.Context(), &backup); err == nil {
+		if err = r.RestoreBackup(t.Context(), &backup); err == nil {
 			t.Fatal("the restore has succeeded")
 		}
-		check(r)
-		_, _, err = r.Propose(t.Context(), []byte("later"))
+		check(r, err)
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+		defer cancel()
+		_, _, err = r.Propose(ctx, []byte("later"))
 		must(err)
-		if logs := fsm.Logs(); len(logs) != 2 {
-			t.Errorf("the state is %q, want both commands", logs)
+		if logs, text := fsm.Logs(), r.Status().StoreError; len(logs) != 2 || text != "" {
+			t.Errorf("the state is %q, want both commands; the server reports %q", logs, text)
 		}
 	})
 }
@@ -75,10 +80,25 @@ func (f terseFSM) Restore(state io.ReadCloser) error {
 // usersState matches the state of a user's snapshot, which has a huge index.
 var usersState = regexp.MustCompile(`-\d{10,}-\d+.state.bin$`)
 
-func expectLeader(t *testing.T, leads bool) func(*raft.Raft) {
-	return func(r *raft.Raft) {
-		if r.State() == raft.Leader != leads {
-			t.Errorf("the server is %v", r.State())
+// expectUndone checks that the server still leads, and that the error blames no backup.
+func expectUndone(t *testing.T) func(*raft.Raft, error) {
+	return func(r *raft.Raft, err error) {
+		if r.State() != raft.Leader || strings.Contains(err.Error(), "from this service") {
+			t.Errorf("the server is %v after: %v", r.State(), err)
+		}
+	}
+}
+
+// expectWaiting checks that the server has stepped down, and that it says why. The outcome is open,
+// because the shortage may keep the StableStore from recording the failure.
+func expectWaiting(t *testing.T) func(*raft.Raft, error) {
+	return func(r *raft.Raft, err error) {
+		time.Sleep(time.Minute)
+		if s := r.Status(); r.State() != raft.Follower || !strings.Contains(s.StoreError, syscall.EMFILE.Error()) {
+			t.Errorf("the server is %v, and reports %q", r.State(), s.StoreError)
+		}
+		if !strings.Contains(err.Error(), "may still load the snapshot") {
+			t.Errorf("the error hides the risk of a restart: %v", err)
 		}
 	}
 }
@@ -87,7 +107,7 @@ func expectLeader(t *testing.T, leads bool) func(*raft.Raft) {
 func TestNodeKeepsItsStateIfAUsersSnapshotCannotBeOpened(t *testing.T) {
 	restoreDuring(t, func(op, path string, _ time.Duration) bool {
 		return op == "open" && filepath.Base(path) == "state.bin"
-	}, expectLeader(t, true))
+	}, expectUndone(t))
 }
 
 // The FSM fails to read a user's snapshot, and the one to roll back to can't be opened. The server
@@ -100,14 +120,21 @@ func TestNodeRollbackOutlastsAShortage(t *testing.T) {
 			return true
 		}
 		return hasFailed.Load() && op == "open" && filepath.Base(path) == "state.bin" && elapsed < 5*time.Minute
-	}, expectLeader(t, false))
+	}, expectWaiting(t))
 }
 
 // Many decoders return an error that does not wrap the reader's.
 func TestNodeRollbackOutlastsReadErrorsThatTheFSMHides(t *testing.T) {
 	restoreDuring(t, func(op, path string, elapsed time.Duration) bool {
 		return op == "read" && filepath.Base(path) == "state.bin" && elapsed < 5*time.Minute
-	}, expectLeader(t, false))
+	}, expectWaiting(t))
+}
+
+// The refused snapshot is no longer listed, so its files are only a leftover.
+func TestNodeRollbackEndsAlthoughFilesCannotBeDeleted(t *testing.T) {
+	restoreDuring(t, func(op, path string, _ time.Duration) bool {
+		return op == "open" && usersState.MatchString(path) || strings.HasPrefix(op, "remove") && strings.HasSuffix(path, ".tmp")
+	}, expectUndone(t))
 }
 
 func TestNodeRollbackRepeatsAFailedRemoval(t *testing.T) {
@@ -118,7 +145,7 @@ func TestNodeRollbackRepeatsAFailedRemoval(t *testing.T) {
 			return true
 		}
 		return hasFailed.Load() && op == "rename" && elapsed < 5*time.Minute
-	}, expectLeader(t, false))
+	}, expectWaiting(t))
 }
 
 // A restart would cure the FSM, so the server must not wait for it.
@@ -163,5 +190,36 @@ func TestNodeThatCannotReadItsLogLeavesTheLeadToOthers(t *testing.T) {
 		c.leaderOf(others...).apply("later")
 		sick.disk.failReads(nil)
 		c.converge()
+	})
+}
+
+// One read is refused. The replay then takes long, and the server has the only log that can win.
+func TestNodeCampaignsAfterARefusedRead(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		sick, behind := followers[0], followers[1]
+		lead.fill(3000)
+		c.converge()
+		sick.stop()
+		sick.user = func(j *journal) raft.FSM { j.applyTime = 50 * time.Millisecond; return j }
+		c.isolate(sick)
+		sick.start()
+		sick.disk.failReads(&fs.PathError{Op: "read", Path: "log", Err: syscall.EMFILE})
+		c.net.Heal()
+		c.wait("the refusal", func() bool {
+			return slices.ContainsFunc(sick.Status().Problems, func(p raft.Problem) bool { return p.Condition == "log_unreadable" })
+		})
+		sick.disk.failReads(nil)
+		time.Sleep(11 * time.Second)
+		c.isolate(behind)
+		lead.apply("last")
+		lead.stop()
+		c.net.Heal()
+		lost := time.Now()
+		c.wait("a leader", func() bool { return sick.State() == raft.Leader || behind.State() == raft.Leader })
+		if took := time.Since(lost); took > 10*sick.conf.ElectionTimeout {
+			t.Errorf("the election took %v", took)
+		}
+		c.stopAll()
 	})
 }

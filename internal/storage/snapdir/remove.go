@@ -46,11 +46,18 @@ func (s *Store) Reap(keep string) error {
 	return errors.Join(append(errs, s.removeLeftovers(nil))...)
 }
 
-// Remove deletes the snapshot with the given ID from the disk.
+// Remove deletes the snapshot with the given ID from the disk. It succeeds once no start would list
+// the snapshot: files that can't be deleted stay as leftovers.
 func (s *Store) Remove(id string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return errors.Join(s.hide(id), s.removeLeftovers(nil))
+	if err := s.hide(id); err != nil {
+		return err
+	}
+	if s.removeLeftovers(nil) != nil { // it has logged the failure
+		return s.syncNames()
+	}
+	return nil
 }
 
 // FreeRemoved frees at once what is left of removed snapshots, which are otherwise freed in steps.
