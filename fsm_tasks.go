@@ -166,7 +166,7 @@ func (n *node) baseRestoreJob() *restoreJob {
 // leavesLeadToReaders reports whether this node must not lead, because the system has long refused to
 // read its log. It could neither apply entries nor send them.
 func (n *node) leavesLeadToReaders() bool {
-	return n.fsmWork.isLogWithheld() && len(n.otherVoters()) > 0
+	return n.fsmWork.isLogWithheld(n.appliedIndex()) && len(n.otherVoters()) > 0
 }
 
 // handleApplied updates the node after the FSM has applied a range of entries, or failed to. A

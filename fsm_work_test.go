@@ -109,3 +109,28 @@ func TestFSMWorkRules(t *testing.T) {
 		{"a restore has no time limit", "deadline = never; receive 9@2; run; deadline = never; wait 1h; hang at 0 = false 0s"},
 	})
 }
+
+// The reads of a remote store may take long to fail.
+func TestLogIsWithheldUntilTheFSMMovesOn(t *testing.T) {
+	w := &fsmWork{stepInputs: &stepInputs{now: time.Now()}}
+	for i, step := range []struct {
+		after      time.Duration
+		applied    uint64
+		isRefused  bool
+		isWithheld bool
+	}{
+		{0, 5, true, false},
+		{time.Minute, 5, false, false},
+		{0, 6, true, false},
+		{15 * time.Second, 6, true, true},
+		{14 * time.Second, 6, false, true},
+		{0, 7, false, false},
+	} {
+		if w.now = w.now.Add(step.after); step.isRefused {
+			w.retryRead(step.applied, true)
+		}
+		if w.isLogWithheld(step.applied) != step.isWithheld {
+			t.Errorf("step %d: want withheld = %t", i, step.isWithheld)
+		}
+	}
+}

@@ -54,10 +54,11 @@ func (s *Store) Remove(id string) error {
 	if err := s.hide(id); err != nil {
 		return err
 	}
-	if s.removeLeftovers(nil) != nil { // it has logged the failure
-		return s.syncNames()
+	err := s.removeLeftovers(nil)
+	if isRenamed := !slices.Contains(s.leftovers, filepath.Join(s.Dir, id)); err != nil && isRenamed {
+		return s.syncNames() // the failure is in the log
 	}
-	return nil
+	return err
 }
 
 // FreeRemoved frees at once what is left of removed snapshots, which are otherwise freed in steps.
