@@ -21,7 +21,8 @@ import (
 // keeps its own files in dir.
 type build struct {
 	root, dir string
-	overlay   string // the path of the file for go test -overlay
+	sources   map[string]string // by path
+	overlay   string            // the path of the file for go test -overlay
 
 	mu       sync.Mutex
 	binaries map[string]string // by package
@@ -30,7 +31,7 @@ type build struct {
 // newBuild writes the replacement sources to dir. The keys of sources are the paths of the
 // files to replace or add.
 func newBuild(root, dir string, sources map[string]string) (*build, error) {
-	b := &build{root: root, dir: dir, overlay: filepath.Join(dir, "overlay.json"), binaries: map[string]string{}}
+	b := &build{root: root, dir: dir, sources: sources, overlay: filepath.Join(dir, "overlay.json"), binaries: map[string]string{}}
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return nil, err
 	}

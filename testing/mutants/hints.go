@@ -9,8 +9,7 @@ import (
 )
 
 // hintsFile is the path, from the root of the repository, of the file that lists which test last
-// caught each mutant. Running that test first is much quicker than running all tests. A missing or
-// outdated hint only costs time.
+// caught each mutant. Running that test first is much quicker than running all tests.
 const hintsFile = "testing/mutants/hints.txt"
 
 const hintsHead = "# mutant, package, and the test that last caught the mutant. Written by `make mutants`.\n"

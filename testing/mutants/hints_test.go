@@ -4,8 +4,43 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"strings"
 	"testing"
 )
+
+// The test that catches a mutant must not get lost. Of the subtests, only scripts are looked for:
+// the others get their names at run time.
+func TestHintedTestsExist(t *testing.T) {
+	h, err := readHints(filepath.Base(hintsFile))
+	if err != nil {
+		t.Fatal(err)
+	}
+	tests := map[string]string{} // the source, by package
+	for name, hint := range h.byMutant {
+		dir := filepath.Join("..", "..", hint.pkg)
+		if tests[dir] == "" {
+			files, _ := filepath.Glob(filepath.Join(dir, "*_test.go")) // The pattern is valid.
+			var all strings.Builder
+			for _, file := range files {
+				source, err := os.ReadFile(file)
+				if err != nil {
+					t.Fatal(err)
+				}
+				all.Write(source)
+			}
+			tests[dir] = all.String()
+		}
+		test, subtest, _ := strings.Cut(hint.test, "/")
+		exists := strings.Contains(tests[dir], "\nfunc "+test+"(")
+		if exists && test == "TestScripts" {
+			_, err := os.Stat(filepath.Join(dir, "testdata", "scripts", subtest+".txt"))
+			exists = err == nil
+		}
+		if !exists {
+			t.Errorf("package %s lacks %s: restore it, or run `go run ./testing/mutants -run %s`", hint.pkg, hint.test, name)
+		}
+	}
+}
 
 // Hints survive saving and loading. The test that a hint names runs first, and all tests still run
 // if it passes.

@@ -1,12 +1,19 @@
 package main
 
 import (
+	"errors"
+	"fmt"
+	gobuild "go/build"
+	"go/token"
+	"go/types"
 	"os"
+	"path"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/hashicorp/raft/internal/testkit/need"
+	"github.com/hashicorp/raft/testing/internal/typecheck"
 )
 
 // The lines that each mutant replaces must still exist in the source, exactly once.
@@ -15,8 +22,8 @@ func TestMutantsApply(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(all) < 30 {
-		t.Errorf("only %d mutants", len(all))
+	if len(all) < 30 || len(all) > 300 {
+		t.Errorf("%d mutants, want 30 to 300: each quotes code, and so makes changes dearer", len(all))
 	}
 	for _, m := range all {
 		source, err := os.ReadFile(filepath.Join("..", "..", m.file))
@@ -26,6 +33,57 @@ func TestMutantsApply(t *testing.T) {
 		}
 		if _, err := m.apply(string(source)); err != nil {
 			t.Error(err)
+		}
+	}
+}
+
+// Each build of `make mutants` must compile.
+func TestMutantsCompile(t *testing.T) {
+	need.Slow(t)
+	all, err := parse(list)
+	if err != nil {
+		t.Fatal(err)
+	}
+	l, err := newLab(filepath.Join("..", ".."), t.TempDir(), "", all)
+	if err != nil {
+		t.Fatal(err)
+	}
+	checkTypes(t, l.together)
+	for _, m := range all {
+		if l.alone[m.name] {
+			b, err := l.buildAlone(m)
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Run(m.name, func(t *testing.T) { checkTypes(t, b) })
+		}
+	}
+}
+
+// checkTypes reports the first error in each package that the build changes.
+func checkTypes(t *testing.T, b *build) {
+	overlays := map[string]map[string]string{}
+	for file, source := range b.sources {
+		dir, name := path.Split(file)
+		if overlays[dir] == nil {
+			overlays[dir] = map[string]string{}
+		}
+		overlays[dir][name] = source
+	}
+	if !gobuild.Default.CgoEnabled {
+		delete(overlays, "raftmdb/")
+	}
+	for dir, overlay := range overlays {
+		_, _, err := typecheck.Dir(token.NewFileSet(), filepath.Join(b.root, dir), overlay, nil)
+		if typeErr := (types.Error{}); errors.As(err, &typeErr) {
+			// The position is not one in the file on disk.
+			at := typeErr.Fset.Position(typeErr.Pos)
+			if source, ok := overlay[filepath.Base(at.Filename)]; ok {
+				err = fmt.Errorf("%s: %s, in the line\n%s", at.Filename, typeErr.Msg, strings.Split(source, "\n")[at.Line-1])
+			}
+		}
+		if err != nil {
+			t.Errorf("a mutant does not compile; update it in mutants.txt: %v", err)
 		}
 	}
 }
