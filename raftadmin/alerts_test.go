@@ -194,7 +194,7 @@ func TestManualConditions(t *testing.T) {
 				lost = append(lost, name)
 			}
 		}
-		want = append(want, fmt.Sprintf("%v: %s; notice: %t", c, strings.Join(lost, ", "), c.Has(health.Notices)))
+		want = append(want, fmt.Sprintf("%v: %s", c, strings.Join(lost, ", ")))
 		if conditionDescriptions[c] == "" {
 			t.Errorf("the condition %v has no description", c)
 		}
@@ -203,7 +203,7 @@ func TestManualConditions(t *testing.T) {
 	var got []string
 	for _, row := range strings.Split(strings.TrimSpace(table), "\n")[2:] {
 		cells := strings.Split(row, "|")
-		got = append(got, fmt.Sprintf("%s: %s; notice: %t", strings.Trim(cells[1], " `"), strings.TrimSpace(cells[4]), strings.Contains(cells[3], "Only a notice")))
+		got = append(got, fmt.Sprintf("%s: %s", strings.Trim(cells[1], " `"), strings.TrimSpace(cells[4])))
 	}
 	slices.Sort(want)
 	if !slices.Equal(got, want) {

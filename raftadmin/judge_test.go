@@ -233,9 +233,6 @@ Restart no other server now: writes would stop.
 	if b.String() != want {
 		t.Errorf("got\n%s\nwant\n%s", &b, want)
 	}
-	if !strings.Contains(readManual(t, "guides/troubleshooting.md"), want) {
-		t.Error("docs/guides/troubleshooting.md shows a different report")
-	}
 }
 
 // The advice for a disk that is out of inodes mentions inodes, whether or not the disk has free

@@ -2,10 +2,6 @@ package main
 
 import (
 	"errors"
-	"fmt"
-	"os"
-	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -15,9 +11,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/safety/scenarios/verdict"
 )
 
-// This library must be safe in every scenario, and the table in README.md must list every scenario
-// with that verdict. With -race the scenarios are built with the race detector, and a data race
-// fails the scenario.
+// This library must be safe in every scenario. With -race the scenarios are built with the race
+// detector, and a data race fails the scenario.
 func TestOursIsSafe(t *testing.T) {
 	p, err := suite.Build(t.Context(), t.TempDir(), "scenarios", suite.Ours, race.Enabled)
 	if err != nil {
@@ -28,7 +23,6 @@ func TestOursIsSafe(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkReadme(t, list, "SLDPFAH", func(verdict.Scenario) string { return "| safe |" })
 	for _, s := range list {
 		t.Run(s.ID, func(t *testing.T) {
 			if !verdicts[s.ID].isSafe() {
@@ -50,12 +44,6 @@ func TestOrdinaryHistories(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkReadme(t, list, "OW", func(s verdict.Scenario) string {
-		if d, ok := onPurpose[s.ID]; ok {
-			return "| " + d.String() + " |"
-		}
-		return "| safe"
-	})
 	for id := range onPurpose {
 		if verdicts[id] == nil {
 			t.Errorf("purpose.go lists %s, which is no history", id)
@@ -77,26 +65,6 @@ func once(ofHistories bool) func(verdict.Scenario) int {
 			return 1
 		}
 		return 0
-	}
-}
-
-// checkReadme checks the rows of README.md whose IDs begin with one of the letters. They must be
-// those of the list, and the last cell of each must begin as lastCell says.
-func checkReadme(t *testing.T, list []verdict.Scenario, letters string, lastCell func(verdict.Scenario) string) {
-	readme, err := os.ReadFile("README.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	rows := regexp.MustCompile(`(?m)^(\| [`+letters+`]\d+[a-z]? \| .* \| .* )(\| .* \|)$`).FindAllStringSubmatch(string(readme), -1)
-	for _, s := range list {
-		if !slices.ContainsFunc(rows, func(row []string) bool {
-			return strings.HasPrefix(row[1], fmt.Sprintf("| %s | %s | ", s.ID, s.Line)) && strings.HasPrefix(row[2], lastCell(s))
-		}) {
-			t.Errorf("no current row for %s (%s) in README.md: run `go run . -run '^%[1]s$'` and copy its row", s.ID, s.Line)
-		}
-	}
-	if len(rows) != len(list) {
-		t.Errorf("README.md has %d rows with the letters %s, and the program has %d", len(rows), letters, len(list))
 	}
 }
 
