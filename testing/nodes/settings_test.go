@@ -1,8 +1,9 @@
-package compat
+package nodes
 
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"reflect"
 	"regexp"
 	"strings"
@@ -47,8 +48,10 @@ func TestSettingsListEveryFieldWithItsDefault(t *testing.T) {
 // settingsRows maps each field in docs/reference/settings.md to the rest of its row.
 func settingsRows(t *testing.T) map[string]string {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/reference/settings.md")
-	must(t, err)
+	page, err := os.ReadFile(filepath.Join(root, "docs", "reference", "settings.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
 	rows := map[string]string{}
 	row := regexp.MustCompile("(?m)^\\| `(\\w+\\.\\w+)` \\| (.*)")
 	for _, m := range row.FindAllStringSubmatch(string(page), -1) {
