@@ -6,10 +6,7 @@ import (
 	"fmt"
 	"log"
 	"math/rand/v2"
-	"os"
-	"regexp"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -87,23 +84,6 @@ func reconcilePeer(r *raft.Raft, trans raft.Transport, p Peer) error {
 		return r.AddServer(ctx, p.ID, p.Address)
 	}
 	return nil
-}
-
-func TestManualShowsTheCodeOfDiscovery(t *testing.T) {
-	page, err1 := os.ReadFile("../../docs/guides/discovery.md")
-	code, err2 := os.ReadFile("discovery_test.go")
-	if err1 != nil || err2 != nil {
-		t.Fatal(err1, err2)
-	}
-	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(string(page), -1)
-	if len(blocks) == 0 {
-		t.Fatal("the page has no code")
-	}
-	for _, block := range blocks {
-		if !strings.Contains(string(code), block[1]) {
-			t.Errorf("this file lacks code of the page:\n%s", block[1])
-		}
-	}
 }
 
 // gossip runs the servers of a cluster as the manual says. Each server learns of each other one at

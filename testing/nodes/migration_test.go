@@ -2,11 +2,6 @@ package nodes
 
 import (
 	"context"
-	"os"
-	"path/filepath"
-	"regexp"
-	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -14,18 +9,6 @@ import (
 )
 
 // This file runs the code of docs/guides/migration.md.
-
-func isLeader(r *raft.Raft) bool { return r.State() == raft.Leader } // never waits
-
-func readLinearizably(r *raft.Raft, stateLock sync.Locker, read func()) error {
-	if err := r.VerifyLeader().Error(); err != nil { // before the lock
-		return err
-	}
-	stateLock.Lock()
-	defer stateLock.Unlock()
-	read()
-	return nil
-}
 
 func awaitCaughtUp(ctx context.Context, r *raft.Raft) error {
 	commit := r.CommitIndex()
@@ -42,39 +25,18 @@ func awaitCaughtUp(ctx context.Context, r *raft.Raft) error {
 	return nil
 }
 
-func TestMigrationPageQuotesThisCode(t *testing.T) {
-	page, err := os.ReadFile(filepath.Join(root, "docs", "guides", "migration.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	source, err := os.ReadFile("migration_test.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllSubmatch(page, -1)
-	for _, block := range blocks {
-		if !strings.Contains(string(source), string(block[1])) {
-			t.Errorf("no test runs this code:\n%s", block[1])
-		}
-	}
-	if len(blocks) == 0 {
-		t.Error("the page has no code")
-	}
-}
-
 func TestLeadershipIsCheckedBesideAWaitingFSM(t *testing.T) {
 	bubble(t, smallDelays, func(t *testing.T, c *cluster) {
 		lead, _, index := c.settled()
 		lead.fsm.apply.Hold()
 		lead.Apply([]byte("b"), 0)
 		c.wait("the commit", func() bool { return lead.CommitIndex() > index })
-		if !isLeader(lead.Raft) {
+		if lead.State() != raft.Leader {
 			t.Error("the leader does not know its role")
 		}
 		time.AfterFunc(time.Second, lead.fsm.apply.Release)
-		var commands int
-		err := readLinearizably(lead.Raft, &lead.fsm.mu, func() { commands = len(lead.fsm.commands) })
-		if commands != 2 || err != nil {
+		err := lead.VerifyLeader().Error()
+		if commands := len(lead.fsm.list()); commands != 2 || err != nil {
 			t.Errorf("the read has seen %d commands, %v", commands, err)
 		}
 	})

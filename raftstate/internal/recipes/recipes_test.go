@@ -2,10 +2,6 @@ package recipes
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
-	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -51,28 +47,5 @@ func TestRecipes(t *testing.T) {
 				}
 			})
 		})
-	}
-}
-
-// Each paragraph of Go code on the page is in one of this package's files.
-func TestPageShowsTheTestedCode(t *testing.T) {
-	textOf := func(file string) string {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return string(text)
-	}
-	files, _ := filepath.Glob("*_test.go") // The pattern is valid.
-	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(textOf("../../../docs/guides/raftstate-upgrades.md"), -1)
-	if len(blocks) == 0 {
-		t.Fatal("the page has no code")
-	}
-	for _, block := range blocks {
-		for code := range strings.SplitSeq(block[1], "\n\n") {
-			if !slices.ContainsFunc(files, func(file string) bool { return strings.Contains(textOf(file), code) }) {
-				t.Errorf("no file has this code of the page:\n%s", code)
-			}
-		}
 	}
 }

@@ -3,8 +3,10 @@
 package compat
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,21 +20,26 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
-// TestGettingStarted follows each page that builds a service.
+// TestGettingStarted follows each page that shows whole files of Go, and so builds a service.
 func TestGettingStarted(t *testing.T) {
 	need.Tools(t, "curl")
-	for _, page := range []string{"tutorial/first-service.md", "guides/newraft.md", "guides/raftstate.md"} {
-		t.Run(page, func(t *testing.T) { follow(t, page) })
+	docs := os.DirFS("../../../docs")
+	pages, err := fs.Glob(docs, "*/*.md")
+	if err != nil || len(pages) == 0 {
+		t.Fatalf("no pages: %v", err)
+	}
+	for _, page := range pages {
+		guide, err := fs.ReadFile(docs, page)
+		must(t, err)
+		if bytes.Contains(guide, []byte("```go\npackage ")) {
+			t.Run(page, func(t *testing.T) { follow(t, guide) })
+		}
 	}
 }
 
 // follow runs a page of the manual in an empty folder outside the repository. It compares each
 // command's output with the command's "# prints" comment.
-func follow(t *testing.T, page string) {
-	guide, err := os.ReadFile("../../../docs/" + page)
-	if err != nil {
-		t.Fatal(err)
-	}
+func follow(t *testing.T, guide []byte) {
 	repository, err := filepath.Abs("../../..")
 	if err != nil {
 		t.Fatal(err)

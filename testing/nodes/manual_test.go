@@ -1,0 +1,91 @@
+package nodes
+
+//lint:file-ignore SA4006 The manual leaves out the handling of errors.
+
+import (
+	"context"
+	"crypto/subtle"
+	"errors"
+	"log"
+	"net/http"
+	"os"
+	"os/signal"
+	"syscall"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/raftadmin"
+	"github.com/hashicorp/raft/raftgroups"
+	"github.com/hashicorp/raft/raftnode"
+)
+
+// This file has the manual's fragments of Go, which are only compiled.
+
+// README.md
+func _(ctx context.Context, command []byte) (any, error) {
+	type counter struct{ raft.FSM }
+	fsm := new(counter)
+	node, err := raftnode.Open(raftnode.Config{
+		Dir:       "data",
+		Advertise: "10.0.0.1:7000",
+		Join:      []string{"10.0.0.1:7000", "10.0.0.2:7000", "10.0.0.3:7000"},
+	}, fsm)
+
+	result, _, err := node.Propose(ctx, command) // write, on any server
+	_, err = node.ReadIndex(ctx)                 // fsm now has every write acknowledged before this call
+	return result, err
+}
+
+// docs/concepts/writes-and-reads.md
+func _(ctx context.Context, node *raftnode.Node, command []byte) any {
+	result, _, err := node.Propose(ctx, command)
+	switch {
+	case err == nil:
+		// Committed. result is what your FSM's Apply returned, which may be an error of your own.
+	case errors.Is(err, raft.ErrNoEffect):
+		// Not applied, and never will be. A retry is safe, on any server.
+	default:
+		// Unknown. The command may commit later, even after your next one.
+	}
+	return result
+}
+
+// docs/guides/deployment.md
+func _(node *raftnode.Node) {
+	stop, _ := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	select {
+	case <-stop.Done():
+	case <-node.Done():
+	}
+	if err := errors.Join(node.Err(), node.Shutdown(context.Background())); err != nil {
+		log.Fatal(err)
+	}
+}
+
+// docs/guides/groups.md
+func _(ctx context.Context, fsm raft.FSM, command []byte) (any, uint64, error) {
+	host, err := raftgroups.Open(raftgroups.Config{ID: "a", Dir: "data", Advertise: "10.0.0.1:7000"})
+	node, err := host.Open("tenant-17", fsm, "10.0.0.1:7000", "10.0.0.2:7000", "10.0.0.3:7000")
+	result, index, err := node.Propose(ctx, command)
+	return result, index, err
+}
+
+// docs/guides/monitoring.md
+func _(node *raftnode.Node, token string) {
+	admin := &raftadmin.Handler{Raft: node.Raft, Authorize: func(r *http.Request) error {
+		if subtle.ConstantTimeCompare([]byte(r.Header.Get("Authorization")), []byte("Bearer "+token)) != 1 {
+			return errors.New("wrong token")
+		}
+		return nil
+	}}
+	http.Handle("GET /raft/", admin)
+	http.Handle("POST /raft/", admin)
+}
+
+// docs/guides/upgrades.md
+func _(ctx context.Context, node *raftnode.Node, newCommand []byte) error {
+	if err := node.RequireVersion(ctx, 2); err != nil {
+		return err // or fall back to an old command
+	}
+	_, _, err := node.Propose(ctx, newCommand)
+	return err
+}
