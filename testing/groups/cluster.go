@@ -73,7 +73,7 @@ func (c *cluster) heal() error {
 				return err
 			}
 		}
-		return errors.Join(p.resume(), p.call("Trouble", Trouble{}, nil))
+		return errors.Join(p.Resume(), p.call("Trouble", Trouble{}, nil))
 	})
 }
 
@@ -137,6 +137,4 @@ func (p *process) leaders() (leaders []raft.LeaderInfo, err error) {
 	return leaders, err
 }
 
-func (p *process) cut() error    { return p.call("Trouble", Trouble{IsCut: true}, nil) }
-func (p *process) pause() error  { return p.Signal(syscall.SIGSTOP) }
-func (p *process) resume() error { return p.Signal(syscall.SIGCONT) }
+func (p *process) cut() error { return p.call("Trouble", Trouble{IsCut: true}, nil) }

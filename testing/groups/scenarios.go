@@ -98,9 +98,9 @@ func (c *cluster) starveSome(processes int, stopped time.Duration) error {
 	starveErr := forEach(processes, func(i int) (err error) {
 		for end := time.Now().Add(c.Time); err == nil && time.Now().Before(end); {
 			time.Sleep(rand.N(c.Silence / 15))
-			err = c.processes[i].pause()
+			err = c.processes[i].Pause()
 			time.Sleep(stopped)
-			err = errors.Join(err, c.processes[i].resume())
+			err = errors.Join(err, c.processes[i].Resume())
 		}
 		return err
 	})
@@ -125,7 +125,7 @@ func (c *cluster) starveSome(processes int, stopped time.Duration) error {
 // faults kills, pauses or cuts off one process at a time, and sometimes two, while clients use all
 // groups on all hosts.
 func (c *cluster) faults() error {
-	kinds, faults := []func(*process) error{(*process).Kill, (*process).pause, (*process).cut}, 0
+	kinds, faults := []func(*process) error{(*process).Kill, (*process).Pause, (*process).cut}, 0
 	operations, err := c.underLoad(func(ctx context.Context) (err error) {
 		for end := time.Now().Add(c.Time); err == nil && ctx.Err() == nil && (time.Now().Before(end) || faults < len(kinds)); {
 			for _, i := range rand.Perm(len(c.processes))[:1+rand.IntN(5)/4] {

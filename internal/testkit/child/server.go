@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 )
 
@@ -72,7 +73,7 @@ func (s *Server) Current() *Child {
 	return s.live
 }
 
-// Signal sends a signal that does not end the process, such as SIGSTOP or SIGCONT.
+// Signal sends a signal to the process, and does not wait for its effect.
 func (s *Server) Signal(sig os.Signal) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -81,6 +82,10 @@ func (s *Server) Signal(sig os.Signal) error {
 	}
 	return s.live.Signal(sig)
 }
+
+// Pause suspends the process, and Resume lets it continue.
+func (s *Server) Pause() error  { return s.Signal(syscall.SIGSTOP) }
+func (s *Server) Resume() error { return s.Signal(syscall.SIGCONT) }
 
 // Kill ends the process, if there is one, with SIGKILL. It returns an error if the process had
 // crashed before.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net/url"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft/internal/testkit/child"
@@ -83,12 +82,12 @@ func (n *nemesis) killLeader(ctx context.Context, p *process) (*process, error) 
 // pauseLeader suspends the process of the leader p until another server is elected, and
 // returns that server. When p resumes, it still believes that it leads.
 func (n *nemesis) pauseLeader(ctx context.Context, p *process) (*process, error) {
-	if err := p.Signal(syscall.SIGSTOP); err != nil {
+	if err := p.Pause(); err != nil {
 		return nil, err
 	}
 	next, err := n.leader(ctx, p)
 	child.Sleep(ctx, time.Duration(n.rng.IntN(1000))*time.Millisecond)
-	if err := p.Signal(syscall.SIGCONT); err != nil {
+	if err := p.Resume(); err != nil {
 		return nil, err
 	}
 	if err != nil {
@@ -102,7 +101,7 @@ func (n *nemesis) pauseLeader(ctx context.Context, p *process) (*process, error)
 // fallen behind, and then kills the leader and resumes the follower. Now only p can win, and p
 // needs the follower's vote. elect reports whether p was elected.
 func (n *nemesis) elect(ctx context.Context, p, voter, lead *process) (bool, error) {
-	if err := voter.Signal(syscall.SIGSTOP); err != nil {
+	if err := voter.Pause(); err != nil {
 		return false, err
 	}
 	has, err := n.lastIndex(ctx, time.Now())
@@ -113,7 +112,7 @@ func (n *nemesis) elect(ctx context.Context, p, voter, lead *process) (bool, err
 		})
 	}
 	n.shoot(lead)
-	if err := voter.Signal(syscall.SIGCONT); err != nil {
+	if err := voter.Resume(); err != nil {
 		return false, err
 	}
 	if err != nil {

@@ -8,7 +8,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/hashicorp/raft/internal/testkit/child"
 )
@@ -109,9 +108,9 @@ func (s *stranger) raiseTermWhileNobodyLeads(ctx context.Context) (err error) {
 	victim := now.victim()
 	others := s.c.others(victim)
 	defer func() {
-		err = errors.Join(err, each(others, func(n *node) error { return n.Signal(syscall.SIGCONT) }))
+		err = errors.Join(err, each(others, (*node).Resume))
 	}()
-	if err := each(others, func(n *node) error { return n.Signal(syscall.SIGSTOP) }); err != nil {
+	if err := each(others, (*node).Pause); err != nil {
 		return err
 	}
 	err = s.c.await(ctx, victim.id+" follows nobody", func() bool {

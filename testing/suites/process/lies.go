@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft/internal/testkit/child"
@@ -52,10 +51,10 @@ func (s *stranger) whileLeaderIsSilent(ctx context.Context, f func(scene)) (err 
 	if err != nil {
 		return err
 	}
-	if err := now.lead.Signal(syscall.SIGSTOP); err != nil {
+	if err := now.lead.Pause(); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, now.lead.Signal(syscall.SIGCONT)) }()
+	defer func() { err = errors.Join(err, now.lead.Resume()) }()
 	stopped := time.Now()
 	err = s.c.await(ctx, fmt.Sprintf("the followers have reported their status since %s was suspended", now.lead.id), func() bool {
 		for _, n := range now.followers {

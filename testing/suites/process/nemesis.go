@@ -169,12 +169,12 @@ func (n *nemesis) stopLeader(ctx context.Context) error {
 
 // stopped suspends p while the function wait runs.
 func (n *nemesis) stopped(ctx context.Context, p *node, wait func() error) error {
-	if err := p.Signal(syscall.SIGSTOP); err != nil {
+	if err := p.Pause(); err != nil {
 		return err
 	}
 	err := wait()
 	n.hold(ctx)
-	return errors.Join(err, p.Signal(syscall.SIGCONT))
+	return errors.Join(err, p.Resume())
 }
 
 // limits are the file size limits to test. A node's writes beyond the limit fail. The first limit
