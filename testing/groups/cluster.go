@@ -7,8 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
-	"net"
 	"net/rpc"
 	"os"
 	"os/exec"
@@ -37,15 +35,12 @@ type process struct {
 func startCluster(o options, dir string, out io.Writer) (*cluster, error) {
 	c := &cluster{options: o, out: out, histories: make([]history, o.Groups)}
 	var hosts []string
-	for i := range c.processes {
-		// Each host gets a loopback address of its own, so that no other program takes its port
-		// while the host is down.
-		free, err := net.Listen("tcp", fmt.Sprintf("127.77.%d.%d:0", rand.IntN(256), i+1))
+	for range c.processes {
+		addr, err := child.FreeAddr()
 		if err != nil {
 			return c, err
 		}
-		hosts = append(hosts, free.Addr().String())
-		free.Close()
+		hosts = append(hosts, addr)
 	}
 	for i := range c.processes {
 		id := fmt.Sprint("h", i+1)
