@@ -50,9 +50,10 @@ func TestStopChecksExitCode(t *testing.T) {
 }
 
 func TestCrashEndsAwait(t *testing.T) {
-	s, m := startScript(t, "echo last words >&2; exit 3"), NewMonitor(func() string { return "" })
-	go m.Watch(t.Context(), s, func(Poll) {})
-	err := m.Await(t.Context(), time.Minute, "never", func() bool { return false })
+	s := startScript(t, "echo last words >&2; exit 3")
+	m := NewMonitor[*Server, Status](nil, func() string { return "" }, 0, time.Minute)
+	m.Watch(t.Context(), s, func(Poll) {})
+	err := m.Await(t.Context(), "never", func() bool { return false })
 	if err == nil || !strings.Contains(err.Error(), "n1: ended by itself: exit status 3") {
 		t.Errorf("Await returned %v", err)
 	}

@@ -12,9 +12,9 @@ import (
 // follow waits until p has applied 50 more client commands.
 func (n *nemesis) follow(ctx context.Context, p *process) error {
 	const more = 50
-	before, _ := n.c.last(p)
-	return n.c.Await(ctx, recovery, p.id+" has applied more commands", func() bool {
-		s, _ := n.c.last(p)
+	before, _ := n.c.Last(p)
+	return n.c.Await(ctx, p.id+" has applied more commands", func() bool {
+		s, _ := n.c.Last(p)
 		return s.Count >= before.Count+more
 	})
 }
@@ -29,8 +29,8 @@ func (n *nemesis) lag(ctx context.Context, p *process) (bool, error) {
 		return false, err
 	}
 	asked := time.Now()
-	err = n.c.Await(ctx, recovery, "the leader has compacted past "+p.id, func() bool {
-		lead := n.c.leader()
+	err = n.c.Await(ctx, "the leader has compacted past "+p.id, func() bool {
+		lead := n.c.Leader()
 		if lead == nil {
 			return false
 		}
@@ -38,7 +38,7 @@ func (n *nemesis) lag(ctx context.Context, p *process) (bool, error) {
 			asked = time.Now()
 			lead.do(ctx, callTimeout, control.Snapshot, nil, nil)
 		}
-		s, _ := n.c.last(lead)
+		s, _ := n.c.Last(lead)
 		return s.First > has+1
 	})
 	if err != nil {
@@ -47,7 +47,7 @@ func (n *nemesis) lag(ctx context.Context, p *process) (bool, error) {
 	if err := n.start(ctx, p); err != nil {
 		return false, err
 	}
-	s, _ := n.c.last(p)
+	s, _ := n.c.Last(p)
 	return s.Installs > 0, nil
 }
 
@@ -62,7 +62,7 @@ func (n *nemesis) largeEntries(ctx context.Context, lead, p *process) (bool, err
 	if err := n.start(ctx, p); err != nil {
 		return false, err
 	}
-	s, _ := n.c.last(p)
+	s, _ := n.c.Last(p)
 	return acked == count && s.Installs == 0, nil
 }
 
@@ -77,11 +77,11 @@ func (n *nemesis) userRestore(ctx context.Context, lead, p *process) (bool, erro
 	}
 	// hashicorp/raft takes no snapshot if the last entry is a configuration.
 	n.writers.burst(lead, 1, 1)
-	before, _ := n.c.last(p)
+	before, _ := n.c.Last(p)
 	done := lead.do(ctx, callTimeout, control.Restore, nil, nil).Outcome == control.Acked
 	if err := n.converge(ctx); err != nil {
 		return false, err
 	}
-	after, _ := n.c.last(p)
+	after, _ := n.c.Last(p)
 	return done && after.Installs > before.Installs, nil
 }

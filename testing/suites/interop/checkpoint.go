@@ -24,7 +24,7 @@ func (s *session) checkpoint(ctx context.Context) error {
 		if lists[i], err = p.applied(ctx); err != nil {
 			return err
 		}
-		st, _ := s.c.last(p)
+		st, _ := s.c.Last(p)
 		dumps[i] = dump{node: p.id, snapshot: st.Snapshot}
 		if dumps[i].entries, err = p.log(ctx); err != nil {
 			return err
@@ -44,7 +44,7 @@ func (s *session) checkpoint(ctx context.Context) error {
 		wrong = append(wrong, checkPrefix(old.id, members[0].id, old.applied, lists[0]))
 	}
 	wrong = append(wrong, checkHistory(s.writers.record(), lists[0]))
-	st, _ := s.c.last(members[0])
+	st, _ := s.c.Last(members[0])
 	fmt.Fprintf(s.o.out, "checked: %d servers, %d retired, %d commands, state %s\n",
 		len(members), len(s.c.retired()), len(lists[0]), st.Chain)
 	return errors.Join(wrong...)

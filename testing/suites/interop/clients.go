@@ -47,6 +47,7 @@ func startWriters(ctx context.Context, c *cluster, n int, pace time.Duration, se
 		rng := rand.New(rand.NewPCG(seed, uint64(i)+1))
 		w.group.Go(func() { w.run(ctx, uint32(i)+1, rng) })
 	}
+	w.group.Go(func() { w.verify(ctx) })
 	return w
 }
 
@@ -59,7 +60,7 @@ func (w *writers) resume() { w.gate.Unlock() }
 
 func (w *writers) run(ctx context.Context, client uint32, rng *rand.Rand) {
 	for seq := uint32(1); ctx.Err() == nil; seq++ {
-		p := w.c.leader()
+		p := w.c.Leader()
 		call := control.Apply
 		if rng.IntN(4) == 0 {
 			call = control.Propose
@@ -174,7 +175,7 @@ func (w *writers) verify(ctx context.Context) {
 	defer asked.Wait()
 	for ; ctx.Err() == nil; child.Sleep(ctx, 100*time.Millisecond) {
 		for _, p := range w.c.members() {
-			if s, up := w.c.last(p); !up || s.State != "Leader" {
+			if s, up := w.c.Last(p); !up || s.State != "Leader" {
 				continue
 			}
 			lib, acked := p.library(), w.ackedTerm.Load()

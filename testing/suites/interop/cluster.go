@@ -15,14 +15,13 @@ import (
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
-// cluster holds the servers and their last known statuses. One goroutine per server, watch,
-// updates the statuses, and all other goroutines only read them.
+// cluster holds the servers and their last known statuses. The goroutines that watch starts, one
+// per server, update the statuses, and all other goroutines only read them.
 type cluster struct {
-	*child.Monitor
+	*child.Monitor[*process, seen]
 	dir     string
 	byAddr  bool // server IDs are addresses, as protocol versions below 3 require
 	flags   func(lib string) []string
-	joined  chan *process
 	covered *coverage
 
 	mu      sync.Mutex
@@ -30,7 +29,6 @@ type cluster struct {
 	laidOut int        // how many servers have been created
 	gone    []former
 	leaders leaders
-	view    map[string]seen
 	stats   stats
 }
 
@@ -40,6 +38,8 @@ type seen struct {
 	control.Status
 	child.Poll
 }
+
+func (s seen) Leads() (uint64, bool) { return s.Term, s.State == "Leader" }
 
 // former is a server that was permanently removed, with the commands that it had applied.
 type former struct {
@@ -55,12 +55,8 @@ const (
 
 // newCluster creates one server for each library name in o.mix, without starting it.
 func newCluster(dir string, o options, libs map[string]library) (*cluster, error) {
-	c := &cluster{
-		dir: dir, byAddr: o.byAddr, flags: o.flags, covered: o.covered,
-		joined: make(chan *process),
-		view:   map[string]seen{}, stats: newStats(),
-	}
-	c.Monitor = child.NewMonitor(c.describe)
+	c := &cluster{dir: dir, byAddr: o.byAddr, flags: o.flags, covered: o.covered, stats: newStats()}
+	c.Monitor = child.NewMonitor[*process, seen](c.members, c.describe, fresh, recovery)
 	var first []string
 	for _, name := range o.mix {
 		p, err := c.layOut(libs[name])
@@ -119,12 +115,8 @@ func (c *cluster) add(ctx context.Context, like *process) (*process, error) {
 	c.mu.Lock()
 	c.procs = append(slices.Clip(c.procs), p)
 	c.mu.Unlock()
-	select {
-	case c.joined <- p:
-		return p, nil
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
+	c.watch(ctx, p)
+	return p, nil
 }
 
 // retire kills p permanently, and remembers the commands that it had applied.
@@ -161,26 +153,9 @@ func (c *cluster) killAll() {
 	}
 }
 
-// observe watches all servers, also those that join later, until ctx ends.
-func (c *cluster) observe(ctx context.Context) {
-	var group sync.WaitGroup
-	defer group.Wait()
-	for _, p := range c.members() {
-		group.Go(func() { c.watch(ctx, p) })
-	}
-	for {
-		select {
-		case p := <-c.joined:
-			group.Go(func() { c.watch(ctx, p) })
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// watch polls p's status until ctx ends, and passes each status to learn.
+// watch starts to poll p's status until ctx ends, and passes each status to learn.
 func (c *cluster) watch(ctx context.Context, p *process) {
-	c.Watch(ctx, &p.Server, func(poll child.Poll) {
+	c.Watch(ctx, p, func(poll child.Poll) {
 		if st, err := p.status(ctx, pollTimeout); err == nil {
 			c.learn(p, seen{st, poll})
 		}
@@ -197,7 +172,7 @@ func (c *cluster) learn(p *process, now seen) {
 	if isNew {
 		c.stats.elected[lib.name]++
 	}
-	old := c.view[p.id]
+	old := c.Record(p, now)
 	if errors.Is(err, errTermFell) && lib.peer() && old.Run == now.Run {
 		c.stats.fallen++
 		err = nil
@@ -205,7 +180,6 @@ func (c *cluster) learn(p *process, now seen) {
 	if old.Run == now.Run && now.Installs > old.Installs || old.Run != now.Run && now.Installs > 0 {
 		c.noteInstall(p, now, max(now.Installs-old.Installs, 1))
 	}
-	c.view[p.id] = now
 	c.mu.Unlock()
 	if err != nil {
 		c.Fail(fmt.Errorf("%s (%s): %w", p.id, lib.name, err))
@@ -224,32 +198,11 @@ func (c *cluster) noteInstall(p *process, now seen, n int) {
 	c.stats.installs[from+" -> "+p.library().name] += n
 }
 
-// last returns p's latest status, and whether that status comes from p's current process.
-func (c *cluster) last(p *process) (seen, bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	s := c.view[p.id]
-	return s, s.IsCurrent(&p.Server)
-}
-
-// leader returns the server with the highest term among those that recently reported being the
-// leader. It returns nil if there is none.
-func (c *cluster) leader() *process {
-	var best *process
-	var term uint64
-	for _, p := range c.members() {
-		if s, ok := c.last(p); ok && s.State == "Leader" && s.Term > term && time.Since(s.At) < fresh {
-			best, term = p, s.Term
-		}
-	}
-	return best
-}
-
 // describe returns the state of all servers, one line each.
 func (c *cluster) describe() string {
 	var b strings.Builder
 	for _, p := range c.members() {
-		s, up := c.last(p)
+		s, up := c.Last(p)
 		fmt.Fprintf(&b, "  %s %-14s up=%-5v %-9s term=%d leader=%-3s log=%d..%d commit=%d applied=%d count=%d chain=%s snapshot=%d seen %v ago %v\n",
 			p.id, p.library().name, up, s.State, s.Term, s.Leader, s.First, s.Last, s.Commit, s.Applied, s.Count,
 			s.Chain, s.Snapshot, time.Since(s.At).Round(time.Millisecond), s.Servers)

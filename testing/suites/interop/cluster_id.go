@@ -102,10 +102,10 @@ func (s *session) identified(id *string) step {
 	return step{"one ID", func(ctx context.Context) error {
 		var ids []string
 		asked := time.Now()
-		err := s.c.Await(ctx, recovery, "all servers have one cluster ID", func() bool {
+		err := s.c.Await(ctx, "all servers have one cluster ID", func() bool {
 			ids = ids[:0]
 			for _, p := range s.c.members() {
-				st, up := s.c.last(p)
+				st, up := s.c.Last(p)
 				if !up || st.At.Before(asked) {
 					return false
 				}

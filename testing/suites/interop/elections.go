@@ -16,7 +16,7 @@ import (
 // no transfers.
 func (n *nemesis) lead(ctx context.Context, p *process) error {
 	for range 10 {
-		lead, err := n.leader(ctx, nil)
+		lead, err := n.c.AwaitLeader(ctx)
 		if err != nil {
 			return err
 		}
@@ -56,7 +56,7 @@ func (n *nemesis) handOver(ctx context.Context, p, q *process) (*process, error)
 		n.c.count(func(s *stats) { s.transfers[p.library().name]++ })
 	}
 	arrived := func() bool {
-		lead := n.c.leader()
+		lead := n.c.Leader()
 		return lead != nil && lead != p && (q == nil || lead == q)
 	}
 	for deadline := time.Now().Add(3 * time.Second); !arrived() && time.Now().Before(deadline); {
@@ -65,14 +65,14 @@ func (n *nemesis) handOver(ctx context.Context, p, q *process) (*process, error)
 	if err := n.whole(ctx); err != nil {
 		return nil, err
 	}
-	return n.leader(ctx, nil)
+	return n.c.AwaitLeader(ctx)
 }
 
 // killLeader kills the leader p, waits for the next leader, and restarts p. It returns the new
 // leader.
 func (n *nemesis) killLeader(ctx context.Context, p *process) (*process, error) {
 	n.shoot(p)
-	next, err := n.leader(ctx, p)
+	next, err := n.c.AwaitLeader(ctx, p)
 	if err != nil {
 		return nil, err
 	}
@@ -85,7 +85,7 @@ func (n *nemesis) pauseLeader(ctx context.Context, p *process) (*process, error)
 	if err := p.Pause(); err != nil {
 		return nil, err
 	}
-	next, err := n.leader(ctx, p)
+	next, err := n.c.AwaitLeader(ctx, p)
 	child.Sleep(ctx, time.Duration(n.rng.IntN(1000))*time.Millisecond)
 	if err := p.Resume(); err != nil {
 		return nil, err
@@ -106,8 +106,8 @@ func (n *nemesis) elect(ctx context.Context, p, voter, lead *process) (bool, err
 	}
 	has, err := n.lastIndex(ctx, time.Now())
 	if err == nil {
-		err = n.c.Await(ctx, recovery, "the others have gone on without "+voter.id, func() bool {
-			s, _ := n.c.last(lead)
+		err = n.c.Await(ctx, "the others have gone on without "+voter.id, func() bool {
+			s, _ := n.c.Last(lead)
 			return s.Commit > has
 		})
 	}
@@ -118,7 +118,7 @@ func (n *nemesis) elect(ctx context.Context, p, voter, lead *process) (bool, err
 	if err != nil {
 		return false, err
 	}
-	next, err := n.leader(ctx, lead)
+	next, err := n.c.AwaitLeader(ctx, lead)
 	if err != nil {
 		return false, err
 	}
@@ -129,12 +129,12 @@ func (n *nemesis) elect(ctx context.Context, p, voter, lead *process) (bool, err
 // given time.
 func (n *nemesis) lastIndex(ctx context.Context, since time.Time) (uint64, error) {
 	var last uint64
-	err := n.c.Await(ctx, recovery, "the leader tells its last index", func() bool {
-		lead := n.c.leader()
+	err := n.c.Await(ctx, "the leader tells its last index", func() bool {
+		lead := n.c.Leader()
 		if lead == nil {
 			return false
 		}
-		s, _ := n.c.last(lead)
+		s, _ := n.c.Last(lead)
 		last = s.Last
 		return s.At.After(since)
 	})

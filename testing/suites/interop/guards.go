@@ -87,7 +87,7 @@ func nothingChanges(n *nemesis, ctx context.Context, _, old *process, own []*pro
 		if err := n.follow(ctx, p); err != nil {
 			return err
 		}
-		if st, _ := n.c.last(p); st.Required != 0 || st.Compared != 0 {
+		if st, _ := n.c.Last(p); st.Required != 0 || st.Compared != 0 {
 			return fmt.Errorf("%s requires version %d, and knows of a comparison at %d", p.id, st.Required, st.Compared)
 		}
 	}
@@ -99,7 +99,7 @@ func nothingChanges(n *nemesis, ctx context.Context, _, old *process, own []*pro
 func (n *nemesis) onEach(ctx context.Context, servers []*process, path string, isWanted func(control.Result) bool) error {
 	for _, p := range servers {
 		var res control.Result
-		err := n.c.Await(ctx, recovery, p.id+" answers "+path, func() bool {
+		err := n.c.Await(ctx, p.id+" answers "+path, func() bool {
 			res = p.do(ctx, callTimeout, path, nil, nil)
 			return isWanted(res)
 		})
@@ -127,7 +127,7 @@ func refusesVersion(n *nemesis, ctx context.Context, leader, old *process, own [
 // errors.ErrUnsupported.
 func comparesWithout(n *nemesis, ctx context.Context, _, old *process, own []*process) error {
 	err := n.onEach(ctx, own, control.Compare, func(res control.Result) bool {
-		if n.c.leader() == old {
+		if n.c.Leader() == old {
 			return res.IsUnsupported && strings.Contains(res.Error, old.id)
 		}
 		return isOneSet(res, own) && strings.Contains(res.Missing[old.id], "cannot compare states")
@@ -176,12 +176,12 @@ func (n *nemesis) starve(ctx context.Context, p, witness *process, lib library) 
 	}
 	var after seen
 	barriers := 0
-	err = n.c.Await(ctx, recovery, p.id+" hears the leader, which commits further entries", func() bool {
+	err = n.c.Await(ctx, p.id+" hears the leader, which commits further entries", func() bool {
 		var isUp bool
-		if after, isUp = n.c.last(p); !isUp || after.Leader == "" {
+		if after, isUp = n.c.Last(p); !isUp || after.Leader == "" {
 			return false
 		}
-		if lead := n.c.leader(); lead != nil && lead.do(ctx, callTimeout, control.Barrier, nil, nil).Outcome == control.Acked {
+		if lead := n.c.Leader(); lead != nil && lead.do(ctx, callTimeout, control.Barrier, nil, nil).Outcome == control.Acked {
 			barriers++
 		}
 		return barriers == 30
@@ -189,7 +189,7 @@ func (n *nemesis) starve(ctx context.Context, p, witness *process, lib library) 
 	if err != nil {
 		return err
 	}
-	if ahead, _ := n.c.last(witness); after.Last != before.Last || after.Count >= ahead.Count {
+	if ahead, _ := n.c.Last(witness); after.Last != before.Last || after.Count >= ahead.Count {
 		return fmt.Errorf("%s (%s) has got entries: its log ended at %d and ends at %d\n%s", p.id, lib.name, before.Last, after.Last, n.c.describe())
 	}
 	return n.replace(ctx, p, usual, n.stop)

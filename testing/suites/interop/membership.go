@@ -41,15 +41,15 @@ func (n *nemesis) changeOnce(ctx context.Context, p *process, ch change) error {
 	var last control.Result
 	deadline := time.Now().Add(recovery)
 	for time.Now().Before(deadline) {
-		lead, err := n.leader(ctx, nil)
+		lead, err := n.c.AwaitLeader(ctx)
 		if err != nil {
 			return err
 		}
 		last = lead.do(ctx, callTimeout, control.Member, url.Values{"op": {ch.op}, "id": {p.id}, "addr": {p.addr}}, nil)
 		if last.Outcome == control.Acked {
 			n.c.count(func(s *stats) { s.members[ch.op]++ })
-			return n.c.Await(ctx, recovery, fmt.Sprintf("%s is known as %q", p.id, ch.want), func() bool {
-				lead := n.c.leader()
+			return n.c.Await(ctx, fmt.Sprintf("%s is known as %q", p.id, ch.want), func() bool {
+				lead := n.c.Leader()
 				return lead != nil && n.suffrage(lead, p) == ch.want
 			})
 		}
@@ -61,7 +61,7 @@ func (n *nemesis) changeOnce(ctx context.Context, p *process, ch change) error {
 // suffrage returns p's suffrage in the configuration of the server lead, or "" if p is not a
 // member.
 func (n *nemesis) suffrage(lead, p *process) string {
-	s, _ := n.c.last(lead)
+	s, _ := n.c.Last(lead)
 	for _, srv := range s.Servers {
 		if srv.ID == p.id {
 			return srv.Suffrage
@@ -103,7 +103,7 @@ func (n *nemesis) removeLeader(ctx context.Context, p *process) (*process, error
 	if err := n.change(ctx, p, remove); err != nil {
 		return nil, err
 	}
-	next, err := n.leader(ctx, p)
+	next, err := n.c.AwaitLeader(ctx, p)
 	if err != nil {
 		return nil, err
 	}

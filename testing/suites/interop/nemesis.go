@@ -51,35 +51,25 @@ func (n *nemesis) do(ctx context.Context, s step) error {
 	return nil
 }
 
-// leader waits until a server other than the given one is the leader, and returns that leader.
-func (n *nemesis) leader(ctx context.Context, not *process) (*process, error) {
-	var lead *process
-	err := n.c.Await(ctx, recovery, "there is a leader", func() bool {
-		lead = n.c.leader()
-		return lead != nil && lead != not
-	})
-	return lead, err
-}
-
 // whole waits until the cluster is healthy: all servers are running, agree on the leader, and have
 // applied as many commands as the leader had at the start of the wait. If a hashicorp/raft leader
 // has stopped replicating, whole restarts that leader and waits again.
 func (n *nemesis) whole(ctx context.Context) error {
 	var goal int
 	var stall stall
-	err := n.c.Await(ctx, recovery, "all follow one leader and have caught up", func() bool {
-		lead := n.c.leader()
+	err := n.c.Await(ctx, "all follow one leader and have caught up", func() bool {
+		lead := n.c.Leader()
 		if lead == nil {
 			return false
 		}
-		if s, _ := n.c.last(lead); goal == 0 {
+		if s, _ := n.c.Last(lead); goal == 0 {
 			goal = s.Count
 		}
 		if stall.see(n.c, lead) {
 			return true
 		}
 		return !slices.ContainsFunc(n.c.members(), func(p *process) bool {
-			s, up := n.c.last(p)
+			s, up := n.c.Last(p)
 			return !up || time.Since(s.At) > fresh || s.Leader != lead.id || s.Count < goal
 		})
 	})
@@ -98,7 +88,7 @@ func (n *nemesis) converge(ctx context.Context) error {
 	if err := n.whole(ctx); err != nil {
 		return err
 	}
-	lead, err := n.leader(ctx, nil)
+	lead, err := n.c.AwaitLeader(ctx)
 	if err != nil {
 		return err
 	}
@@ -111,9 +101,9 @@ func (n *nemesis) converge(ctx context.Context) error {
 	}
 	var common essence
 	var since time.Time
-	return n.c.Await(ctx, recovery, "all servers are the same", func() bool {
+	return n.c.Await(ctx, "all servers are the same", func() bool {
 		for i, p := range n.c.members() {
-			st, up := n.c.last(p)
+			st, up := n.c.Last(p)
 			now := essence{st.Count, st.Last, st.Chain, st.Leader}
 			if i == 0 && now != common || since.IsZero() {
 				common, since = now, time.Now()
@@ -132,14 +122,14 @@ func (n *nemesis) throughout(ctx context.Context, p *process, f func() error) (b
 	if err := n.lead(ctx, p); err != nil {
 		return false, err
 	}
-	before, _ := n.c.last(p)
+	before, _ := n.c.Last(p)
 	if err := f(); err != nil {
 		return false, err
 	}
 	asked := time.Now()
 	var after seen
-	err := n.c.Await(ctx, recovery, p.id+" tells whether it led", func() bool {
-		after, _ = n.c.last(p)
+	err := n.c.Await(ctx, p.id+" tells whether it led", func() bool {
+		after, _ = n.c.Last(p)
 		return after.At.After(asked)
 	})
 	return before.State == "Leader" && after.State == "Leader" && before.Term == after.Term, err

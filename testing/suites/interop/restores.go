@@ -166,12 +166,12 @@ func (n *nemesis) restoreAmong(ctx context.Context, m mishap, mark mark, few []*
 	if err := errors.Join(cut(ctx, rest, apart), cut(ctx, few[1:], rest)); err != nil {
 		return false, err
 	}
-	before, _ := n.c.last(p)
+	before, _ := n.c.Last(p)
 	answer := make(chan control.Result, 1)
 	go func() { answer <- n.writers.restore(p, mark, rest) }()
 	var answered time.Time
 	var res control.Result
-	err = n.c.Await(ctx, recovery, "the restore has reached all reachable servers", func() bool {
+	err = n.c.Await(ctx, "the restore has reached all reachable servers", func() bool {
 		select {
 		case res = <-answer:
 			answered = time.Now()
@@ -180,7 +180,7 @@ func (n *nemesis) restoreAmong(ctx context.Context, m mishap, mark mark, few []*
 		isMeant = true
 		isOver := !answered.IsZero()
 		for _, r := range few {
-			s, _ := n.c.last(r)
+			s, _ := n.c.Last(r)
 			isMeant, isOver = isMeant && s.Count > before.Count, isOver && s.At.After(answered)
 		}
 		return isMeant || isOver

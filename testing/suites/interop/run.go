@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -63,10 +62,7 @@ func (o options) flags(lib string) []string {
 	return flags
 }
 
-const (
-	progressInterval   = 10 * time.Second
-	checkpointInterval = time.Minute
-)
+const checkpointInterval = time.Minute
 
 // run builds the nodes, starts a cluster, writes to it while the nemesis injects faults, and
 // checks the result. It leaves no process behind. The error says what went wrong, and where
@@ -133,20 +129,17 @@ func (s *session) run(ctx context.Context) error {
 		}
 	}
 	ctx, stop := context.WithCancel(ctx)
-	var group sync.WaitGroup
-	group.Go(func() { s.c.observe(ctx) })
+	for _, p := range s.c.members() {
+		s.c.watch(ctx, p)
+	}
 	s.writers = startWriters(ctx, s.c, s.o.clients, s.o.pace, s.o.seed)
 	s.nemesis.writers = s.writers
-	group.Go(func() { s.writers.verify(ctx) })
-	group.Go(func() { s.report(ctx) })
+	s.c.Report(ctx, s.o.out, s.line)
 	err := s.tell(ctx)
 	stop()
 	s.c.killAll() // so that no client keeps waiting for an answer
 	s.writers.wait()
-	group.Wait()
-	if fault := s.c.Failure(); fault != nil && !errors.Is(err, fault) {
-		err = errors.Join(fault, err)
-	}
+	err = s.c.Finish(err)
 	fmt.Fprintf(s.o.out, "%v\n", s.c.Now().Round(time.Second))
 	s.c.stats.print(s.o.out, true)
 	return err
@@ -179,24 +172,10 @@ func (s *session) tell(ctx context.Context) error {
 	return s.nemesis.do(ctx, check)
 }
 
-// report prints a progress line every progressInterval.
-func (s *session) report(ctx context.Context) {
-	tick := time.NewTicker(progressInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-			fmt.Fprintln(s.o.out, s.line())
-		}
-	}
-}
-
 func (s *session) line() string {
 	lead, term := "nobody", uint64(0)
-	if p := s.c.leader(); p != nil {
-		st, _ := s.c.last(p)
+	if p := s.c.Leader(); p != nil {
+		st, _ := s.c.Last(p)
 		lead, term = fmt.Sprintf("%s (%s)", p.id, p.library().name), st.Term
 	}
 	s.mu.Lock()

@@ -41,9 +41,9 @@ func (s *stall) see(c *cluster, lead *process) bool {
 	if lead != s.leader || !lead.library().peer() {
 		*s = stall{leader: lead, behind: map[*process]lack{}}
 	}
-	l, _ := c.last(lead)
+	l, _ := c.Last(lead)
 	for _, p := range c.members() {
-		f, up := c.last(p)
+		f, up := c.Last(p)
 		if !lead.library().peer() || p == lead || !up || f.Leader != lead.id || f.Last >= l.Commit {
 			delete(s.behind, p)
 			continue
@@ -68,7 +68,7 @@ func (n *nemesis) cure(ctx context.Context, p *process) error {
 			p.id, p.library().name, p.LogPath, n.c.describe())
 	}
 	n.c.count(func(s *stats) { s.wedged++; s.kills++ })
-	if _, err := n.leader(ctx, p); err != nil {
+	if _, err := n.c.AwaitLeader(ctx, p); err != nil {
 		return err
 	}
 	return p.start()

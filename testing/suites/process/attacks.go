@@ -113,8 +113,8 @@ func (s *stranger) raiseTermWhileNobodyLeads(ctx context.Context) (err error) {
 	if err := each(others, (*node).Pause); err != nil {
 		return err
 	}
-	err = s.c.await(ctx, victim.id+" follows nobody", func() bool {
-		seen, _ := s.c.last(victim)
+	err = s.c.Await(ctx, victim.id+" follows nobody", func() bool {
+		seen, _ := s.c.Last(victim)
 		return seen.Leader == ""
 	})
 	term := max(1<<62, now.Term+stepUp)
@@ -220,9 +220,9 @@ func (now scene) snapshotHeader(size int64, more ...fields) []byte {
 // state from the valid snapshot. The node must therefore not delete the valid snapshot to make room
 // for invalid ones.
 func (s *stranger) sendGarbageSnapshots(ctx context.Context) error {
-	err := s.c.await(ctx, "all have a snapshot", func() bool {
+	err := s.c.Await(ctx, "all have a snapshot", func() bool {
 		return !slices.ContainsFunc(s.c.nodes, func(n *node) bool {
-			seen, _ := s.c.last(n)
+			seen, _ := s.c.Last(n)
 			return seen.Snapshot == 0
 		})
 	})

@@ -16,10 +16,10 @@ import (
 )
 
 // cluster holds the nodes, the network between them, and their last known statuses. For each node,
-// one goroutine runs the watch method and updates that node's status. All other goroutines only
+// the goroutine that the method watch starts updates that node's status. All other goroutines only
 // read the statuses.
 type cluster struct {
-	*child.Monitor
+	*child.Monitor[*node, seen]
 	nodes []*node
 	net   *network
 	http  *http.Client
@@ -30,7 +30,6 @@ type cluster struct {
 	mu       sync.Mutex
 	leaders  leaders
 	states   states
-	view     map[*node]seen
 	installs int // snapshots that leaders have sent
 }
 
@@ -39,6 +38,8 @@ type seen struct {
 	status
 	child.Poll
 }
+
+func (s seen) Leads() (uint64, bool) { return s.Term, s.State == "Leader" }
 
 const (
 	// fresh is the maximum age of a status that still counts as current.
@@ -52,9 +53,9 @@ const (
 // last node gets its own small file system, if mounting is permitted. The caller must close
 // the cluster, even after an error.
 func newCluster(dir, binary string, size int) (*cluster, error) {
-	c := &cluster{net: newNetwork(size), disguises: noDisguise, view: map[*node]seen{},
+	c := &cluster{net: newNetwork(size), disguises: noDisguise,
 		http: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 4}}}
-	c.Monitor = child.NewMonitor(c.describe)
+	c.Monitor = child.NewMonitor[*node, seen](func() []*node { return c.nodes }, c.describe, fresh, recovery)
 	var addrs []addresses
 	for i := range size {
 		a, err := newAddresses(c.net, i)
@@ -113,9 +114,9 @@ func (c *cluster) close(failed bool) (err error) {
 	return err
 }
 
-// watch polls n's status until ctx ends, and passes each status to learn.
+// watch starts to poll n's status until ctx ends, and passes each status to learn.
 func (c *cluster) watch(ctx context.Context, n *node) {
-	c.Watch(ctx, &n.Server, func(poll child.Poll) {
+	c.Watch(ctx, n, func(poll child.Poll) {
 		if s, err := n.status(ctx, c.http); err == nil {
 			c.learn(n, seen{s, poll})
 		}
@@ -126,12 +127,11 @@ func (c *cluster) watch(ctx context.Context, n *node) {
 func (c *cluster) learn(n *node, now seen) {
 	c.mu.Lock()
 	err := errors.Join(c.leaders.see(now.status, now.Run), c.states.see(now.status))
-	old := c.view[n]
+	old := c.Record(n, now)
 	if old.Run != now.Run {
 		old.Installs = 0
 	}
 	c.installs += now.Installs - old.Installs
-	c.view[n] = now
 	c.mu.Unlock()
 	c.Fail(err)
 }
@@ -143,43 +143,14 @@ func (c *cluster) terms() int {
 	return len(c.leaders.of)
 }
 
-// last returns n's latest status, and whether that status comes from n's current process.
-func (c *cluster) last(n *node) (s seen, up bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	s = c.view[n]
-	return s, s.IsCurrent(&n.Server)
-}
-
-// leader returns the node with the highest term among those that recently reported being the
-// leader. It returns nil if there is none.
-func (c *cluster) leader() (best *node) {
-	var term uint64
-	for _, n := range c.nodes {
-		if s, up := c.last(n); up && s.State == "Leader" && s.Term > term && time.Since(s.At) < fresh {
-			best, term = n, s.Term
-		}
-	}
-	return best
-}
-
-// awaitLeader waits until there is a leader other than the excluded nodes.
-func (c *cluster) awaitLeader(ctx context.Context, not ...*node) (lead *node, err error) {
-	err = c.await(ctx, "there is a leader", func() bool {
-		lead = c.leader()
-		return lead != nil && !slices.Contains(not, lead)
-	})
-	return lead, err
-}
-
 // whole reports whether all nodes are running, are voters, and agree on the leader.
 func (c *cluster) whole() bool {
-	lead := c.leader()
+	lead := c.Leader()
 	if lead == nil {
 		return false
 	}
 	for _, n := range c.nodes {
-		s, up := c.last(n)
+		s, up := c.Last(n)
 		if !up || time.Since(s.At) > fresh || s.Leader != lead.id || s.voters() != len(c.nodes) {
 			return false
 		}
@@ -190,13 +161,13 @@ func (c *cluster) whole() bool {
 // awaitWhole waits until all nodes are running, are voters, and agree on the leader. It then waits
 // until they have applied all entries committed so far.
 func (c *cluster) awaitWhole(ctx context.Context) error {
-	if err := c.await(ctx, "all follow one leader", c.whole); err != nil {
+	if err := c.Await(ctx, "all follow one leader", c.whole); err != nil {
 		return err
 	}
 	goal := c.newest()
-	return c.await(ctx, fmt.Sprintf("all have applied the log up to %d", goal), func() bool {
+	return c.Await(ctx, fmt.Sprintf("all have applied the log up to %d", goal), func() bool {
 		return c.whole() && !slices.ContainsFunc(c.nodes, func(n *node) bool {
-			s, _ := c.last(n)
+			s, _ := c.Last(n)
 			return s.Applied < goal
 		})
 	})
@@ -205,22 +176,17 @@ func (c *cluster) awaitWhole(ctx context.Context) error {
 // newest returns the largest commit index that was seen.
 func (c *cluster) newest() (index uint64) {
 	for _, n := range c.nodes {
-		s, _ := c.last(n)
+		s, _ := c.Last(n)
 		index = max(index, s.Commit)
 	}
 	return index
-}
-
-// await waits until cond holds. It returns an error if the recovery timeout expires first.
-func (c *cluster) await(ctx context.Context, what string, cond func() bool) error {
-	return c.Await(ctx, recovery, what, cond)
 }
 
 // describe returns the state of all nodes, one line each.
 func (c *cluster) describe() string {
 	var b strings.Builder
 	for _, n := range c.nodes {
-		s, up := c.last(n)
+		s, up := c.Last(n)
 		fmt.Fprintf(&b, "  %s up=%-5v %-9s term=%d leader=%-3s last=%d commit=%d applied=%d snapshot=%d voters=%d seen %v ago\n",
 			n.id, up, s.State, s.Term, s.Leader, s.Last, s.Commit, s.Applied, s.Snapshot, s.voters(),
 			time.Since(s.At).Round(time.Millisecond))

@@ -46,10 +46,10 @@ func (c *cluster) settle(ctx context.Context) (index uint64, err error) {
 		return 0, err
 	}
 	asked := time.Now()
-	err = c.await(ctx, "all have applied the same", func() bool {
+	err = c.Await(ctx, "all have applied the same", func() bool {
 		var first seen
 		for i, n := range c.nodes {
-			s, up := c.last(n)
+			s, up := c.Last(n)
 			if i == 0 {
 				first = s
 			}

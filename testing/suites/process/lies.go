@@ -24,7 +24,7 @@ func lies() []attack {
 // sendOldStateAsNew sends the followers an old snapshot, labelled with a high index.
 func (s *stranger) sendOldStateAsNew(ctx context.Context) error {
 	var state []byte
-	err := s.c.await(ctx, "there is a snapshot", func() bool {
+	err := s.c.Await(ctx, "there is a snapshot", func() bool {
 		all, _ := filepath.Glob(filepath.Join(s.c.nodes[0].disk.dir, "snapshots", "*-*-*[0-9]", "state.bin"))
 		if len(all) > 0 {
 			state, _ = os.ReadFile(all[0])
@@ -56,9 +56,9 @@ func (s *stranger) whileLeaderIsSilent(ctx context.Context, f func(scene)) (err 
 	}
 	defer func() { err = errors.Join(err, now.lead.Resume()) }()
 	stopped := time.Now()
-	err = s.c.await(ctx, fmt.Sprintf("the followers have reported their status since %s was suspended", now.lead.id), func() bool {
+	err = s.c.Await(ctx, fmt.Sprintf("the followers have reported their status since %s was suspended", now.lead.id), func() bool {
 		for _, n := range now.followers {
-			if seen, _ := s.c.last(n); seen.At.Before(stopped) {
+			if seen, _ := s.c.Last(n); seen.At.Before(stopped) {
 				return false
 			}
 		}
@@ -74,7 +74,7 @@ func (s *stranger) whileLeaderIsSilent(ctx context.Context, f func(scene)) (err 
 func (s *stranger) sendEntry(ctx context.Context) error {
 	return s.whileLeaderIsSilent(ctx, func(now scene) {
 		victim := now.victim()
-		has, _ := s.c.last(victim)
+		has, _ := s.c.Last(victim)
 		// The service's encoding of a put.
 		const command = "\x01\x03lie" + "a value that nobody wrote"
 		s.tell(ctx, victim, encode(appendEntries, now.lead.identity(), fields{"Term": has.Term,

@@ -56,7 +56,7 @@ func (n *nemesis) hold(ctx context.Context) {
 
 // onFollower calls f with a node that doesn't lead.
 func (n *nemesis) onFollower(ctx context.Context, f func(context.Context, *node) error) error {
-	lead, err := n.c.awaitLeader(ctx)
+	lead, err := n.c.AwaitLeader(ctx)
 	if err != nil {
 		return err
 	}
@@ -77,14 +77,14 @@ func (n *nemesis) killFollower(ctx context.Context) error {
 // killLeader kills the leader, waits until another node is elected, and restarts the old
 // leader.
 func (n *nemesis) killLeader(ctx context.Context) error {
-	lead, err := n.c.awaitLeader(ctx)
+	lead, err := n.c.AwaitLeader(ctx)
 	if err != nil {
 		return err
 	}
 	if err := lead.Kill(); err != nil {
 		return err
 	}
-	if _, err := n.c.awaitLeader(ctx, lead); err != nil {
+	if _, err := n.c.AwaitLeader(ctx, lead); err != nil {
 		return err
 	}
 	n.hold(ctx)
@@ -94,7 +94,7 @@ func (n *nemesis) killLeader(ctx context.Context) error {
 // killMost kills the leader and enough other nodes that the rest has no quorum, and then
 // restarts them.
 func (n *nemesis) killMost(ctx context.Context) error {
-	lead, err := n.c.awaitLeader(ctx)
+	lead, err := n.c.AwaitLeader(ctx)
 	if err != nil {
 		return err
 	}
@@ -110,7 +110,7 @@ func (n *nemesis) killMost(ctx context.Context) error {
 // elected a new leader. This tests that the followers have stored every entry that they
 // acknowledged.
 func (n *nemesis) killAll(ctx context.Context) error {
-	lead, err := n.c.awaitLeader(ctx)
+	lead, err := n.c.AwaitLeader(ctx)
 	if err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func (n *nemesis) killAll(ctx context.Context) error {
 	if err := each(n.c.others(lead), (*node).start); err != nil {
 		return err
 	}
-	if _, err := n.c.awaitLeader(ctx, lead); err != nil {
+	if _, err := n.c.AwaitLeader(ctx, lead); err != nil {
 		return err
 	}
 	n.hold(ctx)
@@ -149,7 +149,7 @@ func (n *nemesis) stopFollower(ctx context.Context) error {
 	return n.onFollower(ctx, func(ctx context.Context, p *node) error {
 		return n.stopped(ctx, p, func() error {
 			has := n.c.newest()
-			return n.c.await(ctx, "the others have gone on without "+p.id, func() bool { return n.c.newest() > has+20 })
+			return n.c.Await(ctx, "the others have gone on without "+p.id, func() bool { return n.c.newest() > has+20 })
 		})
 	})
 }
@@ -157,12 +157,12 @@ func (n *nemesis) stopFollower(ctx context.Context) error {
 // stopLeader suspends the leader until another node is elected. When the old leader resumes,
 // it still believes that it leads, and has client requests waiting.
 func (n *nemesis) stopLeader(ctx context.Context) error {
-	lead, err := n.c.awaitLeader(ctx)
+	lead, err := n.c.AwaitLeader(ctx)
 	if err != nil {
 		return err
 	}
 	return n.stopped(ctx, lead, func() error {
-		_, err := n.c.awaitLeader(ctx, lead)
+		_, err := n.c.AwaitLeader(ctx, lead)
 		return err
 	})
 }
@@ -185,7 +185,7 @@ var limits = []uint64{0, 4 << 10, 8 << 10}
 // limitLeader limits the size of the leader's files, so that its writes fail and it must step
 // down.
 func (n *nemesis) limitLeader(ctx context.Context) error {
-	lead, err := n.c.awaitLeader(ctx)
+	lead, err := n.c.AwaitLeader(ctx)
 	if err != nil {
 		return err
 	}
@@ -234,16 +234,16 @@ func (n *nemesis) sickDisk(ctx context.Context, p *node, want error, fail, heal 
 	defer p.AllowFailure(false)
 	log := p.LogSize()
 	var wrong error
-	err := n.c.await(ctx, fmt.Sprintf("%s says %q and another node leads", p.id, want), func() bool {
+	err := n.c.Await(ctx, fmt.Sprintf("%s says %q and another node leads", p.id, want), func() bool {
 		wrong = fail() // repeated, because the node may have freed space
-		lead := n.c.leader()
+		lead := n.c.Leader()
 		return wrong != nil || lead != nil && lead != p && p.logSays(log, want.Error())
 	})
 	n.hold(ctx)
 	if err = errors.Join(err, wrong, heal()); err != nil {
 		return err
 	}
-	err = n.c.await(ctx, "all have recovered from the full disk of "+p.id, func() bool {
+	err = n.c.Await(ctx, "all have recovered from the full disk of "+p.id, func() bool {
 		if p.Current() == nil {
 			wrong = p.start()
 		}
@@ -313,7 +313,7 @@ func aMinority(n *nemesis, lead *node) []*node {
 // disturb applies a network fault, and keeps it in force until it has affected some traffic. If the
 // fault cuts off the leader, disturb also waits until the other nodes have elected a new leader.
 func (n *nemesis) disturb(ctx context.Context, p netFault) error {
-	lead, err := n.c.awaitLeader(ctx)
+	lead, err := n.c.AwaitLeader(ctx)
 	if err != nil {
 		return err
 	}
@@ -326,10 +326,10 @@ func (n *nemesis) disturb(ctx context.Context, p netFault) error {
 	before := ls.hits()
 	ls.set(p.mode)
 	if p.deposes {
-		_, err = n.c.awaitLeader(ctx, side...)
+		_, err = n.c.AwaitLeader(ctx, side...)
 	}
 	if err == nil {
-		err = n.c.await(ctx, "the fault has affected some traffic", func() bool { return ls.hits() > before })
+		err = n.c.Await(ctx, "the fault has affected some traffic", func() bool { return ls.hits() > before })
 	}
 	n.hold(ctx)
 	ls.set(open)

@@ -39,8 +39,6 @@ type options struct {
 	out  io.Writer
 }
 
-const progressInterval = 10 * time.Second
-
 // run builds the service, starts a cluster, runs clients while the nemesis injects faults, and
 // checks the result. It leaves no process behind. The error says what went wrong, and where
 // the data and logs are.
@@ -118,11 +116,10 @@ func (s *session) run(ctx context.Context) error {
 		}
 	}
 	ctx, stop := context.WithCancel(ctx)
-	var group sync.WaitGroup
 	for _, n := range s.c.nodes {
-		group.Go(func() { s.c.watch(ctx, n) })
+		s.c.watch(ctx, n)
 	}
-	group.Go(func() { s.report(ctx) })
+	s.c.Report(ctx, s.o.out, s.line)
 	err := s.c.awaitWhole(ctx)
 	s.clients.start(ctx, s.o.clients, s.o.seed)
 	if err == nil {
@@ -130,10 +127,7 @@ func (s *session) run(ctx context.Context) error {
 	}
 	stop()
 	s.clients.wait()
-	group.Wait()
-	if fault := s.c.Failure(); fault != nil && !errors.Is(err, fault) {
-		err = errors.Join(fault, err)
-	}
+	err = s.c.Finish(err)
 	if err == nil {
 		err = s.exercised()
 	}
@@ -199,7 +193,7 @@ func (s *session) suffer(ctx context.Context, f fault) error {
 func (s *session) atWork(ctx context.Context) error {
 	const enough = 50
 	before, _ := s.clients.snapshot()
-	return s.c.await(ctx, "clients are at work", func() bool {
+	return s.c.Await(ctx, "clients are at work", func() bool {
 		now, _ := s.clients.snapshot()
 		return len(now) >= len(before)+enough
 	})

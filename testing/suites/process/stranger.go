@@ -83,7 +83,7 @@ func (c *cluster) checkTarget(n *node, addr string) error {
 	if err != nil {
 		return err
 	}
-	_, up := c.last(n)
+	_, up := c.Last(n)
 	if host != "127.0.0.1" || addr != n.raft && addr != n.http || !slices.Contains(c.nodes, n) || !up || n.CheckAlive() != nil {
 		return fmt.Errorf("refusing to connect to %s: no node of this cluster listens there now", addr)
 	}
@@ -195,14 +195,14 @@ type scene struct {
 }
 
 func (s *stranger) scene(ctx context.Context) (scene, error) {
-	lead, err := s.c.awaitLeader(ctx)
+	lead, err := s.c.AwaitLeader(ctx)
 	if err != nil {
 		return scene{}, err
 	}
-	seen, _ := s.c.last(lead)
+	seen, _ := s.c.Last(lead)
 	now := scene{lead, s.c.others(lead), seen.status, seen.Commit}
 	for _, n := range now.followers {
-		seen, _ := s.c.last(n)
+		seen, _ := s.c.Last(n)
 		now.settled = min(now.settled, seen.Commit)
 	}
 	now.settled = max(now.settled, 1) // the initial configuration is always committed

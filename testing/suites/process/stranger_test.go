@@ -27,9 +27,10 @@ func TestTargets(t *testing.T) {
 	crashed := start(&node{id: "crashed", raft: "127.0.0.1:4"})
 	foreign := start(&node{id: "foreign", raft: "127.0.0.1:5"})
 	down := &node{id: "down", raft: "127.0.0.1:6"}
-	c := &cluster{nodes: []*node{running, remote, starting, crashed, down}, view: map[*node]seen{}}
+	c := &cluster{nodes: []*node{running, remote, starting, crashed, down}}
+	c.Monitor = child.NewMonitor[*node, seen](nil, c.describe, fresh, recovery)
 	for _, n := range []*node{running, remote, crashed, foreign, down} {
-		c.view[n] = seen{Poll: child.Poll{Run: n.Current()}}
+		c.Record(n, seen{Poll: child.Poll{Run: n.Current()}})
 	}
 	if err := crashed.Signal(syscall.SIGKILL); err != nil {
 		t.Fatal(err)

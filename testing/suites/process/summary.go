@@ -2,7 +2,6 @@ package main
 
 import (
 	"bufio"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/testing/suites/internal/suite"
 )
 
@@ -58,18 +56,15 @@ func (s *session) setDoing(what string) {
 	s.doing = what
 }
 
-// report prints a progress line every progressInterval.
-func (s *session) report(ctx context.Context) {
-	for child.Sleep(ctx, progressInterval); ctx.Err() == nil; child.Sleep(ctx, progressInterval) {
-		history, _ := s.clients.snapshot()
-		lead := "nobody"
-		if n := s.c.leader(); n != nil {
-			lead = n.id
-		}
-		s.mu.Lock()
-		fmt.Fprintf(s.o.out, "%5v %-14s %d operations, %s leads\n", s.c.Now().Round(time.Second), s.doing, len(history), lead)
-		s.mu.Unlock()
+func (s *session) line() string {
+	history, _ := s.clients.snapshot()
+	lead := "nobody"
+	if n := s.c.Leader(); n != nil {
+		lead = n.id
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return fmt.Sprintf("%5v %-14s %d operations, %s leads", s.c.Now().Round(time.Second), s.doing, len(history), lead)
 }
 
 // summary prints the run's counts of operations and faults.
