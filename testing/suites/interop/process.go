@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,6 +16,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/testing/suites/internal/suite"
 	"github.com/hashicorp/raft/testing/suites/interop/node/control"
 )
 
@@ -152,19 +152,7 @@ func (p *process) call(ctx context.Context, method, path string, params url.Valu
 	if isDown {
 		return child.ErrDown
 	}
-	req, err := http.NewRequestWithContext(ctx, method, base+path+"?"+params.Encode(), bytes.NewReader(body))
-	if err != nil {
-		return err
-	}
-	resp, err := client.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s %s: %s", method, path, resp.Status)
-	}
-	return json.NewDecoder(resp.Body).Decode(out)
+	return suite.Call(ctx, client, method, base+path+"?"+params.Encode(), body, out)
 }
 
 // do sends a POST request and returns its result. If the process is down, the outcome is Refused.

@@ -2,10 +2,11 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"time"
+
+	"github.com/hashicorp/raft/testing/suites/internal/suite"
 )
 
 // status is the part of a node's GET /status that the driver looks at.
@@ -46,19 +47,8 @@ const statusTimeout = time.Second
 func (n *node) status(ctx context.Context, client *http.Client) (s status, err error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.http+"/status", nil)
-	if err != nil {
-		return s, err
-	}
-	resp, err := client.Do(req)
-	if err != nil {
-		return s, err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return s, fmt.Errorf("status of %s: %s", n.id, resp.Status)
-	}
-	return s, json.NewDecoder(resp.Body).Decode(&s)
+	err = suite.Call(ctx, client, http.MethodGet, "http://"+n.http+"/status", nil, &s)
+	return s, err
 }
 
 // leaders records the leader of each term, from the statuses seen so far. The zero value is

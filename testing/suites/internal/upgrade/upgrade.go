@@ -7,10 +7,8 @@
 package upgrade
 
 import (
-	"encoding/json"
-	"errors"
+	"context"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"os/exec"
@@ -21,6 +19,7 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/testing/suites/internal/program"
+	"github.com/hashicorp/raft/testing/suites/internal/suite"
 )
 
 const suites = "../.."
@@ -101,17 +100,11 @@ type Server struct {
 
 // Call posts a request to the server, and decodes the JSON of the response into result.
 func (s *Server) Call(path string, result any) error {
-	client := http.Client{Timeout: 3 * time.Second}
-	resp, err := client.Post("http://"+s.web+path, "", nil)
-	if err != nil {
-		return err
+	client := &http.Client{Timeout: 3 * time.Second}
+	if err := suite.Call(context.Background(), client, http.MethodPost, "http://"+s.web+path, nil, result); err != nil {
+		return fmt.Errorf("%s: %w", s.ID, err)
 	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	if err != nil || resp.StatusCode != http.StatusOK {
-		return errors.Join(err, fmt.Errorf("%s on %s: %s", path, s.ID, body))
-	}
-	return json.Unmarshal(body, result)
+	return nil
 }
 
 // Await repeats a call until it succeeds, and returns its last error if the time is over before.

@@ -1,0 +1,29 @@
+package suite
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+)
+
+// Call sends an HTTP request, and decodes the JSON of the response into result. Any status other
+// than 200 is an error, which quotes the response.
+func Call(ctx context.Context, client *http.Client, method, url string, body []byte, result any) error {
+	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	resp, err := client.Do(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		text, _ := io.ReadAll(resp.Body) // the status is the error, with or without this text
+		return fmt.Errorf("%s %s: %s: %s", method, url, resp.Status, bytes.TrimSpace(text))
+	}
+	return json.NewDecoder(resp.Body).Decode(result)
+}
