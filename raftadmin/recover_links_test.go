@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft/internal/testkit/storetest"
+	"github.com/hashicorp/raft/raftadmin/internal/disktest"
 )
 
 // A recovery changes no file of a copy that was made with hard links. It refuses a BoltDB file,
@@ -22,7 +23,7 @@ func TestRecoverLeavesHardLinksAlone(t *testing.T) {
 		{"damaged bolt", "bolt", true, false},
 	} {
 		t.Run(tt.about, func(t *testing.T) {
-			dir := disk{store: tt.store, entries: 100, snapshot: 50}.make(t)
+			dir := disktest.Disk{Store: tt.store, Entries: 100, Snapshot: 50}.Make(t)
 			if tt.isDamaged {
 				damageEntry(t, dir, 80)
 			}
