@@ -17,6 +17,9 @@ SOAKDAMAGES := 10000
 SOAKFOUNDINGS := 3000
 SOAKPROCESSES := 200
 
+# SOAKFIRST is the first seed of the simulator and of fuzzy. The commands that make prints show it.
+SOAKFIRST := 1
+
 # SOAKHISTORIES is the number of random histories for each test of the cluster ID, of restores and of hosts.
 SOAKHISTORIES := 5000
 
@@ -35,22 +38,21 @@ SOAKSNAPSHOT := 10240
 
 # `make soak` runs all of these parts, and `make soak PART=health` one:
 #
+#   sim       SOAKSEEDS of the simulator, for single nodes and for groups
 #   fuzzy     whole nodes through SOAKHOURS of faults
 #   identity  SOAKHISTORIES for each kind of test of the cluster ID
 #   restores  SOAKHISTORIES in which restores succeed, fail or lose their leader
 #   hosts     SOAKHISTORIES of whole hosts with several groups
 #   health    the verdicts of raftctl in every condition, in 1000 histories and in 20 healthy hours
 #   sweep     every file operation of raftnode and of a host, failing in every way
-#   rest      the simulators, crashes, damage, failing disks, real processes and a large snapshot
-SOAKPARTS := fuzzy identity restores hosts health sweep rest
+#   rest      upgrades, the exhaustive search, crashes, damage, failing disks, real processes and a large snapshot
+SOAKPARTS := sim fuzzy identity restores hosts health sweep rest
 
 .PHONY: soak $(addprefix soak/,$(SOAKPARTS))
 
 soak: $(addprefix soak/,$(or $(PART),$(SOAKPARTS)))
 
 soak/rest:
-	$(call run_selected,-run 'TestSim$$' . -sim.seeds $(SOAKSEEDS))
-	$(call run_selected,-run TestSimGroups . -sim.seeds $(SOAKSEEDS))
 	$(call run_selected,-run 'TestSimulateUpgrades$$' ./testing/rafttest -upgrades 1000)
 	$(MAKE) explore
 	$(call run_selected,-run TestLivingLeaderStays . -leader.hours $(SOAKHOURS))
@@ -81,24 +83,27 @@ soak/rest:
 	cd testing/suites/process && go run . -attack -duration $(SOAKTIME)
 	cd testing/suites/interop && go run . -all $(RACE) -duration $(SOAKTIME)
 
+soak/sim:
+	$(call run_selected,-run '^TestSim(Groups)?$$' . -sim.first $(SOAKFIRST) -sim.seeds $(SOAKSEEDS))
+
 soak/fuzzy:
-	cd fuzzy && $(call run_selected,-run 'TestFuzz$$' . -hours $(SOAKHOURS) -nodes 5)
+	cd fuzzy && $(call run_selected,-run 'TestFuzz$$' . -first $(SOAKFIRST) -hours $(SOAKHOURS) -nodes 5)
 
 soak/identity:
-	cd fuzzy && $(call run_selected,-run 'TestIdentity$$' . -histories $(SOAKHISTORIES))
+	cd fuzzy && $(call run_selected,-run 'TestIdentity$$' . -first $(SOAKFIRST) -histories $(SOAKHISTORIES))
 
 soak/restores:
-	cd fuzzy && $(call run_selected,-run 'TestRestores$$' . -restores $(SOAKHISTORIES))
+	cd fuzzy && $(call run_selected,-run 'TestRestores$$' . -first $(SOAKFIRST) -restores $(SOAKHISTORIES))
 
 soak/hosts:
-	cd fuzzy && $(call run_selected,-run 'TestHosts$$' . -hosts $(SOAKHISTORIES))
+	cd fuzzy && $(call run_selected,-run 'TestHosts$$' . -first $(SOAKFIRST) -hosts $(SOAKHISTORIES))
 	$(call run_selected,-run TestRandomHistories ./examples/ledger/internal/fleet -histories 200)
 
 soak/health:
 	go test -count=1 -timeout 10h ./testing/health -table -healthy 20h -variations 500
 	$(call run_selected,./raftadmin -run ProcedureBackup -backup-variations 500)
 	$(call run_selected,./raftnode -run TestScrubRaisesNoFalseAlarm -scrub.passes 1000)
-	cd fuzzy && $(call run_selected,-run 'TestHealth$$' . -health 1000)
+	cd fuzzy && $(call run_selected,-run 'TestHealth$$' . -first $(SOAKFIRST) -health 1000)
 
 soak/sweep:
 	$(call run_selected,./testing/sweep -sweep.runs 0)

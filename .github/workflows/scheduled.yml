@@ -14,8 +14,11 @@ jobs:
       matrix:
         include:
           - { target: search SEARCHTIME=1h, minutes: 90 }
+          - { target: soak/sim SOAKSEEDS=20000 SOAKFIRST=$(date +%s), minutes: 120 }
+          - { target: soak/fuzzy SOAKHOURS=20 SOAKFIRST=$(date +%s), minutes: 120 }
+          - { target: test, go: stable, minutes: 45 }
           - { target: slow-race, minutes: 180 }
-          - { target: mutants, minutes: 180 }
+          - { target: mutants, minutes: 60 }
           - { target: interop, minutes: 45 }
           - { target: field, minutes: 180 }
           - { target: compare-safety, minutes: 90 }
@@ -30,7 +33,7 @@ jobs:
           fetch-depth: 0 # Earlier releases are built from their commits.
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26"
+          go-version: ${{ matrix.go || '1.26' }}
           check-latest: true
           cache-dependency-path: "**/go.sum"
       - run: .ci/run ${{ matrix.target }}
