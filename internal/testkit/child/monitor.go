@@ -28,7 +28,7 @@ type Member interface {
 
 // A Status is a member's answer to a [Poll], which the type must embed.
 type Status interface {
-	poll() Poll
+	Polled() Poll
 	Leads() (term uint64, isLeader bool)
 }
 
@@ -38,7 +38,8 @@ type Poll struct {
 	Run *Child
 }
 
-func (p Poll) poll() Poll { return p }
+// Polled returns p, and so lets a Monitor read the Poll in a [Status].
+func (p Poll) Polled() Poll { return p }
 
 // A Monitor polls the members of a cluster, keeps their latest statuses, and waits for conditions.
 // It records the first failure, and every wait then returns an error. A Monitor's methods may be
@@ -124,7 +125,7 @@ func (m *Monitor[M, S]) Last(member M) (s S, up bool) {
 	m.mu.Lock()
 	s = m.last[member]
 	m.mu.Unlock()
-	run := s.poll().Run
+	run := s.Polled().Run
 	return s, run != nil && run == member.Current()
 }
 
@@ -134,7 +135,7 @@ func (m *Monitor[M, S]) Leader() (best M) {
 	var highest uint64
 	for _, member := range m.members() {
 		s, up := m.Last(member)
-		if term, isLeader := s.Leads(); up && isLeader && term > highest && time.Since(s.poll().At) < m.fresh {
+		if term, isLeader := s.Leads(); up && isLeader && term > highest && time.Since(s.Polled().At) < m.fresh {
 			best, highest = member, term
 		}
 	}
