@@ -118,8 +118,7 @@ func (n *node) handleFSMDone(e fsmDoneEvent) {
 	}
 	w.finishRestore(e)
 	if e.err == nil {
-		n.snapshotSchedule.noteRestored()
-		n.diskSpace.setSnapshotSize(e.restore.size)
+		n.snapshotSchedule.noteRestored(e.restore.size)
 	}
 	e.restore.done(e.err)
 	if e.err == nil {

@@ -35,7 +35,7 @@ import (
 // inherit its permissions.
 type FileSnapshotStore struct {
 	files snapdir.Store
-	rule  bysize.Rule // see snapshot_size.go
+	rule  bysize.Rule // if not zero, bytes decide when a snapshot is due (R47)
 }
 
 // NewFileSnapshotStore opens a snapshot store in the directory base/snapshots that logs to

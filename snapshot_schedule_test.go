@@ -7,17 +7,23 @@ import (
 
 func TestSnapshotScheduleRules(t *testing.T) {
 	checkRules(t, func(in *stepInputs) phrases {
-		s := &snapshotSchedule{stepInputs: in}
+		s := &snapshotSchedule{stepInputs: in, log: new(raftLog), base: new(logBase), disk: new(spaceWatch)}
+		withLog := func(call func()) func(string) {
+			return func(size string) {
+				s.log.last.index = map[string]uint64{"short": 1, "long": in.conf().SnapshotThreshold}[size]
+				call()
+			}
+		}
 		return phrases{
 			"SnapshotInterval is _":         func(d time.Duration) { in.stepConfig.SnapshotInterval = d },
 			"the last run was interrupted":  func() { s.retry.load("s", true, false, false) },
 			"the last run failed at a cost": func() { s.retry.load("s", false, true, false) },
-			"start with a _ log":            func(size string) { s.start(size == "long") },
-			"check a _ log":                 func(size string) { s.check(func() bool { return size == "long" }) },
+			"start with a _ log":            withLog(s.start),
+			"check a _ log":                 withLog(s.check),
 			"the node is a group":           func() { in.stepConfig.Coordinator = new(Coordinator) },
 			"apply for _":                   s.noteApplied,
 			"the state is taken":            s.noteStateTaken,
-			"restore":                       s.noteRestored,
+			"restore":                       func() { s.noteRestored(0) },
 			"replay":                        func() time.Duration { return s.replay },
 			"took":                          func() time.Duration { return s.took },
 			"a user calls":                  func() { s.enqueue(new(snapshotCall)) },

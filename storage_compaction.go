@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -83,7 +84,7 @@ func (c *compaction) takeRetry() (isDue bool) {
 // then. A server that is short of disk space also keeps fewer entries (R35).
 func (n *node) compactLog() {
 	last := n.log.last.index
-	trailing := n.diskSpace.trailing(&n.log, n.leadership)
+	trailing := n.trailing()
 	if n.storeOutage.lasts() {
 		trailing = min(trailing, (last-n.log.lastCompacted.index)/2)
 	}
@@ -105,7 +106,7 @@ func (n *node) compactLog() {
 		}
 		if l := n.leadership; l != nil {
 			l.pins.dropSilent(n.now)
-			to = min(to, l.pins.limit(&n.log, trailing, n.diskSpace.lastMeasurement.Total > 0, n.diskSpace.byteSchedule.enforcesEntryLimits))
+			to = min(to, l.pins.limit(&n.log, trailing, n.diskSpace.lastMeasurement.Total > 0, n.snapshotSchedule.enforcesEntryLimits))
 		}
 	}
 	if to <= n.log.lastCompacted.index {
@@ -120,6 +121,27 @@ func (n *node) compactLog() {
 	n.log.compact(to)
 	n.configs.compact(to)
 	n.writer.raiseCompact(to)
+}
+
+// trailing returns how many of the log's last entries to keep for followers.
+func (n *node) trailing() uint64 {
+	w, log, leading, usual := &n.diskSpace, &n.log, n.leadership, n.snapshotSchedule.usualTrailingLogs()
+	if !w.isTight {
+		return usual
+	}
+	var keep uint64
+	if !w.isLow && w.hostDisk() == nil { // on a shared disk, all groups together would exceed the margin
+		keep = log.newestWithin(w.lastMeasurement.reservedBytes() / 2)
+	}
+	if leading == nil || w.isLow {
+		return min(keep, usual)
+	}
+	for _, p := range leading.members.peers {
+		if p.health.reportedFlags&DiskFull == 0 && leading.members.isPeerAbleTo(p, health.Acknowledge) {
+			keep = max(keep, log.last.index-p.progress.Match)
+		}
+	}
+	return min(keep, usual)
 }
 
 // handleCompacted takes the result of a compaction from the writer.
