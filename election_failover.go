@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -34,10 +35,6 @@ type connectionsLostEvent struct{ from ServerID }
 type failureDetector struct {
 	*environment
 	candidacy
-
-	// election is the timer that owns this detector; the detector removes itself from the timer
-	// when it ends.
-	election *electionTimer
 
 	leader        serverRef // the leader being probed
 	term          uint64    // the leader's term; any term change ends the detector
@@ -86,6 +83,7 @@ type candidacy interface {
 	otherVoters() []Server
 	newCampaign(pre bool) *campaign
 	preVoteRequest(term uint64) *RequestPreVoteRequest
+	endSuspicion(isLeaderAlive bool)
 }
 
 const (
@@ -100,20 +98,38 @@ const (
 // suspectLeader starts the failure detector if the server whose connections have closed is this
 // follower's leader.
 func (n *node) suspectLeader(from ServerID) {
-	c, e := n.conf(), &n.election
+	c := n.conf()
 	isEnabled := !c.FastFailoverDisabled && !c.PreVoteDisabled && n.preVoter != nil // the probes are pre-votes
 	isLeader := from == n.leader.id && from != ""
-	if !isEnabled || !n.isVoter() || !isLeader || !e.maySuspect() {
+	if !isEnabled || !n.isVoter() || !isLeader || n.failureDetector != nil || !n.election.maySuspect() {
 		return
 	}
 	n.logger.Debug("no connection from the leader is left, asking whether it still leads", "leader", n.leader.id)
-	e.suspect(&failureDetector{
-		environment: &n.environment, candidacy: n, election: e,
+	n.failureDetector = &failureDetector{
+		environment: &n.environment, candidacy: n,
 		leader: n.leader, term: n.hardState.term, since: n.now, promisedUntil: n.leasePromise.until,
 		addresses: addressesOf(n.leader, n.configs.latest().config, n.localAddr), poll: n.newCampaign(true), wait: firstQuestionWait,
 		loyal: map[ServerID]bool{}, hasDrawbacks: n.shouldDelayCampaign(),
-	})
-	e.failureDetector.ask()
+	}
+	n.failureDetector.ask()
+}
+
+// endSuspicion stops the failure detector, if it runs.
+func (n *node) endSuspicion(isLeaderAlive bool) {
+	if n.failureDetector != nil && isLeaderAlive {
+		n.election.trustLeader()
+	}
+	n.failureDetector = nil
+}
+
+func (n *node) isLeaderGone() bool { return n.failureDetector != nil && n.failureDetector.isLeaderGone }
+
+// describeSilence returns the text that tells operators why a follower has given up on its leader.
+func (n *node) describeSilence() string {
+	if n.isLeaderGone() {
+		return fmt.Sprintf("%s has exited or is no longer the leader", n.leader)
+	}
+	return fmt.Sprintf("no contact with %s for %v", n.leader, n.now.Sub(n.election.heard).Round(time.Millisecond))
 }
 
 // addressesOf returns the addresses at which a leader may be: the configured address, if the leader
@@ -150,7 +166,7 @@ func (s *failureDetector) check() {
 // the other voters.
 func (s *failureDetector) ask() {
 	if s.now.Sub(s.since) > s.conf().HeartbeatTimeout {
-		s.election.suspect(nil)
+		s.endSuspicion(false)
 		return
 	}
 	if s.now.Before(s.promisedUntil) {
@@ -209,7 +225,7 @@ func (s *failureDetector) handleAnswer(e preVoteAnsweredEvent) {
 			s.askAt = s.supportsOthersUntil.Add(s.preVoteDelay())
 			s.check()
 		case e.err == nil:
-			s.election.trustLeader()
+			s.endSuspicion(true)
 		case s.wait == 2*firstQuestionWait:
 			// Retry at once: the first probe may have used a pooled connection that was closed.
 			s.ask()

@@ -359,7 +359,7 @@ func TestLoyalVoterIsAskedOnce(t *testing.T) {
 	s.refuses = func(to ServerID, cmd any) bool { // The test answers in place of n3.
 		if to == "n3" {
 			asked++
-			s.node("n2").step(preVoteAnsweredEvent{s.node("n2").raft.election.failureDetector.poll, "n3", 3, &RequestPreVoteResponse{Term: 2}, nil})
+			s.node("n2").step(preVoteAnsweredEvent{s.node("n2").raft.failureDetector.poll, "n3", 3, &RequestPreVoteResponse{Term: 2}, nil})
 		}
 		return to == "n3"
 	}
@@ -385,7 +385,7 @@ func TestMovedLeaderIsNotGone(t *testing.T) {
 	n2.raft.outbound = deserted{n2.raft.outbound.(simOutbound), addrOf("n1")}
 	s.do([]string{"lost", "n2", "n1"})
 	s.do([]string{"run"})
-	if e := n2.raft.election; n2.raft.leader.id != "n1" || e.failureDetector != nil || e.trustedUntil.IsZero() {
+	if r := n2.raft; r.leader.id != "n1" || r.failureDetector != nil || r.election.trustedUntil.IsZero() {
 		t.Errorf("n2 has not probed n1 at its new address:\n%s", s.log.String())
 	}
 }
@@ -433,7 +433,7 @@ func TestLoyalVoterMayCampaign(t *testing.T) {
 	}
 	s.run(nil)
 	n2 := s.node("n2").raft
-	failureDetector := n2.election.failureDetector
+	failureDetector := n2.failureDetector
 	if failureDetector == nil || !failureDetector.isLeaderGone {
 		t.Fatal("n2 does not know that the leader is gone")
 	}
@@ -456,7 +456,7 @@ func TestVoterAwaitsItsOwnPreVotes(t *testing.T) {
 	}
 	s.run(nil)
 	n3 := s.node("n3").raft
-	failureDetector := n3.election.failureDetector
+	failureDetector := n3.failureDetector
 	failureDetector.ask()
 	q := voteRequest{from: serverRef{"n2", addrOf("n2")}, last: n3.log.last}
 	if failureDetector.supportOrRefuse(q, n3.log.last) == "" {
@@ -587,4 +587,25 @@ func TestCandidateWithHungDiskGivesUp(t *testing.T) {
 	s := newStage(t).perform("cluster 3", "hold n1")
 	s.expect("n1 Candidate term=2", "timeout n1", "wait 3s n1", "status n1")
 	s.expect("n1 Follower  term=2", "wait 10s n1", "status n1")
+}
+
+// Only a leader that was suspected, and has then proved alive, is trusted.
+func TestSuspicionEnds(t *testing.T) {
+	for name, tt := range map[string]struct {
+		isSuspected, isTrusted bool
+		request                string
+	}{
+		"the leader is heard":             {false, false, "deliver n1 n2 beat term=2"},
+		"a suspected leader is heard":     {true, true, "deliver n1 n2 beat term=2"},
+		"a leader of a new term is heard": {true, false, "deliver n3 n2 beat term=3"},
+	} {
+		s := staged(t, "cluster 3")
+		n := s.node("n2").raft
+		if tt.isSuspected {
+			n.failureDetector = &failureDetector{environment: &n.environment, askAt: n.now.Add(time.Hour)}
+		}
+		if s.perform(tt.request); n.failureDetector != nil || n.election.maySuspect() == tt.isTrusted {
+			t.Errorf("%s: the failure detector is %v, and the leader is trusted until %v", name, n.failureDetector, n.election.trustedUntil)
+		}
+	}
 }

@@ -1,9 +1,6 @@
 package raft
 
-import (
-	"fmt"
-	"time"
-)
+import "time"
 
 // R34: The vote latency is the time that it takes to persist or obtain a vote. An election lasts
 // one to two times d, where d is three times that latency, kept between one and five
@@ -34,15 +31,13 @@ type electionTimer struct {
 	// candidate's election finish.
 	delayedForTerm uint64
 
-	failureDetector *failureDetector // not nil while a follower asks whether its leader still leads
-	trustedUntil    time.Time        // the failure detector does not start again before this time
+	trustedUntil time.Time // the failure detector does not start again before this time
 
 	// campaignDeferred is true if this node has let others campaign first since the leader was
 	// lost.
 	campaignDeferred bool
 
 	steppedAsideInTerm uint64 // the last term in which this node stepped down for the others (R45)
-
 }
 
 // noteContact records contact with a leader, or with a candidate that has this node's vote. The
@@ -80,7 +75,7 @@ func (t *electionTimer) retryAfter(d time.Duration) { t.at = t.now.Add(t.randomD
 
 // changeRole sets the timer for a node that enters a role, or a new term in the same role.
 func (t *electionTimer) changeRole(old, role RaftState) {
-	t.failureDetector, t.trustedUntil = nil, time.Time{}
+	t.trustedUntil = time.Time{}
 	switch {
 	case role == Follower && old != Follower:
 		// A follower keeps its timer, or else a hopeless candidate could keep delaying the election
@@ -109,10 +104,7 @@ func (t *electionTimer) hasLostLeaderWithin(d time.Duration) bool {
 }
 
 // hearLeader records a request of the current leader.
-func (t *electionTimer) hearLeader() {
-	t.heard, t.campaignDeferred = t.now, false
-	t.trustLeader()
-}
+func (t *electionTimer) hearLeader() { t.heard, t.campaignDeferred = t.now, false }
 
 // overdueAt returns when the election timeout ends. Time in which a host was paused does not count
 // (R37), and the timeout does not end during a lease promise (R20).
@@ -172,30 +164,8 @@ func (t *electionTimer) campaignEarly(term uint64) {
 }
 
 // maySuspect reports whether a failure detector may start.
-func (t *electionTimer) maySuspect() bool {
-	return t.failureDetector == nil && !t.now.Before(t.trustedUntil)
-}
+func (t *electionTimer) maySuspect() bool { return !t.now.Before(t.trustedUntil) }
 
-// suspect sets the failure detector; nil ends it.
-func (t *electionTimer) suspect(s *failureDetector) { t.failureDetector = s }
-
-// trustLeader stops the failure detector because the leader is alive, and suppresses it for a
-// HeartbeatTimeout. Otherwise a transport that opens a connection per request would trigger the
-// detector constantly.
-func (t *electionTimer) trustLeader() {
-	if t.failureDetector != nil {
-		t.failureDetector, t.trustedUntil = nil, t.now.Add(t.conf().HeartbeatTimeout)
-	}
-}
-
-func (t *electionTimer) isLeaderGone() bool {
-	return t.failureDetector != nil && t.failureDetector.isLeaderGone
-}
-
-// describeSilence returns the text that tells operators why a follower has given up on its leader.
-func (t *electionTimer) describeSilence(leader serverRef) string {
-	if t.isLeaderGone() {
-		return fmt.Sprintf("%s has exited or is no longer the leader", leader)
-	}
-	return fmt.Sprintf("no contact with %s for %v", leader, t.now.Sub(t.heard).Round(time.Millisecond))
-}
+// trustLeader suppresses the failure detector for a HeartbeatTimeout. Otherwise a transport that
+// opens a connection per request would trigger the detector constantly.
+func (t *electionTimer) trustLeader() { t.trustedUntil = t.now.Add(t.conf().HeartbeatTimeout) }

@@ -24,7 +24,7 @@ func TestElectionTimerRules(t *testing.T) {
 			"defer by _":                         e.deferCampaign,
 			"step aside in _":                    e.stepAside,
 			"hurry after _":                      e.campaignEarly,
-			"suspect":                            func() { e.suspect(new(failureDetector)) },
+			"trust the leader":                   e.trustLeader,
 			"may suspect":                        e.maySuspect,
 			"lost within _":                      e.hasLostLeaderWithin,
 			"overdue if paused _ and promised _": e.overdueAt,
@@ -54,10 +54,8 @@ func TestElectionTimerRules(t *testing.T) {
 		{"a former leader campaigns early", "hear the leader; hurry after 5; timeout = 10ms; overdue if paused 0s and promised 0s = 0s"},
 		{"one that has stepped aside lets the others' timeouts end first", "step aside in 5; hurry after 5; timeout = 3.5s"},
 		{"a leader that proves alive is trusted for a HeartbeatTimeout",
-			`hear the leader; may suspect = true; suspect; may suspect = false; hear the leader;
-			wait 999ms; may suspect = false; wait 1ms; may suspect = true`},
-		{"a new term ends the suspicion and the trust",
-			"suspect; follow; may suspect = true; suspect; hear the leader; follow; may suspect = true"},
+			"hear the leader; may suspect = true; trust the leader; wait 999ms; may suspect = false; wait 1ms; may suspect = true"},
+		{"a new term ends the trust", "trust the leader; follow; may suspect = true"},
 		{"only a known leader can be lost",
 			"find a leader; lost within 1s = false; lose the leader; lost within 1s = true; wait 1s; lost within 1s = false"},
 	})

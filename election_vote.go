@@ -287,7 +287,7 @@ func (n *node) handlePreVote(rpc RPC, req *RequestPreVoteRequest) {
 	if decision.granted {
 		// A node that has found its leader dead supports only one candidate for a short time, and
 		// none if it is about to campaign itself (R21).
-		decision.reason = n.election.failureDetector.supportOrRefuse(candidate, n.log.last)
+		decision.reason = n.failureDetector.supportOrRefuse(candidate, n.log.last)
 		decision.granted = decision.reason == ""
 	}
 	if !decision.granted && !req.LeaderLost { // LeaderLost requests repeat often and would flood the log

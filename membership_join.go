@@ -154,8 +154,11 @@ func classifyRefusal(err error) refusalKind {
 // joins holds the leader's pending AddServer calls. pickAutoChange makes the membership changes
 // that they need.
 type joins struct {
-	*environment
-	term uint64 // the leader's term
+	*stepInputs
+	term     uint64 // the leader's term
+	versions *versions
+	outbound outbound
+	canProbe bool // the transport supports pre-vote
 
 	// probe builds the pre-vote request that probes a new server.
 	probe func(term uint64) *RequestPreVoteRequest
@@ -173,7 +176,7 @@ func (js *joins) begin(j *joinCall, latest configEntry) {
 	js.calls = append(js.calls, j)
 	s, _ := latest.config.find(j.server.ID)
 	j.since = js.now
-	j.hasPassedProbe = j.isAdmission || s.Address == j.server.Address || js.preVoter == nil
+	j.hasPassedProbe = j.isAdmission || s.Address == j.server.Address || !js.canProbe
 	if !j.hasPassedProbe {
 		js.ask(j.server, j, js.term)
 	}

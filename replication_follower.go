@@ -526,6 +526,7 @@ func (n *node) follow(term uint64, from serverRef) {
 		n.setLeader(from)
 	}
 	n.election.hearLeader()
+	n.endSuspicion(true)
 }
 
 func (n *node) appendResponse(success bool) *AppendEntriesResponse {

@@ -4,7 +4,6 @@ import (
 	"go/ast"
 	"go/token"
 	"go/types"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -12,6 +11,16 @@ import (
 
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
+
+// owners lists the main loop's types that docs/internals/architecture.md calls owners.
+var owners = strings.Fields(`electionTimer leasePromise commitment committedCalls logBase fsmWork
+	snapshotSchedule persistRetry compaction logPins storeOutage writeTimes members quorumCheck
+	peerSession commitNotice peerContact peerHealth logLoss peerInstall reads changeQueue joins
+	voterLists transfer handover autoTransfer succession yieldPause`)
+
+// selfAssigning lists types that need the environment. As with an owner, only their methods assign
+// their fields.
+var selfAssigning = []string{"snapshotTaker", "soleVoterGuard", "recoveryGuard"}
 
 // protocolState lists the methods that may assign the role, the term and vote, the leader, and the
 // configurations as a whole (R2).
@@ -31,13 +40,12 @@ func TestOwnersAloneAssignTheirState(t *testing.T) {
 	enterRepository(t)
 	fset := token.NewFileSet()
 	files, pkg, info := typeCheck(t, fset, ".")
-	owners := listedOwners(t)
 
 	mayAssign := map[types.Object][]string{} // for each owner, and for each of its fields
-	for _, name := range owners {
+	for _, name := range slices.Concat(owners, selfAssigning) {
 		owner := pkg.Scope().Lookup(name)
 		if owner == nil {
-			t.Fatalf("docs/internals/architecture.md lists the owner %s, which does not exist", name)
+			t.Fatalf("the type %s does not exist", name)
 		}
 		var methods []string
 		for method := range owner.Type().(*types.Named).Methods() {
@@ -71,14 +79,14 @@ func TestOwnersAloneAssignTheirState(t *testing.T) {
 	}
 	for _, name := range pkg.Scope().Names() {
 		if where := seesNode(pkg.Scope().Lookup(name), slices.Contains(owners, name)); where != "" {
-			t.Errorf("%s.%s has the node: pass values, or a narrow interface", name, where)
+			t.Errorf("%s.%s has the node or its environment: pass values, or a narrow interface", name, where)
 		}
 	}
 }
 
 // seesNode returns the field or method through which a type has the node although it must not, or "".
 // Only leadership and campaign hold the node. Other types may point to those two, unless they are
-// owners.
+// owners. An owner has no environment either, nor a part that embeds one.
 func seesNode(object types.Object, isOwner bool) string {
 	named, _ := object.Type().(*types.Named)
 	fields, isStruct := object.Type().Underlying().(*types.Struct)
@@ -90,6 +98,9 @@ func seesNode(object types.Object, isOwner bool) string {
 		if text := field.Type().String(); node.MatchString(text) || (isOwner || field.Embedded()) && role.MatchString(text) {
 			return field.Name()
 		}
+		if shared, _, _ := types.LookupFieldOrMethod(field.Type(), true, object.Pkg(), "shared"); isOwner && shared != nil {
+			return field.Name()
+		}
 	}
 	for method := range named.Methods() {
 		if isOwner && role.MatchString(method.Type().String()) {
@@ -97,19 +108,6 @@ func seesNode(object types.Object, isOwner bool) string {
 		}
 	}
 	return ""
-}
-
-// listedOwners returns the types that the architecture's table of owners lists for the main loop.
-func listedOwners(t *testing.T) (names []string) {
-	page, err := os.ReadFile("docs/internals/architecture.md")
-	must(t, err)
-	for _, row := range regexp.MustCompile(`(?m)^\| (.*?) \| main loop \|`).FindAllStringSubmatch(string(page), -1) {
-		names = append(names, strings.Split(strings.ReplaceAll(row[1], "`", ""), ", ")...)
-	}
-	if len(names) == 0 {
-		t.Fatal("docs/internals/architecture.md has no table of owners")
-	}
-	return names
 }
 
 // assignedIn returns the expressions that a function assigns, increments or decrements.
