@@ -393,7 +393,7 @@ func (n *node) rewindFSM(to entryID) {
 	n.fsmWork.continueAfter(to.index)
 	f.configuration.Store(n.configs.at(to.index).index)
 	f.applied.Store(to.index)
-	f.waiters.advance(to.index)
+	f.waiters.Advance(to.index)
 }
 
 // isAloneIn reports whether this server is the only member in all of the given configurations.

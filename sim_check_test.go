@@ -229,7 +229,7 @@ func (n *simNode) view() *view {
 	if r.leadership != nil {
 		v.start = r.leadership.firstIndexOfTerm
 	}
-	v.isSnapshotUnconfirmed, v.shown = r.historyGuard.isSnapshotUnconfirmed || r.historyGuard.stateReplacement != nil, r.fsm.waiters.visibleIndex.Load()
+	v.isSnapshotUnconfirmed, v.shown = r.historyGuard.isSnapshotUnconfirmed || r.historyGuard.stateReplacement != nil, r.fsm.waiters.Visible.Load()
 	return v
 }
 

@@ -1,0 +1,136 @@
+// Package applied lets callers wait until a state machine has applied an index.
+package applied
+
+import (
+	"container/heap"
+	"context"
+	"sync"
+	"sync/atomic"
+)
+
+// Waiters holds the callers that are blocked until the FSM has applied a given index.
+type Waiters struct {
+	mu      sync.Mutex
+	waiting waitersByIndex
+	closed  error
+	applied uint64
+
+	// isHidden is true if the FSM may hold a state that no caller must see (R39); written only by
+	// the main loop.
+	isHidden bool
+
+	Visible atomic.Uint64 // the applied index, or 0 while the state is hidden
+}
+
+// A waiter represents one caller that is blocked until the FSM has applied a given log
+// index.
+type waiter struct {
+	index uint64
+	done  chan error // capacity 1; receives nil once the entry is applied
+	place int        // position in the heap, or -1
+}
+
+// Wait blocks until applied has reached index, the Waiters are closed, or ctx ends. applied is
+// Visible, or another index that is raised before Advance is called.
+func (w *Waiters) Wait(ctx context.Context, index uint64, applied *atomic.Uint64) error {
+	c := w.add(index, applied)
+	select {
+	case err := <-c.done:
+		return err
+	case <-ctx.Done():
+		w.remove(c)
+		return ctx.Err()
+	}
+}
+
+// add registers and returns a waiter that is notified once the FSM has applied index.
+func (w *Waiters) add(index uint64, applied *atomic.Uint64) *waiter {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	c := &waiter{index, make(chan error, 1), -1}
+	switch {
+	case applied.Load() >= index:
+		c.done <- nil
+	case w.closed != nil:
+		c.done <- w.closed
+	default:
+		heap.Push(&w.waiting, c)
+	}
+	return c
+}
+
+func (w *Waiters) remove(c *waiter) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if c.place >= 0 {
+		heap.Remove(&w.waiting, c.place)
+	}
+}
+
+// Advance notifies the waiters for all entries up to index. It runs for every applied entry, so it
+// must not visit the other waiters.
+func (w *Waiters) Advance(index uint64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.applied = index
+	w.show()
+}
+
+// Hide sets whether the FSM's state is hidden. While it is, callers keep waiting even if the FSM
+// has applied their index.
+func (w *Waiters) Hide(isHidden bool) {
+	if w.isHidden == isHidden {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.isHidden = isHidden
+	w.show()
+}
+
+func (w *Waiters) show() {
+	index := w.applied
+	if w.isHidden {
+		index = 0
+	}
+	w.Visible.Store(index)
+	for len(w.waiting) > 0 && w.waiting[0].index <= index {
+		heap.Pop(&w.waiting).(*waiter).done <- nil
+	}
+}
+
+// Close fails the present and all later waiters with err.
+func (w *Waiters) Close(err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.closed = err
+	for _, c := range w.waiting {
+		c.done <- err
+		c.place = -1
+	}
+	w.waiting = nil
+}
+
+// waitersByIndex is a min-heap of waiters, ordered by the index they wait for.
+type waitersByIndex []*waiter
+
+func (h waitersByIndex) Len() int           { return len(h) }
+func (h waitersByIndex) Less(i, j int) bool { return h[i].index < h[j].index }
+
+func (h waitersByIndex) Swap(i, j int) {
+	h[i], h[j] = h[j], h[i]
+	h[i].place, h[j].place = i, j
+}
+
+func (h *waitersByIndex) Push(c any) {
+	c.(*waiter).place = len(*h)
+	*h = append(*h, c.(*waiter))
+}
+
+func (h *waitersByIndex) Pop() any {
+	last := len(*h) - 1
+	c := (*h)[last]
+	(*h)[last], c.place = nil, -1
+	*h = (*h)[:last]
+	return c
+}
