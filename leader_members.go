@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/hashicorp/raft/internal/node/pauses"
 	"github.com/hashicorp/raft/internal/protocol/health"
 )
 
@@ -237,22 +238,22 @@ type quorumCheck struct {
 
 	at     time.Time // when the next check is due
 	lostAt time.Time // when the check first failed; zero if the last one passed
-	stalls pauseLog
+	stalls pauses.Log
 }
 
 // noteRunning records that the leader's timer has fired, which it should at least once a heartbeat
 // interval. A longer gap counts as a pause.
 func (q *quorumCheck) noteRunning() {
 	if q.group == nil {
-		q.stalls.interval = q.conf().heartbeatInterval()
-		q.stalls.tick(q.now)
+		q.stalls.Interval = q.conf().heartbeatInterval()
+		q.stalls.Tick(q.now)
 	}
 }
 
 // passes reports whether the last contact with a majority is recent enough, and then sets the next
 // check.
 func (q *quorumCheck) passes(heard time.Time) bool {
-	paused := q.group.pausedSince(heard) + q.stalls.totalBetween(heard, q.now)
+	paused := q.group.pausedSince(heard) + q.stalls.TotalBetween(heard, q.now)
 	end := heard.Add(q.conf().LeaderLeaseTimeout).Add(paused)
 	if !q.now.Before(end) {
 		return false

@@ -75,8 +75,8 @@ func (c *coordinated) tickOn(n *simNode, coordinator *Coordinator) {
 }
 
 func (c *coordinated) checkPausesOn(n *simNode, coordinator *Coordinator) {
-	c.on(n, coordinator, coordinator.pauses.interval, func() {
-		coordinator.pauses.tick(n.clock())
+	c.on(n, coordinator, coordinator.pauses.Interval, func() {
+		coordinator.pauses.Tick(n.clock())
 		c.checkPausesOn(n, coordinator)
 	})
 }

@@ -338,7 +338,7 @@ func (s *stage) wait(args []string) {
 	// The script decides which timers fire, so an overdue one is no stall.
 	for _, n := range s.nodes {
 		if n.raft != nil && n.raft.leadership != nil {
-			n.raft.leadership.quorumCheck.stalls.close()
+			n.raft.leadership.quorumCheck.stalls.Close()
 		}
 	}
 	end := s.now.Add(s.duration(args[0]))
