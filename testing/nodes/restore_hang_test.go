@@ -163,6 +163,9 @@ func TestSlowRestoreSucceeds(t *testing.T) {
 		"without a successor": {2, func(_ *node, p *pausing) { p.begin.Hold(); time.AfterFunc(12*time.Minute, p.begin.Release) }},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name == "reading" {
+				need.Slow(t)
+			}
 			withPausingLeader(t, tt.size, func(c *cluster, lead *node, fsm *pausing, backup io.Reader) {
 				tt.slow(lead, fsm)
 				if err := lead.RestoreBackup(context.Background(), backup); err != nil {
