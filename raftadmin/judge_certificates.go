@@ -20,6 +20,33 @@ import (
 // report advises the operator but does not lower the cluster's health rating, because some
 // certificates are issued for only a few hours and are always close to expiry.
 
+// certificateFinding is what is known about a server's certificate.
+type certificateFinding struct {
+	raft.Certificate
+
+	// caller and called are the ends of the failed handshake that Error describes. They are empty
+	// if the server has checked its certificate by itself.
+	caller, called string
+
+	isDistrustedByMost bool // most members do not trust the certificate's authority
+	isUnusable         bool // Warning is about a certificate in its files that can't be used
+}
+
+// readCertificate interprets the texts with which a server reports on a certificate.
+func readCertificate(c raft.Certificate) certificateFinding {
+	f := certificateFinding{Certificate: c, isUnusable: strings.Contains(c.Warning, pemfile.Unusable)}
+	if m := peerHandshakeErrorPattern.FindStringSubmatch(c.Error); m != nil {
+		f.caller, f.called = m[1], m[2]
+	}
+	return f
+}
+
+// refusedWith returns the finding with the error of a server's failed handshake.
+func (f certificateFinding) refusedWith(text string) certificateFinding {
+	f.Error, f.Refused = text, true
+	return readCertificate(f.Certificate)
+}
+
 // certificateOf returns a server's certificate, or the zero value if none is known.
 func certificateOf(s *raft.Status) raft.Certificate {
 	if s == nil {
@@ -38,17 +65,16 @@ func orNone(c *raft.Certificate) raft.Certificate {
 // certificateAt returns what is known about a member's certificate. A server checks its certificate
 // against its own authorities, so a failed handshake of another server, or of raftctl, may say
 // more.
-func (v *clusterView) certificateAt(m raft.Member, a statusAnswer) raft.Certificate {
-	c := certificateOf(a.status)
+func (v *clusterView) certificateAt(m raft.Member, a statusAnswer) certificateFinding {
+	c := readCertificate(certificateOf(a.status))
 	if c.Error != "" {
 		return c
 	}
 	if own := ownProblem(a.status, health.CertificateRefused); own.Error != "" {
-		c.Error, c.Refused = own.Error, true
-		return c
+		return c.refusedWith(own.Error)
 	}
 	if a.status == nil && isReachedByLeader(m.Replication) && attest.IsRefusal(a.err.Error()) {
-		c.Error, c.Refused = describeRaftctlHandshakeError(a.err.Error()), true
+		c = failedHandshakeWithRaftctl(m.ID, a.err.Error())
 	}
 	distrusters := map[raft.ServerID]bool{}
 	for _, other := range v.answers {
@@ -57,7 +83,7 @@ func (v *clusterView) certificateAt(m raft.Member, a statusAnswer) raft.Certific
 		}
 		for _, p := range other.status.Problems {
 			if p.Server == m.ID && p.Condition == health.CertificateRefused.String() {
-				c.Error, c.Refused = p.Error, true
+				c = c.refusedWith(p.Error)
 				if strings.Contains(p.Error, unknownAuthorityError) {
 					distrusters[other.status.ID] = true
 				}
@@ -65,7 +91,7 @@ func (v *clusterView) certificateAt(m raft.Member, a statusAnswer) raft.Certific
 		}
 	}
 	if len(distrusters) > len(v.latestStatus.Members)/2 {
-		c.Error += distrustedByMostSuffix
+		c.isDistrustedByMost, c.Error = true, c.Error+"; most members do not trust its authority"
 	}
 	return c
 }
@@ -75,7 +101,7 @@ func (v *clusterView) certificateAt(m raft.Member, a statusAnswer) raft.Certific
 // the other voters with good certificates are not a majority.
 func checkReconnect(servers []Server, restarted *Server) error {
 	if restarted.certificate.Error != "" {
-		return cannotReconnect(restarted.ID, restarted.certificate)
+		return cannotReconnect(restarted.ID, restarted.certificate.Certificate)
 	}
 	var refused []Server
 	isNeeded, q := false, quorumOf(servers)
@@ -90,7 +116,7 @@ func checkReconnect(servers []Server, restarted *Server) error {
 	if len(refused) == 0 || !isNeeded && q.active >= q.majority {
 		return nil
 	}
-	return cannotReach(restarted.ID, refused[0].ID, refused[0].certificate)
+	return cannotReach(restarted.ID, refused[0].ID, refused[0].certificate.Certificate)
 }
 
 func cannotReach(id, other raft.ServerID, c raft.Certificate) error {
@@ -108,13 +134,13 @@ func hasCertificateError(servers []Server) bool {
 }
 
 // adviseCertificate returns the advice on one server's certificate, if it needs any.
-func adviseCertificate(id raft.ServerID, c raft.Certificate) []string {
+func adviseCertificate(id raft.ServerID, c certificateFinding) []string {
 	switch {
 	case isUntrustedAuthorityError(c.Error):
-		return []string{adviseUntrustedAuthority(id, c.Error)}
+		return []string{adviseUntrustedAuthority(id, c)}
 	case c.Error != "":
 		return []string{fmt.Sprintf("Replace the certificate of %s before it restarts or loses a connection: %s.", id, c.Error)}
-	case strings.Contains(c.Warning, pemfile.Unusable):
+	case c.isUnusable:
 		return []string{fmt.Sprintf("Correct the certificate files of %s: %s.", id, c.Warning)}
 	case c.Warning != "":
 		return []string{fmt.Sprintf("Renew the certificate of %s: %s.", id, c.Warning)}
@@ -127,7 +153,7 @@ func adviseCertificates(servers []Server) (advice []string) {
 	for _, s := range servers {
 		c := s.certificate
 		if c.Error == "" && isUntrustedAuthorityError(s.Error) {
-			c.Error = describeRaftctlHandshakeError(s.Error)
+			c = failedHandshakeWithRaftctl(s.ID, s.Error)
 		}
 		advice = appendNew(advice, adviseCertificate(s.ID, c))
 	}

@@ -1,6 +1,7 @@
 package raftadmin
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -17,14 +18,6 @@ import (
 // raftctlName is the name for raftctl's own end of a TLS connection, in descriptions and advice.
 const raftctlName = "raftctl"
 
-// raftctlHandshakeErrorPrefix begins the description of a member that fails its handshake with
-// raftctl.
-const raftctlHandshakeErrorPrefix = "its TLS handshake with " + raftctlName + " fails: "
-
-// distrustedByMostSuffix ends the description of a member whose certificate authority most members
-// do not trust.
-const distrustedByMostSuffix = "; most members do not trust its authority"
-
 var (
 	unknownAuthorityError = x509.UnknownAuthorityError{}.Error()
 	unknownCAAlert        = tls.AlertError(48).Error() // unknown_ca in RFC 8446
@@ -40,43 +33,42 @@ var (
 
 // isUntrustedAuthorityError reports whether the text of a TLS error says that one end does not
 // trust the other's certificate authority.
-func isUntrustedAuthorityError(text string) bool {
-	return strings.Contains(text, unknownAuthorityError) || strings.Contains(text, unknownCAAlert) || strings.Contains(text, certificateRequiredAlert)
-}
+func isUntrustedAuthorityError(text string) bool { return distrustIn(text) != "" }
 
-// describeRaftctlHandshakeError describes a member whose TLS handshake with raftctl has failed with
-// the error text. It keeps only the reason: a distrusted certificate authority, or else the
-// innermost cause.
-func describeRaftctlHandshakeError(text string) string {
+// distrustIn returns the part of a TLS error that is about an untrusted authority, or "".
+func distrustIn(text string) string {
 	for _, reason := range []string{unknownAuthorityError, unknownCAAlert, certificateRequiredAlert} {
 		if strings.Contains(text, reason) {
-			return raftctlHandshakeErrorPrefix + reason
+			return reason
 		}
 	}
-	return raftctlHandshakeErrorPrefix + innermostCause(text)
+	return ""
+}
+
+// failedHandshakeWithRaftctl returns the finding on a member whose TLS handshake with raftctl has
+// failed with the error text. It keeps only the reason: a distrusted certificate authority, or else
+// the innermost cause.
+func failedHandshakeWithRaftctl(id raft.ServerID, text string) certificateFinding {
+	c := raft.Certificate{Refused: true, Error: "its TLS handshake with " + raftctlName + " fails: " + cmp.Or(distrustIn(text), innermostCause(text))}
+	return certificateFinding{Certificate: c, caller: raftctlName, called: string(id)}
 }
 
 // adviseUntrustedAuthority says which end of a TLS connection must trust which certificate
-// authority, or replace its certificate. text is the TLS error of the member id, and must be about
-// an untrusted authority.
-func adviseUntrustedAuthority(id raft.ServerID, text string) string {
-	// The caller is raftctl, unless text names two servers. Any other error comes from the member's
-	// check of its own certificate.
-	caller, called := raftctlName, string(id)
-	if m := peerHandshakeErrorPattern.FindStringSubmatch(text); m != nil {
-		caller, called = m[1], m[2]
-	} else if !strings.HasPrefix(text, raftctlHandshakeErrorPrefix) {
-		return fmt.Sprintf("Add the authority of its own certificate to those that %s trusts, or replace the certificate if that authority is retired or foreign: %s.", id, text)
+// authority, or replace its certificate. c is the finding on the member id, and must be about an
+// untrusted authority.
+func adviseUntrustedAuthority(id raft.ServerID, c certificateFinding) string {
+	if c.caller == "" {
+		return fmt.Sprintf("Add the authority of its own certificate to those that %s trusts, or replace the certificate if that authority is retired or foreign: %s.", id, c.Error)
 	}
 	// distruster is the end that does not trust the certificate of holder. The caller gets an x509
 	// error if it is that end itself, and otherwise a TLS alert.
-	distruster, holder := called, caller
-	if strings.Contains(text, unknownAuthorityError) {
-		distruster, holder = caller, called
+	distruster, holder := c.called, c.caller
+	if strings.Contains(c.Error, unknownAuthorityError) {
+		distruster, holder = c.caller, c.called
 	}
 	// The member's certificate is at fault if most members distrust it, or if the member was the
 	// caller: a server reports a failed call as its own problem only if it reaches no majority.
-	if holder == string(id) && (caller == holder || strings.HasSuffix(text, distrustedByMostSuffix)) {
+	if holder == string(id) && (c.caller == holder || c.isDistrustedByMost) {
 		return fmt.Sprintf("Replace the certificate of %s, whose authority %s does not trust. If that is the cluster's new authority, make all servers trust it instead.", id, distruster)
 	}
 	where := "those that " + distruster + " trusts"

@@ -12,6 +12,34 @@ import (
 
 // This file decides whether a member may be restarted now.
 
+// An obstacle is the kind of reason for which a restart is refused, where other verdicts depend on
+// it.
+type obstacle int
+
+const (
+	otherObstacle     obstacle = iota
+	writesWouldStop            // the other members are not enough
+	replaceableDamage          // the member is damaged, and a majority without it has its data
+	unconfirmedState           // another member's state is wrong, or has not been compared
+	stoppedReplica             // the same, because that member's node does not run
+)
+
+// refusal is an error that names the obstacle to a restart.
+type refusal struct {
+	error
+	obstacle obstacle
+}
+
+func (o obstacle) errorf(format string, args ...any) error {
+	return refusal{fmt.Errorf(format, args...), o}
+}
+
+func obstacleOf(err error) obstacle {
+	var r refusal
+	errors.As(err, &r)
+	return r.obstacle
+}
+
 // checkRestart returns nil if the member s may be restarted now. Otherwise the error gives the
 // reason and the next step. A restart is allowed if:
 //
@@ -29,14 +57,18 @@ func (v *clusterView) checkRestart(r *Report, s *Server) error {
 		return fmt.Errorf("%w. Correct the certificates or their authorities first", err)
 	}
 	if s.conditions.Has(damageConditions) {
-		return fmt.Errorf("%s might not start again. %s", s.ID, stripCommandMarkers(v.adviseDamage(s)))
+		o := otherObstacle
+		if risk, _ := v.riskOfReplacingDirectory(s); risk == "" && s.conditions.Has(health.FileDamaged) {
+			o = replaceableDamage
+		}
+		return o.errorf("%s might not start again. %s", s.ID, stripCommandMarkers(v.adviseDamage(s)))
 	}
 	// Other conditions too can take away the ability to return after a stop.
 	if !s.conditions.Allow(health.Return) {
 		return fmt.Errorf("%s might not start again: %s. %s", s.ID, s.State, v.plainAdviceFor(s))
 	}
 	if !v.hasLeader() {
-		return fmt.Errorf("writes would stop without %s. Current state of the cluster: %s Ask again when there is a leader; raftctl status says more", s.ID, r.Summary)
+		return writesWouldStop.errorf("writes would stop without %s. Current state of the cluster: %s Ask again when there is a leader; raftctl status says more", s.ID, r.Summary)
 	}
 	if err := v.checkServiceWithout(r, s); err != nil {
 		return err
@@ -76,7 +108,7 @@ func (v *clusterView) checkServiceWithout(r *Report, s *Server) error {
 	}
 	const clientsWouldWait = "clients would have to wait without %s, because of %s: %s. %s"
 	if len(others) < majority {
-		return fmt.Errorf("writes would stop without %s: the cluster has too few voters. Add voters until there are three, or accept the pause", s.ID)
+		return writesWouldStop.errorf("writes would stop without %s: the cluster has too few voters. Add voters until there are three, or accept the pause", s.ID)
 	}
 	// Writes need a majority, and a leader, that acknowledge entries in time.
 	other := firstFailingVoter(majority, (*Server).acknowledgesInTime)
@@ -84,7 +116,7 @@ func (v *clusterView) checkServiceWithout(r *Report, s *Server) error {
 		other = leader
 	}
 	if other != nil {
-		return fmt.Errorf("writes would stop without %s, because of %s: %s. %s", s.ID, other.ID, other.State, v.plainAdviceFor(other))
+		return writesWouldStop.errorf("writes would stop without %s, because of %s: %s. %s", s.ID, other.ID, other.State, v.plainAdviceFor(other))
 	}
 	leaderServes := leader != nil && leader.wouldServeClients()
 	isServingVoter := s.Voter && s.wouldServeClients()
