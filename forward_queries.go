@@ -5,12 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/raft/internal/attest"
 	"github.com/hashicorp/raft/internal/dial"
 	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/protocol/phrase"
 )
 
 // This file has the calls that query or instruct another server.
@@ -183,10 +183,6 @@ func answerWhileStarting(conf *Config, trans Transport) (fail func(error)) {
 	}
 }
 
-// isUnknownForward reports whether a server has refused a request because its release does not know
-// the request's kind.
-func isUnknownForward(err error) bool { return strings.Contains(err.Error(), unknownForward) }
-
 // askAnyVersion sends an idempotent request that the other server may not know. The error then
 // matches errors.ErrUnsupported. hashicorp/raft hangs up on such a request, but so does the proxy
 // of a dead server. Only the proxy turns a ping away too.
@@ -211,7 +207,7 @@ func askAnyVersion(ctx context.Context, trans Transport, self, id ServerID, targ
 			err = hangUp
 		}
 	}
-	if err != nil && (dial.IsHangUp(err) || isUnknownForward(err)) {
+	if err != nil && (dial.IsHangUp(err) || phrase.IsUnknownKind(err)) {
 		err = fmt.Errorf("%w: %w", errors.ErrUnsupported, err)
 	}
 	return resp, err
@@ -335,7 +331,7 @@ func (r *Raft) tryLeader(ctx context.Context, kind ForwardKind, version uint64) 
 	switch err := r.forwarder.Forward(ctx, to.ID, to.Address, req.withDeadlineOf(ctx), resp); {
 	case err == nil:
 		return resp, resp.callError()
-	case isUnknownForward(err):
+	case phrase.IsUnknownKind(err):
 		return nil, errOldLeader(leader.ID)
 	default:
 		return nil, &repeatableError{err}

@@ -9,11 +9,11 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/backupcall"
+	"github.com/hashicorp/raft/internal/protocol/phrase"
 	"github.com/hashicorp/raft/internal/transport/addressof"
 )
 
@@ -163,7 +163,7 @@ func backupCaller(trans raft.Transport, target raft.ServerAddress) backupcall.Ca
 			return resp.Status, nil
 		case err == nil:
 			return nil, noEffect{fmt.Errorf("%s: %s", target, resp.Reason)}
-		case strings.Contains(err.Error(), "which this version does not know"):
+		case phrase.IsUnknownKind(err):
 			return nil, noEffect{fmt.Errorf("%s runs a release that is too old to transfer backups over the Raft port: name the URL of its raftadmin handler", target)}
 		case step.Step == backupcall.BeginRestore:
 			return nil, noEffect{fmt.Errorf("%s: %w", target, err)}

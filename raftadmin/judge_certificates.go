@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft/internal/attest"
 	"github.com/hashicorp/raft/internal/codec/pemfile"
 	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/protocol/phrase"
 )
 
 // This file checks the servers' TLS certificates. An expired certificate does not break open
@@ -35,9 +36,7 @@ type certificateFinding struct {
 // readCertificate interprets the texts with which a server reports on a certificate.
 func readCertificate(c raft.Certificate) certificateFinding {
 	f := certificateFinding{Certificate: c, isUnusable: strings.Contains(c.Warning, pemfile.Unusable)}
-	if m := peerHandshakeErrorPattern.FindStringSubmatch(c.Error); m != nil {
-		f.caller, f.called = m[1], m[2]
-	}
+	f.caller, f.called = phrase.HandshakeEnds(c.Error)
 	return f
 }
 

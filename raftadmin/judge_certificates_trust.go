@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
-	"regexp"
 	"strings"
 
 	"github.com/hashicorp/raft"
@@ -25,10 +24,6 @@ var (
 	// certificateRequiredAlert is certificate_required. A caller withholds its certificate if the
 	// other end does not list its authority.
 	certificateRequiredAlert = tls.AlertError(116).Error()
-
-	// peerHandshakeErrorPattern matches the Problem of a server that has tried a new connection to
-	// a peer.
-	peerHandshakeErrorPattern = regexp.MustCompile(`^(.+?) and (.+?) do not accept each other's certificates: `)
 )
 
 // isUntrustedAuthorityError reports whether the text of a TLS error says that one end does not

@@ -50,7 +50,7 @@ func obstacleOf(err error) obstacle {
 func (v *clusterView) checkRestart(r *Report, s *Server) error {
 	// In a conflict, two servers claim to lead, or the operator has named one that is no member.
 	if r.Conflict != "" {
-		return fmt.Errorf("do not restart any server now: %s", explainConflict(r.Conflict))
+		return fmt.Errorf("do not restart any server now: %s", explainConflict(r.Conflict, r.isConflictForeign))
 	}
 	// After a restart, s needs new TLS connections, which the certificates must allow.
 	if err := checkReconnect(r.Servers, s); err != nil {
@@ -68,7 +68,7 @@ func (v *clusterView) checkRestart(r *Report, s *Server) error {
 		return fmt.Errorf("%s might not start again: %s. %s", s.ID, s.State, v.plainAdviceFor(s))
 	}
 	if !v.hasLeader() {
-		return writesWouldStop.errorf("writes would stop without %s. Current state of the cluster: %s Ask again when there is a leader; raftctl status says more", s.ID, r.Summary)
+		return writesWouldStop.errorf(writesWouldStopText+" without %s. Current state of the cluster: %s Ask again when there is a leader; raftctl status says more", s.ID, r.Summary)
 	}
 	if err := v.checkServiceWithout(r, s); err != nil {
 		return err
@@ -108,7 +108,7 @@ func (v *clusterView) checkServiceWithout(r *Report, s *Server) error {
 	}
 	const clientsWouldWait = "clients would have to wait without %s, because of %s: %s. %s"
 	if len(others) < majority {
-		return writesWouldStop.errorf("writes would stop without %s: the cluster has too few voters. Add voters until there are three, or accept the pause", s.ID)
+		return writesWouldStop.errorf(writesWouldStopText+" without %s: the cluster has too few voters. Add voters until there are three, or accept the pause", s.ID)
 	}
 	// Writes need a majority, and a leader, that acknowledge entries in time.
 	other := firstFailingVoter(majority, (*Server).acknowledgesInTime)
@@ -116,7 +116,7 @@ func (v *clusterView) checkServiceWithout(r *Report, s *Server) error {
 		other = leader
 	}
 	if other != nil {
-		return writesWouldStop.errorf("writes would stop without %s, because of %s: %s. %s", s.ID, other.ID, other.State, v.plainAdviceFor(other))
+		return writesWouldStop.errorf(writesWouldStopText+" without %s, because of %s: %s. %s", s.ID, other.ID, other.State, v.plainAdviceFor(other))
 	}
 	leaderServes := leader != nil && leader.wouldServeClients()
 	isServingVoter := s.Voter && s.wouldServeClients()
@@ -156,7 +156,7 @@ func stripCommandMarkers(line string) string {
 func (r *Report) checkMayRestart(id raft.ServerID) error {
 	// In a conflict, two servers claim to lead, or the operator has named one that is no member.
 	if r.Conflict != "" {
-		return fmt.Errorf("do not restart any server now: %s", explainConflict(r.Conflict))
+		return fmt.Errorf("do not restart any server now: %s", explainConflict(r.Conflict, r.isConflictForeign))
 	}
 	if err := r.checkMember(id); err != nil {
 		return err

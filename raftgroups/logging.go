@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+
+	"github.com/hashicorp/raft/internal/protocol/phrase"
 )
 
 // maxRepeats is how many times the groups of a host may log the same message in one
@@ -100,7 +102,7 @@ func isRoutine(r slog.Record) bool {
 	case "failed to appendEntries to", "failed to heartbeat to":
 		// The request reached the peer before the peer learned that it had been admitted to the
 		// group.
-		return strings.HasSuffix(attr("error"), "no cluster has taken it in")
+		return strings.HasSuffix(attr("error"), phrase.NotAdmitted)
 	}
 	isRefusal := strings.HasPrefix(r.Message, "rejecting ") && strings.Contains(r.Message, "vote request")
 	// The candidate has already won the election.

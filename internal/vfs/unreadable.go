@@ -2,8 +2,10 @@ package vfs
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"slices"
+	"strings"
 	"syscall"
 )
 
@@ -36,4 +38,13 @@ func UnreadableAdvice(err error) string {
 		return keep + "and check the disk; if the error persists, copy them to a sound disk, with ddrescue if necessary, and use the copy"
 	}
 	return keep + "correct the cause, and try again"
+}
+
+// WithUnreadableAdvice appends UnreadableAdvice to an error for which [IsUnreadable] is true,
+// unless the library or a store of any release has done so. It returns any other error unchanged.
+func WithUnreadableAdvice(err error) error {
+	if IsUnreadable(err) && !strings.Contains(err.Error(), UnreadableAdvice(err)) {
+		return fmt.Errorf("%w; %s", err, UnreadableAdvice(err))
+	}
+	return err
 }

@@ -99,15 +99,31 @@ const (
 	digestRuns   = "the digest is still being computed"
 )
 
-func beginsWith(text string, prefixes ...string) bool {
-	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(text, prefix) })
+// An absence is the kind of a reason in Verdict.Missing.
+type absence int
+
+const (
+	otherAbsence absence = iota
+	cannotCompare
+	hasOtherScheme
+	lacksDigest
+)
+
+func absenceOf(reason string) absence {
+	switch {
+	case strings.HasPrefix(reason, NotComparable), strings.HasPrefix(reason, OldLibrary):
+		return cannotCompare
+	case strings.HasPrefix(reason, otherScheme):
+		return hasOtherScheme
+	case strings.HasPrefix(reason, noFunction), strings.HasPrefix(reason, digestFailed), strings.HasPrefix(reason, digestRuns):
+		return lacksDigest
+	}
+	return otherAbsence
 }
 
 // IsAboutDigest reports whether a member is missing because its digest has failed or taken too
 // long.
-func IsAboutDigest(missing string) bool {
-	return beginsWith(missing, noFunction, digestFailed, digestRuns)
-}
+func IsAboutDigest(missing string) bool { return absenceOf(missing) == lacksDigest }
 
 // IsConclusive reports whether the missing members could not have changed the verdict: a majority
 // agrees, or all that can be compared do. While the scheme changes, no majority can be awaited.
@@ -116,7 +132,7 @@ func (v Verdict[ID]) IsConclusive() bool {
 		return true
 	}
 	for _, missing := range v.Missing {
-		if !beginsWith(missing, NotComparable, OldLibrary, otherScheme) {
+		if a := absenceOf(missing); a != cannotCompare && a != hasOtherScheme {
 			return v.HasMajority
 		}
 	}
@@ -124,7 +140,7 @@ func (v Verdict[ID]) IsConclusive() bool {
 }
 
 // IsOtherScheme reports whether a reason in Verdict.Missing is that the member has another scheme.
-func IsOtherScheme(missing string) bool { return strings.HasPrefix(missing, otherScheme) }
+func IsOtherScheme(missing string) bool { return absenceOf(missing) == hasOtherScheme }
 
 // Judge groups the members by their digests, and determines which members have diverged. Only
 // digests of the same scheme can be compared, so Judge uses the scheme that most voters have.

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"hash/crc64"
 	"slices"
+
+	"github.com/hashicorp/raft/internal/protocol/phrase"
 )
 
 // Mark holds the index, term and checksum of a log entry. With term 0 it holds the index and
@@ -63,7 +65,7 @@ func Parse(numbers []uint64) (marks []Mark) {
 
 // ErrForeignLog reports that another server's log has an entry with the same index and term as a
 // local entry, but different data.
-var ErrForeignLog = errors.New("the server's log belongs to another cluster")
+var ErrForeignLog = errors.New("the server's log " + phrase.OtherCluster)
 
 // Recognize returns an error unless a sample of another server's log shows that the log belongs to
 // this cluster (R33). theirs is the sample, entry reads the local log, last is the local log's last

@@ -5,15 +5,12 @@ import (
 	"strings"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/protocol/phrase"
 )
 
 // Heartbeats is the reserved group name to which batched heartbeats are addressed. It is the same
 // in all releases.
 const Heartbeats = ""
-
-// badBatch is the error text with which a raft.Coordinator refuses any request other than batched
-// heartbeats.
-const badBatch = "the request is no batch of heartbeats"
 
 // AreHosts reports whether the servers are multi-group hosts rather than single Raft servers. It
 // works whichever release the servers run. The first response that reveals the kind of server
@@ -34,7 +31,7 @@ func AreHosts(ctx context.Context, trans *raft.GroupTransport, servers []raft.Se
 		switch err := <-answers; {
 		case err == nil, isAbsent(err):
 			return false
-		case strings.Contains(err.Error(), badBatch):
+		case strings.Contains(err.Error(), phrase.NoBatch):
 			return true
 		}
 	}

@@ -1,0 +1,50 @@
+// Package phrase has the words by which one process recognizes an error of another. Transports and
+// statuses carry errors only as text, and other releases write and read these words too, so they
+// must never change.
+//
+// A writer builds its error around a phrase, and a reader turns the text into a value where it
+// arrives. testing/house lists the readers.
+package phrase
+
+import (
+	"regexp"
+	"strings"
+)
+
+const (
+	// OtherCluster is in every error that refuses a server of another cluster.
+	OtherCluster = "belongs to another cluster"
+
+	// NotAdmitted ends the error of a server that waits to be added to a cluster.
+	NotAdmitted = "no cluster has taken it in"
+
+	// UnknownKind is in the refusal of a forwarded request whose kind is newer than the server.
+	UnknownKind = "which this version does not know"
+
+	// NoBatch is the error with which a host refuses any other request to its group for heartbeats.
+	NoBatch = "the request is no batch of heartbeats"
+
+	// StoreFailed begins the text of a raft.StoreError.
+	StoreFailed = "raft: store: "
+
+	// HandshakeFailed follows "A and B " in the report of a server A that can't connect to B.
+	HandshakeFailed = "do not accept each other's certificates: "
+)
+
+// IsOtherCluster reports whether a text is or quotes the refusal of a server of another cluster.
+func IsOtherCluster(text string) bool { return strings.Contains(text, OtherCluster) }
+
+// IsUnknownKind reports whether a server has refused a request because its release does not know
+// the request's kind.
+func IsUnknownKind(err error) bool { return strings.Contains(err.Error(), UnknownKind) }
+
+var handshakeEnds = regexp.MustCompile(`^(.+?) and (.+?) ` + HandshakeFailed)
+
+// HandshakeEnds returns the IDs in a server's report of a failed handshake, or "" for any other
+// text.
+func HandshakeEnds(text string) (caller, called string) {
+	if m := handshakeEnds.FindStringSubmatch(text); m != nil {
+		return m[1], m[2]
+	}
+	return "", ""
+}
