@@ -138,7 +138,7 @@ func classifyRefusal(err error) refusalKind {
 	switch {
 	case err == nil:
 		return noRefusal
-	case strings.Contains(err.Error(), "unexpected command"):
+	case strings.Contains(err.Error(), errUnexpectedCommand.Error()):
 		return knowsNoPreVote
 	case errors.Is(err, errHangsUpOnPreVote):
 		return hangsUpOnPreVote
