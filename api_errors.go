@@ -3,6 +3,8 @@ package raft
 import (
 	"errors"
 	"fmt"
+
+	"github.com/hashicorp/raft/internal/protocol/phrase"
 )
 
 // Sentinel errors. Compare them with [errors.Is]: [Raft.Apply] returns them bare, but other calls,
@@ -147,9 +149,9 @@ type StoreError struct {
 
 func (e *StoreError) Error() string {
 	if e.Index == 0 {
-		return fmt.Sprintf("raft: store: %s: %v", e.Op, e.Err)
+		return fmt.Sprintf(phrase.StoreFailed+"%s: %v", e.Op, e.Err)
 	}
-	return fmt.Sprintf("raft: store: %s %d: %v", e.Op, e.Index, e.Err)
+	return fmt.Sprintf(phrase.StoreFailed+"%s %d: %v", e.Op, e.Index, e.Err)
 }
 
 func (e *StoreError) Unwrap() error { return e.Err }

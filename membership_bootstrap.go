@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/protocol/clusterid"
 	"github.com/hashicorp/raft/internal/protocol/founding"
+	"github.com/hashicorp/raft/internal/protocol/phrase"
 	"github.com/hashicorp/raft/internal/storage/stablekeys"
 	"github.com/hashicorp/raft/internal/telemetry/failurelog"
 )
@@ -440,7 +441,7 @@ func admitWithoutLeader(s StableStore) error {
 
 var (
 	// Package raftgroups matches the text of errNotAdmitted.
-	errNotAdmitted = errors.New("this server has no state, and no cluster has taken it in")
+	errNotAdmitted = errors.New("this server has no state, and " + phrase.NotAdmitted)
 
 	// A leader matches the text of errNoVote.
 	errNoVote = errors.New("this server has lost its state, or never had any, and does not vote until it has caught up")

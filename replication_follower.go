@@ -69,7 +69,7 @@ func (n *node) handleRPC(rpc RPC) {
 		n.refuse(rpc, errors.New("this server is still starting: retry later"))
 	default:
 		n.logger.Error("got unexpected command", "command", fmt.Sprintf("%T", rpc.Command))
-		n.refuse(rpc, errors.New("unexpected command"))
+		n.refuse(rpc, errUnexpectedCommand)
 	}
 }
 
