@@ -610,7 +610,7 @@ func TestNoMixture(t *testing.T) {
 		}
 		return s.StoreLogs([]*raft.Log{{Index: 1, Term: term, Data: pad(crashtest.Sector)}, {Index: 2, Term: term, Data: pad(crashtest.Sector)}})
 	}
-	for seed := range uint64(200) {
+	for calls := range 16 {
 		d := newDisk()
 		s, err := openStore(small, d)
 		must(t, err)
@@ -621,13 +621,15 @@ func TestNoMixture(t *testing.T) {
 		if err := write(s, 1); !errors.Is(err, errDisk) {
 			t.Fatal(err)
 		}
-		d.limit = d.calls + 1 + int(seed%16)
+		d.limit = d.calls + 1 + calls
 		_ = write(s, 2)
-		s, err = openStore(small, d.crash(rand.New(rand.NewPCG(seed, 0))))
-		must(t, err)
-		var a, b raft.Log
-		if s.GetLog(1, &a) == nil && s.GetLog(2, &b) == nil && a.Term != b.Term {
-			t.Fatalf("seed %d: terms %d and %d are of two records", seed, a.Term, b.Term)
+		for _, crashed := range d.Crashes(100, 1) {
+			s, err = openStore(small, newDiskOf(crashed))
+			must(t, err)
+			var a, b raft.Log
+			if s.GetLog(1, &a) == nil && s.GetLog(2, &b) == nil && a.Term != b.Term {
+				t.Fatalf("a crash after %d calls: terms %d and %d are of two records", calls, a.Term, b.Term)
+			}
 		}
 	}
 }
