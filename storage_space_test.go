@@ -196,6 +196,27 @@ func TestSpaceAfterRestart(t *testing.T) {
 	}
 }
 
+// A snapshot has more room on a full disk, and on one that has grown, so its backoff ends.
+func TestSpaceEndsTheBackoffOfSnapshots(t *testing.T) {
+	for name, later := range map[string]int64{"full": minMargin / 2, "grown": 4<<20 - 1} {
+		s, free, tries := newSpaceStage(t), int64(5<<19), 0
+		s.want(s.node("n1").apply(strings.Repeat("x", 1<<20)), nil)
+		s.node("n1").disk.fail = func(op string) error {
+			if op != "create" {
+				return nil
+			}
+			tries++
+			return snapdir.ErrTooLarge
+		}
+		s.watch(vfs.SpaceWatch{Measure: func() vfs.Space { return vfs.Space{Total: testDisk, Free: free} }, LimitsLog: true}, "n1")
+		s.play("wait 20s n1")
+		free, tries = later, 0
+		if s.play("wait 4s n1"); tries == 0 {
+			t.Errorf("%s: no snapshot was tried", name)
+		}
+	}
+}
+
 func TestSpaceSetAsideForSnapshot(t *testing.T) {
 	s := newSpaceStage(t)
 	s.watch(fixedSpace(ampleSpace), "n1")
