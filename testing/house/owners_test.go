@@ -78,7 +78,7 @@ func TestOwnersAloneAssignTheirState(t *testing.T) {
 		}
 	}
 	for _, name := range pkg.Scope().Names() {
-		if where := seesNode(pkg.Scope().Lookup(name), slices.Contains(owners, name)); where != "" {
+		if where := seesNode(pkg.Scope().Lookup(name)); where != "" {
 			t.Errorf("%s.%s has the node or its environment: pass values, or a narrow interface", name, where)
 		}
 	}
@@ -86,8 +86,10 @@ func TestOwnersAloneAssignTheirState(t *testing.T) {
 
 // seesNode returns the field or method through which a type has the node although it must not, or "".
 // Only leadership and campaign hold the node. Other types may point to those two, unless they are
-// owners. An owner has no environment either, nor a part that embeds one.
-func seesNode(object types.Object, isOwner bool) string {
+// listed above. An owner has no environment either, nor a part that embeds one.
+func seesNode(object types.Object) string {
+	isOwner := slices.Contains(owners, object.Name())
+	isListed := isOwner || slices.Contains(selfAssigning, object.Name())
 	named, _ := object.Type().(*types.Named)
 	fields, isStruct := object.Type().Underlying().(*types.Struct)
 	if named == nil || !isStruct || object.Name() == "leadership" || object.Name() == "campaign" {
@@ -95,7 +97,7 @@ func seesNode(object types.Object, isOwner bool) string {
 	}
 	node, role := regexp.MustCompile(`\.node\b`), regexp.MustCompile(`\.(node|leadership|campaign)\b`)
 	for field := range fields.Fields() {
-		if text := field.Type().String(); node.MatchString(text) || (isOwner || field.Embedded()) && role.MatchString(text) {
+		if text := field.Type().String(); node.MatchString(text) || (isListed || field.Embedded()) && role.MatchString(text) {
 			return field.Name()
 		}
 		if shared, _, _ := types.LookupFieldOrMethod(field.Type(), true, object.Pkg(), "shared"); isOwner && shared != nil {
@@ -103,7 +105,7 @@ func seesNode(object types.Object, isOwner bool) string {
 		}
 	}
 	for method := range named.Methods() {
-		if isOwner && role.MatchString(method.Type().String()) {
+		if isListed && role.MatchString(method.Type().String()) {
 			return method.Name()
 		}
 	}
