@@ -21,9 +21,12 @@ func Call(ctx context.Context, client *http.Client, method, url string, body []b
 		return err
 	}
 	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
 	if resp.StatusCode != http.StatusOK {
-		text, _ := io.ReadAll(resp.Body) // the status is the error, with or without this text
 		return fmt.Errorf("%s %s: %s: %s", method, url, resp.Status, bytes.TrimSpace(text))
 	}
-	return json.NewDecoder(resp.Body).Decode(result)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(text, result)
 }

@@ -1,7 +1,7 @@
 // Package suite has code that several test suites share. A [Program] is the executable of the
 // "safety" or the "seams" suite, built with this library or with hashicorp/raft. It runs each test
 // case in a separate process, so that a hang or a panic affects no other case. [Findings] collects
-// the errors of a check.
+// the errors of a check, and [Call] asks a server over HTTP.
 package suite
 
 import (
