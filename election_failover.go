@@ -77,7 +77,7 @@ type failureDetector struct {
 	backedUntil time.Time
 }
 
-// candidacy is the subset of the node's methods that the failure detector needs to run a pre-vote.
+// candidacy is the subset of the node's methods that the failure detector needs.
 type candidacy interface {
 	checkEligibility() bool
 	otherVoters() []Server

@@ -39,8 +39,8 @@ type writers struct {
 // applyTimeout is how long a client waits for the outcome of a command before giving up.
 const applyTimeout = 5 * time.Second
 
-// startWriters starts n clients that run until ctx ends. Call the method wait to wait until they
-// have exited.
+// startWriters starts n clients, and the check of their writes, which run until ctx ends. Call the
+// method wait to wait until they have exited.
 func startWriters(ctx context.Context, c *cluster, n int, pace time.Duration, seed uint64) *writers {
 	w := &writers{c: c, pace: pace, extra: uint32(n) + 1, rng: rand.New(rand.NewPCG(seed, uint64(n)+1))}
 	for i := range n {
