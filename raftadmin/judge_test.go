@@ -251,3 +251,22 @@ func TestAdviceNamesNoBindAddress(t *testing.T) {
 		t.Error(advice)
 	}
 }
+
+// In group b, the refusal to restart n1 quotes the advice on n3, which says nothing about n1's copy.
+func TestHostIsNeededWhereAnotherMemberIsDamaged(t *testing.T) {
+	damaged := func(group string, member int, problems ...raft.Problem) groupVerdict {
+		c := healthy(3)
+		for i := range c {
+			c[i].status.Group, c[i].status.Release = group, raft.Release
+		}
+		return judgeGroup(group, c.change(member, func(s *raft.Status) { s.Problems = problems }), now)
+	}
+	r := &hostsReport{Groups: []groupVerdict{
+		damaged("a", 1, raft.Problem{Server: "n1", Condition: health.FileDamaged.String(), Error: health.LostLogFile + " x"}),
+		damaged("b", 3, raft.Problem{Server: "n3", Condition: health.FileDamaged.String(), Error: "bad"},
+			raft.Problem{Server: "n3", Condition: health.LogUnreadable.String(), Error: "bad"}),
+	}}
+	if advice := r.adviseLostLogFile(&hostVerdict{ID: "n1"}); !strings.Contains(advice, "may have the last copy of b") {
+		t.Error(advice)
+	}
+}
