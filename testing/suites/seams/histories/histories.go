@@ -56,6 +56,7 @@ var histories = []history{
 	{"pipelines break", habits{brokenPipelines: true}, threeWrite},
 	{"the transport packs snapshots", habits{packsSnapshots: true}, joinsBySnapshot},
 	{"the transport is closed before Shutdown", habits{hangsUpFirst: true}, threeWrite},
+	{"a heartbeat is in flight at Shutdown", habits{}, stopsDuringHeartbeat},
 	{"the transport has only what it must", habits{bareTransport: true}, handedOver},
 	{"messages carry no names", habits{namesNobody: true, bareTransport: true}, handedOver},
 	{"the transport encodes addresses", habits{encodesPeers: true}, threeWrite},
@@ -99,6 +100,16 @@ func threeWrite(s *story) {
 	for _, v := range all {
 		v.look()
 	}
+}
+
+func stopsDuringHeartbeat(s *story) {
+	all := s.cluster("a", "b", "c")
+	s.write(5, all...)
+	l := s.leader(all...)
+	l.trans.isSlow.Store(true)
+	time.Sleep(300 * time.Millisecond)
+	l.stop()
+	s.write(5, without(all, l)...)
 }
 
 func aloneAgain(s *story) {

@@ -27,6 +27,7 @@ type transport struct {
 
 	run        atomic.Pointer[run] // nil until NewRaft has returned
 	toldCommit atomic.Bool         // a request with a commit index has arrived
+	isSlow     atomic.Bool         // each call of AppendEntries takes a second
 }
 
 const timeout = 10 * time.Second
@@ -133,7 +134,11 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, args 
 	if t.service.story.net.drops(args) {
 		return errDropped
 	}
-	return t.sends(args, t.run.Load()).returns(t.NetworkTransport.AppendEntries(id, to, args, resp))
+	e := t.sends(args, t.run.Load())
+	if t.isSlow.Load() {
+		time.Sleep(time.Second)
+	}
+	return e.returns(t.NetworkTransport.AppendEntries(id, to, args, resp))
 }
 
 // sends records an outgoing AppendEntries request. The onlooker looks at the sender if the request
