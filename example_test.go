@@ -393,3 +393,81 @@ func ExampleRaft_ReadIndex() {
 	}
 	_ = get
 }
+
+// mailer stands for another system, which remembers the highest token that it has seen.
+type mailer struct {
+	mu      sync.Mutex
+	highest uint64
+}
+
+func (m *mailer) send(token uint64, text string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if token < m.highest {
+		fmt.Println("refused:", text)
+		return
+	}
+	m.highest = token
+	fmt.Println("sent:", text)
+}
+
+// Only the leader sends mail. The first leader's job stalls, and goes on when another server leads
+// already. The mailer refuses its old token.
+func ExampleRaft_RunAsLeader() {
+	var mail mailer
+	var jobs sync.WaitGroup
+	hasSent, resume := make(chan *raft.Raft), make(chan struct{})
+	ctx, stopJobs := context.WithCancel(context.Background())
+	for _, server := range startInMemory("a", "b") {
+		defer func() { _ = server.Shutdown().Error() }()
+		jobs.Go(func() {
+			_ = server.RunAsLeader(ctx, func(ctx context.Context, token uint64) {
+				mail.send(token, "a report")
+				hasSent <- server
+				<-resume // A real job stalls by accident, and otherwise returns when ctx is done.
+				mail.send(token, "a reminder")
+			})
+		})
+	}
+
+	first := <-hasSent
+	if err := first.LeadershipTransfer().Error(); err != nil {
+		log.Fatal(err)
+	}
+	<-hasSent
+	stopJobs()
+	close(resume)
+	jobs.Wait()
+	// Unordered output:
+	// sent: a report
+	// sent: a report
+	// refused: a reminder
+	// sent: a reminder
+}
+
+// startInMemory starts a cluster that needs neither a disk nor a network.
+func startInMemory(addresses ...raft.ServerAddress) (servers []*raft.Raft) {
+	var transports []*raft.InmemTransport
+	for _, address := range addresses {
+		_, trans := raft.NewInmemTransport(address)
+		for _, other := range transports {
+			trans.Connect(other.LocalAddr(), other)
+			other.Connect(address, trans)
+		}
+		transports = append(transports, trans)
+	}
+	for _, trans := range transports {
+		conf := raft.DefaultConfig()
+		conf.LocalID, conf.LogOutput = raft.ServerID(trans.LocalAddr()), io.Discard
+		store, snapshots := raft.NewInmemStore(), raft.NewInmemSnapshotStore()
+		if err := raft.JoinCluster(conf, store, store, snapshots, trans, addresses); err != nil {
+			log.Fatal(err)
+		}
+		server, err := raft.NewRaft(conf, &kv{}, store, store, snapshots, trans)
+		if err != nil {
+			log.Fatal(err)
+		}
+		servers = append(servers, server)
+	}
+	return servers
+}

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft/internal/node/notify"
 )
 
-// This file delivers a node's events to the user: through observers, LeaderCh, Config.NotifyCh and
-// WatchLeader.
+// This file delivers a node's events to the user: through observers, LeaderCh, Config.NotifyCh,
+// WatchLeader and RunAsLeader.
 
 // Observation is an event on a node, as delivered to an [Observer].
 type Observation struct {
@@ -128,3 +128,36 @@ func (r *Raft) WatchLeader(ctx context.Context) <-chan LeaderInfo {
 
 // leaderWatch broadcasts leader changes to the channels of WatchLeader.
 type leaderWatch = notify.Watch[LeaderInfo]
+
+// RunAsLeader calls job in each leadership of this server, including the present one, once the FSM
+// has applied all earlier entries. It proposes no command. It blocks until ctx is done or the server
+// has stopped, waits for job to return, and returns ctx.Err() or [ErrRaftShutdown].
+//
+// The job's context ends with ctx and with the leadership, but not with a leadership transfer that
+// fails. It also ends before the FSM restores a snapshot from [Raft.Restore] or
+// [Raft.RestoreBackup], and job is called again after the restore or its rollback. The server does
+// not wait for the job, but one call of RunAsLeader never runs it twice at a time. A job that returns
+// by itself is not called again before the next leadership or restore.
+//
+// A deposed leader may not know it yet, so its job can overlap with its successor's. Send token with
+// each request to another system, and let that system refuse a token below the highest that it has
+// seen. The token is the index of a committed entry of this leadership, after its last restore, so
+// every later leader and every successful restore has a higher one.
+//
+// A recovery, as by [RecoverCluster], reuses the indexes of lost entries, so tokens may go back.
+// Afterwards, take a new backup and restore it, which continues above all old indexes, or reset the
+// systems that remember tokens.
+func (r *Raft) RunAsLeader(ctx context.Context, job func(ctx context.Context, token uint64)) error {
+	for ctx.Err() == nil {
+		if r.isStopping() {
+			return ErrRaftShutdown
+		}
+		r.jobPeriods.Run(ctx, r.stopping, func(ctx context.Context, token uint64) {
+			// If the period has ended meanwhile, the entry at token may be another leader's.
+			if r.WaitApplied(ctx, max(token, r.status().commit)) == nil && ctx.Err() == nil {
+				job(ctx, token)
+			}
+		})
+	}
+	return ctx.Err()
+}

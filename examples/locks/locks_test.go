@@ -100,7 +100,6 @@ func TestOnlyTheLeaderReports(t *testing.T) {
 		}
 		time.Sleep(25 * time.Second)
 		cancel()
-		time.Sleep(10 * time.Second)
 	})
 	if reports := strings.Count(output.String(), "0 locks are held"); reports != 3 {
 		t.Errorf("got %d reports in 25 seconds, want 3", reports)

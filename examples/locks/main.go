@@ -11,7 +11,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/raftnode"
 	"github.com/hashicorp/raft/raftstate"
 )
@@ -43,15 +42,19 @@ func main() {
 	}
 }
 
-// report is a job that only the leader runs. A deposed leader may run it once more, so an effect
-// that must happen exactly once belongs in a command.
+// report runs a job on the leader only. A deposed leader may run it once more, so an effect that
+// must happen exactly once belongs in a command.
 func report(ctx context.Context, replica *raftstate.Replica[State]) {
-	for ; ctx.Err() == nil; time.Sleep(10 * time.Second) {
-		if replica.Node.State() != raft.Leader {
-			continue
+	_ = replica.Node.RunAsLeader(ctx, func(ctx context.Context, _ uint64) { // main handles the node's end
+		for {
+			if s, err := replica.Read(ctx); err == nil {
+				log.Printf("%d locks are held", s.Leases.Len())
+			}
+			select {
+			case <-time.After(10 * time.Second):
+			case <-ctx.Done():
+				return
+			}
 		}
-		if s, err := replica.Read(ctx); err == nil && replica.Node.State() == raft.Leader {
-			log.Printf("%d locks are held", s.Leases.Len())
-		}
-	}
+	})
 }
