@@ -122,27 +122,21 @@ func TestManual(t *testing.T) {
 	s.awaitHealth()
 	s.propose("kept")
 	for i, block := range blocks[1:] {
-		var lost []string
+		checkMoved := func() {}
 		switch {
 		case strings.Contains(block, "raftctl restore"):
 			s.propose("written after the backup")
 		case strings.Contains(block, "raftctl recover"):
-			lost = []string{"n2", "n3"}
-		}
-		for _, id := range lost {
-			must(t, errors.Join(s.systemctl("stop", id), os.RemoveAll(filepath.Join(s.dir, id))))
-		}
-		checkMoved := func() {}
-		if strings.Contains(block, "damaged-") {
+			for _, id := range []string{"n2", "n3"} {
+				must(t, errors.Join(s.systemctl("stop", id), os.RemoveAll(filepath.Join(s.dir, id))))
+			}
+		case strings.Contains(block, "damaged-"):
 			checkMoved = s.expectEmptiedInPlace("n3")
 		}
 		if !t.Run(fmt.Sprint(i+1), func(t *testing.T) { s.run(t, s.dir, block) }) {
 			return
 		}
 		checkMoved()
-		for _, id := range lost {
-			must(t, s.systemctl("start", id))
-		}
 		s.awaitHealth()
 	}
 	s.propose("last")
@@ -152,7 +146,7 @@ func TestManual(t *testing.T) {
 }
 
 // expectEmptiedInPlace returns a function which checks that a server's log has been moved aside,
-// and that its directory, which may be a mount point, has stayed.
+// and that its directory, which may be a mount point, has stayed. It then starts the server again.
 func (s *site) expectEmptiedInPlace(id string) (check func()) {
 	dir := filepath.Join(s.dir, id, "myservice")
 	oldDir, err1 := os.Stat(dir)
@@ -169,6 +163,7 @@ func (s *site) expectEmptiedInPlace(id string) (check func()) {
 		if !isAt(oldDir, ".") || !isAt(oldLog, "damaged-*/log") {
 			s.t.Errorf("the directory of %s has moved, or its old log has not", id)
 		}
+		must(s.t, s.systemctl("start", id))
 	}
 }
 

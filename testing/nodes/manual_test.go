@@ -81,8 +81,22 @@ func _(node *raftnode.Node, token string) {
 	http.Handle("POST /raft/", admin)
 }
 
+// docs/guides/state-machines.md
+func _(ctx context.Context, node *raftnode.Node, sendReports func(context.Context, uint64)) error {
+	type counter struct{ raft.ComparableFSM }
+	var _ raft.ComparableFSM = (*counter)(nil)
+
+	err := node.RunAsLeader(ctx, func(ctx context.Context, token uint64) {
+		sendReports(ctx, token)
+	})
+	return err
+}
+
 // docs/guides/upgrades.md
-func _(ctx context.Context, node *raftnode.Node, newCommand []byte) error {
+func _(ctx context.Context, node *raftnode.Node, config *raftnode.Config, newCommand []byte) error {
+	config.Raft = raft.DefaultConfig()
+	config.Raft.Version = 2
+
 	if err := node.RequireVersion(ctx, 2); err != nil {
 		return err // or fall back to an old command
 	}
