@@ -15,6 +15,7 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 )
 
@@ -26,7 +27,8 @@ const (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
-	code := run(ctx, os.Args[1:], os.Stdin, os.Stderr)
+	args := append(strings.Fields(os.Getenv("KV_FLAGS")), os.Args[1:]...)
+	code := run(ctx, args, os.Stdin, os.Stderr)
 	stop()
 	os.Exit(code)
 }

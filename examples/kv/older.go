@@ -2,7 +2,9 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -56,10 +58,27 @@ type olderStatus struct {
 	LeaderHTTP string `json:"leader_http"`
 }
 
+// httpsPrefix precedes the advertised address of a node that serves HTTPS.
+const httpsPrefix = "https://"
+
+// advertisedHTTP returns the HTTP address to advertise for a node that listens at addr. With -https
+// it keeps the host of -http-addr, because the certificate may name no IP address.
+func (c *config) advertisedHTTP(addr net.Addr) string {
+	if !c.https {
+		return cmp.Or(c.older.httpAdvertise, addr.String())
+	}
+	host, _, _ := net.SplitHostPort(c.httpAddr)
+	ip, port, _ := net.SplitHostPort(addr.String())
+	return httpsPrefix + cmp.Or(strings.TrimPrefix(c.older.httpAdvertise, httpsPrefix), net.JoinHostPort(cmp.Or(host, ip), port))
+}
+
 // otherNodes returns the HTTP transport for requests to other nodes.
 func (c *config) otherNodes() *http.Transport {
 	return &http.Transport{
 		DialContext: c.dialer(peerTimeout).DialContext,
+		// verifyNode replaces the usual verification, whose authorities could not change.
+		TLSClientConfig:     &tls.Config{InsecureSkipVerify: true, VerifyConnection: c.verifyNode},
+		TLSHandshakeTimeout: peerTimeout,
 		// Close idle connections before the other node does.
 		IdleConnTimeout: idleTimeout / 2,
 		// Outlast the other node's request timeout, so that its error response with the outcome
@@ -90,7 +109,7 @@ func joinList(ctx context.Context, conf *config, store store, self raft.ServerAd
 	defer others.CloseIdleConnections()
 	for i := 0; ; i++ {
 		seed := conf.join[i%len(conf.join)]
-		members, err := membersAt(ctx, others, seed)
+		members, err := membersAt(ctx, others, conf.scheme()+"://"+seed)
 		if err == nil {
 			return append(members, string(self)), nil
 		}
@@ -127,11 +146,11 @@ func checkSeeds(seeds []string, self raft.ServerAddress) error {
 	return nil
 }
 
-// membersAt asks a node by HTTP for the Raft addresses of all members.
-func membersAt(ctx context.Context, others *http.Transport, addr string) (members []string, err error) {
+// membersAt asks the node at a URL for the Raft addresses of all members.
+func membersAt(ctx context.Context, others *http.Transport, url string) (members []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/status", nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+"/status", nil)
 	if err != nil {
 		return nil, err
 	}
@@ -229,11 +248,20 @@ func (s *service) orLeader(w http.ResponseWriter, r *http.Request, body []byte, 
 			return err
 		}
 	}
+	scheme := "http"
+	host, isHTTPS := strings.CutPrefix(s.addressOf(leader), httpsPrefix)
+	switch {
+	case isHTTPS && s.conf.tlsCA != "":
+		scheme = "https"
+	case isHTTPS || s.conf.https:
+		// This node can't verify the leader, or would pass on in the clear what came encrypted.
+		return err
+	}
 	r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
 	proxy := httputil.ReverseProxy{
 		Transport: s.others,
 		Rewrite: func(p *httputil.ProxyRequest) {
-			p.Out.URL.Scheme, p.Out.URL.Host = "http", s.addressOf(leader)
+			p.Out.URL.Scheme, p.Out.URL.Host = scheme, host
 			p.Out.Header.Set(forwardedHeader, string(s.node.Status().ID))
 		},
 		ErrorHandler: func(_ http.ResponseWriter, _ *http.Request, failure error) { err = failure },

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -68,12 +67,12 @@ func startService(ctx context.Context, conf config, log *slog.Logger) (*service,
 	}
 	// The HTTP port opens only after the state is restored, so that clients go to another node
 	// until then.
-	listener, err := net.Listen("tcp", conf.httpAddr)
+	listener, err := conf.listenForClients()
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("listening for clients: %w", err), s.node.Shutdown(context.Background()))
 	}
 	s.addr = listener.Addr()
-	s.httpAddr = cmp.Or(conf.older.httpAdvertise, s.addr.String())
+	s.httpAddr = conf.advertisedHTTP(s.addr)
 	s.ownRestores = s.fsm.summary().restores
 	s.handle("DELETE /keys", s.deletePrefix)
 	s.handle("GET /status", s.getStatus)

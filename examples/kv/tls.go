@@ -1,7 +1,10 @@
 package main
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
+	"net"
 
 	"github.com/hashicorp/raft/raftnode"
 )
@@ -11,10 +14,59 @@ import (
 func (c *config) checkTLS() error {
 	switch {
 	case c.tlsCert != "" && c.tlsCA != "":
-		_, err := raftnode.TLSFiles(c.tlsCert, c.tlsCA).Config()
+		_, err := c.loadTLS()
 		return err
-	case c.tlsCert != "" || c.tlsCA != "" || c.tlsAllowPlain:
+	case c.tlsCert != "" || c.tlsCA != "" || c.tlsAllowPlain || c.https:
 		return errors.New("TLS needs both -tls-cert and -tls-ca")
 	}
 	return nil
+}
+
+// loadTLS reads the TLS files. While they can't be loaded, it returns what they held last, as the
+// Raft transport does, which also logs the fault.
+func (c *config) loadTLS() (*tls.Config, error) {
+	loaded, err := raftnode.TLSFiles(c.tlsCert, c.tlsCA).Config()
+	if err == nil {
+		c.lastTLS.Store(loaded)
+	}
+	if last := c.lastTLS.Load(); last != nil {
+		return last, nil
+	}
+	return nil, err
+}
+
+// listenForClients opens the HTTP port. With -https it reads the certificate for each connection,
+// so a renewal needs no restart.
+func (c *config) listenForClients() (net.Listener, error) {
+	listener, err := net.Listen("tcp", c.httpAddr)
+	if err != nil || !c.https {
+		return listener, err
+	}
+	return tls.NewListener(listener, &tls.Config{
+		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return c.loadTLS() },
+	}), nil
+}
+
+// verifyNode returns an error unless the other end of an HTTPS connection has a server's
+// certificate from the present -tls-ca. That authority certifies only this cluster, so any name
+// will do, and a node may be reached at an address that its certificate lacks.
+func (c *config) verifyNode(conn tls.ConnectionState) error {
+	own, err := c.loadTLS()
+	if err != nil {
+		return err
+	}
+	intermediates := x509.NewCertPool()
+	for _, certificate := range conn.PeerCertificates[1:] {
+		intermediates.AddCert(certificate)
+	}
+	_, err = conn.PeerCertificates[0].Verify(x509.VerifyOptions{Roots: own.RootCAs, Intermediates: intermediates})
+	return err
+}
+
+// scheme returns the scheme of this node's URLs.
+func (c *config) scheme() string {
+	if c.https {
+		return "https"
+	}
+	return "http"
 }
