@@ -29,6 +29,8 @@ type hostSite struct {
 	site
 	groups    map[string][]string // the IDs of each group's initial members
 	authorize func(*http.Request) error
+	handlers  http.Handler
+	authority *certs.Authority
 	hasTLS    bool
 	tune      func(group string, conf *raft.Config)
 
@@ -44,7 +46,7 @@ type hostSite struct {
 func newHostSite(t *testing.T, groups map[string][]string, options ...func(*hostSite)) *hostSite {
 	mux := http.NewServeMux()
 	web := httptest.NewServer(mux)
-	s := &hostSite{site: site{t: t, dir: t.TempDir(), addresses: child.FreeAddrs(t, 4), web: web.URL}, groups: groups, authorize: requireToken}
+	s := &hostSite{site: site{t: t, dir: t.TempDir(), addresses: child.FreeAddrs(t, 4), web: web.URL}, groups: groups, authorize: requireToken, handlers: mux}
 	for _, option := range options {
 		option(s)
 	}
@@ -113,7 +115,7 @@ func (s *hostSite) host(id string) *raftgroups.Host {
 // if it is one of the group's initial members, it bootstraps the group.
 func (s *hostSite) start(id string) error {
 	config := raftgroups.Config{ID: id, Dir: s.dirOf(id), Advertise: s.address(id), Silence: time.Second, Logger: slog.New(slog.DiscardHandler)}
-	config.Tune = s.tune
+	config.Tune, config.TLS = s.tune, s.tlsOf(id)
 	if s.hasTLS {
 		config.TLS = &raft.TransportTLS{Config: func() (*tls.Config, error) { return s.authority.Config(id) }}
 	}
@@ -188,6 +190,9 @@ func (s *hostSite) raftctl(line string) (exit int, output string) {
 	}
 	if s.hasTLS {
 		args = slices.Insert(args, 1, "-tls", filepath.Join(s.dir, "ops.pem")+","+filepath.Join(s.dir, "ca.pem"))
+	}
+	if s.hasGuidesTLS {
+		args = slices.Insert(args, 1, "-tls", filepath.Join(s.dir, "ops.pem")+","+filepath.Join(s.dir, "ca.crt"))
 	}
 	var out bytes.Buffer
 	exit = (&command{&out, &out}).run(args)

@@ -230,7 +230,7 @@ func TestManualForHosts(t *testing.T) {
 	if len(forHosts) < 5 {
 		t.Fatalf("found only %d blocks of commands", len(forHosts))
 	}
-	s := newHostSite(t, map[string][]string{"a": firstThree, "b/c": firstThree})
+	s := newHostSite(t, map[string][]string{"a": firstThree, "b/c": firstThree}, func(s *hostSite) { s.setUpTLS(s.handlers) })
 	s.run(t, "..", single[0]) // installs raftctl
 	s.propose("n1", "kept", "a", "b/c")
 	for _, block := range forHosts {

@@ -22,7 +22,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft/internal/certs"
 	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftnode"
@@ -35,8 +34,7 @@ import (
 // operatorPages are the pages on a single cluster, in the order in which their commands are run.
 var operatorPages = []string{
 	"reference/raftctl.md", "guides/troubleshooting.md", "guides/upgrades.md", "guides/members.md", "guides/backups.md",
-	"guides/disks.md", "guides/lost-quorum.md", "guides/damaged-files.md", "guides/divergence.md", "guides/certificates.md",
-	"guides/monitoring.md",
+	"guides/disks.md", "guides/lost-quorum.md", "guides/damaged-files.md", "guides/divergence.md", "guides/monitoring.md",
 }
 
 // readManual returns the text of some pages of the manual.
@@ -48,6 +46,20 @@ func readManual(t *testing.T, pages ...string) (text string) {
 		text += string(content)
 	}
 	return text
+}
+
+// blocksUnder returns the blocks of commands in a section of the guide to TLS.
+func blocksUnder(t *testing.T, heading string) (all []string) {
+	t.Helper()
+	_, section, _ := strings.Cut(readManual(t, "guides/certificates.md"), "\n## "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	for _, m := range shellBlock.FindAllStringSubmatch(section, -1) {
+		all = append(all, m[2])
+	}
+	if len(all) == 0 {
+		t.Fatalf("the guide has no commands under %q", heading)
+	}
+	return all
 }
 
 // captures returns the first group of every match of pattern.
@@ -108,7 +120,13 @@ func TestManual(t *testing.T) {
 	need.Slow(t)
 	needTools(t, "bash", "curl")
 	t.Parallel()
-	manual, s := readManual(t, operatorPages...), newSite(t)
+	t.Run("TLS", func(t *testing.T) { testManual(t, true) })
+	t.Run("plain", func(t *testing.T) { testManual(t, false) })
+}
+
+func testManual(t *testing.T, hasTLS bool) {
+	t.Parallel()
+	manual, s := readManual(t, operatorPages...), newSite(t, hasTLS)
 	s.write("raft-rules.yml", []byte(readAlertRules(t)))
 	for _, file := range captures("(?s)```yaml\n# (.*?)```", manual) {
 		name, content, _ := strings.Cut(file, "\n")
@@ -128,7 +146,7 @@ func TestManual(t *testing.T) {
 			s.propose("written after the backup")
 		case strings.Contains(block, "raftctl recover"):
 			for _, id := range []string{"n2", "n3"} {
-				must(t, errors.Join(s.systemctl("stop", id), os.RemoveAll(filepath.Join(s.dir, id))))
+				must(t, errors.Join(s.systemctl("stop", id), os.RemoveAll(filepath.Join(s.dir, id, "myservice"))))
 			}
 		case strings.Contains(block, "damaged-"):
 			checkMoved = s.expectEmptiedInPlace("n3")
@@ -139,10 +157,51 @@ func TestManual(t *testing.T) {
 		checkMoved()
 		s.awaitHealth()
 	}
+	if hasTLS {
+		s.replaceCA()
+	}
 	s.propose("last")
 	if got := fmt.Sprintf("%s", s.running()["n3"].fsm.Logs()); got != "[kept last]" {
 		t.Errorf("the state is %s, want [kept last]", got)
 	}
+}
+
+// setUpTLS follows the guide to TLS, for the machines n1 to n4, and serves the handlers by HTTPS.
+func (s *site) setUpTLS(handlers http.Handler) {
+	needTools(s.t, "openssl")
+	s.hasGuidesTLS = true
+	s.followGuide(blocksUnder(s.t, "Create a CA"), blocksUnder(s.t, "Issue the certificates"), blocksUnder(s.t, "Install the files"))
+	web := httptest.NewUnstartedServer(handlers)
+	web.TLS = &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return s.tlsOf("n1").Config() }}
+	web.StartTLS()
+	s.t.Cleanup(web.Close)
+	s.secureWeb = web.URL
+}
+
+// followGuide runs blocks of the guide to TLS, for n4 too.
+func (s *site) followGuide(blocks ...[]string) {
+	s.t.Helper()
+	s.run(s.t, s.dir, strings.NewReplacer("in 1 2 3;", "in 1 2 3 4;", "in n1 n2 n3;", "in n1 n2 n3 n4;").Replace(strings.Join(slices.Concat(blocks...), "")))
+}
+
+// tlsOf returns the settings of a server with the files that the guide has installed. They allow no
+// plain connections. The result is nil on a site without those files.
+func (s *site) tlsOf(id string) *raft.TransportTLS {
+	if !s.hasGuidesTLS {
+		return nil
+	}
+	dir := filepath.Join(s.dir, id, "etc", "myservice")
+	return raftnode.TLSFiles(filepath.Join(dir, "server.pem"), filepath.Join(dir, "ca.crt"))
+}
+
+// replaceCA replaces the CA as the guide says. New connections work at each stage, and in the end
+// the old certificates are refused.
+func (s *site) replaceCA() {
+	steps, install := blocksUnder(s.t, "Replace the CA"), blocksUnder(s.t, "Install the files")
+	check := append(blocksUnder(s.t, "Serve the admin handler over HTTPS"), "raftctl status 10.0.0.1:7000\n")
+	s.followGuide([]string{"cp ops.pem old.pem\n"}, steps[:1], blocksUnder(s.t, "Create a CA"), steps[1:2], install[:1], check)
+	s.followGuide(blocksUnder(s.t, "Issue the certificates"), check, install[1:], check)
+	s.followGuide(steps[2:], install[:1], check, []string{"raftctl status -tls old.pem,ca.crt 10.0.0.1:7000 # is refused, and exits with 2\n"})
 }
 
 // expectEmptiedInPlace returns a function which checks that a server's log has been moved aside,
@@ -178,13 +237,15 @@ func needTools(t *testing.T, names ...string) {
 }
 
 // site simulates the machines n1 to n4 that the manual's examples use. For each machine, the
-// directory dir/ID stands in for /var/lib.
+// directory dir/ID stands in for /var/lib, and dir/ID/etc for /etc.
 type site struct {
 	t         *testing.T
 	dir       string
 	addresses []string // Raft addresses
 	web       string   // URL that serves /ID/raft/ and /ID/systemctl/VERB
-	authority *certs.Authority
+
+	hasGuidesTLS bool   // setUpTLS was called
+	secureWeb    string // URL that serves /ID/raft/ by HTTPS then
 
 	mu       sync.Mutex
 	services map[string]service
@@ -195,12 +256,10 @@ type service struct {
 	fsm *rafttest.MockFSM
 }
 
-func newSite(t *testing.T) *site {
+func newSite(t *testing.T, hasTLS bool) *site {
 	mux := http.NewServeMux()
 	web := httptest.NewServer(mux)
-	authority, err := certs.NewAuthority("cluster")
-	must(t, err)
-	s := &site{t: t, dir: t.TempDir(), addresses: child.FreeAddrs(t, 4), web: web.URL, authority: authority, services: map[string]service{}}
+	s := &site{t: t, dir: t.TempDir(), addresses: child.FreeAddrs(t, 4), web: web.URL, services: map[string]service{}}
 	t.Cleanup(func() {
 		for _, service := range s.running() {
 			stop(t, service.Node)
@@ -213,10 +272,9 @@ func newSite(t *testing.T) *site {
 	mux.HandleFunc("/{id}/systemctl/{verb}", func(w http.ResponseWriter, r *http.Request) {
 		respond(w, "", s.systemctl(r.PathValue("verb"), r.PathValue("id")))
 	})
-	cert, key, err := authority.PEM()
-	must(t, err)
-	s.write("ca.pem", cert)
-	s.write("ca.key", key)
+	if hasTLS {
+		s.setUpTLS(mux)
+	}
 	s.write("token", []byte("me\n"))
 	must(t, errors.Join(s.systemctl("start", "n1"), s.systemctl("start", "n2"), s.systemctl("start", "n3")))
 	return s
@@ -232,7 +290,7 @@ func (s *site) running() map[string]service {
 	return maps.Clone(s.services)
 }
 
-// systemctl starts, stops or restarts a server. Servers accept connections with and without TLS.
+// systemctl starts, stops or restarts a server.
 func (s *site) systemctl(verb, id string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -254,7 +312,7 @@ func (s *site) systemctl(verb, id string) error {
 	fsm := new(rafttest.MockFSM)
 	node, err := raftnode.Open(raftnode.Config{
 		ID: id, Dir: dir, Advertise: s.addresses[n-1], Join: s.addresses[:max(3, n)], Store: raftnode.Store{Log: log},
-		TLS:    &raft.TransportTLS{AllowPlain: true, Config: func() (*tls.Config, error) { return s.authority.Config(id) }},
+		TLS:    s.tlsOf(id),
 		Logger: slog.New(slog.NewTextHandler(s.t.Output(), nil)).With("server", id),
 	}, fsm)
 	if err == nil {
@@ -264,25 +322,38 @@ func (s *site) systemctl(verb, id string) error {
 }
 
 // prelude is a shell script that precedes each block of the manual. It redirects ssh to the test's
-// servers, lets sudo keep the user, and shortens sleep.
+// servers, where it drops raftctl's variables, lets sudo and chown keep the user, and shortens
+// sleep.
 const prelude = `
 ssh() {
 	local id=$1; shift
-	if [ "$1" = systemctl ]; then curl -sS --fail-with-body "$SITE/$id/systemctl/$2"; else (eval "${*/\/var\/lib/$id}"); fi
+	if [ "$1" = systemctl ]; then curl -sS --fail-with-body "$SITE/$id/systemctl/$2"; return; fi
+	local line=${*/\/var\/lib/$id}
+	(unset RAFTCTL_TLS RAFTCTL_TOKEN_FILE; eval "${line//\/etc/$PWD/$id/etc}")
 }
+chown() { :; }
 sudo() { "${@:3}"; }
 sh() { sed "s|/var/lib|$id|" | command sh -e; }
 sleep() { command sleep 0.05; }
 PATH=$GOBIN:$PATH
 `
 
-// run runs a block of commands in dir, with the manual's addresses replaced by those of the site.
+// tlsArguments matches what docs/README.md tells operators without TLS to leave out.
+var tlsArguments = regexp.MustCompile(` (RAFTCTL_TLS=|-tls |--cacert )\S+`)
+
+// run runs a block of commands in dir, with raftctl's variables, and with the manual's addresses
+// replaced by those of the site.
 func (s *site) run(t *testing.T, dir, block string) {
 	t.Helper()
 	needTools(t, captures(`(?m)^(openssl|promtool) `, block)...)
+	block = blocksUnder(t, "Give raftctl a certificate")[0] + strings.ReplaceAll(block, "IP:10.0.0.$i", "IP:127.0.0.1")
+	if !s.hasGuidesTLS {
+		block = tlsArguments.ReplaceAllString(strings.ReplaceAll(block, "https://", "http://"), "")
+	}
 	for i, address := range s.addresses {
 		block = strings.ReplaceAll(block, fmt.Sprintf("10.0.0.%d:7000", i+1), address)
 		block = strings.ReplaceAll(block, fmt.Sprintf("http://10.0.0.%d:8000", i+1), fmt.Sprintf("%s/n%d", s.web, i+1))
+		block = strings.ReplaceAll(block, fmt.Sprintf("https://10.0.0.%d:8000", i+1), fmt.Sprintf("%s/n%d", s.secureWeb, i+1))
 	}
 	if strings.Contains(block, "10.0.0.") {
 		t.Fatalf("the block uses an address that the test does not replace:\n%s", block)

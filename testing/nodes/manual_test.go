@@ -5,6 +5,7 @@ package nodes
 import (
 	"context"
 	"crypto/subtle"
+	"crypto/tls"
 	"errors"
 	"log"
 	"net/http"
@@ -47,6 +48,17 @@ func _(ctx context.Context, node *raftnode.Node, command []byte) any {
 		// Unknown. The command may commit later, even after your next one.
 	}
 	return result
+}
+
+// docs/guides/certificates.md
+func _(config *raftnode.Config) {
+	config.ID = "n1"
+	config.TLS = raftnode.TLSFiles("/etc/myservice/server.pem", "/etc/myservice/ca.crt")
+
+	server := &http.Server{Addr: ":8000", TLSConfig: &tls.Config{
+		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return config.TLS.Config() },
+	}}
+	log.Fatal(server.ListenAndServeTLS("", ""))
 }
 
 // docs/guides/deployment.md

@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft/raftnode"
 )
 
-// This file has the procedures of docs/guides and SECURITY.md, as a hasty operator follows them.
+// This file has the procedures of docs/guides, as a hasty operator follows them.
 
 // Procedure is a series of an operator's steps.
 type Procedure struct {
