@@ -142,6 +142,8 @@ func testManual(t *testing.T, hasTLS bool) {
 	for i, block := range blocks[1:] {
 		checkMoved := func() {}
 		switch {
+		case strings.Contains(block, "useradd"):
+			continue // installing the backup timer needs root and systemd
 		case strings.Contains(block, "raftctl restore"):
 			s.propose("written after the backup")
 		case strings.Contains(block, "raftctl recover"):
