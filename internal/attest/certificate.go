@@ -13,8 +13,11 @@ import (
 
 // This file checks a server's own certificate in the same way as the other servers will check it.
 
-// notice is how long before a certificate expires the server starts to warn about it.
-const notice = 14 * 24 * time.Hour
+// notice returns how long before a certificate expires the server starts to warn about it. Issuers
+// of short-lived certificates renew them before the last fifth of their lifetime.
+func notice(cert *x509.Certificate) time.Duration {
+	return min(14*24*time.Hour, cert.NotAfter.Sub(cert.NotBefore)/5)
+}
 
 // Files holds the file names of a TLS configuration, for use in error and log messages. Either name
 // may be empty.
@@ -49,7 +52,10 @@ func Examine(config *tls.Config, files Files) (*Certificate, error) {
 	var invalid x509.CertificateInvalidError
 	switch {
 	case err == nil:
-		c.chain = slices.MaxFunc(chains, func(a, b []*x509.Certificate) int { return byExpiry(firstToExpire(a), firstToExpire(b)) })
+		c.chain = slices.MaxFunc(chains, func(a, b []*x509.Certificate) int {
+			// A short-lived leaf is the first to expire in every chain, so the others decide.
+			return slices.CompareFunc(inOrderOfExpiry(a), inOrderOfExpiry(b), byExpiry)
+		})
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		c.chain = []*x509.Certificate{presented[0], invalid.Cert}
 	default:
@@ -108,8 +114,18 @@ func (c *Certificate) now() time.Time {
 
 func byExpiry(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
 
-func firstToExpire(chain []*x509.Certificate) *x509.Certificate {
-	return slices.MinFunc(chain, byExpiry)
+func inOrderOfExpiry(chain []*x509.Certificate) []*x509.Certificate {
+	return slices.SortedStableFunc(slices.Values(chain), byExpiry)
+}
+
+// expiryWarning names the first certificate of the chain that expires soon, or returns "".
+func (c *Certificate) expiryWarning() string {
+	for _, cert := range inOrderOfExpiry(c.chain) {
+		if cert.NotAfter.Sub(c.now()) < notice(cert) {
+			return c.name(cert) + " expires on " + Date(cert.NotAfter)
+		}
+	}
+	return ""
 }
 
 // CheckDates returns an error if a certificate of the chain has expired or is not valid yet. The

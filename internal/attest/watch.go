@@ -162,7 +162,7 @@ func (r *reading) state(id string) *State {
 		s.Refused = true
 		return s
 	}
-	first, err := firstToExpire(c.chain), c.CheckDates()
+	err := c.CheckDates()
 	switch {
 	case err != nil:
 	case r.distrust != nil && r.wasTrusted:
@@ -170,14 +170,14 @@ func (r *reading) state(id string) *State {
 	case id != "" && !(&Peer[string]{r.servers}).Includes([]byte(id)):
 		err = fmt.Errorf("%s is for %q, not for %q", c.name(c.presented[0]), r.servers, id)
 	}
-	s.Expires = first.NotAfter
+	s.Expires = slices.MinFunc(c.chain, byExpiry).NotAfter
 	switch {
 	case err != nil && s.Error != "":
 		s.Error, s.Refused = err.Error()+", and "+s.Error, true
 	case err != nil:
 		s.Error, s.Refused = err.Error(), true
-	case s.Expires.Sub(c.now()) < notice:
-		s.Warning = c.name(first) + " expires on " + Date(s.Expires)
+	default:
+		s.Warning = c.expiryWarning()
 	}
 	return s
 }
