@@ -477,6 +477,12 @@ func (l *leadership) enoughProposals() int {
 	}
 }
 
+// acceptsNoCommands reports whether the leader refuses or holds all commands for another reason than
+// its backlog.
+func (l *leadership) acceptsNoCommands() bool {
+	return l.transfer.isRunning() || l.isRestoreReady() || l.isKnownToLackSpace() || l.members.shouldHoldProposals()
+}
+
 // takeProposals appends the queued proposals to the log as one batch, if enough have accumulated.
 func (l *leadership) takeProposals() {
 	if l.transfer.refusesCalls() {

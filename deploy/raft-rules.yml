@@ -5,12 +5,26 @@ groups:
       - alert: RaftNoLeader
         expr: >
           count by (job) (up{job=~"raft.*"}) unless max by (job) (raft_is_leader) == 1
-          unless max by (job) (raft_groups_leaderless) == 0
-        for: 1s
+          unless max by (job) (raft_groups_leaderless) == 0 unless max by (job) (raft_groups_stalled) == 0
+        for: 2m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has no leader, so writes fail. Start the missing servers, and empty no directory."
           runbook_url: docs/guides/lost-quorum.md
+      # All causes share this rule, so that a change of cause or of leader does not reset its clock.
+      # The stall of a server that has just gone down counts until its successor can report one.
+      - alert: RaftWritesStalled
+        expr: >
+          count by (job) (up{job=~"raft.*"}) unless max by (job) (raft_is_leader) == 1 unless count by (job) (raft_groups_running)
+          or count by (job) (
+            raft_writes_stalled > 0 or raft_groups_stalled > 0
+            or (max_over_time(raft_writes_stalled[15s]) > 0 or max_over_time(raft_groups_stalled[15s]) > 0) and min_over_time(up[15s]) == 0
+          )
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Writes to {{ $labels.job }} have stopped. Run raftctl status before you restart or empty any server."
+          runbook_url: docs/guides/troubleshooting.md#check-the-clusters-health
       - alert: RaftServersVanished
         expr: >
           count by (job) (
@@ -29,6 +43,15 @@ groups:
         annotations:
           summary: "Prometheus cannot reach {{ $labels.instance }}. Restart no other server meanwhile."
           runbook_url: docs/guides/troubleshooting.md#check-the-clusters-health
+      - alert: RaftServerStaysDown # also one that keeps exiting, or that discovery has dropped
+        expr: >
+          up{job=~"raft.*"} == 0 or avg_over_time(up{job=~"raft.*"}[1m]) < 0.5
+          or (max by (job, member) (raft_member_reachable) == 0 unless on (job) up == 0)
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ or $labels.member $labels.instance }} has been down for 15 minutes. Keep its files, and read its log. Restart no other server meanwhile."
+          runbook_url: docs/guides/damaged-files.md#a-server-has-stopped-or-does-not-start
       - alert: RaftServerUnreachable # from the leader, even if Prometheus reaches it
         expr: min by (job, member) (raft_member_reachable) == 0
         for: 1s
@@ -116,10 +139,10 @@ groups:
           summary: "{{ $labels.instance }} is below the required version, and gets no entries. Upgrade this server."
           runbook_url: docs/guides/upgrades.md#upgrade-with-new-commands
       - alert: RaftCertificateExpires
-        expr: raft_certificate_seconds_left < 14 * 86400
+        expr: raft_condition{condition="certificate_expires"} == 1
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} expires soon, or has expired. Renew it before you restart this server."
+          summary: "A certificate of {{ $labels.instance }} or of its CA expires soon, or is unusable. Run raftctl status to see which, and renew it."
           runbook_url: docs/guides/certificates.md#renew-a-certificate
       - alert: RaftCertificateFailed
         expr: raft_certificate_failed == 1
@@ -161,3 +184,15 @@ groups:
         annotations:
           summary: "{{ or $labels.member $labels.instance }} stays in the condition {{ $labels.condition }}. Run raftctl status before you restart or empty any server."
           runbook_url: docs/reference/conditions.md
+  - name: raft-backups # reads days of samples, so give it no short interval
+    rules:
+      # The latest backup is no newer than it was two days ago. A younger job has nothing to compare.
+      - alert: RaftNoBackup # delete this rule if you take no backups on purpose
+        expr: >
+          max by (job) (max_over_time(raft_last_backup_timestamp_seconds[2d]))
+          <= max by (job) (max_over_time(raft_last_backup_timestamp_seconds[1d] offset 2d))
+          and count by (job) (last_over_time(up{job=~"raft.*"}[1h]))
+        labels: {severity: warning}
+        annotations:
+          summary: "No server of {{ $labels.job }} has delivered a whole backup for two days. Read the log of the job that takes them."
+          runbook_url: docs/guides/backups.md

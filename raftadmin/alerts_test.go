@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/raftgroups"
@@ -83,7 +84,7 @@ func alerting(c health.Conditions) (cluster, string) {
 	case health.StatesDiffer:
 		all, alert = all.compared("", "n1", "n2", "n3"), "RaftStatesDiffer"
 	case health.CertificateExpires:
-		own.Certificate, alert = &raft.Certificate{Expires: time.Now().Add(time.Hour)}, "RaftCertificateExpires"
+		alert = "RaftCertificateExpires"
 	}
 	reporter.Problems = []raft.Problem{{Server: "n1", Condition: c.String()}}
 	return all, alert
@@ -95,7 +96,7 @@ func (c cluster) scrape() (scraped []string) {
 		if a.status == nil {
 			scraped = append(scraped, "up 0\n")
 		} else {
-			scraped = append(scraped, "up 1\n"+metricsText(a.status))
+			scraped = append(scraped, "up 1\n"+metricsText(a.status, private.Gauges{}))
 		}
 	}
 	return scraped
@@ -139,6 +140,34 @@ const vanishingTest = `  - name: all servers vanish
         exp_samples: [{labels: '{job="raft-empty"}', value: 1}]
 `
 
+// backupTest is a test for promtool with a sample every hour. All jobs but raft-never and raft-young
+// deliver a backup after ten hours. raft-daily and raft-moved deliver more, and raft-retired ends.
+const backupTest = `  - name: backups
+    interval: 1h
+    input_series:
+      - {series: 'raft_last_backup_timestamp_seconds{job="raft-never",instance="0"}', values: '0x60'}
+      - {series: 'raft_last_backup_timestamp_seconds{job="raft-young",instance="0"}', values: '_x20 0x40'}
+      - {series: 'raft_last_backup_timestamp_seconds{job="raft-once",instance="0"}', values: '0x9 10x50'}
+      - {series: 'raft_last_backup_timestamp_seconds{job="raft-restarted",instance="0"}', values: '0x9 10 0x40 stale 0x7'}
+      - {series: 'raft_last_backup_timestamp_seconds{job="raft-daily",instance="0"}', values: '0x9 10x23 34 0x25'}
+      - {series: 'raft_last_backup_timestamp_seconds{job="raft-moved",instance="0"}', values: '0x9 10x50'}
+      - {series: 'raft_last_backup_timestamp_seconds{job="raft-moved",instance="1"}', values: '_x30 0 31 stale'}
+      - {series: 'raft_last_backup_timestamp_seconds{job="raft-retired",instance="0"}', values: '0x9 10x20 stale'}
+      - {series: 'up{job="raft-never"}', values: '1x60'}
+      - {series: 'up{job="raft-young"}', values: '1x60'}
+      - {series: 'up{job="raft-once"}', values: '1x60'}
+      - {series: 'up{job="raft-restarted"}', values: '1x60'}
+      - {series: 'up{job="raft-daily"}', values: '1x60'}
+      - {series: 'up{job="raft-moved"}', values: '1x60'}
+      - {series: 'up{job="raft-retired"}', values: '1x30 stale'}
+    promql_expr_test:
+      - {expr: &late 'count by (job) (ALERTS{alertname="RaftNoBackup",alertstate="firing"})', eval_time: 47h, exp_samples: []}
+      - {expr: *late, eval_time: 57h, exp_samples: [{labels: '{job="raft-never"}', value: 1}]}
+      - expr: *late
+        eval_time: 59h
+        exp_samples: [{labels: '{job="raft-never"}', value: 1}, {labels: '{job="raft-once"}', value: 1}, {labels: '{job="raft-restarted"}', value: 1}]
+`
+
 // Every condition makes an alert fire, every alert fires for something, and all are quiet in a
 // healthy cluster.
 func TestAlertRules(t *testing.T) {
@@ -150,17 +179,23 @@ func TestAlertRules(t *testing.T) {
 		tests, quiet = tests+test, slices.DeleteFunc(quiet, func(a string) bool { return a == alert })
 	}
 	addText(vanishingTest, "RaftServersVanished")
+	addText(backupTest, "RaftNoBackup")
 	addScraped := func(name string, scraped []string, alert string) { addText(alertTest(name, scraped, alert), alert) }
 	add := func(name string, c cluster, alert string) { addScraped(name, c.scrape(), alert) }
-	host := func(s raftgroups.Status) []string { return []string{"up 1\n" + hostMetricsText(&s, groupFaults{})} }
+	host := func(s raftgroups.Status) []string { return []string{"up 1\n" + hostMetricsText(&s, groupSummary{})} }
 	addScraped("a healthy host", host(raftgroups.Status{Running: 1, Leading: 1}), "")
 	addScraped("a group at risk", host(raftgroups.Status{Running: 1, Leading: 1, AtRisk: 1}), "RaftGroupsAtRisk")
 	addScraped("a stopped group", host(raftgroups.Status{Running: 1, Leading: 1, Stopped: []string{"g2"}}), "RaftGroupsStopped")
+	addScraped("the CA of a host without groups", host(raftgroups.Status{Certificate: &raft.Certificate{Warning: "expires"}}), "RaftCertificateExpires")
+	addScraped("a group in an election", host(raftgroups.Status{Running: 1, Leaderless: []string{"g1"}}), "")
 	for c := range (health.All &^ health.Preferences).Each() {
 		all, alert := alerting(c)
 		add(c.String(), all, alert)
 	}
 	add("an election", healthy(3).leaderless(), "RaftNoLeader")
+	add("an outage", healthy(3).leaderless(), "RaftWritesStalled")
+	add("a server that stays down", healthy(3).dead(1), "RaftServerStaysDown")
+	add("a server without a target", healthy(3).dead(1)[1:], "RaftServerStaysDown")
 	add("a dead server", healthy(3).dead(1), "RaftServerDown")
 	add("a cut", healthy(3).replication(1, func(r *raft.Replication) { r.Phase = phaseUnreachable }), "RaftServerUnreachable")
 	add("a bad certificate", healthy(3).change(1, func(s *raft.Status) { s.Certificate = &raft.Certificate{Error: "bad"} }), "RaftCertificateFailed")
@@ -169,7 +204,7 @@ func TestAlertRules(t *testing.T) {
 	}), "RaftNotCompared")
 	well := healthy(3).compared("", "n1 n2 n3").versioned(2)
 	for _, a := range well {
-		a.status.Space, a.status.Certificate = new(raft.Space), &raft.Certificate{Expires: time.Now().AddDate(1, 0, 0)}
+		a.status.Space, a.status.Certificate = new(raft.Space), &raft.Certificate{Expires: time.Now().Add(time.Hour)}
 	}
 	add("all is well", well, "")
 	if len(quiet) > 0 {

@@ -71,7 +71,7 @@ func (h *HostHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		h.serveReadiness(w)
 	case "metrics":
 		status := h.Host.Status()
-		serveMetrics(w, hostMetricsText(&status, faultsOf(h.Host)))
+		serveMetrics(w, hostMetricsText(&status, summarizeGroups(h.Host)))
 	default:
 		http.Error(w, "no such route: a host serves hosts, status, ready, metrics, drain and groups/NAME/", http.StatusNotFound)
 	}

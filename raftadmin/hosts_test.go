@@ -211,7 +211,7 @@ func TestHostMetricsForAlerts(t *testing.T) {
 		Peers: []raftgroups.Peer{{ID: "a"}, {ID: "b", Unreachable: 1}, {ID: "c"}}, Silent: []raft.ServerID{"c"},
 		Disk: raftgroups.Disk{Space: &raft.Space{Low: true, Full: true}},
 	}
-	text := hostMetricsText(&status, groupFaults{hasStoreError: true, disputedIndex: 7})
+	text := hostMetricsText(&status, groupSummary{hasStoreError: true, disputedIndex: 7})
 	for _, want := range []string{`raft_member_reachable{member="a"} 1`, `raft_member_reachable{member="b"} 0`, `raft_member_reachable{member="c"} 0`,
 		"raft_disk_low 1", "raft_disk_full 1", "raft_store_failed 1", "raft_disputed_index 7"} {
 		if !strings.Contains(text, "\n"+want+"\n") {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/private"
 )
 
 // compared adds the result of a state comparison at entry 17 to every server's status. diverged
@@ -99,11 +100,11 @@ func TestMetricsOfStatesAndVersions(t *testing.T) {
 		0: {"\nraft_fsm_diverged 0\n", "\nraft_fsm_states_differ 1\n", "\nraft_fsm_not_compared 0\n"},
 		2: {"\nraft_fsm_diverged 1\n", "\nraft_fsm_too_old 1\n", "\nraft_version 2\n", "\nraft_required_version 3\n"},
 	} {
-		if text := metricsText(c[i].status); !hasAll(text, want) {
+		if text := metricsText(c[i].status, private.Gauges{}); !hasAll(text, want) {
 			t.Errorf("one of %q is missing in\n%s", want, text)
 		}
 	}
-	if text := metricsText(healthy(3)[0].status); strings.Contains(text, "raft_fsm") || strings.Contains(text, "raft_version") {
+	if text := metricsText(healthy(3)[0].status, private.Gauges{}); strings.Contains(text, "raft_fsm") || strings.Contains(text, "raft_version") {
 		t.Errorf("a service without comparisons and versions must not export their metrics:\n%s", text)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/raftgroups"
 )
@@ -162,7 +163,7 @@ func number(is bool) float64 {
 
 func (h *Handler) metrics(w http.ResponseWriter, _ *http.Request) {
 	s := h.Raft.Status()
-	serveMetrics(w, metricsText(&s))
+	serveMetrics(w, metricsText(&s, private.GaugesOf(h.Raft)))
 }
 
 func serveMetrics(w http.ResponseWriter, text string) {
@@ -172,13 +173,15 @@ func serveMetrics(w http.ResponseWriter, text string) {
 
 // metricsText renders a status in the text format of Prometheus. It omits unknown values, because a
 // 0 would be mistaken for a measurement.
-func metricsText(s *raft.Status) string {
+func metricsText(s *raft.Status, gauges private.Gauges) string {
 	var g gaugeWriter
 	for _, m := range metrics() {
 		if value, isKnown := m.value(s); isKnown {
 			g.write(m.name, m.help, "", value)
 		}
 	}
+	g.write("raft_writes_stalled", "1 if this leader has refused commands, or applied none of its waiting entries, for five seconds.", "", number(gauges.IsStalled))
+	g.write("raft_last_backup_timestamp_seconds", helpLastBackup, "", float64(gauges.LastBackup))
 	for _, m := range memberMetrics() {
 		for _, of := range s.Members {
 			if of.Replication == nil {
@@ -235,13 +238,16 @@ const (
 	helpStoreFailed = "1 if a store or the state machine of this server has failed."
 	helpDisputed    = "The last of the committed entries that the leader contradicts; 0 if there is none."
 	helpRelease     = "The release of the library that this server runs."
+	helpLastBackup  = "When this server last delivered a whole backup; 0 if it has not since its start."
 	helpReachable   = "1 if the server answers this leader."
 )
 
-// groupFaults summarizes the faults in a host's groups that are not included in raftgroups.Status.
-type groupFaults struct {
+// groupSummary holds the facts about a host's groups that are not included in raftgroups.Status.
+type groupSummary struct {
 	hasStoreError bool
 	disputedIndex uint64 // the highest DisputedIndex of any group
+	stalled       int    // the number of groups whose writes stand still
+	lastBackup    int64  // the latest of any group
 
 	// fsm has, for each metric in fsmMetrics, the highest value among the groups.
 	fsm map[string]float64
@@ -249,14 +255,19 @@ type groupFaults struct {
 	conditions foundConditions
 }
 
-// faultsOf summarizes the faults of all groups that run on a host.
-func faultsOf(host *raftgroups.Host) (f groupFaults) {
+// summarizeGroups summarizes all groups that run on a host.
+func summarizeGroups(host *raftgroups.Host) (f groupSummary) {
 	f.fsm = map[string]float64{}
 	ofFSM := fsmMetrics()
 	for _, group := range host.Groups() {
 		if node := host.Node(group); node != nil {
 			s := node.Status()
 			f.conditions.add(&s)
+			gauges := private.GaugesOf(node.Raft)
+			f.lastBackup = max(f.lastBackup, gauges.LastBackup)
+			if gauges.IsStalled {
+				f.stalled++
+			}
 			f.hasStoreError, f.disputedIndex = f.hasStoreError || s.StoreError != "", max(f.disputedIndex, s.DisputedIndex)
 			for _, m := range ofFSM {
 				if value, isKnown := m.value(&s); isKnown {
@@ -270,11 +281,12 @@ func faultsOf(host *raftgroups.Host) (f groupFaults) {
 
 // hostMetricsText renders the status of a host. No metric is labeled by group, because a host may
 // have thousands of groups.
-func hostMetricsText(s *raftgroups.Status, faults groupFaults) string {
+func hostMetricsText(s *raftgroups.Status, groups groupSummary) string {
 	var g gaugeWriter
 	g.write("raft_groups_running", "The number of groups that run on this host.", "", float64(s.Running))
 	g.write("raft_groups_leading", "The number of groups that this host leads.", "", float64(s.Leading))
 	g.write("raft_groups_leaderless", "The number of running groups that know no leader.", "", float64(len(s.Leaderless)))
+	g.write("raft_groups_stalled", "The number of groups that have had no leader, or stalled writes, for five seconds.", "", float64(groups.stalled))
 	g.write("raft_groups_at_risk", "The number of groups led by this host that one more failure would stop.", "", float64(s.AtRisk))
 	g.write("raft_groups_stopped", "The number of stored groups that do not run.", "", float64(len(s.Stopped)))
 	g.write("raft_groups_log_bytes", "The size of the shared log.", "", float64(s.Disk.LogBytes))
@@ -291,18 +303,21 @@ func hostMetricsText(s *raftgroups.Status, faults groupFaults) string {
 		}
 	}
 	for _, m := range fsmMetrics() {
-		if value, isKnown := faults.fsm[m.name]; isKnown {
+		if value, isKnown := groups.fsm[m.name]; isKnown {
 			g.write(m.name, m.help, "", value)
 		}
 	}
-	g.write("raft_disputed_index", helpDisputed, "", float64(faults.disputedIndex))
+	g.write("raft_disputed_index", helpDisputed, "", float64(groups.disputedIndex))
 	g.write("raft_write_age_seconds", helpWriteAge, "", s.Disk.WriteAge.Seconds())
 	if s.Disk.WriteTime.Duration > 0 {
 		g.write("raft_write_time_seconds", helpWriteTime, "", s.Disk.WriteTime.Seconds())
 	}
-	g.write("raft_store_failed", helpStoreFailed, "", number(s.Disk.Error != "" || faults.hasStoreError || len(s.Failed) > 0))
+	g.write("raft_store_failed", helpStoreFailed, "", number(s.Disk.Error != "" || groups.hasStoreError || len(s.Failed) > 0))
 	g.write("raft_release", helpRelease, "", float64(s.Release))
-	faults.conditions.write(&g)
+	g.write("raft_last_backup_timestamp_seconds", helpLastBackup, "", float64(groups.lastBackup))
+	// The certificate is the host's, and may expire while no group runs.
+	groups.conditions.own |= health.If(orNone(s.Certificate).Warning != "", health.CertificateExpires)
+	groups.conditions.write(&g)
 	return g.text.String()
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/private"
 )
 
 func TestMetrics(t *testing.T) {
@@ -14,7 +15,7 @@ func TestMetrics(t *testing.T) {
 			s.Members[0].ID = "a \"b\"\\\n\xff"
 			s.LastIndex, s.WriteAge.Duration = 1766250000000001, 1500*time.Millisecond
 		})
-	text := metricsText(c[1].status)
+	text := metricsText(c[1].status, private.Gauges{})
 	for _, want := range []string{
 		"# HELP raft_term The latest term that this server has seen. It grows with every election.\n# TYPE raft_term gauge\nraft_term 4\n",
 		"\nraft_has_leader 1\n", "\nraft_is_leader 1\n", "\nraft_last_index 1766250000000001\n", "\nraft_write_age_seconds 1.5\n", "\nraft_write_time_seconds 0.0025\n",

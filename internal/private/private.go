@@ -47,6 +47,9 @@ var (
 	// and cause must not block.
 	WatchCondition func(node any, c health.Conditions, cause func() error)
 
+	// GaugesOf returns the Gauges of a *raft.Raft.
+	GaugesOf func(node any) Gauges
+
 	// AwaitAnswers waits until a *raft.NetworkTransport or *raft.GroupTransport has sent the
 	// answers to the forwarded commands that have begun to arrive, until ctx is done, and for two
 	// seconds at most. For any other transport it returns at once.
@@ -64,6 +67,12 @@ var (
 	// BudgetOfCoordinator returns the memory budget of a *raft.Coordinator.
 	BudgetOfCoordinator func(coordinator any) *budget.Host
 )
+
+// Gauges holds what a node's metrics need besides its Status.
+type Gauges struct {
+	IsStalled  bool  // see [health.Stall]
+	LastBackup int64 // the Unix time at which the node last delivered a whole backup, or 0
+}
 
 // OpenLog opens a *raftwal.Store on the given file system, for the same callers as OpenSnapshots.
 // Package raftwal sets the hook.

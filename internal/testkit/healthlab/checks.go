@@ -69,6 +69,39 @@ func (l *Lab) askCluster(v *Verdict) {
 	v.Health, v.Advice, v.Text = r.Health, strings.Join(r.Advice, "\n"), text.String()
 }
 
+// Scrape returns the value of each series that Prometheus would get from the members now. A service
+// exits when its node or host stops. Scrape may be called from any goroutine.
+func (l *Lab) Scrape() map[string]string {
+	values := map[string]string{}
+	for _, s := range l.Members {
+		text := "up 0\n"
+		if h := s.adminHandler(); h != nil {
+			w := httptest.NewRecorder()
+			h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/raft/metrics", nil))
+			text = "up 1\n" + w.Body.String()
+		}
+		for line := range strings.Lines(text) {
+			if series, value, _ := strings.Cut(strings.TrimSpace(line), " "); series != "#" {
+				name, labels, _ := strings.Cut(strings.TrimSuffix(series, "}"), "{")
+				values[fmt.Sprintf(`%s{job="raft",instance=%q,%s}`, name, s.ID, labels)] = value
+			}
+		}
+	}
+	return values
+}
+
+// adminHandler returns nil unless the server runs.
+func (s *Server) adminHandler() http.Handler {
+	switch p := s.process.Load(); {
+	case p == nil:
+	case p.host != nil && p.host.Err() == nil:
+		return &raftadmin.HostHandler{Host: p.host.Host}
+	case p.nodes[""] != nil && p.nodes[""].State() != raft.Shutdown:
+		return &raftadmin.Handler{Raft: p.nodes[""].Raft}
+	}
+	return nil
+}
+
 // askHosts asks the handler of a host whose lines work, because a handler reports what its host can
 // see.
 func (l *Lab) askHosts(v *Verdict) {

@@ -244,6 +244,9 @@ func (s *Server) eachFSM(f func(*tally)) {
 	}
 }
 
+// HangFirstFSM makes the FSM of the first group hang in its next command, until the server stops.
+func (s *Server) HangFirstFSM() { s.process.Load().fsms[s.lab.groups[0]].isStuck.Store(true) }
+
 func (s *Server) propose(ctx context.Context, group string, size int) error {
 	n := s.nodeOf(group)
 	if n == nil {

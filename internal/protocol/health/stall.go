@@ -1,0 +1,57 @@
+package health
+
+import "time"
+
+// linger is how long a leader's stall still counts after an end that does not show that writes
+// work. The next command has that long to arrive and be Late, so that alerts see no gap.
+const linger = 15 * time.Second
+
+// Writes is what a server knows about the progress of writes at one moment.
+type Writes struct {
+	Applied, Last uint64
+	NoOp          uint64 // the first entry of this server's leadership; 0 unless it leads
+	IsBlocked     bool   // the server knows no leader, or leads and accepts no commands
+
+	// IsWitness is true if the server's stall counts although it does not lead.
+	IsWitness bool
+}
+
+func (w Writes) leads() bool { return w.NoOp > 0 }
+
+func (w Writes) awaitsFirstWrite() bool { return w.leads() && w.Applied <= w.NoOp && w.NoOp < w.Last }
+
+// Stall finds out whether writes stand still: they are blocked, or entries wait and none is
+// applied. Its clock runs across causes, terms and roles. A leader that is deposed before it has
+// applied its first write stalls too, because each command may cost a leadership.
+type Stall struct {
+	seen      Writes
+	since     time.Time // zero unless writes are blocked or entries wait
+	lingerEnd time.Time
+}
+
+// Observe records the state of writes.
+func (s *Stall) Observe(now time.Time, w Writes) {
+	hasMoved := !w.IsBlocked && w.Applied != s.seen.Applied
+	switch {
+	case hasMoved && w.leads() && w.Applied != w.NoOp:
+		s.lingerEnd = time.Time{}
+	case (s.seen.leads() || w.leads()) && s.isLate(now), s.seen.awaitsFirstWrite() && !w.leads():
+		s.lingerEnd = now.Add(linger)
+	}
+	switch {
+	case !w.IsBlocked && w.Applied >= w.Last:
+		s.since = time.Time{}
+	case hasMoved || s.since.IsZero():
+		s.since = now
+	}
+	s.seen = w
+}
+
+func (s *Stall) isLate(now time.Time) bool { return !s.since.IsZero() && now.Sub(s.since) >= Late }
+
+// Counts reports whether this server should report a stall. applied is the present applied index,
+// because the FSM may have advanced since the last call of Observe.
+func (s *Stall) Counts(now time.Time, applied uint64) bool {
+	isStill := s.seen.IsBlocked || applied == s.seen.Applied
+	return now.Before(s.lingerEnd) || isStill && s.isLate(now) && (s.seen.leads() || s.seen.IsWitness)
+}

@@ -1,0 +1,37 @@
+package health
+
+import (
+	"testing"
+	"time"
+)
+
+func TestStall(t *testing.T) {
+	var stall Stall
+	for _, step := range []struct {
+		second int
+		about  string
+		writes Writes
+		counts bool
+	}{
+		{0, "an idle leader", Writes{Applied: 5, Last: 5, NoOp: 3}, false},
+		{100, "an entry begins to wait", Writes{Applied: 5, Last: 7, NoOp: 3}, false},
+		{105, "it is late", Writes{Applied: 5, Last: 7, NoOp: 3}, true},
+		{106, "a write is applied", Writes{Applied: 6, Last: 7, NoOp: 3}, false},
+		{107, "a failover under load", Writes{Applied: 6, Last: 7}, false},
+		{200, "a follower hangs", Writes{Applied: 6, Last: 7}, false},
+		{201, "it has no leader", Writes{Applied: 6, Last: 7, IsBlocked: true}, false},
+		{202, "the same on a host", Writes{Applied: 6, Last: 7, IsBlocked: true, IsWitness: true}, true},
+		{203, "it is elected", Writes{Applied: 6, Last: 8, NoOp: 8}, true},
+		{204, "the no-op proves nothing", Writes{Applied: 8, Last: 8, NoOp: 8}, true},
+		{219, "nobody writes", Writes{Applied: 8, Last: 8, NoOp: 8}, false},
+		{220, "the first command", Writes{Applied: 8, Last: 9, NoOp: 8}, false},
+		{221, "it costs the leadership", Writes{Applied: 8, Last: 9}, true},
+		{300, "a leader refuses commands", Writes{Applied: 10, Last: 10, NoOp: 10, IsBlocked: true}, true},
+		{400, "it applies a barrier", Writes{Applied: 11, Last: 11, NoOp: 10, IsBlocked: true}, true},
+	} {
+		now := time.Unix(int64(step.second), 0)
+		if stall.Observe(now, step.writes); stall.Counts(now, step.writes.Applied) != step.counts {
+			t.Errorf("%s: the stall counts: %t", step.about, !step.counts)
+		}
+	}
+}
