@@ -5,9 +5,9 @@ FROM golang:1.26 AS build
 ENV CGO_ENABLED=0
 WORKDIR /src
 COPY . .
-RUN go build -C examples/kv -o /out/kv . && go build -o /out/raftctl ./cmd/raftctl
+RUN go build -C examples/kv -o /out/kv . && go build -o /out/raftctl ./cmd/raftctl && install deploy/kv-backup /out/
 
-# The base image is Alpine, because the jobs need a shell.
+# The base image is Alpine, because the jobs need a shell, and kv-backup also needs flock.
 FROM alpine:3
 COPY --from=build /out/ /usr/local/bin/
 USER 1000

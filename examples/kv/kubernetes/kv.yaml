@@ -158,12 +158,14 @@ spec:
             - name: backup
               image: registry.example/kv:1
               command:
-                - sh
-                - -ec # old backups are deleted only after a new one is verified
-                - |
-                  now=$(date -u +%Y%m%d-%H%M%S)
-                  raftctl backup -token-file /etc/kv/token "/backups/kv-$now.snap" http://kv:8000/raft/
-                  find /backups -maxdepth 1 -name 'kv-*.snap' -mtime +14 -delete
+                - kv-backup # deploy/kv-backup says what it keeps and deletes
+                - /backups
+                - "14" # the number of backups to keep
+                - http://kv-0.kv-peers:8000/raft/
+                - http://kv-1.kv-peers:8000/raft/
+                - http://kv-2.kv-peers:8000/raft/
+              env:
+                - {name: RAFTCTL_TOKEN_FILE, value: /etc/kv/token}
               securityContext:
                 allowPrivilegeEscalation: false
                 capabilities: {drop: [ALL]}

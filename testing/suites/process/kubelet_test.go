@@ -50,6 +50,9 @@ func newKubernetes(t *testing.T, manifest map[string][]object) *kubernetes {
 	}
 	k.build(defaultKV, "kv")
 	k.build(filepath.Join("..", "..", "..", "cmd", "raftctl"), "raftctl")
+	script, err := filepath.Abs(filepath.Join(deployDir, "kv-backup"))
+	must(t, err)
+	must(t, os.Symlink(script, filepath.Join(k.dir, "kv-backup")))
 	must(t, os.WriteFile(filepath.Join(k.volume("", "token"), "token"), []byte(rand.Text()), 0o600))
 	for _, port := range k.container().Ports {
 		// Keeps programs that listen on all addresses from taking this port.
@@ -113,7 +116,13 @@ func (k *kubernetes) command(c container, p *pod) *exec.Cmd {
 	for number, port := range k.ports {
 		pairs = append(pairs, "=:"+number, "="+p.ip.String()+":"+port, ":"+number, ":"+port)
 	}
-	args := slices.Clone(c.Command)
+	var args []string
+	for _, env := range c.Env {
+		if env.Value != "" {
+			args = append(args, env.Name+"="+env.Value)
+		}
+	}
+	args = append(args, c.Command...)
 	for i := range args {
 		args[i] = strings.NewReplacer(pairs...).Replace(args[i])
 	}

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 )
 
 // The Kubernetes manifest of examples/kv bootstraps a cluster. That cluster must keep every write
@@ -180,8 +179,8 @@ func TestJobsStopAfterADryRun(t *testing.T) {
 	}
 }
 
-// checkBackupJob runs the backup job twice. With a wrong token it must fail and delete
-// nothing, and with the right token it must succeed.
+// checkBackupJob runs the backup job twice. With a wrong token it must fail. With the right token
+// it must succeed, although the first pod is down.
 func checkBackupJob(k *kubernetes, spec jobSpec) {
 	t, job := k.t, spec.Template
 	if slices.ContainsFunc(k.services, func(s object) bool { return s.selects(job) }) {
@@ -192,32 +191,26 @@ func checkBackupJob(k *kubernetes, spec jobSpec) {
 		t.Logf("%s: %v\n%s", c.Command[0], err, out)
 		return err
 	}
-	dir := k.volume("", "backups")
 	backups := func() []string {
-		names, err := filepath.Glob(filepath.Join(dir, "*.*"))
+		names, err := filepath.Glob(filepath.Join(k.volume("", "backups"), "*.*"))
 		must(t, err)
 		return names
 	}
-	old, lastYear := filepath.Join(dir, "kv-old.snap"), time.Now().AddDate(-1, 0, 0)
-	must(t, os.WriteFile(old, nil, 0o600))
-	must(t, os.Chtimes(old, lastYear, lastYear))
 	file := filepath.Join(k.volume("", "token"), "token")
 	token, err := os.ReadFile(file)
 	must(t, err)
 
 	must(t, os.WriteFile(file, []byte("wrong"), 0o600))
-	if run(job.Spec.Containers[0]) == nil || !slices.Equal(backups(), []string{old}) {
+	if run(job.Spec.Containers[0]) == nil || len(backups()) > 0 {
 		t.Fatalf("the job has succeeded with a wrong token, or has left %q", backups())
 	}
 	must(t, os.WriteFile(file, token, 0o600))
-	for retries := spec.BackoffLimit; run(job.Spec.Containers[0]) != nil; retries-- {
-		if retries == 0 {
-			t.Fatal("the job has failed")
-		}
-		k.reconcile(func(*pod) {})
-	}
+	must(t, k.pods[0].Stop(syscall.SIGTERM, 0))
+	k.gone(k.pods[0])
+	k.await("the job succeeds", func() bool { return run(job.Spec.Containers[0]) == nil })
+	k.reconcile(func(*pod) {})
 	made := backups()
-	if len(made) != 1 || made[0] == old {
+	if len(made) != 1 {
 		t.Fatalf("the job has left %q", made)
 	}
 	must(t, run(container{Command: []string{"raftctl", "inspect", made[0]}}))

@@ -53,8 +53,7 @@ type object struct {
 }
 
 type jobSpec struct {
-	BackoffLimit int `yaml:"backoffLimit"`
-	Template     podTemplate
+	Template podTemplate
 }
 
 type podTemplate struct {
@@ -74,6 +73,7 @@ type container struct {
 	Command []string
 	Env     []struct {
 		Name      string
+		Value     string
 		ValueFrom struct {
 			FieldRef struct {
 				FieldPath string `yaml:"fieldPath"`
