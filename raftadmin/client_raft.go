@@ -72,7 +72,10 @@ func (c *raftClient) report(time.Duration) (Report, error) {
 		defer cancel()
 	}
 	c.latest = Collect(ctx, c.trans, c.servers...)
-	c.latest.addFlags(c.opts.raftFlags())
+	c.opts.addRaftFlagsTo(c.latest.Advice)
+	if variable := c.opts.tlsSource.variable; variable != "" && c.latest.Health == Stopped && len(c.latest.Servers) == 0 {
+		c.latest.Advice = append(c.latest.Advice, "The files for `-tls` come from "+variable+". For servers without TLS, unset it or pass `-tls=`.")
+	}
 	return c.latest, nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft/internal/leaks"
+	_ "github.com/hashicorp/raft/internal/testkit/need" // hides the developer's RAFTCTL_TLS
 )
 
 func TestMain(m *testing.M) {
