@@ -23,6 +23,7 @@ func TestParseConfigMistakes(t *testing.T) {
 		{good + " -dial-from localhost", `invalid value "localhost" for flag -dial-from`},
 		{good + " -tls-cert n1.pem", "TLS needs both -tls-cert and -tls-ca"},
 		{good + " -tls-allow-plain", "TLS needs both -tls-cert and -tls-ca"},
+		{good + " -https", "TLS needs both -tls-cert and -tls-ca"},
 		{good + " -tls-cert none.pem -tls-ca none.pem", "open none.pem"},
 		{good + " -request-timeout 0s", "-request-timeout 0s: must be positive"},
 		{good + " -max-value 0", "-max-value 0: must be between"},
