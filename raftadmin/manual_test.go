@@ -48,13 +48,17 @@ func readManual(t *testing.T, pages ...string) (text string) {
 	return text
 }
 
-// blocksUnder returns the blocks of commands in a section of the guide to TLS.
+// blocksUnder returns the commands in a section of the guide to TLS: its blocks, and the commands
+// that end its steps.
 func blocksUnder(t *testing.T, heading string) (all []string) {
 	t.Helper()
 	_, section, _ := strings.Cut(readManual(t, "guides/certificates.md"), "\n## "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	for _, m := range shellBlock.FindAllStringSubmatch(section, -1) {
 		all = append(all, m[2])
+	}
+	for _, command := range captures("(?m)^\\d+\\. .*: `(.*)`\\.$", section) {
+		all = append(all, command+"\n")
 	}
 	if len(all) == 0 {
 		t.Fatalf("the guide has no commands under %q", heading)
