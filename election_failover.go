@@ -127,7 +127,7 @@ func (n *node) isLeaderGone() bool { return n.failureDetector != nil && n.failur
 // describeSilence returns the text that tells operators why a follower has given up on its leader.
 func (n *node) describeSilence() string {
 	if n.isLeaderGone() {
-		return fmt.Sprintf("%s has exited or is no longer the leader", n.leader)
+		return fmt.Sprintf("%s exited or stopped leading", n.leader)
 	}
 	return fmt.Sprintf("no contact with %s for %v", n.leader, n.now.Sub(n.election.heard).Round(time.Millisecond))
 }

@@ -225,7 +225,7 @@ func (n *node) leaderLossReason(candidate voteRequest) string {
 	if candidate.isTransfer {
 		return describeTransfer(n.leader, candidate.from)
 	}
-	return n.describeLeaderReplacement(fmt.Sprintf("%s stands for election in term %d", candidate.from, candidate.term))
+	return n.describeLeaderReplacement(fmt.Sprintf("%s stood for election in term %d", candidate.from, candidate.term))
 }
 
 // refuseIfStoreUnhealthy turns a granted vote into a refusal while this node must stay out of

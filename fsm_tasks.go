@@ -188,7 +188,7 @@ func (n *node) handleApplied(err error) {
 	case isUnreadable(err) && w.retryRead(n.appliedIndex(), vfs.IsUnreadable(err)):
 		n.telemetry.unreadable(err)
 		if n.state == Leader && n.leavesLeadToReaders() { // a transfer needs entries that it can't read
-			n.become(Follower, n.hardState.term, fmt.Sprintf("%s can't read its log", n.localID))
+			n.become(Follower, n.hardState.term, fmt.Sprintf("%s could not read its log", n.localID))
 		}
 	default:
 		n.stopWith(err)

@@ -350,7 +350,7 @@ func (n *node) startOver(sender serverRef, term uint64) {
 	first := n.log.firstEntry()
 	n.logger.Info("this server has no commands, and gives up its log for another cluster",
 		"server-id", sender.id, "address", sender.addr, "last-index", n.log.last.index)
-	n.become(Follower, n.hardState.term, string(n.localID)+" joins the cluster of "+sender.String())
+	n.become(Follower, n.hardState.term, string(n.localID)+" joined the cluster of "+sender.String())
 	n.historyGuard.startOver()
 	n.rewindTo(first)
 	// The leader will step down, and must be elected again before this server is.

@@ -191,7 +191,7 @@ func (n *node) rejoinLeader(leader serverRef) {
 	}
 	n.logger.Info("this server lists no other voter, but a leader of its cluster has all of its commands, and it follows that leader",
 		"server-id", leader.id, "address", leader.addr)
-	n.become(Follower, n.hardState.term, string(n.localID)+" joins the cluster of "+leader.String())
+	n.become(Follower, n.hardState.term, string(n.localID)+" joined the cluster of "+leader.String())
 	// The server may have been refusing the leader for lack of an entry that it had committed
 	// alone. That entry is discarded now, so the refusal ends.
 	n.historyGuard.endDispute()

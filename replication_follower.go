@@ -519,7 +519,7 @@ func (c *Config) howToRenew() string {
 // with a leader to now.
 func (n *node) follow(term uint64, from serverRef) {
 	if term > n.hardState.term || n.state != Follower {
-		n.become(Follower, term, n.describeLeaderReplacement(fmt.Sprintf("%s leads term %d", from, term)))
+		n.become(Follower, term, n.describeLeaderReplacement(fmt.Sprintf("%s won term %d", from, term)))
 	}
 	// A request without an ID must not erase the leader's known ID.
 	if from.id != "" || !n.leader.is(from) {

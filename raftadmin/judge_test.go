@@ -27,7 +27,7 @@ func healthy(size int) cluster {
 	for i := range c {
 		s := &raft.Status{
 			ID: raft.ServerID(fmt.Sprintf("n%d", i+1)), Address: raft.ServerAddress(fmt.Sprintf("10.0.0.%d:7000", i+1)), Role: raft.RoleFollower, Term: 4,
-			Leader:    raft.LeaderInfo{ID: "n2", Address: "10.0.0.2:7000", Term: 4, Since: now.Add(-2 * time.Second), Reason: "n1 has exited or is no longer the leader"},
+			Leader:    raft.LeaderInfo{ID: "n2", Address: "10.0.0.2:7000", Term: 4, Since: now.Add(-2 * time.Second), Reason: "n1 exited or stopped leading"},
 			LastIndex: 20_000, DurableIndex: 20_000, CommitIndex: 20_000, AppliedIndex: 20_000, WriteTime: raft.Duration{Duration: 2500 * time.Microsecond},
 		}
 		for j := range size {
@@ -220,7 +220,7 @@ func TestText(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := `Writes work without n1. One more failure stops them.
-n2 has been the leader for 2 s: n1 has exited or is no longer the leader.
+n2 has been the leader for 2 s. The reason at the time: n1 exited or stopped leading.
 
 SERVER  ADDRESS        ROLE      BEHIND  DISK    STATE
 n1      10.0.0.1:7000  -         -       -       does not answer: connection refused
