@@ -34,7 +34,7 @@ func TestAdviceOnDamage(t *testing.T) {
 		} {
 			r := judge(tt.cluster.in(min(2, len(tt.cluster)), c, hour), now)
 			got, isSafe := r.Find("n2").RestartRefusal, tt.step == replace
-			if !strings.Contains(got, tt.step) || strings.Contains(got, "new directory") != isSafe || strings.Contains(got, "raftctl backup") == isSafe {
+			if !strings.Contains(got, tt.step) || strings.Contains(got, "new directory") != isSafe || strings.Contains(got, "backup") == isSafe {
 				t.Errorf("%v, %s: the refusal is %q, want the step %q", c, tt.about, got, tt.step)
 			}
 		}
@@ -59,6 +59,31 @@ func TestAdviceOnALostSnapshot(t *testing.T) {
 		if !strings.Contains(got, "might not start again") || strings.Contains(got, "let it take a snapshot") != tt.isReplaced ||
 			strings.Contains(got, "tries by itself") != tt.isReplaced {
 			t.Errorf("%s: the refusal is %q", tt.about, got)
+		}
+	}
+}
+
+// Whichever file of n2 is damaged, the advice names raftctl backup only if n2 would deliver one.
+func TestNoBackupIsAdvisedInVain(t *testing.T) {
+	for _, damage := range []string{"a checksum is wrong", health.LostSnapshot, health.LostLogFile} {
+		for _, tt := range []struct {
+			about   string
+			cluster cluster
+			gives   bool
+		}{
+			{"one of three is down", healthy(3).dead(1), true},
+			{"it has diverged", healthy(3).compared("n2", "n1 n3", "n2"), false},
+			{"it disputes", healthy(3).in(2, health.Disputing, time.Hour), false},
+			{"it has no state", healthy(3).dead(1).in(2, health.NoState, time.Hour), false},
+			{"its FSM hangs", healthy(3).dead(1).in(2, health.FSMHangs, time.Hour), false},
+			{"the quorum is lost", healthy(3).dead(1).dead(3).leaderless(), false},
+		} {
+			r := judge(tt.cluster.change(2, func(s *raft.Status) {
+				s.Problems = append(s.Problems, raft.Problem{Server: s.ID, Condition: health.FileDamaged.String(), Error: damage})
+			}), now)
+			if got := r.Find("n2").RestartRefusal + strings.Join(r.Advice, " "); strings.Contains(got, "raftctl backup") != tt.gives {
+				t.Errorf("%s, %s: the advice is %q", damage, tt.about, got)
+			}
 		}
 	}
 }
