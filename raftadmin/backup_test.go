@@ -106,6 +106,58 @@ func largeCommand() string {
 	return string(b)
 }
 
+// unflushable is a ResponseWriter whose client has gone while the response was in the buffer.
+type unflushable struct{ http.ResponseWriter }
+
+func (unflushable) FlushError() error { return io.ErrClosedPipe }
+
+const noBackupYet = "\nraft_last_backup_timestamp_seconds 0\n"
+
+// A download counts as a backup only if it is whole, by HTTP and by the Raft port.
+func TestGaugeOfLastBackup(t *testing.T) {
+	t.Parallel()
+	for _, source := range []string{"HTTP", "the Raft port"} {
+		s := newClusterSite(t, 1, unchanged)
+		h := &Handler{Raft: s.nodes["n1"].Raft, Authorize: func(*http.Request) error { return nil }}
+		hasDelivered := func() bool {
+			return !strings.Contains(request(h, "GET", "/raft/metrics", nil).Body.String(), noBackupYet)
+		}
+		var download func(isAborted bool)
+		if source == "HTTP" {
+			download = func(isAborted bool) {
+				defer func() { _ = recover() }() // the handler aborts the connection
+				var w http.ResponseWriter = httptest.NewRecorder()
+				if isAborted {
+					w = unflushable{w}
+				}
+				h.ServeHTTP(w, httptest.NewRequest("GET", "/raft/backup", nil))
+			}
+		} else {
+			config, err := s.authority.Config("ops")
+			must(t, err)
+			trans, err := raft.NewTCPTransportWithConfig("127.0.0.1:0", nil, &raft.NetworkTransportConfig{
+				Timeout: time.Minute, TLS: &raft.TransportTLS{Config: func() (*tls.Config, error) { return config, nil }},
+			})
+			must(t, err)
+			defer trans.Close()
+			download = func(isAborted bool) {
+				w := io.Discard
+				if isAborted {
+					w = breakingWriter{httptest.NewRecorder()}
+				}
+				if err := backupcall.Download(t.Context(), backupCaller(trans, raft.ServerAddress(s.addresses[0])), w); (err != nil) != isAborted {
+					t.Errorf("aborted: %t, error: %v", isAborted, err)
+				}
+			}
+		}
+		for _, isAborted := range []bool{true, false} {
+			if download(isAborted); hasDelivered() == isAborted {
+				t.Errorf("from %s, aborted: %t, counted: %t", source, isAborted, isAborted)
+			}
+		}
+	}
+}
+
 // A backup of one cluster can be restored into a new cluster. The operator may address any member,
 // by its Raft address or by its URL.
 func TestBackupAndRestore(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"io"
 	"log/slog"
 	"maps"
 	"net/http"
@@ -64,6 +65,12 @@ func TestGroups(t *testing.T) {
 		}
 		return nil
 	}}
+	for _, hasNone := range []bool{true, false} {
+		if text := request(handler, "GET", "/raft/metrics", nil).Body.String(); strings.Contains(text, noBackupYet) != hasNone {
+			t.Errorf("before a backup: %t, the metrics are:\n%s", hasNone, text)
+		}
+		must(t, other.Backup(ctx, io.Discard))
+	}
 	web := httptest.NewServer(handler)
 	defer web.Close()
 

@@ -18,8 +18,8 @@ import (
 
 // This file checks the servers' TLS certificates. An expired certificate does not break open
 // connections, so it causes failures only at a restart. If a certificate will expire soon, the
-// report advises the operator but does not lower the cluster's health rating, because some
-// certificates are issued for only a few hours and are always close to expiry.
+// report advises the operator but does not lower the cluster's health rating, because nothing
+// fails yet.
 
 // certificateFinding is what is known about a server's certificate.
 type certificateFinding struct {

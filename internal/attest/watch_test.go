@@ -2,8 +2,11 @@ package attest
 
 import (
 	"bytes"
+	"crypto/ed25519"
+	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"crypto/x509/pkix"
 	"errors"
 	"strings"
 	"sync/atomic"
@@ -102,6 +105,49 @@ func TestLifeOfCertificate(t *testing.T) {
 		s.expect(State{Warning: "the authority's certificate in ca.pem expires on 2000-12-30 23:00:00 UTC"})
 		time.Sleep(10 * day)
 		s.expect(State{Error: "the authority's certificate in ca.pem expired on 2000-12-30 23:00:00 UTC", Refused: true})
+	})
+}
+
+// A short-lived certificate warns only in the last fifth of its lifetime. It hides no authority that
+// expires soon, nor one that was renewed.
+func TestShortLivedCertificate(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		public, key, err := ed25519.GenerateKey(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		sign := func(template, issuer *x509.Certificate, age, left time.Duration) *x509.Certificate {
+			template.NotBefore, template.NotAfter = time.Now().Add(-age), time.Now().Add(left)
+			der, err := x509.CreateCertificate(rand.Reader, template, issuer, public, key)
+			if err != nil {
+				t.Fatal(err)
+			}
+			cert, _ := x509.ParseCertificate(der)
+			return cert
+		}
+		for _, tt := range []struct {
+			hoursLeft       time.Duration
+			authoritiesLeft []time.Duration
+			warning         string
+		}{
+			{5, []time.Duration{100 * day}, ""},
+			{4, []time.Duration{100 * day}, "the certificate in n1.pem expires on 2000-01-01 04:00:00 UTC"},
+			{5, []time.Duration{13 * day}, "the authority's certificate in ca.pem expires on 2000-01-14 00:00:00 UTC"},
+			{5, []time.Duration{13 * day, 100 * day}, ""},
+			{5, []time.Duration{100 * day, 13 * day}, ""},
+		} {
+			roots := x509.NewCertPool()
+			authority := &x509.Certificate{Subject: pkix.Name{CommonName: "ca"}, IsCA: true, BasicConstraintsValid: true}
+			for _, left := range tt.authoritiesLeft {
+				roots.AddCert(sign(authority, authority, 300*day, left))
+			}
+			leaf := sign(&x509.Certificate{DNSNames: []string{"n1"}}, authority, (24-tt.hoursLeft)*time.Hour, tt.hoursLeft*time.Hour)
+			s := newServer(t)
+			s.start(&tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{leaf.Raw}}}, RootCAs: roots})
+			if s.expect(State{Warning: tt.warning}); !s.State("n1", 0).Expires.Equal(leaf.NotAfter) {
+				t.Errorf("Expires is not that of the leaf")
+			}
+		}
 	})
 }
 
