@@ -119,7 +119,7 @@ func TestEveryOutagePages(t *testing.T) {
 					}
 				})
 			}
-			if cell.trial = "one down"; *wholeTable || c.Condition == health.NoEntries && !cell.onLeader {
+			if cell.trial = "one down"; *wholeTable || c.Condition.Has(health.NoEntries|health.OtherCluster) && !cell.onLeader {
 				cell.checkPage(t, func(l *healthlab.Lab) {
 					followers, victim := l.Others(l.Leader()), l.Leader()
 					if !cell.onLeader {
