@@ -26,17 +26,23 @@ func (w Writes) awaitsFirstWrite() bool { return w.leads() && w.Applied <= w.NoO
 type Stall struct {
 	seen      Writes
 	since     time.Time // zero unless writes are blocked or entries wait
+	lateAt    time.Time // when the wait was last seen to be Late, in any role
 	lingerEnd time.Time
 }
 
 // Observe records the state of writes.
 func (s *Stall) Observe(now time.Time, w Writes) {
+	if s.isLate(now) {
+		s.lateAt = now
+	}
 	hasMoved := !w.IsBlocked && w.Applied != s.seen.Applied
 	switch {
 	case hasMoved && w.leads() && w.Applied != w.NoOp:
-		s.lingerEnd = time.Time{}
-	case (s.seen.leads() || w.leads()) && s.isLate(now), s.seen.awaitsFirstWrite() && !w.leads():
-		s.lingerEnd = now.Add(linger)
+		s.lateAt, s.lingerEnd = time.Time{}, time.Time{}
+	case s.seen.awaitsFirstWrite() && !w.leads():
+		s.lateAt, s.lingerEnd = now, now.Add(linger)
+	case s.seen.leads() || w.leads():
+		s.lingerEnd = s.lateAt.Add(linger)
 	}
 	switch {
 	case !w.IsBlocked && w.Applied >= w.Last:

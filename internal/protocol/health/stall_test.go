@@ -26,6 +26,9 @@ func TestStall(t *testing.T) {
 		{219, "nobody writes", Writes{Applied: 8, Last: 8, NoOp: 8}, false},
 		{220, "the first command", Writes{Applied: 8, Last: 9, NoOp: 8}, false},
 		{221, "it costs the leadership", Writes{Applied: 8, Last: 9}, true},
+		{250, "no leader", Writes{Applied: 9, Last: 9, IsBlocked: true}, false},
+		{260, "a brief leader", Writes{Applied: 9, Last: 9}, false},
+		{261, "it takes over", Writes{Applied: 9, Last: 10, NoOp: 10}, true},
 		{300, "a leader refuses commands", Writes{Applied: 10, Last: 10, NoOp: 10, IsBlocked: true}, true},
 		{400, "it applies a barrier", Writes{Applied: 11, Last: 11, NoOp: 10, IsBlocked: true}, true},
 	} {
