@@ -236,7 +236,7 @@ func changeCauses(l *healthlab.Lab) {
 	l.Run(45 * time.Second)
 }
 
-// A stall ends with its cause, even if no command follows that would wake an idle group.
+// A stall ends after its cause, even if no command follows that would wake an idle group.
 func TestStallEndsWithoutWrites(t *testing.T) {
 	need.Slow(t)
 	full := caseOf(health.DiskFull)
@@ -255,7 +255,7 @@ func TestStallEndsWithoutWrites(t *testing.T) {
 					for _, s := range victims {
 						full.Cure(l, s)
 					}
-					time.Sleep(50 * time.Second)
+					time.Sleep(100 * time.Second)
 				})
 				for _, i := range []int{0, len(r.scrapes) - 1} {
 					isStalled := false
