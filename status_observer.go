@@ -139,6 +139,9 @@ type leaderWatch = notify.Watch[LeaderInfo]
 // not wait for the job, but one call of RunAsLeader never runs it twice at a time. A job that returns
 // by itself is not called again before the next leadership or restore.
 //
+// Let the job write by [Raft.Propose] with its context: a command of [Raft.Apply] may wait out a
+// restore, and meet another state than the job has seen. A job that restores ends its own context.
+//
 // A deposed leader may not know it yet, so its job can overlap with its successor's. Send token with
 // each request to another system, and let that system refuse a token below the highest that it has
 // seen. The token is the index of a committed entry of this leadership, after its last restore, so
@@ -146,7 +149,7 @@ type leaderWatch = notify.Watch[LeaderInfo]
 //
 // A recovery, as by [RecoverCluster], reuses the indexes of lost entries, so tokens may go back.
 // Afterwards, take a new backup and restore it, which continues above all old indexes, or reset the
-// systems that remember tokens.
+// systems that remember tokens. The same holds for a cluster or group that is created anew.
 func (r *Raft) RunAsLeader(ctx context.Context, job func(ctx context.Context, token uint64)) error {
 	for ctx.Err() == nil {
 		if r.isStopping() {

@@ -2,7 +2,7 @@
 groups:
   - name: raft
     rules:
-      - alert: RaftNoLeader
+      - alert: RaftNoLeader # for hosts: a group knows no leader, and not just for the moment of an election
         expr: >
           count by (job) (up{job=~"raft.*"}) unless max by (job) (raft_is_leader) == 1
           unless max by (job) (raft_groups_leaderless) == 0 unless max by (job) (raft_groups_stalled) == 0
@@ -12,22 +12,24 @@ groups:
           summary: "{{ $labels.job }} has no leader, so writes fail. Start the missing servers, and empty no directory."
           runbook_url: docs/guides/lost-quorum.md
       # All causes share this rule, so that a change of cause or of leader does not reset its clock.
-      # A leader that most members lack is no leader: it may be that of another cluster.
-      # The stall of a server that has just gone down counts until its successor can report one.
+      # Its three parts find:
+      #   1. No leader.
+      #   2. A leader that no quorum follows, which may be that of another cluster.
+      #   3. A stall. That of a server that has just gone down counts until its successor can report one.
       - alert: RaftWritesStalled
         expr: >
-          count by (job) (up{job=~"raft.*"}) unless max by (job) (raft_is_leader) == 1 unless count by (job) (raft_groups_running)
+          (count by (job) (up{job=~"raft.*"}) unless max by (job) (raft_is_leader) == 1 unless count by (job) (raft_groups_running))
           or sum by (job) (raft_has_leader) <= max by (job) (
-            raft_members and raft_has_leader == 0 unless ignoring (condition) raft_condition{condition="removed"} == 1
+            raft_voters and raft_has_leader == 0 unless ignoring (condition) raft_condition{condition="removed"} == 1
           ) / 2
           or count by (job) (
             raft_writes_stalled > 0 or raft_groups_stalled > 0
-            or (max_over_time(raft_writes_stalled[15s]) > 0 or max_over_time(raft_groups_stalled[15s]) > 0) and min_over_time(up[15s]) == 0
+            or ((max_over_time(raft_writes_stalled[15s]) > 0 or max_over_time(raft_groups_stalled[15s]) > 0) and min_over_time(up[15s]) == 0)
           )
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "Writes to {{ $labels.job }} have stopped. Run raftctl status before you restart or empty any server."
+          summary: "Writes to {{ $labels.job }} have stopped, or a host is cut off from its groups. Run raftctl status before you restart or empty any server."
           runbook_url: docs/guides/troubleshooting.md#check-the-clusters-health
       - alert: RaftServersVanished
         expr: >

@@ -86,4 +86,9 @@ func TestNoBackupIsAdvisedInVain(t *testing.T) {
 			}
 		}
 	}
+	// Failing snapshots prevent a backup too. With a lost log file, the advice first removes their cause.
+	r := judge(healthy(3).dead(1).in(2, health.SnapshotsFail, time.Hour).in(2, health.FileDamaged, time.Hour), now)
+	if got := strings.Join(r.Advice, " "); !strings.Contains(got, "take one on n3") {
+		t.Errorf("the snapshots of n2 fail, and the advice is %q", got)
+	}
 }

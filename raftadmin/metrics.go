@@ -39,6 +39,12 @@ func metrics() []metric {
 		{"raft_members", "The number of servers in this server's latest configuration.", func(s *raft.Status) (float64, bool) {
 			return float64(len(s.Members)), len(s.Members) > 0
 		}},
+		{"raft_voters", "The number of voters in this server's latest configuration.", func(s *raft.Status) (voters float64, isKnown bool) {
+			for _, m := range s.Members {
+				voters += number(m.Voter)
+			}
+			return voters, len(s.Members) > 0
+		}},
 		{"raft_last_index", "The last entry of this server's log.", func(s *raft.Status) (float64, bool) { return float64(s.LastIndex), true }},
 		{"raft_durable_index", "The last entry that is on this server's disk.", func(s *raft.Status) (float64, bool) { return float64(s.DurableIndex), true }},
 		{"raft_commit_index", "The last entry that this server knows to be committed.", func(s *raft.Status) (float64, bool) { return float64(s.CommitIndex), true }},
@@ -180,7 +186,7 @@ func metricsText(s *raft.Status, gauges private.Gauges) string {
 			g.write(m.name, m.help, "", value)
 		}
 	}
-	g.write("raft_writes_stalled", "1 if this leader has refused commands, or applied none of its waiting entries, for five seconds.", "", number(gauges.IsStalled))
+	g.write("raft_writes_stalled", "1 if this server leads or has just led, and refuses commands, replays its log, or applies no waiting entry.", "", number(gauges.IsStalled))
 	g.write("raft_last_backup_timestamp_seconds", helpLastBackup, "", float64(gauges.LastBackup))
 	for _, m := range memberMetrics() {
 		for _, of := range s.Members {
@@ -286,7 +292,7 @@ func hostMetricsText(s *raftgroups.Status, groups groupSummary) string {
 	g.write("raft_groups_running", "The number of groups that run on this host.", "", float64(s.Running))
 	g.write("raft_groups_leading", "The number of groups that this host leads.", "", float64(s.Leading))
 	g.write("raft_groups_leaderless", "The number of running groups that know no leader.", "", float64(len(s.Leaderless)))
-	g.write("raft_groups_stalled", "The number of groups that have had no leader, or stalled writes, for five seconds.", "", float64(groups.stalled))
+	g.write("raft_groups_stalled", "The number of groups that have stalled writes, or have known no leader for five seconds.", "", float64(groups.stalled))
 	g.write("raft_groups_at_risk", "The number of groups led by this host that one more failure would stop.", "", float64(s.AtRisk))
 	g.write("raft_groups_stopped", "The number of stored groups that do not run.", "", float64(len(s.Stopped)))
 	g.write("raft_groups_log_bytes", "The size of the shared log.", "", float64(s.Disk.LogBytes))

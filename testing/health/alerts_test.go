@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/testkit/healthlab"
 	"github.com/hashicorp/raft/internal/testkit/need"
@@ -186,6 +187,14 @@ func TestPagesOfHistories(t *testing.T) {
 			}
 			l.Run(3 * time.Minute)
 		}},
+		{"slow commands of two groups overlap", false, func(l *healthlab.Lab) {
+			for _, s := range l.Members {
+				s.ApplyTime.Store(int64(12 * time.Second))
+			}
+			for range 16 {
+				_ = l.Write(8, 6*time.Second) // the command outlasts the call
+			}
+		}},
 		{"rolling restarts and failovers while idle", false, func(l *healthlab.Lab) {
 			for i := range 15 {
 				l.Members[i%l.Servers].Restart()
@@ -216,6 +225,47 @@ func TestPagesOfHistories(t *testing.T) {
 			})
 		}
 	}
+}
+
+// Each server replays its log for 45 seconds, exits at the same command, and is started again.
+func TestCrashLoopPages(t *testing.T) {
+	need.Slow(t)
+	need.Tools(t, "promtool")
+	record(t, alertLayouts["servers"], 15*time.Second, func(l *healthlab.Lab) {
+		for range 200 {
+			_ = l.Write(8, time.Second) // only fills the log
+		}
+		for range 4 {
+			for _, s := range l.Members {
+				s.ApplyTime.Store(int64(time.Second))
+				s.Stop()
+			}
+			time.Sleep(5 * time.Second)
+			for _, s := range l.Members {
+				s.Start()
+			}
+			time.Sleep(45 * time.Second)
+		}
+	}).expect(t, stalled, true)
+}
+
+func TestCutOffNonvotersDoNotPage(t *testing.T) {
+	need.Slow(t)
+	need.Tools(t, "promtool")
+	record(t, healthlab.Layout{Servers: 6}, 15*time.Second, func(l *healthlab.Lab) {
+		leader := l.Leader()
+		replicas := l.Others(leader)[:3]
+		for _, s := range replicas {
+			if err := leader.Node().DemoteVoter(raft.ServerID(s.ID), 0, 0).Error(); err != nil {
+				t.Error(err)
+			}
+		}
+		l.Run(time.Second)
+		for _, s := range replicas {
+			caseOf(health.NoLeader).Cause(l, s)
+		}
+		l.Run(3 * time.Minute)
+	}).expect(t, `severity="critical"`, false)
 }
 
 // changeCauses keeps writes from succeeding by three causes in turn, of which none lasts two minutes.

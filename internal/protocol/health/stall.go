@@ -6,6 +6,10 @@ import "time"
 // work. The next command has that long to arrive and be Late, so that alerts see no gap.
 const linger = 15 * time.Second
 
+// patience replaces Late for a leader that has applied a write after a Late wait. An alert samples
+// the stalls of all commands and groups, and would take a row of slow commands for one long stall.
+const patience = 30 * time.Second
+
 // Writes is what a server knows about the progress of writes at one moment.
 type Writes struct {
 	Applied, Last uint64
@@ -26,8 +30,9 @@ func (w Writes) awaitsFirstWrite() bool { return w.leads() && w.Applied <= w.NoO
 type Stall struct {
 	seen      Writes
 	since     time.Time // zero unless writes are blocked or entries wait
-	lateAt    time.Time // when the wait was last seen to be Late, in any role
+	lateAt    time.Time // when writes were last seen to stand still, in any role
 	lingerEnd time.Time
+	slowNoOp  uint64 // the NoOp of the leadership that gets patience
 }
 
 // Observe records the state of writes.
@@ -37,11 +42,14 @@ func (s *Stall) Observe(now time.Time, w Writes) {
 	}
 	hasMoved := !w.IsBlocked && w.Applied != s.seen.Applied
 	switch {
-	case hasMoved && w.leads() && w.Applied != w.NoOp:
+	case hasMoved && w.leads() && w.Applied != w.NoOp: // writes work
+		if s.isLate(now) && !s.seen.IsBlocked && s.seen.Applied >= w.NoOp {
+			s.slowNoOp = w.NoOp
+		}
 		s.lateAt, s.lingerEnd = time.Time{}, time.Time{}
-	case s.seen.awaitsFirstWrite() && !w.leads():
+	case s.seen.awaitsFirstWrite() && !w.leads(): // deposed before its first write
 		s.lateAt, s.lingerEnd = now, now.Add(linger)
-	case s.seen.leads() || w.leads():
+	case s.seen.leads() || w.leads(): // only a leader's stall lingers
 		s.lingerEnd = s.lateAt.Add(linger)
 	}
 	switch {
@@ -53,11 +61,20 @@ func (s *Stall) Observe(now time.Time, w Writes) {
 	s.seen = w
 }
 
-func (s *Stall) isLate(now time.Time) bool { return !s.since.IsZero() && now.Sub(s.since) >= Late }
+func (s *Stall) isLate(now time.Time) bool {
+	limit := Late
+	if w := s.seen; w.leads() && !w.IsBlocked && w.NoOp == s.slowNoOp {
+		limit = patience
+	}
+	return !s.since.IsZero() && now.Sub(s.since) >= limit
+}
 
 // Counts reports whether this server should report a stall. applied is the present applied index,
 // because the FSM may have advanced since the last call of Observe.
 func (s *Stall) Counts(now time.Time, applied uint64) bool {
+	if applied+1 < s.seen.NoOp {
+		return true // no write succeeds during a leader's replay, and a crash loop repeats that for ever
+	}
 	isStill := s.seen.IsBlocked || applied == s.seen.Applied
 	return now.Before(s.lingerEnd) || isStill && s.isLate(now) && (s.seen.leads() || s.seen.IsWitness)
 }

@@ -13,9 +13,12 @@ func TestStall(t *testing.T) {
 		writes Writes
 		counts bool
 	}{
-		{0, "an idle leader", Writes{Applied: 5, Last: 5, NoOp: 3}, false},
-		{100, "an entry begins to wait", Writes{Applied: 5, Last: 7, NoOp: 3}, false},
-		{105, "it is late", Writes{Applied: 5, Last: 7, NoOp: 3}, true},
+		{0, "an idle leader", Writes{Applied: 4, Last: 4, NoOp: 3}, false},
+		{70, "an entry begins to wait", Writes{Applied: 4, Last: 7, NoOp: 3}, false},
+		{75, "it is late", Writes{Applied: 4, Last: 7, NoOp: 3}, true},
+		{75, "it was only slow", Writes{Applied: 5, Last: 7, NoOp: 3}, false},
+		{100, "the next may be slow too", Writes{Applied: 5, Last: 7, NoOp: 3}, false},
+		{105, "it takes too long", Writes{Applied: 5, Last: 7, NoOp: 3}, true},
 		{106, "a write is applied", Writes{Applied: 6, Last: 7, NoOp: 3}, false},
 		{107, "a failover under load", Writes{Applied: 6, Last: 7}, false},
 		{200, "a follower hangs", Writes{Applied: 6, Last: 7}, false},
@@ -31,6 +34,9 @@ func TestStall(t *testing.T) {
 		{261, "it takes over", Writes{Applied: 9, Last: 10, NoOp: 10}, true},
 		{300, "a leader refuses commands", Writes{Applied: 10, Last: 10, NoOp: 10, IsBlocked: true}, true},
 		{400, "it applies a barrier", Writes{Applied: 11, Last: 11, NoOp: 10, IsBlocked: true}, true},
+		{500, "it recovers", Writes{Applied: 12, Last: 12, NoOp: 10}, false},
+		{600, "a leader replays its log", Writes{Applied: 13, Last: 20, NoOp: 20}, true},
+		{601, "it has caught up", Writes{Applied: 19, Last: 20, NoOp: 20}, false},
 	} {
 		now := time.Unix(int64(step.second), 0)
 		if stall.Observe(now, step.writes); stall.Counts(now, step.writes.Applied) != step.counts {
