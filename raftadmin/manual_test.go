@@ -134,6 +134,9 @@ func testManual(t *testing.T, hasTLS bool) {
 	s.write("raft-rules.yml", []byte(readAlertRules(t)))
 	for _, file := range captures("(?s)```yaml\n# (.*?)```", manual) {
 		name, content, _ := strings.Cut(file, "\n")
+		if !hasTLS {
+			content = regexp.MustCompile(`.*omit this line and the next\n.*\n`).ReplaceAllString(content, "")
+		}
 		s.write(name, []byte(content))
 	}
 	blocks := procedures(manual)
@@ -353,13 +356,13 @@ func (s *site) run(t *testing.T, dir, block string) {
 	t.Helper()
 	needTools(t, captures(`(?m)^(openssl|promtool) `, block)...)
 	block = blocksUnder(t, "Give raftctl a certificate")[0] + strings.ReplaceAll(block, "IP:10.0.0.$i", "IP:127.0.0.1")
+	web := s.secureWeb
 	if !s.hasGuidesTLS {
-		block = tlsArguments.ReplaceAllString(strings.ReplaceAll(block, "https://", "http://"), "")
+		web, block = s.web, tlsArguments.ReplaceAllString(block, "")
 	}
 	for i, address := range s.addresses {
 		block = strings.ReplaceAll(block, fmt.Sprintf("10.0.0.%d:7000", i+1), address)
-		block = strings.ReplaceAll(block, fmt.Sprintf("http://10.0.0.%d:8000", i+1), fmt.Sprintf("%s/n%d", s.web, i+1))
-		block = strings.ReplaceAll(block, fmt.Sprintf("https://10.0.0.%d:8000", i+1), fmt.Sprintf("%s/n%d", s.secureWeb, i+1))
+		block = strings.ReplaceAll(block, fmt.Sprintf("https://10.0.0.%d:8000", i+1), fmt.Sprintf("%s/n%d", web, i+1))
 	}
 	if strings.Contains(block, "10.0.0.") {
 		t.Fatalf("the block uses an address that the test does not replace:\n%s", block)

@@ -227,9 +227,6 @@ func (d *deployment) followChecklist() {
 func (d *deployment) startPrometheus(section, check string) {
 	_, config, _ := strings.Cut(section, "```yaml\n")
 	config, _, _ = strings.Cut(config, "```")
-	if !strings.Contains(config, "scheme: https") {
-		config = strings.Replace(config, "    metrics_path:", "    scheme: https\n    tls_config: {ca_file: ca.crt}\n    metrics_path:", 1)
-	}
 	rules := strings.NewReplacer("for: 2m", "for: 6s", "    rules:", "    interval: 1s\n    rules:").Replace(readText(d.t, repository+"/deploy/raft-rules.yml"))
 	must(d.t, os.WriteFile(d.file("ops", "prometheus.yml"), []byte(d.local.Replace(config)), 0o600))
 	must(d.t, os.WriteFile(d.file("ops", "raft-rules.yml"), []byte(rules), 0o600))
