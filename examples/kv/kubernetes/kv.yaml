@@ -141,6 +141,9 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 6
+      podFailurePolicy: # on a full claim, each retry would delete one more backup
+        rules:
+          - {action: FailJob, onExitCodes: {operator: In, values: [3]}}
       activeDeadlineSeconds: 14400 # a hung job must not block the next backup
       template:
         metadata:

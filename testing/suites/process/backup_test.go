@@ -120,6 +120,24 @@ func TestBackupScript(t *testing.T) {
 		s.has(old[1:]...)
 	})
 
+	run("the log gives the order of backups that were copied back", func(t *testing.T, s *shelf) {
+		for _, name := range []string{"kv-20260101-031700-41.snap", "kv-20260102-031700-42.snap", "kv-20260601-031700-1.snap"} {
+			cluster.grow(1)
+			s.add(cluster, name)
+		}
+		s.succeeds("2", cluster.url)
+		s.has("kv-*-1.snap", "kv-*-43.snap")
+	})
+
+	run("a backup that can't fit costs only one other", func(t *testing.T, s *shelf) {
+		d, growing := s.useTmpfs(), startSource(t, false)
+		old := s.addNights(growing, 5)
+		must(t, d.fill())
+		growing.grow(2 << 20)
+		s.fails("is full", "5", growing.url)
+		s.has(old[1:]...)
+	})
+
 	run("on a full disk a wiped cluster deletes none of the old one", func(t *testing.T, s *shelf) {
 		d := s.useTmpfs()
 		old := s.addNights(cluster, 5)
