@@ -37,6 +37,7 @@ func TestVariables(t *testing.T) {
 	_, _, err = stopped.Propose(t.Context(), []byte("a"))
 	must(t, err)
 	stop(t, stopped)
+	openNode(t, raftnode.Config{ID: "n3", Advertise: addresses[2]}) // keeps recover from going on
 
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if err := requireToken(r); err != nil {
@@ -89,6 +90,7 @@ func TestVariables(t *testing.T) {
 		{missing, "token", "status @http @secure", 2, "RAFTCTL_TLS: open none.pem"},
 		{missing, "", "drain n1 @tls", 2, "RAFTCTL_TLS: open none.pem"},
 		{missing, "", "recover -yes -newest n3", 2, "RAFTCTL_TLS: open none.pem"},
+		{cluster, "", "recover -yes -newest n3", 2, "come from RAFTCTL_TLS"},
 		{"ops.pem", "", "status @tls", 2, "RAFTCTL_TLS takes two files"},
 		{"expired.pem,ca.pem", "", "status @tls", 2, "RAFTCTL_TLS: the certificate in expired.pem expired"},
 		{cluster, "", "status @plain", 2, "come from RAFTCTL_TLS"},
