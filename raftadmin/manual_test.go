@@ -207,7 +207,7 @@ func (s *site) tlsOf(id string) *raft.TransportTLS {
 // the old certificates are refused.
 func (s *site) replaceCA() {
 	steps, install := blocksUnder(s.t, "Replace the CA"), blocksUnder(s.t, "Install the files")
-	check := append(blocksUnder(s.t, "Serve the admin handler over HTTPS"), "raftctl status 10.0.0.1:7000\n")
+	check := []string{"curl --fail --retry 5 --cacert ca.crt https://10.0.0.2:8000/raft/ready\n", "raftctl status 10.0.0.1:7000\n"}
 	s.followGuide([]string{"cp ops.pem old.pem\n"}, steps[:1], blocksUnder(s.t, "Create a CA"), steps[1:2], install[:1], check)
 	s.followGuide(blocksUnder(s.t, "Issue the certificates"), check, install[1:], check)
 	s.followGuide(steps[2:], install[:1], check, []string{"raftctl status -tls old.pem,ca.crt 10.0.0.1:7000 # is refused, and exits with 2\n"})

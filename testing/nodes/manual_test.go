@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/hashicorp/raft"
@@ -55,8 +56,14 @@ func _(config *raftnode.Config) {
 	config.ID = "n1"
 	config.TLS = raftnode.TLSFiles("/etc/myservice/server.pem", "/etc/myservice/ca.crt")
 
+	var last atomic.Pointer[tls.Config] // outlasts a failed renewal
 	server := &http.Server{Addr: ":8000", TLSConfig: &tls.Config{
-		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return config.TLS.Config() },
+		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
+			if loaded, err := config.TLS.Config(); err == nil {
+				last.Store(loaded)
+			}
+			return last.Load(), nil
+		},
 	}}
 	log.Fatal(server.ListenAndServeTLS("", ""))
 }
