@@ -120,13 +120,13 @@ func TestBackupScript(t *testing.T) {
 		s.has(old[1:]...)
 	})
 
-	run("the log gives the order of backups that were copied back", func(t *testing.T, s *shelf) {
+	run("it keeps the highest number and the latest log entry", func(t *testing.T, s *shelf) {
 		for _, name := range []string{"kv-20260101-031700-41.snap", "kv-20260102-031700-42.snap", "kv-20260601-031700-1.snap"} {
 			cluster.grow(1)
 			s.add(cluster, name)
 		}
 		s.succeeds("2", cluster.url)
-		s.has("kv-*-1.snap", "kv-*-43.snap")
+		s.has("kv-*-1.snap", "kv-*-42.snap", "kv-*-43.snap")
 	})
 
 	run("a backup that can't fit costs only one other", func(t *testing.T, s *shelf) {
