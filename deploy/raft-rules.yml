@@ -12,10 +12,11 @@ groups:
           summary: "{{ $labels.job }} has no leader, so writes fail. Start the missing servers, and empty no directory."
           runbook_url: docs/guides/lost-quorum.md
       # All causes share this rule, so that a change of cause or of leader does not reset its clock.
-      # Its three parts find:
+      # Its four parts find:
       #   1. No leader.
       #   2. A leader that no quorum follows, which may be that of another cluster.
       #   3. A stall. That of a server that has just gone down counts until its successor can report one.
+      #   4. The moment after all servers were down, in which none can report a stall yet.
       - alert: RaftWritesStalled
         expr: >
           (count by (job) (up{job=~"raft.*"}) unless max by (job) (raft_is_leader) == 1 unless count by (job) (raft_groups_running))
@@ -26,6 +27,7 @@ groups:
             raft_writes_stalled > 0 or raft_groups_stalled > 0
             or ((max_over_time(raft_writes_stalled[15s]) > 0 or max_over_time(raft_groups_stalled[15s]) > 0) and min_over_time(up[15s]) == 0)
           )
+          or max by (job) (min_over_time(up{job=~"raft.*"}[15s])) == 0
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -51,12 +53,12 @@ groups:
           runbook_url: docs/guides/troubleshooting.md#check-the-clusters-health
       - alert: RaftServerStaysDown # also one that keeps exiting, or that discovery has dropped
         expr: >
-          up{job=~"raft.*"} == 0 or avg_over_time(up{job=~"raft.*"}[1m]) < 0.5
-          or (max by (job, member) (raft_member_reachable) == 0 unless on (job) up == 0)
+          up{job=~"raft.*"} == 0 or avg_over_time(up{job=~"raft.*"}[1m]) < 0.5 or changes(up{job=~"raft.*"}[5m]) >= 4
+          or (max by (job, member) (raft_member_reachable) == 0 unless on (job) max_over_time(up[5m]) == 0)
         for: 15m
         labels: {severity: critical}
         annotations:
-          summary: "{{ or $labels.member $labels.instance }} has been down for 15 minutes. Keep its files, and read its log. Restart no other server meanwhile."
+          summary: "{{ or $labels.member $labels.instance }} has been down, or kept exiting, for 15 minutes. Keep its files, and read its log. Restart no other server meanwhile."
           runbook_url: docs/guides/damaged-files.md#a-server-has-stopped-or-does-not-start
       - alert: RaftServerUnreachable # from the leader, even if Prometheus reaches it
         expr: min by (job, member) (raft_member_reachable) == 0

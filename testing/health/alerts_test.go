@@ -100,7 +100,7 @@ func (r recording) expect(t *testing.T, labels string, fires bool) {
 	}
 }
 
-const stalled = `alertname="RaftWritesStalled"`
+const stalled, staysDown = `alertname="RaftWritesStalled"`, `alertname="RaftServerStaysDown"`
 
 // Whatever stops writes for good pages. Each fault hits all servers, and with -table also the leader
 // or a follower while a third server is down.
@@ -227,26 +227,51 @@ func TestPagesOfHistories(t *testing.T) {
 	}
 }
 
-// Each server replays its log for 45 seconds, exits at the same command, and is started again.
+// Servers replay their logs for 45 seconds, exit at the same command, and are started again.
 func TestCrashLoopPages(t *testing.T) {
 	need.Slow(t)
 	need.Tools(t, "promtool")
-	record(t, alertLayouts["servers"], 15*time.Second, func(l *healthlab.Lab) {
+	loop := func(l *healthlab.Lab, servers []*healthlab.Server, times int) {
 		for range 200 {
 			_ = l.Write(8, time.Second) // only fills the log
 		}
-		for range 4 {
-			for _, s := range l.Members {
+		for range times {
+			for _, s := range servers {
 				s.ApplyTime.Store(int64(time.Second))
 				s.Stop()
 			}
-			time.Sleep(5 * time.Second)
-			for _, s := range l.Members {
+			time.Sleep(20 * time.Second)
+			for _, s := range servers {
 				s.Start()
 			}
 			time.Sleep(45 * time.Second)
 		}
-	}).expect(t, stalled, true)
+	}
+	for name, layout := range alertLayouts {
+		t.Run(name, func(t *testing.T) {
+			record(t, layout, 2*time.Second, func(l *healthlab.Lab) { loop(l, l.Members, 3) }).expect(t, stalled, true)
+		})
+	}
+	t.Run("one follower", func(t *testing.T) {
+		record(t, alertLayouts["servers"], 15*time.Second, func(l *healthlab.Lab) {
+			loop(l, l.Others(l.Leader())[:1], 17)
+		}).expect(t, staysDown, true)
+	})
+}
+
+// Discovery has dropped n3, and a scrape of n2 fails every ten minutes.
+func TestDroppedServerPages(t *testing.T) {
+	need.Slow(t)
+	need.Tools(t, "promtool")
+	r := recording{interval: time.Minute}
+	for minute := range 20 {
+		r.scrapes = append(r.scrapes, map[string]string{
+			`up{job="raft",instance="n1"}`:                                "1",
+			`up{job="raft",instance="n2"}`:                                fmt.Sprint(min(1, 9-minute%10)),
+			`raft_member_reachable{job="raft",instance="n1",member="n3"}`: "0",
+		})
+	}
+	r.expect(t, staysDown, true)
 }
 
 func TestCutOffNonvotersDoNotPage(t *testing.T) {

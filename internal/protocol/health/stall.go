@@ -40,7 +40,8 @@ func (s *Stall) Observe(now time.Time, w Writes) {
 	if s.isLate(now) {
 		s.lateAt = now
 	}
-	hasMoved := !w.IsBlocked && w.Applied != s.seen.Applied
+	// A leader's replay is no progress: no write succeeds meanwhile, and a crash loop repeats it.
+	hasMoved := !w.IsBlocked && w.Applied != s.seen.Applied && w.Applied >= w.NoOp
 	switch {
 	case hasMoved && w.leads() && w.Applied != w.NoOp: // writes work
 		if s.isLate(now) && !s.seen.IsBlocked && s.seen.Applied >= w.NoOp {
@@ -72,9 +73,6 @@ func (s *Stall) isLate(now time.Time) bool {
 // Counts reports whether this server should report a stall. applied is the present applied index,
 // because the FSM may have advanced since the last call of Observe.
 func (s *Stall) Counts(now time.Time, applied uint64) bool {
-	if applied+1 < s.seen.NoOp {
-		return true // no write succeeds during a leader's replay, and a crash loop repeats that for ever
-	}
-	isStill := s.seen.IsBlocked || applied == s.seen.Applied
+	isStill := s.seen.IsBlocked || applied == s.seen.Applied || applied < s.seen.NoOp
 	return now.Before(s.lingerEnd) || isStill && s.isLate(now) && (s.seen.leads() || s.seen.IsWitness)
 }

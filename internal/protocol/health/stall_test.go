@@ -35,8 +35,9 @@ func TestStall(t *testing.T) {
 		{300, "a leader refuses commands", Writes{Applied: 10, Last: 10, NoOp: 10, IsBlocked: true}, true},
 		{400, "it applies a barrier", Writes{Applied: 11, Last: 11, NoOp: 10, IsBlocked: true}, true},
 		{500, "it recovers", Writes{Applied: 12, Last: 12, NoOp: 10}, false},
-		{600, "a leader replays its log", Writes{Applied: 13, Last: 20, NoOp: 20}, true},
-		{601, "it has caught up", Writes{Applied: 19, Last: 20, NoOp: 20}, false},
+		{600, "a new leader has entries to apply", Writes{Applied: 13, Last: 20, NoOp: 20}, false},
+		{605, "it still replays its log", Writes{Applied: 15, Last: 21, NoOp: 20}, true},
+		{606, "it applies a write", Writes{Applied: 21, Last: 21, NoOp: 20}, false},
 	} {
 		now := time.Unix(int64(step.second), 0)
 		if stall.Observe(now, step.writes); stall.Counts(now, step.writes.Applied) != step.counts {
