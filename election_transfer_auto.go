@@ -38,8 +38,8 @@ import (
 // drawback than stalls, and a full disk is greater still. Only a full disk delays a campaign,
 // because the disks of a cluster tend to fill together.
 //
-// State machine. A leader whose FSM hangs, or still has a long log to replay, transfers in the same
-// way. Package internal/protocol/health has the order of all drawbacks.
+// State machine. A leader whose FSM hangs, or is far behind with the entries of earlier terms,
+// transfers in the same way. Package internal/protocol/health has the order of all drawbacks.
 
 // autoTransfer is a leader's evidence on whether another server would be a better leader.
 //
@@ -242,15 +242,20 @@ func (l *leadership) wantsToYield() bool {
 // them.
 const maxHang = time.Minute
 
-// keepsClientsWaiting reports whether this leader's FSM has hung for maxHang, or is far from the
-// end of its replay after a start. An FSM that only lags is no reason: the load would follow the
-// leadership.
+// keepsClientsWaiting reports whether this leader's FSM has hung for maxHang, or has inherited a
+// backlog. An FSM that only lags under this leader's own load is no reason: the load would follow
+// the leadership.
 func (l *leadership) keepsClientsWaiting() bool {
 	f := l.ownHealth.conditions
 	// The hang was noticed fsmWarnAfter after it began.
 	hasHung := f.flags().Has(health.FSMHangs) && l.now.Sub(f.byCondition[health.FSMHangs].at) >= maxHang-fsmWarnAfter
-	hasLongReplay := f.flags().Has(health.Replaying) && f.flags().Has(health.FSMLags)
-	return hasHung || hasLongReplay && !l.autoTransfer.isChosen
+	return hasHung || l.hasInheritedBacklog()
+}
+
+// hasInheritedBacklog reports whether the FSM lags with the entries of earlier terms, as after a
+// start, or after it was too slow as a follower. A caller's choice of this leader outweighs that.
+func (l *leadership) hasInheritedBacklog() bool {
+	return l.ownHealth.conditions.flags().Has(health.FSMLags) && l.appliedIndex() < l.firstIndexOfTerm && !l.autoTransfer.isChosen
 }
 
 // fromStalledDisk returns the target of a transfer and its timeout, once a majority of the voters
@@ -276,13 +281,13 @@ func (a *autoTransfer) fromStalledDisk() (best *peer, timeout time.Duration) {
 }
 
 // unfitness holds the facts about a leader that wants to yield, beyond its drawbacks.
-type unfitness struct{ lacksSpace, isStuck, isDiverged, hasNoState bool }
+type unfitness struct{ lacksSpace, isStuck, hasBacklog, isDiverged, hasNoState bool }
 
 // transferToFitter starts a leadership transfer to a voter with smaller drawbacks, if there is one.
 func (l *leadership) transferToFitter() {
 	own := unfitness{
 		lacksSpace: l.diskSpace.spaceFlags()&drawbackCapabilities != 0, isStuck: l.keepsClientsWaiting(),
-		isDiverged: l.isDiverged(), hasNoState: l.fsmWork.isStateUnknown(),
+		hasBacklog: l.hasInheritedBacklog(), isDiverged: l.isDiverged(), hasNoState: l.fsmWork.isStateUnknown(),
 	}
 	best := l.autoTransfer.toFitter(own, l.commit)
 	switch {
@@ -305,11 +310,16 @@ func (l *leadership) transferToFitter() {
 func (a *autoTransfer) toFitter(u unfitness, commit uint64) *peer {
 	m, c, own := a.members, a.conf(), a.ownDrawbacks()
 	ignored := health.If(!u.isStuck, own&health.Replaying) // a lag that would follow the leadership
+	// A backlog that outlasts maxHang is worth one transfer to a peer that does not report on its
+	// FSM. Such a peer misses the announcement too, so it keeps the leadership.
+	needsFSMReport := u.isStuck && !(u.hasBacklog && a.now.Sub(a.electedAt) >= maxHang)
 	best := bestSuccessor(m.votersWhere(func(p *peer) bool {
-		its, keepsUp := m.conditionsOf(p).Against(health.Lead), m.trackCatchUp(p, true)
+		// If all FSMs are behind, the first to catch up is no better unless it stays ahead.
+		its := m.conditionsOf(p).Against(health.Lead)
+		keepsUp := m.trackCatchUp(p, !u.isStuck || !its.Has(health.Replaying))
 		isUrgent := c.Coordinator.isWellIntoStall(p.health.reportedAt) && p.progress.Match >= commit
 		// A peer that can't resume a snapshot runs hashicorp/raft or an early release.
-		if u.lacksSpace && !p.watchesDisk || u.isStuck && !p.install.canResume {
+		if u.lacksSpace && !p.watchesDisk || needsFSMReport && !p.install.canResume {
 			// The peer does not report on its disk space or its FSM, which may be as bad as the
 			// leader's.
 			return false

@@ -1,0 +1,146 @@
+package nodes
+
+import (
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file tests clusters in which a state machine is too slow for the load.
+
+// slowFSM is a journal whose speed a test can change while it runs.
+type slowFSM struct {
+	*journal
+	perEntry *atomic.Int64
+}
+
+func (f slowFSM) Apply(e *raft.Log) any {
+	time.Sleep(time.Duration(f.perEntry.Load()))
+	return f.journal.Apply(e)
+}
+
+// withSlowFSMs runs a test on three voters. slow sets the time that a server needs for a command.
+func withSlowFSMs(t *testing.T, prepare func(*node), test func(t *testing.T, c *cluster, slow func(*node, time.Duration))) {
+	times := map[*node]*atomic.Int64{}
+	bubble(t, options{latency: time.Millisecond, prepare: func(n *node) {
+		perEntry := new(atomic.Int64)
+		times[n], n.user = perEntry, func(j *journal) raft.FSM { return slowFSM{j, perEntry} }
+		prepare(n)
+	}}, func(t *testing.T, c *cluster) {
+		test(t, c, func(n *node, d time.Duration) { times[n].Store(int64(d)) })
+		for _, perEntry := range times {
+			perEntry.Store(0)
+		}
+		time.Sleep(time.Second)
+	})
+}
+
+// failOverTo stops the leader when only heir has its last entry, and waits until heir leads.
+func (c *cluster) failOverTo(lead, heir *node) {
+	c.cut(lead, c.others(lead, heir)[0])
+	last := lead.LastIndex()
+	lead.Apply([]byte("last"), 0)
+	c.wait("the last entry", func() bool { return heir.LastIndex() > last })
+	lead.stop()
+	c.claimant(heir)
+}
+
+// plainTransport hides the optional interfaces of a transport, as a service's wrapper may.
+type plainTransport struct{ raft.Transport }
+
+func TestNewLeaderWithABacklogHandsOver(t *testing.T) {
+	for name, tt := range map[string]struct {
+		prepare func(*node)
+		within  time.Duration
+	}{
+		"the other voter reports on its FSM": {func(*node) {}, 5 * time.Second},
+		"the transport has no optional interfaces": {func(n *node) {
+			n.wire = func(trans raft.Transport) raft.Transport { return plainTransport{trans} }
+		}, 65 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSlowFSMs(t, tt.prepare, func(t *testing.T, c *cluster, slow func(*node, time.Duration)) {
+				lead, followers := c.split()
+				laggard, healthy := followers[0], followers[1]
+				slow(laggard, time.Second)
+				lead.fill(600)
+				time.Sleep(10 * time.Second)
+				c.failOverTo(lead, laggard)
+				if time.Sleep(tt.within); healthy.State() != raft.Leader {
+					t.Fatalf("after %v, the laggard is %v", tt.within, laggard.State())
+				}
+				healthy.apply("a")
+			})
+		})
+	}
+}
+
+// The other voter catches up half a second earlier, which is not worth a transfer.
+func TestLeaderStaysIfAllHaveABacklog(t *testing.T) {
+	withSlowFSMs(t, func(*node) {}, func(t *testing.T, c *cluster, slow func(*node, time.Duration)) {
+		lead, followers := c.split()
+		slow(followers[0], 1010*time.Millisecond)
+		slow(followers[1], time.Second)
+		lead.fill(50)
+		time.Sleep(10 * time.Second)
+		c.failOverTo(lead, followers[0])
+		term := followers[0].CurrentTerm()
+		if time.Sleep(2 * time.Minute); followers[0].CurrentTerm() != term {
+			t.Errorf("the term has risen from %d to %d", term, followers[0].CurrentTerm())
+		}
+	})
+}
+
+func TestLeaderThatLagsUnderItsOwnLoadStays(t *testing.T) {
+	withSlowFSMs(t, func(*node) {}, func(t *testing.T, c *cluster, slow func(*node, time.Duration)) {
+		lead := c.leader()
+		term := lead.CurrentTerm()
+		slow(lead, time.Second)
+		if lead.fill(120); lead.CurrentTerm() != term {
+			t.Errorf("the term has risen from %d to %d", term, lead.CurrentTerm())
+		}
+	})
+}
+
+// shortLog is a LogStore with room for a number of entries.
+type shortLog struct {
+	raft.LogStore
+	room     atomic.Uint64 // 0: no limit
+	refusals atomic.Int64
+}
+
+func (s *shortLog) StoreLogs(entries []*raft.Log) error {
+	first, _ := s.FirstIndex()
+	if room := s.room.Load(); room > 0 && first > 0 && entries[len(entries)-1].Index-first >= room {
+		s.refusals.Add(1)
+		return syscall.ENOSPC
+	}
+	return s.LogStore.StoreLogs(entries)
+}
+
+// The follower applies half of the commands, so its log grows until its disk is full.
+func TestSlowFollowerFillsOnlyItsOwnDisk(t *testing.T) {
+	prepare := func(n *node) {
+		n.conf.SnapshotThreshold, n.conf.TrailingLogs, n.conf.SnapshotInterval = 50, 50, 5*time.Second
+		n.logs = &shortLog{LogStore: n.disk}
+	}
+	withSlowFSMs(t, prepare, func(t *testing.T, c *cluster, slow func(*node, time.Duration)) {
+		lead, followers := c.split()
+		laggard, log := followers[0], followers[0].logs.(*shortLog)
+		log.room.Store(300)
+		slow(laggard, 200*time.Millisecond)
+		for range 120 {
+			lead.fill(10)
+			time.Sleep(time.Second)
+		}
+		if log.refusals.Load() == 0 {
+			t.Fatal("the follower's disk has not filled up")
+		}
+		time.Sleep(300 * 200 * time.Millisecond)
+		c.converge()
+		c.wait("a follower without a problem", func() bool { return len(laggard.Status().Problems) == 0 })
+	})
+}
