@@ -106,7 +106,7 @@ func (n *node) compactLog() {
 		}
 		if l := n.leadership; l != nil {
 			l.pins.dropSilent(n.now)
-			to = min(to, l.pins.limit(&n.log, trailing, n.diskSpace.lastMeasurement.Total > 0, n.snapshotSchedule.enforcesEntryLimits))
+			to = min(to, l.pins.limit(&n.log, trailing, n.diskSpace.limitsLog(), n.snapshotSchedule.enforcesEntryLimits))
 		}
 	}
 	if to <= n.log.lastCompacted.index {
@@ -165,7 +165,7 @@ const (
 	pinBudget = 1 << 20
 
 	// pinBytes limits what a peer may lack beyond the size of its snapshot, on a leader that does
-	// not know its free space. Further behind, another snapshot costs less than the entries.
+	// not measure the disk of its log. Further behind, another snapshot costs less than the entries.
 	pinBytes = 512 << 20
 )
 
@@ -214,7 +214,7 @@ func (pins *logPins) dropSilent(now time.Time) {
 // limit returns the highest index that may be compacted without harming a peer. A pause ends once
 // its peer lacks too much. The entries that the log had before the pause do not count against
 // pinBudget, because snapshots may be millions of entries apart.
-func (pins *logPins) limit(log *raftLog, trailing uint64, isSpaceKnown, isSpaceShort bool) uint64 {
+func (pins *logPins) limit(log *raftLog, trailing uint64, isLogMeasured, isSpaceShort bool) uint64 {
 	limit := log.snapshotEnd.index
 	for _, pin := range pins.list {
 		has, size := pin.snapshot()
@@ -224,7 +224,7 @@ func (pins *logPins) limit(log *raftLog, trailing uint64, isSpaceKnown, isSpaceS
 		} else if isSpaceShort {
 			floor = has // R47
 		}
-		lacksTooMuch := log.last.index >= max(pin.last, has)+pinBudget+trailing || !isSpaceKnown && log.sizes.BytesAfter(has) > pinBytes+size
+		lacksTooMuch := log.last.index >= max(pin.last, has)+pinBudget+trailing || !isLogMeasured && log.sizes.BytesAfter(has) > pinBytes+size
 		if !lacksTooMuch && has >= log.lastCompacted.index {
 			limit = min(limit, floor)
 		}

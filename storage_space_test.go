@@ -276,3 +276,15 @@ func TestSpaceRemovesOldSnapshots(t *testing.T) {
 		t.Errorf("left %v, want %v", left, ids[1:])
 	}
 }
+
+// The entries that wait for the FSM make the disk tight, but no snapshot would free them.
+func TestSpaceCallsForNoSnapshotThatFreesLittle(t *testing.T) {
+	s := newSpaceStage(t)
+	s.want(s.node("n1").apply("small"), nil)
+	s.play("holdfsm n2")
+	s.want(s.node("n1").apply(strings.Repeat("x", 2<<20)), nil)
+	n2 := s.node("n2").raft
+	if s.watch(fixedSpace(4<<20), "n2"); !n2.diskSpace.isTight || n2.snapshotSchedule.isTaking || n2.snapshotSchedule.isWanted() {
+		t.Errorf("the disk is tight: %t, and a snapshot has begun: %t", n2.diskSpace.isTight, n2.snapshotSchedule.isTaking)
+	}
+}

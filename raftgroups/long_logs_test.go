@@ -3,6 +3,7 @@ package raftgroups
 import (
 	"fmt"
 	"math"
+	"os"
 	"path/filepath"
 	"runtime"
 	"sync/atomic"
@@ -221,4 +222,29 @@ func TestAllGroupsLeaveAnUnreadableSegment(t *testing.T) {
 			}
 		}
 	})
+}
+
+// The host measures the disk of its directory, which says nothing about a log on another volume.
+func TestCountsDecideForALogOnAnotherVolume(t *testing.T) {
+	volume, err := os.MkdirTemp("/dev/shm", "shared")
+	if err != nil {
+		t.Skip("needs a second file system: ", err)
+	}
+	defer os.RemoveAll(volume)
+	for _, logDir := range []string{t.TempDir(), volume} {
+		dir := t.TempDir()
+		must(t, os.Symlink(logDir, layout.SharedLog(dir)))
+		virtual(t, func(c *cluster) {
+			c.config.ID, c.config.Dir, c.config.Stream = "a", dir, c.network.Listen("a")
+			h, err := Open(c.config)
+			must(c, err)
+			defer h.Close(c.Context())
+			_, err = h.Open("g", new(counter), "a")
+			must(c, err)
+			tenant, isMeasured := h.space.all()[0], !vfs.OnDifferentDevices(dir, logDir)
+			if tenant.snapshots.Watch.LimitsLog != isMeasured || !isMeasured && tenant.MaxEntries() > 0 {
+				c.Errorf("the log in %s counts as measured: %t, and may have %d entries", logDir, tenant.snapshots.Watch.LimitsLog, tenant.MaxEntries())
+			}
+		})
+	}
 }

@@ -76,7 +76,7 @@ type tenant struct {
 func (k *spaceKeeper) newTenant(store *sharedlog.Store, snapshots any, logger hclog.Logger) *tenant {
 	t := &tenant{keeper: k, store: store, snapshots: private.SnapshotFilesOf(snapshots)}
 	t.newest.Store, t.newest.Logger = t.snapshots, logger
-	t.snapshots.Watch = vfs.SpaceWatch{Measure: k.host.measure, LimitsLog: true, Shared: t}
+	t.snapshots.Watch = vfs.SpaceWatch{Measure: k.host.measure, LimitsLog: !k.host.isLogApart, Shared: t}
 	return t
 }
 

@@ -13,9 +13,9 @@ import (
 )
 
 // padded is an FSM whose snapshots have the size that the test sets.
-type padded struct{ size, begun, failed, restored atomic.Int64 }
+type padded struct{ size, applyTime, begun, failed, restored atomic.Int64 }
 
-func (p *padded) Apply(*raft.Log) any                 { return nil }
+func (p *padded) Apply(*raft.Log) any                 { time.Sleep(time.Duration(p.applyTime.Load())); return nil }
 func (p *padded) Snapshot() (raft.FSMSnapshot, error) { return p, nil }
 func (p *padded) Release()                            {}
 

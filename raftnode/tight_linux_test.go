@@ -2,10 +2,13 @@ package raftnode_test
 
 import (
 	"log/slog"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/storage/wal"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/raftnode"
@@ -131,6 +134,46 @@ func TestLongerLogGivesWayDuringATransfer(t *testing.T) {
 		t.Logf("the transfer took %v; a began %d snapshots, was low: %v, and is %v", time.Since(start), fsms[0].begun.Load()-begun, wasLow, nodes[0].State())
 		if wasLow || nodes[0].State() != raft.Leader {
 			t.Error("want the same leader, and no low disk")
+		}
+	})
+}
+
+// A follower applies half of the commands, so its log grows until its disk is full.
+func TestSlowFollowerFillsOnlyItsOwnDisk(t *testing.T) {
+	need.Slow(t)
+	dir, resize := smallDisk(t, 0)
+	resize(16 << 20)
+	race.Synctest(t, func(t *testing.T) {
+		nodes, fsms, _, _ := openPadded(t, 0, t.TempDir(), t.TempDir(), dir)
+		fsms[2].applyTime.Store(int64(time.Second))
+		var wasFull bool
+		for range 200 {
+			applyMany(t, nodes[0], 2, 128<<10)
+			wasFull = wasFull || nodes[2].Status().Space.Full
+		}
+		time.Sleep(5 * time.Minute)
+		if s := nodes[2].Status(); !wasFull || s.AppliedIndex != nodes[0].LastIndex() || len(s.Problems) > 0 {
+			t.Errorf("the disk was full: %t; the follower has applied %d of %d entries, and has the problems %v", wasFull, s.AppliedIndex, nodes[0].LastIndex(), s.Problems)
+		}
+	})
+}
+
+// Compaction frees only whole segments, so their size must suit the log's own disk.
+func TestSegmentsFitTheDiskOfTheLog(t *testing.T) {
+	logDir, _ := smallDisk(t, 0)
+	dir := t.TempDir()
+	must(t, os.Mkdir(logDir, 0o700), os.Symlink(logDir, filepath.Join(dir, "log")))
+	race.Synctest(t, func(t *testing.T) {
+		_, trans := raft.NewInmemTransport("a")
+		node, err := raftnode.Open(raftnode.Config{Dir: dir, ID: "a", Transport: trans, Logger: slog.New(slog.DiscardHandler)}, new(padded))
+		must(t, err)
+		defer stop(t, node)
+		propose(t, node, "first")
+		for range 4 {
+			applyMany(t, node, 1, diskSize/64)
+		}
+		if _, err := os.Stat(wal.SegmentName(logDir, 3)); err != nil {
+			t.Errorf("a sixteenth of the disk has not filled two segments: %v", err)
 		}
 	})
 }

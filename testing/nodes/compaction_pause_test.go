@@ -7,12 +7,15 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/testkit/need"
+	"github.com/hashicorp/raft/internal/vfs"
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file tests how much log a leader that does not know its free space keeps for a server that
-// gets a snapshot.
+// This file tests how much log a leader that does not measure the disk of its log keeps for a server
+// that gets a snapshot.
 
 // zeros is each command of these tests.
 var zeros = make([]byte, 1<<20)
@@ -52,13 +55,23 @@ func (ignoringFSM) Apply(*raft.Log) any { return nil }
 
 // addBesideWrites adds a non-voter that takes the given times to restore a snapshot and to store an
 // entry. The leader writes 10 MiB a second for 150 s, and takes a snapshot every five seconds. check
-// gets the most entries that its log has had, and the number of snapshots that it has sent.
-func addBesideWrites(t *testing.T, restore, perEntry time.Duration, check func(lead, added *node, longest uint64, sent int64)) {
+// gets the most entries that its log has had, and the number of snapshots that it has sent. If
+// the leader measures, it does so for the disk of its snapshots, which has ample space.
+func addBesideWrites(t *testing.T, measures bool, restore, perEntry time.Duration, check func(lead, added *node, longest uint64, sent int64)) {
 	need.Slow(t)
 	opts := options{size: 1, latency: time.Millisecond, prepare: func(n *node) {
 		n.conf.TrailingLogs = 10
 		n.logs = &sparseLog{LogStore: n.disk}
 		n.user = func(j *journal) raft.FSM { return ignoringFSM{j} }
+		if !measures {
+			return
+		}
+		snapshots, err := private.OpenSnapshots(crashtest.NewDisk(), "/data", 2)
+		if err != nil {
+			t.Fatal(err)
+		}
+		private.WatchSpace(snapshots, vfs.SpaceWatch{Measure: func() vfs.Space { return vfs.Space{Total: 1 << 40, Free: 1 << 40} }})
+		n.snaps = snapshots.(raft.SnapshotStore)
 	}}
 	bubble(t, opts, func(t *testing.T, c *cluster) {
 		lead := c.leader()
@@ -97,17 +110,19 @@ func addBesideWrites(t *testing.T, restore, perEntry time.Duration, check func(l
 }
 
 func TestHangingRestoreDoesNotFillTheLeadersDisk(t *testing.T) {
-	addBesideWrites(t, time.Hour, 0, func(_, _ *node, longest uint64, _ int64) {
-		if longest < 500 || longest > 600 {
-			t.Errorf("the log had up to %d MiB, want 512 and the writes between two snapshots", longest)
-		}
-	})
+	for _, measures := range []bool{false, true} {
+		addBesideWrites(t, measures, time.Hour, 0, func(_, _ *node, longest uint64, _ int64) {
+			if longest < 500 || longest > 600 {
+				t.Errorf("the log had up to %d MiB, want 512 and the writes between two snapshots; another disk is measured: %t", longest, measures)
+			}
+		})
+	}
 }
 
 // The server lacks 400 MiB after its restore, and gains 5 MiB a second. So the log grows by far more
 // than 512 MiB before the server has caught up.
 func TestServerThatIsGainingNeedsOneSnapshot(t *testing.T) {
-	addBesideWrites(t, 40*time.Second, time.Second/15, func(lead, added *node, longest uint64, sent int64) {
+	addBesideWrites(t, false, 40*time.Second, time.Second/15, func(lead, added *node, longest uint64, sent int64) {
 		if lag := lead.LastIndex() - added.LastIndex(); sent != 1 || lag > 10 || longest > 600 {
 			t.Errorf("the server got %d snapshots and lacks %d entries, and the log had up to %d MiB", sent, lag, longest)
 		}
