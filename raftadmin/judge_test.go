@@ -245,6 +245,14 @@ func TestAdviceNamesInodes(t *testing.T) {
 	}
 }
 
+// The log may have a disk of its own, which the server does not measure.
+func TestAdviceOnAFullLogAsksForNoSpaceThatIsThere(t *testing.T) {
+	advice := spaceAdvice("n1", &raft.Space{Free: 1 << 30, Needed: 1 << 20, Low: true, Full: true})
+	if !strings.Contains(advice, "the log's own volume") || strings.Contains(advice, "and needs") {
+		t.Errorf("the advice is: %s", advice)
+	}
+}
+
 func TestAdviceNamesNoBindAddress(t *testing.T) {
 	c := healthy(3).dead(3).change(2, func(s *raft.Status) { s.Address = "[::]:7000" })
 	if advice := strings.Join(judge(c, now).Advice, " "); !strings.Contains(advice, "raftctl remove n3 10.0.0.2:7000") {
