@@ -258,6 +258,14 @@ func (l *leadership) hasInheritedBacklog() bool {
 	return l.ownHealth.conditions.flags().Has(health.FSMLags) && l.appliedIndex() < l.firstIndexOfTerm && !l.autoTransfer.isChosen
 }
 
+// awaitsSuccessor reports whether this leader is about to hand over because of an inherited backlog.
+// It then leaves proposals queued, so that they fail without effect. The callers of appended ones
+// would wait for that backlog even after the transfer.
+func (l *leadership) awaitsSuccessor() bool {
+	isFit := func(p *peer) bool { return p.isVoter() && l.members.isPeerAbleTo(p, health.KeepUp|health.Serve) }
+	return l.hasInheritedBacklog() && !l.now.Before(l.succession.forFitness.until) && slices.ContainsFunc(l.members.peers, isFit)
+}
+
 // fromStalledDisk returns the target of a transfer and its timeout, once a majority of the voters
 // has passed the test. If the target does not campaign, the next call picks another.
 func (a *autoTransfer) fromStalledDisk() (best *peer, timeout time.Duration) {

@@ -69,10 +69,12 @@ func TestNewLeaderWithABacklogHandsOver(t *testing.T) {
 				lead.fill(600)
 				time.Sleep(10 * time.Second)
 				c.failOverTo(lead, laggard)
+				early := laggard.Apply([]byte("early"), 0)
 				if time.Sleep(tt.within); healthy.State() != raft.Leader {
 					t.Fatalf("after %v, the laggard is %v", tt.within, laggard.State())
 				}
 				healthy.apply("a")
+				c.want(early, raft.ErrNotLeader)
 			})
 		})
 	}
