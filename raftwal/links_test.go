@@ -80,6 +80,45 @@ func TestCopyByHardLinksStaysWhole(t *testing.T) {
 	}
 }
 
+// A link that is made while the store is open also keeps a file from being reused, whether that is
+// still a segment or already the spare. The copy's mark stays within the copy's segments.
+func TestHardLinksToOpenLog(t *testing.T) {
+	for name, compacted := range map[string]uint64{"segment": 0, "spare": linkedEntries / 2} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			s := open1(t, Options{Dir: dir, SegmentSize: linkedSegmentSize})
+			appendKiB(t, s, linkedEntries)
+			if compacted > 0 {
+				must(t, s.DeleteRange(1, compacted))
+				must(t, s.dir.AwaitRemovals())
+				_, err := os.Stat(filepath.Join(dir, "spare"+wal.TmpSuffix))
+				must(t, err)
+			}
+			copied, finished := storetest.CopyByLinks(t, dir), storetest.CopyByLinks(t, dir)
+			for _, inUse := range []string{filepath.Base(s.active().Name), wal.MarkName} {
+				must(t, os.Remove(filepath.Join(finished, inUse)))
+			}
+			checkFinished := storetest.WatchFiles(t, finished)
+			for i := range uint64(3) {
+				appendKiB(t, s, linkedEntries)
+				must(t, s.DeleteRange(1, (i+2)*linkedEntries-1))
+				must(t, s.dir.AwaitRemovals())
+			}
+			must(t, s.Close())
+			checkFinished()
+
+			s = open1(t, Options{Dir: copied})
+			for i := compacted + 1; i <= linkedEntries; i++ {
+				must(t, s.GetLog(i, new(raft.Log)))
+			}
+			must(t, s.Close()) // the two directories share the lock
+			if last, _ := open1(t, Options{Dir: dir}).LastIndex(); last != 4*linkedEntries {
+				t.Errorf("the log ends with entry %d, want %d", last, 4*linkedEntries)
+			}
+		})
+	}
+}
+
 // The mark that replaces a linked one still shows that the end of the log is lost.
 func TestMarkOfLinkedLogAdvances(t *testing.T) {
 	dir, _ := closedLog(t)

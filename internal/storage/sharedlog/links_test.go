@@ -1,6 +1,8 @@
 package sharedlog
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/hashicorp/raft/internal/storage/wal"
@@ -30,4 +32,23 @@ func TestCopyByHardLinksStaysWhole(t *testing.T) {
 	checkCopy()
 	checkLog(t, storeOf(t, open(t, copied, options), "a"), entries)
 	checkLog(t, storeOf(t, open(t, dir, options), "a"), entries+4*5)
+}
+
+// A log reuses no segment that has got a hard link while the log was open.
+func TestHardLinksToOpenLog(t *testing.T) {
+	dir := t.TempDir()
+	l := open(t, dir, small(&quickFS{FS: wal.OS}))
+	s := storeOf(t, l, "a")
+	for range 10 {
+		must(t, add(s, minSegmentSize/5))
+	}
+	l.waitIdle()
+	copied := storetest.CopyByLinks(t, dir)
+	for _, inUse := range []string{filepath.Base(l.dir.Last().Name), wal.MarkName} {
+		must(t, os.Remove(filepath.Join(copied, inUse)))
+	}
+	checkCopy := storetest.WatchFiles(t, copied)
+	churn(t, s, 10)
+	must(t, l.Close())
+	checkCopy()
 }

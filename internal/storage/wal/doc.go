@@ -36,4 +36,9 @@
 // A file that has another name when the log is opened is never changed, so that a copy made with
 // cp -al stays whole. Such a segment is neither continued, truncated nor reused, and such a mark is
 // replaced. Open removes all temporary files, so those are always the log's own.
+//
+// A link that is made later keeps a segment from being reused, and the mark from naming a segment
+// that the copy lacks. Such a copy still receives the records of the segment that is being written,
+// because a check for each record would slow all writes. It also shares the files that reserve
+// space, which hold no data, and which a full disk needs to truncate.
 package wal

@@ -65,6 +65,11 @@ func (d *Dir) advanceMark() {
 func (d *Dir) writeMark() error {
 	g := d.Last()
 	m := Header{g.Number, g.Salt, uint64(g.End)}
+	if d.markFile != nil && m.Number != d.mark.Number && vfs.HasOtherNames(d.markFile) {
+		// A copy of the log shares the file, and lacks the new segment.
+		_ = d.markFile.Close() // a stale mark file is still valid
+		d.markFile = nil
+	}
 	if d.markFile == nil {
 		return d.replaceMark(m)
 	}

@@ -34,9 +34,6 @@ func (d *Dir) RetireOldest(hasSpace bool) {
 // isReusable reports whether the file of a retired segment is worth keeping, and can be renamed
 // without leaving a gap. A small write into an evicted file would first have to read a page.
 func (d *Dir) isReusable(g *Segment) bool {
-	if g.isLinked {
-		return false // a copy of the log still needs the content
-	}
 	return d.spare == 0 && !g.isEvicted && g.written >= d.SegmentSize/2 && d.remover.isEmpty()
 }
 
