@@ -21,11 +21,11 @@ func (n *Transport) SetGroupDialTimeout(timeout time.Duration) { n.groupDial.Sto
 
 // dialPatiently dials a connection for groups, and returns the result of the first attempt that
 // ends. Each time the transport's timeout passes without a result, it starts another attempt, or
-// gives up if isWanted returns false.
-func (n *Transport) dialPatiently(id, addr string, isWanted func() bool) (*peerConn, error) {
+// gives up if isWanted returns false. Closing stop ends the wait for a turn (see dialInTurn).
+func (n *Transport) dialPatiently(id, addr string, stop <-chan struct{}, isWanted func() bool) (*peerConn, error) {
 	timeout := time.Duration(n.groupDial.Load())
 	if n.timeout <= 0 || timeout <= n.timeout {
-		return n.dialGroups(id, addr, n.timeout)
+		return n.dialInTurn(id, addr, n.timeout, stop)
 	}
 	type result struct {
 		conn *peerConn
@@ -34,7 +34,7 @@ func (n *Transport) dialPatiently(id, addr string, isWanted func() bool) (*peerC
 	results, over := make(chan result), make(chan struct{})
 	defer close(over)
 	attempt := func() {
-		conn, err := n.dialGroups(id, addr, timeout)
+		conn, err := n.dialInTurn(id, addr, timeout, stop)
 		select {
 		case results <- result{conn, err}:
 		case <-over:
