@@ -51,7 +51,7 @@ func (h *HostHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	name := r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:]
 	if name == "drain" {
-		h.drain(w, r)
+		watchClient(w, r, h.drain)
 		return
 	}
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
