@@ -1,0 +1,53 @@
+package raftgroups
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/hashicorp/raft/internal/storage/layout"
+	"github.com/hashicorp/raft/internal/testkit/need"
+)
+
+// This file tests a host whose shared log has a volume of its own.
+
+// smallVolume returns a directory on a file system of 64 MiB, which only this process sees.
+func smallVolume(t *testing.T) string {
+	config, err := unix.Fsopen("tmpfs", unix.FSOPEN_CLOEXEC)
+	if err != nil {
+		need.Missing(t, need.Mount, fmt.Errorf("needs the right to mount a tmpfs: %w", err))
+	}
+	t.Cleanup(func() { must(t, unix.Close(config)) })
+	must(t, errors.Join(unix.FsconfigSetString(config, "size", "64m"), unix.FsconfigCreate(config)))
+	mount, err := unix.Fsmount(config, unix.FSMOUNT_CLOEXEC, 0)
+	must(t, err)
+	t.Cleanup(func() { must(t, unix.Close(mount)) })
+	dir := fmt.Sprintf("/proc/%d/fd/%d/data", os.Getpid(), mount)
+	must(t, os.Mkdir(dir, 0o700))
+	return dir
+}
+
+// Another program fills the disk of the directory, on which commands need no space.
+func TestFullDiskOfSnapshotsRefusesNoCommand(t *testing.T) {
+	dir, logDir := smallVolume(t), t.TempDir()
+	must(t, os.Symlink(logDir, layout.SharedLog(dir)))
+	virtual(t, func(c *cluster) {
+		c.config.ID, c.config.Dir, c.config.Stream = "a", dir, c.network.Listen("a")
+		h, err := Open(c.config)
+		must(c, err)
+		defer h.Close(c.Context())
+		node, err := h.Open("g", new(counter), "a")
+		must(c, err)
+		_, _, err = node.Propose(c.Context(), nil)
+		must(c, err)
+		must(c, os.WriteFile(dir+"/../filler", make([]byte, 63<<20), 0o600))
+		time.Sleep(time.Minute)
+		if _, _, err := node.Propose(c.Context(), nil); err != nil {
+			c.Errorf("the log's volume has room, but the command fails: %v", err)
+		}
+	})
+}
