@@ -76,7 +76,7 @@ type autoTransfer struct {
 	electedAt time.Time
 
 	// drainAt is the earliest time for the next transfer while the host is being drained, or while
-	// the FSM is unusable or diverged.
+	// the FSM is unusable, has diverged, or has inherited a backlog.
 	drainAt time.Time
 }
 
@@ -175,7 +175,7 @@ func (l *leadership) advanceAutoTransfer() {
 			l.beginTransfer(best.server, automatic, newFuture(), timeout)
 		}
 	case l.commit < l.firstIndexOfTerm && !l.withholdsState():
-	case l.conf().Coordinator.drains() || l.withholdsState():
+	case l.conf().Coordinator.drains() || l.withholdsState() || l.hasInheritedBacklog():
 		if !l.now.Before(l.autoTransfer.drainAt) {
 			l.transferToFitter()
 		}
@@ -258,14 +258,6 @@ func (l *leadership) hasInheritedBacklog() bool {
 	return l.ownHealth.conditions.flags().Has(health.FSMLags) && l.appliedIndex() < l.firstIndexOfTerm && !l.autoTransfer.isChosen
 }
 
-// awaitsSuccessor reports whether this leader is about to hand over because of an inherited backlog.
-// It then leaves proposals queued, so that they fail without effect. The callers of appended ones
-// would wait for that backlog even after the transfer.
-func (l *leadership) awaitsSuccessor() bool {
-	isFit := func(p *peer) bool { return p.isVoter() && l.members.isPeerAbleTo(p, health.KeepUp|health.Serve) }
-	return l.hasInheritedBacklog() && !l.now.Before(l.succession.forFitness.until) && slices.ContainsFunc(l.members.peers, isFit)
-}
-
 // fromStalledDisk returns the target of a transfer and its timeout, once a majority of the voters
 // has passed the test. If the target does not campaign, the next call picks another.
 func (a *autoTransfer) fromStalledDisk() (best *peer, timeout time.Duration) {
@@ -319,7 +311,7 @@ func (a *autoTransfer) toFitter(u unfitness, commit uint64) *peer {
 	m, c, own := a.members, a.conf(), a.ownDrawbacks()
 	ignored := health.If(!u.isStuck, own&health.Replaying) // a lag that would follow the leadership
 	// A backlog that outlasts maxHang is worth one transfer to a peer that does not report on its
-	// FSM. Such a peer misses the announcement too, so it keeps the leadership.
+	// FSM. Such a peer takes the transfer for a caller's choice, and keeps the leadership.
 	needsFSMReport := u.isStuck && !(u.hasBacklog && a.now.Sub(a.electedAt) >= maxHang)
 	best := bestSuccessor(m.votersWhere(func(p *peer) bool {
 		// If all FSMs are behind, the first to catch up is no better unless it stays ahead.
@@ -327,7 +319,7 @@ func (a *autoTransfer) toFitter(u unfitness, commit uint64) *peer {
 		keepsUp := m.trackCatchUp(p, !u.isStuck || !its.Has(health.Replaying))
 		isUrgent := c.Coordinator.isWellIntoStall(p.health.reportedAt) && p.progress.Match >= commit
 		// A peer that can't resume a snapshot runs hashicorp/raft or an early release.
-		if u.lacksSpace && !p.watchesDisk || needsFSMReport && !p.install.canResume {
+		if u.lacksSpace && !u.isStuck && !p.watchesDisk || needsFSMReport && !p.install.canResume {
 			// The peer does not report on its disk space or its FSM, which may be as bad as the
 			// leader's.
 			return false
@@ -339,7 +331,7 @@ func (a *autoTransfer) toFitter(u unfitness, commit uint64) *peer {
 	case best == nil:
 	case c.Coordinator.drains() || u.hasNoState:
 		a.drainAt = a.now.Add(2 * c.ElectionTimeout)
-	case u.isDiverged: // pause longer, because each attempt blocks writes, and the attempts never end
+	case u.isDiverged || u.hasBacklog: // pause longer, because each attempt blocks writes, and the attempts never end
 		a.drainAt = a.now.Add(10 * c.ElectionTimeout)
 	default:
 		a.succession.forFitness.begin(a.now)

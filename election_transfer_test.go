@@ -13,7 +13,7 @@ func TestTransferRules(t *testing.T) {
 		m, common := newTestMembers(in)
 		tr, call, isReleased := &transfer{stepInputs: in, logger: hclog.NewNullLogger()}, newFuture(), true
 		var h handover
-		origins := map[string]transferOrigin{"requested": byCaller, "yielding": byYield, "automatic": automatic}
+		origins := map[string]transferOrigin{"requested": byCaller, "unnamed": byPick, "yielding": byYield, "automatic": automatic}
 		return common.and(phrases{
 			"begin _": func(origin string) {
 				call = newFuture()
@@ -42,6 +42,10 @@ func TestTransferRules(t *testing.T) {
 		{"with priorities the target must first hear who has chosen it",
 			`c has priority 1; b stores 10; begin automatic; announce in 2 = true;
 			offers to yield = true; hear b; ask = false; hear b in round 2; ask = true`},
+		{"a target that nobody has named may pass the leadership on if its FSM is behind",
+			"b has condition replaying; begin unnamed; announce in 2 = true; offers to yield = true"},
+		{"otherwise that target stays", "c has priority 1; begin unnamed; announce in 2 = true; offers to yield = false"},
+		{"a named one stays in any case", "b has condition replaying; begin requested; announce in 2; offers to yield = false"},
 		{"a caller's choice is not offered as a yield", "c has priority 1; begin requested; announce in 2; offers to yield = false"},
 		{"only a caller's transfer refuses other calls",
 			"refuses calls = false; begin automatic; refuses calls = false; a caller yields = true; refuses calls = true"},

@@ -470,7 +470,7 @@ func (l *leadership) enoughProposals() int {
 	case l.lacksSpace():
 		// The disk is full: reject each command at once, even if earlier entries cannot commit.
 		return 1
-	case l.backlog.isFull() || l.members.shouldHoldProposals() || l.awaitsSuccessor():
+	case l.backlog.isFull() || l.members.shouldHoldProposals():
 		return never
 	default:
 		return l.pace.Enough(l.now, l.commitment.uncommitted(), l.writer.inFlightBatch != nil)

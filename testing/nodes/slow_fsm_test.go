@@ -74,10 +74,72 @@ func TestNewLeaderWithABacklogHandsOver(t *testing.T) {
 					t.Fatalf("after %v, the laggard is %v", tt.within, laggard.State())
 				}
 				healthy.apply("a")
-				c.want(early, raft.ErrNotLeader)
+				c.want(early, raft.ErrLeadershipLost)
 			})
 		})
 	}
+}
+
+// A call on a new leader whose backlog is brief waits for its result, also after the transfer.
+func TestCallOutlastsABriefBacklog(t *testing.T) {
+	withSlowFSMs(t, func(*node) {}, func(t *testing.T, c *cluster, slow func(*node, time.Duration)) {
+		lead, followers := c.split()
+		slow(followers[0], 10*time.Millisecond)
+		lead.fill(4000)
+		time.Sleep(10 * time.Second)
+		c.failOverTo(lead, followers[0])
+		if followers[0].apply("a"); followers[1].State() != raft.Leader {
+			t.Error("the leadership has not moved")
+		}
+	})
+}
+
+// In a rolling restart the leader hands over while the server before it is still down, so that only
+// the laggard can take over.
+func TestLaggardThatNobodyNamedHandsOver(t *testing.T) {
+	for name, tt := range map[string]struct {
+		transfer func(lead, laggard *node) raft.Future
+		stays    bool
+	}{
+		"yield":   {func(lead, _ *node) raft.Future { return lead.YieldLeadership() }, false},
+		"unnamed": {func(lead, _ *node) raft.Future { return lead.LeadershipTransfer() }, false},
+		"named":   {func(lead, to *node) raft.Future { return lead.LeadershipTransferToServer(to.id, to.addr) }, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSlowFSMs(t, func(*node) {}, func(t *testing.T, c *cluster, slow func(*node, time.Duration)) {
+				lead, followers := c.split()
+				laggard := followers[0]
+				slow(laggard, time.Second)
+				lead.fill(600)
+				followers[1].stop()
+				time.Sleep(10 * time.Second)
+				c.must(tt.transfer(lead, laggard))
+				lead.restart()
+				if time.Sleep(10 * time.Second); (laggard.State() == raft.Leader) != tt.stays {
+					t.Errorf("the laggard is %v", laggard.State())
+				}
+			})
+		})
+	}
+}
+
+func TestLaggardHandsOverAfterEachFailover(t *testing.T) {
+	withSlowFSMs(t, func(*node) {}, func(t *testing.T, c *cluster, slow func(*node, time.Duration)) {
+		lead, followers := c.split()
+		laggard := followers[0]
+		slow(laggard, time.Second)
+		lead.fill(600)
+		time.Sleep(10 * time.Second)
+		for i := range 3 {
+			c.failOverTo(lead, laggard)
+			c.net.Heal()
+			lead.start()
+			if time.Sleep(5 * time.Second); laggard.State() == raft.Leader {
+				t.Fatalf("the laggard still leads after failover %d", i+1)
+			}
+			lead = c.leader()
+		}
+	})
 }
 
 // The other voter catches up half a second earlier, which is not worth a transfer.
