@@ -74,7 +74,7 @@ func (j refusedJournal) RestoreAt(snapshot io.ReadCloser, _, _ uint64) error {
 }
 
 // An idle server takes no further snapshot, which would call LastDurable again.
-func TestFailureOfLastDurableIsForgotten(t *testing.T) {
+func TestRefusedLastDurableIsForgotten(t *testing.T) {
 	var isRefused atomic.Bool
 	bubble(t, options{size: 1, prepare: func(n *node) {
 		n.user = func(j *journal) raft.FSM { return refusedJournal{j, &isRefused} }
