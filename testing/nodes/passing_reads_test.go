@@ -73,8 +73,8 @@ func (j refusedJournal) RestoreAt(snapshot io.ReadCloser, _, _ uint64) error {
 	return j.Restore(snapshot)
 }
 
-// An idle server takes no further snapshot, which would call LastDurable again.
-func TestRefusedLastDurableIsForgotten(t *testing.T) {
+// The server is idle, so its log calls for no snapshot, which would call LastDurable again.
+func TestFailureOfLastDurableIsReportedWhileItLasts(t *testing.T) {
 	var isRefused atomic.Bool
 	bubble(t, options{size: 1, prepare: func(n *node) {
 		n.user = func(j *journal) raft.FSM { return refusedJournal{j, &isRefused} }
@@ -83,9 +83,12 @@ func TestRefusedLastDurableIsForgotten(t *testing.T) {
 		lead.apply("a")
 		isRefused.Store(true)
 		c.must(lead.Snapshot())
-		c.wait("the condition", func() bool { return lead.has("snapshots_fail") })
-		if time.Sleep(11 * time.Minute); lead.has("snapshots_fail") {
-			t.Errorf("the problems are %v", lead.Status().Problems)
+		if time.Sleep(15 * time.Minute); !lead.has("snapshots_fail") {
+			t.Error("the failure is not reported")
+		}
+		isRefused.Store(false)
+		if time.Sleep(2*lead.conf.SnapshotInterval + 10*time.Second); lead.has("snapshots_fail") {
+			t.Errorf("afterwards the problems are %v", lead.Status().Problems)
 		}
 	})
 }
