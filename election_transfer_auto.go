@@ -74,10 +74,6 @@ type autoTransfer struct {
 	isChosen bool
 
 	electedAt time.Time
-
-	// drainAt is the earliest time for the next transfer while the host is being drained, or while
-	// the FSM is unusable, has diverged, or has inherited a backlog.
-	drainAt time.Time
 }
 
 const (
@@ -94,9 +90,15 @@ type succession struct {
 	// bad disk.
 	forFitness, forPriority yieldPause
 
+	// urgentAt is the earliest time for the next transfer while the host is being drained, or while
+	// the FSM is unusable, has diverged, or has inherited a backlog. That pause does not grow.
+	urgentAt time.Time
+
 	isAnnounced  bool   // the last heartbeat announced a transfer whose target no caller has chosen
 	chosenInTerm uint64 // the last term in which this server campaigned because a caller chose it
 }
+
+func (s *succession) pauseUrgent(until time.Time) { s.urgentAt = until }
 
 func (s *succession) hearHeartbeat(flags Capabilities) { s.isAnnounced = flags&YieldsLeadership != 0 }
 
@@ -176,7 +178,7 @@ func (l *leadership) advanceAutoTransfer() {
 		}
 	case l.commit < l.firstIndexOfTerm && !l.withholdsState():
 	case l.conf().Coordinator.drains() || l.withholdsState() || l.hasInheritedBacklog():
-		if !l.now.Before(l.autoTransfer.drainAt) {
+		if !l.now.Before(l.succession.urgentAt) {
 			l.transferToFitter()
 		}
 	case l.wantsToYield():
@@ -324,15 +326,18 @@ func (a *autoTransfer) toFitter(u unfitness, commit uint64) *peer {
 			// leader's.
 			return false
 		}
-		isBetter := its&^ignored < own&^ignored && !its.Has(withoutState) && (u.hasNoState || !its.Has(health.DiskFull))
+		// A peer that was behind from the start does not lag for this leader's load, and would hand
+		// the leadership back.
+		its &^= health.If(p.health.hasBeenUpToDate, ignored)
+		isBetter := its < own&^ignored && !its.Has(withoutState) && (u.hasNoState || !its.Has(health.DiskFull))
 		return p.contact.heartbeatRound > 0 && isBetter && (isUrgent || keepsUp)
 	}), m.conditionsOf)
 	switch {
 	case best == nil:
 	case c.Coordinator.drains() || u.hasNoState:
-		a.drainAt = a.now.Add(2 * c.ElectionTimeout)
+		a.succession.pauseUrgent(a.now.Add(2 * c.ElectionTimeout))
 	case u.isDiverged || u.hasBacklog: // pause longer, because each attempt blocks writes, and the attempts never end
-		a.drainAt = a.now.Add(10 * c.ElectionTimeout)
+		a.succession.pauseUrgent(a.now.Add(10 * c.ElectionTimeout))
 	default:
 		a.succession.forFitness.begin(a.now)
 	}

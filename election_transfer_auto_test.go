@@ -51,9 +51,11 @@ func TestAutoTransferRules(t *testing.T) {
 			"fitter if stuck":     toFitter(unfitness{isStuck: true}),
 			"fitter for backlog":  toFitter(unfitness{isStuck: true, hasBacklog: true}),
 			"fitter for both":     toFitter(unfitness{isStuck: true, lacksSpace: true}),
+			"_ was up to date":    func(id ServerID) { m.peer(id).health.hearHeartbeat(new(AppendEntriesResponse), in.now, true) },
+			"own drawback too _":  func(name string) { own |= health.Named(name) },
 			"_ reports its FSM":   func(id ServerID) { m.peer(id).install.canResume = true },
 			"fitter if diverged":  toFitter(unfitness{isDiverged: true}),
-			"pauses":              func() (time.Time, time.Time) { return a.succession.forFitness.until, a.drainAt },
+			"pauses":              func() (time.Time, time.Time) { return a.succession.forFitness.until, a.succession.urgentAt },
 			"a caller has chosen": func() { a.isChosen = true },
 			"wants to balance":    a.wantsToBalance,
 			"by priority":         func() *peer { return a.byPriority(10, func() bool { return true }) },
@@ -85,6 +87,9 @@ func TestAutoTransferRules(t *testing.T) {
 			`b has condition disk_stalled; c has condition disk_low; wait 2s; own drawback disk_stalled;
 			fitter = none; own drawback disk_low; fitter = b`},
 		{"a replay alone moves no leadership", "own drawback replaying; wait 2s; fitter = none"},
+		{"a lagging leader that wants to yield accepts a lag that has begun under its load",
+			`own drawback replaying; own drawback too avoids_leadership; c was up to date;
+			b has condition replaying; c has condition replaying; wait 2s; fitter = c`},
 		{"a stuck leader needs a successor that reports on its FSM",
 			"own drawback fsm_hangs; c reports its FSM; wait 2s; fitter if stuck = c"},
 		{"a backlog that lasts a minute needs no such report",

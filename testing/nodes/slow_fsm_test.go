@@ -74,7 +74,7 @@ func TestNewLeaderWithABacklogHandsOver(t *testing.T) {
 					t.Fatalf("after %v, the laggard is %v", tt.within, laggard.State())
 				}
 				healthy.apply("a")
-				c.want(early, raft.ErrLeadershipLost)
+				c.want(early, raft.ErrLeadershipLost) // within a minute
 			})
 		})
 	}
@@ -134,7 +134,7 @@ func TestLaggardHandsOverAfterEachFailover(t *testing.T) {
 			c.failOverTo(lead, laggard)
 			c.net.Heal()
 			lead.start()
-			if time.Sleep(5 * time.Second); laggard.State() == raft.Leader {
+			if time.Sleep(15 * time.Second); laggard.State() == raft.Leader {
 				t.Fatalf("the laggard still leads after failover %d", i+1)
 			}
 			lead = c.leader()

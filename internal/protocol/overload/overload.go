@@ -87,11 +87,6 @@ func (l *Limit) Room(queued int) int {
 	return l.ceiling - unapplied
 }
 
-// TimeToApply estimates how long the FSM needs to reach an index, at a second for each entry at most.
-func (l *Limit) TimeToApply(index uint64) time.Duration {
-	return time.Duration(above(l.log.Applied, index)) * time.Second / time.Duration(max(l.perSecond, 1))
-}
-
 // Applied returns the applied index of the observed log.
 func (l *Limit) Applied() uint64 { return l.log.Applied }
 
