@@ -17,6 +17,11 @@ var knownFaults = []excuse{
 		way:    "A recovery includes a server that has led alone",
 	},
 	{
+		symptoms: "lost-write stale-read", history: ` hashicorp .*recoveralone:.* recoveralone:`, circumstance: words.StrayLed,
+		reason: "the second such recovery costs the cluster its majority, and the first server, which runs hashicorp/raft, then leads alone",
+		way:    "A server is recovered alone while its cluster runs",
+	},
+	{
 		symptoms: "no-start no-writes left-behind", circumstance: words.PushedOut,
 		reason: "the service's store has deleted its whole snapshots, on the schedule of hashicorp/raft",
 	},
