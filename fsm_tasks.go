@@ -41,10 +41,13 @@ type applyRange struct {
 // takeSnapshot is the task of calling FSM.Snapshot.
 type takeSnapshot struct{}
 
+// askDurable is the task of calling DurableFSM.LastDurable.
+type askDurable struct{}
+
 // fsmDoneEvent reports that the FSM has finished applying entries or restoring a snapshot, and the
 // result.
 type fsmDoneEvent struct {
-	restore *restoreJob // the restore that has finished; nil if the task was to apply entries
+	restore *restoreJob // the restore that has finished; nil after another task
 	err     error
 	undone  bool // the restore failed, but the FSM has its previous state
 }
@@ -74,6 +77,9 @@ func (n *node) flushFSM() {
 		t.futures = n.committedCalls.takeThrough(t.hi)
 		w.begin(task, n.appliedIndex())
 		n.fsm.give(t)
+	case durableTask:
+		w.begin(task, n.appliedIndex())
+		n.fsm.give(askDurable{})
 	case restoreTask:
 		w.begin(task, n.appliedIndex())
 		n.fsm.give(w.restore)
@@ -90,9 +96,12 @@ func (n *node) flushFSM() {
 // handleFSMDone updates the node after the FSM has finished applying entries or restoring a
 // snapshot.
 func (n *node) handleFSMDone(e fsmDoneEvent) {
-	w := &n.fsmWork
+	w, task := &n.fsmWork, n.fsmWork.task
 	w.finish()
 	n.telemetry.fsmGoesOn()
+	if task == durableTask {
+		return
+	}
 	if e.restore == nil {
 		if n.fsm.durable == nil { // a DurableFSM replays nothing at a start
 			n.snapshotSchedule.noteApplied(n.fsm.took)

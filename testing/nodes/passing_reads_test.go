@@ -87,7 +87,7 @@ func TestFailureOfLastDurableIsReportedWhileItLasts(t *testing.T) {
 			t.Error("the failure is not reported")
 		}
 		isRefused.Store(false)
-		if time.Sleep(2*lead.conf.SnapshotInterval + 10*time.Second); lead.has("snapshots_fail") {
+		if time.Sleep(20 * time.Second); lead.has("snapshots_fail") {
 			t.Errorf("afterwards the problems are %v", lead.Status().Problems)
 		}
 	})
