@@ -90,6 +90,10 @@ type succession struct {
 	// bad disk.
 	forFitness, forPriority yieldPause
 
+	// toLagging spaces the transfers to a voter whose FSM lags. That voter may be far behind, and
+	// hand the leadership back, which does not end this pause.
+	toLagging yieldPause
+
 	// urgentAt is the earliest time for the next transfer while the host is being drained, or while
 	// the FSM is unusable, has diverged, or has inherited a backlog. That pause does not grow.
 	urgentAt time.Time
@@ -312,13 +316,14 @@ func (l *leadership) transferToFitter() {
 func (a *autoTransfer) toFitter(u unfitness, commit uint64) *peer {
 	m, c, own := a.members, a.conf(), a.ownDrawbacks()
 	ignored := health.If(!u.isStuck, own&health.Replaying) // a lag that would follow the leadership
+	mayLag := own.Has(health.DiskStalled) || !a.now.Before(a.succession.toLagging.until)
 	// A backlog that outlasts maxHang is worth one transfer to a peer that does not report on its
 	// FSM. Such a peer takes the transfer for a caller's choice, and keeps the leadership.
 	needsFSMReport := u.isStuck && !(u.hasBacklog && a.now.Sub(a.electedAt) >= maxHang)
 	best := bestSuccessor(m.votersWhere(func(p *peer) bool {
 		// If all FSMs are behind, the first to catch up is no better unless it stays ahead.
 		its := m.conditionsOf(p).Against(health.Lead)
-		keepsUp := m.trackCatchUp(p, !u.isStuck || !its.Has(health.Replaying))
+		keepsUp := m.trackCatchUp(p, own != health.Replaying || !its.Has(health.Replaying))
 		isUrgent := c.Coordinator.isWellIntoStall(p.health.reportedAt) && p.progress.Match >= commit
 		// A peer that can't resume a snapshot runs hashicorp/raft or an early release.
 		if u.lacksSpace && !u.isStuck && !p.watchesDisk || needsFSMReport && !p.install.canResume {
@@ -326,12 +331,12 @@ func (a *autoTransfer) toFitter(u unfitness, commit uint64) *peer {
 			// leader's.
 			return false
 		}
-		// A peer that was behind from the start does not lag for this leader's load, and would hand
-		// the leadership back.
-		its &^= health.If(p.health.hasBeenUpToDate, ignored)
-		isBetter := its < own&^ignored && !its.Has(withoutState) && (u.hasNoState || !its.Has(health.DiskFull))
+		isBetter := its&^health.If(mayLag, ignored) < own&^ignored && !its.Has(withoutState) && (u.hasNoState || !its.Has(health.DiskFull))
 		return p.contact.heartbeatRound > 0 && isBetter && (isUrgent || keepsUp)
 	}), m.conditionsOf)
+	if best != nil && best.conditions().Has(ignored) {
+		a.succession.toLagging.begin(a.now)
+	}
 	switch {
 	case best == nil:
 	case c.Coordinator.drains() || u.hasNoState:

@@ -51,7 +51,6 @@ func TestAutoTransferRules(t *testing.T) {
 			"fitter if stuck":     toFitter(unfitness{isStuck: true}),
 			"fitter for backlog":  toFitter(unfitness{isStuck: true, hasBacklog: true}),
 			"fitter for both":     toFitter(unfitness{isStuck: true, lacksSpace: true}),
-			"_ was up to date":    func(id ServerID) { m.peer(id).health.hearHeartbeat(new(AppendEntriesResponse), in.now, true) },
 			"own drawback too _":  func(name string) { own |= health.Named(name) },
 			"_ reports its FSM":   func(id ServerID) { m.peer(id).install.canResume = true },
 			"fitter if diverged":  toFitter(unfitness{isDiverged: true}),
@@ -87,9 +86,15 @@ func TestAutoTransferRules(t *testing.T) {
 			`b has condition disk_stalled; c has condition disk_low; wait 2s; own drawback disk_stalled;
 			fitter = none; own drawback disk_low; fitter = b`},
 		{"a replay alone moves no leadership", "own drawback replaying; wait 2s; fitter = none"},
-		{"a lagging leader that wants to yield accepts a lag that has begun under its load",
-			`own drawback replaying; own drawback too avoids_leadership; c was up to date;
-			b has condition replaying; c has condition replaying; wait 2s; fitter = c`},
+		{"a lagging leader that wants to yield accepts a lagging voter, after ever longer pauses",
+			`own drawback replaying; own drawback too avoids_leadership; b has condition replaying; c has condition replaying;
+			wait 2s; fitter = b; wait 59s; fitter = none; wait 1s; fitter = b; wait 119s; fitter = none; wait 1s; fitter = b`},
+		{"a stalled disk does not wait for that pause",
+			`own drawback replaying; own drawback too disk_stalled; b has condition replaying; c has condition replaying;
+			wait 2s; fitter = b; fitter = b`},
+		{"a leader that is behind and has another drawback accepts a voter that is only behind",
+			`own drawback replaying; b has condition replaying; c has condition replaying; b reports its FSM; wait 2s;
+			fitter for backlog = none; own drawback too avoids_leadership; wait 2s; fitter for backlog = b`},
 		{"a stuck leader needs a successor that reports on its FSM",
 			"own drawback fsm_hangs; c reports its FSM; wait 2s; fitter if stuck = c"},
 		{"a backlog that lasts a minute needs no such report",

@@ -19,7 +19,6 @@ type peerHealth struct {
 	reportedFlags     Capabilities // the flags of its last heartbeat response, such as DiskFull
 	reportedAt        time.Time    // when that heartbeat was sent
 	reportedLastIndex uint64       // the last index in that response, durable or not
-	hasBeenUpToDate   bool         // some response to this leader has had no flag Replays
 
 	// observedConditions are the problems that the leader derives itself, from the peer's progress
 	// and failed requests.
@@ -98,7 +97,6 @@ func (h *peerHealth) hearFullDisk(flags Capabilities) { h.reportedFlags |= flags
 // hearHeartbeat records the response to the heartbeat that was sent at the given time.
 func (h *peerHealth) hearHeartbeat(resp *AppendEntriesResponse, sent time.Time, hasEntryOfTerm bool) {
 	h.reportedFlags, h.reportedAt, h.reportedLastIndex = resp.Capabilities, sent, resp.LastLog
-	h.hasBeenUpToDate = h.hasBeenUpToDate || resp.Capabilities&Replays == 0
 	if h.followsSince.IsZero() && hasEntryOfTerm {
 		h.followsSince = sent
 	}
