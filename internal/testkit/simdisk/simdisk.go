@@ -1,5 +1,6 @@
 // Package simdisk is the file system of a simulated host, as one process sees it. It is apart from
-// simhost so that the tests inside raftgroups can import it.
+// simhost so that the tests inside raftgroups can import it. [Sparse] is a simpler file system for
+// tests that write gigabytes.
 package simdisk
 
 import (
