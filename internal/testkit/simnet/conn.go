@@ -78,6 +78,7 @@ func (c *conn) take(b []byte) (int, error) {
 	p := &c.incoming[0]
 	n := copy(b, p.data)
 	if p.data = p.data[n:]; len(p.data) == 0 {
+		p.data = nil // or the array of packets would keep the bytes on the heap
 		c.incoming = c.incoming[1:]
 	}
 	return n, nil

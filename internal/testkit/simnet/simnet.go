@@ -92,6 +92,31 @@ func (n *Network) SetConnRate(rate int) {
 	n.connRate = rate
 }
 
+// Conns returns the number of open connections of the process at an address.
+func (n *Network) Conns(addr string) (count int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for c := range n.conns {
+		if string(c.port.address) == addr {
+			count++
+		}
+	}
+	return count
+}
+
+// Unread returns the bytes that were written to open connections, and not read yet. A real network
+// would keep them outside the processes' heaps.
+func (n *Network) Unread() (bytes int64) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for c := range n.conns {
+		for _, p := range c.incoming {
+			bytes += int64(len(p.data))
+		}
+	}
+	return bytes
+}
+
 // Port is the raft.StreamLayer of one process.
 type Port struct {
 	network  *Network
