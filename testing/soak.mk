@@ -45,8 +45,9 @@ SOAKSNAPSHOT := 10240
 #   hosts     SOAKHISTORIES of whole hosts with several groups
 #   health    the verdicts of raftctl in every condition, in 1000 histories and in 20 healthy hours
 #   sweep     every file operation of raftnode and of a host, failing in every way
+#   endure    an hour with each slow or stopped part of each kind of server
 #   rest      upgrades, the exhaustive search, crashes, damage, failing disks, real processes and a large snapshot
-SOAKPARTS := sim fuzzy identity restores hosts health sweep rest
+SOAKPARTS := sim fuzzy identity restores hosts health sweep endure rest
 
 .PHONY: soak $(addprefix soak/,$(SOAKPARTS))
 
@@ -107,3 +108,6 @@ soak/health:
 
 soak/sweep:
 	$(call run_selected,./testing/sweep -sweep.runs 0)
+
+soak/endure:
+	$(call run_selected,./testing/endure -endure.rows 0)

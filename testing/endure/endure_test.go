@@ -1,0 +1,59 @@
+// Package endure_test lets one part of one server work slowly, or not at all, for an hour of virtual
+// time under a steady load. testing/README.md describes the table and its limits.
+package endure_test
+
+import (
+	"flag"
+	"math/rand/v2"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft/internal/leaks"
+	"github.com/hashicorp/raft/internal/testkit/need"
+	"github.com/hashicorp/raft/internal/testkit/race"
+)
+
+var (
+	sampled = flag.Int("endure.rows", 4, "the number of rows beside those that always run, or 0 for all")
+	seed    = flag.Uint64("endure.seed", 1, "chooses the sample of rows")
+	lasting = flag.Duration("endure.lasting", time.Hour, "how long each fault lasts; no bound depends on it")
+	verbose = flag.Bool("endure.log", false, "prints what the servers log")
+
+	// Heartbeats take most of a light run's time, so the default is three times that of a Config.
+	timeout = flag.Duration("endure.timeout", 3*time.Second, "the heartbeat and election timeouts, and the Silence of hosts")
+)
+
+func TestMain(m *testing.M) {
+	runtime.GOMAXPROCS(1)   // in virtual time, further threads mostly spin
+	debug.SetGCPercent(400) // a run makes much garbage, and keeps little
+	leaks.Main(m)
+}
+
+// always are the rows of every sample: a voter that wins an election with a long backlog, and a
+// non-voter for which a leader keeps a log whose disk it does not measure.
+var always = []row{
+	{newRaft, voter, apply, half, failover},
+	{ownLog, nonvoter, disk, stopped, ends},
+}
+
+// TestEndure runs one row at a time, because it measures the heap and the goroutines of the process.
+func TestEndure(t *testing.T) {
+	need.Slow(t)
+	for _, r := range sample(table()) {
+		t.Run(r.String(), func(t *testing.T) {
+			race.Synctest(t, func(t *testing.T) { play(t, r) })
+		})
+	}
+}
+
+func sample(rows []row) []row {
+	if *sampled == 0 {
+		return rows
+	}
+	rows = slices.DeleteFunc(rows, func(r row) bool { return slices.Contains(always, r) })
+	rand.New(rand.NewPCG(*seed, 0)).Shuffle(len(rows), func(i, j int) { rows[i], rows[j] = rows[j], rows[i] })
+	return slices.Concat(always, rows[:min(*sampled, len(rows))])
+}
