@@ -27,9 +27,10 @@ func (r row) heldRequests() allowance {
 }
 
 // lateSnapshot is for a server whose FSM is slow. A snapshot waits until the FSM has applied the range
-// of entries that it was given, so the log keeps that range beside the backlog.
+// of entries that it was given, so the log keeps that range beside the backlog. A range has up to
+// MaxAppendEntries entries, like a batch of hashicorp/raft.
 func (r row) lateSnapshot() allowance {
-	const rangeEntries = 1024
+	const rangeEntries = 64
 	if r.part != apply || r.degree != half {
 		return allowance{}
 	}

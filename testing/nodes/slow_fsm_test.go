@@ -169,6 +169,19 @@ func TestLeaderThatLagsUnderItsOwnLoadStays(t *testing.T) {
 	})
 }
 
+// A snapshot waits for the entries that the FSM was given, which must be few if it is slow.
+func TestSnapshotDoesNotWaitForABacklog(t *testing.T) {
+	withSlowFSMs(t, func(*node) {}, func(t *testing.T, c *cluster, slow func(*node, time.Duration)) {
+		lead, followers := c.split()
+		slow(followers[0], time.Second/2)
+		lead.apply("a", "b", "c", "d", "e")
+		time.Sleep(time.Second)
+		lead.fill(1000)
+		time.Sleep(10 * time.Second)
+		c.must(followers[0].Snapshot())
+	})
+}
+
 // shortLog is a LogStore with room for a number of entries.
 type shortLog struct {
 	raft.LogStore
