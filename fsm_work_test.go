@@ -25,10 +25,12 @@ func TestFSMWorkRules(t *testing.T) {
 			if w.begin(task, 0); task == restoreTask {
 				running = w.restore
 			}
-			return map[fsmTask]string{applyTask: "apply", snapshotTask: "snapshot", restoreTask: "restore"}[task]
+			return map[fsmTask]string{applyTask: "apply", snapshotTask: "snapshot", durableTask: "LastDurable", restoreTask: "restore"}[task]
 		}
 		return phrases{
 			"commit _":            func(index uint64) { commit = index },
+			"want LastDurable":    w.wantDurable,
+			"finish":              w.finish,
 			"want a snapshot":     w.wantSnapshot,
 			"close _ as _":        func(id entryID, kind string) { w.beginClosing(closingSnapshot{id, kind == "irremovable"}) },
 			"closed _ as _":       func(id entryID, kind string) { w.endClosing(closingSnapshot{id, kind == "irremovable"}) },
@@ -59,7 +61,13 @@ func TestFSMWorkRules(t *testing.T) {
 		{"a restore comes first, then a snapshot, then entries",
 			"commit 12; want a snapshot; receive 9@2; run = restore; succeed; run = snapshot; run = apply; range = 10 12; run = none"},
 		{"a pause stops only entries", "commit 5; run paused = none; want a snapshot; run paused = snapshot"},
-		{"a task has at most maxApplyRange entries", "commit 2000; range = 1 1024; range = 1025 2000"},
+		{"ranges are short until the FSM has proved fast, and then have at most maxApplyRange entries",
+			`commit 3; run; range = 1 3; finish; commit 2000; run; range = 4 67; finish;
+			run; range = 68 1091; finish; run; range = 1092 2000`},
+		{"a slow range makes them short again", "commit 2000; run; range; finish; run; range = 65 1088; wait 1s; finish; run; range = 1089 1152"},
+		{"a call of LastDurable that fails slowly leaves the FSM to the entries",
+			`commit 5; want LastDurable; run = LastDurable; wait 15s; want LastDurable; finish; wait 24m; want LastDurable; run = apply;
+			finish; wait 1m; want LastDurable; run = LastDurable`},
 		{"only an irremovable snapshot stops the FSM while it is closed",
 			"commit 5; close 8@2 as removable; run = apply; close 9@2 as irremovable; run = none; closed 9@2 as irremovable; run = apply"},
 		{"the newest snapshot on its way counts as part of the log",

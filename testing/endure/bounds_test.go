@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// This file says what a run may use. No bound depends on how long the fault lasts, but for the log of
+// This file says what a run may use. No bound keeps growing while the fault lasts, but for the log of
 // the victim. limits_test.go has the exceptions.
 
 const (

@@ -174,8 +174,6 @@ func TestSnapshotDoesNotWaitForABacklog(t *testing.T) {
 	withSlowFSMs(t, func(*node) {}, func(t *testing.T, c *cluster, slow func(*node, time.Duration)) {
 		lead, followers := c.split()
 		slow(followers[0], time.Second/2)
-		lead.apply("a", "b", "c", "d", "e")
-		time.Sleep(time.Second)
 		lead.fill(1000)
 		time.Sleep(10 * time.Second)
 		c.must(followers[0].Snapshot())
