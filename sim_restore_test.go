@@ -18,7 +18,7 @@ func (s *sim) restore(sv *simServer) {
 	// As in hashicorp/raft, the restore skips only a few log indexes. Servers that miss the restore
 	// then soon reach the same indexes with different entries, which is the conflict to be tested.
 	s.restoreWith(sv, 2+s.rng.Uint64N(40), s.rng.IntN(6) == 0, s.rng.IntN(2) == 0)
-	if s.rng.IntN(2) == 0 {
+	if s.rng.IntN(4) > 0 {
 		s.cutShort(sv)
 	}
 }
