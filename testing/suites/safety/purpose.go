@@ -216,6 +216,10 @@ var excuses = []excuse{
 		reason: "a leader with a low disk gives way, and the other libraries do not see this fault",
 	},
 	{
+		symptoms: "duplicates read-outage", history: `lowdisk:.* hungdisk:[OA].* grow:`, circumstance: words.LeaderLost, atMost: 15,
+		reason: "such a leader gives way to a new voter, which can't be elected while the other voters' disks hang",
+	},
+	{
 		symptoms: "elections", history: `mtu:[LS]`, atMost: 3,
 		reason: "a leader whose entries reach nobody gives way",
 	},
