@@ -199,6 +199,10 @@ var excuses = []excuse{
 		reason: "calls that wait for the FSM fail at a shutdown or a handover, and do not hang",
 	},
 	{
+		symptoms: "duplicates", history: `(slow|block)fsm:`, circumstance: words.AilingLeaderLeft, atMost: 20,
+		reason: "a new leader whose FSM is behind hands over within seconds, and fails the calls of those seconds after a minute",
+	},
+	{
 		symptoms: "duplicates", history: `slowfsm:A:.* (rejoin|restart|kill):S`, circumstance: words.LeaderLost, atMost: 40,
 		reason: "a snapshot waits for a slow FSM's batch, so the length of a batch decides whether a restart replays the log, and how many calls wait",
 	},
