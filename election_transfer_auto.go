@@ -39,7 +39,9 @@ import (
 // because the disks of a cluster tend to fill together.
 //
 // State machine. A leader whose FSM hangs, or is far behind with the entries of earlier terms,
-// transfers in the same way. Package internal/protocol/health has the order of all drawbacks.
+// transfers in the same way. A voter that can't report on its FSM gives no evidence, and is tried
+// only once such a backlog has lasted a minute. Package internal/protocol/health has the order of
+// all drawbacks.
 
 // autoTransfer is a leader's evidence on whether another server would be a better leader.
 //
@@ -90,8 +92,8 @@ type succession struct {
 	// bad disk.
 	forFitness, forPriority yieldPause
 
-	// toLagging spaces the transfers to a voter whose FSM lags. That voter may be far behind, and
-	// hand the leadership back, which does not end this pause.
+	// toLagging is the pause between transfers to a voter whose FSM lags. That voter may be far
+	// behind, and hand the leadership back. Unlike the pause forFitness, this one then goes on.
 	toLagging yieldPause
 
 	// urgentAt is the earliest time for the next transfer while the host is being drained, or while
