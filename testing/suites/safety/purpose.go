@@ -199,7 +199,7 @@ var excuses = []excuse{
 		reason: "calls that wait for the FSM fail at a shutdown or a handover, and do not hang",
 	},
 	{
-		symptoms: "duplicates", history: `(slow|block)fsm:`, circumstance: words.AilingLeaderLeft, atMost: 20,
+		symptoms: "duplicates", circumstance: words.LaggardLeft, atMost: 20,
 		reason: "a new leader whose FSM is behind hands over within seconds, and fails the calls of those seconds after a minute",
 	},
 	{

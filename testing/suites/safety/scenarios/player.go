@@ -229,6 +229,7 @@ func (p *player) leader() (best *service) {
 type seenTerm struct {
 	number      uint64
 	isAiling    bool // see words.AilingLeaderLeft
+	isLaggard   bool // see words.LaggardLeft
 	isForgotten bool // a majority has lost a committed entry, and the cluster is not well yet
 
 	// The player waits for the commit of one entry at a time.
@@ -243,7 +244,11 @@ func (p *player) watchTerm(leader *service) {
 		if t.isAiling {
 			p.ledger.observe(words.AilingLeaderLeft)
 		}
+		if t.isLaggard {
+			p.ledger.observe(words.LaggardLeft)
+		}
 		*t = seenTerm{number: number, awaited: leader.LastIndex(), since: time.Now()}
+		t.isLaggard = p.faults.has(leader.id, "slowfsm") || p.faults.has(leader.id, "blockfsm")
 	case leader.CommitIndex() >= t.awaited:
 		t.awaited, t.since, t.hasCommitted = leader.LastIndex(), time.Now(), true
 	case time.Since(t.since) > 9*time.Second && !hasPassed(p.faults.lastEnd()):

@@ -124,6 +124,10 @@ const (
 	// its FSM hung.
 	AilingLeaderLeft Circumstance = "ailing-leader-left"
 
+	// LaggardLeft means that a leadership has ended which began while the leader's FSM was slow or
+	// hung.
+	LaggardLeft Circumstance = "laggard-left"
+
 	// StrayLed means that a server with a list of one has elected itself before a leader reached
 	// it.
 	StrayLed Circumstance = "stray-led"
