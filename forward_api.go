@@ -45,6 +45,7 @@ import (
 // command is copied, so the caller may reuse it.
 func (r *Raft) Propose(ctx context.Context, command []byte) (response any, index uint64, err error) {
 	r.countCall(callOfApply)
+	defer func() { countOutcome(r.ownTotals(), err) }() // once, however many attempts it takes
 	if len(command) > MaxEntrySize {
 		return nil, 0, withoutEffect(ErrEntryTooLarge)
 	}

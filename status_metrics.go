@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -8,8 +9,10 @@ import (
 
 	"github.com/hashicorp/raft/internal/node/calls"
 	"github.com/hashicorp/raft/internal/node/ondemand"
+	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/telemetry/metrics"
+	"github.com/hashicorp/raft/internal/telemetry/totals"
 )
 
 // This file emits the metrics that belong to no single event of the protocol; status_logging.go has
@@ -358,4 +361,45 @@ func (c *callCounts) emitSome(isStopping bool) bool {
 	}
 	c.commitTime.EmitSome(metricCommitTime)
 	return true
+}
+
+// --- Totals
+//
+// This section feeds the counters and histograms that the admin handlers serve.
+
+func init() {
+	private.TotalsOf = func(node any) *totals.Totals { return node.(*Raft).ownTotals() }
+}
+
+// ownTotals returns the node's totals, or nil for a zero Raft.
+func (s *shared) ownTotals() *totals.Totals {
+	if s == nil {
+		return nil
+	}
+	return s.totals
+}
+
+// countOutcome counts a proposed command by the error that its caller gets. t may be nil.
+func countOutcome(t *totals.Totals, err error) {
+	switch {
+	case t == nil:
+	case err == nil:
+		t.Applied.Incr()
+	case errors.Is(err, ErrNoEffect):
+		t.Refused.Incr()
+	default:
+		t.Unknown.Incr()
+	}
+}
+
+// observeCommit measures the commit of the futures' commands, once for all that were appended
+// together.
+func observeCommit(t *totals.Totals, futures []*logFuture, now time.Time) {
+	var appendedAt time.Time
+	for _, f := range futures {
+		if f.log.Type == LogCommand && f.log.AppendedAt != appendedAt {
+			appendedAt = f.log.AppendedAt
+			t.Commits.Observe(now.Sub(appendedAt))
+		}
+	}
 }

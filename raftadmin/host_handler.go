@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/transport/hostcall"
 	"github.com/hashicorp/raft/raftgroups"
 )
@@ -71,7 +72,7 @@ func (h *HostHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		h.serveReadiness(w)
 	case "metrics":
 		status := h.Host.Status()
-		serveMetrics(w, hostMetricsText(&status, summarizeGroups(h.Host)))
+		serveMetrics(w, hostMetricsText(&status, summarizeGroups(h.Host))+totalsText(private.TotalsOfHost(h.Host)))
 	default:
 		http.Error(w, "no such route: a host serves hosts, status, ready, metrics, drain and groups/NAME/", http.StatusNotFound)
 	}

@@ -169,7 +169,7 @@ func number(is bool) float64 {
 
 func (h *Handler) metrics(w http.ResponseWriter, _ *http.Request) {
 	s := h.Raft.Status()
-	serveMetrics(w, metricsText(&s, private.GaugesOf(h.Raft)))
+	serveMetrics(w, metricsText(&s, private.GaugesOf(h.Raft))+totalsText(private.TotalsOf(h.Raft)))
 }
 
 func serveMetrics(w http.ResponseWriter, text string) {
@@ -180,7 +180,7 @@ func serveMetrics(w http.ResponseWriter, text string) {
 // metricsText renders a status in the text format of Prometheus. It omits unknown values, because a
 // 0 would be mistaken for a measurement.
 func metricsText(s *raft.Status, gauges private.Gauges) string {
-	var g gaugeWriter
+	var g metricWriter
 	for _, m := range metrics() {
 		if value, isKnown := m.value(s); isKnown {
 			g.write(m.name, m.help, "", value)
@@ -226,7 +226,7 @@ func (f *foundConditions) add(s *raft.Status) {
 	}
 }
 
-func (f *foundConditions) write(g *gaugeWriter) {
+func (f *foundConditions) write(g *metricWriter) {
 	for c := range (health.All &^ health.Preferences).Each() {
 		g.writeLabeled("raft_condition", "1 if this server is in that condition.", `condition="`+c.String()+`"`, number(f.own.Has(c)))
 	}
@@ -288,7 +288,7 @@ func summarizeGroups(host *raftgroups.Host) (f groupSummary) {
 // hostMetricsText renders the status of a host. No metric is labeled by group, because a host may
 // have thousands of groups.
 func hostMetricsText(s *raftgroups.Status, groups groupSummary) string {
-	var g gaugeWriter
+	var g metricWriter
 	g.write("raft_groups_running", "The number of groups that run on this host.", "", float64(s.Running))
 	g.write("raft_groups_leading", "The number of groups that this host leads.", "", float64(s.Leading))
 	g.write("raft_groups_leaderless", "The number of running groups that know no leader.", "", float64(len(s.Leaderless)))
@@ -327,15 +327,15 @@ func hostMetricsText(s *raftgroups.Status, groups groupSummary) string {
 	return g.text.String()
 }
 
-// gaugeWriter builds the text format of Prometheus. All values of one gauge must be written
+// metricWriter builds the text format of Prometheus. All values of one metric must be written
 // consecutively.
-type gaugeWriter struct {
+type metricWriter struct {
 	text strings.Builder
-	last string // name of the gauge written last
+	last string // name of the metric written last
 }
 
 // write adds one sample of a Prometheus gauge, labeled with member unless that is empty.
-func (g *gaugeWriter) write(name, help string, member raft.ServerID, value float64) {
+func (g *metricWriter) write(name, help string, member raft.ServerID, value float64) {
 	g.writeLabeled(name, help, memberLabel(member), value)
 }
 
@@ -348,11 +348,20 @@ func memberLabel(id raft.ServerID) string {
 }
 
 // writeLabeled adds one sample of a Prometheus gauge with the given labels, which may be empty.
-func (g *gaugeWriter) writeLabeled(name, help, labels string, value float64) {
+func (g *metricWriter) writeLabeled(name, help, labels string, value float64) {
+	g.describe(name, "gauge", help)
+	g.writeSample(name, labels, value)
+}
+
+// describe adds the help and the type of a metric, unless the previous sample was of that metric.
+func (g *metricWriter) describe(name, kind, help string) {
 	if name != g.last {
-		fmt.Fprintf(&g.text, "# HELP %s %s\n# TYPE %s gauge\n", name, help, name)
+		fmt.Fprintf(&g.text, "# HELP %s %s\n# TYPE %s %s\n", name, help, name, kind)
 		g.last = name
 	}
+}
+
+func (g *metricWriter) writeSample(name, labels string, value float64) {
 	if labels != "" {
 		name += "{" + labels + "}"
 	}

@@ -1,12 +1,16 @@
 package raftadmin
 
 import (
+	"os/exec"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/internal/telemetry/totals"
+	"github.com/hashicorp/raft/internal/testkit/need"
+	"github.com/hashicorp/raft/raftgroups"
 )
 
 func TestMetrics(t *testing.T) {
@@ -38,6 +42,18 @@ func TestMetrics(t *testing.T) {
 			t.Errorf("a metric is declared twice: %s", name)
 		} else if ok {
 			seen[name] = true
+		}
+	}
+}
+
+func TestPromtoolAcceptsTheMetrics(t *testing.T) {
+	need.Tools(t, "promtool")
+	counted := totalsText(totals.New(now, nil))
+	for _, text := range []string{metricsText(healthy(3)[1].status, private.Gauges{}), hostMetricsText(new(raftgroups.Status), groupSummary{})} {
+		check := exec.Command("promtool", "check", "metrics")
+		check.Stdin = strings.NewReader(text + counted)
+		if out, err := check.CombinedOutput(); err != nil || len(out) > 0 {
+			t.Errorf("promtool check metrics: %v\n%s", err, out)
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft/internal/protocol/bysize"
 	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/storage/snapdir"
+	"github.com/hashicorp/raft/internal/telemetry/totals"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -49,6 +50,13 @@ var (
 
 	// GaugesOf returns the Gauges of a *raft.Raft.
 	GaugesOf func(node any) Gauges
+
+	// TotalsOf returns the totals of a *raft.Raft, or nil for a zero Raft.
+	TotalsOf func(node any) *totals.Totals
+
+	// CountInto makes the nodes of a *raft.Coordinator add to a host's totals. The Coordinator must
+	// have no node yet.
+	CountInto func(coordinator any, host *totals.Totals)
 
 	// AwaitAnswers waits until a *raft.NetworkTransport or *raft.GroupTransport has sent the
 	// answers to the forwarded commands that have begun to arrive, until ctx is done, and for two
@@ -111,6 +119,9 @@ var (
 
 	// BudgetOfHost returns the memory budget of a *raftgroups.Host.
 	BudgetOfHost func(host any) *budget.Host
+
+	// TotalsOfHost returns the totals of a *raftgroups.Host, for all groups that it has run.
+	TotalsOfHost func(host any) *totals.Totals
 
 	// CallerOf returns the hostcall.Caller of a *raftgroups.Host.
 	CallerOf func(host any) any

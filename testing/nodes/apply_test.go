@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
@@ -186,6 +187,9 @@ func TestNodeEntryTooLarge(t *testing.T) {
 		}
 		if lead.LastIndex() != before {
 			t.Error("the entry was appended")
+		}
+		if n := private.TotalsOf(lead.Raft).Refused.Value(); n != 1 {
+			t.Errorf("%d commands count as refused, want 1", n)
 		}
 	})
 }

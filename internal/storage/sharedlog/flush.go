@@ -289,6 +289,7 @@ func (l *Log) writeRecord(record []byte) error {
 	l.flushedAt = l.busySince
 	l.usualFlush = (7*cmp.Or(l.usualFlush, took) + took) / 8
 	l.flushes++
+	l.options.FlushTimes.Observe(took)
 	err = l.apply(h, record[wal.HeadSize:])
 	l.mu.Unlock()
 	if err != nil { // the index no longer matches the disk

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/storage/wal"
+	"github.com/hashicorp/raft/internal/telemetry/totals"
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
@@ -40,6 +41,9 @@ type Options struct {
 	// compact its log. If the group does not delete the entries soon, they are copied. No group can
 	// write until NeedsSnapshot returns, so it must not wait for the snapshot.
 	NeedsSnapshot func(group string, isUnreadable bool)
+
+	// FlushTimes, if not nil, gets the duration of each successful flush.
+	FlushTimes *totals.Histogram
 }
 
 // MaxName is the greatest length of a group's name, in bytes.
