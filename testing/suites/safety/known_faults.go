@@ -43,6 +43,11 @@ var knownFaults = []excuse{
 		way:    "A failed snapshot is mistaken for a complete one",
 	},
 	{
+		symptoms: "diverged lost-write stale-read", circumstance: words.HashicorpKeptFailed,
+		reason: "hashicorp/raft stores a failed snapshot with a valid checksum and no record, so it looks complete after an upgrade",
+		way:    "A failed snapshot is mistaken for a complete one",
+	},
+	{
 		symptoms: "diverged lost-write stale-read left-behind", history: ` fewkeys `, circumstance: words.Unrestored,
 		reason: "a stable store that refuses added keys keeps no record that the FSM has yet to restore a received snapshot",
 		way:    "A start skips a received snapshot",

@@ -110,6 +110,10 @@ var excuses = []excuse{
 		reason: "this store lists a snapshot from the start, so servers that have led alone may have commands of their own",
 	},
 	{
+		symptoms: "shut-out", history: ` live .*(demote|grownonvoter):.* outlivealone:`, circumstance: words.MajorityForgot,
+		reason: "the same holds for a sole voter that has bootstrapped again, although its list of one is no mistake",
+	},
+	{
 		symptoms: "no-writes", history: `^1 .*growlone:\S+ (\S+ )*recover:[SF]`, circumstance: words.StrayLed,
 		reason: "a sole voter does not give its state up for a second voter that has refused it, and was then recovered",
 	},

@@ -184,6 +184,9 @@ func (d dump) Persist(sink raft.SnapshotSink) error {
 		s.ledger.observe(words.KeptFailed)
 		s.computer.hasKeptFailed.Store(true)
 	}
+	if s.isOlder() && s.traits.Has("hashicorp") {
+		s.ledger.observe(words.HashicorpKeptFailed)
+	}
 	_ = sink.Close()
 	return err
 }

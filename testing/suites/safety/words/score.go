@@ -104,7 +104,10 @@ const (
 	PartlyRecovered Circumstance = "partly-recovered"
 
 	// KeptFailed means that Persist has failed, and has closed the sink of a custom store.
-	KeptFailed Circumstance = "kept-failed"
+	// HashicorpKeptFailed means that it has closed any sink on a server that runs hashicorp/raft
+	// beside this library, or before it.
+	KeptFailed          Circumstance = "kept-failed"
+	HashicorpKeptFailed Circumstance = "hashicorp-kept-failed"
 
 	// PushedOut means that a custom store has replaced all whole snapshots by failed ones, for each
 	// of which the operator or SnapshotInterval had asked.
