@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft/internal/node/ondemand"
 	"github.com/hashicorp/raft/internal/private"
 	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/protocol/progress"
 	"github.com/hashicorp/raft/internal/telemetry/metrics"
 	"github.com/hashicorp/raft/internal/telemetry/totals"
 )
@@ -126,7 +127,7 @@ func (w *gaugeWorkers) values(st Status) []gauge {
 		{metricPeers, float32(len(st.Members)), nil},
 		{[]string{"raft", "commitIndex"}, float32(st.CommitIndex), nil},
 		{[]string{"raft", "appliedIndex"}, float32(st.AppliedIndex), nil},
-		{[]string{"raft", "store", "behind"}, float32(st.LastIndex - min(st.DurableIndex, st.LastIndex)), nil},
+		{[]string{"raft", "store", "behind"}, float32(progress.Count(st.DurableIndex, st.SnapshotIndex, st.LastIndex)), nil},
 		{[]string{"raft", "store", "writeAge"}, float32(st.WriteAge.Milliseconds()), nil},
 		{[]string{"raft", "store", "writeTime"}, float32(st.WriteTime.Seconds() * 1000), nil},
 		{[]string{"raft", "disputedIndex"}, float32(st.DisputedIndex), nil},
