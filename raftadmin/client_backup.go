@@ -36,13 +36,15 @@ func (c *httpClient) download(ctx context.Context, g *groupVerdict, w io.Writer)
 	if err != nil {
 		return err
 	}
+	began := time.Now()
 	body, err := c.open(ctx, http.MethodGet, handler.JoinPath("backup"), "", nil)
 	if err != nil {
 		return err
 	}
 	defer body.Close()
 	if _, err = io.Copy(w, body); errors.Is(err, io.ErrUnexpectedEOF) {
-		return fmt.Errorf("%s has aborted the download: %w", handler.Redacted(), err)
+		err = fmt.Errorf("%s has aborted the download: %w", handler.Redacted(), err)
+		return &cutOffError{err, "the connection has ended", ", so the server's log may name a fault, or a proxy may have timed out", time.Since(began)}
 	}
 	return err
 }
@@ -67,7 +69,7 @@ func (c *httpClient) upload(g *groupVerdict, archive io.Reader) error {
 	switch {
 	case err == nil:
 		return body.Close()
-	case errors.As(err, &refusal) && refusal.code < http.StatusInternalServerError:
+	case errors.As(err, &refusal) && refusal.code < http.StatusInternalServerError && !errors.As(err, new(*cutOffError)):
 		return noEffect{err}
 	default:
 		return err

@@ -1,6 +1,7 @@
 package raftadmin
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -83,7 +84,7 @@ func (v *clusterView) certificateAt(m raft.Member, a statusAnswer) certificateFi
 		for _, p := range other.status.Problems {
 			if p.Server == m.ID && p.Condition == health.CertificateRefused.String() {
 				c = c.refusedWith(p.Error)
-				if strings.Contains(p.Error, unknownAuthorityError) {
+				if distrustIn(p.Error) == unknownAuthorityError {
 					distrusters[other.status.ID] = true
 				}
 			}
@@ -135,6 +136,8 @@ func hasCertificateError(servers []Server) bool {
 // adviseCertificate returns the advice on one server's certificate, if it needs any.
 func adviseCertificate(id raft.ServerID, c certificateFinding) []string {
 	switch {
+	case refusedAlgorithm.MatchString(c.Error):
+		return []string{adviseAlgorithm(cmp.Or(c.called, string(id)), c.Error)}
 	case isUntrustedAuthorityError(c.Error):
 		return []string{adviseUntrustedAuthority(id, c)}
 	case c.Error != "":
@@ -151,7 +154,7 @@ func adviseCertificate(id raft.ServerID, c certificateFinding) []string {
 func adviseCertificates(servers []Server) (advice []string) {
 	for _, s := range servers {
 		c := s.certificate
-		if c.Error == "" && isUntrustedAuthorityError(s.Error) {
+		if c.Error == "" && (isUntrustedAuthorityError(s.Error) || refusedAlgorithm.MatchString(s.Error)) {
 			c = failedHandshakeWithRaftctl(s.ID, s.Error)
 		}
 		advice = appendNew(advice, adviseCertificate(s.ID, c))

@@ -1,6 +1,7 @@
 package attest
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
@@ -38,6 +39,9 @@ type Certificate struct {
 
 	// issuerErr is why the certificate does not verify against the configured CA, ignoring dates.
 	issuerErr error
+
+	// signatureErr equals issuerErr if no other CA would help, because of a signature's algorithm.
+	signatureErr error
 }
 
 // Examine returns the certificate of a configuration, or an error if the configuration presents
@@ -59,10 +63,36 @@ func Examine(config *tls.Config, files Files) (*Certificate, error) {
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		c.chain = []*x509.Certificate{presented[0], invalid.Cert}
 	default:
-		c.issuerErr = fmt.Errorf("%s does not come from the authority that this server trusts for its peers: %w", c.name(presented[0]), err)
+		c.signatureErr = c.refusedSignature()
+		c.issuerErr = cmp.Or(c.signatureErr, fmt.Errorf("%s does not come from the authority that this server trusts for its peers: %w", c.name(presented[0]), err))
 	}
 	return c, nil
 }
+
+// refusedSignature returns an error if a presented certificate is signed with an algorithm that
+// package x509 refuses, which that package would report as an unknown authority. Nobody checks the
+// signature of a root.
+func (c *Certificate) refusedSignature() error {
+	for _, cert := range c.presented {
+		var reason error
+		switch cert.SignatureAlgorithm {
+		case x509.MD5WithRSA, x509.SHA1WithRSA, x509.DSAWithSHA1, x509.ECDSAWithSHA1:
+			reason = x509.InsecureAlgorithmError(cert.SignatureAlgorithm)
+		case x509.UnknownSignatureAlgorithm, x509.DSAWithSHA256:
+			reason = x509.ErrUnsupportedAlgorithm
+		}
+		if reason != nil && !bytes.Equal(cert.RawIssuer, cert.RawSubject) {
+			return fmt.Errorf("%s must be issued again, %s: %w", c.name(cert), SignatureRemedy, reason)
+		}
+	}
+	return nil
+}
+
+// SignatureRemedy says how to sign a certificate whose signature algorithm was refused.
+const SignatureRemedy = "signed with SHA-256 (-sha256 in openssl)"
+
+// CheckSignature returns an error if peers refuse the certificate for a signature's algorithm.
+func (c *Certificate) CheckSignature() error { return c.signatureErr }
 
 // presentedBy returns the certificates that a server with this configuration sends in a handshake.
 func presentedBy(config *tls.Config) ([]*x509.Certificate, error) {

@@ -1,6 +1,7 @@
 package attest
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -162,7 +163,7 @@ func (r *reading) state(id string) *State {
 		s.Refused = true
 		return s
 	}
-	err := c.CheckDates()
+	err := cmp.Or(c.CheckDates(), c.CheckSignature())
 	switch {
 	case err != nil:
 	case r.distrust != nil && r.wasTrusted:
