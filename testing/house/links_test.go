@@ -14,16 +14,12 @@ import (
 
 // This file checks the links between pages, and the places in the manual that other files cite.
 
-// releasedPlaces are the places that the alerts, messages and comments of a release cite. Each is
-// now a signpost to its successor.
+// releasedPlaces are the places that the alerts and messages of a release cite. Each is now a
+// signpost to its successor.
 var releasedPlaces = map[string][]string{
-	"architecture.md": nil, "compatibility.md": nil, "errors.md": nil, "formats.md": nil, "getting-started.md": nil,
-	"groups.md": nil, "migration.md": nil, "monitoring.md": nil, "performance.md": nil, "settings.md": nil, "verification.md": nil,
-	"deployment.md": {"restore-a-backup", "recover-from-a-lost-majority"},
-	"raftstate.md":  {"replace-a-command"},
-	"reference.md":  {"files-that-lose-their-names"},
+	"reference.md": {"files-that-lose-their-names"},
 	"operations.md": {
-		"conditions", "damage-on-a-running-server", "how-do-i-move-a-server", "how-do-i-run-it-on-kubernetes", "is-a-file-damaged",
+		"conditions", "damage-on-a-running-server", "how-do-i-move-a-server", "is-a-file-damaged",
 		"is-the-cluster-healthy", "upgrades-with-new-commands", "what-a-restore-guarantees", "what-changes-with-many-groups",
 		"what-if-a-disk-fills-up", "what-if-a-disk-is-slow", "what-if-a-server-may-have-the-last-copy",
 		"what-if-the-majority-is-lost", "what-if-the-states-differ", "when-a-certificate-expires", "why-is-a-server-still-catching-up",
@@ -76,6 +72,21 @@ func TestReleasedPlacesLinkToTheirSuccessors(t *testing.T) {
 			if !link.MatchString(sections(text)[anchor]) {
 				t.Errorf("docs/%s lacks the heading #%s, or a link below it", page, anchor)
 			}
+		}
+	}
+}
+
+func TestEverySignpostIsCitedByARelease(t *testing.T) {
+	enterRepository(t)
+	pages, err := fs.Glob(os.DirFS("docs"), "*.md")
+	must(t, err)
+	for _, page := range pages {
+		if page == "README.md" {
+			continue
+		}
+		// The title is a heading too.
+		if anchors := releasedPlaces[page]; anchors == nil || len(sections(read(t, "docs/"+page))) > len(anchors)+1 {
+			t.Errorf("docs/%s has a signpost that releasedPlaces does not list", page)
 		}
 	}
 }
