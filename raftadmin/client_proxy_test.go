@@ -1,18 +1,23 @@
 package raftadmin
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/need"
+	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
 // hangUp is the status of an impatientProxy that closes the connection without an answer.
@@ -102,8 +107,14 @@ func TestOtherCommandsThroughAProxyThatGivesUp(t *testing.T) {
 			s.expect(command+" "+p.url, 2, want, "timed out", "name a server's own URL")
 		}
 	}
-	if output := s.expect("compare -token-file ./token URL/n1", 2); strings.Contains(output, "proxy") {
-		t.Errorf("a proxy is blamed for the handler's own answer: %s", output)
+}
+
+func TestNoProxyIsBlamedForTheHandlersAnswer(t *testing.T) {
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { respond(w, "", raft.ErrLeadershipLost) }))
+	defer web.Close()
+	s := &hostSite{site: site{t: t}}
+	if output := s.expect("transfer "+web.URL, 2, "503"); strings.Contains(output, "proxy") {
+		t.Error(output)
 	}
 }
 
@@ -120,4 +131,23 @@ func TestHostsBehindAProxyThatGivesUp(t *testing.T) {
 		}
 		s.expect("drain -token-file ./token n1 "+p.url, 2, "a proxy has timed out", "the change may have taken effect")
 	}
+}
+
+// snapshottingClient is the client of a server that writes its snapshot for longer than raftctl
+// waits.
+type snapshottingClient struct{ client }
+
+func (snapshottingClient) download(ctx context.Context, _ *groupVerdict, _ io.Writer) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func TestBackupSaysWhatToDoAboutASlowSnapshot(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		began, j := time.Now(), &archiveJob{client: snapshottingClient{}}
+		_, err := j.download(t.Context(), nil, filepath.Join(t.TempDir(), "b"))
+		if took := time.Since(began); took != 10*time.Minute || !hasAll(fmt.Sprint(err), []string{"writes its snapshot", "curl"}) {
+			t.Errorf("after %v: %v", took, err)
+		}
+	})
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"net/netip"
@@ -11,6 +12,11 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/hashicorp/raft/internal/certs"
+	"github.com/hashicorp/raft/internal/testkit/excerpt"
 )
 
 // The Kubernetes manifest of examples/kv bootstraps a cluster. That cluster must keep every write
@@ -45,6 +51,8 @@ func TestKubernetes(t *testing.T) {
 	t.Log("the cluster is founded")
 	k.reconcile(hasAllWrites)
 	write(k.pods[0])
+	runFromGuide(k, "raftctl status http://kv-0")
+	runFromGuide(k, "raftctl status -restart kv-2")
 
 	t.Log("a rollout replaces each pod")
 	for i, p := range slices.Backward(k.pods) {
@@ -156,16 +164,96 @@ func runJob(k *kubernetes, name, argument, want string) string {
 		k.t.Fatalf("%s: %v, want %q in the log:\n%s", name, err, want, log)
 	}
 	k.t.Logf("%s:\n%s", name, log)
+	must(k.t, stepOfGuide(k.t, "run_job "+name+" ").Check(string(log)))
 	return string(log)
+}
+
+func readKubernetesGuide(t *testing.T) string {
+	guide, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "guides", "kubernetes.md"))
+	must(t, err)
+	return string(guide)
+}
+
+// stepOfGuide returns the first step of the guide whose command contains a text.
+func stepOfGuide(t *testing.T, text string) excerpt.Step {
+	t.Helper()
+	for _, step := range excerpt.Steps(readKubernetesGuide(t)) {
+		if strings.Contains(strings.ReplaceAll(step.Command, "\n", " "), text) {
+			return step
+		}
+	}
+	t.Fatalf("the guide has no command with %q", text)
+	return excerpt.Step{}
+}
+
+// runFromGuide runs the guide's raftctl command that begins with a text in the first pod, until it
+// succeeds with the output that the guide shows.
+func runFromGuide(k *kubernetes, text string) {
+	k.t.Helper()
+	step, c := stepOfGuide(k.t, text), k.container()
+	c.Command = strings.Fields(regexp.MustCompile(regexp.QuoteMeta(text) + `[^;&\n]*`).FindString(step.Command))
+	var failure error
+	defer func() {
+		if failure != nil {
+			k.t.Error(failure)
+		}
+	}()
+	k.await(text+" prints what the guide shows", func() bool {
+		output, err := k.command(c, k.pods[0]).CombinedOutput()
+		failure = errors.Join(err, step.Check(string(output)))
+		return failure == nil
+	})
+}
+
+// The guide's commands add and remove a server while all pods share one certificate, which is
+// renewed meanwhile without a restart.
+func TestKubernetesScalesWithASharedCertificate(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts processes")
+	}
+	t.Parallel()
+	k := newKubernetes(t, readManifest(t))
+	var additions container
+	_, lines, _ := strings.Cut(readKubernetesGuide(t), "```yaml\n   command:")
+	lines, _, _ = strings.Cut(lines, "```")
+	must(t, yaml.Unmarshal([]byte("   command:"+lines), &additions))
+	c := &k.set.Spec.Template.Spec.Containers[0]
+	// The longer paths come first, because the path of the token's volume is a prefix of them.
+	c.Command, c.Mounts = append(c.Command, additions.Command...), append(additions.Mounts, c.Mounts...)
+
+	authority, err := certs.NewAuthority("kv")
+	must(t, err)
+	ca, _, err := authority.PEM()
+	must(t, errors.Join(err, os.WriteFile(filepath.Join(k.volume("", "ca"), "ca.crt"), ca, 0o600)))
+	issue := func(names ...string) {
+		issued, err := authority.Issue(names...)
+		must(t, err)
+		cert, key, err := certs.PEM(issued)
+		file := filepath.Join(k.volume("", "tls"), "tls-combined.pem")
+		must(t, errors.Join(err, os.WriteFile(file+".new", append(key, cert...), 0o600), os.Rename(file+".new", file)))
+	}
+	issue("kv-0", "kv-1", "kv-2")
+	k.reconcile(func(*pod) {})
+	runFromGuide(k, "raftctl status http://kv-0")
+
+	issue("kv-0", "kv-1", "kv-2", "kv-3")
+	c.Command[slices.IndexFunc(c.Command, func(arg string) bool { return strings.HasPrefix(arg, "-join=") })] += ",kv-3.kv-peers:7000"
+	added := &pod{name: "kv-3"}
+	added.LogPath, k.pods = filepath.Join(k.dir, "kv-3.log"), append(k.pods, added)
+	t.Cleanup(func() { must(t, added.Kill()) })
+	k.reconcile(func(*pod) {})
+	runFromGuide(k, "raftctl add")
+	runFromGuide(k, "raftctl remove")
+	must(t, added.Kill())
+	k.gone(added)
+	runFromGuide(k, "raftctl status http://kv-0")
 }
 
 // An operator must read a dry run before the real one, so a block of docs/guides/kubernetes.md runs
 // at most one job, and a job with -yes runs no other command.
 func TestJobsStopAfterADryRun(t *testing.T) {
-	manual, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "guides", "kubernetes.md"))
-	must(t, err)
 	jobs, call := readJobs(t, "kv-0"), regexp.MustCompile(`run_job (\S+)`)
-	for _, block := range regexp.MustCompile("(?s)```sh.*?```").FindAllString(string(manual), -1) {
+	for _, block := range regexp.MustCompile("(?s)```sh.*?```").FindAllString(readKubernetesGuide(t), -1) {
 		calls := call.FindAllStringSubmatch(block, -1)
 		if len(calls) > 1 || len(calls) == 1 && jobs[calls[0][1]].Kind != "Job" {
 			t.Errorf("this block runs several jobs, or an unknown one:\n%s", block)
@@ -189,6 +277,9 @@ func checkBackupJob(k *kubernetes, spec jobSpec) {
 	run := func(c container) error {
 		out, err := k.command(c, new(pod)).CombinedOutput()
 		t.Logf("%s: %v\n%s", c.Command[0], err, out)
+		if err == nil && c.Command[0] == "kv-backup" {
+			must(t, stepOfGuide(t, "--from=cronjob/kv-backup").Check(string(out)))
+		}
 		return err
 	}
 	backups := func() []string {
