@@ -29,11 +29,12 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This file runs the commands of the manual's pages for operators.
+// This file runs the commands of the manual's pages for operators, with and without TLS. Those that
+// need kv, Prometheus or the backup timer run in testing/suites/process.
 
 // operatorPages are the pages on a single cluster, in the order in which their commands are run.
 var operatorPages = []string{
-	"reference/raftctl.md", "guides/troubleshooting.md", "guides/upgrades.md", "guides/members.md", "guides/backups.md",
+	"reference/raftctl.md", "guides/troubleshooting.md", "guides/upgrades.md", "guides/backups.md",
 	"guides/disks.md", "guides/lost-quorum.md", "guides/damaged-files.md", "guides/divergence.md", "guides/monitoring.md",
 }
 
@@ -48,17 +49,13 @@ func readManual(t *testing.T, pages ...string) (text string) {
 	return text
 }
 
-// blocksUnder returns the commands in a section of the guide to TLS: its blocks, and the commands
-// that end its steps.
+// blocksUnder returns the commands in a section of the guide to TLS.
 func blocksUnder(t *testing.T, heading string) (all []string) {
 	t.Helper()
 	_, section, _ := strings.Cut(readManual(t, "guides/certificates.md"), "\n## "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	for _, m := range shellBlock.FindAllStringSubmatch(section, -1) {
 		all = append(all, m[2])
-	}
-	for _, command := range captures("(?m)^\\d+\\. .*: `(.*)`\\.$", section) {
-		all = append(all, command+"\n")
 	}
 	if len(all) == 0 {
 		t.Fatalf("the guide has no commands under %q", heading)
@@ -128,17 +125,12 @@ func TestManual(t *testing.T) {
 	t.Run("plain", func(t *testing.T) { testManual(t, false) })
 }
 
+// needsDeployment matches the commands for the machines and the files that the checklist sets up.
+var needsDeployment = regexp.MustCompile(`ssh (backups|monitor) |put bin/`)
+
 func testManual(t *testing.T, hasTLS bool) {
 	t.Parallel()
 	manual, s := readManual(t, operatorPages...), newSite(t, hasTLS)
-	s.write("raft-rules.yml", []byte(readAlertRules(t)))
-	for _, file := range captures("(?s)```yaml\n# (.*?)```", manual) {
-		name, content, _ := strings.Cut(file, "\n")
-		if !hasTLS {
-			content = regexp.MustCompile(`.*omit this line and the next\n.*\n`).ReplaceAllString(content, "")
-		}
-		s.write(name, []byte(content))
-	}
 	blocks := procedures(manual)
 	if len(blocks) < 10 {
 		t.Fatalf("found only %d blocks of commands", len(blocks))
@@ -149,8 +141,8 @@ func testManual(t *testing.T, hasTLS bool) {
 	for i, block := range blocks[1:] {
 		checkMoved := func() {}
 		switch {
-		case strings.Contains(block, "useradd"):
-			continue // installing the backup timer needs root and systemd
+		case needsDeployment.MatchString(block):
+			continue
 		case strings.Contains(block, "raftctl restore"):
 			s.propose("written after the backup")
 		case strings.Contains(block, "raftctl recover"):
@@ -165,9 +157,6 @@ func testManual(t *testing.T, hasTLS bool) {
 		}
 		checkMoved()
 		s.awaitHealth()
-	}
-	if hasTLS {
-		s.replaceCA()
 	}
 	s.propose("last")
 	if got := fmt.Sprintf("%s", s.running()["n3"].fsm.Logs()); got != "[kept last]" {
@@ -187,10 +176,11 @@ func (s *site) setUpTLS(handlers http.Handler) {
 	s.secureWeb = web.URL
 }
 
-// followGuide runs blocks of the guide to TLS, for n4 too.
+// followGuide runs blocks of the guide to TLS, for n4 too, and for the service of the other guides.
 func (s *site) followGuide(blocks ...[]string) {
 	s.t.Helper()
-	s.run(s.t, s.dir, strings.NewReplacer("in 1 2 3;", "in 1 2 3 4;", "in n1 n2 n3;", "in n1 n2 n3 n4;").Replace(strings.Join(slices.Concat(blocks...), "")))
+	adapt := strings.NewReplacer("in 1 2 3;", "in 1 2 3 4;", "in n1 n2 n3 ", "in n1 n2 n3 n4 ", "$(ids)", "$(ids) n4", "/etc/kv/", "/etc/myservice/")
+	s.run(s.t, s.dir, adapt.Replace(strings.Join(slices.Concat(blocks...), "")))
 }
 
 // tlsOf returns the settings of a server with the files that the guide has installed. They allow no
@@ -201,16 +191,6 @@ func (s *site) tlsOf(id string) *raft.TransportTLS {
 	}
 	dir := filepath.Join(s.dir, id, "etc", "myservice")
 	return raftnode.TLSFiles(filepath.Join(dir, "server.pem"), filepath.Join(dir, "ca.crt"))
-}
-
-// replaceCA replaces the CA as the guide says. New connections work at each stage, and in the end
-// the old certificates are refused.
-func (s *site) replaceCA() {
-	steps, install := blocksUnder(s.t, "Replace the CA"), blocksUnder(s.t, "Install the files")
-	check := []string{"curl --fail --retry 5 --cacert ca.crt https://10.0.0.2:8000/raft/ready\n", "raftctl status 10.0.0.1:7000\n"}
-	s.followGuide([]string{"cp ops.pem old.pem\n"}, steps[:1], blocksUnder(s.t, "Create a CA"), steps[1:2], install[:1], check)
-	s.followGuide(blocksUnder(s.t, "Issue the certificates"), check, install[1:], check)
-	s.followGuide(steps[2:], install[:1], check, []string{"raftctl status -tls old.pem,ca.crt 10.0.0.1:7000 # is refused, and exits with 2\n"})
 }
 
 // expectEmptiedInPlace returns a function which checks that a server's log has been moved aside,
@@ -332,8 +312,12 @@ func (s *site) systemctl(verb, id string) error {
 
 // prelude is a shell script that precedes each block of the manual. It redirects ssh to the test's
 // servers, where it drops raftctl's variables, lets sudo and chown keep the user, and shortens
-// sleep.
+// sleep. It loads the manual's functions for the servers n1 to n3.
 const prelude = `
+. "$FUNCTIONS"
+unset RAFTCTL_TLS
+ids() { printf '%s\n' n1 n2 n3; }
+addresses() { printf '%s\n' $ADDRESSES; }
 ssh() {
 	local id=$1; shift
 	if [ "$1" = systemctl ]; then curl -sS --fail-with-body "$SITE/$id/systemctl/$2"; return; fi
@@ -354,7 +338,9 @@ var tlsArguments = regexp.MustCompile(` (RAFTCTL_TLS=|-tls |--cacert )\S+`)
 // replaced by those of the site.
 func (s *site) run(t *testing.T, dir, block string) {
 	t.Helper()
-	needTools(t, captures(`(?m)^(openssl|promtool) `, block)...)
+	functions, err := filepath.Abs("../deploy/kv-cluster.sh")
+	must(t, err)
+	block = strings.ReplaceAll(block, "/usr/local/bin/raftctl", "raftctl")
 	block = blocksUnder(t, "Give raftctl a certificate")[0] + strings.ReplaceAll(block, "IP:10.0.0.$i", "IP:127.0.0.1")
 	web := s.secureWeb
 	if !s.hasGuidesTLS {
@@ -374,7 +360,8 @@ func (s *site) run(t *testing.T, dir, block string) {
 	cmd := exec.CommandContext(ctx, "bash", "-euc", prelude+block)
 	cmd.Dir, cmd.WaitDelay = dir, time.Minute
 	// go install refuses to put a program for another architecture into GOBIN.
-	cmd.Env = append(cmd.Environ(), "GOARCH=", "GOBIN="+s.dir, "SITE="+s.web, "no_proxy=127.0.0.1")
+	cmd.Env = append(cmd.Environ(), "GOARCH=", "GOBIN="+s.dir, "SITE="+s.web, "no_proxy=127.0.0.1",
+		"FUNCTIONS="+functions, "ADDRESSES="+strings.Join(s.addresses[:3], " "))
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%s%v\n%s", block, err, out)
 	}

@@ -54,7 +54,7 @@ func _(ctx context.Context, node *raftnode.Node, command []byte) any {
 // docs/guides/certificates.md
 func _(config *raftnode.Config) {
 	config.ID = "n1"
-	config.TLS = raftnode.TLSFiles("/etc/myservice/server.pem", "/etc/myservice/ca.crt")
+	config.TLS = raftnode.TLSFiles("/etc/kv/server.pem", "/etc/kv/ca.crt")
 
 	var last atomic.Pointer[tls.Config] // outlasts a failed renewal
 	server := &http.Server{Addr: ":8000", TLSConfig: &tls.Config{

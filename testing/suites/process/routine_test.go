@@ -1,0 +1,145 @@
+package main
+
+import (
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// One cluster goes through the manual's routine work, each task in a new shell. After each task the
+// servers, Prometheus and the backup timer agree on the members and the secrets, and nothing has
+// paged. A reboot then brings back exactly the members.
+func TestRoutineWork(t *testing.T) {
+	d := newDeployment(t)
+	d.deploy()
+	members := firstServers
+	// do follows a procedure. Unless afterEach is nil, it runs after each block.
+	do := func(target string, afterEach func()) {
+		t.Helper()
+		began := time.Now()
+		d.openShell()
+		for _, b := range procedure(t, target) {
+			if d.follow(b); afterEach != nil {
+				afterEach()
+			}
+		}
+		d.checkAgreement(members)
+		t.Logf("%s has taken %.1f s", target, time.Since(began).Seconds())
+	}
+	// replaces checks that a task changes some of the operator's files.
+	replaces := func(task func(), files ...string) {
+		t.Helper()
+		before := map[string]string{}
+		for _, file := range files {
+			before[file] = readText(t, d.file("ops", "kv-cluster/"+file))
+		}
+		task()
+		for file, text := range before {
+			if strings.Contains(readText(t, d.file("ops", "kv-cluster/"+file)), text) {
+				t.Fatalf("%s still has its old contents", file)
+			}
+		}
+	}
+
+	if code, answer := d.request(t.Context(), "PUT", "n1", "/kv/1", "1"); code != http.StatusNoContent {
+		t.Fatalf("the write has failed: %d %s", code, answer)
+	}
+	d.follow(procedure(t, "monitoring.md#mount-the-admin-handler")...)
+	d.follow(procedure(t, "backups.md#take-a-backup")...)
+	d.follow(procedure(t, "backups.md#restore-a-backup")...)
+	d.follow(blocksIn(manualSection(t, "upgrades.md#upgrade-the-servers"))...)
+
+	replaces(func() { do("certificates.md#renew-a-certificate", nil) }, "n1.pem", "n2.pem", "n3.pem", "ops.pem")
+
+	members = []string{"n1", "n2", "n3", "n4"}
+	do("members.md#add-a-server", nil)
+	d.run("raftctl transfer n4 10.0.0.1:7000")
+	d.await("Prometheus to see n4 lead", func() bool {
+		return slices.Equal(d.query("raft_is_leader == 1", "instance"), []string{d.address("n4", "8000")})
+	})
+	d.checkAgreement(members)
+
+	members = []string{"n1", "n2", "n4"}
+	do("members.md#remove-a-server", nil)
+
+	must(t, d.systemd.process("n2/kv").Kill())
+	must(t, os.RemoveAll(d.file("n2", "")))
+	members = []string{"n1", "n4", "n5"}
+	do("members.md#replace-a-server", nil)
+
+	// The timer opens new connections, which must work at each stage.
+	backUp := func() { d.run("ssh backups systemctl start kv-backup") }
+	d.run("cp ops.pem old-ops.pem")
+	replaces(func() { do("certificates.md#replace-the-ca", backUp) }, "ca.crt")
+	if out, err := d.shell("raftctl status -tls old-ops.pem,ca.crt $(addresses)"); err == nil {
+		t.Fatalf("a certificate of the old CA still works:\n%s", out)
+	}
+
+	replaces(func() { do("certificates.md#replace-the-token", nil) }, "token")
+
+	for _, id := range members {
+		must(t, d.systemd.process(id+"/kv").Kill())
+	}
+	for _, id := range []string{"n1", "n3", "n4", "n5"} {
+		if isEnabled := d.systemd.isEnabled(id + "/kv"); isEnabled != slices.Contains(members, id) {
+			t.Fatalf("%s starts after a reboot: %v", id, isEnabled)
+		} else if isEnabled {
+			must(t, d.systemd.start(id+"/kv"))
+		}
+	}
+	if !d.systemd.isEnabled("backups/kv-backup.timer") {
+		t.Error("the backup timer does not start after a reboot")
+	}
+	d.trustCA()
+	for _, id := range members {
+		if !d.has(id, 1, "") {
+			t.Errorf("%s has lost the write", id)
+		}
+	}
+}
+
+// checkAgreement checks that all machines have the operator's present secrets and know the members,
+// that no other server runs, that a backup succeeds, and that nothing has paged.
+func (d *deployment) checkAgreement(members []string) {
+	d.t.Helper()
+	expect := func(what, got, want string) {
+		d.t.Helper()
+		if got != want {
+			d.t.Fatalf("%s is %q, want %q", what, got, want)
+		}
+	}
+	setting := func(machine, file, name string) string {
+		settings, err := d.systemd.readSettings(machine, file)
+		must(d.t, err)
+		return settings[name]
+	}
+	copies := map[string]string{
+		"backups/etc/kv-backup/ops.pem": "ops.pem", "backups/etc/kv-backup/ca.crt": "ca.crt", "backups/etc/kv-backup/token": "token",
+		"monitor/etc/prometheus/raft-ca.crt": "ca.crt",
+	}
+	var addresses, urls []string
+	for _, id := range members {
+		addresses, urls = append(addresses, d.address(id, "7000")), append(urls, "https://"+d.address(id, "8000")+"/raft/")
+		copies[id+"/etc/kv/server.pem"], copies[id+"/etc/kv/ca.crt"], copies[id+"/etc/kv.token"] = id+".pem", "ca.crt", "token"
+	}
+	for file, original := range copies {
+		if readText(d.t, d.file("", file)) != readText(d.t, d.file("ops", "kv-cluster/"+original)) {
+			d.t.Fatalf("%s differs from the operator's %s", file, original)
+		}
+	}
+	for _, machine := range allMachines {
+		if slices.Contains(members, machine) {
+			expect("the join list of "+machine, setting(machine, "etc/kv.env", "JOIN"), strings.Join(addresses, ","))
+		} else if d.systemd.process(machine+"/kv").Current() != nil {
+			d.t.Fatalf("%s still runs", machine)
+		}
+	}
+	expect("the timer's list", setting("backups", "etc/kv-backup.env", "URLS"), strings.Join(urls, " "))
+	expect("the list of members", d.run(`raftctl status $(addresses) | awk '$2 ~ /:[0-9]+$/ { print $1 }'`), strings.Join(members, "\n")+"\n")
+	d.run("ssh backups systemctl start kv-backup")
+	d.awaitCalm(members...)
+	d.checkNothingHasPaged()
+}

@@ -1,0 +1,198 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft/internal/testkit/child"
+	"github.com/hashicorp/raft/internal/testkit/need"
+	"github.com/hashicorp/raft/testing/suites/internal/program"
+)
+
+// This file runs the commands of the manual's pages, with the files in deploy, on simulated
+// machines. It substitutes only these things:
+//
+//   - A machine is a directory, and 10.0.0.N is 127.0.0.N with other ports.
+//   - The programs are built once, and run as the test's user.
+//   - The test does the work of systemctl, from the installed units and their environment files.
+//     It also stands in for node_exporter, the pager and the chat.
+//   - sleep lasts 0.1 s. Prometheus and Alertmanager wait for less time too, see fasterAlerts.
+
+var (
+	firstServers = []string{"n1", "n2", "n3"}
+	allMachines  = []string{"ops", "backups", "monitor", "n1", "n2", "n3", "n4", "n5"}
+)
+
+// A deployment has the machines of the manual. That of the operator is "ops".
+type deployment struct {
+	t       *testing.T
+	dir     string
+	local   *strings.Replacer // replaces the manual's addresses, paths and durations
+	systemd *systemd
+	pager   *pager
+	client  *http.Client
+}
+
+func newDeployment(t *testing.T) *deployment {
+	need.Slow(t)
+	need.Tools(t, "bash", "curl", "flock", "openssl", "promtool", "prometheus", "amtool", "prometheus-alertmanager")
+	t.Parallel()
+	d := &deployment{t: t, dir: t.TempDir(), pager: newPager(t)}
+	d.systemd = newSystemd(d)
+	free := child.FreeAddrs(t, 4)
+	port := func(address string) string { return address[strings.LastIndex(address, ":"):] }
+	// The paths become relative, because each command runs in the directory of its machine.
+	d.local = strings.NewReplacer(append([]string{
+		"/etc/", "etc/", "/var/lib/", "var/lib/", "/usr/local/bin/", "usr/local/bin/",
+		"10.0.0.9:9100", d.systemd.server.Listener.Addr().String(), "10.0.0.", "127.0.0.", ":7000", port(free[0]), ":8000", port(free[1]),
+		"localhost:9090", free[2], "localhost:9093", free[3],
+		"https://pager.example.com", d.pager.url + "/pager", "https://chat.example.com", d.pager.url + "/chat",
+	}, fasterAlerts...)...)
+
+	for name, source := range map[string]string{"kv": defaultKV, "raftctl": repository + "/cmd/raftctl"} {
+		_, err := program.Build(t.Context(), source, d.file("built", name), false)
+		must(t, err)
+	}
+	for _, machine := range allMachines {
+		must(t, os.MkdirAll(d.file(machine, "usr/local/bin"), 0o755))
+	}
+	files, err := os.ReadDir(repository + "/deploy")
+	must(t, err)
+	for _, file := range files {
+		d.write("ops", "clone/deploy/"+file.Name(), readText(t, repository+"/deploy/"+file.Name()))
+	}
+	for name, unit := range packagedUnits {
+		d.write("monitor", "etc/systemd/system/"+name, unit)
+	}
+	d.write("ops", "shell", "cd clone")
+	return d
+}
+
+func (d *deployment) file(machine, name string) string { return filepath.Join(d.dir, machine, name) }
+
+// write creates a file on a machine, with the substitutions.
+func (d *deployment) write(machine, name, text string) {
+	must(d.t, os.MkdirAll(filepath.Dir(d.file(machine, name)), 0o755))
+	must(d.t, os.WriteFile(d.file(machine, name), []byte(d.local.Replace(text)), 0o644))
+}
+
+// address returns what stands for one of the manual's ports on a server.
+func (d *deployment) address(id, port string) string {
+	return d.local.Replace(net.JoinHostPort("10.0.0."+id[1:], port))
+}
+
+func (d *deployment) await(what string, isDone func() bool) {
+	d.t.Helper()
+	for end := time.Now().Add(recovery); !isDone(); time.Sleep(50 * time.Millisecond) {
+		if time.Now().After(end) {
+			d.t.Fatalf("timed out waiting for %s", what)
+		}
+	}
+}
+
+// standIns precedes each block of commands. Like the real ssh, this one starts a shell that has
+// neither the operator's variables nor the functions. The file "shell" carries those, and the
+// directory, from one block to the next.
+const standIns = `
+ssh() (
+	cd "$SITE/$1" || exit 255
+	shift
+	unset RAFTCTL_TLS RAFTCTL_TOKEN_FILE
+	PATH=$PWD/usr/local/bin:${PATH#*:} bash -c "$(declare -f systemctl apt-get sudo getent useradd chown); $*"
+)
+systemctl() { curl -sS --noproxy '*' --fail-with-body "$SYSTEMD/${PWD##*/}/$1/${*: -1}?$2"; }
+apt-get() { [ $1 = update ] || systemctl enable "${*: -1}"; }
+sudo() { "${@:3}"; }
+getent() { false; }
+useradd() { :; }
+chown() { :; }
+sleep() { command sleep 0.1; }
+go() {
+	local file=$HOME/usr/local/bin/raftctl
+	[ $1 = install ] || file=${*: -2:1}
+	mkdir -p "${file%/*}" && cp "$SITE/built/${file##*/}" "$file"
+}
+save_shell() { { declare -f; declare -p old new host successor RAFTCTL_TLS RAFTCTL_TOKEN_FILE || :; printf 'cd %q' "$PWD"; } > ~/shell 2> /dev/null; }
+. ~/shell
+trap save_shell EXIT
+`
+
+// command returns a command that runs on a machine.
+func (d *deployment) command(ctx context.Context, machine string, env []string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+	cmd.Dir, cmd.WaitDelay = d.file(machine, ""), time.Second
+	cmd.Env = append(env, "PATH="+d.file(machine, "usr/local/bin")+":"+os.Getenv("PATH"))
+	return cmd
+}
+
+var (
+	otherSite = regexp.MustCompile(`https?://[a-z][\w.-]*`)
+	exitsWith = regexp.MustCompile(`(?m)# .* exits with (\d)$`)
+
+	// mayLag matches the checks that change nothing, and whose answer takes a while to be right.
+	mayLag = regexp.MustCompile(`promtool query|amtool alert query|until raftctl status \$\(addresses\)`)
+)
+
+// shell runs commands in the operator's shell.
+func (d *deployment) shell(commands string) (output string, err error) {
+	commands = d.local.Replace(commands)
+	if url := otherSite.FindString(commands); url != "" {
+		return "", fmt.Errorf("the test has no stand-in for %s", url)
+	}
+	commands = strings.ReplaceAll(commands, "&&\n", ";\n") // bash -e ignores a failure before &&
+	commands = exitsWith.ReplaceAllString(commands, "&& exit 1 || [ $$? = $1 ]")
+	ctx, cancel := context.WithTimeout(d.t.Context(), 2*recovery)
+	defer cancel()
+	env := []string{"SITE=" + d.dir, "HOME=" + d.file("ops", ""), "SYSTEMD=" + d.systemd.server.URL}
+	out, err := d.command(ctx, "ops", env, "bash", "--norc", "-euc", standIns+commands).CombinedOutput()
+	return string(out), err
+}
+
+// run runs commands that must succeed, and returns their output.
+func (d *deployment) run(commands string) string {
+	d.t.Helper()
+	out, err := d.shell(commands)
+	if err != nil {
+		d.t.Fatalf("%s\n%v\n%s", commands, err, out)
+	}
+	return out
+}
+
+// follow runs blocks of the manual, which must succeed and print what it shows.
+func (d *deployment) follow(blocks ...block) {
+	d.t.Helper()
+	for _, b := range blocks {
+		out, err := d.shell(b.commands)
+		isWell := func() bool { return err == nil && (b.output == "" || endsAsShown(out, d.local.Replace(b.output))) }
+		if at := mayLag.FindStringIndex(b.commands); at != nil {
+			check := b.commands[strings.LastIndex(b.commands[:at[0]], "\n"):]
+			for end := time.Now().Add(recovery); !isWell() && (err == nil || check == b.commands) && time.Now().Before(end); {
+				time.Sleep(250 * time.Millisecond)
+				out, err = d.shell(check)
+			}
+		}
+		if !isWell() {
+			d.t.Fatalf("%s\nerror: %v\nThe output is:\n%s\nThe manual shows:%s", b.commands, err, out, b.output)
+		}
+	}
+}
+
+// openShell replaces the operator's shell by a new one, which is prepared as the manual says.
+func (d *deployment) openShell() {
+	d.t.Helper()
+	d.write("ops", "shell", "")
+	for _, step := range stepNumber.Split(manualSection(d.t, "deployment.md#prepare-your-machine"), -1) {
+		if strings.Contains(step, "in each new shell") {
+			d.follow(blocksIn(step)...)
+		}
+	}
+}
