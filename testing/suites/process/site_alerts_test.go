@@ -15,11 +15,21 @@ import (
 // This file watches the Prometheus of a deployment, and receives the notifications of its
 // Alertmanager.
 
-// fasterAlerts are replacements in the configurations and in the rules. The rules' short windows
-// shrink with their delay, or a restart would stay in a window for longer than the delay.
+// fasterAlerts are replacements in the configurations and in the rules. The last two only let the
+// rules forget a restart sooner.
 var fasterAlerts = []string{
 	"_interval: 15s", "_interval: 1s", "group_wait: 30s", "group_wait: 0s",
-	"for: 2m", "for: 10s", "[2m]", "[8s]", "[15s]", "[2s]",
+	"[15s]", "[2s]", "raft_start_time_seconds) < 15", "raft_start_time_seconds) < 2",
+}
+
+// pageSooner shortens the delay of RaftNoLeader in the rules. The other alerts keep theirs, so a
+// test must see that they do not stay pending.
+func pageSooner(rules string) string {
+	before, rule, found := strings.Cut(rules, "alert: RaftNoLeader")
+	if !found {
+		return rules
+	}
+	return before + "alert: RaftNoLeader" + strings.Replace(rule, "for: 2m", "for: 10s", 1)
 }
 
 // pager stands in for the pager and the chat.
@@ -76,7 +86,8 @@ func (d *deployment) query(query, label string) (values []string) {
 }
 
 // awaitCalm waits until Prometheus has exactly these servers as targets, reaches them, has seen
-// their leader, and has no alert on an outage that is even pending.
+// their leader, and has no alert on an outage that is even pending. RaftServerStaysDown may be,
+// because the tests restart servers within seconds.
 func (d *deployment) awaitCalm(ids ...string) {
 	d.t.Helper()
 	var targets []string

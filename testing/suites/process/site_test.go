@@ -25,7 +25,8 @@ import (
 //   - The programs are built once, and run as the test's user.
 //   - The test does the work of systemctl, from the installed units and their environment files.
 //     It also stands in for node_exporter, the pager and the chat.
-//   - sleep lasts 0.1 s. Prometheus and Alertmanager wait for less time too, see fasterAlerts.
+//   - sleep lasts 0.1 s. Prometheus and Alertmanager wait for less time too, see fasterAlerts
+//     and pageSooner.
 
 var (
 	firstServers = []string{"n1", "n2", "n3"}
@@ -68,7 +69,7 @@ func newDeployment(t *testing.T) *deployment {
 	files, err := os.ReadDir(repository + "/deploy")
 	must(t, err)
 	for _, file := range files {
-		d.write("ops", "clone/deploy/"+file.Name(), readText(t, repository+"/deploy/"+file.Name()))
+		d.write("ops", "clone/deploy/"+file.Name(), pageSooner(readText(t, repository+"/deploy/"+file.Name())))
 	}
 	for name, unit := range packagedUnits {
 		d.write("monitor", "etc/systemd/system/"+name, unit)
