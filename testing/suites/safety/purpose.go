@@ -207,6 +207,10 @@ var excuses = []excuse{
 		reason: "a new leader whose FSM is behind hands over within seconds, and fails the calls of those seconds after a minute",
 	},
 	{
+		symptoms: "duplicates", history: ` (plainnet|wrapnet|hashicorp) `, circumstance: words.LaggardLeft, atMost: 125,
+		reason: "if no voter can report on its FSM, that leader waits a minute, hands over on trust, and fails that minute's calls",
+	},
+	{
 		symptoms: "duplicates", history: `slowfsm:A:.* (rejoin|restart|kill):S`, circumstance: words.LeaderLost, atMost: 40,
 		reason: "a snapshot waits for a slow FSM's batch, so the length of a batch decides whether a restart replays the log, and how many calls wait",
 	},
