@@ -266,6 +266,7 @@ func (l *Log) writeRecord(record []byte) error {
 	if cap(record) <= 2*maxFlush {
 		l.buf = record
 	}
+	began := time.Now() // the writers also wait for segments to be created and removed
 	h := wal.Head{Kind: wal.KindOperations}
 	h.Seal(record)
 	ready, err := l.dir.Prepare(h.Size(), len(l.segments) > 0 && l.active().live == 0)
@@ -289,7 +290,6 @@ func (l *Log) writeRecord(record []byte) error {
 	l.flushedAt = l.busySince
 	l.usualFlush = (7*cmp.Or(l.usualFlush, took) + took) / 8
 	l.flushes++
-	l.options.FlushTimes.Observe(took)
 	err = l.apply(h, record[wal.HeadSize:])
 	l.mu.Unlock()
 	if err != nil { // the index no longer matches the disk
@@ -297,6 +297,7 @@ func (l *Log) writeRecord(record []byte) error {
 	}
 	l.needed = h.First
 	l.removeOld()
+	l.options.FlushTimes.Observe(time.Since(began))
 	return nil
 }
 

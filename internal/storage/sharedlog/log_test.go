@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/storage/wal"
+	"github.com/hashicorp/raft/internal/telemetry/totals"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
@@ -298,4 +299,27 @@ func TestPiecesGrow(t *testing.T) {
 			t.Errorf("the piece from entry %d has %d bytes, want nearly %d", index, len(p.buf), limit)
 		}
 	}
+}
+
+// A write that begins a segment waits for the new file and for the fsync of the directory.
+func TestFlushTimesIncludeANewSegment(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		d, times := crashtest.NewDisk(), &totals.New(time.Now(), nil).DiskWrites
+		options := small(d)
+		options.FlushTimes = times
+		s := storeOf(t, open(t, "log", options), "a")
+		d.SetBefore(func(op, _ string) error {
+			if op == "rename" {
+				time.Sleep(time.Second)
+			}
+			return nil
+		})
+		began := time.Now()
+		for range 3 {
+			must(t, add(s, minSegmentSize/2))
+		}
+		if waited := time.Since(began).Seconds(); waited == 0 || times.Seconds() != waited {
+			t.Errorf("the writes have taken %v s, and the histogram has %v s", waited, times.Seconds())
+		}
+	})
 }
