@@ -44,7 +44,7 @@ func (c *httpClient) download(ctx context.Context, g *groupVerdict, w io.Writer)
 	defer body.Close()
 	if _, err = io.Copy(w, body); errors.Is(err, io.ErrUnexpectedEOF) {
 		err = fmt.Errorf("%s has aborted the download: %w", handler.Redacted(), err)
-		return &cutOffError{err, "the connection has ended", ", so the server's log may name a fault, or a proxy may have timed out", time.Since(began)}
+		return &cutOffError{err, "the connection has ended", ", so the server's log may name a fault" + mayHaveTimedOut, time.Since(began)}
 	}
 	return err
 }

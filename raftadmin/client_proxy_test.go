@@ -77,7 +77,7 @@ func TestRestoreThroughAProxyThatGivesUp(t *testing.T) {
 	s.expect("backup -token-file ./token ./b URL/n1", 0)
 	for status, want := range map[int]string{
 		408: "a proxy has timed out", 504: "a proxy has timed out", 524: "a proxy has timed out",
-		502: "may have timed out", 503: "may have timed out", hangUp: "a proxy may have timed out",
+		502: "may have timed out", 503: "may have timed out", hangUp: "If a proxy is in between, it may have timed out",
 	} {
 		s.put("later")
 		for _, delivers := range []bool{false, true} {
@@ -150,4 +150,36 @@ func TestBackupSaysWhatToDoAboutASlowSnapshot(t *testing.T) {
 			t.Errorf("after %v: %v", took, err)
 		}
 	})
+}
+
+// No proxy is involved, or it only passes on that the server is down.
+func TestNoTimeoutIsBlamedForAStatusThatFails(t *testing.T) {
+	for name, serve := range map[string]http.HandlerFunc{
+		"a proxy finds the server down": func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) },
+		"the port speaks another protocol": func(w http.ResponseWriter, _ *http.Request) {
+			conn, _, err := http.NewResponseController(w).Hijack()
+			if err == nil {
+				fmt.Fprint(conn, "SSH-2.0-OpenSSH\r\n")
+				conn.Close()
+			}
+		},
+	} {
+		web := httptest.NewServer(serve)
+		defer web.Close()
+		s := &hostSite{site: site{t: t}}
+		if output := s.expect("status "+web.URL, 2); strings.Contains(output, "timeout") || strings.Contains(output, "timed out") {
+			t.Errorf("%s: %s", name, output)
+		}
+	}
+}
+
+// A server that is killed closes its connections too, and its operator may have no proxy.
+func TestAServerThatDiesIsNamedBeforeAProxy(t *testing.T) {
+	t.Parallel()
+	s := newClusterSite(t, 1, unchanged)
+	output := s.expect("transfer "+newImpatientProxy(s.hostSite, hangUp, false).url, 2)
+	about, _, _ := strings.Cut(output, "If a proxy")
+	if !strings.Contains(about, "the server may") || strings.Contains(about, "proxy") {
+		t.Error(output)
+	}
 }
