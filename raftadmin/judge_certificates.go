@@ -136,7 +136,7 @@ func hasCertificateError(servers []Server) bool {
 // adviseCertificate returns the advice on one server's certificate, if it needs any.
 func adviseCertificate(id raft.ServerID, c certificateFinding) []string {
 	switch {
-	case refusedAlgorithm.MatchString(c.Error):
+	case attest.RefusedAlgorithm.MatchString(c.Error):
 		return []string{adviseAlgorithm(cmp.Or(c.called, string(id)), c.Error)}
 	case isUntrustedAuthorityError(c.Error):
 		return []string{adviseUntrustedAuthority(id, c)}
@@ -154,7 +154,7 @@ func adviseCertificate(id raft.ServerID, c certificateFinding) []string {
 func adviseCertificates(servers []Server) (advice []string) {
 	for _, s := range servers {
 		c := s.certificate
-		if c.Error == "" && (isUntrustedAuthorityError(s.Error) || refusedAlgorithm.MatchString(s.Error)) {
+		if c.Error == "" && (isUntrustedAuthorityError(s.Error) || attest.RefusedAlgorithm.MatchString(s.Error)) {
 			c = failedHandshakeWithRaftctl(s.ID, s.Error)
 		}
 		advice = appendNew(advice, adviseCertificate(s.ID, c))

@@ -5,11 +5,13 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
 	"io"
 	"log"
 	"log/slog"
 	"net"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -150,4 +152,58 @@ func TestStatusNamesARefusedAlgorithm(t *testing.T) {
 			})
 		})
 	}
+}
+
+// withOldCrossCertificate returns a certificate for name whose chain also has a copy of its issuer
+// that an older authority has signed with SHA-1. A peer that trusts the issuer ignores the copy.
+func withOldCrossCertificate(t *testing.T, issuer *certs.Authority, name string) tls.Certificate {
+	parse := func(a *certs.Authority) tls.Certificate {
+		cert, key, err := a.PEM()
+		must(t, err)
+		pair, err := tls.X509KeyPair(cert, key)
+		must(t, err)
+		return pair
+	}
+	older, err := certs.NewAuthority("older")
+	must(t, err)
+	template, signer := parse(issuer).Leaf, parse(older)
+	template.SignatureAlgorithm = x509.ECDSAWithSHA1
+	cross, err := x509.CreateCertificate(rand.Reader, template, signer.Leaf, template.PublicKey, signer.PrivateKey)
+	must(t, err)
+	own, err := issuer.Issue(name)
+	must(t, err)
+	own.Certificate = append(own.Certificate, cross)
+	return own
+}
+
+// The server and the operator each trust only the other's authority, so neither can verify its own
+// chain. That is no reason to blame a signature that nobody checks.
+func TestUncheckedSignatureIsNotRefused(t *testing.T) {
+	t.Parallel()
+	s := &hostSite{site: site{t: t, dir: t.TempDir()}}
+	withTLS(s)
+	operators, err := certs.NewAuthority("operators")
+	must(t, err)
+	ops := withOldCrossCertificate(t, operators, "ops")
+	cert, key, err := certs.PEM(ops)
+	must(t, err)
+	s.write("ops.pem", slices.Concat(cert, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ops.Certificate[1]}), key))
+
+	config := &tls.Config{Certificates: []tls.Certificate{withOldCrossCertificate(t, s.authority, "n1")}, RootCAs: certs.Pool(operators)}
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	logger := slog.New(slog.DiscardHandler)
+	trans := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+		Stream: listenerStream{listener}, Timeout: time.Minute, Logger: raft.SlogLogger(logger),
+		TLS: &raft.TransportTLS{Config: func() (*tls.Config, error) { return config, nil }},
+	})
+	node, err := raftnode.Open(raftnode.Config{ID: "n1", Dir: t.TempDir(), Transport: trans, Logger: logger}, new(rafttest.MockFSM))
+	must(t, err)
+	defer func() { must(t, node.Shutdown(context.Background())) }()
+	_, _, err = node.Propose(t.Context(), nil)
+	must(t, err)
+	if own := node.Status(); certificateOf(&own).Error != "" {
+		t.Errorf("the server reports that %s", certificateOf(&own).Error)
+	}
+	s.expect("status "+listener.Addr().String(), 0, "All is well.")
 }

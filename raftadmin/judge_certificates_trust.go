@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
-	"regexp"
 	"strings"
 
 	"github.com/hashicorp/raft"
@@ -28,15 +27,11 @@ var (
 	certificateRequiredAlert = tls.AlertError(116).Error()
 )
 
-// refusedAlgorithm matches the reason for which package x509 refuses a signature's algorithm. That
-// package gives it only as an aside in the error for an unknown authority.
-var refusedAlgorithm = regexp.MustCompile(`insecure algorithm [\w-]+|algorithm unimplemented`)
-
 // adviseAlgorithm returns the advice on a certificate whose signature algorithm is refused,
 // according to the text of an error.
 func adviseAlgorithm(holder, text string) string {
 	return fmt.Sprintf("Issue the certificate of %s again, %s: it or an intermediate certificate has a signature that is refused (%s).",
-		holder, attest.SignatureRemedy, refusedAlgorithm.FindString(text))
+		holder, attest.SignatureRemedy, attest.RefusedAlgorithm.FindString(text))
 }
 
 // isUntrustedAuthorityError reports whether the text of a TLS error says that one end does not
@@ -45,7 +40,7 @@ func isUntrustedAuthorityError(text string) bool { return distrustIn(text) != ""
 
 // distrustIn returns the part of a TLS error that is about an untrusted authority, or "".
 func distrustIn(text string) string {
-	if refusedAlgorithm.MatchString(text) {
+	if attest.RefusedAlgorithm.MatchString(text) {
 		return ""
 	}
 	for _, reason := range []string{unknownAuthorityError, unknownCAAlert, certificateRequiredAlert} {

@@ -1,13 +1,13 @@
 package attest
 
 import (
-	"bytes"
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
+	"regexp"
 	"slices"
 	"time"
 )
@@ -63,29 +63,25 @@ func Examine(config *tls.Config, files Files) (*Certificate, error) {
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		c.chain = []*x509.Certificate{presented[0], invalid.Cert}
 	default:
-		c.signatureErr = c.refusedSignature()
+		c.signatureErr = c.refusedSignature(err)
 		c.issuerErr = cmp.Or(c.signatureErr, fmt.Errorf("%s does not come from the authority that this server trusts for its peers: %w", c.name(presented[0]), err))
 	}
 	return c, nil
 }
 
-// refusedSignature returns an error if a presented certificate is signed with an algorithm that
-// package x509 refuses, which that package would report as an unknown authority. Nobody checks the
-// signature of a root.
-func (c *Certificate) refusedSignature() error {
-	for _, cert := range c.presented {
-		var reason error
-		switch cert.SignatureAlgorithm {
-		case x509.MD5WithRSA, x509.SHA1WithRSA, x509.DSAWithSHA1, x509.ECDSAWithSHA1:
-			reason = x509.InsecureAlgorithmError(cert.SignatureAlgorithm)
-		case x509.UnknownSignatureAlgorithm, x509.DSAWithSHA256:
-			reason = x509.ErrUnsupportedAlgorithm
-		}
-		if reason != nil && !bytes.Equal(cert.RawIssuer, cert.RawSubject) {
-			return fmt.Errorf("%s must be issued again, %s: %w", c.name(cert), SignatureRemedy, reason)
-		}
+// RefusedAlgorithm matches the reason for which package x509 refuses a signature's algorithm. That
+// package gives it only as an aside in the error for an unknown authority.
+var RefusedAlgorithm = regexp.MustCompile(`insecure algorithm [\w-]+|algorithm unimplemented`)
+
+// refusedSignature returns an error if a verification has failed because of a signature's
+// algorithm. A chain may also have weak signatures that no peer checks, so only the failure tells.
+func (c *Certificate) refusedSignature(failure error) error {
+	var unknown x509.UnknownAuthorityError
+	reason := RefusedAlgorithm.FindString(failure.Error())
+	if reason == "" || !errors.As(failure, &unknown) {
+		return nil
 	}
-	return nil
+	return fmt.Errorf("%s must be issued again, %s: %s", c.name(unknown.Cert), SignatureRemedy, reason)
 }
 
 // SignatureRemedy says how to sign a certificate whose signature algorithm was refused.
