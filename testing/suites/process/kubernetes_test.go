@@ -249,6 +249,14 @@ func TestKubernetesScalesWithASharedCertificate(t *testing.T) {
 	runFromGuide(k, "raftctl status http://kv-0")
 }
 
+// A job that has failed never gets the condition Complete, so a wait for it would last for hours,
+// and the log would not be printed.
+func TestGuideStopsWaitingForAJobThatHasFailed(t *testing.T) {
+	if wait := regexp.MustCompile(`(?i)kubectl wait .*condition=complete.*`).FindString(readKubernetesGuide(t)); wait != "" {
+		t.Errorf("this command ends only if the job succeeds: %s", wait)
+	}
+}
+
 // An operator must read a dry run before the real one, so a block of docs/guides/kubernetes.md runs
 // at most one job, and a job with -yes runs no other command.
 func TestJobsStopAfterADryRun(t *testing.T) {
