@@ -1,10 +1,11 @@
-# These are the alert rules for Prometheus. docs/guides/monitoring.md says how to load them.
+# These are the alert rules for Prometheus. docs/guides/monitoring.md says how to load them, and
+# docs/reference/alerts.md describes each alert. They suit scrape intervals from 1 to 60 seconds.
 groups:
   - name: raft
     rules:
       - alert: RaftNoLeader # for hosts: a group knows no leader, and not just for the moment of an election
         expr: >
-          count by (job) (up{job=~"raft.*"}) unless max by (job) (raft_is_leader) == 1
+          count by (job) (up{job=~"raft.*"}) unless max by (job) (raft_has_leader) == 1
           unless max by (job) (raft_groups_leaderless) == 0 unless max by (job) (raft_groups_stalled) == 0
         for: 2m
         labels: {severity: critical}
@@ -12,22 +13,36 @@ groups:
           summary: "{{ $labels.job }} has no leader, so writes fail. Start the missing servers, and empty no directory."
           runbook_url: docs/guides/lost-quorum.md
       # All causes share this rule, so that a change of cause or of leader does not reset its clock.
-      # Its four parts find:
-      #   1. No leader.
+      # Its five parts find:
+      #   1. No leader. A server that has just started does not count, because it can't report a stall yet.
       #   2. A leader that no quorum follows, which may be that of another cluster.
       #   3. A stall. That of a server that has just gone down counts until its successor can report one.
-      #   4. The moment after all servers were down, in which none can report a stall yet.
+      #   4. A new leader every minute, and no command that succeeds, while leaders stall in turn or all servers are often down.
+      #      The scrapes may miss each of those stalls.
+      #   5. A recent stall in a crash loop, whose restarts the scrapes may miss.
       - alert: RaftWritesStalled
         expr: >
-          (count by (job) (up{job=~"raft.*"}) unless max by (job) (raft_is_leader) == 1 unless count by (job) (raft_groups_running))
-          or sum by (job) (raft_has_leader) <= max by (job) (
+          (count by (job) (up{job=~"raft.*"}) unless count by (job) (
+            (raft_has_leader == 1 or raft_groups_running) unless min_over_time(up{job=~"raft.*"}[15s]) == 0
+            unless abs(timestamp(raft_start_time_seconds) - raft_start_time_seconds) < 15
+          ))
+          or (sum by (job) (raft_has_leader) <= count by (job) (up{job=~"raft.*"}) / 2) <= max by (job) (
             raft_voters and raft_has_leader == 0 unless ignoring (condition) raft_condition{condition="removed"} == 1
           ) / 2
           or count by (job) (
             raft_writes_stalled > 0 or raft_groups_stalled > 0
-            or ((max_over_time(raft_writes_stalled[15s]) > 0 or max_over_time(raft_groups_stalled[15s]) > 0) and min_over_time(up[15s]) == 0)
+            or ((max_over_time(raft_writes_stalled[15s]) > 0 or max_over_time(raft_groups_stalled[15s]) > 0)
+              and min_over_time(up{job=~"raft.*"}[15s]) == 0)
           )
-          or max by (job) (min_over_time(up{job=~"raft.*"}[15s])) == 0
+          or (
+            (count by (job) (max_over_time(raft_writes_stalled[5m]) > 0) >= 2 or max by (job) (avg_over_time(up{job=~"raft.*"}[10m])) < 0.6)
+            and max by (job) (raft_term) > max by (job) (max_over_time(raft_term[5m] offset 1m))
+            unless on (job) raft_commands_total{outcome="applied"} > raft_commands_total{outcome="applied"} offset 1m
+          )
+          or (
+            count by (job) (changes(raft_start_time_seconds[10m]) >= 3) >= 2
+            and on (job) (max_over_time(raft_writes_stalled[2m]) > 0 or max_over_time(raft_groups_stalled[2m]) > 0)
+          )
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -51,10 +66,20 @@ groups:
         annotations:
           summary: "Prometheus cannot reach {{ $labels.instance }}. Restart no other server meanwhile."
           runbook_url: docs/guides/troubleshooting.md#check-the-clusters-health
-      - alert: RaftServerStaysDown # also one that keeps exiting, or that discovery has dropped
+      # Its five parts find a server that:
+      #   1. Is down, or runs only for moments.
+      #   2. Keeps restarting, however quickly.
+      #   3. Keeps being down for minutes, as in CrashLoopBackOff.
+      #   4. Keeps missing scrapes, and has no start time that would tell restarts from lost scrapes (release 9 and older).
+      #   5. Does not answer its leader, and is no target, as when discovery has dropped it.
+      - alert: RaftServerStaysDown
         expr: >
-          up{job=~"raft.*"} == 0 or avg_over_time(up{job=~"raft.*"}[1m]) < 0.5 or changes(up{job=~"raft.*"}[5m]) >= 4
-          or (max by (job, member) (raft_member_reachable) == 0 unless on (job) max_over_time(up[5m]) == 0)
+          up{job=~"raft.*"} == 0 or avg_over_time(up{job=~"raft.*"}[1m]) < 0.5
+          or (changes(raft_start_time_seconds[1h]) >= 4 and changes(raft_start_time_seconds[10m]) > 0)
+          or resets(max_over_time(up{job=~"raft.*"}[2m])[45m:1m]) >= 3
+          or (resets(up{job=~"raft.*"}[10m]) >= 3 and avg_over_time(up{job=~"raft.*"}[10m]) < 0.98
+            unless last_over_time(raft_start_time_seconds[10m]))
+          or (max by (job, member) (raft_member_reachable) == 0 unless on (job) max_over_time(up{job=~"raft.*"}[5m]) == 0)
         for: 15m
         labels: {severity: critical}
         annotations:
@@ -67,6 +92,24 @@ groups:
         annotations:
           summary: "{{ $labels.member }} does not answer its leader. Restart no other server meanwhile."
           runbook_url: docs/guides/troubleshooting.md#check-the-clusters-health
+      - alert: RaftMemberNotScraped # a target that has just vanished still counts, because its pod may be restarting
+        expr: >
+          (max by (job) (raft_members and raft_has_leader == 1) or count by (job) (count by (job, member) (raft_groups_unreachable)))
+          > count by (job) (last_over_time(up{job=~"raft.*"}[5m]) unless ignoring (condition) raft_condition{condition="removed"} == 1)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A member of {{ $labels.job }} is no target of Prometheus, so its faults may page nobody. Add it to the targets."
+          runbook_url: docs/reference/alerts.md#a-member-is-no-target
+      - alert: RaftLeaderChanges # only once all servers have run for 15 minutes, because rolling restarts change the leader too
+        expr: >
+          max by (job) (increase(raft_leader_changes_total[15m]) unless raft_groups_running) >= 4
+          unless on (job) (up{job=~"raft.*"} == 1 unless time() - raft_start_time_seconds > 15 * 60)
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The leader of {{ $labels.job }} keeps changing. Run raftctl status to see why."
+          runbook_url: docs/guides/troubleshooting.md#the-leader-keeps-changing
       - alert: RaftDiskSlow
         expr: >
           raft_write_time_seconds > 0.1 or raft_write_age_seconds > 0.1
@@ -204,3 +247,17 @@ groups:
         annotations:
           summary: "No server of {{ $labels.job }} has delivered a whole backup for two days. Read the log of the job that takes them."
           runbook_url: docs/guides/backups.md
+      # This needs node_exporter or kube-state-metrics. If your unit or CronJob has another name, replace each kv-backup.
+      # Kubernetes keeps a failed job, so that counts only until the next success.
+      - alert: RaftBackupFailed
+        expr: >
+          node_systemd_unit_state{name="kv-backup.service", state="failed"} == 1
+          or (
+            kube_job_failed{job_name=~"kv-backup-[0-9]+", condition="true"} == 1
+            unless on (namespace, job_name) kube_job_status_start_time
+              < on (namespace) group_left () max by (namespace) (kube_cronjob_status_last_successful_time{cronjob="kv-backup"})
+          )
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup {{ or $labels.job_name $labels.name }} has failed, and may have stored nothing. Read its log, and check its disk."
+          runbook_url: docs/guides/backups.md#schedule-backups

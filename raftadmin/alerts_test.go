@@ -47,6 +47,16 @@ func TestAlertsSayWhatToDo(t *testing.T) {
 	}
 }
 
+// The reference has a row for each alert, with its severity and its delay.
+func TestManualAlerts(t *testing.T) {
+	var actual []string
+	for _, rule := range strings.Split(readAlertRules(t), "- alert: ")[1:] {
+		delay := append(captures(`\n +for: (\w+)`, rule), "none")[0]
+		actual = append(actual, fmt.Sprintf("`%s` | %s | %s", strings.Fields(rule)[0], captures(`severity: (\w+)`, rule)[0], delay))
+	}
+	compareWithManual(t, captures("(?m)^\\| (`Raft\\w+` \\| \\w+ \\| \\w+)", readManual(t, "reference/alerts.md")), actual)
+}
+
 // alerting returns the answers of a cluster in which n1 is in a condition, and the alert that must
 // fire.
 func alerting(c health.Conditions) (cluster, string) {
@@ -168,6 +178,48 @@ const backupTest = `  - name: backups
         exp_samples: [{labels: '{job="raft-never"}', value: 1}, {labels: '{job="raft-once"}', value: 1}, {labels: '{job="raft-restarted"}', value: 1}]
 `
 
+// failedBackupTest is a test for promtool with the metrics of node_exporter and kube-state-metrics.
+// The unit on m1 fails, and later succeeds. In the namespace a the job fails and a later one succeeds,
+// in b the last success is older than the failure, and in c there has been none.
+const failedBackupTest = `  - name: failed backups
+    interval: 4m
+    input_series:
+      - {series: 'node_systemd_unit_state{instance="m1",name="kv-backup.service",state="failed"}', values: '1x10 0x10'}
+      - {series: 'node_systemd_unit_state{instance="m1",name="kv-backup.service",state="inactive"}', values: '0x10 1x10'}
+      - {series: 'node_systemd_unit_state{instance="m1",name="mail-backup.service",state="failed"}', values: '1x20'}
+      - {series: 'kube_job_failed{namespace="a",job_name="kv-backup-1",condition="true"}', values: '1x20'}
+      - {series: 'kube_job_failed{namespace="a",job_name="mail-backup-1",condition="true"}', values: '1x20'}
+      - {series: 'kube_job_failed{namespace="b",job_name="kv-backup-1",condition="true"}', values: '1x20'}
+      - {series: 'kube_job_failed{namespace="c",job_name="kv-backup-1",condition="true"}', values: '1x20'}
+      - {series: 'kube_job_failed{namespace="d",job_name="kv-backup-1",condition="false"}', values: '1x20'}
+      - {series: 'kube_job_status_start_time{namespace="a",job_name="kv-backup-1"}', values: '100x20'}
+      - {series: 'kube_job_status_start_time{namespace="b",job_name="kv-backup-1"}', values: '100x20'}
+      - {series: 'kube_job_status_start_time{namespace="c",job_name="kv-backup-1"}', values: '100x20'}
+      - {series: 'kube_cronjob_status_last_successful_time{namespace="a",cronjob="kv-backup"}', values: '50x10 2600x10'}
+      - {series: 'kube_cronjob_status_last_successful_time{namespace="b",cronjob="kv-backup"}', values: '50x20'}
+      - {series: 'kube_cronjob_status_last_successful_time{namespace="b",cronjob="mail-backup"}', values: '200x20'}
+    promql_expr_test:
+      - expr: &failed count by (instance, namespace) (ALERTS{alertname="RaftBackupFailed",alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{instance="m1"}', value: 1}
+          - {labels: '{namespace="a"}', value: 1}
+          - {labels: '{namespace="b"}', value: 1}
+          - {labels: '{namespace="c"}', value: 1}
+      - expr: *failed
+        eval_time: 80m
+        exp_samples: [{labels: '{namespace="b"}', value: 1}, {labels: '{namespace="c"}', value: 1}]
+`
+
+// leaderChangesTest is a test for promtool in which a server sees a new leader at every scrape.
+const leaderChangesTest = `  - name: the leader keeps changing
+    interval: 2m
+    input_series:
+      - {series: 'raft_leader_changes_total{job="raft",instance="0"}', values: '1+1x20'}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="RaftLeaderChanges",alertstate="firing"})', eval_time: 40m, exp_samples: [{labels: '{}', value: 1}]}
+`
+
 // Every condition makes an alert fire, every alert fires for something, and all are quiet in a
 // healthy cluster.
 func TestAlertRules(t *testing.T) {
@@ -180,6 +232,8 @@ func TestAlertRules(t *testing.T) {
 	}
 	addText(vanishingTest, "RaftServersVanished")
 	addText(backupTest, "RaftNoBackup")
+	addText(failedBackupTest, "RaftBackupFailed")
+	addText(leaderChangesTest, "RaftLeaderChanges")
 	addScraped := func(name string, scraped []string, alert string) { addText(alertTest(name, scraped, alert), alert) }
 	add := func(name string, c cluster, alert string) { addScraped(name, c.scrape(), alert) }
 	host := func(s raftgroups.Status) []string { return []string{"up 1\n" + hostMetricsText(&s, groupSummary{})} }
@@ -196,6 +250,7 @@ func TestAlertRules(t *testing.T) {
 	add("an outage", healthy(3).leaderless(), "RaftWritesStalled")
 	add("a server that stays down", healthy(3).dead(1), "RaftServerStaysDown")
 	add("a server without a target", healthy(3).dead(1)[1:], "RaftServerStaysDown")
+	add("a member without a target", healthy(3)[1:], "RaftMemberNotScraped")
 	add("a dead server", healthy(3).dead(1), "RaftServerDown")
 	add("a cut", healthy(3).replication(1, func(r *raft.Replication) { r.Phase = phaseUnreachable }), "RaftServerUnreachable")
 	add("a bad certificate", healthy(3).change(1, func(s *raft.Status) { s.Certificate = &raft.Certificate{Error: "bad"} }), "RaftCertificateFailed")

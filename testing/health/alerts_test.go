@@ -2,10 +2,8 @@ package health_test
 
 import (
 	"fmt"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"slices"
+	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -21,26 +19,58 @@ import (
 
 var alertLayouts = map[string]healthlab.Layout{"servers": {Servers: 3}, "hosts": {Servers: 3, Hosts: true}}
 
-// recording has the value of each series at each scrape.
-type recording struct {
-	interval time.Duration
-	scrapes  []map[string]string
+// pages lists the critical alerts that can fire within the few minutes of a Lab.
+var pages = []string{
+	noLeader, stalled, "RaftDiskFull", "RaftStoreFailed", "RaftFileDamaged", "RaftLastCopy", "RaftDiverged",
+	"RaftStatesDiffer", "RaftCertificateFailed",
 }
 
-// record scrapes a new Lab while events runs.
-func record(t *testing.T, layout healthlab.Layout, interval time.Duration, events func(*healthlab.Lab)) recording {
-	r := recording{interval: interval}
+// prompt is the deadline for the page of an outage, if Prometheus scrapes every second.
+const prompt = 140 * time.Second
+
+var labSeries = regexp.MustCompile(`^(\w+)\{job="raft",instance="n(\d+)",(.*)\}$`)
+
+// record reads the metrics of a new Lab at the given interval while events runs. Each value stands
+// for all seconds of its interval. Once a prompt page is due, it reads at most every five seconds.
+func record(t *testing.T, layout healthlab.Layout, interval time.Duration, events func(*healthlab.Lab)) *recording {
+	r, parsed := new(recording), map[string]series{}
+	var begin time.Time
+	add := func(metrics map[string]string) {
+		for name, value := range metrics {
+			if value == "0" && strings.HasPrefix(name, "raft_condition") {
+				continue // saves promtool half of its work
+			}
+			if _, isParsed := parsed[name]; !isParsed {
+				parts := labSeries.FindStringSubmatch(name)
+				target, _ := strconv.Atoi(parts[2])
+				parsed[name] = series{parts[1], target, parts[3]}
+			}
+			if parsed[name].name == "raft_start_time_seconds" { // the clock of promtool begins at 0
+				start, _ := strconv.ParseFloat(value, 64)
+				value = fmt.Sprintf("%.3f", start-float64(begin.Unix())-1)
+			}
+			r.set(parsed[name], value)
+		}
+		r.seconds++
+	}
 	race.Synctest(t, func(t *testing.T) {
 		l := healthlab.New(layout)
+		begin = time.Now()
 		over := make(chan struct{})
 		go func() {
 			defer close(over)
 			events(l)
 		}()
-		for tick := time.Tick(interval); ; {
+		for {
+			if time.Since(begin) > prompt {
+				interval = max(interval, 5*time.Second)
+			}
 			select {
-			case <-tick:
-				r.scrapes = append(r.scrapes, l.Scrape())
+			case <-time.After(interval):
+				metrics := l.Scrape()
+				for range interval / time.Second {
+					add(metrics)
+				}
 			case <-over:
 				if err := l.Close(); err != nil {
 					t.Log(err)
@@ -52,61 +82,10 @@ func record(t *testing.T, layout healthlab.Layout, interval time.Duration, event
 	return r
 }
 
-// everyMinute returns what a Prometheus would have recorded that scrapes ten seconds into each
-// minute.
-func (r recording) everyMinute() recording {
-	sparse := recording{interval: time.Minute}
-	for scrapes := range slices.Chunk(r.scrapes[10*time.Second/r.interval-1:], int(time.Minute/r.interval)) {
-		sparse.scrapes = append(sparse.scrapes, scrapes[0])
-	}
-	return sparse
-}
-
-// expect fails unless an alert with the given labels has fired during the recording, or none has.
-func (r recording) expect(t *testing.T, labels string, fires bool) {
-	t.Helper()
-	rules, err := filepath.Abs("../../deploy/raft-rules.yml")
-	if err != nil {
-		t.Fatal(err)
-	}
-	series := map[string][]string{}
-	for i, scrape := range r.scrapes {
-		for name, value := range scrape {
-			if value == "0" && strings.HasPrefix(name, "raft_condition") {
-				continue // saves promtool half of its work
-			}
-			if series[name] == nil {
-				series[name] = slices.Repeat([]string{"stale"}, len(r.scrapes))
-			}
-			series[name][i] = value
-		}
-	}
-	var text strings.Builder
-	fmt.Fprintf(&text, "rule_files: [%q]\nevaluation_interval: %v\ntests:\n- interval: %[2]v\n  input_series:\n", rules, r.interval)
-	for name, values := range series {
-		fmt.Fprintf(&text, "  - {series: '%s', values: '%s'}\n", name, strings.Join(values, " "))
-	}
-	wrong := `count_over_time(ALERTS{alertstate="firing",` + labels + `}[1d])`
-	if fires {
-		wrong = "absent(" + wrong + ")"
-	}
-	fmt.Fprintf(&text, "  promql_expr_test: [{expr: '%s', eval_time: %v, exp_samples: []}]\n", wrong, time.Duration(len(r.scrapes)-1)*r.interval)
-	file := filepath.Join(t.TempDir(), "test.yml")
-	if err := os.WriteFile(file, []byte(text.String()), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if out, err := exec.Command("promtool", "test", "rules", file).CombinedOutput(); err != nil {
-		t.Errorf("scraped every %v: %v\n%s", r.interval, err, out)
-	}
-}
-
-const stalled, staysDown = `alertname="RaftWritesStalled"`, `alertname="RaftServerStaysDown"`
-
 // Whatever stops writes for good pages. Each fault hits all servers, and with -table also the leader
 // or a follower while a third server is down.
 func TestEveryOutagePages(t *testing.T) {
-	need.Slow(t)
-	need.Tools(t, "promtool")
+	p := newPrometheus(t, everySecond, usual, everyMinute)
 	for _, c := range healthlab.Cases() {
 		for _, cell := range cellsOf(c) {
 			if cell.trial != "advice" || cell.layout.Servers != 3 {
@@ -114,14 +93,14 @@ func TestEveryOutagePages(t *testing.T) {
 			}
 			if c.IsAnytime && cell.onLeader && !c.Condition.Allow(health.Serve|health.KeepUp) {
 				cell.trial = "all"
-				cell.checkPage(t, func(l *healthlab.Lab) {
+				cell.checkPage(t, p, func(l *healthlab.Lab) {
 					for _, s := range l.Members {
 						c.Cause(l, s)
 					}
 				})
 			}
 			if cell.trial = "one down"; *wholeTable || c.Condition.Has(health.NoEntries|health.OtherCluster) && !cell.onLeader {
-				cell.checkPage(t, func(l *healthlab.Lab) {
+				cell.checkPage(t, p, func(l *healthlab.Lab) {
 					followers, victim := l.Others(l.Leader()), l.Leader()
 					if !cell.onLeader {
 						victim = followers[0]
@@ -134,19 +113,26 @@ func TestEveryOutagePages(t *testing.T) {
 	}
 }
 
-func (c cell) checkPage(t *testing.T, cause func(*healthlab.Lab)) {
+func (c cell) checkPage(t *testing.T, p *prometheus, cause func(*healthlab.Lab)) {
 	t.Run(c.String(), func(t *testing.T) {
 		var writes, failures int
+		var slack time.Duration
+		if c.Condition.Has(health.NoEntries) { // the leaders take turns
+			slack = 6 * time.Minute
+		}
 		r := record(t, c.layout, 5*time.Second, func(l *healthlab.Lab) {
 			cause(l)
-			for end := time.Now().Add(140 * time.Second); time.Now().Before(end); time.Sleep(3 * time.Second) {
+			for end := time.Now().Add(4*time.Minute + slack); time.Now().Before(end); time.Sleep(3 * time.Second) {
 				if writes++; l.Write(8<<10, 3*time.Second) != nil {
 					failures++
 				}
 			}
 		})
-		if failures == writes || failures == 0 {
-			r.expect(t, stalled, failures > 0)
+		switch failures {
+		case writes:
+			p.expect(expectation{name: t.Name(), recording: r, fires: stalled, deadline: prompt, slack: slack})
+		case 0:
+			p.expect(expectation{name: t.Name(), recording: r, quiet: []string{stalled}})
 		}
 	})
 }
@@ -154,8 +140,7 @@ func (c cell) checkPage(t *testing.T, cause func(*healthlab.Lab)) {
 // An outage pages after two minutes, however its causes and leaders change, and routine work never
 // does.
 func TestPagesOfHistories(t *testing.T) {
-	need.Slow(t)
-	need.Tools(t, "promtool")
+	p := newPrometheus(t, everySecond, usual, everyMinute)
 	for _, tt := range []struct {
 		name   string
 		pages  bool
@@ -165,38 +150,29 @@ func TestPagesOfHistories(t *testing.T) {
 			for _, s := range l.Members {
 				s.HangFirstFSM()
 			}
-			l.Run(135 * time.Second)
-		}},
-		{"each new leader applies its no-op and hangs", true, func(l *healthlab.Lab) {
-			for range 5 {
-				leader := l.Leader()
-				leader.HangFirstFSM()
-				l.Run(25 * time.Second)
-				leader.Restart()
-				time.Sleep(3 * time.Second)
-			}
+			l.Run(5 * time.Minute)
 		}},
 		{"no leader, then full disks, then hung FSMs", true, changeCauses},
 		{"one leader hangs", false, func(l *healthlab.Lab) {
 			l.Leader().HangFirstFSM()
-			l.Run(3 * time.Minute)
+			l.Run(4 * time.Minute)
 		}},
 		{"a slow FSM", false, func(l *healthlab.Lab) {
 			for _, s := range l.Members {
 				s.ApplyTime.Store(int64(7 * time.Second))
 			}
-			l.Run(3 * time.Minute)
+			l.Run(4 * time.Minute)
 		}},
 		{"slow commands of two groups overlap", false, func(l *healthlab.Lab) {
 			for _, s := range l.Members {
 				s.ApplyTime.Store(int64(12 * time.Second))
 			}
-			for range 16 {
+			for range 20 {
 				_ = l.Write(8, 6*time.Second) // the command outlasts the call
 			}
 		}},
 		{"rolling restarts and failovers while idle", false, func(l *healthlab.Lab) {
-			for i := range 15 {
+			for i := range 20 {
 				l.Members[i%l.Servers].Restart()
 				time.Sleep(11 * time.Second)
 			}
@@ -207,7 +183,7 @@ func TestPagesOfHistories(t *testing.T) {
 			s.Wipe()
 			cut.Cause(l, s)
 			s.Start()
-			l.Run(150 * time.Second)
+			l.Run(210 * time.Second)
 			cut.Cure(l, s)
 			l.Run(30 * time.Second)
 		}},
@@ -215,69 +191,61 @@ func TestPagesOfHistories(t *testing.T) {
 		for name, layout := range alertLayouts {
 			t.Run(tt.name+"/"+name, func(t *testing.T) {
 				t.Parallel()
-				labels := stalled
-				if !tt.pages {
-					labels = `severity="critical"`
+				e := expectation{name: t.Name(), recording: record(t, layout, time.Second, tt.events), quiet: pages}
+				if tt.pages {
+					e.fires, e.deadline, e.slack, e.quiet = stalled, prompt, 2*time.Minute, nil
 				}
-				r := record(t, layout, time.Second, tt.events)
-				r.expect(t, labels, tt.pages)
-				r.everyMinute().expect(t, labels, tt.pages)
+				p.expect(e)
 			})
 		}
 	}
 }
 
-// Servers replay their logs for 45 seconds, exit at the same command, and are started again.
+// A crash loop that stops writes pages, also if the scrapes miss its restarts, and also on
+// release 9.
 func TestCrashLoopPages(t *testing.T) {
-	need.Slow(t)
-	need.Tools(t, "promtool")
-	loop := func(l *healthlab.Lab, servers []*healthlab.Server, times int) {
-		for range 200 {
-			_ = l.Write(8, time.Second) // only fills the log
-		}
-		for range times {
-			for _, s := range servers {
-				s.ApplyTime.Store(int64(time.Second))
-				s.Stop()
+	p := newPrometheus(t, everySecond, usual, everyMinute)
+	ofRelease9 := newPrometheus(t, everySecond)
+	for loop, events := range map[string]func(*healthlab.Lab){
+		"all replay for 45 seconds and exit at the same command": func(l *healthlab.Lab) {
+			for range 200 {
+				_ = l.Write(8, time.Second) // only fills the log
 			}
-			time.Sleep(20 * time.Second)
-			for _, s := range servers {
-				s.Start()
+			for range 9 {
+				for _, s := range l.Members {
+					s.ApplyTime.Store(int64(time.Second))
+					s.Stop()
+				}
+				time.Sleep(20 * time.Second)
+				for _, s := range l.Members {
+					s.Start()
+				}
+				time.Sleep(45 * time.Second)
 			}
-			time.Sleep(45 * time.Second)
+		},
+		"each new leader applies its no-op and hangs": func(l *healthlab.Lab) {
+			for range 20 {
+				leader := l.Leader()
+				leader.HangFirstFSM()
+				l.Run(25 * time.Second)
+				leader.Restart()
+				time.Sleep(3 * time.Second)
+			}
+		},
+	} {
+		for name, layout := range alertLayouts {
+			t.Run(loop+"/"+name, func(t *testing.T) {
+				r := record(t, layout, time.Second, events)
+				p.expect(expectation{name: t.Name(), recording: r, fires: stalled, deadline: prompt, slack: 7 * time.Minute})
+				ofRelease9.expect(expectation{name: t.Name(), recording: r.ofRelease9(), fires: stalled, deadline: prompt})
+			})
 		}
 	}
-	for name, layout := range alertLayouts {
-		t.Run(name, func(t *testing.T) {
-			record(t, layout, 2*time.Second, func(l *healthlab.Lab) { loop(l, l.Members, 3) }).expect(t, stalled, true)
-		})
-	}
-	t.Run("one follower", func(t *testing.T) {
-		record(t, alertLayouts["servers"], 15*time.Second, func(l *healthlab.Lab) {
-			loop(l, l.Others(l.Leader())[:1], 17)
-		}).expect(t, staysDown, true)
-	})
-}
-
-// Discovery has dropped n3, and a scrape of n2 fails every ten minutes.
-func TestDroppedServerPages(t *testing.T) {
-	need.Slow(t)
-	need.Tools(t, "promtool")
-	r := recording{interval: time.Minute}
-	for minute := range 20 {
-		r.scrapes = append(r.scrapes, map[string]string{
-			`up{job="raft",instance="n1"}`:                                "1",
-			`up{job="raft",instance="n2"}`:                                fmt.Sprint(min(1, 9-minute%10)),
-			`raft_member_reachable{job="raft",instance="n1",member="n3"}`: "0",
-		})
-	}
-	r.expect(t, staysDown, true)
 }
 
 func TestCutOffNonvotersDoNotPage(t *testing.T) {
-	need.Slow(t)
-	need.Tools(t, "promtool")
-	record(t, healthlab.Layout{Servers: 6}, 15*time.Second, func(l *healthlab.Lab) {
+	p := newPrometheus(t, everySecond, usual, everyMinute)
+	r := record(t, healthlab.Layout{Servers: 6}, 15*time.Second, func(l *healthlab.Lab) {
 		leader := l.Leader()
 		replicas := l.Others(leader)[:3]
 		for _, s := range replicas {
@@ -289,8 +257,9 @@ func TestCutOffNonvotersDoNotPage(t *testing.T) {
 		for _, s := range replicas {
 			caseOf(health.NoLeader).Cause(l, s)
 		}
-		l.Run(3 * time.Minute)
-	}).expect(t, `severity="critical"`, false)
+		l.Run(4 * time.Minute)
+	})
+	p.expect(expectation{name: t.Name(), recording: r, quiet: pages})
 }
 
 // changeCauses keeps writes from succeeding by three causes in turn, of which none lasts two minutes.
@@ -308,7 +277,7 @@ func changeCauses(l *healthlab.Lab) {
 	l.Run(45 * time.Second)
 	each(caseOf(health.FSMHangs).Cause)
 	each(full.Cure)
-	l.Run(45 * time.Second)
+	l.Run(5 * time.Minute)
 }
 
 // A stall ends after its cause, even if no command follows that would wake an idle group.
@@ -332,13 +301,13 @@ func TestStallEndsWithoutWrites(t *testing.T) {
 					}
 					time.Sleep(100 * time.Second)
 				})
-				for _, i := range []int{0, len(r.scrapes) - 1} {
+				for _, i := range []int{0, r.seconds - 1} {
 					isStalled := false
-					for name, value := range r.scrapes[i] {
-						isStalled = isStalled || strings.Contains(name, "_stalled{") && value != "0"
+					for of, values := range r.values {
+						isStalled = isStalled || strings.HasSuffix(of.name, "_stalled") && values[i] != "0"
 					}
 					if isStalled != (i == 0) {
-						t.Errorf("in scrape %d a stall is reported: %t", i, isStalled)
+						t.Errorf("in second %d a stall is reported: %t", i, isStalled)
 					}
 				}
 			})
