@@ -5,7 +5,7 @@ groups:
     rules:
       - alert: RaftNoLeader # for hosts: a group knows no leader, and not just for the moment of an election
         expr: >
-          count by (job) (up{job=~"raft.*"}) unless max by (job) (raft_has_leader) == 1
+          count by (job) (up{job=~"raft.*"}) unless count by (job) (raft_is_leader == 1 or raft_has_leader == 1)
           unless max by (job) (raft_groups_leaderless) == 0 unless max by (job) (raft_groups_stalled) == 0
         for: 2m
         labels: {severity: critical}
@@ -17,13 +17,13 @@ groups:
       #   1. No leader. A server that has just started does not count, because it can't report a stall yet.
       #   2. A leader that no quorum follows, which may be that of another cluster.
       #   3. A stall. That of a server that has just gone down counts until its successor can report one.
-      #   4. A new leader every minute, and no command that succeeds, while leaders stall in turn or all servers are often down.
-      #      The scrapes may miss each of those stalls.
-      #   5. A recent stall in a crash loop, whose restarts the scrapes may miss.
+      #   4. Leaders that stall or exit in turn, so quickly that the scrapes may miss each one. This ends as soon as a
+      #      command succeeds, or a term has lasted for a minute.
+      #   5. Several servers that keep restarting after a stall, however few of their stalls the scrapes find.
       - alert: RaftWritesStalled
         expr: >
           (count by (job) (up{job=~"raft.*"}) unless count by (job) (
-            (raft_has_leader == 1 or raft_groups_running) unless min_over_time(up{job=~"raft.*"}[15s]) == 0
+            (raft_is_leader == 1 or raft_has_leader == 1 or raft_groups_running) unless min_over_time(up{job=~"raft.*"}[15s]) == 0
             unless abs(timestamp(raft_start_time_seconds) - raft_start_time_seconds) < 15
           ))
           or (sum by (job) (raft_has_leader) <= count by (job) (up{job=~"raft.*"}) / 2) <= max by (job) (
@@ -40,8 +40,8 @@ groups:
             unless on (job) raft_commands_total{outcome="applied"} > raft_commands_total{outcome="applied"} offset 1m
           )
           or (
-            count by (job) (changes(raft_start_time_seconds[10m]) >= 3) >= 2
-            and on (job) (max_over_time(raft_writes_stalled[2m]) > 0 or max_over_time(raft_groups_stalled[2m]) > 0)
+            count by (job) (changes(raft_start_time_seconds[10m]) >= 3) >= 2 and on (job) changes(raft_start_time_seconds[2m]) > 0
+            and on (job) (max_over_time(raft_writes_stalled[10m]) > 0 or max_over_time(raft_groups_stalled[10m]) > 0)
           )
         for: 2m
         labels: {severity: critical}

@@ -179,8 +179,8 @@ const backupTest = `  - name: backups
 `
 
 // failedBackupTest is a test for promtool with the metrics of node_exporter and kube-state-metrics.
-// The unit on m1 fails, and later succeeds. In the namespace a the job fails and a later one succeeds,
-// in b the last success is older than the failure, and in c there has been none.
+// The unit on m1 fails, and later succeeds. In the namespace a the job fails and a later one
+// succeeds, in b the last success is older than the failure, and in c there has been none.
 const failedBackupTest = `  - name: failed backups
     interval: 4m
     input_series:

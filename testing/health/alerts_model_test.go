@@ -101,7 +101,7 @@ func (m *model) crashAll(life, pause, length time.Duration) {
 	}
 }
 
-// roll restarts each server in turn. Each leads until it hands over just before its restart.
+// roll restarts each server in turn, with a transfer to the next one before each restart.
 func (m *model) roll(pause, between time.Duration) {
 	for _, s := range m.servers {
 		m.elect(m.n(s.id%len(m.servers) + 1))
@@ -186,10 +186,10 @@ func (m *model) runRelease9() {
 	}
 }
 
-// Each history makes the given alert fire in time, and none of the others.
+// Each history fires the given alert in time, if it names one, and none of the others.
 func TestAlertsOfModelHistories(t *testing.T) {
 	const second, minute = time.Second, time.Minute
-	p := newPrometheus(t, rarelyEvaluated, usual, oftenEvaluated)
+	p := newPrometheus(t, rarelyEvaluated, usual, everyMinute)
 	for _, tt := range []struct {
 		name     string
 		servers  int
@@ -198,7 +198,7 @@ func TestAlertsOfModelHistories(t *testing.T) {
 		events   func(*model)
 	}{
 		{"a follower is down for 14 minutes", 3, "", 0, func(m *model) {
-			m.restart(m.n(3), 14*minute-second)
+			m.restart(m.n(2), 14*minute-second) // its scrape is the last before each full minute
 			m.run(10 * minute)
 		}},
 		{"the leader stays down", 3, staysDown, 15 * minute, func(m *model) { m.restart(m.n(1), 19*minute) }},
@@ -299,6 +299,7 @@ func TestAlertsOfModelHistories(t *testing.T) {
 	}
 }
 
+// flap changes the leader of three servers every two minutes.
 func flap(m *model) {
 	for i := range 6 {
 		m.elect(m.n(3 - i%3))
@@ -343,7 +344,8 @@ func TestDroppedServerPages(t *testing.T) {
 	p.expect(expectation{name: t.Name(), recording: &m.recording, fires: staysDown, deadline: 16 * time.Minute})
 }
 
-// A host counts the elections of all its groups, so their number says nothing.
+// A host that is no target is noticed. The changes of leaders are not, because a host counts those
+// of all its groups.
 func TestWarningsOfHosts(t *testing.T) {
 	p, m := newPrometheus(t, usual, everyMinute), &model{areHosts: true}
 	for range 3 {

@@ -202,7 +202,7 @@ func TestPagesOfHistories(t *testing.T) {
 }
 
 // A crash loop that stops writes pages, also if the scrapes miss its restarts, and also on
-// release 9.
+// release 9. The slack is generous, because chance decides whom the scrapes find leading.
 func TestCrashLoopPages(t *testing.T) {
 	p := newPrometheus(t, everySecond, usual, everyMinute)
 	ofRelease9 := newPrometheus(t, everySecond)
@@ -211,7 +211,7 @@ func TestCrashLoopPages(t *testing.T) {
 			for range 200 {
 				_ = l.Write(8, time.Second) // only fills the log
 			}
-			for range 9 {
+			for range 14 {
 				for _, s := range l.Members {
 					s.ApplyTime.Store(int64(time.Second))
 					s.Stop()
@@ -224,7 +224,7 @@ func TestCrashLoopPages(t *testing.T) {
 			}
 		},
 		"each new leader applies its no-op and hangs": func(l *healthlab.Lab) {
-			for range 20 {
+			for range 28 {
 				leader := l.Leader()
 				leader.HangFirstFSM()
 				l.Run(25 * time.Second)
@@ -236,7 +236,7 @@ func TestCrashLoopPages(t *testing.T) {
 		for name, layout := range alertLayouts {
 			t.Run(loop+"/"+name, func(t *testing.T) {
 				r := record(t, layout, time.Second, events)
-				p.expect(expectation{name: t.Name(), recording: r, fires: stalled, deadline: prompt, slack: 7 * time.Minute})
+				p.expect(expectation{name: t.Name(), recording: r, fires: stalled, deadline: prompt, slack: 10 * time.Minute})
 				ofRelease9.expect(expectation{name: t.Name(), recording: r.ofRelease9(), fires: stalled, deadline: prompt})
 			})
 		}

@@ -33,8 +33,8 @@ var (
 	usual       = schedule{scrape: 15 * time.Second, evaluation: 15 * time.Second, step: time.Second}
 	everyMinute = schedule{scrape: time.Minute, evaluation: time.Minute, step: time.Second}
 
+	// rarelyEvaluated replaces everySecond for long histories, where that would cost too much.
 	rarelyEvaluated = schedule{scrape: time.Second, evaluation: time.Minute, step: 250 * time.Millisecond}
-	oftenEvaluated  = schedule{scrape: time.Minute, evaluation: 30 * time.Second, step: time.Second}
 )
 
 // offset returns when a target is scraped within each interval. No offset is 0, so no sample lies
