@@ -260,4 +260,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The backup {{ or $labels.job_name $labels.name }} has failed, and may have stored nothing. Read its log, and check its disk."
-          runbook_url: docs/guides/backups.md#schedule-backups
+          runbook_url: docs/guides/backups.md#notice-a-failed-backup

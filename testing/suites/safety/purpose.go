@@ -114,6 +114,10 @@ var excuses = []excuse{
 		reason: "the same holds for a sole voter that has bootstrapped again, although its list of one is no mistake",
 	},
 	{
+		symptoms: "shut-out left-behind", history: ` live .*crash-.* outlive:`, circumstance: words.MajorityForgot,
+		reason: "and for a server that has crashed while it gave up its log for the survivor's",
+	},
+	{
 		symptoms: "no-writes", history: `^1 .*growlone:\S+ (\S+ )*recover:[SF]`, circumstance: words.StrayLed,
 		reason: "a sole voter does not give its state up for a second voter that has refused it, and was then recovered",
 	},
