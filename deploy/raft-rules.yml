@@ -66,19 +66,23 @@ groups:
         annotations:
           summary: "Prometheus cannot reach {{ $labels.instance }}. Restart no other server meanwhile."
           runbook_url: docs/guides/troubleshooting.md#check-the-clusters-health
-      # Its five parts find a server that:
+      # Its three parts find a server that:
       #   1. Is down, or runs only for moments.
-      #   2. Keeps restarting, however quickly.
-      #   3. Keeps being down for minutes, as in CrashLoopBackOff.
-      #   4. Keeps missing scrapes, and has no start time that would tell restarts from lost scrapes (release 9 and older).
-      #   5. Does not answer its leader, and is no target, as when discovery has dropped it.
+      #   2. Keeps restarting. Its last restart is less than ten minutes ago, and it has had three more than the job's median,
+      #      or seven in all, because rolling restarts hit all servers alike. Release 9 reports no start time, so there a gap
+      #      in the scrapes stands for a restart, and a recent gap must be longer than one lost scrape.
+      #   3. Does not answer its leader, and is no target, as when discovery has dropped it.
       - alert: RaftServerStaysDown
         expr: >
           up{job=~"raft.*"} == 0 or avg_over_time(up{job=~"raft.*"}[1m]) < 0.5
-          or (changes(raft_start_time_seconds[1h]) >= 4 and changes(raft_start_time_seconds[10m]) > 0)
-          or resets(max_over_time(up{job=~"raft.*"}[2m])[45m:1m]) >= 3
-          or (resets(up{job=~"raft.*"}[10m]) >= 3 and avg_over_time(up{job=~"raft.*"}[10m]) < 0.98
-            unless last_over_time(raft_start_time_seconds[10m]))
+          or (
+            (changes(raft_start_time_seconds[2h]) and last_over_time(raft_start_time_seconds[10m])
+              unless raft_start_time_seconds == raft_start_time_seconds offset 10m)
+            or (resets(up{job=~"raft.*"}[2h]) unless raft_start_time_seconds
+              and count_over_time(up{job=~"raft.*"}[10m]) - sum_over_time(up{job=~"raft.*"}[10m]) > resets(up{job=~"raft.*"}[10m]))
+          ) >= on (job) group_left () clamp_max(
+            3 + quantile by (job) (0.5, changes(raft_start_time_seconds[2h]) or resets(up{job=~"raft.*"}[2h])), 7
+          )
           or (max by (job, member) (raft_member_reachable) == 0 unless on (job) max_over_time(up{job=~"raft.*"}[5m]) == 0)
         for: 15m
         labels: {severity: critical}

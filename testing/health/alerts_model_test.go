@@ -207,9 +207,9 @@ func TestAlertsOfModelHistories(t *testing.T) {
 			m.run(15 * minute)
 		}},
 		{"a crash loop under systemd", 3, staysDown, 19 * minute, func(m *model) { m.crashLoop(m.n(3), 50*second, second, 23*minute) }},
-		{"a crash loop of release 9", 3, staysDown, 21 * minute, func(m *model) {
+		{"a crash loop of release 9", 3, staysDown, 24 * minute, func(m *model) {
 			m.runRelease9()
-			m.crashLoop(m.n(3), 70*second, minute, 25*minute)
+			m.crashLoop(m.n(3), 70*second, 2*minute, 28*minute)
 		}},
 		{"CrashLoopBackOff with short lives", 3, staysDown, 31 * minute, func(m *model) { m.crashLoop(m.n(3), 90*second, 5*minute, 35*minute) }},
 		{"CrashLoopBackOff with long lives", 3, staysDown, 55 * minute, func(m *model) {
@@ -296,6 +296,63 @@ func TestAlertsOfModelHistories(t *testing.T) {
 		tt.events(m)
 		quiet := slices.DeleteFunc([]string{noLeader, stalled, staysDown, notScraped, leaderChanges}, func(alert string) bool { return alert == tt.fires })
 		p.expect(expectation{name: tt.name, recording: &m.recording, fires: tt.fires, deadline: minute + tt.deadline + minute, quiet: quiet})
+	}
+}
+
+// Only their number tells the restarts of a slow crash loop from those of an operator. Some of these
+// histories last for an hour, so they are not scraped every second.
+func TestRestartsOfCrashLoopsAndOfOperators(t *testing.T) {
+	const second, minute = time.Second, time.Minute
+	p := newPrometheus(t, schedule{scrape: 15 * second, evaluation: minute, step: second}, everyMinute)
+	for _, tt := range []struct {
+		name     string
+		deadline time.Duration // 0 if nothing may page
+		events   func(*model)
+	}{
+		{"long lives and short pauses", 47 * minute, func(m *model) { m.crashLoop(m.n(3), 9*minute, 90*second, 50*minute) }},
+		{"long lives of release 9", 42 * minute, func(m *model) {
+			m.runRelease9()
+			m.crashLoop(m.n(3), 7*minute, 2*minute, 45*minute)
+		}},
+		{"all keep restarting", 30 * minute, func(m *model) { m.crashAll(2*minute, 5*second, 35*minute) }},
+		{"discovery drops a pod during each pause", 36 * minute, func(m *model) {
+			for range 6 {
+				m.run(4 * minute)
+				m.n(3).target = 0
+				m.restart(m.n(3), 3*minute)
+				m.n(3).target = 3
+			}
+		}},
+		{"seven procedures restart each server", 0, func(m *model) {
+			for range 7 {
+				m.roll(5*second, 10*second)
+				m.run(5 * minute)
+			}
+			m.run(11 * minute)
+		}},
+		{"three rolling reboots", 0, func(m *model) {
+			for range 3 {
+				m.roll(3*minute, 20*second)
+			}
+			m.run(15 * minute)
+		}},
+		{"release 9 loses every third or twelfth scrape", 0, func(m *model) {
+			m.runRelease9()
+			for range 10 {
+				m.n(3).losesScrapeEvery = 1
+				m.run(15 * second) // both schedules scrape n3 once in this time
+				m.n(3).losesScrapeEvery = 0
+				m.run(165 * second)
+			}
+		}},
+	} {
+		m := newModel(3)
+		tt.events(m)
+		e := expectation{name: tt.name, recording: &m.recording, quiet: []string{staysDown}}
+		if tt.deadline > 0 {
+			e.fires, e.deadline, e.quiet = staysDown, minute+tt.deadline, nil
+		}
+		p.expect(e)
 	}
 }
 
