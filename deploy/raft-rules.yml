@@ -15,7 +15,7 @@ groups:
       # All causes share this rule, so that a change of cause or of leader does not reset its clock.
       # Its five parts find:
       #   1. No leader. A server that has just started does not count, because it can't report a stall yet.
-      #   2. A leader that no quorum follows, which may be that of another cluster.
+      #   2. A leader that no quorum follows, which may be that of another cluster. This needs a target for each voter.
       #   3. A stall. That of a server that has just gone down counts until its successor can report one.
       #   4. Leaders that stall or exit in turn, so quickly that the scrapes may miss each one. This ends as soon as a
       #      command succeeds, or a term has lasted for a minute.
@@ -26,8 +26,9 @@ groups:
             (raft_is_leader == 1 or raft_has_leader == 1 or raft_groups_running) unless min_over_time(up{job=~"raft.*"}[15s]) == 0
             unless abs(timestamp(raft_start_time_seconds) - raft_start_time_seconds) < 15
           ))
-          or (sum by (job) (raft_has_leader) <= count by (job) (up{job=~"raft.*"}) / 2) <= max by (job) (
-            raft_voters and raft_has_leader == 0 unless ignoring (condition) raft_condition{condition="removed"} == 1
+          or sum by (job) (raft_has_leader) <= (
+            max by (job) (raft_voters and raft_has_leader == 0 unless ignoring (condition) raft_condition{condition="removed"} == 1)
+            <= count by (job) (up{job=~"raft.*"})
           ) / 2
           or count by (job) (
             raft_writes_stalled > 0 or raft_groups_stalled > 0

@@ -274,6 +274,14 @@ func TestAlertsOfModelHistories(t *testing.T) {
 			m.n(1).isCutOff = true
 			m.run(14 * minute)
 		}},
+		{"the leader of three is no target, and a follower is cut off", 3, "", 0, func(m *model) {
+			m.n(1).target, m.n(2).isCutOff = 0, true
+			m.run(5 * minute)
+		}},
+		{"a follower is no target, and the other is cut off", 3, "", 0, func(m *model) {
+			m.n(3).target, m.n(2).isCutOff = 0, true
+			m.run(5 * minute)
+		}},
 		{"the leader hangs, and its successor is no target", 3, notScraped, 10 * minute, func(m *model) {
 			m.add().target = 0
 			m.stall(45 * second)
