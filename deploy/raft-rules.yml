@@ -106,10 +106,11 @@ groups:
         annotations:
           summary: "A member of {{ $labels.job }} is no target of Prometheus, so its faults may page nobody. Add it to the targets."
           runbook_url: docs/reference/alerts.md#a-member-is-no-target
-      - alert: RaftLeaderChanges # only once all servers have run for 15 minutes, because rolling restarts change the leader too
+      # A rolling restart changes the leader too, so each server that may have restarted within 15 minutes excuses one change.
+      - alert: RaftLeaderChanges
         expr: >
-          max by (job) (increase(raft_leader_changes_total[15m]) unless raft_groups_running) >= 4
-          unless on (job) (up{job=~"raft.*"} == 1 unless time() - raft_start_time_seconds > 15 * 60)
+          max by (job) (increase(raft_leader_changes_total[15m]) and time() - raft_start_time_seconds > 15 * 60 unless raft_groups_running)
+          >= 4 + count by (job) (up{job=~"raft.*"}) - count by (job) (time() - raft_start_time_seconds > 15 * 60)
         for: 2m
         labels: {severity: warning}
         annotations:

@@ -216,6 +216,8 @@ const leaderChangesTest = `  - name: the leader keeps changing
     interval: 2m
     input_series:
       - {series: 'raft_leader_changes_total{job="raft",instance="0"}', values: '1+1x20'}
+      - {series: 'raft_start_time_seconds{job="raft",instance="0"}', values: '0x20'}
+      - {series: 'up{job="raft",instance="0"}', values: '1x20'}
     promql_expr_test:
       - {expr: 'count(ALERTS{alertname="RaftLeaderChanges",alertstate="firing"})', eval_time: 40m, exp_samples: [{labels: '{}', value: 1}]}
 `

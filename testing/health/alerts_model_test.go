@@ -293,6 +293,10 @@ func TestAlertsOfModelHistories(t *testing.T) {
 			m.run(14 * minute)
 		}},
 		{"the leader changes every two minutes", 3, leaderChanges, 8 * minute, flap},
+		{"the leader changes often while a server runs release 9", 3, leaderChanges, 10 * minute, func(m *model) {
+			m.n(3).isRelease9 = true
+			flap(m)
+		}},
 		{"the leader changes three times", 3, "", 0, func(m *model) {
 			for i := range 3 {
 				m.elect(m.n(3 - i))
