@@ -84,7 +84,7 @@ var variableParts = []struct {
 	name    string
 }{
 	{regexp.MustCompile(`(The reason at the time:).*| The states were last compared .*`), "$1"},
-	{regexp.MustCompile(`\b[\d.]+ (µs|ms|s)\b`), "DURATION"},
+	{regexp.MustCompile(`(less than )?\b[\d.]+ (µs|ms|s|min)\b`), "DURATION"},
 	{regexp.MustCompile(`\d{4}-\d\d-\d\d \d\d:\d\d:\d\d|\w{3} +\d+ \d\d:\d\d:\d\d \d{4}|\d{8}-\d{6}-\d+|@\[[\d.]+\]`), "TIME"},
 	{regexp.MustCompile(`\b[\d.]+ (bytes|kB)\b`), "SIZE"},
 	{regexp.MustCompile(`\b(entry|term|release:) \d+|\d+ (rules found)`), "$1 N $2"},
@@ -137,6 +137,7 @@ func TestOutputsAreComparedApartFromTimesAndIDs(t *testing.T) {
 		{"", "n4 is a voter.", false},
 		{"Not yet.\nAll is well.\nn1 leads.\n", "All is well.\n...", true},
 		{"Not yet.\nn1 leads.\n", "All is well.\n...", false},
+		{"n2 less than 1 ms for 1 min\n", "n1 2.4 ms for 116 ms", true},
 		{up + up + up, up + up, true},
 		{down + up + up, up + up, false},
 	} {
