@@ -1,0 +1,53 @@
+package main
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/hashicorp/raft/internal/testkit/need"
+)
+
+// This file pastes blocks of the manual into a shell that goes on after a failure, as an operator's
+// does. No server runs.
+
+// paste runs commands in a directory with the files "servers" and "token", and returns their output.
+// Unless the commands redefine it, ssh only prints its arguments.
+func paste(t *testing.T, commands ...string) string {
+	t.Helper()
+	need.Tools(t, "bash", "openssl")
+	dir := t.TempDir()
+	must(t, os.WriteFile(filepath.Join(dir, "servers"), []byte("n1 10.0.0.1\nn2 10.0.0.2\nn3 10.0.0.3\n"), 0o600))
+	must(t, os.WriteFile(filepath.Join(dir, "token"), []byte("first token\n"), 0o600))
+	script := readText(t, repository+"/deploy/kv-cluster.sh") + "ssh() { echo \"ssh $*\"; }\n" + strings.Join(commands, "\n") + "\ntrue"
+	cmd := exec.CommandContext(t.Context(), "bash", "--norc", "-c", script)
+	cmd.Dir = dir
+	out, err := cmd.CombinedOutput()
+	must(t, err)
+	return string(out)
+}
+
+// blockWith returns the commands of the first block of a section that contains a text.
+func blockWith(t *testing.T, target, text string) string {
+	t.Helper()
+	for _, b := range blocksIn(manualSection(t, target)) {
+		if strings.Contains(b.commands, text) {
+			return b.commands
+		}
+	}
+	t.Fatalf("%s has no block with %q", target, text)
+	return ""
+}
+
+// The leader refuses a removal if the cluster needs the server for its quorum.
+func TestRefusedRemovalLeavesTheServerRunning(t *testing.T) {
+	commands := []string{"raftctl() { return 2; }"}
+	for _, b := range blocksIn(manualSection(t, "members.md#remove-a-server")) {
+		commands = append(commands, b.commands)
+	}
+	if out := paste(t, append(commands, "ids")...); out != "n1\nn2\nn3\n" {
+		t.Errorf("n3 should be untouched, and stay on the list:\n%s", out)
+	}
+}
