@@ -51,3 +51,12 @@ func TestRefusedRemovalLeavesTheServerRunning(t *testing.T) {
 		t.Errorf("n3 should be untouched, and stay on the list:\n%s", out)
 	}
 }
+
+// Installing fails at first if the new machine does not accept the operator's key yet.
+func TestAddingAServerAgainListsItOnce(t *testing.T) {
+	add := blockWith(t, "members.md#add-a-server", "install_server")
+	out := paste(t, "new=n4 host=10.0.0.4", "ssh() { return 255; }", add, add, "grep -v KV_FLAGS n4.env")
+	if want := "ID=n4\nHOST=10.0.0.4\nJOIN=10.0.0.1:7000,10.0.0.2:7000,10.0.0.3:7000,10.0.0.4:7000\n"; out != want {
+		t.Errorf("the settings are\n%s\nwant\n%s", out, want)
+	}
+}
