@@ -20,7 +20,9 @@ leader_last() (
 # put FILE MACHINE:PATH OWNER MODE copies a file. It ends with a rename, so a running program never reads half of the file.
 put() (
 	machine=${2%%:*} file=${2#*:}
-	ssh "$machine" "umask 022 && mkdir -p ${file%/*} && umask 077 && cat > $file.new &&
+	# If the connection breaks, cat succeeds with a part of the file, so the size must match.
+	size=$(wc -c < "$1") || exit
+	ssh "$machine" "umask 022 && mkdir -p ${file%/*} && umask 077 && cat > $file.new && [ \$(wc -c < $file.new) -eq $size ] &&
 		chown $3 $file.new && chmod $4 $file.new && mv -f $file.new $file" < "$1"
 )
 

@@ -60,3 +60,12 @@ func TestAddingAServerAgainListsItOnce(t *testing.T) {
 		t.Errorf("the settings are\n%s\nwant\n%s", out, want)
 	}
 }
+
+// When a connection ends, the remote command sees the end of its input, and goes on.
+func TestInterruptedCopyKeepsTheOldFile(t *testing.T) {
+	out := paste(t, `ssh() { head -c 5 | sh -c "chown() { :; }; $2" 2> /dev/null; }`,
+		"mkdir etc && echo old > etc/token", "put token n1:etc/token kv 400 || echo failed", "cat etc/token")
+	if out != "failed\nold\n" {
+		t.Errorf("the copy should fail and keep the old file:\n%s", out)
+	}
+}
