@@ -69,3 +69,12 @@ func TestInterruptedCopyKeepsTheOldFile(t *testing.T) {
 		t.Errorf("the copy should fail and keep the old file:\n%s", out)
 	}
 }
+
+// The last step checks that the servers refuse old-token, so that must be the token to be revoked.
+func TestInstallingTheTokenAgainKeepsTheOldOne(t *testing.T) {
+	const target = "certificates.md#replace-the-token"
+	out := paste(t, "ssh() { return 255; }", blockWith(t, target, "openssl rand"), blockWith(t, target, "/etc/kv.token"), "cat old-token")
+	if out != "first token\n" {
+		t.Errorf("old-token has %q", out)
+	}
+}
