@@ -78,3 +78,10 @@ func TestInstallingTheTokenAgainKeepsTheOldOne(t *testing.T) {
 		t.Errorf("old-token has %q", out)
 	}
 }
+
+// An operator whose cluster already runs prepares the directory too.
+func TestPreparingKeepsAnExistingToken(t *testing.T) {
+	if out := paste(t, blockWith(t, "deployment.md#prepare-your-machine", "openssl rand"), "cat token"); out != "first token\n" {
+		t.Errorf("the token is %q", out)
+	}
+}
