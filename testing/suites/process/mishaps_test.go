@@ -85,3 +85,11 @@ func TestPreparingKeepsAnExistingToken(t *testing.T) {
 		t.Errorf("the token is %q", out)
 	}
 }
+
+// The first server on the list may be down.
+func TestTransferBeforeARemovalAsksAllServers(t *testing.T) {
+	out := paste(t, `raftctl() { echo "$*"; }`, "successor=n2", blockWith(t, "members.md#remove-a-server", "raftctl transfer"))
+	if !strings.Contains(out, "10.0.0.2:7000") {
+		t.Errorf("raftctl %s fails if n1 is down", strings.TrimSpace(out))
+	}
+}
