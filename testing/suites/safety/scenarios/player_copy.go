@@ -106,11 +106,14 @@ func (p *player) outlive(survivor *computer, areAlone bool) {
 		p.stop(others...)
 	}
 	p.relocate(survivor)
-	p.recover(p.listWith(survivor), survivor)
+	list = p.listWith(survivor) // a former sole voter may have replaced the cluster's list by its own
+	p.recover(list, survivor)
 	p.start(append(others, survivor)...)
 	p.pass(10 * time.Second)
 	if isUndisturbed && len(state) > 0 {
-		p.checkSpread(state[0], survivor, others)
+		p.checkSpread(state[0], survivor, slices.DeleteFunc(others, func(c *computer) bool {
+			return !slices.ContainsFunc(list, func(s raft.Server) bool { return s.ID == c.id })
+		}))
 	}
 }
 
