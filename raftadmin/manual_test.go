@@ -373,9 +373,13 @@ func (s *site) awaitHealth() {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
 	defer cancel()
-	isUnready := func(s Server) bool { return !s.Voter || s.Status == nil || s.Behind == nil || *s.Behind > 0 }
 	for range time.Tick(20 * time.Millisecond) {
 		r := collectFrom(ctx, s.running()["n1"].Raft)
+		// The servers answer at different moments. Unless their logs end alike, the leader may have
+		// answered just before it made an emptied voter a staging server.
+		isUnready := func(s Server) bool {
+			return !s.Voter || s.Status == nil || s.Behind == nil || *s.Behind > 0 || s.Status.LastIndex != r.leader().Status.LastIndex
+		}
 		if r.Health == Well && len(r.Servers) == len(s.running()) && !slices.ContainsFunc(r.Servers, isUnready) {
 			return
 		}
