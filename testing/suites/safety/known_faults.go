@@ -63,6 +63,11 @@ var knownFaults = []excuse{
 		way:    "A server leads by a wrong configuration",
 	},
 	{
+		symptoms: anyDamage, history: `wipeshort:\S+ (\S+ )*wipe(short|boot)|wipeboot:\S+ (\S+ )*wipeshort`, circumstance: words.ForgottenTermLedTwice,
+		reason: "two servers with new disks are a majority of a list that lacks the leader, and elect another",
+		way:    "A server leads by a wrong configuration",
+	},
+	{
 		symptoms: "dies", history: ` hashicorp .*(growlone|` + wrongList + `):`, evidence: "^log not found$",
 		reason: "a server of hashicorp/raft that has led alone panics when a snapshot has replaced its entries",
 	},
