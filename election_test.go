@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/testkit/need"
 )
 
@@ -608,4 +609,277 @@ func TestSuspicionEnds(t *testing.T) {
 			t.Errorf("%s: the failure detector is %v, and the leader is trusted until %v", name, n.failureDetector, n.election.trustedUntil)
 		}
 	}
+}
+
+// The node has just become a follower, with a timeout of 1.5s.
+func TestElectionTimerRules(t *testing.T) {
+	checkRules(t, func(in *stepInputs) phrases {
+		e, role, leader := &electionTimer{stepInputs: in}, Follower, serverRef{id: "b"}
+		e.changeRole(Candidate, Follower)
+		return phrases{
+			"follow":                             func() { e.changeRole(role, Follower); role = Follower },
+			"campaign":                           func() { e.changeRole(role, Candidate); role = Candidate; e.awaitVotes() },
+			"begin to campaign":                  func() { e.changeRole(role, Candidate) },
+			"lose after _":                       func(d time.Duration) { e.loseElection(in.now.Add(-d)) },
+			"find a leader":                      func() { e.changeLeader(serverRef{}, leader, false) },
+			"lose the leader":                    func() { e.changeLeader(leader, serverRef{}, false) },
+			"hear the leader":                    e.hearLeader,
+			"write a vote in _":                  e.measureVoteWrite,
+			"obtain a vote in _":                 e.measureVoteAnswer,
+			"grant a pre-vote for _":             e.postponeOwnCampaign,
+			"defer by _":                         e.deferCampaign,
+			"step aside in _":                    e.stepAside,
+			"hurry after _":                      e.campaignEarly,
+			"trust the leader":                   e.trustLeader,
+			"may suspect":                        e.maySuspect,
+			"lost within _":                      e.hasLostLeaderWithin,
+			"overdue if paused _ and promised _": e.overdueAt,
+			"timeout":                            func() time.Time { return e.at },
+		}
+	}, []rule{
+		{"a follower keeps its timer in a new term", "timeout = 1.5s; wait 1s; follow; timeout = 500ms"},
+		{"a candidate has a timeout before its requests are sent", "wait 1s; begin to campaign; timeout = 1.5s"},
+		{"a former candidate starts a new one", "campaign; wait 1s; follow; timeout = 1.5s"},
+		{"the timeout runs from the last contact, without the host's pauses",
+			"hear the leader; wait 1s; overdue if paused 2s and promised 0s = 2.5s"},
+		{"the timeout does not end during a lease promise", "hear the leader; overdue if paused 0s and promised 4s = 4s"},
+		{"an election lasts at least an ElectionTimeout", "write a vote in 100ms; campaign; timeout = 1.5s"},
+		{"an election lasts at least three vote latencies", "obtain a vote in 1s; obtain a vote in 1ms; campaign; timeout = 4.5s"},
+		{"that minimum is five ElectionTimeouts at most", "write a vote in 1m; campaign; timeout = 7.5s"},
+		{"a fast write at most halves the latency", "write a vote in 2s; write a vote in 1ms; campaign; timeout = 4.5s"},
+		{"a granted pre-vote postpones the campaign once for each term",
+			`write a vote in 1s; grant a pre-vote for 5; timeout = 3s; wait 1s; grant a pre-vote for 5;
+			timeout = 2s; grant a pre-vote for 6; timeout = 3s`},
+		{"it never brings the campaign forward", "write a vote in 1ms; grant a pre-vote for 5; timeout = 1.5s"},
+		{"a lost election is retried early, with a pause that doubles until there is a leader",
+			`campaign; lose after 40ms; timeout = 150ms; campaign; lose after 40ms; timeout = 300ms;
+			find a leader; campaign; lose after 40ms; timeout = 150ms`},
+		{"a lost election never postpones the retry", "campaign; lose after 1s; timeout = 1.5s"},
+		{"a node lets others go first once for each lost leader",
+			"defer by 0s = true; timeout = 1s; defer by 0s = false; hear the leader; defer by 4s = true; timeout = 4s"},
+		{"a former leader campaigns early", "hear the leader; hurry after 5; timeout = 10ms; overdue if paused 0s and promised 0s = 0s"},
+		{"one that has stepped aside lets the others' timeouts end first", "step aside in 5; hurry after 5; timeout = 3.5s"},
+		{"a leader that proves alive is trusted for a HeartbeatTimeout",
+			"hear the leader; may suspect = true; trust the leader; wait 999ms; may suspect = false; wait 1ms; may suspect = true"},
+		{"a new term ends the trust", "trust the leader; follow; may suspect = true"},
+		{"only a known leader can be lost",
+			"find a leader; lost within 1s = false; lose the leader; lost within 1s = true; wait 1s; lost within 1s = false"},
+	})
+}
+
+// The target of each transfer is b.
+func TestTransferRules(t *testing.T) {
+	checkRules(t, func(in *stepInputs) phrases {
+		m, common := newTestMembers(in)
+		tr, call, isReleased := &transfer{stepInputs: in, logger: hclog.NewNullLogger()}, newFuture(), true
+		var h handover
+		origins := map[string]transferOrigin{"requested": byCaller, "unnamed": byPick, "yielding": byYield, "automatic": automatic}
+		return common.and(phrases{
+			"begin _": func(origin string) {
+				call = newFuture()
+				tr.begin(m.peer("b").server, origins[origin], call, time.Second)
+			},
+			"a caller names _":   func(id ServerID) bool { call = newFuture(); return tr.adopt(transferCall{id: &id, future: call}) },
+			"a caller yields":    func() bool { return tr.adopt(transferCall{isYield: true, future: newFuture()}) },
+			"promises are _":     func(state string) { isReleased = state == "released" },
+			"announce in _":      func(round uint64) bool { return tr.announce(m, round) },
+			"ask":                func() bool { return tr.advance(m, RPCHeader{}, func(*peer) bool { return isReleased }) != nil },
+			"the RPC succeeds":   func() { tr.handleAnswer(timeoutNowAnsweredEvent{req: tr.timeoutNow}) },
+			"the RPC fails":      func() { tr.handleAnswer(timeoutNowAnsweredEvent{tr.timeoutNow, errInjected}) },
+			"an older RPC fails": func() { tr.handleAnswer(timeoutNowAnsweredEvent{new(TimeoutNowRequest), errInjected}) },
+			"expire":             tr.expire,
+			"step down":          func() time.Time { tr.leave(&h); return h.deadline },
+			"refuses calls":      tr.refusesCalls,
+			"offers to yield":    func() bool { return tr.offers()&YieldsLeadership != 0 },
+			"call":               func() *future { return call },
+		})
+	}, []rule{
+		{"the target is asked once, when it has the whole log",
+			"begin requested; b stores 9; ask = false; b stores 10; ask = true; ask = false"},
+		{"it is not asked during lease promises",
+			"begin requested; b stores 10; promises are held; ask = false; promises are released; ask = true"},
+		{"without priorities nothing is announced", "begin automatic; announce in 2 = false; offers to yield = false"},
+		{"with priorities the target must first hear who has chosen it",
+			`c has priority 1; b stores 10; begin automatic; announce in 2 = true;
+			offers to yield = true; hear b; ask = false; hear b in round 2; ask = true`},
+		{"a target that nobody has named may pass the leadership on if its FSM is behind",
+			"b has condition replaying; begin unnamed; announce in 2 = true; offers to yield = true"},
+		{"otherwise that target stays", "c has priority 1; begin unnamed; announce in 2 = true; offers to yield = false"},
+		{"a named one stays in any case", "b has condition replaying; begin requested; announce in 2; offers to yield = false"},
+		{"a caller's choice is not offered as a yield", "c has priority 1; begin requested; announce in 2; offers to yield = false"},
+		{"only a caller's transfer refuses other calls",
+			"refuses calls = false; begin automatic; refuses calls = false; a caller yields = true; refuses calls = true"},
+		{"a caller adopts an automatic transfer to its target, with a new timeout",
+			`begin automatic; wait 900ms; a caller names c = false; a caller names b = true;
+			wait 900ms; expire; call = pending; wait 100ms; expire; call = timeout`},
+		{"no caller adopts another caller's transfer", "a caller names b = false; begin yielding; a caller names b = false"},
+		{"a transfer times out, and the leader goes on",
+			"begin requested; wait 1s; expire; call = transfer timeout; refuses calls = false"},
+		{"it fails if the target is removed", "begin requested; change to a,c; ask = false; call = was removed"},
+		{"it fails only with its own RPC",
+			"begin requested; b stores 10; ask; an older RPC fails; the RPC succeeds; call = pending; the RPC fails; call = injected"},
+		{"it fails if the leader steps down before asking", "begin requested; step down = never; call = leadership lost"},
+		{"afterwards the handover has an ElectionTimeout", "begin requested; b stores 10; ask; wait 900ms; step down = 1s; call = pending"},
+	})
+}
+
+// The former leader has asked b to take over, and waits for a second.
+func TestHandoverRules(t *testing.T) {
+	checkRules(t, func(in *stepInputs) phrases {
+		var h handover
+		call := newFuture()
+		h.begin("b", call, in.now.Add(time.Second))
+		return phrases{
+			"_ leads":           func(id ServerID) { h.observe(serverRef{id: id}) },
+			"no leader yet":     func() { h.observe(serverRef{}) },
+			"a nameless leader": func() { h.observe(serverRef{addr: "X"}) },
+			"expire":            func() { h.expire(in.now) },
+			"call":              func() *future { return call },
+		}
+	}, []rule{
+		{"it succeeds once the target is known to lead", "no leader yet; call = pending; b leads; call = ok"},
+		{"it fails if another server leads", "c leads; call = went to c instead of b"},
+		{"a leader that sends no ID passes for the target", "a nameless leader; call = ok"},
+		{"it times out", "wait 999ms; expire; call = pending; wait 1ms; expire; call = transfer timeout"},
+	})
+}
+
+// The leader has just been elected, and 10 is committed. Its peers have stored that, and answer
+// every heartbeat.
+func TestAutoTransferRules(t *testing.T) {
+	checkRules(t, func(in *stepInputs) phrases {
+		m, common := newTestMembers(in)
+		var own health.Conditions
+		a := &autoTransfer{stepInputs: in, members: m, writer: new(writer), succession: new(succession), electedAt: in.now}
+		a.ownDrawbacks = func() health.Conditions { return own }
+		for _, p := range m.peers {
+			p.progress.Match, p.watchesDisk = 10, true
+		}
+		toFitter := func(u unfitness) func() *peer { return func() *peer { return a.toFitter(u, 10) } }
+		return common.and(phrases{
+			"wait _": func(d time.Duration) {
+				for end := in.now.Add(d); in.now.Before(end); {
+					in.now = in.now.Add(50 * time.Millisecond)
+					for _, p := range m.peers {
+						p.contact.hear(in.now, 1)
+						p.contact.hearHeartbeat(1, 0)
+						m.trackCatchUp(p, true)
+					}
+				}
+			},
+			"write": func() {
+				m.log.last.index++
+				a.writer.inFlightBatch, a.writer.since = &batch{entries: []*Log{{Index: m.log.last.index}}}, in.now
+			},
+			"the write ends": func() { a.writer.inFlightBatch = nil },
+			"overtaken by _": func(some Configuration) {
+				for _, s := range some.Servers {
+					m.peer(s.ID).progress.Match, m.peer(s.ID).overtookAt = m.log.last.index, in.now
+				}
+			},
+			"next test":           a.nextTestAt,
+			"test":                func() bool { a.testFollowers(true); return a.probeIndex > 0 },
+			"target and timeout":  a.fromStalledDisk,
+			"own drawback _":      func(name string) { own = health.Named(name) },
+			"_ ignores its disk":  func(id ServerID) { m.peer(id).watchesDisk = false },
+			"fitter":              toFitter(unfitness{}),
+			"fitter for space":    toFitter(unfitness{lacksSpace: true}),
+			"fitter if stateless": toFitter(unfitness{hasNoState: true}),
+			"fitter if stuck":     toFitter(unfitness{isStuck: true}),
+			"fitter for backlog":  toFitter(unfitness{isStuck: true, hasBacklog: true}),
+			"fitter for both":     toFitter(unfitness{isStuck: true, lacksSpace: true}),
+			"own drawback too _":  func(name string) { own |= health.Named(name) },
+			"_ reports its FSM":   func(id ServerID) { m.peer(id).install.canResume = true },
+			"fitter if diverged":  toFitter(unfitness{isDiverged: true}),
+			"pauses":              func() (time.Time, time.Time) { return a.succession.forFitness.until, a.succession.urgentAt },
+			"a caller has chosen": func() { a.isChosen = true },
+			"wants to balance":    a.wantsToBalance,
+			"by priority":         func() *peer { return a.byPriority(10, func() bool { return true }) },
+			"by priority, denied": func() *peer { return a.byPriority(10, func() bool { return false }) },
+		})
+	}, []rule{
+		{"followers are tested once a write stalls, and again at twice its age",
+			"next test = never; write; next test = 300ms; wait 400ms; test; next test = 400ms"},
+		{"a majority without the leader must be faster",
+			"write; overtaken by b; wait 300ms; test = false; overtaken by c; wait 300ms; test = true"},
+		{"they must have taken at most half as long", "write; wait 200ms; overtaken by b,c; wait 100ms; test = false"},
+		{"they must be able to vote", "write; overtaken by b,c; c has condition lost_log; wait 300ms; test = false"},
+		{"if a target does not campaign, the next is tried",
+			`write; overtaken by b,c; wait 300ms; test; target and timeout = b 300ms;
+			target and timeout = c 300ms; target and timeout = none 0s`},
+		{"each stalled write tries the best target first",
+			`write; overtaken by b,c; wait 300ms; test; target and timeout = b 300ms; write;
+			overtaken by b,c; wait 300ms; test; target and timeout = b 300ms`},
+		{"the followers must store the rest of the log too",
+			`write; overtaken by b,c; append; wait 300ms; test; overtaken by b;
+			target and timeout = none 0s; overtaken by c; target and timeout = b 300ms`},
+		{"they have half of the write's age for that",
+			"write; overtaken by b,c; wait 300ms; test; wait 200ms; target and timeout = none 0s"},
+		{"a write that ends needs no transfer", "write; overtaken by b,c; wait 300ms; test; the write ends; target and timeout = none 0s"},
+
+		{"a fitter voter must have kept up for a while",
+			"own drawback avoids_leadership; b ignores its disk; wait 500ms; fitter = none; wait 1s; fitter = b; pauses = 1m never"},
+		{"its drawbacks must be strictly smaller",
+			`b has condition disk_stalled; c has condition disk_low; wait 2s; own drawback disk_stalled;
+			fitter = none; own drawback disk_low; fitter = b`},
+		{"a replay alone moves no leadership", "own drawback replaying; wait 2s; fitter = none"},
+		{"a lagging leader that wants to yield accepts a lagging voter, after ever longer pauses",
+			`own drawback replaying; own drawback too avoids_leadership; b has condition replaying; c has condition replaying;
+			wait 2s; fitter = b; wait 59s; fitter = none; wait 1s; fitter = b; wait 119s; fitter = none; wait 1s; fitter = b`},
+		{"a stalled disk does not wait for that pause",
+			`own drawback replaying; own drawback too disk_stalled; b has condition replaying; c has condition replaying;
+			wait 2s; fitter = b; fitter = b`},
+		{"a leader that is behind and has another drawback accepts a voter that is only behind",
+			`own drawback replaying; b has condition replaying; c has condition replaying; b reports its FSM; wait 2s;
+			fitter for backlog = none; own drawback too avoids_leadership; wait 2s; fitter for backlog = b`},
+		{"a stuck leader needs a successor that reports on its FSM",
+			"own drawback fsm_hangs; c reports its FSM; wait 2s; fitter if stuck = c"},
+		{"a backlog that lasts a minute needs no such report",
+			"own drawback replaying; wait 59s; fitter for backlog = none; wait 1s; fitter if stuck = none; fitter for backlog = b"},
+		{"a leader with a backlog tries every ten election timeouts",
+			"own drawback replaying; b reports its FSM; wait 2s; fitter for backlog = b; pauses = never 10s"},
+		{"a stuck leader takes the risk that its successor lacks space too",
+			"own drawback fsm_hangs; b reports its FSM; b ignores its disk; wait 2s; fitter for both = b"},
+		{"a lack of space needs a successor that watches its disk",
+			"own drawback disk_low; b ignores its disk; wait 2s; fitter for space = c"},
+		{"only a leader without a state yields to a full disk",
+			`b has condition disk_full; c has condition diverged; own drawback no_state;
+			wait 2s; fitter = none; fitter if stateless = b; pauses = never 2s`},
+		{"a diverged leader tries every ten election timeouts",
+			"own drawback diverged; wait 2s; fitter if diverged = b; pauses = never 10s"},
+
+		{"a new leader ignores priorities for ten heartbeat timeouts",
+			"b has priority 1; wait 9s; wants to balance = false; wait 1s; wants to balance = true"},
+		{"an equal priority moves nothing",
+			"b has priority 0; wait 10s; wants to balance = false; by priority = none; c has priority 1; wants to balance = true"},
+		{"only a voter that can serve outranks the leader",
+			"members a,b,c-; b has priority 1; b has condition no_leader; c has priority 1; wait 10s; wants to balance = false"},
+		{"a priority does not override a caller", "a caller has chosen; b has priority 1; wait 10s; wants to balance = false"},
+		{"a priority does not outweigh a drawback", "b has priority 1; b has condition disk_stalled; wait 10s; wants to balance = false"},
+		{"the highest priority wins, and begins a pause of its own",
+			"b has priority 1; c has priority 2; wait 10s; by priority = c; wants to balance = false; pauses = never never"},
+		{"its holder must have kept up, and have all committed entries",
+			"b has priority 1; c has priority 2; wait 500ms; by priority = none; wait 2s; c stores 9; by priority = b"},
+		{"a denied transfer begins no pause", "b has priority 1; wait 10s; by priority, denied = none; wants to balance = true"},
+	})
+}
+
+func TestSuccessionRules(t *testing.T) {
+	checkRules(t, func(in *stepInputs) phrases {
+		var s succession
+		return phrases{
+			"yield":                func() time.Time { s.forFitness.begin(in.now); return s.forFitness.until },
+			"hear a heartbeat":     func() { s.hearHeartbeat(0) },
+			"hear an announcement": func() { s.hearHeartbeat(YieldsLeadership) },
+			"take over in _":       s.takeOver,
+			"paused until":         func() time.Time { return s.forFitness.until },
+			"chosen in":            func() uint64 { return s.chosenInTerm },
+		}
+	}, []rule{
+		{"the pause doubles while successors soon lose the leadership", "yield = 1m; wait 1m; yield = 2m; wait 3m; yield = 4m"},
+		{"it starts over after a successor that lasted", "yield; wait 1m; yield = 2m; wait 4m; yield = 1m"},
+		{"an unannounced transfer is a caller's choice", "yield; take over in 5; chosen in = 5; paused until = 1m"},
+		{"an announced transfer ends the pause", "yield; hear an announcement; take over in 5; chosen in = 0; paused until = never"},
+		{"only the last heartbeat announces", "hear an announcement; hear a heartbeat; take over in 5; chosen in = 5"},
+	})
 }

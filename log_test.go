@@ -7,10 +7,12 @@ import (
 	"maps"
 	"math"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
+	"weak"
 
 	"github.com/hashicorp/raft/internal/testkit/need"
 )
@@ -628,4 +630,626 @@ func TestCopiesShareAtMost2KiB(t *testing.T) {
 			t.Errorf("a command of %d bytes lies in a chunk of %d", size, cap(c.data))
 		}
 	}
+}
+
+// The log ends at 10, and is durable.
+func TestCommitmentRules(t *testing.T) {
+	checkRules(t, func(in *stepInputs) phrases {
+		log := &raftLog{last: entryID{10, 1}, durable: 10}
+		c := newCommitment(log, in.conf())
+		return phrases{
+			"as a group":                func() { c = newCommitment(log, &Config{Coordinator: new(Coordinator)}) },
+			"with RestoreCommittedLogs": func() { c = newCommitment(log, &Config{RestoreCommittedLogs: true}) },
+			"durable to _":              func(index uint64) { log.durable = index; c.expireFirstHeardCommit() },
+			"drop the unstored":         func() { log.last.index = log.durable; c.expireFirstHeardCommit() },
+			"commit _":                  c.raise,
+			"hear _":                    func(index uint64) { c.noteHeardCommit(index); c.raise(index); c.expireFirstHeardCommit() },
+			"start from _":              c.raiseByItself,
+			"the store has _":           c.protectStoredCommit,
+			"abandon after _":           c.abandonAfter,
+			"applicable":                c.applicable,
+			"protected":                 c.lastProtectedIndex,
+			"visible":                   c.visibleCommitIndex,
+		}
+	}, []rule{
+		{"the commit index only grows", "commit 5 = true; commit 5 = false; commit 4 = false; start from 3; visible = 5"},
+		{"only durable entries are applied or shown", "durable to 6; commit 8; applicable = 6; visible = 6"},
+		{"a group shows entries that are not durable", "as a group; durable to 6; hear 8; applicable = 6; visible = 8"},
+		{"an index from before the start is applied, but not shown", "start from 5; applicable = 5; visible = 0"},
+		{"RestoreCommittedLogs shows it", "with RestoreCommittedLogs; start from 5; visible = 5"},
+		{"a leader's index counts once it reaches the server's own", "hear 0; start from 5; hear 4; visible = 0; hear 5; visible = 5"},
+		{"the first heard index waits for its entries, and later ones do not",
+			"durable to 6; hear 8; applicable = 0; visible = 0; durable to 8; visible = 8; hear 10; visible = 8"},
+		{"a failed write ends that wait", "durable to 6; hear 8; drop the unstored; applicable = 6"},
+		{"the stored commit index protects entries without applying them",
+			"the store has 7; protected = 7; applicable = 0; commit 9; protected = 9"},
+		{"abandoning a history lowers both indexes",
+			"the store has 7; commit 9; abandon after 4; protected = 4; abandon after 6; protected = 4"},
+	})
+}
+
+// The commands 5 and 7, and the membership change 6, are committed.
+func TestCommittedCallsRules(t *testing.T) {
+	checkRules(t, func(*stepInputs) phrases {
+		var c committedCalls
+		calls := map[uint64]*logFuture{5: newLogFuture(Log{Index: 5}), 6: newLogFuture(Log{Index: 6}), 7: newLogFuture(Log{Index: 7})}
+		c.add(calls[5])
+		c.addChange(6, calls[6].respond)
+		c.add(calls[7])
+		return phrases{
+			"take through _":       func(index uint64) int { return len(c.takeThrough(index)) },
+			"leave above _":        func(durable uint64) { c.leaveAbove(durable, func(f *logFuture) { f.respond(ErrLeadershipLost) }) },
+			"show _ of _":          func(visible, last uint64) { c.answerChanges(visible, last, false) },
+			"show _ of _ and hang": func(visible, last uint64) { c.answerChanges(visible, last, true) },
+			"shut down":            c.end,
+			"call _":               func(index uint64) *future { return &calls[index].future },
+		}
+	}, []rule{
+		{"each future goes to the FSM once, with its entry",
+			"take through 4 = 0; take through 5 = 1; take through 9 = 1; call 5 = pending"},
+		{"a former leader leaves only the commands that are not durable",
+			"leave above 5; call 7 = leadership lost; call 6 = pending; take through 9 = 1"},
+		{"a change succeeds once the visible commit index covers it", "show 5 of 6; call 6 = pending; show 6 of 6; call 6 = ok"},
+		{"a change fails if its entry has left the log", "show 5 of 5; call 6 = leadership lost"},
+		{"a change fails if its write hangs", "show 5 of 7 and hang; call 6 = leadership lost"},
+		{"a later hang does not fail it", "show 6 of 7 and hang; call 6 = ok"},
+		{"a shutdown fails all calls", "shut down; call 5 = shutdown; call 6 = shutdown; call 7 = shutdown"},
+	})
+}
+
+// naiveLog is a simple model of raftLog: a plain list without memory limits.
+type naiveLog struct {
+	terms   []uint64 // the terms of entries 1, 2, …, including the compacted ones
+	base    uint64   // Entries up to this index are compacted.
+	snap    uint64
+	durable uint64
+	entries map[uint64]*Log // the entries that the real log may have in memory
+}
+
+func (n *naiveLog) last() uint64 { return uint64(len(n.terms)) }
+
+func (n *naiveLog) term(index uint64) (uint64, bool) {
+	if index < n.base || index > n.last() {
+		return 0, false
+	}
+	return termAt(n.terms, index), true
+}
+
+// After any sequence of operations, raftLog gives the same answers as a plain list of terms.
+func TestRaftLogAgainstNaive(t *testing.T) {
+	// Some entries are so large that the in-memory cache of the log gets trimmed.
+	payload := make([]byte, 3<<20)
+	for seed := range uint64(400) {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		log, model := new(raftLog), &naiveLog{entries: map[uint64]*Log{}}
+		large := rng.IntN(4) == 0
+		var trace strings.Builder
+		for range 60 {
+			switch rng.IntN(8) {
+			case 0, 1, 2:
+				n, term := 1+rng.IntN(6), max(1, log.last.term)
+				var entries []*Log
+				for range n {
+					term += rng.Uint64N(4) / 3
+					e := &Log{Index: log.last.index + 1 + uint64(len(entries)), Term: term, Data: payload[:rng.IntN(200)]}
+					if large {
+						e.Data = payload
+					}
+					entries = append(entries, e)
+					model.terms = append(model.terms, term)
+					model.entries[e.Index] = e
+				}
+				fmt.Fprintf(&trace, " append%s", entriesString(entries))
+				log.append(entries)
+			case 3: // This case truncates only entries above the snapshot, as the main loop does.
+				from := model.snap + 1 + rng.Uint64N(model.last()-model.snap+2)
+				fmt.Fprintf(&trace, " truncate(%d)", from)
+				log.truncate(from)
+				if from <= model.last() {
+					for i := from; i <= model.last(); i++ {
+						delete(model.entries, i)
+					}
+					model.terms = model.terms[:from-1]
+					model.durable = min(model.durable, from-1)
+				}
+			case 4:
+				model.durable += rng.Uint64N(model.last() - model.durable + 1)
+				fmt.Fprintf(&trace, " durable(%d)", model.durable)
+				log.durable = model.durable
+				log.trim()
+			case 5:
+				model.snap += rng.Uint64N(model.durable - model.snap + 1)
+				term, _ := model.term(model.snap)
+				log.snapshotEnd = entryID{model.snap, term}
+				to := model.base + rng.Uint64N(10)
+				fmt.Fprintf(&trace, " snapshot(%v) compact(%d)", log.snapshotEnd, to)
+				log.compact(to)
+				model.base = max(model.base, min(to, model.snap))
+			case 6:
+				if rng.IntN(3) > 0 {
+					continue
+				}
+				snap := entryID{model.last() + rng.Uint64N(5) + 1, log.last.term + 1}
+				fmt.Fprintf(&trace, " reset(%v)", snap)
+				log.reset(snap)
+				for model.last() < snap.index {
+					model.terms = append(model.terms, snap.term)
+				}
+				model.base, model.snap, model.durable = snap.index, snap.index, snap.index
+				model.entries = map[uint64]*Log{}
+			case 7:
+				fmt.Fprintf(&trace, " lend")
+				log.lend()
+			}
+			if err := compareLogs(log, model, rng); err != nil {
+				t.Fatalf("seed %d: %v after%s", seed, err, trace.String())
+			}
+		}
+	}
+}
+
+func compareLogs(log *raftLog, model *naiveLog, rng *rand.Rand) error {
+	if log.last.index != model.last() || log.durable != model.durable || log.snapshotEnd.index != model.snap || log.lastCompacted.index != model.base {
+		return fmt.Errorf("log %+v, model %+v", *log, *model)
+	}
+	for i := range model.last() + 3 {
+		got, ok := log.term(i)
+		want, wantOK := model.term(i)
+		if got != want || ok != wantOK {
+			return fmt.Errorf("term(%d) = %d, %t, want %d, %t", i, got, ok, want, wantOK)
+		}
+		if log.contains(entryID{i, want}) != wantOK || log.contains(entryID{i, want + 1}) {
+			return fmt.Errorf("contains is wrong at %d", i)
+		}
+		if log.inMemory(i) && model.entries[i] == nil {
+			return fmt.Errorf("entry %d is in memory and not in the log", i)
+		}
+		if i > model.durable && i <= model.last() && !log.inMemory(i) {
+			return fmt.Errorf("entry %d is neither durable nor in memory", i)
+		}
+	}
+	size := 0
+	for _, e := range log.tail {
+		size += logSize(e)
+	}
+	if size != log.tailBytes {
+		return fmt.Errorf("tail has %d entries of %d bytes, counted %d bytes", len(log.tail), size, log.tailBytes)
+	}
+	if size > tailBudget && log.tail[0].Index <= log.durable {
+		return fmt.Errorf("tail from %d on has %d bytes, durable %d", log.tail[0].Index, size, log.durable)
+	}
+	if log.last.index == 0 {
+		return nil
+	}
+	lo := 1 + rng.Uint64N(log.last.index)
+	hi := lo + rng.Uint64N(log.last.index-lo+1)
+	maxEntries, maxBytes := 1+rng.IntN(5), 1+rng.IntN(600)
+	return compareRecent(log, model, lo, hi, maxEntries, maxBytes)
+}
+
+func compareRecent(log *raftLog, model *naiveLog, lo, hi uint64, maxEntries, maxBytes int) error {
+	var want []*Log
+	for i, size := lo, 0; log.inMemory(lo) && i <= hi && len(want) < maxEntries; i++ {
+		if size += logSize(model.entries[i]); len(want) > 0 && size > maxBytes {
+			break
+		}
+		want = append(want, model.entries[i])
+	}
+	if got := log.recent(lo, hi, maxEntries, maxBytes); !slices.Equal(got, want) {
+		return fmt.Errorf("recent(%d, %d, %d, %d) = %s, want %s", lo, hi, maxEntries, maxBytes, entriesString(got), entriesString(want))
+	}
+	return nil
+}
+
+// Requests in flight hold slices of the log's in-memory entries. Entries that are appended after a
+// truncation must not overwrite those slices.
+func TestRaftLogRequestsKeepTheirEntries(t *testing.T) {
+	log := logWithTerms(t, "1 1 1 1")
+	held := log.recent(2, 4, 10, 1<<20)
+	log.truncate(3)
+	log.append(parseEntries(t, "3@2 4@2 5@2"))
+	if got := entriesString(held); got != "[2@1 3@1 4@1]" {
+		t.Errorf("a request holds %s now", got)
+	}
+	again := log.recent(2, 5, 10, 1<<20)
+	if got := entriesString(again); got != "[2@1 3@2 4@2 5@2]" {
+		t.Errorf("the log has %s", got)
+	}
+}
+
+// The log's in-memory entries are trimmed to their size limit, but entries that are not yet on disk
+// are always kept.
+func TestRaftLogTrim(t *testing.T) {
+	data := make([]byte, tailBudget/4)
+	log := new(raftLog)
+	for i := range uint64(6) {
+		log.append([]*Log{{Index: i + 1, Term: 1, Data: data}})
+	}
+	if len(log.tail) != 6 {
+		t.Fatalf("undurable entries were dropped: %d are left", len(log.tail))
+	}
+	for _, tt := range []struct{ durable, first uint64 }{{1, 2}, {2, 3}, {6, 4}} {
+		log.durable = tt.durable
+		log.trim()
+		if log.tail[0].Index != tt.first {
+			t.Errorf("durable through %d: tail begins at %d, want %d", tt.durable, log.tail[0].Index, tt.first)
+		}
+	}
+}
+
+// Large entries that are trimmed from the in-memory log are freed promptly. This holds even if
+// earlier, small entries have grown the log's array so that it has thousands of free slots.
+func TestRaftLogForgetsLargeEntries(t *testing.T) {
+	const large = 64 << 10
+	for _, leads := range []bool{true, false} {
+		log := new(raftLog)
+		add := func(size int) *Log {
+			e := &Log{Index: log.last.index + 1, Term: 1, Data: make([]byte, size)}
+			log.append([]*Log{e})
+			log.durable = e.Index
+			log.trim()
+			return e
+		}
+		for log.tailBytes < tailBudget-1000 || cap(log.tail)-len(log.tail) < 5000 {
+			add(100)
+		}
+		var added []weak.Pointer[Log]
+		for range 1000 {
+			added = append(added, weak.Make(add(large)))
+			if !leads {
+				log.giveAway(log.last.index, log.last.index)
+			}
+		}
+		runtime.GC()
+		kept := 0
+		for _, e := range added {
+			if e.Value() != nil {
+				kept++
+			}
+		}
+		if most := 2*tailBudget/large + 1; kept > most {
+			t.Errorf("leads %t: %d of %d large entries are in memory, want %d at most", leads, kept, len(added), most)
+		}
+		runtime.KeepAlive(log)
+	}
+}
+
+// With entries of equal size, the in-memory log is copied to a new array only when the old array is
+// full.
+func TestRaftLogMovesSeldom(t *testing.T) {
+	log, moves := new(raftLog), 0
+	for i := range uint64(200_000) {
+		before := cap(log.tail)
+		log.append([]*Log{{Index: i + 1, Term: 1, Data: make([]byte, 1000)}})
+		log.durable = i + 1
+		if log.trim(); cap(log.tail) > before {
+			moves++
+		}
+	}
+	if most := 20 + 200_000/(tailBudget/1100/2); moves > most {
+		t.Errorf("the tail was copied %d times, want %d at most", moves, most)
+	}
+}
+
+func TestRaftLogAsserts(t *testing.T) {
+	for _, tt := range []struct {
+		name string
+		do   func(*raftLog)
+	}{
+		{"a gap", func(l *raftLog) { l.append(parseEntries(t, "6@2")) }},
+		{"a repeated entry", func(l *raftLog) { l.append(parseEntries(t, "4@2")) }},
+		{"a term going back", func(l *raftLog) { l.append(parseEntries(t, "5@1")) }},
+		{"truncation at the floor", func(l *raftLog) { l.truncate(2) }},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			defer func() {
+				if recover() == nil {
+					t.Error("the invalid operation did not panic")
+				}
+			}()
+			tt.do(logWithTerms(t, "[1 1] 1 2"))
+		})
+	}
+}
+
+// countingStore counts calls of GetLog, and fails them for one index.
+type countingStore struct {
+	InmemStore
+	gets   int
+	broken uint64
+}
+
+var errBroken = errors.New("broken sector")
+
+func (s *countingStore) GetLog(index uint64, log *Log) error {
+	s.gets++
+	if index == s.broken {
+		return errBroken
+	}
+	return s.InmemStore.GetLog(index, log)
+}
+
+func storeWith(t *testing.T, entries []*Log) *countingStore {
+	t.Helper()
+	s := new(countingStore)
+	if err := s.StoreLogs(entries); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// describeLog formats the important fields of an opened log.
+func describeLog(l *loadedLog) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "floor %v", l.lastCompacted)
+	for _, r := range l.runs {
+		fmt.Fprintf(&b, " run %d@%d", r.first, r.term)
+	}
+	fmt.Fprintf(&b, " last %v durable %d", l.last, l.durable)
+	if l.stale {
+		b.WriteString(" stale")
+	}
+	return b.String()
+}
+
+func TestOpenLog(t *testing.T) {
+	for _, tt := range []struct {
+		name    string
+		snap    string
+		entries string
+		want    string
+	}{
+		{"empty", "0@0", "", "floor 0@0 last 0@0 durable 0"},
+		{"only a snapshot", "5@2", "", "floor 5@2 last 5@2 durable 5"},
+		{"no snapshot", "0@0", "1@1 2@1 3@3", "floor 0@0 run 1@1 run 3@3 last 3@3 durable 3"},
+
+		{"joined", "3@2", "1@1 2@1 3@2 4@2 5@3", "floor 1@1 run 3@2 run 5@3 last 5@3 durable 5"},
+		{"joined, compacted below", "3@2", "2@2 3@2 4@4", "floor 2@2 run 4@4 last 4@4 durable 4"},
+		{"joined, ends with the snapshot", "3@2", "2@1 3@2", "floor 2@1 run 3@2 last 3@2 durable 3"},
+		{"joined, begins with the snapshot", "3@2", "3@2 4@2", "floor 3@2 last 4@2 durable 4"},
+		{"begins above the snapshot", "3@2", "4@2 5@3", "floor 3@2 run 5@3 last 5@3 durable 5"},
+		{"begins above it in a newer term", "3@2", "4@5", "floor 3@2 run 4@5 last 4@5 durable 4"},
+
+		// A log that has a different entry at the snapshot's index is discarded, both below and
+		// above the snapshot (R10).
+		{"another term at the snapshot", "3@2", "2@1 3@1 4@4", "floor 3@2 last 3@2 durable 3 stale"},
+		{"a newer term at the snapshot", "3@2", "2@1 3@3 4@4", "floor 3@2 last 3@2 durable 3 stale"},
+		{"another term, nothing above", "3@2", "2@1 3@1", "floor 3@2 last 3@2 durable 3 stale"},
+		{"older terms above the snapshot", "3@2", "4@1 5@1", "floor 3@2 last 3@2 durable 3 stale"},
+		{"a stale prefix", "5@3", "1@1 2@1", "floor 5@3 last 5@3 durable 5 stale"},
+		{"a prefix through the snapshot may stay", "2@1", "1@1 2@1", "floor 1@1 last 2@1 durable 2"},
+		{"a gap at the snapshot", "3@2", "1@9 2@9 4@2 5@3", "floor 3@2 run 5@3 last 5@3 durable 5"},
+		{"a gap below the snapshot", "5@3", "1@1 3@2 4@2 5@3 6@3", "floor 3@2 run 5@3 last 6@3 durable 6"},
+		{"a gap within a term is left for the replicator to find", "5@3", "1@1 3@1 4@2 5@3", "floor 1@1 run 4@2 run 5@3 last 5@3 durable 5"},
+
+		{"a gap above the snapshot", "3@2", "5@2", "error: entry 4 is missing"},
+		{"a gap further above", "3@2", "3@2 4@2 6@2", "error: entry 5 is missing"},
+		{"a gap at the start", "0@0", "2@1 3@1", "error: entry 1 is missing"},
+		{"terms going back", "3@2", "3@2 4@4 5@3", "error: log at index 5 has term 3 after term 4"},
+		{"terms going back without a snapshot", "0@0", "1@4 2@3", "error: log at index 2 has term 3 after term 4"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			got := ""
+			store := storeWith(t, parseEntries(t, tt.entries))
+			l, err := openLog(store, parseID(t, tt.snap), addrTransport{})
+			if err != nil {
+				got = "error: " + err.Error()
+			} else {
+				got = describeLog(l)
+			}
+			if want, isErr := strings.CutPrefix(tt.want, "error: "); got != tt.want && !(isErr && strings.Contains(got, want)) {
+				t.Errorf("openLog: %s, want %s", got, tt.want)
+			}
+			if after := storedIDs(t, store); after != "["+tt.entries+"]" {
+				t.Errorf("openLog changed the store to %s", after)
+			}
+		})
+	}
+}
+
+// storedIDs lists the index and term of each entry in a store.
+func storedIDs(t *testing.T, s LogStore) string {
+	t.Helper()
+	var entries []*Log
+	first, _ := s.FirstIndex()
+	last, _ := s.LastIndex()
+	for i := first; i <= last && last > 0; i++ {
+		e := new(Log)
+		if err := s.GetLog(i, e); err == nil {
+			entries = append(entries, e)
+		} else if !isNotFound(err) {
+			t.Fatal(err)
+		}
+	}
+	return entriesString(entries)
+}
+
+// The error for a gap in the log is errLogGap, names the missing entry, and says what to do.
+func TestOpenLogGapSaysWhatToDo(t *testing.T) {
+	_, err := openLog(storeWith(t, parseEntries(t, "5@2 6@2")), entryID{3, 2}, addrTransport{})
+	if !errors.Is(err, errLogGap) {
+		t.Fatalf("got error %v, want errLogGap", err)
+	}
+	for _, want := range []string{"entry 4", "snapshot at 3", "last entry 6", remedy} {
+		if !strings.Contains(err.Error(), want) {
+			t.Errorf("%q does not say %q", err, want)
+		}
+	}
+}
+
+// openLog reports a read error instead of treating the entry as absent.
+func TestOpenLogReportsReadErrors(t *testing.T) {
+	// The first entry, one that the binary search reads, the snapshot's last entry, and two later
+	// ones.
+	for _, broken := range []uint64{1, 4, 8, 9, 12} {
+		s := storeWith(t, entriesOf([]uint64{1, 1, 2, 3, 3, 4, 5, 6, 6, 6, 6, 6}))
+		s.broken = broken
+		if l, err := openLog(s, entryID{8, 6}, addrTransport{}); !errors.Is(err, errBroken) {
+			t.Errorf("with entry %d unreadable openLog returned %v, %v; want the read error", broken, l, err)
+		}
+	}
+}
+
+// openLog fails if the store returns an entry with another index than the requested one.
+func TestOpenLogChecksIndexes(t *testing.T) {
+	s := new(swappingStore)
+	if err := s.StoreLogs(parseEntries(t, "1@1 2@1 3@1")); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := openLog(s, entryID{}, addrTransport{}); err == nil || !strings.Contains(err.Error(), "the store returned entry 3") {
+		t.Errorf("got error %v, want one that names the wrong entry", err)
+	}
+}
+
+type swappingStore struct{ InmemStore }
+
+func (s *swappingStore) GetLog(index uint64, log *Log) error {
+	err := s.InmemStore.GetLog(index, log)
+	if index == 2 {
+		log.Index = 3
+	}
+	return err
+}
+
+// openLog finds every change of term below the snapshot by bisection, so it reads only a few
+// entries however long the log is.
+func TestOpenLogBisects(t *testing.T) {
+	const entries = 20_000
+	for seed := range uint64(20) {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		starts := map[uint64]bool{}
+		for range rng.IntN(6) {
+			starts[2+rng.Uint64N(entries-1)] = true
+		}
+		terms, term := make([]uint64, entries), uint64(1)
+		want := "floor 1@1"
+		for i := range terms {
+			if starts[uint64(i)+1] {
+				term += 1 + rng.Uint64N(3)
+				want += fmt.Sprintf(" run %d@%d", i+1, term)
+			}
+			terms[i] = term
+		}
+		want += fmt.Sprintf(" last %d@%d durable %d", entries, term, entries)
+		s := storeWith(t, entriesOf(terms))
+		l, err := openLog(s, entryID{entries, term}, addrTransport{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := describeLog(l); got != want {
+			t.Errorf("seed %d: %s, want %s", seed, got, want)
+		}
+		// A bisection takes at most 15 reads, because 2^15 > entries.
+		if most := 2 + (1+len(starts))*15; s.gets > most {
+			t.Errorf("seed %d: %d changes of term took %d reads, want %d at most", seed, len(starts), s.gets, most)
+		}
+	}
+}
+
+// openLog finds every configuration above the snapshot, in the encoding of any protocol version.
+func TestOpenLogFindsConfigurations(t *testing.T) {
+	three := Configuration{[]Server{{Voter, "a", "addr-a"}, {Voter, "b", "addr-b"}, {Nonvoter, "n", "addr-n"}}}
+	peers, err := encodePeers(three, addrTransport{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	entries := entriesOf([]uint64{1, 1, 1, 1, 1, 1})
+	for _, i := range []int{1, 2, 5} {
+		entries[i].Type, entries[i].Data = LogConfiguration, EncodeConfiguration(three)
+	}
+	entries[3].Type, entries[3].Data = LogAddPeerDeprecated, peers
+	l, err := openLog(storeWith(t, entries), entryID{2, 1}, addrTransport{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := ""
+	for _, c := range l.configs {
+		got += fmt.Sprintf("%d:%d/%d ", c.index, len(c.config.voters()), len(c.config.Servers))
+	}
+	if want := "3:2/3 4:2/2 6:2/3 "; got != want {
+		t.Errorf("configurations %s, want %s", got, want)
+	}
+
+	entries[4].Type, entries[4].Data = LogConfiguration, []byte("nonsense")
+	if _, err := openLog(storeWith(t, entries), entryID{2, 1}, addrTransport{}); err == nil || !strings.Contains(err.Error(), "5@1") {
+		t.Errorf("a configuration that cannot be read: error %v", err)
+	}
+}
+
+// If the log contains the snapshot's last entry, the log continues the snapshot. A later entry with
+// a lower term then means corruption. openLog must return an error, and must not discard the log as
+// stale.
+func TestOpenLogJoinedTermsGoingBack(t *testing.T) {
+	l, err := openLog(storeWith(t, parseEntries(t, "2@2 3@2 4@1 5@1")), entryID{3, 2}, addrTransport{})
+	if err == nil {
+		t.Errorf("a corrupt log was opened: %s", describeLog(l))
+	}
+}
+
+// A LogStore may modify the entries that it stores. raftLog.replace puts the modified entries into
+// the in-memory log. Requests in flight keep the original entries.
+func TestRaftLogReplace(t *testing.T) {
+	var l raftLog
+	l.append(entriesOf([]uint64{1, 1, 2}))
+	held := l.recent(1, 3, 3, 1<<20)
+	l.replace([]*Log{{Index: 2, Term: 1, Extensions: []byte("sealed")}, {Index: 3, Term: 1, Extensions: []byte("of a log that was given up")}, {Index: 9, Term: 2}})
+	now := l.recent(1, 3, 3, 1<<20)
+	if string(now[1].Extensions) != "sealed" || now[0] != held[0] || now[2] != held[2] {
+		t.Errorf("the log has %v", now)
+	}
+	if len(held[1].Extensions) > 0 {
+		t.Error("a request that was under way has changed")
+	}
+	if want := entriesSize(now); l.tailBytes != want {
+		t.Errorf("the tail counts %d bytes, has %d", l.tailBytes, want)
+	}
+}
+
+// raftLog.replace copies the slice of in-memory entries only once per call, even if the store has
+// modified every entry.
+func TestReplaceCopiesOnce(t *testing.T) {
+	var l raftLog
+	var entries []*Log
+	for i := range uint64(1000) {
+		entries = append(entries, &Log{Index: i + 1, Term: 1})
+	}
+	l.append(entries)
+	if n := testing.AllocsPerRun(1, func() { l.replace(entries) }); n > 2 {
+		t.Errorf("replace made %v allocations, want at most 2", n)
+	}
+}
+
+// A follower hands durable entries to its FSM without copying them. Entries that the server already
+// had while it was the leader are an exception, because requests in flight may still refer to them.
+func TestRaftLogGivesAway(t *testing.T) {
+	var l raftLog
+	l.append(entriesOf([]uint64{1, 1, 1}))
+	l.append([]*Log{{Index: 4, Term: 2}})
+	l.lend() // The server stops being the leader here.
+	l.append([]*Log{{Index: 5, Term: 3}, {Index: 6, Term: 3}, {Index: 7, Term: 3}})
+	if l.giveAway(4, 4) || l.tail[0].Index != 1 {
+		t.Error("an entry was given away that may be on its way to others")
+	}
+	if !l.giveAway(5, 6) || l.inMemory(6) || !l.inMemory(7) || l.tailBytes != entriesSize(l.tail) {
+		t.Errorf("%v are left, of %d bytes", entriesString(l.tail), l.tailBytes)
+	}
+	if term, ok := l.term(5); !ok || term != 3 {
+		t.Error("the log no longer knows the term of an entry that it gave away")
+	}
+}
+
+// An idle log drops the array of its evicted entries, because even an empty slice of that array
+// would keep the entries from being garbage collected.
+func TestRaftLogAtRestFreesEvictedEntries(t *testing.T) {
+	log, entry := new(raftLog), &Log{Index: 1, Term: 1, Data: make([]byte, 1<<10)}
+	kept := weak.Make(entry)
+	log.append([]*Log{entry})
+	log.durable = 1
+	log.evict(1)
+	log.evictIfIdle()
+	log.evictIfIdle()
+	if runtime.GC(); kept.Value() != nil {
+		t.Error("an idle log keeps an entry that it has evicted")
+	}
+	runtime.KeepAlive(log)
 }

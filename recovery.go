@@ -501,7 +501,7 @@ func deleteLog(logs LogStore) error {
 //
 //  1. Each recovery draws its term at random.
 //  2. A server that was recovered alone refuses the servers of another recovery, and keeps its term
-//     to itself. Without commands it starts over instead (membership_merge.go).
+//     to itself. Without commands it starts over instead (guard_sole_voter.go).
 //  3. Other servers may take their term from the other history, in which the next term is in use
 //     too. A candidate whose term has leapt since its last entry therefore skips some terms.
 

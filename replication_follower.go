@@ -11,7 +11,7 @@ import (
 )
 
 // This file dispatches incoming requests and implements the follower's side of AppendEntries. Votes
-// are in election_vote.go, snapshots in snapshot_receive.go.
+// are in election.go, snapshots in snapshot_receive.go.
 //
 // R3: A follower's commit index is at most min(leader's commit index, last index verified by the
 // request). The leader applies that cap when it builds a request, because a hashicorp/raft follower

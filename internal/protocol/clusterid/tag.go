@@ -23,7 +23,7 @@
 //     the ID was stored. ([Record.AtStart])
 //
 // Rules 6 to 9, about founding, recovery, new servers and merging, are in the root package's
-// membership_cluster_id.go.
+// guard_cluster_id.go.
 //
 // A refused message is like a lost message, which Raft tolerates. The one new danger is that
 // members of one cluster become bound to different IDs. That cannot happen. An ID becomes binding

@@ -37,7 +37,7 @@ import (
 //     member by its server ID alone. For a blank server, a recovered one may have any address.
 //  9. A server that was bootstrapped alone adopts the ID of a leader that adds it, provided that no
 //     data is lost (R24). A server without commands or a snapshot also gives its ID up for a leader
-//     in its own configuration (membership_merge.go).
+//     in its own configuration (guard_sole_voter.go).
 
 // ClusterID distinguishes one cluster from another. It is generated at random. It is 0 for a server
 // that does not know its cluster's ID.

@@ -214,7 +214,7 @@ func (g *recoveryGuard) candidateTag() uint64 {
 // --- Yielding
 //
 // A blank voter has acknowledged no command, so its vote protects none. It deletes nothing for a
-// candidate. It starts over when the candidate has become its leader (membership_merge.go).
+// candidate. It starts over when the candidate has become its leader (guard_sole_voter.go).
 
 // yieldsTo reports whether this server votes for a candidate whatever their logs and IDs are (rule
 // 2). A server with another final ID does so only if it can then start over.

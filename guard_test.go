@@ -10,9 +10,242 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft/internal/protocol/clusterid"
 )
 
-// This file tests snapshots that the FSM refuses or has not restored yet, in a running node and at
+// Server a is in term 3, and was bootstrapped alone. Its log ends at 5@2, and is durable.
+func TestSoleVoterGuardRules(t *testing.T) {
+	checkRules(t, func(*stepInputs) phrases {
+		log, history := logWithTerms(t, "1 2 2 2 2"), new(historyGuard)
+		history.log, history.base = log, newTestBase(log, &history.persistent)
+		g := &soleVoterGuard{
+			environment: &environment{shared: &shared{localID: "a", logs: NewInmemStore(), snaps: NewInmemSnapshotStore()}},
+			hardState:   &hardState{term: 3}, log: log, configs: &configurations{[]configEntry{{1, configOf("a")}}}, historyGuard: history,
+		}
+		return phrases{
+			"members _ at _":       func(c Configuration, index uint64) { g.configs.list = append(g.configs.list, configEntry{index, c}) },
+			"last entry _":         func(id entryID) { log.last = id },
+			"heartbeat matches _":  func(match uint64) { g.recordLeaderOnAppend(appendPlan{match: match}) },
+			"accept entries":       func() { g.recordLeaderOnAppend(appendPlan{match: log.last.index + 1, entries: []*Log{{}}}) },
+			"accept snapshot of _": func(c Configuration) { g.recordLeaderOnSnapshot(configEntry{9, c}) },
+			"snapshot at _":        func(id entryID) { log.reset(id) },
+			"restart from the _ snapshot": func(name string) error {
+				base := &SnapshotMeta{ID: name, Index: log.snapshotEnd.index, Term: log.snapshotEnd.term}
+				return g.forgetLeaderIfRecovered(base, []*SnapshotMeta{base}, snapshotRecord{base: "same"})
+			},
+			"entries to keep": g.protectFollowedLeaderRecord,
+			"banned":          g.mustNotLeadAlone,
+			"record":          func() uint64 { return history.persistent.followedLeader.term },
+		}
+	}, []rule{
+		{"a sole voter that follows a leader must not lead", "banned = false; heartbeat matches 5; record = 3; banned = true"},
+		{"a match of the first entries shows nothing", "heartbeat matches 4; record = 0"},
+		{"only new entries cast doubt on a configuration that a leader has made",
+			"members a at 4; heartbeat matches 5; record = 0; accept entries; record = 3"},
+		{"one of several voters needs no record", "members a,b at 4; accept entries; accept snapshot of a,b; record = 0"},
+		{"it needs one while a crash could leave it alone", "last entry 6@2; members a,b at 6; accept entries; record = 3"},
+		{"it needs one for a snapshot that leaves it alone", "members a,b at 4; accept snapshot of a,b-; record = 3"},
+		{"a sole voter needs one for any snapshot", "accept snapshot of a,b; record = 3"},
+		{"another voter lifts the ban", "accept entries; members a,b- at 4; banned = true; members a,b at 5; banned = false"},
+		{"a leader's configuration lifts it once the log reaches the record's term",
+			"accept entries; members a at 4; banned = true; last entry 6@3; banned = false"},
+		{"a bootstrap's configuration needs a later term", "accept entries; last entry 6@3; banned = true; last entry 7@4; banned = false"},
+		{"compaction keeps a durable entry during the ban",
+			"entries to keep = 0; accept entries; entries to keep = 1; last entry 7@2; entries to keep = 3"},
+		{"a recovery lifts the ban",
+			"accept entries; snapshot at 5@2; entries to keep; restart from the new snapshot = ok; banned = false"},
+		{"so does one that reuses the ID for another entry",
+			"accept entries; snapshot at 4@2; entries to keep; snapshot at 5@2; restart from the same snapshot = ok; banned = false"},
+		{"a leader's configuration is no recovery",
+			"accept entries; members a at 4; snapshot at 5@2; restart from the new snapshot = ok; banned = true"},
+		{"a known snapshot is no recovery",
+			"accept entries; snapshot at 5@2; entries to keep; restart from the same snapshot = ok; banned = true"},
+		{"a snapshot that entries follow is no recovery",
+			"accept entries; snapshot at 4@2; last entry 5@2; restart from the new snapshot = ok; banned = true"},
+	})
+}
+
+func TestLogLossRules(t *testing.T) {
+	checkRules(t, func(*stepInputs) phrases {
+		var s logLoss
+		return phrases{
+			"match _":           s.hearMatch,
+			"had _ and shows _": s.hearLastIndex,
+			"lost":              func() bool { return s.hasLostLog },
+		}
+	}, []rule{
+		{"a log that ends at the acknowledged index is complete", "had 9 and shows 9 = false; lost = false"},
+		{"a loss is reported once", "had 9 and shows 0 = true; had 9 and shows 0 = false; lost = true"},
+		{"a loss ends with the highest index ever acknowledged", "match 9; had 9 and shows 0; match 8; lost = true; match 9; lost = false"},
+	})
+}
+
+// Voter b has lost its log. Round 2 is the first after the loss.
+func TestSuspensionRules(t *testing.T) {
+	checkRules(t, func(in *stepInputs) phrases {
+		m, common := newTestMembers(in)
+		return common.and(phrases{
+			"suspend _":      func(id ServerID) bool { return m.suspend(m.peer(id), 2) },
+			"may end":        func() bool { return m.mayEndSuspension(m.peer("b")) },
+			"needs an entry": func() bool { return m.suspensionNeedsEntry(m.peer("b")) },
+			"contact":        func() time.Time { m.extendContactOfSuspended(m.peer("b")); return m.peer("b").contact.at },
+		})
+	}, []rule{
+		{"a suspension needs recent answers from a majority of the others",
+			"hear b; suspend b = false; hear c; wait 1s; suspend b = false; hear c; suspend b = true"},
+		{"a suspended voter does not count toward that majority", "hear b,c; suspend c = true; suspend b = false"},
+		{"it ends once all other voters answer a new heartbeat",
+			"members a,b,c,d,e-; hear c,d; suspend b; hear c in round 2; may end = false; hear d in round 2; may end = true"},
+		{"it ends once a majority of the others stores a new entry",
+			`members a,b,c,d; hear c,d; suspend b; c stores 10; may end = false; append;
+			c stores 11; may end = false; d stores 11; may end = true`},
+		{"it ends if the server is no longer a voter", "hear c; suspend b; change to a,b-,c; may end = true"},
+		{"heartbeats of a majority suffice after five seconds",
+			`members a,b,c,d; hear c; suspend b; wait 4s; hear c in round 2; may end = false;
+			wait 1s; may end = false; hear c in round 2; may end = true`},
+		{"they suffice at once if that majority takes no entries",
+			`members a,b,c,d; hear c; suspend b; wait 1s; hear c; c has condition no_entries;
+			may end = false; hear c in round 2; may end = true`},
+		{"one entry is needed if a majority has answered and a voter is silent",
+			`members a,b,c,d; hear c,d; suspend b; hear c in round 2; needs an entry = false;
+			wait 250ms; needs an entry = true; append; needs an entry = false`},
+		{"a voter that was already overdue is silent at once",
+			"members a,b,c,d; wait 1s; hear c; suspend b; hear c in round 2; needs an entry = true"},
+		{"no entry is needed before a majority has answered", "members a,b,c,d; hear c,d; suspend b; wait 1s; needs an entry = false"},
+		{"a suspended voter is in contact whenever a majority of the others is",
+			"hear c; suspend b; wait 1m; hear c; wait 100ms; contact = -100ms"},
+	})
+}
+
+func TestVoterListsRules(t *testing.T) {
+	checkRules(t, func(in *stepInputs) phrases {
+		m, common := newTestMembers(in)
+		var v voterLists
+		var probes []*unlistedVoter
+		review := func() bool { return v.review(m, func(_ Server, u *unlistedVoter) { probes = append(probes, u) }) }
+		endProbes := func(hasAnswered bool) {
+			for ; len(probes) > 0; probes = probes[1:] {
+				probes[0].endProbe(in, hasAnswered)
+			}
+		}
+		return common.and(phrases{
+			"_ lists _": func(id ServerID, c Configuration) {
+				m.peer(id).reportedConfig = peerConfig{nextQueryAt: in.now, config: c, hasOtherVoters: !haveSameVoters(c, m.configs.latest().config)}
+			},
+			"fail _ probes": func(n int) {
+				for range n {
+					review()
+					endProbes(false)
+					in.now = in.now.Add(in.conf().ElectionTimeout)
+					for _, p := range m.peers {
+						p.contact.hear(in.now, 1)
+					}
+				}
+			},
+			"answer the probe": func() { review(); endProbes(true) },
+			"correct":          review,
+			"probes":           func() int { review(); return len(probes) },
+		})
+	}, []rule{
+		{"equal voters need no correction", "b lists c,b,a; c lists a,b,c,d-; correct = false"},
+		{"a follower is corrected once a majority agrees with the leader",
+			"b lists a,b; c lists a,c; correct = false; c lists a,b,c; correct = true"},
+		{"another address for another member prevents it", "b lists a@elsewhere,b; c lists a,b,c; correct = false"},
+		{"a follower's address for itself does not", "b lists a,b@elsewhere; c lists a,b,c; correct = true"},
+		{"a member that has not reported is awaited, until it has been down for ten seconds",
+			`members a,b,c,d-; b lists a,b; c lists a,b,c; correct = false; wait 9s;
+			hear b,c; correct = false; wait 1s; hear b,c; correct = true`},
+		{"an unlisted voter is gone after ten failed probes",
+			"b lists a,b,x; c lists a,b,c; fail 9 probes; correct = false; fail 1 probes; correct = true"},
+		{"one probe runs at a time", "b lists a,b,x; c lists a,b,c; probes = 1; probes = 1"},
+		{"an answer restarts the count, after a pause",
+			`b lists a,b,x; c lists a,b,c; fail 9 probes; answer the probe; probes = 0;
+			fail 19 probes; correct = false; fail 1 probes; correct = true`},
+		{"an unlisted nonvoter is no obstacle", "b lists a,b,x-; c lists a,b,c; correct = true"},
+		{"the count does not outlast the difference",
+			"b lists a,b,x; c lists a,b,c; fail 10 probes; b lists a,b,c; correct; b lists a,b,x; correct = false"},
+	})
+}
+
+// Server a, of the members a and b, has no command and a final cluster ID. Its log ends at
+// 5@2. The sender is b, with the same log, and in a term after a recovery.
+func TestRecoveryGuardRules(t *testing.T) {
+	tags := map[string]clusterid.Tag{"our": clusterid.ID(2).Binding(), "another": clusterid.ID(4).Binding(), "no": clusterid.None}
+	checkRules(t, func(*stepInputs) phrases {
+		log, state := logWithTerms(t, "1 2 2 2 2"), &hardState{term: 2}
+		log.hasCommands = false
+		g := &recoveryGuard{
+			environment: &environment{shared: &shared{localID: "a", fsm: new(fsmRunner)}},
+			hardState:   state, log: log, configs: &configurations{[]configEntry{{1, configOf("a b")}}},
+			cluster: &clusterIdentity{record: clusterid.Record{Tag: tags["our"]}}, historyGuard: &historyGuard{hardState: state},
+		}
+		sender := voteRequest{term: 2 + recoveryTermJump, from: serverRef{"b", "B"}, last: log.last}
+		return phrases{
+			"a command":               func() { log.hasCommands = true },
+			"a snapshot":              func() { log.snapshotEnd = log.last },
+			"it is blank":             func() { g.historyGuard.persistent.blankSnapshot = log.snapshotEnd },
+			"it is unconfirmed":       func() { g.historyGuard.isSnapshotUnconfirmed = true },
+			"the ID is provisional":   func() { g.cluster.record.Tag = tags["our"].Provisional() },
+			"an entry since":          func() { log.last = entryID{6, sender.term} },
+			"vote for the sender":     func() { state.term, state.vote = sender.term, sender.from },
+			"no recovery":             func() { sender.term = 3 },
+			"the sender is blank":     func() { sender.isBlank = true },
+			"the sender is behind":    func() { sender.last.index-- },
+			"the sender is no member": func() { sender.from = serverRef{"x", "X"} },
+			"the sender has moved":    func() { sender.from.addr = "X" },
+			"it has been alone":       func() { g.configs.list = []configEntry{{1, configOf("a")}} },
+			"listed":                  func() bool { return g.listsLeader(sender.from, sender.term, serverRef{}) },
+			"listed beside a leader":  func() bool { return g.listsLeader(sender.from, sender.term, serverRef{"a", "A"}) },
+			"candidate with _ ID":     func(id string) error { sender.cluster = tags[id]; return g.checkCandidateAcrossRecovery(sender) },
+			"leader with _ ID": func(id string) error {
+				req := &AppendEntriesRequest{RPCHeader: RPCHeader{ID: []byte(sender.from.id)}, Cluster: uint64(tags[id])}
+				return g.checkLeaderAcrossRecovery(sender.term, req, sender.isBlank)
+			},
+			"yields":          func() bool { return g.yieldsTo(sender) },
+			"blank":           g.isBlank,
+			"announces blank": g.announcesBlank,
+		}
+	}, []rule{
+		{"a snapshot is data, unless a recovery has made it of a blank server",
+			"blank = true; a snapshot; blank = false; it is blank; blank = true"},
+		{"a blank server says so only after a recovery",
+			"announces blank = false; vote for the sender; announces blank = true; a command; announces blank = false"},
+		{"a server with data refuses a candidate with another ID",
+			"a command; candidate with our ID = ok; candidate with another ID = another cluster"},
+		{"a provisional ID refuses nobody", "a command; the ID is provisional; candidate with another ID = ok; leader with no ID = ok"},
+		{"a leader must name its ID, unless it has this server's vote",
+			"a command; leader with our ID = ok; leader with no ID = names its cluster ID; vote for the sender; leader with no ID = ok"},
+		{"a blank server yields to a recovered member, whatever its ID",
+			"candidate with another ID = ok; yields = true; leader with no ID = ok"},
+		{"it does not yield to an outsider", "the sender is no member; candidate with another ID = another cluster"},
+		{"it yields to a member at a new address", "the sender has moved; candidate with another ID = ok; yields = true"},
+		{"a server that has been alone yields to anybody, unless it has data",
+			"it has been alone; yields = true; a command; yields = false"},
+		{"a leader at a new address counts as listed only while there is no other leader",
+			"listed beside a leader = true; the sender has moved; listed = true; listed beside a leader = false"},
+		{"without a recovery, a leader needs its listed address", "the sender has moved; no recovery; listed = false"},
+		{"it yields no longer once it has an entry since the recovery",
+			"an entry since; yields = false; candidate with another ID = another cluster"},
+		{"it yields to another ID only if it can start over",
+			"a snapshot; it is blank; yields = true; candidate with another ID = another cluster"},
+		{"a server with data refuses a blank sender",
+			"a command; the sender is blank; candidate with our ID = the sender has none; leader with our ID = the sender has none"},
+		{"with another ID, that sender is probably of another cluster",
+			"a command; the sender is blank; leader with another ID = probably belongs to another cluster"},
+		{"a blank candidate that is behind is left to lose the vote",
+			"a command; the sender is blank; the sender is behind; candidate with our ID = ok"},
+		{"a snapshot alone refuses a blank sender only if it may be a survivor's",
+			"a snapshot; the sender is blank; leader with our ID = ok; it is unconfirmed; leader with our ID = the sender has none"},
+		{"the rules need a recovery",
+			"no recovery; yields = false; a command; the sender is blank; candidate with another ID = ok; leader with no ID = ok"},
+		{"the rules end with an entry since the recovery, and a confirmed snapshot",
+			`a command; a snapshot; an entry since; the sender is blank; leader with our ID = ok;
+			it is unconfirmed; leader with our ID = the sender has none`},
+	})
+}
+
+// This section tests snapshots that the FSM refuses or has not restored yet, in a running node and at
 // its next start.
 
 // durableFSM keeps its state across crashes, as Config.NoSnapshotRestoreOnStart requires. It

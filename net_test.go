@@ -1,6 +1,9 @@
 package raft
 
 import (
+	"bufio"
+	"bytes"
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -9,6 +12,7 @@ import (
 	"net"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,8 +21,10 @@ import (
 	"github.com/hashicorp/raft/internal/certs"
 	"github.com/hashicorp/raft/internal/dial"
 	"github.com/hashicorp/raft/internal/leaks"
+	"github.com/hashicorp/raft/internal/pipenet"
 	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/transport"
+	"github.com/hashicorp/raft/internal/writequeue"
 )
 
 func newAuthority(t testing.TB) *certs.Authority {
@@ -660,4 +666,509 @@ func BenchmarkConnection(b *testing.B) {
 			})
 		}
 	}
+}
+
+// crowd is a transport that receives many test connections. It accepts AppendEntries requests and
+// grants votes if the request's term is 5, and rejects requests of any other term.
+type crowd struct {
+	t       *testing.T
+	network *pipeNet
+	*NetworkTransport
+}
+
+func newCrowd(t *testing.T) crowd {
+	network := newPipeNet()
+	n := network.transport("a", &NetworkTransportConfig{})
+	t.Cleanup(func() { n.Close() })
+	consume(t, n, func(rpc RPC) {
+		switch req := rpc.Command.(type) {
+		case *AppendEntriesRequest:
+			rpc.Respond(&AppendEntriesResponse{Term: 5, Success: req.Term == 5}, nil)
+		case *RequestVoteRequest:
+			rpc.Respond(&RequestVoteResponse{Term: 5, Granted: req.Term == 5}, nil)
+		}
+	})
+	return crowd{t, network, n}
+}
+
+// dial waits for a second, connects, and sends the given bytes.
+func (c crowd) dial(sent ...[]byte) net.Conn {
+	time.Sleep(time.Second)
+	conn, err := c.network.Listen("b").Dial("a", 0)
+	must(c.t, err)
+	c.t.Cleanup(func() { conn.Close() })
+	for _, b := range sent {
+		_, _ = conn.Write(b) // The transport may have closed the connection already.
+	}
+	return conn
+}
+
+// ask connects, sends a request and reads the answer.
+func (c crowd) ask(request []byte) net.Conn {
+	conn := c.dial(request)
+	_, err := conn.Read(make([]byte, 1000))
+	must(c.t, err)
+	return conn
+}
+
+func (c crowd) expectOpen(what string, want bool, conn net.Conn) {
+	c.t.Helper()
+	synctest.Wait()
+	_ = conn.SetReadDeadline(time.Now())
+	if _, err := conn.Read(make([]byte, 1)); dial.IsTimeout(err) != want {
+		c.t.Errorf("connection %q is open: %v, want the opposite", what, !want)
+	}
+}
+
+// When there are too many connections, the transport closes some. It spares the connections on
+// which entries were accepted or a vote was granted. The cluster's own servers therefore stay
+// connected, however many other clients connect.
+func TestTooManyConnections(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		c := newCrowd(t)
+		c.core.MaxAccepted = 6
+		leader := c.ask(frame(rpcAppendEntries, heartbeatRequest(5)))
+		voter := c.ask(frame(rpcRequestVote, &RequestVoteRequest{Term: 5}))
+		restoring := c.dial(frame(rpcInstallSnapshot, &InstallSnapshotRequest{}))
+		var others []net.Conn
+		for range 10 {
+			others = append(others, c.dial(), c.ask(frame(rpcRequestVote, &RequestVoteRequest{Term: 4})))
+		}
+		for i, conn := range others {
+			c.expectOpen("another", i >= len(others)-3, conn)
+		}
+		c.expectOpen("the leader", true, leader)
+		c.expectOpen("a candidate with our vote", true, voter)
+		c.expectOpen("who waits for an answer", true, restoring)
+
+		for range 10 {
+			c.dial(frame(rpcInstallSnapshot, &InstallSnapshotRequest{}))
+		}
+		c.expectOpen("the leader, when all wait for answers", true, leader)
+	})
+}
+
+// Partly received requests use a bounded amount of memory, however many connections send them. Slow
+// connections are closed to make room, so that genuine requests of any size arrive.
+func TestTooMuchIsReceived(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		c := newCrowd(t)
+		c.core.MaxReceiving = 1 << 20
+		large := realAppend(5)
+		large.Entries[0].Data = make([]byte, 300<<10)
+		request := frame(rpcAppendEntries, large)
+		half := len(request) / 2
+
+		leader := c.ask(request)
+		_, err := leader.Write(request[:half])
+		must(t, err)
+		var others []net.Conn
+		for range 20 {
+			others = append(others, c.dial(begun(t), make([]byte, 200<<10)))
+		}
+		synctest.Wait()
+		if used := c.core.Stats().Receiving; used > c.core.MaxReceiving || used < c.core.MaxReceiving/2 {
+			t.Errorf("partial requests use %d bytes, want between half the limit and the limit", used)
+		}
+		c.expectOpen("the slowest", false, others[0])
+		c.expectOpen("the newest", true, others[19])
+
+		c.ask(request)
+		c.ask(frame(rpcRequestVote, &RequestVoteRequest{}))
+		must(t, leader.SetReadDeadline(time.Time{}))
+		_, err = leader.Write(request[half:])
+		must(t, err)
+		_, err = leader.Read(make([]byte, 1000))
+		must(t, err)
+
+		large.Entries[0].Data = make([]byte, 3<<20)
+		c.ask(frame(rpcAppendEntries, large))
+		for _, conn := range others {
+			conn.Close()
+		}
+		synctest.Wait()
+		if used := c.core.Stats().Receiving; used != 0 {
+			t.Errorf("%d bytes are still counted", used)
+		}
+	})
+}
+
+// A request that is larger than the whole memory limit still arrives, even while smaller ones keep
+// coming.
+func TestLargeRequestArrivesAmongOthers(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		c := newCrowd(t)
+		c.core.MaxReceiving = 1 << 20
+		large := realAppend(4)
+		large.Entries[0].Data = make([]byte, 3<<20)
+		request := frame(rpcAppendEntries, large)
+		conn := c.dial(request[:len(request)/2])
+		for range 5 {
+			c.dial(begun(t), make([]byte, 200<<10))
+		}
+		c.expectOpen("one beside the large one", true, c.dial(begun(t), make([]byte, 200<<10)))
+		c.expectOpen("the large one", true, conn)
+		must(t, conn.SetReadDeadline(time.Time{}))
+		_, err := conn.Write(request[len(request)/2:])
+		must(t, err)
+		_, err = conn.Read(make([]byte, 1000))
+		must(t, err)
+	})
+}
+
+// If several large requests together exceed the memory limit, at least one of them still arrives.
+// This must hold even though the senders start over whenever the transport closes their
+// connections.
+func TestLargeRequestsDoNotStarveEachOther(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		c := newCrowd(t)
+		c.core.MaxReceiving = 1 << 20
+		large := realAppend(4)
+		large.Entries[0].Data = make([]byte, 480<<10)
+		request := frame(rpcAppendEntries, large)
+		const step = 16 << 10
+		conns, sent := make([]net.Conn, 4), make([]int, 4)
+		for range 100 {
+			for i, conn := range conns {
+				if conn == nil {
+					conns[i], sent[i] = c.dial(), 0
+					conn = conns[i]
+				}
+				_, err := conn.Write(request[sent[i]:min(sent[i]+step, len(request))])
+				if synctest.Wait(); err != nil {
+					conns[i] = nil
+				} else if sent[i] += step; sent[i] >= len(request) {
+					_, err := conn.Read(make([]byte, 1000))
+					must(t, err)
+					return
+				}
+			}
+		}
+		t.Error("none of four requests has arrived")
+	})
+}
+
+// begun returns the start of an AppendEntries request whose only entry claims to have 1 GiB of
+// data.
+func begun(t testing.TB) []byte {
+	return unhex(t, "00 81 a7456e7472696573 91 81 a444617461 db40000000")
+}
+
+// drip writes n bytes at a time, until the connection fails.
+func drip(conn net.Conn, n int, every time.Duration) {
+	for err := error(nil); err == nil; time.Sleep(every) {
+		_, err = conn.Write(make([]byte, n))
+	}
+}
+
+// The transport closes a connection whose request stalls or arrives too slowly.
+func TestStalledRequestsAreCutOff(t *testing.T) {
+	for name, rest := range map[string]func(net.Conn){
+		"it stops":           func(net.Conn) {},
+		"a byte a second":    func(conn net.Conn) { drip(conn, 1, time.Second) },
+		"500 bytes a second": func(conn net.Conn) { drip(conn, 500, time.Second) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			race.Synctest(t, func(t *testing.T) {
+				network := newPipeNet()
+				n := network.transport("a", &NetworkTransportConfig{Timeout: time.Second})
+				defer n.Close()
+				conn, err := network.Listen("b").Dial("a", 0)
+				must(t, err)
+				defer conn.Close()
+				start, done := time.Now(), make(chan struct{})
+				defer func() { <-done }()
+				go func() {
+					defer close(done)
+					conn.Write(begun(t))
+					rest(conn)
+				}()
+				if _, err := conn.Read(make([]byte, 1)); err != io.EOF || time.Since(start) != requestTime {
+					t.Errorf("the read returned %v after %v, want EOF after %v", err, time.Since(start), requestTime)
+				}
+			})
+		})
+	}
+}
+
+// The transport waits for a large request on a slow link, and for a peer that is idle between
+// requests.
+func TestSlowRequestsArrive(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		network := newPipeNet()
+		n := network.transport("a", &NetworkTransportConfig{Timeout: time.Second})
+		defer n.Close()
+		conn, err := network.Listen("b").Dial("a", 0)
+		must(t, err)
+		defer conn.Close()
+		large := realAppend(1)
+		large.Entries[0].Data = make([]byte, 4<<20)
+		for range 2 {
+			// The link carries 8 kbit/s.
+			for rest := frame(rpcAppendEntries, large); len(rest) > 0; time.Sleep(time.Second) {
+				sent, err := conn.Write(rest[:min(len(rest), 1000)])
+				must(t, err)
+				rest = rest[sent:]
+			}
+			rpc := <-n.Consumer()
+			rpc.Respond(&AppendEntriesResponse{}, nil)
+			expectBytes(t, conn, answerFrame(&AppendEntriesResponse{}))
+			time.Sleep(24 * time.Hour)
+		}
+	})
+}
+
+// A very long error text from a peer is truncated, because it ends up in the log.
+func TestLongErrorsAreCut(t *testing.T) {
+	text := bytes.Repeat([]byte("x"), 1<<20)
+	addr := fakePeer(t, func(conn net.Conn) {
+		for range 2 {
+			conn.Read(make([]byte, 4096))
+			conn.Write(append(append(unhex(t, "db00100000"), text...), 0xc0))
+		}
+	})
+	n := newTestTransport(t, nil)
+	for range 2 {
+		if err := n.AppendEntries("x", addr, realAppend(1), new(AppendEntriesResponse)); errorText(err) != string(text[:transport.MaxRefusal]) {
+			t.Errorf("got error %.100v, want the peer's text cut to MaxRefusal bytes", err)
+		}
+	}
+}
+
+// sharedPair is a pair of transports in virtual time, at the addresses "a" and "b", with a timeout
+// of one second.
+type sharedPair struct {
+	*testing.T
+	network *pipenet.Network[ServerAddress]
+	a, b    *NetworkTransport
+	names   map[*GroupTransport]string
+}
+
+func withSharedPair(t *testing.T, isSecure bool, test func(*sharedPair)) {
+	race.Synctest(t, func(t *testing.T) {
+		p := &sharedPair{T: t, network: &pipenet.Network[ServerAddress]{Buffered: true}, names: map[*GroupTransport]string{}}
+		authority, err := certs.NewAuthority("test")
+		must(t, err)
+		listen := func(name string) *NetworkTransport {
+			config := &NetworkTransportConfig{Stream: p.network.Listen(ServerAddress(name)), Timeout: time.Second, Logger: nullLogger}
+			if isSecure {
+				config.TLS = &TransportTLS{Config: func() (*tls.Config, error) { return authority.Config(name) }, AllowPlain: name == "a"}
+			}
+			n := NewNetworkTransportWithConfig(config)
+			t.Cleanup(func() { n.Close() })
+			return n
+		}
+		p.a, p.b = listen("a"), listen("b")
+		test(p)
+	})
+}
+
+// group opens a group on both transports. The receiver answers heartbeats with the length of the
+// group's name as its term, so that tests can tell which group answered.
+func (p *sharedPair) group(name string) (sender, receiver *GroupTransport) {
+	sender, err := p.a.Group(name)
+	must(p, err)
+	p.names[sender] = name
+	receiver, err = p.b.Group(name)
+	must(p, err)
+	receiver.SetHeartbeatHandler(func(rpc RPC) { rpc.Respond(&AppendEntriesResponse{Term: uint64(len(name))}, nil) })
+	return sender, receiver
+}
+
+// beat sends a heartbeat with the given sender ID to server b.
+func (p *sharedPair) beat(g *GroupTransport, from string) error {
+	var resp AppendEntriesResponse
+	err := g.AppendEntries("b", "b", &AppendEntriesRequest{RPCHeader: RPCHeader{ID: []byte(from), Addr: []byte("a")}, Term: 1}, &resp)
+	if err == nil && resp.Term != uint64(len(p.names[g])) {
+		p.Errorf("the heartbeat of %q has the answer of another group: %+v", p.names[g], resp)
+	}
+	return err
+}
+
+func (p *sharedPair) connections() int {
+	synctest.Wait()
+	return p.b.core.Stats().Accepted
+}
+
+func entryRequest(term uint64, size int) *AppendEntriesRequest {
+	return &AppendEntriesRequest{Term: term, Entries: []*Log{{Data: make([]byte, size)}}}
+}
+
+func TestGroupsShareAConnection(t *testing.T) {
+	withSharedPair(t, false, func(p *sharedPair) {
+		var losses atomic.Int32
+		for i := range 10 {
+			sender, receiver := p.group(strings.Repeat("g", i))
+			receiver.SetConnectionLossHandler(func(ServerID) { losses.Add(1) })
+			must(p, p.beat(sender, "a"))
+		}
+		if _, err := p.a.Group("g"); err == nil || p.connections() != 1 {
+			p.Errorf("got %d connections, want 1; opening a group twice returned %v, want an error", p.connections(), err)
+		}
+		time.Sleep(time.Minute)
+		if p.connections() != 0 || losses.Load() != 10 {
+			p.Errorf("%d unused connections are left, and %d groups know of the loss", p.connections(), losses.Load())
+		}
+	})
+}
+
+// A group that does not read its requests holds a bounded amount of memory, and delays neither
+// heartbeats nor other groups.
+func TestHungGroupIsBounded(t *testing.T) {
+	withSharedPair(t, false, func(p *sharedPair) {
+		hung, _ := p.group("hung")
+		other, receiver := p.group("other")
+		var busy atomic.Int32
+		for range 20 {
+			go func() {
+				err := hung.AppendEntries("b", "b", entryRequest(1, 1<<20), new(AppendEntriesResponse))
+				if errors.Is(err, transport.ErrGroupBusy) && errors.Is(err, ErrNoEffect) {
+					busy.Add(1)
+				}
+			}()
+		}
+		if synctest.Wait(); busy.Load() != 20-writequeue.MaxUnansweredBytes>>20 {
+			p.Errorf("%d of 20 requests of 1 MiB were refused", busy.Load())
+		}
+		go func() { rpc := <-receiver.Consumer(); rpc.Respond(nil, nil) }()
+		must(p, errors.Join(p.beat(hung, "a"), other.AppendEntries("b", "b", entryRequest(1, 1<<20), new(AppendEntriesResponse))))
+	})
+}
+
+// An RPC over a GroupTransport fails with ErrNoEffect only if the request certainly did not arrive.
+func TestGroupCallOutcomes(t *testing.T) {
+	withSharedPair(t, false, func(p *sharedPair) {
+		g, receiver := p.group("g")
+		forward := func(to ServerAddress) error {
+			ctx, cancel := context.WithTimeout(p.Context(), time.Minute)
+			defer cancel()
+			return g.Forward(ctx, "", to, new(ForwardRequest), new(ForwardResponse))
+		}
+		if err := forward("b"); err != context.DeadlineExceeded {
+			p.Errorf("a request that has arrived, on a connection that answers pings: %v", err)
+		}
+		time.AfterFunc(time.Second, func() { receiver.Close() })
+		if err := forward("b"); err == nil || errors.Is(err, ErrNoEffect) {
+			p.Errorf("a request whose group closes: %v", err)
+		}
+		for _, to := range []ServerAddress{"b", "nobody"} {
+			if err := forward(to); !errors.Is(err, ErrNoEffect) || !errors.Is(err, syscall.ECONNREFUSED) {
+				p.Errorf("a request to %s, which does not have the group, returned %v", to, err)
+			}
+		}
+		old := p.network.Listen("old")
+		go func() {
+			conn, _ := old.Accept()
+			conn.Read(make([]byte, 1))
+			conn.Close()
+		}()
+		if err := forward("old"); !errors.Is(err, transport.ErrNoGroups) || errors.Is(err, io.EOF) {
+			p.Errorf("a request to a server that hangs up: %v", err)
+		}
+	})
+}
+
+func TestGroupPipelineKeepsOrderAcrossConnections(t *testing.T) {
+	withSharedPair(t, false, func(p *sharedPair) {
+		g, receiver := p.group("g")
+		pipe, err := g.AppendEntriesPipeline("b", "b")
+		must(p, err)
+		defer pipe.Close()
+		sizes := []int{1, 1, 1 << 20, 1, 1 << 20, 1}
+		go func() {
+			for i, size := range sizes {
+				pipe.AppendEntries(entryRequest(uint64(i), size), new(AppendEntriesResponse))
+			}
+		}()
+		for i := range sizes {
+			synctest.Wait()
+			rpc := <-receiver.Consumer()
+			if term := rpc.Command.(*AppendEntriesRequest).Term; term != uint64(i) || p.connections() != 1+min(1, i/2) {
+				p.Fatalf("request %d has arrived as number %d, with %d connections", term, i, p.connections())
+			}
+			rpc.Respond(nil, nil)
+			must(p, (<-pipe.Consumer()).Error())
+		}
+	})
+}
+
+// An idle connection is closed without breaking the pipeline that uses it.
+func TestUnusedLinkFailsNoCall(t *testing.T) {
+	withSharedPair(t, false, func(p *sharedPair) {
+		g, _ := p.group("g")
+		pipe, err := g.AppendEntriesPipeline("b", "b")
+		must(p, err)
+		defer pipe.Close()
+		for range 2 {
+			_, err := pipe.AppendEntries(&AppendEntriesRequest{RPCHeader: RPCHeader{Addr: []byte("a")}, Term: 1}, new(AppendEntriesResponse))
+			must(p, err)
+			must(p, (<-pipe.Consumer()).Error())
+			if time.Sleep(3500 * time.Millisecond); p.connections() != 0 {
+				p.Fatal("an unused connection stays open")
+			}
+		}
+	})
+}
+
+// A connection for large requests that has silently died is closed, even while new requests are
+// still being written to it.
+func TestDeadBulkLinkIsGivenUp(t *testing.T) {
+	withSharedPair(t, false, func(p *sharedPair) {
+		listener := p.network.Listen("deaf")
+		defer listener.Close()
+		closed := make(chan struct{})
+		go func() {
+			defer close(closed)
+			if c, err := listener.Accept(); err == nil {
+				defer c.Close()
+				w := bufio.NewWriter(c)
+				_ = errors.Join(writeResponse(w, RPCResponse{}), w.Flush())
+				_, _ = io.Copy(io.Discard, c)
+			}
+		}()
+		g, _ := p.group("g")
+		for range 10 {
+			go g.AppendEntries("", "deaf", entryRequest(1, 64<<10), new(AppendEntriesResponse))
+			time.Sleep(300 * time.Millisecond)
+		}
+		if !isClosed(closed) {
+			p.Error("after three timeouts without an answer the connection is still in use")
+		}
+	})
+}
+
+// With TLS, a connection that groups share accepts a request only if the sender is the server named
+// in the peer's certificate (R29). A transport that allows both plain TCP and TLS switches to TLS
+// when the peer requires it.
+func TestGroupSenderIsCertified(t *testing.T) {
+	withSharedPair(t, true, func(p *sharedPair) {
+		g, _ := p.group("g")
+		must(p, p.beat(g, "a"))
+		if err := p.beat(g, "c"); err == nil {
+			p.Error("a heartbeat in the name of another server was answered")
+		}
+	})
+}
+
+// No input on a connection for groups crashes the server or leaves a goroutine behind (R17).
+func FuzzGroupServer(f *testing.F) {
+	f.Add([]byte{0})
+	f.Add([]byte("\x01\xa1g\x00\x80\x02\xa1x\x01\x80"))
+	f.Add([]byte("\x01\xa1g\x02\x81\xa4Size\x02ab"))
+	f.Add([]byte("\x01\xa0\x05\x83\xa2ID\xa1a\xa4Kind\x0d\xa8Commands\x91\xa5\x01\x01\x00\x01g"))
+	f.Fuzz(func(t *testing.T, input []byte) {
+		withSharedPair(t, false, func(p *sharedPair) {
+			g, _ := p.group("g")
+			_, hosts := p.group("")
+			coordinator, err := NewCoordinator("b", hosts, time.Second)
+			must(p, err)
+			defer coordinator.Close()
+			conn, err := p.network.Listen("c").Dial("b", 0)
+			must(p, err)
+			defer conn.Close()
+			go conn.Write(append([]byte{transport.GroupsKind}, input...))
+			synctest.Wait()
+			must(p, p.beat(g, "a"))
+		})
+	})
 }

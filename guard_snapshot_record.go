@@ -48,7 +48,7 @@ import (
 // snapshotRecord is that record. It identifies snapshots by ID, not by index and term, because some
 // stores also list the FSM's live state as a snapshot, with the same index and term but another ID.
 // A snapshot whose sink is being closed has no final ID yet, and is recorded by a closingItem.
-// snapshot_lookup.go follows a snapshot whose ID changes.
+// snapshot.go follows a snapshot whose ID changes.
 type snapshotRecord struct {
 	base string // the ID of the log's base snapshot, or empty
 

@@ -1,0 +1,811 @@
+package raft
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft/internal/protocol/landmark"
+	"github.com/hashicorp/raft/internal/storage/stablekeys"
+	"github.com/hashicorp/raft/internal/transport"
+)
+
+// This file keeps a member of a larger cluster from leading as its only voter.
+//
+// A sole voter needs nobody's vote, so nobody can tell it that its configuration is false. The
+// configuration is false on a member that was bootstrapped or recovered alone by mistake, since
+// logs match by index and term alone. It is outdated on a server that replays the log of a time
+// when it was alone.
+//
+// R43: A sole voter that follows another leader stores that leader's term, the followed-leader
+// record, before it stores the leader's entries or snapshot. It then does not campaign, and votes
+// like a server without a configuration. That needs no help from the leader or the transport, and
+// ends in one of three ways:
+//
+//   - The server gets a configuration with another voter.
+//   - A leader has made its configuration, and its log has reached the record's term. The leader of
+//     that term has no vote in its own log then, and so has really left this server alone.
+//   - The server is recovered. Every recovery that does not know the record leaves a new snapshot
+//     with the configuration index 1, and an empty log. A server with the record therefore never
+//     empties its log by a snapshot of its own.
+
+// soleVoterGuard keeps the followed-leader record, and the evidence that stands in for it after an
+// upgrade (guard_sole_voter.go).
+type soleVoterGuard struct {
+	*environment
+	hardState    *hardState
+	log          *raftLog
+	configs      *configurations
+	cluster      *clusterIdentity
+	base         *logBase
+	historyGuard *historyGuard // stores the record
+
+	// campaignDelay puts off the first campaign, to give a leader time to reach the server. It is 0
+	// unless the stored vote suggests that the server has followed a leader.
+	campaignDelay time.Duration
+
+	// lastCommand and appendedAt identify the last command in the log at the start. The index is 0
+	// if there is nothing to compare.
+	lastCommand landmark.Mark
+	appendedAt  time.Time
+}
+
+// followedLeader is the followed-leader record.
+type followedLeader struct {
+	term uint64 // the term of the last such leader; 0 for no record
+
+	// knownSnapshot is the index and term of the newest snapshot that a start must not mistake for
+	// a new recovery. An ordinary snapshot has a configuration of index 1 too, if the members have
+	// not changed since the bootstrap, and the log is empty after a leader has sent it.
+	// knownSnapshot is stored only if term is set.
+	knownSnapshot entryID
+
+	// isSnapshotNewlyReceived is true if that snapshot was received since the last start. A custom
+	// SnapshotStore may list it under another SnapshotMeta.ID after a restart, so the next start
+	// does not take a changed ID for a sign of a recovery.
+	isSnapshotNewlyReceived bool
+}
+
+// followedLeaderFormat is the text form in which a followedLeader is stored: the term, the index
+// and term of knownSnapshot, and isSnapshotNewlyReceived. The text is one line of the value of the
+// StableStore's key UnrestoredSnapshot.
+const followedLeaderFormat = "followed %d %d@%d %t"
+
+// String returns the record as the line of text that is kept in the StableStore.
+func (m followedLeader) String() string {
+	return fmt.Sprintf(followedLeaderFormat, m.term, m.knownSnapshot.index, m.knownSnapshot.term, m.isSnapshotNewlyReceived)
+}
+
+// parseFollowedLeader decodes a line of the StableStore that followedLeader.String has written. ok
+// is false for any other line.
+func parseFollowedLeader(line string) (m followedLeader, ok bool) {
+	_, err := fmt.Sscanf(line, followedLeaderFormat, &m.term, &m.knownSnapshot.index, &m.knownSnapshot.term, &m.isSnapshotNewlyReceived)
+	return m, err == nil
+}
+
+// forbidsLeadingAlone reports whether a server that has followed the leader of m.term must not
+// elect itself, although it is the only voter of c. If c is wrong, the server would commit entries
+// beside the real cluster, and the two histories would fork. last is the last log entry. The ban
+// holds in two cases (R43):
+//
+//   - The log has not reached m.term. The server is still catching up, so c may be outdated.
+//   - The log ends in m.term, but c comes from a bootstrap or from RecoverCluster. An operator
+//     wrote c on this server, and the leader may never have had it.
+//
+// An entry of a later term lifts the ban, since the record is then out of date. Such an entry may
+// come from RecoverCluster, from a run with a Raft library that does not keep this record, or from
+// a later leader, once the configuration has listed other voters.
+func (m followedLeader) forbidsLeadingAlone(c configEntry, last entryID) bool {
+	return last.term < m.term || last.term == m.term && c.isFromBootstrapOrRecovery()
+}
+
+// isFromBootstrapOrRecovery reports whether a configuration comes from a bootstrap or from a
+// recovery's snapshot, and not from a leader. Both give their configuration the index 1.
+func (c configEntry) isFromBootstrapOrRecovery() bool { return c.index == 1 }
+
+// isSoleVoterIn reports whether this server is the only voter of a configuration.
+func (s *shared) isSoleVoterIn(c configEntry) bool {
+	isOther := func(member Server) bool { return member.Suffrage == Voter && member.ID != s.localID }
+	return !slices.ContainsFunc(c.config.Servers, isOther) && c.config.isVoter(s.localID)
+}
+
+// mustNotLeadAlone reports whether this server is the only voter of its latest configuration, but
+// has followed another leader.
+func (g *soleVoterGuard) mustNotLeadAlone() bool {
+	latest := g.configs.latest()
+	return g.historyGuard.persistent.followedLeader.forbidsLeadingAlone(latest, g.log.last) && g.isSoleVoterIn(latest)
+}
+
+// recordLeaderOnAppend stores the record after an accepted AppendEntries request, if a restart
+// could leave this server as the only voter, and the request casts doubt on that configuration.
+func (g *soleVoterGuard) recordLeaderOnAppend(plan appendPlan) {
+	// A match of the first entries shows nothing. Even separately bootstrapped logs begin with the
+	// same indexes and terms.
+	matchesWholeLog := plan.match >= g.log.last.index
+	// New entries show that this server is behind, so its configuration may be outdated. A
+	// configuration from a bootstrap or a recovery may be an operator's mistake.
+	//
+	// Otherwise the configuration may well be right. For example, of the voters A and B, A removes
+	// itself, and is elected again before that commits. B follows A, yet is rightly the only voter.
+	isConfigInDoubt := len(plan.entries) > 0 || g.configs.latest().isFromBootstrapOrRecovery()
+	if matchesWholeLog && isConfigInDoubt && g.mayRestartAsSoleVoter() {
+		g.recordFollowedLeader()
+	}
+}
+
+// recordLeaderOnSnapshot stores the record before a leader's snapshot is received, if a restart
+// could leave this server as the only voter: by its present configuration, or by config, the
+// snapshot's.
+func (g *soleVoterGuard) recordLeaderOnSnapshot(config configEntry) {
+	if g.mayRestartAsSoleVoter() || g.isSoleVoterIn(config) {
+		g.recordFollowedLeader()
+	}
+}
+
+// mayRestartAsSoleVoter reports whether a crash could leave this server as the only voter. Any
+// number of the entries that are not durable yet may survive, so it checks the last durable
+// configuration and every later one.
+func (g *soleVoterGuard) mayRestartAsSoleVoter() bool {
+	for _, c := range slices.Backward(g.configs.list) {
+		if isAlone := g.isSoleVoterIn(c); isAlone || c.index <= g.log.durable {
+			return isAlone
+		}
+	}
+	return false
+}
+
+// recordFollowedLeader records that this server follows the leader of the current term.
+func (g *soleVoterGuard) recordFollowedLeader() {
+	record := g.historyGuard.persistent
+	record.followedLeader.term = g.hardState.term
+	g.historyGuard.setPersistent(record)
+}
+
+// recordKnownSnapshot keeps the next start from mistaking the log's base for the work of
+// RecoverCluster; see followedLeader.
+func (g *soleVoterGuard) recordKnownSnapshot(isNewlyReceived bool) {
+	// Only a snapshot with such a configuration looks like the recovery of a cluster of one.
+	if latest := g.configs.latest(); latest.isFromBootstrapOrRecovery() && g.isSoleVoterIn(latest) {
+		g.historyGuard.noteKnownSnapshot(isNewlyReceived)
+	}
+}
+
+func (f *historyGuard) noteKnownSnapshot(isNewlyReceived bool) {
+	term := f.persistent.followedLeader.term
+	f.persistent.followedLeader = followedLeader{term, f.log.snapshotEnd, isNewlyReceived}
+	if term > 0 { // with term 0 there is no record to store yet
+		f.base.save()
+	}
+}
+
+// protectFollowedLeaderRecord returns how many entries a compaction must leave in the log. A server
+// that must not lead alone keeps a durable one, or its next start would look like a recovery.
+func (g *soleVoterGuard) protectFollowedLeaderRecord() (trailing uint64) {
+	if !g.mustNotLeadAlone() {
+		return 0
+	}
+	// Keeping an entry does not help if the LogStore is in memory. So also note the snapshot.
+	// A real recovery may write a snapshot with the same index and term. The start can tell the two
+	// apart only by their IDs, and only this package's SnapshotStores are sure to choose a new ID.
+	if isBuiltinStore(g.snaps) && g.historyGuard.persistent.followedLeader.knownSnapshot != g.log.snapshotEnd {
+		g.recordKnownSnapshot(false)
+	}
+	return g.log.last.index - g.log.durable + 1
+}
+
+// forgetLeaderIfRecovered drops the record at a start, if RecoverCluster has run since the last
+// run. base is the snapshot that the log continues, or nil. listed are the store's snapshots.
+// lastRun is what the last run has stored about its snapshots.
+func (g *soleVoterGuard) forgetLeaderIfRecovered(base *SnapshotMeta, listed []*SnapshotMeta, lastRun snapshotRecord) error {
+	if base == nil || g.log.last != g.log.snapshotEnd || !g.configs.latest().isFromBootstrapOrRecovery() {
+		return nil
+	}
+	// The log ends at the snapshot, but the LogStore may still hold entries that the snapshot
+	// covers. A recovery would have deleted those.
+	if hasEntry, err := logStoreEndsWith(g.logs, g.log.last); hasEntry || err != nil {
+		return err
+	}
+	m := g.historyGuard.persistent
+	mayHaveNewID := m.followedLeader.isSnapshotNewlyReceived && !isBuiltinStore(g.snaps) && !hasSnapshotID(listed, lastRun.base)
+	isKnown := m.followedLeader.knownSnapshot == lastEntryOf(base) && (base.ID == lastRun.base || mayHaveNewID)
+	wasAwaitingRestore := lastRun.has(base) // the last run stored base, but did not restore it
+	if !isKnown && !wasAwaitingRestore {
+		m.followedLeader = followedLeader{}
+		g.historyGuard.setPersistent(m)
+	}
+	g.recordKnownSnapshot(false) // so that later starts do not take base for another recovery
+	return nil
+}
+
+// --- After an upgrade
+
+// This section recognizes a sole voter that has followed a leader without recording that
+// (R43), because it ran hashicorp/raft or an earlier release. There are two kinds of evidence:
+//
+//   - A real sole voter has voted for itself in the term of each of its entries. The stored vote
+//     shows the opposite at the start, unless the server has elected itself meanwhile.
+//   - A leader with the same cluster ID has the server's last command. The server has then taken no
+//     write of its own, and gives up the no-ops of the terms in which it has led.
+
+// maxTrailingNoops is how many entries a sole voter reads back from the end of its log, at the
+// start, to find its last command.
+const maxTrailingNoops = 256
+
+// inferFollowedLeader judges the stored vote at the start of a sole voter. If the log and the vote
+// are usable as evidence at all, there are three outcomes:
+//
+//   - The server has not voted for itself in the term of its last entry. It stores the record.
+//   - The vote is inconclusive. The server delays its campaign, so that a leader can reach it.
+//   - The server may have elected itself. It prepares to rejoin the larger cluster, if there is
+//     one.
+//
+// storedTerm is the term that the StableStore held.
+func (g *soleVoterGuard) inferFollowedLeader(storedTerm uint64) error {
+	// The first entry is that of the bootstrap, and proves nothing.
+	last, latest := g.log.last, g.configs.latest()
+	hasEntries := last.index > max(1, g.log.lastCompacted.index)
+	wasSetUpAlone := latest.isFromBootstrapOrRecovery() && g.isSoleVoterIn(latest)
+	if !hasEntries || !wasSetUpAlone || g.mustNotLeadAlone() {
+		return nil
+	}
+	// There is no vote to judge by if this start has found the StableStore empty (hasLostID). The
+	// vote is also no evidence if a recovery has left this server alone since the last entry.
+	if g.cluster.hasLostID || g.historyGuard.isRecoveredSince(last) {
+		return nil
+	}
+	votedIn, err := keysOf(g.stable).Uint64(stablekeys.LastVoteTerm)
+	if err != nil {
+		return fmt.Errorf("failed to load last vote term: %w", err)
+	}
+	isVoteForOther := g.hardState.vote.id != "" && g.hardState.vote.id != g.localID
+	// The server's own vote may be missing because the StableStore was replaced at some earlier
+	// time. A new store would have no cluster ID, and an old copy would have a term behind the log.
+	mayBeReplaced := g.clusterTag().ID() == 0 || storedTerm < last.term
+	switch {
+	case votedIn == last.term && isVoteForOther, votedIn < last.term && !mayBeReplaced:
+		g.recordFollowedLeader()
+	case votedIn < last.term:
+		g.campaignDelay = g.cluster.memberWaitTime()
+	default:
+		// An earlier run may have delayed its campaign, and voted for another server meanwhile.
+		// That vote has overwritten the evidence, so this run delays its campaign too.
+		if votedIn > last.term && !g.hardState.vote.is(serverRef{g.localID, g.localAddr}) {
+			g.campaignDelay = g.cluster.memberWaitTime()
+		}
+		// The server may have followed a leader first, and elected itself later. Recognizing a
+		// leader of its cluster takes a final cluster ID.
+		if g.clusterTag().Bound() != 0 {
+			g.findLastCommand()
+		}
+	}
+	return nil
+}
+
+// mayHaveFollowedLeader reports whether the stored vote was inconclusive, and the log has not grown
+// since. The server must then vote for candidates that its own configuration does not list.
+func (g *soleVoterGuard) mayHaveFollowedLeader() bool {
+	return g.campaignDelay > 0 && g.log.last.index == g.historyGuard.lastIndexAtStart
+}
+
+// findLastCommand remembers the last command among the last maxTrailingNoops entries. If it finds
+// none, or cannot read an entry, the server cannot rejoin: an older write may be hidden further
+// back.
+func (g *soleVoterGuard) findLastCommand() {
+	for index := g.log.last.index; index > g.log.lastCompacted.index && g.log.last.index-index < maxTrailingNoops; index-- {
+		e, err := getLog(g.logs, index)
+		// A command of an earlier term than the snapshot's is of no use. Rejoining would discard
+		// the entries of later terms, and the snapshot already covers one of those.
+		if err != nil || e.Term < g.log.snapshotEnd.term {
+			return
+		}
+		if e.Type == LogCommand {
+			g.lastCommand, g.appendedAt = landmarkOf(e), e.AppendedAt
+			return
+		}
+	}
+}
+
+// noteCommand records that the log has got a newer command, which ends the comparison.
+func (g *soleVoterGuard) noteCommand() { g.lastCommand.Index = 0 }
+
+func (g *soleVoterGuard) dropEvidence() {
+	g.campaignDelay, g.lastCommand, g.appendedAt = 0, landmark.Mark{}, time.Time{}
+}
+
+// matchesLastCommand reports whether a leader's entry is the last command that this server had at
+// its start. A match shows that this server, which lists only itself as a voter, got the command
+// from the leader's cluster, and loses no write by following that leader.
+//
+// Log Matching does not hold here: this server needs nobody's vote, so it may have led the same
+// term as another server. The checksum and the time of appending are therefore compared too. The
+// times need only be close, or missing, because some stores round or drop them.
+func (g *soleVoterGuard) matchesLastCommand(e *Log) bool {
+	lacksTime := e.AppendedAt.IsZero() || g.appendedAt.IsZero()
+	return landmarkOf(e) == g.lastCommand && (lacksTime || e.AppendedAt.Sub(g.appendedAt).Abs() < time.Second)
+}
+
+// errLedAlone is a sole voter's answer to a leader of its cluster that has another command at the
+// same index and term. The histories have forked, and only an operator can choose between them.
+var errLedAlone = errors.New("this server has taken writes as its own only voter, in a term that another server has led too. " +
+	"Keep its directory, which has the only copy of those writes, and start it on a new one")
+
+// tryCompareLastCommand makes the leader send the entry at the index of this sole voter's last
+// command, and compares the contents. Equal index and term prove nothing, because the server may
+// have elected itself in the same term as the leader. If the entries are equal, the server rejoins
+// the cluster. If they differ within the same term, it refuses the leader. Different terms are an
+// ordinary conflict (R39). The result reports whether the request is answered.
+func (n *node) tryCompareLastCommand(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
+	index := n.soleVoterGuard.lastCommand.Index
+	if index == 0 || !n.soleVoterGuard.mayCompareLastCommand(req, from) {
+		return false
+	}
+	if req.Term > n.hardState.term {
+		n.follow(req.Term, from)
+	}
+	// The request ends before the command or begins after it. The response points the leader to the
+	// command's index, unless the logs already conflict before it.
+	if isBefore := req.PrevLogEntry+uint64(len(req.Entries)) < index; isBefore || req.PrevLogEntry >= index {
+		// Such a conflict ends the comparison. The usual handling then refuses to overwrite entries
+		// that this server knows to be committed (R39).
+		if isBefore && planAppend(&n.log, n.log.last.index, req).consistency != fits {
+			n.soleVoterGuard.dropEvidence()
+			return false
+		}
+		// A request that ends too early succeeds, so that the leader goes on. The log already has
+		// entries with those indexes and terms, so there is nothing to store. A request that begins
+		// too late is rejected, so that the leader goes back.
+		resp := n.appendResponse(isBefore)
+		resp.LastLog, resp.NoRetryBackoff = index-1, true
+		rpc.Respond(resp, nil)
+		return true
+	}
+	switch theirs := req.Entries[index-req.PrevLogEntry-1]; {
+	case theirs.Term != n.soleVoterGuard.lastCommand.Term:
+		n.soleVoterGuard.dropEvidence()
+	case !n.soleVoterGuard.matchesLastCommand(theirs):
+		rpc.Respond(nil, errLedAlone)
+		return true
+	// The FSM or the stores are busy, so the entries after the command cannot be discarded now.
+	case n.isFSMOrStoreBusy() || n.appliedIndex() < min(n.commit, index):
+		rpc.Respond(nil, errTooBusyToJoin)
+		return true
+	default:
+		n.rejoinLeader(from) // the request itself is left to the caller
+	}
+	return false
+}
+
+// mayCompareLastCommand reports whether a request calls for the comparison. It must be a valid one
+// from a leader with the same cluster ID, and no heartbeat.
+func (g *soleVoterGuard) mayCompareLastCommand(req *AppendEntriesRequest, from serverRef) bool {
+	isOfOwnCluster := req.Cluster == uint64(g.clusterTag()) && from != (serverRef{})
+	// The check is needless if this server has voted for the sender, or has already recorded that
+	// it follows a leader and must not elect itself.
+	needsCheck := g.configs.latest().isFromBootstrapOrRecovery() && !g.hardState.vote.is(from) && !g.mustNotLeadAlone()
+	return isOfOwnCluster && needsCheck && !isHeartbeat(req) && checkAppend(req) == nil
+}
+
+// rejoinLeader makes a sole voter follow a leader that has its last command. The server keeps its
+// log to the end of that command's term. It has appended any later entries while it led alone, and
+// discards them; none is a command. If a snapshot already covers one of those, the server does not
+// rejoin.
+func (n *node) rejoinLeader(leader serverRef) {
+	kept := entryID{n.soleVoterGuard.lastCommand.Index, n.soleVoterGuard.lastCommand.Term}
+	for n.log.contains(entryID{kept.index + 1, kept.term}) {
+		kept.index++
+	}
+	n.soleVoterGuard.dropEvidence()
+	if kept.index < n.log.snapshotEnd.index {
+		return
+	}
+	n.logger.Info("this server lists no other voter, but a leader of its cluster has all of its commands, and it follows that leader",
+		"server-id", leader.id, "address", leader.addr)
+	n.become(Follower, n.hardState.term, string(n.localID)+" joined the cluster of "+leader.String())
+	// The server may have been refusing the leader for lack of an entry that it had committed
+	// alone. That entry is discarded now, so the refusal ends.
+	n.historyGuard.endDispute()
+	// The StableStore names one entry that a start may take as committed. The last shutdown may
+	// have put an entry there that is discarded now. Name the snapshot's last entry instead.
+	n.historyGuard.recordSnapshotConfirmed()
+	n.rewindTo(kept)
+	n.soleVoterGuard.recordFollowedLeader()
+}
+
+// --- Clusters of one
+
+// This section lets a server that has been a cluster of its own follow another cluster's leader.
+
+// --- Merging
+//
+// This section merges servers that were each bootstrapped as a cluster of one. Some services start
+// that way, and then one server adds the others, or each adds all that it discovers. By then every
+// server leads term 2 and has two entries: its configuration and a no-op. This happens to work with
+// hashicorp/raft, where a leader follows any other leader, as long as the logs do not conflict.
+//
+// R24: A membership change made by the only voter is committed, with all entries before it, by that
+// voter's own durable copy, since that server is in every majority before and after the change.
+// Before committing, the leader waits up to a HeartbeatTimeout for the new voter to respond, so a
+// successful call usually means that the new voter works (advanceCommit). Later entries need a
+// majority of the new voters. Until the second voter has stored the change, the first voter stays
+// leader, since nobody can be elected without it, and allows no membership change except one that
+// undoes the addition (pendingSecondVoter).
+//
+// Suppose that servers A and B were each bootstrapped alone. If A has no commands, A starts over
+// and follows B in any term (see startOver). Otherwise A follows B only in their first term, and
+// only if each of A's entries after the first two is in B's log at the same index. In both cases A
+// adopts B's cluster ID (R38).
+
+// loneLeader is a node's state as far as the checks need it by which servers that were each
+// bootstrapped as a cluster of one can merge into one cluster. The checks change nothing.
+type loneLeader struct {
+	*shared
+	hardState hardState
+	leader    serverRef
+	log       *raftLog
+	configs   *configurations
+
+	isLeader bool
+
+	// changedAlone is the index of the last membership change that the leader made as the only
+	// voter, or 0.
+	changedAlone uint64
+
+	silentVoter *peer // the second voter, until it has stored that change; otherwise nil
+}
+
+// loneLeader collects the state that decides whether this server, which may have led alone, can
+// join another leader's cluster.
+func (n *node) loneLeader() loneLeader {
+	v := loneLeader{shared: n.shared, hardState: n.hardState, leader: n.leader, log: &n.log, configs: &n.configs}
+	if l := n.leadership; l != nil {
+		v.isLeader, v.changedAlone, v.silentVoter = true, l.members.soleVoterChange, l.members.pendingSecondVoter()
+	}
+	return v
+}
+
+const (
+	// bootstrapEntries is the length of the log after a bootstrap and the first election: a
+	// configuration and a no-op.
+	bootstrapEntries = 2
+
+	// maxMergeEntries is how many entries beyond the first two the leader of a new one-server
+	// cluster may have and still merge with another cluster.
+	maxMergeEntries = 64
+)
+
+// hasLed reports whether this server led the current term as the only voter, appended entries in
+// it, and has since stopped leading. No other server of its cluster can lead that term. A server
+// that already follows a leader has started over, and its entries of this term are that leader's.
+func (n loneLeader) hasLed() bool {
+	hasEntriesOfTerm := n.log.last.index > bootstrapEntries && n.log.last.term == n.hardState.term
+	return n.leader == (serverRef{}) && hasEntriesOfTerm &&
+		n.hardState.vote.is(serverRef{n.localID, n.localAddr}) && slices.Equal(n.configs.latest().config.voters(), []ServerID{n.localID})
+}
+
+// isNewWithShortLog reports whether this server leads its first term, has at most one other member
+// in its configuration, and has a short log. A log this short is entirely in memory, so it can be
+// compared with another leader's log.
+func (n loneLeader) isNewWithShortLog() bool {
+	leadsFirstTerm := n.isLeader && n.hardState.term == bootstrapTerm+1
+	isLogShort := n.log.lastCompacted.index == 0 && n.log.last.index <= bootstrapEntries+maxMergeEntries && n.log.tailBytes <= requestBytes
+	return leadsFirstTerm && isLogShort && len(n.configs.latest().config.Servers) <= 2
+}
+
+// mayJoin reports whether this newly bootstrapped leader may follow another leader of the same
+// term. If each has added the other, the one with the lower ID stays leader.
+func (n loneLeader) mayJoin(from serverRef) bool {
+	if !n.isNewWithShortLog() || from == (serverRef{}) {
+		return false
+	}
+	switch latest := n.configs.latest().config; len(latest.Servers) {
+	case 1:
+		return true
+	case 2:
+		return n.changedAlone == n.configs.latest().index && latest.isVoter(from.id) && from.id < n.localID
+	default:
+		return false
+	}
+}
+
+// mayMerge reports whether this server may follow a leader that has a different cluster ID, and
+// keep its log. The leader must then show that it has this server's commands too (see joins).
+func (n loneLeader) mayMerge(term uint64, from serverRef) bool {
+	return term == n.hardState.term && n.mayJoin(from)
+}
+
+// givesWayTo reports whether this server has been alone, and gives way to the given leader if it
+// has no commands. If each has added the other, only one of them may give way. That is the one with
+// the lower term or else the higher ID, unless the other has refused it.
+func (n loneLeader) givesWayTo(term uint64, from serverRef) bool {
+	configs := n.configsBefore(from)
+	if !n.isAloneIn(configs) {
+		return false
+	}
+	if len(configs) == len(n.configs.list) || term > n.hardState.term || term == n.hardState.term && from.id < n.localID {
+		return true
+	}
+	refusal := n.silentVoter.failureLogs.last.err
+	return refusal != nil && isOtherCluster(refusal)
+}
+
+// configsBefore returns this server's configurations. If this server has added the given one as its
+// second voter, without success so far, the result lacks that change.
+func (n loneLeader) configsBefore(added serverRef) []configEntry {
+	configs := n.configs.list
+	if n.silentVoter != nil && n.silentVoter.server.ID == added.id {
+		return configs[:len(configs)-1]
+	}
+	return configs
+}
+
+// asksForMore reports whether this newly bootstrapped leader must ask a rival leader for the
+// entries right after the bootstrap, which it needs in order to compare the two logs.
+func (n loneLeader) asksForMore(req *AppendEntriesRequest, from serverRef) bool {
+	lacksFirstEntries := req.PrevLogEntry > bootstrapEntries || req.PrevLogEntry == bootstrapEntries && len(req.Entries) == 0
+	return req.Term == n.hardState.term && n.mayJoin(from) && lacksFirstEntries
+}
+
+// tryAskLoneLeaderForMore asks the sender for the start of its log, if this server has led a
+// cluster of its own and may have to merge with the sender's (R24). It reports whether it has
+// answered the request.
+func (n *node) tryAskLoneLeaderForMore(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
+	if n.loneLeader().asksForMore(req, from) {
+		resp := n.appendResponse(req.PrevLogEntry == bootstrapEntries)
+		// Ask for the entries that follow the bootstrap entry, to compare the logs.
+		resp.LastLog, resp.NoRetryBackoff = bootstrapEntries, true
+		// Send the cluster ID as not final: the other leader would ignore a response with a
+		// different final ID.
+		resp.Cluster = uint64(n.clusterTag().ID().Offer())
+		rpc.Respond(resp, nil)
+		return true
+	}
+	return false
+}
+
+// joins reports whether this newly bootstrapped leader can follow a rival leader without losing
+// entries. The rival's request must start right after the bootstrap entries, and must include all
+// of this server's later entries.
+func (n loneLeader) joins(req *AppendEntriesRequest) bool {
+	if checkAppend(req) != nil {
+		return false
+	}
+	own := n.log.recent(bootstrapEntries+1, n.log.last.index, maxMergeEntries, requestBytes)
+	if req.PrevLogEntry != bootstrapEntries || len(req.Entries) < len(own) || bootstrapEntries+uint64(len(own)) < n.log.last.index {
+		return false
+	}
+	isReplaced := slices.ContainsFunc(req.Entries[len(own):], func(e *Log) bool { return e.Type.isConfiguration() })
+	for i, e := range own {
+		if !n.isEquivalent(e, req.Entries[i], isReplaced) {
+			return false
+		}
+	}
+	return true
+}
+
+// isEquivalent reports whether two entries at the same index are equivalent. Two configurations may
+// differ in their addresses. isReplaced means that a later configuration replaces them, and then
+// their voters may differ too.
+func (n loneLeader) isEquivalent(a, b *Log, isReplaced bool) bool {
+	if a.Term != b.Term || a.Type != b.Type {
+		return false
+	}
+	x, isConfiguration, err := entryConfiguration(a, n.trans)
+	y, _, err2 := entryConfiguration(b, n.trans)
+	if !isConfiguration || err != nil || err2 != nil {
+		return bytes.Equal(a.Data, b.Data) && bytes.Equal(a.Extensions, b.Extensions)
+	}
+	return isReplaced || haveSameVoters(x, y)
+}
+
+// --- Starting over
+//
+// This section lets a server that has nothing to protect leave its cluster for that of another
+// leader (R38, rule 9). Such a server has no command in its log, and is one of these:
+//
+//   - It was bootstrapped alone, and has no snapshot. It joins any leader, in any term (R24).
+//   - It has neither a snapshot nor a live leader, and the leader is a member (listsLeader). The
+//     other members have then lost their stores, and have been bootstrapped again, or the leader
+//     was recovered (R48). A server that came through JoinCluster gives way only if its own term
+//     shows a recovery. If the others' leader is gone too, the server does the same for a listed
+//     candidate that has nothing to protect either; see inviteVoter.
+//   - It was recovered alone with an FSM, and the leader comes from another recovery. It keeps its
+//     snapshot, which is unconfirmed again (R39), and with it the cluster ID and the required
+//     version.
+//
+// The server starts over: it deletes all entries after the first one or the snapshot. Entries of
+// two clusters may have the same index and term, so the logs cannot be compared. The old log could
+// also win an election against servers that have commands, or deny them a vote that they need.
+// For that reason the server gives up its ID, and reveals its term, only when the entries are gone
+// from its disk. The leader's requests wait until then.
+
+var errTooBusyToJoin = errors.New("this server will join the sender's cluster when its FSM and its stores are idle: retry later")
+
+// tryStartOver makes this server give up its log and cluster ID, if a request calls for that. It
+// reports whether the request must wait until the server has started over, because of this request
+// or an earlier one. The caller must then call postpone.
+func (n *node) tryStartOver(cmd any) bool {
+	if n.cluster.isStartingOver {
+		_, isLeaders := tagOf(cmd)
+		return isLeaders
+	}
+	if !n.mayStartOverFor(cmd) || n.isFSMOrStoreBusy() {
+		return false
+	}
+	n.startOver(n.senderOf(cmd), requestedTerm(cmd))
+	return true
+}
+
+// postpone handles a request again when the server has started over. If that fails, it calls fail.
+func (n *node) postpone(handle func(), fail func(error)) {
+	n.writer.whenSynced(func(err error) {
+		if err != nil {
+			fail(err)
+			return
+		}
+		handle()
+	})
+}
+
+// mayGiveUpLog reports whether this server has a log, and nothing in it that must be kept.
+func (n *node) mayGiveUpLog() bool {
+	return !n.log.hasCommands && n.log.last.index > 0 && !n.fsm.hasDurableChanges(n.log.firstEntry())
+}
+
+// mayStartOverFor reports whether a request comes from a server of another cluster for which this
+// server gives up its log.
+func (n *node) mayStartOverFor(cmd any) bool {
+	if !n.mayGiveUpLog() {
+		return false
+	}
+	theirs, isLeaders := tagOf(cmd)
+	if !isLeaders && !isInvitation(cmd) || n.checkHeader(RPC{Command: cmd}) != nil || isMalformed(cmd) {
+		return false
+	}
+	from, term := n.senderOf(cmd), requestedTerm(cmd)
+	own := n.cluster.record
+	switch lone := n.loneLeader(); {
+	case from == serverRef{}:
+		return false
+	case n.log.snapshotEnd.index > 0:
+		return n.recoveryGuard.isRecoveredApart(term) && hasJumped(n.log.snapshotEnd, term) && !own.Tag.Refuses(theirs, true) && lone.givesWayTo(term, from)
+	case isLeaders && lone.givesWayTo(term, from):
+		isOther := own.Tag.ID() != 0 && own.Tag.ID() != theirs.ID() || n.leadership != nil && term >= n.hardState.term
+		return isOther && own.Recovery.Index == 0
+	default:
+		// An ID that is only offered may come from a deposed leader of this cluster.
+		isOther := own.Tag.Bound().Differs(theirs.Bound()) && theirs.ID() != own.Recovery.Former
+		mayLeave := n.admission.Load() == nil || n.historyGuard.isRecoveredSince(n.log.last)
+		return isOther && mayLeave && n.liveLeader() == serverRef{} && n.recoveryGuard.listsLeader(from, term, serverRef{})
+	}
+}
+
+// keepsClusterFrom reports whether this server is bound, and would not start over if the given
+// leader of another cluster added it.
+func (n *node) keepsClusterFrom(leader serverRef, term uint64) bool {
+	own, lone := n.cluster.record, n.loneLeader()
+	switch {
+	case own.Tag.Bound() == 0:
+		return false
+	case !n.mayGiveUpLog() || n.log.snapshotEnd.index > 0:
+		return true
+	case lone.isAloneIn(lone.configsBefore(leader)):
+		return own.Recovery.Index != 0
+	default:
+		return !n.recoveryGuard.listsLeader(leader, term, n.liveLeader()) || n.admission.Load() != nil
+	}
+}
+
+// inviteVoter is called with the result of a vote or pre-vote request. If the voter has refused
+// this candidate's cluster ID, and the candidate has nothing to protect, it tells the voter so by a
+// pre-vote with an empty log. No server with a log grants that pre-vote.
+func (n *node) inviteVoter(id ServerID, err error) {
+	isRefused := err != nil && isOtherCluster(err)
+	hasState := n.log.hasCommands || n.log.snapshotEnd.index > 0
+	if !isRefused || hasState || n.admission.Load() != nil || n.preVoter == nil {
+		return
+	}
+	if voter, ok := n.configs.latest().config.find(id); ok {
+		n.outbound.ask(voter, &RequestPreVoteRequest{RPCHeader: n.header, Cluster: n.wireClusterID.Load(), Term: n.hardState.term + 1}, nil)
+	}
+}
+
+// isMalformed reports whether a leader's request contradicts itself (R17).
+func isMalformed(cmd any) bool {
+	switch req := cmd.(type) {
+	case *AppendEntriesRequest:
+		return checkAppend(req) != nil
+	case *InstallSnapshotRequest:
+		return req.checkIndexes() != nil
+	default:
+		return false
+	}
+}
+
+// isInvitation reports whether a request is a pre-vote with an empty log. By such a request, a
+// candidate without commands tells a voter that the voter has refused its cluster ID.
+func isInvitation(cmd any) bool {
+	req, ok := cmd.(*RequestPreVoteRequest)
+	return ok && req.LastLogIndex == 0
+}
+
+// firstEntry returns the last entry that a server keeps when it starts over.
+func (l *raftLog) firstEntry() entryID { return cmp.Or(l.snapshotEnd, entryID{1, bootstrapTerm}) }
+
+// hasDurableChanges reports whether a DurableFSM may have recorded the index of a configuration
+// after the given entry. After a restart the FSM would skip the entries up to that index.
+func (f *fsmRunner) hasDurableChanges(after entryID) bool {
+	return f.durable != nil && (f.observing != nil || f.batching != nil) && f.configuration.Load() > after.index
+}
+
+// isFSMOrStoreBusy reports whether the FSM or the stores are at work on a state that must stay as
+// it is.
+func (n *node) isFSMOrStoreBusy() bool {
+	w := &n.fsmWork
+	isFSMOccupied := w.isBusy() || w.isStateUnknown() || w.lostEntries != nil || w.pendingSnapshotEnd() != entryID{}
+	hasSnapshotWork := n.snapshotSchedule.isTaking || n.incomingSnapshot != nil || n.historyGuard.stateReplacement != nil
+	isRestoring := n.leadership != nil && n.leadership.restore != nil
+	return isFSMOccupied || hasSnapshotWork || n.checkWritable() != nil || isRestoring
+}
+
+// startOver makes this server a follower that has only its first entry or its snapshot. The
+// argument term is that of the sender for which the server does so.
+func (n *node) startOver(sender serverRef, term uint64) {
+	first := n.log.firstEntry()
+	n.logger.Info("this server has no commands, and gives up its log for another cluster",
+		"server-id", sender.id, "address", sender.addr, "last-index", n.log.last.index)
+	n.become(Follower, n.hardState.term, string(n.localID)+" joined the cluster of "+sender.String())
+	n.historyGuard.startOver()
+	n.rewindTo(first)
+	// The leader will step down, and must be elected again before this server is.
+	if term < n.hardState.term && n.isAloneIn(n.configs.list) {
+		n.election.checkAt(n.now.Add(n.cluster.memberWaitTime()))
+	}
+	n.cluster.isStartingOver = true
+	n.writer.whenSynced(func(err error) {
+		n.cluster.isStartingOver = false
+		if err == nil && n.log.snapshotEnd.index == 0 {
+			n.cluster.giveUp(n.hardState.term)
+			n.versions.drop(&n.writer)
+		}
+	})
+}
+
+// rewindTo deletes the entries after the given one, although they may be committed. None of them
+// may be a command.
+func (n *node) rewindTo(last entryID) {
+	n.committedCalls.failThrough(math.MaxUint64, ErrLeadershipLost)
+	n.commitment.abandonAfter(last.index)
+	n.forwarding.commit = 0
+	if n.log.last.index > last.index {
+		n.truncate(last.index + 1)
+	}
+	n.rewindFSM(last)
+}
+
+// rewindFSM makes the given entry the last one that counts as applied. The FSM must be idle, and
+// must have applied no later command.
+func (n *node) rewindFSM(to entryID) {
+	f := n.fsm
+	// The new log says nothing about commands that were sent to the old leader.
+	f.awaited.Restored(math.MaxUint64, 0)
+	f.awaited.Restored(to.index, to.term)
+	if n.fsmWork.applying <= to.index {
+		return
+	}
+	f.last = to
+	n.fsmWork.continueAfter(to.index)
+	f.configuration.Store(n.configs.at(to.index).index)
+	f.applied.Store(to.index)
+	f.waiters.Advance(to.index)
+}
+
+// isAloneIn reports whether this server is the only member in all of the given configurations.
+func (s *shared) isAloneIn(configs []configEntry) bool {
+	return !slices.ContainsFunc(configs, func(c configEntry) bool {
+		return slices.ContainsFunc(c.config.Servers, func(member Server) bool { return member.ID != s.localID })
+	})
+}
