@@ -10,8 +10,9 @@ import (
 	"github.com/hashicorp/raft/internal/transport"
 )
 
-// This file dispatches incoming requests and implements the follower's side of AppendEntries. Votes
-// are in election.go, snapshots in snapshot_receive.go.
+// This file is the follower's side of AppendEntries, followed by the dispatch of all incoming
+// requests. A reader who wants only the paper can skip each call whose name begins with guard; those
+// are in guard.go. Votes are in election.go, and snapshots in snapshot_receive.go.
 //
 // R3: A follower's commit index is at most min(leader's commit index, last index verified by the
 // request). The leader applies that cap when it builds a request, because a hashicorp/raft follower
@@ -21,206 +22,6 @@ import (
 // R4: A follower acknowledges an index only when it is durable. A leader counts itself only for
 // entries that are durable on its own disk, and only while it is a voter.
 
-var (
-	errNoHeader       = errors.New("RPC does not have a header")
-	errNoSnapshotData = errors.New("the InstallSnapshot request carries no snapshot data")
-	errNoLeader       = errors.New("the request does not identify the leader")
-	errLongName       = fmt.Errorf("the sender's ID or address has more than %d bytes", maxNameLength)
-	errOwnRequest     = errors.New("the request is from this server itself: the address of another member leads here, or another server has the same ID")
-)
-
-// handleRPC validates an incoming request and dispatches it by type.
-func (n *node) handleRPC(rpc RPC) {
-	if n.tryStartOver(rpc.Command) {
-		held := rpc // a copy, so that other requests stay on the stack
-		n.postpone(func() { n.handleRPC(held) }, func(err error) { n.refuse(held, err) })
-		return
-	}
-	err := n.checkRequest(rpc.Command)
-	if err == nil || isOtherCluster(err) { // services watch vote requests to find a split cluster
-		n.telemetry.observeVoteRequest(rpc.Command)
-	}
-	if err != nil {
-		n.refuse(rpc, err)
-		return
-	}
-	start := time.Now()
-	switch req := rpc.Command.(type) {
-	case *AppendEntriesRequest:
-		defer metrics.MeasureSince(metricAppendEntries, start)
-		n.handleAppend(responseChan(rpc.RespChan), req)
-	case *RequestVoteRequest:
-		defer metrics.MeasureSince([]string{"raft", "rpc", "requestVote"}, start)
-		n.handleVote(rpc, req)
-	case *RequestPreVoteRequest:
-		defer metrics.MeasureSince([]string{"raft", "rpc", "requestPreVote"}, start)
-		n.handlePreVote(rpc, req)
-	case *InstallSnapshotRequest:
-		if rpc.Reader == nil {
-			n.refuse(rpc, errNoSnapshotData)
-			return
-		}
-		defer metrics.MeasureSince([]string{"raft", "rpc", "installSnapshot"}, start)
-		n.handleInstall(rpc, req)
-	case *TimeoutNowRequest:
-		n.handleTimeoutNow(rpc, req)
-	case *ForwardRequest:
-		// Arrived before the forward handler was registered.
-		n.refuse(rpc, errors.New("this server is still starting: retry later"))
-	default:
-		n.logger.Error("got unexpected command", "command", fmt.Sprintf("%T", rpc.Command))
-		n.refuse(rpc, errUnexpectedCommand)
-	}
-}
-
-// appendRequestEvent carries an AppendEntries request from one of this package's transports to the
-// node, bypassing the RPC channel.
-type appendRequestEvent struct {
-	req   *AppendEntriesRequest
-	reply transport.Responder
-	from  *inbox
-	cost  int64
-}
-
-// open returns the request and its responder, and subtracts the request's size from the inbox's
-// count of queued bytes.
-func (e *appendRequestEvent) open() (*AppendEntriesRequest, transport.Responder) {
-	e.from.queued.Add(-e.cost)
-	return e.req, e.reply
-}
-
-// handleAppendRequest checks an AppendEntries request that the transport has delivered, and handles
-// it. It postpones the request while this server gives up its log to join the sender's cluster.
-func (n *node) handleAppendRequest(req *AppendEntriesRequest, reply transport.Responder) {
-	if n.tryStartOver(req) {
-		n.postpone(func() { n.handleAppendRequest(req, reply) }, func(err error) { reply.Respond(nil, err) })
-		return
-	}
-	if err := n.checkRequest(req); err != nil {
-		reply.Respond(nil, err)
-		return
-	}
-	defer metrics.MeasureSince(metricAppendEntries, n.now)
-	n.handleAppend(reply, req)
-}
-
-// responseChan is the RespChan of an RPC. A pending response holds on to this channel instead of
-// the whole RPC. Otherwise, while the disk hangs, each request that the leader resends would stay
-// in memory with all its entries.
-type responseChan chan<- RPCResponse
-
-func (c responseChan) Respond(resp any, err error) { (&RPC{RespChan: c}).Respond(resp, err) }
-
-// checkRequest returns an error if this node must reject a request without processing it.
-func (n *node) checkRequest(cmd any) error {
-	err := n.checkHeader(RPC{Command: cmd})
-	if err == nil && n.mayStartOverFor(cmd) {
-		err = errTooBusyToJoin
-	}
-	if err == nil {
-		err = n.cluster.checkRequest(cmd.(WithRPCHeader), standing{n.configs.latest(), n.liveLeader(), n.log.last.index},
-			func(from serverRef) bool { return n.loneLeader().mayMerge(requestedTerm(cmd), from) }, n.takesForSurvivor)
-	}
-	if err == nil {
-		err = n.recoveryGuard.checkAcrossRecovery(cmd)
-	}
-	if err == nil {
-		err = n.checkRecoveredApart(cmd)
-	}
-	if err == nil {
-		err = n.checkLeap(requestedTerm(cmd))
-	}
-	if err == nil {
-		err = checkAdmitted(n.admission.Load(), cmd, n.caughtUpTo())
-	}
-	return err
-}
-
-// checkLeap returns an error if a request's term is implausibly far above this node's (R28).
-func (n *node) checkLeap(term uint64) error {
-	known := n.hardState.term
-	if n.liveLeader() == (serverRef{}) {
-		known = max(known, maxPlausible)
-	}
-	if n.termLimit.admit(known, term, termJump) {
-		return nil
-	}
-	return fmt.Errorf("term %d is too far above term %d of this server to be accepted in one step", term, n.hardState.term)
-}
-
-// requestedTerm returns the term that a request would make this node adopt, or 0 for a request that
-// never changes the term, such as a pre-vote.
-func requestedTerm(cmd any) uint64 {
-	switch m := cmd.(type) {
-	case *AppendEntriesRequest:
-		return m.Term
-	case *RequestVoteRequest:
-		return m.Term
-	case *InstallSnapshotRequest:
-		return m.Term
-	default:
-		return 0
-	}
-}
-
-// checkHeader rejects a request with an unsupported protocol version or an overlong sender name. It
-// also rejects the node's own requests, which would make a leader its own follower.
-func (s *shared) checkHeader(rpc RPC) error {
-	msg, ok := rpc.Command.(WithRPCHeader)
-	if !ok {
-		return errNoHeader
-	}
-	if string(msg.GetRPCHeader().ID) == string(s.localID) {
-		return errOwnRequest
-	}
-	if h := msg.GetRPCHeader(); max(len(h.ID), len(h.Addr), len(formerAddress(rpc.Command))) > maxNameLength {
-		return errLongName
-	}
-	v := msg.GetRPCHeader().ProtocolVersion
-	if v < ProtocolVersionMin || v > ProtocolVersionMax || v < s.protocol-1 {
-		return ErrUnsupportedProtocol
-	}
-	return nil
-}
-
-// senderOf returns the ID and address of the sender of a request that has a header.
-func (s *shared) senderOf(cmd any) serverRef {
-	return s.sender(cmd.(WithRPCHeader).GetRPCHeader(), formerAddress(cmd))
-}
-
-// formerAddress returns the sender's address from the field that older versions use in place of the
-// header.
-func formerAddress(cmd any) []byte {
-	switch m := cmd.(type) {
-	case *AppendEntriesRequest:
-		return m.Leader
-	case *RequestVoteRequest:
-		return m.Candidate
-	case *InstallSnapshotRequest:
-		return m.Leader
-	default:
-		return nil
-	}
-}
-
-// refuse responds to a request with an error. If the request carries a snapshot, a worker first
-// drains the stream.
-func (e *environment) refuse(rpc RPC, err error) {
-	if rpc.Reader == nil {
-		rpc.Respond(nil, err)
-		return
-	}
-	e.drain(rpc, nil, err)
-}
-
-// drain discards the rest of an unwanted snapshot stream on a worker goroutine, and then responds.
-func (e *environment) drain(rpc RPC, resp any, err error) {
-	e.spawn(func() {
-		_, _ = io.Copy(io.Discard, rpc.Reader) // a read error does not change the response
-		rpc.Respond(resp, err)
-	})
-}
-
 // handleAppend is the receiver's side of AppendEntries (Figure 2, §5.3).
 func (n *node) handleAppend(rpc transport.Responder, req *AppendEntriesRequest) {
 	from := n.sender(req.RPCHeader, req.Leader)
@@ -228,12 +29,12 @@ func (n *node) handleAppend(rpc transport.Responder, req *AppendEntriesRequest) 
 		n.refuseAppend(rpc, req)
 		return
 	}
-	if !n.admitLeader(rpc, req, from) {
+	if !n.guardLeader(rpc, req, from) {
 		return
 	}
 	// Adopt a newer term, become a follower, and restart the election timeout.
 	n.follow(req.Term, from)
-	tooOld := n.hearExtensions(req)
+	tooOld := n.guardAfterFollowing(req)
 	switch {
 	case isHeartbeat(req):
 		n.replyHeartbeat(rpc, req) // Unlike in the paper, a heartbeat checks and commits nothing.
@@ -246,7 +47,8 @@ func (n *node) handleAppend(rpc transport.Responder, req *AppendEntriesRequest) 
 
 // appendEntries carries out rules 2 to 5 of AppendEntries for a request of the current leader.
 func (n *node) appendEntries(rpc transport.Responder, req *AppendEntriesRequest) {
-	plan, err := n.decideAppend(req)
+	plan := planAppend(&n.log, n.commitment.lastProtectedIndex(), req)
+	plan, err := n.guardPlan(plan, req)
 	if err != nil {
 		rpc.Respond(n.appendResponse(false), err)
 		return
@@ -256,7 +58,7 @@ func (n *node) appendEntries(rpc transport.Responder, req *AppendEntriesRequest)
 		n.refuseAppend(rpc, req)
 		return
 	}
-	n.joinHistory(req, plan)
+	n.guardBeforeLogChange(req, plan)
 	if plan.truncate > 0 { // 3. Delete the first conflicting entry, and all that follow it.
 		n.truncate(plan.truncate)
 	}
@@ -264,59 +66,24 @@ func (n *node) appendEntries(rpc transport.Responder, req *AppendEntriesRequest)
 		n.appendWatch.notify(plan.entries, req.Term, req.LeaderCommitIndex)
 		n.accept(plan.entries)
 	}
-	n.soleVoterGuard.recordLeaderOnAppend(plan)
+	n.guardAfterLogChange(plan)
 	n.followCommit(plan.commit) // 5. Commit up to min(leader's commit index, last entry of the request).
 	n.noteLeaderCommit(req)
 	n.replyAppended(rpc, req) // Respond once the entries are durable.
 }
 
-// admitLeader reports whether this server may follow the sender of a request, and otherwise answers
-// the request. Merges with a cluster of one enter here (R24, R43).
-func (n *node) admitLeader(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
-	if n.tryAskLoneLeaderForMore(rpc, req, from) || n.tryCompareLastCommand(rpc, req, from) {
-		return false
+// follow makes this node a follower of a request's sender, and sets the time of the last contact
+// with a leader to now.
+func (n *node) follow(term uint64, from serverRef) {
+	if term > n.hardState.term || n.state != Follower {
+		n.become(Follower, term, n.describeLeaderReplacement(fmt.Sprintf("%s won term %d", from, term)))
 	}
-	err := n.checkAppend(req, from)
-	if err != nil {
-		n.telemetry.badRequest("AppendEntries", from, err)
-		rpc.Respond(n.appendResponse(false), err)
+	// A request without an ID must not erase the leader's known ID.
+	if from.id != "" || !n.leader.is(from) {
+		n.setLeader(from)
 	}
-	return err == nil
-}
-
-// decideAppend compares a request with the log, and returns an error if this server must not take
-// it. Forks, restores and failing stores enter here.
-func (n *node) decideAppend(req *AppendEntriesRequest) (plan appendPlan, err error) {
-	plan = planAppend(&n.log, n.commitment.lastProtectedIndex(), req)
-	mayHaveLeftovers := n.mayHaveLeftovers(req)
-	if plan.consistency != fits || !n.historyGuard.isUnforked() || mayHaveLeftovers && lastTerm(req) != req.Term {
-		plan, err = n.historyGuard.revise(plan, req, n.leader, mayHaveLeftovers) // R39
-	}
-	if err != nil || plan.consistency != fits || len(plan.entries) == 0 {
-		return plan, err
-	}
-	if err = n.checkWritable(); err == nil && n.fsmWork.pendingSnapshotEnd().isDeniedBy(plan.entries) {
-		err = errUserRestoring
-	}
-	if n.storeOutage != nil && n.historyGuard.isUnforked() {
-		// The stored entries that the request has verified commit anyway. A server that has
-		// restarted needs that to apply its log, and only then can it free its disk by a snapshot.
-		n.followCommit(min(plan.commit, plan.entries[0].Index-1))
-	}
-	return plan, err
-}
-
-// joinHistory records, before the log changes, that it continues with this leader's: the server
-// takes the cluster ID (R38), and notes entries that a recovery has given up (R39).
-func (n *node) joinHistory(req *AppendEntriesRequest, plan appendPlan) {
-	// An empty log matches any cluster, so it proves nothing about the cluster ID.
-	if n.log.last.index > 0 || len(plan.entries) > 0 {
-		n.cluster.follow(req.Cluster, req.Term)
-		n.cluster.hearRecall(req) // the server may have got the cluster ID only now
-	}
-	if plan.truncate > 0 {
-		n.historyGuard.noteTruncation(idOf(plan.entries[0]))
-	}
+	n.election.hearLeader()
+	n.endSuspicion(true)
 }
 
 // planAppend decides whether a follower accepts an AppendEntries request, and which entries it
@@ -382,6 +149,60 @@ const (
 	contradiction
 )
 
+// followCommit raises a follower's commit index as far as a leader's request allows.
+func (n *node) followCommit(index uint64) {
+	if n.guardCommit(index) {
+		n.commitment.noteHeardCommit(index)
+		n.commitTo(index)
+	}
+}
+
+// noteLeaderCommit records the leader's commit index, once an entry of the leader's term is
+// committed here.
+func (n *node) noteLeaderCommit(req *AppendEntriesRequest) {
+	if term, _ := n.log.term(n.commit); term == req.Term {
+		n.forwarding.commit = max(n.commit, req.LeaderCommitIndex)
+	}
+}
+
+// replyAppended acknowledges a request once all entries accepted so far are durable (R4). If the
+// term has changed by then it reports failure, because the entries may have been truncated.
+func (n *node) replyAppended(rpc transport.Responder, req *AppendEntriesRequest) {
+	// Read the cluster ID now: an ID adopted later may not be on disk when these entries are.
+	term, tag := req.Term, n.wireClusterID.Load()
+	capabilities, config := n.introduction(req), n.configurationFor(req)
+	n.whenKept(func(err error) {
+		resp := n.appendResponse(err == nil && n.hardState.term == term)
+		resp.Capabilities, resp.Cluster, resp.Configuration = capabilities, tag, config
+		if n.diskSpace.isFull && n.capabilitiesHeardIn == term {
+			// Report the full disk now: the reserved space may run out before the next heartbeat
+			// (R35).
+			resp.Capabilities |= DiskFull
+		}
+		rpc.Respond(resp, err)
+	})
+}
+
+// replyHeartbeat answers a heartbeat with this server's lease promise and its fitness to lead. A
+// routine answer waits for no write, which might share its batch with megabytes of entries.
+func (n *node) replyHeartbeat(rpc transport.Responder, req *AppendEntriesRequest) {
+	n.forwarding.offer = offerOf(req.Capabilities)
+	resp := n.appendResponse(true)
+	resp.Lease, resp.NoRetryBackoff = n.leasePromise.give(&n.stepInputs, req.Lease, n.writer.setLongest), n.historyGuard.needsSnapshot()
+	resp.Capabilities = n.introduction(req) | n.fitnessToLead(req, n.now)
+	n.succession.hearHeartbeat(req.Capabilities)
+	n.writer.whenSyncedIf((*batch).hasPromises, func(err error) { rpc.Respond(resp, err) })
+}
+
+// refuseAppend rejects an AppendEntries request, with this node's last index as a hint for the
+// leader. A rejection promises nothing, so it does not wait for the disk.
+func (n *node) refuseAppend(rpc transport.Responder, req *AppendEntriesRequest) {
+	resp := n.appendResponse(false)
+	resp.Capabilities = n.introduction(req)
+	resp.NoRetryBackoff = true
+	rpc.Respond(resp, nil)
+}
+
 // classifyConflict classifies a failed consistency check. The result is contradiction if a
 // committed entry differs. It is mismatch if the log is merely behind or has a deposed leader's
 // entries. present says whether the local log has an entry at index.
@@ -390,15 +211,6 @@ func classifyConflict(index uint64, present bool, commit uint64) consistency {
 		return contradiction
 	}
 	return mismatch
-}
-
-// lastTerm returns the term of an AppendEntries request's last entry, or its PrevLogTerm if it has
-// no entries.
-func lastTerm(req *AppendEntriesRequest) uint64 {
-	if n := len(req.Entries); n > 0 {
-		return req.Entries[n-1].Term
-	}
-	return req.PrevLogTerm
 }
 
 // checkAppend returns an error for a malformed AppendEntries request (R17).
@@ -426,107 +238,13 @@ func checkAppend(req *AppendEntriesRequest) error {
 	return nil
 }
 
-// followCommit raises a follower's commit index as far as a leader's request allows.
-func (n *node) followCommit(index uint64) {
-	switch f := &n.historyGuard; {
-	case f.stateReplacement != nil:
-		f.stateReplacement.leaderCommit = max(f.stateReplacement.leaderCommit, index)
-		return
-	case f.isSnapshotUnconfirmed:
-		f.hearCommit(index)
+// lastTerm returns the term of an AppendEntries request's last entry, or its PrevLogTerm if it has
+// no entries.
+func lastTerm(req *AppendEntriesRequest) uint64 {
+	if n := len(req.Entries); n > 0 {
+		return req.Entries[n-1].Term
 	}
-	n.commitment.noteHeardCommit(index)
-	n.commitTo(index)
-}
-
-// hearExtensions records what a leader's request says beyond the paper: its cluster ID, its
-// capabilities and the versions. It returns an error if this server is below the required version.
-func (n *node) hearExtensions(req *AppendEntriesRequest) error {
-	n.cluster.hearLeader(req.Cluster, req.Term)
-	n.cluster.hearRecall(req)
-	if req.Capabilities != 0 {
-		n.capabilitiesHeardIn = req.Term
-	}
-	n.historyGuard.hearBlankFlag(req)
-	return n.versions.storeFromLeader(n.shared, &n.writer, req.ProposedVersion, req.RequiredVersion)
-}
-
-// replyHeartbeat answers a heartbeat with this server's lease promise and its fitness to lead. A
-// routine answer waits for no write, which might share its batch with megabytes of entries.
-func (n *node) replyHeartbeat(rpc transport.Responder, req *AppendEntriesRequest) {
-	n.forwarding.offer = offerOf(req.Capabilities)
-	resp := n.appendResponse(true)
-	resp.Lease, resp.NoRetryBackoff = n.leasePromise.give(&n.stepInputs, req.Lease, n.writer.setLongest), n.historyGuard.needsSnapshot()
-	resp.Capabilities = n.introduction(req) | n.fitnessToLead(req, n.now)
-	n.succession.hearHeartbeat(req.Capabilities)
-	n.writer.whenSyncedIf((*batch).hasPromises, func(err error) { rpc.Respond(resp, err) })
-}
-
-// noteLeaderCommit records the leader's commit index, once an entry of the leader's term is
-// committed here.
-func (n *node) noteLeaderCommit(req *AppendEntriesRequest) {
-	if term, _ := n.log.term(n.commit); term == req.Term {
-		n.forwarding.commit = max(n.commit, req.LeaderCommitIndex)
-	}
-}
-
-// checkAppend rejects a request that is malformed, or whose sender cannot be the leader of its term
-// (R17).
-func (n *node) checkAppend(req *AppendEntriesRequest, from serverRef) error {
-	if err := n.checkLeader(req.Term, from); err != nil && !(n.loneLeader().mayJoin(from) && n.loneLeader().joins(req)) {
-		return err
-	}
-	if err := checkAppend(req); err != nil {
-		return err
-	}
-	for _, e := range req.Entries {
-		if _, _, err := entryConfiguration(e, n.trans); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// checkLeader rejects a request from an anonymous leader, or from a second leader in the same term.
-func (n *node) checkLeader(term uint64, from serverRef) error {
-	if from == (serverRef{}) {
-		return errNoLeader
-	}
-	switch {
-	case term == n.hardState.term && n.loneLeader().hasLed() && !n.soleVoterGuard.mustNotLeadAlone():
-		return fmt.Errorf("%v led a single-server cluster in term %d, and %v leads another; to merge them, keep a copy of the joining server's files, and then %s",
-			n.localID, term, from.id, n.conf().howToRenew())
-	case term != n.hardState.term || n.leader == (serverRef{}) || n.leader.is(from):
-		return nil
-	case n.leadership != nil:
-		return fmt.Errorf("%v and %v both lead a cluster in term %d: keep a copy of the files of the server that should join the other, and then %s", n.leader.id, from.id, term, n.conf().howToRenew())
-	default:
-		return fmt.Errorf("%v and %v both claim to lead term %d", n.leader.id, from.id, term)
-	}
-}
-
-// howToRenew returns the text that tells an operator how to give a server a new state. The text
-// differs for a server in one of a host's many Raft groups: its directory holds the other groups
-// too, so the operator must not replace that directory.
-func (c *Config) howToRenew() string {
-	if c.Group != "" {
-		return "remove this group from the host"
-	}
-	return "start it on a new directory"
-}
-
-// follow makes this node a follower of a request's sender, and sets the time of the last contact
-// with a leader to now.
-func (n *node) follow(term uint64, from serverRef) {
-	if term > n.hardState.term || n.state != Follower {
-		n.become(Follower, term, n.describeLeaderReplacement(fmt.Sprintf("%s won term %d", from, term)))
-	}
-	// A request without an ID must not erase the leader's known ID.
-	if from.id != "" || !n.leader.is(from) {
-		n.setLeader(from)
-	}
-	n.election.hearLeader()
-	n.endSuspicion(true)
+	return req.PrevLogTerm
 }
 
 func (n *node) appendResponse(success bool) *AppendEntriesResponse {
@@ -551,38 +269,152 @@ func (s *shared) introduction(req *AppendEntriesRequest) Capabilities {
 	return c
 }
 
-// refuseAppend rejects an AppendEntries request, with this node's last index as a hint for the
-// leader. A rejection promises nothing, so it does not wait for the disk.
-func (n *node) refuseAppend(rpc transport.Responder, req *AppendEntriesRequest) {
-	resp := n.appendResponse(false)
-	resp.Capabilities = n.introduction(req)
-	resp.NoRetryBackoff = true
-	rpc.Respond(resp, nil)
+// --- The dispatch of requests
+
+// handleRPC validates an incoming request and dispatches it by type.
+func (n *node) handleRPC(rpc RPC) {
+	if n.guardPostpones(rpc.Command) {
+		held := rpc // a copy, so that other requests stay on the stack
+		n.postpone(func() { n.handleRPC(held) }, func(err error) { n.refuse(held, err) })
+		return
+	}
+	err := n.guardRequest(rpc.Command)
+	if err == nil || isOtherCluster(err) { // services watch vote requests to find a split cluster
+		n.telemetry.observeVoteRequest(rpc.Command)
+	}
+	if err != nil {
+		n.refuse(rpc, err)
+		return
+	}
+	start := time.Now()
+	switch req := rpc.Command.(type) {
+	case *AppendEntriesRequest:
+		defer metrics.MeasureSince(metricAppendEntries, start)
+		n.handleAppend(responseChan(rpc.RespChan), req)
+	case *RequestVoteRequest:
+		defer metrics.MeasureSince([]string{"raft", "rpc", "requestVote"}, start)
+		n.handleVote(rpc, req)
+	case *RequestPreVoteRequest:
+		defer metrics.MeasureSince([]string{"raft", "rpc", "requestPreVote"}, start)
+		n.handlePreVote(rpc, req)
+	case *InstallSnapshotRequest:
+		if rpc.Reader == nil {
+			n.refuse(rpc, errNoSnapshotData)
+			return
+		}
+		defer metrics.MeasureSince([]string{"raft", "rpc", "installSnapshot"}, start)
+		n.handleInstall(rpc, req)
+	case *TimeoutNowRequest:
+		n.handleTimeoutNow(rpc, req)
+	case *ForwardRequest:
+		// Arrived before the forward handler was registered.
+		n.refuse(rpc, errors.New("this server is still starting: retry later"))
+	default:
+		n.logger.Error("got unexpected command", "command", fmt.Sprintf("%T", rpc.Command))
+		n.refuse(rpc, errUnexpectedCommand)
+	}
 }
 
-// replyAppended acknowledges a request once all entries accepted so far are durable (R4). If the
-// term has changed by then it reports failure, because the entries may have been truncated.
-func (n *node) replyAppended(rpc transport.Responder, req *AppendEntriesRequest) {
-	// Read the cluster ID now: an ID adopted later may not be on disk when these entries are.
-	term, tag := req.Term, n.wireClusterID.Load()
-	capabilities, config := n.introduction(req), n.configurationFor(req)
-	n.whenKept(func(err error) {
-		resp := n.appendResponse(err == nil && n.hardState.term == term)
-		resp.Capabilities, resp.Cluster, resp.Configuration = capabilities, tag, config
-		if n.diskSpace.isFull && n.capabilitiesHeardIn == term {
-			// Report the full disk now: the reserved space may run out before the next heartbeat
-			// (R35).
-			resp.Capabilities |= DiskFull
-		}
+// appendRequestEvent carries an AppendEntries request from one of this package's transports to the
+// node, bypassing the RPC channel.
+type appendRequestEvent struct {
+	req   *AppendEntriesRequest
+	reply transport.Responder
+	from  *inbox
+	cost  int64
+}
+
+// open returns the request and its responder, and subtracts the request's size from the inbox's
+// count of queued bytes.
+func (e *appendRequestEvent) open() (*AppendEntriesRequest, transport.Responder) {
+	e.from.queued.Add(-e.cost)
+	return e.req, e.reply
+}
+
+// handleAppendRequest checks an AppendEntries request that the transport has delivered, and handles
+// it. It postpones the request while this server gives up its log to join the sender's cluster.
+func (n *node) handleAppendRequest(req *AppendEntriesRequest, reply transport.Responder) {
+	if n.guardPostpones(req) {
+		n.postpone(func() { n.handleAppendRequest(req, reply) }, func(err error) { reply.Respond(nil, err) })
+		return
+	}
+	if err := n.guardRequest(req); err != nil {
+		reply.Respond(nil, err)
+		return
+	}
+	defer metrics.MeasureSince(metricAppendEntries, n.now)
+	n.handleAppend(reply, req)
+}
+
+// responseChan is the RespChan of an RPC. A pending response holds on to this channel instead of
+// the whole RPC. Otherwise, while the disk hangs, each request that the leader resends would stay
+// in memory with all its entries.
+type responseChan chan<- RPCResponse
+
+func (c responseChan) Respond(resp any, err error) { (&RPC{RespChan: c}).Respond(resp, err) }
+
+// checkHeader rejects a request with an unsupported protocol version or an overlong sender name. It
+// also rejects the node's own requests, which would make a leader its own follower.
+func (s *shared) checkHeader(rpc RPC) error {
+	msg, ok := rpc.Command.(WithRPCHeader)
+	if !ok {
+		return errNoHeader
+	}
+	if string(msg.GetRPCHeader().ID) == string(s.localID) {
+		return errOwnRequest
+	}
+	if h := msg.GetRPCHeader(); max(len(h.ID), len(h.Addr), len(formerAddress(rpc.Command))) > maxNameLength {
+		return errLongName
+	}
+	v := msg.GetRPCHeader().ProtocolVersion
+	if v < ProtocolVersionMin || v > ProtocolVersionMax || v < s.protocol-1 {
+		return ErrUnsupportedProtocol
+	}
+	return nil
+}
+
+// senderOf returns the ID and address of the sender of a request that has a header.
+func (s *shared) senderOf(cmd any) serverRef {
+	return s.sender(cmd.(WithRPCHeader).GetRPCHeader(), formerAddress(cmd))
+}
+
+// formerAddress returns the sender's address from the field that older versions use in place of the
+// header.
+func formerAddress(cmd any) []byte {
+	switch m := cmd.(type) {
+	case *AppendEntriesRequest:
+		return m.Leader
+	case *RequestVoteRequest:
+		return m.Candidate
+	case *InstallSnapshotRequest:
+		return m.Leader
+	default:
+		return nil
+	}
+}
+
+// refuse responds to a request with an error. If the request carries a snapshot, a worker first
+// drains the stream.
+func (e *environment) refuse(rpc RPC, err error) {
+	if rpc.Reader == nil {
+		rpc.Respond(nil, err)
+		return
+	}
+	e.drain(rpc, nil, err)
+}
+
+// drain discards the rest of an unwanted snapshot stream on a worker goroutine, and then responds.
+func (e *environment) drain(rpc RPC, resp any, err error) {
+	e.spawn(func() {
+		_, _ = io.Copy(io.Discard, rpc.Reader) // a read error does not change the response
 		rpc.Respond(resp, err)
 	})
 }
 
-// whenKept calls acknowledge once the accepted entries would survive a restart.
-func (n *node) whenKept(acknowledge func(error)) {
-	if s := n.historyGuard.stateReplacement; s.holdsAcknowledgements() {
-		s.waiting = append(s.waiting, acknowledge)
-		return
-	}
-	n.writer.whenSynced(acknowledge)
-}
+var (
+	errNoHeader       = errors.New("RPC does not have a header")
+	errNoSnapshotData = errors.New("the InstallSnapshot request carries no snapshot data")
+	errNoLeader       = errors.New("the request does not identify the leader")
+	errLongName       = fmt.Errorf("the sender's ID or address has more than %d bytes", maxNameLength)
+	errOwnRequest     = errors.New("the request is from this server itself: the address of another member leads here, or another server has the same ID")
+)
