@@ -15,10 +15,13 @@ import (
 	"github.com/hashicorp/raft/internal/protocol/phrase"
 )
 
-// This file defines ForwardRequest and ForwardResponse. Several of their fields change their
-// meaning with the request's kind, and only this file knows how: other code uses the constructors
-// and accessors below. A constructor leaves the header empty, for shared.withHeader or ask to fill
-// in.
+// This file defines ForwardRequest and ForwardResponse, and the calls that use them to query or
+// instruct another server. Most of the calls to one server need only a transport, so that tools and
+// servers that are not members yet can use them.
+//
+// Several fields of the messages change their meaning with the request's kind, and only this file
+// knows how: other code uses the constructors and accessors below. A constructor leaves the header
+// empty, for shared.withHeader or ask to fill in.
 
 // ForwardKind is the operation that a [ForwardRequest] asks for.
 type ForwardKind uint64
@@ -430,14 +433,7 @@ func (r *ForwardRequest) backupStep() backupcall.Request {
 	return backupcall.Request{Transfer: r.Session, Step: backupcall.Step(r.Number), Data: r.Commands}
 }
 
-// --- Queries
-
-// This section has the calls that query or instruct another server.
-
 // --- Calls to one server
-//
-// This section has the calls that query or instruct one remote server. Most need only a transport,
-// so that tools and servers that are not members yet can use them.
 
 // ServerIdentity is a server's description of itself, as returned by [AskIdentity].
 type ServerIdentity struct {
@@ -677,27 +673,12 @@ func (r *ForwardResponse) refusal() error {
 }
 
 // --- Calls that are repeated until a leader answers
-//
-// This section carries RequireVersion and CompareStates from any server to the leader. Both are
-// idempotent, so after a change of leader the call is simply sent again.
-
-// maxLeaderCall limits how long the leader works on one such call.
-const maxLeaderCall = time.Hour
-
-// callFailure is a set of flags that say why a call failed on the leader.
-type callFailure uint64
-
-const (
-	// failedByDeposition means that the leader is giving up or has lost leadership; retry with the
-	// next one.
-	failedByDeposition callFailure = 1 << iota
-
-	failedByOldMember // the error matches ErrOldVersion
-	failedWithEffect  // the error does not match ErrNoEffect
-)
 
 // callLeader sends a request of the given kind to the leader, and returns the encoded result. It
 // waits while there is no leader.
+//
+// RequireVersion and CompareStates reach the leader in this way from any server. Both are
+// idempotent, so after a change of leader the call is simply sent again.
 func (r *Raft) callLeader(ctx context.Context, kind ForwardKind, version uint64) (result []byte, err error) {
 	if r.shared == nil {
 		return nil, errNotStarted
@@ -721,6 +702,21 @@ func (r *Raft) callLeader(ctx context.Context, kind ForwardKind, version uint64)
 		return nil, err
 	}
 }
+
+// maxLeaderCall limits how long the leader works on one such call.
+const maxLeaderCall = time.Hour
+
+// callFailure is a set of flags that say why a call failed on the leader.
+type callFailure uint64
+
+const (
+	// failedByDeposition means that the leader is giving up or has lost leadership; retry with the
+	// next one.
+	failedByDeposition callFailure = 1 << iota
+
+	failedByOldMember // the error matches ErrOldVersion
+	failedWithEffect  // the error does not match ErrNoEffect
+)
 
 // repeatableError is a failure that is specific to one leader or one connection. A retry may
 // succeed.

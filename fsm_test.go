@@ -13,6 +13,9 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
+// This file tests how a node drives its state machine: the FSM runner, durable FSMs, and the choice
+// of the next task.
+
 // A node stops if reads of committed entries keep failing for applyTimeout. Each successful read
 // restarts that timeout (R16).
 func TestReadFailuresDoNotAddUp(t *testing.T) {

@@ -39,6 +39,72 @@ import (
 // and the calls that add a server may match it.
 var ErrOldVersion = errors.New("a server is older than the required version")
 
+// RequireVersion permanently makes version the lowest Config.Version allowed in the cluster. Call
+// it before proposing a command that older binaries cannot apply. From then on no older server
+// joins or gets entries, and [NewRaft] refuses to start a member with an older binary.
+// RequireVersion works on every server, and waits while there is no leader. After one success,
+// repeated calls return at once.
+//
+// Unless the version is already required, every member must respond. If a member is silent or too
+// old, the error names that member and matches [ErrOldVersion]. The error also matches
+// [ErrNoEffect] if no server can have stored the version yet. A server that has stored the version
+// can no longer be downgraded. hashicorp/raft and earlier releases of this library count as version
+// 0, and ignore a stored version when they start.
+//
+// A refusal is prompt however many callers ask, so a caller can fall back to an older command. A
+// silent member has one ElectionTimeout to answer, and at least a second. While the calls continue,
+// each further attempt waits only 100 ms and a few round trips.
+func (r *Raft) RequireVersion(ctx context.Context, version uint64) error {
+	if version == 0 || r.shared != nil && version <= r.versions.highestSucceeded.Load() {
+		return nil
+	}
+	if r.shared == nil {
+		return errNotStarted
+	}
+	if version > r.versions.supported {
+		return withoutEffect(errTooOld(r.localID, r.versions.supported, version))
+	}
+	switch err := r.shareVersionRequest(ctx, version); {
+	case err == nil || version <= r.versions.highestSucceeded.Load():
+		return nil
+	case version <= r.versions.minimum.Load():
+		return withEffect(err)
+	default:
+		return err
+	}
+}
+
+// requireAsLeader executes RequireVersion on the leader. The main loop makes all members store the
+// version (steps 1 to 3 of R42), and then this function commits a no-op (step 4).
+func (r *Raft) requireAsLeader(ctx context.Context, version uint64) error {
+	if version <= r.versions.highestSucceeded.Load() {
+		return nil
+	}
+	c := &versionCall{ctx: ctx, version: version, result: make(chan error, 1)}
+	r.submit(c, c.respond)
+	var err error
+	select {
+	case err = <-c.result:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	// A single server skips the no-op, because an extra entry could keep that server from merging
+	// into another cluster (R24).
+	if err == nil && len(r.status().latest.config.Servers) > 1 {
+		if _, err = r.appendNoop(ctx, nil); err != nil {
+			return fmt.Errorf("%w: %v", errNotCommitted, err)
+		}
+	}
+	if err == nil {
+		r.versions.noteSucceeded(version)
+	}
+	return err
+}
+
+// errNotCommitted reports that this server has stored the required version, but no leader has
+// committed it yet (step 4 of R42).
+var errNotCommitted = errors.New("the required version is stored, but not committed")
+
 // versions holds a server's own version and the version that its cluster requires (R42). Only the
 // main loop changes minimum, required and lacked.
 type versions struct {
@@ -140,6 +206,12 @@ func (v *versions) storeFromLeader(s *shared, w *writer, proposed, required uint
 	return nil
 }
 
+func (v *versions) noteSucceeded(version uint64) {
+	for old := v.highestSucceeded.Load(); old < version && !v.highestSucceeded.CompareAndSwap(old, version); {
+		old = v.highestSucceeded.Load()
+	}
+}
+
 // explainWait adds a hint to the error of a call that has waited for the FSM, if this server is
 // older than the cluster's required version. The hint says that the server gets no entries until it
 // is upgraded.
@@ -153,78 +225,6 @@ func (v *versions) explainWait(self ServerID, err error) error {
 func errTooOld(id ServerID, has, needs uint64) error {
 	return fmt.Errorf("%w: %s has version %d, and needs %d", ErrOldVersion, id, has, needs)
 }
-
-// RequireVersion permanently makes version the lowest Config.Version allowed in the cluster. Call
-// it before proposing a command that older binaries cannot apply. From then on no older server
-// joins or gets entries, and [NewRaft] refuses to start a member with an older binary.
-// RequireVersion works on every server, and waits while there is no leader. After one success,
-// repeated calls return at once.
-//
-// Unless the version is already required, every member must respond. If a member is silent or too
-// old, the error names that member and matches [ErrOldVersion]. The error also matches
-// [ErrNoEffect] if no server can have stored the version yet. A server that has stored the version
-// can no longer be downgraded. hashicorp/raft and earlier releases of this library count as version
-// 0, and ignore a stored version when they start.
-//
-// A refusal is prompt however many callers ask, so a caller can fall back to an older command. A
-// silent member has one ElectionTimeout to answer, and at least a second. While the calls continue,
-// each further attempt waits only 100 ms and a few round trips.
-func (r *Raft) RequireVersion(ctx context.Context, version uint64) error {
-	if version == 0 || r.shared != nil && version <= r.versions.highestSucceeded.Load() {
-		return nil
-	}
-	if r.shared == nil {
-		return errNotStarted
-	}
-	if version > r.versions.supported {
-		return withoutEffect(errTooOld(r.localID, r.versions.supported, version))
-	}
-	switch err := r.shareVersionRequest(ctx, version); {
-	case err == nil || version <= r.versions.highestSucceeded.Load():
-		return nil
-	case version <= r.versions.minimum.Load():
-		return withEffect(err)
-	default:
-		return err
-	}
-}
-
-func (v *versions) noteSucceeded(version uint64) {
-	for old := v.highestSucceeded.Load(); old < version && !v.highestSucceeded.CompareAndSwap(old, version); {
-		old = v.highestSucceeded.Load()
-	}
-}
-
-// requireAsLeader executes RequireVersion on the leader. The main loop makes all members store the
-// version (steps 1 to 3 of R42), and then this function commits a no-op (step 4).
-func (r *Raft) requireAsLeader(ctx context.Context, version uint64) error {
-	if version <= r.versions.highestSucceeded.Load() {
-		return nil
-	}
-	c := &versionCall{ctx: ctx, version: version, result: make(chan error, 1)}
-	r.submit(c, c.respond)
-	var err error
-	select {
-	case err = <-c.result:
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	// A single server skips the no-op, because an extra entry could keep that server from merging
-	// into another cluster (R24).
-	if err == nil && len(r.status().latest.config.Servers) > 1 {
-		if _, err = r.appendNoop(ctx, nil); err != nil {
-			return fmt.Errorf("%w: %v", errNotCommitted, err)
-		}
-	}
-	if err == nil {
-		r.versions.noteSucceeded(version)
-	}
-	return err
-}
-
-// errNotCommitted reports that this server has stored the required version, but no leader has
-// committed it yet (step 4 of R42).
-var errNotCommitted = errors.New("the required version is stored, but not committed")
 
 // announcedVersion is the version in a peer's last heartbeat response. A failed request to the peer
 // invalidates the version, because the peer may restart with a different binary.
@@ -270,9 +270,7 @@ func (v *versions) checkStillJoins(id ServerID, shown uint64, latest Configurati
 
 // --- The leader's gate
 
-// This section has the leader's part of RequireVersion: steps 1 to 3 of R42 (fsm_version.go).
-
-// versionCall is a call of RequireVersion on the leader.
+// versionCall is a call of RequireVersion on the leader. It takes steps 1 to 3 of R42.
 type versionCall struct {
 	ctx     context.Context
 	version uint64
@@ -488,16 +486,14 @@ func errCannotRequire(version uint64, objections ...string) error {
 
 // --- Shared requests
 
-// This section lets a server's concurrent calls of RequireVersion share requests to the leader. During
+// versionRequests holds a server's running requests that ask the leader to require an FSM version,
+// so that concurrent calls of RequireVersion can share one. It is safe for concurrent use. During
 // an upgrade a service may make such a call for each of its clients' requests. Each call would
 // otherwise take a connection and a round of heartbeats.
 //
 // One call makes a request, with its own context, and the others wait. A refusal counts only for
 // calls that began before the request, so it never outlasts its cause. After any other failure, one
 // of the waiting calls makes the next request.
-
-// versionRequests holds a server's running requests that ask the leader to require an FSM version,
-// so that concurrent calls of RequireVersion can share one. It is safe for concurrent use.
 type versionRequests struct {
 	// lastNumber is the number of the latest request. Requests are numbered so that a call can tell
 	// which of them began after it. The refusal of an earlier request may be out of date.

@@ -14,6 +14,9 @@ import (
 	"github.com/hashicorp/raft/internal/protocol/clusterid"
 )
 
+// This file tests the guards for sole voters, suspended voters, differing lists of voters and the
+// survivors of a recovery, and the record of snapshots that the FSM has not restored.
+
 // Server a is in term 3, and was bootstrapped alone. Its log ends at 5@2, and is durable.
 func TestSoleVoterGuardRules(t *testing.T) {
 	checkRules(t, func(*stepInputs) phrases {
@@ -245,8 +248,8 @@ func TestRecoveryGuardRules(t *testing.T) {
 	})
 }
 
-// This section tests snapshots that the FSM refuses or has not restored yet, in a running node and at
-// its next start.
+// The following tests are about snapshots that the FSM refuses or has not restored yet, in a
+// running node and at its next start.
 
 // durableFSM keeps its state across crashes, as Config.NoSnapshotRestoreOnStart requires. It
 // applies no entry twice, and a refused snapshot leaves it unchanged.

@@ -27,6 +27,9 @@ import (
 	"github.com/hashicorp/raft/internal/writequeue"
 )
 
+// This file tests NetworkTransport's use of TLS, its limits on what other servers can make it hold,
+// and the transports of many groups that share it.
+
 func newAuthority(t testing.TB) *certs.Authority {
 	t.Helper()
 	a, err := certs.NewAuthority("authority of " + t.Name())

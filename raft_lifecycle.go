@@ -18,7 +18,16 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file builds a node from the contents of its stores and starts its goroutines.
+// This file starts and stops a node. A start builds the node from the contents of its stores, and
+// starts its goroutines. At a shutdown every accepted future completes (R15), and a hung store or
+// FSM delays the end only for a bounded time.
+//
+// A start also detects lost data, by comparing the node's snapshots with its other stores. The node
+// refuses to start if its cluster relies on the lost data. A snapshot is stored only after its term
+// is durable in the StableStore, and log entries are compacted only after the snapshot that covers
+// them is stored. So if a snapshot's term exceeds the stored term, the snapshot is damaged or from
+// another cluster, or the StableStore was replaced. And a log that ends before the newest snapshot
+// has lost entries, unless that snapshot came from a leader.
 
 // start launches the goroutines of a node built by newNode, and registers its handlers with the
 // transport.
@@ -467,177 +476,7 @@ func (n *node) snapshotSize(snapshot string) int64 {
 	return n.diskSpace.store.SizeOf(snapshot)
 }
 
-// --- Lost data
-//
-// This section detects lost data at the start, by comparing a node's snapshots with its other
-// stores. The node refuses to start if its cluster relies on the lost data.
-//
-// A snapshot is stored only after its term is durable in the StableStore, and log entries are
-// compacted only after the snapshot that covers them is stored. So if a snapshot's term exceeds the
-// stored term, the snapshot is damaged or from another cluster, or the StableStore was replaced.
-// And a log that ends before the newest snapshot has lost entries, unless that snapshot came from a
-// leader.
-
-// provenHistory records how far this server's log once reached, as shown by its snapshots,
-// including unusable ones.
-type provenHistory struct {
-	newest *SnapshotMeta // the newest snapshot; nil if there is none
-	base   string        // the ID of the last snapshot received from a leader that replaced the log
-}
-
-// historyFromSnapshots finds the newest snapshot among the listed and the damaged ones. It skips
-// snapshots that the FSM never restored, since the log need not reach those.
-func historyFromSnapshots(snaps SnapshotStore, listed []*SnapshotMeta, record snapshotRecord) provenHistory {
-	p := provenHistory{base: record.base}
-	if s, ok := snaps.(damageLister); ok {
-		listed = slices.Concat(listed, s.damaged())
-	}
-	for _, meta := range listed {
-		if !record.has(meta) && (p.newest == nil || newerSnapshot(meta, p.newest) > 0) {
-			p.newest = meta
-		}
-	}
-	return p
-}
-
-// checkTerm returns an error if a stored snapshot's term is higher than this server's current term.
-// If the StableStore is empty (term 0), the server's real term is unknown, so checkTerm accepts any
-// snapshot.
-func (n *node) checkTerm(meta *SnapshotMeta) error {
-	if n.hardState.term == 0 || meta.Term <= n.hardState.term {
-		return nil
-	}
-	return fmt.Errorf("the snapshot has term %d, but this server's current term is only %d: "+
-		"the snapshot has damaged metadata, or belongs to another server", meta.Term, n.hardState.term)
-}
-
-// remedy is appended to every error about lost data. It tells the operator how to repair the
-// server.
-const remedy = "remove this server from the cluster and add it again empty; only if no other server has the data restore its files from a copy" +
-	", or keep them and see what raftctl recover can save"
-
-// errOnlyCopy means that the log ends before a snapshot that is not usable.
-var errOnlyCopy = errors.New("can't be used, and this server has no other copy of its data")
-
-// adviceOnLoss ends a log line about lost data. The server goes on running, and what it has left
-// may be the only copy. That is certain if it has no other member, as after a recovery.
-func (p provenHistory) adviceOnLoss(log *loadedLog) string {
-	var members Configuration
-	if n := len(log.configs); n > 0 {
-		members = log.configs[n-1].config
-	} else if p.newest != nil {
-		members = p.newest.Configuration
-	}
-	if len(members.Servers) == 1 {
-		return "keep this server's files, since it is the only member, and compare its state with a backup"
-	}
-	return "keep this server's files, which may be the only copy; if the other servers have the data, " +
-		"remove this server from the cluster and add it again on a new directory"
-}
-
-// checkLosses detects stores that have lost data. It returns an error if the newest state existed
-// only in a damaged snapshot, because other servers rely on the entries that this server has
-// acknowledged. If the StableStore or the log is lost, checkLosses only logs an error, since some
-// services deliberately keep those stores in memory.
-func (n *node) checkLosses(p provenHistory, log *loadedLog) error {
-	switch {
-	case n.hardState.term == 0 && log.last.index > 0:
-		n.logger.Error("the StableStore has forgotten this server's term and vote, and perhaps entries: there are snapshots or entries "+
-			"of an earlier life; unless the store is in memory on purpose, "+p.adviceOnLoss(log), "last-index", log.last.index, "last-term", log.last.term,
-			"hint", "the StableStore is empty although the log or the snapshot store is not, so this server could vote twice in one term")
-	case p.newest == nil && p.base != "" && log.last.index == 0:
-		n.logger.Error("the SnapshotStore has lost the snapshot that stood for this server's log; unless the store is in memory on purpose, "+p.adviceOnLoss(log),
-			"snapshot", p.base)
-	case p.newest == nil:
-	case !log.last.atLeast(entryID{p.newest.Index, min(p.newest.Term, n.hardState.term)}):
-		return fmt.Errorf("snapshot %s %w: the log ends at %d; %s", p.newest.ID, errOnlyCopy, log.last.index, remedy)
-	case log.stored < p.newest.Index && p.newest.ID != p.base && n.conf().TrailingLogs > 0:
-		n.logger.Error("the LogStore has lost entries: it ends before the newest snapshot; unless the store is in memory on purpose, "+
-			"or hashicorp/raft had just received that snapshot, or a recovery or a snapshot with TrailingLogs 0 has just emptied the log, "+p.adviceOnLoss(log), "last-index", log.stored, "snapshot", p.newest.ID)
-	}
-	return nil
-}
-
-// --- Unreadable snapshots
-//
-// This section keeps a start or a recovery from taking a snapshot that can't be read for lost data.
-// Both skip such a snapshot, and succeed if an older snapshot and the log have the same data. If
-// they fail for lack of a damaged snapshot, the error names that snapshot.
-
-// watchedSnapshots is a SnapshotStore that remembers a failure to read a snapshot.
-type watchedSnapshots struct {
-	SnapshotStore
-	failure error  // the first error of Open that says nothing about the snapshot's data
-	damage  error  // describes the first snapshot that did not open for another reason
-	opened  uint64 // the index of the last snapshot that did open
-}
-
-func (s *watchedSnapshots) Open(id string) (*SnapshotMeta, io.ReadCloser, error) {
-	meta, state, err := s.SnapshotStore.Open(id)
-	if s.failure == nil && vfs.IsUnreadable(err) {
-		s.failure = fmt.Errorf("snapshot %s can't be read: %w", id, err)
-	}
-	switch {
-	case err == nil && meta != nil:
-		s.opened = meta.Index
-	case err != nil && s.damage == nil && !vfs.IsUnreadable(err):
-		s.damage = s.describeDamage(id, err.Error())
-	}
-	return meta, state, err
-}
-
-// describeDamage names the file at fault, if the store is a FileSnapshotStore. A type that embeds
-// the store may fail in Open for reasons of its own, such as a missing key.
-func (s *watchedSnapshots) describeDamage(id, cause string) error {
-	if store, ok := s.SnapshotStore.(*FileSnapshotStore); ok {
-		return fmt.Errorf("%s is damaged (%s)", store.files.DamagedFile(id), cause)
-	}
-	return fmt.Errorf("snapshot %s does not open (%s)", id, cause)
-}
-
-// nameDamage adds to an error about missing data the damaged snapshot that has the data, if any.
-func (s *watchedSnapshots) nameDamage(err error) error {
-	damage := s.damage
-	if store, ok := s.SnapshotStore.(damageLister); ok && damage == nil {
-		newer := slices.DeleteFunc(store.damaged(), func(m *SnapshotMeta) bool { return m.Index <= s.opened })
-		if len(newer) > 0 {
-			damage = s.describeDamage(slices.MaxFunc(newer, newerSnapshot).ID, "no valid metadata")
-		}
-	}
-	switch {
-	case damage == nil:
-		return err
-	case errors.Is(err, errLogGap): // the log is complete, so the real cause goes first
-		return fmt.Errorf("%w: %w", damage, err)
-	default:
-		return fmt.Errorf("%w; %w", err, damage)
-	}
-}
-
-// explain replaces an error about missing data by the failure to read a snapshot, if there was
-// one, because that snapshot may have the data. Otherwise it names a damaged snapshot in such an
-// error. It returns any other error unchanged.
-func (s *watchedSnapshots) explain(err error) error {
-	if _, hasFiles := s.SnapshotStore.(*FileSnapshotStore); hasFiles && s.damage != nil && errors.Is(err, errNoUsableSnapshot) {
-		return fmt.Errorf("%w; %w", err, s.damage)
-	}
-	if !isNotFound(err) && !errors.Is(err, errLogGap) && !errors.Is(err, errOnlyCopy) && !errors.Is(err, errBaseRemoved) {
-		return err
-	}
-	failure := s.failure
-	if store, ok := s.SnapshotStore.(skipReporter); ok && failure == nil {
-		failure = store.unreadable()
-	}
-	if failure == nil {
-		return s.nameDamage(err)
-	}
-	return fmt.Errorf("%w; %s", failure, vfs.UnreadableAdvice(failure))
-}
-
 // --- Shutdown
-
-// This section shuts a node down. Every accepted future completes (R15), and a hung store or FSM
-// delays the shutdown only for a bounded time.
 
 // shutdownTimeout is how long Shutdown waits for a store or an FSM that hangs.
 const shutdownTimeout = 2 * time.Second
@@ -804,4 +643,160 @@ func (n *node) rememberCommit() {
 			_ = record.save(n.stable) // best effort: the LogStore's older commit index stays valid
 		}
 	})
+}
+
+// --- Lost data and unreadable snapshots
+
+// provenHistory records how far this server's log once reached, as shown by its snapshots,
+// including unusable ones.
+type provenHistory struct {
+	newest *SnapshotMeta // the newest snapshot; nil if there is none
+	base   string        // the ID of the last snapshot received from a leader that replaced the log
+}
+
+// historyFromSnapshots finds the newest snapshot among the listed and the damaged ones. It skips
+// snapshots that the FSM never restored, since the log need not reach those.
+func historyFromSnapshots(snaps SnapshotStore, listed []*SnapshotMeta, record snapshotRecord) provenHistory {
+	p := provenHistory{base: record.base}
+	if s, ok := snaps.(damageLister); ok {
+		listed = slices.Concat(listed, s.damaged())
+	}
+	for _, meta := range listed {
+		if !record.has(meta) && (p.newest == nil || newerSnapshot(meta, p.newest) > 0) {
+			p.newest = meta
+		}
+	}
+	return p
+}
+
+// checkTerm returns an error if a stored snapshot's term is higher than this server's current term.
+// If the StableStore is empty (term 0), the server's real term is unknown, so checkTerm accepts any
+// snapshot.
+func (n *node) checkTerm(meta *SnapshotMeta) error {
+	if n.hardState.term == 0 || meta.Term <= n.hardState.term {
+		return nil
+	}
+	return fmt.Errorf("the snapshot has term %d, but this server's current term is only %d: "+
+		"the snapshot has damaged metadata, or belongs to another server", meta.Term, n.hardState.term)
+}
+
+// remedy is appended to every error about lost data. It tells the operator how to repair the
+// server.
+const remedy = "remove this server from the cluster and add it again empty; only if no other server has the data restore its files from a copy" +
+	", or keep them and see what raftctl recover can save"
+
+// errOnlyCopy means that the log ends before a snapshot that is not usable.
+var errOnlyCopy = errors.New("can't be used, and this server has no other copy of its data")
+
+// adviceOnLoss ends a log line about lost data. The server goes on running, and what it has left
+// may be the only copy. That is certain if it has no other member, as after a recovery.
+func (p provenHistory) adviceOnLoss(log *loadedLog) string {
+	var members Configuration
+	if n := len(log.configs); n > 0 {
+		members = log.configs[n-1].config
+	} else if p.newest != nil {
+		members = p.newest.Configuration
+	}
+	if len(members.Servers) == 1 {
+		return "keep this server's files, since it is the only member, and compare its state with a backup"
+	}
+	return "keep this server's files, which may be the only copy; if the other servers have the data, " +
+		"remove this server from the cluster and add it again on a new directory"
+}
+
+// checkLosses detects stores that have lost data. It returns an error if the newest state existed
+// only in a damaged snapshot, because other servers rely on the entries that this server has
+// acknowledged. If the StableStore or the log is lost, checkLosses only logs an error, since some
+// services deliberately keep those stores in memory.
+func (n *node) checkLosses(p provenHistory, log *loadedLog) error {
+	switch {
+	case n.hardState.term == 0 && log.last.index > 0:
+		n.logger.Error("the StableStore has forgotten this server's term and vote, and perhaps entries: there are snapshots or entries "+
+			"of an earlier life; unless the store is in memory on purpose, "+p.adviceOnLoss(log), "last-index", log.last.index, "last-term", log.last.term,
+			"hint", "the StableStore is empty although the log or the snapshot store is not, so this server could vote twice in one term")
+	case p.newest == nil && p.base != "" && log.last.index == 0:
+		n.logger.Error("the SnapshotStore has lost the snapshot that stood for this server's log; unless the store is in memory on purpose, "+p.adviceOnLoss(log),
+			"snapshot", p.base)
+	case p.newest == nil:
+	case !log.last.atLeast(entryID{p.newest.Index, min(p.newest.Term, n.hardState.term)}):
+		return fmt.Errorf("snapshot %s %w: the log ends at %d; %s", p.newest.ID, errOnlyCopy, log.last.index, remedy)
+	case log.stored < p.newest.Index && p.newest.ID != p.base && n.conf().TrailingLogs > 0:
+		n.logger.Error("the LogStore has lost entries: it ends before the newest snapshot; unless the store is in memory on purpose, "+
+			"or hashicorp/raft had just received that snapshot, or a recovery or a snapshot with TrailingLogs 0 has just emptied the log, "+p.adviceOnLoss(log), "last-index", log.stored, "snapshot", p.newest.ID)
+	}
+	return nil
+}
+
+// watchedSnapshots is a SnapshotStore that remembers a failure to read a snapshot.
+//
+// A start or a recovery must not mistake an unreadable snapshot for lost data. Both skip such a
+// snapshot, and succeed if an older snapshot and the log have the same data. If they fail for lack
+// of a damaged snapshot, the error names that snapshot.
+type watchedSnapshots struct {
+	SnapshotStore
+	failure error  // the first error of Open that says nothing about the snapshot's data
+	damage  error  // describes the first snapshot that did not open for another reason
+	opened  uint64 // the index of the last snapshot that did open
+}
+
+func (s *watchedSnapshots) Open(id string) (*SnapshotMeta, io.ReadCloser, error) {
+	meta, state, err := s.SnapshotStore.Open(id)
+	if s.failure == nil && vfs.IsUnreadable(err) {
+		s.failure = fmt.Errorf("snapshot %s can't be read: %w", id, err)
+	}
+	switch {
+	case err == nil && meta != nil:
+		s.opened = meta.Index
+	case err != nil && s.damage == nil && !vfs.IsUnreadable(err):
+		s.damage = s.describeDamage(id, err.Error())
+	}
+	return meta, state, err
+}
+
+// describeDamage names the file at fault, if the store is a FileSnapshotStore. A type that embeds
+// the store may fail in Open for reasons of its own, such as a missing key.
+func (s *watchedSnapshots) describeDamage(id, cause string) error {
+	if store, ok := s.SnapshotStore.(*FileSnapshotStore); ok {
+		return fmt.Errorf("%s is damaged (%s)", store.files.DamagedFile(id), cause)
+	}
+	return fmt.Errorf("snapshot %s does not open (%s)", id, cause)
+}
+
+// nameDamage adds to an error about missing data the damaged snapshot that has the data, if any.
+func (s *watchedSnapshots) nameDamage(err error) error {
+	damage := s.damage
+	if store, ok := s.SnapshotStore.(damageLister); ok && damage == nil {
+		newer := slices.DeleteFunc(store.damaged(), func(m *SnapshotMeta) bool { return m.Index <= s.opened })
+		if len(newer) > 0 {
+			damage = s.describeDamage(slices.MaxFunc(newer, newerSnapshot).ID, "no valid metadata")
+		}
+	}
+	switch {
+	case damage == nil:
+		return err
+	case errors.Is(err, errLogGap): // the log is complete, so the real cause goes first
+		return fmt.Errorf("%w: %w", damage, err)
+	default:
+		return fmt.Errorf("%w; %w", err, damage)
+	}
+}
+
+// explain replaces an error about missing data by the failure to read a snapshot, if there was
+// one, because that snapshot may have the data. Otherwise it names a damaged snapshot in such an
+// error. It returns any other error unchanged.
+func (s *watchedSnapshots) explain(err error) error {
+	if _, hasFiles := s.SnapshotStore.(*FileSnapshotStore); hasFiles && s.damage != nil && errors.Is(err, errNoUsableSnapshot) {
+		return fmt.Errorf("%w; %w", err, s.damage)
+	}
+	if !isNotFound(err) && !errors.Is(err, errLogGap) && !errors.Is(err, errOnlyCopy) && !errors.Is(err, errBaseRemoved) {
+		return err
+	}
+	failure := s.failure
+	if store, ok := s.SnapshotStore.(skipReporter); ok && failure == nil {
+		failure = store.unreadable()
+	}
+	if failure == nil {
+		return s.nameDamage(err)
+	}
+	return fmt.Errorf("%w; %s", failure, vfs.UnreadableAdvice(failure))
 }

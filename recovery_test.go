@@ -24,6 +24,9 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
+// This file tests the ways in which an operator replaces a cluster's members or state: the files of
+// peers for a recovery, and Raft.Restore with its rollbacks and syncs.
+
 func TestPeersJSONGolden(t *testing.T) {
 	var cases []struct {
 		Name           string

@@ -18,6 +18,7 @@ import (
 // This file gives the simulator episodes: histories that brief random faults do not produce, or
 // beside which Raft would promise nothing. An episode begins once the cluster has settled, and
 // draws its details from the seed. The checker sees each step, and the cluster must settle again.
+// The file also adds Raft.Restore and groups with a Coordinator to the simulator.
 
 // planEpisode chooses the seed's episode, if it has one. The model of hashicorp/raft lacks the
 // rules that episodes test.
@@ -260,9 +261,7 @@ func (s *sim) beginLastingFault(sv *simServer) {
 	}
 }
 
-// --- Operators
-//
-// This section has the episodes in which an operator replaces, bootstraps or recovers a disk.
+// In the following episodes an operator replaces, bootstraps or recovers a disk.
 
 // offline works on the disk of a stopped server, without faults and unseen by the checker.
 func (s *sim) offline(sv *simServer, work func(*simDisk) error) {
@@ -405,8 +404,8 @@ func (s *sim) recoverWith(sv *simServer, c Configuration) {
 	})
 }
 
-// This section adds Raft.Restore to the simulator: a client that calls Restore, the safety checks for
-// restores (R39), and a snapshot store like that of HashiCorp Vault.
+// The following code adds Raft.Restore to the simulator: a client that calls Restore, the safety
+// checks for restores (R39), and a snapshot store like that of HashiCorp Vault.
 
 // restore calls Restore on a server with a new, unique state. The FSM refuses one restore in six.
 func (s *sim) restore(sv *simServer) {

@@ -29,6 +29,9 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
+// This file is TestExplore, which searches the states that a small cluster can reach within given
+// bounds. The search comes first, and then the code that runs its individual nodes.
+
 // bounds limit the cluster and the histories that a search explores.
 type bounds struct {
 	nodes int
@@ -784,8 +787,8 @@ func newCalmSim(t *testing.T, kind string) *sim {
 	return s
 }
 
-// This section runs individual nodes for TestExplore. The code passes one event to a node, determines
-// the node's resulting state, and caches that state transition.
+// The following code runs individual nodes for TestExplore. It passes one event to a node,
+// determines the node's resulting state, and caches that state transition.
 
 // move is an event that the search passes to a node. A value of 0 or more means that the message
 // with that number arrives. The constants below define the negative values.

@@ -28,6 +28,9 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
+// This file tests FileSnapshotStore: its directories and state files, and what it does after
+// crashes and with damaged snapshots.
+
 // These constants repeat the names and sizes in internal/storage/snapdir that the tests expect.
 const (
 	snapshotsDir  = "snapshots"

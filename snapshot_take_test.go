@@ -21,6 +21,9 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
+// This file tests when a server takes a snapshot: by the size of its log, by the space on its disk,
+// and after a failure.
+
 // The servers of these tests have a state of 16 MiB, and entries of 16 KiB.
 const (
 	sizedState   = 16 << 20

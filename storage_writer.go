@@ -18,6 +18,10 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
+// This file changes the stores on the main loop's behalf. The writer collects changes in batches
+// and makes each batch durable, and between batches it deletes the entries that compaction has
+// released. storage.go decides what is written, and what follows from a failure.
+
 // writer makes all changes to the LogStore and the StableStore, from one goroutine at a time. In
 // outline:
 //
@@ -42,7 +46,7 @@ import (
 //   - heartbeat responses wait only for what they promise (hasPromises);
 //   - rejections and pre-votes do not wait.
 //
-// Log compaction runs on the same goroutine when no batch is waiting (storage_writer.go).
+// Log compaction runs on the same goroutine when no batch is waiting (see deleter).
 type writer struct {
 	logs   LogStore
 	stable StableStore
@@ -151,61 +155,6 @@ func newWriter(logs LogStore, stable StableStore, tracker CommitTrackingLogStore
 	}
 }
 
-func (b *batch) empty() bool {
-	return len(b.entries) == 0 && b.onlyAppends()
-}
-
-// onlyAppends reports whether the batch has no other work than to append its entries, if any.
-func (b *batch) onlyAppends() bool {
-	return !b.urgent() && b.reset == nil && b.truncate == 0 && b.probe == nil
-}
-
-// urgent reports whether the batch contains a write to the StableStore.
-func (b *batch) urgent() bool { return b.stableWrites != (stableWrites{}) }
-
-// hasPromises reports whether the batch stores something on which a leader relies once a heartbeat
-// is answered: the term, the length of a lease promise (R20), or a version (R42).
-func (b *batch) hasPromises() bool {
-	return b.hardState != nil || b.longestPromise > 0 || b.version != nil
-}
-
-// last returns the index of the last log entry that the batch stores, or 0 if it stores none.
-func (b *batch) last() uint64 {
-	if b.probe != nil {
-		return b.probe.Index
-	}
-	if n := len(b.entries); n > 0 {
-		return b.entries[n-1].Index
-	}
-	return 0
-}
-
-// setHardState queues a write of the term and vote.
-func (w *writer) setHardState(h hardState) { w.pending.hardState = &h }
-
-// setLongest queues a write of the longest time for which this node may promise a leader not to
-// vote.
-func (w *writer) setLongest(d time.Duration) { w.pending.longestPromise = d }
-
-// setSnapshotRecord queues a write of the list of snapshots that the FSM has not restored.
-func (w *writer) setSnapshotRecord(u snapshotRecord) { w.pending.unrestored = &u }
-
-// setAdmission queues a write of the record that admits this server to its cluster.
-func (w *writer) setAdmission(a *admission) { w.pending.admission = a }
-
-// setCluster queues a write of the cluster ID.
-func (w *writer) setCluster(r clusterid.Record) { w.pending.cluster = &r }
-
-// clusterDurable reports whether the latest cluster ID is durable.
-func (w *writer) clusterDurable() bool {
-	return w.pending.cluster == nil && (w.inFlightBatch == nil || w.inFlightBatch.cluster == nil)
-}
-
-// isHardStateDurable reports whether the latest term and vote are durable.
-func (w *writer) isHardStateDurable() bool {
-	return w.pending.hardState == nil && (w.inFlightBatch == nil || w.inFlightBatch.hardState == nil)
-}
-
 func (w *writer) append(entries []*Log) {
 	if b := w.pending; len(b.entries) == 0 {
 		b.entries = slices.Clip(entries)
@@ -242,10 +191,30 @@ func (w *writer) resetTo(snap entryID) {
 	w.compact.Store(min(w.compact.Load(), snap.index))
 }
 
-func (b *batch) clampReplies() {
-	for i := range b.replies {
-		b.replies[i].entries = min(b.replies[i].entries, len(b.entries))
-	}
+// setHardState queues a write of the term and vote.
+func (w *writer) setHardState(h hardState) { w.pending.hardState = &h }
+
+// setLongest queues a write of the longest time for which this node may promise a leader not to
+// vote.
+func (w *writer) setLongest(d time.Duration) { w.pending.longestPromise = d }
+
+// setSnapshotRecord queues a write of the list of snapshots that the FSM has not restored.
+func (w *writer) setSnapshotRecord(u snapshotRecord) { w.pending.unrestored = &u }
+
+// setAdmission queues a write of the record that admits this server to its cluster.
+func (w *writer) setAdmission(a *admission) { w.pending.admission = a }
+
+// setCluster queues a write of the cluster ID.
+func (w *writer) setCluster(r clusterid.Record) { w.pending.cluster = &r }
+
+// clusterDurable reports whether the latest cluster ID is durable.
+func (w *writer) clusterDurable() bool {
+	return w.pending.cluster == nil && (w.inFlightBatch == nil || w.inFlightBatch.cluster == nil)
+}
+
+// isHardStateDurable reports whether the latest term and vote are durable.
+func (w *writer) isHardStateDurable() bool {
+	return w.pending.hardState == nil && (w.inFlightBatch == nil || w.inFlightBatch.hardState == nil)
 }
 
 // whenSynced calls f in the main loop once all writes queued so far are durable, or have failed.
@@ -321,103 +290,12 @@ func (b *batch) split() (first, rest *batch) {
 	return first, rest
 }
 
-// finish makes the writer idle after a disk write and, if that succeeded, advances the log's
-// durable index. Entries that a pending reset or truncation will delete do not count as durable.
-func (w *writer) finish(log *raftLog) *batch {
-	b := w.inFlightBatch
-	w.inFlightBatch = nil
-	if b.err != nil || w.pending.reset != nil {
-		return b
-	}
-	if n := len(b.entries); n > 0 {
-		log.durable = b.entries[n-1].Index
-	}
-	if w.pending.truncate > 0 {
-		log.durable = min(log.durable, w.pending.truncate-1)
-	}
-	log.trim()
-	return b
-}
-
-// fail drops all pending log writes, and returns the replies that waited for those writes. The
-// caller must pass an error to each reply. Pending StableStore writes are kept.
-func (w *writer) fail() []pendingReply {
-	dropped := w.pending.replies
-	w.pending = &batch{stableWrites: w.pending.stableWrites}
-	return dropped
-}
-
-// holdBack requeues the values of a failed StableStore write, except where newer values are
-// pending. It suspends all writes until w.refusal is cleared.
-func (w *writer) holdBack(b *batch) {
-	w.refusal = b.err
-	p := w.pending
-	p.hardState = cmp.Or(p.hardState, b.hardState)
-	p.longestPromise = cmp.Or(p.longestPromise, b.longestPromise)
-	p.unrestored = cmp.Or(p.unrestored, b.unrestored)
-	p.admission = cmp.Or(p.admission, b.admission)
-	p.cluster = cmp.Or(p.cluster, b.cluster)
-	p.version, p.diverged = cmp.Or(p.version, b.version), cmp.Or(p.diverged, b.diverged)
-}
-
-// queueProbe queues a test of the log store: the writer deletes everything not known to be durable,
-// then stores one entry and deletes it. The test uses a real entry, the first whose write failed,
-// because a crash may leave the test entry behind. A made-up entry would then be mistaken for part
-// of the log.
-func (w *writer) queueProbe(s *storeOutage, durable uint64) {
-	b := w.pending
-	w.refusal = nil
-	// A snapshot installed since the failure takes precedence.
-	b.endsOutage, b.reset, b.truncate = true, cmp.Or(b.reset, s.reset), durable+1
-	if s.probe != nil && s.probe.Index == durable+1 {
-		b.probe = s.probe
-	}
-}
-
-// takeEdited replaces entries in the log with the versions that the LogStore modified, for example
-// by adding checksums, so that followers receive the modifications. The first entries that the
-// store modifies may already have been sent in their original form; see storeFirst.
-func (w *writer) takeEdited(log *raftLog, entries []*Log) {
-	if len(entries) > 0 {
-		log.replace(entries)
-		w.storeFirst = true
-	}
-}
-
-// age returns how long the current write has been running, or 0 if the writer is idle.
-func (w *writer) age(now time.Time) time.Duration {
-	if w.inFlightBatch == nil {
-		return 0
-	}
-	return now.Sub(w.since)
-}
-
-// raiseCompact asks the writer to compact the log up to index. It never blocks.
-func (w *writer) raiseCompact(index uint64) {
-	for {
-		old := w.compact.Load()
-		if index <= old {
-			return
-		}
-		if w.compact.CompareAndSwap(old, index) {
-			w.wakeUp()
-			return
-		}
-	}
-}
-
 func (w *writer) wakeUp() {
 	select {
 	case w.wake <- struct{}{}:
 		w.onDemand.Wake()
 	default:
 	}
-}
-
-// compactedEvent reports that a log compaction has finished or failed.
-type compactedEvent struct {
-	upTo uint64
-	err  *StoreError
 }
 
 func (w *writer) hasWork() bool { return len(w.work)+len(w.wake) > 0 }
@@ -450,18 +328,6 @@ func (w *writer) step(report func(any), stopping <-chan struct{}, running *calls
 		return false
 	}
 	return true
-}
-
-// compactSome compacts one chunk of the log. If more remains, it schedules the next chunk and
-// returns nil. Otherwise it returns the result of the compaction.
-func (w *writer) compactSome() *compactedEvent {
-	target := w.compact.Load()
-	more, err := w.deleter.deleteChunk(target)
-	if more {
-		w.wakeUp()
-		return nil
-	}
-	return &compactedEvent{target, err}
 }
 
 // write persists a batch of changes to the StableStore and the log, and records any error in the
@@ -564,11 +430,6 @@ func (w *writer) storeEntries(b *batch) *StoreError {
 	return nil
 }
 
-// sameBytes reports whether two slices are the same piece of memory.
-func sameBytes(a, b []byte) bool {
-	return len(a) == len(b) && (len(a) == 0 || unsafe.SliceData(a) == unsafe.SliceData(b))
-}
-
 func (w *writer) store(entries []*Log, commit uint64, restore func()) *StoreError {
 	if w.tracker != nil {
 		if err := w.tracker.StageCommitIndex(commit); err != nil {
@@ -635,71 +496,57 @@ func (w *writer) deleteFrom(index uint64) *StoreError {
 	return nil
 }
 
-// --- Writes to a shared log
-
-// sharedLog is one Raft group's part of the log that all groups of a host share; see
-// internal/storage/sharedlog.
-type sharedLog interface {
-	BeginStoreLogs(logs []*Log, commit uint64, then func(error)) (isBegun bool)
-}
-
-// batchBeginner starts asynchronous writes to a host's shared log, for batches that contain only
-// entries. The log's flusher goroutine reports each result by a callback, so a busy group needs no
-// goroutine of its own to wait for the disk.
-type batchBeginner struct {
-	node *shared
-	log  sharedLog
-	then func(error) // the callback batchBeginner.end, kept here to avoid an allocation per write
-
-	// The write in progress, and when it began.
-	batch *batch
-	since time.Time
-}
-
-// newBatchBeginner returns a batchBeginner if the node's LogStore is a shared log. It returns nil
-// for any other store, including a wrapper around a shared log.
-func newBatchBeginner(node *shared) *batchBeginner {
-	b := &batchBeginner{node: node}
-	b.then = b.end
-	ranges, _ := rangesOf(node.logs)
-	b.log, _ = ranges.(sharedLog)
-	if b.log == nil {
-		return nil
+// finish makes the writer idle after a disk write and, if that succeeded, advances the log's
+// durable index. Entries that a pending reset or truncation will delete do not count as durable.
+func (w *writer) finish(log *raftLog) *batch {
+	b := w.inFlightBatch
+	w.inFlightBatch = nil
+	if b.err != nil || w.pending.reset != nil {
+		return b
 	}
+	if n := len(b.entries); n > 0 {
+		log.durable = b.entries[n-1].Index
+	}
+	if w.pending.truncate > 0 {
+		log.durable = min(log.durable, w.pending.truncate-1)
+	}
+	log.trim()
 	return b
 }
 
-// begin tries to start an asynchronous write of w.inFlightBatch, and reports whether the write has
-// started.
-func (bb *batchBeginner) begin(w *writer) bool {
-	b := w.inFlightBatch
-	if bb == nil || !b.onlyAppends() {
-		return false
+// --- Deleting compacted entries
+
+// raiseCompact asks the writer to compact the log up to index. It never blocks.
+func (w *writer) raiseCompact(index uint64) {
+	for {
+		old := w.compact.Load()
+		if index <= old {
+			return
+		}
+		if w.compact.CompareAndSwap(old, index) {
+			w.wakeUp()
+			return
+		}
 	}
-	bb.batch, bb.since = b, w.since
-	bb.node.serviceCalls.Begin(calls.Write)
-	isBegun := bb.log.BeginStoreLogs(b.entries, b.commit, bb.then)
-	if !isBegun {
-		bb.batch = nil
-		bb.node.serviceCalls.End(calls.Write)
-	}
-	return isBegun
 }
 
-// end passes the result of the write to the main loop. It runs on the shared log's flusher
-// goroutine, which serves all groups.
-func (bb *batchBeginner) end(err error) {
-	defer bb.node.serviceCalls.End(calls.Write)
-	b := bb.batch
-	bb.batch, b.took = nil, time.Since(bb.since)
-	if err != nil {
-		b.err = &StoreError{"store", b.entries[0].Index, err}
-		b.fatal = vfs.IsBroken(b.err)
-	}
-	bb.node.post(b)
+// compactedEvent reports that a log compaction has finished or failed.
+type compactedEvent struct {
+	upTo uint64
+	err  *StoreError
 }
 
-// --- Deleting entries
+// compactSome compacts one chunk of the log. If more remains, it schedules the next chunk and
+// returns nil. Otherwise it returns the result of the compaction.
+func (w *writer) compactSome() *compactedEvent {
+	target := w.compact.Load()
+	more, err := w.deleter.deleteChunk(target)
+	if more {
+		w.wakeUp()
+		return nil
+	}
+	return &compactedEvent{target, err}
+}
 
 // deleter compacts the LogStore in chunks of a few milliseconds, so that it hardly delays an append.
 //
@@ -840,4 +687,163 @@ func (d *deleter) has(index uint64) bool {
 	err := d.logs.GetLog(index, new(Log))
 	d.isUnsure = d.isUnsure || err != nil && !isNotFound(err)
 	return err == nil
+}
+
+// --- Writes to a shared log
+
+// sharedLog is one Raft group's part of the log that all groups of a host share; see
+// internal/storage/sharedlog.
+type sharedLog interface {
+	BeginStoreLogs(logs []*Log, commit uint64, then func(error)) (isBegun bool)
+}
+
+// batchBeginner starts asynchronous writes to a host's shared log, for batches that contain only
+// entries. The log's flusher goroutine reports each result by a callback, so a busy group needs no
+// goroutine of its own to wait for the disk.
+type batchBeginner struct {
+	node *shared
+	log  sharedLog
+	then func(error) // the callback batchBeginner.end, kept here to avoid an allocation per write
+
+	// The write in progress, and when it began.
+	batch *batch
+	since time.Time
+}
+
+// newBatchBeginner returns a batchBeginner if the node's LogStore is a shared log. It returns nil
+// for any other store, including a wrapper around a shared log.
+func newBatchBeginner(node *shared) *batchBeginner {
+	b := &batchBeginner{node: node}
+	b.then = b.end
+	ranges, _ := rangesOf(node.logs)
+	b.log, _ = ranges.(sharedLog)
+	if b.log == nil {
+		return nil
+	}
+	return b
+}
+
+// begin tries to start an asynchronous write of w.inFlightBatch, and reports whether the write has
+// started.
+func (bb *batchBeginner) begin(w *writer) bool {
+	b := w.inFlightBatch
+	if bb == nil || !b.onlyAppends() {
+		return false
+	}
+	bb.batch, bb.since = b, w.since
+	bb.node.serviceCalls.Begin(calls.Write)
+	isBegun := bb.log.BeginStoreLogs(b.entries, b.commit, bb.then)
+	if !isBegun {
+		bb.batch = nil
+		bb.node.serviceCalls.End(calls.Write)
+	}
+	return isBegun
+}
+
+// end passes the result of the write to the main loop. It runs on the shared log's flusher
+// goroutine, which serves all groups.
+func (bb *batchBeginner) end(err error) {
+	defer bb.node.serviceCalls.End(calls.Write)
+	b := bb.batch
+	bb.batch, b.took = nil, time.Since(bb.since)
+	if err != nil {
+		b.err = &StoreError{"store", b.entries[0].Index, err}
+		b.fatal = vfs.IsBroken(b.err)
+	}
+	bb.node.post(b)
+}
+
+// --- Failed writes, and helpers
+
+// fail drops all pending log writes, and returns the replies that waited for those writes. The
+// caller must pass an error to each reply. Pending StableStore writes are kept.
+func (w *writer) fail() []pendingReply {
+	dropped := w.pending.replies
+	w.pending = &batch{stableWrites: w.pending.stableWrites}
+	return dropped
+}
+
+// holdBack requeues the values of a failed StableStore write, except where newer values are
+// pending. It suspends all writes until w.refusal is cleared.
+func (w *writer) holdBack(b *batch) {
+	w.refusal = b.err
+	p := w.pending
+	p.hardState = cmp.Or(p.hardState, b.hardState)
+	p.longestPromise = cmp.Or(p.longestPromise, b.longestPromise)
+	p.unrestored = cmp.Or(p.unrestored, b.unrestored)
+	p.admission = cmp.Or(p.admission, b.admission)
+	p.cluster = cmp.Or(p.cluster, b.cluster)
+	p.version, p.diverged = cmp.Or(p.version, b.version), cmp.Or(p.diverged, b.diverged)
+}
+
+// queueProbe queues a test of the log store: the writer deletes everything not known to be durable,
+// then stores one entry and deletes it. The test uses a real entry, the first whose write failed,
+// because a crash may leave the test entry behind. A made-up entry would then be mistaken for part
+// of the log.
+func (w *writer) queueProbe(s *storeOutage, durable uint64) {
+	b := w.pending
+	w.refusal = nil
+	// A snapshot installed since the failure takes precedence.
+	b.endsOutage, b.reset, b.truncate = true, cmp.Or(b.reset, s.reset), durable+1
+	if s.probe != nil && s.probe.Index == durable+1 {
+		b.probe = s.probe
+	}
+}
+
+// takeEdited replaces entries in the log with the versions that the LogStore modified, for example
+// by adding checksums, so that followers receive the modifications. The first entries that the
+// store modifies may already have been sent in their original form; see storeFirst.
+func (w *writer) takeEdited(log *raftLog, entries []*Log) {
+	if len(entries) > 0 {
+		log.replace(entries)
+		w.storeFirst = true
+	}
+}
+
+// age returns how long the current write has been running, or 0 if the writer is idle.
+func (w *writer) age(now time.Time) time.Duration {
+	if w.inFlightBatch == nil {
+		return 0
+	}
+	return now.Sub(w.since)
+}
+
+func (b *batch) empty() bool {
+	return len(b.entries) == 0 && b.onlyAppends()
+}
+
+// onlyAppends reports whether the batch has no other work than to append its entries, if any.
+func (b *batch) onlyAppends() bool {
+	return !b.urgent() && b.reset == nil && b.truncate == 0 && b.probe == nil
+}
+
+// urgent reports whether the batch contains a write to the StableStore.
+func (b *batch) urgent() bool { return b.stableWrites != (stableWrites{}) }
+
+// hasPromises reports whether the batch stores something on which a leader relies once a heartbeat
+// is answered: the term, the length of a lease promise (R20), or a version (R42).
+func (b *batch) hasPromises() bool {
+	return b.hardState != nil || b.longestPromise > 0 || b.version != nil
+}
+
+// last returns the index of the last log entry that the batch stores, or 0 if it stores none.
+func (b *batch) last() uint64 {
+	if b.probe != nil {
+		return b.probe.Index
+	}
+	if n := len(b.entries); n > 0 {
+		return b.entries[n-1].Index
+	}
+	return 0
+}
+
+func (b *batch) clampReplies() {
+	for i := range b.replies {
+		b.replies[i].entries = min(b.replies[i].entries, len(b.entries))
+	}
+}
+
+// sameBytes reports whether two slices are the same piece of memory.
+func sameBytes(a, b []byte) bool {
+	return len(a) == len(b) && (len(a) == 0 || unsafe.SliceData(a) == unsafe.SliceData(b))
 }

@@ -19,6 +19,9 @@ import (
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
 
+// This file tests the writer, which stores batches of changes, and the deleter, which compacts the
+// log between them.
+
 // tapedStore is a LogStore and StableStore that records its writes. A test can make it fail every
 // write after a given number of successful writes.
 type tapedStore struct {

@@ -31,7 +31,8 @@ import (
 	"github.com/hashicorp/raft/internal/transport/loopback"
 )
 
-// This file checks the contract of Transport against both NetworkTransport and InmemTransport.
+// This file checks the contract of Transport against both NetworkTransport and InmemTransport. It
+// also tests the encoding of the messages, by itself and against recorded RPCs.
 
 // transportPair is a pair of transports of the same kind, the first connected to the second.
 type transportPair struct {

@@ -3,7 +3,7 @@
 // elections, of the readiness check and of raftctl.
 //
 // A server finds its own conditions, and the leader finds those of its peers (status_conditions.go
-// and status_conditions.go in package raft). Both are reported in raft.Status.
+// in package raft). Both are reported in raft.Status.
 package health
 
 import (
