@@ -30,7 +30,7 @@ func TestRefuses(t *testing.T) {
 	}
 }
 
-func TestNewIsNeverTakenForNoID(t *testing.T) {
+func TestNewReturnsNonzeroIDThatTagsPreserve(t *testing.T) {
 	for _, random := range []uint64{0, 1, 2, 7, 1<<64 - 1} {
 		if id := New(random); id == 0 || id.Binding().Bound() != id || id.Offer().ID() != id || id.Offer().Bound() != 0 {
 			t.Errorf("New(%d) = %d", random, id)

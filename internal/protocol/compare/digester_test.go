@@ -37,11 +37,13 @@ func TestDigestsDoNotPileUpBehindOneThatHangs(t *testing.T) {
 			d.Begin(NewNonce())
 		}
 		if synctest.Wait(); sums.captured.Load() != 2 || sums.running.Load() != 1 {
-			t.Errorf("%d states are captured, and %d sums run", sums.captured.Load(), sums.running.Load())
+			t.Errorf("while a sum hangs, %d states are captured and %d sums are running, want 2 and 1",
+				sums.captured.Load(), sums.running.Load())
 		}
 		close(sums.release)
 		if d.Interrupt(); sums.called.Load() != 2 || sums.running.Load() != 0 {
-			t.Errorf("%d sums were called, and %d still run", sums.called.Load(), sums.running.Load())
+			t.Errorf("after Interrupt, %d sums have been called and %d are running, want 2 and 0",
+				sums.called.Load(), sums.running.Load())
 		}
 	})
 }
@@ -53,7 +55,7 @@ func TestDigestersOfAHostTakeTurns(t *testing.T) {
 		a.Begin(nonce)
 		b.Begin(nonce)
 		if synctest.Wait(); sums.running.Load() != 1 {
-			t.Errorf("%d sums run", sums.running.Load())
+			t.Errorf("%d sums are running under one lock, want 1", sums.running.Load())
 		}
 		close(sums.release)
 		if x, y := a.Answer(t.Context(), nonce), b.Answer(t.Context(), nonce); len(x.Sum) == 0 || string(x.Sum) != string(y.Sum) {
