@@ -1,5 +1,12 @@
-// Package endure_test lets one part of one server work slowly, or not at all, for an hour of virtual
-// time under a steady load. testing/README.md describes the table and its limits.
+// Package endure_test is an endurance test with slow and hanging components. For an hour of virtual
+// time under a steady load, one part of one server (the FSM's Apply, the writing of snapshots, the
+// log's disk or the network link) works too slowly or not at all. The test checks that the cluster
+// goes on accepting writes, that logs, memory, goroutines and connections stay within bounds, and
+// that all servers recover with equal states once the fault has ended.
+//
+// The faulty server is called the victim. A row is one run: a combination of the server's set-up,
+// the victim's role, the part, the degree of the fault, and whether the leader is killed before the
+// fault ends. testing/README.md describes the table of rows and its limits.
 package endure_test
 
 import (

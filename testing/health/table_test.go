@@ -1,4 +1,12 @@
-// Package health_test holds the verdicts on a server's health against what really happens.
+// Package health_test checks that health reports and alerts agree with what really happens. It
+// injects faults into clusters in virtual time, using package healthlab, and tries what the report
+// of "raftctl status" (the verdict) then claims, for example that writes work or that a server can
+// safely be restarted. A cell of its table is one cluster with one fault on the leader or on a
+// follower.
+//
+// Other tests follow the manual's procedures for operators and check that they are safe at every
+// moment, or have promtool evaluate the alerting rules of deploy/raft-rules.yml on recorded
+// metrics. An outage must page the operator, and routine work must not.
 package health_test
 
 import (

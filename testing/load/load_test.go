@@ -1,6 +1,6 @@
-// Package load tests that much work from callers costs a leader no leadership. Its servers talk
-// over TCP in real time. The tests have a process of their own, because they install global metrics
-// sinks.
+// Package load tests that a leader stays leader under overload, such as a burst of calls or very
+// large entries, and that a blocked metrics sink does not stop it. Its servers talk over TCP in
+// real time. The tests have a process of their own, because they install global metrics sinks.
 package load
 
 import (

@@ -1,5 +1,10 @@
-// Package nodes tests whole nodes. NewRaft creates them, their goroutines run, and the tests
-// use only the public API.
+// Package nodes has the integration tests of whole nodes: NewRaft creates them, their goroutines
+// run, and the tests use only the public API. A typical test starts a cluster on a simulated
+// network and simulated disks, injects particular faults, such as a crash, a network partition or a
+// slow disk, and checks what the callers and the FSMs see.
+//
+// Most tests run in the virtual time of a testing/synctest bubble, where they can assert exact
+// durations.
 package nodes
 
 import (

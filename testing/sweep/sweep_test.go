@@ -1,5 +1,12 @@
-// Package sweep_test lets each file operation of a server fail, and checks that the server works
-// again once the fault is gone. testing/README.md describes the sweep and its limits.
+// Package sweep_test injects faults into file operations systematically, and checks that a server
+// works again once the fault is gone. It runs three servers in virtual time through a workload of
+// writes, snapshots, a backup, a restore and a restart. One of them, the victim, gets the faults.
+//
+// A run without faults collects the victim's sites. A site is a system call together with the lines
+// of the library that lead to it. Each further run makes one site fail with EMFILE, ENOSPC or EIO.
+// Afterwards the victim must work without a restart, unless EIO or a failed fsync has stopped it or
+// its snapshots. A copy of its disk after a power cut must have all that it has applied.
+// testing/README.md describes the sweep and its limits.
 package sweep_test
 
 import (

@@ -1,6 +1,10 @@
-// Package distant tests a cluster whose servers are far apart, in virtual time. Processors cost
-// nothing there, so all latency above the physical limit is time in which a call waits for other
-// calls.
+// Package distant tests the latency of a cluster whose servers are far apart. It runs three servers
+// in virtual time, with the round trips and disk writes of a [Place], such as different regions.
+//
+// [CheckLatency] checks that writes and linearizable reads take little more than their physical
+// limit, which is the round trips and the disk write that they need. Computation takes no virtual
+// time, so all latency above that limit is time in which a call waits for other calls. [CheckBurst]
+// checks that a burst of writes over a link with little bandwidth succeeds, and causes no election.
 package distant
 
 import (

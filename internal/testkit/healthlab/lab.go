@@ -1,6 +1,15 @@
-// Package healthlab holds the verdicts of raftctl against what really happens. A Lab is a cluster,
-// or a set of hosts, in virtual time. Cases puts a server into each condition of package health,
-// and the checks try what a report claims.
+// Package healthlab uses fault injection to test whether health reports are true. It breaks a
+// server's disk, FSM or network, gets the report that "raftctl status" would print, and then tries
+// what the report claims: that writes work, that all is well, that a server can safely be
+// restarted, or that its advice repairs the fault.
+//
+//   - A [Lab] is the system under test, in virtual time: one cluster, or a set of hosts, each of
+//     which runs several Raft groups with package raftgroups.
+//   - A condition is a problem that package health can report about a server, such as a full disk.
+//     [Cases] has a way to cause and to cure each one.
+//   - A [Verdict] is the content of one report. The Check methods of a Lab try its claims.
+//   - A [Procedure] is a series of steps that an operator takes, and a rehearsal is one run of it
+//     under randomly chosen circumstances.
 package healthlab
 
 import (

@@ -1,6 +1,10 @@
-// Package simdisk is the file system of a simulated host, as one process sees it. It is apart from
-// simhost so that the tests inside raftgroups can import it. [Sparse] is a simpler file system for
-// tests that write gigabytes.
+// Package simdisk simulates the file system of a host of package raftgroups, for fault injection. A
+// [Disk] keeps its files in memory, and can hang, fail and fill up. It is one process's view of
+// those files: a test simulates a crash by detaching it, after which nothing more reaches them.
+// [Sparse] is a simpler file system for tests that write gigabytes.
+//
+// The package is separate from simhost, which imports raftgroups, so that the tests inside
+// raftgroups can import it.
 package simdisk
 
 import (

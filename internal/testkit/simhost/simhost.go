@@ -1,4 +1,6 @@
-// Package simhost starts and kills real hosts of raftgroups on simulated disks and networks.
+// Package simhost starts and kills hosts for tests of crash recovery. A host is a process that runs
+// many Raft groups with package raftgroups. Here its real code runs inside the test, on a simulated
+// disk and network. A kill takes both away first, so that the host can't shut down cleanly.
 package simhost
 
 import (

@@ -1,6 +1,7 @@
 // Package hosttest tests a service with many Raft groups. [Simulate] runs the service's FSMs on
-// several hosts of package raftgroups in virtual time, injects faults, and checks the results.
-// Package rafttest simulates a single cluster.
+// several hosts of package raftgroups in virtual time, with simulated disks and a simulated
+// network. It injects random faults, and checks that each group's operations are linearizable and
+// that its replicas recover with the same state. Package rafttest simulates a single cluster.
 package hosttest
 
 import (

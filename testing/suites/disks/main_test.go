@@ -1,6 +1,12 @@
-// Package disks runs the stores of this library, alone and in clusters, on file systems whose disks
-// fail and lose power. A disk is a loop device on a file that FUSE serves, which needs Linux and
-// root.
+// Package disks tests crash recovery on real file systems. It runs the stores of this library,
+// alone and in clusters, on disks that return I/O errors and lose power. A store must either have
+// everything that it has acknowledged or refuse to open, and must open once its disk is repaired. A
+// cluster must lose no acknowledged command. A history is one random sequence of calls and faults
+// on a store.
+//
+// A disk is a loop device on a file that FUSE serves, which needs Linux and root. Like a real disk
+// it caches writes until a flush, and a power cut loses a random part of the cache. The process
+// that serves the disks is called the rack.
 //
 // A FUSE server that holds the last reference to a file system on its own disk deadlocks as it
 // exits: the kernel unmounts that file system and waits for the server to answer. From then on

@@ -1,4 +1,19 @@
-// Safety compares this checkout with hashicorp/raft v1.7.3 and with its own last release.
+// Safety is a differential test. It puts this checkout, hashicorp/raft v1.7.3 and this library's
+// last release through the same faults, and reports where one of them breaks a guarantee or serves
+// its clients worse than another. It has three kinds of test cases:
+//
+//   - A scenario is a small test, written in Go, of one hazard that is known to break some Raft
+//     implementations, such as a snapshot that arrives late.
+//   - A written history is a sequence of things that operators and clients ordinarily do to a
+//     cluster, also written in Go.
+//   - A generated history is such a sequence in a small language, whose words name properties of
+//     the cluster, acts of an operator, faults and crashes (see package words). To play one is to
+//     run it on a cluster in virtual time. The search generates and plays many, and shortens those
+//     that fail.
+//
+// This program is the driver: it builds the program in scenarios with each library, runs it, and
+// compares the results. known.txt lists the histories in that language which every test run plays:
+// everyday routines, and those that have found a bug.
 //
 //	go run .                                 # the tables of scenarios and written histories
 //	go run . search -for 10m                 # generated histories

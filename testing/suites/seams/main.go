@@ -1,6 +1,11 @@
-// Seams runs services with custom parts (stores, FSMs, transports, observers) through the same test
-// scenarios, called histories, with hashicorp/raft v1.7.3 and with this library. It prints a table
-// of the behaviour that those parts can rely on with each library.
+// Seams is a differential test of the interfaces between a Raft library and the parts that a
+// service supplies: its stores, FSM, transport and observers. Such parts often rely on behaviour
+// that is not documented, for example that the library calls a transport's Consumer only once.
+//
+// The program runs services with custom parts through the same test scenarios, called histories,
+// with hashicorp/raft v1.7.3 and with this library, in virtual time. Each such behaviour is called
+// a fact, and is checked against a record of the library's calls. The program prints a table of the
+// facts that hold with each library.
 //
 //	go run .                   # all histories; takes about a minute
 //	go run . -run 'snapshot'   # the histories whose name matches

@@ -1,18 +1,41 @@
-// This program runs a Raft library through scenarios that are known to break some
-// implementations. Each scenario is a function that names the hazard and builds the smallest
-// setup that triggers it. It decides whether the library is safe from the FSM's state, the
-// stores' content and the answers. The program uses only the API that hashicorp/raft v1.7.3
-// and this library share, so that one source tests both.
+// This program runs one fault-injection test on one Raft library, and reports whether the library
+// kept its guarantees. The driver in the parent directory builds it with several libraries and
+// compares the results. The program uses only the API that hashicorp/raft v1.7.3 and this library
+// share, so that one source tests both. The build tag extensions adds the tests that need API which
+// hashicorp/raft v1.7.3 lacks. A process runs one test and exits, so nothing here cleans up.
 //
-// Most scenarios have one real server. The other servers are scripted peers, which reach it
-// through this package's own network.
+// # Scenarios
 //
-// The program also has histories of what operators and clients ordinarily do (history.go). They
-// use whole servers, mostly in virtual time. The build tag extensions adds the scenarios and
-// histories that need API which hashicorp/raft v1.7.3 lacks.
+// A scenario tests one hazard that is known to break some implementations. It is a function that
+// names the hazard and builds the smallest setup that triggers it. It reaches its verdict, such as
+// safe, violated or hangs, from the FSM's state, the stores' content and the answers. Its stage
+// holds the simulated network and receives the verdict.
 //
-// The player (player.go) plays a line of package words on the same network, disks and deployment.
-// Its servers run a service (service.go) with the habits that the line names.
+// Most scenarios have one real server. The other servers are peers, which follow a script and reach
+// it through this package's own network.
 //
-// A process runs one scenario and exits, so nothing here cleans up.
+// # Histories
+//
+// A history (history.go) is a sequence of things that operators and clients ordinarily do, such as
+// replacing a disk or sending a burst of writes. It runs on a deployment, which is a cluster of
+// real servers on a simulated network and simulated disks, mostly in virtual time. Afterwards the
+// cluster must be well: it has a leader, accepts writes, and its members have caught up.
+//
+// # Generated histories
+//
+// A generated history is a line in the language of package words, such as "3 old full:F:30 kill:L".
+// Each word names a property of the setup (a trait), an operator's act, a fault or a crash. These
+// histories use the same network, disks and deployment, and the following terms:
+//
+//   - The player (player.go) interprets the line. It injects the faults, and acts as the operator,
+//     as the clients, and as the supervisor that restarts processes.
+//   - A service (service.go) is the application around one Raft node, from its start until it
+//     stops. The traits say how it uses the library, for example whether a new leader calls
+//     Barrier.
+//   - A computer is what outlasts a service's restarts.
+//   - A stray is a server that was made a cluster of its own by mistake, with a configuration that
+//     lists no other voter. Clients avoid it until it has returned to the true cluster.
+//   - The ledger records what happens, and computes the score: the broken guarantees, such as a
+//     lost write, a stale read or two leaders in one term, and the costs, such as outages and
+//     elections.
 package main

@@ -11,7 +11,11 @@ import (
 	"github.com/hashicorp/raft/testing/suites/safety/words"
 )
 
-// This file plays a line of words on a deployment.
+// This file runs one generated fault-injection test, such as "3 old full:F:30 kill:L" (package
+// words explains the notation). The player starts a cluster in virtual time, and carries out the
+// line's faults and operator's acts in order while clients write and read. It then checks that the
+// cluster recovers, and returns the guarantees that were broken and the costs, such as outages. The
+// package comment defines the terms.
 
 // tick is how often the player looks after the servers, and lets a client write or read.
 const tick = 250 * time.Millisecond

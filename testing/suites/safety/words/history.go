@@ -1,5 +1,19 @@
-// Package words is the language of generated histories. It parses and generates them, and defines
-// the score that playing one gives. README.md in the parent directory explains the language.
+// Package words is a small language for fault-injection tests of a Raft cluster. It parses and
+// generates test cases, called histories, and defines their results. The program in ../scenarios
+// plays (runs) them. A [History] is one line:
+//
+//	3 old barrier full:F:30 restart:L
+//
+// The number is that of the voters, and each further item begins with a [Word] of the vocabulary. A
+// trait, such as old or barrier, is a property of the cluster, the service or the network. The
+// other words are the steps, in order: an operator's act, a fault that lasts for some seconds, or a
+// crash. A step's [Role] selects its servers. Here a follower's log is full for 30 seconds, and
+// meanwhile the leader restarts.
+//
+// A [Score] is the result of one run. It lists the broken guarantees (called promises), such as the
+// loss of an acknowledged write, and the costs, such as the number of elections. A [Symptom] is the
+// name of a broken promise or of a cost. README.md in the parent directory explains the language in
+// full.
 package words
 
 import (

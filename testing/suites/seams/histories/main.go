@@ -1,6 +1,14 @@
-// This program runs services through ordinary histories. The services have their own stores,
-// FSMs and transports, which record every call from the library. The build's -modfile selects
-// the library.
+// This program runs one test of the seams suite on one Raft library, which the build's -modfile
+// selects. A test, called a history, takes a cluster through ordinary events in virtual time, such
+// as a server that joins. The servers have their own stores, FSMs and transports, called parts,
+// which record every call from the library on a timeline.
+//
+// The program then checks facts against the timeline, and prints a finding for each. A fact is a
+// behaviour on which a part may rely, such as the order of two calls. The onlooker supplies further
+// facts: it calls the library's getters and reads the stores, from inside the FSM and at other
+// moments, to check that they agree. The values that it reads at one moment are a sight. Each
+// history runs at three paces: as it is, with a slow disk on the leader, and with one on a
+// follower.
 package main
 
 import (

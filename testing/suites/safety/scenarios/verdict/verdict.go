@@ -1,5 +1,6 @@
 // Package verdict defines the JSON output of the scenarios program, which the driver in the safety
-// directory reads.
+// directory reads. A verdict is the result of one test on one Raft library: the library was safe,
+// or it violated a guarantee, hung, or failed in another way.
 package verdict
 
 import "time"
