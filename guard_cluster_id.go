@@ -15,26 +15,40 @@ import (
 	"github.com/hashicorp/raft/internal/telemetry/failurelog"
 )
 
-// This file keeps a server's cluster ID, and refuses the messages of other clusters. It also has
-// the leader's part in agreeing on the ID, and in recalling former members.
+// Suppose that A, B and C form a cluster, and that C's address passes to D, a member of another
+// cluster. The leader A goes on sending AppendEntries to that address, and D follows A unless its
+// own term is higher. Raft compares logs only by index and term, and these often agree in two young
+// clusters. D then appends A's commands to the other cluster's log, and applies them.
 //
-// R38: A server whose cluster ID is final is called bound. A bound server never takes part in a
-// cluster with another ID. Each message has a tag with the sender's cluster ID, and the tag says
-// whether that ID is final or only offered. The members agree on the ID by rules 1 to 5. Package
-// clusterid states those rules, and shows that they never lock a member out. The other rules are:
+// To prevent that, each cluster has a random ID. A server stores the ID in its StableStore, and
+// sends it in the field Cluster of its messages. The ID is provisional at first, and becomes final
+// once a majority of the voters has stored it. One value, a clusterid.Tag, holds both the ID and
+// whether it is final.
 //
-//  6. A server that uses JoinCluster is bound as soon as it founds the cluster or is admitted. Any
-//     other server ignores its stored ID if it has no log.
+// R38: A server whose cluster ID is final never takes part in a cluster with another ID. It refuses
+// that cluster's requests before it looks at their term, and ignores its responses.
+//
+// The guard can't recognize a sender that has no ID, because it runs hashicorp/raft or its
+// transport drops the field. Nor can it tell a cluster from a copy of its files, which has the same
+// ID. A server whose own ID is not final yet has only the temporary protection of rule 8.
+//
+// The members agree on the ID by rules 1 to 5. Package clusterid states those rules, and shows that
+// they never lock a member out. The other rules are:
+//
+//  6. The ID of a server that uses JoinCluster is final as soon as the server bootstraps the
+//     cluster with the others, or a leader admits it. Any other server ignores its stored ID if it
+//     has no log.
 //  7. RecoverCluster without an FSM generates a new ID, which takes effect with the recovery's
 //     entry. Until the recovered server adds another, it also refuses senders without an ID. A
-//     server with the former ID can rejoin only through AddVoter or AddNonvoter (see recall).
-//     RecoverCluster with an FSM keeps the ID, because each survivor is recovered separately
-//     (R48). Restore keeps the ID too.
-//  8. A server temporarily refuses non-members in two cases. A bootstrapped server that is not yet
-//     bound refuses a bound sender, until a member responds with the sender's cluster ID or ten
-//     ElectionTimeouts have passed. A bound server with a live leader refuses leaders and
-//     candidates that have no ID yet. A sender that advertises no host, such as [::]:7000, is a
-//     member by its server ID alone. For a blank server, a recovered one may have any address.
+//     server with the former ID can rejoin only through AddVoter or AddNonvoter (see "Adding a
+//     server again after a recovery"). RecoverCluster with an FSM keeps the ID, because each
+//     surviving server is recovered separately (R48). Restore keeps the ID too.
+//  8. A server temporarily refuses non-members in two cases. A bootstrapped server without a final
+//     ID refuses a sender that has one, until a member responds with the sender's ID or ten
+//     ElectionTimeouts have passed. A server with a final ID and a live leader refuses leaders and
+//     candidates that have no ID yet. A sender that advertises no host, such as [::]:7000, counts
+//     as a member by its server ID alone. A server without data accepts a recovered member at any
+//     address (R48).
 //  9. A server that was bootstrapped alone adopts the ID of a leader that adds it, provided that no
 //     data is lost (R24). A server without commands or a snapshot also gives its ID up for a leader
 //     in its own configuration (guard_sole_voter.go).
@@ -70,77 +84,12 @@ type publishedCluster struct {
 	// final (rule 8).
 	answeredID atomic.Uint64
 
-	recalled atomic.Pointer[clusterid.Servers] // the members that may still have formerID (rule 7)
+	recalled atomic.Pointer[clusterid.Servers] // the re-added servers, which may have formerID
 }
 
-// clusterTag returns this server's cluster ID as its messages carry it, which also says whether the
-// ID is final.
+// currentClusterID returns this server's cluster ID as its messages carry it, which also says
+// whether the ID is final.
 func (s *shared) clusterTag() clusterid.Tag { return clusterid.Tag(s.wireClusterID.Load()) }
-
-// tagOf returns the cluster ID tag in a message's Cluster field, and whether only a leader sends
-// such a message.
-func tagOf(message any) (t clusterid.Tag, isLeaders bool) {
-	var field uint64
-	switch m := message.(type) {
-	case *AppendEntriesRequest:
-		field, isLeaders = m.Cluster, true
-	case *InstallSnapshotRequest:
-		field, isLeaders = m.Cluster, true
-	case *AppendEntriesResponse:
-		field = m.Cluster
-	case *InstallSnapshotResponse:
-		field = m.Cluster
-	case *RequestVoteRequest:
-		field = m.Cluster
-	case *RequestVoteResponse:
-		field = m.Cluster
-	case *RequestPreVoteRequest:
-		field = m.Cluster
-	case *RequestPreVoteResponse:
-		field = m.Cluster
-	case *ForwardRequest:
-		field = m.Cluster
-	case *ForwardResponse:
-		field = m.Cluster
-	}
-	return clusterid.Tag(field), isLeaders
-}
-
-const otherCluster = phrase.OtherCluster
-
-func isOtherCluster(err error) bool { return phrase.IsOtherCluster(err.Error()) }
-
-// errOtherCluster returns the error for a message between servers of two clusters. It names the
-// receiver by its address and the sender by its server ID, each with its cluster ID.
-func errOtherCluster(receiver ServerAddress, its clusterid.ID, sender ServerID, theirs clusterid.ID) error {
-	return fmt.Errorf("the server at %s %s: its cluster ID is %v, but %s has %v. %s. "+
-		"Correct the address, or stop the server that has the wrong data. Only if a member was down while its cluster got a new ID, "+
-		"copy its files and start it once with ClusterIDDisabled, which lets the leader overwrite its data",
-		receiver, otherCluster, ClusterID(its), sender, ClusterID(theirs), keepBothCopies)
-}
-
-// checkCluster returns an error for a request from another cluster.
-func (s *shared) checkCluster(req WithRPCHeader) error {
-	own := s.clusterTag()
-	if theirs, isLeaders := tagOf(req); own.Refuses(theirs, isLeaders) {
-		return errOtherCluster(s.localAddr, own.ID(), ServerID(req.GetRPCHeader().ID), theirs.ID())
-	}
-	return nil
-}
-
-// checkAnswerCluster returns an error for a response from another cluster. A server whose own
-// cluster ID is not final yet records the response's cluster ID instead.
-func (s *shared) checkAnswerCluster(asked Server, resp WithRPCHeader) error {
-	own := s.clusterTag()
-	theirs, _ := tagOf(resp)
-	if own.Refuses(theirs, false) && theirs != s.formerTagOf(asked.ID) {
-		return errOtherCluster(asked.Address, theirs.ID(), s.localID, own.ID())
-	}
-	if own.Bound() == 0 && theirs.Bound() != 0 && string(resp.GetRPCHeader().ID) == string(asked.ID) {
-		s.answeredID.Store(uint64(theirs))
-	}
-	return nil
-}
 
 // clusterIdentity is the main loop's state for this server's cluster ID. A new ID takes effect
 // before it is on disk. That is safe: the leader counts the ID as stored only when the server
@@ -152,13 +101,15 @@ type clusterIdentity struct {
 	// draw generates a random cluster ID; it is drawClusterID, except in the simulator.
 	draw func() clusterid.ID
 
-	// record is the stored cluster ID; its tag stays Absent on a server that uses no cluster IDs.
+	// record is the stored cluster ID. Its Tag stays Absent on a server that uses no cluster IDs.
 	record clusterid.Record
 
-	// dormant is the stored tag of a server with ClusterIDDisabled, and Absent on any other.
+	// dormant is the ID that a server with ClusterIDDisabled stores but does not use. It is Absent
+	// on any other server.
 	dormant clusterid.Tag
 
-	// leaderTag is the cluster tag in the leader's last request that the main loop has handled.
+	// leaderClusterID is the field Cluster of the leader's last request that the main loop has
+	// handled.
 	leaderTag clusterid.Tag
 
 	hasLostID bool // at startup the server had a log, but the contents of its StableStore were lost
@@ -201,20 +152,14 @@ func (c *clusterIdentity) load(term uint64, last entryID) error {
 	return nil
 }
 
-// publish makes the cluster ID and the recalled members visible to other goroutines.
+// publish makes the cluster ID and the re-added servers visible to other goroutines.
 func (c *clusterIdentity) publish() {
 	c.wireClusterID.Store(uint64(c.record.Tag))
 	c.publishRecall()
 }
 
-// giveUp makes this server one that has no cluster ID yet (rule 9).
-func (c *clusterIdentity) giveUp(term uint64) {
-	c.set(clusterid.None, term)
-	c.refusesUntil = time.Time{}
-}
-
-// set changes the server's cluster tag (its cluster ID, and whether that is final) in the given
-// term, and queues the write.
+// set changes the server's cluster ID, or whether that ID is final, in the given term, and queues
+// the write.
 func (c *clusterIdentity) set(t clusterid.Tag, term uint64) {
 	if c.record.Tag == clusterid.Absent || c.record.Tag == t {
 		return
@@ -237,10 +182,9 @@ func (c *clusterIdentity) beginTerm(term uint64) {
 	}
 }
 
-// hearLeader records the cluster tag in a request from this server's leader. If that tag has an ID
-// and differs from this server's tag, this server's ID stops being final; otherwise the leader
-// would ignore this server's responses. The tags differ if the leader's copy of the same ID is not
-// final, or if the leader has another ID after two clusters have merged.
+// hearLeader records the cluster ID in a request from this server's leader. If the leader has
+// another ID, as after two clusters have merged, or has the same ID only provisionally, this
+// server's ID becomes provisional. Otherwise the leader would ignore this server's responses.
 func (c *clusterIdentity) hearLeader(field, term uint64) {
 	c.leaderTag = clusterid.Tag(field)
 	if own := c.record.Tag; c.leaderTag.ID() != 0 && c.leaderTag != own {
@@ -248,8 +192,9 @@ func (c *clusterIdentity) hearLeader(field, term uint64) {
 	}
 }
 
-// follow adopts the leader's cluster ID tag from a request that matches this server's log (rule 2).
-// A server with ClusterIDDisabled only stores the ID, so that it does not later offer an outdated one.
+// follow adopts the leader's cluster ID, final or not, from a request that matches this server's
+// log (rule 2). A server with ClusterIDDisabled only stores the ID, so that it does not later
+// propose an outdated one.
 func (c *clusterIdentity) follow(field, term uint64) {
 	if id := clusterid.Tag(field).ID(); c.dormant != clusterid.Absent && id != 0 && id != c.dormant.ID() {
 		c.dormant = id.Offer()
@@ -258,11 +203,107 @@ func (c *clusterIdentity) follow(field, term uint64) {
 	c.set(c.record.Tag.Follow(clusterid.Tag(field)), term)
 }
 
-// memberWaitTime returns how long a server waits for responses from its cluster's members before it
-// accepts an unknown sender. It is also how long a leader waits for a silent member before picking
-// a cluster ID. Waiting makes a wrong choice less likely, but safety does not depend on it.
-func (c *clusterIdentity) memberWaitTime() time.Duration {
-	return 10 * min(c.conf().ElectionTimeout, time.Hour)
+// --- Agreeing on the ID
+
+// The leader collects its peers' responses here, and package clusterid makes the decisions.
+
+// beginAgreement chooses the cluster ID that a new leader puts on its messages.
+func (l *leadership) beginAgreement() {
+	l.agreement = clusterid.Begin(l.cluster.record.Tag, l.log.last.index <= 1, l.cluster.draw)
+	l.announceTag()
+}
+
+// announceClusterID sets the cluster ID for the leader's messages, and schedules a request with it
+// for each peer. While the leader is still asking the peers for their IDs, its stored ID is left
+// unchanged.
+func (l *leadership) announceTag() {
+	if l.agreement.Tag.ID() != 0 {
+		l.cluster.set(l.agreement.Tag, l.term)
+	}
+	l.wireClusterID.Store(uint64(l.agreement.Tag))
+	for _, p := range l.members.peers {
+		p.progress.SentCommit = 0
+	}
+}
+
+// agreeOnClusterID takes the next steps in agreeing on the cluster ID, as far as the peers'
+// responses allow. The leader may propose an ID, make the proposed ID final, or turn a final ID
+// back into a proposal.
+func (l *leadership) agreeOnClusterID() {
+	l.endRecalls()
+	tag := l.agreement.Tag
+	census := clusterid.Census{IsCommitted: l.commit >= l.firstIndexOfTerm}
+	if slices.Contains(l.members.voters, l.localID) {
+		census.CountLeader(l.writer.clusterDurable())
+	}
+	for _, p := range l.members.peers {
+		if p.isRemoved() {
+			continue
+		}
+		census.Count(tag, p.cluster, p.server.Suffrage == Voter)
+		if tag == clusterid.None && !p.cluster.HasReported() {
+			census.IsWaiting = census.IsWaiting || l.cluster.hasLostID || l.now.Sub(p.contact.at) < l.cluster.memberWaitTime()
+		}
+	}
+	l.agreement.Advance(census, l.cluster.draw)
+	if l.agreement.Tag != tag {
+		l.announceTag()
+	}
+}
+
+// noteClusterIDInAck records the cluster ID in a peer's successful response to AppendEntries.
+func (l *leadership) hearAcknowledgedTag(p *peer, e appendAnsweredEvent) {
+	tag := clusterid.Tag(e.resp.Cluster)
+	p.cluster.Hear(tag)
+	if e.req.match() >= l.firstIndexOfTerm {
+		l.agreement.Acknowledged(&p.cluster, clusterid.Tag(e.req.req.Cluster), tag)
+	}
+}
+
+// noteClusterIDInHeartbeat records the cluster ID in a peer's response to a heartbeat. A peer
+// adopts the leader's ID, or learns that it is final, only from an AppendEntries request that
+// matches the peer's log, not from a heartbeat. If the peer has yet to do so, the leader triggers
+// such a request by resending the commit index.
+func (l *leadership) hearHeartbeatTag(p *peer, field uint64) {
+	p.cluster.Hear(clusterid.Tag(field))
+	p.recall = false
+	if l.agreement.Owes(p.cluster) {
+		p.progress.SentCommit = 0
+	}
+}
+
+// expectedClusterID returns the cluster ID that a batched heartbeat expects of a peer, or 0 if
+// either server uses no cluster IDs.
+func (l *leadership) expectedTag(p *peer) clusterid.Tag {
+	if l.agreement.Tag == clusterid.Absent {
+		return clusterid.Absent
+	}
+	return p.cluster.Last
+}
+
+// --- Refusing other clusters
+
+// checkCluster returns an error for a request from another cluster.
+func (s *shared) checkCluster(req WithRPCHeader) error {
+	own := s.clusterTag()
+	if theirs, isLeaders := tagOf(req); own.Refuses(theirs, isLeaders) {
+		return errOtherCluster(s.localAddr, own.ID(), ServerID(req.GetRPCHeader().ID), theirs.ID())
+	}
+	return nil
+}
+
+// checkAnswerCluster returns an error for a response from another cluster. A server whose own
+// cluster ID is not final yet records the response's cluster ID instead.
+func (s *shared) checkAnswerCluster(asked Server, resp WithRPCHeader) error {
+	own := s.clusterTag()
+	theirs, _ := tagOf(resp)
+	if own.Refuses(theirs, false) && theirs != s.formerTagOf(asked.ID) {
+		return errOtherCluster(asked.Address, theirs.ID(), s.localID, own.ID())
+	}
+	if own.Bound() == 0 && theirs.Bound() != 0 && string(resp.GetRPCHeader().ID) == string(asked.ID) {
+		s.answeredID.Store(uint64(theirs))
+	}
+	return nil
 }
 
 var (
@@ -281,7 +322,8 @@ type standing struct {
 
 // checkRequest returns an error for a request that the cluster ID rules refuse (R38, rules 1, 7 and
 // 8), and logs it. mayMerge reports whether the sender may add this server to its cluster, if their
-// logs agree (rule 9), and isSurvivor whether this server takes it for a recovered member (R48).
+// logs agree (rule 9), and isRecoveredMember whether this server takes it for a recovered member
+// (R48).
 func (c *clusterIdentity) checkRequest(req WithRPCHeader, s standing, mayMerge func(from serverRef) bool, isSurvivor func(req any) bool) error {
 	theirs, isLeaders := tagOf(req)
 	if theirs == c.record.Tag {
@@ -340,110 +382,36 @@ func (c *clusterIdentity) screenUnknownSender(from serverRef, theirs clusterid.T
 	return c.now.Before(c.refusesUntil)
 }
 
-// --- The leader's part
+// giveUp makes this server one that has no cluster ID yet (rule 9).
+func (c *clusterIdentity) giveUp(term uint64) {
+	c.set(clusterid.None, term)
+	c.refusesUntil = time.Time{}
+}
+
+// --- Adding a server again after a recovery
+
+// A server that was left out of a recovery still has the former cluster ID, and refuses the new
+// one. The operator takes it back with AddVoter or AddNonvoter (rule 7), which puts it on the list
+// of re-added servers. The leader sends that list and the former ID with its entries, in the field
+// Recall, and each member stores both before the entries. So every server that has the new
+// configuration has the list too, and can carry on as a candidate or a leader. A server leaves the
+// list when it has acknowledged an entry of the leader's term, or is removed. The former ID comes
+// only from the recovery, never from a server's refusal.
 //
-// This section implements the leader's part in agreeing on the cluster ID (R38). The code here
-// collects the peers' responses, and package clusterid makes the decisions.
-
-// beginAgreement chooses the cluster ID tag that a new leader puts on its messages.
-func (l *leadership) beginAgreement() {
-	l.agreement = clusterid.Begin(l.cluster.record.Tag, l.log.last.index <= 1, l.cluster.draw)
-	l.announceTag()
-}
-
-// announceTag sets the cluster tag for the leader's messages, and schedules a request with that tag
-// for each peer. While the leader is still asking the peers for their cluster IDs, its stored
-// cluster ID is left unchanged.
-func (l *leadership) announceTag() {
-	if l.agreement.Tag.ID() != 0 {
-		l.cluster.set(l.agreement.Tag, l.term)
-	}
-	l.wireClusterID.Store(uint64(l.agreement.Tag))
-	for _, p := range l.members.peers {
-		p.progress.SentCommit = 0
-	}
-}
-
-// agreeOnClusterID takes the next steps in agreeing on the cluster ID, as far as the peers'
-// responses allow. The leader may propose an ID, make the proposed ID final, or turn a final ID
-// back into a proposal.
-func (l *leadership) agreeOnClusterID() {
-	l.endRecalls()
-	tag := l.agreement.Tag
-	census := clusterid.Census{IsCommitted: l.commit >= l.firstIndexOfTerm}
-	if slices.Contains(l.members.voters, l.localID) {
-		census.CountLeader(l.writer.clusterDurable())
-	}
-	for _, p := range l.members.peers {
-		if p.isRemoved() {
-			continue
-		}
-		census.Count(tag, p.cluster, p.server.Suffrage == Voter)
-		if tag == clusterid.None && !p.cluster.HasReported() {
-			census.IsWaiting = census.IsWaiting || l.cluster.hasLostID || l.now.Sub(p.contact.at) < l.cluster.memberWaitTime()
-		}
-	}
-	l.agreement.Advance(census, l.cluster.draw)
-	if l.agreement.Tag != tag {
-		l.announceTag()
-	}
-}
-
-// hearAcknowledgedTag records the cluster ID tag in a peer's successful response to AppendEntries.
-func (l *leadership) hearAcknowledgedTag(p *peer, e appendAnsweredEvent) {
-	tag := clusterid.Tag(e.resp.Cluster)
-	p.cluster.Hear(tag)
-	if e.req.match() >= l.firstIndexOfTerm {
-		l.agreement.Acknowledged(&p.cluster, clusterid.Tag(e.req.req.Cluster), tag)
-	}
-}
-
-// hearHeartbeatTag records the cluster ID tag in a peer's heartbeat response. A peer adopts the
-// leader's tag only from an AppendEntries request that matches the peer's log, not from a
-// heartbeat. If the peer lacks the tag, the leader triggers such a request by resending the commit
-// index.
-func (l *leadership) hearHeartbeatTag(p *peer, field uint64) {
-	p.cluster.Hear(clusterid.Tag(field))
-	p.recall = false
-	if l.agreement.Owes(p.cluster) {
-		p.progress.SentCommit = 0
-	}
-}
-
-// expectedTag returns the cluster tag that a batched heartbeat expects of a peer, or 0 if either
-// server uses no cluster IDs.
-func (l *leadership) expectedTag(p *peer) clusterid.Tag {
-	if l.agreement.Tag == clusterid.Absent {
-		return clusterid.Absent
-	}
-	return p.cluster.Last
-}
-
-// --- Recalling former members
-//
-// This section takes back a server that still has the cluster ID from before a recovery (R38, rule
-// 7).
-//
-// AddVoter and AddNonvoter put the server on the list of recalled members. The leader sends the
-// list and the former ID with its entries, and each member stores both before the entries. So every
-// server that has the new configuration knows of the recall, and can continue it as a candidate or
-// a leader. The recall ends when the server has acknowledged an entry of the leader's term, or is
-// removed. The former ID comes only from the recovery, never from a server's refusal.
-//
-// If a recalled server refuses the new ID, a candidate asks for its vote under the former ID. A
-// leader sends its next heartbeat with the former ID, declared as not final. That makes the
-// server's own ID non-final too, so the server then accepts the new ID.
+// If a re-added server refuses the new ID, a candidate asks for its vote under the former ID. A
+// leader sends its next heartbeat with the former ID, marked as provisional. That makes the
+// server's own ID provisional too, so the server then accepts the new ID.
 
 // recall is true if the next heartbeat to a peer carries the former ID, provided that the peer is
-// recalled.
+// on the list of re-added servers.
 type recall bool
 
 // failed is called after a heartbeat has failed. It alternates between the two IDs while the peer
 // refuses them.
 func (r *recall) failed(err error) { *r = recall(!bool(*r) && isOtherCluster(err)) }
 
-// beginRecall recalls the server that a membership change has added, if that server may still have
-// the cluster ID from before a recovery.
+// noteReaddedServer puts the server that a membership change has added on the list of re-added
+// servers, if it may still have the cluster ID from before a recovery.
 func (l *leadership) beginRecall(c membershipChange) {
 	p, record := l.members.peer(c.server), l.cluster.record
 	isAddition := c.command == AddVoter || c.command == AddNonvoter
@@ -452,7 +420,8 @@ func (l *leadership) beginRecall(c membershipChange) {
 	}
 }
 
-// endRecalls ends the recall of each server that has followed this leader or is no longer a member.
+// pruneReaddedServers takes each server off the list that has followed this leader or is no longer
+// a member.
 func (l *leadership) endRecalls() {
 	if recalled := l.cluster.record.Recalled; recalled != "" {
 		l.setRecalled(slices.DeleteFunc(recalled.IDs(), func(id string) bool {
@@ -462,7 +431,8 @@ func (l *leadership) endRecalls() {
 	}
 }
 
-// setRecalled replaces the list of recalled members, and schedules a request with it for each peer.
+// setReaddedServers replaces the list of re-added servers, and schedules a request with it for each
+// peer.
 func (l *leadership) setRecalled(ids []string) {
 	if l.cluster.setRecall(l.cluster.record.Recovery.Former, clusterid.ServersOf(ids)) {
 		for _, p := range l.members.peers {
@@ -471,8 +441,8 @@ func (l *leadership) setRecalled(ids []string) {
 	}
 }
 
-// setRecall queues a write of the former cluster ID and the recalled members, and reports whether
-// they have changed.
+// storeReaddedServers queues a write of the former cluster ID and the re-added servers, and reports
+// whether they have changed.
 func (c *clusterIdentity) setRecall(former clusterid.ID, recalled clusterid.Servers) (isChanged bool) {
 	if c.record.Recovery.Former == former && c.record.Recalled == recalled {
 		return false
@@ -483,8 +453,9 @@ func (c *clusterIdentity) setRecall(former clusterid.ID, recalled clusterid.Serv
 	return true
 }
 
-// hearRecall stores the recall in a request of this cluster's leader. A leader that knows of no
-// recovery, such as one of an earlier release, leaves the stored recall unchanged.
+// copyReaddedServers stores the former cluster ID and the re-added servers from a request of this
+// cluster's leader. A leader that knows of no recovery, such as one of an earlier release, leaves
+// what is stored unchanged.
 func (c *clusterIdentity) hearRecall(req *AppendEntriesRequest) {
 	if len(req.Recall) == 0 || c.record.Tag.ID() == 0 || c.record.Tag.ID() != clusterid.Tag(req.Cluster).ID() {
 		return
@@ -494,8 +465,8 @@ func (c *clusterIdentity) hearRecall(req *AppendEntriesRequest) {
 	}
 }
 
-// publishRecall makes the cluster ID from before a recovery, and the members that may still have
-// it, visible to other goroutines.
+// publishReaddedServers makes the cluster ID from before a recovery, and the members that may still
+// have it, visible to other goroutines.
 func (c *clusterIdentity) publishRecall() {
 	record := c.record
 	c.recallField = record.EncodeRecall()
@@ -503,8 +474,8 @@ func (c *clusterIdentity) publishRecall() {
 	c.recalled.Store(&record.Recalled)
 }
 
-// formerTagOf returns the tag from before the recovery if the given server is recalled, and
-// otherwise 0.
+// formerClusterIDOf returns the final cluster ID from before the recovery if the given server is on
+// the list of re-added servers, and otherwise 0.
 func (s *shared) formerTagOf(id ServerID) clusterid.Tag {
 	if recalled := s.recalled.Load(); recalled != nil && slices.Contains(recalled.IDs(), string(id)) {
 		return clusterid.ID(s.formerID.Load()).Binding()
@@ -512,8 +483,8 @@ func (s *shared) formerTagOf(id ServerID) clusterid.Tag {
 	return clusterid.Absent
 }
 
-// askForVote calls ask with this candidate's cluster tag, and again with the former one if a
-// recalled voter refuses the first.
+// askForVote calls ask with this candidate's cluster ID, and again with the former one if a
+// re-added voter refuses the first.
 func (s *shared) askForVote(voter ServerID, tag uint64, ask func(tag uint64) error) error {
 	err := ask(tag)
 	if former := s.formerTagOf(voter); err != nil && former != clusterid.Absent && isOtherCluster(err) {
@@ -522,7 +493,7 @@ func (s *shared) askForVote(voter ServerID, tag uint64, ask func(tag uint64) err
 	return err
 }
 
-// heartbeatTag returns the value of the field Cluster in a heartbeat to a peer.
+// heartbeatClusterID returns the value of the field Cluster in a heartbeat to a peer.
 func (l *leadership) heartbeatTag(p *peer) uint64 {
 	if p.recall {
 		if former := l.formerTagOf(p.server.ID); former != clusterid.Absent {
@@ -530,4 +501,54 @@ func (l *leadership) heartbeatTag(p *peer) uint64 {
 		}
 	}
 	return l.wireClusterID.Load()
+}
+
+// --- Helpers
+
+// clusterIDIn returns the cluster ID in a message, and whether only a leader sends such a message.
+func tagOf(message any) (t clusterid.Tag, isLeaders bool) {
+	var field uint64
+	switch m := message.(type) {
+	case *AppendEntriesRequest:
+		field, isLeaders = m.Cluster, true
+	case *InstallSnapshotRequest:
+		field, isLeaders = m.Cluster, true
+	case *AppendEntriesResponse:
+		field = m.Cluster
+	case *InstallSnapshotResponse:
+		field = m.Cluster
+	case *RequestVoteRequest:
+		field = m.Cluster
+	case *RequestVoteResponse:
+		field = m.Cluster
+	case *RequestPreVoteRequest:
+		field = m.Cluster
+	case *RequestPreVoteResponse:
+		field = m.Cluster
+	case *ForwardRequest:
+		field = m.Cluster
+	case *ForwardResponse:
+		field = m.Cluster
+	}
+	return clusterid.Tag(field), isLeaders
+}
+
+const otherCluster = phrase.OtherCluster
+
+func isOtherCluster(err error) bool { return phrase.IsOtherCluster(err.Error()) }
+
+// errOtherCluster returns the error for a message between servers of two clusters. It names the
+// receiver by its address and the sender by its server ID, each with its cluster ID.
+func errOtherCluster(receiver ServerAddress, its clusterid.ID, sender ServerID, theirs clusterid.ID) error {
+	return fmt.Errorf("the server at %s %s: its cluster ID is %v, but %s has %v. %s. "+
+		"Correct the address, or stop the server that has the wrong data. Only if a member was down while its cluster got a new ID, "+
+		"copy its files and start it once with ClusterIDDisabled, which lets the leader overwrite its data",
+		receiver, otherCluster, ClusterID(its), sender, ClusterID(theirs), keepBothCopies)
+}
+
+// memberWaitTime returns how long a server waits for responses from its cluster's members before it
+// accepts an unknown sender. It is also how long a leader waits for a silent member before picking
+// a cluster ID. Waiting makes a wrong choice less likely, but safety does not depend on it.
+func (c *clusterIdentity) memberWaitTime() time.Duration {
+	return 10 * min(c.conf().ElectionTimeout, time.Hour)
 }

@@ -10,18 +10,27 @@ import (
 	"sync"
 )
 
-// This file keeps a snapshot from counting until its Persist has succeeded. Closing the sink
-// proves nothing, because Persist often begins with "defer sink.Close()". Persist gets the store's
-// own sink, whose Close makes the snapshot durable and lists it, so the snapshot is unfinished from
-// then until Persist returns nil. An unfinished snapshot is neither sent nor restored.
+// Suppose that A takes a snapshot, and its FSM's Persist fails after writing half of the state.
+// Persist often begins with "defer sink.Close()", so the store keeps that half as its newest
+// snapshot. Later A sends that snapshot to the lagging follower B, or restores it after a restart.
+// If the FSM can read the half without an error, the rest of the state is silently lost.
 //
-// The library's own stores flag such a snapshot and keep the older ones. They remove the snapshot
-// if Persist fails or panics. After a crash the flag remains, and the snapshot may be complete or
-// not. The next start uses that snapshot only if the older one and the log do not have the same
-// data.
+// Closing the sink thus proves nothing. Persist gets the store's own sink, whose Close makes the
+// snapshot durable and lists it, so the snapshot counts as unfinished from then until Persist
+// returns nil. The guard refuses to send or restore an unfinished snapshot. What it stores depends
+// on the SnapshotStore:
 //
-// A custom store can do neither. If that store lists a snapshot whose Persist has failed, the node
-// records the failure in the StableStore, and persistRetry decides when to try again.
+//   - The library's own stores flag such a snapshot and keep the older ones. They remove the
+//     snapshot if Persist fails or panics. After a crash the flag remains, and the snapshot may be
+//     complete or not. The next start uses that snapshot only if the older one and the log do not
+//     have the same data.
+//   - A custom store can do neither, since the interface has no such calls. If that store lists a
+//     snapshot whose Persist has failed, the node records the failure in the StableStore
+//     (guard_snapshot_record.go), and persistRetry decides when to try again.
+//
+// The guard can't keep a custom store from deleting a good snapshot to make room for the failed
+// one. With such a store it also misses a crash between Close and the recording of the failure.
+// With any store it trusts a Persist that returns nil.
 
 // persistSink is a sink whose store can take a closed snapshot back, like the file and in-memory
 // sinks.
@@ -78,22 +87,6 @@ func persistTo(sink SnapshotSink, state FSMSnapshot, checkStore func()) (err err
 	return nil
 }
 
-// lastEntryOf returns the index and term of a snapshot's last entry.
-func lastEntryOf(meta *SnapshotMeta) entryID { return entryID{meta.Index, meta.Term} }
-
-// editSnapshotRecord applies edit to the items of the snapshotRecord of a stopped server.
-//
-// Errors are ignored, since a StableStore may accept only the keys of hashicorp/raft, and must work
-// without the record. If an edit is lost, the next start goes by the old items. It may then take an
-// incomplete snapshot for a good one, as hashicorp/raft would, or distrust a good one.
-func editSnapshotRecord(stable StableStore, edit func(items recordItems) recordItems) {
-	record, err := loadSnapshotRecord(stable)
-	if items := edit(record.items); err == nil && !slices.Equal(items, record.items) {
-		record.items = items
-		_ = record.save(stable)
-	}
-}
-
 var errFailedPersist = errors.New("the FSM's Persist has failed for this snapshot, so it may lack data")
 
 // unfinishedSnapshots knows which stored snapshots are unfinished. It is safe for concurrent use.
@@ -148,9 +141,10 @@ func (u *unfinishedSnapshots) filterComplete(listed []*SnapshotMeta) []*Snapshot
 	return slices.DeleteFunc(slices.Clone(listed), u.has)
 }
 
-// withBaseIfNoneComplete adds the log's base to a list without a complete snapshot, if the base is
-// complete and still opens. A store may list only its newest snapshot, which then hides the base.
-// An empty list stays empty, since nothing can be hiding it.
+// withCurrentIfNoneComplete adds the snapshot that the log continues, whose ID is base, to a list
+// without a complete snapshot, provided that it is complete and still opens. A store may list only
+// its newest snapshot, which then hides that one. An empty list stays empty, since nothing can be
+// hiding it.
 func (u *unfinishedSnapshots) withBaseIfNoneComplete(listed []*SnapshotMeta, base string) []*SnapshotMeta {
 	if len(listed) == 0 || base == "" || hasSnapshotID(listed, base) || len(u.filterComplete(listed)) > 0 {
 		return listed
@@ -159,21 +153,6 @@ func (u *unfinishedSnapshots) withBaseIfNoneComplete(listed []*SnapshotMeta, bas
 		return append(slices.Clip(listed), meta)
 	}
 	return listed
-}
-
-// readMeta opens a snapshot, closes it again, and returns its metadata.
-func (u *unfinishedSnapshots) readMeta(snapshot string) (*SnapshotMeta, error) {
-	meta, state, err := openSnapshot(u.store, snapshot)
-	if err == nil {
-		_ = state.Close() // nothing was read
-	}
-	return meta, err
-}
-
-// canOpen reports whether the store can open the snapshot with this ID.
-func (u *unfinishedSnapshots) canOpen(snapshot string) bool {
-	_, err := u.readMeta(snapshot)
-	return err == nil
 }
 
 // hasFailed reports whether the Persist of a stored snapshot is known to have failed; see
@@ -227,8 +206,8 @@ func (u *unfinishedSnapshots) editFailureItems(change func(items recordItems) re
 	return true
 }
 
-// forgetFailure drops the items that would condemn a new, complete snapshot because an earlier
-// Persist has failed at the same entry. It reports whether there were any.
+// forgetFailure drops the items that would mark a new, complete snapshot as failed because an
+// earlier Persist has failed at the same entry. It reports whether there were any.
 func (u *unfinishedSnapshots) forgetFailure(lastEntry entryID, snapshot string) bool {
 	return u.editFailureItems(func(items recordItems) recordItems { return items.withoutFailure(lastEntry, snapshot) })
 }
@@ -250,17 +229,9 @@ func (u *unfinishedSnapshots) withoutRedundant(listed []*SnapshotMeta, logs LogS
 	return kept
 }
 
-// logCovers reports whether a log begins right after the index from or earlier, and goes on to the
-// index to.
-func logCovers(logs LogStore, from, to uint64) bool {
-	first, firstErr := logs.FirstIndex()
-	last, lastErr := logs.LastIndex()
-	return firstErr == nil && lastErr == nil && first <= from+1 && last >= to
-}
-
 // removeFlagged deletes the snapshots that a crash has left flagged; no Persist may be running. The
-// snapshot base stays, because the node has started from it for lack of another, and the log
-// continues it. The store logs its failures.
+// snapshot whose ID is base stays, because the node has started from it for lack of another, and
+// the log continues it. The store logs its failures.
 func (u *unfinishedSnapshots) removeFlagged(base string) {
 	if s, ok := u.store.(flaggingStore); ok {
 		listed, _ := listSnapshots(u.store)
@@ -272,10 +243,10 @@ func (u *unfinishedSnapshots) removeFlagged(base string) {
 	}
 }
 
-// --- What a failed attempt leaves behind
-//
+// --- What a failed Persist leaves in a custom store
+
 // Persist gets the store's own sink, so the node can't see whether Persist has closed or cancelled
-// it. The ID does not tell either: a store may use it again, or change it. This section compares a
+// it. The ID does not tell either: a store may use it again, or change it. So the node compares a
 // custom store's snapshots from before and after the attempt instead.
 //
 // None of this may run between FSM.Snapshot and Release. The FSMSnapshot may hold back writes, or
@@ -394,7 +365,8 @@ func (a failedPersist) checkStoreKept(saveRecord func(), stopping <-chan struct{
 		if len(a.before.sameEndChecksums) > 0 && (!isComplete || meta.ID == a.sink.ID()) {
 			presumeKept()
 			retryWhileBusy(stopping, func() bool {
-				// A shutdown does not interrupt the read, or a good snapshot could stay condemned.
+				// A shutdown does not interrupt the read, or a good snapshot could stay marked as
+				// failed.
 				sum, err := u.checksum(meta.ID, nil)
 				if err == nil {
 					isComplete = slices.Contains(a.before.sameEndChecksums, sum)
@@ -496,4 +468,45 @@ func (u *unfinishedSnapshots) hasNoUsableSnapshot(base string, floor, index uint
 		return true // the store may only be busy, so the last try decides
 	})
 	return isLost
+}
+
+// --- Helpers
+
+// lastEntryOf returns the index and term of a snapshot's last entry.
+func lastEntryOf(meta *SnapshotMeta) entryID { return entryID{meta.Index, meta.Term} }
+
+// editSnapshotRecord applies edit to the items of the snapshotRecord of a stopped server.
+//
+// Errors are ignored, since a StableStore may accept only the keys of hashicorp/raft, and must work
+// without the record. If an edit is lost, the next start goes by the old items. It may then take an
+// incomplete snapshot for a good one, as hashicorp/raft would, or distrust a good one.
+func editSnapshotRecord(stable StableStore, edit func(items recordItems) recordItems) {
+	record, err := loadSnapshotRecord(stable)
+	if items := edit(record.items); err == nil && !slices.Equal(items, record.items) {
+		record.items = items
+		_ = record.save(stable)
+	}
+}
+
+// readMeta opens a snapshot, closes it again, and returns its metadata.
+func (u *unfinishedSnapshots) readMeta(snapshot string) (*SnapshotMeta, error) {
+	meta, state, err := openSnapshot(u.store, snapshot)
+	if err == nil {
+		_ = state.Close() // nothing was read
+	}
+	return meta, err
+}
+
+// canOpen reports whether the store can open the snapshot with this ID.
+func (u *unfinishedSnapshots) canOpen(snapshot string) bool {
+	_, err := u.readMeta(snapshot)
+	return err == nil
+}
+
+// logCovers reports whether a log begins right after the index from or earlier, and goes on to the
+// index to.
+func logCovers(logs LogStore, from, to uint64) bool {
+	first, firstErr := logs.FirstIndex()
+	last, lastErr := logs.LastIndex()
+	return firstErr == nil && lastErr == nil && first <= from+1 && last >= to
 }

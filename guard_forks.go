@@ -8,43 +8,59 @@ import (
 	"github.com/hashicorp/raft/internal/storage/stablekeys"
 )
 
-// This file decides which state a server may show to readers, and which state it may give up when a
-// leader's log conflicts with its own. Such a fork of the history is deliberate in Restore and
-// RecoverCluster, and accidental when a majority loses data.
+// Suppose that A and B commit the write x, which C misses. Then B loses its disk, and while A is
+// cut off, B and C elect C, which commits other entries. When A returns, the paper has it delete x
+// as a conflicting entry. That destroys the last copy of an acknowledged write, and A's FSM, which
+// has applied x, differs from the others without anybody noticing.
 //
-// The base is the snapshot that the server's log continues. Snapshots sort by term, and then by
-// index.
+// Two such contradictory histories of one cluster are a fork. The paper has none, but they arise by
+// accident when a majority loses data, and on purpose in Restore and RecoverCluster. These calls
+// also break the paper's assumption that a snapshot holds only committed state: if A restores a
+// backup and is cut off before B or C has it, B and C carry on with the old state.
+//
+// The guard stores, in the StableStore, whether the server's snapshot is known to be committed, and
+// which committed entry a leader has contradicted (historyRecord). It refuses reads of state that
+// the cluster may yet abandon, and refuses a leader that would overwrite committed entries. It
+// can't prevent the fork, or join the two histories: an operator must choose one. It also protects
+// only the entries that this server knows to be committed.
+//
+// Below, a server's snapshot is the one that its log continues. Snapshots sort by the term of their
+// last entry, and then by its index.
 //
 // R39: A server shows only committed state, and gives up only state that is not committed.
 //
-//  1. A base snapshot whose last entry was never in this server's log is unconfirmed. It may come
-//     from a Restore or a recovery that no majority has, and counts in elections like an
-//     uncommitted entry.
-//  2. A leader's commit index confirms the base if it exceeds the base's index, or equals it and no
-//     entry follows the base. A leader with an unconfirmed base announces the commit index 0.
-//  3. Until the base is confirmed, no read completes, and no snapshot is taken.
-//  4. An unconfirmed base gives way to the snapshot of a leader that contradicts it. Committed
-//     entries give way only by an operator's choice: either none of them is a command (R24), or the
-//     leader's term shows that RecoverCluster has run since.
-//  5. If the leader's snapshot is older than the base, installing it would drop entries that this
-//     server has acknowledged. So the server first copies the leader's log, and votes with its base
-//     until that log has an entry of a later term. See stateReplacement.
-//  6. Any other contradiction is a dispute. The server keeps its log, snapshots and FSM, takes no
-//     entries and serves no reads, also after a restart. It still votes, since a vote overwrites
-//     nothing. The dispute ends when a leader proves that its log has the disputed entry. The
-//     leftovers of a hashicorp/raft leader are no contradiction; see the last section.
+//  1. A snapshot whose last entry was never in this server's log may be uncommitted, since it may
+//     come from a Restore or a recovery that no majority has. Log messages call it "unconfirmed".
+//     It counts in elections like an uncommitted entry.
+//  2. A leader's commit index shows that the snapshot is committed if it exceeds the snapshot's
+//     index, or equals it and no entry follows the snapshot. A leader whose own snapshot may be
+//     uncommitted announces the commit index 0.
+//  3. While the snapshot may be uncommitted, no read completes, and no new snapshot is taken.
+//  4. Such a snapshot gives way to the snapshot of a leader that contradicts it. Committed entries
+//     give way only by an operator's choice: either none of them is a command (R24), or the
+//     leader's term shows that RecoverCluster has run since (see hasJumped).
+//  5. If the leader's snapshot is older than this server's, installing it would drop entries that
+//     this server has acknowledged. So the server first copies the leader's log, and votes by its
+//     own snapshot until that log has an entry of a later term. See stateReplacement.
+//  6. On any other contradiction the server disputes the leader's log. It keeps its log, snapshots
+//     and FSM, takes no entries and serves no reads, also after a restart. It still votes, since a
+//     vote overwrites nothing. The dispute ends when a leader proves that its log has the disputed
+//     entry. The entries that a hashicorp/raft leader has left over from before a snapshot are no
+//     contradiction; see the last section.
 //  7. A server that has missed a recovery, or whose committed entries reach a read index before its
-//     log has matched the leader's, may have an abandoned state. No read completes on that state.
+//     log has matched the leader's, may have a state that the cluster has abandoned. No read
+//     completes on that state.
 //  8. An FSM that keeps its state may have applied the whole log before the start. If a recovery
 //     has given up some of those entries, the server stores that fact before it deletes them. It
 //     goes on taking entries, since the leader may need them committed to take a snapshot. The FSM
 //     applies none of the new ones, and waits for that snapshot.
 //
-// A server votes with its base's index and term. As in ordinary Raft, every leader elected after an
-// entry above the base is committed therefore has the base. Conversely, a leader without the base
-// proves that the base was never committed.
+// No message says whether a snapshot is committed, because the commit index of any leader shows it,
+// even that of hashicorp/raft. A server votes by its snapshot's index and term. As in ordinary
+// Raft, every leader elected after an entry above the snapshot is committed therefore has the
+// snapshot. Conversely, a leader without the snapshot proves that it was never committed.
 
-// historyGuard keeps a server from showing state that no leader has confirmed, and from giving up
+// historyGuard keeps a server from showing state that may be uncommitted, and from giving up
 // committed entries that a leader's log contradicts (R39). The main loop owns it.
 type historyGuard struct {
 	*environment
@@ -57,8 +73,8 @@ type historyGuard struct {
 
 	persistent historyRecord // the facts that the StableStore keeps across restarts
 
-	// isSnapshotUnconfirmed is true if no leader has confirmed the log's base snapshot; the commit
-	// index is then the base's index.
+	// snapshotMayBeUncommitted is true until a leader has shown that this server's snapshot is
+	// committed (rules 1 and 2). Until then the commit index is the snapshot's index.
 	isSnapshotUnconfirmed bool
 
 	hasRestored      bool   // the FSM has restored a snapshot since the start
@@ -72,29 +88,29 @@ type historyGuard struct {
 	// snapshot.
 	askedNewerInTerm uint64
 
-	blankLeaderIn uint64 // the last term whose leader has said that it is blank (R48)
+	blankLeaderIn uint64 // the last term whose leader has said that it has no data (R48)
 
-	// firstUnproven is the first entry that may be a leftover of a hashicorp/raft leader; 0 if
-	// there is none.
+	// firstPossibleLeftover is the first entry that may be a leftover of a hashicorp/raft leader; 0
+	// if there is none.
 	firstUnproven uint64
 
 	dispute          *disputeError
 	stateReplacement *stateReplacement
 }
 
-// historyRecord are the facts about a forked history that must survive a restart (R39). The
+// historyRecord holds the facts about a forked history that must survive a restart (R39). The
 // StableStore holds them in the same record as the list of snapshots that the FSM has not restored
 // yet.
 type historyRecord struct {
 	// confirmed is an entry known to be committed even if the LogStore's commit index is lower: the
-	// base's last entry, or the last one committed at shutdown.
+	// snapshot's last entry, or the last one committed at shutdown.
 	confirmed entryID
 
 	disputed entryID // the last committed entry, if a leader contradicts it
 
-	// During a state replacement, replacedSnapshot is the last entry of the old base snapshot, and
-	// replacingSnapshot is that of the leader's older snapshot. While voidIn is not 0, the stored
-	// log is an unfinished copy of the log of the leader of term voidIn.
+	// During a state replacement, replacedSnapshot is the last entry of this server's own snapshot,
+	// and replacingSnapshot is that of the leader's older snapshot. While unfinishedCopyTerm is not
+	// 0, the stored log is an unfinished copy of the log of the leader of term unfinishedCopyTerm.
 	replacedSnapshot, replacingSnapshot entryID
 	voidIn                              uint64
 
@@ -106,18 +122,9 @@ type historyRecord struct {
 	// (R43).
 	followedLeader followedLeader
 
-	// blankSnapshot is the last entry of a snapshot that a recovery has made of a blank server (R48).
+	// noDataSnapshot is the last entry of a snapshot that a recovery has made of a server without
+	// data (R48).
 	blankSnapshot entryID
-}
-
-// settled returns the historyRecord to store after a recovery from the snapshot at index base. A
-// recovery ends any dispute with a leader, and any unfinished switch to a leader's snapshot.
-func (m historyRecord) settled(base uint64) historyRecord {
-	m.disputed = entryID{}
-	if m.voidIn != 0 || m.replacingSnapshot.index != base {
-		m.replacedSnapshot, m.replacingSnapshot, m.voidIn = entryID{}, entryID{}, 0
-	}
-	return m
 }
 
 func (f *historyGuard) setPersistent(m historyRecord) {
@@ -127,9 +134,9 @@ func (f *historyGuard) setPersistent(m historyRecord) {
 	}
 }
 
-// load determines at startup whether the log's base snapshot is unconfirmed or
-// contradicted by a leader (disputed). isJoined is true if the LogStore has the snapshot's last
-// entry. stored is the LogStore's commit index.
+// load determines at startup whether this server's snapshot may be uncommitted, and whether a
+// dispute goes on. isJoined is true if the LogStore has the snapshot's last entry. stored is the
+// LogStore's commit index.
 func (f *historyGuard) load(isJoined bool, stored uint64) {
 	base := f.log.snapshotEnd
 	f.lastIndexAtStart = f.log.last.index
@@ -151,13 +158,82 @@ func (f *historyGuard) load(isJoined bool, stored uint64) {
 // storedCommit returns the commit index to tell the LogStore.
 func (f *historyGuard) storedCommit() uint64 { return f.proven(f.confirmedCommit()) }
 
-// confirmedCommit returns the commit index, or 0 while it is that of an unconfirmed snapshot.
+// confirmedCommit returns the commit index, or 0 while it is that of a snapshot that may be
+// uncommitted.
 func (f *historyGuard) confirmedCommit() uint64 {
 	if f.isSnapshotUnconfirmed {
 		return 0
 	}
 	return f.commitment.commit
 }
+
+// confirm records that this server's snapshot is committed.
+func (f *historyGuard) confirm() {
+	f.isSnapshotUnconfirmed = false
+	f.recordSnapshotConfirmed()
+}
+
+// recordSnapshotCommitted stores the fact that this server's snapshot is committed, for the next
+// start. It does nothing while the snapshot may be uncommitted.
+func (f *historyGuard) recordSnapshotConfirmed() {
+	if m := f.persistent; !f.isSnapshotUnconfirmed {
+		m.confirmed = f.log.snapshotEnd
+		f.setPersistent(m)
+	}
+}
+
+// confirmSnapshotOnCommit is called when the commit index rises. A committed entry after the
+// snapshot commits the snapshot too. A restore that has waited for this commit is now due (rule 8).
+func (f *historyGuard) confirmSnapshotOnCommit(isLeader bool) {
+	if f.isSnapshotUnconfirmed {
+		f.confirm()
+	}
+	f.abandonStateIfDue()
+	if isLeader {
+		f.firstUnproven = 0
+		f.endDispute()
+	}
+}
+
+// isUnforked reports whether nothing casts doubt on this server's history, and nothing is replacing
+// it.
+func (f *historyGuard) isUnforked() bool {
+	isInDoubt := f.isSnapshotUnconfirmed || f.firstUnproven != 0 || f.dispute != nil || f.fsmWork.lostEntries != nil
+	isBeingReplaced := f.replaceStateInTerm != 0 || f.stateReplacement != nil
+	return !isInDoubt && !isBeingReplaced
+}
+
+// hearCommit records that this server's snapshot is committed if the leader's commit index is the
+// snapshot's index (rule 2). No entry may follow the snapshot, because older releases report a
+// Restore as committed too early, but add an entry.
+func (f *historyGuard) hearCommit(index uint64) {
+	if index == f.commitment.commit && f.log.last == f.log.snapshotEnd {
+		f.confirm()
+	}
+}
+
+// rebase sets the commit index for a snapshot that the FSM has restored, before the log continues
+// from that snapshot.
+func (f *historyGuard) rebase(id entryID) {
+	isKnown := f.log.contains(id)
+	// The old commit index belongs to the abandoned history.
+	if f.replaceStateInTerm != 0 || f.isSnapshotUnconfirmed && !isKnown {
+		f.commitment.abandonAfter(0)
+	}
+	if isKnown {
+		f.isSnapshotUnconfirmed = f.isSnapshotUnconfirmed && id == f.log.snapshotEnd
+	} else {
+		f.isSnapshotUnconfirmed = id.index > f.commitment.commit
+		f.firstUnproven = 0
+	}
+	f.commitment.raiseByItself(id.index)
+	f.hasRestored = true
+	f.noteLeadersSnapshot(id)
+	f.recordAbandoned(0)
+	f.endDispute()
+}
+
+// --- Keeping doubtful state from readers and snapshots
 
 // hidesState reports whether the FSM may hold a state that no read must see.
 func (n *node) hidesState() bool {
@@ -178,41 +254,6 @@ func (f *historyGuard) hasMissedRecovery() bool {
 	return f.isRecoveredSince(f.log.last) || f.fsmWork.lostEntries != nil && f.isRecoveredSince(f.fsmWork.lostEntries.held)
 }
 
-var errAbandonedState = errors.New("this server's FSM may have applied entries that a recovery has given up, and needs a snapshot: " +
-	"if no leader sends one, keep a copy of this server's files, empty the FSM's state, and start once without NoSnapshotRestoreOnStart")
-
-// noteTruncation must be called before the given entry replaces the end of the log (rule 8).
-func (f *historyGuard) noteTruncation(by entryID) {
-	last := f.log.last
-	mayHaveApplied := f.keepsUnknownState() && !f.hasRestored && f.log.hasCommands && by.index <= f.lastIndexAtStart
-	// A later leader from before the recovery had all committed entries.
-	wasUncommitted := last.term < by.term && by.term < last.term+recoveryTermJump
-	if mayHaveApplied && !wasUncommitted && f.isRecoveredSince(last) {
-		f.recordAbandoned(by.index)
-	}
-}
-
-// keepsUnknownState reports whether the FSM starts with a state of its own, and does not say which
-// entries that state has.
-func (f *historyGuard) keepsUnknownState() bool {
-	return f.conf().NoSnapshotRestoreOnStart && f.fsm.durable == nil
-}
-
-func (f *historyGuard) recordAbandoned(from uint64) {
-	m := f.persistent
-	m.abandonedFrom = from
-	f.setPersistent(m)
-}
-
-// abandonStateIfDue keeps the FSM from applying entries, and asks the leader for a snapshot, once
-// an entry in place of the abandoned ones is committed.
-func (f *historyGuard) abandonStateIfDue() {
-	if from := f.persistent.abandonedFrom; from > 0 && f.commitment.commit >= from && !f.fsmWork.isStateUnknown() {
-		f.fsmWork.distrustState(errAbandonedState)
-		f.logger.Warn("asking the leader for a snapshot", "error", errAbandonedState)
-	}
-}
-
 var errUnmatched = errors.New("this server's log has not matched the leader's yet")
 
 // checkReadIndex makes the leader's answer to a read a failure, so that the read is repeated, if
@@ -229,25 +270,6 @@ func (f *historyGuard) checkReadIndex(e forwardAnsweredEvent) forwardAnsweredEve
 	return e
 }
 
-// startOver forgets what was committed after the log's base, which is unconfirmed again if it is a
-// snapshot.
-func (f *historyGuard) startOver() {
-	f.replaceStateInTerm, f.firstUnproven, f.dispute, f.isSnapshotUnconfirmed = 0, 0, nil, f.log.snapshotEnd.index > 0
-	f.setPersistent(historyRecord{abandonedFrom: f.persistent.abandonedFrom, followedLeader: f.persistent.followedLeader, blankSnapshot: f.persistent.blankSnapshot})
-}
-
-// awaitsReplacement reports whether this server is waiting to replace its state with a snapshot
-// from the current leader.
-func (f *historyGuard) awaitsReplacement() bool {
-	return f.replaceStateInTerm != 0 && f.replaceStateInTerm == f.hardState.term
-}
-
-// needsSnapshot reports whether only a snapshot from the leader can give this server's FSM a usable
-// state.
-func (f *historyGuard) needsSnapshot() bool {
-	return f.awaitsReplacement() || f.fsmWork.isStateUnknown()
-}
-
 var errUnconfirmedState = errors.New("this server's state comes from a snapshot that no leader has confirmed yet")
 
 // checkSnapshot returns an error if no snapshot of the FSM may be taken now. isBrief is true if a
@@ -258,7 +280,7 @@ func (f *historyGuard) checkSnapshot(leader serverRef) (isBrief bool, err error)
 	case f.isSnapshotUnconfirmed && !f.hasRestored:
 		return false, ErrNothingNewToSnapshot
 	case f.isSnapshotUnconfirmed, applied <= f.persistent.replacedSnapshot.term && f.persistent.replacedSnapshot.index > 0:
-		// A store would rank the new snapshot as older than the replaced base snapshot.
+		// A store would rank the new snapshot as older than the one that was replaced.
 		return leader != (serverRef{}) && f.replaceStateInTerm == 0, errUnconfirmedState
 	case f.persistent.abandonedFrom > 0:
 		return false, errAbandonedState
@@ -269,53 +291,7 @@ func (f *historyGuard) checkSnapshot(leader serverRef) (isBrief bool, err error)
 	}
 }
 
-// confirm records that the log's base snapshot is committed.
-func (f *historyGuard) confirm() {
-	f.isSnapshotUnconfirmed = false
-	f.recordSnapshotConfirmed()
-}
-
-// recordSnapshotConfirmed stores the fact that the base snapshot is committed, for the next start.
-// It does nothing for an unconfirmed snapshot.
-func (f *historyGuard) recordSnapshotConfirmed() {
-	if m := f.persistent; !f.isSnapshotUnconfirmed {
-		m.confirmed = f.log.snapshotEnd
-		f.setPersistent(m)
-	}
-}
-
-// endDispute records that the leader, which may be this server, has every entry that is committed
-// here. That ends a dispute.
-func (f *historyGuard) endDispute() {
-	f.replaceStateInTerm = 0
-	if m := f.persistent; f.dispute != nil {
-		f.logger.Info("following the leader again: its log has the committed entry that it seemed to lack", "entry", f.dispute.entry.String())
-		f.dispute, m.disputed = nil, entryID{}
-		f.setPersistent(m)
-	}
-}
-
-// confirmSnapshotOnCommit confirms an unconfirmed base snapshot when the commit index rises: a
-// committed later entry commits the snapshot too. A restore that has waited for this commit is now
-// due (rule 8).
-func (f *historyGuard) confirmSnapshotOnCommit(isLeader bool) {
-	if f.isSnapshotUnconfirmed {
-		f.confirm()
-	}
-	f.abandonStateIfDue()
-	if isLeader {
-		f.firstUnproven = 0
-		f.endDispute()
-	}
-}
-
-// isUnforked reports whether this server's history is neither unconfirmed, disputed, unproven nor
-// being replaced.
-func (f *historyGuard) isUnforked() bool {
-	isInDoubt := f.isSnapshotUnconfirmed || f.firstUnproven != 0 || f.dispute != nil || f.fsmWork.lostEntries != nil
-	isBeingReplaced := f.replaceStateInTerm != 0 || f.stateReplacement != nil
-	return !isInDoubt && !isBeingReplaced
-}
+// --- Conflicts with the leader
 
 // revise decides how a follower handles an AppendEntries request that may concern a forked history.
 // plan is the paper's decision. If revise returns an error, that error is sent to the leader.
@@ -352,15 +328,6 @@ func (f *historyGuard) revise(plan appendPlan, req *AppendEntriesRequest, leader
 	return plan, nil
 }
 
-// hearCommit confirms an unconfirmed base if the leader's commit index is the base's index (rule
-// 2). No entry may follow the base, because older releases report a Restore as committed too early,
-// but add an entry.
-func (f *historyGuard) hearCommit(index uint64) {
-	if index == f.commitment.commit && f.log.last == f.log.snapshotEnd {
-		f.confirm()
-	}
-}
-
 // lastCommitted returns the last durable entry that this server knows to be committed.
 func (f *historyGuard) lastCommitted() entryID {
 	index := max(min(f.commitment.lastProtectedIndex(), f.log.durable), f.log.snapshotEnd.index)
@@ -392,7 +359,7 @@ func (f *historyGuard) judgeSnapshot(id entryID) (wanted, isDecided bool) {
 	case id == base:
 		return false, false
 	case f.persistent.replacedSnapshot.index > 0 && !id.atLeast(f.persistent.replacedSnapshot):
-		// A store would rank this snapshot as older than the replaced base snapshot.
+		// A store would rank this snapshot as older than the one that was replaced.
 		return false, true
 	case f.awaitsReplacement():
 		return id.atLeast(base) || f.maySwitch(), true
@@ -424,55 +391,32 @@ func (f *historyGuard) hearSnapshot(id entryID) error {
 	return nil
 }
 
-// leaveBase discards the entries after an unconfirmed base snapshot, before a leader's newer
-// snapshot is stored. Otherwise a restart could load the new snapshot and find entries above it
-// that belong to the abandoned history.
+// discardAbandonedEntries discards the entries after a snapshot that may be uncommitted, before a
+// leader's newer snapshot is stored. Otherwise a restart could load the new snapshot and find
+// entries above it that belong to the abandoned history.
 func (n *node) leaveBase() {
 	if n.historyGuard.awaitsReplacement() && n.historyGuard.isSnapshotUnconfirmed {
 		n.discardLog()
 	}
 }
 
-// discardLog deletes all stored entries, and keeps the base snapshot.
+// discardLog deletes all stored entries, and keeps the snapshot.
 func (n *node) discardLog() {
 	n.log.reset(n.log.snapshotEnd)
 	n.configs.truncate(n.log.snapshotEnd.index + 1)
 	n.writer.resetTo(entryID{})
 }
 
-// rebase sets the commit index for a snapshot that the FSM has restored, before that snapshot
-// becomes the log's base.
-func (f *historyGuard) rebase(id entryID) {
-	isKnown := f.log.contains(id)
-	// The old commit index belongs to the abandoned history.
-	if f.replaceStateInTerm != 0 || f.isSnapshotUnconfirmed && !isKnown {
-		f.commitment.abandonAfter(0)
-	}
-	if isKnown {
-		f.isSnapshotUnconfirmed = f.isSnapshotUnconfirmed && id == f.log.snapshotEnd
-	} else {
-		f.isSnapshotUnconfirmed = id.index > f.commitment.commit
-		f.firstUnproven = 0
-	}
-	f.commitment.raiseByItself(id.index)
-	f.hasRestored = true
-	f.noteLeadersSnapshot(id)
-	f.recordAbandoned(0)
-	f.endDispute()
+// awaitsReplacement reports whether this server is waiting to replace its state with a snapshot
+// from the current leader.
+func (f *historyGuard) awaitsReplacement() bool {
+	return f.replaceStateInTerm != 0 && f.replaceStateInTerm == f.hardState.term
 }
 
-// flush advances a running state replacement (the replacement of the base by a leader's older
-// snapshot). Afterwards it clears the stored record of the state replacement, once a restart can no
-// longer choose the replaced snapshot by mistake.
-func (f *historyGuard) flush(leader serverRef, isStoreFailing bool) {
-	switch m := f.persistent; {
-	case f.stateReplacement != nil:
-		f.stateReplacement.advance(leader, isStoreFailing)
-	case m.replacedSnapshot.index == 0:
-	case f.log.snapshotEnd.atLeast(m.replacedSnapshot):
-		m.replacedSnapshot, m.replacingSnapshot, m.voidIn = entryID{}, entryID{}, 0
-		f.setPersistent(m)
-	}
+// needsSnapshot reports whether only a snapshot from the leader can give this server's FSM a usable
+// state.
+func (f *historyGuard) needsSnapshot() bool {
+	return f.awaitsReplacement() || f.fsmWork.isStateUnknown()
 }
 
 // disputeError says that a leader lacks an entry that this server knows to be committed.
@@ -495,28 +439,93 @@ func (f *historyGuard) beginDispute(entry entryID, leader serverRef) error {
 	return f.dispute
 }
 
-// --- State replacements
+// endDispute records that the leader, which may be this server, has every entry that is committed
+// here. That ends a dispute.
+func (f *historyGuard) endDispute() {
+	f.replaceStateInTerm = 0
+	if m := f.persistent; f.dispute != nil {
+		f.logger.Info("following the leader again: its log has the committed entry that it seemed to lack", "entry", f.dispute.entry.String())
+		f.dispute, m.disputed = nil, entryID{}
+		f.setPersistent(m)
+	}
+}
 
-// stateReplacement replaces the log's unconfirmed base snapshot by a leader's snapshot that is
-// older by term and index (R39, rule 5).
+// startOver forgets what was committed after this server's snapshot. The snapshot, if there is one,
+// counts as possibly uncommitted again.
+func (f *historyGuard) startOver() {
+	f.replaceStateInTerm, f.firstUnproven, f.dispute, f.isSnapshotUnconfirmed = 0, 0, nil, f.log.snapshotEnd.index > 0
+	f.setPersistent(historyRecord{abandonedFrom: f.persistent.abandonedFrom, followedLeader: f.persistent.followedLeader, blankSnapshot: f.persistent.blankSnapshot})
+}
+
+// settled returns the historyRecord to store after a recovery from the snapshot at index base. A
+// recovery ends any dispute with a leader, and any unfinished switch to a leader's snapshot.
+func (m historyRecord) settled(base uint64) historyRecord {
+	m.disputed = entryID{}
+	if m.voidIn != 0 || m.replacingSnapshot.index != base {
+		m.replacedSnapshot, m.replacingSnapshot, m.voidIn = entryID{}, entryID{}, 0
+	}
+	return m
+}
+
+// --- An FSM that has applied abandoned entries (rule 8)
+
+var errAbandonedState = errors.New("this server's FSM may have applied entries that a recovery has given up, and needs a snapshot: " +
+	"if no leader sends one, keep a copy of this server's files, empty the FSM's state, and start once without NoSnapshotRestoreOnStart")
+
+// noteTruncation must be called before the given entry replaces the end of the log (rule 8).
+func (f *historyGuard) noteTruncation(by entryID) {
+	last := f.log.last
+	mayHaveApplied := f.keepsUnknownState() && !f.hasRestored && f.log.hasCommands && by.index <= f.lastIndexAtStart
+	// A later leader from before the recovery had all committed entries.
+	wasUncommitted := last.term < by.term && by.term < last.term+recoveryTermJump
+	if mayHaveApplied && !wasUncommitted && f.isRecoveredSince(last) {
+		f.recordAbandoned(by.index)
+	}
+}
+
+// keepsUnknownState reports whether the FSM starts with a state of its own, and does not say which
+// entries that state has.
+func (f *historyGuard) keepsUnknownState() bool {
+	return f.conf().NoSnapshotRestoreOnStart && f.fsm.durable == nil
+}
+
+func (f *historyGuard) recordAbandoned(from uint64) {
+	m := f.persistent
+	m.abandonedFrom = from
+	f.setPersistent(m)
+}
+
+// abandonStateIfDue keeps the FSM from applying entries, and asks the leader for a snapshot, once
+// an entry in place of the abandoned ones is committed.
+func (f *historyGuard) abandonStateIfDue() {
+	if from := f.persistent.abandonedFrom; from > 0 && f.commitment.commit >= from && !f.fsmWork.isStateUnknown() {
+		f.fsmWork.distrustState(errAbandonedState)
+		f.logger.Warn("asking the leader for a snapshot", "error", errAbandonedState)
+	}
+}
+
+// --- Installing a leader's older snapshot (rule 5)
+
+// stateReplacement replaces this server's snapshot, which may be uncommitted, by a leader's
+// snapshot that is older by term and index (R39, rule 5).
 //
 // A leader that can commit without this server takes a new snapshot in its own term, and then no
 // state replacement is needed. Otherwise the leader has only its older snapshot, which lacks
-// entries that this server has acknowledged. This server must then keep voting with its base until
-// its log has an entry of a later term. The log is therefore replaced before the base:
+// entries that this server has acknowledged. This server must then keep voting by its own snapshot
+// until its log has an entry of a later term. The log is therefore replaced before the snapshot:
 //
 //	copying ──► an entry of a later term is durable ──► restoring ──► done
 //	   └──► returning ◄───────────────────────────────────┘
 //
 // While copying the log, the server leaves the new snapshot's sink open, so the store and the FSM
-// still have the base. The server applies nothing, and goes back to the base if it crashes, the
-// term changes or the leader falls silent. Its acknowledgements commit nothing, because they are
-// for entries of older terms (R5). The first acknowledgement of a later term waits until the FSM
-// has the snapshot.
+// still have the server's own snapshot. The server applies nothing, and goes back to that snapshot
+// if it crashes, the term changes or the leader falls silent. Its acknowledgements commit nothing,
+// because they are for entries of older terms (R5). The first acknowledgement of a later term waits
+// until the FSM has the leader's snapshot.
 //
-// The store need not remove the base: the stored historyRecord makes a restart skip it. A store
-// that keeps only the snapshots that sort highest drops the leader's snapshot at once. With such a
-// store the state replacement fails, and the leader needs another voter.
+// The store need not remove the replaced snapshot: the stored historyRecord makes a restart skip
+// it. A store that keeps only the snapshots that sort highest drops the leader's snapshot at once.
+// With such a store the state replacement fails, and the leader needs another voter.
 type stateReplacement struct {
 	*historyGuard
 	node   replacementOwner
@@ -525,7 +534,7 @@ type stateReplacement struct {
 	stage replacementStage
 	term  uint64
 
-	former configEntry // the configuration of the base snapshot that is being replaced
+	former configEntry // the configuration of the snapshot that is being replaced
 	config configEntry // the configuration of the leader's snapshot
 
 	// sink holds the leader's snapshot; nil once it is being closed or cancelled.
@@ -559,7 +568,7 @@ const (
 var errReplacementFailed = errors.New("this server is returning to its own snapshot, because it could not switch to the leader's older snapshot")
 
 // maySwitch reports whether this server can install a snapshot from the current leader even though
-// that snapshot is older than the log's base snapshot.
+// that snapshot is older than its own.
 func (f *historyGuard) maySwitch() bool {
 	// A state replacement survives a crash only through the historyRecord, so the store must keep
 	// that.
@@ -571,7 +580,7 @@ func (f *historyGuard) maySwitch() bool {
 	return isLaterLeader && !isChangingBase
 }
 
-// askForNewer decides whether to refuse a leader's snapshot that is older than the log's base, and
+// askForNewer decides whether to refuse a leader's snapshot that is older than this server's, and
 // returns true if the caller must refuse it. The refusal makes the leader take a new snapshot,
 // which needs no state replacement. askForNewer notes the term, so that a server refuses only once
 // in each.
@@ -583,7 +592,7 @@ func (f *historyGuard) askForNewer(id entryID) bool {
 	return true
 }
 
-// beginStateReplacement makes a received snapshot the base of the log. The snapshot's sink stays
+// beginStateReplacement makes the log continue from a received snapshot. The snapshot's sink stays
 // open, so the snapshot is not stored yet.
 func (n *node) beginStateReplacement(id entryID, config configEntry, sink SnapshotSink) {
 	f := &n.historyGuard
@@ -599,8 +608,8 @@ func (n *node) beginStateReplacement(id entryID, config configEntry, sink Snapsh
 	n.startLogAt(id, config)
 }
 
-// startLogAt discards all entries, and restarts the log after the unconfirmed snapshot that ends at
-// id.
+// startLogAt discards all entries, and restarts the log after the snapshot that ends at id, which
+// may be uncommitted.
 func (n *node) startLogAt(id entryID, config configEntry) {
 	n.log.reset(id)
 	n.commitment.abandonAfter(0)
@@ -609,10 +618,23 @@ func (n *node) startLogAt(id entryID, config configEntry) {
 	n.discardLog()
 }
 
-// isComplete reports whether the log has an entry of a later term than the old base snapshot. If
-// so, the old base is no longer needed.
+// isComplete reports whether the log has an entry of a later term than the replaced snapshot, which
+// is then no longer needed.
 func (s *stateReplacement) isComplete() bool {
 	return s.log.last.term > s.persistent.replacedSnapshot.term
+}
+
+// flush advances a running stateReplacement. Afterwards it clears the stored record of the
+// replacement, once a restart can no longer choose the replaced snapshot by mistake.
+func (f *historyGuard) flush(leader serverRef, isStoreFailing bool) {
+	switch m := f.persistent; {
+	case f.stateReplacement != nil:
+		f.stateReplacement.advance(leader, isStoreFailing)
+	case m.replacedSnapshot.index == 0:
+	case f.log.snapshotEnd.atLeast(m.replacedSnapshot):
+		m.replacedSnapshot, m.replacingSnapshot, m.voidIn = entryID{}, entryID{}, 0
+		f.setPersistent(m)
+	}
 }
 
 // advance takes the next step of a state replacement, at the end of a step of the main loop.
@@ -662,26 +684,26 @@ func (s *stateReplacement) restore() {
 	})
 }
 
-// finishStateReplacement makes the leader's snapshot, which the FSM has restored, the log's base
-// for good.
+// finishStateReplacement makes the log continue for good from the leader's snapshot, which the FSM
+// has restored.
 func (n *node) finishStateReplacement(s *stateReplacement, snapshot string) {
-	// Take a new snapshot: it will sort as newer than the old base, and the historyRecord can then
-	// be cleared.
+	// Take a new snapshot: it will sort as newer than the replaced one, and the historyRecord can
+	// then be cleared.
 	n.historyGuard.stateReplacement = nil
 	n.snapshotSchedule.request()
 	n.continueLogFromSnapshot(s.persistent.replacingSnapshot, snapshot, s.config)
 	n.commitTo(s.leaderCommit)
 }
 
-// giveUp returns to this server's former base snapshot, unless the leader's snapshot is being
-// restored already.
+// giveUp returns to this server's own snapshot, unless the leader's snapshot is being restored
+// already.
 func (s *stateReplacement) giveUp() {
 	if s.stage == copying {
 		s.fail(errReplacementFailed)
 	}
 }
 
-// fail returns to this server's former base snapshot, and fails the waiting acknowledgements.
+// fail returns to this server's own snapshot, and fails the waiting acknowledgements.
 func (s *stateReplacement) fail(err error) {
 	if sink := s.sink; sink != nil {
 		s.spawnCall(calls.SnapshotWrite, func() { discard(sink) })
@@ -691,7 +713,7 @@ func (s *stateReplacement) fail(err error) {
 	}
 	s.stage, s.sink, s.waiting = returning, nil, nil
 	if s.node.isShutDown() {
-		return // the stored historyRecord makes the next start return to the former base snapshot
+		return // the stored historyRecord makes the next start return to the replaced snapshot
 	}
 	s.logger.Warn("failed to switch to the leader's snapshot, going back to this server's own", "snapshot", s.persistent.replacedSnapshot.String(), "error", err)
 	m := s.persistent
@@ -712,7 +734,7 @@ func (s *stateReplacement) holdsAcknowledgements() bool {
 }
 
 // atStart returns those of the listed snapshots that the server may use at startup. term is the
-// stored term. isVoid reports that the stored log is left over from an unfinished state
+// stored term. isUnfinishedCopy reports that the stored log is left over from an unfinished state
 // replacement, and must be discarded.
 func (m historyRecord) atStart(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, isVoid bool) {
 	hasFormer, hasNew := false, false
@@ -730,13 +752,14 @@ func (m historyRecord) atStart(listed []*SnapshotMeta, term uint64) (usable []*S
 		return usable, false
 	}
 	// If the term has risen since, the log is kept: hashicorp/raft may have run and appended
-	// entries after the old base.
+	// entries after the replaced snapshot.
 	return listed, hasFormer && (m.voidIn == 0 || m.voidIn == term)
 }
 
-// --- Leftovers of hashicorp/raft
-//
-// This section keeps the leftover entries of a hashicorp/raft leader from starting a dispute (R39).
+// --- Entries that a hashicorp/raft leader has left over
+
+// A hashicorp/raft leader can seem to contradict committed entries although the history has not
+// forked. That must not start a dispute (R39).
 //
 // When hashicorp/raft installs a snapshot, it keeps its old entries, also those that were never
 // committed. If it leads later, it sends these leftovers as committed entries to a follower whose
@@ -745,10 +768,11 @@ func (m historyRecord) atStart(listed []*SnapshotMeta, term uint64) (usable []*S
 //
 //   - A follower that has entries of a later term acknowledges the leftovers without storing them,
 //     since nothing else makes the leader advance. Such an acknowledgement commits nothing (R5).
-//   - Any other follower cannot recognize leftovers, and applies them. They stay unproven until an
-//     entry of the leader's own term follows them, and give way to a snapshot until then.
+//   - Any other follower cannot recognize leftovers, and applies them. Until an entry of the
+//     leader's own term follows them, they count as possible leftovers, and give way to a snapshot.
 
-// mayHaveLeftovers reports whether the sender of a request may run hashicorp/raft.
+// mayHaveLeftovers reports whether the sender of a request may run hashicorp/raft. That library has
+// no field to say so, and is recognized by the absence of this library's fields.
 func (n *node) mayHaveLeftovers(req *AppendEntriesRequest) bool {
 	return req.Cluster == 0 && req.Capabilities == 0 && n.capabilitiesHeardIn != req.Term
 }
@@ -761,7 +785,8 @@ func (f *historyGuard) proven(commit uint64) uint64 {
 	return commit
 }
 
-// noteProof records which entries are unproven after a request that fits this server's log.
+// notePossibleLeftovers records which entries may be leftovers after a request that fits this
+// server's log.
 func (f *historyGuard) noteProof(req *AppendEntriesRequest, plan appendPlan, mayHaveLeftovers bool) {
 	switch {
 	case !mayHaveLeftovers || lastTerm(req) == req.Term:

@@ -13,13 +13,24 @@ import (
 	"github.com/hashicorp/raft/internal/vfs"
 )
 
-// This file keeps a record, in the StableStore, of the stored snapshots that the FSM has not
-// restored yet: those received from a leader and those passed to Restore. Without the record, a
-// restarting node could wrongly assume that a DurableFSM already has such a snapshot's state. The
-// node could also fail to start by trying to restore a snapshot that the FSM refuses.
+// Suppose that the leader A sends B a snapshot, and B stores it but crashes before its FSM has
+// restored it. B's FSM keeps its state on disk, so a start does not normally restore a snapshot. B
+// would assume that the FSM has the state of its newest snapshot, and apply the later entries to
+// the old state, without the commands in between. Or suppose that B's FSM refuses the snapshot. If
+// a start tried to restore it, B would fail to start.
 //
-// The record is the text of the key UnrestoredSnapshot. Its first line is the ID of the log's base.
-// Each further line has one of these forms, in which E is an entry as INDEX@TERM:
+// The paper treats storing a snapshot and loading it as one step. Here they are two, so the guard
+// keeps a record, in the StableStore, of the stored snapshots that the FSM has not restored yet:
+// those received from a leader and those passed to Restore. A start never assumes that the FSM has
+// the state of such a snapshot, and passes over one that the FSM has refused.
+//
+// The guard can't keep a custom SnapshotStore from deleting the older snapshot in favor of the
+// refused one. The start then has only the refused one, and fails if the log contradicts it
+// (checkRefused). A StableStore that does not keep the record leaves the server without this guard.
+//
+// The record is the text of the key UnrestoredSnapshot, in which other guards keep their facts too.
+// Its first line is the ID of the current snapshot, the one that the log continues. Each further
+// line has one of these forms, in which E is an entry as INDEX@TERM:
 //
 //   - "ID": the FSM has not restored this snapshot. The next start restores it, or does without it.
 //   - "closing E": the same, for a snapshot whose sink is being closed, and which has no final ID
@@ -31,10 +42,11 @@ import (
 //     E is unrestored. A refusal passes on only once the store no longer lists ID.
 //   - "partial E any": every snapshot that ends at E has failed, whatever its ID and size.
 //   - "whole E SIZE [ID]": such a snapshot is complete, despite a line "failed" or "partial".
-//   - "marks A B C D N": a fork, with 0@0 for no entry. A is known to be committed. B is the last
-//     committed entry, if a leader contradicts it. While an older snapshot of the leader replaces
-//     the base, C and D are the last entries of the base and of that snapshot. If N is not 0, the
-//     log is an unfinished copy of that of the leader of term N.
+//   - "marks A B C D N": the facts about a forked history (R39), with 0@0 for no entry. A is known
+//     to be committed. B is the last committed entry, if a leader contradicts it. While an older
+//     snapshot of the leader replaces the current one, C and D are the last entries of the current
+//     snapshot and of the leader's. If N is not 0, the log is an unfinished copy of that of the
+//     leader of term N.
 //   - "abandoned INDEX": a recovery has given up the entries from this index on. An FSM with
 //     NoSnapshotRestoreOnStart may have applied them, and needs a snapshot.
 //   - "blank E": a recovery has made this snapshot of a server without data. Releases 6 and 7 keep
@@ -50,162 +62,19 @@ import (
 // A snapshot whose sink is being closed has no final ID yet, and is recorded by a closingItem.
 // snapshot.go follows a snapshot whose ID changes.
 type snapshotRecord struct {
-	base string // the ID of the log's base snapshot, or empty
+	base string // the ID of the snapshot that the log continues, or empty
 
 	// items says which snapshots are not restored yet, were refused, or have a failed Persist.
 	items recordItems
 
-	// history holds the facts about a forked history (R39); kept here so that it is written
-	// atomically with base.
+	// history holds the facts about a forked history (R39). They are kept here so that they are
+	// written atomically with the field base.
 	history historyRecord
 }
-
-// These are the formats of the lines that hold the historyRecord.
-const (
-	forkFormat      = "marks %d@%d %d@%d %d@%d %d@%d %d"
-	abandonedFormat = "abandoned %d"
-	blankFormat     = "blank %d@%d"
-)
 
 // has reports whether a stored snapshot is among those that the FSM has not restored.
 func (u *snapshotRecord) has(listed *SnapshotMeta) bool {
 	return u.items.has(unrestoredItem(listed.ID)) || u.items.has(closingItem(lastEntryOf(listed)))
-}
-
-// inForce filters the store's list of snapshots. The result usable holds the snapshots that may be
-// the log's base. Snapshots that the FSM has refused are left out, and the items that record
-// them are returned in refused. If isVoid is true, the stored log is an unfinished copy and
-// must be discarded. From then on u also knows the new IDs of renamed snapshots.
-//
-// After the FSM refuses a snapshot the node keeps appending to its old log. Restoring that snapshot
-// now would discard those acknowledged entries. So a refused snapshot is usable only if the store
-// has deleted the log's base snapshot and kept the refused one.
-func (u *snapshotRecord) inForce(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, refused recordItems, isVoid bool) {
-	u.followRenames(listed)
-	listed, isVoid = u.history.atStart(listed, term)
-	hasBase := u.base == "" || slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return !u.has(meta) })
-	for _, meta := range listed {
-		if hasBase && u.items.isRefused(meta.ID) {
-			refused = append(refused, refusalItems(meta)...)
-		} else {
-			usable = append(usable, meta)
-		}
-	}
-	return usable, refused, isVoid
-}
-
-// errBaseRemoved means that the store does not list the snapshot that the log continues.
-var errBaseRemoved = errors.New("the snapshot store has removed snapshot")
-
-// checkRefused handles a node that would start from a snapshot that the FSM has refused. It returns
-// an error if that snapshot conflicts with entries that were appended to the log after the refusal.
-func (u *snapshotRecord) checkRefused(usable []*SnapshotMeta, logs LogStore) error {
-	for _, meta := range usable {
-		if !u.items.isRefused(meta.ID) {
-			continue
-		}
-		index, err := logs.LastIndex()
-		if err != nil || index == 0 {
-			return err
-		}
-		last, err := getLog(logs, index)
-		if err != nil {
-			return err
-		}
-		if at, err := getLog(logs, meta.Index); last.Term > meta.Term && (err != nil || at.Term != meta.Term) {
-			return fmt.Errorf("%w %s, which the log continues, and kept %s, which the FSM has "+
-				"refused and which lacks entry %v; let the store retain more snapshots, and %s", errBaseRemoved, u.base, meta.ID, idOf(last), remedy)
-		}
-	}
-	return nil
-}
-
-// snapshotsInForce wraps the SnapshotStore of a stopped server. It lists only the snapshots that
-// the server could start from.
-type snapshotsInForce struct {
-	*watchedSnapshots
-	stable StableStore // may be nil
-
-	// logs is nil for an FSM that keeps its state, which also starts from an unfinished snapshot.
-	logs LogStore
-
-	unfinished *unfinishedSnapshots // if set, List loads the recorded failures into it
-}
-
-func (s snapshotsInForce) List() ([]*SnapshotMeta, error) {
-	listed, err := listSnapshots(s.SnapshotStore)
-	if err != nil {
-		return nil, err
-	}
-	unfinished := cmp.Or(s.unfinished, &unfinishedSnapshots{store: s.SnapshotStore})
-	if s.stable != nil {
-		record, _ := loadSnapshotRecord(s.stable) // a store that rejects this key has no such record
-		if s.logs != nil {
-			record.dropItemsAfterRecovery(listed, s.logs)
-		}
-		unfinished.load(record, listed)
-		listed = unfinished.withBaseIfNoneComplete(listed, record.base)
-		listed, _, _ = record.inForce(listed, 0)
-	}
-	if s.logs != nil {
-		listed = unfinished.withoutRedundant(listed, s.logs)
-	}
-	return listed, nil
-}
-
-// save writes the record to the StableStore as text, with one item per line.
-func (u *snapshotRecord) save(s StableStore) error {
-	lines := []string{u.base}
-	for _, item := range u.items {
-		lines = append(lines, item.String())
-	}
-	if m := u.history; m != (historyRecord{}) {
-		lines = append(lines, fmt.Sprintf(forkFormat, m.confirmed.index, m.confirmed.term, m.disputed.index, m.disputed.term,
-			m.replacedSnapshot.index, m.replacedSnapshot.term, m.replacingSnapshot.index, m.replacingSnapshot.term, m.voidIn))
-	}
-	if u.history.abandonedFrom > 0 {
-		lines = append(lines, fmt.Sprintf(abandonedFormat, u.history.abandonedFrom))
-	}
-	if end := u.history.blankSnapshot; end.index > 0 {
-		lines = append(lines, fmt.Sprintf(blankFormat, end.index, end.term))
-	}
-	if u.history.followedLeader.term > 0 {
-		lines = append(lines, u.history.followedLeader.String())
-	}
-	rec := strings.Join(lines, "\n")
-	if rec == "" {
-		rec = "\n" // some stores reject empty values
-	}
-	if err := s.Set(stablekeys.Unrestored, []byte(rec)); err != nil {
-		return fmt.Errorf("%s: %w", stablekeys.Unrestored, err)
-	}
-	return nil
-}
-
-// loadSnapshotRecord reads from the StableStore which snapshots the FSM has not restored.
-func loadSnapshotRecord(s StableStore) (snapshotRecord, error) {
-	rec, err := keysOf(s).Bytes(stablekeys.Unrestored)
-	if err != nil {
-		return snapshotRecord{}, fmt.Errorf("failed to load the list of unrestored snapshots: %w", err)
-	}
-	lines := strings.Split(string(rec), "\n")
-	u := snapshotRecord{base: lines[0]}
-	for _, line := range lines[1:] {
-		var m historyRecord
-		if _, err := fmt.Sscanf(line, forkFormat, &m.confirmed.index, &m.confirmed.term, &m.disputed.index, &m.disputed.term,
-			&m.replacedSnapshot.index, &m.replacedSnapshot.term, &m.replacingSnapshot.index, &m.replacingSnapshot.term, &m.voidIn); err == nil {
-			u.history = m
-		} else if _, err := fmt.Sscanf(line, abandonedFormat, &m.abandonedFrom); err == nil {
-			u.history.abandonedFrom = m.abandonedFrom
-		} else if _, err := fmt.Sscanf(line, blankFormat, &m.blankSnapshot.index, &m.blankSnapshot.term); err == nil {
-			u.history.blankSnapshot = m.blankSnapshot
-		} else if followed, ok := parseFollowedLeader(line); ok {
-			u.history.followedLeader = followed
-		} else if line != "" {
-			u.items = append(u.items, parseRecordItem(line))
-		}
-	}
-	return u, nil
 }
 
 // snapshotClosedEvent reports the result of finalizing a snapshot from a leader or a user, which
@@ -304,10 +173,215 @@ func (n *node) handleSnapshotClosed(e snapshotClosedEvent) {
 	n.writer.whenStableStoreSynced(func(error) { e.done(e.snapshot, nil) })
 }
 
-// --- The items of the record
+// --- Keeping the old snapshots until the FSM has accepted the new one
+
+// The FSM can only restore a snapshot that is in the store, and a store removes old snapshots when
+// it gets a new one. If the store removed the snapshot that the log continues, an FSM that refuses
+// the new snapshot would have nothing to roll back to. So the new snapshot is revocable, and the
+// old snapshots stay, until the FSM has accepted or refused the new one.
+
+// revocableSink is a sink whose store can defer the removal of old snapshots. The file and
+// in-memory sinks implement it.
+type revocableSink interface {
+	// closeRevocably finishes the snapshot, but keeps all older snapshots in case the FSM rejects
+	// this one.
+	closeRevocably() error
+
+	// keepOrRevoke cleans up after the FSM has tried to restore this snapshot. If good is set,
+	// keepOrRevoke removes the old snapshots that exceed the store's retention limit. Otherwise it
+	// removes this snapshot. It returns an error only if this snapshot should have been removed but
+	// may still exist.
+	keepOrRevoke(good bool) error
+
+	// reconfigure replaces the configuration of a snapshot that is not closed yet. It does not
+	// block: trans is called only when the sink is closed.
+	reconfigure(config configEntry, trans Transport)
+
+	// self returns the sink itself, so that a caller can detect a wrapper that inherits these
+	// methods by embedding. Such a wrapper's own Write and Close must not be bypassed.
+	self() SnapshotSink
+}
+
+// asRevocableSink returns sink as a revocableSink, which can keep older snapshots until the FSM
+// accepts the new one. ok is false if sink does not implement revocableSink, or only inherits the
+// methods from an embedded sink.
+func asRevocableSink(sink SnapshotSink) (revocable revocableSink, ok bool) {
+	revocable, ok = sink.(revocableSink)
+	if !ok || revocable.self() != sink {
+		return nil, false
+	}
+	return revocable, true
+}
+
+// closeRevocably closes a sink, and keeps the older snapshots if the store supports that.
+func closeRevocably(sink SnapshotSink) error {
+	if s, ok := asRevocableSink(sink); ok {
+		return s.closeRevocably()
+	}
+	return sink.Close()
+}
+
+// pruneAfterRestore cleans up the snapshot store on a worker goroutine. If the FSM has restored the
+// new snapshot, older snapshots are deleted. Otherwise the new snapshot is deleted. After a
+// shutdown the result is unknown, so all snapshots stay and the next start decides, as after a
+// crash.
+func (e *environment) pruneAfterRestore(sink SnapshotSink, err error) {
+	if s, ok := asRevocableSink(sink); ok && err != ErrRaftShutdown {
+		e.spawnCall(calls.SnapshotWrite, func() { _ = s.keepOrRevoke(err == nil) })
+	}
+}
+
+// --- Choosing the snapshot to start from
+
+// usableAtStart filters the store's list of snapshots. The result usable holds the snapshots that
+// the log may continue from. Snapshots that the FSM has refused are left out, and the items that
+// record them are returned in refused. If isUnfinishedCopy is true, the stored log is an unfinished
+// copy and must be discarded. From then on u also knows the new IDs of renamed snapshots.
 //
-// Each line of the stored record, apart from the base and the historyRecord, is one recordItem.
-// Only parseRecordItem and recordItem.String know an item's text.
+// After the FSM refuses a snapshot the node keeps appending to its old log. Restoring that snapshot
+// now would discard those acknowledged entries. So a refused snapshot is usable only if the store
+// has deleted the snapshot that the log continues, and kept the refused one.
+func (u *snapshotRecord) inForce(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, refused recordItems, isVoid bool) {
+	u.followRenames(listed)
+	listed, isVoid = u.history.atStart(listed, term)
+	hasBase := u.base == "" || slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return !u.has(meta) })
+	for _, meta := range listed {
+		if hasBase && u.items.isRefused(meta.ID) {
+			refused = append(refused, refusalItems(meta)...)
+		} else {
+			usable = append(usable, meta)
+		}
+	}
+	return usable, refused, isVoid
+}
+
+// errCurrentSnapshotRemoved means that the store does not list the snapshot that the log continues.
+var errBaseRemoved = errors.New("the snapshot store has removed snapshot")
+
+// checkRefused handles a node that would start from a snapshot that the FSM has refused. It returns
+// an error if that snapshot conflicts with entries that were appended to the log after the refusal.
+func (u *snapshotRecord) checkRefused(usable []*SnapshotMeta, logs LogStore) error {
+	for _, meta := range usable {
+		if !u.items.isRefused(meta.ID) {
+			continue
+		}
+		index, err := logs.LastIndex()
+		if err != nil || index == 0 {
+			return err
+		}
+		last, err := getLog(logs, index)
+		if err != nil {
+			return err
+		}
+		if at, err := getLog(logs, meta.Index); last.Term > meta.Term && (err != nil || at.Term != meta.Term) {
+			return fmt.Errorf("%w %s, which the log continues, and kept %s, which the FSM has "+
+				"refused and which lacks entry %v; let the store retain more snapshots, and %s", errBaseRemoved, u.base, meta.ID, idOf(last), remedy)
+		}
+	}
+	return nil
+}
+
+// usableSnapshotStore wraps the SnapshotStore of a stopped server. It lists only the snapshots that
+// the server could start from.
+type snapshotsInForce struct {
+	*watchedSnapshots
+	stable StableStore // may be nil
+
+	// logs is nil for an FSM that keeps its state, which also starts from an unfinished snapshot.
+	logs LogStore
+
+	unfinished *unfinishedSnapshots // if set, List loads the recorded failures into it
+}
+
+func (s snapshotsInForce) List() ([]*SnapshotMeta, error) {
+	listed, err := listSnapshots(s.SnapshotStore)
+	if err != nil {
+		return nil, err
+	}
+	unfinished := cmp.Or(s.unfinished, &unfinishedSnapshots{store: s.SnapshotStore})
+	if s.stable != nil {
+		record, _ := loadSnapshotRecord(s.stable) // a store that rejects this key has no such record
+		if s.logs != nil {
+			record.dropItemsAfterRecovery(listed, s.logs)
+		}
+		unfinished.load(record, listed)
+		listed = unfinished.withBaseIfNoneComplete(listed, record.base)
+		listed, _, _ = record.inForce(listed, 0)
+	}
+	if s.logs != nil {
+		listed = unfinished.withoutRedundant(listed, s.logs)
+	}
+	return listed, nil
+}
+
+// --- Reading and writing the record
+
+// These are the formats of the lines that hold the historyRecord.
+const (
+	forkFormat      = "marks %d@%d %d@%d %d@%d %d@%d %d"
+	abandonedFormat = "abandoned %d"
+	blankFormat     = "blank %d@%d"
+)
+
+// save writes the record to the StableStore as text, with one item per line.
+func (u *snapshotRecord) save(s StableStore) error {
+	lines := []string{u.base}
+	for _, item := range u.items {
+		lines = append(lines, item.String())
+	}
+	if m := u.history; m != (historyRecord{}) {
+		lines = append(lines, fmt.Sprintf(forkFormat, m.confirmed.index, m.confirmed.term, m.disputed.index, m.disputed.term,
+			m.replacedSnapshot.index, m.replacedSnapshot.term, m.replacingSnapshot.index, m.replacingSnapshot.term, m.voidIn))
+	}
+	if u.history.abandonedFrom > 0 {
+		lines = append(lines, fmt.Sprintf(abandonedFormat, u.history.abandonedFrom))
+	}
+	if end := u.history.blankSnapshot; end.index > 0 {
+		lines = append(lines, fmt.Sprintf(blankFormat, end.index, end.term))
+	}
+	if u.history.followedLeader.term > 0 {
+		lines = append(lines, u.history.followedLeader.String())
+	}
+	rec := strings.Join(lines, "\n")
+	if rec == "" {
+		rec = "\n" // some stores reject empty values
+	}
+	if err := s.Set(stablekeys.Unrestored, []byte(rec)); err != nil {
+		return fmt.Errorf("%s: %w", stablekeys.Unrestored, err)
+	}
+	return nil
+}
+
+// loadSnapshotRecord reads from the StableStore which snapshots the FSM has not restored.
+func loadSnapshotRecord(s StableStore) (snapshotRecord, error) {
+	rec, err := keysOf(s).Bytes(stablekeys.Unrestored)
+	if err != nil {
+		return snapshotRecord{}, fmt.Errorf("failed to load the list of unrestored snapshots: %w", err)
+	}
+	lines := strings.Split(string(rec), "\n")
+	u := snapshotRecord{base: lines[0]}
+	for _, line := range lines[1:] {
+		var m historyRecord
+		if _, err := fmt.Sscanf(line, forkFormat, &m.confirmed.index, &m.confirmed.term, &m.disputed.index, &m.disputed.term,
+			&m.replacedSnapshot.index, &m.replacedSnapshot.term, &m.replacingSnapshot.index, &m.replacingSnapshot.term, &m.voidIn); err == nil {
+			u.history = m
+		} else if _, err := fmt.Sscanf(line, abandonedFormat, &m.abandonedFrom); err == nil {
+			u.history.abandonedFrom = m.abandonedFrom
+		} else if _, err := fmt.Sscanf(line, blankFormat, &m.blankSnapshot.index, &m.blankSnapshot.term); err == nil {
+			u.history.blankSnapshot = m.blankSnapshot
+		} else if followed, ok := parseFollowedLeader(line); ok {
+			u.history.followedLeader = followed
+		} else if line != "" {
+			u.items = append(u.items, parseRecordItem(line))
+		}
+	}
+	return u, nil
+}
+
+// --- The items of the record
+
+// Each line of the stored record, apart from the first and those of the historyRecord, is one
+// recordItem. Only parseRecordItem and recordItem.String know an item's text.
 
 // itemKind tells which fact about a snapshot a recordItem states.
 type itemKind uint8
@@ -557,62 +631,4 @@ func (r recordItems) aboutPersistOf(listed []*SnapshotMeta) (kept recordItems) {
 		}
 	}
 	return kept
-}
-
-// --- Revocable snapshots
-//
-// The FSM can only restore a snapshot that is in the store, and a store removes old snapshots when
-// it gets a new one. If the store removed the log's base, an FSM that refuses the new snapshot
-// would have nothing to roll back to. So the new snapshot is revocable, and the old snapshots
-// stay, until the FSM has accepted or refused the new one.
-
-// revocableSink is a sink whose store can defer the removal of old snapshots. The file and
-// in-memory sinks implement it.
-type revocableSink interface {
-	// closeRevocably finishes the snapshot, but keeps all older snapshots in case the FSM rejects
-	// this one.
-	closeRevocably() error
-
-	// keepOrRevoke cleans up after the FSM has tried to restore this snapshot. If good is set,
-	// keepOrRevoke removes the old snapshots that exceed the store's retention limit. Otherwise it
-	// removes this snapshot. It returns an error only if this snapshot should have been removed but
-	// may still exist.
-	keepOrRevoke(good bool) error
-
-	// reconfigure replaces the configuration of a snapshot that is not closed yet. It does not
-	// block: trans is called only when the sink is closed.
-	reconfigure(config configEntry, trans Transport)
-
-	// self returns the sink itself, so that a caller can detect a wrapper that inherits these
-	// methods by embedding. Such a wrapper's own Write and Close must not be bypassed.
-	self() SnapshotSink
-}
-
-// asRevocableSink returns sink as a revocableSink, which can keep older snapshots until the FSM
-// accepts the new one. ok is false if sink does not implement revocableSink, or only inherits the
-// methods from an embedded sink.
-func asRevocableSink(sink SnapshotSink) (revocable revocableSink, ok bool) {
-	revocable, ok = sink.(revocableSink)
-	if !ok || revocable.self() != sink {
-		return nil, false
-	}
-	return revocable, true
-}
-
-// closeRevocably closes a sink, and keeps the older snapshots if the store supports that.
-func closeRevocably(sink SnapshotSink) error {
-	if s, ok := asRevocableSink(sink); ok {
-		return s.closeRevocably()
-	}
-	return sink.Close()
-}
-
-// pruneAfterRestore cleans up the snapshot store on a worker goroutine. If the FSM has restored the
-// new snapshot, older snapshots are deleted. Otherwise the new snapshot is deleted. After a
-// shutdown the result is unknown, so all snapshots stay and the next start decides, as after a
-// crash.
-func (e *environment) pruneAfterRestore(sink SnapshotSink, err error) {
-	if s, ok := asRevocableSink(sink); ok && err != ErrRaftShutdown {
-		e.spawnCall(calls.SnapshotWrite, func() { _ = s.keepOrRevoke(err == nil) })
-	}
 }

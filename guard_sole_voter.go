@@ -14,27 +14,36 @@ import (
 	"github.com/hashicorp/raft/internal/transport"
 )
 
-// This file keeps a member of a larger cluster from leading as its only voter.
+// Suppose that A and B are bootstrapped with the voters A, B and C, but C by mistake with only
+// itself. All three logs begin with an entry of index 1 and term 1, so they seem to match, and C
+// follows the leader A without ever getting A's configuration. As soon as C misses A's heartbeats,
+// it elects itself, and commits writes that A and B never see.
 //
-// A sole voter needs nobody's vote, so nobody can tell it that its configuration is false. The
-// configuration is false on a member that was bootstrapped or recovered alone by mistake, since
-// logs match by index and term alone. It is outdated on a server that replays the log of a time
-// when it was alone.
+// This file has two guards for servers that are their own only voter. The first keeps such a member
+// of a larger cluster from leading. The second, under "Merging clusters of one", lets servers that
+// really were clusters of their own join each other without losing a write (R24).
 //
-// R43: A sole voter that follows another leader stores that leader's term, the followed-leader
-// record, before it stores the leader's entries or snapshot. It then does not campaign, and votes
-// like a server without a configuration. That needs no help from the leader or the transport, and
-// ends in one of three ways:
+// A sole voter needs nobody's vote, so nobody can tell it that its configuration is wrong. The
+// configuration is wrong on a member that was bootstrapped or recovered alone by mistake. It is
+// outdated on a server that replays the log of a time when it was alone.
+//
+// R43: A sole voter that follows another leader stores that leader's term in the StableStore
+// (followedLeader, "the record" below), before it stores the leader's entries or snapshot. It then
+// refuses to campaign, and votes like a server without a configuration. That needs no help from the
+// leader or the transport, and ends in one of three ways:
 //
 //   - The server gets a configuration with another voter.
-//   - A leader has made its configuration, and its log has reached the record's term. The leader of
-//     that term has no vote in its own log then, and so has really left this server alone.
-//   - The server is recovered. Every recovery that does not know the record leaves a new snapshot
-//     with the configuration index 1, and an empty log. A server with the record therefore never
-//     empties its log by a snapshot of its own.
+//   - Its configuration comes from a leader, and its log has reached the record's term. The leader
+//     of that term has no vote in its own log then, and so has really left this server alone.
+//   - The server is recovered. The recovery may be run by a version that does not know the record,
+//     so no field can announce it. The next start recognizes it by what every such recovery leaves:
+//     a new snapshot with the configuration index 1, and an empty log. A server with the record
+//     therefore never empties its log by a snapshot of its own.
+//
+// The guard can't keep C from electing itself and taking writes before any leader has reached it,
+// because C then looks exactly like a real cluster of one.
 
-// soleVoterGuard keeps the followed-leader record, and the evidence that stands in for it after an
-// upgrade (guard_sole_voter.go).
+// soleVoterGuard keeps the record of R43, and the evidence that stands in for it after an upgrade.
 type soleVoterGuard struct {
 	*environment
 	hardState    *hardState
@@ -54,7 +63,8 @@ type soleVoterGuard struct {
 	appendedAt  time.Time
 }
 
-// followedLeader is the followed-leader record.
+// followedLeader records that this server has followed another leader while it was its own only
+// voter (R43).
 type followedLeader struct {
 	term uint64 // the term of the last such leader; 0 for no record
 
@@ -68,23 +78,6 @@ type followedLeader struct {
 	// SnapshotStore may list it under another SnapshotMeta.ID after a restart, so the next start
 	// does not take a changed ID for a sign of a recovery.
 	isSnapshotNewlyReceived bool
-}
-
-// followedLeaderFormat is the text form in which a followedLeader is stored: the term, the index
-// and term of knownSnapshot, and isSnapshotNewlyReceived. The text is one line of the value of the
-// StableStore's key UnrestoredSnapshot.
-const followedLeaderFormat = "followed %d %d@%d %t"
-
-// String returns the record as the line of text that is kept in the StableStore.
-func (m followedLeader) String() string {
-	return fmt.Sprintf(followedLeaderFormat, m.term, m.knownSnapshot.index, m.knownSnapshot.term, m.isSnapshotNewlyReceived)
-}
-
-// parseFollowedLeader decodes a line of the StableStore that followedLeader.String has written. ok
-// is false for any other line.
-func parseFollowedLeader(line string) (m followedLeader, ok bool) {
-	_, err := fmt.Sscanf(line, followedLeaderFormat, &m.term, &m.knownSnapshot.index, &m.knownSnapshot.term, &m.isSnapshotNewlyReceived)
-	return m, err == nil
 }
 
 // forbidsLeadingAlone reports whether a server that has followed the leader of m.term must not
@@ -101,16 +94,6 @@ func parseFollowedLeader(line string) (m followedLeader, ok bool) {
 // a later leader, once the configuration has listed other voters.
 func (m followedLeader) forbidsLeadingAlone(c configEntry, last entryID) bool {
 	return last.term < m.term || last.term == m.term && c.isFromBootstrapOrRecovery()
-}
-
-// isFromBootstrapOrRecovery reports whether a configuration comes from a bootstrap or from a
-// recovery's snapshot, and not from a leader. Both give their configuration the index 1.
-func (c configEntry) isFromBootstrapOrRecovery() bool { return c.index == 1 }
-
-// isSoleVoterIn reports whether this server is the only voter of a configuration.
-func (s *shared) isSoleVoterIn(c configEntry) bool {
-	isOther := func(member Server) bool { return member.Suffrage == Voter && member.ID != s.localID }
-	return !slices.ContainsFunc(c.config.Servers, isOther) && c.config.isVoter(s.localID)
 }
 
 // mustNotLeadAlone reports whether this server is the only voter of its latest configuration, but
@@ -165,8 +148,8 @@ func (g *soleVoterGuard) recordFollowedLeader() {
 	g.historyGuard.setPersistent(record)
 }
 
-// recordKnownSnapshot keeps the next start from mistaking the log's base for the work of
-// RecoverCluster; see followedLeader.
+// recordKnownSnapshot keeps the next start from mistaking the snapshot that the log continues for
+// the work of RecoverCluster; see followedLeader.
 func (g *soleVoterGuard) recordKnownSnapshot(isNewlyReceived bool) {
 	// Only a snapshot with such a configuration looks like the recovery of a cluster of one.
 	if latest := g.configs.latest(); latest.isFromBootstrapOrRecovery() && g.isSoleVoterIn(latest) {
@@ -223,8 +206,8 @@ func (g *soleVoterGuard) forgetLeaderIfRecovered(base *SnapshotMeta, listed []*S
 
 // --- After an upgrade
 
-// This section recognizes a sole voter that has followed a leader without recording that
-// (R43), because it ran hashicorp/raft or an earlier release. There are two kinds of evidence:
+// A sole voter may have followed a leader while it ran hashicorp/raft or an earlier release, which
+// do not store the record. So the fact must be inferred, from two kinds of evidence:
 //
 //   - A real sole voter has voted for itself in the term of each of its entries. The stored vote
 //     shows the opposite at the start, unless the server has elected itself meanwhile.
@@ -415,16 +398,24 @@ func (n *node) rejoinLeader(leader serverRef) {
 	n.soleVoterGuard.recordFollowedLeader()
 }
 
-// --- Clusters of one
+// --- Merging clusters of one
 
-// This section lets a server that has been a cluster of its own follow another cluster's leader.
-
-// --- Merging
+// Suppose that A and B were each bootstrapped as a cluster of one, and so each leads term 2. B
+// commits the write x at index 3. Then A adds B, with a configuration entry that also has index 3
+// and term 2. If B simply followed A, the two logs would seem to match. B would keep x, which A
+// never gets, and their states would differ for ever.
 //
-// This section merges servers that were each bootstrapped as a cluster of one. Some services start
-// that way, and then one server adds the others, or each adds all that it discovers. By then every
-// server leads term 2 and has two entries: its configuration and a no-op. This happens to work with
-// hashicorp/raft, where a leader follows any other leader, as long as the logs do not conflict.
+// To refuse every such leader is no answer, because some services start this way: one server adds
+// the others, or each adds all that it discovers. By then every server leads term 2 and has two
+// entries, its configuration and a no-op. This happens to work with hashicorp/raft, where a leader
+// follows any other leader, as long as the logs do not conflict.
+//
+// So B follows A only if that loses nothing. If B has no commands, it deletes its entries and
+// follows A in any term (see startOver). Otherwise B follows A only in their first term, and only
+// if each of B's entries after the first two is in A's log at the same index. In both cases B
+// adopts A's cluster ID (R38), which is all that this guard stores. In any other case B refuses A.
+// The guard can't combine two different sets of writes, or compare more than maxMergeEntries
+// entries, and it does not keep A from adding a server that then refuses it.
 //
 // R24: A membership change made by the only voter is committed, with all entries before it, by that
 // voter's own durable copy, since that server is in every majority before and after the change.
@@ -433,14 +424,9 @@ func (n *node) rejoinLeader(leader serverRef) {
 // majority of the new voters. Until the second voter has stored the change, the first voter stays
 // leader, since nobody can be elected without it, and allows no membership change except one that
 // undoes the addition (pendingSecondVoter).
-//
-// Suppose that servers A and B were each bootstrapped alone. If A has no commands, A starts over
-// and follows B in any term (see startOver). Otherwise A follows B only in their first term, and
-// only if each of A's entries after the first two is in B's log at the same index. In both cases A
-// adopts B's cluster ID (R38).
 
-// loneLeader is a node's state as far as the checks need it by which servers that were each
-// bootstrapped as a cluster of one can merge into one cluster. The checks change nothing.
+// mergeState is a read-only view of a node. Its methods decide whether a server that was
+// bootstrapped as a cluster of one may join another leader's cluster.
 type loneLeader struct {
 	*shared
 	hardState hardState
@@ -457,7 +443,7 @@ type loneLeader struct {
 	silentVoter *peer // the second voter, until it has stored that change; otherwise nil
 }
 
-// loneLeader collects the state that decides whether this server, which may have led alone, can
+// mergeState collects the state that decides whether this server, which may have led alone, can
 // join another leader's cluster.
 func (n *node) loneLeader() loneLeader {
 	v := loneLeader{shared: n.shared, hardState: n.hardState, leader: n.leader, log: &n.log, configs: &n.configs}
@@ -549,7 +535,7 @@ func (n loneLeader) asksForMore(req *AppendEntriesRequest, from serverRef) bool 
 	return req.Term == n.hardState.term && n.mayJoin(from) && lacksFirstEntries
 }
 
-// tryAskLoneLeaderForMore asks the sender for the start of its log, if this server has led a
+// tryAskForEntriesToMerge asks the sender for the start of its log, if this server has led a
 // cluster of its own and may have to merge with the sender's (R24). It reports whether it has
 // answered the request.
 func (n *node) tryAskLoneLeaderForMore(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
@@ -557,7 +543,7 @@ func (n *node) tryAskLoneLeaderForMore(rpc transport.Responder, req *AppendEntri
 		resp := n.appendResponse(req.PrevLogEntry == bootstrapEntries)
 		// Ask for the entries that follow the bootstrap entry, to compare the logs.
 		resp.LastLog, resp.NoRetryBackoff = bootstrapEntries, true
-		// Send the cluster ID as not final: the other leader would ignore a response with a
+		// Send the cluster ID as provisional: the other leader would ignore a response with a
 		// different final ID.
 		resp.Cluster = uint64(n.clusterTag().ID().Offer())
 		rpc.Respond(resp, nil)
@@ -601,10 +587,10 @@ func (n loneLeader) isEquivalent(a, b *Log, isReplaced bool) bool {
 	return isReplaced || haveSameVoters(x, y)
 }
 
-// --- Starting over
-//
-// This section lets a server that has nothing to protect leave its cluster for that of another
-// leader (R38, rule 9). Such a server has no command in its log, and is one of these:
+// --- Starting over in another cluster
+
+// A server that has nothing to protect may leave its cluster for that of another leader (R38,
+// rule 9). Such a server has no command in its log, and is one of these:
 //
 //   - It was bootstrapped alone, and has no snapshot. It joins any leader, in any term (R24).
 //   - It has neither a snapshot nor a live leader, and the leader is a member (listsLeader). The
@@ -613,8 +599,8 @@ func (n loneLeader) isEquivalent(a, b *Log, isReplaced bool) bool {
 //     shows a recovery. If the others' leader is gone too, the server does the same for a listed
 //     candidate that has nothing to protect either; see inviteVoter.
 //   - It was recovered alone with an FSM, and the leader comes from another recovery. It keeps its
-//     snapshot, which is unconfirmed again (R39), and with it the cluster ID and the required
-//     version.
+//     snapshot, which counts as possibly uncommitted again (R39), and with it the cluster ID and
+//     the required version.
 //
 // The server starts over: it deletes all entries after the first one or the snapshot. Entries of
 // two clusters may have the same index and term, so the logs cannot be compared. The old log could
@@ -676,15 +662,15 @@ func (n *node) mayStartOverFor(cmd any) bool {
 		isOther := own.Tag.ID() != 0 && own.Tag.ID() != theirs.ID() || n.leadership != nil && term >= n.hardState.term
 		return isOther && own.Recovery.Index == 0
 	default:
-		// An ID that is only offered may come from a deposed leader of this cluster.
+		// A provisional ID may come from a deposed leader of this cluster.
 		isOther := own.Tag.Bound().Differs(theirs.Bound()) && theirs.ID() != own.Recovery.Former
 		mayLeave := n.admission.Load() == nil || n.historyGuard.isRecoveredSince(n.log.last)
 		return isOther && mayLeave && n.liveLeader() == serverRef{} && n.recoveryGuard.listsLeader(from, term, serverRef{})
 	}
 }
 
-// keepsClusterFrom reports whether this server is bound, and would not start over if the given
-// leader of another cluster added it.
+// keepsClusterFrom reports whether this server has a final cluster ID, and would not start over if
+// the given leader of another cluster added it.
 func (n *node) keepsClusterFrom(leader serverRef, term uint64) bool {
 	own, lone := n.cluster.record, n.loneLeader()
 	switch {
@@ -701,7 +687,8 @@ func (n *node) keepsClusterFrom(leader serverRef, term uint64) bool {
 
 // inviteVoter is called with the result of a vote or pre-vote request. If the voter has refused
 // this candidate's cluster ID, and the candidate has nothing to protect, it tells the voter so by a
-// pre-vote with an empty log. No server with a log grants that pre-vote.
+// pre-vote with an empty log. That needs no field of its own: no server with a log grants such a
+// pre-vote, so it is harmless to a voter that does not know its meaning.
 func (n *node) inviteVoter(id ServerID, err error) {
 	isRefused := err != nil && isOtherCluster(err)
 	hasState := n.log.hasCommands || n.log.snapshotEnd.index > 0
@@ -713,42 +700,11 @@ func (n *node) inviteVoter(id ServerID, err error) {
 	}
 }
 
-// isMalformed reports whether a leader's request contradicts itself (R17).
-func isMalformed(cmd any) bool {
-	switch req := cmd.(type) {
-	case *AppendEntriesRequest:
-		return checkAppend(req) != nil
-	case *InstallSnapshotRequest:
-		return req.checkIndexes() != nil
-	default:
-		return false
-	}
-}
-
 // isInvitation reports whether a request is a pre-vote with an empty log. By such a request, a
 // candidate without commands tells a voter that the voter has refused its cluster ID.
 func isInvitation(cmd any) bool {
 	req, ok := cmd.(*RequestPreVoteRequest)
 	return ok && req.LastLogIndex == 0
-}
-
-// firstEntry returns the last entry that a server keeps when it starts over.
-func (l *raftLog) firstEntry() entryID { return cmp.Or(l.snapshotEnd, entryID{1, bootstrapTerm}) }
-
-// hasDurableChanges reports whether a DurableFSM may have recorded the index of a configuration
-// after the given entry. After a restart the FSM would skip the entries up to that index.
-func (f *fsmRunner) hasDurableChanges(after entryID) bool {
-	return f.durable != nil && (f.observing != nil || f.batching != nil) && f.configuration.Load() > after.index
-}
-
-// isFSMOrStoreBusy reports whether the FSM or the stores are at work on a state that must stay as
-// it is.
-func (n *node) isFSMOrStoreBusy() bool {
-	w := &n.fsmWork
-	isFSMOccupied := w.isBusy() || w.isStateUnknown() || w.lostEntries != nil || w.pendingSnapshotEnd() != entryID{}
-	hasSnapshotWork := n.snapshotSchedule.isTaking || n.incomingSnapshot != nil || n.historyGuard.stateReplacement != nil
-	isRestoring := n.leadership != nil && n.leadership.restore != nil
-	return isFSMOccupied || hasSnapshotWork || n.checkWritable() != nil || isRestoring
 }
 
 // startOver makes this server a follower that has only its first entry or its snapshot. The
@@ -803,9 +759,69 @@ func (n *node) rewindFSM(to entryID) {
 	f.waiters.Advance(to.index)
 }
 
+// --- Helpers
+
+// followedLeaderFormat is the text form in which a followedLeader is stored: the term, the index
+// and term of knownSnapshot, and isSnapshotNewlyReceived. The text is one line of the value of the
+// StableStore's key UnrestoredSnapshot.
+const followedLeaderFormat = "followed %d %d@%d %t"
+
+// String returns the record as the line of text that is kept in the StableStore.
+func (m followedLeader) String() string {
+	return fmt.Sprintf(followedLeaderFormat, m.term, m.knownSnapshot.index, m.knownSnapshot.term, m.isSnapshotNewlyReceived)
+}
+
+// parseFollowedLeader decodes a line of the StableStore that followedLeader.String has written. ok
+// is false for any other line.
+func parseFollowedLeader(line string) (m followedLeader, ok bool) {
+	_, err := fmt.Sscanf(line, followedLeaderFormat, &m.term, &m.knownSnapshot.index, &m.knownSnapshot.term, &m.isSnapshotNewlyReceived)
+	return m, err == nil
+}
+
+// isFromBootstrapOrRecovery reports whether a configuration comes from a bootstrap or from a
+// recovery's snapshot, and not from a leader. Both give their configuration the index 1.
+func (c configEntry) isFromBootstrapOrRecovery() bool { return c.index == 1 }
+
+// isSoleVoterIn reports whether this server is the only voter of a configuration.
+func (s *shared) isSoleVoterIn(c configEntry) bool {
+	isOther := func(member Server) bool { return member.Suffrage == Voter && member.ID != s.localID }
+	return !slices.ContainsFunc(c.config.Servers, isOther) && c.config.isVoter(s.localID)
+}
+
 // isAloneIn reports whether this server is the only member in all of the given configurations.
 func (s *shared) isAloneIn(configs []configEntry) bool {
 	return !slices.ContainsFunc(configs, func(c configEntry) bool {
 		return slices.ContainsFunc(c.config.Servers, func(member Server) bool { return member.ID != s.localID })
 	})
+}
+
+// isMalformed reports whether a leader's request contradicts itself (R17).
+func isMalformed(cmd any) bool {
+	switch req := cmd.(type) {
+	case *AppendEntriesRequest:
+		return checkAppend(req) != nil
+	case *InstallSnapshotRequest:
+		return req.checkIndexes() != nil
+	default:
+		return false
+	}
+}
+
+// firstEntry returns the last entry that a server keeps when it starts over.
+func (l *raftLog) firstEntry() entryID { return cmp.Or(l.snapshotEnd, entryID{1, bootstrapTerm}) }
+
+// hasDurableChanges reports whether a DurableFSM may have recorded the index of a configuration
+// after the given entry. After a restart the FSM would skip the entries up to that index.
+func (f *fsmRunner) hasDurableChanges(after entryID) bool {
+	return f.durable != nil && (f.observing != nil || f.batching != nil) && f.configuration.Load() > after.index
+}
+
+// isFSMOrStoreBusy reports whether the FSM or the stores are at work on a state that must stay as
+// it is.
+func (n *node) isFSMOrStoreBusy() bool {
+	w := &n.fsmWork
+	isFSMOccupied := w.isBusy() || w.isStateUnknown() || w.lostEntries != nil || w.pendingSnapshotEnd() != entryID{}
+	hasSnapshotWork := n.snapshotSchedule.isTaking || n.incomingSnapshot != nil || n.historyGuard.stateReplacement != nil
+	isRestoring := n.leadership != nil && n.leadership.restore != nil
+	return isFSMOccupied || hasSnapshotWork || n.checkWritable() != nil || isRestoring
 }

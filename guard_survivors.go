@@ -9,39 +9,50 @@ import (
 	"github.com/hashicorp/raft/internal/protocol/clusterid"
 )
 
-// This file keeps a recovery from destroying the only copy of some data.
+// Suppose that B and C lose their disks and bootstrap again, so that A has the only copy of the
+// data. To bring the three together, the operator runs RecoverCluster on each. B and C are a
+// majority, and elect B. After a recovery any leader may replace a server's state (R39, rule 4), so
+// A gives up its data for B's empty snapshot.
 //
-// A recovery raises the term so far that any leader may replace a server's state (R39, rule 4). That
-// is meant for the stale members of one cluster. But the list of a recovery may also name servers
-// that have lost their disks and bootstrapped again, or those of another cluster. A server is blank
-// if it has no command, and no snapshot but one that a recovery has made of a blank server.
+// That permission is meant for the stale members of one cluster. This guard withholds it from
+// servers that have lost their disks, and from those of another cluster. Here a server has no data
+// if it has no command, and no snapshot but one that a recovery has made of a server without data.
+// The guard stores the last entry of such a snapshot (historyRecord.noDataSnapshot), because a
+// snapshot's content means nothing to the library. What it refuses follows from three rules.
 //
 // R48: A recovery overwrites no other cluster.
 //
 //  1. A server with data keeps its cluster ID through a recovery, and if that ID is final, it takes
 //     part only with servers that show the same one.
-//  2. A blank server lets a recovered member of its configuration campaign first, and votes for that
-//     server whatever their logs and cluster IDs are. The member may have any address, since a move
-//     is the usual reason for a recovery. A server that was bootstrapped alone lists no members, and
-//     yields to any recovered server.
-//  3. A blank server says that it is blank, and no survivor with data votes for it or follows it.
+//  2. A server without data lets a recovered member of its configuration campaign first, and votes
+//     for that server whatever their logs and cluster IDs are. The member may have any address,
+//     since a move is the usual reason for a recovery. A server that was bootstrapped alone lists
+//     no members, and yields to any recovered server.
+//  3. A server without data says so in its requests (IsBlank and the field Blank), and no server
+//     with data from before the recovery votes for it or follows it.
 //
-// The rules end for a server once it has an entry from after the recovery, and its snapshot is
-// confirmed. A provisional ID stays provisional, because it may be outdated, and would lock its
-// server out.
+// The rules end for a server once it has an entry from after the recovery, and knows that its
+// snapshot is committed.
+//
+// The guard can't keep B and C from electing a leader and taking writes while A is down. A then
+// keeps its data and refuses them, and the operator must choose. Rule 1 also does not protect a
+// server whose cluster ID is provisional. Such an ID stays provisional, because it may be outdated,
+// and would then lock its server out.
 
-// keepBothCopies begins the advice in each error about two servers that refuse each other.
-const keepBothCopies = "Keep the files of both servers, because each may have the only copy of its data"
-
-// hasJumped reports whether the term has jumped since an entry, which shows a recovery. Nothing
-// else raises the term by as much as recoveryTermJump.
+// hasJumped reports whether a recovery lies between an entry and a later term. Nothing else raises
+// the term by as much as recoveryTermJump.
+//
+// No field announces a recovery, because the question is whether one has run since a given entry.
+// Entries and snapshots store only a term, and the term is also what every transport carries and
+// every server passes on, even one that runs hashicorp/raft. The price is that a recovery by
+// hashicorp/raft, which does not raise the term, goes unnoticed.
 func hasJumped(from entryID, to uint64) bool { return to >= from.term+recoveryTermJump }
 
 // isRecovered reports whether the candidate has taken no entry since a recovery.
 func (q voteRequest) isRecovered() bool { return hasJumped(q.last, q.term) }
 
-// recoveryGuard applies these rules, and those on the terms after a recovery (recovery.go). It has
-// no state of its own.
+// recoveryGuard applies the rules of R48, and those on the terms after a recovery (recovery.go). It
+// has no state of its own.
 type recoveryGuard struct {
 	*environment
 	hardState    *hardState
@@ -51,26 +62,26 @@ type recoveryGuard struct {
 	historyGuard *historyGuard
 }
 
-// isBlank reports whether this server has no data to protect.
+// hasNoData reports whether this server has no data to protect.
 func (g *recoveryGuard) isBlank() bool {
 	return !g.log.hasCommands && g.historyGuard.persistent.isBlankAt(g.log.snapshotEnd)
 }
 
-// isBlankAt reports whether the snapshot that ends at the given entry has no data. The zero entry
+// hasNoDataAt reports whether the snapshot that ends at the given entry has no data. The zero entry
 // stands for no snapshot.
 func (m historyRecord) isBlankAt(snapshotEnd entryID) bool {
 	return snapshotEnd.index == 0 || snapshotEnd == m.blankSnapshot
 }
 
-// hearBlankFlag records that the leader is blank, if its request says so.
+// noteNoDataFlag records that the leader has no data, if its request says so.
 func (f *historyGuard) hearBlankFlag(req *AppendEntriesRequest) {
 	if req.Capabilities&IsBlank != 0 {
 		f.blankLeaderIn = req.Term
 	}
 }
 
-// noteLeadersSnapshot keeps this server blank if its new base is a blank leader's snapshot from
-// before the leader's term. A later snapshot may have commands.
+// noteLeadersSnapshot records that the snapshot that ends at id has no data, if it comes from a
+// leader without data and ends before that leader's term. A later snapshot may have commands.
 func (f *historyGuard) noteLeadersSnapshot(id entryID) {
 	if m := f.persistent; f.blankLeaderIn == f.hardState.term && id.term < f.blankLeaderIn {
 		m.blankSnapshot = id
@@ -78,8 +89,186 @@ func (f *historyGuard) noteLeadersSnapshot(id entryID) {
 	}
 }
 
-// areStoresBlank reports whether a stopped server is known to be blank. last is the end of the state
-// that is being recovered, which lies beyond the log if only the FSM has that state.
+// --- What a server with data refuses (rules 1 and 3)
+
+// keepBothCopies begins the advice in each error about two servers that refuse each other.
+const keepBothCopies = "Keep the files of both servers, because each may have the only copy of its data"
+
+var (
+	errUnnamedLeader = errors.New("a recovery has run, so this server follows a leader that it has not voted for only once that leader names its cluster ID: retry later")
+
+	errBlankSender = errors.New("this server has data from before a recovery, and the sender has none. " + keepBothCopies +
+		". To go on with that data, stop the clients, and start the servers without data on new directories")
+)
+
+// checkAcrossRecovery returns an error for a request that rule 1 or 3 refuses, and logs it. These
+// requests would pass without a recovery (R38). A snapshot needs no flag for a sender without data,
+// because a leader sends one only to a server that has answered its entries.
+func (g *recoveryGuard) checkAcrossRecovery(cmd any) error {
+	var err error
+	switch req := cmd.(type) {
+	case *AppendEntriesRequest:
+		err = g.checkLeaderAcrossRecovery(req.Term, req, req.Capabilities&IsBlank != 0)
+	case *InstallSnapshotRequest:
+		err = g.checkLeaderAcrossRecovery(req.Term, req, false)
+	case *RequestVoteRequest:
+		err = g.checkCandidateAcrossRecovery(voteRequestOf(req, g.senderOf(req)))
+	case *RequestPreVoteRequest:
+		err = g.checkCandidateAcrossRecovery(preVoteRequestOf(req, g.senderOf(req)))
+	}
+	if err != nil && err != errUnnamedLeader {
+		g.cluster.logRefusal(g.senderOf(cmd), err)
+	}
+	return err
+}
+
+// isAcrossRecovery reports whether a recovery lies between this server's state and the given term.
+// A recovered server's own entries do not count until one is committed, which commits its snapshot
+// too.
+func (g *recoveryGuard) isAcrossRecovery(term uint64) bool {
+	return hasJumped(g.log.last, term) || g.historyGuard.isSnapshotUnconfirmed && hasJumped(g.log.snapshotEnd, term)
+}
+
+// refusesSenderWithoutData reports whether this server refuses a sender of the given term that has
+// no data. It does if it has a command, or a snapshot that may come from the recovery of a server
+// with data. Other snapshots are also taken in clusters without commands, whose members must go on
+// following each other.
+func (g *recoveryGuard) refusesBlank(term uint64) bool {
+	return g.isAcrossRecovery(term) && !g.isBlank() && (g.log.hasCommands || g.historyGuard.isSnapshotUnconfirmed)
+}
+
+// checkCandidateAcrossRecovery refuses a candidate that has another cluster ID, even a provisional
+// one, or that has no data but a log that would pass for up to date.
+func (g *recoveryGuard) checkCandidateAcrossRecovery(candidate voteRequest) error {
+	own, theirs := g.cluster.record.Tag.Bound(), candidate.cluster.ID()
+	switch {
+	case own.Differs(theirs) && (candidate.isRecovered() || g.isAcrossRecovery(candidate.term)) && !g.yieldsTo(candidate):
+		return errOtherCluster(g.localAddr, own, candidate.from.id, theirs)
+	case candidate.isBlank && g.refusesBlank(candidate.term) && candidate.last.atLeast(g.log.last):
+		return g.errBlank(theirs)
+	default:
+		return nil
+	}
+}
+
+// checkLeaderAcrossRecovery refuses a leader that has no data, or is still asking for the cluster
+// ID. A leader that has this server's vote has shown its ID as a candidate, and may need this
+// server's answer to learn the cluster's.
+func (g *recoveryGuard) checkLeaderAcrossRecovery(term uint64, req any, isLeaderBlank bool) error {
+	if !g.isAcrossRecovery(term) || term < g.hardState.term || g.isBlank() {
+		return nil
+	}
+	theirs, _ := tagOf(req)
+	hasVote := term == g.hardState.term && g.hardState.vote.is(g.senderOf(req))
+	switch {
+	case isLeaderBlank && g.refusesBlank(term):
+		return g.errBlank(theirs.ID())
+	case g.cluster.record.Tag.Bound() != 0 && theirs == clusterid.None && !hasVote:
+		return errUnnamedLeader
+	default:
+		return nil
+	}
+}
+
+// noDataRefusal returns the error for a sender without data, whose cluster ID is theirs. Unless the
+// IDs suggest two clusters, the sender may be a member that has missed every command.
+func (g *recoveryGuard) errBlank(theirs clusterid.ID) error {
+	if own := g.cluster.record.Tag.ID(); own != 0 && !own.Differs(theirs) {
+		return errBlankSender
+	}
+	return fmt.Errorf("the sender probably %s: %w", otherCluster, errBlankSender)
+}
+
+// announcesNoData reports whether this server's requests say that it has no data (rule 3).
+func (g *recoveryGuard) announcesBlank() bool {
+	return g.hardState.term >= recoveryTermJump && g.isBlank()
+}
+
+// noDataFlag returns the flag by which a leader's requests say that it has no data, or 0.
+func (g *recoveryGuard) blankFlag() Capabilities {
+	if g.announcesBlank() {
+		return IsBlank
+	}
+	return 0
+}
+
+// candidateClusterID returns the value of the field Cluster in a request for a vote or a pre-vote.
+// A recovered server sends its ID as provisional, so that voters without data get to see the
+// request. Voters of release 7 also recognize a recovered outsider by that.
+func (g *recoveryGuard) candidateTag() uint64 {
+	if g.historyGuard.isRecoveredSince(g.log.last) {
+		return uint64(g.clusterTag().Provisional())
+	}
+	return uint64(g.clusterTag())
+}
+
+// --- How a server without data yields (rule 2)
+
+// A voter without data has acknowledged no command, so its vote protects none. It deletes nothing
+// for a candidate, and gives up its log only when the candidate has become its leader (see
+// startOver in guard_sole_voter.go).
+
+// yieldsTo reports whether this server votes for a candidate whatever their logs and IDs are (rule
+// 2). A server with another final ID does so only if it can then start over.
+func (g *recoveryGuard) yieldsTo(candidate voteRequest) bool {
+	if !candidate.isRecovered() || !hasJumped(g.log.last, candidate.term) || !g.isBlank() || g.fsm.hasDurableChanges(g.log.firstEntry()) {
+		return false
+	}
+	own, theirs := g.cluster.record, candidate.cluster.ID()
+	canStartOver := g.log.snapshotEnd.index == 0 && theirs != own.Recovery.Former
+	_, isListed := g.configs.latest().config.find(candidate.from.id)
+	isAlone := g.log.last.index > 0 && g.isAloneIn(g.configs.list)
+	return (!own.Tag.Bound().Differs(theirs) || canStartOver) && (isListed || isAlone)
+}
+
+// acceptsAsRecoveredMember reports whether this server has no data, and accepts a request's sender
+// at any address (R38, rule 8). The sender must be a candidate to which it yields, or a leader that
+// it lists.
+func (n *node) takesForSurvivor(cmd any) bool {
+	g, from := &n.recoveryGuard, n.senderOf(cmd)
+	if req, isVote := cmd.(*RequestVoteRequest); isVote {
+		return g.yieldsTo(voteRequestOf(req, from))
+	}
+	return g.isBlank() && g.listsLeader(from, requestedTerm(cmd), n.liveLeader())
+}
+
+// listsLeader reports whether a server without data takes a leader of the given term for a member.
+// A recovered leader may have any address. But so may every later leader of that cluster, which can
+// reach this server at a recycled address. So that holds only while this server has no live leader.
+func (g *recoveryGuard) listsLeader(from serverRef, term uint64, liveLeader serverRef) bool {
+	members := g.configs.latest().config
+	_, isListed := members.find(from.id)
+	return members.listsSender(from) || isListed && hasJumped(g.log.last, term) && liveLeader == serverRef{}
+}
+
+// voterStateFor returns the state by which this node decides on a candidate's request, and the
+// value of the field Cluster in the response. A node that yields acts as if it had no log, and no
+// leader from before the recovery. It sends its ID as provisional, or the candidate would reject
+// the response.
+func (n *node) voterStateFor(candidate voteRequest) (v voterState, tag uint64) {
+	v, own := n.voterState(), n.clusterTag()
+	if !n.recoveryGuard.yieldsTo(candidate) {
+		return v, uint64(own)
+	}
+	v.last, v.cluster = entryID{}, 0
+	v.ignoresLeader = !n.historyGuard.isRecoveredSince(n.log.last)
+	return v, uint64(own.Provisional())
+}
+
+// survivorsHeadStart returns by how much this server postpones its campaign for a recovered server
+// that may have data (rule 2), or 0. That server may need two election timeouts, because it may
+// learn a higher term in its first campaign.
+func (n *node) survivorsHeadStart() time.Duration {
+	if n.recoveryGuard.isBlank() && n.historyGuard.isRecoveredSince(n.log.last) && len(n.otherVoters()) > 0 {
+		return 4 * n.conf().HeartbeatTimeout
+	}
+	return 0
+}
+
+// --- Helpers
+
+// storesHaveNoData reports whether a stopped server is known to have no data. last is the end of
+// the state that is being recovered, which lies beyond the log if only the FSM has that state.
 func areStoresBlank(conf *Config, logs LogStore, stable StableStore, snaps SnapshotStore, last entryID) bool {
 	record, _ := loadSnapshotRecord(stable) // a store that rejects this key has no such record
 	list, err := listSnapshots(snaps)
@@ -101,172 +290,4 @@ func areStoresBlank(conf *Config, logs LogStore, stable StableStore, snaps Snaps
 	})
 	mayHaveOwnState := last != end || end.index == 0 && conf.NoSnapshotRestoreOnStart
 	return err == nil && !mayHaveOwnState
-}
-
-// --- Refusing
-
-var (
-	errUnnamedLeader = errors.New("a recovery has run, so this server follows a leader that it has not voted for only once that leader names its cluster ID: retry later")
-
-	errBlankSender = errors.New("this server has data from before a recovery, and the sender has none. " + keepBothCopies +
-		". To go on with that data, stop the clients, and start the servers without data on new directories")
-)
-
-// checkAcrossRecovery returns an error for a request that rule 1 or 3 refuses, and logs it. These
-// requests would pass without a recovery (R38). A snapshot needs no flag, because a leader sends one
-// only to a server that has answered its entries.
-func (g *recoveryGuard) checkAcrossRecovery(cmd any) error {
-	var err error
-	switch req := cmd.(type) {
-	case *AppendEntriesRequest:
-		err = g.checkLeaderAcrossRecovery(req.Term, req, req.Capabilities&IsBlank != 0)
-	case *InstallSnapshotRequest:
-		err = g.checkLeaderAcrossRecovery(req.Term, req, false)
-	case *RequestVoteRequest:
-		err = g.checkCandidateAcrossRecovery(voteRequestOf(req, g.senderOf(req)))
-	case *RequestPreVoteRequest:
-		err = g.checkCandidateAcrossRecovery(preVoteRequestOf(req, g.senderOf(req)))
-	}
-	if err != nil && err != errUnnamedLeader {
-		g.cluster.logRefusal(g.senderOf(cmd), err)
-	}
-	return err
-}
-
-// isAcrossRecovery reports whether a recovery lies between this server's state and the given term. A
-// survivor's own entries do not count until one is committed, which confirms its snapshot.
-func (g *recoveryGuard) isAcrossRecovery(term uint64) bool {
-	return hasJumped(g.log.last, term) || g.historyGuard.isSnapshotUnconfirmed && hasJumped(g.log.snapshotEnd, term)
-}
-
-// refusesBlank reports whether this server refuses a blank sender of the given term. It does if it
-// has a command, or a snapshot that may be a survivor's. Other snapshots are also taken in clusters
-// without commands, whose members must go on following each other.
-func (g *recoveryGuard) refusesBlank(term uint64) bool {
-	return g.isAcrossRecovery(term) && !g.isBlank() && (g.log.hasCommands || g.historyGuard.isSnapshotUnconfirmed)
-}
-
-// checkCandidateAcrossRecovery refuses a candidate that offers another cluster ID, or that is blank
-// and has a log that would pass for up to date.
-func (g *recoveryGuard) checkCandidateAcrossRecovery(candidate voteRequest) error {
-	own, theirs := g.cluster.record.Tag.Bound(), candidate.cluster.ID()
-	switch {
-	case own.Differs(theirs) && (candidate.isRecovered() || g.isAcrossRecovery(candidate.term)) && !g.yieldsTo(candidate):
-		return errOtherCluster(g.localAddr, own, candidate.from.id, theirs)
-	case candidate.isBlank && g.refusesBlank(candidate.term) && candidate.last.atLeast(g.log.last):
-		return g.errBlank(theirs)
-	default:
-		return nil
-	}
-}
-
-// checkLeaderAcrossRecovery refuses a leader that is blank, or is still asking for the cluster ID. A
-// leader that has this server's vote has shown its ID as a candidate, and may need this server's
-// answer to learn the cluster's.
-func (g *recoveryGuard) checkLeaderAcrossRecovery(term uint64, req any, isLeaderBlank bool) error {
-	if !g.isAcrossRecovery(term) || term < g.hardState.term || g.isBlank() {
-		return nil
-	}
-	theirs, _ := tagOf(req)
-	hasVote := term == g.hardState.term && g.hardState.vote.is(g.senderOf(req))
-	switch {
-	case isLeaderBlank && g.refusesBlank(term):
-		return g.errBlank(theirs.ID())
-	case g.cluster.record.Tag.Bound() != 0 && theirs == clusterid.None && !hasVote:
-		return errUnnamedLeader
-	default:
-		return nil
-	}
-}
-
-// errBlank returns the refusal of a blank sender with the given cluster ID. If nothing speaks against
-// one cluster, the sender may be a member that has missed every command.
-func (g *recoveryGuard) errBlank(theirs clusterid.ID) error {
-	if own := g.cluster.record.Tag.ID(); own != 0 && !own.Differs(theirs) {
-		return errBlankSender
-	}
-	return fmt.Errorf("the sender probably %s: %w", otherCluster, errBlankSender)
-}
-
-// announcesBlank reports whether this server's requests say that it is blank (rule 3).
-func (g *recoveryGuard) announcesBlank() bool {
-	return g.hardState.term >= recoveryTermJump && g.isBlank()
-}
-
-// blankFlag returns the flag for a leader's requests, or 0.
-func (g *recoveryGuard) blankFlag() Capabilities {
-	if g.announcesBlank() {
-		return IsBlank
-	}
-	return 0
-}
-
-// candidateTag returns the value of the field Cluster in a request for a vote or a pre-vote. A
-// recovered server only offers its ID, so that blank voters get to see the request. Voters of
-// release 7 also recognize a recovered outsider by that.
-func (g *recoveryGuard) candidateTag() uint64 {
-	if g.historyGuard.isRecoveredSince(g.log.last) {
-		return uint64(g.clusterTag().Provisional())
-	}
-	return uint64(g.clusterTag())
-}
-
-// --- Yielding
-//
-// A blank voter has acknowledged no command, so its vote protects none. It deletes nothing for a
-// candidate. It starts over when the candidate has become its leader (guard_sole_voter.go).
-
-// yieldsTo reports whether this server votes for a candidate whatever their logs and IDs are (rule
-// 2). A server with another final ID does so only if it can then start over.
-func (g *recoveryGuard) yieldsTo(candidate voteRequest) bool {
-	if !candidate.isRecovered() || !hasJumped(g.log.last, candidate.term) || !g.isBlank() || g.fsm.hasDurableChanges(g.log.firstEntry()) {
-		return false
-	}
-	own, theirs := g.cluster.record, candidate.cluster.ID()
-	canStartOver := g.log.snapshotEnd.index == 0 && theirs != own.Recovery.Former
-	_, isListed := g.configs.latest().config.find(candidate.from.id)
-	isAlone := g.log.last.index > 0 && g.isAloneIn(g.configs.list)
-	return (!own.Tag.Bound().Differs(theirs) || canStartOver) && (isListed || isAlone)
-}
-
-// takesForSurvivor reports whether this blank server accepts a request's sender at any address (R38,
-// rule 8): a candidate to which it yields, or a leader that it lists.
-func (n *node) takesForSurvivor(cmd any) bool {
-	g, from := &n.recoveryGuard, n.senderOf(cmd)
-	if req, isVote := cmd.(*RequestVoteRequest); isVote {
-		return g.yieldsTo(voteRequestOf(req, from))
-	}
-	return g.isBlank() && g.listsLeader(from, requestedTerm(cmd), n.liveLeader())
-}
-
-// listsLeader reports whether a blank server takes a leader of the given term for a member. A
-// recovered leader may have any address. But so may every later leader of that cluster, which can
-// reach this server at a recycled address. So that holds only while this server has no live leader.
-func (g *recoveryGuard) listsLeader(from serverRef, term uint64, liveLeader serverRef) bool {
-	members := g.configs.latest().config
-	_, isListed := members.find(from.id)
-	return members.listsSender(from) || isListed && hasJumped(g.log.last, term) && liveLeader == serverRef{}
-}
-
-// voterStateFor returns the state by which this node decides on a candidate's request, and the value
-// of the field Cluster in the response. A node that yields acts as if it had no log, and no leader
-// from before the recovery. It only offers its ID, or the candidate would reject the response.
-func (n *node) voterStateFor(candidate voteRequest) (v voterState, tag uint64) {
-	v, own := n.voterState(), n.clusterTag()
-	if !n.recoveryGuard.yieldsTo(candidate) {
-		return v, uint64(own)
-	}
-	v.last, v.cluster = entryID{}, 0
-	v.ignoresLeader = !n.historyGuard.isRecoveredSince(n.log.last)
-	return v, uint64(own.Provisional())
-}
-
-// survivorsHeadStart returns by how much this server postpones its campaign for a recovered server
-// that may have data (rule 2), or 0. That server may need two election timeouts, because it may
-// learn a higher term in its first campaign.
-func (n *node) survivorsHeadStart() time.Duration {
-	if n.recoveryGuard.isBlank() && n.historyGuard.isRecoveredSince(n.log.last) && len(n.otherVoters()) > 0 {
-		return 4 * n.conf().HeartbeatTimeout
-	}
-	return 0
 }

@@ -10,12 +10,20 @@ import (
 	"github.com/hashicorp/raft/internal/telemetry/failurelog"
 )
 
-// This file keeps a voter with a new disk from counting before that is safe (R30).
+// Suppose that the leader A is cut off, and B wins the next term with C's vote and commits a write.
+// Then C loses its disk, and with it that vote and that term. When A reaches C again, C accepts A's
+// entries. A and C are a majority, so A commits another write at the same index as B's.
 //
-// A voter that has lost entries which it acknowledged to this leader may also have forgotten a
-// vote, for a later leader or for a candidate that has yet to win. With its answers a deposed
-// leader could commit. So the leader suspends that voter, and sends it nothing, until it has one of
-// two proofs that no such vote matters:
+// This file has two guards for what the paper assumes about voters. The first is for a voter that
+// has lost entries (R30). The second, under "Differing lists of voters", is for servers that
+// disagree on who the voters are (R44).
+//
+// The leader remembers, in memory only, the highest index that each peer has acknowledged. A voter
+// that reports a shorter log has lost entries, and may also have forgotten a vote, for a later
+// leader or for a candidate that has yet to win. No field announces the loss, because a server with
+// an empty disk can't know that it ever had more. The leader suspends that voter, which means that
+// it sends it nothing, and so can't count it. The suspension lasts until the leader has one of two
+// proofs that no forgotten vote matters:
 //
 //   - All other voters answer a new heartbeat. A candidate stores its term before it asks for
 //     votes, so none of them had stood in a later term.
@@ -28,7 +36,8 @@ import (
 // If neither proof can come, the leader accepts the risk, because to halt the cluster would be
 // worse. If too few of the others store entries in time, the heartbeats of their majority suffice:
 // they rule out a later leader, though not a candidate. If too few have answered lately, the voter
-// is not suspended at all.
+// is not suspended at all. The guard also can't see a loss from before this leader's term, or keep
+// the voter from voting a second time in a term.
 
 // logLoss tracks whether a peer has lost entries that it had acknowledged, and whether the leader
 // sends it nothing for that reason.
@@ -182,20 +191,27 @@ func (m *members) suspensionNeedsEntry(p *peer) bool {
 
 // --- Differing lists of voters
 
-// This section lets a leader find and correct followers that list other voters than it does.
+// Suppose that A and B are bootstrapped with the voters A, B and C, but C with a list that also has
+// D and E. C follows the leader A, and keeps its own list. If D and E are later started with that
+// list too, a partition lets C, D and E elect a leader while A and B keep theirs, and both sides
+// commit.
 //
-// A bootstrap or a recovery writes a configuration on each server separately. Logs can therefore
+// A bootstrap or a recovery writes a configuration on each server separately. That is why logs can
 // match by index and term, and yet have different voters, whose majorities need not overlap.
 //
-// R44: A leader asks each follower that has caught up for its configuration, and compares the IDs
-// of the voters. If they differ, it appends its own configuration once more, which replaces that of
-// every member. The leader's configuration may be the wrong one, so it only reports the difference
-// unless:
+// R44: A leader asks each follower that has caught up for its configuration, keeps the answer in
+// memory, and compares the IDs of the voters. If they differ, it appends its own configuration once
+// more, which replaces that of every member. The leader's configuration may be the wrong one, so it
+// refuses to correct the others, and only reports the difference, unless:
 //
 //   - a majority of its voters has reported the same voters;
 //   - no member has reported another address for any other member, since that address may be the
 //     only one that works from there; and
 //   - no server answers that is a voter for some member, but not for the leader.
+//
+// The guard can't prevent two leaders before the correction, or while those conditions fail, as
+// they do if D and E are already running. It also can't check a follower whose version or transport
+// sends no configuration.
 
 // configQueryInterval is how often a leader asks each follower for its configuration, on requests
 // that it sends anyway (R44). Once is not enough, because a follower can be recovered between two
@@ -271,14 +287,6 @@ func (l *leadership) compareVoters(p *peer, e appendAnsweredEvent) {
 	if e.req.req.Capabilities&AsksConfiguration != 0 && e.req.match() >= max(l.firstIndexOfTerm, latest.index) && !p.isRemoved() {
 		p.reportedConfig.hear(&l.environment, p.server.ID, e.resp.Configuration, latest.config)
 	}
-}
-
-// haveSameVoters reports whether two configurations give a vote to the same IDs.
-func haveSameVoters(a, b Configuration) bool {
-	x, y := a.voters(), b.voters()
-	slices.Sort(x)
-	slices.Sort(y)
-	return slices.Equal(x, y)
 }
 
 // voterLists decides when a leader corrects the followers that list other voters.
@@ -386,4 +394,12 @@ func (e *environment) probeUnlistedVoter(to Server, v *unlistedVoter) {
 		refusal := classifyRefusal(err)
 		e.deliver(unlistedProbedEvent{v, err == nil || refusal == isOfOtherCluster || refusal == hasNoVote})
 	})
+}
+
+// haveSameVoters reports whether two configurations give a vote to the same IDs.
+func haveSameVoters(a, b Configuration) bool {
+	x, y := a.voters(), b.voters()
+	slices.Sort(x)
+	slices.Sort(y)
+	return slices.Equal(x, y)
 }
