@@ -581,7 +581,7 @@ func (c *comparisons) advance(l *leadership) {
 // snapshot from Restore does not come from the leader's FSM, so it is still sent.
 func (c *comparisons) withholdsSnapshot(l *leadership) bool {
 	verdict := c.divergedBy.Load()
-	return verdict != nil && len(verdict.Equal) > 0 && !l.historyGuard.isSnapshotUnconfirmed && len(l.members.votersWhere(func(p *peer) bool {
+	return verdict != nil && len(verdict.Equal) > 0 && !l.historyGuard.snapshotMayBeUncommitted && len(l.members.votersWhere(func(p *peer) bool {
 		return slices.Contains(verdict.Equal[0], p.server.ID) && p.health.reportedFlags&StateDiverged == 0 && l.members.isPeerAbleTo(p, health.Vote)
 	})) > 0
 }

@@ -19,9 +19,20 @@ import (
 
 // --- Every request
 
-// guardPostpones reports whether a request must wait, because this server has no data and is
-// giving up its log to join the sender's cluster (R48).
-func (n *node) guardPostpones(cmd any) bool { return n.tryStartOver(cmd) }
+// guardPostpones makes this server give up its log and cluster ID, if a request calls for that. It
+// reports whether the request must wait until the server has started over, because of this request
+// or an earlier one. The caller must then call postpone.
+func (n *node) guardPostpones(cmd any) bool {
+	if n.cluster.isStartingOver {
+		_, isLeaders := clusterIDIn(cmd)
+		return isLeaders
+	}
+	if !n.mayStartOverFor(cmd) || n.isFSMOrStoreBusy() {
+		return false
+	}
+	n.startOver(n.senderOf(cmd), requestedTerm(cmd))
+	return true
+}
 
 // guardRequest returns an error if this node must reject a request without processing it, or
 // adopting its term. The sender may be of another cluster (R38), or on the other side of a recovery
@@ -33,7 +44,7 @@ func (n *node) guardRequest(cmd any) error {
 	}
 	if err == nil {
 		err = n.cluster.checkRequest(cmd.(WithRPCHeader), standing{n.configs.latest(), n.liveLeader(), n.log.last.index},
-			func(from serverRef) bool { return n.loneLeader().mayMerge(requestedTerm(cmd), from) }, n.takesForSurvivor)
+			func(from serverRef) bool { return n.mergeState().mayMerge(requestedTerm(cmd), from) }, n.acceptsAsRecoveredMember)
 	}
 	if err == nil {
 		err = n.recoveryGuard.checkAcrossRecovery(cmd)
@@ -65,10 +76,10 @@ func (n *node) checkLeap(term uint64) error {
 // --- AppendEntries
 
 // guardLeader reports whether this server may follow the sender of a request, and otherwise answers
-// the request. A server that has led a cluster of one first compares its log with the sender's (R24,
-// R43).
+// the request. A server that has led a cluster of one first compares its log with the sender's
+// (R24, R43).
 func (n *node) guardLeader(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
-	if n.tryAskLoneLeaderForMore(rpc, req, from) || n.tryCompareLastCommand(rpc, req, from) {
+	if n.tryAskForEntriesToMerge(rpc, req, from) || n.tryCompareLastCommand(rpc, req, from) {
 		return false
 	}
 	err := n.checkAppend(req, from)
@@ -83,11 +94,11 @@ func (n *node) guardLeader(rpc transport.Responder, req *AppendEntriesRequest, f
 // capabilities and the versions. It returns an error if this server is below the required version.
 func (n *node) guardAfterFollowing(req *AppendEntriesRequest) error {
 	n.cluster.hearLeader(req.Cluster, req.Term)
-	n.cluster.hearRecall(req)
+	n.cluster.copyReaddedServers(req)
 	if req.Capabilities != 0 {
 		n.capabilitiesHeardIn = req.Term
 	}
-	n.historyGuard.hearBlankFlag(req)
+	n.historyGuard.noteNoDataFlag(req)
 	return n.versions.storeFromLeader(n.shared, &n.writer, req.ProposedVersion, req.RequiredVersion)
 }
 
@@ -119,7 +130,7 @@ func (n *node) guardBeforeLogChange(req *AppendEntriesRequest, plan appendPlan) 
 	// An empty log matches any cluster, so it proves nothing about the cluster ID.
 	if n.log.last.index > 0 || len(plan.entries) > 0 {
 		n.cluster.follow(req.Cluster, req.Term)
-		n.cluster.hearRecall(req) // the server may have got the cluster ID only now
+		n.cluster.copyReaddedServers(req) // the server may have got the cluster ID only now
 	}
 	if plan.truncate > 0 {
 		n.historyGuard.noteTruncation(idOf(plan.entries[0]))
@@ -129,14 +140,14 @@ func (n *node) guardBeforeLogChange(req *AppendEntriesRequest, plan appendPlan) 
 // guardAfterLogChange lets a sole voter record that it has followed another leader (R43).
 func (n *node) guardAfterLogChange(plan appendPlan) { n.soleVoterGuard.recordLeaderOnAppend(plan) }
 
-// guardCommit reports whether a follower may adopt its leader's commit index now. While the leader's
-// state is replacing this server's, the index is kept for later (R39).
+// guardCommit reports whether a follower may adopt its leader's commit index now. While the
+// leader's state is replacing this server's, the index is kept for later (R39).
 func (n *node) guardCommit(index uint64) bool {
 	switch f := &n.historyGuard; {
 	case f.stateReplacement != nil:
 		f.stateReplacement.leaderCommit = max(f.stateReplacement.leaderCommit, index)
 		return false
-	case f.isSnapshotUnconfirmed:
+	case f.snapshotMayBeUncommitted:
 		f.hearCommit(index)
 	}
 	return true
@@ -154,10 +165,18 @@ func (n *node) whenKept(acknowledge func(error)) {
 
 // --- RequestVote
 
-// guardVote returns the state by which this node judges a candidate, and the cluster ID to answer
-// with. Both may be adjusted for the survivor of a recovery (R48).
-func (n *node) guardVote(candidate voteRequest) (voterState, uint64) {
-	return n.voterStateFor(candidate)
+// guardVote returns the state by which this node decides on a candidate's request, and the
+// value of the field Cluster in the response. A node that yields to the survivor of a recovery
+// (R48) acts as if it had no log, and no leader from before the recovery. It sends its ID as
+// provisional, or the candidate would reject the response.
+func (n *node) guardVote(candidate voteRequest) (v voterState, tag uint64) {
+	v, own := n.voterState(), n.currentClusterID()
+	if !n.recoveryGuard.yieldsTo(candidate) {
+		return v, uint64(own)
+	}
+	v.last, v.cluster = entryID{}, 0
+	v.ignoresLeader = !n.historyGuard.isRecoveredSince(n.log.last)
+	return v, uint64(own.Provisional())
 }
 
 // guardVoter corrects a voter's state where its own log or configuration would mislead it, and adds
@@ -221,15 +240,15 @@ func (n *node) guardBeforeReceiving(in *incomingSnapshot) {
 	n.soleVoterGuard.recordLeaderOnSnapshot(in.config)
 }
 
-// guardReceived reports whether a snapshot that has arrived may still be installed. Only the current
-// leader may replace a state that has forked (R39).
+// guardReceived reports whether a snapshot that has arrived may still be installed. Only the
+// current leader may replace a state that has forked (R39).
 func (n *node) guardReceived(in *incomingSnapshot) bool {
 	return !n.historyGuard.awaitsReplacement() || in.req.Term == n.hardState.term
 }
 
 // guardBeforeStoring takes the sender's cluster ID (R38), and reports whether the snapshot is to be
-// stored in the ordinary way. One that sorts before this server's own can replace a forked state only
-// in several steps (R39); guardBeforeStoring then begins those, and answers the request.
+// stored in the ordinary way. One that sorts before this server's own can replace a forked state
+// only in several steps (R39); guardBeforeStoring then begins those, and answers the request.
 func (n *node) guardBeforeStoring(in *incomingSnapshot, sink SnapshotSink) bool {
 	if in.req.Term == n.hardState.term {
 		n.cluster.follow(in.req.Cluster, in.req.Term)
@@ -239,7 +258,7 @@ func (n *node) guardBeforeStoring(in *incomingSnapshot, sink SnapshotSink) bool 
 		n.writer.whenSynced(func(err error) { n.answerInstall(in, err) })
 		return false
 	}
-	n.leaveBase()
+	n.discardAbandonedEntries()
 	return true
 }
 
@@ -248,7 +267,7 @@ func (n *node) guardBeforeStoring(in *incomingSnapshot, sink SnapshotSink) bool 
 // checkAppend rejects a request that is malformed, or whose sender cannot be the leader of its term
 // (R17).
 func (n *node) checkAppend(req *AppendEntriesRequest, from serverRef) error {
-	if err := n.checkLeader(req.Term, from); err != nil && !(n.loneLeader().mayJoin(from) && n.loneLeader().joins(req)) {
+	if err := n.checkLeader(req.Term, from); err != nil && !(n.mergeState().mayJoin(from) && n.mergeState().joins(req)) {
 		return err
 	}
 	if err := checkAppend(req); err != nil {
@@ -268,7 +287,7 @@ func (n *node) checkLeader(term uint64, from serverRef) error {
 		return errNoLeader
 	}
 	switch {
-	case term == n.hardState.term && n.loneLeader().hasLed() && !n.soleVoterGuard.mustNotLeadAlone():
+	case term == n.hardState.term && n.mergeState().hasLed() && !n.soleVoterGuard.mustNotLeadAlone():
 		return fmt.Errorf("%v led a single-server cluster in term %d, and %v leads another; to merge them, keep a copy of the joining server's files, and then %s",
 			n.localID, term, from.id, n.conf().howToRenew())
 	case term != n.hardState.term || n.leader == (serverRef{}) || n.leader.is(from):

@@ -89,7 +89,7 @@ type publishedCluster struct {
 
 // currentClusterID returns this server's cluster ID as its messages carry it, which also says
 // whether the ID is final.
-func (s *shared) clusterTag() clusterid.Tag { return clusterid.Tag(s.wireClusterID.Load()) }
+func (s *shared) currentClusterID() clusterid.Tag { return clusterid.Tag(s.wireClusterID.Load()) }
 
 // clusterIdentity is the main loop's state for this server's cluster ID. A new ID takes effect
 // before it is on disk. That is safe: the leader counts the ID as stored only when the server
@@ -110,7 +110,7 @@ type clusterIdentity struct {
 
 	// leaderClusterID is the field Cluster of the leader's last request that the main loop has
 	// handled.
-	leaderTag clusterid.Tag
+	leaderClusterID clusterid.Tag
 
 	hasLostID bool // at startup the server had a log, but the contents of its StableStore were lost
 
@@ -155,7 +155,7 @@ func (c *clusterIdentity) load(term uint64, last entryID) error {
 // publish makes the cluster ID and the re-added servers visible to other goroutines.
 func (c *clusterIdentity) publish() {
 	c.wireClusterID.Store(uint64(c.record.Tag))
-	c.publishRecall()
+	c.publishReaddedServers()
 }
 
 // set changes the server's cluster ID, or whether that ID is final, in the given term, and queues
@@ -186,8 +186,8 @@ func (c *clusterIdentity) beginTerm(term uint64) {
 // another ID, as after two clusters have merged, or has the same ID only provisionally, this
 // server's ID becomes provisional. Otherwise the leader would ignore this server's responses.
 func (c *clusterIdentity) hearLeader(field, term uint64) {
-	c.leaderTag = clusterid.Tag(field)
-	if own := c.record.Tag; c.leaderTag.ID() != 0 && c.leaderTag != own {
+	c.leaderClusterID = clusterid.Tag(field)
+	if own := c.record.Tag; c.leaderClusterID.ID() != 0 && c.leaderClusterID != own {
 		c.set(own.ID().Offer(), term)
 	}
 }
@@ -210,13 +210,13 @@ func (c *clusterIdentity) follow(field, term uint64) {
 // beginAgreement chooses the cluster ID that a new leader puts on its messages.
 func (l *leadership) beginAgreement() {
 	l.agreement = clusterid.Begin(l.cluster.record.Tag, l.log.last.index <= 1, l.cluster.draw)
-	l.announceTag()
+	l.announceClusterID()
 }
 
 // announceClusterID sets the cluster ID for the leader's messages, and schedules a request with it
 // for each peer. While the leader is still asking the peers for their IDs, its stored ID is left
 // unchanged.
-func (l *leadership) announceTag() {
+func (l *leadership) announceClusterID() {
 	if l.agreement.Tag.ID() != 0 {
 		l.cluster.set(l.agreement.Tag, l.term)
 	}
@@ -230,7 +230,7 @@ func (l *leadership) announceTag() {
 // responses allow. The leader may propose an ID, make the proposed ID final, or turn a final ID
 // back into a proposal.
 func (l *leadership) agreeOnClusterID() {
-	l.endRecalls()
+	l.pruneReaddedServers()
 	tag := l.agreement.Tag
 	census := clusterid.Census{IsCommitted: l.commit >= l.firstIndexOfTerm}
 	if slices.Contains(l.members.voters, l.localID) {
@@ -247,12 +247,12 @@ func (l *leadership) agreeOnClusterID() {
 	}
 	l.agreement.Advance(census, l.cluster.draw)
 	if l.agreement.Tag != tag {
-		l.announceTag()
+		l.announceClusterID()
 	}
 }
 
 // noteClusterIDInAck records the cluster ID in a peer's successful response to AppendEntries.
-func (l *leadership) hearAcknowledgedTag(p *peer, e appendAnsweredEvent) {
+func (l *leadership) noteClusterIDInAck(p *peer, e appendAnsweredEvent) {
 	tag := clusterid.Tag(e.resp.Cluster)
 	p.cluster.Hear(tag)
 	if e.req.match() >= l.firstIndexOfTerm {
@@ -264,7 +264,7 @@ func (l *leadership) hearAcknowledgedTag(p *peer, e appendAnsweredEvent) {
 // adopts the leader's ID, or learns that it is final, only from an AppendEntries request that
 // matches the peer's log, not from a heartbeat. If the peer has yet to do so, the leader triggers
 // such a request by resending the commit index.
-func (l *leadership) hearHeartbeatTag(p *peer, field uint64) {
+func (l *leadership) noteClusterIDInHeartbeat(p *peer, field uint64) {
 	p.cluster.Hear(clusterid.Tag(field))
 	p.recall = false
 	if l.agreement.Owes(p.cluster) {
@@ -274,7 +274,7 @@ func (l *leadership) hearHeartbeatTag(p *peer, field uint64) {
 
 // expectedClusterID returns the cluster ID that a batched heartbeat expects of a peer, or 0 if
 // either server uses no cluster IDs.
-func (l *leadership) expectedTag(p *peer) clusterid.Tag {
+func (l *leadership) expectedClusterID(p *peer) clusterid.Tag {
 	if l.agreement.Tag == clusterid.Absent {
 		return clusterid.Absent
 	}
@@ -285,8 +285,8 @@ func (l *leadership) expectedTag(p *peer) clusterid.Tag {
 
 // checkCluster returns an error for a request from another cluster.
 func (s *shared) checkCluster(req WithRPCHeader) error {
-	own := s.clusterTag()
-	if theirs, isLeaders := tagOf(req); own.Refuses(theirs, isLeaders) {
+	own := s.currentClusterID()
+	if theirs, isLeaders := clusterIDIn(req); own.Refuses(theirs, isLeaders) {
 		return errOtherCluster(s.localAddr, own.ID(), ServerID(req.GetRPCHeader().ID), theirs.ID())
 	}
 	return nil
@@ -295,9 +295,9 @@ func (s *shared) checkCluster(req WithRPCHeader) error {
 // checkAnswerCluster returns an error for a response from another cluster. A server whose own
 // cluster ID is not final yet records the response's cluster ID instead.
 func (s *shared) checkAnswerCluster(asked Server, resp WithRPCHeader) error {
-	own := s.clusterTag()
-	theirs, _ := tagOf(resp)
-	if own.Refuses(theirs, false) && theirs != s.formerTagOf(asked.ID) {
+	own := s.currentClusterID()
+	theirs, _ := clusterIDIn(resp)
+	if own.Refuses(theirs, false) && theirs != s.formerClusterIDOf(asked.ID) {
 		return errOtherCluster(asked.Address, theirs.ID(), s.localID, own.ID())
 	}
 	if own.Bound() == 0 && theirs.Bound() != 0 && string(resp.GetRPCHeader().ID) == string(asked.ID) {
@@ -324,8 +324,8 @@ type standing struct {
 // 8), and logs it. mayMerge reports whether the sender may add this server to its cluster, if their
 // logs agree (rule 9), and isRecoveredMember whether this server takes it for a recovered member
 // (R48).
-func (c *clusterIdentity) checkRequest(req WithRPCHeader, s standing, mayMerge func(from serverRef) bool, isSurvivor func(req any) bool) error {
-	theirs, isLeaders := tagOf(req)
+func (c *clusterIdentity) checkRequest(req WithRPCHeader, s standing, mayMerge func(from serverRef) bool, isRecoveredMember func(req any) bool) error {
+	theirs, isLeaders := clusterIDIn(req)
 	if theirs == c.record.Tag {
 		return nil
 	}
@@ -338,7 +338,7 @@ func (c *clusterIdentity) checkRequest(req WithRPCHeader, s standing, mayMerge f
 		}
 	case isLeaders && mayMerge(from):
 		return nil
-	case err == nil && !isSurvivor(req) && c.screenUnknownSender(from, theirs, requestedTerm(req) != 0, s):
+	case err == nil && !isRecoveredMember(req) && c.screenUnknownSender(from, theirs, requestedTerm(req) != 0, s):
 		return errUnknownSender
 	}
 	if err != nil {
@@ -412,19 +412,19 @@ func (r *recall) failed(err error) { *r = recall(!bool(*r) && isOtherCluster(err
 
 // noteReaddedServer puts the server that a membership change has added on the list of re-added
 // servers, if it may still have the cluster ID from before a recovery.
-func (l *leadership) beginRecall(c membershipChange) {
+func (l *leadership) noteReaddedServer(c membershipChange) {
 	p, record := l.members.peer(c.server), l.cluster.record
 	isAddition := c.command == AddVoter || c.command == AddNonvoter
 	if isAddition && p != nil && !p.contact.hasAnswered && record.Recovery.Former != 0 {
-		l.setRecalled(append(record.Recalled.IDs(), string(c.server)))
+		l.setReaddedServers(append(record.Recalled.IDs(), string(c.server)))
 	}
 }
 
 // pruneReaddedServers takes each server off the list that has followed this leader or is no longer
 // a member.
-func (l *leadership) endRecalls() {
+func (l *leadership) pruneReaddedServers() {
 	if recalled := l.cluster.record.Recalled; recalled != "" {
-		l.setRecalled(slices.DeleteFunc(recalled.IDs(), func(id string) bool {
+		l.setReaddedServers(slices.DeleteFunc(recalled.IDs(), func(id string) bool {
 			p := l.members.peer(ServerID(id))
 			return p == nil || p.progress.Match >= l.firstIndexOfTerm
 		}))
@@ -433,8 +433,8 @@ func (l *leadership) endRecalls() {
 
 // setReaddedServers replaces the list of re-added servers, and schedules a request with it for each
 // peer.
-func (l *leadership) setRecalled(ids []string) {
-	if l.cluster.setRecall(l.cluster.record.Recovery.Former, clusterid.ServersOf(ids)) {
+func (l *leadership) setReaddedServers(ids []string) {
+	if l.cluster.storeReaddedServers(l.cluster.record.Recovery.Former, clusterid.ServersOf(ids)) {
 		for _, p := range l.members.peers {
 			p.progress.SentCommit = 0
 		}
@@ -443,31 +443,31 @@ func (l *leadership) setRecalled(ids []string) {
 
 // storeReaddedServers queues a write of the former cluster ID and the re-added servers, and reports
 // whether they have changed.
-func (c *clusterIdentity) setRecall(former clusterid.ID, recalled clusterid.Servers) (isChanged bool) {
+func (c *clusterIdentity) storeReaddedServers(former clusterid.ID, recalled clusterid.Servers) (isChanged bool) {
 	if c.record.Recovery.Former == former && c.record.Recalled == recalled {
 		return false
 	}
 	c.record.Recovery.Former, c.record.Recalled = former, recalled
 	c.writer.setCluster(c.record)
-	c.publishRecall()
+	c.publishReaddedServers()
 	return true
 }
 
 // copyReaddedServers stores the former cluster ID and the re-added servers from a request of this
 // cluster's leader. A leader that knows of no recovery, such as one of an earlier release, leaves
 // what is stored unchanged.
-func (c *clusterIdentity) hearRecall(req *AppendEntriesRequest) {
+func (c *clusterIdentity) copyReaddedServers(req *AppendEntriesRequest) {
 	if len(req.Recall) == 0 || c.record.Tag.ID() == 0 || c.record.Tag.ID() != clusterid.Tag(req.Cluster).ID() {
 		return
 	}
 	if former, recalled, ok := clusterid.DecodeRecall(req.Recall); ok {
-		c.setRecall(former, recalled)
+		c.storeReaddedServers(former, recalled)
 	}
 }
 
 // publishReaddedServers makes the cluster ID from before a recovery, and the members that may still
 // have it, visible to other goroutines.
-func (c *clusterIdentity) publishRecall() {
+func (c *clusterIdentity) publishReaddedServers() {
 	record := c.record
 	c.recallField = record.EncodeRecall()
 	c.formerID.Store(uint64(record.Recovery.Former))
@@ -476,7 +476,7 @@ func (c *clusterIdentity) publishRecall() {
 
 // formerClusterIDOf returns the final cluster ID from before the recovery if the given server is on
 // the list of re-added servers, and otherwise 0.
-func (s *shared) formerTagOf(id ServerID) clusterid.Tag {
+func (s *shared) formerClusterIDOf(id ServerID) clusterid.Tag {
 	if recalled := s.recalled.Load(); recalled != nil && slices.Contains(recalled.IDs(), string(id)) {
 		return clusterid.ID(s.formerID.Load()).Binding()
 	}
@@ -487,16 +487,16 @@ func (s *shared) formerTagOf(id ServerID) clusterid.Tag {
 // re-added voter refuses the first.
 func (s *shared) askForVote(voter ServerID, tag uint64, ask func(tag uint64) error) error {
 	err := ask(tag)
-	if former := s.formerTagOf(voter); err != nil && former != clusterid.Absent && isOtherCluster(err) {
+	if former := s.formerClusterIDOf(voter); err != nil && former != clusterid.Absent && isOtherCluster(err) {
 		return ask(uint64(former))
 	}
 	return err
 }
 
 // heartbeatClusterID returns the value of the field Cluster in a heartbeat to a peer.
-func (l *leadership) heartbeatTag(p *peer) uint64 {
+func (l *leadership) heartbeatClusterID(p *peer) uint64 {
 	if p.recall {
-		if former := l.formerTagOf(p.server.ID); former != clusterid.Absent {
+		if former := l.formerClusterIDOf(p.server.ID); former != clusterid.Absent {
 			return uint64(former.ID().Offer())
 		}
 	}
@@ -506,7 +506,7 @@ func (l *leadership) heartbeatTag(p *peer) uint64 {
 // --- Helpers
 
 // clusterIDIn returns the cluster ID in a message, and whether only a leader sends such a message.
-func tagOf(message any) (t clusterid.Tag, isLeaders bool) {
+func clusterIDIn(message any) (t clusterid.Tag, isLeaders bool) {
 	var field uint64
 	switch m := message.(type) {
 	case *AppendEntriesRequest:

@@ -145,7 +145,7 @@ func (u *unfinishedSnapshots) filterComplete(listed []*SnapshotMeta) []*Snapshot
 // without a complete snapshot, provided that it is complete and still opens. A store may list only
 // its newest snapshot, which then hides that one. An empty list stays empty, since nothing can be
 // hiding it.
-func (u *unfinishedSnapshots) withBaseIfNoneComplete(listed []*SnapshotMeta, base string) []*SnapshotMeta {
+func (u *unfinishedSnapshots) withCurrentIfNoneComplete(listed []*SnapshotMeta, base string) []*SnapshotMeta {
 	if len(listed) == 0 || base == "" || hasSnapshotID(listed, base) || len(u.filterComplete(listed)) > 0 {
 		return listed
 	}
@@ -279,7 +279,7 @@ func (u *unfinishedSnapshots) surveyStore(base string, newEnd entryID, stopping 
 		return s
 	}
 	s.hasAllWithSameEnd = true // s.complete will have every complete snapshot that ends at newEnd
-	for _, meta := range u.filterComplete(u.withBaseIfNoneComplete(listed, base)) {
+	for _, meta := range u.filterComplete(u.withCurrentIfNoneComplete(listed, base)) {
 		own := *meta // the store may overwrite it
 		s.complete = append(s.complete, &own)
 	}

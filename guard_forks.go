@@ -75,7 +75,7 @@ type historyGuard struct {
 
 	// snapshotMayBeUncommitted is true until a leader has shown that this server's snapshot is
 	// committed (rules 1 and 2). Until then the commit index is the snapshot's index.
-	isSnapshotUnconfirmed bool
+	snapshotMayBeUncommitted bool
 
 	hasRestored      bool   // the FSM has restored a snapshot since the start
 	lastIndexAtStart uint64 // the log's last index at the start
@@ -88,11 +88,11 @@ type historyGuard struct {
 	// snapshot.
 	askedNewerInTerm uint64
 
-	blankLeaderIn uint64 // the last term whose leader has said that it has no data (R48)
+	noDataLeaderTerm uint64 // the last term whose leader has said that it has no data (R48)
 
 	// firstPossibleLeftover is the first entry that may be a leftover of a hashicorp/raft leader; 0
 	// if there is none.
-	firstUnproven uint64
+	firstPossibleLeftover uint64
 
 	dispute          *disputeError
 	stateReplacement *stateReplacement
@@ -112,7 +112,7 @@ type historyRecord struct {
 	// and replacingSnapshot is that of the leader's older snapshot. While unfinishedCopyTerm is not
 	// 0, the stored log is an unfinished copy of the log of the leader of term unfinishedCopyTerm.
 	replacedSnapshot, replacingSnapshot entryID
-	voidIn                              uint64
+	unfinishedCopyTerm                  uint64
 
 	// abandonedFrom is the first deleted entry that the FSM may have applied, or 0 (rule 8). The
 	// next restore clears it.
@@ -124,7 +124,7 @@ type historyRecord struct {
 
 	// noDataSnapshot is the last entry of a snapshot that a recovery has made of a server without
 	// data (R48).
-	blankSnapshot entryID
+	noDataSnapshot entryID
 }
 
 func (f *historyGuard) setPersistent(m historyRecord) {
@@ -144,10 +144,10 @@ func (f *historyGuard) load(isJoined bool, stored uint64) {
 		stored = max(stored, f.persistent.confirmed.index)
 	}
 	f.commitment.protectStoredCommit(min(stored, f.log.last.index))
-	f.isSnapshotUnconfirmed = !isJoined && f.persistent.confirmed != base && max(f.commitment.storedAtStart, f.fsm.last.index) <= base.index
+	f.snapshotMayBeUncommitted = !isJoined && f.persistent.confirmed != base && max(f.commitment.storedAtStart, f.fsm.last.index) <= base.index
 	if d := f.persistent.disputed; d.index > 0 && f.log.contains(d) {
 		f.commitment.raiseByItself(d.index)
-		f.isSnapshotUnconfirmed, f.dispute = false, &disputeError{d}
+		f.snapshotMayBeUncommitted, f.dispute = false, &disputeError{d}
 	}
 	if !f.keepsUnknownState() {
 		f.recordAbandoned(0)
@@ -161,7 +161,7 @@ func (f *historyGuard) storedCommit() uint64 { return f.proven(f.confirmedCommit
 // confirmedCommit returns the commit index, or 0 while it is that of a snapshot that may be
 // uncommitted.
 func (f *historyGuard) confirmedCommit() uint64 {
-	if f.isSnapshotUnconfirmed {
+	if f.snapshotMayBeUncommitted {
 		return 0
 	}
 	return f.commitment.commit
@@ -169,14 +169,14 @@ func (f *historyGuard) confirmedCommit() uint64 {
 
 // confirm records that this server's snapshot is committed.
 func (f *historyGuard) confirm() {
-	f.isSnapshotUnconfirmed = false
-	f.recordSnapshotConfirmed()
+	f.snapshotMayBeUncommitted = false
+	f.recordSnapshotCommitted()
 }
 
 // recordSnapshotCommitted stores the fact that this server's snapshot is committed, for the next
 // start. It does nothing while the snapshot may be uncommitted.
-func (f *historyGuard) recordSnapshotConfirmed() {
-	if m := f.persistent; !f.isSnapshotUnconfirmed {
+func (f *historyGuard) recordSnapshotCommitted() {
+	if m := f.persistent; !f.snapshotMayBeUncommitted {
 		m.confirmed = f.log.snapshotEnd
 		f.setPersistent(m)
 	}
@@ -185,12 +185,12 @@ func (f *historyGuard) recordSnapshotConfirmed() {
 // confirmSnapshotOnCommit is called when the commit index rises. A committed entry after the
 // snapshot commits the snapshot too. A restore that has waited for this commit is now due (rule 8).
 func (f *historyGuard) confirmSnapshotOnCommit(isLeader bool) {
-	if f.isSnapshotUnconfirmed {
+	if f.snapshotMayBeUncommitted {
 		f.confirm()
 	}
 	f.abandonStateIfDue()
 	if isLeader {
-		f.firstUnproven = 0
+		f.firstPossibleLeftover = 0
 		f.endDispute()
 	}
 }
@@ -198,7 +198,7 @@ func (f *historyGuard) confirmSnapshotOnCommit(isLeader bool) {
 // isUnforked reports whether nothing casts doubt on this server's history, and nothing is replacing
 // it.
 func (f *historyGuard) isUnforked() bool {
-	isInDoubt := f.isSnapshotUnconfirmed || f.firstUnproven != 0 || f.dispute != nil || f.fsmWork.lostEntries != nil
+	isInDoubt := f.snapshotMayBeUncommitted || f.firstPossibleLeftover != 0 || f.dispute != nil || f.fsmWork.lostEntries != nil
 	isBeingReplaced := f.replaceStateInTerm != 0 || f.stateReplacement != nil
 	return !isInDoubt && !isBeingReplaced
 }
@@ -217,14 +217,14 @@ func (f *historyGuard) hearCommit(index uint64) {
 func (f *historyGuard) rebase(id entryID) {
 	isKnown := f.log.contains(id)
 	// The old commit index belongs to the abandoned history.
-	if f.replaceStateInTerm != 0 || f.isSnapshotUnconfirmed && !isKnown {
+	if f.replaceStateInTerm != 0 || f.snapshotMayBeUncommitted && !isKnown {
 		f.commitment.abandonAfter(0)
 	}
 	if isKnown {
-		f.isSnapshotUnconfirmed = f.isSnapshotUnconfirmed && id == f.log.snapshotEnd
+		f.snapshotMayBeUncommitted = f.snapshotMayBeUncommitted && id == f.log.snapshotEnd
 	} else {
-		f.isSnapshotUnconfirmed = id.index > f.commitment.commit
-		f.firstUnproven = 0
+		f.snapshotMayBeUncommitted = id.index > f.commitment.commit
+		f.firstPossibleLeftover = 0
 	}
 	f.commitment.raiseByItself(id.index)
 	f.hasRestored = true
@@ -245,7 +245,7 @@ func (f *historyGuard) mayBeAbandoned() bool {
 	if f.hasMissedRecovery() {
 		return true
 	}
-	return f.isSnapshotUnconfirmed || f.replaceStateInTerm != 0 || f.dispute != nil || f.persistent.abandonedFrom > 0
+	return f.snapshotMayBeUncommitted || f.replaceStateInTerm != 0 || f.dispute != nil || f.persistent.abandonedFrom > 0
 }
 
 // hasMissedRecovery reports whether the FSM's state is from before a recovery, and no leader has
@@ -270,18 +270,18 @@ func (f *historyGuard) checkReadIndex(e forwardAnsweredEvent) forwardAnsweredEve
 	return e
 }
 
-var errUnconfirmedState = errors.New("this server's state comes from a snapshot that no leader has confirmed yet")
+var errStateMayBeUncommitted = errors.New("this server's state comes from a snapshot that no leader has confirmed yet")
 
 // checkSnapshot returns an error if no snapshot of the FSM may be taken now. isBrief is true if a
 // snapshot will soon be possible, because a leader is about to confirm that the state is committed.
 func (f *historyGuard) checkSnapshot(leader serverRef) (isBrief bool, err error) {
 	applied, _ := f.log.term(f.appliedIndex())
 	switch {
-	case f.isSnapshotUnconfirmed && !f.hasRestored:
+	case f.snapshotMayBeUncommitted && !f.hasRestored:
 		return false, ErrNothingNewToSnapshot
-	case f.isSnapshotUnconfirmed, applied <= f.persistent.replacedSnapshot.term && f.persistent.replacedSnapshot.index > 0:
+	case f.snapshotMayBeUncommitted, applied <= f.persistent.replacedSnapshot.term && f.persistent.replacedSnapshot.index > 0:
 		// A store would rank the new snapshot as older than the one that was replaced.
-		return leader != (serverRef{}) && f.replaceStateInTerm == 0, errUnconfirmedState
+		return leader != (serverRef{}) && f.replaceStateInTerm == 0, errStateMayBeUncommitted
 	case f.persistent.abandonedFrom > 0:
 		return false, errAbandonedState
 	case f.persistent.followedLeader.term > 0 && f.log.last == f.persistent.followedLeader.knownSnapshot:
@@ -301,7 +301,7 @@ func (f *historyGuard) revise(plan appendPlan, req *AppendEntriesRequest, leader
 		return plan, f.beginDispute(lost.held, leader)
 	}
 	if plan.consistency == fits {
-		f.noteProof(req, plan, mayHaveLeftovers)
+		f.notePossibleLeftovers(req, plan, mayHaveLeftovers)
 	} else if revised, isFinal := f.allowForLeftovers(req, plan, mayHaveLeftovers); isFinal {
 		return revised, nil
 	} else {
@@ -317,8 +317,8 @@ func (f *historyGuard) revise(plan appendPlan, req *AppendEntriesRequest, leader
 			return plan, f.beginDispute(last, leader)
 		}
 		f.giveUpState()
-	case plan.consistency == fits && f.isSnapshotUnconfirmed && f.stateReplacement == nil && f.fsmWork.pendingSnapshotEnd() != (entryID{}):
-		return plan, errUnconfirmedState // a snapshot that is being installed may discard these entries
+	case plan.consistency == fits && f.snapshotMayBeUncommitted && f.stateReplacement == nil && f.fsmWork.pendingSnapshotEnd() != (entryID{}):
+		return plan, errStateMayBeUncommitted // a snapshot that is being installed may discard these entries
 	case plan.consistency == fits && plan.match >= min(commit, f.log.last.index) && (f.dispute == nil || plan.match >= f.dispute.entry.index):
 		f.endDispute()
 	case f.awaitsReplacement():
@@ -338,7 +338,7 @@ func (f *historyGuard) lastCommitted() entryID {
 // mayGiveUpState reports whether this server's state may be replaced by the current leader's state
 // (R39, rule 4).
 func (f *historyGuard) mayGiveUpState() bool {
-	return f.isSnapshotUnconfirmed || f.log.snapshotEnd.index == 0 && !f.log.hasCommands || f.isRecoveredSince(f.lastCommitted())
+	return f.snapshotMayBeUncommitted || f.log.snapshotEnd.index == 0 && !f.log.hasCommands || f.isRecoveredSince(f.lastCommitted())
 }
 
 // isRecoveredSince reports whether RecoverCluster has run since the given entry was appended.
@@ -394,8 +394,8 @@ func (f *historyGuard) hearSnapshot(id entryID) error {
 // discardAbandonedEntries discards the entries after a snapshot that may be uncommitted, before a
 // leader's newer snapshot is stored. Otherwise a restart could load the new snapshot and find
 // entries above it that belong to the abandoned history.
-func (n *node) leaveBase() {
-	if n.historyGuard.awaitsReplacement() && n.historyGuard.isSnapshotUnconfirmed {
+func (n *node) discardAbandonedEntries() {
+	if n.historyGuard.awaitsReplacement() && n.historyGuard.snapshotMayBeUncommitted {
 		n.discardLog()
 	}
 }
@@ -453,16 +453,16 @@ func (f *historyGuard) endDispute() {
 // startOver forgets what was committed after this server's snapshot. The snapshot, if there is one,
 // counts as possibly uncommitted again.
 func (f *historyGuard) startOver() {
-	f.replaceStateInTerm, f.firstUnproven, f.dispute, f.isSnapshotUnconfirmed = 0, 0, nil, f.log.snapshotEnd.index > 0
-	f.setPersistent(historyRecord{abandonedFrom: f.persistent.abandonedFrom, followedLeader: f.persistent.followedLeader, blankSnapshot: f.persistent.blankSnapshot})
+	f.replaceStateInTerm, f.firstPossibleLeftover, f.dispute, f.snapshotMayBeUncommitted = 0, 0, nil, f.log.snapshotEnd.index > 0
+	f.setPersistent(historyRecord{abandonedFrom: f.persistent.abandonedFrom, followedLeader: f.persistent.followedLeader, noDataSnapshot: f.persistent.noDataSnapshot})
 }
 
 // settled returns the historyRecord to store after a recovery from the snapshot at index base. A
 // recovery ends any dispute with a leader, and any unfinished switch to a leader's snapshot.
 func (m historyRecord) settled(base uint64) historyRecord {
 	m.disputed = entryID{}
-	if m.voidIn != 0 || m.replacingSnapshot.index != base {
-		m.replacedSnapshot, m.replacingSnapshot, m.voidIn = entryID{}, entryID{}, 0
+	if m.unfinishedCopyTerm != 0 || m.replacingSnapshot.index != base {
+		m.replacedSnapshot, m.replacingSnapshot, m.unfinishedCopyTerm = entryID{}, entryID{}, 0
 	}
 	return m
 }
@@ -572,7 +572,7 @@ var errReplacementFailed = errors.New("this server is returning to its own snaps
 func (f *historyGuard) maySwitch() bool {
 	// A state replacement survives a crash only through the historyRecord, so the store must keep
 	// that.
-	if !f.isSnapshotUnconfirmed || stablekeys.DiscardsAdded(f.stable) {
+	if !f.snapshotMayBeUncommitted || stablekeys.DiscardsAdded(f.stable) {
 		return false
 	}
 	isLaterLeader := f.hardState.term > f.log.snapshotEnd.term
@@ -601,7 +601,7 @@ func (n *node) beginStateReplacement(id entryID, config configEntry, sink Snapsh
 		"hint", "this server's snapshot comes from a restore or recovery that no majority has confirmed")
 	f.stateReplacement = &stateReplacement{historyGuard: f, node: n, writer: &n.writer, term: n.hardState.term, former: n.configs.at(f.log.snapshotEnd.index), config: config, sink: sink}
 	m := f.persistent
-	m.replacedSnapshot, m.replacingSnapshot, m.voidIn = f.log.snapshotEnd, id, n.hardState.term
+	m.replacedSnapshot, m.replacingSnapshot, m.unfinishedCopyTerm = f.log.snapshotEnd, id, n.hardState.term
 	f.setPersistent(m)
 	f.replaceStateInTerm = 0
 	f.noteLeadersSnapshot(id)
@@ -632,7 +632,7 @@ func (f *historyGuard) flush(leader serverRef, isStoreFailing bool) {
 		f.stateReplacement.advance(leader, isStoreFailing)
 	case m.replacedSnapshot.index == 0:
 	case f.log.snapshotEnd.atLeast(m.replacedSnapshot):
-		m.replacedSnapshot, m.replacingSnapshot, m.voidIn = entryID{}, entryID{}, 0
+		m.replacedSnapshot, m.replacingSnapshot, m.unfinishedCopyTerm = entryID{}, entryID{}, 0
 		f.setPersistent(m)
 	}
 }
@@ -663,7 +663,7 @@ func (s *stateReplacement) advance(leader serverRef, isStoreFailing bool) {
 // restore stores the leader's snapshot and schedules the FSM's restore from it.
 func (s *stateReplacement) restore() {
 	sink, m := s.sink, s.persistent
-	s.stage, s.sink, m.voidIn = restoring, nil, 0
+	s.stage, s.sink, m.unfinishedCopyTerm = restoring, nil, 0
 	s.setPersistent(m)
 	s.node.recordAndCloseSink(sink, closingSnapshot{id: m.replacingSnapshot}, func(snapshot string, err error) {
 		if err != nil {
@@ -717,7 +717,7 @@ func (s *stateReplacement) fail(err error) {
 	}
 	s.logger.Warn("failed to switch to the leader's snapshot, going back to this server's own", "snapshot", s.persistent.replacedSnapshot.String(), "error", err)
 	m := s.persistent
-	m.voidIn = s.hardState.term
+	m.unfinishedCopyTerm = s.hardState.term
 	s.setPersistent(m)
 	s.replaceStateInTerm = s.term
 	s.node.startLogAt(m.replacedSnapshot, s.former)
@@ -736,7 +736,7 @@ func (s *stateReplacement) holdsAcknowledgements() bool {
 // atStart returns those of the listed snapshots that the server may use at startup. term is the
 // stored term. isUnfinishedCopy reports that the stored log is left over from an unfinished state
 // replacement, and must be discarded.
-func (m historyRecord) atStart(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, isVoid bool) {
+func (m historyRecord) atStart(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, isUnfinishedCopy bool) {
 	hasFormer, hasNew := false, false
 	for _, meta := range listed {
 		id := entryID{meta.Index, meta.Term}
@@ -748,12 +748,12 @@ func (m historyRecord) atStart(listed []*SnapshotMeta, term uint64) (usable []*S
 			usable = append(usable, meta)
 		}
 	}
-	if hasNew && m.voidIn == 0 {
+	if hasNew && m.unfinishedCopyTerm == 0 {
 		return usable, false
 	}
 	// If the term has risen since, the log is kept: hashicorp/raft may have run and appended
 	// entries after the replaced snapshot.
-	return listed, hasFormer && (m.voidIn == 0 || m.voidIn == term)
+	return listed, hasFormer && (m.unfinishedCopyTerm == 0 || m.unfinishedCopyTerm == term)
 }
 
 // --- Entries that a hashicorp/raft leader has left over
@@ -779,22 +779,22 @@ func (n *node) mayHaveLeftovers(req *AppendEntriesRequest) bool {
 
 // proven limits a commit index to the entries that cannot be leftovers.
 func (f *historyGuard) proven(commit uint64) uint64 {
-	if f.firstUnproven > 0 {
-		return min(commit, f.firstUnproven-1)
+	if f.firstPossibleLeftover > 0 {
+		return min(commit, f.firstPossibleLeftover-1)
 	}
 	return commit
 }
 
 // notePossibleLeftovers records which entries may be leftovers after a request that fits this
 // server's log.
-func (f *historyGuard) noteProof(req *AppendEntriesRequest, plan appendPlan, mayHaveLeftovers bool) {
+func (f *historyGuard) notePossibleLeftovers(req *AppendEntriesRequest, plan appendPlan, mayHaveLeftovers bool) {
 	switch {
 	case !mayHaveLeftovers || lastTerm(req) == req.Term:
 		if len(plan.entries) > 0 || plan.match >= f.log.last.index {
-			f.firstUnproven = 0
+			f.firstPossibleLeftover = 0
 		}
 	case len(plan.entries) > 0:
-		f.firstUnproven = f.proven(plan.entries[0].Index-1) + 1
+		f.firstPossibleLeftover = f.proven(plan.entries[0].Index-1) + 1
 	}
 }
 

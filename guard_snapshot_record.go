@@ -241,9 +241,9 @@ func (e *environment) pruneAfterRestore(sink SnapshotSink, err error) {
 // After the FSM refuses a snapshot the node keeps appending to its old log. Restoring that snapshot
 // now would discard those acknowledged entries. So a refused snapshot is usable only if the store
 // has deleted the snapshot that the log continues, and kept the refused one.
-func (u *snapshotRecord) inForce(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, refused recordItems, isVoid bool) {
+func (u *snapshotRecord) usableAtStart(listed []*SnapshotMeta, term uint64) (usable []*SnapshotMeta, refused recordItems, isUnfinishedCopy bool) {
 	u.followRenames(listed)
-	listed, isVoid = u.history.atStart(listed, term)
+	listed, isUnfinishedCopy = u.history.atStart(listed, term)
 	hasBase := u.base == "" || slices.ContainsFunc(listed, func(meta *SnapshotMeta) bool { return !u.has(meta) })
 	for _, meta := range listed {
 		if hasBase && u.items.isRefused(meta.ID) {
@@ -252,11 +252,11 @@ func (u *snapshotRecord) inForce(listed []*SnapshotMeta, term uint64) (usable []
 			usable = append(usable, meta)
 		}
 	}
-	return usable, refused, isVoid
+	return usable, refused, isUnfinishedCopy
 }
 
 // errCurrentSnapshotRemoved means that the store does not list the snapshot that the log continues.
-var errBaseRemoved = errors.New("the snapshot store has removed snapshot")
+var errCurrentSnapshotRemoved = errors.New("the snapshot store has removed snapshot")
 
 // checkRefused handles a node that would start from a snapshot that the FSM has refused. It returns
 // an error if that snapshot conflicts with entries that were appended to the log after the refusal.
@@ -275,7 +275,7 @@ func (u *snapshotRecord) checkRefused(usable []*SnapshotMeta, logs LogStore) err
 		}
 		if at, err := getLog(logs, meta.Index); last.Term > meta.Term && (err != nil || at.Term != meta.Term) {
 			return fmt.Errorf("%w %s, which the log continues, and kept %s, which the FSM has "+
-				"refused and which lacks entry %v; let the store retain more snapshots, and %s", errBaseRemoved, u.base, meta.ID, idOf(last), remedy)
+				"refused and which lacks entry %v; let the store retain more snapshots, and %s", errCurrentSnapshotRemoved, u.base, meta.ID, idOf(last), remedy)
 		}
 	}
 	return nil
@@ -283,7 +283,7 @@ func (u *snapshotRecord) checkRefused(usable []*SnapshotMeta, logs LogStore) err
 
 // usableSnapshotStore wraps the SnapshotStore of a stopped server. It lists only the snapshots that
 // the server could start from.
-type snapshotsInForce struct {
+type usableSnapshotStore struct {
 	*watchedSnapshots
 	stable StableStore // may be nil
 
@@ -293,7 +293,7 @@ type snapshotsInForce struct {
 	unfinished *unfinishedSnapshots // if set, List loads the recorded failures into it
 }
 
-func (s snapshotsInForce) List() ([]*SnapshotMeta, error) {
+func (s usableSnapshotStore) List() ([]*SnapshotMeta, error) {
 	listed, err := listSnapshots(s.SnapshotStore)
 	if err != nil {
 		return nil, err
@@ -305,8 +305,8 @@ func (s snapshotsInForce) List() ([]*SnapshotMeta, error) {
 			record.dropItemsAfterRecovery(listed, s.logs)
 		}
 		unfinished.load(record, listed)
-		listed = unfinished.withBaseIfNoneComplete(listed, record.base)
-		listed, _, _ = record.inForce(listed, 0)
+		listed = unfinished.withCurrentIfNoneComplete(listed, record.base)
+		listed, _, _ = record.usableAtStart(listed, 0)
 	}
 	if s.logs != nil {
 		listed = unfinished.withoutRedundant(listed, s.logs)
@@ -320,7 +320,7 @@ func (s snapshotsInForce) List() ([]*SnapshotMeta, error) {
 const (
 	forkFormat      = "marks %d@%d %d@%d %d@%d %d@%d %d"
 	abandonedFormat = "abandoned %d"
-	blankFormat     = "blank %d@%d"
+	noDataFormat    = "blank %d@%d"
 )
 
 // save writes the record to the StableStore as text, with one item per line.
@@ -331,13 +331,13 @@ func (u *snapshotRecord) save(s StableStore) error {
 	}
 	if m := u.history; m != (historyRecord{}) {
 		lines = append(lines, fmt.Sprintf(forkFormat, m.confirmed.index, m.confirmed.term, m.disputed.index, m.disputed.term,
-			m.replacedSnapshot.index, m.replacedSnapshot.term, m.replacingSnapshot.index, m.replacingSnapshot.term, m.voidIn))
+			m.replacedSnapshot.index, m.replacedSnapshot.term, m.replacingSnapshot.index, m.replacingSnapshot.term, m.unfinishedCopyTerm))
 	}
 	if u.history.abandonedFrom > 0 {
 		lines = append(lines, fmt.Sprintf(abandonedFormat, u.history.abandonedFrom))
 	}
-	if end := u.history.blankSnapshot; end.index > 0 {
-		lines = append(lines, fmt.Sprintf(blankFormat, end.index, end.term))
+	if end := u.history.noDataSnapshot; end.index > 0 {
+		lines = append(lines, fmt.Sprintf(noDataFormat, end.index, end.term))
 	}
 	if u.history.followedLeader.term > 0 {
 		lines = append(lines, u.history.followedLeader.String())
@@ -363,12 +363,12 @@ func loadSnapshotRecord(s StableStore) (snapshotRecord, error) {
 	for _, line := range lines[1:] {
 		var m historyRecord
 		if _, err := fmt.Sscanf(line, forkFormat, &m.confirmed.index, &m.confirmed.term, &m.disputed.index, &m.disputed.term,
-			&m.replacedSnapshot.index, &m.replacedSnapshot.term, &m.replacingSnapshot.index, &m.replacingSnapshot.term, &m.voidIn); err == nil {
+			&m.replacedSnapshot.index, &m.replacedSnapshot.term, &m.replacingSnapshot.index, &m.replacingSnapshot.term, &m.unfinishedCopyTerm); err == nil {
 			u.history = m
 		} else if _, err := fmt.Sscanf(line, abandonedFormat, &m.abandonedFrom); err == nil {
 			u.history.abandonedFrom = m.abandonedFrom
-		} else if _, err := fmt.Sscanf(line, blankFormat, &m.blankSnapshot.index, &m.blankSnapshot.term); err == nil {
-			u.history.blankSnapshot = m.blankSnapshot
+		} else if _, err := fmt.Sscanf(line, noDataFormat, &m.noDataSnapshot.index, &m.noDataSnapshot.term); err == nil {
+			u.history.noDataSnapshot = m.noDataSnapshot
 		} else if followed, ok := parseFollowedLeader(line); ok {
 			u.history.followedLeader = followed
 		} else if line != "" {

@@ -247,7 +247,7 @@ func (g *soleVoterGuard) inferFollowedLeader(storedTerm uint64) error {
 	isVoteForOther := g.hardState.vote.id != "" && g.hardState.vote.id != g.localID
 	// The server's own vote may be missing because the StableStore was replaced at some earlier
 	// time. A new store would have no cluster ID, and an old copy would have a term behind the log.
-	mayBeReplaced := g.clusterTag().ID() == 0 || storedTerm < last.term
+	mayBeReplaced := g.currentClusterID().ID() == 0 || storedTerm < last.term
 	switch {
 	case votedIn == last.term && isVoteForOther, votedIn < last.term && !mayBeReplaced:
 		g.recordFollowedLeader()
@@ -261,7 +261,7 @@ func (g *soleVoterGuard) inferFollowedLeader(storedTerm uint64) error {
 		}
 		// The server may have followed a leader first, and elected itself later. Recognizing a
 		// leader of its cluster takes a final cluster ID.
-		if g.clusterTag().Bound() != 0 {
+		if g.currentClusterID().Bound() != 0 {
 			g.findLastCommand()
 		}
 	}
@@ -365,7 +365,7 @@ func (n *node) tryCompareLastCommand(rpc transport.Responder, req *AppendEntries
 // mayCompareLastCommand reports whether a request calls for the comparison. It must be a valid one
 // from a leader with the same cluster ID, and no heartbeat.
 func (g *soleVoterGuard) mayCompareLastCommand(req *AppendEntriesRequest, from serverRef) bool {
-	isOfOwnCluster := req.Cluster == uint64(g.clusterTag()) && from != (serverRef{})
+	isOfOwnCluster := req.Cluster == uint64(g.currentClusterID()) && from != (serverRef{})
 	// The check is needless if this server has voted for the sender, or has already recorded that
 	// it follows a leader and must not elect itself.
 	needsCheck := g.configs.latest().isFromBootstrapOrRecovery() && !g.hardState.vote.is(from) && !g.mustNotLeadAlone()
@@ -393,7 +393,7 @@ func (n *node) rejoinLeader(leader serverRef) {
 	n.historyGuard.endDispute()
 	// The StableStore names one entry that a start may take as committed. The last shutdown may
 	// have put an entry there that is discarded now. Name the snapshot's last entry instead.
-	n.historyGuard.recordSnapshotConfirmed()
+	n.historyGuard.recordSnapshotCommitted()
 	n.rewindTo(kept)
 	n.soleVoterGuard.recordFollowedLeader()
 }
@@ -427,7 +427,7 @@ func (n *node) rejoinLeader(leader serverRef) {
 
 // mergeState is a read-only view of a node. Its methods decide whether a server that was
 // bootstrapped as a cluster of one may join another leader's cluster.
-type loneLeader struct {
+type mergeState struct {
 	*shared
 	hardState hardState
 	leader    serverRef
@@ -445,8 +445,8 @@ type loneLeader struct {
 
 // mergeState collects the state that decides whether this server, which may have led alone, can
 // join another leader's cluster.
-func (n *node) loneLeader() loneLeader {
-	v := loneLeader{shared: n.shared, hardState: n.hardState, leader: n.leader, log: &n.log, configs: &n.configs}
+func (n *node) mergeState() mergeState {
+	v := mergeState{shared: n.shared, hardState: n.hardState, leader: n.leader, log: &n.log, configs: &n.configs}
 	if l := n.leadership; l != nil {
 		v.isLeader, v.changedAlone, v.silentVoter = true, l.members.soleVoterChange, l.members.pendingSecondVoter()
 	}
@@ -466,7 +466,7 @@ const (
 // hasLed reports whether this server led the current term as the only voter, appended entries in
 // it, and has since stopped leading. No other server of its cluster can lead that term. A server
 // that already follows a leader has started over, and its entries of this term are that leader's.
-func (n loneLeader) hasLed() bool {
+func (n mergeState) hasLed() bool {
 	hasEntriesOfTerm := n.log.last.index > bootstrapEntries && n.log.last.term == n.hardState.term
 	return n.leader == (serverRef{}) && hasEntriesOfTerm &&
 		n.hardState.vote.is(serverRef{n.localID, n.localAddr}) && slices.Equal(n.configs.latest().config.voters(), []ServerID{n.localID})
@@ -475,7 +475,7 @@ func (n loneLeader) hasLed() bool {
 // isNewWithShortLog reports whether this server leads its first term, has at most one other member
 // in its configuration, and has a short log. A log this short is entirely in memory, so it can be
 // compared with another leader's log.
-func (n loneLeader) isNewWithShortLog() bool {
+func (n mergeState) isNewWithShortLog() bool {
 	leadsFirstTerm := n.isLeader && n.hardState.term == bootstrapTerm+1
 	isLogShort := n.log.lastCompacted.index == 0 && n.log.last.index <= bootstrapEntries+maxMergeEntries && n.log.tailBytes <= requestBytes
 	return leadsFirstTerm && isLogShort && len(n.configs.latest().config.Servers) <= 2
@@ -483,7 +483,7 @@ func (n loneLeader) isNewWithShortLog() bool {
 
 // mayJoin reports whether this newly bootstrapped leader may follow another leader of the same
 // term. If each has added the other, the one with the lower ID stays leader.
-func (n loneLeader) mayJoin(from serverRef) bool {
+func (n mergeState) mayJoin(from serverRef) bool {
 	if !n.isNewWithShortLog() || from == (serverRef{}) {
 		return false
 	}
@@ -499,14 +499,14 @@ func (n loneLeader) mayJoin(from serverRef) bool {
 
 // mayMerge reports whether this server may follow a leader that has a different cluster ID, and
 // keep its log. The leader must then show that it has this server's commands too (see joins).
-func (n loneLeader) mayMerge(term uint64, from serverRef) bool {
+func (n mergeState) mayMerge(term uint64, from serverRef) bool {
 	return term == n.hardState.term && n.mayJoin(from)
 }
 
 // givesWayTo reports whether this server has been alone, and gives way to the given leader if it
 // has no commands. If each has added the other, only one of them may give way. That is the one with
 // the lower term or else the higher ID, unless the other has refused it.
-func (n loneLeader) givesWayTo(term uint64, from serverRef) bool {
+func (n mergeState) givesWayTo(term uint64, from serverRef) bool {
 	configs := n.configsBefore(from)
 	if !n.isAloneIn(configs) {
 		return false
@@ -520,7 +520,7 @@ func (n loneLeader) givesWayTo(term uint64, from serverRef) bool {
 
 // configsBefore returns this server's configurations. If this server has added the given one as its
 // second voter, without success so far, the result lacks that change.
-func (n loneLeader) configsBefore(added serverRef) []configEntry {
+func (n mergeState) configsBefore(added serverRef) []configEntry {
 	configs := n.configs.list
 	if n.silentVoter != nil && n.silentVoter.server.ID == added.id {
 		return configs[:len(configs)-1]
@@ -530,7 +530,7 @@ func (n loneLeader) configsBefore(added serverRef) []configEntry {
 
 // asksForMore reports whether this newly bootstrapped leader must ask a rival leader for the
 // entries right after the bootstrap, which it needs in order to compare the two logs.
-func (n loneLeader) asksForMore(req *AppendEntriesRequest, from serverRef) bool {
+func (n mergeState) asksForMore(req *AppendEntriesRequest, from serverRef) bool {
 	lacksFirstEntries := req.PrevLogEntry > bootstrapEntries || req.PrevLogEntry == bootstrapEntries && len(req.Entries) == 0
 	return req.Term == n.hardState.term && n.mayJoin(from) && lacksFirstEntries
 }
@@ -538,14 +538,14 @@ func (n loneLeader) asksForMore(req *AppendEntriesRequest, from serverRef) bool 
 // tryAskForEntriesToMerge asks the sender for the start of its log, if this server has led a
 // cluster of its own and may have to merge with the sender's (R24). It reports whether it has
 // answered the request.
-func (n *node) tryAskLoneLeaderForMore(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
-	if n.loneLeader().asksForMore(req, from) {
+func (n *node) tryAskForEntriesToMerge(rpc transport.Responder, req *AppendEntriesRequest, from serverRef) bool {
+	if n.mergeState().asksForMore(req, from) {
 		resp := n.appendResponse(req.PrevLogEntry == bootstrapEntries)
 		// Ask for the entries that follow the bootstrap entry, to compare the logs.
 		resp.LastLog, resp.NoRetryBackoff = bootstrapEntries, true
 		// Send the cluster ID as provisional: the other leader would ignore a response with a
 		// different final ID.
-		resp.Cluster = uint64(n.clusterTag().ID().Offer())
+		resp.Cluster = uint64(n.currentClusterID().ID().Offer())
 		rpc.Respond(resp, nil)
 		return true
 	}
@@ -555,7 +555,7 @@ func (n *node) tryAskLoneLeaderForMore(rpc transport.Responder, req *AppendEntri
 // joins reports whether this newly bootstrapped leader can follow a rival leader without losing
 // entries. The rival's request must start right after the bootstrap entries, and must include all
 // of this server's later entries.
-func (n loneLeader) joins(req *AppendEntriesRequest) bool {
+func (n mergeState) joins(req *AppendEntriesRequest) bool {
 	if checkAppend(req) != nil {
 		return false
 	}
@@ -575,7 +575,7 @@ func (n loneLeader) joins(req *AppendEntriesRequest) bool {
 // isEquivalent reports whether two entries at the same index are equivalent. Two configurations may
 // differ in their addresses. isReplaced means that a later configuration replaces them, and then
 // their voters may differ too.
-func (n loneLeader) isEquivalent(a, b *Log, isReplaced bool) bool {
+func (n mergeState) isEquivalent(a, b *Log, isReplaced bool) bool {
 	if a.Term != b.Term || a.Type != b.Type {
 		return false
 	}
@@ -610,21 +610,6 @@ func (n loneLeader) isEquivalent(a, b *Log, isReplaced bool) bool {
 
 var errTooBusyToJoin = errors.New("this server will join the sender's cluster when its FSM and its stores are idle: retry later")
 
-// tryStartOver makes this server give up its log and cluster ID, if a request calls for that. It
-// reports whether the request must wait until the server has started over, because of this request
-// or an earlier one. The caller must then call postpone.
-func (n *node) tryStartOver(cmd any) bool {
-	if n.cluster.isStartingOver {
-		_, isLeaders := tagOf(cmd)
-		return isLeaders
-	}
-	if !n.mayStartOverFor(cmd) || n.isFSMOrStoreBusy() {
-		return false
-	}
-	n.startOver(n.senderOf(cmd), requestedTerm(cmd))
-	return true
-}
-
 // postpone handles a request again when the server has started over. If that fails, it calls fail.
 func (n *node) postpone(handle func(), fail func(error)) {
 	n.writer.whenSynced(func(err error) {
@@ -647,13 +632,13 @@ func (n *node) mayStartOverFor(cmd any) bool {
 	if !n.mayGiveUpLog() {
 		return false
 	}
-	theirs, isLeaders := tagOf(cmd)
+	theirs, isLeaders := clusterIDIn(cmd)
 	if !isLeaders && !isInvitation(cmd) || n.checkHeader(RPC{Command: cmd}) != nil || isMalformed(cmd) {
 		return false
 	}
 	from, term := n.senderOf(cmd), requestedTerm(cmd)
 	own := n.cluster.record
-	switch lone := n.loneLeader(); {
+	switch lone := n.mergeState(); {
 	case from == serverRef{}:
 		return false
 	case n.log.snapshotEnd.index > 0:
@@ -672,7 +657,7 @@ func (n *node) mayStartOverFor(cmd any) bool {
 // keepsClusterFrom reports whether this server has a final cluster ID, and would not start over if
 // the given leader of another cluster added it.
 func (n *node) keepsClusterFrom(leader serverRef, term uint64) bool {
-	own, lone := n.cluster.record, n.loneLeader()
+	own, lone := n.cluster.record, n.mergeState()
 	switch {
 	case own.Tag.Bound() == 0:
 		return false

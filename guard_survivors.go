@@ -3,10 +3,12 @@ package raft
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft/internal/protocol/clusterid"
+	"github.com/hashicorp/raft/internal/storage/stablekeys"
 )
 
 // Suppose that B and C lose their disks and bootstrap again, so that A has the only copy of the
@@ -63,28 +65,28 @@ type recoveryGuard struct {
 }
 
 // hasNoData reports whether this server has no data to protect.
-func (g *recoveryGuard) isBlank() bool {
-	return !g.log.hasCommands && g.historyGuard.persistent.isBlankAt(g.log.snapshotEnd)
+func (g *recoveryGuard) hasNoData() bool {
+	return !g.log.hasCommands && g.historyGuard.persistent.hasNoDataAt(g.log.snapshotEnd)
 }
 
 // hasNoDataAt reports whether the snapshot that ends at the given entry has no data. The zero entry
 // stands for no snapshot.
-func (m historyRecord) isBlankAt(snapshotEnd entryID) bool {
-	return snapshotEnd.index == 0 || snapshotEnd == m.blankSnapshot
+func (m historyRecord) hasNoDataAt(snapshotEnd entryID) bool {
+	return snapshotEnd.index == 0 || snapshotEnd == m.noDataSnapshot
 }
 
 // noteNoDataFlag records that the leader has no data, if its request says so.
-func (f *historyGuard) hearBlankFlag(req *AppendEntriesRequest) {
+func (f *historyGuard) noteNoDataFlag(req *AppendEntriesRequest) {
 	if req.Capabilities&IsBlank != 0 {
-		f.blankLeaderIn = req.Term
+		f.noDataLeaderTerm = req.Term
 	}
 }
 
 // noteLeadersSnapshot records that the snapshot that ends at id has no data, if it comes from a
 // leader without data and ends before that leader's term. A later snapshot may have commands.
 func (f *historyGuard) noteLeadersSnapshot(id entryID) {
-	if m := f.persistent; f.blankLeaderIn == f.hardState.term && id.term < f.blankLeaderIn {
-		m.blankSnapshot = id
+	if m := f.persistent; f.noDataLeaderTerm == f.hardState.term && id.term < f.noDataLeaderTerm {
+		m.noDataSnapshot = id
 		f.setPersistent(m)
 	}
 }
@@ -95,9 +97,9 @@ func (f *historyGuard) noteLeadersSnapshot(id entryID) {
 const keepBothCopies = "Keep the files of both servers, because each may have the only copy of its data"
 
 var (
-	errUnnamedLeader = errors.New("a recovery has run, so this server follows a leader that it has not voted for only once that leader names its cluster ID: retry later")
+	errLeaderWithoutClusterID = errors.New("a recovery has run, so this server follows a leader that it has not voted for only once that leader names its cluster ID: retry later")
 
-	errBlankSender = errors.New("this server has data from before a recovery, and the sender has none. " + keepBothCopies +
+	errSenderHasNoData = errors.New("this server has data from before a recovery, and the sender has none. " + keepBothCopies +
 		". To go on with that data, stop the clients, and start the servers without data on new directories")
 )
 
@@ -116,7 +118,7 @@ func (g *recoveryGuard) checkAcrossRecovery(cmd any) error {
 	case *RequestPreVoteRequest:
 		err = g.checkCandidateAcrossRecovery(preVoteRequestOf(req, g.senderOf(req)))
 	}
-	if err != nil && err != errUnnamedLeader {
+	if err != nil && err != errLeaderWithoutClusterID {
 		g.cluster.logRefusal(g.senderOf(cmd), err)
 	}
 	return err
@@ -126,15 +128,15 @@ func (g *recoveryGuard) checkAcrossRecovery(cmd any) error {
 // A recovered server's own entries do not count until one is committed, which commits its snapshot
 // too.
 func (g *recoveryGuard) isAcrossRecovery(term uint64) bool {
-	return hasJumped(g.log.last, term) || g.historyGuard.isSnapshotUnconfirmed && hasJumped(g.log.snapshotEnd, term)
+	return hasJumped(g.log.last, term) || g.historyGuard.snapshotMayBeUncommitted && hasJumped(g.log.snapshotEnd, term)
 }
 
 // refusesSenderWithoutData reports whether this server refuses a sender of the given term that has
 // no data. It does if it has a command, or a snapshot that may come from the recovery of a server
 // with data. Other snapshots are also taken in clusters without commands, whose members must go on
 // following each other.
-func (g *recoveryGuard) refusesBlank(term uint64) bool {
-	return g.isAcrossRecovery(term) && !g.isBlank() && (g.log.hasCommands || g.historyGuard.isSnapshotUnconfirmed)
+func (g *recoveryGuard) refusesSenderWithoutData(term uint64) bool {
+	return g.isAcrossRecovery(term) && !g.hasNoData() && (g.log.hasCommands || g.historyGuard.snapshotMayBeUncommitted)
 }
 
 // checkCandidateAcrossRecovery refuses a candidate that has another cluster ID, even a provisional
@@ -144,8 +146,8 @@ func (g *recoveryGuard) checkCandidateAcrossRecovery(candidate voteRequest) erro
 	switch {
 	case own.Differs(theirs) && (candidate.isRecovered() || g.isAcrossRecovery(candidate.term)) && !g.yieldsTo(candidate):
 		return errOtherCluster(g.localAddr, own, candidate.from.id, theirs)
-	case candidate.isBlank && g.refusesBlank(candidate.term) && candidate.last.atLeast(g.log.last):
-		return g.errBlank(theirs)
+	case candidate.hasNoData && g.refusesSenderWithoutData(candidate.term) && candidate.last.atLeast(g.log.last):
+		return g.noDataRefusal(theirs)
 	default:
 		return nil
 	}
@@ -154,17 +156,17 @@ func (g *recoveryGuard) checkCandidateAcrossRecovery(candidate voteRequest) erro
 // checkLeaderAcrossRecovery refuses a leader that has no data, or is still asking for the cluster
 // ID. A leader that has this server's vote has shown its ID as a candidate, and may need this
 // server's answer to learn the cluster's.
-func (g *recoveryGuard) checkLeaderAcrossRecovery(term uint64, req any, isLeaderBlank bool) error {
-	if !g.isAcrossRecovery(term) || term < g.hardState.term || g.isBlank() {
+func (g *recoveryGuard) checkLeaderAcrossRecovery(term uint64, req any, leaderHasNoData bool) error {
+	if !g.isAcrossRecovery(term) || term < g.hardState.term || g.hasNoData() {
 		return nil
 	}
-	theirs, _ := tagOf(req)
+	theirs, _ := clusterIDIn(req)
 	hasVote := term == g.hardState.term && g.hardState.vote.is(g.senderOf(req))
 	switch {
-	case isLeaderBlank && g.refusesBlank(term):
-		return g.errBlank(theirs.ID())
+	case leaderHasNoData && g.refusesSenderWithoutData(term):
+		return g.noDataRefusal(theirs.ID())
 	case g.cluster.record.Tag.Bound() != 0 && theirs == clusterid.None && !hasVote:
-		return errUnnamedLeader
+		return errLeaderWithoutClusterID
 	default:
 		return nil
 	}
@@ -172,21 +174,21 @@ func (g *recoveryGuard) checkLeaderAcrossRecovery(term uint64, req any, isLeader
 
 // noDataRefusal returns the error for a sender without data, whose cluster ID is theirs. Unless the
 // IDs suggest two clusters, the sender may be a member that has missed every command.
-func (g *recoveryGuard) errBlank(theirs clusterid.ID) error {
+func (g *recoveryGuard) noDataRefusal(theirs clusterid.ID) error {
 	if own := g.cluster.record.Tag.ID(); own != 0 && !own.Differs(theirs) {
-		return errBlankSender
+		return errSenderHasNoData
 	}
-	return fmt.Errorf("the sender probably %s: %w", otherCluster, errBlankSender)
+	return fmt.Errorf("the sender probably %s: %w", otherCluster, errSenderHasNoData)
 }
 
 // announcesNoData reports whether this server's requests say that it has no data (rule 3).
-func (g *recoveryGuard) announcesBlank() bool {
-	return g.hardState.term >= recoveryTermJump && g.isBlank()
+func (g *recoveryGuard) announcesNoData() bool {
+	return g.hardState.term >= recoveryTermJump && g.hasNoData()
 }
 
 // noDataFlag returns the flag by which a leader's requests say that it has no data, or 0.
-func (g *recoveryGuard) blankFlag() Capabilities {
-	if g.announcesBlank() {
+func (g *recoveryGuard) noDataFlag() Capabilities {
+	if g.announcesNoData() {
 		return IsBlank
 	}
 	return 0
@@ -195,11 +197,11 @@ func (g *recoveryGuard) blankFlag() Capabilities {
 // candidateClusterID returns the value of the field Cluster in a request for a vote or a pre-vote.
 // A recovered server sends its ID as provisional, so that voters without data get to see the
 // request. Voters of release 7 also recognize a recovered outsider by that.
-func (g *recoveryGuard) candidateTag() uint64 {
+func (g *recoveryGuard) candidateClusterID() uint64 {
 	if g.historyGuard.isRecoveredSince(g.log.last) {
-		return uint64(g.clusterTag().Provisional())
+		return uint64(g.currentClusterID().Provisional())
 	}
-	return uint64(g.clusterTag())
+	return uint64(g.currentClusterID())
 }
 
 // --- How a server without data yields (rule 2)
@@ -211,7 +213,7 @@ func (g *recoveryGuard) candidateTag() uint64 {
 // yieldsTo reports whether this server votes for a candidate whatever their logs and IDs are (rule
 // 2). A server with another final ID does so only if it can then start over.
 func (g *recoveryGuard) yieldsTo(candidate voteRequest) bool {
-	if !candidate.isRecovered() || !hasJumped(g.log.last, candidate.term) || !g.isBlank() || g.fsm.hasDurableChanges(g.log.firstEntry()) {
+	if !candidate.isRecovered() || !hasJumped(g.log.last, candidate.term) || !g.hasNoData() || g.fsm.hasDurableChanges(g.log.firstEntry()) {
 		return false
 	}
 	own, theirs := g.cluster.record, candidate.cluster.ID()
@@ -224,12 +226,12 @@ func (g *recoveryGuard) yieldsTo(candidate voteRequest) bool {
 // acceptsAsRecoveredMember reports whether this server has no data, and accepts a request's sender
 // at any address (R38, rule 8). The sender must be a candidate to which it yields, or a leader that
 // it lists.
-func (n *node) takesForSurvivor(cmd any) bool {
+func (n *node) acceptsAsRecoveredMember(cmd any) bool {
 	g, from := &n.recoveryGuard, n.senderOf(cmd)
 	if req, isVote := cmd.(*RequestVoteRequest); isVote {
 		return g.yieldsTo(voteRequestOf(req, from))
 	}
-	return g.isBlank() && g.listsLeader(from, requestedTerm(cmd), n.liveLeader())
+	return g.hasNoData() && g.listsLeader(from, requestedTerm(cmd), n.liveLeader())
 }
 
 // listsLeader reports whether a server without data takes a leader of the given term for a member.
@@ -241,25 +243,11 @@ func (g *recoveryGuard) listsLeader(from serverRef, term uint64, liveLeader serv
 	return members.listsSender(from) || isListed && hasJumped(g.log.last, term) && liveLeader == serverRef{}
 }
 
-// voterStateFor returns the state by which this node decides on a candidate's request, and the
-// value of the field Cluster in the response. A node that yields acts as if it had no log, and no
-// leader from before the recovery. It sends its ID as provisional, or the candidate would reject
-// the response.
-func (n *node) voterStateFor(candidate voteRequest) (v voterState, tag uint64) {
-	v, own := n.voterState(), n.clusterTag()
-	if !n.recoveryGuard.yieldsTo(candidate) {
-		return v, uint64(own)
-	}
-	v.last, v.cluster = entryID{}, 0
-	v.ignoresLeader = !n.historyGuard.isRecoveredSince(n.log.last)
-	return v, uint64(own.Provisional())
-}
-
 // survivorsHeadStart returns by how much this server postpones its campaign for a recovered server
 // that may have data (rule 2), or 0. That server may need two election timeouts, because it may
 // learn a higher term in its first campaign.
 func (n *node) survivorsHeadStart() time.Duration {
-	if n.recoveryGuard.isBlank() && n.historyGuard.isRecoveredSince(n.log.last) && len(n.otherVoters()) > 0 {
+	if n.recoveryGuard.hasNoData() && n.historyGuard.isRecoveredSince(n.log.last) && len(n.otherVoters()) > 0 {
 		return 4 * n.conf().HeartbeatTimeout
 	}
 	return 0
@@ -269,7 +257,7 @@ func (n *node) survivorsHeadStart() time.Duration {
 
 // storesHaveNoData reports whether a stopped server is known to have no data. last is the end of
 // the state that is being recovered, which lies beyond the log if only the FSM has that state.
-func areStoresBlank(conf *Config, logs LogStore, stable StableStore, snaps SnapshotStore, last entryID) bool {
+func storesHaveNoData(conf *Config, logs LogStore, stable StableStore, snaps SnapshotStore, last entryID) bool {
 	record, _ := loadSnapshotRecord(stable) // a store that rejects this key has no such record
 	list, err := listSnapshots(snaps)
 	if err != nil {
@@ -279,7 +267,7 @@ func areStoresBlank(conf *Config, logs LogStore, stable StableStore, snaps Snaps
 	if len(list) > 0 {
 		base = lastEntryOf(list[0])
 	}
-	if !record.history.isBlankAt(base) {
+	if !record.history.hasNoDataAt(base) {
 		return false
 	}
 	end, err := readLog(logs, base, hclog.NewNullLogger(), func(e *Log) error {
@@ -290,4 +278,111 @@ func areStoresBlank(conf *Config, logs LogStore, stable StableStore, snaps Snaps
 	})
 	mayHaveOwnState := last != end || end.index == 0 && conf.NoSnapshotRestoreOnStart
 	return err == nil && !mayHaveOwnState
+}
+
+// unbindCluster makes the cluster ID of a server without data provisional, so that the server
+// follows whichever of the listed servers is elected (R48).
+func unbindCluster(stable StableStore) error {
+	r, _, err := keysOf(stable).ReadCluster()
+	if err != nil || r.Tag.Bound() == 0 {
+		return err
+	}
+	return setAll(stable, []StableValue{{Key: stablekeys.Cluster, Bytes: clusterid.Record{Tag: r.Tag.ID().Offer()}.Encode()}})
+}
+
+// --- Separate recoveries
+//
+// Suppose that A and B are each recovered alone, and each takes a write. If both went on in the
+// same term, the two writes would have the same index and term, and the logs would pass for equal
+// once A added B. A recovery with an FSM keeps the cluster ID, so only the terms can tell such
+// histories apart. This guard stores nothing but the term, and can't join the histories. It has
+// three rules:
+//
+//  1. Each recovery draws its term at random.
+//  2. A server that was recovered alone refuses the servers of another recovery, and keeps its term
+//     to itself. Without commands it starts over instead (guard_sole_voter.go).
+//  3. Other servers may take their term from the other history, in which the next term is in use
+//     too. A candidate whose term has leapt since its last entry therefore skips some terms.
+
+const (
+	// recoverySpread is the range from which a recovery with an FSM draws its term. It is well
+	// below recoveryTermJump, so that the distance between two draws is never taken for a later
+	// recovery (R39).
+	recoverySpread = recoveryTermJump / 4
+
+	// electionSpread is the range from which a candidate draws its term after a leap.
+	electionSpread = 1 << 16
+
+	// minLeap is the least distance between two terms that is not put down to failed elections.
+	minLeap = 16
+)
+
+// drawRecoveryTerm returns the term for a recovery with an FSM of a server that has seen the given
+// term.
+func drawRecoveryTerm(known uint64) uint64 {
+	return known + recoveryTermJump + rand.Uint64N(recoverySpread)
+}
+
+// areDrawnApart reports whether two terms look like separate draws for the recovery of one cluster.
+// The upper limit also bounds how far a candidate that keeps failing can raise its term by rule 3.
+func areDrawnApart(a, b uint64) bool {
+	distance := max(a, b) - min(a, b)
+	return min(a, b) >= recoveryTermJump && distance >= minLeap && distance < recoverySpread*3/2
+}
+
+var errRecoveredApart = errors.New("this server " + otherCluster + ": it and the sender were recovered separately, and it has taken writes since. " +
+	keepBothCopies + ". To let it join, keep its directory, and start it on a new one")
+
+// errApartUntilAdded is the answer to a pre-vote from a server that was recovered separately, and
+// would start over if it were added. The ID is 0 unless the server's ID is final.
+func errApartUntilAdded(id clusterid.ID) error {
+	return fmt.Errorf("this server %s: it was recovered separately, and waits for AddVoter or AddNonvoter in the cluster with its ID, %v",
+		otherCluster, ClusterID(id))
+}
+
+// isRecoveredApart reports whether this server has led a cluster since a recovery, and the given
+// term is that of another recovery. The caller must know that the cluster has no other member.
+func (g *recoveryGuard) isRecoveredApart(term uint64) bool {
+	return areDrawnApart(g.log.last.term, term)
+}
+
+// checkRecoveredApart returns an error for a request that rule 2 refuses. The answer to a vote or
+// a pre-vote would reveal the term too.
+func (n *node) checkRecoveredApart(cmd any) error {
+	term := requestedTerm(cmd)
+	preVote, isPreVote := cmd.(*RequestPreVoteRequest)
+	if isPreVote {
+		term = preVote.Term
+	}
+	switch {
+	case !n.recoveryGuard.isRecoveredApart(term) || n.soleVoterGuard.mustNotLeadAlone() || !n.isAloneIn(n.mergeState().configsBefore(n.senderOf(cmd))):
+		return nil
+	case isPreVote && !n.log.hasCommands && !n.fsm.hasDurableChanges(n.log.firstEntry()) && hasJumped(n.log.snapshotEnd, term):
+		return errApartUntilAdded(n.currentClusterID().Bound())
+	default:
+		return errRecoveredApart
+	}
+}
+
+// nextTerm returns the term in which this server stands for election. That is the next term, or
+// after a recovery a later one (item 3 at the head of this section).
+func (g *recoveryGuard) nextTerm() uint64 {
+	switch {
+	case areDrawnApart(g.log.last.term, g.hardState.term):
+		return g.hardState.term + 1 + g.rng.Uint64N(electionSpread)
+	case g.hasTermOfOthersRecovery():
+		// A drawn term would be mistaken for a second recovery, to which the first may yield its
+		// state. The skip covers only three more elections of the recovered server.
+		return g.hardState.term + minLeap/4
+	default:
+		return g.hardState.term + 1
+	}
+}
+
+// hasTermOfOthersRecovery reports whether this server was not recovered, and has taken its term
+// from one that was, and not from an election. The upper limit is that of areDrawnApart.
+func (g *recoveryGuard) hasTermOfOthersRecovery() bool {
+	isRecovered := g.log.last == g.log.snapshotEnd && g.configs.latest().isFromBootstrapOrRecovery()
+	return !isRecovered && g.hardState.vote == serverRef{} && g.historyGuard.isRecoveredSince(g.log.last) &&
+		g.hardState.term-g.log.last.term < recoveryTermJump+recoverySpread*3/2
 }

@@ -187,13 +187,13 @@ func TestRecoveryGuardRules(t *testing.T) {
 		return phrases{
 			"a command":               func() { log.hasCommands = true },
 			"a snapshot":              func() { log.snapshotEnd = log.last },
-			"it is blank":             func() { g.historyGuard.persistent.blankSnapshot = log.snapshotEnd },
-			"it is unconfirmed":       func() { g.historyGuard.isSnapshotUnconfirmed = true },
+			"it is blank":             func() { g.historyGuard.persistent.noDataSnapshot = log.snapshotEnd },
+			"it is unconfirmed":       func() { g.historyGuard.snapshotMayBeUncommitted = true },
 			"the ID is provisional":   func() { g.cluster.record.Tag = tags["our"].Provisional() },
 			"an entry since":          func() { log.last = entryID{6, sender.term} },
 			"vote for the sender":     func() { state.term, state.vote = sender.term, sender.from },
 			"no recovery":             func() { sender.term = 3 },
-			"the sender is blank":     func() { sender.isBlank = true },
+			"the sender is blank":     func() { sender.hasNoData = true },
 			"the sender is behind":    func() { sender.last.index-- },
 			"the sender is no member": func() { sender.from = serverRef{"x", "X"} },
 			"the sender has moved":    func() { sender.from.addr = "X" },
@@ -203,11 +203,11 @@ func TestRecoveryGuardRules(t *testing.T) {
 			"candidate with _ ID":     func(id string) error { sender.cluster = tags[id]; return g.checkCandidateAcrossRecovery(sender) },
 			"leader with _ ID": func(id string) error {
 				req := &AppendEntriesRequest{RPCHeader: RPCHeader{ID: []byte(sender.from.id)}, Cluster: uint64(tags[id])}
-				return g.checkLeaderAcrossRecovery(sender.term, req, sender.isBlank)
+				return g.checkLeaderAcrossRecovery(sender.term, req, sender.hasNoData)
 			},
 			"yields":          func() bool { return g.yieldsTo(sender) },
-			"blank":           g.isBlank,
-			"announces blank": g.announcesBlank,
+			"blank":           g.hasNoData,
+			"announces blank": g.announcesNoData,
 		}
 	}, []rule{
 		{"a snapshot is data, unless a recovery has made it of a blank server",

@@ -129,11 +129,11 @@ func GetConfiguration(conf *Config, fsm FSM, logs LogStore, stable StableStore, 
 		return Configuration{}, err
 	}
 	own := *conf // copied, because Config.logger may set LogOutput
-	inForce := snapshotsInForce{&watchedSnapshots{SnapshotStore: snaps}, stable, logs, nil}
+	usableAtStart := usableSnapshotStore{&watchedSnapshots{SnapshotStore: snaps}, stable, logs, nil}
 	if own.NoSnapshotRestoreOnStart {
-		inForce.logs = nil
+		usableAtStart.logs = nil
 	}
-	meta, err := newestSnapshot(inForce, own.logger(), own.NoSnapshotRestoreOnStart)
+	meta, err := newestSnapshot(usableAtStart, own.logger(), own.NoSnapshotRestoreOnStart)
 	if err != nil {
 		return Configuration{}, err
 	}
@@ -456,7 +456,7 @@ func (n *node) caughtUpTo() uint64 {
 	switch a := n.admission.Load(); {
 	case a != nil && a.Term > 0 && n.log.last.term >= a.Term+recoveryTermJump:
 		return a.Since
-	case n.historyGuard.isSnapshotUnconfirmed:
+	case n.historyGuard.snapshotMayBeUncommitted:
 		return n.configs.latest().index
 	default:
 		return max(n.configs.latest().index, n.log.snapshotEnd.index)
@@ -615,7 +615,7 @@ func (c *joiner) take(ctx context.Context, a *admission, step founding.Step, now
 			first.Servers = append(first.Servers, Server{Voter, ServerID(s.ID), ServerAddress(a.Servers[i])})
 		}
 		// Reuse the ID of an interrupted founding, since other servers may have it.
-		next.Cluster = cmp.Or(c.clusterTag().Bound(), drawClusterID())
+		next.Cluster = cmp.Or(c.currentClusterID().Bound(), drawClusterID())
 		if slices.ContainsFunc(now, func(s founding.Introduction) bool { return s.Tag == clusterid.Absent }) {
 			// Some server uses no cluster ID, so the first leader decides on the ID.
 			next.Cluster = 0

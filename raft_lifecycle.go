@@ -291,7 +291,7 @@ func (n *node) loadHistory(fsm FSM, snaps *watchedSnapshots, tracker CommitTrack
 	n.historyGuard = historyGuard{environment: &n.environment, hardState: &n.hardState, base: &n.base, log: &n.log, commitment: &n.commitment,
 		fsmWork: &n.fsmWork, telemetry: n.telemetry, persistent: record.history}
 	logs := n.logs
-	list, refused, isVoid := record.inForce(list, n.hardState.term)
+	list, refused, isUnfinishedCopy := record.usableAtStart(list, n.hardState.term)
 	if err := record.checkRefused(list, logs); err != nil {
 		return err
 	}
@@ -303,9 +303,9 @@ func (n *node) loadHistory(fsm FSM, snaps *watchedSnapshots, tracker CommitTrack
 		n.snapshotSchedule.retry.load(list[0].ID, unfinished.isFlagged(list[0]), unfinished.hasFailed(list[0]), prefersComplete)
 	}
 	if prefersComplete {
-		list = unfinished.withoutRedundant(unfinished.withBaseIfNoneComplete(list, record.base), logs)
+		list = unfinished.withoutRedundant(unfinished.withCurrentIfNoneComplete(list, record.base), logs)
 	}
-	if isVoid {
+	if isUnfinishedCopy {
 		logs, tracker = new(InmemStore), nil
 		n.historyGuard.stateReplacement = &stateReplacement{historyGuard: &n.historyGuard, node: n, writer: &n.writer, stage: returning}
 	}
@@ -632,7 +632,7 @@ func (n *node) rememberCommit() {
 	isHealthy := n.failure == nil && n.storeOutage == nil
 	isAllWritten := isHealthy && w.inFlightBatch == nil && w.pending.empty()
 	// An entry of a history that may yet be replaced must not be recorded as committed (R39).
-	isSettled := isAllWritten && !n.hidesState() && n.historyGuard.stateReplacement == nil && n.historyGuard.firstUnproven == 0
+	isSettled := isAllWritten && !n.hidesState() && n.historyGuard.stateReplacement == nil && n.historyGuard.firstPossibleLeftover == 0
 	isNews := last.index > max(n.commitment.storedAtStart, n.log.snapshotEnd.index)
 	if w.tracker == nil || !isSettled || !isNews {
 		return
@@ -788,7 +788,7 @@ func (s *watchedSnapshots) explain(err error) error {
 	if _, hasFiles := s.SnapshotStore.(*FileSnapshotStore); hasFiles && s.damage != nil && errors.Is(err, errNoUsableSnapshot) {
 		return fmt.Errorf("%w; %w", err, s.damage)
 	}
-	if !isNotFound(err) && !errors.Is(err, errLogGap) && !errors.Is(err, errOnlyCopy) && !errors.Is(err, errBaseRemoved) {
+	if !isNotFound(err) && !errors.Is(err, errLogGap) && !errors.Is(err, errOnlyCopy) && !errors.Is(err, errCurrentSnapshotRemoved) {
 		return err
 	}
 	failure := s.failure

@@ -65,7 +65,7 @@ func PlanRecovery(logs LogStore, stable StableStore, snaps SnapshotStore, trans 
 		return RecoveryPlan{}, fmt.Errorf("failed to read current term: %w", err)
 	}
 	watched := &watchedSnapshots{SnapshotStore: snaps}
-	meta, err := newestSnapshot(snapshotsInForce{watched, stable, logs, nil}, logger, false)
+	meta, err := newestSnapshot(usableSnapshotStore{watched, stable, logs, nil}, logger, false)
 	if err != nil {
 		return RecoveryPlan{}, err
 	}
@@ -160,11 +160,11 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	own := *conf // copied, because Config.logger may set LogOutput
 	watched, logger := &watchedSnapshots{SnapshotStore: snaps}, own.logger()
 	unfinished := &unfinishedSnapshots{store: snaps}
-	last, err := replay(fsm, logs, snapshotsInForce{watched, stable, logs, unfinished}, logger, recoveryRestorer(conf, fsm, configuration, unfinished, logger))
+	last, err := replay(fsm, logs, usableSnapshotStore{watched, stable, logs, unfinished}, logger, recoveryRestorer(conf, fsm, configuration, unfinished, logger))
 	if err != nil {
 		return watched.explain(err)
 	}
-	isBlank := areStoresBlank(conf, logs, stable, snaps, last)
+	hasNoData := storesHaveNoData(conf, logs, stable, snaps, last)
 	if last.index == 0 {
 		// The server has a term but no log. Put the snapshot at index 1, in place of the bootstrap
 		// entry, so that the leader sends the snapshot to empty servers.
@@ -185,8 +185,8 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	}
 	if record, err := loadSnapshotRecord(stable); err == nil {
 		record.base, record.history = snapshot, historyRecord{}
-		if isBlank {
-			record.history.blankSnapshot = last
+		if hasNoData {
+			record.history.noDataSnapshot = last
 		}
 		// Best effort: if this fails, the next start merely logs that entries were lost.
 		_ = record.save(stable)
@@ -194,7 +194,7 @@ func RecoverCluster(conf *Config, fsm FSM, logs LogStore, stable StableStore, sn
 	if err := admitWithoutLeader(stable); err != nil {
 		return err
 	}
-	if isBlank && len(configuration.Servers) > 1 {
+	if hasNoData && len(configuration.Servers) > 1 {
 		if err := unbindCluster(stable); err != nil {
 			return err
 		}
@@ -278,16 +278,6 @@ func renewedClusterID(stable StableStore, plan RecoveryPlan, entry entryID) ([]S
 	}
 	renewed := old.AtStart(plan.CurrentTerm, plan.LastTerm).Renewed(drawClusterID(), entry.index, entry.term)
 	return []StableValue{{Key: stablekeys.Cluster, Bytes: renewed.Encode()}}, nil
-}
-
-// unbindCluster makes a blank server's cluster ID provisional, so that the server follows whichever
-// of the listed servers is elected (R48).
-func unbindCluster(stable StableStore) error {
-	r, _, err := keysOf(stable).ReadCluster()
-	if err != nil || r.Tag.Bound() == 0 {
-		return err
-	}
-	return setAll(stable, []StableValue{{Key: stablekeys.Cluster, Bytes: clusterid.Record{Tag: r.Tag.ID().Offer()}.Encode()}})
 }
 
 // logStoreEndsWith reports whether id is the last entry in the LogStore. The result is false if
@@ -385,7 +375,7 @@ func checkRecovered(stable StableStore, snaps SnapshotStore, last entryID) error
 	}
 	// Ignore the error: a store that rejects the key lists no unrestored snapshots.
 	record, _ := loadSnapshotRecord(stable)
-	list, _, _ = record.inForce(list, 0)
+	list, _, _ = record.usableAtStart(list, 0)
 	if newest := historyFromSnapshots(snaps, list, record).newest; newest != nil && !last.atLeast(entryID{newest.Index, newest.Term}) {
 		return fmt.Errorf("snapshot %s %w: the log ends at %d; "+
 			"to recover without that data, remove the snapshot from the snapshot store", newest.ID, errOnlyCopy, last.index)
@@ -490,102 +480,6 @@ func deleteLog(logs LogStore) error {
 		return fmt.Errorf("log compaction failed: %w", err)
 	}
 	return nil
-}
-
-// --- Separate recoveries
-//
-// This section keeps histories apart that were recovered separately from one cluster. A recovery
-// with an FSM keeps the cluster ID, so only the terms tell such histories apart. Their entries must
-// never have the same index and term, or their logs would be mistaken for equal. There are three
-// rules:
-//
-//  1. Each recovery draws its term at random.
-//  2. A server that was recovered alone refuses the servers of another recovery, and keeps its term
-//     to itself. Without commands it starts over instead (guard_sole_voter.go).
-//  3. Other servers may take their term from the other history, in which the next term is in use
-//     too. A candidate whose term has leapt since its last entry therefore skips some terms.
-
-const (
-	// recoverySpread is the range from which a recovery with an FSM draws its term. It is well
-	// below recoveryTermJump, so that the distance between two draws is never taken for a later
-	// recovery (R39).
-	recoverySpread = recoveryTermJump / 4
-
-	// electionSpread is the range from which a candidate draws its term after a leap.
-	electionSpread = 1 << 16
-
-	// minLeap is the least distance between two terms that is not put down to failed elections.
-	minLeap = 16
-)
-
-// drawRecoveryTerm returns the term for a recovery with an FSM of a server that has seen the given
-// term.
-func drawRecoveryTerm(known uint64) uint64 {
-	return known + recoveryTermJump + rand.Uint64N(recoverySpread)
-}
-
-// areDrawnApart reports whether two terms look like separate draws for the recovery of one cluster.
-// The upper limit also bounds how far a candidate that keeps failing can raise its term by rule 3.
-func areDrawnApart(a, b uint64) bool {
-	distance := max(a, b) - min(a, b)
-	return min(a, b) >= recoveryTermJump && distance >= minLeap && distance < recoverySpread*3/2
-}
-
-var errRecoveredApart = errors.New("this server " + otherCluster + ": it and the sender were recovered separately, and it has taken writes since. " +
-	keepBothCopies + ". To let it join, keep its directory, and start it on a new one")
-
-// errApartUntilAdded is the answer to a pre-vote from a server that was recovered separately, and
-// would start over if it were added. The ID is 0 unless the server is bound.
-func errApartUntilAdded(id clusterid.ID) error {
-	return fmt.Errorf("this server %s: it was recovered separately, and waits for AddVoter or AddNonvoter in the cluster with its ID, %v",
-		otherCluster, ClusterID(id))
-}
-
-// isRecoveredApart reports whether this server has led a cluster since a recovery, and the given
-// term is that of another recovery. The caller must know that the cluster has no other member.
-func (g *recoveryGuard) isRecoveredApart(term uint64) bool {
-	return areDrawnApart(g.log.last.term, term)
-}
-
-// checkRecoveredApart returns an error for a request that rule 2 refuses. The answer to a vote or
-// a pre-vote would reveal the term too.
-func (n *node) checkRecoveredApart(cmd any) error {
-	term := requestedTerm(cmd)
-	preVote, isPreVote := cmd.(*RequestPreVoteRequest)
-	if isPreVote {
-		term = preVote.Term
-	}
-	switch {
-	case !n.recoveryGuard.isRecoveredApart(term) || n.soleVoterGuard.mustNotLeadAlone() || !n.isAloneIn(n.loneLeader().configsBefore(n.senderOf(cmd))):
-		return nil
-	case isPreVote && !n.log.hasCommands && !n.fsm.hasDurableChanges(n.log.firstEntry()) && hasJumped(n.log.snapshotEnd, term):
-		return errApartUntilAdded(n.clusterTag().Bound())
-	default:
-		return errRecoveredApart
-	}
-}
-
-// nextTerm returns the term in which this server stands for election. That is the next term, or
-// after a recovery a later one (item 3 at the head of this section).
-func (g *recoveryGuard) nextTerm() uint64 {
-	switch {
-	case areDrawnApart(g.log.last.term, g.hardState.term):
-		return g.hardState.term + 1 + g.rng.Uint64N(electionSpread)
-	case g.hasTermOfOthersRecovery():
-		// A drawn term would be mistaken for a second recovery, to which the first may yield its
-		// state. The skip covers only three more elections of the recovered server.
-		return g.hardState.term + minLeap/4
-	default:
-		return g.hardState.term + 1
-	}
-}
-
-// hasTermOfOthersRecovery reports whether this server was not recovered, and has taken its term
-// from one that was, and not from an election. The upper limit is that of areDrawnApart.
-func (g *recoveryGuard) hasTermOfOthersRecovery() bool {
-	isRecovered := g.log.last == g.log.snapshotEnd && g.configs.latest().isFromBootstrapOrRecovery()
-	return !isRecovered && g.hardState.vote == serverRef{} && g.historyGuard.isRecoveredSince(g.log.last) &&
-		g.hardState.term-g.log.last.term < recoveryTermJump+recoverySpread*3/2
 }
 
 // --- Configuration files

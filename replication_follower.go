@@ -11,8 +11,8 @@ import (
 )
 
 // This file is the follower's side of AppendEntries, followed by the dispatch of all incoming
-// requests. A reader who wants only the paper can skip each call whose name begins with guard; those
-// are in guard.go. Votes are in election.go, and snapshots in snapshot_receive.go.
+// requests. A reader who wants only the paper can skip each call whose name begins with guard;
+// those are in guard.go. Votes are in election.go, and snapshots in snapshot_receive.go.
 //
 // R3: A follower's commit index is at most min(leader's commit index, last index verified by the
 // request). The leader applies that cap when it builds a request, because a hashicorp/raft follower

@@ -137,8 +137,8 @@ func (d *simDisk) termBefore(index uint64) (uint64, bool) {
 	if p := d.entry(index - 1); p != nil {
 		return p.Term, true
 	}
-	base, isVoid := d.usableSnapshot()
-	return base.term, base.index == index-1 && !isVoid
+	base, isUnfinishedCopy := d.usableSnapshot()
+	return base.term, base.index == index-1 && !isUnfinishedCopy
 }
 
 // note records an entry and checks the Log Matching property: all entries with the same index and
@@ -212,7 +212,7 @@ type view struct {
 	refused bool
 
 	// The server's snapshot may come from a Restore call that is not committed yet.
-	isSnapshotUnconfirmed bool
+	snapshotMayBeUncommitted bool
 
 	shown uint64 // the highest index for which WaitApplied returns without waiting
 }
@@ -229,7 +229,7 @@ func (n *simNode) view() *view {
 	if r.leadership != nil {
 		v.start = r.leadership.firstIndexOfTerm
 	}
-	v.isSnapshotUnconfirmed, v.shown = r.historyGuard.isSnapshotUnconfirmed || r.historyGuard.stateReplacement != nil, r.fsm.waiters.Visible.Load()
+	v.snapshotMayBeUncommitted, v.shown = r.historyGuard.snapshotMayBeUncommitted || r.historyGuard.stateReplacement != nil, r.fsm.waiters.Visible.Load()
 	return v
 }
 
@@ -257,7 +257,7 @@ func (b *book) boot(v *view) {
 // step checks a server after each of its steps.
 func (c *checker) step(v *view) {
 	b := c.books[v.id]
-	if v.isSnapshotUnconfirmed {
+	if v.snapshotMayBeUncommitted {
 		c.stepUnconfirmed(v, b)
 	} else {
 		c.stepConfirmed(v, b)
@@ -435,8 +435,8 @@ func (c *checker) quorum(v *view) {
 // covers reports whether a disk has an entry, in the log or in a snapshot.
 func (d *simDisk) covers(id entryID) bool {
 	e := d.entry(id.index)
-	base, isVoid := d.usableSnapshot()
-	return e != nil && e.Term == id.term && !isVoid || base.index >= id.index && base.term >= id.term || base.term > id.term
+	base, isUnfinishedCopy := d.usableSnapshot()
+	return e != nil && e.Term == id.term && !isUnfinishedCopy || base.index >= id.index && base.term >= id.term || base.term > id.term
 }
 
 // keeps checks that a committed entry never disappears from a server's disk.

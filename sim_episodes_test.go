@@ -546,13 +546,13 @@ func (c *checker) shows(id ServerID, index, sum uint64) {
 
 // usableSnapshot returns the last entry of the snapshot that the server would load if it restarted
 // now. It also reports whether the server would discard its log at that restart.
-func (d *simDisk) usableSnapshot() (id entryID, isVoid bool) {
+func (d *simDisk) usableSnapshot() (id entryID, isUnfinishedCopy bool) {
 	var meta *SnapshotMeta
 	if record := d.values[string(keyUnrestored)]; bytes.Contains(record, []byte("refused ")) ||
 		bytes.Contains(record, []byte("marks")) && !bytes.HasSuffix(record, []byte(" 0@0 0@0 0")) {
 		u, _ := loadSnapshotRecord(d)
 		listed, _ := d.List()
-		if listed, _, isVoid = u.inForce(listed, d.numbers[string(keyCurrentTerm)]); len(listed) > 0 {
+		if listed, _, isUnfinishedCopy = u.usableAtStart(listed, d.numbers[string(keyCurrentTerm)]); len(listed) > 0 {
 			meta = listed[0]
 		}
 	} else if len(d.snaps) > 0 { // This is the usual case, and it avoids the slow parsing above.
@@ -561,7 +561,7 @@ func (d *simDisk) usableSnapshot() (id entryID, isVoid bool) {
 	if meta == nil {
 		return entryID{}, false
 	}
-	return entryID{meta.Index, meta.Term}, isVoid
+	return entryID{meta.Index, meta.Term}, isUnfinishedCopy
 }
 
 // simVault is an FSM and a SnapshotStore like those of HashiCorp Vault. The FSM's state is a file,

@@ -1766,7 +1766,7 @@ func TestLostSnapshotIsNotReplacedByADoubtfulState(t *testing.T) {
 			n.fsmWork.hangCheck.applied = n.appliedIndex()
 			n.telemetry.hungFSM.Failed(n.now, n.logger.Warn, "hangs")
 		}},
-		"unconfirmed": {cause: func(n *node) { n.historyGuard.isSnapshotUnconfirmed = true }},
+		"unconfirmed": {cause: func(n *node) { n.historyGuard.snapshotMayBeUncommitted = true }},
 		"abandoned":   {cause: func(n *node) { n.historyGuard.persistent.abandonedFrom = 1 }},
 	} {
 		n, f := staged(t, "cluster 3").node("n2").raft, new(snapshotFuture)

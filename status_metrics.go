@@ -265,7 +265,7 @@ func (n *node) checkPeriodically() {
 	// comparison uses only entries in memory (R24). So a server keeps its caches while it could
 	// still be added in that way: it leads its first term, has a short log, and at most one other
 	// member.
-	if !n.loneLeader().isNewWithShortLog() {
+	if !n.mergeState().isNewWithShortLog() {
 		n.log.evictIfIdle()
 		// These two need no test for idleness. A busy node simply allocates them again.
 		n.proposals.copier.release()
