@@ -10,9 +10,17 @@ import (
 //
 // The paper assumes that a disk is never lost, that a cluster is bootstrapped once, and that a log
 // changes only through the protocol. Suppose instead that A, B and C form a cluster, and that A and
-// B lose their disks and are bootstrapped again. By the paper's rules they elect a leader, which
-// overwrites C's log, the last copy of the data. A guard is a defence against such a history. Each
-// has a file guard_*.go, whose head says what it stores, what it refuses and what it can't prevent.
+// B lose their disks and are bootstrapped again. While C is down, they elect leaders until their
+// term has passed C's. By the paper's rules their leader then overwrites C's log, the last copy of
+// the data. A guard is a defence against such a history. Each is in a file guard_*.go, where a
+// comment says what it stores, what it refuses and what it can't prevent.
+//
+// Those comments cite the rules of docs/internals/safety-rules.md by numbers such as R38, and the
+// releases of CHANGELOG.md. They often mention two ways for an operator to bypass the protocol.
+// Restore replaces the state of a running cluster by a backup. RecoverCluster, a "recovery", forces
+// a configuration on a stopped server, and raises its term by millions. Given an FSM, it replaces
+// the log by a snapshot with that configuration. Without one, it appends the configuration as an
+// entry.
 //
 // The handlers make one call into this file at each point where a guard matters, and the functions
 // below stand in the order of those calls. In a healthy cluster they refuse nothing.

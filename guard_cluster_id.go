@@ -25,8 +25,9 @@ import (
 // once a majority of the voters has stored it. One value, a clusterid.Tag, holds both the ID and
 // whether it is final.
 //
-// R38: A server whose cluster ID is final never takes part in a cluster with another ID. It refuses
-// that cluster's requests before it looks at their term, and ignores its responses.
+// R38: A server whose cluster ID is final takes no part in a cluster with another ID, except as
+// rules 7 and 9 and R48 allow. It refuses that cluster's requests before it looks at their term,
+// and ignores its responses.
 //
 // The guard can't recognize a sender that has no ID, because it runs hashicorp/raft or its
 // transport drops the field. Nor can it tell a cluster from a copy of its files, which has the same
@@ -35,23 +36,23 @@ import (
 // The members agree on the ID by rules 1 to 5. Package clusterid states those rules, and shows that
 // they never lock a member out. The other rules are:
 //
-//  6. The ID of a server that uses JoinCluster is final as soon as the server bootstraps the
-//     cluster with the others, or a leader admits it. Any other server ignores its stored ID if it
-//     has no log.
+//  6. The ID of a server that uses JoinCluster, which forms a cluster from a list of addresses, is
+//     final as soon as the server bootstraps the cluster with the others, or a leader admits it.
+//     Any other server ignores its stored ID if it has no log.
 //  7. RecoverCluster without an FSM generates a new ID, which takes effect with the recovery's
 //     entry. Until the recovered server adds another, it also refuses senders without an ID. A
 //     server with the former ID can rejoin only through AddVoter or AddNonvoter (see "Adding a
 //     server again after a recovery"). RecoverCluster with an FSM keeps the ID, because each
 //     surviving server is recovered separately (R48). Restore keeps the ID too.
-//  8. A server temporarily refuses non-members in two cases. A bootstrapped server without a final
-//     ID refuses a sender that has one, until a member responds with the sender's ID or ten
-//     ElectionTimeouts have passed. A server with a final ID and a live leader refuses leaders and
-//     candidates that have no ID yet. A sender that advertises no host, such as [::]:7000, counts
-//     as a member by its server ID alone. A server without data accepts a recovered member at any
-//     address (R48).
+//  8. A server temporarily refuses senders outside its configuration in two cases. A server that
+//     was bootstrapped with others and has no final ID refuses a sender with an unfamiliar final
+//     ID, until a member responds with that ID or ten ElectionTimeouts have passed. A server with a
+//     final ID and a live leader refuses leaders and candidates that have no ID yet. A sender that
+//     advertises no host, such as [::]:7000, counts as a member by its server ID alone. A server
+//     without data accepts a recovered member at any address (R48).
 //  9. A server that was bootstrapped alone adopts the ID of a leader that adds it, provided that no
-//     data is lost (R24). A server without commands or a snapshot also gives its ID up for a leader
-//     in its own configuration (guard_sole_voter.go).
+//     data is lost (R24). A server that has no commands, no snapshot and no live leader also gives
+//     its ID up for a leader in its own configuration (guard_sole_voter.go).
 
 // ClusterID distinguishes one cluster from another. It is generated at random. It is 0 for a server
 // that does not know its cluster's ID.

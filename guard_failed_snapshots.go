@@ -10,27 +10,29 @@ import (
 	"sync"
 )
 
-// Suppose that A takes a snapshot, and its FSM's Persist fails after writing half of the state.
-// Persist often begins with "defer sink.Close()", so the store keeps that half as its newest
-// snapshot. Later A sends that snapshot to the lagging follower B, or restores it after a restart.
-// If the FSM can read the half without an error, the rest of the state is silently lost.
+// Suppose that A takes a snapshot, and its FSM's Persist fails after writing half of the state to
+// the sink, the store's writer for a new snapshot. Persist often begins with "defer sink.Close()",
+// so the store keeps that half as its newest snapshot. Later A sends that snapshot to the lagging
+// follower B, or restores it after a restart. If the FSM can read the half without an error, the
+// rest of the state is silently lost.
 //
 // Closing the sink thus proves nothing. Persist gets the store's own sink, whose Close makes the
 // snapshot durable and lists it, so the snapshot counts as unfinished from then until Persist
-// returns nil. The guard refuses to send or restore an unfinished snapshot. What it stores depends
-// on the SnapshotStore:
+// returns nil. The guard refuses to send or restore an unfinished snapshot, except for the start
+// after a crash that is described below. What it stores depends on the SnapshotStore:
 //
 //   - The library's own stores flag such a snapshot and keep the older ones. They remove the
 //     snapshot if Persist fails or panics. After a crash the flag remains, and the snapshot may be
-//     complete or not. The next start uses that snapshot only if the older one and the log do not
-//     have the same data.
+//     complete or not. The next start restores that snapshot only if the log lacks entries between
+//     the last complete snapshot and that one.
 //   - A custom store can do neither, since the interface has no such calls. If that store lists a
 //     snapshot whose Persist has failed, the node records the failure in the StableStore
 //     (guard_snapshot_record.go), and persistRetry decides when to try again.
 //
 // The guard can't keep a custom store from deleting a good snapshot to make room for the failed
 // one. With such a store it also misses a crash between Close and the recording of the failure.
-// With any store it trusts a Persist that returns nil.
+// With any store it trusts a Persist that returns nil. Under NoSnapshotRestoreOnStart, the log may
+// continue from an unfinished snapshot after a start, since the FSM has the state itself.
 
 // persistSink is a sink whose store can take a closed snapshot back, like the file and in-memory
 // sinks.

@@ -33,27 +33,29 @@ import (
 //     come from a Restore or a recovery that no majority has. Log messages call it "unconfirmed".
 //     It counts in elections like an uncommitted entry.
 //  2. A leader's commit index shows that the snapshot is committed if it exceeds the snapshot's
-//     index, or equals it and no entry follows the snapshot. A leader whose own snapshot may be
-//     uncommitted announces the commit index 0.
+//     index, or equals it and this server has no entry after the snapshot. A leader whose own
+//     snapshot may be uncommitted announces the commit index 0.
 //  3. While the snapshot may be uncommitted, no read completes, and no new snapshot is taken.
 //  4. Such a snapshot gives way to the snapshot of a leader that contradicts it. Committed entries
-//     give way only by an operator's choice: either none of them is a command (R24), or the
-//     leader's term shows that RecoverCluster has run since (see hasJumped).
+//     give way in only two cases. Either the server has neither a snapshot nor a command for the
+//     FSM, and so loses no data (R24), or the leader's term shows that an operator has run
+//     RecoverCluster since (see hasJumped).
 //  5. If the leader's snapshot is older than this server's, installing it would drop entries that
 //     this server has acknowledged. So the server first copies the leader's log, and votes by its
 //     own snapshot until that log has an entry of a later term. See stateReplacement.
-//  6. On any other contradiction the server disputes the leader's log. It keeps its log, snapshots
-//     and FSM, takes no entries and serves no reads, also after a restart. It still votes, since a
-//     vote overwrites nothing. The dispute ends when a leader proves that its log has the disputed
-//     entry. The entries that a hashicorp/raft leader has left over from before a snapshot are no
-//     contradiction; see the last section.
-//  7. A server that has missed a recovery, or whose committed entries reach a read index before its
-//     log has matched the leader's, may have a state that the cluster has abandoned. No read
-//     completes on that state.
-//  8. An FSM that keeps its state may have applied the whole log before the start. If a recovery
-//     has given up some of those entries, the server stores that fact before it deletes them. It
-//     goes on taking entries, since the leader may need them committed to take a snapshot. The FSM
-//     applies none of the new ones, and waits for that snapshot.
+//  6. If a leader's entries contradict committed ones in any other case, the server disputes the
+//     leader's log. It keeps its log, snapshots and FSM, takes no entries and serves no reads, also
+//     after a restart. It still votes, since a vote overwrites nothing. The dispute ends when a
+//     leader proves that its log has the disputed entry. The entries that a hashicorp/raft leader
+//     has left over from before a snapshot are no contradiction; see the last section.
+//  7. A server that has missed a recovery may have a state that the cluster has abandoned. So may
+//     one whose log has not matched the leader's yet, even if its committed entries reach the index
+//     that the leader has told a read to wait for. No read completes on that state.
+//  8. An FSM that keeps its state across restarts (NoSnapshotRestoreOnStart) may have applied the
+//     whole log before the start. If a recovery has given up some of those entries, the server
+//     stores that fact before it deletes them. It goes on taking entries, since the leader may need
+//     them committed to take a snapshot. The FSM applies none of the new ones, and waits for that
+//     snapshot.
 //
 // No message says whether a snapshot is committed, because the commit index of any leader shows it,
 // even that of hashicorp/raft. A server votes by its snapshot's index and term. As in ordinary

@@ -38,8 +38,9 @@ import (
 //   - "refused ID": the FSM has refused this snapshot, which also has a line "ID". The next start
 //     does without it.
 //   - "failed E ID": the Persist of this snapshot has failed.
-//   - "listed E ID": the store may rename this unrestored snapshot, so every snapshot that ends at
-//     E is unrestored. A refusal passes on only once the store no longer lists ID.
+//   - "listed E ID": a custom store may give this unrestored snapshot another ID, so every snapshot
+//     that ends at E is unrestored. If the FSM has refused this one, the others count as refused
+//     only once the store no longer lists ID.
 //   - "partial E any": every snapshot that ends at E has failed, whatever its ID and size.
 //   - "whole E SIZE [ID]": such a snapshot is complete, despite a line "failed" or "partial".
 //   - "marks A B C D N": the facts about a forked history (R39), with 0@0 for no entry. A is known
@@ -55,7 +56,8 @@ import (
 //     no other voter. With an empty log, any snapshot but E comes from a recovery. R is true if the
 //     store may yet rename that one.
 //
-// Release 5 ignores and drops the lines listed, partial, whole, abandoned and followed.
+// Earlier releases (see CHANGELOG.md) read the record after a downgrade. Release 5 ignores and
+// drops the lines listed, partial, whole, abandoned and followed.
 
 // snapshotRecord is that record. It identifies snapshots by ID, not by index and term, because some
 // stores also list the FSM's live state as a snapshot, with the same index and term but another ID.

@@ -29,16 +29,19 @@ import (
 //
 // R43: A sole voter that follows another leader stores that leader's term in the StableStore
 // (followedLeader, "the record" below), before it stores the leader's entries or snapshot. It then
-// refuses to campaign, and votes like a server without a configuration. That needs no help from the
-// leader or the transport, and ends in one of three ways:
+// refuses to campaign, and takes every candidate for a voter, although it lists none of them. That
+// needs no help from the leader or the transport, and ends in one of four ways:
 //
 //   - The server gets a configuration with another voter.
 //   - Its configuration comes from a leader, and its log has reached the record's term. The leader
-//     of that term has no vote in its own log then, and so has really left this server alone.
-//   - The server is recovered. The recovery may be run by a version that does not know the record,
-//     so no field can announce it. The next start recognizes it by what every such recovery leaves:
-//     a new snapshot with the configuration index 1, and an empty log. A server with the record
-//     therefore never empties its log by a snapshot of its own.
+//     of that term then has the same configuration, in which it is no voter, and so has really left
+//     this server alone.
+//   - Its log has an entry of a later term, so the record is out of date. A recovery without an FSM
+//     appends such an entry.
+//   - The server is recovered with an FSM. The recovery may be run by a version that does not know
+//     the record, so no field can announce it. The next start recognizes it by what every such
+//     recovery leaves: an empty log, and a new snapshot whose configuration claims to be from index
+//     1. A server with the record therefore never empties its log by a snapshot of its own.
 //
 // The guard can't keep C from electing itself and taking writes before any leader has reached it,
 // because C then looks exactly like a real cluster of one.
@@ -400,22 +403,23 @@ func (n *node) rejoinLeader(leader serverRef) {
 
 // --- Merging clusters of one
 
-// Suppose that A and B were each bootstrapped as a cluster of one, and so each leads term 2. B
-// commits the write x at index 3. Then A adds B, with a configuration entry that also has index 3
-// and term 2. If B simply followed A, the two logs would seem to match. B would keep x, which A
-// never gets, and their states would differ for ever.
+// Suppose that A and B were each bootstrapped as a cluster of one. A bootstrap uses term 1, so each
+// leads term 2. B commits the write x at index 3. Then A adds B, with a configuration entry that
+// also has index 3 and term 2. If B simply followed A, the two logs would seem to match. B would
+// keep x, which A never gets, and their states would differ for ever.
 //
 // To refuse every such leader is no answer, because some services start this way: one server adds
 // the others, or each adds all that it discovers. By then every server leads term 2 and has two
 // entries, its configuration and a no-op. This happens to work with hashicorp/raft, where a leader
 // follows any other leader, as long as the logs do not conflict.
 //
-// So B follows A only if that loses nothing. If B has no commands, it deletes its entries and
-// follows A in any term (see startOver). Otherwise B follows A only in their first term, and only
-// if each of B's entries after the first two is in A's log at the same index. In both cases B
-// adopts A's cluster ID (R38), which is all that this guard stores. In any other case B refuses A.
-// The guard can't combine two different sets of writes, or compare more than maxMergeEntries
-// entries, and it does not keep A from adding a server that then refuses it.
+// So B follows A only if that loses nothing. If B has neither commands nor a snapshot, it deletes
+// all entries but the first, and follows A in any term (see startOver). Otherwise B follows A only
+// while both lead term 2, and only if each of B's entries after the first two is in A's log at the
+// same index. In both cases B adopts A's cluster ID (R38), which is all that this guard stores. In
+// any other case B refuses A. The guard can't combine two different sets of writes, or compare more
+// than maxMergeEntries entries, and it does not keep A from adding a server that then refuses it.
+// By the following rule, A stays leader then, and can undo the addition.
 //
 // R24: A membership change made by the only voter is committed, with all entries before it, by that
 // voter's own durable copy, since that server is in every majority before and after the change.

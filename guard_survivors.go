@@ -24,22 +24,25 @@ import (
 //
 // R48: A recovery overwrites no other cluster.
 //
-//  1. A server with data keeps its cluster ID through a recovery, and if that ID is final, it takes
-//     part only with servers that show the same one.
-//  2. A server without data lets a recovered member of its configuration campaign first, and votes
-//     for that server whatever their logs and cluster IDs are. The member may have any address,
-//     since a move is the usual reason for a recovery. A server that was bootstrapped alone lists
-//     no members, and yields to any recovered server.
-//  3. A server without data says so in its requests (IsBlank and the field Blank), and no server
-//     with data from before the recovery votes for it or follows it.
+//  1. A server with data keeps its cluster ID (guard_cluster_id.go) through a recovery with an FSM,
+//     and if that ID is final, it takes part only with servers that show the same one.
+//  2. A server without data votes for a recovered member of its configuration whatever their logs
+//     are. It disregards their cluster IDs too, unless its own is final and it can't give that up
+//     (see yieldsTo). Once its own term shows the recovery, it also lets that member campaign
+//     first. The member may have any address, since a move is the usual reason for a recovery. A
+//     server that was bootstrapped alone lists no members, and yields to any recovered server.
+//  3. A server without data says so in its requests (IsBlank and the field Blank), and a server
+//     with data from before the recovery neither votes for it nor follows it.
 //
 // The rules end for a server once it has an entry from after the recovery, and knows that its
 // snapshot is committed.
 //
 // The guard can't keep B and C from electing a leader and taking writes while A is down. A then
 // keeps its data and refuses them, and the operator must choose. Rule 1 also does not protect a
-// server whose cluster ID is provisional. Such an ID stays provisional, because it may be outdated,
-// and would then lock its server out.
+// server whose cluster ID is still provisional. A recovery does not make such an ID final, because
+// it may be outdated, and would then lock its server out. Rule 3 may not protect a server that has
+// only a snapshot known to be committed, and no command after it, because clusters without commands
+// take such snapshots too.
 
 // hasJumped reports whether a recovery lies between an entry and a later term. Nothing else raises
 // the term by as much as recoveryTermJump.
@@ -295,14 +298,16 @@ func unbindCluster(stable StableStore) error {
 // Suppose that A and B are each recovered alone, and each takes a write. If both went on in the
 // same term, the two writes would have the same index and term, and the logs would pass for equal
 // once A added B. A recovery with an FSM keeps the cluster ID, so only the terms can tell such
-// histories apart. This guard stores nothing but the term, and can't join the histories. It has
-// three rules:
+// histories apart. This guard stores nothing but the term. It can't join the histories, or
+// recognize two recoveries whose terms happen to be less than minLeap apart. It has three rules:
 //
 //  1. Each recovery draws its term at random.
-//  2. A server that was recovered alone refuses the servers of another recovery, and keeps its term
-//     to itself. Without commands it starts over instead (guard_sole_voter.go).
-//  3. Other servers may take their term from the other history, in which the next term is in use
-//     too. A candidate whose term has leapt since its last entry therefore skips some terms.
+//  2. A server that was recovered alone refuses the servers of another recovery, with an error that
+//     does not reveal its term. If it has no commands, it instead deletes its entries and follows
+//     their leader ("Starting over in another cluster" in guard_sole_voter.go).
+//  3. Any other server may adopt a term from the other history, which may have used the next term
+//     too. A candidate whose term is far above that of its last entry therefore skips some terms
+//     (see nextTerm).
 
 const (
 	// recoverySpread is the range from which a recovery with an FSM draws its term. It is well

@@ -29,15 +29,16 @@ import (
 //     votes, so none of them had stood in a later term.
 //   - A majority of the other voters stores a new entry, and so refuses every earlier candidate.
 //
-// Any new entry will do for the second proof. The leader appends one only if a voter does not
-// answer and nobody writes, because no FSM sees a no-op, while services wait for their FSM to reach
-// the commit index.
+// The other voters include the leader, and any new entry will do for the second proof. The leader
+// appends a no-op for it only if a voter does not answer and nobody writes. It avoids that entry
+// because no FSM sees a no-op, so a service that waits for its FSM to reach the commit index would
+// have to wait for the next write.
 //
 // If neither proof can come, the leader accepts the risk, because to halt the cluster would be
 // worse. If too few of the others store entries in time, the heartbeats of their majority suffice:
 // they rule out a later leader, though not a candidate. If too few have answered lately, the voter
 // is not suspended at all. The guard also can't see a loss from before this leader's term, or keep
-// the voter from voting a second time in a term.
+// the voter from voting a second time in a term. It is off with a ProtocolVersion below 3.
 
 // logLoss tracks whether a peer has lost entries that it had acknowledged, and whether the leader
 // sends it nothing for that reason.
@@ -204,10 +205,11 @@ func (m *members) suspensionNeedsEntry(p *peer) bool {
 // more, which replaces that of every member. The leader's configuration may be the wrong one, so it
 // refuses to correct the others, and only reports the difference, unless:
 //
-//   - a majority of its voters has reported the same voters;
+//   - a majority of its voters has reported the same voters as its own;
 //   - no member has reported another address for any other member, since that address may be the
 //     only one that works from there; and
-//   - no server answers that is a voter for some member, but not for the leader.
+//   - each server that only other members list as a voter, such as D or E, has failed to answer the
+//     leader's probes.
 //
 // The guard can't prevent two leaders before the correction, or while those conditions fail, as
 // they do if D and E are already running. It also can't check a follower whose version or transport
