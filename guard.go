@@ -23,7 +23,8 @@ import (
 // entry.
 //
 // The handlers make one call into this file at each point where a guard matters, and the functions
-// below stand in the order of those calls. In a healthy cluster they refuse nothing.
+// below stand in the order of those calls. In a healthy cluster they refuse nothing. They also make
+// the checks that share those points: of absurd terms, admissions, versions and failing stores.
 
 // --- Every request
 

@@ -85,7 +85,7 @@ type publishedCluster struct {
 	// final (rule 8).
 	answeredID atomic.Uint64
 
-	recalled atomic.Pointer[clusterid.Servers] // the re-added servers, which may have formerID
+	readded atomic.Pointer[clusterid.Servers] // the re-added servers, which may have formerID
 }
 
 // currentClusterID returns this server's cluster ID as its messages carry it, which also says
@@ -121,7 +121,7 @@ type clusterIdentity struct {
 
 	refusals failurelog.Log
 
-	recallField []byte // the value of the field Recall in this server's requests as a leader
+	readdedField []byte // the value of the field Recall in this server's requests as a leader
 
 	// isStartingOver is true if the server is deleting its entries, and will then give up its ID
 	// (rule 9).
@@ -267,7 +267,7 @@ func (l *leadership) noteClusterIDInAck(p *peer, e appendAnsweredEvent) {
 // such a request by resending the commit index.
 func (l *leadership) noteClusterIDInHeartbeat(p *peer, field uint64) {
 	p.cluster.Hear(clusterid.Tag(field))
-	p.recall = false
+	p.sendsFormerID = false
 	if l.agreement.Owes(p.cluster) {
 		p.progress.SentCommit = 0
 	}
@@ -403,13 +403,13 @@ func (c *clusterIdentity) giveUp(term uint64) {
 // leader sends its next heartbeat with the former ID, marked as provisional. That makes the
 // server's own ID provisional too, so the server then accepts the new ID.
 
-// recall is true if the next heartbeat to a peer carries the former ID, provided that the peer is
-// on the list of re-added servers.
-type recall bool
+// sendsFormerID is true if the next heartbeat to a peer carries the former ID, provided that the
+// peer is on the list of re-added servers.
+type sendsFormerID bool
 
 // failed is called after a heartbeat has failed. It alternates between the two IDs while the peer
 // refuses them.
-func (r *recall) failed(err error) { *r = recall(!bool(*r) && isOtherCluster(err)) }
+func (r *sendsFormerID) failed(err error) { *r = sendsFormerID(!bool(*r) && isOtherCluster(err)) }
 
 // noteReaddedServer puts the server that a membership change has added on the list of re-added
 // servers, if it may still have the cluster ID from before a recovery.
@@ -424,8 +424,8 @@ func (l *leadership) noteReaddedServer(c membershipChange) {
 // pruneReaddedServers takes each server off the list that has followed this leader or is no longer
 // a member.
 func (l *leadership) pruneReaddedServers() {
-	if recalled := l.cluster.record.Recalled; recalled != "" {
-		l.setReaddedServers(slices.DeleteFunc(recalled.IDs(), func(id string) bool {
+	if readded := l.cluster.record.Recalled; readded != "" {
+		l.setReaddedServers(slices.DeleteFunc(readded.IDs(), func(id string) bool {
 			p := l.members.peer(ServerID(id))
 			return p == nil || p.progress.Match >= l.firstIndexOfTerm
 		}))
@@ -444,11 +444,11 @@ func (l *leadership) setReaddedServers(ids []string) {
 
 // storeReaddedServers queues a write of the former cluster ID and the re-added servers, and reports
 // whether they have changed.
-func (c *clusterIdentity) storeReaddedServers(former clusterid.ID, recalled clusterid.Servers) (isChanged bool) {
-	if c.record.Recovery.Former == former && c.record.Recalled == recalled {
+func (c *clusterIdentity) storeReaddedServers(former clusterid.ID, readded clusterid.Servers) (isChanged bool) {
+	if c.record.Recovery.Former == former && c.record.Recalled == readded {
 		return false
 	}
-	c.record.Recovery.Former, c.record.Recalled = former, recalled
+	c.record.Recovery.Former, c.record.Recalled = former, readded
 	c.writer.setCluster(c.record)
 	c.publishReaddedServers()
 	return true
@@ -461,8 +461,8 @@ func (c *clusterIdentity) copyReaddedServers(req *AppendEntriesRequest) {
 	if len(req.Recall) == 0 || c.record.Tag.ID() == 0 || c.record.Tag.ID() != clusterid.Tag(req.Cluster).ID() {
 		return
 	}
-	if former, recalled, ok := clusterid.DecodeRecall(req.Recall); ok {
-		c.storeReaddedServers(former, recalled)
+	if former, readded, ok := clusterid.DecodeRecall(req.Recall); ok {
+		c.storeReaddedServers(former, readded)
 	}
 }
 
@@ -470,15 +470,15 @@ func (c *clusterIdentity) copyReaddedServers(req *AppendEntriesRequest) {
 // have it, visible to other goroutines.
 func (c *clusterIdentity) publishReaddedServers() {
 	record := c.record
-	c.recallField = record.EncodeRecall()
+	c.readdedField = record.EncodeRecall()
 	c.formerID.Store(uint64(record.Recovery.Former))
-	c.recalled.Store(&record.Recalled)
+	c.readded.Store(&record.Recalled)
 }
 
 // formerClusterIDOf returns the final cluster ID from before the recovery if the given server is on
 // the list of re-added servers, and otherwise 0.
 func (s *shared) formerClusterIDOf(id ServerID) clusterid.Tag {
-	if recalled := s.recalled.Load(); recalled != nil && slices.Contains(recalled.IDs(), string(id)) {
+	if readded := s.readded.Load(); readded != nil && slices.Contains(readded.IDs(), string(id)) {
 		return clusterid.ID(s.formerID.Load()).Binding()
 	}
 	return clusterid.Absent
@@ -496,7 +496,7 @@ func (s *shared) askForVote(voter ServerID, tag uint64, ask func(tag uint64) err
 
 // heartbeatClusterID returns the value of the field Cluster in a heartbeat to a peer.
 func (l *leadership) heartbeatClusterID(p *peer) uint64 {
-	if p.recall {
+	if p.sendsFormerID {
 		if former := l.formerClusterIDOf(p.server.ID); former != clusterid.Absent {
 			return uint64(former.ID().Offer())
 		}

@@ -351,8 +351,8 @@ func (g *recoveryGuard) isRecoveredApart(term uint64) bool {
 	return areDrawnApart(g.log.last.term, term)
 }
 
-// checkRecoveredApart returns an error for a request that rule 2 refuses. The answer to a vote or
-// a pre-vote would reveal the term too.
+// checkRecoveredApart returns an error for a request that this section's rule 2 refuses. The answer
+// to a vote or a pre-vote would reveal the term too.
 func (n *node) checkRecoveredApart(cmd any) error {
 	term := requestedTerm(cmd)
 	preVote, isPreVote := cmd.(*RequestPreVoteRequest)
@@ -370,7 +370,7 @@ func (n *node) checkRecoveredApart(cmd any) error {
 }
 
 // nextTerm returns the term in which this server stands for election. That is the next term, or
-// after a recovery a later one (item 3 at the head of this section).
+// after a recovery a later one (this section's rule 3).
 func (g *recoveryGuard) nextTerm() uint64 {
 	switch {
 	case areDrawnApart(g.log.last.term, g.hardState.term):
