@@ -128,7 +128,7 @@ func TestLeaderThatIsBackInItsTermIsNoChange(t *testing.T) {
 		cut := caseOf(health.NoLeader)
 		cut.Cause(l, follower)
 		l.Run(10 * time.Second)
-		if follower.Node().Leader() != "" {
+		if _, id := follower.Node().LeaderWithID(); id != "" {
 			t.Fatal("the follower still knows its leader")
 		}
 		cut.Cure(l, follower)
