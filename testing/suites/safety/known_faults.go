@@ -63,6 +63,11 @@ var knownFaults = []excuse{
 		way:    "A server leads by a wrong configuration",
 	},
 	{
+		symptoms: anyDamage, history: ` hashicorp `, circumstance: words.OlderLedAlone,
+		reason: "a member with a list of one leads as soon as it misses its leader, if it runs hashicorp/raft",
+		way:    "A server leads by a wrong configuration",
+	},
+	{
 		symptoms: anyDamage, history: `wipeshort:\S+ (\S+ )*wipe(short|boot)|wipeboot:\S+ (\S+ )*wipeshort`, circumstance: words.ForgottenTermLedTwice,
 		reason: "two servers with new disks are a majority of a list that lacks the leader, and elect another",
 		way:    "A server leads by a wrong configuration",

@@ -32,6 +32,10 @@ var excuses = []excuse{
 		reason: "a majority has forgotten a committed entry", way: "A majority loses its disks",
 	},
 	{
+		symptoms: "lost-write stale-read no-start", history: `:\d+ (\S+ )*survivekeep:.* wipe`, circumstance: words.NotWipedAlone,
+		reason: "a fault has kept the old members from joining a survivor, which then loses its disk", way: "A majority loses its disks",
+	},
+	{
 		symptoms: "erased", history: ` (plainnet|fewkeys|hashicorp) `, circumstance: words.BothWrote,
 		reason: "without cluster IDs, nothing shows which of two histories is the older one", way: "Two histories meet without cluster IDs",
 	},

@@ -54,7 +54,10 @@ func (p *player) askReady(c *computer) error {
 // checkList notes a leader that has followed the cluster, and now leads by its own list of one.
 func (p *player) checkList(leader *service) {
 	c := leader.computer
-	if c.hasFalseList && len(leader.Members()) == 1 && len(p.list) > 1 && !p.mayHaveOneLeft && !leader.isOlder() {
+	leadsAlone := c.hasFalseList && len(leader.Members()) == 1 && len(p.list) > 1 && !p.mayHaveOneLeft
+	if leadsAlone && leader.isOlder() {
+		p.ledger.observe(words.OlderLedAlone)
+	} else if leadsAlone {
 		p.ledger.breaks(words.LeadsAlone, "%s leads term %d", c, leader.CurrentTerm())
 		isSound := func(id raft.ServerID) bool { return !p.faults.hadOneWithin(id, prompt) }
 		if ailing := slices.DeleteFunc(votersOf(p.list), isSound); !isSound(c.id) || 2*len(ailing) >= len(votersOf(p.list)) {

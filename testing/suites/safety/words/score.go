@@ -138,6 +138,10 @@ const (
 	// JoinedStray means that such a server has admitted an empty one, whose Join list names it.
 	JoinedStray Circumstance = "joined-stray"
 
+	// OlderLedAlone means that a member has led by a wrong list of one while it ran the history's
+	// older library.
+	OlderLedAlone Circumstance = "older-led-alone"
+
 	// AloneInFault means that a member has broken LeadsAlone when it, or half of the voters, had a
 	// fault, or had just had one.
 	AloneInFault Circumstance = "alone-in-fault"
