@@ -93,3 +93,11 @@ func TestTransferBeforeARemovalAsksAllServers(t *testing.T) {
 		t.Errorf("raftctl %s fails if n1 is down", strings.TrimSpace(out))
 	}
 }
+
+// Servers that trust only the new CA refuse each other's certificates, and the operator's.
+func TestNewCAIsNotInstalledWithoutTheOldOne(t *testing.T) {
+	trustBoth := blockWith(t, "certificates.md#replace-the-ca", ">> ca.crt")
+	if out := paste(t, "echo new > ca.crt", trustBoth); strings.Contains(out, "ssh ") {
+		t.Errorf("without old-ca.crt, nothing should be installed:\n%s", out)
+	}
+}
