@@ -92,3 +92,48 @@ func TestFailureOfLastDurableIsReportedWhileItLasts(t *testing.T) {
 		}
 	})
 }
+
+// stalledJournal is a refusedJournal whose next call of LastDurable can be delayed.
+type stalledJournal struct {
+	refusedJournal
+	delay *atomic.Int64
+}
+
+func (j stalledJournal) LastDurable() (index, term uint64, err error) {
+	time.Sleep(time.Duration(j.delay.Swap(0)))
+	return j.refusedJournal.LastDurable()
+}
+
+// A slow call of LastDurable puts off the next one, but only while the calls fail.
+func TestSlowLastDurableDoesNotProlongALaterFailure(t *testing.T) {
+	for name, slowCallFails := range map[string]bool{"the slow call succeeds": false, "a snapshot's call succeeds": true} {
+		t.Run(name, func(t *testing.T) {
+			var isRefused atomic.Bool
+			var delay atomic.Int64
+			bubble(t, options{size: 1, prepare: func(n *node) {
+				n.user = func(j *journal) raft.FSM { return stalledJournal{refusedJournal{j, &isRefused}, &delay} }
+			}}, func(t *testing.T, c *cluster) {
+				lead := c.leader()
+				snapshot := func(refused bool) {
+					isRefused.Store(refused)
+					lead.apply("a")
+					c.must(lead.Snapshot())
+				}
+				snapshot(true)
+				delay.Store(int64(time.Minute))
+				isRefused.Store(slowCallFails)
+				if time.Sleep(2 * time.Minute); slowCallFails {
+					snapshot(false)
+				}
+				if time.Sleep(time.Second); lead.has("snapshots_fail") {
+					t.Fatal("the first failure is still reported")
+				}
+				snapshot(true)
+				isRefused.Store(false)
+				if time.Sleep(20 * time.Second); lead.has("snapshots_fail") {
+					t.Error("the second failure is still reported")
+				}
+			})
+		})
+	}
+}
