@@ -25,6 +25,7 @@ import (
 	"github.com/hashicorp/raft/internal/protocol/overload"
 	"github.com/hashicorp/raft/internal/protocol/pace"
 	"github.com/hashicorp/raft/internal/telemetry/metrics"
+	"github.com/hashicorp/raft/internal/telemetry/totals"
 	"github.com/hashicorp/raft/internal/testkit/need"
 	"github.com/hashicorp/raft/internal/testkit/race"
 )
@@ -1304,7 +1305,7 @@ var immaterial = func() map[reflect.Type]bool {
 	all := map[reflect.Type]bool{reflect.TypeFor[hclog.Logger](): true, reflect.TypeFor[pauses.Log](): true}
 	for _, v := range []any{
 		time.Time{}, time.Duration(0), &rand.Rand{}, pace.Pace{}, metrics.Saturation{}, contactTime{}, fsmHangCheck{}, overload.Limit{}, quota{},
-		&telemetry{}, &notifier{}, &peerMetrics{}, peerFailureLogs{}, &Config{}, &status{},
+		&telemetry{}, &totals.Totals{}, &notifier{}, &peerMetrics{}, peerFailureLogs{}, &Config{}, &status{},
 		&checker{}, &exploredNode{}, simTransport{}, leaderWatch{}, jobs.Periods{}, published{}, comparisons{}, forwarding{}, goneBytes(0),
 	} {
 		all[reflect.TypeOf(v)] = true
