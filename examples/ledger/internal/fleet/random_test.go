@@ -105,7 +105,7 @@ func (n *nemesis) strike(m *machine) {
 		lasting(n.upTo(2 * time.Minute))
 	case dice < 54 && n.mayLose(m):
 		n.wipe(m)
-	case dice < 57 && n.mayLose(m):
+	case dice < 57 && m.id != "h3" && n.mayLose(m): // New hosts at all seeds would need an operator.
 		n.scrap(m)
 		n.add(m.address)
 	case dice < 62 && len(n.machines()) < 9:
@@ -181,18 +181,33 @@ func (n *nemesis) mayLose(lost *machine) bool {
 			}
 		}
 		for _, s := range all {
-			left := 0
-			for _, other := range all {
-				if other.ID != lost.id && findMember(s, other.ID).Voter {
-					left++
-				}
-			}
-			if 2*left <= countVoters(s) && (s.LastIndex >= newest.CommitIndex || findMember(newest, s.ID).Voter) {
+			mayCount := s.LastIndex >= newest.CommitIndex || findMember(newest, s.ID).Voter
+			if mayCount && !keepsMajority(s, all, lost.id) {
 				return false
 			}
 		}
 	}
 	return true
+}
+
+// keepsMajority reports whether the members in s keep a majority with their copies but the lost
+// one. A leader needs a moment to notice a loss. Until then it may still promote the lost member,
+// or remove a healthy voter that seems surplus.
+func keepsMajority(s raft.Status, copies []raft.Status, lost raft.ServerID) bool {
+	left, gone := 0, 0
+	for _, m := range s.Members {
+		hasCopy := m.ID != lost && slices.ContainsFunc(copies, func(c raft.Status) bool { return c.ID == m.ID })
+		switch {
+		case hasCopy && m.Voter:
+			left++
+		case !hasCopy && (m.Voter || m.Staging):
+			gone++
+		}
+	}
+	if countVoters(s) > replicasPerShard {
+		left--
+	}
+	return left > gone
 }
 
 // finish ends the faults, and repeats the operator's calls that have failed or were rolled back.
