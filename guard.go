@@ -244,14 +244,26 @@ func (n *node) guardAfterFollowingSender(req *InstallSnapshotRequest) error {
 	return n.versions.storeFromLeader(n.shared, &n.writer, 0, req.RequiredVersion)
 }
 
+// guardSnapshot notes whether the leader's snapshot shows that the two logs have forked. It returns
+// an error if the snapshot would replace committed entries that this server must keep (R39).
+func (n *node) guardSnapshot(in *incomingSnapshot) error { return n.historyGuard.hearSnapshot(in.id) }
+
+// guardAsksForNewer reports whether to refuse a needed snapshot, so that the leader takes a newer
+// one, which replaces a forked state more easily (R39).
+func (n *node) guardAsksForNewer(in *incomingSnapshot) bool { return n.historyGuard.askForNewer(in.id) }
+
 // guardBeforeReceiving lets a sole voter record that it has followed another leader (R43).
 func (n *node) guardBeforeReceiving(in *incomingSnapshot) {
 	n.soleVoterGuard.recordLeaderOnSnapshot(in.config)
 }
 
-// guardReceived reports whether a snapshot that has arrived may still be installed. Only the
+// guardAfterReceiving checks the sender's cluster ID again, because this server may have got its
+// final one during the transfer (R38).
+func (n *node) guardAfterReceiving(in *incomingSnapshot) error { return n.checkCluster(in.req) }
+
+// guardAllowsInstall reports whether a snapshot that has arrived may still be installed. Only the
 // current leader may replace a state that has forked (R39).
-func (n *node) guardReceived(in *incomingSnapshot) bool {
+func (n *node) guardAllowsInstall(in *incomingSnapshot) bool {
 	return !n.historyGuard.awaitsReplacement() || in.req.Term == n.hardState.term
 }
 
