@@ -34,7 +34,8 @@ import (
 // ID. A server whose own ID is not final yet has only the temporary protection of rule 8.
 //
 // The members agree on the ID by rules 1 to 5. Package clusterid states those rules, and shows that
-// they never lock a member out. The other rules are:
+// they never lock a member out. The other rules follow. A recovery is an operator's call of
+// RecoverCluster, which forces a configuration on a stopped server; guard.go has its two forms.
 //
 //  6. The ID of a server that uses JoinCluster, which forms a cluster from a list of addresses, is
 //     final as soon as the server bootstraps the cluster with the others, or a leader admits it.

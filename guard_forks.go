@@ -25,7 +25,8 @@ import (
 // only the entries that this server knows to be committed.
 //
 // Below, a server's snapshot is the one that its log continues. Snapshots sort by the term of their
-// last entry, and then by its index.
+// last entry, and then by its index. A recovery is an operator's call of RecoverCluster, which
+// forces a configuration on a stopped server, and raises its term by millions.
 //
 // R39: A server shows only committed state, and gives up only state that is not committed.
 //
@@ -48,9 +49,9 @@ import (
 //     after a restart. It still votes, since a vote overwrites nothing. The dispute ends when a
 //     leader proves that its log has the disputed entry. The entries that a hashicorp/raft leader
 //     has left over from before a snapshot are no contradiction; see the last section.
-//  7. A server that has missed a recovery may have a state that the cluster has abandoned. So may
-//     one whose log has not matched the leader's yet, even if its committed entries reach the index
-//     that the leader has told a read to wait for. No read completes on that state.
+//  7. A follower serves a read once it has applied an index that it gets from the leader. If it has
+//     missed a recovery, or its log has not matched the leader's yet, the cluster may have
+//     abandoned its entries up to that index, even committed ones. No read completes on that state.
 //  8. An FSM that keeps its state across restarts (NoSnapshotRestoreOnStart) may have applied the
 //     whole log before the start. If a recovery has given up some of those entries, the server
 //     stores that fact before it deletes them. It goes on taking entries, since the leader may need

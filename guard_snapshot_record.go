@@ -30,13 +30,14 @@ import (
 //
 // The record is the text of the key UnrestoredSnapshot, in which other guards keep their facts too.
 // Its first line is the ID of the current snapshot, the one that the log continues. Each further
-// line has one of these forms, in which E is an entry as INDEX@TERM:
+// line has one of these forms, in which E is an entry as INDEX@TERM, and a recovery is an
+// operator's call of RecoverCluster (see guard.go):
 //
-//   - "ID": the FSM has not restored this snapshot. The next start restores it, or does without it.
+//   - "ID": the FSM has not restored this snapshot. The next start restores it, or passes over it.
 //   - "closing E": the same, for a snapshot whose sink is being closed, and which has no final ID
 //     yet.
 //   - "refused ID": the FSM has refused this snapshot, which also has a line "ID". The next start
-//     does without it.
+//     passes over it.
 //   - "failed E ID": the Persist of this snapshot has failed.
 //   - "listed E ID": a custom store may give this unrestored snapshot another ID, so every snapshot
 //     that ends at E is unrestored. If the FSM has refused this one, the others count as refused

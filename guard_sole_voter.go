@@ -24,8 +24,9 @@ import (
 // really were clusters of their own join each other without losing a write (R24).
 //
 // A sole voter needs nobody's vote, so nobody can tell it that its configuration is wrong. The
-// configuration is wrong on a member that was bootstrapped or recovered alone by mistake. It is
-// outdated on a server that replays the log of a time when it was alone.
+// configuration is wrong on a member that was bootstrapped alone by mistake, or recovered alone,
+// which means that an operator has made it a cluster of one with RecoverCluster (see guard.go). The
+// configuration is outdated on a server that replays the log of a time when it was alone.
 //
 // R43: A sole voter that follows another leader stores that leader's term in the StableStore
 // (followedLeader, "the record" below), before it stores the leader's entries or snapshot. It then
@@ -34,8 +35,7 @@ import (
 //
 //   - The server gets a configuration with another voter.
 //   - Its configuration comes from a leader, and its log has reached the record's term. The leader
-//     of that term then has the same configuration, in which it is no voter, and so has really left
-//     this server alone.
+//     of that term then has the same configuration, so this server really is the only voter.
 //   - Its log has an entry of a later term, so the record is out of date. A recovery without an FSM
 //     appends such an entry.
 //   - The server is recovered with an FSM. The recovery may be run by a version that does not know

@@ -12,15 +12,17 @@ import (
 )
 
 // Suppose that B and C lose their disks and bootstrap again, so that A has the only copy of the
-// data. To bring the three together, the operator runs RecoverCluster on each. B and C are a
+// data. To bring the three together, the operator runs RecoverCluster on each. Such a recovery
+// forces a configuration on a stopped server, and raises its term by millions. B and C are a
 // majority, and elect B. After a recovery any leader may replace a server's state (R39, rule 4), so
 // A gives up its data for B's empty snapshot.
 //
 // That permission is meant for the stale members of one cluster. This guard withholds it from
 // servers that have lost their disks, and from those of another cluster. Here a server has no data
-// if it has no command, and no snapshot but one that a recovery has made of a server without data.
-// The guard stores the last entry of such a snapshot (historyRecord.noDataSnapshot), because a
-// snapshot's content means nothing to the library. What it refuses follows from three rules.
+// if it has neither a command nor a snapshot. A recovery with an FSM gives even such a server a
+// snapshot, which does not count as data. The guard stores that snapshot's last entry
+// (historyRecord.noDataSnapshot), because its content means nothing to the library. What the guard
+// refuses follows from three rules.
 //
 // R48: A recovery overwrites no other cluster.
 //
