@@ -17,6 +17,11 @@ var knownFaults = []excuse{
 		way:    "A recovery includes a server that has led alone",
 	},
 	{
+		symptoms: "lost-write stale-read", history: `recoveralone:.* recoveralone:.* recover:[FS]`, circumstance: words.StrayLed,
+		reason: "two such recoveries leave the cluster without a leader, so it votes for a server that has led alone and now lists all",
+		way:    "A recovery includes a server that has led alone",
+	},
+	{
 		symptoms: "lost-write stale-read", history: ` hashicorp .*recoveralone:.* recoveralone:`, circumstance: words.StrayLed,
 		reason: "the second such recovery costs the cluster its majority, and the first server, which runs hashicorp/raft, then leads alone",
 		way:    "A server is recovered alone while its cluster runs",
