@@ -25,8 +25,10 @@ func histories() (list []scenario) {
 
 func isHistory(id string) bool { return id[0] == 'O' || id[0] == 'W' }
 
+// isInVirtualTime is true for most histories. Of the scenarios, L10 needs virtual time, because its
+// leader must keep a short lease, which a busy machine would let expire.
 func isInVirtualTime(id string) bool {
-	return isHistory(id) && !slices.ContainsFunc(inRealTime, func(h history) bool { return h.id == id })
+	return id == "L10" || isHistory(id) && !slices.ContainsFunc(inRealTime, func(h history) bool { return h.id == id })
 }
 
 // onEveryCluster turns a routine into a history that performs it on three clusters of three
