@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 	"weak"
 
 	"github.com/hashicorp/raft/internal/testkit/need"
@@ -1255,4 +1256,34 @@ func TestRaftLogAtRestFreesEvictedEntries(t *testing.T) {
 		t.Error("an idle log keeps an entry that it has evicted")
 	}
 	runtime.KeepAlive(log)
+}
+
+// A server has led three times, from the indexes 1, 11 and 21. Only its second leadership began
+// behind a backlog.
+func TestOnlyCallsBehindAnInheritedBacklogExpire(t *testing.T) {
+	for _, tt := range []struct {
+		about                 string
+		waiting, failed, kept []uint64
+	}{
+		{"calls of that leadership", []uint64{12, 13}, []uint64{12, 13}, []uint64{22}},
+		{"calls of an earlier one", []uint64{9, 10}, nil, []uint64{9, 10, 22}},
+		{"calls of both", []uint64{10, 12}, []uint64{12}, []uint64{10, 22}},
+	} {
+		var c committedCalls
+		for _, index := range tt.waiting {
+			c.add(newLogFuture(Log{Index: index}))
+		}
+		deadline := time.Unix(60, 0)
+		c.limitWait(11, deadline)
+		c.add(newLogFuture(Log{Index: 22}))
+
+		var failed, kept []uint64
+		c.expire(deadline, func(f *logFuture) { failed = append(failed, f.log.Index) })
+		for _, f := range c.takeThrough(22) {
+			kept = append(kept, f.log.Index)
+		}
+		if !slices.Equal(failed, tt.failed) || !slices.Equal(kept, tt.kept) {
+			t.Errorf("%s: %v have failed and %v wait, want %v and %v", tt.about, failed, kept, tt.failed, tt.kept)
+		}
+	}
 }
