@@ -184,7 +184,7 @@ func (d dump) Persist(sink raft.SnapshotSink) error {
 		s.ledger.observe(words.KeptFailed)
 		s.computer.hasKeptFailed.Store(true)
 	}
-	if s.isOlder() && s.traits.Has("hashicorp") {
+	if s.runsHashicorp() {
 		s.ledger.observe(words.HashicorpKeptFailed)
 	}
 	_ = sink.Close()

@@ -26,6 +26,9 @@ func (s *service) newServer() (library.Server, error) {
 // such a service to its own callers are not judged.
 func (s *service) isOlder() bool { return s.older != nil }
 
+// runsHashicorp reports whether that older version is hashicorp/raft.
+func (s *service) runsHashicorp() bool { return s.isOlder() && s.traits.Has("hashicorp") }
+
 // ownServer uses the program's own version, with no adapter in between.
 type ownServer struct {
 	io.Closer

@@ -26,7 +26,9 @@ func (s *service) assemble() (err error) {
 	if s.logs = s.disk.logs; s.traits.Has("monotonic") {
 		s.logs = monotonicStore{s.logs}
 	}
-	if s.traits.Has("cache") {
+	// hashicorp/raft compacts while it appends. It would wait for the mutex of this library's
+	// cache, and such a wait stops the virtual clock.
+	if s.traits.Has("cache") && !s.runsHashicorp() {
 		s.logs, err = raft.NewLogCache(16, s.logs)
 	}
 	return err
