@@ -32,7 +32,7 @@ require (
 	golang.org/x/net v0.58.0 // indirect
 	golang.org/x/text v0.41.0 // indirect
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20260526163538-3dc84a4a5aaa // indirect
-	google.golang.org/protobuf v1.36.12 // indirect
+	google.golang.org/protobuf v1.36.11 // indirect
 )
 
 replace (
@@ -40,3 +40,6 @@ replace (
 	github.com/hashicorp/raft/raftgrpc => ../../raftgrpc
 	github.com/hashicorp/raft/raftmdb => ../../raftmdb
 )
+
+// raft-wal raises this version above the root module's, and Go would then compile the library a second time.
+replace github.com/hashicorp/golang-lru v0.5.4 => github.com/hashicorp/golang-lru v0.5.0

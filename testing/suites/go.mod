@@ -18,9 +18,9 @@ require (
 	github.com/hashicorp/raft/raftgrpc v0.0.0
 	github.com/hashicorp/raft/raftmdb v0.0.0
 	go.yaml.in/yaml/v3 v3.0.6
-	golang.org/x/mod v0.42.0
-	golang.org/x/sys v0.49.0
-	golang.org/x/tools v0.52.0
+	golang.org/x/mod v0.39.0
+	golang.org/x/sys v0.47.0
+	golang.org/x/tools v0.49.0
 	google.golang.org/grpc v1.83.2
 	google.golang.org/protobuf v1.36.11
 )
@@ -38,9 +38,9 @@ require (
 	github.com/mattn/go-isatty v0.0.14 // indirect
 	go.etcd.io/bbolt v1.4.3 // indirect
 	golang.org/x/exp v0.0.0-20220827204233-334a2380cb91 // indirect
-	golang.org/x/net v0.61.0 // indirect
+	golang.org/x/net v0.58.0 // indirect
 	golang.org/x/sync v0.24.0 // indirect
-	golang.org/x/text v0.43.0 // indirect
+	golang.org/x/text v0.41.0 // indirect
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20260526163538-3dc84a4a5aaa // indirect
 )
 
@@ -52,3 +52,6 @@ replace (
 	github.com/hashicorp/raft/raftgrpc => ../../raftgrpc
 	github.com/hashicorp/raft/raftmdb => ../../raftmdb
 )
+
+// raft-wal raises this version above the root module's, and Go would then compile the library a second time.
+replace github.com/hashicorp/golang-lru v0.5.4 => github.com/hashicorp/golang-lru v0.5.0
