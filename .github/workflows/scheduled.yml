@@ -22,6 +22,7 @@ jobs:
           - { target: interop, minutes: 45 }
           - { target: field, minutes: 180 }
           - { target: compare-safety, minutes: 90 }
+          - { target: cross, minutes: 45 }
           - { target: vulncheck, minutes: 20 }
     runs-on: ubuntu-24.04
     timeout-minutes: ${{ matrix.minutes }}
