@@ -18,6 +18,7 @@ jobs:
           - { target: soak/fuzzy SOAKHOURS=20 SOAKFIRST=$(date +%s), minutes: 120 }
           - { target: test, go: stable, minutes: 45 }
           - { target: slow-race, minutes: 180 }
+          - { target: steps, minutes: 30 }
           - { target: mutants, minutes: 60 }
           - { target: interop, minutes: 45 }
           - { target: field, minutes: 180 }

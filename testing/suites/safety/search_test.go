@@ -14,8 +14,18 @@ import (
 	"github.com/hashicorp/raft/testing/suites/safety/words"
 )
 
+// With -short, each word is still played in each of its roles, but in only one drawn cluster.
 func TestSingleSteps(t *testing.T) {
-	if s := expectNoFinding(t, words.Generate(1, 1)); s.excused > s.played/20 || s.unmatched > s.played/5 {
+	var histories []words.History
+	seen := map[words.Step]bool{}
+	for h := range words.Generate(1, 1) {
+		step := words.Step{Word: h.Steps[0].Word, Role: h.Steps[0].Role}
+		if !seen[step] || !testing.Short() {
+			histories = append(histories, h)
+		}
+		seen[step] = true
+	}
+	if s := expectNoFinding(t, slices.Values(histories)); s.excused > s.played/20 || s.unmatched > s.played/5 {
 		t.Error("too few histories were judged")
 	}
 }
