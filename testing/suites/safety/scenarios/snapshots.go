@@ -27,6 +27,7 @@ func olderSnapshot(s *stage) {
 	lead := s.peer("lead")
 	lead.append(n, 2, 50, 1, 50)
 	s.await("49 commands in the FSM", func() bool { return len(n.machine.commands()) == 49 })
+	s.await("an applied index of 50", func() bool { return n.AppliedIndex() == 50 })
 	lead.sendSnapshot(n, 2, 10, 1, conf, "x-2", "x-3", "…")
 	if got := len(n.machine.commands()); got != 49 {
 		s.violated("the FSM went back from 49 commands to %d", got)
