@@ -11,14 +11,14 @@ import (
 	"github.com/hashicorp/raft/testing/rafttest"
 )
 
-// This example runs a service's FSM, commands and reads under random faults, for 30 seconds
+// This example runs a service's FSM, commands and reads under random faults, for two minutes
 // of virtual time. A failure names the violated property, the injected faults and the clients'
 // results. The same Seed is likely to reproduce it.
 func TestExampleSimulate(t *testing.T) {
 	draw := func(rng *rand.Rand) string { return []string{"raft", "log", "term"}[rng.IntN(3)] }
 	report := rafttest.Simulate(t, rafttest.SimulateOptions{
 		Seed:     1,
-		Duration: 30 * time.Second,
+		Duration: 2 * time.Minute,
 		NewFSM:   newWords,
 		Command:  func(rng *rand.Rand, _ int) []byte { return []byte(draw(rng)) },
 		Query:    func(rng *rand.Rand, _ int) any { return draw(rng) },

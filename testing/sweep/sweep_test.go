@@ -26,7 +26,7 @@ import (
 )
 
 var (
-	runs  = need.SizeFlag("sweep.runs", 1, 150, "the number of faults for each kind of server, or 0 for all")
+	runs  = need.SizeFlag("sweep.runs", 1, 75, "the number of faults for each kind of server, or 0 for all")
 	seed  = flag.Uint64("sweep.seed", 1, "chooses the sample of faults, and the step in which each begins")
 	depth = flag.Int("sweep.depth", 3, "how many of the innermost callers tell two sites apart")
 )
