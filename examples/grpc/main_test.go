@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"slices"
@@ -19,6 +17,7 @@ import (
 
 	"github.com/hashicorp/raft/examples/grpc/leader"
 	pb "github.com/hashicorp/raft/examples/grpc/ticketspb"
+	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
 // asCommand is the environment variable that makes the test binary run main, so that the test can
@@ -61,24 +60,12 @@ func kill(cmd *exec.Cmd) {
 	cmd.Wait()
 }
 
-// freeAddress returns a loopback address whose port is free. The port is below the ephemeral range,
-// so that no outgoing connection takes it while its server is down.
-func freeAddress(t *testing.T) string {
-	for {
-		address := fmt.Sprint("127.0.0.1:", 20_000+rand.IntN(10_000))
-		if l, err := net.Listen("tcp", address); err == nil {
-			l.Close()
-			return address
-		}
-	}
-}
-
 // TestFailover kills and restarts each server in turn, including the leader, while clients take
 // tickets. It checks that every ticket is given out exactly once.
 func TestFailover(t *testing.T) {
-	var addresses, cluster []string
-	for i := range 3 {
-		addresses = append(addresses, freeAddress(t))
+	addresses := child.FreeAddrs(t, 3)
+	var cluster []string
+	for i := range addresses {
 		cluster = append(cluster, fmt.Sprintf("n%d=%s", i+1, addresses[i]))
 	}
 	flags := []string{"-cluster", strings.Join(cluster, ","), "-data", t.TempDir()}

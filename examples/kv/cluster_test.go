@@ -2,28 +2,16 @@ package main
 
 import (
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/testkit/child"
 )
 
-// freeAddr returns a loopback address whose port is free. The port is below the ephemeral range, so
-// that no outgoing connection takes the port before the test's node listens on it.
-func freeAddr(t *testing.T) string {
-	t.Helper()
-	for {
-		addr := fmt.Sprint("127.0.0.1:", 20_000+rand.IntN(10_000))
-		if l, err := net.Listen("tcp", addr); err == nil {
-			l.Close()
-			return addr
-		}
-	}
-}
+func freeAddr(t *testing.T) string { return child.FreeAddrs(t, 1)[0] }
 
 // startCluster starts three nodes. prepare may change their configurations.
 func startCluster(t *testing.T, prepare func(*config)) (nodes []*testNode) {

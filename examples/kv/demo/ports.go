@@ -8,10 +8,10 @@ import (
 )
 
 // The nodes' ports are below the ephemeral range, so that no outgoing connection takes the port of
-// a node while that node is down.
+// a node while that node is down. They are also below the ports that tests reserve.
 const (
-	firstPort = 20_000
-	lastPort  = 29_999
+	firstPort = 10_000
+	lastPort  = 19_999
 )
 
 // freeAddresses returns n loopback addresses whose ports are free.
