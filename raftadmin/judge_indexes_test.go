@@ -23,7 +23,7 @@ import (
 // A restore makes the indexes jump. No report presents the jump as a number of entries, even if a
 // leader of an earlier release does.
 func TestReportCountsNoSkippedIndexes(t *testing.T) {
-	const last = 1798691057320195
+	const last uint64 = 1798691057320195
 	restore := func(s *raft.Status) {
 		s.SnapshotIndex, s.LastIndex, s.DurableIndex, s.CommitIndex, s.AppliedIndex = last-2, last, last, last, last
 	}

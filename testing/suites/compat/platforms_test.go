@@ -26,13 +26,14 @@ func TestOtherPlatforms(t *testing.T) {
 	}
 }
 
-// checkTypes checks the packages of the module in dir, which must be an absolute path.
+// checkTypes checks the packages and tests of the module in dir, which must be an absolute path.
 func checkTypes(t *testing.T, dir, platform string) {
 	goos, goarch, _ := strings.Cut(platform, "/")
 	pkgs, err := packages.Load(&packages.Config{
-		Mode: packages.LoadTypes | packages.NeedSyntax | packages.NeedDeps, // from source, without the compiler
-		Dir:  dir,
-		Env:  append(os.Environ(), "CGO_ENABLED=0", "GOOS="+goos, "GOARCH="+goarch),
+		Mode:  packages.LoadTypes | packages.NeedSyntax | packages.NeedDeps, // from source, without the compiler
+		Dir:   dir,
+		Tests: true,
+		Env:   append(os.Environ(), "CGO_ENABLED=0", "GOOS="+goos, "GOARCH="+goarch),
 		ParseFile: func(fset *token.FileSet, name string, text []byte) (*ast.File, error) {
 			file, err := parser.ParseFile(fset, name, text, parser.SkipObjectResolution)
 			if !strings.HasPrefix(name, dir) {
@@ -46,6 +47,9 @@ func checkTypes(t *testing.T, dir, platform string) {
 		t.Fatalf("%s has no packages", dir)
 	}
 	for _, pkg := range pkgs {
+		if strings.HasSuffix(pkg.ID, ".test") {
+			continue // a generated main package, which has lost its bodies
+		}
 		for _, err := range pkg.Errors {
 			t.Error(err)
 		}
