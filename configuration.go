@@ -123,6 +123,12 @@ func (c Configuration) find(id ServerID) (Server, bool) {
 	return c.Servers[i], true
 }
 
+// addressOf returns the address of the member with the given ID, or "" if there is none.
+func (c Configuration) addressOf(id ServerID) ServerAddress {
+	s, _ := c.find(id)
+	return s.Address
+}
+
 // findAddr returns the cluster member with the given address, and whether there is one.
 func (c Configuration) findAddr(addr ServerAddress) (Server, bool) {
 	i := slices.IndexFunc(c.Servers, func(s Server) bool { return s.Address == addr })

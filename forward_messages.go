@@ -131,7 +131,8 @@ type ForwardResponse struct {
 
 	// Number is the sequence number of the last batch of forwarded commands that the receiver has
 	// seen from the sender's ID. For ForwardIdentity it is the cluster ID that the server had
-	// before RecoverCluster, or 0.
+	// before RecoverCluster, or 0. For ForwardStatus it is the term of the last entry in the
+	// server's snapshot, or 0.
 	Number uint64
 
 	// Reason explains why the request was refused or, for ForwardArrived, why a completely received
@@ -287,6 +288,15 @@ func (r *ForwardResponse) formerCluster() clusterid.ID { return clusterid.ID(r.N
 func (r *ForwardResponse) relayAdmission(fromLeader *ForwardResponse) {
 	r.Indexes, r.Cluster = fromLeader.Indexes, fromLeader.Cluster
 }
+
+// ForwardStatus.
+
+// setSnapshotTerm sets the term of the entry at Status.SnapshotIndex.
+func (r *ForwardResponse) setSnapshotTerm(term uint64) { r.Number = term }
+
+// snapshotTerm returns the term of the entry at Status.SnapshotIndex. Release 10 and earlier ones
+// send 0.
+func (r *ForwardResponse) snapshotTerm() uint64 { return r.Number }
 
 // ForwardArrived.
 
