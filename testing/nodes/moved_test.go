@@ -129,6 +129,22 @@ func TestNodeBehindNAT(t *testing.T) {
 	})
 }
 
+// copy returns a stopped server at a new address, with n's ID and a copy of its log.
+func (n *node) copy() *node {
+	n.c.t.Helper()
+	second := n.c.add()
+	second.id, second.conf.LocalID = n.id, n.id
+	err := second.disk.SetUint64([]byte("CurrentTerm"), n.CurrentTerm())
+	for i := uint64(1); i <= n.LastIndex(); i++ {
+		var e raft.Log
+		err = errors.Join(err, n.disk.GetLog(i, &e), second.disk.StoreLog(&e))
+	}
+	if err != nil {
+		n.c.t.Fatal(err)
+	}
+	return second
+}
+
 // If two servers have the same ID, the one at the configured address stays the member, and the
 // leader logs a warning about the other.
 func TestNodeDuplicateServerID(t *testing.T) {
@@ -141,17 +157,7 @@ func TestNodeDuplicateServerID(t *testing.T) {
 		lead.apply("a")
 		c.converge()
 		before := lead.GetConfiguration()
-		second := c.add()
-		second.conf.LocalID = followers[0].id
-		for i := uint64(1); i <= followers[0].LastIndex(); i++ {
-			var e raft.Log
-			if err := errors.Join(followers[0].disk.GetLog(i, &e), second.disk.StoreLog(&e)); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if err := second.disk.SetUint64([]byte("CurrentTerm"), lead.CurrentTerm()); err != nil {
-			t.Fatal(err)
-		}
+		second := followers[0].copy()
 		second.start()
 		c.wait("the leader to complain", func() bool {
 			return slices.ContainsFunc(log.take(), func(line string) bool { return strings.Contains(line, "two servers have the same ID") })
