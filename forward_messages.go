@@ -126,7 +126,8 @@ type ForwardResponse struct {
 	// not appended and never will. It is empty if the receiver does not know the outcome. For
 	// ForwardRead it holds the read index, and for ForwardArrived the number of bytes received. For
 	// ForwardIdentity it holds the random ID of the server's disk, the hash of the addresses that
-	// the server gave to JoinCluster, and the disk IDs of the cluster's first voters.
+	// the server gave to JoinCluster, and the disk IDs of the cluster's first voters. For
+	// ForwardStatus it holds the index of the server's admission, until its log has reached that.
 	Indexes []uint64
 
 	// Number is the sequence number of the last batch of forwarded commands that the receiver has
@@ -195,11 +196,11 @@ func (r *ForwardRequest) forLeaderOnly() *ForwardRequest {
 // that with any Term but 0; see forLeaderOnly.
 func (r *ForwardRequest) mayBeRelayed() bool { return r.Term == 0 }
 
-// setIndex sets the log index that answers ForwardRead, ForwardAdmission or ForwardMembership.
+// setIndex sets the log index that answers ForwardRead, ForwardAdmission or ForwardMembership, or
+// that comes with the answer to ForwardStatus.
 func (r *ForwardResponse) setIndex(index uint64) { r.Indexes = []uint64{index} }
 
-// index returns the log index that answers ForwardRead, ForwardAdmission or ForwardMembership. ok
-// is false if the response has no index.
+// index returns the log index that setIndex has set. ok is false if the response has no index.
 func (r *ForwardResponse) index() (index uint64, ok bool) {
 	if len(r.Indexes) != 1 {
 		return 0, false

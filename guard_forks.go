@@ -617,7 +617,7 @@ func (n *node) startLogAt(id entryID, config configEntry) {
 	n.log.reset(id)
 	n.commitment.abandonAfter(0)
 	n.commitment.raiseByItself(id.index)
-	n.addressBook.reconfigure(config.config)
+	n.addressBook.reconfigure(config.config, true)
 	n.configs = newConfigurations(config)
 	n.discardLog()
 }

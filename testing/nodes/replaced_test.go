@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -312,6 +313,26 @@ func TestMoverThatIsBehindIsFound(t *testing.T) {
 			c.must(lead.AddNonvoter("x", "addr-x", 0, 0))
 			c.compactAll()
 		},
+		"it has a new disk, and has not yet copied the record of an earlier move": func(c *cluster, lead, mover *node) {
+			lead.fill(200)
+			move(mover)
+			c.wait("the record of the move", func() bool { return mover.knows(mover) })
+			mover.stop()
+			mover.wipe()
+			c.net.Intercept(func(m rafttest.Message) error {
+				if r, ok := m.Request.(*raft.AppendEntriesRequest); ok && m.To == mover.addr && r.PrevLogEntry > 0 && r.PrevLogEntry < 200 {
+					return errors.New("not now")
+				}
+				return nil
+			})
+			mover.joinCluster(c.nodes...)
+			c.wait("a part of the log", func() bool { return mover.LastIndex() > 1 && lead.suffrage(mover.id) == "Staging" })
+			time.Sleep(time.Second) // the answer to the admission is stored
+			if mover.stop(); mover.knows(mover) {
+				c.t.Fatal("the server has copied too much")
+			}
+			c.net.Intercept(nil)
+		},
 		"it was recovered with its new address": func(c *cluster, _, mover *node) {
 			c.compactAll()
 			mover.stop()
@@ -330,6 +351,52 @@ func TestMoverThatIsBehindIsFound(t *testing.T) {
 			})
 		})
 	}
+}
+
+// One voter that keeps its address is enough, even if it has not caught up since its own move.
+func TestOthersMoveWhileAMoverCatchesUp(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		lead.apply("a")
+		c.converge()
+		slow := followers[0]
+		slow.stop()
+		lead.apply("b")
+		slow.disk.fail(syscall.ENOSPC)
+		move(slow)
+		c.split()
+		time.Sleep(lead.conf.ElectionTimeout)
+		move(lead, followers[1])
+		slow.disk.fail(nil)
+		c.leader().apply("c")
+		c.expect("a", "b", "c")
+	})
+}
+
+// Servers that have swapped addresses can't announce themselves to each other, so they must remember
+// where they have found each other.
+func TestLocationOutlastsAChangeOfOtherMembers(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, followers := c.split()
+		lead.apply("a")
+		c.converge()
+		one, other := followers[0], followers[1]
+		one.stop()
+		other.stop()
+		one.addr, other.addr = other.addr, one.addr
+		one.start()
+		other.start()
+		for _, next := range []*node{one, other, lead} {
+			c.wait("the transfer", func() bool {
+				now, _ := c.split()
+				return now == next || outcome(now.LeadershipTransferToServer(next.id, next.addr)) == nil
+			})
+		}
+		c.must(lead.AddNonvoter("x", "addr-x", 0, 0))
+		c.converge()
+		lead.stop()
+		c.leader().apply("b")
+	})
 }
 
 // A directory is copied to move a server. Once the copy has stored the record of that move, the
@@ -373,7 +440,7 @@ func TestRefusedMoveIsRepaired(t *testing.T) {
 		"a recovery": {false, func(c *cluster, judge, mover *node) {
 			judge.stop()
 			mover.stop()
-			_, trans := raft.NewInmemTransport(judge.addr)
+			_, trans := raft.NewInmemTransport(judge.addr) // a refused server never has the newest log
 			alone := raft.Configuration{Servers: []raft.Server{{ID: judge.id, Address: judge.addr}}}
 			if err := raft.RecoverCluster(judge.conf, nil, judge.logs, judge.disk, judge.snaps, trans, alone); err != nil {
 				c.t.Fatal(err)
