@@ -56,6 +56,7 @@ var historyKinds = map[string]historyKind{
 	"groups":    {inBubble(playGroups), groupEvents, 5},
 	"members":   {inBubble(playMembers), memberEvents, 1},
 	"refounded": {inBubble(playRefounded), refoundedEvents, 1},
+	"twins":     {inBubble(playTwins), twinEvents, 1},
 	"restores":  {inBubble(playRestores), restoreEvents, 1},
 	"health":    {playHealth, healthEvents(), 1},
 	"hosts":     {playHosts, hostEvents(), 1},

@@ -15,12 +15,13 @@ import (
 
 var (
 	histories = flag.Int("histories", 30, "how many histories of each kind TestIdentity runs; the kind groups gets a fifth as many")
-	kind      = flag.String("kind", "", "with -seed: the kind of history to play: strangers, groups, members, refounded, restores or hosts")
+	kind      = flag.String("kind", "", "with -seed: the kind of history to play: strangers, groups, members, refounded, twins, restores or hosts")
 )
 
-// TestIdentity runs short random scenarios (histories) that test how servers handle cluster IDs.
+// TestIdentity runs short random scenarios (histories) that test how servers handle cluster IDs,
+// and machines that share a server ID.
 func TestIdentity(t *testing.T) {
-	for _, name := range []string{"groups", "members", "refounded", "strangers"} {
+	for _, name := range []string{"groups", "members", "refounded", "strangers", "twins"} {
 		t.Run(name, func(t *testing.T) { playKind(t, name, *histories/historyKinds[name].cost) })
 	}
 }

@@ -40,7 +40,7 @@ SOAKSNAPSHOT := 10240
 #
 #   sim       SOAKSEEDS of the simulator, for single nodes and for groups
 #   fuzzy     whole nodes through SOAKHOURS of faults
-#   identity  SOAKHISTORIES for each kind of test of the cluster ID
+#   identity  SOAKHISTORIES for each kind of test of the cluster ID, and of replaced machines
 #   restores  SOAKHISTORIES in which restores succeed, fail or lose their leader
 #   hosts     SOAKHISTORIES of whole hosts with several groups
 #   health    the verdicts of raftctl in every condition, in 1000 histories and in 20 healthy hours

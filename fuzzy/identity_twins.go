@@ -1,0 +1,421 @@
+package fuzzy
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// This file simulates one cluster whose members move, and are replaced by new machines with the
+// same server ID. Every discarded machine keeps its disk, and may boot again. It must never make a
+// second majority possible (R33).
+
+const twoMajorities = "two majorities have formed"
+
+const (
+	replacedByRemoval event = "replacement after a removal"
+	replacedByAddress event = "replacement by AddVoter with a new address"
+	replacedInPlace   event = "new machine at the old one's address"
+	staged            event = "AddServer"
+	moved             event = "move"
+	readdressed       event = "AddVoter for a move"
+	movedBack         event = "return to the configured address for lack of a leader"
+	bootedInPlace     event = "boot of a discarded machine at its old address"
+	bootedElsewhere   event = "boot of a discarded machine at another address"
+	twinExamined      event = "search that reaches a discarded machine"
+	twinsParted       event = "partition between a member and its discarded machine"
+)
+
+var twinEvents = []event{
+	replacedByRemoval, replacedByAddress, replacedInPlace, added, staged, moved, readdressed, bootedInPlace, bootedElsewhere, twinExamined,
+	twinsParted, transferred, bootstrapped, joined, crashed, restarted, isolated, healed, snapshotTaken, snapshotSent, acknowledgedWrite,
+}
+
+// twins is a test scenario with one cluster, in which several machines have the same server ID.
+// site.servers holds the machines that the operator regards as the members.
+type twins struct {
+	members
+	discarded []*server
+	addresses map[raft.ServerID][]raft.ServerAddress // all that the machines with an ID have had
+	applied   [][]byte                               // the longest list of commands seen in an FSM
+
+	// ends and origins lead from a *drive to the position of a committed configuration: the one
+	// that has taken that machine's seat, and the one that has taken its predecessor's.
+	ends, origins sync.Map
+
+	leaders sync.Map // from a term to the *drive of its leader
+}
+
+// position identifies a log entry.
+type position struct{ term, index uint64 }
+
+func (p position) reaches(q position) bool {
+	return p.term > q.term || p.term == q.term && p.index >= q.index
+}
+
+func playTwins(h *history) {
+	w := &twins{members: members{site: newSite(h), lineage: &lineage{name: "a"}}, addresses: map[raft.ServerID][]raft.ServerAddress{}}
+	w.judge = w
+	defer w.stopAll()
+	w.found(w.lineage, pick(h, []int{2, 3, 3, 3, 3, 4, 5, 5}), func() version { return version{} })
+	for _, srv := range w.servers {
+		w.addresses[srv.id] = []raft.ServerAddress{srv.addr}
+	}
+	if !h.settle(replicas(w.servers)) {
+		return
+	}
+	h.takeSteps(24, w.writeAndCompare, w.replace, w.replace, w.replace, w.boot, w.boot, w.part, w.part, w.move, w.move, w.enlist,
+		w.snapshot, w.snapshotAll, w.transfer, w.crash, w.restart, w.restart, w.partition, w.heal, w.heal)
+	for _, old := range w.discarded {
+		w.stop(old)
+	}
+	w.repair()
+	if h.await(w.gather) && h.settle(replicas(w.servers)) {
+		w.compare()
+	}
+	if h.hasFailed() {
+		for _, srv := range w.machines() {
+			h.tell("%s at %s ends with the entry %v and the members %v", srv, srv.addr, srv.lastEntry(), srv.run.Status().Members)
+		}
+	}
+}
+
+// --- What the histories leave out
+
+// isLeftOut reports whether a request must be lost, because it leads to one of the ways to lose a
+// write that the manual lists.
+//
+// Three more of those ways never arise, because of how replace works:
+//
+//   - No disk is copied, or replaced without a change of members.
+//   - No leader gives its own ID to another machine by AddVoter, and so stores the new address.
+//   - The new machine starts only once that AddVoter is committed. If its acknowledgement counted,
+//     the old machine could form a majority with the voters that lack the change.
+func (w *twins) isLeftOut(c *call) bool {
+	return w.hidesReplacement(c) || w.recruitsSuccessor(c)
+}
+
+// recruitsSuccessor reports whether a candidate or leader that has missed a replacement finds the
+// new machine at the old one's address, before that machine has learned better. Such a server looks
+// like a voter that has lost its disk, and only JoinCluster makes it wait.
+func (w *twins) recruitsSuccessor(c *call) bool {
+	origin, isSuccessor := positionIn(&w.origins, c.to.drive)
+	if _, isForwarded := c.request.(*raft.ForwardRequest); isForwarded || !isSuccessor || c.to.list != nil {
+		return false
+	}
+	return !c.to.drive.lastEntry().reaches(origin) && !c.from.drive.lastEntry().reaches(origin) && c.from.addressOf(c.to.id) == c.to.addr
+}
+
+// hidesReplacement reports whether the receiver is a discarded machine that the sender can't tell
+// from the member.
+func (w *twins) hidesReplacement(c *call) bool {
+	end, isDiscarded := positionIn(&w.ends, c.to.drive)
+	if !isDiscarded || !c.from.drive.lastEntry().reaches(end) {
+		return false
+	}
+	id := c.to.id
+	if c.from.addressOf(id) == c.to.addr {
+		return true // whoever answers at the configured address is the member
+	}
+	// The sender's snapshot hides the replacement, and lists the member where the old machine was.
+	snapshot := c.from.drive.lastSnapshot()
+	return c.isSearch() && snapshot.Index >= end.index && addressIn(snapshot.Configuration, id) == c.to.addressOf(id)
+}
+
+// --- The checks
+
+func (w *twins) admits(c *call) bool {
+	if req, ok := c.request.(*raft.AppendEntriesRequest); ok {
+		if first, _ := w.leaders.LoadOrStore(req.Term, c.from.drive); first != c.from.drive {
+			w.fail(twoMajorities, "%s and %s both lead in term %d", first, c.from, req.Term)
+		}
+	}
+	return !w.isLeftOut(c)
+}
+
+func (w *twins) answered(c *call) {
+	if _, isDiscarded := w.ends.Load(c.to.drive); isDiscarded && c.isSearch() && c.err == nil {
+		w.count(twinExamined)
+	}
+}
+
+// compare checks that all machines have applied the same commands, as far as each has got.
+func (w *twins) compare() {
+	for _, srv := range w.machines() {
+		commands := srv.run.fsm.Logs()
+		if n := min(len(commands), len(w.applied)); !slices.EqualFunc(commands[:n], w.applied[:n], bytes.Equal) {
+			w.fail(twoMajorities, "%s has applied %q, and another machine %q", srv, commands, w.applied)
+		} else if len(commands) > n {
+			w.applied = commands
+		}
+	}
+}
+
+// writeAndCompare starts a write on every machine that takes itself for the leader.
+func (w *twins) writeAndCompare() {
+	for _, r := range replicas(w.machines()) {
+		if r.State() == raft.Leader {
+			w.writeBeside([]*replica{r})
+		}
+	}
+	w.compare()
+}
+
+// --- The steps
+
+// replace gives a member's ID to an empty machine. The old one is dead, or keeps running. If the
+// change of members fails, the operator keeps the old machine.
+func (w *twins) replace() {
+	old := pick(w.history, w.servers)
+	if !w.oneIn(4) {
+		w.note(crashed, old)
+		w.stop(old)
+	}
+	leader, voters := w.leader()
+	if leader == nil {
+		return
+	}
+	fresh := &server{id: old.id}
+	term, how := leader.CurrentTerm(), replacedByRemoval
+	var f raft.IndexFuture
+	if w.oneIn(3) && leader != old.run && slices.Contains(voters, old.id) {
+		how, fresh.addr = replacedByAddress, w.newAddress(old.id)
+		f = leader.AddVoter(old.id, fresh.addr, 0, electionTimeout)
+	} else {
+		fresh.addr = w.freeAddress(old)
+		f = leader.RemoveServer(old.id, 0, electionTimeout)
+	}
+	if err := f.Error(); err != nil {
+		w.tell("%s of %s at %s has failed: %v", how, old, fresh.addr, err)
+		return
+	}
+	w.ends.Store(old.drive, position{term, f.Index()})
+	fresh.drive = w.emptyDrive(w.lineage, old.id)
+	w.origins.Store(fresh.drive, position{term, f.Index()})
+	w.servers[slices.Index(w.servers, old)], w.discarded = fresh, append(w.discarded, old)
+	w.note(how, old, "by", fresh, "at", fresh.addr, "on", leader, "index", f.Index())
+	if fresh.addr == old.addr {
+		w.count(replacedInPlace)
+		w.stop(old)
+	}
+	if how == replacedByRemoval && w.oneIn(3) {
+		fresh.list = w.joinList(fresh)
+		w.tell("%s calls JoinCluster", fresh)
+	}
+	w.start(fresh)
+	if !w.oneIn(5) {
+		w.enlist()
+	}
+}
+
+// enlist tries to make every member a voter at its present address. That also repairs the moves
+// that the cluster has refused to follow.
+func (w *twins) enlist() {
+	leader, _ := w.leader()
+	if leader == nil {
+		return
+	}
+	for _, srv := range w.servers {
+		isJoining := srv.list != nil && !srv.hasLog()
+		if isJoining && !slices.Equal(srv.list, w.joinList(srv)) {
+			w.startAt(restarted, srv, srv.addr) // with the others' present addresses
+		}
+		switch listed := addressIn(leader.GetConfiguration().Configuration(), srv.id); {
+		case listed == srv.addr && slices.Contains(votersOf(leader.Raft), srv.id):
+		case listed == "" && isJoining: // the server asks to be added
+		case listed != "" && listed != srv.addr:
+			w.change(readdressed, srv, leader.AddVoter(srv.id, srv.addr, 0, electionTimeout))
+		case listed == "" && w.oneIn(2):
+			w.change(added, srv, leader.AddVoter(srv.id, srv.addr, 0, electionTimeout))
+		default:
+			ctx, cancel := context.WithTimeout(context.Background(), pick(w.history, pauses[2:]))
+			w.note(staged, srv, leader.AddServer(ctx, srv.id, srv.addr))
+			cancel()
+		}
+	}
+}
+
+func (w *twins) move() {
+	srv := w.victim()
+	w.startAt(moved, srv, w.freeAddress(srv))
+}
+
+func (w *twins) boot() {
+	if len(w.discarded) > 0 {
+		w.bootMachine(pick(w.history, w.discarded))
+	}
+}
+
+func (w *twins) bootMachine(old *server) {
+	if addr := w.freeAddress(old); addr == old.addr {
+		w.startAt(bootedInPlace, old, addr)
+	} else {
+		w.startAt(bootedElsewhere, old, addr)
+	}
+}
+
+// part divides the members into halves, and puts each discarded machine on the side that lacks its
+// successor. Both sides then get the time to elect a leader, and to write.
+func (w *twins) part() {
+	if len(w.discarded) == 0 {
+		return
+	}
+	var sides [2][]raft.ServerAddress
+	for i, n := range w.rng.Perm(len(w.servers)) {
+		srv, here, there := w.servers[n], &sides[i%2], &sides[1-i%2]
+		*here = append(*here, raft.ServerAddress(srv.name))
+		for _, old := range filter(w.discarded, func(old *server) bool { return old.id == srv.id }) {
+			*there = append(*there, raft.ServerAddress(old.name))
+			if !old.isUp && !w.oneIn(4) {
+				w.bootMachine(old)
+			}
+		}
+	}
+	w.note(twinsParted, sides)
+	w.network.Heal()
+	w.network.Partition(sides[:]...)
+	for range 3 {
+		time.Sleep(2 * electionTimeout)
+		w.writeAndCompare()
+	}
+	if w.oneIn(2) {
+		w.heal()
+	}
+}
+
+func (w *twins) snapshotAll() {
+	for _, r := range replicas(w.machines()) {
+		if r.Snapshot().Error() == nil {
+			w.note(snapshotTaken, r)
+		}
+	}
+}
+
+func (w *twins) transfer() {
+	if leader, _ := w.leader(); leader != nil && leader.LeadershipTransfer().Error() == nil {
+		w.note(transferred, leader)
+	}
+}
+
+// gather does one step of the work that makes all members voters with the same state, and returns
+// nil when that is done. Refused moves may leave no majority for AddVoter. The members then return
+// to the addresses in the newest log.
+func (w *twins) gather() error {
+	for range 4 {
+		if leader, voters := w.leader(); leader != nil && w.write(leader) == nil {
+			if w.enlist(); len(voters) < len(w.servers) {
+				return fmt.Errorf("the voters are %v", voters)
+			}
+			time.Sleep(electionTimeout) // lets the followers apply the write
+			return w.disagreement(replicas(w.servers))
+		}
+	}
+	newest := w.servers[0]
+	for _, srv := range w.servers {
+		if srv.lastEntry().reaches(newest.lastEntry()) {
+			newest = srv
+		}
+	}
+	for _, srv := range w.servers {
+		if addr := newest.transport.addressOf(srv.id); addr != "" && addr != srv.addr {
+			w.startAt(movedBack, srv, addr)
+		}
+	}
+	return errors.New("no leader can commit")
+}
+
+// --- Machines and their addresses
+
+func (w *twins) machines() []*server { return slices.Concat(w.servers, w.discarded) }
+
+func positionIn(positions *sync.Map, d *drive) (p position, ok bool) {
+	value, _ := positions.Load(d)
+	p, ok = value.(position)
+	return p, ok
+}
+
+func (w *twins) newAddress(id raft.ServerID) raft.ServerAddress {
+	used := w.addresses[id]
+	addr := raft.ServerAddress(fmt.Sprintf("%s.%d", used[0], len(used)))
+	w.addresses[id] = append(used, addr)
+	return addr
+}
+
+// freeAddress returns a new address, or one that srv's ID has had and no other machine occupies.
+func (w *twins) freeAddress(srv *server) raft.ServerAddress {
+	addr := pick(w.history, w.addresses[srv.id])
+	if w.oneIn(2) || slices.ContainsFunc(w.machines(), func(other *server) bool {
+		return other != srv && other.addr == addr && (other.isUp || slices.Contains(w.servers, other))
+	}) {
+		return w.newAddress(srv.id)
+	}
+	return addr
+}
+
+// joinList returns the addresses of srv and of the other members.
+func (w *twins) joinList(srv *server) (list []raft.ServerAddress) {
+	for _, member := range w.servers {
+		if member.id == srv.id {
+			member = srv
+		}
+		list = append(list, member.addr)
+	}
+	return list
+}
+
+// startAt restarts a machine at an address, and records the event e.
+func (w *twins) startAt(e event, srv *server, addr raft.ServerAddress) {
+	w.note(e, srv, addr)
+	w.stop(srv)
+	w.routes.CompareAndDelete(srv.addr, srv.transport)
+	if srv.addr = addr; srv.list != nil {
+		srv.list = w.joinList(srv)
+	}
+	w.start(srv)
+}
+
+// addressIn returns the address of a member, or "" if the configuration omits it.
+func addressIn(c raft.Configuration, id raft.ServerID) raft.ServerAddress {
+	if i := slices.IndexFunc(c.Servers, func(s raft.Server) bool { return s.ID == id }); i >= 0 {
+		return c.Servers[i].Address
+	}
+	return ""
+}
+
+// addressOf returns the address at which the transport's server lists a member, or "".
+func (t *transport) addressOf(id raft.ServerID) raft.ServerAddress {
+	if r := t.owner.Load(); r != nil {
+		return addressIn(r.GetConfiguration().Configuration(), id)
+	}
+	return ""
+}
+
+// isSearch reports whether the sender asks if the receiver is a member that has moved.
+func (c *call) isSearch() bool {
+	req, ok := c.request.(*raft.ForwardRequest)
+	return ok && (req.Kind == raft.ForwardHistory || req.Kind == raft.ForwardStatus)
+}
+
+// lastSnapshot describes the newest snapshot on the disk. The result is zero if there is none.
+func (d *drive) lastSnapshot() raft.SnapshotMeta {
+	if snapshots, _ := d.snaps.List(); len(snapshots) > 0 { // stores in memory do not fail
+		return *snapshots[0]
+	}
+	return raft.SnapshotMeta{}
+}
+
+// lastEntry returns the last durable entry, which may be part of a snapshot.
+func (d *drive) lastEntry() position {
+	snapshot := d.lastSnapshot()
+	last, _ := d.store.LastIndex()
+	if e := new(raft.Log); last > snapshot.Index && d.store.GetLog(last, e) == nil && e.Term >= snapshot.Term {
+		return position{e.Term, e.Index}
+	}
+	return position{snapshot.Term, snapshot.Index}
+}
