@@ -23,6 +23,15 @@ const cluster = "cluster"
 // presents no client certificate.
 func openCertified(t *testing.T, a *certs.Authority, names ...string) *raftgrpc.Transport {
 	t.Helper()
+	dialing, serving := certifiedOptions(t, a, names...)
+	listener := listen(t)
+	trans := newTransport(listener, dialing...)
+	serve(t, listener, trans, serving...)
+	return trans
+}
+
+func certifiedOptions(t *testing.T, a *certs.Authority, names ...string) ([]grpc.DialOption, []grpc.ServerOption) {
+	t.Helper()
 	server, err := a.Config(append(names, cluster)...)
 	must(t, err)
 	server.ClientAuth, server.ClientCAs = tls.VerifyClientCertIfGiven, server.RootCAs
@@ -30,10 +39,8 @@ func openCertified(t *testing.T, a *certs.Authority, names ...string) *raftgrpc.
 	if len(names) > 0 {
 		client.Certificates = server.Certificates
 	}
-	listener := listen(t)
-	trans := newTransport(listener, grpc.WithTransportCredentials(credentials.NewTLS(client)), raftgrpc.WithTLSServerIDs(nil))
-	serve(t, listener, trans, grpc.Creds(credentials.NewTLS(server)))
-	return trans
+	return []grpc.DialOption{grpc.WithTransportCredentials(credentials.NewTLS(client)), raftgrpc.WithTLSServerIDs(nil)},
+		[]grpc.ServerOption{grpc.Creds(credentials.NewTLS(server))}
 }
 
 // requestsOf returns functions that each send one kind of request with id as the sender's ID.

@@ -1,18 +1,23 @@
 package raftgrpc_test
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/certs"
 	"github.com/hashicorp/raft/internal/leaks"
+	"github.com/hashicorp/raft/internal/protocol/phrase"
+	"github.com/hashicorp/raft/internal/testkit/child"
 	"github.com/hashicorp/raft/raftgrpc"
 	"github.com/hashicorp/raft/testing/rafttest"
 	"google.golang.org/grpc"
@@ -24,6 +29,9 @@ type server struct {
 	addr  raft.ServerAddress
 	logs  *raft.InmemStore
 	snaps *raft.InmemSnapshotStore
+
+	authority *certs.Authority // nil without TLS
+	refusals  atomic.Int32     // how often the node has logged that a server may have been replaced
 
 	fsm      *rafttest.MockFSM
 	raft     *raft.Raft
@@ -63,18 +71,31 @@ func (s *server) start(t *testing.T) {
 	must(t, err)
 	s.listener = &flaky{Listener: l}
 	s.addr = raft.ServerAddress(l.Addr().String())
-	trans := newTransport(s.listener)
-	s.grpc = grpc.NewServer()
+	var dialing []grpc.DialOption
+	var serving []grpc.ServerOption
+	if s.authority != nil {
+		dialing, serving = certifiedOptions(t, s.authority, string(s.id))
+	}
+	trans := newTransport(s.listener, dialing...)
+	s.grpc = grpc.NewServer(serving...)
 	trans.Register(s.grpc)
 	go s.grpc.Serve(s.listener)
 	conf := raft.DefaultConfig()
 	conf.LocalID = s.id
 	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = 300*time.Millisecond, 300*time.Millisecond, 300*time.Millisecond
 	conf.TrailingLogs = 10
-	conf.Logger = hclog.NewNullLogger()
+	conf.Logger = hclog.New(&hclog.LoggerOptions{Level: hclog.Error, Output: s})
 	s.fsm = new(rafttest.MockFSM)
 	s.raft, err = raft.NewRaft(conf, s.fsm, s.logs, s.logs, s.snaps, trans)
 	must(t, err)
+}
+
+// Write takes a line of the node's log.
+func (s *server) Write(line []byte) (int, error) {
+	if bytes.Contains(line, []byte(phrase.MissedConfiguration)) {
+		s.refusals.Add(1)
+	}
+	return len(line), nil
 }
 
 // stop shuts the server down as a service would: first the node, which closes its transport, and
@@ -86,14 +107,14 @@ func (s *server) stop(t *testing.T) {
 }
 
 // startCluster starts three servers that know each other.
-func startCluster(t *testing.T) []*server {
+func startCluster(t *testing.T, authority *certs.Authority) []*server {
 	t.Helper()
 	leaks.Check(t)
 	var all []*server
 	var first raft.Configuration
 	for i := range 3 {
 		s := &server{
-			id: raft.ServerID(fmt.Sprintf("n%d", i+1)), addr: "127.0.0.1:0",
+			id: raft.ServerID(fmt.Sprintf("n%d", i+1)), addr: "127.0.0.1:0", authority: authority,
 			logs: raft.NewInmemStore(), snaps: raft.NewInmemSnapshotStore(),
 		}
 		s.start(t)
@@ -151,7 +172,7 @@ func awaitAll(t *testing.T, all []*server, n uint64) {
 // A cluster keeps committing while its connections break and its servers restart. A server that was
 // down for long catches up by a snapshot.
 func TestCluster(t *testing.T) {
-	all := startCluster(t)
+	all := startCluster(t, nil)
 	n := uint64(0)
 	next := func() *server { n++; return write(t, all, n) }
 	for range 50 {
@@ -177,7 +198,7 @@ func TestCluster(t *testing.T) {
 
 // When a server, even the leader, restarts on another port, the cluster learns its new address.
 func TestServersMove(t *testing.T) {
-	all := startCluster(t)
+	all := startCluster(t, nil)
 	for n := uint64(1); n <= 3; n++ {
 		moved := write(t, all, n)
 		moved.stop(t)
@@ -188,6 +209,45 @@ func TestServersMove(t *testing.T) {
 				return !slices.Contains(s.raft.GetConfiguration().Configuration().Servers, raft.Server{ID: moved.id, Address: moved.addr})
 			})
 		})
+	}
+}
+
+// After a compaction, only a server's status tells a replaced machine from a moved member (R33).
+func TestOnlyMovedServerIsFollowed(t *testing.T) {
+	authority, err := certs.NewAuthority("servers")
+	must(t, err)
+	all := startCluster(t, authority)
+	others, old, n := all[:2], all[2], uint64(1)
+	// miss restarts old on another port, after a call of AddVoter and a compaction.
+	miss := func(voter *server) {
+		write(t, all, n)
+		awaitAll(t, all, n)
+		await(t, "the cluster has an ID", func() bool { return old.raft.Status().Cluster != 0 })
+		old.stop(t)
+		await(t, "the configuration changes", func() bool { return write(t, others, n).raft.AddVoter(voter.id, voter.addr, 0, 0).Error() == nil })
+		for range 20 {
+			n++
+			write(t, others, n)
+		}
+		awaitAll(t, others, n)
+		for _, s := range others {
+			must(t, s.raft.Snapshot().Error())
+		}
+		old.addr = "127.0.0.1:0"
+		old.start(t)
+	}
+	isListed := func(on *server) bool {
+		return slices.Contains(on.raft.GetConfiguration().Configuration().Servers, raft.Server{ID: old.id, Address: old.addr})
+	}
+	miss(others[0])
+	await(t, "the move is recorded", func() bool { return isListed(old) })
+
+	miss(&server{id: old.id, addr: raft.ServerAddress(child.FreeAddrs(t, 1)[0])})
+	for _, s := range others {
+		await(t, "the old machine is judged", func() bool { return s.refusals.Load() > 0 || isListed(s) })
+		if isListed(s) || old.has(n) {
+			t.Fatal("the old machine has taken the seat")
+		}
 	}
 }
 
