@@ -2,18 +2,21 @@ package raftgroups
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"io"
 	"log/slog"
 	"net"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/certs"
 	"github.com/hashicorp/raft/internal/leaks"
 	"github.com/hashicorp/raft/internal/pipenet"
 	"github.com/hashicorp/raft/internal/testkit/crashtest"
@@ -28,8 +31,8 @@ func TestMain(m *testing.M) { leaks.Main(m) }
 
 var abc = []string{"a", "b", "c"}
 
-// cluster is a set of hosts on a simulated network and simulated disks. A host's ID is also its
-// address.
+// cluster is a set of hosts on a simulated network and simulated disks. A host's name is its
+// address and, without any final apostrophes, its ID.
 type cluster struct {
 	*testing.T
 	config  Config // the template for all hosts
@@ -37,6 +40,8 @@ type cluster struct {
 	hosts   map[string]*machine
 	lookUp  time.Duration // how long each dial takes
 	sent    atomic.Int64  // the bytes that the hosts have written to connections that they dialed
+
+	authority *certs.Authority // nil without TLS
 }
 
 // machine is a Host together with the state that survives a restart of the Host, such as its disk.
@@ -91,7 +96,10 @@ func (c *cluster) start(ids ...string) {
 func (c *cluster) boot(id string, drive *crashtest.Disk) *machine {
 	m := &machine{drive: drive, fsms: map[string]*counter{}, stream: simnet.NewBlackhole(c.network.Listen(raft.ServerAddress(id)))}
 	config := c.config
-	config.ID, config.Stream = id, countedStream{slowStream{m.stream, c.lookUp}, &c.sent}
+	config.ID, config.Stream = strings.TrimRight(id, "'"), countedStream{slowStream{m.stream, c.lookUp}, &c.sent}
+	if c.authority != nil {
+		config.TLS = &raft.TransportTLS{Config: sync.OnceValues(func() (*tls.Config, error) { return c.authority.Config(config.ID) })}
+	}
 	var err error
 	m.Host, err = open(config, m.fileSystem())
 	must(c, err)
