@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/private"
@@ -135,9 +136,11 @@ func (h *HostHandler) drain(w http.ResponseWriter, r *http.Request) {
 
 // findHost asks all hosts for their status, and returns the answer of the host with the given ID.
 func (h *HostHandler) findHost(ctx context.Context, call hostcall.Caller, id raft.ServerID) (hostcall.Answer, error) {
-	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
-	defer cancel()
-	answers := hostcall.Survey(ctx, call, h.address())
+	answers, r := surveyInTime(ctx, call, h.address()), new(hostsReport)
+	for _, name := range hostcall.Groups(answers) {
+		r.Groups = append(r.Groups, judgeGroup(name, answersOn(name, answers, nil), time.Now()))
+	}
+	answers = r.withoutOldMachines(answers)
 	i := slices.IndexFunc(answers, func(a hostcall.Answer) bool { return a.ID == id })
 	if i < 0 {
 		return hostcall.Answer{}, errors.New("no host with that ID answers: see raftctl status")

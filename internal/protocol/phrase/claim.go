@@ -1,6 +1,9 @@
 package phrase
 
-import "fmt"
+import (
+	"fmt"
+	"regexp"
+)
 
 // Claim describes a server that uses a member's ID at another address than the configured one.
 type Claim struct{ ID, Configured, Other string }
@@ -8,6 +11,16 @@ type Claim struct{ ID, Configured, Other string }
 // String returns the words with which every report of a refused claim begins.
 func (c Claim) String() string {
 	return fmt.Sprintf("the server at %s claims the ID of %s, whose configured address is %s,", c.Other, c.ID, c.Configured)
+}
+
+var claimPattern = regexp.MustCompile(Claim{ID: "(.+?)", Configured: "(.+?)", Other: "(.+?)"}.String() + " but ")
+
+// ReadClaim returns the claim in the report of a refusal, and whether the text has one.
+func ReadClaim(text string) (Claim, bool) {
+	if m := claimPattern.FindStringSubmatch(text); m != nil {
+		return Claim{Other: m[1], ID: m[2], Configured: m[3]}, true
+	}
+	return Claim{}, false
 }
 
 // One of these reasons follows a Claim and the word "but".

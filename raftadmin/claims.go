@@ -1,0 +1,191 @@
+package raftadmin
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/protocol/phrase"
+	"github.com/hashicorp/raft/internal/transport/addressof"
+	"github.com/hashicorp/raft/internal/transport/hostcall"
+	"github.com/hashicorp/raft/raftadmin/internal/words"
+)
+
+// This file deals with servers that claim a member's ID at another address. Only the operator knows
+// whether such a server is a replaced machine, or the member after a move that R33 refuses.
+
+const refusedMoveGuide = "docs/guides/members.md#a-move-is-refused"
+
+// claimAdvice is a claim with the advice on it.
+type claimAdvice struct {
+	phrase.Claim
+	text string
+}
+
+// refusedClaim returns the claim that a server keeps refusing, if there is one. s may be nil.
+func refusedClaim(s *raft.Status) (phrase.Claim, bool) {
+	return phrase.ReadClaim(ownProblem(s, health.Stranger).Error)
+}
+
+// listedAddress returns the address that a server's configuration has for an ID, or "".
+func listedAddress(s *raft.Status, id raft.ServerID) raft.ServerAddress {
+	if i := slices.IndexFunc(s.Members, func(m raft.Member) bool { return m.ID == id }); i >= 0 {
+		return s.Members[i].Address
+	}
+	return ""
+}
+
+// claimOf returns the claim of the server s, by the configuration of the server witness.
+func claimOf(s, witness *raft.Status) phrase.Claim {
+	return phrase.Claim{ID: string(s.ID), Configured: string(listedAddress(witness, s.ID)), Other: string(addressof.Server(*s))}
+}
+
+// overrules reports whether a lists b elsewhere than b does, and seems to know better. A replaced
+// machine may have the longer log, but it has not seen its replacement committed.
+func overrules(a, b *raft.Status) bool {
+	refused, _ := refusedClaim(a)
+	there := listedAddress(a, b.ID)
+	return there != "" && there != listedAddress(b, b.ID) && (refused == claimOf(b, a) || a.CommitIndex > b.CommitIndex)
+}
+
+// refusedClaims returns the claims that servers refuse. A refusal is reported for a while after its
+// end, and its server may be behind, so those that the cluster has overtaken are left out.
+func (v *clusterView) refusedClaims() (claims []phrase.Claim) {
+	for _, a := range v.answers {
+		c, ok := refusedClaim(a.status)
+		if ok && lists(v.latestStatus, raft.ServerID(c.ID), raft.ServerAddress(c.Configured)) && !v.hasMemberAt(raft.ServerAddress(c.Other)) {
+			claims = append(claims, c)
+		}
+	}
+	return claims
+}
+
+// hasMemberAt reports whether a member that advertises address has answered at its configured one.
+func (v *clusterView) hasMemberAt(address raft.ServerAddress) bool {
+	return slices.ContainsFunc(v.answers, func(a statusAnswer) bool {
+		return a.status != nil && a.status.Address == address && lists(v.latestStatus, a.status.ID, a.address)
+	})
+}
+
+// adviseClaims returns the advice on each claim that a server refuses, or that an answer shows.
+func (v *clusterView) adviseClaims() (all []claimAdvice) {
+	add := func(c phrase.Claim, advise func(phrase.Claim) string) {
+		if !slices.ContainsFunc(all, func(a claimAdvice) bool { return a.Claim == c }) {
+			all = append(all, claimAdvice{c, advise(c)})
+		}
+	}
+	for _, c := range v.refusedClaims() {
+		add(c, v.adviseClaim)
+	}
+	for _, a := range v.answers {
+		if a.status == nil || !v.hasDuplicateID(a) {
+			continue
+		}
+		c := claimOf(a.status, v.latestStatus)
+		if c.Other == c.Configured { // the advertised address names no host
+			c.Other = string(a.address)
+		}
+		if v.hasLeader() || !v.mayKnowBetter(a.status) {
+			add(c, v.adviseClaim)
+		} else {
+			add(c, adviseUndecidedClaim)
+		}
+	}
+	return all
+}
+
+// listsItselfElsewhere reports whether a server's configuration differs from the cluster's about
+// that server. That of a member which has merely moved does not.
+func (v *clusterView) listsItselfElsewhere(s *raft.Status) bool {
+	return len(s.Members) > 0 && listedAddress(s, s.ID) != listedAddress(v.latestStatus, s.ID)
+}
+
+// mayKnowBetter reports whether a server may be right about its own address, against a cluster
+// without a leader. It is not if the commits have passed its log, or if a majority contradicts it.
+func (v *clusterView) mayKnowBetter(s *raft.Status) bool {
+	if !v.listsItselfElsewhere(s) || listedAddress(s, s.ID) != "" && s.LastIndex < v.latestStatus.CommitIndex {
+		return false
+	}
+	voters, against := 0, 0
+	for _, m := range v.latestStatus.Members {
+		if m.Voter {
+			voters++
+			if other := v.statusAnswerOf(m.ID, m.Address).status; other != nil && lists(other, s.ID, v.member(s.ID).Address) {
+				against++
+			}
+		}
+	}
+	return 2*against <= voters
+}
+
+// adviseClaim gives a sentence each to a replacement and to a move.
+func (v *clusterView) adviseClaim(c phrase.Claim) string {
+	m, stop, remedy := v.member(raft.ServerID(c.ID)), "stop", "call AddNonvoter with that address."
+	if v.latestStatus.Group != "" { // the process runs other groups too
+		stop = "shut this group's node down on"
+	}
+	if !v.hasLeader() {
+		remedy = "see " + refusedMoveGuide + ": a change of its address needs a leader."
+	} else if m.Voter || m.Staging {
+		remedy = fmt.Sprintf(markCommands("run: `raftctl remove %[1]s %[3]s` && `raftctl add %[2]s %[3]s`"),
+			words.Operands(c.ID), words.Operands(c.ID, c.Other), words.ShellQuote(addressof.Leader(*v.latestStatus)))
+	}
+	return fmt.Sprintf("Two servers have the same ID, %[1]s: the member at %[2]s, and another at %[3]s. "+
+		"If %[1]s was replaced, %[4]s the old machine at %[3]s, and keep its files. Only if %[1]s has moved from %[2]s to %[3]s, %[5]s",
+		c.ID, c.Configured, c.Other, stop, remedy)
+}
+
+// adviseUndecidedClaim names no machine to stop, because either one may be the member.
+func adviseUndecidedClaim(c phrase.Claim) string {
+	return fmt.Sprintf("The servers do not agree whether %[1]s is at %[2]s or at %[3]s. If %[1]s was replaced, stop it on the older of the two machines, and keep its files. "+
+		"Only if %[1]s has moved, and this lasts, see %[4]s.", c.ID, c.Configured, c.Other, refusedMoveGuide)
+}
+
+// adviseClaims returns the advice on each claim, from the first group that has it.
+func (r *hostsReport) adviseClaims() (advice []string) {
+	var first []claimAdvice
+	groups := map[phrase.Claim][]string{}
+	for _, g := range r.Groups {
+		for _, c := range g.report.claims {
+			if groups[c.Claim] == nil {
+				first = append(first, c)
+			}
+			groups[c.Claim] = append(groups[c.Claim], g.Name)
+		}
+	}
+	for _, c := range first {
+		names, others := groups[c.Claim], ""
+		if len(names) > 1 {
+			others = fmt.Sprintf(", and likewise in %s", words.ListFirstFew(names[1:]))
+		}
+		text := markedCommand.ReplaceAllStringFunc(c.text, func(command string) string { return command + words.FlagText("group", names[0]) })
+		advice = append(advice, fmt.Sprintf("In the group %s%s: %s", words.ShellQuote(names[0]), others, text))
+	}
+	return advice
+}
+
+// markedCommand is like suggestedCommand, for advice that is still being built.
+var markedCommand = regexp.MustCompile(markCommands(suggestedCommand.String()))
+
+// withoutOldMachines sorts the hosts' answers so that, of two machines with one ID, the member
+// comes first. It leaves out a machine that some group refuses, and none takes for its member.
+func (r *hostsReport) withoutOldMachines(answers []hostcall.Answer) []hostcall.Answer {
+	taken, refused := map[raft.ServerAddress]int{}, map[raft.ServerAddress]int{}
+	for _, g := range r.Groups {
+		for _, a := range answers {
+			switch s := g.report.Find(a.ID); {
+			case s == nil:
+			case s.Address == a.Asked:
+				taken[a.Asked]++
+			case len(g.report.claims) > 0 && slices.ContainsFunc(g.report.Strangers, func(s Stranger) bool { return s.Address == a.Asked }):
+				refused[a.Asked]++
+			}
+		}
+	}
+	answers = slices.DeleteFunc(slices.Clone(answers), func(a hostcall.Answer) bool { return refused[a.Asked] > 0 && taken[a.Asked] == 0 })
+	slices.SortStableFunc(answers, func(a, b hostcall.Answer) int { return cmp.Compare(taken[b.Asked], taken[a.Asked]) })
+	return answers
+}
