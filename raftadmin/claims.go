@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/dial"
 	"github.com/hashicorp/raft/internal/protocol/health"
 	"github.com/hashicorp/raft/internal/protocol/phrase"
 	"github.com/hashicorp/raft/internal/transport/addressof"
@@ -127,7 +128,9 @@ func (v *clusterView) adviseClaim(c phrase.Claim) string {
 	if v.latestStatus.Group != "" { // the process runs other groups too
 		stop = "shut this group's node down on"
 	}
-	if !v.hasLeader() {
+	if dial.BypassesName(c.Configured, c.Other) {
+		remedy = "let its host name lead there."
+	} else if !v.hasLeader() {
 		remedy = "see " + refusedMoveGuide + ": a change of its address needs a leader."
 	} else if m.Voter || m.Staging {
 		remedy = fmt.Sprintf(markCommands("run: `raftctl remove %[1]s %[3]s` && `raftctl add %[2]s %[3]s`"),
