@@ -797,8 +797,8 @@ func TestAutoTransferRules(t *testing.T) {
 			"pauses":              func() (time.Time, time.Time) { return a.succession.forFitness.until, a.succession.urgentAt },
 			"a caller has chosen": func() { a.isChosen = true },
 			"wants to balance":    a.wantsToBalance,
-			"by priority":         func() *peer { return a.byPriority(10, func() bool { return true }) },
-			"by priority, denied": func() *peer { return a.byPriority(10, func() bool { return false }) },
+			"by priority":         func() *peer { return a.byPriority(func() bool { return true }) },
+			"by priority, denied": func() *peer { return a.byPriority(func() bool { return false }) },
 		})
 	}, []rule{
 		{"followers are tested once a write stalls, and again at twice its age",
@@ -861,8 +861,9 @@ func TestAutoTransferRules(t *testing.T) {
 		{"a priority does not outweigh a drawback", "b has priority 1; b has condition disk_stalled; wait 10s; wants to balance = false"},
 		{"the highest priority wins, and begins a pause of its own",
 			"b has priority 1; c has priority 2; wait 10s; by priority = c; wants to balance = false; pauses = never never"},
-		{"its holder must have kept up, and have all committed entries",
-			"b has priority 1; c has priority 2; wait 500ms; by priority = none; wait 2s; c stores 9; by priority = b"},
+		{"its holder must have kept up",
+			"b has priority 1; c has priority 2; wait 500ms; by priority = none; wait 2s; c stores 9; wait 1s; by priority = b"},
+		{"it may lack the newest entries", "c has priority 1; wait 2s; append; b stores 11; wait 500ms; by priority = c"},
 		{"a denied transfer begins no pause", "b has priority 1; wait 10s; by priority, denied = none; wants to balance = true"},
 	})
 }

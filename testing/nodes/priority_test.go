@@ -1,6 +1,9 @@
 package nodes
 
 import (
+	"context"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -90,4 +93,79 @@ func TestSuccessorHasAppliedItsLog(t *testing.T) {
 			}
 		})
 	}
+}
+
+// writeSteadily proposes 50 commands a second on a server. stop returns the longest time that one
+// of them has taken.
+func (n *node) writeSteadily() (stop func() time.Duration) {
+	ctx, cancel := context.WithCancel(n.c.t.Context())
+	var calls sync.WaitGroup
+	var mu sync.Mutex
+	var longest time.Duration
+	calls.Go(func() {
+		for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
+			calls.Go(func() {
+				began := time.Now()
+				if _, _, err := n.Propose(ctx, []byte("x")); err != nil && ctx.Err() == nil {
+					n.c.t.Error(err)
+				}
+				mu.Lock()
+				defer mu.Unlock()
+				longest = max(longest, time.Since(began))
+			})
+		}
+	})
+	return func() time.Duration { cancel(); calls.Wait(); return longest }
+}
+
+// The preferred server acknowledges each entry only after the next one is committed.
+func TestPriorityUnderSteadyWrites(t *testing.T) {
+	for name, tt := range map[string]struct {
+		write time.Duration
+		leads bool
+	}{
+		"it answers later than the quorum": {50 * time.Millisecond, true},
+		"its disk is slow":                 {400 * time.Millisecond, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, priorities(map[raft.ServerID]int{"n3": 1}), func(t *testing.T, c *cluster) {
+				best := c.nodes[2]
+				best.stop()
+				stop := c.leader().writeSteadily()
+				best.disk.sync = tt.write
+				best.start()
+				time.Sleep(15 * time.Second)
+				if longest := stop(); (best.State() == raft.Leader) != tt.leads || longest > best.conf.ElectionTimeout/2 {
+					t.Errorf("the preferred server is %v, and a write has taken %v", best.State(), longest)
+				}
+			})
+		})
+	}
+}
+
+// The preferred server keeps up for a moment, is down for a while, and is far behind when it
+// returns. A transfer before it has caught up would only hold the writes up.
+func TestPriorityWaitsForAServerThatReturnsFarBehind(t *testing.T) {
+	bubble(t, priorities(map[raft.ServerID]int{"n3": 1}), func(t *testing.T, c *cluster) {
+		best := c.nodes[2]
+		best.stop()
+		lead := c.leader()
+		time.Sleep(15 * time.Second)
+		best.start()
+		c.split()
+		time.Sleep(best.conf.HeartbeatTimeout / 2)
+		best.stop()
+		for range 40 {
+			lead.apply(strings.Repeat("x", 600<<10)) // each needs a request of its own
+		}
+		time.Sleep(5 * time.Second)
+		stop := lead.writeSteadily()
+		best.disk.sync = 200 * time.Millisecond
+		best.start()
+		c.wait("the server to catch up", func() bool { return len(best.fsm.list()) >= 40 })
+		if longest := stop(); longest > best.conf.ElectionTimeout/2 {
+			t.Errorf("a write has taken %v", longest)
+		}
+		c.claimant(best)
+	})
 }

@@ -13,9 +13,9 @@ type CatchUp struct {
 
 // Observe updates the measurement from the server's match index and the leader's last index. live
 // reports whether the server responds. The measurement restarts if live is false, or if the current
-// round is still unfinished after timeout.
+// round was not seen to finish within timeout. So nothing counts from before a gap in the calls.
 func (c *CatchUp) Observe(now time.Time, timeout time.Duration, match, last uint64, live bool) {
-	if c.begun.IsZero() || !live || match < c.goal && now.Sub(c.begun) >= timeout {
+	if c.begun.IsZero() || !live || now.Sub(c.begun) >= timeout {
 		*c = CatchUp{goal: last, begun: now}
 		return
 	}

@@ -22,6 +22,7 @@ func TestCatchUp(t *testing.T) {
 		{"always a little behind", []observation{{1, 4, 5, true}, {5, 6, 8, true}, {9, 8, 9, true}, {14, 9, 11, true}, {15, 10, 12, true}}, 15},
 		{"falls back", []observation{{1, 5, 5, true}, {2, 5, 50, true}, {5, 5, 60, true}, {12, 20, 70, true}, {13, 20, 80, true}, {22, 70, 90, true}}, -1},
 		{"is silent", []observation{{1, 5, 5, true}, {2, 5, 5, true}, {12, 5, 5, false}, {13, 5, 5, true}, {22, 5, 5, true}, {23, 5, 5, true}}, 23},
+		{"was not observed for a while", []observation{{1, 5, 5, true}, {2, 5, 5, true}, {60, 6, 900, true}, {61, 7, 900, true}}, -1},
 		{"has never answered", []observation{{100, 5, 5, false}, {101, 5, 5, false}, {111, 5, 5, false}}, -1},
 	} {
 		at := func(n int) time.Time { return time.Time{}.Add(time.Duration(n)) }
