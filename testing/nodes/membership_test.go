@@ -464,3 +464,17 @@ func TestVoterWithoutEntriesDoesNotCount(t *testing.T) {
 		lead.apply("b")
 	})
 }
+
+// Together the changes take longer than the default timeout of each.
+func TestChangeWithoutATimeoutWaitsForThoseAhead(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond, sync: 250 * time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead := c.leader()
+		var changes []raft.Future
+		for range 50 {
+			changes = append(changes, lead.AddNonvoter("x", "addr-x", 0, 0))
+		}
+		for _, f := range changes {
+			c.must(f)
+		}
+	})
+}
