@@ -3,6 +3,7 @@ package nodes
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -225,6 +226,28 @@ func TestNodeWaitApplied(t *testing.T) {
 		time.AfterFunc(time.Second, func() { n.Shutdown() })
 		if err := n.WaitApplied(t.Context(), next+1); err != raft.ErrRaftShutdown {
 			t.Errorf("outcome %v, want %v", err, raft.ErrRaftShutdown)
+		}
+	})
+}
+
+func TestReadsSendANonvoterOnlyItsRegularHeartbeats(t *testing.T) {
+	bubble(t, options{latency: time.Millisecond}, func(t *testing.T, c *cluster) {
+		lead, replica := c.leader(), c.add()
+		replica.start()
+		c.must(lead.AddNonvoter(replica.id, replica.addr, 0, 0))
+		c.converge()
+		var heartbeats atomic.Int64
+		c.net.Intercept(func(m rafttest.Message) error {
+			if r, ok := m.Request.(*raft.AppendEntriesRequest); ok && m.To == replica.addr && r.PrevLogEntry == 0 {
+				heartbeats.Add(1)
+			}
+			return nil
+		})
+		for end := time.Now().Add(lead.conf.HeartbeatTimeout); time.Now().Before(end); {
+			c.must(lead.VerifyLeader())
+		}
+		if n := heartbeats.Load(); n < 10 || n > 11 {
+			t.Errorf("the non-voter has got %d heartbeats in ten intervals", n)
 		}
 	})
 }
