@@ -676,7 +676,7 @@ func TestTransferRules(t *testing.T) {
 		m, common := newTestMembers(in)
 		tr, call, isReleased := &transfer{stepInputs: in, logger: hclog.NewNullLogger()}, newFuture(), true
 		var h handover
-		origins := map[string]transferOrigin{"requested": byCaller, "unnamed": byPick, "yielding": byYield, "automatic": automatic}
+		origins := map[string]transferOrigin{"requested": byCaller, "yielding": byYield, "automatic": automatic}
 		return common.and(phrases{
 			"begin _": func(origin string) {
 				call = newFuture()
@@ -705,10 +705,9 @@ func TestTransferRules(t *testing.T) {
 		{"with priorities the target must first hear who has chosen it",
 			`c has priority 1; b stores 10; begin automatic; announce in 2 = true;
 			offers to yield = true; hear b; ask = false; hear b in round 2; ask = true`},
-		{"a target that nobody has named may pass the leadership on if its FSM is behind",
-			"b has condition replaying; begin unnamed; announce in 2 = true; offers to yield = true"},
-		{"otherwise that target stays", "c has priority 1; begin unnamed; announce in 2 = true; offers to yield = false"},
-		{"a named one stays in any case", "b has condition replaying; begin requested; announce in 2; offers to yield = false"},
+		{"a target that no caller has chosen may pass the leadership on if its FSM is behind",
+			"b has condition replaying; begin yielding; announce in 2 = true; offers to yield = true"},
+		{"a chosen one is not told to", "b has condition replaying; begin requested; announce in 2; offers to yield = false"},
 		{"a caller's choice is not offered as a yield", "c has priority 1; begin requested; announce in 2; offers to yield = false"},
 		{"only a caller's transfer refuses other calls",
 			"refuses calls = false; begin automatic; refuses calls = false; a caller yields = true; refuses calls = true"},
@@ -795,6 +794,7 @@ func TestAutoTransferRules(t *testing.T) {
 			"_ reports its FSM":   func(id ServerID) { m.peer(id).install.canResume = true },
 			"fitter if diverged":  toFitter(unfitness{isDiverged: true}),
 			"pauses":              func() (time.Time, time.Time) { return a.succession.forFitness.until, a.succession.urgentAt },
+			"own FSM _":           func(name string) { a.observeFSM(health.Named(name)) },
 			"a caller has chosen": func() { a.isChosen = true },
 			"wants to balance":    a.wantsToBalance,
 			"by priority":         func() *peer { return a.byPriority(func() bool { return true }) },
@@ -839,6 +839,11 @@ func TestAutoTransferRules(t *testing.T) {
 			"own drawback fsm_hangs; c reports its FSM; wait 2s; fitter if stuck = c"},
 		{"a backlog that lasts a minute needs no such report",
 			"own drawback replaying; wait 59s; fitter for backlog = none; wait 1s; fitter if stuck = none; fitter for backlog = b"},
+		{"that minute begins after a replay",
+			"own drawback replaying; wait 70s; own FSM replaying; wait 59s; fitter for backlog = none; wait 1s; fitter for backlog = b"},
+		{"or after one long command", "own drawback replaying; wait 70s; own FSM fsm_hangs; fitter for backlog = none"},
+		{"a chosen leader always needs the report",
+			"a caller has chosen; own drawback replaying; wait 70s; fitter for backlog = none; c reports its FSM; fitter for backlog = c"},
 		{"a leader with a backlog tries every ten election timeouts",
 			"own drawback replaying; b reports its FSM; wait 2s; fitter for backlog = b; pauses = never 10s"},
 		{"a stuck leader takes the risk that its successor lacks space too",

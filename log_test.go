@@ -1287,3 +1287,19 @@ func TestOnlyCallsBehindAnInheritedBacklogExpire(t *testing.T) {
 		}
 	}
 }
+
+func TestCallsOfEachLeadershipHaveTheirOwnDeadline(t *testing.T) {
+	var c committedCalls
+	for _, index := range []uint64{60, 90} {
+		c.add(newLogFuture(Log{Index: index}))
+		c.limitWait(index, time.Unix(int64(index), 0))
+	}
+	for _, index := range []uint64{60, 90} {
+		var failed []uint64
+		at := c.deadline()
+		c.expire(at, func(f *logFuture) { failed = append(failed, f.log.Index) })
+		if at.Unix() != int64(index) || !slices.Equal(failed, []uint64{index}) {
+			t.Errorf("%v have failed after %d s, want only %d after as many", failed, at.Unix(), index)
+		}
+	}
+}

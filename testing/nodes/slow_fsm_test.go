@@ -94,15 +94,46 @@ func TestCallOutlastsABriefBacklog(t *testing.T) {
 	})
 }
 
+// After a power cut the leader replays for 100 s. Its first call must succeed when that is over.
+func TestCallOutlastsAReplayThatAllShare(t *testing.T) {
+	for name, tt := range map[string]struct {
+		wire      func(raft.Transport) raft.Transport
+		others    time.Duration // the time for a command on the other servers
+		handsOver bool
+	}{
+		"the others are slower, and can't report that": {func(trans raft.Transport) raft.Transport { return plainTransport{trans} }, 500 * time.Millisecond, false},
+		"the others are a little faster":               {nil, 80 * time.Millisecond, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSlowFSMs(t, func(n *node) { n.wire = tt.wire }, func(t *testing.T, c *cluster, slow func(*node, time.Duration)) {
+				c.leader().fill(1000)
+				c.converge()
+				for _, n := range c.nodes {
+					n.stop()
+					slow(n, tt.others)
+				}
+				for _, n := range c.nodes {
+					n.start()
+				}
+				lead := c.claimant(c.nodes...)
+				slow(lead, 100*time.Millisecond)
+				if err := lead.Apply([]byte("a"), 0).Error(); err != nil || (lead.State() != raft.Leader) != tt.handsOver {
+					t.Errorf("the call ends with %v, and its server is %v", err, lead.State())
+				}
+			})
+		})
+	}
+}
+
 // In a rolling restart the leader hands over while the server before it is still down, so that only
-// the laggard can take over.
-func TestLaggardThatNobodyNamedHandsOver(t *testing.T) {
+// the laggard can take over. A caller's choice holds for a minute.
+func TestLaggardHandsOverAfterATransfer(t *testing.T) {
 	for name, tt := range map[string]struct {
 		transfer func(lead, laggard *node) raft.Future
 		stays    bool
 	}{
 		"yield":   {func(lead, _ *node) raft.Future { return lead.YieldLeadership() }, false},
-		"unnamed": {func(lead, _ *node) raft.Future { return lead.LeadershipTransfer() }, false},
+		"unnamed": {func(lead, _ *node) raft.Future { return lead.LeadershipTransfer() }, true},
 		"named":   {func(lead, to *node) raft.Future { return lead.LeadershipTransferToServer(to.id, to.addr) }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -115,8 +146,13 @@ func TestLaggardThatNobodyNamedHandsOver(t *testing.T) {
 				time.Sleep(10 * time.Second)
 				c.must(tt.transfer(lead, laggard))
 				lead.restart()
-				if time.Sleep(10 * time.Second); (laggard.State() == raft.Leader) != tt.stays {
-					t.Errorf("the laggard is %v", laggard.State())
+				for _, pause := range []time.Duration{10 * time.Second, 45 * time.Second} {
+					if time.Sleep(pause); (laggard.State() == raft.Leader) != tt.stays {
+						t.Errorf("the laggard is %v", laggard.State())
+					}
+				}
+				if time.Sleep(10 * time.Second); laggard.State() == raft.Leader {
+					t.Error("the laggard still leads after a minute")
 				}
 			})
 		})
