@@ -136,6 +136,30 @@ func TestReplacedHostDoesNotJoin(t *testing.T) {
 	})
 }
 
+// A removed host joins again, and restarts at a new address before it has stored any entry.
+func TestHostMovesWhileItJoins(t *testing.T) {
+	for _, knowsOfRemoval := range []bool{false, true} {
+		virtual(t, func(c *cluster) {
+			group := c.found(1, abc...)[0]
+			if !knowsOfRemoval {
+				c.kill("c")
+			}
+			c.write("a", time.Minute, group)
+			must(c, c.hosts["a"].Node(group).HaveServerRemoved(c.Context(), "c"))
+			time.Sleep(20 * time.Second)
+			c.kill("c")
+			before := c.hosts["c"].drive.Crashes(1, 0)[0]
+			_, err := c.boot("c", c.hosts["c"].drive.Restart()).Join(group, new(counter), "a", "b")
+			must(c, err)
+			c.await("addition", time.Minute, func() bool { return c.listing(group).Staging })
+			c.kill("c")
+			_, err = c.boot("c'", before).Join(group, new(counter), "a", "b")
+			must(c, err)
+			c.await("promotion", time.Minute, func() bool { return c.listing(group).Voter })
+		})
+	}
+}
+
 // The end of a host's connection is reported by its ID, to the groups that this ID leads.
 func TestExitOfReplacedHostDeposesNobody(t *testing.T) {
 	virtual(t, func(c *cluster) {
