@@ -89,10 +89,10 @@ func (v *clusterView) adviseClaims() (all []claimAdvice) {
 		if c.Other == c.Configured { // the advertised address names no host
 			c.Other = string(a.address)
 		}
-		if v.hasLeader() || !v.mayKnowBetter(a.status) {
-			add(c, v.adviseClaim)
-		} else {
+		if v.mayHaveJustMoved(a.status) || !v.hasLeader() && v.mayKnowBetter(a.status) {
 			add(c, adviseUndecidedClaim)
+		} else {
+			add(c, v.adviseClaim)
 		}
 	}
 	return all
@@ -102,6 +102,13 @@ func (v *clusterView) adviseClaims() (all []claimAdvice) {
 // that server. That of a member which has merely moved does not.
 func (v *clusterView) listsItselfElsewhere(s *raft.Status) bool {
 	return len(s.Members) > 0 && listedAddress(s, s.ID) != listedAddress(v.latestStatus, s.ID)
+}
+
+// mayHaveJustMoved reports whether a server may be the member, after a move so quick that the
+// leader has not missed it at its configured address yet.
+func (v *clusterView) mayHaveJustMoved(s *raft.Status) bool {
+	m := v.member(s.ID)
+	return lists(s, s.ID, m.Address) && v.mayHaveDiedUnnoticed(m.Replication, v.statusAnswerOf(m.ID, m.Address))
 }
 
 // mayKnowBetter reports whether a server may be right about its own address, against a cluster

@@ -72,6 +72,7 @@ func TestJudgeClaims(t *testing.T) {
 		{"no majority, and no refusal yet", down().dead(2).leaderless().withOldMachine(), []string{"do not agree", "n2 and n3 are missing"}},
 		{"nothing shows which is older", healthy(3).dead(2).leaderless().change(1, restarted).change(3, restarted).withOldMachine(), []string{"do not agree"}},
 		{"a move", down().withMover(), nil},
+		{"a move before the leader misses the member", healthy(3).silent(3, errRefused).withMover(), []string{"has moved, and this lasts"}},
 		{"a move without a leader", down().leaderless().withMover(), nil},
 		{"a refusal by an outdated configuration", healthy(3).refusing(otherAddress, seatAddress), nil},
 		{"the configured address leads to the refused server by now", healthy(3).change(3, func(s *raft.Status) { s.Address = otherAddress }).refusing(seatAddress, otherAddress), nil},
