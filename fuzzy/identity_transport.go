@@ -21,7 +21,7 @@ type judge interface {
 	// receiver.
 	admits(c *call) bool
 
-	// answered is called when the call has ended.
+	// answered is called when the call has ended. It may set c.err, so that the answer is lost.
 	answered(c *call)
 }
 

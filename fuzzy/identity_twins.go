@@ -142,6 +142,9 @@ func (w *twins) admits(c *call) bool {
 func (w *twins) answered(c *call) {
 	if _, isDiscarded := w.ends.Load(c.to.drive); isDiscarded && c.isSearch() && c.err == nil {
 		w.count(twinExamined)
+		if w.hidesReplacement(c) { // the sender has taken a snapshot meanwhile
+			c.err = errors.New("the answer is lost")
+		}
 	}
 }
 
