@@ -92,6 +92,15 @@ func TestJudgeClaims(t *testing.T) {
 	}
 }
 
+// The other server may be the member, whose move n1 has missed. An operator must not take n1 for the
+// best survivor then.
+func TestJudgeCountsTheLogOfAnUndecidedClaim(t *testing.T) {
+	c := healthy(3).dead(3).dead(2).leaderless().withOldMachine().withID(ours)
+	if v := newClusterView(c, now); v.lastLogIndex != c[3].status.LastIndex {
+		t.Errorf("the lag is counted from entry %d", v.lastLogIndex)
+	}
+}
+
 // The machine c replaces the machine C, which boots again.
 func TestReplacedHost(t *testing.T) {
 	need.Slow(t)
@@ -130,7 +139,7 @@ func TestReplacedHost(t *testing.T) {
 			}
 			const cases = "If c was replaced, shut this group's node down on the old machine at C:7000, and keep its files. Only if c has moved from c:7000 to C:7000, "
 			for _, isUp := range []bool{true, false} {
-				time.Sleep(150 * time.Second) // the old machine calls once a minute
+				time.Sleep(time.Minute) // the old machine calls every 20 seconds
 				check("a", isUp, cases, "-group g", "c C:7000 "+map[bool]string{true: "http://a/raft/"}[byURL])
 				check("C", isUp, cases, "-group g")
 				check("Cab", isUp, cases, "-group g")
