@@ -135,3 +135,24 @@ func TestLeadersStayAfterARollingRestart(t *testing.T) {
 		}
 	})
 }
+
+// The host c acknowledges each entry only after later ones are committed, as a distant host does.
+func TestLeadersReturnUnderSteadyWrites(t *testing.T) {
+	need.Slow(t)
+	virtual(t, func(c *cluster) {
+		c.start("a", "b", "c")
+		groups := c.found(10, "a", "b", "c")
+		c.write("a", time.Minute, groups...)
+		group := groups[slices.IndexFunc(groups, func(g string) bool { return c.leader("a", g) == "c" })]
+		must(t, c.hosts["c"].Close(c.Context()))
+		c.start("c")
+		late := func() error { time.Sleep(60 * time.Millisecond); return nil }
+		c.hosts["c"].onSync.Store(&late)
+		defer c.hosts["c"].onSync.Store(nil)
+		for began := time.Now(); c.leader("a", group) != "c"; time.Sleep(20 * time.Millisecond) {
+			if c.write("a", time.Minute, group); time.Since(began) > time.Minute {
+				t.Fatalf("%s still leads", c.leader("a", group))
+			}
+		}
+	})
+}
