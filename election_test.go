@@ -757,7 +757,28 @@ func TestAutoTransferRules(t *testing.T) {
 		for _, p := range m.peers {
 			p.progress.Match, p.watchesDisk = 10, true
 		}
-		toFitter := func(u unfitness) func() *peer { return func() *peer { return a.toFitter(u, 10) } }
+		pauseAfter := func(best *peer, why transferReason) *peer {
+			if best != nil {
+				a.succession.pause(why.pause, in)
+			}
+			return best
+		}
+		toFitter := func(rows ...int) func() *peer {
+			return func() *peer {
+				var why transferReason
+				for _, row := range rows {
+					if row != backlogLasts || a.mayTransferBlindly() {
+						why = why.add(&transferReasons[row])
+					}
+				}
+				return pauseAfter(a.toFitter(why.needs, 10), why)
+			}
+		}
+		byPriority := func(isPermitted bool) func() *peer {
+			return func() *peer {
+				return pauseAfter(a.byPriority(func() bool { return isPermitted }), transferReasons[peerOutranks])
+			}
+		}
 		return common.and(phrases{
 			"wait _": func(d time.Duration) {
 				for end := in.now.Add(d); in.now.Before(end); {
@@ -784,21 +805,21 @@ func TestAutoTransferRules(t *testing.T) {
 			"target and timeout":  a.fromStalledDisk,
 			"own drawback _":      func(name string) { own = health.Named(name) },
 			"_ ignores its disk":  func(id ServerID) { m.peer(id).watchesDisk = false },
-			"fitter":              toFitter(unfitness{}),
-			"fitter for space":    toFitter(unfitness{lacksSpace: true}),
-			"fitter if stateless": toFitter(unfitness{hasNoState: true}),
-			"fitter if stuck":     toFitter(unfitness{isStuck: true}),
-			"fitter for backlog":  toFitter(unfitness{isStuck: true, hasBacklog: true}),
-			"fitter for both":     toFitter(unfitness{isStuck: true, lacksSpace: true}),
+			"fitter":              toFitter(leadershipIsAvoided),
+			"fitter for space":    toFitter(spaceIsLow),
+			"fitter if stateless": toFitter(stateIsUnusable),
+			"fitter if stuck":     toFitter(fsmHangs),
+			"fitter for backlog":  toFitter(backlogIsInherited, backlogLasts),
+			"fitter for both":     toFitter(fsmHangs, spaceIsLow),
 			"own drawback too _":  func(name string) { own |= health.Named(name) },
 			"_ reports its FSM":   func(id ServerID) { m.peer(id).install.canResume = true },
-			"fitter if diverged":  toFitter(unfitness{isDiverged: true}),
+			"fitter if diverged":  toFitter(stateHasDiverged),
 			"pauses":              func() (time.Time, time.Time) { return a.succession.forFitness.until, a.succession.urgentAt },
 			"own FSM _":           func(name string) { a.observeFSM(health.Named(name)) },
 			"a caller has chosen": func() { a.isChosen = true },
 			"wants to balance":    a.wantsToBalance,
-			"by priority":         func() *peer { return a.byPriority(func() bool { return true }) },
-			"by priority, denied": func() *peer { return a.byPriority(func() bool { return false }) },
+			"by priority":         byPriority(true),
+			"by priority, denied": byPriority(false),
 		})
 	}, []rule{
 		{"followers are tested once a write stalls, and again at twice its age",
