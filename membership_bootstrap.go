@@ -523,7 +523,7 @@ const (
 	foundingPause = 200 * time.Millisecond
 
 	// foundingTimeout is how long a server that wants to found or join a cluster waits for the
-	// others to respond.
+	// others to respond to its first poll.
 	foundingTimeout = time.Second
 
 	// admissionTimeout is how long the leader may take to admit a server.
@@ -554,9 +554,9 @@ func (c *joiner) run() {
 	})
 	var before []founding.Introduction
 	for round := 0; c.status().last.index == 0 && ctx.Err() == nil; round++ {
-		a := c.admission.Load()
-		now := c.askAll(ctx, a)
-		c.findFormerMembers(ctx, a, now)
+		a, timeout := c.admission.Load(), c.config.Load().pollTimeout(round)
+		now := c.askAll(ctx, a, timeout)
+		c.findFormerMembers(ctx, a, now, timeout)
 		if err := c.take(ctx, a, a.NextStep(string(c.localAddr), before, now, round), now); err != nil && ctx.Err() == nil {
 			c.waitFor(err.Error())
 		}
@@ -568,9 +568,16 @@ func (c *joiner) run() {
 	}
 }
 
+// pollTimeout returns how long a round of polls waits for responses. The first round is short, so
+// that a silent server hardly delays a join. Later ones allow for a slow dial, a handshake and a
+// request to a distant server.
+func (c *Config) pollTimeout(round int) time.Duration {
+	return max(c.Coordinator.foundingTimeout(), min(foundingTimeout<<min(round, 10), 5*c.answerTimeout()))
+}
+
 // askAll requests the identities of all listed servers in parallel.
-func (c *joiner) askAll(ctx context.Context, a *admission) []founding.Introduction {
-	ctx, cancel := context.WithTimeout(ctx, c.config.Load().Coordinator.foundingTimeout())
+func (c *joiner) askAll(ctx context.Context, a *admission, timeout time.Duration) []founding.Introduction {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	all := make([]founding.Introduction, len(a.Servers))
 	var answered sync.WaitGroup
@@ -589,8 +596,8 @@ func (c *joiner) askAll(ctx context.Context, a *admission) []founding.Introducti
 
 // findFormerMembers asks the listed servers that hold up the admission whether they were removed,
 // and notes the answers in now. A server that does not answer counts as a member.
-func (c *joiner) findFormerMembers(ctx context.Context, a *admission, now []founding.Introduction) {
-	ctx, cancel := context.WithTimeout(ctx, c.config.Load().Coordinator.foundingTimeout())
+func (c *joiner) findFormerMembers(ctx context.Context, a *admission, now []founding.Introduction, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var answered sync.WaitGroup
 	for _, i := range founding.Holdouts(now) {
