@@ -26,6 +26,8 @@ type Network struct {
 	conns map[*conn]struct{}
 
 	latency  time.Duration
+	lookup   time.Duration
+	onDial   func(from, to string)
 	connRate int // bytes a second for each direction of each connection; 0 is unlimited
 }
 
@@ -81,6 +83,20 @@ func (n *Network) SetLatency(d time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.latency = d
+}
+
+// SetLookup makes later dials take d longer, as a slow name server does.
+func (n *Network) SetLookup(d time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.lookup = d
+}
+
+// OnDial sets a function that each later dial calls first, on the dialer's goroutine. f may be nil.
+func (n *Network) OnDial(f func(from, to string)) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.onDial = f
 }
 
 // SetConnRate limits each direction of each connection to rate bytes per second. Unlike with
@@ -150,14 +166,21 @@ func (p *Port) Accept() (net.Conn, error) {
 	}
 }
 
-// Dial connects to an address, which takes one round trip. While either direction is cut, Dial
-// retries every second.
+// Dial connects to an address, which takes the lookup and one round trip. While either direction is
+// cut, Dial retries every second.
 func (p *Port) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	deadline := time.Now().Add(timeout)
 	p.network.mu.Lock()
-	roundTrip := 2 * p.network.latency
+	takes, onDial := p.network.lookup+2*p.network.latency, p.network.onDial
 	p.network.mu.Unlock()
-	for wait := roundTrip; wait > 0; wait = min(time.Second, time.Until(deadline)) {
+	if onDial != nil {
+		onDial(string(p.address), string(to))
+	}
+	if timeout > 0 && takes > timeout {
+		time.Sleep(timeout)
+		return nil, os.ErrDeadlineExceeded
+	}
+	for wait := takes; wait > 0; wait = min(time.Second, time.Until(deadline)) {
 		select {
 		case <-time.After(wait):
 		case <-p.closed:
