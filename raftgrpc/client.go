@@ -74,24 +74,23 @@ func (t *Transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args
 func (t *Transport) call(id raft.ServerID, target raft.ServerAddress, answer *raft.RPCHeader, exchange func(*conn) error) error {
 	addr := t.reach(id, target)
 	if c := t.conns.take(id, addr); c != nil {
-		err := t.use(c, answer, exchange)
+		err := t.release(c, answer, exchange(c))
 		if err != io.EOF && status.Code(err) != codes.Unavailable {
 			return t.cause(err)
 		}
-		t.conns.closeIdle(id)
+		t.conns.closeIdle(keyOf(id, addr))
 	}
 	c, err := t.conns.dial(id, addr, false)
 	if err != nil {
 		return err
 	}
-	return t.cause(t.use(c, answer, exchange))
+	return t.cause(t.release(c, answer, exchange(c)))
 }
 
-// use performs one RPC over c by calling exchange, and then returns c to the pool or closes it.
+// release puts c into the pool or closes it, after an RPC that has ended with err. It returns err.
 // answer is the header of the response. If the wrong server has responded, c is closed so that the
 // next call dials again: the host name may then resolve to the right server.
-func (t *Transport) use(c *conn, answer *raft.RPCHeader, exchange func(*conn) error) error {
-	err := exchange(c)
+func (t *Transport) release(c *conn, answer *raft.RPCHeader, err error) error {
 	isFromOtherServer := len(answer.ID) > 0 && c.id != "" && string(answer.ID) != string(c.id)
 	isElsewhere := c.id == "" && string(answer.Addr) != string(c.addr)
 	if isAnswer(err) && (err != nil || !isFromOtherServer && !isElsewhere) {

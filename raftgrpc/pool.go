@@ -49,6 +49,20 @@ type conn struct {
 	appends *stream
 }
 
+// A poolKey names the server that idle connections lead to: by its ID, or by its address for the
+// requests that accept any server.
+type poolKey struct {
+	id   raft.ServerID
+	addr raft.ServerAddress
+}
+
+func keyOf(id raft.ServerID, addr raft.ServerAddress) poolKey {
+	if id == "" {
+		return poolKey{addr: addr}
+	}
+	return poolKey{id: id}
+}
+
 // connPool creates and tracks the outgoing connections to other servers, and keeps idle ones for
 // reuse.
 type connPool struct {
@@ -58,7 +72,7 @@ type connPool struct {
 
 	mu         sync.Mutex
 	conns      map[*conn]struct{} // every open connection, idle or in use
-	idle       map[raft.ServerID][]*conn
+	idle       map[poolKey][]*conn
 	generation int // incremented by renew; connections of older generations are not reused
 	closed     bool
 }
@@ -70,7 +84,7 @@ func newConnPool(open context.Context, options []grpc.DialOption, w *workers) *c
 		options: append([]grpc.DialOption{grpc.WithInitialWindowSize(answerWindow), grpc.WithDisableRetry()}, options...),
 		workers: w,
 		conns:   make(map[*conn]struct{}),
-		idle:    make(map[raft.ServerID][]*conn),
+		idle:    make(map[poolKey][]*conn),
 	}
 }
 
@@ -89,18 +103,19 @@ func (p *connPool) check() error {
 func (p *connPool) take(id raft.ServerID, addr raft.ServerAddress) *conn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	idle := p.idle[id]
+	key := keyOf(id, addr)
+	idle := p.idle[key]
 	if len(idle) == 0 {
 		return nil
 	}
 	last := len(idle) - 1
 	c := idle[last]
 	if c.addr != addr { // the server has moved
-		p.dropIdle(id)
+		p.dropIdle(key)
 		return nil
 	}
 	idle[last] = nil
-	p.idle[id] = idle[:last]
+	p.idle[key] = idle[:last]
 	return c
 }
 
@@ -145,28 +160,29 @@ func (p *connPool) put(c *conn) {
 func (p *connPool) dropUnused(since time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for id, idle := range p.idle {
+	for key, idle := range p.idle {
 		// idle is sorted by conn.kept, oldest first.
 		used := slices.IndexFunc(idle, func(c *conn) bool { return c.kept.After(since) })
 		if used < 0 {
-			p.dropIdle(id)
+			p.dropIdle(key)
 			continue
 		}
 		for _, c := range idle[:used] {
 			p.drop(c)
 		}
-		p.idle[id] = slices.Delete(idle, 0, used)
+		p.idle[key] = slices.Delete(idle, 0, used)
 	}
 }
 
 func (p *connPool) keep(c *conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.closed || c.generation != p.generation || len(p.idle[c.id]) >= maxIdle {
+	key := keyOf(c.id, c.addr)
+	if p.closed || c.generation != p.generation || len(p.idle[key]) >= maxIdle {
 		return false
 	}
 	c.kept = time.Now()
-	p.idle[c.id] = append(p.idle[c.id], c)
+	p.idle[key] = append(p.idle[key], c)
 	return true
 }
 
@@ -178,10 +194,10 @@ func (p *connPool) discard(c *conn) {
 }
 
 // closeIdle closes the idle connections to a server.
-func (p *connPool) closeIdle(id raft.ServerID) {
+func (p *connPool) closeIdle(key poolKey) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.dropIdle(id)
+	p.dropIdle(key)
 }
 
 // renew forces new connections. It closes idle connections and pipeline connections now, and all
@@ -190,8 +206,8 @@ func (p *connPool) renew() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.generation++
-	for id := range p.idle {
-		p.dropIdle(id)
+	for key := range p.idle {
+		p.dropIdle(key)
 	}
 	for c := range p.conns {
 		if c.piped {
@@ -222,9 +238,9 @@ func (p *connPool) drop(c *conn) {
 }
 
 // dropIdle closes the idle connections to a server. The caller holds p.mu.
-func (p *connPool) dropIdle(id raft.ServerID) {
-	for _, c := range p.idle[id] {
+func (p *connPool) dropIdle(key poolKey) {
+	for _, c := range p.idle[key] {
 		p.drop(c)
 	}
-	delete(p.idle, id)
+	delete(p.idle, key)
 }
