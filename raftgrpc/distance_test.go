@@ -8,6 +8,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/testkit/distant"
+	"github.com/hashicorp/raft/internal/testkit/need"
+	"github.com/hashicorp/raft/internal/testkit/race"
 	"github.com/hashicorp/raft/internal/testkit/simnet"
 	"google.golang.org/grpc"
 )
@@ -26,3 +28,15 @@ var overSimnet distant.Connect = func(t *testing.T, port *simnet.Port) raft.Tran
 func TestDistantLatency(t *testing.T) { distant.CheckLatency(t, overSimnet.Start) }
 
 func TestDistantBurstOnAThinLine(t *testing.T) { distant.CheckBurst(t, overSimnet.Start) }
+
+func TestForwardRetries(t *testing.T) { overSimnet.CheckForwardRetries(t) }
+
+func TestSlowDials(t *testing.T) { overSimnet.CheckSlowDials(t) }
+
+// This is a further row of the table in testing/regions.
+func TestHealthy(t *testing.T) {
+	need.Slow(t)
+	race.Skip(t)
+	setup := distant.NewRaft(func(t *testing.T, m *distant.Machine) raft.Transport { return overSimnet(t, m.Port) })
+	distant.Healthy{RoundTrip: 300 * time.Millisecond, Timeouts: 1, Rate: 1}.Check(t, setup)
+}

@@ -46,8 +46,9 @@ SOAKSNAPSHOT := 10240
 #   health    the verdicts of raftctl in every condition, in 1000 histories and in 20 healthy hours
 #   sweep     every file operation of raftnode and of a host, failing in every way
 #   endure    an hour with each slow or stopped part of each kind of server
+#   regions   healthy clusters that are far apart, dial slowly or are busy
 #   rest      upgrades, the exhaustive search, crashes, damage, failing disks, real processes and a large snapshot
-SOAKPARTS := sim fuzzy identity restores hosts health sweep endure rest
+SOAKPARTS := sim fuzzy identity restores hosts health sweep endure regions rest
 
 .PHONY: soak $(addprefix soak/,$(SOAKPARTS))
 
@@ -111,3 +112,7 @@ soak/sweep:
 
 soak/endure:
 	$(call run_selected,./testing/endure -endure.rows 0)
+
+soak/regions:
+	$(call run_selected,./testing/regions -regions.rows 0)
+	cd raftgrpc && $(call run_selected,-run TestHealthy .)

@@ -1,0 +1,157 @@
+// Package regions_test checks that a healthy cluster works, although its servers are far apart, its
+// dials are slow, or it is busy. testing/README.md describes the table.
+package regions_test
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft/internal/leaks"
+	"github.com/hashicorp/raft/internal/private"
+	"github.com/hashicorp/raft/internal/testkit/distant"
+	"github.com/hashicorp/raft/internal/testkit/need"
+	"github.com/hashicorp/raft/internal/testkit/race"
+	"github.com/hashicorp/raft/internal/testkit/simdisk"
+	"github.com/hashicorp/raft/raftgroups"
+	"github.com/hashicorp/raft/raftnode"
+	"github.com/hashicorp/raft/testing/rafttest"
+)
+
+var (
+	sampled = flag.Int("regions.rows", 3, "the number of rows, or 0 for all")
+	seed    = flag.Uint64("regions.seed", 1, "chooses the sample of rows")
+)
+
+func TestMain(m *testing.M) {
+	runtime.GOMAXPROCS(1)   // in virtual time, further threads mostly spin
+	debug.SetGCPercent(400) // a run makes much garbage, and keeps little
+	leaks.Main(m)
+}
+
+// A row has one value of each of the columns.
+type row [len(columns)]string
+
+var columns = [...][]string{
+	{"1ms", "80ms", "300ms", "800ms"},
+	{"quickdial", "slowdial"},
+	{"plain", "TLS"},
+	{"idle", "light", "steady"},
+	{"NewRaft", "raftnode", "host"},
+}
+
+var table = []row{
+	{"1ms", "quickdial", "plain", "idle", "host"},
+	{"1ms", "quickdial", "TLS", "steady", "NewRaft"},
+	{"1ms", "slowdial", "plain", "light", "NewRaft"},
+	{"1ms", "slowdial", "TLS", "light", "host"},
+	{"1ms", "slowdial", "TLS", "steady", "raftnode"},
+	{"80ms", "quickdial", "plain", "light", "raftnode"},
+	{"80ms", "quickdial", "TLS", "steady", "host"},
+	{"80ms", "slowdial", "plain", "idle", "raftnode"},
+	{"80ms", "slowdial", "plain", "steady", "NewRaft"},
+	{"80ms", "slowdial", "TLS", "idle", "NewRaft"},
+	{"300ms", "quickdial", "plain", "light", "host"},
+	{"300ms", "quickdial", "TLS", "light", "NewRaft"},
+	{"300ms", "quickdial", "TLS", "steady", "raftnode"},
+	{"300ms", "slowdial", "plain", "steady", "NewRaft"},
+	{"300ms", "slowdial", "TLS", "idle", "host"},
+	{"300ms", "slowdial", "TLS", "light", "raftnode"},
+	{"800ms", "quickdial", "plain", "steady", "NewRaft"},
+	{"800ms", "quickdial", "TLS", "idle", "raftnode"},
+	{"800ms", "slowdial", "plain", "steady", "host"},
+	{"800ms", "slowdial", "TLS", "light", "raftnode"},
+}
+
+func TestTableCoversAllPairs(t *testing.T) {
+	for i := range columns {
+		for j := range i {
+			for _, a := range columns[i] {
+				for _, b := range columns[j] {
+					if !slices.ContainsFunc(table, func(r row) bool { return r[i] == a && r[j] == b }) {
+						t.Errorf("no row has both %s and %s", a, b)
+					}
+				}
+			}
+		}
+	}
+}
+
+func TestHealthy(t *testing.T) {
+	need.Slow(t)
+	race.Skip(t)
+	rows := slices.Clone(table)
+	if *sampled > 0 {
+		rand.New(rand.NewPCG(*seed, 0)).Shuffle(len(rows), func(i, j int) { rows[i], rows[j] = rows[j], rows[i] })
+		rows = rows[:min(*sampled, len(rows))]
+	}
+	for _, r := range rows {
+		t.Run(strings.Join(r[:], "/"), r.check)
+	}
+}
+
+var rates = map[string]int{"idle": 0, "light": 1, "steady": 10}
+
+var setups = map[string]distant.Setup{
+	"NewRaft":  distant.NewRaft(connect),
+	"raftnode": {Open: openNode, Joins: true},
+	"host":     {Open: openHost, Joins: true},
+}
+
+func (r row) check(t *testing.T) {
+	trip, dial, security, load, setup := r[0], r[1], r[2], r[3], r[4]
+	roundTrip, err := time.ParseDuration(trip)
+	must(t, err)
+	h := distant.Healthy{RoundTrip: roundTrip, Timeouts: 1, TLS: security == "TLS", Rate: rates[load]}
+	if trip == "800ms" {
+		h.Timeouts = 5
+	}
+	if dial == "slowdial" {
+		h.Lookup = 2 * time.Second
+	}
+	h.Check(t, setups[setup])
+}
+
+func connect(_ *testing.T, m *distant.Machine) raft.Transport {
+	return newTransport(m.Port, m.TLS, m.Config.Logger)
+}
+
+func openNode(t *testing.T, m *distant.Machine) (*raft.Raft, func(context.Context) error, error) {
+	join := distant.Founders
+	if !slices.Contains(join, m.ID) {
+		join = append(slices.Clone(join), m.ID)
+	}
+	node, err := raftnode.Open(raftnode.Config{
+		ID: m.ID, Join: join, Raft: m.Config, Transport: connect(t, m), Store: raftnode.Store{Log: m.Store, Snapshots: m.Snapshots},
+	}, new(rafttest.MockFSM))
+	if err != nil {
+		return nil, nil, err
+	}
+	return node.Raft, node.Shutdown, nil
+}
+
+func openHost(_ *testing.T, m *distant.Machine) (*raft.Raft, func(context.Context) error, error) {
+	silence := 3 * m.Config.HeartbeatTimeout // the ratio of the defaults
+	opened, err := private.OpenHost(raftgroups.Config{ID: m.ID, Dir: simdisk.Dir, Stream: m.Port, TLS: m.TLS, Logger: m.Logger, Silence: silence}, m.Files)
+	if err != nil {
+		return nil, nil, err
+	}
+	host := opened.(*raftgroups.Host)
+	open := host.Join
+	if slices.Contains(distant.Founders, m.ID) {
+		open = host.Open
+	}
+	node, err := open("group", new(rafttest.MockFSM), distant.Founders...)
+	if err != nil {
+		return nil, nil, fmt.Errorf("open the group: %w", err)
+	}
+	return node.Raft, host.Close, nil
+}
