@@ -432,7 +432,7 @@ func (c *versionCall) answerTimeout(l *leadership, p *peer, isRefused bool) time
 	full := l.conf().answerTimeout() // ElectionTimeout, but between a second and a minute
 	// The shortest wait lets a healthy member accept a new connection and answer. pace.Network is
 	// the round trip to a distant majority, or 0.
-	timeout := min(full, minAnswerTimeout+tripsToConnect*max(p.contact.roundTrip, l.pace.Network))
+	timeout := min(2*full, minAnswerTimeout+tripsToConnect*max(p.contact.roundTrip, l.pace.Network))
 	switch {
 	case isRefused: // the shortest wait is enough
 	case c.awaitsDisks:
