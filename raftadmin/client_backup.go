@@ -81,7 +81,7 @@ func (c *httpClient) upload(g *groupVerdict, archive io.Reader) error {
 // from each server's metrics, which all releases serve. The status report can't identify the
 // leader's URL, because a report does not say which server produced it.
 func (c *httpClient) leaderURL() *url.URL {
-	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
+	ctx, cancel := c.distance.withTimeout(context.Background(), statusTimeout)
 	defer cancel()
 	leaders := make(chan *url.URL, len(c.handlers))
 	for _, handler := range c.handlers {

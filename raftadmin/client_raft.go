@@ -20,9 +20,10 @@ type raftClient struct {
 	// same as network.
 	trans raft.Transport
 
-	opts    *options
-	servers []raft.ServerAddress
-	latest  Report // the latest result of report
+	opts     *options
+	distance *distance
+	servers  []raft.ServerAddress
+	latest   Report // the latest result of report
 }
 
 func newRaftClient(opts *options, addresses []string) (*raftClient, error) {
@@ -36,17 +37,21 @@ func newRaftClient(opts *options, addresses []string) (*raftClient, error) {
 	return c, nil
 }
 
-// dialRaft returns a client whose requests fail if a connection delivers nothing for the given
-// timeout.
+// dialRaft returns a client whose requests fail if a dial takes the given timeout. They also fail if
+// a connection delivers nothing for that long, and for as long as a distant handshake takes.
 func dialRaft(opts *options, timeout time.Duration) (*raftClient, error) {
 	tls, err := opts.tls()
 	if err != nil {
 		return nil, err
 	}
+	far := &distance{trips: clientTrips}
+	dial := func(address raft.ServerAddress, _ time.Duration) (net.Conn, error) {
+		return far.dial(context.Background(), opts.dial, string(address), timeout)
+	}
 	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: &dialer{dial: opts.dial, closed: make(chan struct{})}, TLS: tls, MaxPool: 1, Timeout: timeout, Logger: hclog.NewNullLogger(),
+		Stream: &dialer{dial: dial, closed: make(chan struct{})}, TLS: tls, MaxPool: 1, Timeout: max(timeout, 3*maxRoundTrip), Logger: hclog.NewNullLogger(),
 	})
-	c := &raftClient{network: network, trans: network, opts: opts}
+	c := &raftClient{network: network, trans: network, opts: opts, distance: far}
 	if opts.group != "" {
 		c.trans, err = network.Group(opts.group)
 		if err != nil {
@@ -58,7 +63,7 @@ func dialRaft(opts *options, timeout time.Duration) (*raftClient, error) {
 }
 
 func (c *raftClient) report(time.Duration) (Report, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
+	ctx, cancel := c.distance.withTimeout(context.Background(), statusTimeout)
 	defer cancel()
 	if c.opts.group == "" {
 		if areHosts, err := c.reachesHosts(ctx); err != nil || areHosts {
@@ -96,18 +101,15 @@ func (c *raftClient) close() { _ = c.network.Close() }
 
 type dialFunc func(raft.ServerAddress, time.Duration) (net.Conn, error)
 
-// dialer is a [raft.StreamLayer] that dials TCP connections and never accepts any.
+// dialer is a [raft.StreamLayer] that dials connections and never accepts any.
 type dialer struct {
-	dial   dialFunc // nil for TCP
+	dial   dialFunc
 	once   sync.Once
 	closed chan struct{}
 }
 
 func (c *dialer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	if c.dial != nil {
-		return c.dial(address, timeout)
-	}
-	return net.DialTimeout("tcp", string(address), timeout)
+	return c.dial(address, timeout)
 }
 
 func (c *dialer) Accept() (net.Conn, error) {

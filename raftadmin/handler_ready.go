@@ -9,16 +9,24 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft/internal/protocol/health"
+	"github.com/hashicorp/raft/internal/transport/hostcall"
 )
 
-// readyTimeout limits a readiness check. It is short because most readiness probes give up after
-// one second.
-const readyTimeout = 500 * time.Millisecond
+// readyTimeout returns the limit of a readiness check. By default it is just under a second, after
+// which most readiness probes give up. It grows in proportion to a raised HeartbeatTimeout.
+func readyTimeout(r *raft.Raft) time.Duration {
+	usual := raft.DefaultConfig().HeartbeatTimeout
+	if r.Status().Group != "" {
+		usual = hostcall.DefaultSilence
+	}
+	factor := max(1, float64(r.ReloadableConfig().HeartbeatTimeout)/float64(usual))
+	return time.Duration(factor * float64(900*time.Millisecond))
+}
 
 // ready answers a readiness probe: with 200 if the server can serve clients, and else with 503 and
 // the reason.
 func (h *Handler) ready(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), readyTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), readyTimeout(h.Raft))
 	defer cancel()
 	if err := checkReady(ctx, h.Raft); err != nil {
 		serveError(w, err, http.StatusServiceUnavailable)

@@ -66,6 +66,7 @@ func (h *HostHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "":
 		servePage(w, hostTemplate, h.newPage(h.report(r.Context())))
 	case "hosts":
+		beginJSON(w)
 		serveJSON(w, h.report(r.Context()))
 	case "status":
 		serveJSON(w, h.Host.Status())
@@ -85,7 +86,20 @@ func (h *HostHandler) address() []raft.ServerAddress {
 }
 
 func (h *HostHandler) report(ctx context.Context) *hostsReport {
-	return collectHosts(ctx, hostcall.CallerOf(h.Host), h.address())
+	call, far := h.caller()
+	return collectHosts(ctx, far, call, h.address())
+}
+
+// caller returns a Caller that uses this host's connections, and the distance that the answers to
+// its calls show.
+func (h *HostHandler) caller() (hostcall.Caller, *distance) {
+	// A host that shares no group with this one is known only after a first request.
+	call, far := hostcall.CallerOf(h.Host), &distance{trips: 2 * handlerTrips}
+	return func(ctx context.Context, target raft.ServerAddress, req hostcall.Request) (hostcall.Page, error) {
+		page, err := call(ctx, target, req)
+		far.note(page.RoundTrip)
+		return page, err
+	}, far
 }
 
 func (h *HostHandler) serveGroup(w http.ResponseWriter, r *http.Request, group string) {
@@ -119,8 +133,8 @@ func (h *HostHandler) drain(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the body must be a form with id=ID, or with undo=ID", http.StatusBadRequest)
 		return
 	}
-	call := hostcall.CallerOf(h.Host)
-	target, err := h.findHost(r.Context(), call, id)
+	call, far := h.caller()
+	target, err := h.findHost(r.Context(), far, call, id)
 	if err := h.authorizeAll(r, body, target.Replicas); err != nil {
 		serveError(w, err, http.StatusForbidden)
 		return
@@ -129,14 +143,14 @@ func (h *HostHandler) drain(w http.ResponseWriter, r *http.Request) {
 		serveError(w, err, http.StatusConflict)
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), statusTimeout)
+	ctx, cancel := far.withTimeout(r.Context(), statusTimeout)
 	defer cancel()
 	respond(w, "The host has accepted the request.", askToDrain(ctx, call, target.Asked, form.Has("undo")))
 }
 
 // findHost asks all hosts for their status, and returns the answer of the host with the given ID.
-func (h *HostHandler) findHost(ctx context.Context, call hostcall.Caller, id raft.ServerID) (hostcall.Answer, error) {
-	answers, r := surveyInTime(ctx, call, h.address()), new(hostsReport)
+func (h *HostHandler) findHost(ctx context.Context, far *distance, call hostcall.Caller, id raft.ServerID) (hostcall.Answer, error) {
+	answers, r := surveyInTime(ctx, far, call, h.address()), new(hostsReport)
 	for _, name := range hostcall.Groups(answers) {
 		r.Groups = append(r.Groups, judgeGroup(name, answersOn(name, answers, nil), time.Now()))
 	}

@@ -72,7 +72,7 @@ func TestClockOfAHostIsNamedOnce(t *testing.T) {
 		}
 		return page, err
 	}
-	r := collectHosts(t.Context(), skewed, []raft.ServerAddress{raft.ServerAddress(s.address("n1"))})
+	r := collectHosts(t.Context(), new(distance), skewed, []raft.ServerAddress{raft.ServerAddress(s.address("n1"))})
 	if got := aboutClocks(r.Advice); len(got) != 1 || !strings.Contains(got[0], "n2 is 5 h ahead") {
 		t.Errorf("the advice is %q", r.Advice)
 	}

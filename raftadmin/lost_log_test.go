@@ -92,7 +92,7 @@ func TestAdviceSavesHostsWhoseDirectoriesWereDeleted(t *testing.T) {
 		expect := func(parts ...string) {
 			t.Helper()
 			time.Sleep(time.Minute)
-			r := collectHosts(t.Context(), private.CallerOf(hosts["a"]).(hostcall.Caller), []raft.ServerAddress{"a", "b", "c"})
+			r := collectHosts(t.Context(), new(distance), private.CallerOf(hosts["a"]).(hostcall.Caller), []raft.ServerAddress{"a", "b", "c"})
 			text := r.Summary + strings.Join(r.Advice, "\n")
 			if err := r.checkMayRestart("c"); !hasAll(text, parts) || (err == nil) != (r.Health == Well) || strings.Contains(text, "Host.Remove") {
 				t.Errorf("want %q in %s\nthe restart check returns %v", parts, text, err)

@@ -114,7 +114,7 @@ func (d *hostCalls) describe(after string, only [][]byte) (page hostcall.Page, e
 		page.Replicas = append(page.Replicas, d.describeReplica(group))
 	}
 	page.HasMore = end < len(groups)
-	page.Clock = time.Now().UTC()
+	page.Clock, page.RoundTrip = time.Now().UTC(), d.host.roll.longestRoundTrip()
 	if after == "" {
 		page.Status, err = json.Marshal(d.host.Status())
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -45,6 +46,7 @@ type peerKey struct {
 type presence struct {
 	missed int
 	at     raft.ServerAddress // where the peer has last answered; at first its configured address
+	took   time.Duration      // how long the last ping took; 0 if it was missed
 }
 
 // placesOf returns the sorted addresses at which a peer of the host self may be. listed has the
@@ -113,14 +115,24 @@ func (r *rollCall) plan() map[peerKey][]raft.ServerAddress {
 }
 
 // note records the address at which a peer has answered, or with "" that it has missed a ping.
-func (r *rollCall) note(key peerKey, at raft.ServerAddress) {
+func (r *rollCall) note(key peerKey, at raft.ServerAddress, took time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if p, isPeer := r.peers[key]; isPeer && at != "" {
-		r.peers[key] = presence{at: at}
+		r.peers[key] = presence{at: at, took: took}
 	} else if isPeer {
-		r.peers[key] = presence{p.missed + 1, p.at}
+		r.peers[key] = presence{missed: p.missed + 1, at: p.at}
 	}
+}
+
+// longestRoundTrip returns how long the slowest of the answering peers took for its last ping.
+func (r *rollCall) longestRoundTrip() (longest time.Duration) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, p := range r.peers {
+		longest = max(longest, p.took)
+	}
+	return longest
 }
 
 // callPeers pings each peer, and does not wait for the answers. A goroutine for each peer records
@@ -128,8 +140,9 @@ func (r *rollCall) note(key peerKey, at raft.ServerAddress) {
 func (h *Host) callPeers(ctx context.Context) {
 	for key, addresses := range h.roll.plan() {
 		h.goroutines.Go(func() {
+			began := time.Now()
 			if at := h.findPeer(ctx, key, addresses); ctx.Err() == nil {
-				h.roll.note(key, at)
+				h.roll.note(key, at, time.Since(began))
 			}
 		})
 	}

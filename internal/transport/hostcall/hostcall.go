@@ -20,6 +20,9 @@ import (
 // than layout.MaxGroupName, so no Raft group can have that name.
 const Group = "the requests that concern a whole host, under a name that is too long for any of its groups"
 
+// DefaultSilence is the default of raftgroups.Config.Silence.
+const DefaultSilence = 3 * time.Second
+
 // Kind says what a [Request] asks for.
 type Kind string
 
@@ -56,6 +59,9 @@ type Page struct {
 
 	// Clock is the time on the host's wall clock. Release 5 and earlier omit it.
 	Clock time.Time `json:"clock,omitzero"`
+
+	// RoundTrip is that to the host's farthest peer. Release 10 and earlier omit it.
+	RoundTrip time.Duration `json:"round_trip,omitempty"`
 
 	// Status is a raftgroups.Status, on the first page.
 	Status json.RawMessage `json:"status,omitempty"`
