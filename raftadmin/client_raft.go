@@ -37,8 +37,8 @@ func newRaftClient(opts *options, addresses []string) (*raftClient, error) {
 	return c, nil
 }
 
-// dialRaft returns a client whose requests fail if a dial takes the given timeout. They also fail if
-// a connection delivers nothing for that long, and for as long as a distant handshake takes.
+// dialRaft returns a client whose requests fail if a dial takes the given timeout. They also fail
+// if a connection delivers nothing for that long, and for as long as a distant handshake takes.
 func dialRaft(opts *options, timeout time.Duration) (*raftClient, error) {
 	tls, err := opts.tls()
 	if err != nil {
