@@ -682,19 +682,20 @@ func TestTransferRules(t *testing.T) {
 				call = newFuture()
 				tr.begin(m.peer("b").server, origins[origin], call, time.Second)
 			},
-			"a caller names _":   func(id ServerID) bool { call = newFuture(); return tr.adopt(transferCall{id: &id, future: call}) },
-			"a caller yields":    func() bool { return tr.adopt(transferCall{isYield: true, future: newFuture()}) },
-			"promises are _":     func(state string) { isReleased = state == "released" },
-			"announce in _":      func(round uint64) bool { return tr.announce(m, round) },
-			"ask":                func() bool { return tr.advance(m, RPCHeader{}, func(*peer) bool { return isReleased }) != nil },
-			"the RPC succeeds":   func() { tr.handleAnswer(timeoutNowAnsweredEvent{req: tr.timeoutNow}) },
-			"the RPC fails":      func() { tr.handleAnswer(timeoutNowAnsweredEvent{tr.timeoutNow, errInjected}) },
-			"an older RPC fails": func() { tr.handleAnswer(timeoutNowAnsweredEvent{new(TimeoutNowRequest), errInjected}) },
-			"expire":             tr.expire,
-			"step down":          func() time.Time { tr.leave(&h); return h.deadline },
-			"refuses calls":      tr.refusesCalls,
-			"offers to yield":    func() bool { return tr.offers()&YieldsLeadership != 0 },
-			"call":               func() *future { return call },
+			"a caller names _":    func(id ServerID) bool { call = newFuture(); return tr.adopt(transferCall{id: &id, future: call}) },
+			"a caller yields":     func() bool { return tr.adopt(transferCall{isYield: true, future: newFuture()}) },
+			"promises are _":      func(state string) { isReleased = state == "released" },
+			"announce in _":       func(round uint64) bool { return tr.announce(m, round) },
+			"ask":                 func() bool { return tr.advance(m, RPCHeader{}, func(*peer) bool { return isReleased }) != nil },
+			"the round trip is _": func(d time.Duration) { m.peer("b").route.Shortest = d },
+			"the RPC succeeds":    func() { tr.handleAnswer(timeoutNowAnsweredEvent{req: tr.timeoutNow}) },
+			"the RPC fails":       func() { tr.handleAnswer(timeoutNowAnsweredEvent{tr.timeoutNow, errInjected}) },
+			"an older RPC fails":  func() { tr.handleAnswer(timeoutNowAnsweredEvent{new(TimeoutNowRequest), errInjected}) },
+			"expire":              tr.expire,
+			"step down":           func() time.Time { tr.leave(&h); return h.deadline },
+			"refuses calls":       tr.refusesCalls,
+			"offers to yield":     func() bool { return tr.offers()&YieldsLeadership != 0 },
+			"call":                func() *future { return call },
 		})
 	}, []rule{
 		{"the target is asked once, when it has the whole log",
@@ -722,6 +723,7 @@ func TestTransferRules(t *testing.T) {
 			"begin requested; b stores 10; ask; an older RPC fails; the RPC succeeds; call = pending; the RPC fails; call = injected"},
 		{"it fails if the leader steps down before asking", "begin requested; step down = never; call = leadership lost"},
 		{"afterwards the handover has an ElectionTimeout", "begin requested; b stores 10; ask; wait 900ms; step down = 1s; call = pending"},
+		{"a distant target gets longer", "the round trip is 350ms; begin requested; b stores 10; ask; step down = 3.5s"},
 	})
 }
 

@@ -191,8 +191,7 @@ func TestCommandsFromFarAway(t *testing.T) {
 				id := followers[1]
 				err := c.apply(s.Context(), r, operation{kind: kind, id: raft.ServerID(id), address: raft.ServerAddress(id + ":7000")})
 				settle()
-				// A target that has to dial may win just after the transfer's ElectionTimeout.
-				if err != nil && s.nodes[id].State() != raft.Leader {
+				if err != nil {
 					s.Fatalf("%s: %v", kind, err)
 				}
 			}
