@@ -32,7 +32,7 @@ var excuses = []excuse{
 		reason: "a majority has forgotten a committed entry", way: "A majority loses its disks",
 	},
 	{
-		symptoms: "lost-write stale-read no-start", history: `:\d+ (\S+ )*survivekeep:.* wipe`, circumstance: words.NotWipedAlone,
+		symptoms: "lost-write stale-read no-start", history: `:\d+ (\S+ )*survivekeep:.* wipe`, circumstance: words.SurvivorWiped,
 		reason: "a fault has kept the old members from joining a survivor, which then loses its disk", way: "A majority loses its disks",
 	},
 	{
@@ -156,54 +156,54 @@ var excuses = []excuse{
 
 	// The differences on purpose stand in docs/reference/compatibility.md.
 	{
-		symptoms: "read-outage", against: theirs, history: `(slow|block)fsm`, atMost: 10, plusFaults: true,
+		symptoms: "read-outage", against: theirs, history: `(slow|block)fsm`, atMost: 10, plusFaults: true, isExempt: true,
 		reason: "VerifyLeader waits for the FSM, so that the read is linearizable",
 	},
 	{
 		symptoms: "read-outage", against: theirs, history: `(full|hungdisk|mtu|slowdisk|norestore|sink|busy):|^2 .*narrow.* wipe`,
-		circumstance: words.LeaderLost, atMost: 15, plusFaults: true,
+		circumstance: words.LeaderLost, atMost: 15, plusFaults: true, isExempt: true,
 		reason: "a linearizable read needs a leader that has committed an entry of its own term",
 	},
 	{
-		symptoms: "read-outage", history: `mtu:[LS].* (full|hungdisk|blockfsm):[OA]|(full|hungdisk|blockfsm):[OA].* mtu:[LS]`,
-		circumstance: words.LeaderLost, atMost: 5, plusFaults: true,
+		symptoms: "read-outage", against: theirs, history: `mtu:[LS].* (full|hungdisk|blockfsm):[OA]|(full|hungdisk|blockfsm):[OA].* mtu:[LS]`,
+		circumstance: words.LeaderLost, atMost: 5, plusFaults: true, isExempt: true,
 		reason: "a leader whose entries get lost gives way, and can't know that the others would fail to store or apply them",
 	},
 	{
-		symptoms: "read-outage", history: ` idle .*full:[LA].* wipe:`, circumstance: words.NotWipedAlone, atMost: 5, plusFaults: true,
+		symptoms: "read-outage", against: theirs, history: ` idle .*full:[LA].* wipe:`, circumstance: words.NotWipedAlone, atMost: 5, plusFaults: true, isExempt: true,
 		reason: "only a new entry proves that several forgotten votes do not matter, and a leader that can't store it steps down",
 	},
 	{
-		symptoms: "elections", history: ` idle .*full:[LA].* wipe:`, circumstance: words.NotWipedAlone, atMost: 2,
+		symptoms: "elections", against: theirs, history: ` idle .*full:[LA].* wipe:`, circumstance: words.NotWipedAlone, atMost: 2, isExempt: true,
 		reason: "that leader is then replaced",
 	},
 	{
-		symptoms: "write-outage read-outage", against: theirs, history: `^2 .*reject:.* cut:`, circumstance: words.LeaderLost, atMost: 5, plusFaults: true,
+		symptoms: "write-outage read-outage", against: theirs, history: `^2 .*reject:.* cut:`, circumstance: words.LeaderLost, atMost: 5, plusFaults: true, isExempt: true,
 		reason: "a connection that has gone silent is given up, so the server with the longer log can't ask for the other's vote",
 	},
 	{
-		symptoms: "write-outage read-outage mending", against: theirs, history: `(norestore|sink):`, margin: 15,
+		symptoms: "write-outage read-outage mending", against: theirs, history: `(norestore|sink):`, margin: 15, isExempt: true,
 		reason: "a snapshot that the follower has refused is sent again after a pause of up to 15 seconds",
 	},
 	{
 		symptoms: "write-outage read-outage", against: theirs, history: `^2 .*(` + oneWay + `.* ` + unwritten + `|` + unwritten + `.* ` + oneWay + `)`,
-		circumstance: words.LeaderLost, atMost: 5, plusFaults: true,
+		circumstance: words.LeaderLost, atMost: 5, plusFaults: true, isExempt: true,
 		reason: "a leader sends entries while it writes them, so the longer log may be on the server that can't ask for votes",
 	},
 	{
-		symptoms: "refusals", against: theirs, history: `:\d|(grow|wipe|recover)a?lone|drift`, circumstance: words.ChangeChecked, atMost: 5,
+		symptoms: "refusals", against: theirs, history: `:\d|(grow|wipe|recover)a?lone|drift`, circumstance: words.ChangeChecked, atMost: 5, isExempt: true,
 		reason: "a removal that leaves no live majority is refused",
 	},
 	{
-		symptoms: "read-outage", history: ` reader .*(drift|` + wrongList + `)`, atMost: 60, plusFaults: true,
+		symptoms: "read-outage", against: theirs, history: ` reader .*(drift|` + wrongList + `)`, atMost: 60, plusFaults: true, isExempt: true,
 		reason: "the entry that corrects a list or records an address is one that the FSM does not see",
 	},
 	{
-		symptoms: "read-outage", history: `^5.* reader | reader .*grow`, circumstance: words.NotWipedAlone, atMost: 25, plusFaults: true,
+		symptoms: "read-outage", against: theirs, history: `^[45].* reader | reader .*grow`, circumstance: words.NotWipedAlone, atMost: 25, plusFaults: true, isExempt: true,
 		reason: "if another voter is missing, only a new entry proves that a forgotten vote does not matter",
 	},
 	{
-		symptoms: "elections", against: theirs, circumstance: words.NotWipedAlone, atMost: 1,
+		symptoms: "elections", against: theirs, circumstance: words.NotWipedAlone, atMost: 1, isExempt: true,
 		reason: "a leader gives way if it reaches a majority only with voters that may have forgotten a vote",
 	},
 	{
@@ -219,77 +219,77 @@ var excuses = []excuse{
 		reason: "if no voter can report on its FSM, that leader waits a minute, hands over on trust, and fails that minute's calls",
 	},
 	{
-		symptoms: "duplicates", history: `slowfsm:A:.* (rejoin|restart|kill):S`, circumstance: words.LeaderLost, atMost: 40,
+		symptoms: "duplicates", against: theirs, history: `slowfsm:A:.* (rejoin|restart|kill):S`, circumstance: words.LeaderLost, atMost: 40, isExempt: true,
 		reason: "a snapshot waits for a slow FSM's batch, so the length of a batch decides whether a restart replays the log, and how many calls wait",
 	},
 	{
 		symptoms: "elections", against: theirs, history: `(disk|blockfsm):[LFSO]|(plain|wrap)net.*hungdisk:A|(disk|blockfsm):A.* (grow|swap)`,
-		circumstance: words.AilingLeaderLeft, atMost: 3,
+		circumstance: words.AilingLeaderLeft, atMost: 3, isExempt: true,
 		reason: "a leader whose disk or FSM hangs gives way, unless the transport shows that the others' disks hang too",
 	},
 	{
-		symptoms: "elections", history: `(hung|slow)disk:.* (remove|demote|rejoin|replace|swap):`, circumstance: words.AilingLeaderLeft, atMost: 3,
+		symptoms: "elections", against: theirs, history: `(hung|slow)disk:.* (remove|demote|rejoin|replace|swap):`, circumstance: words.AilingLeaderLeft, atMost: 3, isExempt: true,
 		reason: "a membership change waits for the leader's disk, so that leader gives way, and the operator then removes its successors",
 	},
 	{
-		symptoms: "elections", history: `lowdisk:`, atMost: 3,
+		symptoms: "elections", history: `lowdisk:`, atMost: 3, isExempt: true,
 		reason: "a leader with a low disk gives way, and the other libraries do not see this fault",
 	},
 	{
-		symptoms: "duplicates read-outage", history: `lowdisk:.* hungdisk:[OA].* grow:`, circumstance: words.LeaderLost, atMost: 15,
+		symptoms: "duplicates read-outage", history: `lowdisk:.* hungdisk:[OA].* grow:`, circumstance: words.LeaderLost, atMost: 15, isExempt: true,
 		reason: "such a leader gives way to a new voter, which can't be elected while the other voters' disks hang",
 	},
 	{
-		symptoms: "elections", history: `mtu:[LS]`, atMost: 3,
+		symptoms: "elections", against: theirs, history: `mtu:[LS]`, atMost: 3, isExempt: true,
 		reason: "a leader whose entries reach nobody gives way",
 	},
 	{
-		symptoms: "elections", history: allThen + `mtu:S`, circumstance: words.CommitStalled, atMost: 30,
+		symptoms: "elections", against: theirs, history: allThen + `mtu:S`, circumstance: words.CommitStalled, atMost: 30, isExempt: true,
 		reason: "each leader gives way after ten seconds if nobody's entries arrive",
 	},
 	{
-		symptoms: "duplicates", against: theirs, history: `large.* narrow|narrow.* large`, circumstance: words.LeaderLost, atMost: 40,
+		symptoms: "duplicates", against: theirs, history: `large.* narrow|narrow.* large`, circumstance: words.LeaderLost, atMost: 40, isExempt: true,
 		reason: "in both libraries, calls fail that wait for a voter on a slow link when a leadership ends; the size of a request decides which",
 	},
 	{
-		symptoms: "elections", against: theirs, history: `(restart|upgrade|downgrade|wipe|wipeboot|swap|drift):E`, atMost: 5,
+		symptoms: "elections", against: theirs, history: `(restart|upgrade|downgrade|wipe|wipeboot|swap|drift):E`, atMost: 5, isExempt: true,
 		reason: "the voters replace a stopped leader at once, in the order of their list, which is the operator's order too",
 	},
 	{
-		symptoms: "elections refusals write-outage read-outage", against: theirs, history: oneWay + `.* transfer:`, atMost: 15,
+		symptoms: "elections refusals write-outage read-outage", against: theirs, history: oneWay + `.* transfer:`, atMost: 15, isExempt: true,
 		reason: "a transfer succeeds only if its target leads, so the operator repeats it for half a minute",
 	},
 	{
-		symptoms: "refusals", against: theirs, history: `(demote|grownonvoter):.* transfer:`, atMost: 1,
+		symptoms: "refusals", against: theirs, history: `(demote|grownonvoter):.* transfer:`, atMost: 1, isExempt: true,
 		reason: "only a voter can be the target of a transfer",
 	},
 	{
-		symptoms: "elections", against: theirs, history: `wipeshort`, atMost: 3,
+		symptoms: "elections", against: theirs, history: `wipeshort`, atMost: 3, isExempt: true,
 		reason: "a new server waits for the members that it lists before it follows a leader that it does not list",
 	},
 	{
-		symptoms: "elections", history: `(full|hungdisk|mtu|blockfsm|slowfsm|norestore|sink|busy):`, circumstance: words.FutileTerm, atMost: 60,
+		symptoms: "elections", against: theirs, history: `(full|hungdisk|mtu|blockfsm|slowfsm|norestore|sink|busy):`, circumstance: words.FutileTerm, atMost: 60, isExempt: true,
 		reason: "a leader that has committed nothing in ten seconds gives way, and a fault lasts up to eleven minutes",
 	},
 	{
-		symptoms: "duplicates", against: theirs, history: `(hungdisk|mtu|full):`, circumstance: words.CommitStalled, atMost: 25,
+		symptoms: "duplicates", against: theirs, history: `(hungdisk|mtu|full):`, circumstance: words.CommitStalled, atMost: 25, isExempt: true,
 		reason: "the commands of the first ten seconds fail if a leader can't commit for long, and do not hang",
 	},
 	{
-		symptoms: "duplicates", history: `hungdisk:A|hungdisk:.* (hung|slow)disk:|slowdisk:.* hungdisk:`, circumstance: words.CommitStalled, atMost: 15,
+		symptoms: "duplicates", against: theirs, history: `hungdisk:A|hungdisk:.* (hung|slow)disk:|slowdisk:.* hungdisk:`, circumstance: words.CommitStalled, atMost: 15, isExempt: true,
 		reason: "a leader stays while the other disks are no better, and its waiting calls fail if it gives way later",
 	},
 	{
 		symptoms: "write-outage read-outage", against: theirs, history: `^2.* reader .*` + unwritten, circumstance: words.PartlyRecovered,
-		atMost: 5, plusFaults: true,
+		atMost: 5, plusFaults: true, isExempt: true,
 		reason: "a recovery costs an election, and the new term's entry needs both disks",
 	},
 	{
-		symptoms: "write-outage read-outage", history: ` idle .*(recover|outlive\w*):`, atMost: 8, plusFaults: true,
+		symptoms: "write-outage read-outage", against: theirs, history: ` idle .*(recover|outlive\w*):`, atMost: 8, plusFaults: true, isExempt: true,
 		reason: "servers without commands let a survivor campaign first, so the next fault may find them without a leader",
 	},
 	{
-		symptoms: "elections", against: theirs, circumstance: words.PartlyRecovered, atMost: 4,
+		symptoms: "elections", against: theirs, circumstance: words.PartlyRecovered, atMost: 4, isExempt: true,
 		reason: "each recovery draws its own term, so that servers which were recovered apart never pass for one history",
 	},
 }

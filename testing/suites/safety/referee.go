@@ -66,11 +66,12 @@ func (r *referee) showLog(name string) error {
 
 // A finding is a broken promise, or a cost that is higher than with another library.
 type finding struct {
-	history  words.History
-	symptom  words.Symptom
-	against  *library // nil for a promise
-	evidence string
-	isRemark bool // see judgeLeniently
+	history   words.History
+	symptom   words.Symptom
+	against   *library // nil for a promise
+	evidence  string
+	isRemark  bool // see judgeLeniently
+	hasGained bool // the subject has got something for the cost
 }
 
 func (f finding) String() string {
@@ -217,12 +218,13 @@ func (t *trial) costsMore(cost words.Symptom, other *library, rounds int) (findi
 		o := t.score(other, round)
 		if hadSameEvents(s, o, cost) {
 			others = append(others, o.Costs[cost])
+			f.hasGained = f.hasGained || hasGained(s, o)
 		}
 		if mostlyDiffers := round > 2*len(others); mostlyDiffers || !isStandard(o) {
 			t.isUnmatched = true
 			return f, false
 		}
-		if !isHigher(cost, own, others) {
+		if t.isExcused(f, s) || !isHigher(cost, own, others) {
 			return f, false
 		}
 	}

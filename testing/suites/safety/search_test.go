@@ -91,9 +91,9 @@ func TestReferee(t *testing.T) {
 	forgotten := words.Score{Broken: lost.Broken, Circumstances: map[words.Circumstance]bool{words.MajorityForgot: true}}
 	listed := []excuse{
 		{symptoms: "lost-write", circumstance: words.MajorityForgot},
-		{symptoms: "write-outage", against: theirs, history: "cut:", atMost: 30},
-		{symptoms: "write-outage", history: "mute:", margin: 10},
-		{symptoms: "write-outage", history: "deaf:", atMost: 5, plusFaults: true},
+		{symptoms: "write-outage", against: theirs, history: "cut:", atMost: 30, isExempt: true},
+		{symptoms: "write-outage", history: "mute:", margin: 10, isExempt: true},
+		{symptoms: "write-outage", history: "deaf:", atMost: 5, plusFaults: true, isExempt: true},
 	}
 	for _, tt := range []struct {
 		name, line   string
@@ -197,6 +197,46 @@ func TestExcusesHaveAConditionAndAReason(t *testing.T) {
 	for _, e := range slices.Concat(excuses, knownFaults) {
 		if e.reason == "" || e.circumstance == "" && regexp.MustCompile(e.history).MatchString("3 old restart:L") {
 			t.Errorf("%+v", e)
+		}
+	}
+}
+
+func TestCostIsExcusedOnlyWithAGain(t *testing.T) {
+	score := func(duplicates, outage float64) words.Score {
+		return words.Score{Costs: map[words.Symptom]float64{words.Duplicates: duplicates, words.WriteOutage: outage}}
+	}
+	hanging := func(s words.Score) words.Score { s.Broken = map[words.Symptom]string{words.Hangs: "Apply"}; return s }
+	for name, tt := range map[string]struct {
+		other     words.Score
+		isExcused bool
+	}{
+		"the same outage":          {score(0, 60), false},
+		"a slightly longer outage": {score(0, 70), false},
+		"a much longer outage":     {score(0, 600), true},
+		"a call that hangs":        {hanging(score(0, 60)), true},
+	} {
+		for _, e := range []excuse{{symptoms: "duplicates"}, {symptoms: "duplicates", margin: 120}} {
+			for _, part := range []string{release, theirs} {
+				r := &referee{scripted(ours, score(120, 60)), []*library{scripted(part, tt.other)}, []excuse{e}}
+				if _, isFound := r.newTrial(mustParse(t, "3")).judge(); isFound == tt.isExcused {
+					t.Errorf("%s has %s, and the margin is %v: found %t", part, name, e.margin, isFound)
+				}
+			}
+		}
+	}
+}
+
+// An exempt excuse is a released difference from hashicorp/raft, whose gain shows in other histories
+// or in no score, or it concerns the fault that the other libraries are spared.
+func TestNoFurtherExcuseIsExempt(t *testing.T) {
+	const atMost = 30
+	exempt := slices.DeleteFunc(slices.Concat(excuses, knownFaults), func(e excuse) bool { return !e.isExempt })
+	if len(exempt) > atMost {
+		t.Errorf("%d excuses need no gain, want at most %d", len(exempt), atMost)
+	}
+	for _, e := range exempt {
+		if e.against != theirs && !strings.HasPrefix(e.history, "lowdisk:") {
+			t.Errorf("a step back from a release needs a gain: %s", e.reason)
 		}
 	}
 }

@@ -39,6 +39,7 @@ type player struct {
 
 	recoveredList  []raft.Server // of the last recovery with several members; it may have other voters than list
 	mayHaveOneLeft bool          // the operator has called RemoveServer in a cluster of two
+	loneSurvivor   *computer     // see words.SurvivorWiped
 
 	ticks    int
 	nextTick time.Time
@@ -252,7 +253,7 @@ func (p *player) watchTerm(leader *service) {
 			p.ledger.observe(words.LaggardLeft)
 		}
 		*t = seenTerm{number: number, awaited: leader.LastIndex(), since: time.Now()}
-		t.isLaggard = p.faults.has(leader.id, "slowfsm") || p.faults.has(leader.id, "blockfsm")
+		t.isLaggard = p.hasSlowFSM(leader.id) && len(slices.DeleteFunc(votersOf(p.list), p.hasSlowFSM)) > 0
 	case leader.CommitIndex() >= t.awaited:
 		t.awaited, t.since, t.hasCommitted = leader.LastIndex(), time.Now(), true
 	case time.Since(t.since) > 9*time.Second && !hasPassed(p.faults.lastEnd()):
@@ -261,6 +262,10 @@ func (p *player) watchTerm(leader *service) {
 		}
 	}
 	p.term.isAiling = slices.ContainsFunc([]string{"slowdisk", "hungdisk", "blockfsm"}, func(word string) bool { return p.faults.has(leader.id, word) })
+}
+
+func (p *player) hasSlowFSM(id raft.ServerID) bool {
+	return p.faults.has(id, "slowfsm") || p.faults.has(id, "blockfsm")
 }
 
 // pass lets time go by.

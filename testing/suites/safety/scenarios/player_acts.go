@@ -185,6 +185,9 @@ func (p *player) wipe(list []raft.Server, targets ...*computer) {
 	isVoterWiped := slices.ContainsFunc(targets, func(c *computer) bool { return slices.Contains(votersOf(p.list), c.id) })
 	if isVoterWiped && (len(targets) > 1 || !hasPassed(p.faults.lastEnd())) {
 		p.ledger.observe(words.NotWipedAlone)
+		if slices.Contains(targets, p.loneSurvivor) {
+			p.ledger.observe(words.SurvivorWiped)
+		}
 	}
 	switch {
 	case !isVoterWiped || !p.hasMajorityForgotten(p.list) && !p.hasMajorityForgotten(p.recoveredList):
@@ -241,6 +244,7 @@ func (p *player) survive(c *computer, keepDisks bool) {
 	p.ledger.keepOnly(c.database.all())
 	p.lastCopy = survivingCopy{}
 	p.head, p.list, p.committed = c, []raft.Server{c.server()}, 0
+	p.loneSurvivor = c
 	p.recover(p.list, c)
 	p.start(c)
 	for _, o := range others {
@@ -254,6 +258,9 @@ func (p *player) survive(c *computer, keepDisks bool) {
 		if p.start(o); !p.add(o) {
 			return
 		}
+	}
+	if hasPassed(p.faults.lastEnd()) { // during a fault, a member may be added without joining
+		p.loneSurvivor = nil
 	}
 }
 

@@ -96,6 +96,10 @@ const (
 	// NotWipedAlone means that a voter got a new disk together with another, or during a fault.
 	NotWipedAlone Circumstance = "not-wiped-alone"
 
+	// SurvivorWiped means that this voter was a recovered survivor, which the old members had failed
+	// to join, or were to join during a fault.
+	SurvivorWiped Circumstance = "survivor-wiped"
+
 	// ForgottenTermLedTwice means that a term got its second leader after a voter that had reached
 	// this term was bootstrapped on a new disk.
 	ForgottenTermLedTwice Circumstance = "forgotten-term-led-twice"
@@ -128,7 +132,7 @@ const (
 	AilingLeaderLeft Circumstance = "ailing-leader-left"
 
 	// LaggardLeft means that a leadership has ended which began while the leader's FSM was slow or
-	// hung.
+	// hung, and another voter's was not.
 	LaggardLeft Circumstance = "laggard-left"
 
 	// StrayLed means that a server with a list of one has elected itself before a leader reached
