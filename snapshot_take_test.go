@@ -47,6 +47,7 @@ type sizedServer struct {
 	applyTime   time.Duration
 	interval    time.Duration // SnapshotInterval, if not 10 s
 	isDurable   bool
+	isLogApart  bool
 }
 
 func withSizedServer(t *testing.T, test func(*sizedServer)) {
@@ -79,7 +80,7 @@ func (s *sizedServer) start() {
 	conf.LocalID, conf.Logger, conf.SnapshotInterval = "a", hclog.NewNullLogger(), cmp.Or(s.interval, 10*time.Second)
 	conf.SnapshotThreshold, conf.TrailingLogs = testRule.Threshold, testRule.Trailing
 	snaps := openSnapshots(s.t, s.dir, 2)
-	snaps.files.Watch, snaps.rule = vfs.SpaceWatch{Measure: s.measure, LimitsLog: true}, testRule
+	snaps.files.Watch, snaps.rule = vfs.SpaceWatch{Measure: s.measure, LimitsLog: !s.isLogApart, IsLogApart: s.isLogApart}, testRule
 	addr, trans := NewInmemTransport("a")
 	if s.Raft == nil {
 		must(s.t, BootstrapCluster(conf, s.store, s.store, snaps, trans, Configuration{Servers: []Server{{ID: "a", Address: addr}}}))
@@ -105,7 +106,10 @@ func (s *sizedServer) measure() vfs.Space {
 		return vfs.Space{}
 	}
 	_, bytes := s.snapshots()
-	return vfs.Space{Total: testDisk, Free: s.disk.Load() - bytes - int64(s.entries())*sizedEntry}
+	if !s.isLogApart {
+		bytes += int64(s.entries()) * sizedEntry
+	}
+	return vfs.Space{Total: testDisk, Free: s.disk.Load() - bytes}
 }
 
 func (s *sizedServer) snapshots() (count int, bytes int64) {
@@ -314,6 +318,49 @@ func TestNoSnapshotsInARowOnASmallDisk(t *testing.T) {
 		if got := s.taken.Load() - 2; got > 1 {
 			t.Errorf("%d snapshots have followed within one SnapshotInterval", got)
 		}
+	})
+}
+
+// The FSM needs 100 seconds for its backlog, and the disk stays full until most of that is gone.
+func TestFullLaggardTakesFewSnapshotsAndRecovers(t *testing.T) {
+	withSizedServer(t, func(s *sizedServer) {
+		s.state.Store(1)
+		s.applyTime = time.Second / 20
+		s.reload(1<<20, 10)
+		s.write(1)
+		must(t, s.Raft.Snapshot().Error())
+		var last ApplyFuture
+		for range 2000 {
+			last = s.Raft.Apply(make([]byte, sizedEntry), 0)
+		}
+		time.Sleep(time.Second)
+		s.taken.Store(0)
+		s.disk.Store(4 << 20)
+		time.Sleep(time.Minute)
+		if taken, space := s.taken.Load(), s.Status().Space; taken == 0 || taken > 8 || !space.Full {
+			t.Errorf("%d snapshots in a minute, with the space %+v", taken, space)
+		}
+		must(t, last.Error())
+		time.Sleep(3 * spaceInterval)
+		s.write(1)
+	})
+}
+
+func TestLogOnAnotherVolumeCallsForNoSnapshot(t *testing.T) {
+	withSizedServer(t, func(s *sizedServer) {
+		s.state.Store(1)
+		s.write(1)
+		must(t, s.Raft.Snapshot().Error())
+		must(t, s.Shutdown().Error())
+		s.isLogApart = true
+		s.disk.Store(sizedState + 8<<20) // the first snapshot is still there
+		s.start()
+		s.reload(1<<20, 10)
+		s.write(1000)
+		s.want("with room for snapshots", 2, 1000)
+		s.disk.Store(4 << 20)
+		s.write(0)
+		s.want("on a tight disk", 3, 0)
 	})
 }
 
