@@ -219,6 +219,10 @@ var excuses = []excuse{
 		reason: "if no voter can report on its FSM, that leader waits a minute, hands over on trust, and fails that minute's calls",
 	},
 	{
+		symptoms: "duplicates", history: ` transfer:`, circumstance: words.LaggardLeft, atMost: 65,
+		reason: "a laggard that a caller has chosen leads for a minute, hands over, and fails that minute's calls",
+	},
+	{
 		symptoms: "duplicates", against: theirs, history: `slowfsm:A:.* (rejoin|restart|kill):S`, circumstance: words.LeaderLost, atMost: 40, isExempt: true,
 		reason: "a snapshot waits for a slow FSM's batch, so the length of a batch decides whether a restart replays the log, and how many calls wait",
 	},
