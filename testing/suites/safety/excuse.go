@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft/testing/suites/safety/words"
 )
 
-// An excuse keeps findings from being reported. A finding must meet each of its conditions. A cost is
-// excused only if the same history has also gained something; see hasGained.
+// An excuse keeps findings from being reported. A finding must meet each of its conditions.
+// A cost is excused only if the same history has also gained something; see hasGained.
 type excuse struct {
 	symptoms     string             // separated by spaces
 	against      string             // if set, the library that has the lower cost

@@ -226,8 +226,8 @@ func TestCostIsExcusedOnlyWithAGain(t *testing.T) {
 	}
 }
 
-// An exempt excuse is a released difference from hashicorp/raft, whose gain shows in other histories
-// or in no score, or it concerns the fault that the other libraries are spared.
+// An exempt excuse is a released difference from hashicorp/raft, whose gain shows in other
+// histories or in no score, or it concerns the fault that the other libraries are spared.
 func TestNoFurtherExcuseIsExempt(t *testing.T) {
 	const atMost = 30
 	exempt := slices.DeleteFunc(slices.Concat(excuses, knownFaults), func(e excuse) bool { return !e.isExempt })

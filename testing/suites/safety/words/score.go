@@ -96,8 +96,8 @@ const (
 	// NotWipedAlone means that a voter got a new disk together with another, or during a fault.
 	NotWipedAlone Circumstance = "not-wiped-alone"
 
-	// SurvivorWiped means that this voter was a recovered survivor, which the old members had failed
-	// to join, or were to join during a fault.
+	// SurvivorWiped means that this voter was a recovered survivor, which the old members had
+	// failed to join, or were to join during a fault.
 	SurvivorWiped Circumstance = "survivor-wiped"
 
 	// ForgottenTermLedTwice means that a term got its second leader after a voter that had reached
