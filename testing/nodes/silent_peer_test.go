@@ -1,6 +1,7 @@
 package nodes
 
 import (
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -67,5 +68,42 @@ func TestNodeResumedOnce(t *testing.T) {
 		if got := resumed(); len(got) != 1 {
 			t.Errorf("resumed %d times, want once: %v", len(got), got)
 		}
+	})
+}
+
+// serialTransport carries one call at a time to the distant n4, and counts those under way.
+type serialTransport struct {
+	raft.Transport
+	turn  chan struct{}
+	calls *atomic.Int64
+}
+
+func (s serialTransport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if id == "n4" {
+		s.calls.Add(1)
+		defer s.calls.Add(-1)
+		s.turn <- struct{}{}
+		time.Sleep(150 * time.Millisecond)
+		<-s.turn
+	}
+	return s.Transport.AppendEntries(id, to, req, resp)
+}
+
+func TestHeartbeatsDoNotPileUpBehindEachOther(t *testing.T) {
+	var calls atomic.Int64
+	prepare := func(n *node) {
+		n.wire = func(trans raft.Transport) raft.Transport {
+			return serialTransport{trans, make(chan struct{}, 1), &calls}
+		}
+	}
+	bubble(t, options{prepare: prepare}, func(t *testing.T, c *cluster) {
+		lead, far := c.leader(), c.add()
+		far.start()
+		c.must(lead.AddNonvoter(far.id, far.addr, 0, 0))
+		if time.Sleep(30 * time.Second); calls.Load() > 15 {
+			t.Errorf("%d calls are under way", calls.Load())
+		}
+		c.must(lead.RemoveServer(far.id, 0, 0))
+		c.wait("the calls to end", func() bool { return calls.Load() == 0 })
 	})
 }
