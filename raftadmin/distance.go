@@ -4,6 +4,8 @@ import (
 	"context"
 	"net"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -50,17 +52,19 @@ func (d *distance) noteMembers(members []raft.Member) {
 	}
 }
 
-// dial opens a connection with custom, or over TCP if that is nil. A dial that succeeds has taken
-// one round trip.
+// dial opens a connection with custom, or over TCP if that is nil. After the lookup of the name, a
+// dial that succeeds has taken one round trip, or at least a second if it has lost a packet.
 func (d *distance) dial(ctx context.Context, custom dialFunc, address string, timeout time.Duration) (conn net.Conn, err error) {
 	began := time.Now()
+	var lookup atomic.Int64 // the time before the last attempt to connect
 	if custom != nil {
 		conn, err = custom(raft.ServerAddress(address), timeout)
 	} else {
-		conn, err = (&net.Dialer{Timeout: timeout}).DialContext(ctx, "tcp", address)
+		connecting := func(string, string, syscall.RawConn) error { lookup.Store(int64(time.Since(began))); return nil }
+		conn, err = (&net.Dialer{Timeout: timeout, Control: connecting}).DialContext(ctx, "tcp", address)
 	}
-	if err == nil {
-		d.note(time.Since(began))
+	if took := time.Since(began) - time.Duration(lookup.Load()); err == nil && took < maxRoundTrip {
+		d.note(took)
 	}
 	return conn, err
 }

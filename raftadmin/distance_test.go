@@ -8,6 +8,7 @@ import (
 	"io"
 	"log"
 	"log/slog"
+	"net"
 	"net/http"
 	"path/filepath"
 	"testing"
@@ -272,4 +273,14 @@ func TestReadinessFollowsTheTimeouts(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestDialThatLosesAPacketIsNoDistance(t *testing.T) {
+	race.Synctest(t, func(t *testing.T) {
+		far := &distance{trips: clientTrips}
+		repeated := func(raft.ServerAddress, time.Duration) (net.Conn, error) { time.Sleep(time.Second); return nil, nil }
+		if _, err := far.dial(t.Context(), repeated, "a:7000", statusTimeout); err != nil || far.extend(statusTimeout) != statusTimeout {
+			t.Errorf("the dial ends with %v, and a status may then take %v", err, far.extend(statusTimeout))
+		}
+	})
 }
