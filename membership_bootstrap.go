@@ -575,7 +575,8 @@ func (c *Config) pollTimeout(round int) time.Duration {
 	return max(c.Coordinator.foundingTimeout(), min(foundingTimeout<<min(round, 10), 5*c.answerTimeout()))
 }
 
-// askAll requests the identities of all listed servers in parallel.
+// askAll requests the identities of all listed servers in parallel. Once one has named a leader,
+// the others get no more time than in the first round.
 func (c *joiner) askAll(ctx context.Context, a *admission, timeout time.Duration) []founding.Introduction {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -588,6 +589,9 @@ func (c *joiner) askAll(ctx context.Context, a *admission, timeout time.Duration
 		}
 		answered.Go(func() {
 			all[i] = introductionOf(sendForwardRequest(ctx, c.trans, c.localID, "", ServerAddress(addr), plainRequest(ForwardIdentity)))
+			if all[i].Leader != "" {
+				time.AfterFunc(c.config.Load().pollTimeout(0), cancel)
+			}
 		})
 	}
 	answered.Wait()
