@@ -778,7 +778,7 @@ func TestAutoTransferRules(t *testing.T) {
 		}
 		byPriority := func(isPermitted bool) func() *peer {
 			return func() *peer {
-				return pauseAfter(a.byPriority(func() bool { return isPermitted }), transferReasons[peerOutranks])
+				return pauseAfter(a.byPriority(m.log.last.index, func() bool { return isPermitted }), transferReasons[peerOutranks])
 			}
 		}
 		return common.and(phrases{
@@ -818,6 +818,7 @@ func TestAutoTransferRules(t *testing.T) {
 			"fitter if diverged":  toFitter(stateHasDiverged),
 			"pauses":              func() (time.Time, time.Time) { return a.succession.forFitness.until, a.succession.urgentAt },
 			"own FSM _":           func(name string) { a.observeFSM(health.Named(name)) },
+			"_ is _ away":         func(id ServerID, trip time.Duration) { m.peer(id).route.Shortest = trip },
 			"a caller has chosen": func() { a.isChosen = true },
 			"wants to balance":    a.wantsToBalance,
 			"by priority":         byPriority(true),
@@ -891,7 +892,10 @@ func TestAutoTransferRules(t *testing.T) {
 			"b has priority 1; c has priority 2; wait 10s; by priority = c; wants to balance = false; pauses = never never"},
 		{"its holder must have kept up",
 			"b has priority 1; c has priority 2; wait 500ms; by priority = none; wait 2s; c stores 9; wait 1s; by priority = b"},
-		{"it may lack the newest entries", "c has priority 1; wait 2s; append; b stores 11; wait 500ms; by priority = c"},
+		{"it may lack committed entries because of its distance",
+			"c has priority 1; c is 300ms away; wait 2s; append; wait 300ms; by priority = c"},
+		{"but not because of its disk", "c has priority 1; c is 1ms away; wait 2s; append; wait 300ms; by priority = none"},
+		{"nor if the transfer would time out", "c has priority 1; c is 450ms away; wait 2s; append; wait 300ms; by priority = none"},
 		{"a denied transfer begins no pause", "b has priority 1; wait 10s; by priority, denied = none; wants to balance = true"},
 	})
 }

@@ -125,7 +125,7 @@ func TestPriorityUnderSteadyWrites(t *testing.T) {
 		leads bool
 	}{
 		"it answers later than the quorum": {50 * time.Millisecond, true},
-		"its disk is slow":                 {400 * time.Millisecond, false},
+		"its disk is slow":                 {150 * time.Millisecond, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, priorities(map[raft.ServerID]int{"n3": 1}), func(t *testing.T, c *cluster) {

@@ -9,6 +9,8 @@ type CatchUp struct {
 	goal  uint64    // the index that the server must reach to end the round
 	begun time.Time // when the round began
 	since time.Time // when the current streak of fast rounds began; zero if there is none
+
+	took time.Duration // how long the previous round has taken
 }
 
 // Observe updates the measurement from the server's match index and the leader's last index. live
@@ -25,8 +27,11 @@ func (c *CatchUp) Observe(now time.Time, timeout time.Duration, match, last uint
 	if c.since.IsZero() {
 		c.since = now
 	}
-	c.goal, c.begun = last, now
+	c.goal, c.begun, c.took = last, now, now.Sub(c.begun)
 }
+
+// Lag returns how long entries take to be acknowledged, by the current round and the previous one.
+func (c *CatchUp) Lag(now time.Time) time.Duration { return max(c.took, now.Sub(c.begun)) }
 
 // HasKeptUp reports whether the server has kept up with the leader's log for at least the duration
 // d.
