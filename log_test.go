@@ -1278,7 +1278,7 @@ func TestOnlyCallsBehindAnInheritedBacklogExpire(t *testing.T) {
 		c.add(newLogFuture(Log{Index: 22}))
 
 		var failed, kept []uint64
-		c.expire(deadline, func(f *logFuture) { failed = append(failed, f.log.Index) })
+		c.expire(deadline, 0, func(f *logFuture) { failed = append(failed, f.log.Index) })
 		for _, f := range c.takeThrough(22) {
 			kept = append(kept, f.log.Index)
 		}
@@ -1297,9 +1297,18 @@ func TestCallsOfEachLeadershipHaveTheirOwnDeadline(t *testing.T) {
 	for _, index := range []uint64{60, 90} {
 		var failed []uint64
 		at := c.deadline()
-		c.expire(at, func(f *logFuture) { failed = append(failed, f.log.Index) })
+		c.expire(at, 0, func(f *logFuture) { failed = append(failed, f.log.Index) })
 		if at.Unix() != int64(index) || !slices.Equal(failed, []uint64{index}) {
 			t.Errorf("%v have failed after %d s, want only %d after as many", failed, at.Unix(), index)
 		}
+	}
+}
+
+func TestCallsDoNotExpireOnceTheBacklogIsApplied(t *testing.T) {
+	var c committedCalls
+	c.add(newLogFuture(Log{Index: 500}))
+	c.limitWait(11, time.Unix(60, 0))
+	if c.expire(c.deadline(), 11, func(*logFuture) { t.Error("the call has failed") }); !c.deadline().IsZero() {
+		t.Error("the deadline is still set")
 	}
 }
