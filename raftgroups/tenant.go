@@ -221,10 +221,7 @@ func (k *spaceKeeper) giveTurn(t *tenant, held sharedlog.Holding) {
 		defer close(done)
 		defer t.isBusy.Store(false)
 		private.ShortenLog(t.node.Raft)
-		// A snapshot frees none of the entries that wait for a slow FSM, and delays them.
-		s := t.node.Status()
-		backlog := held.Next - min(held.Next, s.AppliedIndex+1)
-		if s.SnapshotIndex+1 < (held.First+held.Next+1)/2 && s.AppliedIndex > s.SnapshotIndex+backlog/8 {
+		if s := t.node.Status(); s.SnapshotIndex+1 < (held.First+held.Next+1)/2 && s.AppliedIndex > s.SnapshotIndex {
 			_ = t.node.Snapshot().Error() // if the snapshot fails, the node logs the error
 		}
 	}()
