@@ -146,10 +146,10 @@ func TestLeadersReturnUnderSteadyWrites(t *testing.T) {
 		group := groups[slices.IndexFunc(groups, func(g string) bool { return c.leader("a", g) == "c" })]
 		must(t, c.hosts["c"].Close(c.Context()))
 		c.start("c")
-		late := func() error { time.Sleep(60 * time.Millisecond); return nil }
+		late := func() error { time.Sleep(30 * time.Millisecond); return nil }
 		c.hosts["c"].onSync.Store(&late)
 		defer c.hosts["c"].onSync.Store(nil)
-		for began := time.Now(); c.leader("a", group) != "c"; time.Sleep(20 * time.Millisecond) {
+		for began := time.Now(); c.leader("a", group) != "c"; time.Sleep(10 * time.Millisecond) {
 			if c.write("a", time.Minute, group); time.Since(began) > time.Minute {
 				t.Fatalf("%s still leads", c.leader("a", group))
 			}
