@@ -75,7 +75,7 @@ func readList(t *testing.T, name string) []string {
 			lines = append(lines, line)
 		}
 	}
-	if len(lines) == 0 {
+	if len(lines) == 0 && !strings.HasPrefix(name, "releases/") { // a release may add nothing
 		t.Fatalf("%s lists nothing", name)
 	}
 	return lines
