@@ -555,12 +555,11 @@ func (s *shared) stop() {
 }
 
 // isStopping reports whether Shutdown has been called, or the node has ended by itself.
-func (s *shared) isStopping() bool {
-	if s == nil {
-		return false
-	}
+func (s *shared) isStopping() bool { return s != nil && isClosed(s.stopping) }
+
+func isClosed(c <-chan struct{}) bool {
 	select {
-	case <-s.stopping:
+	case <-c:
 		return true
 	default:
 		return false
