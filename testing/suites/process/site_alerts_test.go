@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -15,11 +16,13 @@ import (
 // This file watches the Prometheus of a deployment, and receives the notifications of its
 // Alertmanager.
 
-// fasterAlerts are replacements in the configurations and in the rules. The last two only let the
-// rules forget a restart sooner.
+// fasterAlerts are replacements in the configurations and in the rules. Those in the rules only let
+// them forget a restart or an election sooner. A test restarts the servers so often that they look
+// like a crash loop if a scrape has seen a stall, as on the last leader before an outage.
 var fasterAlerts = []string{
 	"_interval: 15s", "_interval: 1s", "group_wait: 30s", "group_wait: 0s",
 	"[15s]", "[2s]", "raft_start_time_seconds) < 15", "raft_start_time_seconds) < 2",
+	"raft_start_time_seconds[2m]", "raft_start_time_seconds[5s]", "offset 1m", "offset 5s",
 }
 
 // pageSooner shortens the delay of RaftNoLeader in the rules. The other alerts keep theirs, so a
@@ -94,10 +97,18 @@ func (d *deployment) awaitCalm(ids ...string) {
 	for _, id := range ids {
 		targets = append(targets, d.address(id, "8000"))
 	}
-	d.await("Prometheus to find "+strings.Join(ids, ", ")+" well", func() bool {
-		return slices.Equal(d.query(`up{job="raft"}`, "instance"), targets) && d.query(`up{job="raft"} == 0`, "instance") == nil &&
-			len(d.query(`raft_is_leader == 1`, "instance")) == 1 &&
-			d.query(`ALERTS{severity="critical", alertname!="RaftServerStaysDown"}`, "alertname") == nil
+	want := fmt.Sprintf("targets %v, down [], leaders 1, alerts []", targets)
+	var got string
+	defer func() {
+		if got != want {
+			d.t.Logf("Prometheus has %s", got)
+		}
+	}()
+	d.await("Prometheus to have "+want, func() bool {
+		got = fmt.Sprintf("targets %v, down %v, leaders %d, alerts %v",
+			d.query(`up{job="raft"}`, "instance"), d.query(`up{job="raft"} == 0`, "instance"), len(d.query(`raft_is_leader == 1`, "instance")),
+			d.query(`ALERTS{severity="critical", alertname!="RaftServerStaysDown"}`, "alertname"))
+		return got == want
 	})
 }
 
