@@ -70,6 +70,7 @@ var (
 	limit        = entrant{peer: "limit"}
 	upstreamBolt = entrant{peer: "upstream", store: "bolt"}
 	upstreamWAL  = entrant{peer: "upstream", store: "raft-wal"}
+	upstreamMem  = entrant{peer: "upstream", store: "mem", transport: "mem"}
 	pebble       = entrant{peer: "dragonboat", store: "pebble"}
 	tan          = entrant{peer: "dragonboat", store: "tan"}
 	etcd         = entrant{peer: "etcd", store: "wal"}
@@ -78,6 +79,7 @@ var (
 	oursGRPC     = entrant{peer: "ours", store: "wal", transport: "grpc"}
 	oursBolt     = entrant{peer: "ours", store: "bolt"}
 	oursLMDB     = entrant{peer: "ours", store: "lmdb"}
+	oursMem      = entrant{peer: "ours", store: "mem", transport: "mem"}
 	oursNode     = entrant{peer: "ours", store: "raftnode"}
 	oursShared   = entrant{peer: "ours", store: "shared"}
 )
@@ -112,12 +114,16 @@ func writeCases() []testCase {
 		add("write/wal", workload{}, slices.Concat(libraries, []entrant{oursTLS, oursGRPC}), clients)
 		add("write/bolt", workload{}, []entrant{limit, upstreamBolt, oursBolt, oursLMDB}, clients)
 	}
-	add("processes/wal", workload{processes: 3}, libraries, 1, 64, 1024)
+	add("processes/wal", workload{processes: 3}, libraries, 1, 4, 64, 1024)
 	add("write-4KiB/wal", workload{size: 4 * kib}, libraries, 1, 64)
 	add("write-64KiB/wal", workload{size: 64 * kib}, libraries, 1, 64)
 	add("processes-64KiB/wal", workload{processes: 3, size: 64 * kib}, libraries, 64)
 	add("biglog/wal", workload{entries: 1_000_000}, []entrant{upstreamBolt, upstreamWAL, oursWAL}, 64)
-	// The baseline, peers/limit, runs only with three nodes.
+	// The baseline, peers/limit, runs only with three nodes, and needs a disk.
+	add("memory/n1", workload{nodes: 1}, []entrant{upstreamMem, oursMem}, 1, 4, 64)
+	add("memory/n3", workload{nodes: 3}, []entrant{upstreamMem, oursMem}, 1, 4, 64)
+	add("single/wal", workload{nodes: 1}, []entrant{upstreamWAL, oursWAL}, 1, 4, 64)
+	add("single/bolt", workload{nodes: 1}, []entrant{upstreamBolt, oursBolt}, 1, 4, 64)
 	for _, nodes := range []int{1, 3, 5, 7} {
 		all = append(all, testCase{"nodes/wal", fmt.Sprintf("n%d", nodes), workload{name: "write", nodes: nodes, clients: 64}, libraries[1:]})
 	}

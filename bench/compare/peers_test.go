@@ -27,6 +27,7 @@ type peerTest struct {
 // writes through a method that hashi.Counting does not wrap.
 var commonTests = []peerTest{
 	{"-store mem -clients 64", "rate p50 p99 p999 max cpu allocs bytes rss", 0},
+	{"-store mem -transport mem -clients 4", "rate cpu", 0},
 	{"-store bolt -processes 3 -entries 5000", "rate p50 p99 p999 max cpu allocs bytes rss flushes perflush", 4},
 	{"-store raft-wal -nodes 5 -entries 5000", "rate flushes perflush", 3},
 	{"-store mem -processes 3 -rate 100 -delay 2ms", "p50 p999 max", 0},

@@ -78,6 +78,9 @@ func newCluster(lib Library, f load.Flags) (*cluster, error) {
 	if err != nil {
 		return nil, err
 	}
+	if f.Transport == "mem" {
+		lib.Transports = map[string]OpenTransport{"mem": new(memNetwork).open}
+	}
 	c := &cluster{}
 	for _, s := range all {
 		n, err := newNode(lib, s)

@@ -27,7 +27,7 @@ type Library struct {
 	// always available.
 	Stores map[string]OpenStore
 
-	// Transports maps values of -transport to transports. Plain TCP is always available.
+	// Transports maps values of -transport to transports. Plain TCP and "mem" are always available.
 	Transports map[string]OpenTransport
 
 	// Reads maps each value of the flag -method to a kind of linearizable read. The value "verify"

@@ -152,7 +152,7 @@ func (n *node) newRaft(conf *raft.Config, fsm raft.FSM) (*raft.Raft, func() erro
 	if err != nil {
 		return nil, nil, fmt.Errorf("opening the transport: %w", err)
 	}
-	r, err := raft.NewRaft(conf, fsm, n.store, n.store, n.snaps, trans)
+	r, err := raft.NewRaft(conf, fsm, logStoreOf(n.store), n.store, n.snaps, trans)
 	return r, func() error { return errors.Join(r.Shutdown().Error(), closing(), n.store.Close()) }, err
 }
 

@@ -110,11 +110,6 @@ var common = map[string]OpenStore{
 	"raft-wal": OpenRaftWAL,
 }
 
-// A memStore keeps its data in memory only.
-type memStore struct{ *raft.InmemStore }
-
-func (memStore) Close() error { return nil }
-
 // A raftWAL wraps hashicorp/raft-wal and counts its flushes. Close also closes the metadata
 // database, which raft-wal v0.4.0 leaves open. Otherwise that database's lock would prevent
 // reopening the directory.

@@ -128,7 +128,7 @@ func parse(args []string, stderr io.Writer) (Flags, error) {
 	set.IntVar(&f.Writers, "writers", 0, "number of additional clients that write during the workload read")
 	set.IntVar(&f.Size, "size", 256, "size of a command in bytes, or of the snapshot in the workload snapshot")
 	set.IntVar(&f.Entries, "entries", 0, "number of entries that the log has before the measurement")
-	set.StringVar(&f.Transport, "transport", "", "transport between the nodes: tls or grpc (default plain TCP)")
+	set.StringVar(&f.Transport, "transport", "", "transport between the nodes: tls, grpc or mem (default plain TCP)")
 	set.DurationVar(&f.Flush, "flush", 0, "delay to add to each flush; only for the peers ours and upstream")
 	set.IntVar(&f.Memory, "memory", 0, "MiB of extra memory for each node to hold; only for the peers ours and upstream")
 	set.DurationVar(&f.Time, "time", 5*time.Second, "measured time; the warm-up takes another fifth of it")
