@@ -33,7 +33,7 @@ type connectionsLostEvent struct{ from ServerID }
 // failureDetector probes whether a follower's leader is still alive, and runs a pre-vote if it is
 // not. It gives up after a HeartbeatTimeout, when the normal election timer takes over.
 type failureDetector struct {
-	*environment
+	env *environment
 	candidacy
 
 	leader        serverRef // the leader being probed
@@ -106,7 +106,7 @@ func (n *node) suspectLeader(from ServerID) {
 	}
 	n.logger.Debug("no connection from the leader is left, asking whether it still leads", "leader", n.leader.id)
 	n.failureDetector = &failureDetector{
-		environment: &n.environment, candidacy: n,
+		env: &n.environment, candidacy: n,
 		leader: n.leader, term: n.hardState.term, since: n.now, promisedUntil: n.leasePromise.until,
 		addresses: addressesOf(n.leader, n.configs.latest().config, n.localAddr), poll: n.newCampaign(true), wait: firstQuestionWait,
 		loyal: map[ServerID]bool{}, hasDrawbacks: n.shouldDelayCampaign(),
@@ -157,7 +157,7 @@ func (s *failureDetector) deadline() time.Time {
 
 // check sends the next probe to a suspected leader, or the next pre-vote requests, if they are due.
 func (s *failureDetector) check() {
-	if s != nil && !s.now.Before(s.askAt) {
+	if s != nil && !s.env.now.Before(s.askAt) {
 		s.ask()
 	}
 }
@@ -165,21 +165,21 @@ func (s *failureDetector) check() {
 // ask probes whether the leader still leads or, once the leader is gone, requests pre-votes from
 // the other voters.
 func (s *failureDetector) ask() {
-	if s.now.Sub(s.since) > s.conf().HeartbeatTimeout {
+	if s.env.now.Sub(s.since) > s.env.conf().HeartbeatTimeout {
 		s.endSuspicion(false)
 		return
 	}
-	if s.now.Before(s.promisedUntil) {
+	if s.env.now.Before(s.promisedUntil) {
 		s.askAt = s.promisedUntil
 		return
 	}
 	isFirst := s.wait == firstQuestionWait
-	s.askAt = s.now.Add(s.wait)
+	s.askAt = s.env.now.Add(s.wait)
 	s.wait = min(2*s.wait, lastQuestionWait)
 	req := s.preVoteRequest(s.term + 1)
 	req.LeaderLost = true
 	if !s.isLeaderGone {
-		s.outbound.preVote(Server{ID: s.leader.id, Address: s.addresses[0]}, req, s.poll)
+		s.env.outbound.preVote(Server{ID: s.leader.id, Address: s.addresses[0]}, req, s.poll)
 		return
 	}
 	// A node that may not campaign keeps its detector running, so that it can vote.
@@ -189,7 +189,7 @@ func (s *failureDetector) ask() {
 	s.unanswered = 0
 	for _, o := range s.otherVoters() {
 		if !s.poll.granted[o.ID] && !s.loyal[o.ID] && o.ID != s.leader.id {
-			s.outbound.preVote(o, req, s.poll)
+			s.env.outbound.preVote(o, req, s.poll)
 			if isFirst {
 				s.unanswered++
 			}
@@ -216,11 +216,11 @@ func (s *failureDetector) handleAnswer(e preVoteAnsweredEvent) {
 			s.poll = s.newCampaign(true) // ignore further results from the address just dropped
 			s.ask()
 		case granted || e.err == nil && e.resp.NotLeading || refused:
-			s.logger.Info("the leader is gone", "leader", s.leader.id)
+			s.env.logger.Info("the leader is gone", "leader", s.leader.id)
 			s.isLeaderGone, s.wait = true, firstQuestionWait
-			s.supportsOthersUntil = s.now
+			s.supportsOthersUntil = s.env.now
 			if s.hasDrawbacks {
-				s.supportsOthersUntil = s.now.Add(lastQuestionWait)
+				s.supportsOthersUntil = s.env.now.Add(lastQuestionWait)
 			}
 			s.askAt = s.supportsOthersUntil.Add(s.preVoteDelay())
 			s.check()
@@ -245,13 +245,13 @@ func (s *failureDetector) handleAnswer(e preVoteAnsweredEvent) {
 // log equals its own. The order of the voters breaks the tie, unless this node has pre-vote
 // requests that are still unanswered.
 func (s *failureDetector) goesBefore(candidate ServerID) bool {
-	isFirst := s.precedes(s.localID, candidate) || s.unanswered > 0
-	return isFirst && !s.loyal[candidate] && !s.now.Before(s.supportsOthersUntil)
+	isFirst := s.precedes(s.env.localID, candidate) || s.unanswered > 0
+	return isFirst && !s.loyal[candidate] && !s.env.now.Before(s.supportsOthersUntil)
 }
 
 // precedes reports whether the voter a campaigns before the voter b.
 func (s *failureDetector) precedes(a, b ServerID) bool {
-	return compareServers(s.conf().Group, a, b) < 0
+	return compareServers(s.env.conf().Group, a, b) < 0
 }
 
 // preVoteDelay returns how long this node waits, after its leader has died, before it requests
@@ -259,7 +259,7 @@ func (s *failureDetector) precedes(a, b ServerID) bool {
 func (s *failureDetector) preVoteDelay() time.Duration {
 	var wait time.Duration
 	for _, o := range s.otherVoters() {
-		if s.precedes(o.ID, s.localID) && o.ID != s.leader.id {
+		if s.precedes(o.ID, s.env.localID) && o.ID != s.leader.id {
 			wait += firstQuestionWait
 		}
 	}
@@ -269,7 +269,7 @@ func (s *failureDetector) preVoteDelay() time.Duration {
 // campaignIfBacked starts an election if a quorum, including this node, has granted the pre-vote.
 // It reports whether it did.
 func (s *failureDetector) campaignIfBacked() bool {
-	if s.now.Before(s.backedUntil) || len(s.poll.granted)+1 < s.poll.needed {
+	if s.env.now.Before(s.backedUntil) || len(s.poll.granted)+1 < s.poll.needed {
 		return false
 	}
 	s.poll.winPreVote()
@@ -283,14 +283,14 @@ func (s *failureDetector) supportOrRefuse(q voteRequest, last entryID) string {
 	switch {
 	case s == nil || !s.isLeaderGone:
 		return ""
-	case s.now.Before(s.backedUntil):
+	case s.env.now.Before(s.backedUntil):
 		if !s.backed.from.is(q.from) && s.backed.last.atLeast(q.last) {
 			return "we back another candidate"
 		}
 	case q.last == last && s.goesBefore(q.from.id) && s.checkEligibility():
 		return "we stand ourselves"
 	}
-	s.backed, s.backedUntil = q, s.now.Add(backedFor)
+	s.backed, s.backedUntil = q, s.env.now.Add(backedFor)
 	s.askAt, s.wait = s.backedUntil, firstQuestionWait
 	clear(s.poll.granted)
 	s.unanswered = 0

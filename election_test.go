@@ -606,7 +606,7 @@ func TestSuspicionEnds(t *testing.T) {
 		s := staged(t, "cluster 3")
 		n := s.node("n2").raft
 		if tt.isSuspected {
-			n.failureDetector = &failureDetector{environment: &n.environment, askAt: n.now.Add(time.Hour)}
+			n.failureDetector = &failureDetector{env: &n.environment, askAt: n.now.Add(time.Hour)}
 		}
 		if s.perform(tt.request); n.failureDetector != nil || n.election.maySuspect() == tt.isTrusted {
 			t.Errorf("%s: the failure detector is %v, and the leader is trusted until %v", name, n.failureDetector, n.election.trustedUntil)

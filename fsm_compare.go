@@ -497,17 +497,17 @@ func (c *comparisons) setDiverged(logger hclog.Logger, w *writer, by *Comparison
 // dueAfter returns how long after the last comparison the next automatic one is due, or the longest
 // possible duration if none is needed.
 func (c *comparisons) dueAfter(l *leadership) time.Duration {
-	interval := l.compareInterval(l.conf())
+	interval := l.node.compareInterval(l.node.conf())
 	if interval < 0 {
 		return longestInterval
 	}
-	askers, least := c.askersOf(l), min(2*l.conf().answerTimeout(), interval)
+	askers, least := c.askersOf(l), min(2*l.node.conf().answerTimeout(), interval)
 	switch {
 	case c.hasNewAsker(askers):
 		return least
 	case len(askers) > 0:
 		return c.repeats.Delay(least, interval)
-	case l.fsm.digests.HasChanged.Load():
+	case l.node.fsm.digests.HasChanged.Load():
 		return interval
 	default:
 		return longestInterval
@@ -516,8 +516,8 @@ func (c *comparisons) dueAfter(l *leadership) time.Duration {
 
 // askersOf returns the servers that ask a leader for a comparison, and could take part in it.
 func (c *comparisons) askersOf(l *leadership) (askers []ServerID) {
-	if l.fsm.digests.IsUnjudged() {
-		askers = append(askers, l.localID)
+	if l.node.fsm.digests.IsUnjudged() {
+		askers = append(askers, l.node.localID)
 	}
 	for _, p := range l.members.peers {
 		if p.health.reportedFlags&StateUnjudged != 0 && !c.hasStaleRequest(p) && !l.members.conditionsOf(p).Has(health.Down|health.Replaying) && p.progress.Match >= l.firstIndexOfTerm {
@@ -539,16 +539,16 @@ func (c *comparisons) hasStaleRequest(p *peer) bool {
 
 // isDue reports whether a leader should start a comparison.
 func (c *comparisons) isDue(l *leadership) bool {
-	canCompare := l.fsm.digests != nil && len(l.members.peers) > 0
-	leadsSteadily := l.commit >= l.firstIndexOfTerm && !l.transfer.isRunning()
-	return canCompare && leadsSteadily && len(c.running) == 0 && l.now.Sub(*c.endedAt.Load()) >= c.dueAfter(l)
+	canCompare := l.node.fsm.digests != nil && len(l.members.peers) > 0
+	leadsSteadily := l.node.commit >= l.firstIndexOfTerm && !l.transfer.isRunning()
+	return canCompare && leadsSteadily && len(c.running) == 0 && l.node.now.Sub(*c.endedAt.Load()) >= c.dueAfter(l)
 }
 
 // advance starts a comparison if one is due. It also makes a server that is its cluster's only
 // member stop counting as diverged, because there is no other state to differ from.
 func (c *comparisons) advance(l *leadership) {
-	if len(l.members.peers) == 0 && l.configs.latest().index <= l.commit && l.isDiverged() {
-		c.setDiverged(l.logger, &l.writer, nil)
+	if len(l.members.peers) == 0 && l.node.configs.latest().index <= l.node.commit && l.node.isDiverged() {
+		c.setDiverged(l.node.logger, &l.node.writer, nil)
 	}
 	if !c.isDue(l) {
 		return
@@ -559,16 +559,16 @@ func (c *comparisons) advance(l *leadership) {
 		return // a call of CompareStates has just started a comparison
 	}
 	askers := c.askersOf(l)
-	if c.hasNewAsker(askers) || l.now.Sub(*c.endedAt.Load())/2 >= c.repeats.Delay(2*l.conf().answerTimeout(), defaultCompareInterval) {
+	if c.hasNewAsker(askers) || l.node.now.Sub(*c.endedAt.Load())/2 >= c.repeats.Delay(2*l.node.conf().answerTimeout(), defaultCompareInterval) {
 		c.repeats.Reset()
 	} else {
 		c.repeats.Fail()
 	}
 	c.askers = askers
-	r := l.api
+	r := l.node.api
 	ctx, cancel := r.contextUntilStop(context.Background(), maxLeaderCall)
 	c.cancelAutomatic.Store(&cancel)
-	l.spawn(func() {
+	l.node.spawn(func() {
 		defer cancel()
 		if _, err := r.runComparison(ctx); err != nil {
 			r.logger.Debug("an automatic comparison of states has failed", "error", err)
@@ -581,7 +581,7 @@ func (c *comparisons) advance(l *leadership) {
 // snapshot from Restore does not come from the leader's FSM, so it is still sent.
 func (c *comparisons) withholdsSnapshot(l *leadership) bool {
 	verdict := c.divergedBy.Load()
-	return verdict != nil && len(verdict.Equal) > 0 && !l.historyGuard.snapshotMayBeUncommitted && len(l.members.votersWhere(func(p *peer) bool {
+	return verdict != nil && len(verdict.Equal) > 0 && !l.node.historyGuard.snapshotMayBeUncommitted && len(l.members.votersWhere(func(p *peer) bool {
 		return slices.Contains(verdict.Equal[0], p.server.ID) && p.health.reportedFlags&StateDiverged == 0 && l.members.isPeerAbleTo(p, health.Vote)
 	})) > 0
 }

@@ -337,7 +337,7 @@ func (g *versionCalls) failAll() {
 
 // advance moves a call on as far as the members' answers allow, and reports whether it is over.
 func (c *versionCall) advance(l *leadership) (isOver bool) {
-	v := &l.versions
+	v := &l.node.versions
 	// While any call has the members store a version, their answers wait for their disks.
 	c.awaitsDisks = c.awaitsDisks || l.versionCalls.proposedMinimum() != 0
 	switch {
@@ -345,7 +345,7 @@ func (c *versionCall) advance(l *leadership) (isOver bool) {
 		return true
 	case c.version <= v.required.Load():
 		// The call succeeds once the required version is durable.
-		l.writer.whenStableStoreSynced(c.respond)
+		l.node.writer.whenStableStoreSynced(c.respond)
 		return true
 	case c.round == 0:
 		c.beginRound(l)
@@ -362,18 +362,18 @@ func (c *versionCall) advance(l *leadership) (isOver bool) {
 	case err != nil:
 		c.respond(err)
 		return true
-	case l.commit < l.firstIndexOfTerm || l.configs.latest().index > l.commit:
+	case l.node.commit < l.firstIndexOfTerm || l.node.configs.latest().index > l.node.commit:
 		// An uncommitted removal of an old server could still be undone.
 		return false
 	case c.isStoring:
-		l.logger.Info("requiring a version of all servers", "version", c.version)
+		l.node.logger.Info("requiring a version of all servers", "version", c.version)
 		// The required version rises, and the minimum stays.
-		v.raise(&l.writer, 0, c.version)
+		v.raise(&l.node.writer, 0, c.version)
 	case l.versionCalls.proposedMinimum() != 0: // another call is in step 2
 		return false
 	default:
 		c.isStoring = true
-		v.raise(&l.writer, c.version, 0) // only the minimum rises
+		v.raise(&l.node.writer, c.version, 0) // only the minimum rises
 		c.beginRound(l)
 	}
 	return c.advance(l)
@@ -382,10 +382,10 @@ func (c *versionCall) advance(l *leadership) (isOver bool) {
 // beginRound sends heartbeats to all peers. Answers to earlier ones do not count, since a peer may
 // have restarted with another binary.
 func (c *versionCall) beginRound(l *leadership) {
-	c.round, c.began = l.reads.round+1, l.now
+	c.round, c.began = l.reads.round+1, l.node.now
 	for _, p := range l.members.peers {
 		p.contact.endPause() // a silent member may just have returned
-		p.versionWait.noteHeartbeat(l.now, l.conf())
+		p.versionWait.noteHeartbeat(l.node.now, l.node.conf())
 	}
 	l.sendHeartbeats()
 }
@@ -395,8 +395,8 @@ func (c *versionCall) beginRound(l *leadership) {
 // returns when to check again. After that, the error names the members that are too old or silent.
 func (c *versionCall) checkAnswers(l *leadership) (awaitedUntil time.Time, err error) {
 	var objections []string
-	if own := l.versions.supported; own < c.version {
-		objections = append(objections, describeOldServer(l.localID, own))
+	if own := l.node.versions.supported; own < c.version {
+		objections = append(objections, describeOldServer(l.node.localID, own))
 	}
 	var awaited []*peer
 	for _, p := range l.members.peers {
@@ -410,7 +410,7 @@ func (c *versionCall) checkAnswers(l *leadership) (awaitedUntil time.Time, err e
 	}
 	isRefused := len(objections) > 0
 	for _, p := range awaited {
-		if at := c.began.Add(c.answerTimeout(l, p, isRefused)); l.now.Before(at) {
+		if at := c.began.Add(c.answerTimeout(l, p, isRefused)); l.node.now.Before(at) {
 			return at, nil
 		}
 		objections = append(objections, fmt.Sprintf("%s does not answer", p.server.ID))
@@ -428,8 +428,8 @@ func (c *versionCall) checkAnswers(l *leadership) (awaitedUntil time.Time, err e
 // isRefused says that some server is already known to be too old. The call then fails in any case,
 // and waits only so that its error does not name a healthy member as silent.
 func (c *versionCall) answerTimeout(l *leadership, p *peer, isRefused bool) time.Duration {
-	const tripsToConnect = 5         // TCP, TLS, the transport's greeting and the heartbeat
-	full := l.conf().answerTimeout() // ElectionTimeout, but between a second and a minute
+	const tripsToConnect = 5              // TCP, TLS, the transport's greeting and the heartbeat
+	full := l.node.conf().answerTimeout() // ElectionTimeout, but between a second and a minute
 	// The shortest wait lets a healthy member accept a new connection and answer. pace.Network is
 	// the round trip to a distant majority, or 0.
 	timeout := min(2*full, minAnswerTimeout+tripsToConnect*max(p.contact.roundTrip, l.pace.Network))
@@ -437,7 +437,7 @@ func (c *versionCall) answerTimeout(l *leadership, p *peer, isRefused bool) time
 	case isRefused: // the shortest wait is enough
 	case c.awaitsDisks:
 		// The member may have to write a version to its disk before it answers.
-		timeout = full + l.conf().hungWriteTimeout()
+		timeout = full + l.node.conf().hungWriteTimeout()
 	default:
 		timeout = max(timeout, full-p.versionWait.elapsedAt(c.began))
 	}

@@ -97,7 +97,7 @@ func (s *shared) currentClusterID() clusterid.Tag { return clusterid.Tag(s.wireC
 // before it is on disk. That is safe: the leader counts the ID as stored only when the server
 // acknowledges entries, and acknowledgements wait for the disk.
 type clusterIdentity struct {
-	*environment
+	env    *environment
 	writer *writer
 
 	// draw generates a random cluster ID; it is drawClusterID, except in the simulator.
@@ -131,21 +131,21 @@ type clusterIdentity struct {
 
 // load reads the stored cluster ID at startup, given the server's term and last entry.
 func (c *clusterIdentity) load(term uint64, last entryID) error {
-	stored, err := keysOf(c.stable).OpenCluster()
+	stored, err := keysOf(c.env.stable).OpenCluster()
 	if err != nil || stored.Tag == clusterid.Absent {
 		return err
 	}
 	r := stored.AtStart(term, last.term)
-	if last.index == 0 && !c.admission.Load().IsAdmitted() {
+	if last.index == 0 && !c.env.admission.Load().IsAdmitted() {
 		r = clusterid.Record{Tag: clusterid.None}
 	}
-	if c.conf().ClusterIDDisabled {
+	if c.env.conf().ClusterIDDisabled {
 		r = clusterid.Record{Tag: r.Tag.ID().Offer()}
 	}
 	if r.Tag != stored.Tag {
 		c.writer.setCluster(r)
 	}
-	if c.conf().ClusterIDDisabled {
+	if c.env.conf().ClusterIDDisabled {
 		c.dormant = r.Tag
 		return nil
 	}
@@ -156,7 +156,7 @@ func (c *clusterIdentity) load(term uint64, last entryID) error {
 
 // publish makes the cluster ID and the re-added servers visible to other goroutines.
 func (c *clusterIdentity) publish() {
-	c.wireClusterID.Store(uint64(c.record.Tag))
+	c.env.wireClusterID.Store(uint64(c.record.Tag))
 	c.publishReaddedServers()
 }
 
@@ -167,7 +167,7 @@ func (c *clusterIdentity) set(t clusterid.Tag, term uint64) {
 		return
 	}
 	if t.Bound() != 0 {
-		c.logger.Info("this server has learned its cluster's ID", "cluster", ClusterID(t).String())
+		c.env.logger.Info("this server has learned its cluster's ID", "cluster", ClusterID(t).String())
 	}
 	c.record = c.record.With(t, term)
 	c.writer.setCluster(c.record)
@@ -211,7 +211,7 @@ func (c *clusterIdentity) follow(field, term uint64) {
 
 // beginAgreement chooses the cluster ID that a new leader puts on its messages.
 func (l *leadership) beginAgreement() {
-	l.agreement = clusterid.Begin(l.cluster.record.Tag, l.log.last.index <= 1, l.cluster.draw)
+	l.agreement = clusterid.Begin(l.node.cluster.record.Tag, l.node.log.last.index <= 1, l.node.cluster.draw)
 	l.announceClusterID()
 }
 
@@ -220,9 +220,9 @@ func (l *leadership) beginAgreement() {
 // unchanged.
 func (l *leadership) announceClusterID() {
 	if l.agreement.Tag.ID() != 0 {
-		l.cluster.set(l.agreement.Tag, l.term)
+		l.node.cluster.set(l.agreement.Tag, l.term)
 	}
-	l.wireClusterID.Store(uint64(l.agreement.Tag))
+	l.node.wireClusterID.Store(uint64(l.agreement.Tag))
 	for _, p := range l.members.peers {
 		p.progress.SentCommit = 0
 	}
@@ -234,9 +234,9 @@ func (l *leadership) announceClusterID() {
 func (l *leadership) agreeOnClusterID() {
 	l.pruneReaddedServers()
 	tag := l.agreement.Tag
-	census := clusterid.Census{IsCommitted: l.commit >= l.firstIndexOfTerm}
-	if slices.Contains(l.members.voters, l.localID) {
-		census.CountLeader(l.writer.clusterDurable())
+	census := clusterid.Census{IsCommitted: l.node.commit >= l.firstIndexOfTerm}
+	if slices.Contains(l.members.voters, l.node.localID) {
+		census.CountLeader(l.node.writer.clusterDurable())
 	}
 	for _, p := range l.members.peers {
 		if p.isRemoved() {
@@ -244,10 +244,10 @@ func (l *leadership) agreeOnClusterID() {
 		}
 		census.Count(tag, p.cluster, p.server.Suffrage == Voter)
 		if tag == clusterid.None && !p.cluster.HasReported() {
-			census.IsWaiting = census.IsWaiting || l.cluster.hasLostID || l.now.Sub(p.contact.at) < l.cluster.memberWaitTime()
+			census.IsWaiting = census.IsWaiting || l.node.cluster.hasLostID || l.node.now.Sub(p.contact.at) < l.node.cluster.memberWaitTime()
 		}
 	}
-	l.agreement.Advance(census, l.cluster.draw)
+	l.agreement.Advance(census, l.node.cluster.draw)
 	if l.agreement.Tag != tag {
 		l.announceClusterID()
 	}
@@ -331,8 +331,8 @@ func (c *clusterIdentity) checkRequest(req WithRPCHeader, s standing, mayMerge f
 	if theirs == c.record.Tag {
 		return nil
 	}
-	from := c.senderOf(req)
-	err := c.checkCluster(req)
+	from := c.env.senderOf(req)
+	err := c.env.checkCluster(req)
 	switch {
 	case c.record.Recovery.Index != 0 && c.record.Recovery.Index == s.members.index:
 		if err == nil {
@@ -350,7 +350,7 @@ func (c *clusterIdentity) checkRequest(req WithRPCHeader, s standing, mayMerge f
 }
 
 func (c *clusterIdentity) logRefusal(from serverRef, err error) {
-	c.refusals.Failed(c.now, c.logger.Error, "refused a server of another cluster", "server-id", from.id, "address", from.addr, "error", err)
+	c.refusals.Failed(c.env.now, c.env.logger.Error, "refused a server of another cluster", "server-id", from.id, "address", from.addr, "error", err)
 }
 
 // listsSender reports whether a sender has the ID and the address of a member. A sender that
@@ -375,13 +375,13 @@ func (c *clusterIdentity) screenUnknownSender(from serverRef, theirs clusterid.T
 		return raisesTerm && theirs == clusterid.None && s.leader != (serverRef{})
 	}
 	isUnsure := own == clusterid.None && s.lastIndex == 1 || own.ID().Differs(theirs.ID())
-	if !isUnsure || theirs.Bound() == 0 || uint64(theirs) == c.answeredID.Load() || len(s.members.config.Servers) < 2 {
+	if !isUnsure || theirs.Bound() == 0 || uint64(theirs) == c.env.answeredID.Load() || len(s.members.config.Servers) < 2 {
 		return false
 	}
 	if c.refusesUntil.IsZero() {
-		c.refusesUntil = c.now.Add(c.memberWaitTime())
+		c.refusesUntil = c.env.now.Add(c.memberWaitTime())
 	}
-	return c.now.Before(c.refusesUntil)
+	return c.env.now.Before(c.refusesUntil)
 }
 
 // giveUp makes this server one that has no cluster ID yet (rule 9).
@@ -415,7 +415,7 @@ func (r *sendsFormerID) failed(err error) { *r = sendsFormerID(!bool(*r) && isOt
 // noteReaddedServer puts the server that a membership change has added on the list of re-added
 // servers, if it may still have the cluster ID from before a recovery.
 func (l *leadership) noteReaddedServer(c membershipChange) {
-	p, record := l.members.peer(c.server), l.cluster.record
+	p, record := l.members.peer(c.server), l.node.cluster.record
 	isAddition := c.command == AddVoter || c.command == AddNonvoter
 	if isAddition && p != nil && !p.contact.hasAnswered && record.Recovery.Former != 0 {
 		l.setReaddedServers(append(record.Recalled.IDs(), string(c.server)))
@@ -425,7 +425,7 @@ func (l *leadership) noteReaddedServer(c membershipChange) {
 // pruneReaddedServers takes each server off the list that has followed this leader or is no longer
 // a member.
 func (l *leadership) pruneReaddedServers() {
-	if readded := l.cluster.record.Recalled; readded != "" {
+	if readded := l.node.cluster.record.Recalled; readded != "" {
 		l.setReaddedServers(slices.DeleteFunc(readded.IDs(), func(id string) bool {
 			p := l.members.peer(ServerID(id))
 			return p == nil || p.progress.Match >= l.firstIndexOfTerm
@@ -436,7 +436,7 @@ func (l *leadership) pruneReaddedServers() {
 // setReaddedServers replaces the list of re-added servers, and schedules a request with it for each
 // peer.
 func (l *leadership) setReaddedServers(ids []string) {
-	if l.cluster.storeReaddedServers(l.cluster.record.Recovery.Former, clusterid.ServersOf(ids)) {
+	if l.node.cluster.storeReaddedServers(l.node.cluster.record.Recovery.Former, clusterid.ServersOf(ids)) {
 		for _, p := range l.members.peers {
 			p.progress.SentCommit = 0
 		}
@@ -472,8 +472,8 @@ func (c *clusterIdentity) copyReaddedServers(req *AppendEntriesRequest) {
 func (c *clusterIdentity) publishReaddedServers() {
 	record := c.record
 	c.readdedField = record.EncodeRecall()
-	c.formerID.Store(uint64(record.Recovery.Former))
-	c.readded.Store(&record.Recalled)
+	c.env.formerID.Store(uint64(record.Recovery.Former))
+	c.env.readded.Store(&record.Recalled)
 }
 
 // formerClusterIDOf returns the final cluster ID from before the recovery if the given server is on
@@ -498,11 +498,11 @@ func (s *shared) askForVote(voter ServerID, tag uint64, ask func(tag uint64) err
 // heartbeatClusterID returns the value of the field Cluster in a heartbeat to a peer.
 func (l *leadership) heartbeatClusterID(p *peer) uint64 {
 	if p.sendsFormerID {
-		if former := l.formerClusterIDOf(p.server.ID); former != clusterid.Absent {
+		if former := l.node.formerClusterIDOf(p.server.ID); former != clusterid.Absent {
 			return uint64(former.ID().Offer())
 		}
 	}
-	return l.wireClusterID.Load()
+	return l.node.wireClusterID.Load()
 }
 
 // --- Helpers
@@ -552,5 +552,5 @@ func errOtherCluster(receiver ServerAddress, its clusterid.ID, sender ServerID, 
 // accepts an unknown sender. It is also how long a leader waits for a silent member before picking
 // a cluster ID. Waiting makes a wrong choice less likely, but safety does not depend on it.
 func (c *clusterIdentity) memberWaitTime() time.Duration {
-	return 10 * min(c.conf().ElectionTimeout, time.Hour)
+	return 10 * min(c.env.conf().ElectionTimeout, time.Hour)
 }

@@ -66,7 +66,7 @@ import (
 // historyGuard keeps a server from showing state that may be uncommitted, and from giving up
 // committed entries that a leader's log contradicts (R39). The main loop owns it.
 type historyGuard struct {
-	*environment
+	env        *environment
 	hardState  *hardState
 	base       *logBase
 	log        *raftLog
@@ -147,7 +147,7 @@ func (f *historyGuard) load(isJoined bool, stored uint64) {
 		stored = max(stored, f.persistent.confirmed.index)
 	}
 	f.commitment.protectStoredCommit(min(stored, f.log.last.index))
-	f.snapshotMayBeUncommitted = !isJoined && f.persistent.confirmed != base && max(f.commitment.storedAtStart, f.fsm.last.index) <= base.index
+	f.snapshotMayBeUncommitted = !isJoined && f.persistent.confirmed != base && max(f.commitment.storedAtStart, f.env.fsm.last.index) <= base.index
 	if d := f.persistent.disputed; d.index > 0 && f.log.contains(d) {
 		f.commitment.raiseByItself(d.index)
 		f.snapshotMayBeUncommitted, f.dispute = false, &disputeError{d}
@@ -267,7 +267,7 @@ func (f *historyGuard) checkReadIndex(e forwardAnsweredEvent) forwardAnsweredEve
 	if !isRead || f.dispute != nil {
 		return e
 	}
-	if f.log.last.term < e.call.req.Term && index <= max(f.commitment.lastProtectedIndex(), f.appliedIndex()) {
+	if f.log.last.term < e.call.req.Term && index <= max(f.commitment.lastProtectedIndex(), f.env.appliedIndex()) {
 		e.err = errUnmatched
 	}
 	return e
@@ -278,7 +278,7 @@ var errStateMayBeUncommitted = errors.New("this server's state comes from a snap
 // checkSnapshot returns an error if no snapshot of the FSM may be taken now. isBrief is true if a
 // snapshot will soon be possible, because a leader is about to confirm that the state is committed.
 func (f *historyGuard) checkSnapshot(leader serverRef) (isBrief bool, err error) {
-	applied, _ := f.log.term(f.appliedIndex())
+	applied, _ := f.log.term(f.env.appliedIndex())
 	switch {
 	case f.snapshotMayBeUncommitted && !f.hasRestored:
 		return false, ErrNothingNewToSnapshot
@@ -437,7 +437,7 @@ func (f *historyGuard) beginDispute(entry entryID, leader serverRef) error {
 	if m := f.persistent; f.dispute == nil {
 		f.dispute, m.disputed = &disputeError{entry}, entry
 		f.setPersistent(m)
-		f.logger.Error("this server disputes its leader's log", "leader-id", leader.id, "error", f.dispute)
+		f.env.logger.Error("this server disputes its leader's log", "leader-id", leader.id, "error", f.dispute)
 	}
 	return f.dispute
 }
@@ -447,7 +447,7 @@ func (f *historyGuard) beginDispute(entry entryID, leader serverRef) error {
 func (f *historyGuard) endDispute() {
 	f.replaceStateInTerm = 0
 	if m := f.persistent; f.dispute != nil {
-		f.logger.Info("following the leader again: its log has the committed entry that it seemed to lack", "entry", f.dispute.entry.String())
+		f.env.logger.Info("following the leader again: its log has the committed entry that it seemed to lack", "entry", f.dispute.entry.String())
 		f.dispute, m.disputed = nil, entryID{}
 		f.setPersistent(m)
 	}
@@ -489,7 +489,7 @@ func (f *historyGuard) noteTruncation(by entryID) {
 // keepsUnknownState reports whether the FSM starts with a state of its own, and does not say which
 // entries that state has.
 func (f *historyGuard) keepsUnknownState() bool {
-	return f.conf().NoSnapshotRestoreOnStart && f.fsm.durable == nil
+	return f.env.conf().NoSnapshotRestoreOnStart && f.env.fsm.durable == nil
 }
 
 func (f *historyGuard) recordAbandoned(from uint64) {
@@ -503,7 +503,7 @@ func (f *historyGuard) recordAbandoned(from uint64) {
 func (f *historyGuard) abandonStateIfDue() {
 	if from := f.persistent.abandonedFrom; from > 0 && f.commitment.commit >= from && !f.fsmWork.isStateUnknown() {
 		f.fsmWork.distrustState(errAbandonedState)
-		f.logger.Warn("asking the leader for a snapshot", "error", errAbandonedState)
+		f.env.logger.Warn("asking the leader for a snapshot", "error", errAbandonedState)
 	}
 }
 
@@ -530,7 +530,7 @@ func (f *historyGuard) abandonStateIfDue() {
 // it. A store that keeps only the snapshots that sort highest drops the leader's snapshot at once.
 // With such a store the state replacement fails, and the leader needs another voter.
 type stateReplacement struct {
-	*historyGuard
+	guard  *historyGuard
 	node   replacementOwner
 	writer *writer
 
@@ -575,7 +575,7 @@ var errReplacementFailed = errors.New("this server is returning to its own snaps
 func (f *historyGuard) maySwitch() bool {
 	// A state replacement survives a crash only through the historyRecord, so the store must keep
 	// that.
-	if !f.snapshotMayBeUncommitted || stablekeys.DiscardsAdded(f.stable) {
+	if !f.snapshotMayBeUncommitted || stablekeys.DiscardsAdded(f.env.stable) {
 		return false
 	}
 	isLaterLeader := f.hardState.term > f.log.snapshotEnd.term
@@ -599,10 +599,10 @@ func (f *historyGuard) askForNewer(id entryID) bool {
 // open, so the snapshot is not stored yet.
 func (n *node) beginStateReplacement(id entryID, config configEntry, sink SnapshotSink) {
 	f := &n.historyGuard
-	f.logger.Info("copying the leader's log before its older snapshot replaces the unconfirmed one",
+	f.env.logger.Info("copying the leader's log before its older snapshot replaces the unconfirmed one",
 		"snapshot", id.String(), "unconfirmed", f.log.snapshotEnd.String(),
 		"hint", "this server's snapshot comes from a restore or recovery that no majority has confirmed")
-	f.stateReplacement = &stateReplacement{historyGuard: f, node: n, writer: &n.writer, term: n.hardState.term, former: n.configs.at(f.log.snapshotEnd.index), config: config, sink: sink}
+	f.stateReplacement = &stateReplacement{guard: f, node: n, writer: &n.writer, term: n.hardState.term, former: n.configs.at(f.log.snapshotEnd.index), config: config, sink: sink}
 	m := f.persistent
 	m.replacedSnapshot, m.replacingSnapshot, m.unfinishedCopyTerm = f.log.snapshotEnd, id, n.hardState.term
 	f.setPersistent(m)
@@ -625,7 +625,7 @@ func (n *node) startLogAt(id entryID, config configEntry) {
 // isComplete reports whether the log has an entry of a later term than the replaced snapshot, which
 // is then no longer needed.
 func (s *stateReplacement) isComplete() bool {
-	return s.log.last.term > s.persistent.replacedSnapshot.term
+	return s.guard.log.last.term > s.guard.persistent.replacedSnapshot.term
 }
 
 // flush advances a running stateReplacement. Afterwards it clears the stored record of the
@@ -644,11 +644,11 @@ func (f *historyGuard) flush(leader serverRef, isStoreFailing bool) {
 // advance takes the next step of a state replacement, at the end of a step of the main loop.
 func (s *stateReplacement) advance(leader serverRef, isStoreFailing bool) {
 	if s.stage == copying {
-		durable, _ := s.log.term(s.log.durable)
+		durable, _ := s.guard.log.term(s.guard.log.durable)
 		switch {
-		case durable > s.persistent.replacedSnapshot.term:
+		case durable > s.guard.persistent.replacedSnapshot.term:
 			s.restore()
-		case isStoreFailing, !s.isComplete() && (s.hardState.term != s.term || leader == serverRef{} || s.replaceStateInTerm != 0):
+		case isStoreFailing, !s.isComplete() && (s.guard.hardState.term != s.term || leader == serverRef{} || s.guard.replaceStateInTerm != 0):
 			s.giveUp()
 		}
 	}
@@ -658,7 +658,7 @@ func (s *stateReplacement) advance(leader serverRef, isStoreFailing bool) {
 		s.writer.whenSynced(func(err error) {
 			s.stage = returning
 			if err == nil {
-				s.stateReplacement = nil
+				s.guard.stateReplacement = nil
 			}
 		})
 	}
@@ -666,16 +666,16 @@ func (s *stateReplacement) advance(leader serverRef, isStoreFailing bool) {
 
 // restore stores the leader's snapshot and schedules the FSM's restore from it.
 func (s *stateReplacement) restore() {
-	sink, m := s.sink, s.persistent
+	sink, m := s.sink, s.guard.persistent
 	s.stage, s.sink, m.unfinishedCopyTerm = restoring, nil, 0
-	s.setPersistent(m)
+	s.guard.setPersistent(m)
 	s.node.recordAndCloseSink(sink, closingSnapshot{id: m.replacingSnapshot}, func(snapshot string, err error) {
 		if err != nil {
 			s.fail(err)
 			return
 		}
-		s.fsmWork.queueRestore(&restoreJob{snapshot: snapshot, id: m.replacingSnapshot, config: s.config, done: func(err error) {
-			s.pruneAfterRestore(sink, err)
+		s.guard.fsmWork.queueRestore(&restoreJob{snapshot: snapshot, id: m.replacingSnapshot, config: s.config, done: func(err error) {
+			s.guard.env.pruneAfterRestore(sink, err)
 			if err != nil {
 				s.fail(err)
 				return
@@ -695,7 +695,7 @@ func (n *node) finishStateReplacement(s *stateReplacement, snapshot string) {
 	// then be cleared.
 	n.historyGuard.stateReplacement = nil
 	n.snapshotSchedule.request()
-	n.continueLogFromSnapshot(s.persistent.replacingSnapshot, snapshot, s.config)
+	n.continueLogFromSnapshot(s.guard.persistent.replacingSnapshot, snapshot, s.config)
 	n.commitTo(s.leaderCommit)
 }
 
@@ -710,7 +710,7 @@ func (s *stateReplacement) giveUp() {
 // fail returns to this server's own snapshot, and fails the waiting acknowledgements.
 func (s *stateReplacement) fail(err error) {
 	if sink := s.sink; sink != nil {
-		s.spawnCall(calls.SnapshotWrite, func() { discard(sink) })
+		s.guard.env.spawnCall(calls.SnapshotWrite, func() { discard(sink) })
 	}
 	for _, acknowledge := range s.waiting {
 		acknowledge(err)
@@ -719,11 +719,11 @@ func (s *stateReplacement) fail(err error) {
 	if s.node.isShutDown() {
 		return // the stored historyRecord makes the next start return to the replaced snapshot
 	}
-	s.logger.Warn("failed to switch to the leader's snapshot, going back to this server's own", "snapshot", s.persistent.replacedSnapshot.String(), "error", err)
-	m := s.persistent
-	m.unfinishedCopyTerm = s.hardState.term
-	s.setPersistent(m)
-	s.replaceStateInTerm = s.term
+	s.guard.env.logger.Warn("failed to switch to the leader's snapshot, going back to this server's own", "snapshot", s.guard.persistent.replacedSnapshot.String(), "error", err)
+	m := s.guard.persistent
+	m.unfinishedCopyTerm = s.guard.hardState.term
+	s.guard.setPersistent(m)
+	s.guard.replaceStateInTerm = s.term
 	s.node.startLogAt(m.replacedSnapshot, s.former)
 }
 

@@ -48,7 +48,7 @@ import (
 
 // soleVoterGuard keeps the record of R43, and the evidence that stands in for it after an upgrade.
 type soleVoterGuard struct {
-	*environment
+	env          *environment
 	hardState    *hardState
 	log          *raftLog
 	configs      *configurations
@@ -103,7 +103,7 @@ func (m followedLeader) forbidsLeadingAlone(c configEntry, last entryID) bool {
 // has followed another leader.
 func (g *soleVoterGuard) mustNotLeadAlone() bool {
 	latest := g.configs.latest()
-	return g.historyGuard.persistent.followedLeader.forbidsLeadingAlone(latest, g.log.last) && g.isSoleVoterIn(latest)
+	return g.historyGuard.persistent.followedLeader.forbidsLeadingAlone(latest, g.log.last) && g.env.isSoleVoterIn(latest)
 }
 
 // recordLeaderOnAppend stores the record after an accepted AppendEntries request, if a restart
@@ -127,7 +127,7 @@ func (g *soleVoterGuard) recordLeaderOnAppend(plan appendPlan) {
 // could leave this server as the only voter: by its present configuration, or by config, the
 // snapshot's.
 func (g *soleVoterGuard) recordLeaderOnSnapshot(config configEntry) {
-	if g.mayRestartAsSoleVoter() || g.isSoleVoterIn(config) {
+	if g.mayRestartAsSoleVoter() || g.env.isSoleVoterIn(config) {
 		g.recordFollowedLeader()
 	}
 }
@@ -137,7 +137,7 @@ func (g *soleVoterGuard) recordLeaderOnSnapshot(config configEntry) {
 // configuration and every later one.
 func (g *soleVoterGuard) mayRestartAsSoleVoter() bool {
 	for _, c := range slices.Backward(g.configs.list) {
-		if isAlone := g.isSoleVoterIn(c); isAlone || c.index <= g.log.durable {
+		if isAlone := g.env.isSoleVoterIn(c); isAlone || c.index <= g.log.durable {
 			return isAlone
 		}
 	}
@@ -155,7 +155,7 @@ func (g *soleVoterGuard) recordFollowedLeader() {
 // the work of RecoverCluster; see followedLeader.
 func (g *soleVoterGuard) recordKnownSnapshot(isNewlyReceived bool) {
 	// Only a snapshot with such a configuration looks like the recovery of a cluster of one.
-	if latest := g.configs.latest(); latest.isFromBootstrapOrRecovery() && g.isSoleVoterIn(latest) {
+	if latest := g.configs.latest(); latest.isFromBootstrapOrRecovery() && g.env.isSoleVoterIn(latest) {
 		g.historyGuard.noteKnownSnapshot(isNewlyReceived)
 	}
 }
@@ -177,7 +177,7 @@ func (g *soleVoterGuard) protectFollowedLeaderRecord() (trailing uint64) {
 	// Keeping an entry does not help if the LogStore is in memory. So also note the snapshot.
 	// A real recovery may write a snapshot with the same index and term. The start can tell the two
 	// apart only by their IDs, and only this package's SnapshotStores are sure to choose a new ID.
-	if isBuiltinStore(g.snaps) && g.historyGuard.persistent.followedLeader.knownSnapshot != g.log.snapshotEnd {
+	if isBuiltinStore(g.env.snaps) && g.historyGuard.persistent.followedLeader.knownSnapshot != g.log.snapshotEnd {
 		g.recordKnownSnapshot(false)
 	}
 	return g.log.last.index - g.log.durable + 1
@@ -192,11 +192,11 @@ func (g *soleVoterGuard) forgetLeaderIfRecovered(base *SnapshotMeta, listed []*S
 	}
 	// The log ends at the snapshot, but the LogStore may still hold entries that the snapshot
 	// covers. A recovery would have deleted those.
-	if hasEntry, err := logStoreEndsWith(g.logs, g.log.last); hasEntry || err != nil {
+	if hasEntry, err := logStoreEndsWith(g.env.logs, g.log.last); hasEntry || err != nil {
 		return err
 	}
 	m := g.historyGuard.persistent
-	mayHaveNewID := m.followedLeader.isSnapshotNewlyReceived && !isBuiltinStore(g.snaps) && !hasSnapshotID(listed, lastRun.base)
+	mayHaveNewID := m.followedLeader.isSnapshotNewlyReceived && !isBuiltinStore(g.env.snaps) && !hasSnapshotID(listed, lastRun.base)
 	isKnown := m.followedLeader.knownSnapshot == lastEntryOf(base) && (base.ID == lastRun.base || mayHaveNewID)
 	wasAwaitingRestore := lastRun.has(base) // the last run stored base, but did not restore it
 	if !isKnown && !wasAwaitingRestore {
@@ -234,7 +234,7 @@ func (g *soleVoterGuard) inferFollowedLeader(storedTerm uint64) error {
 	// The first entry is that of the bootstrap, and proves nothing.
 	last, latest := g.log.last, g.configs.latest()
 	hasEntries := last.index > max(1, g.log.lastCompacted.index)
-	wasSetUpAlone := latest.isFromBootstrapOrRecovery() && g.isSoleVoterIn(latest)
+	wasSetUpAlone := latest.isFromBootstrapOrRecovery() && g.env.isSoleVoterIn(latest)
 	if !hasEntries || !wasSetUpAlone || g.mustNotLeadAlone() {
 		return nil
 	}
@@ -243,14 +243,14 @@ func (g *soleVoterGuard) inferFollowedLeader(storedTerm uint64) error {
 	if g.cluster.hasLostID || g.historyGuard.isRecoveredSince(last) {
 		return nil
 	}
-	votedIn, err := keysOf(g.stable).Uint64(stablekeys.LastVoteTerm)
+	votedIn, err := keysOf(g.env.stable).Uint64(stablekeys.LastVoteTerm)
 	if err != nil {
 		return fmt.Errorf("failed to load last vote term: %w", err)
 	}
-	isVoteForOther := g.hardState.vote.id != "" && g.hardState.vote.id != g.localID
+	isVoteForOther := g.hardState.vote.id != "" && g.hardState.vote.id != g.env.localID
 	// The server's own vote may be missing because the StableStore was replaced at some earlier
 	// time. A new store would have no cluster ID, and an old copy would have a term behind the log.
-	mayBeReplaced := g.currentClusterID().ID() == 0 || storedTerm < last.term
+	mayBeReplaced := g.env.currentClusterID().ID() == 0 || storedTerm < last.term
 	switch {
 	case votedIn == last.term && isVoteForOther, votedIn < last.term && !mayBeReplaced:
 		g.recordFollowedLeader()
@@ -259,12 +259,12 @@ func (g *soleVoterGuard) inferFollowedLeader(storedTerm uint64) error {
 	default:
 		// An earlier run may have delayed its campaign, and voted for another server meanwhile.
 		// That vote has overwritten the evidence, so this run delays its campaign too.
-		if votedIn > last.term && !g.hardState.vote.is(serverRef{g.localID, g.localAddr}) {
+		if votedIn > last.term && !g.hardState.vote.is(serverRef{g.env.localID, g.env.localAddr}) {
 			g.campaignDelay = g.cluster.memberWaitTime()
 		}
 		// The server may have followed a leader first, and elected itself later. Recognizing a
 		// leader of its cluster takes a final cluster ID.
-		if g.currentClusterID().Bound() != 0 {
+		if g.env.currentClusterID().Bound() != 0 {
 			g.findLastCommand()
 		}
 	}
@@ -282,7 +282,7 @@ func (g *soleVoterGuard) mayHaveFollowedLeader() bool {
 // back.
 func (g *soleVoterGuard) findLastCommand() {
 	for index := g.log.last.index; index > g.log.lastCompacted.index && g.log.last.index-index < maxTrailingNoops; index-- {
-		e, err := getLog(g.logs, index)
+		e, err := getLog(g.env.logs, index)
 		// A command of an earlier term than the snapshot's is of no use. Rejoining would discard
 		// the entries of later terms, and the snapshot already covers one of those.
 		if err != nil || e.Term < g.log.snapshotEnd.term {
@@ -368,7 +368,7 @@ func (n *node) tryCompareLastCommand(rpc transport.Responder, req *AppendEntries
 // mayCompareLastCommand reports whether a request calls for the comparison. It must be a valid one
 // from a leader with the same cluster ID, and no heartbeat.
 func (g *soleVoterGuard) mayCompareLastCommand(req *AppendEntriesRequest, from serverRef) bool {
-	isOfOwnCluster := req.Cluster == uint64(g.currentClusterID()) && from != (serverRef{})
+	isOfOwnCluster := req.Cluster == uint64(g.env.currentClusterID()) && from != (serverRef{})
 	// The check is needless if this server has voted for the sender, or has already recorded that
 	// it follows a leader and must not elect itself.
 	needsCheck := g.configs.latest().isFromBootstrapOrRecovery() && !g.hardState.vote.is(from) && !g.mustNotLeadAlone()
@@ -432,7 +432,7 @@ func (n *node) rejoinLeader(leader serverRef) {
 // mergeState is a read-only view of a node. Its methods decide whether a server that was
 // bootstrapped as a cluster of one may join another leader's cluster.
 type mergeState struct {
-	*shared
+	shared    *shared
 	hardState hardState
 	leader    serverRef
 	log       *raftLog
@@ -473,7 +473,7 @@ const (
 func (n mergeState) hasLed() bool {
 	hasEntriesOfTerm := n.log.last.index > bootstrapEntries && n.log.last.term == n.hardState.term
 	return n.leader == (serverRef{}) && hasEntriesOfTerm &&
-		n.hardState.vote.is(serverRef{n.localID, n.localAddr}) && slices.Equal(n.configs.latest().config.voters(), []ServerID{n.localID})
+		n.hardState.vote.is(serverRef{n.shared.localID, n.shared.localAddr}) && slices.Equal(n.configs.latest().config.voters(), []ServerID{n.shared.localID})
 }
 
 // isNewWithShortLog reports whether this server leads its first term, has at most one other member
@@ -495,7 +495,7 @@ func (n mergeState) mayJoin(from serverRef) bool {
 	case 1:
 		return true
 	case 2:
-		return n.changedAlone == n.configs.latest().index && latest.isVoter(from.id) && from.id < n.localID
+		return n.changedAlone == n.configs.latest().index && latest.isVoter(from.id) && from.id < n.shared.localID
 	default:
 		return false
 	}
@@ -512,10 +512,10 @@ func (n mergeState) mayMerge(term uint64, from serverRef) bool {
 // the lower term or else the higher ID, unless the other has refused it.
 func (n mergeState) givesWayTo(term uint64, from serverRef) bool {
 	configs := n.configsBefore(from)
-	if !n.isAloneIn(configs) {
+	if !n.shared.isAloneIn(configs) {
 		return false
 	}
-	if len(configs) == len(n.configs.list) || term > n.hardState.term || term == n.hardState.term && from.id < n.localID {
+	if len(configs) == len(n.configs.list) || term > n.hardState.term || term == n.hardState.term && from.id < n.shared.localID {
 		return true
 	}
 	refusal := n.silentVoter.failureLogs.last.err
@@ -583,8 +583,8 @@ func (n mergeState) isEquivalent(a, b *Log, isReplaced bool) bool {
 	if a.Term != b.Term || a.Type != b.Type {
 		return false
 	}
-	x, isConfiguration, err := entryConfiguration(a, n.trans)
-	y, _, err2 := entryConfiguration(b, n.trans)
+	x, isConfiguration, err := entryConfiguration(a, n.shared.trans)
+	y, _, err2 := entryConfiguration(b, n.shared.trans)
 	if !isConfiguration || err != nil || err2 != nil {
 		return bytes.Equal(a.Data, b.Data) && bytes.Equal(a.Extensions, b.Extensions)
 	}
@@ -667,7 +667,7 @@ func (n *node) keepsClusterFrom(leader serverRef, term uint64) bool {
 		return false
 	case !n.mayGiveUpLog() || n.log.snapshotEnd.index > 0:
 		return true
-	case lone.isAloneIn(lone.configsBefore(leader)):
+	case lone.shared.isAloneIn(lone.configsBefore(leader)):
 		return own.Recovery.Index != 0
 	default:
 		return !n.recoveryGuard.listsLeader(leader, term, n.liveLeader()) || n.admission.Load() != nil

@@ -61,7 +61,7 @@ func (q voteRequest) isRecovered() bool { return hasJumped(q.last, q.term) }
 // recoveryGuard applies the rules of R48, and those on the terms after a recovery (recovery.go). It
 // has no state of its own.
 type recoveryGuard struct {
-	*environment
+	env          *environment
 	hardState    *hardState
 	log          *raftLog
 	configs      *configurations
@@ -119,12 +119,12 @@ func (g *recoveryGuard) checkAcrossRecovery(cmd any) error {
 	case *InstallSnapshotRequest:
 		err = g.checkLeaderAcrossRecovery(req.Term, req, false)
 	case *RequestVoteRequest:
-		err = g.checkCandidateAcrossRecovery(voteRequestOf(req, g.senderOf(req)))
+		err = g.checkCandidateAcrossRecovery(voteRequestOf(req, g.env.senderOf(req)))
 	case *RequestPreVoteRequest:
-		err = g.checkCandidateAcrossRecovery(preVoteRequestOf(req, g.senderOf(req)))
+		err = g.checkCandidateAcrossRecovery(preVoteRequestOf(req, g.env.senderOf(req)))
 	}
 	if err != nil && err != errLeaderWithoutClusterID {
-		g.cluster.logRefusal(g.senderOf(cmd), err)
+		g.cluster.logRefusal(g.env.senderOf(cmd), err)
 	}
 	return err
 }
@@ -150,7 +150,7 @@ func (g *recoveryGuard) checkCandidateAcrossRecovery(candidate voteRequest) erro
 	own, theirs := g.cluster.record.Tag.Bound(), candidate.cluster.ID()
 	switch {
 	case own.Differs(theirs) && (candidate.isRecovered() || g.isAcrossRecovery(candidate.term)) && !g.yieldsTo(candidate):
-		return errOtherCluster(g.localAddr, own, candidate.from.id, theirs)
+		return errOtherCluster(g.env.localAddr, own, candidate.from.id, theirs)
 	case candidate.hasNoData && g.refusesSenderWithoutData(candidate.term) && candidate.last.atLeast(g.log.last):
 		return g.noDataRefusal(theirs)
 	default:
@@ -166,7 +166,7 @@ func (g *recoveryGuard) checkLeaderAcrossRecovery(term uint64, req any, leaderHa
 		return nil
 	}
 	theirs, _ := clusterIDIn(req)
-	hasVote := term == g.hardState.term && g.hardState.vote.is(g.senderOf(req))
+	hasVote := term == g.hardState.term && g.hardState.vote.is(g.env.senderOf(req))
 	switch {
 	case leaderHasNoData && g.refusesSenderWithoutData(term):
 		return g.noDataRefusal(theirs.ID())
@@ -204,9 +204,9 @@ func (g *recoveryGuard) noDataFlag() Capabilities {
 // request. Voters of release 7 also recognize a recovered outsider by that.
 func (g *recoveryGuard) candidateClusterID() uint64 {
 	if g.historyGuard.isRecoveredSince(g.log.last) {
-		return uint64(g.currentClusterID().Provisional())
+		return uint64(g.env.currentClusterID().Provisional())
 	}
-	return uint64(g.currentClusterID())
+	return uint64(g.env.currentClusterID())
 }
 
 // --- How a server without data yields (rule 2)
@@ -218,13 +218,13 @@ func (g *recoveryGuard) candidateClusterID() uint64 {
 // yieldsTo reports whether this server votes for a candidate whatever their logs and IDs are (rule
 // 2). A server with another final ID does so only if it can then start over.
 func (g *recoveryGuard) yieldsTo(candidate voteRequest) bool {
-	if !candidate.isRecovered() || !hasJumped(g.log.last, candidate.term) || !g.hasNoData() || g.fsm.hasDurableChanges(g.log.firstEntry()) {
+	if !candidate.isRecovered() || !hasJumped(g.log.last, candidate.term) || !g.hasNoData() || g.env.fsm.hasDurableChanges(g.log.firstEntry()) {
 		return false
 	}
 	own, theirs := g.cluster.record, candidate.cluster.ID()
 	canStartOver := g.log.snapshotEnd.index == 0 && theirs != own.Recovery.Former
 	_, isListed := g.configs.latest().config.find(candidate.from.id)
-	isAlone := g.log.last.index > 0 && g.isAloneIn(g.configs.list)
+	isAlone := g.log.last.index > 0 && g.env.isAloneIn(g.configs.list)
 	return (!own.Tag.Bound().Differs(theirs) || canStartOver) && (isListed || isAlone)
 }
 
@@ -376,7 +376,7 @@ func (n *node) checkRecoveredApart(cmd any) error {
 func (g *recoveryGuard) nextTerm() uint64 {
 	switch {
 	case areDrawnApart(g.log.last.term, g.hardState.term):
-		return g.hardState.term + 1 + g.rng.Uint64N(electionSpread)
+		return g.hardState.term + 1 + g.env.rng.Uint64N(electionSpread)
 	case g.hasTermOfOthersRecovery():
 		// A drawn term would be mistaken for a second recovery, to which the first may yield its
 		// state. The skip covers only three more elections of the recovered server.

@@ -23,8 +23,8 @@ func TestSoleVoterGuardRules(t *testing.T) {
 		log, history := logWithTerms(t, "1 2 2 2 2"), new(historyGuard)
 		history.log, history.base = log, newTestBase(log, &history.persistent)
 		g := &soleVoterGuard{
-			environment: &environment{shared: &shared{localID: "a", logs: NewInmemStore(), snaps: NewInmemSnapshotStore()}},
-			hardState:   &hardState{term: 3}, log: log, configs: &configurations{[]configEntry{{1, configOf("a")}}}, historyGuard: history,
+			env:       &environment{shared: &shared{localID: "a", logs: NewInmemStore(), snaps: NewInmemSnapshotStore()}},
+			hardState: &hardState{term: 3}, log: log, configs: &configurations{[]configEntry{{1, configOf("a")}}}, historyGuard: history,
 		}
 		return phrases{
 			"members _ at _":       func(c Configuration, index uint64) { g.configs.list = append(g.configs.list, configEntry{index, c}) },
@@ -179,8 +179,8 @@ func TestRecoveryGuardRules(t *testing.T) {
 		log, state := logWithTerms(t, "1 2 2 2 2"), &hardState{term: 2}
 		log.hasCommands = false
 		g := &recoveryGuard{
-			environment: &environment{shared: &shared{localID: "a", fsm: new(fsmRunner)}},
-			hardState:   state, log: log, configs: &configurations{[]configEntry{{1, configOf("a b")}}},
+			env:       &environment{shared: &shared{localID: "a", fsm: new(fsmRunner)}},
+			hardState: state, log: log, configs: &configurations{[]configEntry{{1, configOf("a b")}}},
 			cluster: &clusterIdentity{record: clusterid.Record{Tag: tags["our"]}}, historyGuard: &historyGuard{hardState: state},
 		}
 		sender := voteRequest{term: 2 + recoveryTermJump, from: serverRef{"b", "B"}, last: log.last}

@@ -81,12 +81,12 @@ func (p *peer) isSuspended() bool { return p.loss.suspension.firstRound > 0 }
 // proof.
 func (l *leadership) noteLostEntries(p *peer, had, last uint64) (lost bool) {
 	// A leader that is configured for a legacy protocol version, below 3, tracks no such loss.
-	if l.protocol < 3 || !p.loss.hearLastIndex(had, last) {
+	if l.node.protocol < 3 || !p.loss.hearLastIndex(had, last) {
 		return false
 	}
 	p.catchUp = progress.CatchUp{} // the peer must catch up anew before it can be promoted
 	if p.server.Suffrage == Voter {
-		l.telemetry.voterLostLog(p, had, last)
+		l.node.telemetry.voterLostLog(p, had, last)
 		if l.members.suspend(p, l.reads.round+1) {
 			l.sendHeartbeats()
 		}
@@ -285,9 +285,9 @@ func (k *peerConfig) hear(e *environment, peer ServerID, encoded []byte, own Con
 // compareVoters passes on the answer to a request that has asked for a peer's configuration, unless
 // the peer lacks the leader's latest configuration, or the first entry of its term.
 func (l *leadership) compareVoters(p *peer, e appendAnsweredEvent) {
-	latest := l.configs.latest()
+	latest := l.node.configs.latest()
 	if e.req.req.Capabilities&AsksConfiguration != 0 && e.req.match() >= max(l.firstIndexOfTerm, latest.index) && !p.isRemoved() {
-		p.reportedConfig.hear(&l.environment, p.server.ID, e.resp.Configuration, latest.config)
+		p.reportedConfig.hear(&l.node.environment, p.server.ID, e.resp.Configuration, latest.config)
 	}
 }
 

@@ -473,7 +473,7 @@ func (l *leadership) enoughProposals() int {
 	case l.backlog.isFull() || l.members.shouldHoldProposals():
 		return never
 	default:
-		return l.pace.Enough(l.now, l.commitment.uncommitted(), l.writer.inFlightBatch != nil)
+		return l.pace.Enough(l.node.now, l.node.commitment.uncommitted(), l.node.writer.inFlightBatch != nil)
 	}
 }
 
@@ -486,10 +486,10 @@ func (l *leadership) acceptsNoCommands() bool {
 // takeProposals appends the queued proposals to the log as one batch, if enough have accumulated.
 func (l *leadership) takeProposals() {
 	if l.transfer.refusesCalls() {
-		l.proposals.refuse(ErrLeadershipTransferInProgress)
+		l.node.proposals.refuse(ErrLeadershipTransferInProgress)
 		return
 	}
-	l.backlog.dropApplied(l.appliedIndex())
+	l.backlog.dropApplied(l.node.appliedIndex())
 	if batch := l.claimProposals(l.nextProposals()); len(batch) > 0 {
 		l.pace.Took(len(batch))
 		l.appendLocal(batch)
@@ -502,18 +502,18 @@ func (l *leadership) takeProposals() {
 // nextProposals dequeues the next batch, if it is due, and tells the queue how many more proposals
 // to admit.
 func (l *leadership) nextProposals() []*logFuture {
-	l.overload.Observe(l.now, overload.Log{Last: l.log.last.index, Durable: l.log.durable, Commit: l.commit, Applied: l.appliedIndex()}, l.conf().MaxAppendEntries)
+	l.overload.Observe(l.node.now, overload.Log{Last: l.node.log.last.index, Durable: l.node.log.durable, Commit: l.node.commit, Applied: l.node.appliedIndex()}, l.node.conf().MaxAppendEntries)
 	if l.lacksSpace() { // commands are refused at once
-		l.proposals.liftQuota()
-		return l.proposals.take(l.enoughProposals(), l.backlog.room())
+		l.node.proposals.liftQuota()
+		return l.node.proposals.take(l.enoughProposals(), l.backlog.room())
 	}
-	if l.writer.isHung(&l.environment) { // callers give up, and their retries would pile up (R45)
-		l.proposals.useUpQuota(&l.fsm.applied)
-		return l.proposals.take(l.enoughProposals(), l.backlog.room())
+	if l.node.writer.isHung(&l.node.environment) { // callers give up, and their retries would pile up (R45)
+		l.node.proposals.useUpQuota(&l.node.fsm.applied)
+		return l.node.proposals.take(l.enoughProposals(), l.backlog.room())
 	}
-	batch := l.proposals.takeWithin(&l.overload, &l.fsm.applied, l.enoughProposals(), l.backlog.room())
+	batch := l.node.proposals.takeWithin(&l.overload, &l.node.fsm.applied, l.enoughProposals(), l.backlog.room())
 	if l.overload.IsRationing() {
-		l.pace.Hurry(l.now)
+		l.pace.Hurry(l.node.now)
 	}
 	return batch
 }
@@ -531,7 +531,7 @@ func (l *leadership) claimProposals(batch []*logFuture) []*logFuture {
 			return true
 		}
 		if err == nil && f.log.Type == LogCommand {
-			if sum := bytes + int64(logSize(f.log)); lacksSpace || !l.diskSpace.fits(sum) {
+			if sum := bytes + int64(logSize(f.log)); lacksSpace || !l.node.diskSpace.fits(sum) {
 				err = ErrDiskFull
 			} else {
 				bytes = sum
@@ -550,7 +550,7 @@ func (l *leadership) appendLocal(batch []*logFuture) {
 	entries, bytes := make([]*Log, len(batch)), 0
 	for i, f := range batch {
 		e := f.log
-		e.Index, e.Term, e.AppendedAt = l.log.last.index+1+uint64(i), l.term, l.now
+		e.Index, e.Term, e.AppendedAt = l.node.log.last.index+1+uint64(i), l.term, l.node.now
 		entries[i] = e
 		bytes += logSize(e)
 		if f.forwardedBatch != nil {
@@ -562,9 +562,9 @@ func (l *leadership) appendLocal(batch []*logFuture) {
 	}
 	l.futures = append(l.futures, batch...)
 	l.backlog.add(entries[len(entries)-1].Index, bytes)
-	l.telemetry.dispatched(len(entries))
-	l.appendWatch.notify(entries, l.term, l.commit)
-	l.accept(entries)
+	l.node.telemetry.dispatched(len(entries))
+	l.node.appendWatch.notify(entries, l.term, l.node.commit)
+	l.node.accept(entries)
 }
 
 // backlog tracks the size of each batch of entries that the leader has appended but its FSM has not

@@ -127,7 +127,7 @@ func newNode(conf *Config, fsm FSM, logs LogStore, stable StableStore, snaps Sna
 		window:      pipelineWindow(trans), sharesEntries: sharesEntries(trans),
 		preVoteUsers: preVoteUsers{},
 	}
-	n.snapshotLogQueue.environment = &n.environment
+	n.snapshotLogQueue.env = &n.environment
 	n.telemetry = &telemetry{
 		env: &n.environment, api: n.api, logger: logger, snapshotLogger: queuingLogger{logger, &n.snapshotLogQueue},
 		notifier: n.notifier, legacy: !own.NoLegacyTelemetry, votes: map[ServerID]*failurelog.Log{},
@@ -159,7 +159,7 @@ func (n *node) begin(now time.Time) {
 	n.leasePromise.resume(now)
 	n.snapshotSchedule.start()
 	n.compactLog()
-	n.gauges = gauges{environment: &n.environment, dueAt: now.Add(gaugeInterval)}
+	n.gauges = gauges{env: &n.environment, dueAt: now.Add(gaugeInterval)}
 }
 
 // choosePreVote disables pre-vote, with a warning, if the transport does not support it.
@@ -245,12 +245,12 @@ func (n *node) connect() {
 	n.snapshotSchedule = snapshotSchedule{stepInputs: in, log: &n.log, base: &n.base, disk: &n.diskSpace}
 	n.commitment = newCommitment(&n.log, n.conf())
 	n.fsmWork = fsmWork{stepInputs: in, continueLog: n.continueLogFromSnapshot}
-	n.cluster = clusterIdentity{environment: e, writer: &n.writer, draw: drawClusterID}
+	n.cluster = clusterIdentity{env: e, writer: &n.writer, draw: drawClusterID}
 	n.base = logBase{log: &n.log, writer: &n.writer, unfinished: &n.fsm.unfinishedSnapshots, history: &n.historyGuard.persistent}
-	n.snapshotTaker = snapshotTaker{environment: e, schedule: &n.snapshotSchedule, log: &n.log, base: &n.base, writer: &n.writer,
+	n.snapshotTaker = snapshotTaker{env: e, schedule: &n.snapshotSchedule, log: &n.log, base: &n.base, writer: &n.writer,
 		fsmWork: &n.fsmWork, logQueue: &n.snapshotLogQueue, telemetry: n.telemetry, sizeOf: n.snapshotSize}
 	n.recoveryGuard = recoveryGuard{e, &n.hardState, &n.log, &n.configs, &n.cluster, &n.historyGuard}
-	n.soleVoterGuard = soleVoterGuard{environment: e, hardState: &n.hardState, log: &n.log, configs: &n.configs, cluster: &n.cluster,
+	n.soleVoterGuard = soleVoterGuard{env: e, hardState: &n.hardState, log: &n.log, configs: &n.configs, cluster: &n.cluster,
 		base: &n.base, historyGuard: &n.historyGuard}
 }
 
@@ -288,7 +288,7 @@ func (n *node) loadHistory(fsm FSM, snaps *watchedSnapshots, tracker CommitTrack
 	}
 	recorded := slices.Clone(record.items)
 	record.dropItemsAfterRecovery(list, n.logs)
-	n.historyGuard = historyGuard{environment: &n.environment, hardState: &n.hardState, base: &n.base, log: &n.log, commitment: &n.commitment,
+	n.historyGuard = historyGuard{env: &n.environment, hardState: &n.hardState, base: &n.base, log: &n.log, commitment: &n.commitment,
 		fsmWork: &n.fsmWork, telemetry: n.telemetry, persistent: record.history}
 	logs := n.logs
 	list, refused, isUnfinishedCopy := record.usableAtStart(list, n.hardState.term)
@@ -307,7 +307,7 @@ func (n *node) loadHistory(fsm FSM, snaps *watchedSnapshots, tracker CommitTrack
 	}
 	if isUnfinishedCopy {
 		logs, tracker = new(InmemStore), nil
-		n.historyGuard.stateReplacement = &stateReplacement{historyGuard: &n.historyGuard, node: n, writer: &n.writer, stage: returning}
+		n.historyGuard.stateReplacement = &stateReplacement{guard: &n.historyGuard, node: n, writer: &n.writer, stage: returning}
 	}
 	var meta *SnapshotMeta
 	if n.fsm.durable != nil {

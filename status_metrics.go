@@ -31,7 +31,7 @@ const gaugeInterval = 10 * time.Second
 // value. A gauge that no longer applies is therefore set to a harmless final value, so that, for
 // example, a removed server does not appear to lag forever.
 type gauges struct {
-	*environment
+	env       *environment
 	dueAt     time.Time // when the next emission is due
 	wasLeader bool      // this server was the leader, and its log age gauge has not been reset yet
 }
@@ -51,25 +51,25 @@ type gaugeWorkers struct {
 
 // emitIfDue starts the emission of the gauges if that is due, and reports whether it was due.
 func (g *gauges) emitIfDue() bool {
-	if g.now.Before(g.dueAt) {
+	if g.env.now.Before(g.dueAt) {
 		return false
 	}
 	// The Raft groups of one host emit no gauges, since they would overwrite each other's values.
 	// Their timer still runs for the caller's periodic work.
-	if g.group != nil {
-		g.dueAt = g.now.Add(g.randomDuration(3 * gaugeInterval))
+	if g.env.group != nil {
+		g.dueAt = g.env.now.Add(g.env.randomDuration(3 * gaugeInterval))
 		return true
 	}
-	g.dueAt = g.now.Add(gaugeInterval)
+	g.dueAt = g.env.now.Add(gaugeInterval)
 	// The lock and the flag are held while the respective goroutine runs, so a blocked sink or
 	// store skips an emission.
-	if g.gaugeWorkers.statusGaugesMu.TryLock() {
-		g.spawn(g.emitGauges)
+	if g.env.gaugeWorkers.statusGaugesMu.TryLock() {
+		g.env.spawn(g.env.emitGauges)
 	}
 	// A former leader emits the age of its log once more, as 0.
-	if leads := g.status().state == Leader; (leads || g.wasLeader) && g.gaugeWorkers.isEmittingLogAge.CompareAndSwap(false, true) {
+	if leads := g.env.status().state == Leader; (leads || g.wasLeader) && g.env.gaugeWorkers.isEmittingLogAge.CompareAndSwap(false, true) {
 		g.wasLeader = leads
-		g.spawn(g.emitLogAge)
+		g.env.spawn(g.env.emitLogAge)
 	}
 	return true
 }
@@ -77,17 +77,17 @@ func (g *gauges) emitIfDue() bool {
 // emitFinal emits the final gauge values for a stopped server, whose process may keep running. A
 // node that is one of a host's many Raft groups emits none.
 func (g *gauges) emitFinal() {
-	if g.group != nil {
+	if g.env.group != nil {
 		return
 	}
-	g.spawn(func() {
+	g.env.spawn(func() {
 		// This waits for any emission that is running; emitGauges releases the lock.
-		g.gaugeWorkers.statusGaugesMu.Lock()
-		g.emitGauges()
+		g.env.gaugeWorkers.statusGaugesMu.Lock()
+		g.env.emitGauges()
 	})
 	// A former leader also resets the gauge for the age of its log.
 	if g.wasLeader {
-		g.spawn(g.emitLogAge)
+		g.env.spawn(g.env.emitLogAge)
 	}
 }
 
