@@ -547,8 +547,9 @@ func (c *comparisons) isDue(l *leadership) bool {
 // advance starts a comparison if one is due. It also makes a server that is its cluster's only
 // member stop counting as diverged, because there is no other state to differ from.
 func (c *comparisons) advance(l *leadership) {
-	if len(l.members.peers) == 0 && l.node.configs.latest().index <= l.node.commit && l.node.isDiverged() {
-		c.setDiverged(l.node.logger, &l.node.writer, nil)
+	n := l.node
+	if len(l.members.peers) == 0 && n.configs.latest().index <= n.commit && n.isDiverged() {
+		c.setDiverged(n.logger, &n.writer, nil)
 	}
 	if !c.isDue(l) {
 		return
@@ -559,16 +560,16 @@ func (c *comparisons) advance(l *leadership) {
 		return // a call of CompareStates has just started a comparison
 	}
 	askers := c.askersOf(l)
-	if c.hasNewAsker(askers) || l.node.now.Sub(*c.endedAt.Load())/2 >= c.repeats.Delay(2*l.node.conf().answerTimeout(), defaultCompareInterval) {
+	if c.hasNewAsker(askers) || n.now.Sub(*c.endedAt.Load())/2 >= c.repeats.Delay(2*n.conf().answerTimeout(), defaultCompareInterval) {
 		c.repeats.Reset()
 	} else {
 		c.repeats.Fail()
 	}
 	c.askers = askers
-	r := l.node.api
+	r := n.api
 	ctx, cancel := r.contextUntilStop(context.Background(), maxLeaderCall)
 	c.cancelAutomatic.Store(&cancel)
-	l.node.spawn(func() {
+	n.spawn(func() {
 		defer cancel()
 		if _, err := r.runComparison(ctx); err != nil {
 			r.logger.Debug("an automatic comparison of states has failed", "error", err)

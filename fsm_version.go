@@ -337,7 +337,8 @@ func (g *versionCalls) failAll() {
 
 // advance moves a call on as far as the members' answers allow, and reports whether it is over.
 func (c *versionCall) advance(l *leadership) (isOver bool) {
-	v := &l.node.versions
+	n := l.node
+	v := &n.versions
 	// While any call has the members store a version, their answers wait for their disks.
 	c.awaitsDisks = c.awaitsDisks || l.versionCalls.proposedMinimum() != 0
 	switch {
@@ -345,7 +346,7 @@ func (c *versionCall) advance(l *leadership) (isOver bool) {
 		return true
 	case c.version <= v.required.Load():
 		// The call succeeds once the required version is durable.
-		l.node.writer.whenStableStoreSynced(c.respond)
+		n.writer.whenStableStoreSynced(c.respond)
 		return true
 	case c.round == 0:
 		c.beginRound(l)
@@ -362,18 +363,18 @@ func (c *versionCall) advance(l *leadership) (isOver bool) {
 	case err != nil:
 		c.respond(err)
 		return true
-	case l.node.commit < l.firstIndexOfTerm || l.node.configs.latest().index > l.node.commit:
+	case n.commit < l.firstIndexOfTerm || n.configs.latest().index > n.commit:
 		// An uncommitted removal of an old server could still be undone.
 		return false
 	case c.isStoring:
-		l.node.logger.Info("requiring a version of all servers", "version", c.version)
+		n.logger.Info("requiring a version of all servers", "version", c.version)
 		// The required version rises, and the minimum stays.
-		v.raise(&l.node.writer, 0, c.version)
+		v.raise(&n.writer, 0, c.version)
 	case l.versionCalls.proposedMinimum() != 0: // another call is in step 2
 		return false
 	default:
 		c.isStoring = true
-		v.raise(&l.node.writer, c.version, 0) // only the minimum rises
+		v.raise(&n.writer, c.version, 0) // only the minimum rises
 		c.beginRound(l)
 	}
 	return c.advance(l)

@@ -232,11 +232,12 @@ func (l *leadership) announceClusterID() {
 // responses allow. The leader may propose an ID, make the proposed ID final, or turn a final ID
 // back into a proposal.
 func (l *leadership) agreeOnClusterID() {
+	n := l.node
 	l.pruneReaddedServers()
 	tag := l.agreement.Tag
-	census := clusterid.Census{IsCommitted: l.node.commit >= l.firstIndexOfTerm}
-	if slices.Contains(l.members.voters, l.node.localID) {
-		census.CountLeader(l.node.writer.clusterDurable())
+	census := clusterid.Census{IsCommitted: n.commit >= l.firstIndexOfTerm}
+	if slices.Contains(l.members.voters, n.localID) {
+		census.CountLeader(n.writer.clusterDurable())
 	}
 	for _, p := range l.members.peers {
 		if p.isRemoved() {
@@ -244,10 +245,10 @@ func (l *leadership) agreeOnClusterID() {
 		}
 		census.Count(tag, p.cluster, p.server.Suffrage == Voter)
 		if tag == clusterid.None && !p.cluster.HasReported() {
-			census.IsWaiting = census.IsWaiting || l.node.cluster.hasLostID || l.node.now.Sub(p.contact.at) < l.node.cluster.memberWaitTime()
+			census.IsWaiting = census.IsWaiting || n.cluster.hasLostID || n.now.Sub(p.contact.at) < n.cluster.memberWaitTime()
 		}
 	}
-	l.agreement.Advance(census, l.node.cluster.draw)
+	l.agreement.Advance(census, n.cluster.draw)
 	if l.agreement.Tag != tag {
 		l.announceClusterID()
 	}

@@ -643,12 +643,13 @@ func (f *historyGuard) flush(leader serverRef, isStoreFailing bool) {
 
 // advance takes the next step of a state replacement, at the end of a step of the main loop.
 func (s *stateReplacement) advance(leader serverRef, isStoreFailing bool) {
+	guard := s.guard
 	if s.stage == copying {
-		durable, _ := s.guard.log.term(s.guard.log.durable)
+		durable, _ := guard.log.term(guard.log.durable)
 		switch {
-		case durable > s.guard.persistent.replacedSnapshot.term:
+		case durable > guard.persistent.replacedSnapshot.term:
 			s.restore()
-		case isStoreFailing, !s.isComplete() && (s.guard.hardState.term != s.term || leader == serverRef{} || s.guard.replaceStateInTerm != 0):
+		case isStoreFailing, !s.isComplete() && (guard.hardState.term != s.term || leader == serverRef{} || guard.replaceStateInTerm != 0):
 			s.giveUp()
 		}
 	}
@@ -658,7 +659,7 @@ func (s *stateReplacement) advance(leader serverRef, isStoreFailing bool) {
 		s.writer.whenSynced(func(err error) {
 			s.stage = returning
 			if err == nil {
-				s.guard.stateReplacement = nil
+				guard.stateReplacement = nil
 			}
 		})
 	}
@@ -666,16 +667,17 @@ func (s *stateReplacement) advance(leader serverRef, isStoreFailing bool) {
 
 // restore stores the leader's snapshot and schedules the FSM's restore from it.
 func (s *stateReplacement) restore() {
-	sink, m := s.sink, s.guard.persistent
+	guard := s.guard
+	sink, m := s.sink, guard.persistent
 	s.stage, s.sink, m.unfinishedCopyTerm = restoring, nil, 0
-	s.guard.setPersistent(m)
+	guard.setPersistent(m)
 	s.node.recordAndCloseSink(sink, closingSnapshot{id: m.replacingSnapshot}, func(snapshot string, err error) {
 		if err != nil {
 			s.fail(err)
 			return
 		}
-		s.guard.fsmWork.queueRestore(&restoreJob{snapshot: snapshot, id: m.replacingSnapshot, config: s.config, done: func(err error) {
-			s.guard.env.pruneAfterRestore(sink, err)
+		guard.fsmWork.queueRestore(&restoreJob{snapshot: snapshot, id: m.replacingSnapshot, config: s.config, done: func(err error) {
+			guard.env.pruneAfterRestore(sink, err)
 			if err != nil {
 				s.fail(err)
 				return
@@ -709,8 +711,9 @@ func (s *stateReplacement) giveUp() {
 
 // fail returns to this server's own snapshot, and fails the waiting acknowledgements.
 func (s *stateReplacement) fail(err error) {
+	guard := s.guard
 	if sink := s.sink; sink != nil {
-		s.guard.env.spawnCall(calls.SnapshotWrite, func() { discard(sink) })
+		guard.env.spawnCall(calls.SnapshotWrite, func() { discard(sink) })
 	}
 	for _, acknowledge := range s.waiting {
 		acknowledge(err)
@@ -719,11 +722,12 @@ func (s *stateReplacement) fail(err error) {
 	if s.node.isShutDown() {
 		return // the stored historyRecord makes the next start return to the replaced snapshot
 	}
-	s.guard.env.logger.Warn("failed to switch to the leader's snapshot, going back to this server's own", "snapshot", s.guard.persistent.replacedSnapshot.String(), "error", err)
-	m := s.guard.persistent
-	m.unfinishedCopyTerm = s.guard.hardState.term
-	s.guard.setPersistent(m)
-	s.guard.replaceStateInTerm = s.term
+	guard.env.logger.Warn("failed to switch to the leader's snapshot, going back to this server's own",
+		"snapshot", guard.persistent.replacedSnapshot.String(), "error", err)
+	m := guard.persistent
+	m.unfinishedCopyTerm = guard.hardState.term
+	guard.setPersistent(m)
+	guard.replaceStateInTerm = s.term
 	s.node.startLogAt(m.replacedSnapshot, s.former)
 }
 

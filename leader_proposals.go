@@ -502,18 +502,19 @@ func (l *leadership) takeProposals() {
 // nextProposals dequeues the next batch, if it is due, and tells the queue how many more proposals
 // to admit.
 func (l *leadership) nextProposals() []*logFuture {
-	l.overload.Observe(l.node.now, overload.Log{Last: l.node.log.last.index, Durable: l.node.log.durable, Commit: l.node.commit, Applied: l.node.appliedIndex()}, l.node.conf().MaxAppendEntries)
+	n := l.node
+	l.overload.Observe(n.now, overload.Log{Last: n.log.last.index, Durable: n.log.durable, Commit: n.commit, Applied: n.appliedIndex()}, n.conf().MaxAppendEntries)
 	if l.lacksSpace() { // commands are refused at once
-		l.node.proposals.liftQuota()
-		return l.node.proposals.take(l.enoughProposals(), l.backlog.room())
+		n.proposals.liftQuota()
+		return n.proposals.take(l.enoughProposals(), l.backlog.room())
 	}
-	if l.node.writer.isHung(&l.node.environment) { // callers give up, and their retries would pile up (R45)
-		l.node.proposals.useUpQuota(&l.node.fsm.applied)
-		return l.node.proposals.take(l.enoughProposals(), l.backlog.room())
+	if n.writer.isHung(&n.environment) { // callers give up, and their retries would pile up (R45)
+		n.proposals.useUpQuota(&n.fsm.applied)
+		return n.proposals.take(l.enoughProposals(), l.backlog.room())
 	}
-	batch := l.node.proposals.takeWithin(&l.overload, &l.node.fsm.applied, l.enoughProposals(), l.backlog.room())
+	batch := n.proposals.takeWithin(&l.overload, &n.fsm.applied, l.enoughProposals(), l.backlog.room())
 	if l.overload.IsRationing() {
-		l.pace.Hurry(l.node.now)
+		l.pace.Hurry(n.now)
 	}
 	return batch
 }
@@ -547,10 +548,11 @@ func (l *leadership) claimProposals(batch []*logFuture) []*logFuture {
 // appendLocal assigns indexes to the entries and appends them to the leader's log. They are then
 // written to the local disk and replicated in parallel.
 func (l *leadership) appendLocal(batch []*logFuture) {
+	n := l.node
 	entries, bytes := make([]*Log, len(batch)), 0
 	for i, f := range batch {
 		e := f.log
-		e.Index, e.Term, e.AppendedAt = l.node.log.last.index+1+uint64(i), l.term, l.node.now
+		e.Index, e.Term, e.AppendedAt = n.log.last.index+1+uint64(i), l.term, n.now
 		entries[i] = e
 		bytes += logSize(e)
 		if f.forwardedBatch != nil {
@@ -562,9 +564,9 @@ func (l *leadership) appendLocal(batch []*logFuture) {
 	}
 	l.futures = append(l.futures, batch...)
 	l.backlog.add(entries[len(entries)-1].Index, bytes)
-	l.node.telemetry.dispatched(len(entries))
-	l.node.appendWatch.notify(entries, l.term, l.node.commit)
-	l.node.accept(entries)
+	n.telemetry.dispatched(len(entries))
+	n.appendWatch.notify(entries, l.term, n.commit)
+	n.accept(entries)
 }
 
 // backlog tracks the size of each batch of entries that the leader has appended but its FSM has not

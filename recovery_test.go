@@ -691,7 +691,7 @@ func TestRestoreBackupDoesNotWaitForAnUnusableFSM(t *testing.T) {
 	must(t, err)
 	call := &restoreCall{sink: sink, savesOldState: true}
 	l.node.fsmWork.unusableErr, l.node.commit = errBrokenFSM, l.node.appliedIndex()+1
-	if l.saveOldState(call); call.savingOldStateSince.IsZero() {
+	if l.node.saveOldState(call); call.savingOldStateSince.IsZero() {
 		t.Error("the restore waits for the FSM to apply the committed entries")
 	}
 }

@@ -51,25 +51,26 @@ type gaugeWorkers struct {
 
 // emitIfDue starts the emission of the gauges if that is due, and reports whether it was due.
 func (g *gauges) emitIfDue() bool {
-	if g.env.now.Before(g.dueAt) {
+	env := g.env
+	if env.now.Before(g.dueAt) {
 		return false
 	}
 	// The Raft groups of one host emit no gauges, since they would overwrite each other's values.
 	// Their timer still runs for the caller's periodic work.
-	if g.env.group != nil {
-		g.dueAt = g.env.now.Add(g.env.randomDuration(3 * gaugeInterval))
+	if env.group != nil {
+		g.dueAt = env.now.Add(env.randomDuration(3 * gaugeInterval))
 		return true
 	}
-	g.dueAt = g.env.now.Add(gaugeInterval)
+	g.dueAt = env.now.Add(gaugeInterval)
 	// The lock and the flag are held while the respective goroutine runs, so a blocked sink or
 	// store skips an emission.
-	if g.env.gaugeWorkers.statusGaugesMu.TryLock() {
-		g.env.spawn(g.env.emitGauges)
+	if env.gaugeWorkers.statusGaugesMu.TryLock() {
+		env.spawn(env.emitGauges)
 	}
 	// A former leader emits the age of its log once more, as 0.
-	if leads := g.env.status().state == Leader; (leads || g.wasLeader) && g.env.gaugeWorkers.isEmittingLogAge.CompareAndSwap(false, true) {
+	if leads := env.status().state == Leader; (leads || g.wasLeader) && env.gaugeWorkers.isEmittingLogAge.CompareAndSwap(false, true) {
 		g.wasLeader = leads
-		g.env.spawn(g.env.emitLogAge)
+		env.spawn(env.emitLogAge)
 	}
 	return true
 }
