@@ -14,6 +14,162 @@ import (
 	"github.com/hashicorp/raft/internal/protocol/pace"
 )
 
+// This file is the first stage of a write, from the call of Apply to an entry in the leader's log.
+// Callers put their proposals into a proposalQueue, from any goroutine. At the end of a step,
+// takeProposals takes a batch from it, and appendLocal gives the entries their indexes. The leader
+// leaves proposals in the queue while it gathers a larger batch, can't commit, or has too large a
+// backlog of entries that the FSM has not applied. Once the queue is full, callers block.
+
+// takeProposals appends the queued proposals to the log as one batch, if enough have accumulated.
+func (l *leadership) takeProposals() {
+	if l.transfer.refusesCalls() {
+		l.node.proposals.refuse(ErrLeadershipTransferInProgress)
+		return
+	}
+	l.backlog.dropApplied(l.node.appliedIndex())
+	if batch := l.claimProposals(l.nextProposals()); len(batch) > 0 {
+		l.pace.Took(len(batch))
+		l.appendLocal(batch)
+		// Let the futures be freed: batch shares the queue's backing array, which may live for a
+		// long time.
+		clear(batch)
+	}
+}
+
+// nextProposals dequeues the next batch, if it is due, and tells the queue how many more proposals
+// to admit.
+func (l *leadership) nextProposals() []*logFuture {
+	n := l.node
+	l.overload.Observe(n.now, overload.Log{Last: n.log.last.index, Durable: n.log.durable, Commit: n.commit, Applied: n.appliedIndex()}, n.conf().MaxAppendEntries)
+	if l.lacksSpace() { // commands are refused at once
+		n.proposals.liftQuota()
+		return n.proposals.take(l.enoughProposals(), l.backlog.room())
+	}
+	if n.writer.isHung(&n.environment) { // callers give up, and their retries would pile up (R45)
+		n.proposals.useUpQuota(&n.fsm.applied)
+		return n.proposals.take(l.enoughProposals(), l.backlog.room())
+	}
+	batch := n.proposals.takeWithin(&l.overload, &n.fsm.applied, l.enoughProposals(), l.backlog.room())
+	if l.overload.IsRationing() {
+		l.pace.Hurry(n.now)
+	}
+	return batch
+}
+
+// enoughProposals returns how many proposals must be queued before the leader appends them as a
+// batch.
+func (l *leadership) enoughProposals() int {
+	switch {
+	case l.transfer.refusesCalls():
+		return 1
+	case l.transfer.isRunning() || l.isRestoreReady():
+		return never
+	case l.lacksSpace():
+		// The disk is full: reject each command at once, even if earlier entries cannot commit.
+		return 1
+	case l.backlog.isFull() || l.members.shouldHoldProposals():
+		return never
+	default:
+		return l.pace.Enough(l.node.now, l.node.commitment.uncommitted(), l.node.writer.inFlightBatch != nil)
+	}
+}
+
+// acceptsNoCommands reports whether the leader refuses or holds all commands for another reason than
+// its backlog.
+func (l *leadership) acceptsNoCommands() bool {
+	return l.transfer.isRunning() || l.isRestoreReady() || l.isKnownToLackSpace() || l.members.shouldHoldProposals()
+}
+
+// claimProposals takes over the proposals of a batch that may be appended, and returns them. It
+// drops proposals whose callers have given up. It rejects forwarded proposals that were meant for
+// another leader or come from a non-member, and commands that don't fit on the disk (R35).
+func (l *leadership) claimProposals(batch []*logFuture) []*logFuture {
+	lacksSpace, bytes := len(batch) > 0 && l.lacksSpace(), int64(0)
+	return slices.DeleteFunc(batch, func(f *logFuture) bool {
+		var err error
+		if f.forwardedBatch != nil {
+			err = l.checkForwarder(f.forwardedBatch)
+		} else if !f.take() {
+			return true
+		}
+		if err == nil && f.log.Type == LogCommand {
+			if sum := bytes + int64(logSize(f.log)); lacksSpace || !l.node.diskSpace.fits(sum) {
+				err = ErrDiskFull
+			} else {
+				bytes = sum
+			}
+		}
+		if err != nil {
+			f.respond(err)
+		}
+		return err != nil
+	})
+}
+
+// appendLocal assigns indexes to the entries and appends them to the leader's log. They are then
+// written to the local disk and replicated in parallel.
+func (l *leadership) appendLocal(batch []*logFuture) {
+	n := l.node
+	entries, bytes := make([]*Log, len(batch)), 0
+	for i, f := range batch {
+		e := f.log
+		e.Index, e.Term, e.AppendedAt = n.log.last.index+1+uint64(i), l.term, n.now
+		entries[i] = e
+		bytes += logSize(e)
+		if f.forwardedBatch != nil {
+			l.tellSoon(f.forwardedBatch.from, e.Index)
+			// Answer with the entry's index now; the forwarding server then waits for its own FSM
+			// to apply the entry.
+			f.respond(nil)
+		}
+	}
+	l.futures = append(l.futures, batch...)
+	l.backlog.add(entries[len(entries)-1].Index, bytes)
+	n.telemetry.dispatched(len(entries))
+	n.appendWatch.notify(entries, l.term, n.commit)
+	n.accept(entries)
+}
+
+// backlog tracks the size of each batch of entries that the leader has appended but its FSM has not
+// applied yet.
+type backlog struct {
+	batches []backlogBatch
+	bytes   int
+
+	// share is this Raft group's share of the memory budget of all groups on the host (R40).
+	share budget.Share
+}
+
+// backlogBatch is the last index and the size of a batch of entries that the FSM has yet to apply.
+type backlogBatch struct {
+	last  uint64
+	bytes int
+}
+
+func (b *backlog) add(last uint64, bytes int) {
+	b.batches = append(b.batches, backlogBatch{last, bytes})
+	b.bytes += bytes
+	b.share.Hold(b.bytes)
+}
+
+// isFull reports whether the leader must take no more proposals.
+func (b *backlog) isFull() bool { return b.bytes >= maxUnapplied || b.share.IsFull() }
+
+// room returns how many bytes of proposals the next batch may have. A batch always has at least one
+// proposal.
+func (b *backlog) room() int { return min(maxBatchBytes, b.share.Limit()-b.bytes) }
+
+// dropApplied removes the batches that the FSM has applied, which are those up to index.
+func (b *backlog) dropApplied(index uint64) {
+	for len(b.batches) > 0 && b.batches[0].last <= index {
+		b.bytes -= b.batches[0].bytes
+		b.batches = b.batches[1:]
+	}
+	b.share.Hold(b.bytes)
+}
+
+// --- The queue
+
 // proposalQueue holds proposals until the main loop takes them. Its size is bounded in bytes, and
 // on a leader with a slow FSM also in proposals (package overload). While the queue is full,
 // callers block until there is space or their timeout expires. They are admitted in arrival order,
@@ -457,152 +613,4 @@ func (q *proposalQueue) close(err error) {
 		w.future.respond(err)
 		close(w.over)
 	}
-}
-
-// enoughProposals returns how many proposals must be queued before the leader appends them as a
-// batch.
-func (l *leadership) enoughProposals() int {
-	switch {
-	case l.transfer.refusesCalls():
-		return 1
-	case l.transfer.isRunning() || l.isRestoreReady():
-		return never
-	case l.lacksSpace():
-		// The disk is full: reject each command at once, even if earlier entries cannot commit.
-		return 1
-	case l.backlog.isFull() || l.members.shouldHoldProposals():
-		return never
-	default:
-		return l.pace.Enough(l.node.now, l.node.commitment.uncommitted(), l.node.writer.inFlightBatch != nil)
-	}
-}
-
-// acceptsNoCommands reports whether the leader refuses or holds all commands for another reason than
-// its backlog.
-func (l *leadership) acceptsNoCommands() bool {
-	return l.transfer.isRunning() || l.isRestoreReady() || l.isKnownToLackSpace() || l.members.shouldHoldProposals()
-}
-
-// takeProposals appends the queued proposals to the log as one batch, if enough have accumulated.
-func (l *leadership) takeProposals() {
-	if l.transfer.refusesCalls() {
-		l.node.proposals.refuse(ErrLeadershipTransferInProgress)
-		return
-	}
-	l.backlog.dropApplied(l.node.appliedIndex())
-	if batch := l.claimProposals(l.nextProposals()); len(batch) > 0 {
-		l.pace.Took(len(batch))
-		l.appendLocal(batch)
-		// Let the futures be freed: batch shares the queue's backing array, which may live for a
-		// long time.
-		clear(batch)
-	}
-}
-
-// nextProposals dequeues the next batch, if it is due, and tells the queue how many more proposals
-// to admit.
-func (l *leadership) nextProposals() []*logFuture {
-	n := l.node
-	l.overload.Observe(n.now, overload.Log{Last: n.log.last.index, Durable: n.log.durable, Commit: n.commit, Applied: n.appliedIndex()}, n.conf().MaxAppendEntries)
-	if l.lacksSpace() { // commands are refused at once
-		n.proposals.liftQuota()
-		return n.proposals.take(l.enoughProposals(), l.backlog.room())
-	}
-	if n.writer.isHung(&n.environment) { // callers give up, and their retries would pile up (R45)
-		n.proposals.useUpQuota(&n.fsm.applied)
-		return n.proposals.take(l.enoughProposals(), l.backlog.room())
-	}
-	batch := n.proposals.takeWithin(&l.overload, &n.fsm.applied, l.enoughProposals(), l.backlog.room())
-	if l.overload.IsRationing() {
-		l.pace.Hurry(n.now)
-	}
-	return batch
-}
-
-// claimProposals takes over the proposals of a batch that may be appended, and returns them. It
-// drops proposals whose callers have given up. It rejects forwarded proposals that were meant for
-// another leader or come from a non-member, and commands that don't fit on the disk (R35).
-func (l *leadership) claimProposals(batch []*logFuture) []*logFuture {
-	lacksSpace, bytes := len(batch) > 0 && l.lacksSpace(), int64(0)
-	return slices.DeleteFunc(batch, func(f *logFuture) bool {
-		var err error
-		if f.forwardedBatch != nil {
-			err = l.checkForwarder(f.forwardedBatch)
-		} else if !f.take() {
-			return true
-		}
-		if err == nil && f.log.Type == LogCommand {
-			if sum := bytes + int64(logSize(f.log)); lacksSpace || !l.node.diskSpace.fits(sum) {
-				err = ErrDiskFull
-			} else {
-				bytes = sum
-			}
-		}
-		if err != nil {
-			f.respond(err)
-		}
-		return err != nil
-	})
-}
-
-// appendLocal assigns indexes to the entries and appends them to the leader's log. They are then
-// written to the local disk and replicated in parallel.
-func (l *leadership) appendLocal(batch []*logFuture) {
-	n := l.node
-	entries, bytes := make([]*Log, len(batch)), 0
-	for i, f := range batch {
-		e := f.log
-		e.Index, e.Term, e.AppendedAt = n.log.last.index+1+uint64(i), l.term, n.now
-		entries[i] = e
-		bytes += logSize(e)
-		if f.forwardedBatch != nil {
-			l.tellSoon(f.forwardedBatch.from, e.Index)
-			// Answer with the entry's index now; the forwarding server then waits for its own FSM
-			// to apply the entry.
-			f.respond(nil)
-		}
-	}
-	l.futures = append(l.futures, batch...)
-	l.backlog.add(entries[len(entries)-1].Index, bytes)
-	n.telemetry.dispatched(len(entries))
-	n.appendWatch.notify(entries, l.term, n.commit)
-	n.accept(entries)
-}
-
-// backlog tracks the size of each batch of entries that the leader has appended but its FSM has not
-// applied yet.
-type backlog struct {
-	batches []backlogBatch
-	bytes   int
-
-	// share is this Raft group's share of the memory budget of all groups on the host (R40).
-	share budget.Share
-}
-
-// backlogBatch is the last index and the size of a batch of entries that the FSM has yet to apply.
-type backlogBatch struct {
-	last  uint64
-	bytes int
-}
-
-func (b *backlog) add(last uint64, bytes int) {
-	b.batches = append(b.batches, backlogBatch{last, bytes})
-	b.bytes += bytes
-	b.share.Hold(b.bytes)
-}
-
-// isFull reports whether the leader must take no more proposals.
-func (b *backlog) isFull() bool { return b.bytes >= maxUnapplied || b.share.IsFull() }
-
-// room returns how many bytes of proposals the next batch may have. A batch always has at least one
-// proposal.
-func (b *backlog) room() int { return min(maxBatchBytes, b.share.Limit()-b.bytes) }
-
-// dropApplied removes the batches that the FSM has applied, which are those up to index.
-func (b *backlog) dropApplied(index uint64) {
-	for len(b.batches) > 0 && b.batches[0].last <= index {
-		b.bytes -= b.batches[0].bytes
-		b.batches = b.batches[1:]
-	}
-	b.share.Hold(b.bytes)
 }

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft/internal/node/calls"
@@ -477,6 +478,17 @@ func (n *node) snapshotSize(snapshot string) int64 {
 }
 
 // --- Shutdown
+
+// outcome says whether and how a node has ended. Each error is written once. The field failure may
+// be read only after ended is closed, and endErr only after finished is closed.
+type outcome struct {
+	ended    chan struct{} // closed when the main loop has exited
+	endOnce  sync.Once
+	finished chan struct{} // closed when all workers have exited, or the wait timed out
+
+	failure error // why the node stopped by itself
+	endErr  error // the result of Shutdown; not nil if workers hang
+}
 
 // shutdownTimeout is how long Shutdown waits for a store or an FSM that hangs.
 const shutdownTimeout = 2 * time.Second

@@ -1,18 +1,14 @@
 package raft
 
 import (
-	"errors"
 	"fmt"
-	"io"
-	"time"
 
 	"github.com/hashicorp/raft/internal/telemetry/metrics"
 	"github.com/hashicorp/raft/internal/transport"
 )
 
-// This file is the follower's side of AppendEntries, followed by the dispatch of all incoming
-// requests. A reader who wants only the paper can skip each call whose name begins with guard;
-// those are in guard.go. Votes are in election.go, and snapshots in snapshot_receive.go.
+// This file is the follower's side of AppendEntries. A reader who wants only the paper can skip
+// each call whose name begins with guard; those are in guard.go.
 //
 // R3: A follower's commit index is at most min(leader's commit index, last index verified by the
 // request). The leader applies that cap when it builds a request, because a hashicorp/raft follower
@@ -269,51 +265,7 @@ func (s *shared) introduction(req *AppendEntriesRequest) Capabilities {
 	return c
 }
 
-// --- The dispatch of requests
-
-// handleRPC validates an incoming request and dispatches it by type.
-func (n *node) handleRPC(rpc RPC) {
-	if n.guardPostpones(rpc.Command) {
-		held := rpc // a copy, so that other requests stay on the stack
-		n.postpone(func() { n.handleRPC(held) }, func(err error) { n.refuse(held, err) })
-		return
-	}
-	err := n.guardRequest(rpc.Command)
-	if err == nil || isOtherCluster(err) { // services watch vote requests to find a split cluster
-		n.telemetry.observeVoteRequest(rpc.Command)
-	}
-	if err != nil {
-		n.refuse(rpc, err)
-		return
-	}
-	start := time.Now()
-	switch req := rpc.Command.(type) {
-	case *AppendEntriesRequest:
-		defer metrics.MeasureSince(metricAppendEntries, start)
-		n.handleAppend(responseChan(rpc.RespChan), req)
-	case *RequestVoteRequest:
-		defer metrics.MeasureSince([]string{"raft", "rpc", "requestVote"}, start)
-		n.handleVote(rpc, req)
-	case *RequestPreVoteRequest:
-		defer metrics.MeasureSince([]string{"raft", "rpc", "requestPreVote"}, start)
-		n.handlePreVote(rpc, req)
-	case *InstallSnapshotRequest:
-		if rpc.Reader == nil {
-			n.refuse(rpc, errNoSnapshotData)
-			return
-		}
-		defer metrics.MeasureSince([]string{"raft", "rpc", "installSnapshot"}, start)
-		n.handleInstall(rpc, req)
-	case *TimeoutNowRequest:
-		n.handleTimeoutNow(rpc, req)
-	case *ForwardRequest:
-		// Arrived before the forward handler was registered.
-		n.refuse(rpc, errors.New("this server is still starting: retry later"))
-	default:
-		n.logger.Error("got unexpected command", "command", fmt.Sprintf("%T", rpc.Command))
-		n.refuse(rpc, errUnexpectedCommand)
-	}
-}
+// --- How a request arrives
 
 // appendRequestEvent carries an AppendEntries request from one of this package's transports to the
 // node, bypassing the RPC channel.
@@ -352,69 +304,3 @@ func (n *node) handleAppendRequest(req *AppendEntriesRequest, reply transport.Re
 type responseChan chan<- RPCResponse
 
 func (c responseChan) Respond(resp any, err error) { (&RPC{RespChan: c}).Respond(resp, err) }
-
-// checkHeader rejects a request with an unsupported protocol version or an overlong sender name. It
-// also rejects the node's own requests, which would make a leader its own follower.
-func (s *shared) checkHeader(rpc RPC) error {
-	msg, ok := rpc.Command.(WithRPCHeader)
-	if !ok {
-		return errNoHeader
-	}
-	if string(msg.GetRPCHeader().ID) == string(s.localID) {
-		return errOwnRequest
-	}
-	if h := msg.GetRPCHeader(); max(len(h.ID), len(h.Addr), len(formerAddress(rpc.Command))) > maxNameLength {
-		return errLongName
-	}
-	v := msg.GetRPCHeader().ProtocolVersion
-	if v < ProtocolVersionMin || v > ProtocolVersionMax || v < s.protocol-1 {
-		return ErrUnsupportedProtocol
-	}
-	return nil
-}
-
-// senderOf returns the ID and address of the sender of a request that has a header.
-func (s *shared) senderOf(cmd any) serverRef {
-	return s.sender(cmd.(WithRPCHeader).GetRPCHeader(), formerAddress(cmd))
-}
-
-// formerAddress returns the sender's address from the field that older versions use in place of the
-// header.
-func formerAddress(cmd any) []byte {
-	switch m := cmd.(type) {
-	case *AppendEntriesRequest:
-		return m.Leader
-	case *RequestVoteRequest:
-		return m.Candidate
-	case *InstallSnapshotRequest:
-		return m.Leader
-	default:
-		return nil
-	}
-}
-
-// refuse responds to a request with an error. If the request carries a snapshot, a worker first
-// drains the stream.
-func (e *environment) refuse(rpc RPC, err error) {
-	if rpc.Reader == nil {
-		rpc.Respond(nil, err)
-		return
-	}
-	e.drain(rpc, nil, err)
-}
-
-// drain discards the rest of an unwanted snapshot stream on a worker goroutine, and then responds.
-func (e *environment) drain(rpc RPC, resp any, err error) {
-	e.spawn(func() {
-		_, _ = io.Copy(io.Discard, rpc.Reader) // a read error does not change the response
-		rpc.Respond(resp, err)
-	})
-}
-
-var (
-	errNoHeader       = errors.New("RPC does not have a header")
-	errNoSnapshotData = errors.New("the InstallSnapshot request carries no snapshot data")
-	errNoLeader       = errors.New("the request does not identify the leader")
-	errLongName       = fmt.Errorf("the sender's ID or address has more than %d bytes", maxNameLength)
-	errOwnRequest     = errors.New("the request is from this server itself: the address of another member leads here, or another server has the same ID")
-)
