@@ -16,11 +16,11 @@ import (
 // comment says what it stores, what it refuses and what it can't prevent.
 //
 // Those comments cite the rules of docs/internals/safety-rules.md by numbers such as R38, and the
-// releases of CHANGELOG.md. They often mention two ways for an operator to bypass the protocol.
-// Restore replaces the state of a running cluster by a backup. RecoverCluster, a "recovery", forces
-// a configuration on a stopped server, and raises its term by millions. Given an FSM, it replaces
-// the log by a snapshot with that configuration. Without one, it appends the configuration as an
-// entry.
+// releases of docs/reference/releases.md. They often mention two ways for an operator to bypass the
+// protocol. Restore replaces the state of a running cluster by a backup. RecoverCluster, a
+// "recovery", forces a configuration on a stopped server, and raises its term by millions. Given an
+// FSM, it replaces the log by a snapshot with that configuration. Without one, it appends the
+// configuration as an entry.
 //
 // The handlers make one call into this file at each point where a guard matters, and the functions
 // below stand in the order of those calls. In a healthy cluster they refuse nothing. They also make

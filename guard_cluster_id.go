@@ -25,17 +25,22 @@ import (
 // once a majority of the voters has stored it. One value, a clusterid.Tag, holds both the ID and
 // whether it is final.
 //
-// R38: A server whose cluster ID is final takes no part in a cluster with another ID, except as
-// rules 7 and 9 and R48 allow. It refuses that cluster's requests before it looks at their term,
-// and ignores its responses.
+// R38: A server whose cluster ID is final takes no part in a cluster with another ID. It refuses
+// that cluster's requests before it looks at their term, and ignores its responses. There are three
+// exceptions: an operator may add the server again after a recovery (rule 7), a server that loses
+// no data by it may join another leader (rule 9), and a server without data yields to a recovered
+// one (R48).
 //
 // The guard can't recognize a sender that has no ID, because it runs hashicorp/raft or its
 // transport drops the field. Nor can it tell a cluster from a copy of its files, which has the same
-// ID. A server whose own ID is not final yet has only the temporary protection of rule 8.
+// ID. A server whose own ID is not final yet can only refuse senders outside its configuration, and
+// only for a while (rule 8).
 //
-// The members agree on the ID by rules 1 to 5. Package clusterid states those rules, and shows that
-// they never lock a member out. The other rules follow. A recovery is an operator's call of
-// RecoverCluster, which forces a configuration on a stopped server; guard.go has its two forms.
+// The members agree on the ID through their leader, which offers one, and makes it final once a
+// majority has copied it. Package clusterid has the details (rules 1 to 5), and shows that they
+// never lock a member out. The rules for founding, recovery, strangers and merging follow. A
+// recovery is an operator's call of RecoverCluster, which forces a configuration on a stopped
+// server; guard.go has its two forms.
 //
 //  6. The ID of a server that uses JoinCluster, which forms a cluster from a list of addresses, is
 //     final as soon as the server bootstraps the cluster with the others, or a leader admits it.
@@ -323,10 +328,10 @@ type standing struct {
 	lastIndex uint64
 }
 
-// checkRequest returns an error for a request that the cluster ID rules refuse (R38, rules 1, 7 and
-// 8), and logs it. mayMerge reports whether the sender may add this server to its cluster, if their
-// logs agree (rule 9), and isRecoveredMember whether this server takes it for a recovered member
-// (R48).
+// checkRequest returns an error for a request from another cluster (R38, rule 1), from a server
+// that a recovery has left out (rule 7), or from a stranger (rule 8), and logs it. mayMerge reports
+// whether the sender may add this server to its cluster, if their logs agree (rule 9), and
+// isRecoveredMember whether this server takes it for a recovered member (R48).
 func (c *clusterIdentity) checkRequest(req WithRPCHeader, s standing, mayMerge func(from serverRef) bool, isRecoveredMember func(req any) bool) error {
 	theirs, isLeaders := clusterIDIn(req)
 	if theirs == c.record.Tag {

@@ -57,8 +57,8 @@ import (
 //     no other voter. With an empty log, any snapshot but E comes from a recovery. R is true if the
 //     store may yet rename that one.
 //
-// Earlier releases (see CHANGELOG.md) read the record after a downgrade. Release 5 ignores and
-// drops the lines listed, partial, whole, abandoned and followed.
+// Earlier releases (see docs/reference/releases.md) read the record after a downgrade. Release 5
+// ignores and drops the lines listed, partial, whole, abandoned and followed.
 
 // snapshotRecord is that record. It identifies snapshots by ID, not by index and term, because some
 // stores also list the FSM's live state as a snapshot, with the same index and term but another ID.

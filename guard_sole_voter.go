@@ -46,7 +46,8 @@ import (
 // The guard can't keep C from electing itself and taking writes before any leader has reached it,
 // because C then looks exactly like a real cluster of one.
 
-// soleVoterGuard keeps the record of R43, and the evidence that stands in for it after an upgrade.
+// soleVoterGuard records that a sole voter has followed another leader, and so must not lead alone
+// (R43). It also keeps the evidence that stands in for that record after an upgrade.
 type soleVoterGuard struct {
 	env          *environment
 	hardState    *hardState

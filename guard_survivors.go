@@ -40,11 +40,11 @@ import (
 // snapshot is committed.
 //
 // The guard can't keep B and C from electing a leader and taking writes while A is down. A then
-// keeps its data and refuses them, and the operator must choose. Rule 1 also does not protect a
-// server whose cluster ID is still provisional. A recovery does not make such an ID final, because
-// it may be outdated, and would then lock its server out. Rule 3 may not protect a server that has
-// only a snapshot known to be committed, and no command after it, because clusters without commands
-// take such snapshots too.
+// keeps its data and refuses them, and the operator must choose. Keeping the cluster ID (rule 1)
+// does not protect a server whose ID is still provisional. A recovery does not make such an ID
+// final, because it may be outdated, and would then lock its server out. Refusing senders without
+// data (rule 3) may not protect a server that has only a snapshot known to be committed, and no
+// command after it, because clusters without commands take such snapshots too.
 
 // hasJumped reports whether a recovery lies between an entry and a later term. Nothing else raises
 // the term by as much as recoveryTermJump.
@@ -58,8 +58,8 @@ func hasJumped(from entryID, to uint64) bool { return to >= from.term+recoveryTe
 // isRecovered reports whether the candidate has taken no entry since a recovery.
 func (q voteRequest) isRecovered() bool { return hasJumped(q.last, q.term) }
 
-// recoveryGuard applies the rules of R48, and those on the terms after a recovery (recovery.go). It
-// has no state of its own.
+// recoveryGuard keeps a recovery from overwriting another cluster (R48), and chooses the terms
+// after a recovery (recovery.go). It has no state of its own.
 type recoveryGuard struct {
 	env          *environment
 	hardState    *hardState
@@ -108,9 +108,10 @@ var (
 		". To go on with that data, stop the clients, and start the servers without data on new directories")
 )
 
-// checkAcrossRecovery returns an error for a request that rule 1 or 3 refuses, and logs it. These
-// requests would pass without a recovery (R38). A snapshot needs no flag for a sender without data,
-// because a leader sends one only to a server that has answered its entries.
+// checkAcrossRecovery returns an error for a request whose sender does not show this server's
+// cluster ID (rule 1) or has no data (rule 3), and logs it. These requests would pass without a
+// recovery (R38). A snapshot needs no flag for a sender without data, because a leader sends one
+// only to a server that has answered its entries.
 func (g *recoveryGuard) checkAcrossRecovery(cmd any) error {
 	var err error
 	switch req := cmd.(type) {
@@ -331,7 +332,8 @@ func drawRecoveryTerm(known uint64) uint64 {
 }
 
 // areDrawnApart reports whether two terms look like separate draws for the recovery of one cluster.
-// The upper limit also bounds how far a candidate that keeps failing can raise its term by rule 3.
+// The upper limit also bounds how far a candidate that keeps failing can raise its term by skipping
+// terms (rule 3).
 func areDrawnApart(a, b uint64) bool {
 	distance := max(a, b) - min(a, b)
 	return min(a, b) >= recoveryTermJump && distance >= minLeap && distance < recoverySpread*3/2
@@ -353,8 +355,9 @@ func (g *recoveryGuard) isRecoveredApart(term uint64) bool {
 	return areDrawnApart(g.log.last.term, term)
 }
 
-// checkRecoveredApart returns an error for a request that this section's rule 2 refuses. The answer
-// to a vote or a pre-vote would reveal the term too.
+// checkRecoveredApart returns an error for a request from another recovery, if this server was
+// recovered alone (this section's rule 2). The answer to a vote or a pre-vote would reveal the term
+// too.
 func (n *node) checkRecoveredApart(cmd any) error {
 	term := requestedTerm(cmd)
 	preVote, isPreVote := cmd.(*RequestPreVoteRequest)

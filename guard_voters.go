@@ -296,8 +296,9 @@ type voterLists struct {
 	unlisted map[Server]*unlistedVoter
 }
 
-// review reports whether the three conditions of R44 hold, so that the leader should now append its
-// configuration again. It calls probe for each unlisted voter whose probe is due.
+// review reports whether the leader should now append its configuration again, because a follower
+// lists other voters and can safely be overruled (R44). It calls probe for each unlisted voter
+// whose probe is due.
 func (v *voterLists) review(m *members, probe func(Server, *unlistedVoter)) bool {
 	if !slices.ContainsFunc(m.peers, func(p *peer) bool { return p.reportedConfig.hasOtherVoters }) {
 		v.unlisted = nil
