@@ -67,11 +67,19 @@ groups:
         annotations:
           summary: "Prometheus cannot reach {{ $labels.instance }}. Restart no other server meanwhile."
           runbook_url: docs/guides/troubleshooting.md#check-the-clusters-health
+      # Rolling restarts hit all servers alike, so it takes three restarts more than the job's median, or seven in all.
+      - alert: RaftServerRestarts
+        expr: >
+          changes(raft_start_time_seconds[2h])
+          >= on (job) group_left () clamp_max(3 + quantile by (job) (0.5, changes(raft_start_time_seconds[2h])), 7)
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has restarted {{ $value }} times within two hours. Keep its files, and read its log."
+          runbook_url: docs/reference/alerts.md#a-server-keeps-exiting
       # Its three parts find a server that:
       #   1. Is down, or runs only for moments.
-      #   2. Keeps restarting. Its last restart is less than ten minutes ago, and it has had three more than the job's median,
-      #      or seven in all, because rolling restarts hit all servers alike. Release 9 reports no start time, so there a gap
-      #      in the scrapes stands for a restart, and a recent gap must be longer than one lost scrape.
+      #   2. Restarts as often as RaftServerRestarts requires, and has done so within ten minutes. If it reports no start time,
+      #      a gap in the scrapes stands for a restart, and a recent gap must be longer than one lost scrape.
       #   3. Does not answer its leader, and is no target, as when discovery has dropped it.
       - alert: RaftServerStaysDown
         expr: >

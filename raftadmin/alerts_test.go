@@ -222,6 +222,17 @@ const leaderChangesTest = `  - name: the leader keeps changing
       - {expr: 'count(ALERTS{alertname="RaftLeaderChanges",alertstate="firing"})', eval_time: 40m, exp_samples: [{labels: '{}', value: 1}]}
 `
 
+// restartsTest is a test for promtool in which a server restarts every twelve minutes for two
+// hours, and then runs.
+const restartsTest = `  - name: a server keeps restarting
+    interval: 12m
+    input_series:
+      - {series: 'raft_start_time_seconds{job="raft",instance="0"}', values: '0+720x10 7200x10'}
+    promql_expr_test:
+      - {expr: &restarts 'count(ALERTS{alertname="RaftServerRestarts",alertstate="firing"})', eval_time: 2h, exp_samples: [{labels: '{}', value: 1}]}
+      - {expr: *restarts, eval_time: 4h, exp_samples: []}
+`
+
 // Every condition makes an alert fire, every alert fires for something, and all are quiet in a
 // healthy cluster.
 func TestAlertRules(t *testing.T) {
@@ -236,6 +247,7 @@ func TestAlertRules(t *testing.T) {
 	addText(backupTest, "RaftNoBackup")
 	addText(failedBackupTest, "RaftBackupFailed")
 	addText(leaderChangesTest, "RaftLeaderChanges")
+	addText(restartsTest, "RaftServerRestarts")
 	addScraped := func(name string, scraped []string, alert string) { addText(alertTest(name, scraped, alert), alert) }
 	add := func(name string, c cluster, alert string) { addScraped(name, c.scrape(), alert) }
 	host := func(s raftgroups.Status) []string { return []string{"up 1\n" + hostMetricsText(&s, groupSummary{})} }

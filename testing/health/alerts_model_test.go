@@ -368,6 +368,48 @@ func TestRestartsOfCrashLoopsAndOfOperators(t *testing.T) {
 	}
 }
 
+// Crashes cause a warning even if they are too far apart for a page, and no scrape fails.
+func TestRestartsWarn(t *testing.T) {
+	const second, minute = time.Second, time.Minute
+	p := newPrometheus(t, rarelyEvaluated, usual, everyMinute)
+	for _, tt := range []struct {
+		name     string
+		servers  int
+		deadline time.Duration // 0 if nothing may warn
+		events   func(*model)
+	}{
+		{"one crashes every three minutes", 3, 9 * minute, func(m *model) { m.crashLoop(m.n(3), 3*minute, 5*second, 12*minute) }},
+		{"one crashes every twelve minutes", 3, 36 * minute, func(m *model) { m.crashLoop(m.n(3), 12*minute, 0, 40*minute) }},
+		{"all crash every twelve minutes", 3, 72 * minute, func(m *model) { m.crashAll(12*minute, 5*second, 90*minute) }},
+		{"the only server crashes", 1, 35 * minute, func(m *model) { m.crashLoop(m.n(1), 5*minute, 5*second, 40*minute) }},
+		{"six rolling restarts", 3, 0, func(m *model) {
+			for range 6 {
+				m.roll(5*second, minute)
+			}
+		}},
+		{"a new program is tried on one server, and taken back", 3, 0, func(m *model) {
+			m.crashLoop(m.n(3), 2*minute, 5*second, 3*minute)
+			m.run(5 * minute)
+		}},
+		{"a replacement between rolling restarts", 3, 0, func(m *model) {
+			for range 4 {
+				m.roll(5*second, minute)
+			}
+			m.add()
+			m.n(3).isRemoved, m.n(3).target = true, 0
+			m.roll(5*second, minute)
+		}},
+	} {
+		m := newModel(tt.servers)
+		tt.events(m)
+		e := expectation{name: tt.name, recording: &m.recording, quiet: []string{restarts}}
+		if tt.deadline > 0 {
+			e.fires, e.deadline, e.quiet = restarts, minute+tt.deadline+minute, nil
+		}
+		p.expect(e)
+	}
+}
+
 // flap changes the leader of three servers every two minutes.
 func flap(m *model) {
 	for i := range 6 {

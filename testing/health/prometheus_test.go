@@ -114,6 +114,7 @@ const lateness = 3
 const (
 	noLeader, stalled, staysDown = "RaftNoLeader", "RaftWritesStalled", "RaftServerStaysDown"
 	notScraped, leaderChanges    = "RaftMemberNotScraped", "RaftLeaderChanges"
+	restarts                     = "RaftServerRestarts"
 )
 
 // prometheus collects expectations, so that one run of promtool checks many.
