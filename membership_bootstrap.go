@@ -252,6 +252,9 @@ type bootstrapCall struct {
 // bootstrap makes a configuration the first entry of an empty log.
 func (n *node) bootstrap(c *bootstrapCall) {
 	if !c.configuration.isVoter(n.localID) {
+		// Callers compare the error with ==, so only the log can have the details.
+		n.logger.Error("cannot bootstrap: the configuration must list this server's LocalID as a voter",
+			"local-id", n.localID, "servers", fmt.Sprintf("%+v", c.configuration.Servers))
 		c.future.respond(ErrNotVoter)
 		return
 	}
@@ -528,6 +531,10 @@ const (
 
 	// admissionTimeout is how long the leader may take to admit a server.
 	admissionTimeout = 10 * time.Second
+
+	// passingFailures is how often an admission may fail in a row without a warning, as it does when
+	// the leader changes.
+	passingFailures = 5
 )
 
 // joiner is the worker that founds or joins a cluster for a server without a log.
@@ -538,6 +545,7 @@ type joiner struct {
 	lines      int
 	lastLine   string
 	lastLineAt time.Time
+	hasWarned  bool
 }
 
 // run polls the listed servers and acts on their responses, until this server has a log or is shut
@@ -553,12 +561,16 @@ func (c *joiner) run() {
 		}
 	})
 	var before []founding.Introduction
+	failures := 0
 	for round := 0; c.status().last.index == 0 && ctx.Err() == nil; round++ {
 		a, timeout := c.admission.Load(), c.config.Load().pollTimeout(round)
 		now := c.askAll(ctx, a, timeout)
 		c.findFormerMembers(ctx, a, now, timeout)
 		if err := c.take(ctx, a, a.NextStep(string(c.localAddr), before, now, round), now); err != nil && ctx.Err() == nil {
-			c.waitFor(err.Error())
+			failures++
+			c.waitFor(err.Error(), failures > passingFailures)
+		} else {
+			failures = 0
 		}
 		before = now
 		select {
@@ -655,7 +667,7 @@ func (c *joiner) take(ctx context.Context, a *admission, step founding.Step, now
 		next.Founders = now[slices.Index(a.Servers, step.Ask)].Founders
 		c.logger.Info("the leader has taken this server in, which gets its vote when it has caught up", "asked", step.Ask)
 	default:
-		c.waitFor(step.Wait)
+		c.waitFor(step.Wait, step.NeedsOperator)
 		return nil
 	}
 	done := make(chan error, 1)
@@ -669,15 +681,21 @@ const promptLines = 5
 
 // waitFor publishes why this server is not in a cluster yet, and logs the reason if it has changed.
 // The text of a lasting problem can change with each attempt, because the servers are asked in
-// turn. So later reasons are logged only once a minute.
-func (c *joiner) waitFor(what string) {
+// turn. So later reasons are logged only once a minute. One that needs an operator is a warning, and
+// the first of those is never held back.
+func (c *joiner) waitFor(what string, needsOperator bool) {
 	c.awaited.Store(&what)
 	isTooSoon := c.lines >= promptLines && time.Since(c.lastLineAt) < failurelog.Interval
-	if what == c.lastLine || isTooSoon {
+	if isFirstWarning := needsOperator && !c.hasWarned; !isFirstWarning && (what == c.lastLine || isTooSoon) {
 		return
 	}
 	c.lines, c.lastLine, c.lastLineAt = c.lines+1, what, time.Now()
-	c.logger.Info("this server has no log yet, and waits for " + what)
+	if needsOperator {
+		c.hasWarned = true
+		c.logger.Warn("this server has no log yet, and waits for " + what)
+	} else {
+		c.logger.Info("this server has no log yet, and waits for " + what)
+	}
 }
 
 // admitForwarded runs on the leader, and admits a server without a log that has asked to join. It

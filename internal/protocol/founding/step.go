@@ -49,6 +49,8 @@ type Step struct {
 	// Wait tells the server to keep waiting. The text says for what, and is logged after the words
 	// "waits for".
 	Wait string
+
+	NeedsOperator bool // the wait lasts until somebody corrects a server's settings
 }
 
 // NextStep decides whether a server without a log founds a cluster, joins one or waits. The
@@ -77,8 +79,8 @@ func (a *Admission) NextStep(self string, before, now []Introduction, round int)
 	case anyHasLog:
 		return Step{Wait: "most of the servers that have a log to follow one leader; if this lasts, the list contains servers of several clusters"}
 	}
-	if obstacle := a.obstacle(now); obstacle != "" {
-		return Step{Wait: obstacle}
+	if obstacle, isMistake := a.obstacle(now); obstacle != "" {
+		return Step{Wait: obstacle, NeedsOperator: isMistake}
 	}
 	if a.Servers[0] != self {
 		return Step{Wait: fmt.Sprintf("%s, the first server on the join list, to found the cluster", a.Servers[0])}
@@ -146,9 +148,11 @@ func ClusterID(now []Introduction, founders []uint64) (id clusterid.ID) {
 	return id
 }
 
-// obstacle returns the reasons why the cluster cannot be founded yet, or "" if there are none.
-func (a *Admission) obstacle(now []Introduction) string {
+// obstacle returns the reasons why the cluster cannot be founded yet, or "" if there are none. Any
+// reason but a missing answer is a mistake in the settings.
+func (a *Admission) obstacle(now []Introduction) (reasons string, isMistake bool) {
 	var found []string
+	silent := 0
 	note := func(format string, args ...any) { found = append(found, fmt.Sprintf(format, args...)) }
 	at := map[string]string{}
 	for i, s := range now {
@@ -156,6 +160,7 @@ func (a *Admission) obstacle(now []Introduction) string {
 		switch other, twice := at[s.ID]; {
 		case s.Err != nil:
 			note("an answer from %v", s.Err)
+			silent++
 			continue
 		case twice:
 			note("another ID for one of %s and %s, which both have the ID %s", other, addr, s.ID)
@@ -166,5 +171,5 @@ func (a *Admission) obstacle(now []Introduction) string {
 		}
 		at[s.ID] = addr
 	}
-	return strings.Join(found, "; ")
+	return strings.Join(found, "; "), len(found) > silent
 }
