@@ -1,5 +1,6 @@
 # The manual's procedures use these shell functions. docs/guides/deployment.md says how to load them.
 # They read the file "servers" in the current directory, which has a line "ID HOST" for each server.
+# HOST is an IPv4 address or a host name.
 
 export RAFTCTL_TLS="$PWD/ops.pem,$PWD/ca.crt" RAFTCTL_TOKEN_FILE="$PWD/token"
 
@@ -9,6 +10,16 @@ addresses() { hosts | sed 's/$/:7000/'; }
 join_list() { addresses | paste -s -d , -; }
 urls() { hosts | sed 's|.*|https://&:8000/raft/|' | paste -s -d ' ' -; }
 targets() { hosts | sed 's/.*/- targets: ["&:8000"]/'; }
+
+# host_of ID, address_of ID and url_of ID print the same for one server, and fail if it is not listed.
+host_of() {
+	awk -v id="$1" '$1 == id { print $2 }' servers | grep . || { echo "the file servers does not list $1" >&2; return 1; }
+}
+address_of() ( host=$(host_of "$1") && echo "$host:7000" )
+url_of() ( host=$(host_of "$1") && echo "https://$host:8000/raft/" )
+
+# unlist ID takes a server out of the file.
+unlist() { awk -v id="$1" '$1 != id' servers > servers.new && mv servers.new servers; }
 
 # leader_last prints the IDs in the order for a rolling restart.
 leader_last() (
@@ -28,8 +39,7 @@ put() (
 
 # install_server ID installs the service on the machine of that name, but does not start it.
 install_server() (
-	host=$(awk -v id="$1" '$1 == id { print $2 }' servers)
-	[ -n "$host" ] || { echo "the file servers does not list $1" >&2; exit 1; }
+	host=$(host_of "$1") || exit
 	printf '%s\n' "ID=$1" "HOST=$host" "JOIN=$(join_list)" \
 		'KV_FLAGS=-tls-cert /etc/kv/server.pem -tls-ca /etc/kv/ca.crt -https' > "$1.env" &&
 		ssh "$1" 'getent passwd kv > /dev/null || useradd --system kv' &&
@@ -40,3 +50,61 @@ install_server() (
 		put deploy/kv.service "$1:/etc/systemd/system/kv.service" root 644 &&
 		ssh "$1" systemctl daemon-reload
 )
+
+# install_certificate ID gives a server the CA's certificate, and its own certificate and key.
+install_certificate() {
+	put ca.crt "$1:/etc/kv/ca.crt" root 644 && put "$1.pem" "$1:/etc/kv/server.pem" kv 400
+}
+
+# install_ca makes the servers, the backup timer and Prometheus trust the certificates in ca.crt.
+install_ca() (
+	for id in $(ids); do put ca.crt "$id:/etc/kv/ca.crt" root 644; done
+	put ca.crt backups:/etc/kv-backup/ca.crt root 644
+	put ca.crt monitor:/etc/prometheus/raft-ca.crt root 644
+)
+
+# wait_until_well prints the cluster's status every second, until all is well.
+wait_until_well() { until raftctl status $(addresses); do sleep 1; done; }
+
+# wait_until_spare ID waits until the cluster can do without that server.
+wait_until_spare() { until raftctl status -restart "$1" $(addresses); do sleep 1; done; }
+
+# one_at_a_time COMMAND runs "COMMAND ID" for each server, once the cluster can do without it. The command must not return
+# before the server has stopped. A machine that can't be reached does not keep the others from their turn.
+one_at_a_time() (
+	missed=
+	for id in $(leader_last); do
+		wait_until_spare "$id"
+		"$1" "$id" || missed="$missed $id"
+	done
+	[ -z "$missed" ] || { echo "$1 has failed for$missed" >&2; exit 1; }
+	wait_until_well
+)
+
+restart_server() { ssh "$1" systemctl restart kv; }
+
+# reboot_machine NAME reboots a machine, and waits until it is back.
+reboot_machine() (
+	before=$(ssh "$1" cat /proc/sys/kernel/random/boot_id) || exit
+	# ssh exits with 255 if the reboot ends its connection.
+	ssh "$1" systemctl reboot || [ $? -eq 255 ] || exit
+	until now=$(ssh "$1" cat /proc/sys/kernel/random/boot_id) && [ "$now" != "$before" ]; do sleep 1; done
+)
+
+# move_aside ID stops a server, and moves its files into a subdirectory.
+move_aside() {
+	ssh "$1" systemctl stop kv && ssh "$1" sudo -u kv sh <<'END'
+cd /var/lib/kv && old=$(mktemp -d damaged-XXXXXX) &&
+find . -mindepth 1 -maxdepth 1 ! -name "damaged-*" ! -name lost+found -exec sh -c "mv \"\$@\" $old" sh {} + &&
+echo "moved to $old"
+END
+}
+
+# list_backups prints the names of the timer's backups, the newest first.
+list_backups() { ssh backups 'cd /var/lib/kv-backup && ls -t kv-*.snap'; }
+
+# back_up_now runs the timer's job, and prints the name of the new backup.
+back_up_now() { ssh backups systemctl start kv-backup && list_backups | sed -n 1p; }
+
+# ask_alertmanager ARGUMENT... runs amtool on the only machine that can reach Alertmanager.
+ask_alertmanager() { ssh monitor amtool --alertmanager.url=http://localhost:9093 "$@"; }

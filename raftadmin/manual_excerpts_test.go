@@ -21,6 +21,9 @@ import (
 func (s *site) checkExcerpts(page string, prepare func(excerpt.Step)) {
 	s.t.Helper()
 	for _, step := range excerpt.Steps(readManual(s.t, "guides/"+page)) {
+		if needsDeployment.MatchString(step.Command) {
+			continue
+		}
 		prepare(step)
 		command := step.Command
 		if step.IsInline {
@@ -53,7 +56,7 @@ func TestExcerptsForOneCluster(t *testing.T) {
 	}
 	s.awaitHealth()
 	s.propose("kept")
-	s.run(t, s.dir, "raftctl backup backup.snap https://10.0.0.1:8000/raft/\n") // also gives n1 a snapshot
+	s.run(t, s.dir, "raftctl backup $backup $(url_of n1)\n") // also gives n1 a snapshot
 	for _, page := range []string{"troubleshooting.md", "damaged-files.md"} {
 		s.checkExcerpts(page, func(excerpt.Step) {})
 	}
@@ -61,8 +64,6 @@ func TestExcerptsForOneCluster(t *testing.T) {
 		switch {
 		case step.IsInline:
 			lose("n3")
-		case strings.TrimSpace(step.Command) == "ssh n3 systemctl stop myservice":
-			must(t, s.systemctl("start", "n3")) // the site can't stop a server twice
 		case strings.Contains(step.Command, "raftctl transfer"):
 			must(t, s.systemctl("start", "n3"))
 			s.awaitHealth()

@@ -125,8 +125,12 @@ func TestManual(t *testing.T) {
 	t.Run("plain", func(t *testing.T) { testManual(t, false) })
 }
 
-// needsDeployment matches the commands for the machines and the files that the checklist sets up.
-var needsDeployment = regexp.MustCompile(`ssh (backups|monitor) |put bin/`)
+var (
+	// needsDeployment matches the commands that are left to testing/suites/process, most of them for
+	// the machines and the files that the checklist sets up.
+	needsDeployment = regexp.MustCompile(`ssh (backups|monitor) |put bin/|ask_alertmanager|reboot_machine|do move_aside|mktemp`)
+	timerCommand    = regexp.MustCompile(`ssh backups systemctl \w+ kv-backup.timer`)
+)
 
 func testManual(t *testing.T, hasTLS bool) {
 	t.Parallel()
@@ -139,17 +143,19 @@ func testManual(t *testing.T, hasTLS bool) {
 	s.awaitHealth()
 	s.propose("kept")
 	for i, block := range blocks[1:] {
+		block = timerCommand.ReplaceAllString(block, "")
 		checkMoved := func() {}
 		switch {
 		case needsDeployment.MatchString(block):
 			continue
 		case strings.Contains(block, "raftctl restore"):
+			s.run(t, s.dir, "cp backup.snap $backup")
 			s.propose("written after the backup")
 		case strings.Contains(block, "raftctl recover"):
 			for _, id := range []string{"n2", "n3"} {
 				must(t, errors.Join(s.systemctl("stop", id), os.RemoveAll(filepath.Join(s.dir, id, "myservice"))))
 			}
-		case strings.Contains(block, "damaged-"):
+		case strings.Contains(block, "move_aside"):
 			checkMoved = s.expectEmptiedInPlace("n3")
 		}
 		if !t.Run(fmt.Sprint(i+1), func(t *testing.T) { s.run(t, s.dir, block) }) {
@@ -168,19 +174,14 @@ func testManual(t *testing.T, hasTLS bool) {
 func (s *site) setUpTLS(handlers http.Handler) {
 	needTools(s.t, "openssl")
 	s.hasGuidesTLS = true
-	s.followGuide(blocksUnder(s.t, "Create a CA"), blocksUnder(s.t, "Issue the certificates"), blocksUnder(s.t, "Install the files"))
+	s.write("servers", []byte("n1 127.0.0.1\nn2 127.0.0.1\nn3 127.0.0.1\nn4 127.0.0.1\n"))
+	guide := slices.Concat(blocksUnder(s.t, "Create a CA"), blocksUnder(s.t, "Issue the certificates"), blocksUnder(s.t, "Install the files"))
+	s.run(s.t, s.dir, strings.Join(guide, "")+"install_certificate n4")
 	web := httptest.NewUnstartedServer(handlers)
 	web.TLS = &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return s.tlsOf("n1").Config() }}
 	web.StartTLS()
 	s.t.Cleanup(web.Close)
 	s.secureWeb = web.URL
-}
-
-// followGuide runs blocks of the guide to TLS, for n4 too, and for the service of the other guides.
-func (s *site) followGuide(blocks ...[]string) {
-	s.t.Helper()
-	adapt := strings.NewReplacer("in 1 2 3;", "in 1 2 3 4;", "in n1 n2 n3 ", "in n1 n2 n3 n4 ", "$(ids)", "$(ids) n4", "/etc/kv/", "/etc/myservice/")
-	s.run(s.t, s.dir, adapt.Replace(strings.Join(slices.Concat(blocks...), "")))
 }
 
 // tlsOf returns the settings of a server with the files that the guide has installed. They allow no
@@ -226,12 +227,14 @@ func needTools(t *testing.T, names ...string) {
 }
 
 // site simulates the machines n1 to n4 that the manual's examples use. For each machine, the
-// directory dir/ID stands in for /var/lib, and dir/ID/etc for /etc.
+// directory dir/ID stands in for /var/lib, and dir/ID/etc for /etc. In their paths, kv becomes
+// myservice, as in the guide to hosts.
 type site struct {
 	t         *testing.T
 	dir       string
 	addresses []string // Raft addresses
 	web       string   // URL that serves /ID/raft/ and /ID/systemctl/VERB
+	choices   string   // the lines that have set variables so far
 
 	hasGuidesTLS bool   // setUpTLS was called
 	secureWeb    string // URL that serves /ID/raft/ by HTTPS then
@@ -279,15 +282,15 @@ func (s *site) running() map[string]service {
 	return maps.Clone(s.services)
 }
 
-// systemctl starts, stops or restarts a server.
+// systemctl starts, stops or restarts a server. Enabling a server starts it.
 func (s *site) systemctl(verb, id string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if verb != "start" {
-		stop(s.t, s.services[id].Node)
+	if old, ok := s.services[id]; ok && (verb == "stop" || verb == "restart") {
+		stop(s.t, old.Node)
 		delete(s.services, id)
 	}
-	if verb == "stop" {
+	if _, runs := s.services[id]; runs || verb == "stop" {
 		return nil
 	}
 	n, dir := int(id[1]-'0'), filepath.Join(s.dir, id, "myservice")
@@ -318,21 +321,29 @@ const prelude = `
 unset RAFTCTL_TLS
 ids() { printf '%s\n' n1 n2 n3; }
 addresses() { printf '%s\n' $ADDRESSES; }
+address_of() { addresses | sed -n "${1#n}p"; }
+url_of() { echo "$HANDLERS/$1/raft/"; }
+urls() { for id in $(ids); do url_of $id; done; }
+backup=kv-20260131-031700-42.snap
 ssh() {
 	local id=$1; shift
 	if [ "$1" = systemctl ]; then curl -sS --fail-with-body "$SITE/$id/systemctl/$2"; return; fi
 	local line=${*/\/var\/lib/$id}
+	line=${line//\/kv//myservice}
 	(unset RAFTCTL_TLS RAFTCTL_TOKEN_FILE; eval "${line//\/etc/$PWD/$id/etc}")
 }
 chown() { :; }
 sudo() { "${@:3}"; }
-sh() { sed "s|/var/lib|$id|" | command sh -e; }
+sh() { sed "s|/var/lib/[a-z]*|$id/myservice|" | command sh -e; }
 sleep() { command sleep 0.05; }
 PATH=$GOBIN:$PATH
 `
 
 // tlsArguments matches what docs/README.md tells operators without TLS to leave out.
 var tlsArguments = regexp.MustCompile(` (RAFTCTL_TLS=|-tls |--cacert )\S+`)
+
+// choice matches a line with which the reader chooses a server for the following blocks.
+var choice = regexp.MustCompile(`(?m)^\w+=n\d\n`)
 
 // run runs a block of commands in dir, with raftctl's variables, and with the manual's addresses
 // replaced by those of the site.
@@ -341,7 +352,8 @@ func (s *site) run(t *testing.T, dir, block string) {
 	functions, err := filepath.Abs("../deploy/kv-cluster.sh")
 	must(t, err)
 	block = strings.ReplaceAll(block, "/usr/local/bin/raftctl", "raftctl")
-	block = blocksUnder(t, "Give raftctl a certificate")[0] + strings.ReplaceAll(block, "IP:10.0.0.$i", "IP:127.0.0.1")
+	block = blocksUnder(t, "Give raftctl a certificate")[0] + s.choices + block
+	s.choices = strings.Join(choice.FindAllString(block, -1), "")
 	web := s.secureWeb
 	if !s.hasGuidesTLS {
 		web, block = s.web, tlsArguments.ReplaceAllString(block, "")
@@ -361,7 +373,7 @@ func (s *site) run(t *testing.T, dir, block string) {
 	cmd.Dir, cmd.WaitDelay = dir, time.Minute
 	// go install refuses to put a program for another architecture into GOBIN.
 	cmd.Env = append(cmd.Environ(), "GOARCH=", "GOBIN="+s.dir, "SITE="+s.web, "no_proxy=127.0.0.1",
-		"FUNCTIONS="+functions, "ADDRESSES="+strings.Join(s.addresses[:3], " "))
+		"FUNCTIONS="+functions, "HANDLERS="+web, "ADDRESSES="+strings.Join(s.addresses[:3], " "))
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%s%v\n%s", block, err, out)
 	}

@@ -9,12 +9,12 @@ import (
 )
 
 // The checklist leads to a cluster that is encrypted, backed up and watched. It survives a rolling
-// restart without a page, and the rehearsed outage reaches the pager. After two servers are lost,
-// it recovers what the survivor had.
+// restart without a page, and the rehearsed outage reaches the pager and can be silenced. After two
+// servers are lost, it recovers what the survivor had. So does a new cluster, from a backup.
 func TestChecklist(t *testing.T) {
 	d := newDeployment(t)
 	restart, outage := d.deploy()
-	if status, _ := d.shell("raftctl status -tls= 10.0.0.1:7000"); !strings.Contains(status, "with TLS only") {
+	if status, _ := d.shell("raftctl status -tls= $(addresses)"); !strings.Contains(status, "with TLS only") {
 		t.Fatalf("the Raft port answers without TLS:\n%s", status)
 	}
 
@@ -33,42 +33,70 @@ func TestChecklist(t *testing.T) {
 	if warnings := d.pager.messages("pager", `"severity":"warning"`); len(warnings) > 0 {
 		t.Errorf("a warning has paged: %q", warnings)
 	}
+	silence := procedure(t, "monitoring.md#silence-an-alert")
+	isSilenced := func() bool { return strings.Contains(d.run("ask_alertmanager alert query --silenced"), summary) }
+	d.follow(silence[0])
+	d.await("the silence", isSilenced)
+	d.follow(silence[1:]...)
+	d.await("the end of the silence", func() bool { return !isSilenced() })
 	d.follow(outage[last])
 
 	w.awaitProgress()
 	beforeLoss := int(w.next.Load())
 	w.awaitProgress() // includes a write on n1, which then has all earlier ones
-	for _, id := range []string{"n2", "n3"} {
+	for _, id := range []string{n2, n3} {
 		must(t, d.systemd.process(id+"/kv").Kill())
 		must(t, os.RemoveAll(d.file(id, "var/lib/kv")))
 	}
 	acknowledged := w.stop()
 	var had []int
 	for i := range int(w.next.Load()) + 1 {
-		if d.has("n1", i, "?consistency=stale") {
+		if d.has(n1, i, "?consistency=stale") {
 			had = append(had, i)
-		} else if by := acknowledged[i]; by == "n1" || by != "" && i < beforeLoss {
-			t.Errorf("n1 lacks write %d, which %s has acknowledged", i, by)
+		} else if by := acknowledged[i]; by == n1 || by != "" && i < beforeLoss {
+			t.Errorf("the survivor lacks write %d, which %s has acknowledged", i, by)
 		}
 	}
 
-	d.run("ssh backups 'raftctl inspect /var/lib/kv-backup/*-1.snap'")
+	d.follow(procedure(t, "backups.md#fetch-a-nightly-backup")...)
 	for _, b := range blocksIn(manualSection(t, "lost-quorum.md#recover-from-the-survivors")) {
-		d.run(strings.ReplaceAll(b.commands, "myservice", "kv"))
+		d.run(b.commands)
 	}
-	for _, id := range firstServers {
-		d.await(id+" to serve", func() bool {
-			code, _ := d.request(t.Context(), "GET", id, "/raft/ready", "")
-			return code == http.StatusOK
-		})
-		for _, i := range had {
-			if !d.has(id, i, "") {
-				t.Fatalf("%s lacks write %d after the recovery", id, i)
-			}
+	d.checkWrites(had, "the recovery")
+
+	d.run("back_up_now")
+	d.follow(procedure(t, "backups.md#restore-into-a-new-cluster")...)
+	d.checkWrites(had, "the restore")
+	if out, _ := d.shell("raftctl restore $backup $(urls)"); !strings.Contains(out, "of another cluster") {
+		t.Errorf("the cluster is not a new one:\n%s", out)
+	}
+
+	for _, target := range []string{
+		"damaged-files.md#inspect-the-files", "disks.md#replace-a-lost-disk", "disks.md#a-disk-is-slow",
+	} {
+		d.run("wait_until_well")
+		for _, b := range blocksIn(manualSection(t, target)) {
+			d.run(b.commands)
 		}
 	}
 	d.awaitCalm(firstServers...)
 	t.Logf("all %d writes of the survivor are there", len(had))
+}
+
+// checkWrites checks that each of the first servers has these writes after an event.
+func (d *deployment) checkWrites(writes []int, event string) {
+	d.t.Helper()
+	for _, id := range firstServers {
+		d.await(id+" to serve", func() bool {
+			code, _ := d.request(d.t.Context(), "GET", id, "/raft/ready", "")
+			return code == http.StatusOK
+		})
+		for _, i := range writes {
+			if !d.has(id, i, "") {
+				d.t.Fatalf("%s lacks write %d after %s", id, i, event)
+			}
+		}
+	}
 }
 
 // deploy follows the checklist up to the two rehearsals with which it must end, and returns those.

@@ -83,13 +83,12 @@ var variableParts = []struct {
 	pattern *regexp.Regexp
 	name    string
 }{
-	{regexp.MustCompile(`(The reason at the time:).*| The states were last compared .*`), "$1"},
 	{regexp.MustCompile(`(less than )?\b[\d.]+ (µs|ms|s|min)\b`), "DURATION"},
 	{regexp.MustCompile(`\d{4}-\d\d-\d\d \d\d:\d\d:\d\d|\w{3} +\d+ \d\d:\d\d:\d\d \d{4}|\d{8}-\d{6}-\d+|@\[[\d.]+\]`), "TIME"},
 	{regexp.MustCompile(`\b[\d.]+ (bytes|kB)\b`), "SIZE"},
-	{regexp.MustCompile(`\b(entry|term|release:) \d+|\d+ (rules found)`), "$1 N $2"},
-	{regexp.MustCompile(`\b[0-9a-f]{16}\b|\bn\d\b`), "ID"},
-	{regexp.MustCompile(`\b\d+\.0\.0\.\d:\d+`), "ADDRESS"},
+	{regexp.MustCompile(`\b(entry|term) \d+`), "$1 N"},
+	{regexp.MustCompile(`\b[0-9a-f]{16}\b|\b(n\d|` + strings.Join([]string{n1, n2, n3, n4, n5}, "|") + `)\b`), "ID"},
+	{regexp.MustCompile(`\b(\d+\.0\.0\.\d+|localhost):\d+`), "ADDRESS"},
 	{regexp.MustCompile(`[ \t]+`), " "},
 }
 

@@ -101,3 +101,36 @@ func TestNewCAIsNotInstalledWithoutTheOldOne(t *testing.T) {
 		t.Errorf("without old-ca.crt, nothing should be installed:\n%s", out)
 	}
 }
+
+// The machine still answers after the command, and then for a while it does not.
+func TestRebootWaitsForTheNextBoot(t *testing.T) {
+	const ssh = `ssh() { read -r answer; [ $answer != down ] || return 255; echo $answer; }`
+	out := paste(t, ssh, "sleep() { :; }", `printf '%s\n' old down old down new unread | { reboot_machine n1 && cat; }`)
+	if out != "unread\n" {
+		t.Errorf("the wait should end at the new boot ID, but these answers are left:\n%s", out)
+	}
+}
+
+// The cluster is well although a server has kept its old program or token.
+func TestMissedRestartIsReported(t *testing.T) {
+	out := paste(t, "raftctl() { :; }", `ssh() { [ $1 != n2 ] && echo $1; }`, "one_at_a_time restart_server || echo failed")
+	if out != "n1\nn3\nrestart_server has failed for n2\nfailed\n" {
+		t.Errorf("the others should restart, and the loop should fail:\n%s", out)
+	}
+}
+
+// The receiving tar succeeds although the sending one could not read a file.
+func TestFailedMoveKeepsTheOldMachinesSecrets(t *testing.T) {
+	out := paste(t, "server=n1", `ssh() { [ "$2" != tar ] && echo "$2"; }`, blockWith(t, "members.md#move-a-server", "tar "))
+	if strings.Contains(out, "rm\n") {
+		t.Errorf("nothing should be deleted:\n%s", out)
+	}
+}
+
+// The other tests run only the function.
+func TestPageMovesFilesAsideLikeTheFunction(t *testing.T) {
+	shown := blockWith(t, "disks.md#move-a-server's-files-aside", "mktemp")
+	if !strings.Contains(readText(t, repository+"/deploy/kv-cluster.sh"), strings.ReplaceAll(shown, "myservice", "kv")) {
+		t.Errorf("move_aside differs from%s", shown)
+	}
+}

@@ -11,7 +11,7 @@ import (
 
 // One cluster goes through the manual's routine work, each task in a new shell. After each task the
 // servers, Prometheus and the backup timer agree on the members and the secrets, and nothing has
-// paged. A reboot then brings back exactly the members.
+// paged. A power cut then brings back exactly the members.
 func TestRoutineWork(t *testing.T) {
 	d := newDeployment(t)
 	d.deploy()
@@ -44,31 +44,61 @@ func TestRoutineWork(t *testing.T) {
 		}
 	}
 
-	if code, answer := d.request(t.Context(), "PUT", "n1", "/kv/1", "1"); code != http.StatusNoContent {
-		t.Fatalf("the write has failed: %d %s", code, answer)
+	write := func(key string) {
+		t.Helper()
+		if code, answer := d.request(t.Context(), "PUT", n1, "/kv/"+key, key); code != http.StatusNoContent {
+			t.Fatalf("the write has failed: %d %s", code, answer)
+		}
 	}
+
 	d.follow(procedure(t, "monitoring.md#mount-the-admin-handler")...)
 	d.follow(procedure(t, "backups.md#take-a-backup")...)
-	d.follow(procedure(t, "backups.md#restore-a-backup")...)
-	d.follow(blocksIn(manualSection(t, "upgrades.md#upgrade-the-servers"))...)
+	d.follow(procedure(t, "backups.md#use-curl")...)
+	write("1")
+	d.run("back_up_now")
+	write("2")
+	do("backups.md#restore-a-backup", nil)
+	if !d.has(n1, 1, "") || d.has(n1, 2, "") {
+		t.Fatal("the state is not that of the timer's last backup")
+	}
 
-	replaces(func() { do("certificates.md#renew-a-certificate", nil) }, "n1.pem", "n2.pem", "n3.pem", "ops.pem")
+	// The reboots serve as the restarts of an upgrade, whose check must fail before them.
+	upgrade := blocksIn(manualSection(t, "upgrades.md#upgrade-the-servers"))
+	check := slices.IndexFunc(upgrade, func(b block) bool { return b.output != "" })
+	d.run("echo new >> bin/kv")
+	d.follow(upgrade[:check]...)
+	if out, _ := d.shell(upgrade[check].commands); strings.Contains(out, "OK") {
+		t.Fatalf("the old program passes for the new one:\n%s", out)
+	}
+	do("upgrades.md#reboot-the-machines", nil)
+	d.follow(upgrade[check:]...)
 
-	members = []string{"n1", "n2", "n3", "n4"}
+	replaces(func() { do("certificates.md#renew-a-certificate", nil) }, n1+".pem", n2+".pem", n3+".pem", "ops.pem")
+
+	members = []string{n1, n2, n3, n4}
 	do("members.md#add-a-server", nil)
-	d.run("raftctl transfer n4 10.0.0.1:7000")
-	d.await("Prometheus to see n4 lead", func() bool {
-		return slices.Equal(d.query("raft_is_leader == 1", "instance"), []string{d.address("n4", "8000")})
+	d.run("raftctl transfer $new $(addresses)")
+	d.await("Prometheus to see the new server lead", func() bool {
+		return slices.Equal(d.query("raft_is_leader == 1", "instance"), []string{d.address(n4, "8000")})
 	})
 	d.checkAgreement(members)
 
-	members = []string{"n1", "n2", "n4"}
+	members = []string{n1, n2, n4}
 	do("members.md#remove-a-server", nil)
 
-	must(t, d.systemd.process("n2/kv").Kill())
-	must(t, os.RemoveAll(d.file("n2", "")))
-	members = []string{"n1", "n4", "n5"}
+	must(t, d.systemd.process(n2+"/kv").Kill())
+	must(t, os.RemoveAll(d.file(n2, "")))
+	members = []string{n1, n4, n5}
 	do("members.md#replace-a-server", nil)
+
+	members, d.hosts[n4] = []string{n1, n5, n4}, spareHost
+	do("members.md#move-a-server", func() {
+		if _, err := os.Stat(d.file(spareMachine, "var/lib/kv/wal")); err == nil { // the ID now leads there
+			must(t, os.Rename(d.file(n4, ""), d.file("retired", "")))
+			must(t, os.Rename(d.file(spareMachine, ""), d.file(n4, "")))
+		}
+	})
+	d.run("ssh retired '[ ! -e /etc/kv/server.pem ] && [ ! -e /etc/kv.token ]'")
 
 	// The timer opens new connections, which must work at each stage.
 	backUp := func() { d.run("ssh backups systemctl start kv-backup") }
@@ -83,7 +113,7 @@ func TestRoutineWork(t *testing.T) {
 	for _, id := range members {
 		must(t, d.systemd.process(id+"/kv").Kill())
 	}
-	for _, id := range []string{"n1", "n3", "n4", "n5"} {
+	for _, id := range []string{n1, n3, n4, n5} {
 		if isEnabled := d.systemd.isEnabled(id + "/kv"); isEnabled != slices.Contains(members, id) {
 			t.Fatalf("%s starts after a reboot: %v", id, isEnabled)
 		} else if isEnabled {
@@ -138,7 +168,11 @@ func (d *deployment) checkAgreement(members []string) {
 		}
 	}
 	expect("the timer's list", setting("backups", "etc/kv-backup.env", "URLS"), strings.Join(urls, " "))
-	expect("the list of members", d.run(`raftctl status $(addresses) | awk '$2 ~ /:[0-9]+$/ { print $1 }'`), strings.Join(members, "\n")+"\n")
+	expect("the list of members", d.run(`raftctl status $(addresses) | awk '$2 ~ /:[0-9]+$/ { print $1 }' | sort`),
+		strings.Join(slices.Sorted(slices.Values(members)), "\n")+"\n")
+	if _, ok := d.systemd.activeTimers.Load("backups/kv-backup.timer"); !ok {
+		d.t.Fatal("the backup timer is stopped")
+	}
 	d.run("ssh backups systemctl start kv-backup")
 	d.awaitCalm(members...)
 	d.checkNothingHasPaged()

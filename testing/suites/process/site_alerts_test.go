@@ -97,6 +97,7 @@ func (d *deployment) awaitCalm(ids ...string) {
 	for _, id := range ids {
 		targets = append(targets, d.address(id, "8000"))
 	}
+	slices.Sort(targets)
 	want := fmt.Sprintf("targets %v, down [], leaders 1, alerts []", targets)
 	var got string
 	defer func() {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net/http"
@@ -26,7 +27,10 @@ type systemd struct {
 	processes map[string]*child.Server
 
 	enabled      sync.Map // the keys are units
+	activeTimers sync.Map // the keys are units
 	backupFailed sync.Map // from the backup's unit to the gauge of its failure
+
+	reboots sync.WaitGroup
 }
 
 // packagedUnits stand in for those of Debian's packages.
@@ -44,6 +48,9 @@ func newSystemd(d *deployment) *systemd {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 		}
 	})
+	mux.HandleFunc("/{machine}/show/kv", func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprintln(w, s.process(r.PathValue("machine")+"/kv").Current().Pid())
+	})
 	mux.HandleFunc("/metrics", func(w http.ResponseWriter, _ *http.Request) {
 		if failed, ok := s.backupFailed.Load("backups/kv-backup"); ok && s.isEnabled("backups/prometheus-node-exporter") {
 			fmt.Fprintln(w, `node_systemd_unit_state{name="kv-backup.service",state="failed",type="oneshot"}`, failed)
@@ -52,6 +59,7 @@ func newSystemd(d *deployment) *systemd {
 	s.server = httptest.NewServer(mux)
 	d.t.Cleanup(func() {
 		s.server.Close()
+		s.reboots.Wait()
 		for unit, p := range s.processes {
 			if err := p.Kill(); err != nil || d.t.Failed() && p.LogSize() > 0 {
 				log, _ := p.LogSince(max(0, p.LogSize()-4000))
@@ -87,6 +95,11 @@ func (s *systemd) systemctl(verb, unit string, now bool) error {
 		return s.stop(unit)
 	case "restart":
 		return errors.Join(s.stop(unit), s.start(unit))
+	case "reload":
+		return s.process(unit).Signal(syscall.SIGHUP)
+	case "reboot":
+		s.reboots.Go(func() { s.reboot(path.Dir(unit)) })
+		return nil
 	case "enable":
 		if s.enabled.Store(unit, true); now {
 			return s.start(unit)
@@ -101,7 +114,21 @@ func (s *systemd) systemctl(verb, unit string, now bool) error {
 	return fmt.Errorf("the test has no stand-in for systemctl %s", verb)
 }
 
+// reboot stops a machine's server, gives the machine a new boot ID, and starts the server if it is
+// enabled.
+func (s *systemd) reboot(machine string) {
+	unit := machine + "/kv"
+	err := errors.Join(s.stop(unit), os.WriteFile(s.d.file(machine, "boot_id"), []byte(rand.Text()), 0o644))
+	if err == nil && s.isEnabled(unit) {
+		err = s.start(unit)
+	}
+	if err != nil {
+		s.d.t.Errorf("the reboot of %s: %v", machine, err)
+	}
+}
+
 func (s *systemd) stop(unit string) error {
+	s.activeTimers.Delete(unit)
 	if p := s.process(unit); p.Current() != nil {
 		return p.Stop(syscall.SIGTERM, 0)
 	}
@@ -111,6 +138,7 @@ func (s *systemd) stop(unit string) error {
 func (s *systemd) start(unit string) error {
 	machine, name := path.Dir(unit), path.Base(unit)
 	if strings.HasSuffix(name, ".timer") {
+		s.activeTimers.Store(unit, true)
 		_, err := s.readSettings(machine, "etc/systemd/system/"+name)
 		return err
 	}

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net"
 	"net/http"
 	"os"
@@ -21,23 +22,39 @@ import (
 // This file runs the commands of the manual's pages, with the files in deploy, on simulated
 // machines. It substitutes only these things:
 //
-//   - A machine is a directory, and 10.0.0.N is 127.0.0.N with other ports.
+//   - A machine is a directory, and the ports are others.
+//   - Where the reader chooses IDs and addresses, the test chooses others than the examples, so a
+//     command that has one of the examples built in fails.
 //   - The programs are built once, and run as the test's user.
 //   - The test does the work of systemctl, from the installed units and their environment files.
 //     It also stands in for node_exporter, the pager and the chat.
 //   - sleep lasts 0.1 s. Prometheus and Alertmanager wait for less time too, see fasterAlerts
 //     and pageSooner.
 
+// These are the IDs of the servers that the manual calls n1 to n5.
+const n1, n2, n3, n4, n5 = "alder", "birch", "cedar", "hazel", "larch"
+
+// A server moves to this machine.
+const spareHost, spareMachine = "127.0.0.16", "root@" + spareHost
+
 var (
-	firstServers = []string{"n1", "n2", "n3"}
-	allMachines  = []string{"ops", "backups", "monitor", "n1", "n2", "n3", "n4", "n5"}
+	firstServers = []string{n1, n2, n3}
+	allMachines  = []string{"ops", "backups", "monitor", n1, n2, n3, n4, n5, spareMachine}
+	firstHosts   = map[string]string{n1: "localhost", n2: "127.0.0.12", n3: "127.0.0.13", n4: "127.0.0.14", n5: "127.0.0.15"}
+
+	// choice matches the lines that a reader edits: the list of servers, and plain assignments.
+	choice     = regexp.MustCompile(`(?m)^(printf .* > servers|(\w+=[\w.@=]+ ?)+)$`)
+	ownChoices = strings.NewReplacer("n1", n1, "n2", n2, "n3", n3, "n4", n4, "n5", n5,
+		"10.0.0.1", firstHosts[n1], "10.0.0.2", firstHosts[n2], "10.0.0.3", firstHosts[n3], "10.0.0.4", firstHosts[n4],
+		"10.0.0.5", firstHosts[n5], "10.0.0.6", spareHost, "10.0.0.9", "127.0.0.1", "RaftServerStaysDown", "RaftNoLeader")
 )
 
 // A deployment has the machines of the manual. That of the operator is "ops".
 type deployment struct {
 	t       *testing.T
 	dir     string
-	local   *strings.Replacer // replaces the manual's addresses, paths and durations
+	hosts   map[string]string // by the ID of the server
+	local   *strings.Replacer // replaces the manual's ports, paths and durations
 	systemd *systemd
 	pager   *pager
 	client  *http.Client
@@ -47,14 +64,14 @@ func newDeployment(t *testing.T) *deployment {
 	need.Slow(t)
 	need.Tools(t, "bash", "curl", "flock", "openssl", "promtool", "prometheus", "amtool", "prometheus-alertmanager")
 	t.Parallel()
-	d := &deployment{t: t, dir: t.TempDir(), pager: newPager(t)}
+	d := &deployment{t: t, dir: t.TempDir(), hosts: maps.Clone(firstHosts), pager: newPager(t)}
 	d.systemd = newSystemd(d)
 	free := child.FreeAddrs(t, 4)
 	port := func(address string) string { return address[strings.LastIndex(address, ":"):] }
 	// The paths become relative, because each command runs in the directory of its machine.
 	d.local = strings.NewReplacer(append([]string{
-		"/etc/", "etc/", "/var/lib/", "var/lib/", "/usr/local/bin/", "usr/local/bin/",
-		"10.0.0.9:9100", d.systemd.server.Listener.Addr().String(), "10.0.0.", "127.0.0.", ":7000", port(free[0]), ":8000", port(free[1]),
+		"/etc/", "etc/", "/var/lib/", "var/lib/", "/usr/local/bin/", "usr/local/bin/", "/proc/sys/kernel/random/", "",
+		":9100", port(d.systemd.server.URL), ":7000", port(free[0]), ":8000", port(free[1]),
 		"localhost:9090", free[2], "localhost:9093", free[3],
 		"https://pager.example.com", d.pager.url + "/pager", "https://chat.example.com", d.pager.url + "/chat",
 	}, fasterAlerts...)...)
@@ -65,6 +82,7 @@ func newDeployment(t *testing.T) *deployment {
 	}
 	for _, machine := range allMachines {
 		must(t, os.MkdirAll(d.file(machine, "usr/local/bin"), 0o755))
+		d.write(machine, "boot_id", "first")
 	}
 	files, err := os.ReadDir(repository + "/deploy")
 	must(t, err)
@@ -88,7 +106,7 @@ func (d *deployment) write(machine, name, text string) {
 
 // address returns what stands for one of the manual's ports on a server.
 func (d *deployment) address(id, port string) string {
-	return d.local.Replace(net.JoinHostPort("10.0.0."+id[1:], port))
+	return d.local.Replace(net.JoinHostPort(d.hosts[id], port))
 }
 
 func (d *deployment) await(what string, isDone func() bool) {
@@ -108,7 +126,7 @@ ssh() (
 	cd "$SITE/$1" || exit 255
 	shift
 	unset RAFTCTL_TLS RAFTCTL_TOKEN_FILE
-	PATH=$PWD/usr/local/bin:${PATH#*:} bash -c "$(declare -f systemctl apt-get sudo getent useradd chown); $*"
+	PATH=$PWD/usr/local/bin:${PATH#*:} bash -c "$(declare -f systemctl apt-get sudo getent useradd chown sync); $*"
 )
 systemctl() { curl -sS --noproxy '*' --fail-with-body "$SYSTEMD/${PWD##*/}/$1/${*: -1}?$2"; }
 apt-get() { [ $1 = update ] || systemctl enable "${*: -1}"; }
@@ -116,13 +134,18 @@ sudo() { "${@:3}"; }
 getent() { false; }
 useradd() { :; }
 chown() { :; }
+sync() { :; }
 sleep() { command sleep 0.1; }
 go() {
 	local file=$HOME/usr/local/bin/raftctl
 	[ $1 = install ] || file=${*: -2:1}
 	mkdir -p "${file%/*}" && cp "$SITE/built/${file##*/}" "$file"
 }
-save_shell() { { declare -f; declare -p old new host successor RAFTCTL_TLS RAFTCTL_TOKEN_FILE || :; printf 'cd %q' "$PWD"; } > ~/shell 2> /dev/null; }
+save_shell() {
+	declare -p old new host successor server survivor via backup silence RAFTCTL_TLS RAFTCTL_TOKEN_FILE || :
+	declare -f
+	printf 'cd %q' "$PWD"
+} > ~/shell 2> /dev/null
 . ~/shell
 trap save_shell EXIT
 `
@@ -136,18 +159,18 @@ func (d *deployment) command(ctx context.Context, machine string, env []string, 
 }
 
 var (
-	otherSite = regexp.MustCompile(`https?://[a-z][\w.-]*`)
+	otherSite = regexp.MustCompile(`https?://[a-z][\w.-]*|\b10\.0\.0\.\S*|\bn\d\b`)
 	exitsWith = regexp.MustCompile(`(?m)# .* exits with (\d)$`)
 
 	// mayLag matches the checks that change nothing, and whose answer takes a while to be right.
-	mayLag = regexp.MustCompile(`promtool query|amtool alert query|until raftctl status \$\(addresses\)`)
+	mayLag = regexp.MustCompile(`promtool query|alert query`)
 )
 
 // shell runs commands in the operator's shell.
 func (d *deployment) shell(commands string) (output string, err error) {
-	commands = d.local.Replace(commands)
-	if url := otherSite.FindString(commands); url != "" {
-		return "", fmt.Errorf("the test has no stand-in for %s", url)
+	commands = d.local.Replace(choice.ReplaceAllStringFunc(commands, ownChoices.Replace))
+	if name := otherSite.FindString(commands); name != "" {
+		return "", fmt.Errorf("the test has no stand-in for %s", name)
 	}
 	commands = strings.ReplaceAll(commands, "&&\n", ";\n") // bash -e ignores a failure before &&
 	commands = exitsWith.ReplaceAllString(commands, "&& exit 1 || [ $$? = $1 ]")
@@ -174,12 +197,9 @@ func (d *deployment) follow(blocks ...block) {
 	for _, b := range blocks {
 		out, err := d.shell(b.commands)
 		isWell := func() bool { return err == nil && (b.output == "" || endsAsShown(out, d.local.Replace(b.output))) }
-		if at := mayLag.FindStringIndex(b.commands); at != nil {
-			check := b.commands[strings.LastIndex(b.commands[:at[0]], "\n"):]
-			for end := time.Now().Add(recovery); !isWell() && (err == nil || check == b.commands) && time.Now().Before(end); {
-				time.Sleep(250 * time.Millisecond)
-				out, err = d.shell(check)
-			}
+		for end := time.Now().Add(recovery); !isWell() && mayLag.MatchString(b.commands) && time.Now().Before(end); {
+			time.Sleep(250 * time.Millisecond)
+			out, err = d.shell(b.commands)
 		}
 		if !isWell() {
 			d.t.Fatalf("%s\nerror: %v\nThe output is:\n%s\nThe manual shows:%s", b.commands, err, out, b.output)
