@@ -13,7 +13,8 @@ import (
 )
 
 // The list of releases ends with this checkout, under the number raft.Release. Each release before
-// it has its record, its section in the changelog, and its row among the formats.
+// it has its record and its row among the formats. Only the last two have a section in the
+// changelog, and the page of releases has the steps for an upgrade from the others.
 func TestReleaseNumberFollowsTheListOfReleases(t *testing.T) {
 	read := func(name string) string {
 		text, err := os.ReadFile("../../../" + name)
@@ -22,7 +23,7 @@ func TestReleaseNumberFollowsTheListOfReleases(t *testing.T) {
 		}
 		return string(text)
 	}
-	list, _, _ := strings.Cut(read("docs/reference/releases.md"), "\n#")
+	list, upgrades, _ := strings.Cut(read("docs/reference/releases.md"), "\n#")
 	_, formats, _ := strings.Cut(read("docs/internals/formats.md"), "\n## Formats by release\n")
 	changelog := read("CHANGELOG.md")
 
@@ -44,8 +45,12 @@ func TestReleaseNumberFollowsTheListOfReleases(t *testing.T) {
 		if _, err := os.Stat("testdata/releases/" + commit + ".txt"); err != nil {
 			t.Errorf("release %d has no record: %v", number, err)
 		}
-		if heading := fmt.Sprintf("## Release %d (%s)", number, commit); !strings.Contains(changelog, "\n"+heading+"\n") {
-			t.Errorf("CHANGELOG.md lacks the heading %q", heading)
+		heading, isRecent := fmt.Sprintf("## Release %d (%s)", number, commit), number >= raft.Release-2
+		if has := strings.Contains(changelog, "\n"+heading+"\n"); has != isRecent {
+			t.Errorf("CHANGELOG.md has the heading %q: %t, want %t", heading, has, isRecent)
+		}
+		if !isRecent && !regexp.MustCompile(fmt.Sprintf(`(?m)^#.* [Ff]rom release %d\b`, number)).MatchString(upgrades) {
+			t.Errorf("docs/reference/releases.md has no section on an upgrade from release %d", number)
 		}
 		if !strings.Contains(formats, fmt.Sprintf("\n| %d | ", number)) {
 			t.Errorf("the table of formats in docs/internals/formats.md lacks release %d", number)
